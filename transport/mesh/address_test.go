@@ -15,57 +15,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
-
-// TestExactInterfaces: the name of an interface means no other that begins with it.
-func TestExactInterfaces(t *testing.T) {
-	all, err := net.Interfaces()
-	if err != nil || len(all) == 0 {
-		t.Fatal("there is no interface:", err)
-	}
-	name := all[0].Name
-	for in, want := range map[string]string{name: "^" + name + "$", name + ".*": name + ".*"} {
-		in, want = `{{ GetInterfaceIP "`+in+`" }}:1`, `{{ GetInterfaceIP "`+want+`" }}:1`
-		if got := exactInterfaces(in); got != want {
-			t.Errorf("%s becomes %s, want %s", in, got, want)
-		}
-	}
-	if got := exactInterfaces("{{ GetInterfaceIP  `" + name + "` }}"); !strings.Contains(got, "^"+name+"$") {
-		t.Errorf("with other spaces and quotes it is %s", got)
-	}
-}
-
-func TestBindAddr(t *testing.T) {
-	tests := []struct{ bind, want, wrong string }{
-		{bind: ":4370", want: ":4370"},
-		{bind: "127.0.0.1:0", want: "127.0.0.1:0"},
-		{bind: "[::1]:5", want: "[::1]:5"},
-		{bind: `{{ GetAllInterfaces | include "flags" "loopback" | include "type" "IPv4" | limit 1 | attr "address" }}`, want: "127.0.0.1:4370"},
-		{bind: `{{ "127.0.0.1" }}:99`, want: "127.0.0.1:99"},
-		{bind: `{{ "fd00::1" }}:99`, want: "[fd00::1]:99"},
-		{bind: `[{{ "fd00::1" }}]:99`, want: "[fd00::1]:99"},
-		{bind: `{{ "fd00::1" }}`, want: "[fd00::1]:4370"},
-		{bind: `{{ GetInterfaceIP "no-such-interface" }}:4370`, wrong: "finds no address on this machine"},
-		{bind: "{{ nonsense }}:1", wrong: "not a go-sockaddr template"},
-		{bind: "{{ nonsense }}", wrong: "not a go-sockaddr template"},
-		{bind: `{{ GetAllInterfaces | include "name" "no-such-interface" | attr "address" }}`, wrong: "finds no address on this machine"},
-		{bind: "10.0.0.1:x", wrong: `port "x"`},
-		{bind: "10.0.0.1:70000", wrong: `port "70000"`},
-		{bind: "web", wrong: "want host:port"},
-	}
-	for _, tt := range tests {
-		t.Run(tt.bind, func(t *testing.T) {
-			got, err := bindAddr(tt.bind)
-			if tt.wrong != "" {
-				if err == nil || !strings.Contains(err.Error(), tt.wrong) || !strings.Contains(err.Error(), "Config.Bind") {
-					t.Errorf("got %q, %v; want an error with %q", got, err, tt.wrong)
-				}
-			} else if err != nil || got != tt.want {
-				t.Errorf("got %q, %v; want %q", got, err, tt.want)
-			}
-		})
-	}
-}
 
 func TestAdvertised(t *testing.T) {
 	const all = ":0"
@@ -86,7 +38,7 @@ func TestAdvertised(t *testing.T) {
 		{name: "a template finds nothing", advertise: `{{ GetInterfaceIP "no-such-interface" }}:8`, bind: all, wrong: "finds no address"},
 		{name: "all interfaces", advertise: "0.0.0.0", bind: all, wrong: "not the address of one node"},
 		{name: "a name before the @", advertise: "me@10.0.0.1", bind: all, wrong: "belongs into Config.Name"},
-		{name: "too many", advertise: strings.Repeat("10.0.0.1 ", maxAddrs+1), bind: all, wrong: "want at most 16"},
+		{name: "too many", advertise: strings.Repeat("10.0.0.1 ", wire.MaxAddrs+1), bind: all, wrong: "want at most 16"},
 		{name: "bad port", advertise: "a:x", bind: all, wrong: `port "x"`},
 	}
 	for _, tt := range tests {
@@ -101,12 +53,10 @@ func TestAdvertised(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			defer m.Close()
-			want := strings.ReplaceAll(tt.want, "PORT", strconv.Itoa(int(m.listen.Port())))
-			if got := strings.Join(m.self.Load().addrs, " "); got != want {
+			want := strings.ReplaceAll(tt.want, "PORT", strconv.Itoa(int(m.address.Listen.Port())))
+			if got := strings.Join(m.self.Load().Addrs, " "); got != want {
 				t.Errorf("it advertises %s, want %s", got, want)
 			}
 		})
@@ -119,9 +69,7 @@ func TestTheFirstLine(t *testing.T) {
 	for cluster, want := range map[string]string{"": "CLUSTER_NAME", "billing": "cluster=billing"} {
 		logs := newLogBook(nil)
 		m := listen(t, func(c *Config) { c.Cluster, c.Logger = cluster, slog.New(logs) })
-		if err := m.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, m.Close())
 		addr := m.Self().Addr()
 		if logs.lines("level=INFO") != 1 || logs.lines("listen="+addr, "advertise="+addr, "why=", want) != 1 {
 			t.Errorf("want one line with %s:\n%s", want, logs.out)
@@ -203,9 +151,7 @@ func TestANeighbourOnLocalhost(t *testing.T) {
 	if err := a.Connect(t.Context(), transport.Node("web"+port)); !errors.Is(err, transport.ErrPartial) {
 		t.Errorf("a name of two hosts: %v, want ErrPartial", err)
 	}
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.Close())
 	if err := a.Connect(t.Context(), transport.Node("localhost"+port)); err == nil || errors.Is(err, transport.ErrPartial) {
 		t.Errorf("localhost, where nobody is: %v", err)
 	}
@@ -216,9 +162,7 @@ func TestAnySpelling(t *testing.T) {
 	t.Parallel()
 	loopback := names{"web": {netip.AddrFrom4([4]byte{127, 0, 0, 1})}}
 	a, b := listen(t, func(c *Config) { c.Resolver = loopback }), listen(t, nil)
-	if err := b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, nil }); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, nil }))
 	if _, err := b.ListenService("s"); err != nil {
 		t.Fatal(err)
 	}
@@ -227,14 +171,10 @@ func TestAnySpelling(t *testing.T) {
 		n += transport.Node(port)
 		t.Run(string(n), func(t *testing.T) {
 			ctx := t.Context()
-			if err := a.Connect(ctx, n); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.Connect(ctx, n))
 			_, requested := a.Request(ctx, n, "s", nil)
 			stream, dialled := a.Dial(ctx, n, "s")
-			if err := errors.Join(a.Send(ctx, n, "s", nil), requested, dialled); err != nil {
-				t.Fatal(err)
-			}
+			must(t, errors.Join(a.Send(ctx, n, "s", nil), requested, dialled))
 			_ = stream.Close()
 			if got := standsFor(a, n); !slices.Equal(got, []transport.Node{b.Self()}) {
 				t.Errorf("it stands for %v, want %s", got, b.Self())
@@ -296,9 +236,7 @@ func TestANameStandsForAllItsAddresses(t *testing.T) {
 	if err := meshes[0].Connect(ctx, transport.Node("nobody:"+port)); err == nil || !strings.Contains(err.Error(), "nobody") {
 		t.Errorf("a name of nobody: %v", err)
 	}
-	if err := meshes[4].Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, meshes[4].Close())
 	until(t, meshes[0], "the fifth is seen to leave", func() bool { return peerCount(meshes[0]) == 3 })
 	if err := meshes[0].Connect(ctx, name); !errors.Is(err, transport.ErrPartial) {
 		t.Errorf("with one of five away: %v, want ErrPartial", err)
@@ -326,9 +264,7 @@ func TestConflictAdvice(t *testing.T) {
 					}
 				}
 				synctest.Wait()
-				if err := b.Close(); err != nil {
-					t.Fatal(err)
-				}
+				must(t, b.Close())
 				if n := logs.lines("refused a connection", tt.want); n != 1 {
 					t.Errorf("the acceptor logs it %d times, want once:\n%s", n, logs.out)
 				}
@@ -346,9 +282,7 @@ func TestAnAddressThatChanges(t *testing.T) {
 		net, events := newFakeNet(), newLogBook(nil)
 		host := &roamer{net: net, ip: hostIP(3)}
 		m, err := listenOn(host.network(), quiet(Config{Insecure: true, Logger: slog.New(events)}))
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		defer m.Close()
 		peer := net.listen(t, 1, nil)
 		keepLinked(t, []*Mesh{m, peer})
@@ -364,9 +298,7 @@ func TestAnAddressThatChanges(t *testing.T) {
 			t.Errorf("it isn't logged:\n%s", events.out)
 		}
 		l, err := m.ListenService("s")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		c, accepted := pair(t, peer, m, l)
 		_, _ = c.Close(), accepted.Close()
 		net.heal()
@@ -384,16 +316,14 @@ func TestTheSameAddressOnEachHost(t *testing.T) {
 		var meshes []*Mesh
 		for i := range 3 {
 			n := (&roamer{net: net, ip: hostIP(i + 1)}).network()
-			n.machine = func() *machine {
-				return &machine{
-					interfaces: []networkInterface{{"eth0", []netip.Addr{gateway}}, {"eth1", []netip.Addr{hostIP(i + 1)}}},
-					route:      func(netip.Addr) netip.Addr { return gateway },
+			n.machine = func() *address.Machine {
+				return &address.Machine{
+					Interfaces: []address.Interface{{Name: "eth0", Addrs: []netip.Addr{gateway}}, {Name: "eth1", Addrs: []netip.Addr{hostIP(i + 1)}}},
+					Route:      func(netip.Addr) netip.Addr { return gateway },
 				}
 			}
 			m, err := listenOn(n, quiet(Config{Insecure: true}))
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			defer m.Close()
 			meshes = append(meshes, m)
 		}
@@ -423,7 +353,7 @@ func TestCopiesOfAMachine(t *testing.T) {
 		net, logs := newFakeNet(), newLogBook(nil)
 		peer := net.listen(t, 0, func(c *Config) { c.Logger = slog.New(logs) })
 		first, second := net.listen(t, 1, nil), net.listen(t, 2, nil)
-		impersonate(second, first.self.instance)
+		impersonate(second, first.id())
 		connect(t, first, peer)
 		if err := second.Connect(t.Context(), peer.Self()); !refusedWith(CodeAddressConflict)(err) {
 			t.Errorf("the copy is told: %v", err)

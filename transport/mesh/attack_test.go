@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // An attacker reaches the port, and knows no secret. It speaks the protocol with
@@ -25,10 +27,8 @@ type attacker struct {
 
 func newAttacker(t *testing.T) *attacker {
 	t.Helper()
-	c, err := secretTLS()
-	if err != nil {
-		t.Fatal(err)
-	}
+	c, err := auth.SelfSigned()
+	must(t, err)
 	return &attacker{t, c}
 }
 
@@ -36,14 +36,10 @@ func newAttacker(t *testing.T) *attacker {
 func (a *attacker) dial(m *Mesh) *tls.Conn {
 	a.t.Helper()
 	raw, err := net.Dial("tcp", m.Addr().String())
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, err)
 	a.t.Cleanup(func() { _ = raw.Close() })
 	conn := tls.Client(raw, a.tls)
-	if err := conn.Handshake(); err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, conn.Handshake())
 	return conn
 }
 
@@ -52,21 +48,15 @@ func (a *attacker) dial(m *Mesh) *tls.Conn {
 func (a *attacker) accept(m *Mesh) (*tls.Conn, <-chan error) {
 	a.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, err)
 	dialled := make(chan error, 1)
 	go func() { dialled <- dialAt(context.Background(), m, l.Addr().String()) }()
 	raw, err := l.Accept()
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, err)
 	_ = l.Close()
 	a.t.Cleanup(func() { _ = raw.Close() })
 	conn := tls.Server(raw, a.tls)
-	if err := conn.Handshake(); err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, conn.Handshake())
 	return conn, dialled
 }
 
@@ -74,8 +64,8 @@ func (a *attacker) accept(m *Mesh) (*tls.Conn, <-chan error) {
 // connection ends.
 func wantRefused(t *testing.T, what string, conn net.Conn) {
 	t.Helper()
-	kind, payload, err := readFrame(conn, maxHello)
-	if err != nil || kind != frameRefuse || !bytes.Equal(payload, []byte{0, 0}) {
+	kind, payload, err := wire.Read(conn, wire.MaxHello)
+	if err != nil || kind != wire.TypeRefuse || !bytes.Equal(payload, []byte{0, 0}) {
 		t.Errorf("%s: type %d with %q, %v; want the fixed refusal", what, kind, payload, err)
 	}
 	if _, err := io.ReadAll(conn); err != nil {
@@ -86,8 +76,8 @@ func wantRefused(t *testing.T, what string, conn net.Conn) {
 // proofOf reads the frame that a dialler begins with.
 func proofOf(t *testing.T, conn net.Conn) []byte {
 	t.Helper()
-	kind, payload, err := readFrame(conn, 1+proofSize)
-	if err != nil || kind != frameProof {
+	kind, payload, err := wire.Read(conn, 1+wire.ProofSize)
+	if err != nil || kind != wire.TypeProof {
 		t.Fatalf("type %d, %v; want a proof", kind, err)
 	}
 	return payload
@@ -122,14 +112,10 @@ func TestAReplayIsRefused(t *testing.T) {
 	a, b := listen(t, nil), listen(t, nil)
 	var recorded lockedBytes
 	r := startRecorder(t, b.Addr().String(), nil, recorded.write)
-	if err := dialAt(t.Context(), a, r.addr()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, dialAt(t.Context(), a, r.addr()))
 	until(t, b, "the honest link is up", func() bool { return peerCount(b) == 1 })
 	conn, err := net.Dial("tcp", b.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(patience))
 	if _, err := conn.Write(recorded.bytes()); err != nil {
@@ -141,9 +127,7 @@ func TestAReplayIsRefused(t *testing.T) {
 	fromA, _ := evil.accept(a)
 	proof := proofOf(t, fromA)
 	toB := evil.dial(b)
-	if err := writeFrame(toB, frameProof, proof); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writeFrame(toB, wire.TypeProof, proof))
 	wantRefused(t, "a proof of another connection", toB)
 	if n := peerCount(b); n != 1 {
 		t.Errorf("%d peers, want the honest one", n)
@@ -157,16 +141,12 @@ func TestAReflectedProofIsRefused(t *testing.T) {
 	evil := newAttacker(t)
 	fromA, dialled := evil.accept(a)
 	proof := proofOf(t, fromA)
-	if err := writeFrame(fromA, frameAnswer, proof[1:], a.self.Load().encode()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writeFrame(fromA, wire.TypeAnswer, proof[1:], a.self.Load().Encode()))
 	if err := <-dialled; !errors.Is(err, ErrProof) {
 		t.Errorf("the dialler: %v, want ErrProof", err)
 	}
 	toA := evil.dial(a)
-	if err := writeFrame(toA, frameProof, proof); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writeFrame(toA, wire.TypeProof, proof))
 	wantRefused(t, "its own proof", toA)
 }
 
@@ -177,11 +157,13 @@ func TestBeforeAProofNothingIsSaid(t *testing.T) {
 	a := listen(t, func(c *Config) { c.Name, c.HandshakeTimeout = "a-secret-name", 2*time.Second })
 	tests := map[string]func(conn *tls.Conn){
 		"a wrong proof": func(c *tls.Conn) {
-			_ = writeFrame(c, frameProof, append([]byte{byte(kindLink)}, make([]byte, proofSize)...))
+			_ = writeFrame(c, wire.TypeProof, append([]byte{byte(auth.Link)}, make([]byte, wire.ProofSize)...))
 		},
-		"a short proof":   func(c *tls.Conn) { _ = writeFrame(c, frameProof, []byte{byte(kindLink)}) },
-		"another kind":    func(c *tls.Conn) { _ = writeFrame(c, frameProof, append([]byte{'S'}, make([]byte, proofSize)...)) },
-		"a hello at once": func(c *tls.Conn) { _ = writeFrame(c, frameHello, []byte("hello")) },
+		"a short proof": func(c *tls.Conn) { _ = writeFrame(c, wire.TypeProof, []byte{byte(auth.Link)}) },
+		"another kind": func(c *tls.Conn) {
+			_ = writeFrame(c, wire.TypeProof, append([]byte{'S'}, make([]byte, wire.ProofSize)...))
+		},
+		"a hello at once": func(c *tls.Conn) { _ = writeFrame(c, wire.TypeHello, []byte("hello")) },
 	}
 	for name, say := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -230,26 +212,12 @@ func TestAnInstanceCantBeTaken(t *testing.T) {
 		})
 	}
 	a, b, c := node("a"), node("b"), node("c")
-	impersonate(a, instanceID{1}) // a decides
+	impersonate(a, wire.Instance{1}) // a decides
 	connect(t, b, a)
-	impersonate(c, b.self.instance) // c lies; its certificate and name are its own
+	impersonate(c, b.id()) // c lies; its certificate and name are its own
 	_ = dialAt(t.Context(), c, a.Self().Addr())
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	l := a.peers[b.self.instance].link
-	if got := l.conn.(*tls.Conn).ConnectionState().PeerCertificates[0].DNSNames[0]; got != "b" {
+	if got := a.peer(b.id()).Session.State().PeerCertificates[0].DNSNames[0]; got != "b" {
 		t.Errorf("what is sent to b goes to %s", got)
-	}
-}
-
-// TestControlFramesAreBounded: a peer that asks and doesn't read the answers.
-func TestControlFramesAreBounded(t *testing.T) {
-	o := outbox{limit: 1000, buffers: &writeBuffers{}, start: func(func()) {}} // nothing is ever written
-	for range 100_000 {
-		o.urge(frameReproof, make([]byte, maxSecrets*proofSize)) // as the reader does at each challenge
-	}
-	if n := len(o.control); n > 2*maxControl || n == 0 {
-		t.Errorf("%d bytes of answers are queued", n)
 	}
 }
 
@@ -260,9 +228,7 @@ func TestAnAddressIsWhoseComesFirst(t *testing.T) {
 		net := newFakeNet()
 		a, node := net.listen(t, 0, nil), net.listen(t, 1, nil)
 		connect(t, a, node)
-		if err := node.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, node.Close())
 		member := net.listen(t, 2, func(c *Config) { c.Advertise = fmt.Sprint(hostIP(2), " ", hostIP(1)) })
 		connect(t, member, a)
 		again := net.listen(t, 1, nil)
@@ -275,9 +241,7 @@ func TestAnAddressIsWhoseComesFirst(t *testing.T) {
 		if is := standsFor(a, again.Self()); len(is) != 1 || is[0] != member.Self() {
 			t.Errorf("its address means %v, want %s", is, member.Self())
 		}
-		if err := member.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, member.Close())
 		connect(t, again, a)
 	})
 }

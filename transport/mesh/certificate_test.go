@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 )
 
 // An authority makes the certificates of one cluster.
@@ -40,9 +41,7 @@ func newAuthority(t *testing.T) *authority {
 func (a *authority) make(t *testing.T, name string) (*x509.Certificate, ed25519.PrivateKey) {
 	t.Helper()
 	public, key, err := ed25519.GenerateKey(rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), DNSNames: []string{name},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
@@ -55,13 +54,9 @@ func (a *authority) make(t *testing.T, name string) (*x509.Certificate, ed25519.
 		parent, signer = template, key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return cert, key
 }
 
@@ -179,7 +174,7 @@ func TestVerifyPeer(t *testing.T) {
 			t.Errorf("got %v, want code %s and who refused", err, CodeTLS)
 		}
 	}
-	if p := a.Peers(); len(p) != 1 || p[0].Instance != b.self.instance.String() {
+	if p := a.Peers(); len(p) != 1 || p[0].Instance != b.id().String() {
 		t.Errorf("peers: %+v", p)
 	}
 }
@@ -308,16 +303,12 @@ func TestANameGoesToNoOtherCertificate(t *testing.T) {
 		return transport.Node(net.JoinHostPort(host, port))
 	}
 	a, db, other := start("a.test"), start("db.test"), start("other.test")
-	if err := a.Connect(t.Context(), named(db, "db.test")); err != nil {
-		t.Fatal(err)
-	}
+	must(t, a.Connect(t.Context(), named(db, "db.test")))
 	a.mu.Lock()
-	a.drop(a.peers[db.self.instance], ReasonLost, CodeNone, "")
+	a.drop(a.peers.ByID[db.id()], ReasonLost, &RefusedError{})
 	a.mu.Unlock()
-	impersonate(other, db.self.instance)
-	if err := a.Connect(t.Context(), named(other, "other.test")); err != nil {
-		t.Fatal(err)
-	}
+	impersonate(other, db.id())
+	must(t, a.Connect(t.Context(), named(other, "other.test")))
 	if got := standsFor(a, named(db, "db.test")); slices.Contains(got, other.Self()) {
 		t.Errorf("db.test stands for %v, whose certificate isn't good for it", got)
 	}
@@ -332,9 +323,7 @@ func TestALinkedPeerIsRefusedByAnotherName(t *testing.T) {
 	}
 	a, db := start("a.test"), start("db.test")
 	_, port, _ := net.SplitHostPort(db.Self().Addr())
-	if err := a.Connect(t.Context(), transport.Node("db.test:"+port)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, a.Connect(t.Context(), transport.Node("db.test:"+port)))
 	wrong := transport.Node("evil.test:" + port)
 	if err := a.Connect(t.Context(), wrong); !refusedWith(CodeTLS)(err) {
 		t.Errorf("Connect: got %v, want code %s", err, CodeTLS)
@@ -388,7 +377,7 @@ func TestWhatCertificatesShow(t *testing.T) {
 	var line lockedBytes
 	r := startRecorder(t, cert.Addr().String(), nil, line.write)
 	dialler := listen(t, func(c *Config) { c.TLS = ours.config(t, "a") })
-	if _, err := dialler.dial(t.Context(), target{addr: r.addr(), host: name}); err != nil {
+	if _, err := dialler.dialLink(t.Context(), dial.Target{Addr: r.addr(), Name: name + ":1"}); err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Contains(line.bytes(), []byte(name)) {

@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"log/slog"
-	"net"
 	"net/netip"
 	"strings"
 	"sync"
@@ -14,7 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 
 // TestCloseWhileConnecting: a call that is under way ends with the mesh, and
@@ -102,32 +100,6 @@ func TestADownTellsOfTheLink(t *testing.T) {
 	}
 }
 
-// TestWhatHandlersDoIsLoggedOnce: panics, and queues that are full.
-func TestWhatHandlersDoIsLoggedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		logs := newLogBook(nil)
-		b := newFakeNet().listen(t, 0, func(c *Config) {
-			c.Logger, c.ReceiveQueue = slog.New(logs), 1
-			c.Handlers = map[string]Handler{"panics": func(context.Context, Message) { time.Sleep(time.Millisecond); panic("always") }}
-		})
-		in := b.inboxes.Open("a:1", instanceID{1})
-		for range 100 {
-			for range 10 {
-				_ = in.Put([]byte("panics"), inbox.Item{Data: []byte("data")})
-			}
-			time.Sleep(time.Second) // so that it is full again and again
-		}
-		if err := b.Close(); err != nil {
-			t.Fatal(err)
-		}
-		for _, line := range []string{"a handler panicked", "a handler is too slow"} {
-			if n := logs.lines(line); n != 1 {
-				t.Errorf("%q is logged %d times, want once", line, n)
-			}
-		}
-	})
-}
-
 // TestCloseWhileStreaming: Dial and Accept end with the mesh, too.
 func TestCloseWhileStreaming(t *testing.T) {
 	t.Parallel()
@@ -135,9 +107,7 @@ func TestCloseWhileStreaming(t *testing.T) {
 		a, b := listen(t, nil), listen(t, nil)
 		connect(t, a, b)
 		l, err := b.ListenService("s")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		var using sync.WaitGroup
 		for range 4 {
 			using.Go(func() {
@@ -170,38 +140,18 @@ func TestCloseBesideOneWhoReadsNothing(t *testing.T) {
 		for i := range 10 {
 			m := net.listen(t, i, secretly)
 			conn, err := net.connect(t.Context(), hostIP(100), m.Addr().String())
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			newStrangerOn(t, conn).link()
 			closing.Go(func() {
 				began := time.Now()
 				if err := m.Close(); err != nil {
 					t.Error(err)
 				}
-				if took := time.Since(began); took > 3*partTimeout/2 {
+				if took := time.Since(began); took > 3*link.CloseTime/2 {
 					t.Errorf("it took %s", took)
 				}
 			})
 		}
 		closing.Wait()
-	})
-}
-
-// TestALinkExpiresOnce: a write that fails at the end of its time doesn't begin it anew.
-func TestALinkExpiresOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		conn, other := net.Pipe()
-		defer other.Close()
-		defer conn.Close()
-		began := time.Now()
-		l := &link{conn: conn}
-		l.expire()
-		time.Sleep(partTimeout / 2)
-		l.expire()
-		_, err := conn.Read(make([]byte, 1))
-		if took := time.Since(began); took != partTimeout {
-			t.Errorf("%v after %s, want %s", err, took, partTimeout)
-		}
 	})
 }

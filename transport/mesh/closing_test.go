@@ -7,14 +7,16 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
 )
 
 // TestAnAnswerToHalfAStream: who asks, half-closes and reads gets all of the answer, though
 // its writer never reads that far, and has closed long before the last of it is read.
 func TestAnAnswerToHalfAStream(t *testing.T) {
 	t.Parallel()
-	halfClose := func(c net.Conn) error { return c.(*stream).CloseWrite() } //nolint:forcetypeassert // it is one
-	const total = 4 << 20                                                   // much of it waits in the kernel
+	halfClose := func(c net.Conn) error { return c.(*stream.Conn).CloseWrite() } //nolint:forcetypeassert // it is one
+	const total = 4 << 20                                                        // much of it waits in the kernel
 	for _, tt := range []struct {
 		name   string
 		change func(*Config)
@@ -35,9 +37,7 @@ func TestAnAnswerToHalfAStream(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !tt.late {
-				if err := halfClose(c1); err != nil {
-					t.Fatal(err)
-				}
+				must(t, halfClose(c1))
 			}
 			closed := make(chan struct{})
 			go func() {
@@ -57,9 +57,7 @@ func TestAnAnswerToHalfAStream(t *testing.T) {
 					t.Fatal(err)
 				}
 				<-closed
-				if err := halfClose(c1); err != nil {
-					t.Fatal(err)
-				}
+				must(t, halfClose(c1))
 			}
 			n, err := io.Copy(io.Discard, c1)
 			if got += n; err != nil || got != total {

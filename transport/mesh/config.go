@@ -1,43 +1,31 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"encoding/base64"
+	"errors"
+	"fmt"
 	"log/slog"
+	"maps"
+	"net"
 	"net/netip"
+	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Port is the port that a mesh listens on when Config.Bind names none.
-const Port = 4370
+// Port is the port that a mesh listens on when Config.Bind names none: 4370.
+const Port = address.DefaultPort
 
-// What Config's fields are when they are zero.
-const (
-	defaultHeartbeat        = 5 * time.Second
-	defaultDownAfter        = 10 * time.Second
-	defaultHandshakeTimeout = 5 * time.Second
-	defaultMaxHandshakes    = 512
-	defaultMaxPeers         = 4096
-	defaultDivergedAfter    = 30 * time.Second
-	defaultMaxMessage       = 16 << 20
-	defaultSendQueue        = 64 << 10
-	defaultReceiveQueue     = 1 << 20
-	defaultReceiveLarge     = 256 << 20
-	defaultMaxRequests      = 64
-	maxMessageLimit         = 16 << 20
-)
-
-// Bounds of a hello's parts, which the wire has too.
-const (
-	maxClusterName = 255
-	maxAddrs       = 16
-	maxMeta        = 16 << 10
-	maxSubject     = 255
-)
+const maxClusterName = 255
 
 // Config sets up a [Mesh]. Only Secrets or TLS (or an explicit Insecure) has to
 // be given; every other field has a default that suits a data centre. Listen
@@ -160,14 +148,14 @@ type Config struct {
 	// ReceiveQueue is how many bytes of messages may wait for the handler of
 	// one subject of one peer before further ones are dropped, and how many of
 	// requests for the responder before further ones are refused. Each counts
-	// its data, its subject and at most 71 bytes more; if none waits, one is taken
+	// its data and at most 64 bytes more; if none waits, one is taken
 	// however large it is. Zero means 1 MiB.
 	ReceiveQueue int
 
 	// ReceiveLarge is how many bytes of what comes in parts (more than about
 	// 64 KiB each) may be held for all peers together, from the first part until
 	// the handler has returned. Further ones are dropped; requests and replies
-	// fail with [ErrOverloaded]. Besides, one peer may have no more than 48 MiB of
+	// fail with [ErrOverloaded]. Besides, one peer may have no more than four of
 	// them on the way. Zero means 256 MiB; at least twice MaxMessage.
 	ReceiveLarge int
 
@@ -182,6 +170,10 @@ type Config struct {
 
 	// Responders are in place as early, as [Mesh.Respond] would set them later.
 	Responders map[string]Responder
+
+	// Inline lists the subjects of Handlers and Responders that are set with the option
+	// [Inline].
+	Inline []string
 
 	// Resolver looks up the hosts of nodes that are names, at every attempt to
 	// connect them. Nil means [net.DefaultResolver].
@@ -208,4 +200,94 @@ func NewSecret() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // never fails: crypto/rand ends the program instead
 	return base64.RawStdEncoding.EncodeToString(b[:])
+}
+
+// complete fills in the defaults, and copies what the mesh reads later. Its error names each field
+// that is wrong, its value, and what would be right.
+func (c *Config) complete() error {
+	const shortest = 10 * time.Millisecond
+	c.Bind = cmp.Or(c.Bind, fmt.Sprintf(":%d", Port))
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	c.Resolver = cmp.Or[Resolver](c.Resolver, net.DefaultResolver)
+	c.Meta, c.Toward = maps.Clone(c.Meta), slices.Clone(c.Toward)
+	err := errors.Join(
+		number("Heartbeat", &c.Heartbeat, 5*time.Second, shortest),
+		number("HandshakeTimeout", &c.HandshakeTimeout, 5*time.Second, shortest),
+		number("MaxHandshakes", &c.MaxHandshakes, 512, 1),
+		number("MaxPeers", &c.MaxPeers, 4096, 1),
+		number("MaxMessage", &c.MaxMessage, wire.MaxData, 1),
+		number("SendQueue", &c.SendQueue, 64<<10, 1),
+		number("ReceiveQueue", &c.ReceiveQueue, 1<<20, 1),
+		number("MaxRequests", &c.MaxRequests, 64, 1))
+	if c.DivergedAfter >= 0 {
+		err = errors.Join(err, number("DivergedAfter", &c.DivergedAfter, 30*time.Second, 2*c.Heartbeat))
+	}
+	return errors.Join(c.checkSecurity(), c.checkRest(), err,
+		number("DownAfter", &c.DownAfter, 10*time.Second, 2*c.Heartbeat),
+		number("ReceiveLarge", &c.ReceiveLarge, 256<<20, 2*c.MaxMessage))
+}
+
+// number gives a field that is zero its default, and refuses a value below least.
+func number[T int | time.Duration](name string, field *T, byDefault, least T) error {
+	if *field = cmp.Or(*field, max(byDefault, least)); *field < least {
+		return fmt.Errorf("mesh: Config.%s is %v; want at least %v, or zero for the default", name, *field, least)
+	}
+	return nil
+}
+
+func (c *Config) checkSecurity() (err error) {
+	switch {
+	case c.Insecure && len(c.Secrets) > 0:
+		return fmt.Errorf("mesh: Config.Insecure is true and Config.Secrets has %d: set one of the two", len(c.Secrets))
+	case c.Insecure && c.TLS != nil:
+		return errors.New("mesh: Config.Insecure is true and Config.TLS is set: set one of the two")
+	case !c.Insecure && len(c.Secrets) == 0 && c.TLS == nil:
+		return errors.New("mesh: Config.Secrets is empty: give every node the same secret (mesh.NewSecret makes one), or set Config.TLS, or Config.Insecure for a mesh that anyone may join")
+	case c.VerifyPeer != nil && c.TLS == nil:
+		return errors.New("mesh: Config.VerifyPeer is set and Config.TLS is not, so that there are no certificates to verify: set TLS, too")
+	case c.TLS != nil:
+		err = auth.CheckTLS(c.TLS)
+	}
+	if len(c.Secrets) > 0 {
+		err = errors.Join(err, checkSecrets("Config.Secrets", c.Secrets))
+	}
+	return err
+}
+
+func (c *Config) checkRest() error {
+	unknown := slices.IndexFunc(c.Inline, func(subject string) bool { return c.Handlers[subject] == nil && c.Responders[subject] == nil })
+	switch _, err := transport.ParseNode(string(named(c.Name, "host:1"))); {
+	case err != nil:
+		return fmt.Errorf("mesh: Config.Name %q: %w", c.Name, err)
+	case len(c.Cluster) > maxClusterName:
+		return fmt.Errorf("mesh: Config.Cluster has %d bytes; want at most %d", len(c.Cluster), maxClusterName)
+	case c.MaxMessage > wire.MaxData:
+		return fmt.Errorf("mesh: Config.MaxMessage is %d; want at most %d", c.MaxMessage, wire.MaxData)
+	case unknown >= 0:
+		return fmt.Errorf("mesh: Config.Inline has %q; want only subjects of Config.Handlers and Config.Responders", c.Inline[unknown])
+	}
+	return checkMeta("Config.Meta", c.Meta)
+}
+
+func checkSecrets(field string, secrets []string) error {
+	if len(secrets) == 0 || len(secrets) > wire.MaxSecrets {
+		return fmt.Errorf("mesh: %s has %d secrets; want 1 to %d", field, len(secrets), wire.MaxSecrets)
+	}
+	for i, s := range secrets {
+		if err := secret.Check(s); err != nil {
+			return fmt.Errorf("mesh: %s[%d] %w; mesh.NewSecret makes a good one", field, i, err)
+		}
+	}
+	return nil
+}
+
+func checkMeta(what string, meta map[string]string) error {
+	size := 0
+	for k, v := range meta {
+		size += len(k) + len(v) + 4
+	}
+	if size > wire.MaxMeta {
+		return fmt.Errorf("mesh: %s has %d bytes; want at most %d", what, size, wire.MaxMeta)
+	}
+	return nil
 }

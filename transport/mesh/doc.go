@@ -42,6 +42,26 @@
 //
 // All methods may be called from any goroutine, including from a [Handler]. A handler is
 // called for one message at a time of each peer and subject, a [Responder] for several
-// requests at once. No lock is held then, and no link waits for it. Events come in the
-// order in which they happened.
+// requests at once. No lock is held then, and no link waits for it, unless it was
+// registered as [Inline]. Events come in the order in which they happened.
+//
+// # How a link is established
+//
+//  1. Connect resolves the name and dials each address (connect.go, internal/dial). On the
+//     other side, internal/gate accepts the connection.
+//  2. internal/auth does TLS and the proofs, and returns a session.
+//  3. The dialler, and then the acceptor, approve the other's hello (admit.go). The side with
+//     the smaller instance refuses all handshakes of a pair but one.
+//  4. The acceptor, and after its welcome the dialler, admit the session: it becomes a link
+//     (internal/link) in the table of peers (internal/peers), with a goroutine that reads it.
+//  5. internal/view tells the other peers. Whatever ends the link calls drop (links.go).
+//
+// # How a message reaches its handler
+//
+//  1. Send finds the peer (messages.go) and gives the message to its link.
+//  2. The link queues it in internal/outbox, which writes it. internal/bulk splits a large one.
+//  3. The reader of the other side's link decodes it (internal/wire).
+//  4. internal/inbox calls the handler, or queues the message while that is busy.
+//
+// None of the internal packages knows the Mesh. SPEC.md describes the protocol.
 package mesh

@@ -5,47 +5,55 @@ import (
 	"fmt"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // What the mesh's methods return, mostly inside of a [NodeError].
 var (
-	// ErrClosed says that the mesh was closed.
+	// ErrClosed means that the mesh was closed.
 	ErrClosed = errors.New("mesh: closed")
-	// ErrNoNode says that no link with that node is up.
+	// ErrNoNode means that no link with that node is up.
 	ErrNoNode = errors.New("mesh: no link with that node")
-	// ErrDown says that the link went down before the call was done. A request
+	// ErrDown means that the link went down before the call was done. A request
 	// may have been handled or not.
 	ErrDown = errors.New("mesh: the link went down")
-	// ErrQueueFull says that Config.SendQueue was full until the call's context
+	// ErrStopping means that the node is stopping. The request wasn't sent, so it is safe
+	// to try another node.
+	ErrStopping = link.ErrStopping
+	// ErrQueueFull means that Config.SendQueue was full until the call's context
 	// was done.
-	ErrQueueFull = errors.New("mesh: the node's send queue is full")
-	// ErrOverloaded says that a node had no room for a request, or this one none
+	ErrQueueFull = outbox.ErrFull
+	// ErrOverloaded means that a node had no room for a request, or this one none
 	// for the reply: Config.MaxRequests, ReceiveQueue or ReceiveLarge was reached.
 	ErrOverloaded = errors.New("mesh: the node is overloaded")
-	// ErrNoHandler says that the node has no responder for a request's subject.
+	// ErrNoHandler means that the node has no responder for a request's subject.
 	ErrNoHandler = errors.New("mesh: the node has no responder for that subject")
-	// ErrPanicked says that the responder panicked, which its node has logged.
+	// ErrPanicked means that the responder panicked, which its node has logged.
 	ErrPanicked = errors.New("mesh: the responder panicked")
-	// ErrTooLarge says that a message, a request or a reply is larger than
+	// ErrTooLarge means that a message, a request or a reply is larger than
 	// Config.MaxMessage: of this node, or, of requests and replies, of the other.
 	ErrTooLarge = errors.New("mesh: message too large")
-	// ErrSubject says that a subject is empty or too long.
+	// ErrSubject means that a subject is empty or too long.
 	ErrSubject = errors.New("mesh: bad subject")
-	// ErrProof says that the two nodes have no secret in common, or that one
+	// ErrProof means that the two nodes have no secret in common, or that one
 	// of them isn't a node at all.
-	ErrProof = errors.New("mesh: the proofs of the secret don't match; both nodes need the same one")
-	// ErrProtocol says that the other end doesn't speak this protocol.
-	ErrProtocol = errors.New("mesh: the other end doesn't speak this protocol")
-	// ErrHandshakeTime says that a handshake took longer than
+	ErrProof = auth.ErrProof
+	// ErrProtocol means that the other end doesn't speak this protocol.
+	ErrProtocol = wire.ErrProtocol
+	// ErrHandshakeTime means that a handshake took longer than
 	// Config.HandshakeTimeout.
 	ErrHandshakeTime = errors.New("mesh: the handshake took too long")
-	// ErrHungUp says that the other end ended the connection during the handshake,
+	// ErrHungUp means that the other end ended the connection during the handshake,
 	// as one does that has as many under way as its Config.MaxHandshakes allows,
 	// or that is no node.
 	ErrHungUp = errors.New("mesh: the other end hung up during the handshake; it may be busy, no node, or Insecure alone")
-	// ErrServiceTaken says that somebody listens for the service already.
-	ErrServiceTaken = errors.New("mesh: the service is listened for already")
-	// ErrHandlerBusy says that Close didn't wait any longer for a handler, or for
+	// ErrServiceTaken means that somebody listens for the service already.
+	ErrServiceTaken = stream.ErrTaken
+	// ErrHandlerBusy means that Close didn't wait any longer for a handler, or for
 	// one of Config's funcs.
 	ErrHandlerBusy = errors.New("mesh: a handler has not returned")
 )
@@ -138,9 +146,34 @@ func (e *RefusedError) Is(target error) bool {
 		e.Code == CodeSelf && target == transport.ErrSelf
 }
 
+func (e *RefusedError) wire() *wire.Refusal {
+	return &wire.Refusal{Code: uint16(e.Code), Reason: e.Reason}
+}
+
+// refuse makes this node's refusal.
+func refuse(c Code, format string, args ...any) *RefusedError {
+	return &RefusedError{Code: c, Reason: fmt.Sprintf(format, args...)}
+}
+
+// codeOf returns CodeNone unless err is a refusal.
+func codeOf(err error) Code {
+	if refusal, ok := errors.AsType[*RefusedError](err); ok {
+		return refusal.Code
+	}
+	return CodeNone
+}
+
+// nodeError returns nil if err is nil.
+func nodeError(op string, n transport.Node, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &NodeError{Op: op, Node: n, Err: err}
+}
+
 func checkSubject(subject string) error {
-	if subject == "" || len(subject) > maxSubject {
-		return fmt.Errorf("%w: %q has %d bytes; want 1 to %d", ErrSubject, subject, len(subject), maxSubject)
+	if subject == "" || len(subject) > wire.MaxSubject {
+		return fmt.Errorf("%w: %q has %d bytes; want 1 to %d", ErrSubject, subject, len(subject), wire.MaxSubject)
 	}
 	return nil
 }

@@ -1,8 +1,6 @@
 package mesh
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
@@ -68,7 +66,7 @@ type (
 	PeerUp struct{ Peer Peer }
 	// PeerChanged reports that a peer has called SetMeta.
 	PeerChanged struct{ Peer Peer }
-	// PeerDown reports that they can't any more.
+	// PeerDown reports that the link with a peer has ended.
 	PeerDown struct {
 		Peer   Peer
 		Reason Reason
@@ -97,24 +95,3 @@ func (PeerDown) event()    {}
 func (Diverged) event()    {}
 func (Converged) event()   {}
 func (Lagged) event()      {}
-
-// snapshotEvent is called by the hub, whose lock guards told and toldDiverged.
-func (m *Mesh) snapshotEvent() Event {
-	peers := make([]Peer, 0, len(m.told))
-	for _, p := range m.told {
-		peers = append(peers, p)
-	}
-	slices.SortFunc(peers, comparePeers)
-	return Snapshot{Peers: peers, Diverged: m.toldDiverged}
-}
-
-func comparePeers(a, b Peer) int { return cmp.Compare(a.Node, b.Node) }
-
-// announce publishes that a peer is up or has changed. The caller holds mu, which
-// keeps the events in order; nothing here waits.
-func (m *Mesh) announce(e Event, p Peer) { m.events.Publish(func() { m.told[p.Instance] = p }, e) }
-
-// announceDown publishes that a peer is down. The caller holds mu.
-func (m *Mesh) announceDown(p Peer, why Reason) {
-	m.events.Publish(func() { delete(m.told, p.Instance) }, PeerDown{Peer: p, Reason: why})
-}

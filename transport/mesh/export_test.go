@@ -38,16 +38,12 @@ func Crash(m *Mesh) { crash(m) }
 // Rounds is how often a test is to repeat what it does at random, if n times are thorough.
 func Rounds(n int) int { return rounds(n) }
 
-// Many is n at night, and less by day or where the race detector makes nodes dear.
+// Many is n if CLUSTER_LARGE is set, as it is in CI. Otherwise it is less, to keep go test quick.
 func Many(n int) int {
-	switch {
-	case raceEnabled:
-		return min(n, crowd)
-	case os.Getenv("CLUSTER_NIGHTLY") == "":
-		return min(n, 50)
-	default:
+	if os.Getenv("CLUSTER_LARGE") != "" {
 		return n
 	}
+	return min(n, crowd)
 }
 
 // HostIP is the address of the i-th host.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/signal"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
 )
 
 // A fakeNet is a network of hosts in virtual time, for the bubbles of
@@ -62,9 +63,7 @@ func (f *fakeNet) listen(t testing.TB, i int, change func(*Config)) *Mesh {
 	}
 	cfg.Insecure = len(cfg.Secrets) == 0 && cfg.TLS == nil
 	m, err := listenOn(f.host(hostIP(i)), quiet(cfg))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() {
 		if err := m.Close(); err != nil {
 			t.Error(err)
@@ -105,12 +104,14 @@ func (r *roamer) move(ip netip.Addr) {
 // network is the network as the host sees it, when it listens on all addresses.
 func (r *roamer) network() network {
 	return network{
-		machine: func() *machine { return r.net.host(r.addr()).machine() },
+		machine: func() *address.Machine { return r.net.host(r.addr()).machine() },
 		listen: func(context.Context, string) (net.Listener, error) {
 			l, err := r.net.open(netip.AddrPortFrom(r.addr(), Port).String())
 			return everywhere{l}, err
 		},
-		dial: func(ctx context.Context, addr string) (net.Conn, error) { return r.net.connect(ctx, r.addr(), addr) },
+		dial: func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
+			return r.net.connect(ctx, r.addr(), addr)
+		},
 	}
 }
 
@@ -122,11 +123,11 @@ func (everywhere) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv6zero, Port: 
 // host is the network as one host sees it.
 func (f *fakeNet) host(ip netip.Addr) network {
 	return network{
-		machine: func() *machine {
-			return &machine{interfaces: []networkInterface{{"eth0", []netip.Addr{ip}}}, route: func(netip.Addr) netip.Addr { return ip }}
+		machine: func() *address.Machine {
+			return &address.Machine{Interfaces: []address.Interface{{Name: "eth0", Addrs: []netip.Addr{ip}}}, Route: func(netip.Addr) netip.Addr { return ip }}
 		},
 		listen: func(_ context.Context, addr string) (net.Listener, error) { return f.open(addr) },
-		dial:   func(ctx context.Context, addr string) (net.Conn, error) { return f.connect(ctx, ip, addr) },
+		dial:   func(ctx context.Context, addr string, _ bool) (net.Conn, error) { return f.connect(ctx, ip, addr) },
 	}
 }
 
@@ -215,7 +216,7 @@ func (f *fakeNet) split(groups ...[]*Mesh) {
 		for _, other := range groups[i+1:] {
 			for _, a := range g {
 				for _, b := range other {
-					f.cut[fakePair(a.listen.Addr(), b.listen.Addr())] = true
+					f.cut[fakePair(a.address.Listen.Addr(), b.address.Listen.Addr())] = true
 				}
 			}
 		}
@@ -327,15 +328,6 @@ func (c *fakeConn) SetDeadline(t time.Time) error {
 		time.AfterFunc(wait, c.end)
 	}
 	return c.Conn.SetDeadline(t)
-}
-
-func (c *fakeConn) closed() bool {
-	select {
-	case <-c.done:
-		return true
-	default:
-		return false
-	}
 }
 
 func (c *fakeConn) end() { c.once.Do(func() { close(c.done) }) }

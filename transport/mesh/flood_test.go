@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // TestFlood: a thousand connections that say nothing, a thousand that say
@@ -128,23 +131,19 @@ func sayMutated(m *Mesh, raw net.Conn, inside bool) {
 	if !inside {
 		say = &flipper{Conn: raw, at: mathrand.IntN(2000)}
 	}
-	conn := tls.Client(say, m.tls)
+	conn := tls.Client(say, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{auth.ALPN}})
 	if conn.HandshakeContext(context.Background()) != nil {
-		return
-	}
-	ekm, err := exportKey(conn.ConnectionState(), kindLink)
-	if err != nil {
 		return
 	}
 	frames := net.Conn(conn)
 	if inside {
 		frames = &flipper{Conn: conn, at: mathrand.IntN(200)}
 	}
-	_ = writeFrame(frames, frameProof, []byte{byte(kindLink)}, proof(m.prover.Load().keys[0], 'D', kindLink, ekm, nil))
-	if t, _, err := readFrame(conn, proofSize+maxHello); err != nil || t != frameAnswer {
+	_ = writeFrame(frames, wire.TypeProof, []byte{byte(auth.Link)}, proofFor(conn, testSecret, "D", nil))
+	if t, _, err := wire.Read(conn, wire.ProofSize+wire.MaxHello); err != nil || t != wire.TypeAnswer {
 		return
 	}
-	_ = writeFrame(frames, frameHello, m.self.Load().encode())
+	_ = writeFrame(frames, wire.TypeHello, m.self.Load().Encode())
 	_ = conn.CloseWrite()
 	_, _ = io.Copy(io.Discard, conn)
 }

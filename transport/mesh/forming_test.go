@@ -198,7 +198,7 @@ func (s saying) Run(ctx context.Context, d cluster.Discovery) error {
 func TestAPairThatCantMeet(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, n := mesh.NewFakeNet(), mesh.Many(30)
+		net, n := mesh.NewFakeNet(), mesh.Many(100)
 		net.Cut(1, 2)
 		defer net.Heal()
 		all := superviseAll(t, net, n, string(node(0)))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 
 // TestSlowHandler: while a handler sleeps for a minute and its messages fill the
@@ -46,9 +47,7 @@ func TestSlowHandler(t *testing.T) {
 		longest, answered := time.Duration(0), 0
 		for ; load.Err() == nil; answered++ {
 			began := time.Now()
-			if err := a.Send(t.Context(), b.Self(), "quick", nil); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.Send(t.Context(), b.Self(), "quick", nil))
 			<-quick
 			longest = max(longest, time.Since(began))
 		}
@@ -61,12 +60,7 @@ func TestSlowHandler(t *testing.T) {
 		if answered < 100 || b.Stats().Dropped < 1000 {
 			t.Errorf("%d quick messages came and %d slow ones were dropped: no full load", answered, b.Stats().Dropped)
 		}
-		for _, ch := range events {
-			<-ch // the snapshot
-			for len(ch) > 0 {
-				t.Errorf("the link flapped: %+v", <-ch)
-			}
-		}
+		wantQuiet(t, events[:]...)
 	})
 }
 
@@ -86,9 +80,7 @@ func TestAPanicIsContained(t *testing.T) {
 	})
 	connect(t, a, b)
 	for range 2 {
-		if err := a.Send(t.Context(), b.Self(), "s", nil); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Send(t.Context(), b.Self(), "s", nil))
 	}
 	select {
 	case <-done:
@@ -118,9 +110,7 @@ func TestGoexitIsContained(t *testing.T) {
 	})
 	connect(t, a, b)
 	for _, data := range []string{"exit", "exit", "stay"} {
-		if err := a.Send(t.Context(), b.Self(), "s", []byte(data)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
 	}
 	for _, want := range []string{"exit", "exit", "stay"} {
 		select {
@@ -146,10 +136,8 @@ func TestNoNode(t *testing.T) {
 	a, left, lost := listen(t, nil), listen(t, nil), listen(t, nil)
 	connect(t, a, left)
 	connect(t, a, lost)
-	if err := left.Close(); err != nil {
-		t.Fatal(err)
-	}
-	_ = lost.listener.Close()
+	must(t, left.Close())
+	_ = lost.gate.Close()
 	until(t, a, "both are down", func() bool {
 		breakLinks(lost)
 		return len(a.Peers()) == 0
@@ -189,15 +177,13 @@ func TestOrderAcrossDisconnect(t *testing.T) {
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
-			if err := a.Send(t.Context(), b.Self(), "s", []byte(data)); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
 			synctest.Wait()
 		}
 		send("1")
 		send("2")
 		_ = b.Disconnect(t.Context(), a.Self())
-		time.Sleep(2 * partTimeout)
+		time.Sleep(2 * link.CloseTime)
 		connect(t, b, a)
 		send("3")
 		close(calls.hold)
@@ -270,9 +256,7 @@ func TestOrderAfterSilence(t *testing.T) {
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
-			if err := a.Send(t.Context(), b.Self(), "s", []byte(data)); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
 		}
 		events := b.Events(t.Context())
 		net.split([]*Mesh{a}, []*Mesh{b})
@@ -282,10 +266,10 @@ func TestOrderAfterSilence(t *testing.T) {
 			t.Fatalf("down: %s", down.Reason)
 		}
 		net.heal()
-		time.Sleep(partTimeout / 2)
+		time.Sleep(link.CloseTime / 2)
 		connect(t, a, b)
 		send("3")
-		time.Sleep(2 * partTimeout)
+		time.Sleep(2 * link.CloseTime)
 		close(calls.hold)
 		synctest.Wait()
 		if got, most := calls.sofar(); most != 1 || !slices.Equal(got, []string{"3"}) {

@@ -2,20 +2,27 @@ package mesh
 
 import (
 	"context"
+	"crypto/hkdf"
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/tls"
+	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // insecurely leaves out what costs CPU and doesn't matter to the test.
 func insecurely(c *Config) { c.Secrets, c.Insecure = nil, true }
 
 func secretly(c *Config) { c.Secrets = []string{testSecret} }
-
-func instance(i int) instanceID { return instanceID{byte(i >> 16), byte(i >> 8), byte(i), 1} }
 
 // listenAll starts n meshes, each on a host of its own.
 func (f *fakeNet) listenAll(t *testing.T, n int, change func(*Config)) []*Mesh {
@@ -64,48 +71,83 @@ func keepLinked(t *testing.T, meshes []*Mesh) {
 	}
 }
 
-// dialAt makes a link with whoever is at an address, unless there is one.
-func dialAt(ctx context.Context, m *Mesh, addr string) error {
-	_, err := m.dial(ctx, target{name: transport.Node(addr), addr: addr})
-	if isDuplicate(err) {
-		return nil
-	}
-	return err
-}
-
 // alias gives a host a second address, which it doesn't advertise. So whoever dials that
 // finds out only in the handshake whom it has reached.
 func (f *fakeNet) alias(m *Mesh, i int) (addr string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	at := netip.AddrPortFrom(hostIP(i), Port)
-	f.listeners[at] = f.listeners[m.listen]
+	f.listeners[at] = f.listeners[m.address.Listen]
 	return at.String()
-}
-
-// linked reports whether a peer is up.
-func (m *Mesh) linked(id instanceID) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.peers[id] != nil
 }
 
 // standsFor returns the peers that go by n.
 func standsFor(m *Mesh, n transport.Node) (nodes []transport.Node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, p := range m.find(canonical(n)) {
-		nodes = append(nodes, p.hello.node)
+	for _, p := range m.peers.Find(peers.Canonical(n)) {
+		nodes = append(nodes, p.Node)
 	}
 	slices.Sort(nodes)
 	return nodes
 }
 
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (m *Mesh) id() wire.Instance { return m.self.Load().Instance }
+
+func (m *Mesh) linked(id wire.Instance) bool { return m.peer(id) != nil }
+
+// held is how much of Config.ReceiveLarge is in use.
+func (m *Mesh) held() int64 { return m.links.Inbox.Budget.Used.Load() }
+
+// dialAt dials an address once. A link that exists already is no error.
+func dialAt(ctx context.Context, m *Mesh, addr string) error {
+	_, err := m.dialLink(ctx, dial.Target{Name: transport.Node(addr), Addr: addr})
+	if codeOf(err) == CodeDuplicate || errors.Is(err, errLinked) {
+		return nil
+	}
+	return err
+}
+
 // impersonate has a mesh say that it is another instance.
-func impersonate(m *Mesh, id instanceID) {
+func impersonate(m *Mesh, id wire.Instance) {
 	h := *m.self.Load()
-	m.digest.toggle(h.instance, h.node)
-	h.instance, m.self.instance = id, id
-	m.digest.toggle(h.instance, h.node)
+	h.Instance = id
 	m.self.Store(&h)
 }
+
+func writeFrame(conn net.Conn, t wire.Type, payload ...[]byte) error {
+	_, err := conn.Write(wire.Append(nil, t, slices.Concat(payload...)))
+	return err
+}
+
+// proofFor computes a proof as SPEC.md describes it.
+func proofFor(conn *tls.Conn, secret, label string, answered []byte) []byte {
+	state := conn.ConnectionState()
+	ekm, _ := state.ExportKeyingMaterial("EXPORTER-cluster-mesh-v1", []byte("L"), 32)
+	key, _ := hkdf.Key(sha256.New, []byte(secret), nil, "cluster mesh proof v1", 32)
+	mac := hmac.New(sha256.New, key)
+	mac.Write(slices.Concat([]byte(label+"L"), ekm, answered))
+	return mac.Sum(nil)
+}
+
+// wantQuiet fails if there are events besides the snapshot.
+func wantQuiet(t *testing.T, all ...<-chan Event) {
+	t.Helper()
+	for _, events := range all {
+		for len(events) > 0 {
+			e := <-events
+			if _, ok := e.(Snapshot); !ok {
+				t.Errorf("a link has flapped: %+v", e)
+			}
+		}
+	}
+}
+
+func echo(_ context.Context, m Message) ([]byte, error) { return m.Data, nil }

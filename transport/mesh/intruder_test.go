@@ -2,8 +2,8 @@ package mesh
 
 import (
 	"context"
-	"crypto/tls"
-	"fmt"
+	"crypto/rand"
+	"errors"
 	"net"
 	"strings"
 	"sync"
@@ -13,13 +13,16 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // An intruder is a member that keeps to no rule: it speaks the frames by hand.
 type intruder struct {
 	t    *testing.T
 	mesh *Mesh // whose secret and TLS it has
-	hello
+	wire.Hello
 }
 
 // newIntruder has a greater instance than anybody, so that the other side
@@ -27,11 +30,11 @@ type intruder struct {
 func newIntruder(t *testing.T) *intruder {
 	t.Helper()
 	m := listen(t, nil)
-	i := &intruder{t: t, mesh: m, hello: *m.self.Load()}
-	for b := range i.instance {
-		i.instance[b] = 0xff
+	i := &intruder{t: t, mesh: m, Hello: *m.self.Load()}
+	for b := range i.Instance {
+		i.Instance[b] = 0xff
 	}
-	i.node, i.addrs = "127.0.0.1:1", []string{"127.0.0.1:1"}
+	i.Node, i.Addrs = "127.0.0.1:1", []string{"127.0.0.1:1"}
 	return i
 }
 
@@ -39,19 +42,13 @@ func newIntruder(t *testing.T) *intruder {
 func (i *intruder) prove(m *Mesh) (net.Conn, error) {
 	i.t.Helper()
 	raw, err := net.Dial("tcp", m.Addr().String())
-	if err != nil {
-		i.t.Fatal(err)
-	}
+	must(i.t, err)
 	i.t.Cleanup(func() { _ = raw.Close() })
-	s, err := i.mesh.secure(i.t.Context(), raw, i.mesh.tls, tls.Client)
-	if err == nil {
-		err = i.mesh.is(s, kindLink)
-	}
+	s, err := i.mesh.auth.Client(i.t.Context(), sock.New(i.t.Context(), raw), auth.Link, "", i.mesh.auth.Keys()[0])
 	if err != nil {
 		return nil, err
 	}
-	_, err = i.mesh.prove(s, i.mesh.prover.Load().keys[0])
-	return s.conn, err
+	return s.Conn, nil
 }
 
 // link makes a link.
@@ -61,10 +58,10 @@ func (i *intruder) link(m *Mesh) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := writeFrame(conn, frameHello, i.encode()); err != nil {
+	if err := writeFrame(conn, wire.TypeHello, i.Encode()); err != nil {
 		return nil, err
 	}
-	_, _, err = readFrame(conn, maxRefuse)
+	_, _, err = wire.Read(conn, wire.MaxText)
 	return conn, err
 }
 
@@ -76,9 +73,7 @@ func TestProvedHandshakesAreBounded(t *testing.T) {
 	for range 4 * limit {
 		_, _ = i.prove(m) // it may be turned out already
 	}
-	m.strangers.mu.Lock()
-	defer m.strangers.mu.Unlock()
-	if n := len(m.strangers.all); n > limit {
+	if n := m.gate.Pending(); n > limit {
 		t.Errorf("%d handshakes are open, MaxHandshakes is %d", n, limit)
 	}
 }
@@ -92,30 +87,16 @@ func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	})
 	i := newIntruder(t)
 	conn, err := i.link(m)
-	if err != nil {
-		t.Fatal(err)
-	}
-	say := func() error { return writeFrame(conn, frameMessage, []byte{1}, []byte("s"), []byte("data")) }
-	for handled.Load() == 0 {
-		if err := say(); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := m.Disconnect(t.Context(), i.node); err != nil {
-		t.Fatal(err)
-	}
-	idle := func() {
-		if err := m.waitForHandlers(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-	}
-	idle()
-	before := handled.Load()
+	must(t, err)
+	say := func() error { return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) }
+	must(t, say())
+	eventually(t, "it is handled", func() bool { return handled.Load() == 1 })
+	must(t, m.Disconnect(t.Context(), i.Node))
 	for say() == nil { // until the connection is closed
+		time.Sleep(time.Millisecond)
 	}
-	idle()
-	if n := handled.Load() - before; n > 0 {
-		t.Errorf("%d messages are handled after Disconnect", n)
+	if handled.Load() != 1 || m.Stats().Dropped == 0 {
+		t.Errorf("%d messages are handled, and %d counted as dropped", handled.Load(), m.Stats().Dropped)
 	}
 }
 
@@ -128,13 +109,11 @@ func TestMaxPeersHoldsInACrowd(t *testing.T) {
 	checked.Add(crowd)
 	for n := range crowd {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		h := *m.self.Load()
-		h.instance = instanceID{byte(n + 1)}
-		h.node = transport.Node(l.Addr().String())
-		h.addrs = []string{string(h.node)}
+		h.Instance = wire.Instance{byte(n + 1)}
+		h.Node = transport.Node(l.Addr().String())
+		h.Addrs = []string{string(h.Node)}
 		done.Go(func() {
 			c, err := l.Accept()
 			if err != nil {
@@ -143,41 +122,27 @@ func TestMaxPeersHoldsInACrowd(t *testing.T) {
 				return
 			}
 			defer c.Close()
-			_, _, _ = readFrame(c, 1+proofSize)
-			_ = writeFrame(c, frameAnswer, make([]byte, proofSize), h.encode())
-			_, _, _ = readFrame(c, maxHello)
+			_, _, _ = wire.Read(c, 1+wire.ProofSize)
+			_ = writeFrame(c, wire.TypeAnswer, make([]byte, wire.ProofSize), h.Encode())
+			_, _, _ = wire.Read(c, wire.MaxHello)
 			checked.Done()
 			checked.Wait()
-			_ = writeFrame(c, frameWelcome)
-			_, _, _ = readFrame(c, maxHello) // until it is begun or closed
+			_ = writeFrame(c, wire.TypeWelcome)
+			_, _, _ = wire.Read(c, wire.MaxHello) // until it is begun or closed
 		})
 		done.Go(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
-			_ = dialAt(ctx, m, string(h.node))
+			_ = dialAt(ctx, m, string(h.Node))
 			_ = l.Close()
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			if n := len(m.peers); n > 1 {
+			if n := len(m.peers.ByID); n > 1 {
 				t.Errorf("%d peers with MaxPeers 1", n)
 			}
 		})
 	}
 	done.Wait()
-}
-
-// TestWhoReadsNothingIsGivenUp: what is told of others waits within bounds.
-func TestWhoReadsNothingIsGivenUp(t *testing.T) {
-	o := outbox{limit: 1000, buffers: &writeBuffers{}, write: func([]byte) { select {} }, shut: func() {}, start: func(func()) {}}
-	frames := 0
-	for o.order(framePeers, make([]byte, 1000)) {
-		if frames++; frames > 2*maxOrdered/1000 {
-			t.Fatal("the queue has no bound")
-		}
-	}
-	if frames < maxOrdered/1000/2 {
-		t.Errorf("the bound is reached after %d KB", frames)
-	}
 }
 
 // TestAConflictTakesItsTime: who has no time to wait for the holder's answer
@@ -199,46 +164,16 @@ func TestAConflictTakesItsTime(t *testing.T) {
 					t.Error("the newcomer is linked")
 				}
 				time.Sleep(time.Second)
-				for <-events; len(events) > 0; {
-					t.Errorf("the holder flaps: %+v", <-events)
-				}
+				wantQuiet(t, events)
 			})
 		})
 	}
 }
 
-// TestDisconnectDuringAHandshake: one that began before doesn't bring the node
-// back, whether it was linked at that moment or not.
-func TestDisconnectDuringAHandshake(t *testing.T) {
-	for _, linked := range []bool{true, false} {
-		m, i := listen(t, nil), newIntruder(t)
-		if linked {
-			if _, err := i.link(m); err != nil {
-				t.Fatal(err)
-			}
-		}
-		l := m.newLink(&session{conn: deadConn(t), key: m.prover.Load().keys[0]}, target{})
-		if err := m.Disconnect(t.Context(), i.node); err != nil {
-			t.Fatal(err)
-		}
-		if err := m.admit(l, &i.hello, nil); !refusedWith(CodeUnwanted)(err) {
-			t.Errorf("admitted, linked %v: %v, want code %s", linked, err, CodeUnwanted)
-		}
-	}
-}
-
-// deadConn is one end of a pipe that nobody uses.
-func deadConn(t *testing.T) net.Conn {
-	t.Helper()
-	a, b := net.Pipe()
-	t.Cleanup(func() { _, _ = a.Close(), b.Close() })
-	return a
-}
-
 // TestEvictionIsInTime: however long a heartbeat is.
 func TestEvictionIsInTime(t *testing.T) {
 	t.Parallel()
-	for _, heartbeat := range []time.Duration{defaultHeartbeat, 5 * time.Minute} {
+	for _, heartbeat := range []time.Duration{5 * time.Second, 5 * time.Minute} {
 		t.Run(heartbeat.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := newFakeNet()
@@ -252,9 +187,7 @@ func TestEvictionIsInTime(t *testing.T) {
 				connect(t, thief, a)
 				time.Sleep(1234 * time.Millisecond)
 				began := time.Now()
-				if err := a.SetSecrets([]string{nextSecret}); err != nil {
-					t.Fatal(err)
-				}
+				must(t, a.SetSecrets([]string{nextSecret}))
 				for time.Since(began) < time.Minute {
 					_ = thief.Send(t.Context(), a.Self(), "s", nil)
 					time.Sleep(10 * time.Millisecond)
@@ -264,22 +197,6 @@ func TestEvictionIsInTime(t *testing.T) {
 				}
 			})
 		})
-	}
-}
-
-// TestOneKindOfLogHidesNoOther: though it is caused by many addresses.
-func TestOneKindOfLogHidesNoOther(t *testing.T) {
-	t.Parallel()
-	var r repeater
-	now := time.Now()
-	for i := range 10_000 {
-		r.due("proof", fmt.Sprint("place ", i), now)
-	}
-	if _, ok := r.due("claims", "another", now); !ok {
-		t.Error("it is hidden")
-	}
-	if n := len(r.seen["proof"]); n > 2*repeatKinds {
-		t.Errorf("%d lines are remembered", n)
 	}
 }
 
@@ -309,4 +226,47 @@ func TestANameIsVerifiedWhoeverDialled(t *testing.T) {
 	if got := standsFor(a, name("web")); len(got) > 0 {
 		t.Errorf("it goes by a name that isn't its own: %v", got)
 	}
+}
+
+// TestDisconnectDuringAHandshake: a handshake that both sides have approved doesn't bring the node back.
+func TestDisconnectDuringAHandshake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		a.dialer.Connect = network{dial: a.dialer.Connect}.overheard(func(frame []byte) {
+			if wire.Type(frame[0]) == wire.TypeHello {
+				must(t, a.Disconnect(t.Context(), b.Self()))
+			}
+		}).dial
+		err := a.Connect(t.Context(), b.Self())
+		if synctest.Wait(); !errors.Is(err, transport.ErrUnwanted) || peerCount(a)+peerCount(b) > 0 {
+			t.Errorf("%v, with %d and %d peers", err, peerCount(a), peerCount(b))
+		}
+	})
+}
+
+// FuzzLink: whatever a peer sends, the mesh survives, and nothing of the link is left.
+func FuzzLink(f *testing.F) {
+	for kind := range wire.Type(30) {
+		for _, payload := range []string{"", "\x01sabcdef", "12345678\x01s0123456789", strings.Repeat("\x00", 32)} {
+			f.Add(wire.Append(nil, kind, []byte(payload)))
+		}
+	}
+	large := wire.Append(nil, wire.TypeLarge, wire.Large{Type: wire.TypeMessage, Length: 70_000}.Encode())
+	f.Add(wire.Append(large, wire.TypePart, []byte("\x00\x00\x00\x00\x01sdata")))
+	net := newFakeNet()
+	m := net.listen(f, 1, func(c *Config) { c.Responders = map[string]Responder{"s": echo} })
+	hello := wire.Hello{Min: 1, Max: 1, Node: nodeAt(2)}
+	f.Fuzz(func(t *testing.T, frames []byte) {
+		conn, err := net.connect(t.Context(), hostIP(2), m.Self().Addr())
+		must(t, err)
+		s, err := m.auth.Client(t.Context(), sock.New(t.Context(), conn), auth.Link, "", nil)
+		must(t, err)
+		rand.Read(hello.Instance[:])
+		must(t, s.SendHello(&hello))
+		_, _ = conn.Write(frames)
+		_ = conn.Close()
+		until(t, m, "the link is gone", func() bool { return peerCount(m) == 0 })
+		eventually(t, "its memory is free", func() bool { return m.held() == 0 })
+	})
 }

@@ -1,113 +1,18 @@
 package mesh
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	mathrand "math/rand/v2"
-	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
-
-// frameNames tells what frames there are in b: of a part, whose it is.
-func frameNames(t *testing.T, b []byte) (names []string) {
-	t.Helper()
-	r := bytes.NewReader(b)
-	for r.Len() > 0 {
-		kind, payload, err := readFrame(r, maxWhole)
-		if err != nil {
-			t.Fatal(err)
-		}
-		switch kind {
-		case framePing:
-			names = append(names, "ping")
-		case frameMessage:
-			_, data, _ := decodeMessage(payload)
-			names = append(names, string(data))
-		case frameLarge:
-			names = append(names, fmt.Sprint("large ", binary.BigEndian.Uint32(payload)))
-		case framePart:
-			names = append(names, fmt.Sprintf("part %d of %d", binary.BigEndian.Uint32(payload), len(payload)-partHead))
-		case frameClose:
-			names = append(names, "close")
-		default:
-			t.Fatalf("type %d", kind)
-		}
-	}
-	return names
-}
-
-// TestOutboxTakesTurns: control frames go first, then messages and parts in
-// turn, a part of each subject; those of one subject one after the other; the
-// last frame at the very end.
-func TestOutboxTakesTurns(t *testing.T) {
-	const size = 70_000 // two whole parts and one of 4,467 bytes, with what stands before the data
-	o := outbox{limit: 1 << 20, buffers: &writeBuffers{}, start: func(func()) {}}
-	begin := func(subject string) *transfer {
-		tr, err := o.begin(&outgoing{t: frameMessage, subject: subject, data: make([]byte, size)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return tr
-	}
-	small := func(data string) {
-		if _, err := o.send(&outgoing{t: frameMessage, subject: "a", data: []byte(data)}, false); err != nil {
-			t.Fatal(err)
-		}
-	}
-	first, second, other := begin("a"), begin("a"), begin("b")
-	small("one")
-	small("two")
-	var got []string
-	for i := range 20 {
-		switch i {
-		case 2:
-			o.urge(framePing, make([]byte, pingSize))
-			small("three")
-		case 5:
-			if !o.giveUp(second) || o.giveUp(second) {
-				t.Error("the second can be given up once")
-			}
-			o.close(CodeLeft, "")
-		}
-		b, next := o.next()
-		if next == nextDone || next == nextShut {
-			break
-		}
-		got = append(got, strings.Join(frameNames(t, b), ", "))
-	}
-	rest := len("\x01a") + size - 2*partSize
-	want := []string{
-		"one, two",
-		"large 1, part 1 of 32736",
-		"ping, three", // few messages go with it
-		"large 3, part 3 of 32736",
-		"part 1 of 32736",
-		"part 3 of 32736",
-		fmt.Sprintf("part 1 of %d", rest),
-		fmt.Sprintf("part 3 of %d", rest),
-		"close",
-	}
-	// The second is given up before it has begun, so nothing is said of it.
-	if !slices.Equal(got, want) {
-		t.Errorf("it writes %q, want %q", got, want)
-	}
-	for i, tr := range []*transfer{first, other} {
-		if err := <-tr.done; err != nil {
-			t.Errorf("transfer %d: %v", i, err)
-		}
-	}
-}
 
 // TestLargeAndSmallStayInOrder: messages of one subject, of which each may be
 // large or small.
@@ -141,9 +46,7 @@ func TestLargeAndSmallStayInOrder(t *testing.T) {
 		}
 		data := make([]byte, 8+sizes[i%uint64(len(sizes))])
 		binary.BigEndian.PutUint64(data, i)
-		if err := a.Send(ctx, b.Self(), "n", data); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Send(ctx, b.Self(), "n", data))
 	}
 	for range cap(window) {
 		select {
@@ -156,9 +59,7 @@ func TestLargeAndSmallStayInOrder(t *testing.T) {
 	for f := range failed {
 		t.Error(f)
 	}
-	if n := b.large.Used(); n != 0 {
-		t.Errorf("%d bytes of the budget are still held", n)
-	}
+	eventually(t, "the budget is free", func() bool { return b.held() == 0 })
 }
 
 // TestASmallOneOvertakes: on a line that takes seconds for a large message, a
@@ -176,7 +77,7 @@ func TestASmallOneOvertakes(t *testing.T) {
 				"large": func(context.Context, Message) { large <- time.Now() },
 				"small": func(context.Context, Message) { small <- time.Now() },
 			}
-			c.Responders = map[string]Responder{"echo": func(_ context.Context, m Message) ([]byte, error) { return m.Data, nil }}
+			c.Responders = map[string]Responder{"echo": echo}
 		})
 		connect(t, a, b)
 		events := a.Events(t.Context())
@@ -187,9 +88,7 @@ func TestASmallOneOvertakes(t *testing.T) {
 		for range 5 {
 			time.Sleep(time.Second)
 			at := time.Now()
-			if err := a.Send(t.Context(), b.Self(), "small", nil); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.Send(t.Context(), b.Self(), "small", nil))
 			if took := (<-small).Sub(at); took > 100*time.Millisecond {
 				t.Errorf("a small message takes %s", took)
 			}
@@ -204,9 +103,7 @@ func TestASmallOneOvertakes(t *testing.T) {
 		if err := <-sent; err != nil {
 			t.Error(err)
 		}
-		for len(events) > 0 {
-			t.Errorf("the link flapped: %+v", <-events)
-		}
+		wantQuiet(t, events)
 	})
 }
 
@@ -228,7 +125,7 @@ func TestALargeOneIsGivenUp(t *testing.T) {
 		if err := a.Send(ctx, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, ErrQueueFull) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Send: %v, want ErrQueueFull and the context's cause", err)
 		}
-		if n := b.large.Used(); n < 8<<20 {
+		if n := b.held(); n < 8<<20 {
 			t.Errorf("the receiver holds %d bytes in the middle: the test is void", n)
 		}
 		again, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -236,14 +133,12 @@ func TestALargeOneIsGivenUp(t *testing.T) {
 		if _, err := a.Request(again, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, ErrQueueFull) {
 			t.Errorf("Request: %v, want ErrQueueFull", err)
 		}
-		if err := a.Send(t.Context(), b.Self(), "s", make([]byte, 100_000)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Send(t.Context(), b.Self(), "s", make([]byte, 100_000)))
 		if n := <-got; n != 100_000 {
 			t.Errorf("%d bytes come", n)
 		}
 		synctest.Wait()
-		if n := b.large.Used(); n != 0 {
+		if n := b.held(); n != 0 {
 			t.Errorf("%d bytes of the budget are still held", n)
 		}
 	})
@@ -264,9 +159,7 @@ func TestAGoodbyeOvertakesBulk(t *testing.T) {
 			go func() { sent <- a.Send(t.Context(), b.Self(), subject, make([]byte, 16<<20)) }()
 		}
 		time.Sleep(time.Second)
-		if err := a.Close(); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Close())
 		for range 2 {
 			if err := <-sent; !errors.Is(err, ErrClosed) {
 				t.Errorf("Send: %v, want ErrClosed", err)
@@ -290,7 +183,7 @@ func TestNoRoomForLargeOnes(t *testing.T) {
 		c.Handlers = map[string]Handler{"s": func(context.Context, Message) { got <- struct{}{} }}
 		c.Responders = map[string]Responder{
 			"hold": func(context.Context, Message) ([]byte, error) { got <- struct{}{}; <-release; return nil, nil },
-			"echo": func(_ context.Context, m Message) ([]byte, error) { return m.Data, nil },
+			"echo": echo,
 		}
 	})
 	peers := []*Mesh{listen(t, nil), listen(t, nil)}
@@ -307,18 +200,12 @@ func TestNoRoomForLargeOnes(t *testing.T) {
 	if _, err := peers[0].Request(t.Context(), b.Self(), "echo", make([]byte, size)); !errors.Is(err, ErrOverloaded) {
 		t.Errorf("a large request: %v, want ErrOverloaded", err)
 	}
-	if err := peers[1].Respond("large", func(context.Context, Message) ([]byte, error) { return make([]byte, size), nil }); err != nil {
-		t.Fatal(err)
-	}
+	must(t, peers[1].Respond("large", func(context.Context, Message) ([]byte, error) { return make([]byte, size), nil }))
 	if _, err := b.Request(t.Context(), peers[1].Self(), "large", nil); !errors.Is(err, ErrOverloaded) {
 		t.Errorf("a large reply: %v, want ErrOverloaded", err)
 	}
-	if err := peers[0].Send(t.Context(), b.Self(), "s", make([]byte, size)); err != nil {
-		t.Fatal(err)
-	}
-	if err := peers[0].Send(t.Context(), b.Self(), "nobody's", nil); err != nil {
-		t.Fatal(err)
-	}
+	must(t, peers[0].Send(t.Context(), b.Self(), "s", make([]byte, size)))
+	must(t, peers[0].Send(t.Context(), b.Self(), "nobody's", nil))
 	if reply, err := peers[0].Request(t.Context(), b.Self(), "echo", []byte("small")); err != nil || string(reply) != "small" {
 		t.Errorf("a small request, which comes after the message: %q, %v", reply, err)
 	}
@@ -342,13 +229,11 @@ func TestWhoBeginsAndDoesntFinish(t *testing.T) {
 	m, i := listen(t, nil), newIntruder(t)
 	events := m.Events(t.Context())
 	conn, err := i.link(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var frames []byte
 	for n := range uint32(10) { // of which four fill what may be open
-		frames = appendFrame(frames, frameLarge, encodeLarge(n, frameMessage, 10<<20))
-		frames = appendFrame(frames, framePart, binary.BigEndian.AppendUint32(nil, n), []byte("\x01sdata"))
+		frames = wire.Append(frames, wire.TypeLarge, wire.Large{Number: n, Type: wire.TypeMessage, Length: 10 << 20}.Encode())
+		frames = wire.Append(frames, wire.TypePart, append(binary.BigEndian.AppendUint32(nil, n), "\x01sdata"...))
 	}
 	if _, err := conn.Write(frames); err != nil {
 		t.Fatal(err)
@@ -356,225 +241,7 @@ func TestWhoBeginsAndDoesntFinish(t *testing.T) {
 	if down := nextDown(t, events); down.Reason != ReasonLost {
 		t.Errorf("down: %+v", down)
 	}
-	if n := m.large.Used(); n != 0 {
+	if n := m.held(); n != 0 {
 		t.Errorf("%d bytes of the budget are still held", n)
 	}
-}
-
-func TestArrivals(t *testing.T) {
-	const kib, size = 1 << 10, 100_000
-	const most = 12 << 20
-	type step struct {
-		number uint32
-		length int // of a large frame; a part of that many bytes if it is negative
-	}
-	part := func(number uint32, n int) step { return step{number, -n} }
-	tests := []struct {
-		name   string
-		steps  []step
-		budget int
-		broken bool // at the last step
-		done   int  // how many are complete, or refused
-		held   int
-	}{
-		{"whole", []step{{1, size}, part(1, 60_000), part(1, 40_000)}, size, false, 1, size},
-		{"two in turn", []step{{1, size}, {2, size}, part(1, 60_000), part(2, 60_000), part(1, 40_000), part(2, 40_000)}, 2 * size, false, 2, 2 * size},
-		{"no room", []step{{1, size}, part(1, 3), part(1, 20), part(1, 60_000), part(1, 39_977)}, size - 1, false, 1, 0},
-		{"a number again", []step{{1, size}, part(1, 60_000), part(1, 40_000), {1, size}}, size, false, 1, size},
-		{"given up", []step{{1, size}, part(1, 10), {1, 0}, {1, size}, part(1, 10)}, size, false, 0, size},
-		{"given up before the first part", []step{{1, size}, {1, 0}}, size, false, 0, 0},
-		{"too long for its kind", []step{{1, 17 << 20}}, size, true, 0, 0},
-		{"longer than is taken", []step{{1, 12<<20 + 1}, part(1, 3), part(1, 12<<20-2)}, 20 << 20, false, 1, 0},
-		{"too short", []step{{1, maxWhole}}, size, true, 0, 0},
-		{"open already", []step{{1, size}, {1, size}}, size, true, 0, size},
-		{"not open", []step{{1, size}, part(2, 10)}, size, true, 0, size},
-		{"longer than it said", []step{{1, maxWhole + 1}, part(1, 64*kib), part(1, kib), part(1, 2)}, size, true, 0, maxWhole + 1},
-		{"one more than may be open", []step{{1, 12 << 20}, {2, 12 << 20}, {3, 12 << 20}, {4, size}}, size, true, 0, 0},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			as := arrivals{budget: &inbox.Budget{Limit: tt.budget}}
-			done := 0
-			for i, s := range tt.steps {
-				var a *arrival
-				var err error
-				if s.length > 0 {
-					err = as.begin(encodeLarge(s.number, frameMessage, s.length), most)
-				} else {
-					b := append(binary.BigEndian.AppendUint32(nil, s.number), make([]byte, -s.length)...)
-					a, err = as.part(bytes.NewReader(b), len(b))
-				}
-				if a != nil {
-					done++
-				}
-				if broken := tt.broken && i == len(tt.steps)-1; broken != errors.Is(err, ErrProtocol) || !broken && err != nil {
-					t.Errorf("step %d: %v", i, err)
-				}
-			}
-			if held := as.budget.Used(); done != tt.done || held != tt.held {
-				t.Errorf("%d are done and %d bytes held, want %d and %d", done, held, tt.done, tt.held)
-			}
-			as.end()
-			if as.bytes != 0 || len(as.open) != 0 {
-				t.Errorf("%d bytes of %d are open after the end", as.bytes, len(as.open))
-			}
-		})
-	}
-}
-
-func FuzzDecodeRequest(f *testing.F) {
-	f.Add((&outgoing{t: frameRequest, id: 1, subject: "s", data: []byte("data")}).append(nil)[headerSize:])
-	f.Fuzz(func(t *testing.T, b []byte) {
-		id, subject, data, err := decodeRequest(b)
-		if err != nil {
-			if !errors.Is(err, ErrProtocol) {
-				t.Fatal(err)
-			}
-			return
-		}
-		l := outgoing{t: frameRequest, id: id, subject: string(subject), data: data}
-		if again := l.append(nil)[headerSize:]; !bytes.Equal(again, b) || l.size() != len(b) {
-			t.Fatalf("%x comes back as %x", b, again)
-		}
-	})
-}
-
-func FuzzDecodeReply(f *testing.F) {
-	f.Add((&outgoing{t: frameReply, id: 1, status: statusError, data: []byte("text")}).append(nil)[headerSize:])
-	f.Add((&outgoing{t: frameReply, id: 1, status: 99}).append(nil)[headerSize:])
-	f.Fuzz(func(t *testing.T, b []byte) {
-		id, s, data, err := decodeReply(b)
-		if err != nil {
-			if !errors.Is(err, ErrProtocol) {
-				t.Fatal(err)
-			}
-			return
-		}
-		l := outgoing{t: frameReply, id: id, status: s, data: data}
-		if again := l.append(nil)[headerSize:]; !bytes.Equal(again, b) || l.size() != len(b) {
-			t.Fatalf("%x comes back as %x", b, again)
-		}
-		if (s.err(data) == nil) != (s == statusOK) {
-			t.Fatalf("status %d is %v", s, s.err(data))
-		}
-	})
-}
-
-// FuzzArrivals: whatever comes as large and part frames, what is complete is what
-// the parts say, and what is held is what is open or complete.
-func FuzzArrivals(f *testing.F) {
-	tr := newTransfer(&outgoing{t: frameMessage, subject: "s", data: bytes.Repeat([]byte("0123456789"), 10_000)})
-	b := bulk{}
-	b.add("s", tr)
-	var whole []byte
-	for !b.empty() {
-		whole = b.next(whole)
-	}
-	f.Add(whole, 1<<20)
-	f.Add(slices.Concat(whole[:50_000], whole), 200_000)
-	f.Add(append(appendFrame(nil, frameLarge, encodeLarge(1, frameRequest, 70_000)), appendFrame(nil, framePart, []byte{0, 0, 0, 1})...), 0)
-	f.Fuzz(func(t *testing.T, b []byte, most int) {
-		as := arrivals{budget: &inbox.Budget{Limit: most}}
-		want := map[uint32][]byte{}
-		held := 0
-		r := bytes.NewReader(b)
-		for {
-			kind, payload, err := readFrame(r, maxWhole)
-			if err != nil {
-				break
-			}
-			if kind == frameLarge {
-				if as.begin(payload, maxMessageLimit+headMost) != nil {
-					break
-				}
-				want[binary.BigEndian.Uint32(payload)] = nil
-				continue
-			}
-			a, err := as.part(bytes.NewReader(payload), len(payload))
-			if err != nil {
-				if !errors.Is(err, ErrProtocol) && !errors.Is(err, io.ErrUnexpectedEOF) {
-					t.Fatal(err)
-				}
-				break
-			}
-			number := binary.BigEndian.Uint32(payload)
-			want[number] = append(want[number], payload[partHead:]...)
-			if a != nil && a.refused == statusOK {
-				if !bytes.Equal(a.payload, want[number]) || len(a.payload) != a.length {
-					t.Fatalf("%d bytes are put together as %d", len(want[number]), len(a.payload))
-				}
-				held += a.length
-			}
-		}
-		if as.bytes > maxOpen+maxMessageLimit+1<<10 {
-			t.Fatalf("%d bytes are open", as.bytes)
-		}
-		as.end()
-		if got := as.budget.Used(); got != held {
-			t.Fatalf("%d bytes are held, want %d", got, held)
-		}
-	})
-}
-
-// TestWhatIsGivenUpIsToldFirst: whatever is sent, given up and urged, the receiver
-// never counts more open bytes than the sender.
-func TestWhatIsGivenUpIsToldFirst(t *testing.T) {
-	t.Parallel()
-	data := make([]byte, 16<<20)
-	for seed := range rounds(10) {
-		r := mathrand.New(mathrand.NewPCG(uint64(seed), 1))
-		o := outbox{limit: 64 << 10, buffers: &writeBuffers{}, start: func(func()) {}}
-		as := arrivals{budget: &inbox.Budget{}} // all are skipped, and counted all the same
-		var open []*transfer
-		for range 1000 {
-			switch k := r.IntN(20); {
-			case k < 2 && len(open) < 12:
-				subject := fmt.Sprint(r.IntN(6))
-				tr, err := o.begin(&outgoing{t: frameMessage, subject: subject, data: data[:70_000+r.IntN(len(data)-70_000)]})
-				if err != nil {
-					t.Fatal(err)
-				}
-				open = append(open, tr)
-			case k < 3 && len(open) > 0:
-				i := r.IntN(len(open))
-				o.giveUp(open[i])
-				open = slices.Delete(open, i, i+1)
-			case k < 6:
-				if _, err := o.send(&outgoing{t: frameMessage, subject: "s", data: data[:r.IntN(3000)]}, false); err != nil {
-					t.Fatal(err)
-				}
-			case k < 8:
-				o.urge(framePing, make([]byte, pingSize))
-			default:
-				b, _ := o.next()
-				if err := as.take(b); err != nil {
-					t.Fatalf("seed %d: %v", seed, err)
-				}
-			}
-		}
-	}
-}
-
-// take reads what an outbox has written, and keeps none of it.
-func (as *arrivals) take(b []byte) error {
-	for r := bytes.NewReader(b); r.Len() > 0; {
-		var h [headerSize]byte
-		_, _ = io.ReadFull(r, h[:])
-		ft, n := parseHeader(h)
-		switch ft {
-		case frameLarge:
-			payload := make([]byte, n)
-			_, _ = io.ReadFull(r, payload)
-			if err := as.begin(payload, maxMessageLimit+headMost); err != nil {
-				return err
-			}
-		case framePart:
-			if _, err := as.part(r, n); err != nil {
-				return err
-			}
-		default:
-			_, _ = r.Seek(int64(n), io.SeekCurrent)
-		}
-	}
-	return nil
 }

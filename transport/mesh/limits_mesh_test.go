@@ -77,9 +77,7 @@ func (s *throng) come(t *testing.T, net *fakeNet, to *Mesh, n int, from func(i i
 	for range n {
 		i := len(s.conns)
 		conn, err := net.connect(t.Context(), hostIP(from(i)), to.Self().Addr())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		s.conns = append(s.conns, conn)
 		s.waits.Go(func() {
 			if _, err := io.Copy(io.Discard, conn); err == nil {
@@ -109,9 +107,9 @@ func (s *throng) leave() {
 // slow has something happen while the mesh's first dial waits for an answer.
 func (m *Mesh) slow(happens func()) {
 	once := sync.OnceFunc(happens)
-	dial := m.network.dial
-	m.network.dial = func(ctx context.Context, addr string) (net.Conn, error) {
-		conn, err := dial(ctx, addr)
+	dial := m.dialer.Connect
+	m.dialer.Connect = func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
+		conn, err := dial(ctx, addr, false)
 		return &slowConn{conn, once}, err
 	}
 }
@@ -137,11 +135,6 @@ func TestMembersWhoStallLockNobodyOut(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "all have proved themselves", func() bool {
-		m.strangers.mu.Lock()
-		defer m.strangers.mu.Unlock()
-		return len(m.strangers.all) == limit && !slices.ContainsFunc(m.strangers.all, func(s *stranger) bool { return !s.proved })
-	})
 	if err := listen(t, nil).Connect(t.Context(), m.Self()); err != nil {
 		t.Errorf("a good node: %v", err)
 	}

@@ -1,108 +1,233 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"log/slog"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-var (
-	_ transport.Transport = (*Mesh)(nil)
-	_ transport.Reporter  = (*Mesh)(nil)
-	_ transport.Departer  = (*Mesh)(nil)
-	_ transport.Agreer    = (*Mesh)(nil)
-)
+// This file has the life of a link after admit, and what users can ask about links.
 
-// Self returns this node by the address that it advertises now.
-func (m *Mesh) Self() transport.Node { return m.self.Load().node }
+// read runs a link's reader, and drops the peer when that ends.
+func (m *Mesh) read(p *peers.Peer) {
+	var err error
+	defer func() { m.readEnded(p, err) }() // also if an inline handler calls runtime.Goexit
+	err = p.Link.Read(func(t wire.Type, payload []byte) error { return m.handleFrame(p, t, payload) })
+}
 
-// Links returns the current links, one for each linked node, in no certain order.
+func (m *Mesh) readEnded(p *peers.Peer, err error) {
+	defer p.Session.Raw.Close() // last, so the peer is down here when its own Close returns
+	reason := ReasonLost
+	switch told, ok := errors.AsType[*wire.Refusal](err); {
+	case m.ctx.Err() != nil:
+		reason = ReasonClosed
+	case ok && Code(told.Code) == CodeUnwanted:
+		reason = ReasonUnwanted
+	case ok && Code(told.Code) == CodeLeft || p.Link.Stopping():
+		reason = ReasonLeft
+	case errors.Is(err, ErrProtocol):
+		m.log.Limited(slog.LevelWarn, "a peer broke the protocol", string(p.Node), "node", p.Node, "error", err)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.ByID[p.Instance] == p {
+		m.drop(p, reason, &RefusedError{})
+	}
+}
+
+// handleFrame handles the frames that are about the cluster and not about one link.
+func (m *Mesh) handleFrame(p *peers.Peer, t wire.Type, payload []byte) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.ByID[p.Instance] != p {
+		return nil
+	}
+	defer m.watchers.Send()
+	switch t {
+	case wire.TypeDigest:
+		m.view.TakeDigest(p.Instance, payload)
+	case wire.TypePeers:
+		return m.view.TakeList(p.Instance, payload)
+	case wire.TypeChallenge:
+		p.Link.Control(wire.TypeReproof, p.Session.Prove(payload))
+	case wire.TypeReproof:
+		p.Session.Verify(payload)
+	case wire.TypeMeta:
+		meta, err := wire.DecodeMeta(payload)
+		if err != nil {
+			return err
+		}
+		p.LastMeta = meta
+		m.publish(PeerChanged{describe(p)})
+	default: // from a later version
+	}
+	return nil
+}
+
+// drop is the only way in which a peer goes down. The peer is told why. The caller holds mu.
+func (m *Mesh) drop(p *peers.Peer, reason Reason, why *RefusedError) {
+	cause := cmp.Or(context.Cause(m.ctx), ErrDown)
+	m.peers.Remove(p, reason == ReasonLeft || reason == ReasonUnwanted)
+	m.view.Set(p.Instance, "")
+	switch reason {
+	case ReasonLost, ReasonSilent, ReasonClosed: // its streams may still work
+	case ReasonLeft:
+		m.streams.Left(p.Instance)
+	default:
+		m.streams.Cut(cause, func(h *wire.Hello) bool { return h.Instance == p.Instance })
+	}
+	p.Link.Close(cause, why.wire())
+	m.log.Debug("peer down", "node", p.Node, "reason", string(reason))
+	m.publish(PeerDown{describe(p), reason})
+}
+
+// checkLinks drops the peers that are silent or owe a proof, and reports lasting disagreement.
+func (m *Mesh) checkLinks(interval time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.peers.ByID {
+		if overdue := p.Session.Challenge(p.Link.Control); overdue {
+			m.drop(p, ReasonSecret, refuse(CodeSecret, "the secret that you have proved is no longer valid"))
+		} else if silence := p.Link.Tick(interval, m.cfg.Heartbeat); silence >= m.cfg.DownAfter {
+			m.drop(p, ReasonSilent, refuse(CodeSilent, "nothing was heard from you"))
+		}
+	}
+	m.streams.CutOrphans(ErrDown, func(id wire.Instance) bool { return m.peers.ByID[id] != nil })
+	before := m.view.Diverged
+	if m.cfg.DivergedAfter > 0 {
+		m.view.Check(m.cfg.DivergedAfter, m.cfg.Heartbeat)
+	}
+	switch now := m.view.Diverged; now {
+	case before:
+	case nil:
+		m.log.Info("the nodes agree again about which of them are linked")
+		m.publish(Converged{})
+	default:
+		if before == nil {
+			m.log.Warn("the nodes don't agree about which of them are linked", "apart", now.Apart, "differ", now.Differ)
+		}
+		m.publish(Diverged{now.Apart, now.Differ})
+	}
+}
+
+// updatePeers sends the peers what has changed about this node's links and metadata.
+func (m *Mesh) updatePeers() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	self := m.self.Load()
+	for _, p := range m.peers.ByID {
+		if p.Session.Sent != self && !maps.Equal(p.Session.Sent.Meta, self.Meta) {
+			p.Link.Control(wire.TypeMeta, wire.AppendMeta(nil, self.Meta))
+		}
+		p.Session.Sent = self
+	}
+	m.view.Flush(func(to wire.Instance, t wire.Type, payload []byte) { m.peers.ByID[to].Link.Control(t, payload) })
+}
+
+// publish tells everybody who waits for a change. The caller holds mu, which keeps events in order.
+func (m *Mesh) publish(e Event) {
+	m.events.Publish(nil, e)
+	m.changed.Ring()
+	m.watchers.Send()
+}
+
+// snapshot returns a Snapshot. The caller holds mu.
+func (m *Mesh) snapshot() Event {
+	var s Snapshot
+	for _, p := range m.peers.ByID {
+		s.Peers = append(s.Peers, describe(p))
+	}
+	slices.SortFunc(s.Peers, func(a, b Peer) int { return cmp.Compare(a.Node, b.Node) })
+	if d := m.view.Diverged; d != nil {
+		s.Diverged = &Diverged{d.Apart, d.Differ}
+	}
+	return s
+}
+
+// describe returns a peer as users see it. The caller holds mu.
+func describe(p *peers.Peer) Peer {
+	return Peer{
+		Node: p.Node, Addrs: slices.Clone(p.Addrs), Instance: p.Instance.String(), Meta: maps.Clone(p.LastMeta),
+		RTT: p.Link.RTT(), Since: p.Link.Since, RemoteAddr: p.Session.Raw.RemoteAddr().String(), Dialled: p.Session.Dialled,
+	}
+}
+
+// locked calls f with the mesh's mu held.
+func locked[T any](m *Mesh, f func() T) T {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return f()
+}
+
+func (m *Mesh) peer(id wire.Instance) *peers.Peer {
+	return locked(m, func() *peers.Peer { return m.peers.ByID[id] })
+}
+
+func (m *Mesh) peerAt(addr string) *peers.Peer {
+	return locked(m, func() *peers.Peer { return m.peers.ByAddr[addr] })
+}
+
+func (m *Mesh) allPeers() []*peers.Peer {
+	return locked(m, func() []*peers.Peer { return slices.Collect(maps.Values(m.peers.ByID)) })
+}
+
+// Peers returns the peers that are up, sorted by node.
+func (m *Mesh) Peers() []Peer { return locked(m, m.snapshot).(Snapshot).Peers }
+
+// Events returns a [Snapshot], and then the peers' ups, downs and changes. The channel is
+// closed when ctx is done or the mesh is closed. A reader that falls behind by
+// more than 256 events gets [Lagged] and a new Snapshot.
+func (m *Mesh) Events(ctx context.Context) <-chan Event {
+	return locked(m, func() <-chan Event { return m.events.Subscribe(ctx) })
+}
+
+// Links returns the current links, one for each linked node, in no particular order.
 func (m *Mesh) Links() []transport.Link {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	names := map[*peer][]transport.Node{}
-	for addr, x := range m.aliases {
-		found, _ := m.foundBy(addr, x)
-		for _, p := range found {
-			names[p] = append(names[p], x.given...)
-		}
-	}
-	links := make([]transport.Link, 0, len(m.peers))
-	for _, p := range m.peers {
-		slices.Sort(names[p])
-		links = append(links, transport.Link{
-			Node: p.hello.node, Names: names[p], Instance: p.id().String(),
-			Since: p.since, RTT: time.Duration(p.link.rtt.Load()),
-		})
+	names := m.peers.Aliases()
+	links := make([]transport.Link, 0, len(m.peers.ByID))
+	for id, p := range m.peers.ByID {
+		links = append(links, transport.Link{Node: p.Node, Names: names[p], Instance: id.String(), Since: p.Link.Since, RTT: p.Link.RTT()})
 	}
 	return links
 }
 
 // Changed returns a channel that receives a token after every change that Self, Links,
-// Reported, Departed or Agreement shows, until ctx is done. It isn't closed.
-func (m *Mesh) Changed(ctx context.Context) <-chan struct{} {
-	ch := make(chan struct{}, 1)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.watchers[ch] = struct{}{}
-	context.AfterFunc(ctx, func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		delete(m.watchers, ch)
-	})
-	return ch
-}
+// Reported, Departed or Agreement shows, until ctx is done. It is never closed.
+func (m *Mesh) Changed(ctx context.Context) <-chan struct{} { return m.watchers.Subscribe(ctx) }
 
-// Departed reports whether the last link with n ended on purpose: either side closed
-// its mesh or called Disconnect.
+// Reported returns the nodes that peers are linked with, except this one. It implements
+// [transport.Reporter].
+func (m *Mesh) Reported() []transport.Link { return locked(m, m.view.Reported) }
+
+// Agreement implements [transport.Agreer].
+func (m *Mesh) Agreement() transport.Agreement { return locked(m, m.view.Agreement) }
+
+// Departed reports whether the last link with n ended on purpose: n closed its mesh, or either
+// side called Disconnect. It implements [transport.Departer].
 func (m *Mesh) Departed(n transport.Node) bool {
-	n = canonical(n)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.departed[n.Addr()]
+	return locked(m, func() bool { return m.peers.Departed[peers.Canonical(n).Addr()] })
 }
 
-// Peers returns the peers that are up, sorted by node.
-func (m *Mesh) Peers() []Peer {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	var peers []Peer
-	for _, p := range m.peers {
-		peers = append(peers, p.snapshot())
-	}
-	slices.SortFunc(peers, comparePeers)
-	return peers
-}
-
-// Disconnect ends the link with n, which is told that it is unwanted. n is refused from
-// now on, also if it isn't linked at the moment, until Connect is called for it or it
-// restarts. Its streams are closed, too.
+// Disconnect ends the link and the streams with n, which is told that it is unwanted. n is
+// refused from now on, even if it isn't linked at the moment, until Connect is called for it or
+// it restarts.
 func (m *Mesh) Disconnect(_ context.Context, n transport.Node) error {
-	n = canonical(n)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	found := m.find(n)
-	for _, p := range found {
-		m.bans.add(p.id(), p.hello.addrs)
-		m.drop(p, ReasonUnwanted, CodeUnwanted, "disconnected by "+string(m.Self()))
+	linked, addrs := m.peers.Ban(peers.Canonical(n))
+	for _, p := range linked {
+		m.drop(p, ReasonUnwanted, refuse(CodeUnwanted, "disconnected by %s", m.Self()))
 	}
-	addrs := []string{n.Addr()}
-	if x := m.aliases[n.Addr()]; x != nil {
-		addrs = slices.AppendSeq(addrs, maps.Keys(x.addrs))
-	}
-	for _, a := range addrs {
-		if len(found) == 0 {
-			m.bans.addAddr(a)
-		}
-		for s := range m.streams {
-			if !s.left && m.peers[s.to.instance] == nil && slices.Contains(s.to.addrs, a) {
-				m.endStream(s)
-			}
-		}
-	}
-	delete(m.aliases, n.Addr())
+	m.streams.Cut(ErrDown, func(h *wire.Hello) bool { return m.peers.ByID[h.Instance] == nil && slices.ContainsFunc(addrs, h.Has) })
 	return nil
 }

@@ -85,17 +85,13 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 		t.Errorf("a peer is touched: %+v", e)
 	default:
 	}
-	if err := a.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, a.Close())
 	for _, cause := range []string{ErrProof.Error(), ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
 			t.Errorf("%q is logged %d times, want once:\n%s", cause, n, logs.out)
 		}
 	}
-	if err := cluster.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, cluster.Close())
 	for side, b := range map[string]*logBook{"acceptor": logs, "dialler": theirs} {
 		if b.lines("another cluster", "other", "(not set)") != 1 {
 			t.Errorf("the %s doesn't log both clusters once:\n%s", side, b.out)
@@ -111,12 +107,10 @@ func TestWhatIsUsualIsNotLogged(t *testing.T) {
 	a := listen(t, func(c *Config) { c.Logger, c.HandshakeTimeout = slog.New(logs), time.Second })
 	b := listen(t, nil)
 	connect(t, b, a)
-	guests := func() bool { a.strangers.mu.Lock(); defer a.strangers.mu.Unlock(); return len(a.strangers.all) > 0 }
+	guests := func() bool { return a.gate.Pending() > 0 }
 	for _, reset := range []bool{false, true} {
 		conn, err := net.Dial("tcp", a.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		eventually(t, "the health check is there", guests)
 		if reset {
 			_ = conn.(*net.TCPConn).SetLinger(0) //nolint:forcetypeassert // it is one
@@ -133,9 +127,7 @@ func TestWhatIsUsualIsNotLogged(t *testing.T) {
 	sayAndRead(t, a, "") // until the handshake has taken too long
 	sayAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	eventually(t, "all are gone", func() bool { return !guests() })
-	if err := a.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, a.Close())
 	for _, cause := range []string{ErrHandshakeTime.Error(), ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
 			t.Errorf("%q is logged %d times, want once", cause, n)
@@ -150,9 +142,7 @@ func TestWhatIsUsualIsNotLogged(t *testing.T) {
 func sayAndRead(t *testing.T, m *Mesh, text string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", m.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer conn.Close()
 	_, _ = conn.Write([]byte(text))
 	for b := make([]byte, 256); err == nil; {
@@ -174,9 +164,7 @@ func TestALoggerMayCallTheMesh(t *testing.T) {
 	m = listen(t, func(c *Config) { c.Logger = slog.New(logs) })
 	close(ready)
 	connect(t, m, listen(t, nil))
-	if err := m.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, m.Close())
 	for _, line := range []string{"peer up", "peer down"} {
 		if logs.lines(line) != 1 {
 			t.Errorf("%q isn't logged:\n%s", line, logs.out)

@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"log/slog"
+	"maps"
 	"net"
 	"net/netip"
 	"strings"
@@ -21,238 +19,271 @@ import (
 	"github.com/libcluster-go/cluster/internal/logqueue"
 	"github.com/libcluster-go/cluster/internal/signal"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/workers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 const (
-	alpn       = "libcluster/1"
 	eventQueue = 256
-
-	// handlerTimeout is how long Close waits for the user's handlers.
-	handlerTimeout = 5 * time.Second
+	// drainTime is how long Close waits for requests and handlers.
+	drainTime = 5 * time.Second
+	// maxTick is the longest pause between two checks of the links, however long a heartbeat is.
+	maxTick = 500 * time.Millisecond
+	// addressCheck is how often a node checks that it still has its address.
+	addressCheck = 2 * time.Second
+	// lookUpTimeout limits the lookups of Config.Toward.
+	lookUpTimeout = 2 * time.Second
 )
 
 // A Mesh is this node's end of the links with all others. Make one with
 // [Listen]; its methods may be called from any goroutine, handlers included.
 type Mesh struct {
-	cfg       Config
-	network   network
-	log       *slog.Logger // may be used under a lock
-	self      identity
-	unsettled atomic.Bool // the advertised address may be replaced by a better one
-	prover    atomic.Pointer[prover]
-	tls       *tls.Config // nil in an insecure mesh
-	writes    writeBuffers
-	waiters   waiters
-	large     inbox.Budget // for large messages that have come
-	listener  net.Listener
-	listen    netip.AddrPort
-	epoch     time.Time
+	cfg   Config
+	log   *ratelog.Logger // queues lines, so it may be used under a lock
+	ctx   context.Context //nolint:containedctx // done once Close is called
+	stop  context.CancelCauseFunc
+	tasks *tasks.Group
 
-	ctx       context.Context //nolint:containedctx // ends with the mesh, and with it all that it began
-	cancel    context.CancelFunc
-	goroutine sync.WaitGroup
-	inboxes   *inbox.Server // and the goroutines that run the program's code
-	writers   *workers.Pool // write to links
-	refusals  repeater
-	strangers strangers
-	events    *feed.Hub[Event]
-	counts    struct{ handshakes, overloaded atomic.Int64 } // see Stats
-	requests  atomic.Uint64                                 // the ID of the latest
+	address *address.Advertiser
+	auth    *auth.Authenticator
+	gate    *gate.Gate
+	dialer  *dial.Dialer
+	links   *link.Options
+	streams *stream.Set
 
-	changed              signal.Signal          // rung when a peer comes or goes, or a slot is free
-	news                 chan struct{}          // holds a token while peers are to be told something
-	routes               atomic.Pointer[routes] // nil until somebody sends
-	dials                atomic.Int32           // calls of connectTo under way
-	handshaking          atomic.Int32           // dials that are connected
-	lag                  atomic.Int64           // how late the latest check of the links was, in nanoseconds
-	connects, handshakes permits                // for dials
+	changed  signal.Signal // rung when a peer comes or goes, or a slot becomes free
+	watchers signal.Tokens // the callers of Changed
 
-	mu       sync.Mutex
-	closed   bool
-	peers    map[instanceID]*peer
-	byAddr   map[string]*peer // by the addresses that they advertise
-	slots    map[instanceID]*slot
-	aliases  aliases
-	bans     bans
-	departed map[string]bool // by address
-	short    map[string]bool // the addresses to dial with short packets
-	watchers map[chan struct{}]struct{}
-
-	services map[string]*serviceListener
-	streams  map[*stream]struct{}
-	meta     map[string]string // this node's
-	metaSet  bool              // SetMeta was called
-	metaDue  bool              // the peers are to be told
-
-	lastChange time.Duration // when a peer last came or went
-	digest     digest        // of this node's links
-	census     *census       // the same in full; nil until it is needed
-	agreedAt   time.Duration // when all peers last agreed
-	diverged   *Diverged     // what was published last; nil while all agree
-	divergedAt time.Duration
-
-	// What the events' snapshot tells; their hub's lock guards it.
-	told         map[string]Peer // by instance
-	toldDiverged *Diverged
+	mu     sync.Mutex
+	self   atomic.Pointer[wire.Hello] // may be read without mu
+	peers  *peers.Table
+	slots  map[wire.Instance]slot
+	view   *view.View
+	events *feed.Hub[Event]
 }
 
-// Listen starts a mesh: it accepts peers at once. The error names the field of
-// cfg that is wrong, its value, and what would be right.
-func Listen(cfg Config) (*Mesh, error) { return listenOn(tcp(), cfg) }
+// A network is TCP on this machine, or what tests use instead.
+type network struct {
+	machine func() *address.Machine
+	listen  func(ctx context.Context, addr string) (net.Listener, error)
+	dial    func(ctx context.Context, addr string, short bool) (net.Conn, error)
+}
 
-func listenOn(network network, cfg Config) (*Mesh, error) {
-	cfg, err := withDefaults(cfg)
+// Listen starts a mesh, which accepts peers immediately. The error names the field of
+// cfg that is wrong, its value, and what would be right.
+func Listen(cfg Config) (*Mesh, error) {
+	return listenOn(network{address.ThisMachine, sock.Listen, sock.Dial}, cfg)
+}
+
+func listenOn(network network, cfg Config) (m *Mesh, err error) {
+	if err := cfg.complete(); err != nil {
+		return nil, err
+	}
+	m = &Mesh{cfg: cfg, dialer: dial.New(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
+	m.ctx, m.stop = context.WithCancelCause(context.Background())
+	m.tasks = tasks.New(m.ctx)
+	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
+	m.events = feed.New(eventQueue, m.snapshot, func(n int) Event { return Lagged{N: n} })
+	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
+	m.links = &link.Options{MaxData: cfg.MaxMessage, Outbox: outbox.Options{Limit: cfg.SendQueue, Tasks: m.tasks}}
+	m.links.Inbox = inbox.NewServer(inbox.Options{
+		Queue: cfg.ReceiveQueue, MaxRequests: cfg.MaxRequests, MaxGone: cfg.MaxPeers,
+		Budget: &bulk.Budget{Limit: cfg.ReceiveLarge}, Tasks: m.tasks, Log: m.log,
+	})
+	m.auth, err = auth.New(cfg.Secrets, cfg.TLS)
+	err = errors.Join(err, register("Handlers", cfg.Handlers, cfg.Inline, m.Handle), register("Responders", cfg.Responders, cfg.Inline, m.Respond))
 	if err != nil {
 		return nil, err
 	}
-	m := &Mesh{
-		cfg: cfg, network: network, epoch: time.Now(),
-		news: make(chan struct{}, 1), connects: make(permits, dialsAtOnce), handshakes: make(permits, dialsAtOnce),
-		peers: map[instanceID]*peer{}, byAddr: map[string]*peer{}, slots: map[instanceID]*slot{},
-		aliases: aliases{}, bans: newBans(), departed: map[string]bool{}, short: map[string]bool{}, watchers: map[chan struct{}]struct{}{},
-		services: map[string]*serviceListener{}, streams: map[*stream]struct{}{},
-		meta: cfg.Meta, told: map[string]Peer{},
-	}
-	m.ctx, m.cancel = context.WithCancel(context.Background())
-	m.newInboxes()
-	m.log = logqueue.New(cfg.Logger, func(f func()) { m.inboxes.Go("Config.Logger", f) })
-	m.strangers.limit = cfg.MaxHandshakes
-	m.events = feed.New(eventQueue, m.snapshotEvent, func(n int) Event { return Lagged{N: n} })
-	m.writers = workers.New(m.run, m.ctx.Done())
-	if err := m.prepare(); err != nil {
-		m.cancel()
+	if err := m.listen(network); err != nil {
 		return nil, err
 	}
-	if err := m.open(); err != nil {
-		m.cancel()
-		return nil, err
-	}
-	for _, loop := range []func(){m.acceptAll, m.watchLinks, m.tellPeers, m.watchAddress} {
-		m.run(loop)
-	}
+	m.tasks.Go(m.serve)
+	m.tasks.Go(m.watchLinks)
+	m.tasks.Go(m.watchAddress)
 	return m, nil
 }
 
-// prepare makes what the handshakes need.
-func (m *Mesh) prepare() error {
-	p, err := newProver(m.cfg.Secrets)
+// listen opens the port, and finds out who this node is.
+func (m *Mesh) listen(network network) error {
+	bind, err := address.Bind(m.cfg.Bind)
 	if err != nil {
 		return err
 	}
-	m.prover.Store(p)
-	switch {
-	case m.cfg.Insecure:
-	case m.cfg.TLS != nil:
-		m.tls = harden(m.cfg.TLS)
-	default:
-		m.tls, err = secretTLS()
-	}
-	return err
-}
-
-// open listens, and finds out where that is.
-func (m *Mesh) open() error {
-	bind, err := bindAddr(m.cfg.Bind)
+	listener, err := network.listen(m.ctx, bind)
 	if err != nil {
-		return err
-	}
-	if m.listener, err = m.network.listen(m.ctx, bind); err != nil {
 		advice := "want an address of this machine"
 		if errors.Is(err, syscall.EADDRINUSE) {
 			advice = "choose another port, or 0 for a free one"
 		}
 		return fmt.Errorf("mesh: Config.Bind %q can't be listened on; %s: %w", m.cfg.Bind, advice, err)
 	}
-	m.listen = m.listener.Addr().(*net.TCPAddr).AddrPort() //nolint:forcetypeassert // it is a TCP listener
-	_, _ = rand.Read(m.self.instance[:])
-	nodes, why, err := m.advertised()
-	if err == nil {
-		err = m.introduce(nodes)
+	m.gate = &gate.Gate{Listener: listener, Limit: m.cfg.MaxHandshakes}
+	m.address = &address.Advertiser{Configured: m.cfg.Advertise, Listen: sock.AddrPort(listener.Addr()), Toward: m.cfg.Toward, Machine: network.machine}
+	m.address.LookUp = func(host string) []netip.Addr {
+		ctx, cancel := context.WithTimeout(m.ctx, lookUpTimeout)
+		defer cancel()
+		ips, _ := m.lookUp(ctx, host) // the name may not exist yet
+		return ips
 	}
+	choice, err := m.address.Choose()
 	if err != nil {
-		return errors.Join(err, m.listener.Close())
+		return errors.Join(err, listener.Close())
 	}
-	m.unsettled.Store(why == byDefaultRoute)
-	m.log.Info("mesh is listening", "listen", m.listen.String(), "advertise", strings.Join(m.self.Load().addrs, " "), "why", why,
+	self := wire.Hello{Min: wire.Version, Max: wire.Version, Cluster: m.cfg.Cluster, Meta: m.cfg.Meta}
+	_, _ = rand.Read(self.Instance[:])
+	m.view = view.New(self.Instance, !m.cfg.NoPeerExchange)
+	m.advertise(self, choice.Addrs)
+	m.log.Info("mesh is listening", "listen", m.address.Listen.String(), "advertise", strings.Join(choice.Addrs, " "), "why", choice.Why,
 		"cluster", cmp.Or(m.cfg.Cluster, "not set; CLUSTER_NAME keeps clusters apart that share a secret"))
 	return nil
 }
 
-// An identity is what this node says of itself, without the metadata. Only its
-// addresses change.
-type identity struct {
-	instance instanceID
-	atomic.Pointer[hello]
+// advertise sets this node's addresses. The caller holds mu, unless nothing runs yet.
+func (m *Mesh) advertise(self wire.Hello, addrs []string) {
+	self.Node, self.Addrs = named(m.cfg.Name, addrs[0]), addrs
+	m.self.Store(&self)
+	m.view.Set(self.Instance, self.Node)
 }
 
-// introduce makes this node's hello.
-func (m *Mesh) introduce(nodes []transport.Node) error {
-	h := &hello{min: protocolMin, max: protocolMax, cluster: m.cfg.Cluster, instance: m.self.instance, node: nodes[0]}
-	for _, n := range nodes {
-		h.addrs = append(h.addrs, n.Addr())
+// named joins a name, which may be empty, and an address.
+func named(name, addr string) transport.Node {
+	if name != "" {
+		name += "@"
 	}
-	if m.cfg.Name != "" {
-		n, err := transport.ParseNode(m.cfg.Name + "@" + nodes[0].Addr())
-		if err != nil {
-			return fmt.Errorf("mesh: Config.Name %q: %w", m.cfg.Name, err)
+	return transport.Node(name + addr)
+}
+
+// watchAddress follows the machine when its address changes.
+func (m *Mesh) watchAddress() {
+	for sleep(m.ctx, addressCheck) == nil {
+		if choice, ok := m.address.Renew(m.Self()); ok {
+			m.mu.Lock()
+			m.move(choice)
+			m.mu.Unlock()
 		}
-		h.node = n
+	}
+}
+
+// move switches to other addresses. The links end, and the next handshakes tell the peers the new
+// ones. The caller holds mu.
+func (m *Mesh) move(to address.Choice) {
+	before := m.Self()
+	if to.Addrs[0] == before.Addr() {
+		return
+	}
+	m.advertise(*m.self.Load(), to.Addrs)
+	m.log.Info("this node has another address", "before", before, "advertise", m.Self(), "why", to.Why)
+	for _, p := range m.peers.ByID {
+		m.drop(p, ReasonLost, refuse(CodeNone, "the address of %s has changed to %s", before, m.Self()))
+	}
+	m.watchers.Send()
+}
+
+// watchLinks has the timers of all links.
+func (m *Mesh) watchLinks() {
+	interval := min(m.cfg.Heartbeat/10, maxTick)
+	for tick := time.Tick(interval); m.ctx.Err() == nil; {
+		select {
+		case <-tick:
+			m.checkLinks(interval)
+			m.tasks.Shrink()
+		case <-m.view.Timer.C:
+			m.updatePeers()
+		case <-m.ctx.Done():
+		}
+	}
+}
+
+// sleep returns the cause of ctx if that is done.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return context.Cause(ctx)
+}
+
+// Self returns this node by the address that it advertises now.
+func (m *Mesh) Self() transport.Node { return m.self.Load().Node }
+
+// Addr returns the address that the mesh listens on.
+func (m *Mesh) Addr() net.Addr { return m.gate.Addr() }
+
+// SetSecrets replaces Config.Secrets while the mesh runs, under the same rules. A peer that
+// has proved a secret that is gone has to prove one of the new ones within 10 seconds, or its
+// link and streams are closed. To lose no link, set [new, old] on every node, and then [new]
+// on every node. It fails on a mesh that has no secrets.
+func (m *Mesh) SetSecrets(secrets []string) error {
+	if len(m.cfg.Secrets) == 0 {
+		return errors.New("mesh: SetSecrets on a mesh without Config.Secrets, whose links have proved none")
+	}
+	if err := checkSecrets("SetSecrets", secrets); err != nil {
+		return err
+	}
+	return m.auth.SetSecrets(secrets) // checkLinks does the rest
+}
+
+// SetMeta replaces Config.Meta while the mesh runs, under the same rules. Peers see it within
+// about a second, in a [PeerChanged]; of several calls in that time they see the last. Its
+// error says what is too large, or is [ErrClosed]; nothing is changed then.
+func (m *Mesh) SetMeta(meta map[string]string) error {
+	if err := cmp.Or(checkMeta("SetMeta", meta), context.Cause(m.ctx)); err != nil {
+		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if old := m.self.Swap(h); old != nil {
-		m.digest.toggle(old.instance, old.node)
-	}
-	m.digest.toggle(h.instance, h.node)
-	m.census = nil
+	self := *m.self.Load()
+	self.Meta = maps.Clone(meta)
+	m.self.Store(&self)
+	m.view.Schedule()
 	return nil
 }
 
-// run starts a goroutine that Close waits for.
-func (m *Mesh) run(f func()) { m.goroutine.Go(f) }
-
-func (m *Mesh) elapsed() time.Duration { return time.Since(m.epoch) }
-
-// now is the payload of a ping.
-func (m *Mesh) now() []byte { return binary.BigEndian.AppendUint64(nil, uint64(m.elapsed())) }
-
-// Addr returns the address that is listened on.
-func (m *Mesh) Addr() net.Addr { return m.listener.Addr() }
-
-// Events returns the peers' ups, downs and changes, after a [Snapshot]. The channel is
-// closed when ctx is done or the mesh is closed. A reader that falls behind by
-// more than 256 events gets [Lagged] and a new Snapshot.
-func (m *Mesh) Events(ctx context.Context) <-chan Event { return m.events.Subscribe(ctx) }
-
-// Close leaves the cluster: the peers are told, and everything that the mesh
-// began has ended when it returns, within about a second. Handlers and Config's
-// funcs have 5 seconds to return; [ErrHandlerBusy] then names those that haven't,
-// as one that calls Close itself. It may be called again.
+// Close leaves the cluster without failing a request. It stops dialling and accepting, and
+// tells the peers, whose new requests to this node then fail with [ErrStopping]. Requests
+// that are under way, in either direction, get up to 5 seconds to finish. Then Close ends the
+// links and streams, drops the messages that wait, and cancels the handlers' context.
+//
+// When it returns, all goroutines of the mesh have ended. If a handler or a function of Config
+// is still running after 5 to 7 seconds, for example because it has called Close, the error
+// wraps [ErrHandlerBusy] and names it. Close may be called again.
 func (m *Mesh) Close() error {
+	deadline := time.Now().Add(drainTime)
+	m.stop(ErrClosed)
+	_ = m.gate.Close() // fails only the second time
+	var drains sync.WaitGroup
+	for _, p := range m.allPeers() {
+		drains.Go(func() { p.Link.Drain(deadline) })
+	}
+	drains.Wait() // until now, responders could make requests of their own
+	for _, p := range m.allPeers() {
+		drains.Go(func() { p.Link.Finish(deadline, ErrClosed) })
+	}
+	drains.Wait()
 	m.mu.Lock()
-	m.closed = true
-	for _, p := range m.peers {
-		m.drop(p, ReasonClosed, CodeLeft, "the node leaves")
+	m.streams.Close(ErrClosed)
+	for _, p := range m.peers.ByID {
+		m.drop(p, ReasonClosed, refuse(CodeLeft, "the node leaves"))
 	}
-	for s := range m.streams {
-		m.endStream(s)
-	}
-	for _, l := range m.services {
-		l.end()
-	}
-	clear(m.services)
-	m.mu.Unlock()
-	m.cancel()
-	err := m.listener.Close()
-	if errors.Is(err, net.ErrClosed) {
-		err = nil // closed before
-	}
-	m.strangers.close()
-	m.goroutine.Wait()
 	m.events.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), handlerTimeout)
-	defer cancel()
-	return errors.Join(err, m.waitForHandlers(ctx))
+	m.mu.Unlock()
+	m.links.Inbox.Close()
+	if busy := m.tasks.Wait(max(time.Until(deadline), 2*link.CloseTime)); len(busy) > 0 {
+		return fmt.Errorf("%w: %q", ErrHandlerBusy, busy)
+	}
+	return nil
 }

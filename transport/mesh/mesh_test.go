@@ -35,9 +35,7 @@ func listen(t *testing.T, change func(*Config)) *Mesh {
 		change(&cfg)
 	}
 	m, err := Listen(quiet(cfg))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() {
 		if err := m.Close(); err != nil {
 			t.Error(err)
@@ -58,10 +56,8 @@ func connect(t *testing.T, a, b *Mesh) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := a.Connect(ctx, b.Self()); err != nil {
-		t.Fatal(err)
-	}
-	until(t, b, "the other side is up", func() bool { return b.linked(a.self.instance) })
+	must(t, a.Connect(ctx, b.Self()))
+	until(t, b, "the other side is up", func() bool { return b.linked(a.id()) })
 }
 
 // until waits for a change of m that makes ok true.
@@ -121,16 +117,14 @@ func TestTwoNodesTalk(t *testing.T) {
 				c.Handlers = map[string]Handler{"greet": func(_ context.Context, m Message) { got <- m }}
 			})
 			connect(t, a, b)
-			if err := a.Send(t.Context(), b.Self(), "greet", []byte("hello")); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.Send(t.Context(), b.Self(), "greet", []byte("hello")))
 			m := <-got
 			if m.From != a.Self() || m.Subject != "greet" || string(m.Data) != "hello" {
 				t.Errorf("got %+v from %s", m, a.Self())
 			}
 			until(t, a, "the peer is described", func() bool { return peerCount(a) == 1 })
 			p := a.Peers()[0]
-			if p.Node != b.Self() || p.Node.Name() != "bob" || p.Meta["zone"] != "z1" || !p.Dialled || p.Instance != b.self.instance.String() {
+			if p.Node != b.Self() || p.Node.Name() != "bob" || p.Meta["zone"] != "z1" || !p.Dialled || p.Instance != b.id().String() {
 				t.Errorf("peer: %+v", p)
 			}
 			if curve := curveOf(a, b); curve != tt.curve {
@@ -141,14 +135,7 @@ func TestTwoNodesTalk(t *testing.T) {
 }
 
 // curveOf is what the key of a's link with b was agreed on by.
-func curveOf(a, b *Mesh) tls.CurveID {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if c, ok := a.peers[b.self.instance].link.conn.(*tls.Conn); ok {
-		return c.ConnectionState().CurveID
-	}
-	return 0
-}
+func curveOf(a, b *Mesh) tls.CurveID { return a.peer(b.id()).Session.State().CurveID }
 
 func TestRefusals(t *testing.T) {
 	t.Parallel()
@@ -250,8 +237,8 @@ func TestLeftLostUnwanted(t *testing.T) {
 func breakLinks(m *Mesh) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, p := range m.peers {
-		_ = rawConn(p.link.conn).Close()
+	for _, p := range m.peers.ByID {
+		_ = p.Session.Raw.Close()
 	}
 }
 
@@ -275,10 +262,10 @@ func TestRestartUnderOneAddress(t *testing.T) {
 			tt.end(b)
 			again := listen(t, func(c *Config) { c.Bind = b.Self().Addr() })
 			connect(t, again, a)
-			if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Instance != b.self.instance.String() {
+			if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Instance != b.id().String() {
 				t.Errorf("down: %+v, want reason %s", down, tt.want)
 			}
-			if p := a.Peers(); len(p) != 1 || p[0].Instance != again.self.instance.String() || p[0].Instance != a.Links()[0].Instance {
+			if p := a.Peers(); len(p) != 1 || p[0].Instance != again.id().String() || p[0].Instance != a.Links()[0].Instance {
 				t.Errorf("peers: %+v; links: %+v", p, a.Links())
 			}
 		})
@@ -287,7 +274,7 @@ func TestRestartUnderOneAddress(t *testing.T) {
 
 // crash ends a mesh as a kill of its process would: without a word.
 func crash(m *Mesh) {
-	_ = m.listener.Close()
+	_ = m.gate.Close()
 	breakLinks(m)
 }
 
@@ -301,17 +288,15 @@ func TestANewcomerReplacesWhoDoesntAnswer(t *testing.T) {
 	r := startRelay(t, b.Addr().String(), waitFor(&frozen))
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := dialAt(ctx, a, r.addr()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, dialAt(ctx, a, r.addr()))
 	frozen.Lock()
 	defer frozen.Unlock()
 	next := listen(t, func(c *Config) { c.Advertise = b.Self().Addr() })
 	connect(t, next, a)
-	if down := nextDown(t, events); down.Reason != ReasonReplaced || down.Peer.Instance != b.self.instance.String() {
+	if down := nextDown(t, events); down.Reason != ReasonReplaced || down.Peer.Instance != b.id().String() {
 		t.Errorf("down: %+v, want reason %s", down, ReasonReplaced)
 	}
-	if p := a.Peers(); len(p) != 1 || p[0].Instance != next.self.instance.String() {
+	if p := a.Peers(); len(p) != 1 || p[0].Instance != next.id().String() {
 		t.Errorf("peers: %+v", p)
 	}
 }
@@ -326,12 +311,12 @@ func TestAddressConflict(t *testing.T) {
 	defer cancel()
 	for range 3 {
 		err := second.Connect(ctx, a.Self())
-		if !refusedWith(CodeAddressConflict)(err) || !strings.Contains(err.Error(), first.self.instance.String()) ||
-			!strings.Contains(err.Error(), second.self.instance.String()) {
+		if !refusedWith(CodeAddressConflict)(err) || !strings.Contains(err.Error(), first.id().String()) ||
+			!strings.Contains(err.Error(), second.id().String()) {
 			t.Fatalf("the second is told: %v", err)
 		}
 	}
-	if p := a.Peers(); len(p) != 1 || p[0].Instance != first.self.instance.String() {
+	if p := a.Peers(); len(p) != 1 || p[0].Instance != first.id().String() {
 		t.Errorf("peers: %+v", p)
 	}
 	<-events // the snapshot
@@ -400,9 +385,7 @@ func TestSilentPeerGoesDown(t *testing.T) {
 	r := startRelay(t, b.Addr().String(), waitFor(&frozen))
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	if err := dialAt(ctx, a, r.addr()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, dialAt(ctx, a, r.addr()))
 	frozen.Lock() // what has been sent stays on the way
 	defer frozen.Unlock()
 	if down := nextDown(t, events); down.Reason != ReasonSilent {
@@ -416,13 +399,9 @@ func TestCloseFromAHandler(t *testing.T) {
 	t.Parallel()
 	a, b := listen(t, nil), listen(t, nil)
 	closed := make(chan error, 1)
-	if err := b.Handle("close", func(context.Context, Message) { closed <- b.Close() }); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.Handle("close", func(context.Context, Message) { closed <- b.Close() }))
 	connect(t, a, b)
-	if err := a.Send(t.Context(), b.Self(), "close", nil); err != nil {
-		t.Fatal(err)
-	}
+	must(t, a.Send(t.Context(), b.Self(), "close", nil))
 	if err := <-closed; !errors.Is(err, ErrHandlerBusy) || !strings.Contains(err.Error(), `"close"`) {
 		t.Errorf("Close: %v, want ErrHandlerBusy and the subject", err)
 	}
@@ -452,9 +431,7 @@ func TestOneAloneIsInsecure(t *testing.T) {
 // the protocol.
 func TestAResetIsNotAnotherProtocol(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	reset := make(chan struct{})
 	go func() {
 		defer close(reset)

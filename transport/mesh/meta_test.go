@@ -11,6 +11,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // metaOf is what m knows of other's metadata.
@@ -46,23 +49,19 @@ func TestSetMetaIsSeen(t *testing.T) {
 		var last map[string]string
 		for i := range 100 {
 			last = map[string]string{"v": fmt.Sprint(i)}
-			if err := a.SetMeta(last); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.SetMeta(last))
 		}
 		kept := maps.Clone(last)
 		last["v"] = "the caller's own again"
-		time.Sleep(digestTime)
+		time.Sleep(view.MaxDelay)
 		if got := changes(); len(got) != 1 || !maps.Equal(got[0], kept) || !maps.Equal(metaOf(b, a), kept) {
 			t.Errorf("the peer sees %v, then %v; want %v", got, metaOf(b, a), kept)
 		}
 		if s, ok := (<-b.Events(t.Context())).(Snapshot); !ok || !maps.Equal(s.Peers[0].Meta, kept) {
 			t.Errorf("the snapshot is %+v", s)
 		}
-		if err := a.SetMeta(kept); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(digestTime)
+		must(t, a.SetMeta(kept))
+		time.Sleep(view.MaxDelay)
 		if got := changes(); len(got) > 0 {
 			t.Errorf("the same again is told: %v", got)
 		}
@@ -73,10 +72,8 @@ func TestSetMetaIsSeen(t *testing.T) {
 		if up, ok := (<-news).(PeerUp); !ok || !maps.Equal(up.Peer.Meta, kept) {
 			t.Errorf("one who links later sees %+v", up)
 		}
-		if err := a.SetMeta(nil); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(digestTime)
+		must(t, a.SetMeta(nil))
+		time.Sleep(view.MaxDelay)
 		if got := changes(); len(got) != 1 || len(got[0]) > 0 {
 			t.Errorf("without metadata, the peer sees %v", got)
 		}
@@ -90,9 +87,9 @@ func TestSetMetaRefuses(t *testing.T) {
 		meta map[string]string
 		ok   bool
 	}{
-		{"as large as can be", map[string]string{"k": strings.Repeat("v", maxMeta-5)}, true},
-		{"one byte more", map[string]string{"k": strings.Repeat("v", maxMeta-4)}, false},
-		{"many pairs", pairs(maxMeta/9 + 1), false},
+		{"as large as can be", map[string]string{"k": strings.Repeat("v", wire.MaxMeta-5)}, true},
+		{"one byte more", map[string]string{"k": strings.Repeat("v", wire.MaxMeta-4)}, false},
+		{"many pairs", pairs(wire.MaxMeta/9 + 1), false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -111,9 +108,7 @@ func TestSetMetaRefuses(t *testing.T) {
 			if got := metaOf(b, a); !maps.Equal(got, want) {
 				t.Errorf("the peer sees %d pairs", len(got))
 			}
-			if err := a.Close(); err != nil {
-				t.Fatal(err)
-			}
+			must(t, a.Close())
 			if err := a.SetMeta(nil); !errors.Is(err, ErrClosed) {
 				t.Errorf("after Close: %v", err)
 			}
@@ -163,11 +158,9 @@ func TestSetMetaRacesWithLinks(t *testing.T) {
 			}
 		}
 		racing.Wait()
-		time.Sleep(2 * digestTime)
+		time.Sleep(2 * view.MaxDelay)
 		synctest.Wait()
-		a.mu.Lock()
-		last := maps.Clone(a.meta)
-		a.mu.Unlock()
+		last := a.self.Load().Meta
 		for _, b := range others {
 			if got := metaOf(b, a); !maps.Equal(got, last) {
 				t.Errorf("%s sees %v, want %v", b.Self(), got, last)
@@ -181,10 +174,10 @@ func TestSetMetaRacesWithLinks(t *testing.T) {
 func TestAHelloOlderThanTheMetadata(t *testing.T) {
 	tests := []struct {
 		name  string
-		hello frameType // in which a's metadata go
+		hello wire.Type // in which a's metadata go
 	}{
-		{"of the dialler", frameHello},
-		{"of the acceptor", frameAnswer},
+		{"of the dialler", wire.TypeHello},
+		{"of the acceptor", wire.TypeAnswer},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -192,29 +185,27 @@ func TestAHelloOlderThanTheMetadata(t *testing.T) {
 				fake := newFakeNet()
 				var a *Mesh
 				late := func(b []byte) {
-					if frameType(b[0]) != tt.hello {
+					if wire.Type(b[0]) != tt.hello {
 						return
 					}
 					if err := a.SetMeta(map[string]string{"v": "new"}); err != nil {
 						t.Error(err)
 					}
-					time.Sleep(2 * digestTime) // whoever is linked has been told by then
+					time.Sleep(2 * view.MaxDelay) // whoever is linked has been told by then
 				}
 				var err error
 				a, err = listenOn(fake.host(hostIP(0)).overheard(late), quiet(Config{
 					Insecure: true, Bind: "10.0.0.0:4370", Meta: map[string]string{"v": "old"},
 				}))
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				defer a.Close()
 				b := fake.listen(t, 1, insecurely)
 				from, to := a, b
-				if tt.hello == frameAnswer {
+				if tt.hello == wire.TypeAnswer {
 					from, to = b, a
 				}
 				connect(t, from, to)
-				time.Sleep(2 * digestTime)
+				time.Sleep(2 * view.MaxDelay)
 				if got := metaOf(b, a); got["v"] != "new" {
 					t.Errorf("the peer sees %v", got)
 				}
@@ -231,8 +222,8 @@ func (n network) overheard(before func([]byte)) network {
 			l, err := n.listen(ctx, addr)
 			return overheardListener{l, before}, err
 		},
-		dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			c, err := n.dial(ctx, addr)
+		dial: func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
+			c, err := n.dial(ctx, addr, false)
 			return overheardConn{c, before}, err
 		},
 	}

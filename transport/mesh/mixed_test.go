@@ -17,7 +17,7 @@ func TestARequestBesideBulk(t *testing.T) {
 	bulky := func(c *Config) {
 		c.Heartbeat, c.DownAfter = heartbeat, 10*heartbeat
 		c.Handlers = map[string]Handler{"bulk": func(_ context.Context, m Message) { bytes.Add(int64(len(m.Data))) }}
-		c.Responders = map[string]Responder{"echo": func(_ context.Context, m Message) ([]byte, error) { return m.Data, nil }}
+		c.Responders = map[string]Responder{"echo": echo}
 	}
 	a, b := listen(t, bulky), listen(t, bulky)
 	connect(t, a, b)
@@ -52,10 +52,5 @@ func TestARequestBesideBulk(t *testing.T) {
 	if bytes.Load() < size || worst > 10*heartbeat {
 		t.Error("there is no bulk, or a request waits for it")
 	}
-	for _, ch := range events {
-		<-ch // the snapshot
-		for len(ch) > 0 {
-			t.Errorf("the link flapped: %+v", <-ch)
-		}
-	}
+	wantQuiet(t, events[:]...)
 }

@@ -13,6 +13,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 func TestDialRefusals(t *testing.T) {
@@ -30,14 +34,7 @@ func TestDialRefusals(t *testing.T) {
 		{"no link", stranger.Self(), "s", nil, is(ErrNoNode)},
 		{"itself", a.Self(), "s", nil, is(transport.ErrSelf)},
 		{"no name", b.Self(), "", nil, is(ErrSubject)},
-		{"another instance", b.Self(), "s", func() {
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			other := *a.byAddr[b.Self().Addr()].hello
-			other.instance[0]++
-			p := a.byAddr[b.Self().Addr()]
-			p.hello, a.peers[other.instance] = &other, p
-		}, refusedWith(CodeOtherInstance)},
+		{"another instance", b.Self(), "s", func() { impersonate(b, wire.Instance{1}) }, refusedWith(CodeOtherInstance)},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -60,42 +57,12 @@ func TestDialNoLink(t *testing.T) {
 		net := newFakeNet()
 		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
 		connect(t, a, b)
-		b.mu.Lock()
-		p := b.peers[a.self.instance]
-		delete(b.peers, a.self.instance)
-		b.mu.Unlock()
-		defer func() { // for Close
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			b.peers[a.self.instance] = p
-		}()
+		impersonate(a, wire.Instance{1})
 		began := time.Now()
-		if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(CodeNoLink)(err) || time.Since(began) > conflictPing {
+		if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(CodeNoLink)(err) || time.Since(began) > link.ProbeTime {
 			t.Errorf("%v after %s, want code %s within a second", err, time.Since(began), CodeNoLink)
 		}
 	})
-}
-
-// TestDialHungUp: an end in the midst of the handshake is told as Connect tells it.
-func TestDialHungUp(t *testing.T) {
-	a := listen(t, nil)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if c, err := l.Accept(); err == nil {
-			_ = c.Close()
-		}
-	}()
-	_, err = a.dialStream(t.Context(), target{addr: l.Addr().String()}, nil, &peer{hello: &hello{}}, "s")
-	if !errors.Is(err, ErrHungUp) {
-		t.Errorf("got %v, want %v", err, ErrHungUp)
-	}
-	_ = l.Close()
-	<-done
 }
 
 // TestABurstOfStreams: more than the other node has places for handshakes are opened
@@ -103,11 +70,11 @@ func TestDialHungUp(t *testing.T) {
 func TestABurstOfStreams(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const burst = 4 * openAtOnce
+		const burst = 4 * maxOpening
 		net := newFakeNet()
 		net.perSecond = 1 << 20 // so that handshakes take time
 		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, func(c *Config) { c.MaxHandshakes = 2 * openAtOnce })
+		b := net.listen(t, 1, func(c *Config) { c.MaxHandshakes = 2 * maxOpening })
 		connect(t, a, b)
 		if _, err := b.ListenService("s"); err != nil {
 			t.Fatal(err)
@@ -142,17 +109,15 @@ func TestDialIsTurnedOut(t *testing.T) {
 				var left atomic.Int32
 				host := fake.host(hostIP(0))
 				dial := host.dial
-				host.dial = func(ctx context.Context, addr string) (net.Conn, error) {
-					conn, err := dial(ctx, addr)
+				host.dial = func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
+					conn, err := dial(ctx, addr, false)
 					if left.Add(-1) >= 0 {
 						conn = hungUpConn{conn}
 					}
 					return conn, err
 				}
 				a, err := listenOn(host, quiet(Config{Insecure: true, Bind: "10.0.0.0:4370"}))
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				defer a.Close()
 				connect(t, a, b)
 				left.Store(tt.times)
@@ -184,7 +149,7 @@ func TestStreamsToWhoDoesntAnswer(t *testing.T) {
 		}
 		net.split([]*Mesh{a}, []*Mesh{b})
 		defer net.heal()
-		errs := make(chan error, 10*openAtOnce)
+		errs := make(chan error, 10*maxOpening)
 		began := time.Now()
 		for range cap(errs) {
 			go func() { _, err := a.Dial(t.Context(), b.Self(), "s"); errs <- err }()
@@ -224,9 +189,7 @@ func TestASlowAddressHasTime(t *testing.T) {
 		b := net.listen(t, 1, func(c *Config) { c.Advertise = strings.Join(addrs, ",") })
 		connect(t, a, b)
 		l, err := b.ListenService("s")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		began := time.Now()
 		c, accepted := pair(t, a, b, l)
 		if took := time.Since(began); took < a.cfg.HandshakeTimeout/8 {
@@ -247,9 +210,7 @@ func TestStreamPastADeadAddress(t *testing.T) {
 		b := net.listen(t, 1, func(c *Config) { c.Advertise = hole.Addr() + "," + nodeAt(1).Addr() })
 		connect(t, b, a) // so a knows only what b says
 		l, err := b.ListenService("s")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		for _, most := range []time.Duration{a.cfg.HandshakeTimeout / 2, 0} {
 			ctx, cancel := context.WithTimeout(t.Context(), a.cfg.HandshakeTimeout-time.Second)
 			began := time.Now()
@@ -259,9 +220,7 @@ func TestStreamPastADeadAddress(t *testing.T) {
 				t.Fatalf("%v after %s, want a stream in %s", err, took, most)
 			}
 			accepted, err := l.Accept()
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			_, _ = c.Close(), accepted.Close()
 		}
 	})
@@ -277,40 +236,24 @@ func TestNobodyOpensForAnother(t *testing.T) {
 	if _, err := a.ListenService("db"); err != nil {
 		t.Fatal(err)
 	}
-	linkOf := func(m *Mesh, with *Mesh) *link {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		return m.peers[with.self.instance].link
+	open := func(from *Mesh, link *auth.Session) error {
+		return thief.dial(t.Context(), dial.Target{Addr: a.Self().Addr()}, auth.Stream, func(_ context.Context, s *auth.Session) error {
+			defer s.Raw.Close()
+			return s.Ask(wire.TypeOpen, wire.Open{From: from.id(), To: a.id(), Proof: s.OpenProof(link), Service: "db"}.Encode())
+		})
 	}
-	open := func(from *Mesh, ekm []byte) error {
-		raw, err := net.Dial("tcp", a.Addr().String())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer raw.Close()
-		s, _, err := thief.meetHost(t.Context(), raw, kindStream, "127.0.0.1", thief.prover.Load().keys[0])
-		if err != nil {
-			t.Fatal(err)
-		}
-		o := &opening{from: from.self.instance, to: a.self.instance, service: "db"}
-		copy(o.proof[:], openProof(ekm, s.ekm))
-		if err := writeFrame(s.conn, frameOpen, o.encode()); err != nil {
-			t.Fatal(err)
-		}
-		return s.awaitWelcome(t.Context(), func() bool { return true })
-	}
-	ekm := linkOf(thief, a).ekm
+	link := thief.peer(a.id()).Session
 	for _, tt := range []struct {
 		name string
 		from *Mesh
-		ekm  []byte
+		link *auth.Session
 		ok   bool
 	}{
-		{"its own", thief, ekm, true},
-		{"another's name", b, ekm, false},
-		{"no proof", b, nil, false},
+		{"its own", thief, link, true},
+		{"another's name", b, link, false},
+		{"no proof", b, &auth.Session{}, false},
 	} {
-		if err := open(tt.from, tt.ekm); tt.ok && err != nil || !tt.ok && !refusedWith(CodeNoLink)(err) {
+		if err := open(tt.from, tt.link); tt.ok && err != nil || !tt.ok && !refusedWith(CodeNoLink)(err) {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}

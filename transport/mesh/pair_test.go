@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // TestCrossingDials: both nodes dial each other at the same moment, 300 times, and send as
@@ -61,14 +63,14 @@ func twoWays(t *testing.T, firstDecides bool) (net *fakeNet, a, b *Mesh, alias s
 	t.Helper()
 	net = newFakeNet()
 	a, b = net.listen(t, 0, nil), net.listen(t, 1, nil)
-	if a.self.instance.less(b.self.instance) != firstDecides {
+	if a.id().Less(b.id()) != firstDecides {
 		a, b = b, a
 	}
 	alias = net.alias(b, 2)
 	return net, a, b, alias, func() {
 		net.mu.Lock()
 		defer net.mu.Unlock()
-		net.cut[fakePair(a.listen.Addr(), netip.MustParseAddrPort(alias).Addr())] = true
+		net.cut[fakePair(a.address.Listen.Addr(), netip.MustParseAddrPort(alias).Addr())] = true
 	}
 }
 
@@ -80,9 +82,7 @@ func TestALinkThatOneSideHasLost(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net, a, b, alias, cut := twoWays(t, firstDecides)
 				defer net.heal()
-				if err := dialAt(t.Context(), a, alias); err != nil {
-					t.Fatal(err)
-				}
+				must(t, dialAt(t.Context(), a, alias))
 				time.Sleep(time.Second)
 				cut()
 				breakLinks(a) // which b can't see
@@ -91,11 +91,11 @@ func TestALinkThatOneSideHasLost(t *testing.T) {
 				if !loserDials {
 					from, to = b, a
 					b.mu.Lock()
-					delete(b.byAddr, a.Self().Addr()) // it dials another address of a, as behind a name
+					delete(b.peers.ByAddr, a.Self().Addr()) // it dials another address of a, as behind a name
 					b.mu.Unlock()
 				}
 				began := time.Now()
-				if err := dialAt(t.Context(), from, to.Self().Addr()); err != nil || !a.linked(b.self.instance) || !b.linked(a.self.instance) {
+				if err := dialAt(t.Context(), from, to.Self().Addr()); err != nil || !a.linked(b.id()) || !b.linked(a.id()) {
 					t.Errorf("the first decides %t, the loser dials %t: %v", firstDecides, loserDials, err)
 				}
 				if took := time.Since(began); took > 1100*time.Millisecond {
@@ -112,21 +112,20 @@ func TestAStalledHandshake(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			net, a, b, alias, cut := twoWays(t, firstDecides)
 			defer net.heal()
-			dial := a.network.dial
-			a.network = network{dial: dial}.overheard(func(frame []byte) {
-				if frameType(frame[0]) == frameHello {
+			a.dialer.Connect = network{dial: a.dialer.Connect}.overheard(func(frame []byte) {
+				if wire.Type(frame[0]) == wire.TypeHello {
 					cut()
 				}
-			})
+			}).dial
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			go func() { _ = dialAt(ctx, a, alias) }()
 			synctest.Wait()
 			began := time.Now()
-			if err := b.Connect(t.Context(), a.Self()); err != nil || !a.linked(b.self.instance) {
+			if err := b.Connect(t.Context(), a.Self()); err != nil || !a.linked(b.id()) {
 				t.Error(err)
 			}
-			if took := time.Since(began); took > 2*slotTime+100*time.Millisecond {
+			if took := time.Since(began); took > slotTime+100*time.Millisecond {
 				t.Errorf("the first decides %t: it took %s", firstDecides, took)
 			}
 		})
@@ -172,7 +171,7 @@ func TestAPowerCut(t *testing.T) {
 		if err := again.Connect(t.Context(), a.Self()); err != nil || time.Since(began) > 1100*time.Millisecond {
 			t.Errorf("%v after %s", err, time.Since(began))
 		}
-		if links := a.Links(); len(links) != 1 || links[0].Instance != again.self.instance.String() {
+		if links := a.Links(); len(links) != 1 || links[0].Instance != again.id().String() {
 			t.Errorf("linked with %+v", links)
 		}
 	})

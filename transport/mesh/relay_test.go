@@ -29,9 +29,7 @@ func startRelay(t *testing.T, to string, before func()) *relay {
 func startRecorder(t *testing.T, to string, before func(), record func([]byte)) *relay {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	r := &relay{listener: l, to: to, before: before, record: record}
 	r.running.Go(r.accept)
 	t.Cleanup(func() {

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 func TestRequest(t *testing.T) {
@@ -21,7 +24,7 @@ func TestRequest(t *testing.T) {
 	b := listen(t, func(c *Config) {
 		c.Logger, c.MaxMessage = slog.New(logs), 100_000
 		c.Responders = map[string]Responder{
-			"echo":   func(_ context.Context, m Message) ([]byte, error) { return m.Data, nil },
+			"echo":   echo,
 			"who":    func(_ context.Context, m Message) ([]byte, error) { return []byte(m.From + " " + "to " + "who"), nil },
 			"panics": func(context.Context, Message) ([]byte, error) { panic("told to") },
 			"fails":  func(context.Context, Message) ([]byte, error) { return []byte("not this"), errors.New("out of stock") },
@@ -51,7 +54,7 @@ func TestRequest(t *testing.T) {
 		{subject: "messages", wrong: is(ErrNoHandler)},
 		{subject: "panics", wrong: is(ErrPanicked)},
 		{subject: "fails", wrong: remote("out of stock")},
-		{subject: "wordy", wrong: remote(strings.Repeat("x", maxErrorText))},
+		{subject: "wordy", wrong: remote(strings.Repeat("x", wire.MaxText))},
 		{subject: "vast", wrong: is(ErrTooLarge)},
 		{subject: "", wrong: is(ErrSubject)},
 		{subject: "echo", data: strings.Repeat("x", a.cfg.MaxMessage+1), wrong: is(ErrTooLarge)},
@@ -71,15 +74,11 @@ func TestRequest(t *testing.T) {
 	if _, err := a.Request(t.Context(), other.Self(), "echo", nil); !errors.Is(err, ErrNoNode) {
 		t.Errorf("a node that isn't linked: %v, want ErrNoNode", err)
 	}
-	if err := b.Respond("echo", nil); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.Respond("echo", nil))
 	if _, err := a.Request(t.Context(), b.Self(), "echo", nil); !errors.Is(err, ErrNoHandler) {
 		t.Errorf("a responder that was removed: %v, want ErrNoHandler", err)
 	}
-	if err := b.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.Close())
 	if n := logs.lines("a handler panicked"); n != 1 {
 		t.Errorf("the panic is logged %d times where it happened, want once", n)
 	}
@@ -88,8 +87,8 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-// TestRequestIsGivenUp: with the context, and at once when the node goes down,
-// its link breaks or this mesh closes. What is replied later is dropped.
+// TestRequestIsGivenUp: with the context, and immediately when the link
+// ends. What is replied later is dropped.
 func TestRequestIsGivenUp(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
@@ -99,9 +98,7 @@ func TestRequestIsGivenUp(t *testing.T) {
 	}{
 		{"the context", func(cancel func(), _, _ *Mesh) { cancel() }, context.Canceled},
 		{"the link breaks", func(_ func(), _, b *Mesh) { breakLinks(b) }, ErrDown},
-		{"the node leaves", func(_ func(), _, b *Mesh) { go b.Close() }, ErrDown},
 		{"disconnected", func(_ func(), a, b *Mesh) { _ = a.Disconnect(context.Background(), b.Self()) }, ErrDown},
-		{"this mesh closes", func(_ func(), a, _ *Mesh) { go a.Close() }, ErrClosed},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -253,20 +250,20 @@ func TestRequestsAcrossAReconnect(t *testing.T) {
 						t.Error(err)
 					}
 				}
-				large := strings.Repeat("x", 2*maxWhole)
+				large := strings.Repeat("x", 2*wire.MaxWhole)
 				for _, first := range []string{"1", "2", "3"} {
 					connect(t, b, a)
 					go ask(first)
 					synctest.Wait()
 					go ask(large)
 					synctest.Wait()
-					if b.large.Used() == 0 {
+					if b.held() == 0 {
 						t.Error("the large request hasn't come")
 					}
 					tt.end(a, b)
-					time.Sleep(2 * partTimeout)
+					time.Sleep(2 * link.CloseTime)
 				}
-				if n := b.large.Used(); n != 0 {
+				if n := b.held(); n != 0 {
 					t.Errorf("requests of who is gone hold %d bytes of ReceiveLarge", n)
 				}
 				connect(t, b, a)

@@ -1,17 +1,18 @@
 package mesh
 
 import (
-	"bytes"
 	"crypto/tls"
-	"fmt"
-	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 )
+
+// proveWithin is what SetSecrets promises.
+const proveWithin = 10 * time.Second
 
 const nextSecret = "a secret of the second generation"
 
@@ -19,9 +20,7 @@ const nextSecret = "a secret of the second generation"
 func rotate(t *testing.T, meshes []*Mesh, secrets ...string) {
 	t.Helper()
 	for _, m := range meshes {
-		if err := m.SetSecrets(secrets); err != nil {
-			t.Fatal(err)
-		}
+		must(t, m.SetSecrets(secrets))
 		time.Sleep(time.Second)
 	}
 }
@@ -51,12 +50,7 @@ func TestRotationDropsNothing(t *testing.T) {
 		rotate(t, meshes, nextSecret)
 		time.Sleep(time.Minute)
 		wantFull(t, "after the rotation", meshes)
-		for _, ch := range events {
-			<-ch // the snapshot
-			for len(ch) > 0 {
-				t.Errorf("a link flapped: %+v", <-ch)
-			}
-		}
+		wantQuiet(t, events...)
 		newcomer := net.listen(t, 5, func(c *Config) { c.Secrets = []string{nextSecret} })
 		connect(t, newcomer, meshes[0])
 	})
@@ -74,9 +68,7 @@ func TestAStolenSecretIsEvicted(t *testing.T) {
 		rotate(t, rest, nextSecret, testSecret)
 		wantFull(t, "while the old one is good", meshes)
 		for _, m := range rest {
-			if err := m.SetSecrets([]string{nextSecret}); err != nil {
-				t.Fatal(err)
-			}
+			must(t, m.SetSecrets([]string{nextSecret}))
 		}
 		synctest.Wait()
 		wantFull(t, "in the time that is given", meshes)
@@ -98,16 +90,14 @@ func TestRotationOverALongWay(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
-		net.lag = askAgain * 3 / 4
+		net.lag = auth.AskAgain * 3 / 4
 		meshes := net.listenAll(t, 2, func(c *Config) { secretly(c); c.HandshakeTimeout = time.Minute })
 		connect(t, meshes[0], meshes[1])
 		events := meshes[0].Events(t.Context())
 		rotate(t, meshes, nextSecret, testSecret)
 		rotate(t, meshes, nextSecret)
 		time.Sleep(time.Minute)
-		for <-events; len(events) > 0; {
-			t.Errorf("the link flapped: %+v", <-events)
-		}
+		wantQuiet(t, events)
 	})
 }
 
@@ -121,9 +111,7 @@ func TestAMistypedSecretIsPutRight(t *testing.T) {
 				meshes := newFakeNet().fullOf(t, 4)
 				set := func(meshes []*Mesh, secret string) {
 					for _, m := range meshes {
-						if err := m.SetSecrets([]string{secret}); err != nil {
-							t.Fatal(err)
-						}
+						must(t, m.SetSecrets([]string{secret}))
 					}
 				}
 				set(meshes[:2], typo)
@@ -147,19 +135,13 @@ func TestALateSecretIsInTime(t *testing.T) {
 		late, rest := meshes[0], meshes[1:]
 		events := late.Events(t.Context())
 		for _, m := range rest {
-			if err := m.SetSecrets([]string{nextSecret}); err != nil {
-				t.Fatal(err)
-			}
+			must(t, m.SetSecrets([]string{nextSecret}))
 		}
 		time.Sleep(proveWithin - 3*time.Second)
-		if err := late.SetSecrets([]string{nextSecret}); err != nil {
-			t.Fatal(err)
-		}
+		must(t, late.SetSecrets([]string{nextSecret}))
 		time.Sleep(time.Minute)
 		wantFull(t, "after that", meshes)
-		for <-events; len(events) > 0; {
-			t.Errorf("a link flapped: %+v", <-events)
-		}
+		wantQuiet(t, events)
 	})
 }
 
@@ -188,56 +170,6 @@ func TestSetSecretsRefuses(t *testing.T) {
 	}
 }
 
-// TestAnUnaskedReproofIsNothing: nobody can prove what nobody asked for.
-func TestAnUnaskedReproofIsNothing(t *testing.T) {
-	t.Parallel()
-	a, b := listen(t, nil), listen(t, nil)
-	connect(t, a, b)
-	l := b.peers[a.self.instance].link
-	forged := reproof(l.key, l.peerRole(), l.ekm, nil)
-	b.provedAgain(l, forged)
-	if err := b.SetSecrets([]string{nextSecret}); err != nil {
-		t.Fatal(err)
-	}
-	b.mu.Lock()
-	open := l.nonce != nil
-	b.mu.Unlock()
-	b.provedAgain(l, forged)
-	reflected := reproof(b.prover.Load().keys[0], l.role(), l.ekm, l.nonce)
-	b.provedAgain(l, reflected)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !open || l.nonce == nil || l.unproved.IsZero() {
-		t.Error("a proof that is forged or reflected is taken")
-	}
-}
-
-// TestASecretThatGoesDuringAHandshake: the link is admitted with it, and has to
-// prove itself again at once; each challenge is another.
-func TestASecretThatGoesDuringAHandshake(t *testing.T) {
-	m := listen(t, nil)
-	old := m.prover.Load().keys[0]
-	if err := m.SetSecrets([]string{nextSecret}); err != nil {
-		t.Fatal(err)
-	}
-	var nonces [][]byte
-	for i := range byte(2) {
-		conn, other := net.Pipe()
-		defer other.Close()
-		l := m.newLink(&session{conn: conn, dialled: true, key: old, ekm: make([]byte, 32)}, target{})
-		h := &hello{instance: instance(int(i) + 1), node: transport.Node(fmt.Sprintf("10.0.0.%d:1", i+1)), addrs: []string{fmt.Sprintf("10.0.0.%d:1", i+1)}}
-		if err := m.admit(l, h, nil); err != nil {
-			t.Fatal(err)
-		}
-		m.mu.Lock()
-		nonces = append(nonces, l.nonce)
-		m.mu.Unlock()
-	}
-	if len(nonces[0]) != nonceSize || bytes.Equal(nonces[0], nonces[1]) || bytes.Equal(nonces[0], make([]byte, nonceSize)) {
-		t.Errorf("the challenges are %x", nonces)
-	}
-}
-
 // TestSecretsThatChangeDuringAHandshake: the acceptor drops the secret of a proof
 // between that and the end of the handshake. The dialler, which has the new one too,
 // is asked for it after its welcome, and the link is up.
@@ -251,7 +183,5 @@ func TestSecretsThatChangeDuringAHandshake(t *testing.T) {
 		c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { return b.SetSecrets([]string{newer}) }
 	})
 	a := listen(t, func(c *Config) { c.Secrets, c.TLS = []string{older, newer}, ours.config(t, "a") })
-	if err := a.Connect(t.Context(), b.Self()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, a.Connect(t.Context(), b.Self()))
 }

@@ -3,9 +3,6 @@ package mesh
 import (
 	"bytes"
 	"context"
-	"crypto/hkdf"
-	"crypto/hmac"
-	"crypto/sha256"
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
@@ -19,7 +16,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -27,6 +23,14 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // constants reads the constants of a file that have a prefix and a type, or all
@@ -35,9 +39,7 @@ import (
 func constants(t *testing.T, file, prefix, kind string) map[string]int {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	found := map[string]int{}
 	ast.Inspect(parsed, func(n ast.Node) bool {
 		spec, ok := n.(*ast.ValueSpec)
@@ -92,9 +94,7 @@ func table(t *testing.T, heading string) (rows [][]string) {
 func readSpec(t *testing.T) string {
 	t.Helper()
 	b, err := os.ReadFile("SPEC.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return string(b)
 }
 
@@ -114,7 +114,7 @@ func numbered(t *testing.T, heading string) map[string]int {
 
 func TestSpecFrames(t *testing.T) {
 	code := map[string]int{}
-	for name, n := range constants(t, "wire.go", "frame", "frameType") {
+	for name, n := range constants(t, "internal/wire/frame.go", "Type", "Type") {
 		code[strings.ToLower(name)] = n
 	}
 	if spec := numbered(t, "## Frame types"); !reflect.DeepEqual(spec, code) {
@@ -134,7 +134,7 @@ func TestSpecCodes(t *testing.T) {
 
 func TestSpecStatuses(t *testing.T) {
 	code := map[string]int{}
-	for name, n := range constants(t, "outgoing.go", "status", "status") {
+	for name, n := range constants(t, "internal/wire/payloads.go", "Status", "Status") {
 		code[strings.ReplaceAll(strings.ToLower(name), "_", "")] = n
 	}
 	spec := map[string]int{}
@@ -147,14 +147,15 @@ func TestSpecStatuses(t *testing.T) {
 }
 
 func TestSpecLimits(t *testing.T) {
+	c := listen(t, nil).cfg
 	code := map[string]int64{
-		"Cluster": maxClusterName, "Name": longestName(), "Advertise": maxAddrs, "Meta": maxMeta, "Secrets": maxSecrets,
+		"Cluster": maxClusterName, "Name": longestName(), "Advertise": wire.MaxAddrs, "Meta": wire.MaxMeta, "Secrets": wire.MaxSecrets,
 		"secret": secret.MinBytes, "distinct": secret.MinDistinct,
-		"MaxHandshakes": defaultMaxHandshakes, "MaxPeers": defaultMaxPeers, "MaxMessage": defaultMaxMessage,
-		"most MaxMessage": maxMessageLimit, "SendQueue": defaultSendQueue, "ReceiveQueue": defaultReceiveQueue,
-		"ReceiveLarge": defaultReceiveLarge, "MaxRequests": defaultMaxRequests, "whole": maxWhole, "part": maxPart, "open": maxOpen, "error": maxErrorText,
-		"hello": maxHello, "reason": maxRefuse, "peers": maxPeersFrame, "subject": maxSubject,
-		"bans": maxBans, "apart": maxApart, "streams": openAtOnce, "many dials": manyDials, "dials": dialsAtOnce,
+		"MaxHandshakes": int64(c.MaxHandshakes), "MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
+		"most MaxMessage": wire.MaxData, "SendQueue": int64(c.SendQueue), "ReceiveQueue": int64(c.ReceiveQueue),
+		"ReceiveLarge": int64(c.ReceiveLarge), "MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
+		"hello": wire.MaxHello, "reason": wire.MaxText, "peers": wire.MaxFrame, "subject": wire.MaxSubject,
+		"bans": peers.MaxRemembered, "apart": view.MaxApart, "streams": maxOpening, "many dials": dial.Many,
 	}
 	compareValues(t, "## Limits", code)
 }
@@ -169,11 +170,12 @@ func longestName() (n int64) {
 }
 
 func TestSpecTimes(t *testing.T) {
+	c := listen(t, nil).cfg
 	code := map[string]int64{}
 	for name, d := range map[string]time.Duration{
-		"HandshakeTimeout": defaultHandshakeTimeout, "Heartbeat": defaultHeartbeat, "DownAfter": defaultDownAfter, "DivergedAfter": defaultDivergedAfter,
-		"conflict": conflictPing, "slot": slotTime, "prove": proveWithin, "ask": askAgain, "part": partTimeout, "vanish": vanishAfter,
-		"yield": yieldTime, "quiet": quietTime, "digest": digestTime, "list": listTime,
+		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter, "DivergedAfter": c.DivergedAfter,
+		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.AskAgain, "close": link.CloseTime, "drain": drainTime, "vanish": sock.VanishAfter,
+		"yield": dial.YieldTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
 	} {
 		code[name] = int64(d)
 	}
@@ -219,30 +221,14 @@ func value(s string) (int64, error) {
 	return n * units[unit], nil
 }
 
-// TestSpecDefaults: every default of Config that the wire's other end can notice
-// is in the document.
-func TestSpecDefaults(t *testing.T) {
-	known := []string{"Cluster"} // a name, not a number
-	for _, heading := range []string{"## Limits", "## Times"} {
-		for _, row := range table(t, heading) {
-			known = append(known, row[0])
-		}
-	}
-	for name := range constants(t, "config.go", "default", "") {
-		if !slices.Contains(known, name) {
-			t.Errorf("SPEC.md doesn't have Config.%s", name)
-		}
-	}
-}
-
 // TestSpecStrings: the strings and numbers that two implementations have to
 // agree on stand in the document as they are in the code.
 func TestSpecStrings(t *testing.T) {
 	spec := readSpec(t)
 	for _, s := range []string{
-		alpn, exporterLabel, keyInfo,
-		fmt.Sprintf("TCP port %d", Port), fmt.Sprintf("versions %d to %d", protocolMin, protocolMax),
-		fmt.Sprintf("0x%02x", byte(kindLink)),
+		auth.ALPN, "EXPORTER-cluster-mesh-v1", "cluster mesh proof v1",
+		fmt.Sprintf("TCP port %d", Port), fmt.Sprintf("versions %d to %d", wire.Version, wire.Version),
+		fmt.Sprintf("0x%02x", byte(auth.Link)),
 	} {
 		if !strings.Contains(spec, s) {
 			t.Errorf("SPEC.md doesn't have %q", s)
@@ -255,22 +241,16 @@ func TestSpecStrings(t *testing.T) {
 func TestNamedTestsExist(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	inside, err2 := filepath.Glob("internal/*/*_test.go")
-	if err := errors.Join(err, err2); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(err, err2))
 	var code strings.Builder
 	for _, f := range append(files, inside...) {
 		b, err := os.ReadFile(f)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		code.Write(b)
 	}
 	for _, doc := range []string{"SPEC.md", filepath.Join("..", "..", ".github", "SECURITY.md")} {
 		b, err := os.ReadFile(doc)
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		names := regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`).FindAllString(string(b), -1)
 		if len(names) == 0 {
 			t.Errorf("%s names no test", doc)
@@ -293,9 +273,7 @@ type outsider struct {
 func newStranger(t *testing.T, m *Mesh) *outsider {
 	t.Helper()
 	conn, err := net.Dial("tcp", m.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return newStrangerOn(t, conn)
 }
 
@@ -306,9 +284,7 @@ func newStrangerOn(t *testing.T, raw net.Conn) *outsider {
 	})
 	t.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(patience))
-	if err := conn.Handshake(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, conn.Handshake())
 	return &outsider{t, conn}
 }
 
@@ -341,23 +317,9 @@ func (s *outsider) hear(kind byte) string {
 // prove proves the secret, and checks that the other end does.
 func (s *outsider) prove() {
 	s.t.Helper()
-	state := s.conn.ConnectionState()
-	ekm, err := state.ExportKeyingMaterial("EXPORTER-cluster-mesh-v1", []byte("L"), 32)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	key, err := hkdf.Key(sha256.New, []byte(testSecret), nil, "cluster mesh proof v1", 32)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	mac := func(parts ...string) string {
-		h := hmac.New(sha256.New, key)
-		_, _ = io.WriteString(h, strings.Join(parts, ""))
-		return string(h.Sum(nil))
-	}
-	proofD := mac("DL", string(ekm))
-	s.say(1, "L"+proofD)
-	if answer := s.hear(2); answer[:32] != mac("AL", string(ekm), proofD) {
+	proofD := proofFor(s.conn, testSecret, "D", nil)
+	s.say(1, "L"+string(proofD))
+	if answer := s.hear(2); answer[:32] != string(proofFor(s.conn, testSecret, "A", proofD)) {
 		s.t.Fatal("proof_A is no good")
 	}
 }
@@ -379,7 +341,7 @@ func TestAStrangersImplementation(t *testing.T) {
 	got := make(chan Message, 1)
 	m := listen(t, func(c *Config) {
 		c.Handlers = map[string]Handler{"greet": func(_ context.Context, msg Message) { got <- msg }}
-		c.Responders = map[string]Responder{"echo": func(_ context.Context, msg Message) ([]byte, error) { return msg.Data, nil }}
+		c.Responders = map[string]Responder{"echo": echo}
 	})
 	connect(t, listen(t, nil), m)
 	s := newStranger(t, m)
@@ -439,12 +401,8 @@ func TestAListenerReadsNothing(t *testing.T) {
 			a, b := listen(t, named), listen(t, named)
 			var recorded lockedBytes
 			r := startRecorder(t, b.Addr().String(), nil, recorded.write)
-			if err := dialAt(t.Context(), a, r.addr()); err != nil {
-				t.Fatal(err)
-			}
-			if err := a.Send(t.Context(), b.Self(), subject, []byte(data)); err != nil {
-				t.Fatal(err)
-			}
+			must(t, dialAt(t.Context(), a, r.addr()))
+			must(t, a.Send(t.Context(), b.Self(), subject, []byte(data)))
 			<-said
 			line := recorded.bytes()
 			for _, part := range []string{name, subject, data} {
@@ -465,22 +423,12 @@ func TestWhatAnImpostorLearns(t *testing.T) {
 	m := listen(t, func(c *Config) { c.Name = "who-is-there" })
 	conn, dialled := newAttacker(t).accept(m)
 	shown := proofOf(t, conn)
-	ekm, err := exportKey(conn.ConnectionState(), kindLink)
-	if err != nil {
-		t.Fatal(err)
-	}
 	for guess, right := range map[string]bool{testSecret: true, nextSecret: false} {
-		p, err := newProver([]string{guess})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if hit := bytes.Equal(proof(p.keys[0], 'D', kindLink, ekm, nil), shown[1:]); hit != right {
+		if hit := bytes.Equal(proofFor(conn, guess, "D", nil), shown[1:]); hit != right {
 			t.Errorf("the guess %q: %v", guess, hit)
 		}
 	}
-	if err := writeFrame(conn, frameAnswer, make([]byte, proofSize), m.self.Load().encode()); err != nil {
-		t.Fatal(err)
-	}
+	must(t, writeFrame(conn, wire.TypeAnswer, make([]byte, wire.ProofSize), m.self.Load().Encode()))
 	if err := <-dialled; !errors.Is(err, ErrProof) {
 		t.Errorf("the dialler: %v, want ErrProof", err)
 	}

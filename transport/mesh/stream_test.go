@@ -3,14 +3,13 @@ package mesh
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"runtime"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +17,9 @@ import (
 	"golang.org/x/net/nettest"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // streams starts a linked pair, of which b listens for a service.
@@ -26,9 +28,7 @@ func streams(t *testing.T, change func(*Config)) (a, b *Mesh, l net.Listener) {
 	a, b = listen(t, change), listen(t, change)
 	connect(t, a, b)
 	l, err := b.ListenService("s")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	return a, b, l
 }
 
@@ -36,29 +36,32 @@ func streams(t *testing.T, change func(*Config)) (a, b *Mesh, l net.Listener) {
 func pair(t *testing.T, a, b *Mesh, l net.Listener) (dialled, accepted net.Conn) {
 	t.Helper()
 	dialled, err := a.Dial(t.Context(), b.Self(), "s")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if accepted, err = l.Accept(); err != nil {
 		t.Fatal(err)
 	}
 	return dialled, accepted
 }
 
-// TestStreamIsAConn: it does all that net.Conn promises. A tls.Conn doesn't, as a
-// write that has timed out ends its writing, so that is left to the next test.
+// TestStreamIsAConn runs nettest. Three of its subtests write after a write has timed out, which
+// no TLS connection allows. nettest can't leave them out, so they get an insecure stream twice.
 func TestStreamIsAConn(t *testing.T) {
 	t.Parallel()
-	a, b, l := streams(t, insecurely)
-	nettest.TestConn(t, func() (c1, c2 net.Conn, stop func(), err error) {
-		if c1, err = a.Dial(context.Background(), b.Self(), "s"); err != nil {
-			return nil, nil, nil, err
-		}
-		if c2, err = l.Accept(); err != nil {
-			return nil, nil, nil, err
-		}
-		return c1, c2, func() { _, _ = c1.Close(), c2.Close() }, nil
-	})
+	notWithTLS := map[int]bool{7: true, 8: true, 9: true} // PastTimeout, PresentTimeout, FutureTimeout
+	for name, change := range map[string]func(*Config){"insecure": insecurely, "secret": nil} {
+		t.Run(name, func(t *testing.T) {
+			subtest := 0
+			nettest.TestConn(t, func() (c1, c2 net.Conn, stop func(), err error) {
+				change := change
+				if subtest++; notWithTLS[subtest] {
+					change = insecurely
+				}
+				a, b, l := streams(t, change)
+				c1, c2 = pair(t, a, b, l)
+				return c1, c2, func() { _, _ = c1.Close(), c2.Close() }, nil
+			})
+		})
+	}
 }
 
 // TestStreamDeadlines: a read that timed out can be tried again, a write waits no
@@ -144,28 +147,22 @@ func TestServices(t *testing.T) {
 		t.Errorf("twice: %v, want ErrServiceTaken", err)
 	}
 	var waiting []net.Conn
-	for range streamBacklog {
+	for range stream.Backlog {
 		c, err := a.Dial(t.Context(), b.Self(), "s")
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		waiting = append(waiting, c)
 	}
 	if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(CodeOverloaded)(err) {
 		t.Errorf("one more: %v, want code %s", err, CodeOverloaded)
 	}
 	kept, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	c, err := a.Dial(t.Context(), b.Self(), "s")
 	if err != nil {
 		t.Fatalf("after one was accepted: %v", err)
 	}
 	accepted := make(chan error, 1)
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, l.Close())
 	go func() { _, err := l.Accept(); accepted <- err }()
 	if err := <-accepted; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Accept after Close: %v", err)
@@ -189,9 +186,7 @@ func TestServices(t *testing.T) {
 		t.Errorf("%d streams are open still, want the one that was accepted", open)
 	}
 	again, err := b.ListenService("s")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	pair(t, a, b, again)
 }
 
@@ -231,12 +226,12 @@ func TestStreamsEndWithTheirInstance(t *testing.T) {
 		{"lost, then evicted", func(_ *testing.T, _ *fakeNet, a, b *Mesh) {
 			lose(a, b)
 			_ = a.SetSecrets([]string{nextSecret})
-			time.Sleep(loneTime + time.Second)
+			time.Sleep(stream.OrphanTime + time.Second)
 		}, true},
 		{"another instance has its address", func(t *testing.T, net *fakeNet, a, b *Mesh) {
 			t.Helper()
 			breakLinks(b)
-			_ = b.listener.Close()
+			_ = b.gate.Close()
 			connect(t, net.listen(t, 1, secretly), a)
 		}, true},
 	}
@@ -251,9 +246,7 @@ func TestStreamsEndWithTheirInstance(t *testing.T) {
 				a, b := net.listen(t, 0, quietly), net.listen(t, 1, quietly)
 				connect(t, a, b)
 				l, err := b.ListenService("s")
-				if err != nil {
-					t.Fatal(err)
-				}
+				must(t, err)
 				c, _ := pair(t, a, b, l)
 				tt.end(t, net, a, b)
 				const wait = time.Second
@@ -291,11 +284,7 @@ func TestACutIsNoEnd(t *testing.T) {
 			if _, err := io.ReadFull(c2, make([]byte, 10)); err != nil {
 				t.Fatal(err)
 			}
-			a.mu.Lock()
-			for s := range a.streams {
-				a.endStream(s)
-			}
-			a.mu.Unlock()
+			a.streams.Cut(ErrDown, func(*wire.Hello) bool { return true })
 			if _, err := c2.Read(make([]byte, 1)); err == nil || errors.Is(err, io.EOF) {
 				t.Errorf("read: %v, want another error than io.EOF", err)
 			}
@@ -308,11 +297,16 @@ func TestACutIsNoEnd(t *testing.T) {
 func TestAnEndThatNobodyMeantIsNone(t *testing.T) {
 	t.Parallel()
 	a, b, l := streams(t, nil)
+	var raw net.Conn
+	a.dialer.Connect = func(ctx context.Context, addr string, _ bool) (_ net.Conn, err error) {
+		raw, err = sock.Dial(ctx, addr, false)
+		return raw, err
+	}
 	c1, c2 := pair(t, a, b, l)
 	if _, err := c1.Write([]byte("half of it")); err != nil {
 		t.Fatal(err)
 	}
-	_ = rawConn(c1.(*stream).Conn).Close()
+	_ = raw.Close()
 	if got, err := io.ReadAll(c2); string(got) != "half of it" || !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("%q, %v; want an unexpected end", got, err)
 	}
@@ -342,10 +336,8 @@ func TestWhatWasSaidBeforeLeaving(t *testing.T) {
 			if _, err := c2.Write(make([]byte, total)); err != nil {
 				t.Fatal(err)
 			}
-			if err := errors.Join(c2.Close(), b.Close()); err != nil {
-				t.Fatal(err)
-			}
-			until(t, a, "it has left", func() bool { return !a.linked(b.self.instance) })
+			must(t, errors.Join(c2.Close(), b.Close()))
+			until(t, a, "it has left", func() bool { return !a.linked(b.id()) })
 			tt.after(t, a, b)
 			if n, err := io.Copy(io.Discard, c1); err != nil || n != total {
 				t.Errorf("%d bytes of %d, %v", n, total, err)
@@ -370,50 +362,12 @@ func TestAnEndBesideAWrite(t *testing.T) {
 		if _, err := io.ReadFull(c1, make([]byte, 1000)); err != nil {
 			t.Fatal(err)
 		}
-		_ = c1.(*stream).CloseWrite() //nolint:forcetypeassert // it is one
+		_ = c1.(*stream.Conn).CloseWrite() //nolint:forcetypeassert // it is one
 		if n, err := io.Copy(io.Discard, c1); err != nil || n > 0 {
 			t.Fatalf("%d bytes more, %v; want an orderly end", n, err)
 		}
 		_ = c1.Close()
 		both.Wait()
-	}
-}
-
-// TestHalfAStreamIsNoEnd: a mesh that closes while a stream is opened doesn't keep it.
-// The other end may have it by then, and must not take that for all.
-func TestHalfAStreamIsNoEnd(t *testing.T) {
-	t.Parallel()
-	ours := newAuthority(t)
-	for name, dialler := range map[string]bool{"the dialler closes": true, "the acceptor closes": false} {
-		t.Run(name, func(t *testing.T) {
-			var closes atomic.Pointer[Mesh]
-			a, b, l := streams(t, func(c *Config) {
-				certified(ours.config(t, "node"))(c)
-				c.VerifyPeer = func(tls.ConnectionState, transport.Node) error {
-					if m := closes.Load(); m != nil {
-						m.mu.Lock()
-						defer m.mu.Unlock()
-						m.closed = true
-					}
-					return nil
-				}
-			})
-			if dialler {
-				closes.Store(a)
-			} else {
-				closes.Store(b)
-			}
-			c, err := a.Dial(t.Context(), b.Self(), "s")
-			if dialler {
-				c, err = l.Accept()
-			}
-			if err == nil {
-				_, err = c.Read(make([]byte, 1))
-			}
-			if err == nil || errors.Is(err, io.EOF) {
-				t.Errorf("read: %v, want another error than io.EOF", err)
-			}
-		})
 	}
 }
 
@@ -485,9 +439,7 @@ func TestHTTPOverStreams(t *testing.T) {
 		return a.Dial(ctx, b.Self(), "s")
 	}}
 	resp, err := (&http.Client{Transport: transport}).Get("http://service/")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	body, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if want := "service asked by " + string(a.Self()); err != nil || string(body) != want {
@@ -514,7 +466,7 @@ func TestAStreamsReaderTakesItsTime(t *testing.T) {
 			wrote <- errors.Join(err, from.Close())
 		}()
 		both.Go(func() {
-			time.Sleep(vanishAfter + 3*time.Second)
+			time.Sleep(sock.VanishAfter + 3*time.Second)
 			n, err := io.Copy(io.Discard, to)
 			if err := errors.Join(err, <-wrote); err != nil || n != total {
 				t.Errorf("of what %s %d bytes of %d: %v", what, n, total, err)
@@ -522,4 +474,41 @@ func TestAStreamsReaderTakesItsTime(t *testing.T) {
 		})
 	}
 	both.Wait()
+}
+
+// TestHalfAStreamIsNoEnd: one side disconnects the other while a stream is being opened. If the
+// other has the stream by then, it must not read io.EOF.
+func TestHalfAStreamIsNoEnd(t *testing.T) {
+	t.Parallel()
+	a, b, l := streams(t, insecurely)
+	for i := range rounds(60) {
+		time.AfterFunc(time.Duration(i)*5*time.Microsecond, func() { _ = b.Disconnect(t.Context(), a.Self()) })
+		c, err := a.Dial(t.Context(), b.Self(), "s")
+		if err == nil {
+			if _, err = c.Read(make([]byte, 1)); errors.Is(err, io.EOF) {
+				t.Fatal("a stream that was cut ends with io.EOF")
+			}
+		}
+		until(t, a, "it is disconnected", func() bool { return peerCount(a) == 0 })
+		connect(t, b, a)
+	}
+	must(t, l.Close())
+}
+
+// TestCloseEndsARead with net.ErrClosed, even if the other end closes at the same moment.
+func TestCloseEndsARead(t *testing.T) {
+	t.Parallel()
+	for _, change := range []func(*Config){nil, insecurely} {
+		a, b, l := streams(t, change)
+		for range rounds(100) {
+			c1, c2 := pair(t, a, b, l)
+			var all sync.WaitGroup
+			all.Go(func() { _, _ = io.Copy(io.Discard, c2); _ = c2.Close() })
+			all.Go(func() { runtime.Gosched(); _ = c1.Close() })
+			if _, err := c1.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
+				t.Errorf("got %v, want net.ErrClosed", err)
+			}
+			all.Wait()
+		}
+	}
 }

@@ -189,11 +189,11 @@ func (k *talk) play() {
 func breakOne(m *Mesh, r *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, p := range m.peers {
-		if l := p.link; r.IntN(2) == 0 {
-			_ = rawConn(l.conn).Close()
+	for _, p := range m.peers.ByID {
+		if r.IntN(2) == 0 {
+			_ = p.Session.Raw.Close()
 		} else {
-			l.broken()
+			p.Session.Raw.Interrupt()
 		}
 	}
 }

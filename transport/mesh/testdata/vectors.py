@@ -134,6 +134,9 @@ def frames():
         f("digest", 24, digest(NODES) + u32(7), nodes=NODES, links=7),
         f("meta", 25, meta(RICH["meta"]), meta=RICH["meta"]),
         f("meta", 25, meta({}), meta={}),
+        f("ack", 26),
+        f("drain", 27),
+        f("drained", 28),
     ]
 
 
@@ -197,7 +200,7 @@ def refused():
         {"what": "reply", "why": "no status", "hex": u64(1).hex()},
         {"what": "large", "why": "ends in the middle", "hex": (u32(1) + b"\x10").hex()},
         {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(65 << 10)).hex()},
-        {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x10" + u32(256 + (16 << 20) + 1)).hex()},
+        {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x11" + u32(264 + (16 << 20) + 1)).hex()},
         {"what": "large", "why": "a part of parts", "hex": (u32(1) + b"\x14" + u32(1 << 20)).hex()},
         {"what": "part", "why": "no number", "hex": "000000"},
         {"what": "part", "why": "of nothing that is open", "hex": (u32(9) + b"data").hex()},

@@ -1,161 +1,177 @@
-// Package inbox hands the messages and requests that peers send to the program's handlers.
+// Package inbox passes the messages and requests of peers to the program's handlers.
 //
-//	s := inbox.NewServer(ctx, inbox.Options{...})
-//	s.Handle("greet", false, greet)
-//	in := s.Open(node, instance) // for each connection
-//	in.Put([]byte("greet"), inbox.Item{Data: data})
-//	in.Close()
+// A node has one [Server] with its handlers, and opens an [Inbox] for each link. The link's
+// reader calls [Inbox.Put]. If the handler is free for that peer, Put starts a worker, which
+// calls it. Otherwise the item waits in the queue of that peer and subject, and the worker
+// takes it later. A queue has one worker for messages, which keeps them in order, and several
+// for requests. So a slow handler delays only its own subject. If its queue is full, messages
+// are dropped and requests are refused.
 //
-// The goroutine that reads a connection calls Put, which never waits for a handler. Messages
-// of one peer to one subject are handled one at a time and in order, requests several at
-// once. So a slow handler delays only its own subject. What waits for it is limited: further
-// messages are dropped, and further requests refused.
+// For an inline handler that is free, Put does the worker's job itself.
 package inbox
 
 import (
-	"errors"
+	"cmp"
+	"context"
 	"log/slog"
 	"maps"
-	"runtime"
 	"sync"
+	"sync/atomic"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Why Put doesn't take an item, or why a request has no reply.
-var (
-	ErrNoHandler  = errors.New("inbox: no handler")
-	ErrOverloaded = errors.New("inbox: no room")
-	ErrPanicked   = errors.New("inbox: the handler panicked")
-	ErrClosed     = errors.New("inbox: closed")
-)
-
-// An Item is a message or a request that has come, or a run of small messages.
-type Item struct {
-	Data []byte
-	// Messages is the number of messages that Options.Cut finds in Data. Zero means that Data
-	// is a single one.
-	Messages int
-	// Held is how many bytes it holds of Options.Budget. The inbox gives them back.
-	Held int
-	// Reply is called after a request was handled, and may block. It isn't called if Put has
-	// returned an error, or if the inbox was closed while the request waited. Nil means that
-	// the item is a message.
-	Reply func(subject string, data []byte, err error)
+// A Message is what a handler is called with.
+type Message struct {
+	From    transport.Node
+	Subject string
+	Data    []byte
 }
 
-// size is what an item counts in a queue.
-func (i *Item) size() int { return 64 + len(i.Data) }
+// A Key is what a handler is registered for.
+type Key struct {
+	Subject string
+	Request bool // rather than one-way messages
+}
 
-// An Inbox takes what comes on one connection.
-type Inbox struct{ sender *sender }
+// A Handler handles messages or requests. What Func returns matters only for requests.
+type Handler struct {
+	Func   func(context.Context, Message) ([]byte, error)
+	Inline bool
+}
 
-// A sender is one instance of a node. It outlives a connection while handlers work for it,
+// Options set up a Server. All fields are required.
+type Options struct {
+	Queue       int // bytes that may wait in a queue; an empty queue takes any item
+	MaxRequests int // workers of a queue of requests
+	MaxGone     int // peers without a link whose messages may still wait
+	Budget      *bulk.Budget
+	Tasks       *tasks.Group
+	Log         *ratelog.Logger
+}
+
+// A Server has the handlers of a node. Its methods may be called from any goroutine.
+type Server struct {
+	Options
+	// Close cancels the handlers' context. No handler is called afterwards.
+	Close func()
+	// Dropped and Unhandled count rejected messages, and Overloaded counts rejected requests.
+	Dropped, Unhandled, Overloaded atomic.Int64
+
+	ctx      context.Context                 //nolint:containedctx // for the handlers
+	handlers atomic.Pointer[map[Key]Handler] // replaced, never changed
+
+	mu   sync.Mutex
+	gone map[wire.Instance]*sender // peers without a link, for which handlers may still run
+}
+
+// A sender holds the queues of one instance of a node. It outlives a link while handlers run,
 // so that the order holds when the same instance connects again.
 type sender struct {
-	server *Server
-	node   transport.Node
-
 	mu     sync.Mutex
-	inbox  *Inbox         // of the current connection; nil if there is none
-	queues map[key]*queue // those with a running handler
+	queues []*queue // those with a worker
 }
 
-type senderID struct {
-	node     transport.Node
-	instance [16]byte
+// NewServer returns a server without handlers.
+func NewServer(o Options) *Server {
+	s := &Server{Options: o, gone: map[wire.Instance]*sender{}}
+	s.ctx, s.Close = context.WithCancel(context.Background())
+	s.handlers.Store(&map[Key]Handler{})
+	return s
 }
 
-// Open returns the inbox of a new connection with an instance of a node. An earlier inbox of
-// the same instance takes nothing more.
-func (s *Server) Open(node transport.Node, instance [16]byte) *Inbox {
+// Handle sets a handler. One without a Func removes it.
+func (s *Server) Handle(key Key, h Handler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id := senderID{node, instance}
-	o := s.senders[id]
-	if o == nil {
-		o = &sender{server: s, node: node, queues: map[key]*queue{}}
-		s.senders[id] = o
+	handlers := maps.Clone(*s.handlers.Load())
+	if handlers[key] = h; h.Func == nil {
+		delete(handlers, key)
 	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.inbox = &Inbox{o}
-	return o.inbox
+	s.handlers.Store(&handlers)
 }
 
-// Close drops the requests that wait, and all that comes later. Messages that wait are still
-// handled, unless too many peers that are gone have left some.
+// An Item is a request, or messages to one subject that have arrived together.
+type Item struct {
+	Key
+	ID   uint64 // of a request
+	Data [][]byte
+	Held int // bytes of the budget, which the inbox gives back
+
+	in *Inbox
+}
+
+// A ReplyFunc sends a reply. Unless it may wait, it reports false if it would have to. Replies
+// without data never have to.
+type ReplyFunc func(reply wire.Message, mayWait bool) bool
+
+// An Inbox takes what arrives on one link.
+type Inbox struct {
+	*sender
+	server *Server
+	from   *wire.Hello
+	reply  ReplyFunc
+	closed bool // the sender's mu guards it
+}
+
+// Open returns the inbox of a new link. The instance's previous inbox must be closed.
+func (s *Server) Open(from *wire.Hello, reply ReplyFunc) *Inbox {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	defer delete(s.gone, from.Instance)
+	return &Inbox{sender: cmp.Or(s.gone[from.Instance], &sender{}), server: s, from: from, reply: reply}
+}
+
+// Close drops the waiting requests and whatever arrives later. Waiting messages are still
+// handled, unless MaxGone is reached.
 func (in *Inbox) Close() {
-	s := in.sender.server
+	s := in.server
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	tooMany := len(s.senders) > 2*s.options.MaxPeers
-	maps.DeleteFunc(s.senders, func(_ senderID, o *sender) bool {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		if o.inbox == in {
-			o.inbox = nil
-			for k, q := range o.queues {
-				if k.request || tooMany {
-					q.clear()
-				}
-			}
+	maps.DeleteFunc(s.gone, func(_ wire.Instance, o *sender) bool { return !o.Busy() })
+	s.gone[in.from.Instance] = in.sender
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.closed = true
+	for _, q := range in.queues {
+		for len(q.waiting) > 0 && (q.Request || len(s.gone) > s.MaxGone) {
+			in.Reject(q.pop(), statusClosed)
 		}
-		return o.inbox == nil && len(o.queues) == 0
-	})
+	}
 }
 
-// yieldEvery is after how many waiting bytes Put lets other goroutines run. Otherwise, on a
-// single processor, a queue could fill before its handler runs at all.
-const yieldEvery = 32 << 10
-
-// Put takes an item. If it returns an error, it has dropped it.
-func (in *Inbox) Put(subject []byte, i Item) error {
-	s, o := in.sender.server, in.sender
-	h := (*s.handlers.Load())[key{string(subject), i.Reply != nil}]
-	if h == nil {
-		s.options.Budget.Give(i.Held)
-		if i.Reply == nil {
-			s.unhandled(string(subject), o.node, max(i.Messages, 1))
-		}
-		return ErrNoHandler
-	}
-	waiting, err := o.put(in, h, i)
-	if err != nil {
-		s.drop(i)
-	} else if waiting%yieldEvery < i.size() && waiting >= yieldEvery {
-		runtime.Gosched()
-	}
-	return err
-}
-
-// put also returns how many bytes wait.
-func (o *sender) put(in *Inbox, h *handler, i Item) (waiting int, err error) {
+// Busy reports whether a handler is running for the peer.
+func (o *sender) Busy() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.inbox != in {
-		return 0, ErrClosed
-	}
-	q := o.queues[h.key]
-	if q == nil {
-		q = &queue{sender: o, handler: h}
-		o.queues[h.key] = q
-	}
-	if !q.add(i) {
-		return q.bytes, ErrOverloaded
-	}
-	return q.bytes, nil
+	return len(o.queues) > 0
 }
 
-// drop counts an item for which there was no room, and gives back what it holds.
-func (s *Server) drop(i Item) {
-	s.options.Budget.Give(i.Held)
-	if i.Reply == nil {
-		s.Dropped.Add(int64(max(i.Messages, 1)))
+// statusClosed rejects an item whose link has ended. It is never sent.
+const statusClosed wire.Status = 255
+
+// Reject drops an item and counts it. A request gets a reply with the status.
+func (in *Inbox) Reject(i Item, why wire.Status) {
+	s := in.server
+	s.Budget.Give(i.Held)
+	switch {
+	case !i.Request && why == wire.StatusNoHandler:
+		s.Unhandled.Add(int64(len(i.Data)))
+		in.log(slog.LevelWarn, "no handler for a message, dropping it", i.Key)
+	case !i.Request:
+		s.Dropped.Add(int64(len(i.Data)))
+	case why == wire.StatusOverloaded:
+		s.Overloaded.Add(1)
+	}
+	if i.Request && why != statusClosed {
+		in.reply(wire.Message{Type: wire.TypeReply, ID: i.ID, Status: why}, false)
 	}
 }
 
-func (s *Server) unhandled(subject string, from transport.Node, messages int) {
-	s.Unhandled.Add(int64(messages))
-	s.options.Log(slog.LevelWarn, "no handler for a message, dropping it", subject, from)
+func (in *Inbox) log(level slog.Level, msg string, key Key, args ...any) {
+	in.server.Log.Limited(level, msg, key.Subject, append(args, "subject", key.Subject, "node", in.from.Node)...)
 }

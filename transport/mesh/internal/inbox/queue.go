@@ -2,120 +2,173 @@ package inbox
 
 import (
 	"log/slog"
+	"runtime"
 	"runtime/debug"
+	"slices"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// A queue holds what one sender has sent to one handler, while that is busy. The sender's mu
+// A queue holds what one peer has sent to one handler while that is busy. The sender's mu
 // guards it.
 type queue struct {
-	sender  *sender
-	handler *handler // as it was when the queue was made
-	running int      // workers
+	Key
+	workers int
 	waiting []Item
-	bytes   int // of those that wait
-	refused int // items for which there was no room
+	bytes   int // of the waiting items
+	refused int // messages or requests for which there was no room
 }
 
-// add reports false if there is no room for an item.
-func (q *queue) add(i Item) bool {
-	if q.running < q.handler.limit {
-		q.running++
-		(&worker{q, i, true}).start()
-		return true
+func (q *queue) pop() (i Item) {
+	i, q.waiting[0] = q.waiting[0], Item{}
+	q.waiting = q.waiting[1:]
+	q.bytes -= i.size()
+	return i
+}
+
+// size is roughly the memory that an item takes.
+func (i *Item) size() int {
+	n := 40
+	for _, data := range i.Data {
+		n += 24 + len(data)
 	}
-	if len(q.waiting) > 0 && q.bytes+i.size() > q.sender.server.options.Queue {
-		if q.refused++; q.refused == 1 {
-			q.log(slog.LevelWarn, "a handler is too slow, dropping what is sent to it")
-		}
-		return false
+	return n
+}
+
+// yieldAbove is how many bytes may wait before Put lets other goroutines run. On a single
+// processor, a queue could otherwise fill up before its worker has started.
+const yieldAbove = 64 << 10
+
+// Put passes an item to its handler, queues it, or rejects it. It waits only for an inline
+// handler.
+func (in *Inbox) Put(i Item) {
+	i.in = in
+	h := (*in.server.handlers.Load())[i.Key]
+	if h.Func == nil {
+		in.Reject(i, wire.StatusNoHandler)
+		return
 	}
-	q.waiting = append(q.waiting, i)
-	q.bytes += i.size()
-	return true
-}
-
-// clear drops what waits.
-func (q *queue) clear() {
-	for _, i := range q.waiting {
-		q.sender.server.drop(i)
+	switch w, queued := in.place(i, h.Inline); {
+	case w != nil && w.inline:
+		w.run()
+	case w != nil:
+		in.server.Tasks.Do(w.run)
+	case queued > yieldAbove:
+		runtime.Gosched()
 	}
-	q.waiting, q.bytes = nil, 0
 }
 
-func (q *queue) log(level slog.Level, text string, args ...any) {
-	q.sender.server.options.Log(level, text, q.handler.subject, q.sender.node, args...)
+// place returns a new worker for an item. If no more may run, it queues or rejects the item,
+// and returns the queue's size.
+func (in *Inbox) place(i Item, inline bool) (w *worker, queued int) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.closed {
+		in.Reject(i, statusClosed)
+		return nil, 0
+	}
+	at := slices.IndexFunc(in.queues, func(q *queue) bool { return q.Key == i.Key })
+	if at < 0 {
+		at, in.queues = len(in.queues), append(in.queues, &queue{Key: i.Key})
+		in.server.Tasks.Add(i.Subject, 1)
+	}
+	q, size := in.queues[at], i.size()
+	switch {
+	case q.workers == 0 || q.Request && q.workers < in.server.MaxRequests:
+		q.workers++
+		return &worker{Item: i, queue: q, inline: inline}, 0
+	case len(q.waiting) == 0 || q.bytes+size <= in.server.Queue:
+		q.waiting = append(q.waiting, i)
+		q.bytes += size
+	default:
+		q.refused += len(i.Data)
+		in.log(slog.LevelWarn, "a handler is too slow, dropping what is sent to it", i.Key)
+		in.Reject(i, wire.StatusOverloaded)
+	}
+	return nil, q.bytes
 }
 
-// A worker is a goroutine that calls a handler for as long as something waits.
+// A worker handles one item after the other, until its queue is empty.
 type worker struct {
-	*queue
-	item Item
-	more bool // item has messages that were not handled yet
+	Item   // the current one; Data is what the handler hasn't seen yet
+	queue  *queue
+	inline bool         // it runs on the link's reader, so it must not wait
+	reply  wire.Message // to the current item, if that is a request
 }
 
-func (w *worker) start() { w.sender.server.Go(w.handler.subject, w.run) }
-
+// run continues on another goroutine whenever this one can't: because the handler has panicked
+// or called runtime.Goexit, or because an inline worker would have to wait.
 func (w *worker) run() {
-	done := false
-	defer func() {
-		if !done { // the handler has ended this goroutine with runtime.Goexit
-			w.start()
-		}
-	}()
-	for w.more || w.next() {
-		i := w.item
-		if w.more = false; i.Messages > 0 {
-			i.Data, w.item.Data = w.sender.server.options.Cut(i.Data)
-			w.more = len(w.item.Data) > 0
-		}
-		w.handle(i)
-	}
-	done = true
-}
-
-// next fetches the next item. It reports false, and the worker ends, if there is none.
-func (w *worker) next() bool {
-	w.sender.mu.Lock()
-	defer w.sender.mu.Unlock()
-	if len(w.waiting) > 0 {
-		w.item, w.waiting[0] = w.waiting[0], Item{}
-		w.waiting = w.waiting[1:]
-		w.bytes -= w.item.size()
-		return true
-	}
-	if w.running--; w.running == 0 {
-		delete(w.sender.queues, w.handler.key)
-		if w.refused > 0 {
-			w.log(slog.LevelInfo, "a handler has caught up", "dropped", w.refused)
-		}
-	}
-	return false
-}
-
-// handle calls the handler that is registered now.
-func (w *worker) handle(i Item) {
-	s, subject, from := w.sender.server, w.handler.subject, w.sender.node
-	var reply []byte
-	err := ErrPanicked // unless the handler returns
+	finished := false
 	defer func() {
 		if r := recover(); r != nil {
-			w.log(slog.LevelError, "a handler panicked", "panic", r, "stack", string(debug.Stack()))
+			w.in.log(slog.LevelError, "a handler panicked", w.Key, "panic", r, "stack", string(debug.Stack()))
 		}
-		if i.Reply != nil {
-			i.Reply(subject, reply, err)
+		if !finished {
+			w.inline = false
+			w.in.server.Tasks.Do(w.run)
 		}
-		s.options.Budget.Give(i.Held)
 	}()
-	h := (*s.handlers.Load())[w.handler.key]
-	switch {
-	case s.ctx.Err() != nil:
-		err = ErrClosed
-	case h != nil:
-		reply, err = h.f(s.ctx, Message{From: from, Subject: subject, Data: i.Data})
-	default:
-		err = ErrNoHandler
-		if i.Reply == nil {
-			s.unhandled(subject, from, 1)
+	for !finished {
+		w.handle()
+		if w.reply.Type != 0 && !w.in.reply(w.reply, !w.inline) {
+			return
+		}
+		if finished = !w.next(); w.inline {
+			return
 		}
 	}
+}
+
+// handle calls the handler for the rest of the current item.
+func (w *worker) handle() {
+	s := w.in.server
+	var h Handler
+	var handlers *map[Key]Handler
+	for len(w.Data) > 0 && s.ctx.Err() == nil {
+		if now := s.handlers.Load(); now != handlers { // the handler may be replaced at any time
+			handlers, h = now, (*now)[w.Key]
+		}
+		if h.Func == nil {
+			w.in.Reject(Item{Key: w.Key, ID: w.ID, Data: w.Data}, wire.StatusNoHandler)
+			return
+		}
+		msg := Message{w.in.from.Node, w.Subject, w.Data[0]}
+		if w.Data = w.Data[1:]; w.Request {
+			w.respond(h, msg)
+		} else {
+			_, _ = h.Func(s.ctx, msg)
+		}
+	}
+}
+
+func (w *worker) respond(h Handler, msg Message) {
+	w.reply = wire.Message{Type: wire.TypeReply, ID: w.ID, Subject: w.Subject, Status: wire.StatusPanicked} // unless it returns
+	if data, err := h.Func(w.in.server.ctx, msg); err != nil {
+		text := err.Error()
+		w.reply.Status, w.reply.Data = wire.StatusError, []byte(text[:min(len(text), wire.MaxText)])
+	} else {
+		w.reply.Status, w.reply.Data = wire.StatusOK, data
+	}
+}
+
+// next moves on to the next waiting item. If there is none, it retires the worker and reports
+// false.
+func (w *worker) next() bool {
+	in, q := w.in, w.queue
+	in.server.Budget.Give(w.Held)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if len(q.waiting) > 0 {
+		w.Item, w.reply = q.pop(), wire.Message{}
+		return true
+	}
+	if q.workers--; q.workers == 0 {
+		in.queues = slices.DeleteFunc(in.queues, func(other *queue) bool { return other == q })
+		if q.refused > 0 {
+			in.log(slog.LevelInfo, "a handler has caught up", q.Key, "dropped", q.refused)
+		}
+		in.server.Tasks.Add(q.Subject, -1)
+	}
+	return false
 }

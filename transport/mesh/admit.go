@@ -1,0 +1,221 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file decides whether an authenticated connection becomes a link. Both sides call approve,
+// which may wait, and then admit, which doesn't.
+//
+// Two nodes may dial each other at the same time. The one with the smaller instance decides: it
+// keeps one slot for the pair, and refuses other handshakes as duplicates while the slot is taken.
+
+// slotTime is how long a handshake keeps its slot against others.
+const slotTime = time.Second
+
+// A slot belongs to the one handshake of a pair that may become its link.
+type slot struct {
+	owner *auth.Session
+	since time.Time
+}
+
+// decides reports whether this node keeps the slot for its pair with an instance.
+func (m *Mesh) decides(id wire.Instance) bool { return m.self.Load().Instance.Less(id) }
+
+// approve returns a refusal unless the session may become a link. It may take the pair's slot, so
+// the caller calls releaseSlot in the end. t is zero if the peer has dialled.
+func (m *Mesh) approve(ctx context.Context, s *auth.Session, t dial.Target) error {
+	if err := m.verifyPeer(ctx, s); err != nil { // first, because a hello may cost another node its link
+		return err
+	}
+	self, h := m.self.Load(), s.Peer
+	switch {
+	case h.Instance == self.Instance:
+		if !h.SameNode(self) {
+			m.logCopies(self, h)
+		}
+		return refuse(CodeSelf, "%s has this node's own instance", h.Node)
+	case h.Max < self.Min || h.Min > self.Max:
+		return refuse(CodeProtocol, "%s speaks protocol versions %d to %d, %s %d to %d", h.Node, h.Min, h.Max, self.Node, self.Min, self.Max)
+	case h.Cluster != self.Cluster:
+		ours, theirs := cmp.Or(self.Cluster, "(not set)"), cmp.Or(h.Cluster, "(not set)")
+		m.log.Once("refused a node of another cluster; nodes that belong together need the same CLUSTER_NAME", h.Cluster,
+			"node", h.Node, "its_cluster", theirs, "this_cluster", ours)
+		return refuse(CodeCluster, "the cluster of %s is %s", self.Node, ours)
+	}
+	m.mu.Lock()
+	err := m.checkWanted(h, t)
+	if codeOf(err) == CodeUnwanted {
+		m.peers.BanInstance(h) // a ban of an address now knows whom it means
+	}
+	m.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	if err := m.checkAddrs(ctx, s); err != nil {
+		return err
+	}
+	old := m.peer(h.Instance)
+	if err := m.checkOldLink(ctx, s, old); err != nil {
+		return err
+	}
+	return m.takeSlot(s, old)
+}
+
+// verifyPeer asks Config.VerifyPeer about each address that the peer claims.
+func (m *Mesh) verifyPeer(ctx context.Context, s *auth.Session) error {
+	if m.cfg.VerifyPeer == nil {
+		return nil
+	}
+	return m.tasks.Call(ctx, "Config.VerifyPeer", func() error {
+		for _, addr := range s.Peer.Addrs {
+			n := named(s.Peer.Node.Name(), addr)
+			if err := m.cfg.VerifyPeer(s.State(), n); err != nil {
+				return refuse(CodeTLS, "VerifyPeer refused the certificate of %s: %v", n, err)
+			}
+		}
+		return nil
+	})
+}
+
+// checkWanted has the checks whose result can change during a handshake. The caller holds mu.
+func (m *Mesh) checkWanted(h *wire.Hello, t dial.Target) error {
+	switch {
+	case m.ctx.Err() != nil:
+		return refuse(CodeLeft, "%s leaves", m.Self())
+	case m.peers.Banned(h, t):
+		return refuse(CodeUnwanted, "%s has disconnected %s", m.Self(), h.Node)
+	case m.peers.ByID[h.Instance] == nil && len(m.peers.ByID) >= m.cfg.MaxPeers:
+		return refuse(CodeFull, "%s has %d peers, as many as Config.MaxPeers allows", m.Self(), m.cfg.MaxPeers)
+	}
+	return nil
+}
+
+// checkAddrs refuses a node that advertises an address of this one, or of a peer that answers a
+// ping. A peer that doesn't answer has restarted, and admit replaces it.
+func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session) error {
+	conflict := func(holder *wire.Hello, addr string, ends ...net.Addr) error {
+		return refuse(CodeAddressConflict, "%s (instance %s) and %s (instance %s) both advertise %s; %s",
+			holder.Node, holder.Instance, s.Peer.Node, s.Peer.Instance, addr, address.Advice(addr, ends...))
+	}
+	var dead *peers.Peer
+	for _, addr := range s.Peer.Addrs {
+		if self := m.self.Load(); self.Has(addr) {
+			return conflict(self, addr, s.Raw.LocalAddr(), s.Raw.RemoteAddr())
+		}
+		if p := m.peerAt(addr); p != nil && p != dead && p.Instance != s.Peer.Instance {
+			if alive, err := p.Link.Probe(ctx); alive || err != nil {
+				return cmp.Or(err, conflict(p.Hello, addr, s.Raw.RemoteAddr()))
+			}
+			dead = p
+		}
+	}
+	return nil
+}
+
+// checkOldLink refuses an instance whose existing link answers a ping. If it doesn't answer, the
+// other side has lost it, and admit replaces it.
+func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Peer) error {
+	if old == nil || !s.Dialled && !m.decides(old.Instance) && old.SameNode(s.Peer) {
+		return nil // there is none, or the deciding side has given it up before it sent its hello
+	}
+	switch alive, err := old.Link.Probe(ctx); {
+	case err != nil || !alive:
+		return err
+	case old.SameNode(s.Peer):
+		return refuse(CodeDuplicate, "linked already")
+	}
+	m.logCopies(old.Hello, s.Peer)
+	return refuse(CodeAddressConflict, "%s says that it is instance %s, which is %s", s.Peer.Node, old.Instance, old.Node)
+}
+
+func (m *Mesh) logCopies(a, b *wire.Hello) {
+	const msg = "two nodes have the same instance, like copies of a virtual machine that were restored from one snapshot; restart the program on one of them"
+	m.log.Limited(slog.LevelWarn, msg, a.Instance.String(), "instance", a.Instance.String(), "node", a.Node, "other", b.Node)
+}
+
+// takeSlot gives the pair's slot to a session, if this node decides. It refuses if another handshake
+// has the slot, or has made a link since dead was checked.
+func (m *Mesh) takeSlot(s *auth.Session, dead *peers.Peer) error {
+	id := s.Peer.Instance
+	if !m.decides(id) {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if p := m.peers.ByID[id]; p != nil && p != dead || time.Since(m.slots[id].since) < slotTime {
+		return refuse(CodeDuplicate, "another connection between the two was faster")
+	}
+	m.slots[id] = slot{s, time.Now()}
+	return nil
+}
+
+// releaseSlot frees the pair's slot if the session has it.
+func (m *Mesh) releaseSlot(s *auth.Session) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.slots[s.Peer.Instance].owner == s {
+		delete(m.slots, s.Peer.Instance)
+		m.changed.Ring()
+	}
+}
+
+// awaitWinner is for a dial that was refused as a duplicate. It returns the peer once the other
+// connection is a link, or nil when it is time to dial again.
+func (m *Mesh) awaitWinner(ctx context.Context, id wire.Instance) (p *peers.Peer) {
+	tasks.Await(ctx, &m.changed, slotTime, func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		p = m.peers.ByID[id]
+		return p != nil || m.decides(id) && m.slots[id].owner == nil
+	})
+	return p
+}
+
+// admit makes a link of an approved session, unless something has changed since. The acceptor's
+// welcome is the link's first frame.
+func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
+	h := s.Peer
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch err := cmp.Or(m.checkWanted(h, t), s.Raw.Detach()); {
+	case err != nil:
+		return err
+	case m.decides(h.Instance) && m.slots[h.Instance].owner != s:
+		return refuse(CodeDuplicate, "another connection between the two was faster")
+	case s.Sent.Node != m.Self():
+		return refuse(CodeNone, "the address of %s has changed to %s", s.Sent.Node, m.Self())
+	}
+	if old := m.peers.ByID[h.Instance]; old != nil {
+		m.drop(old, ReasonLost, refuse(CodeDuplicate, "another connection replaces this one"))
+	}
+	for _, addr := range h.Addrs {
+		if old := m.peers.ByAddr[addr]; old != nil {
+			m.drop(old, ReasonReplaced, refuse(CodeAddressConflict, "another instance has taken the address %s", addr))
+		}
+		m.streams.Cut(ErrDown, func(old *wire.Hello) bool { return old.Instance != h.Instance && old.Has(addr) })
+	}
+	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t, LastMeta: h.Meta, Opening: make(chan struct{}, maxOpening)}
+	if !s.Dialled {
+		p.Link.Control(wire.TypeWelcome, nil)
+	}
+	m.peers.Add(p)
+	m.view.Set(h.Instance, h.Node)
+	m.dialer.Links.Add(1)
+	m.log.Debug("peer up", "node", h.Node, "dialled", s.Dialled)
+	m.publish(PeerUp{describe(p)})
+	m.tasks.Go(func() { m.read(p) })
+	return nil
+}

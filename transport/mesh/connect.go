@@ -1,0 +1,286 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"syscall"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// balancerDials is how often Connect dials an address that leads to this node or to a linked
+// one although neither advertises it. The next time, a load balancer may lead to another node.
+const balancerDials = 4
+
+// errLinked ends a dial that is no longer needed.
+var errLinked = errors.New("mesh: linked meanwhile")
+
+// Connect links this node with n, and returns when messages can be sent. A host name is
+// resolved at every call and stands for all its addresses. Connect dials those that aren't
+// linked yet, except this node's own.
+//
+// Its error is a [NodeError] with the cause: [ErrClosed], [ErrProof], [ErrProtocol],
+// [ErrHandshakeTime], [ErrHungUp], a [RefusedError], an error of the network,
+// [transport.ErrSelf] if n leads back here, or [transport.ErrPartial] if only some of a
+// name's addresses are linked. Of the two addresses of localhost, one is enough.
+func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
+	return m.whileOpen(ctx, "connect", n, func(ctx context.Context) error {
+		n, err := transport.ParseNode(string(n))
+		if err != nil {
+			return err
+		}
+		m.mu.Lock()
+		m.peers.Unban(n.Addr())
+		m.mu.Unlock()
+		targets, err := dial.Resolve(ctx, n, m.lookUp)
+		if err != nil {
+			return err
+		}
+		if targets[0].Resolved() {
+			m.mu.Lock()
+			m.peers.Resolved(n, targets)
+			for _, t := range targets {
+				m.peers.Unban(t.Addr)
+			}
+			m.mu.Unlock()
+			m.watchers.Send()
+		}
+		return dial.All(targets, func(t dial.Target) error { return m.connectTo(ctx, t) })
+	})
+}
+
+// whileOpen runs an operation that makes connections. Close cancels it and waits for it.
+func (m *Mesh) whileOpen(ctx context.Context, op string, n transport.Node, f func(context.Context) error) error {
+	m.tasks.Add("", 1)
+	defer m.tasks.Add("", -1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.ctx, cancel)()
+	if m.ctx.Err() != nil {
+		return nodeError(op, n, ErrClosed)
+	}
+	if err := f(ctx); err != nil {
+		return nodeError(op, n, cmp.Or(context.Cause(m.ctx), err))
+	}
+	return nil
+}
+
+func (m *Mesh) lookUp(ctx context.Context, host string) ([]netip.Addr, error) {
+	var ips []netip.Addr
+	err := m.tasks.Call(ctx, "Config.Resolver", func() (err error) {
+		ips, err = m.cfg.Resolver.LookupNetIP(ctx, "ip", host)
+		return err
+	})
+	if err != nil {
+		return nil, err // the lookup may still be running
+	}
+	return ips, nil
+}
+
+// connectTo links with the node at one address.
+func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
+	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
+		return transport.ErrSelf
+	}
+	m.dialer.Dials.Add(1)
+	defer m.dialer.Dials.Add(-1)
+	if !dial.First(m.Self().Addr(), t.Addr) {
+		m.dialer.Yield(ctx, func() bool { return m.peerAt(t.Addr) != nil }, m.gate.Pending)
+	}
+	result := transport.ErrSelf
+	for dials := 0; dials < balancerDials; {
+		if p := m.peerAt(t.Addr); p != nil {
+			return m.found(t, p)
+		}
+		switch id, err := m.dialLink(ctx, t); {
+		case errors.Is(err, errLinked):
+		case errors.Is(err, transport.ErrSelf):
+			dials++
+		case codeOf(err) == CodeDuplicate:
+			if p := m.awaitWinner(ctx, id); p != nil {
+				dials++
+				result = m.found(t, p)
+			}
+		default:
+			return err
+		}
+	}
+	return result
+}
+
+// found notes that a target leads to a peer that is linked already. Like a dial, it refuses a
+// certificate that isn't valid for the host name.
+func (m *Mesh) found(t dial.Target, p *peers.Peer) error {
+	if t.Resolved() && !p.Session.Certifies(t.Name.Host()) {
+		return refuse(CodeTLS, "the certificate of %s isn't valid for %q", t.Addr, t.Name.Host())
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.peers.Found(t, p)
+	m.watchers.Send()
+	return nil
+}
+
+// dialLink tries once to make a link. It returns the instance that has answered, if one has.
+func (m *Mesh) dialLink(ctx context.Context, t dial.Target) (id wire.Instance, err error) {
+	err = m.dial(ctx, t, auth.Link, func(ctx context.Context, s *auth.Session) error {
+		id = s.Peer.Instance
+		m.dialer.Handshakes.Add(1)
+		self := m.hello(s.Raw)
+		defer m.releaseSlot(s)
+		if err := m.approve(ctx, s, t); codeOf(err) == CodeCluster {
+			return cmp.Or(s.SendHello(self), err) // so that the acceptor can log both names, too
+		} else if err != nil {
+			return err
+		}
+		if err := s.SendHello(self); err != nil {
+			return err
+		}
+		return m.admit(s, t)
+	})
+	return id, err
+}
+
+// dial connects and authenticates, with one secret after the other. Then finish does the rest of
+// the handshake. If anything fails, the connection is closed.
+func (m *Mesh) dial(ctx context.Context, t dial.Target, kind auth.Kind, finish func(context.Context, *auth.Session) error) (err error) {
+	for _, key := range m.auth.Keys() {
+		if err = m.dialWith(ctx, t, kind, key, finish); !errors.Is(err, ErrProof) {
+			break
+		}
+	}
+	return err
+}
+
+func (m *Mesh) dialWith(ctx context.Context, t dial.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, m.cfg.HandshakeTimeout, ErrHandshakeTime)
+	defer cancel()
+	conn, err := m.dialer.Dial(ctx, t.Addr)
+	if err != nil {
+		return err
+	}
+	if kind == auth.Link {
+		defer m.dialer.Turn(ctx)()
+		if m.peerAt(t.Addr) != nil {
+			return errors.Join(errLinked, conn.Close())
+		}
+	}
+	began := time.Now()
+	s, err := m.auth.Client(ctx, sock.New(ctx, conn), kind, t.Name.Host(), key)
+	if err == nil {
+		err = finish(ctx, s)
+	} else if time.Since(began) >= m.cfg.HandshakeTimeout/2 { // the other side may give up first
+		m.dialer.TimedOut(t.Addr)
+		return fmt.Errorf("%w (the node may be frozen, or the path may lose long packets: check the MTU)", abort(ctx, conn, nil, err))
+	}
+	if err != nil {
+		return abort(ctx, conn, s, err)
+	}
+	return nil
+}
+
+// abort ends a handshake that has failed, and returns the error for the user. If this node
+// refuses a member, it tells that member why.
+func abort(ctx context.Context, conn net.Conn, s *auth.Session, err error) error {
+	defer conn.Close()
+	if own, ok := errors.AsType[*RefusedError](err); ok {
+		_ = conn.SetDeadline(time.Now().Add(link.CloseTime))
+		_ = s.Send(wire.TypeRefuse, own.wire().Encode())
+		return err
+	}
+	if r, ok := errors.AsType[*wire.Refusal](err); ok {
+		return &RefusedError{Code: Code(r.Code), Reason: r.Reason, ByPeer: true}
+	}
+	if c, ok := errors.AsType[*auth.CertificateError](err); ok {
+		return &RefusedError{Code: CodeTLS, Reason: c.Reason, ByPeer: c.ByPeer}
+	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("mesh: handshake with %s: %w", conn.RemoteAddr(), context.Cause(ctx))
+	}
+	if auth.HungUp(err) {
+		return fmt.Errorf("%w: %w", ErrHungUp, err)
+	}
+	return err
+}
+
+// hello returns what this node says about itself to a member. The connection may correct an
+// address that was only a guess.
+func (m *Mesh) hello(conn net.Conn) *wire.Hello {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if choice, ok := m.address.Settle(sock.AddrPort(conn.LocalAddr()).Addr()); ok {
+		m.move(choice)
+	}
+	return m.self.Load()
+}
+
+// serve accepts connections until the mesh is closed.
+func (m *Mesh) serve() {
+	start := func(c *gate.Conn) { m.tasks.Go(func() { m.accept(c) }) }
+	m.gate.Serve(start, func(err error) {
+		m.log.Limited(slog.LevelWarn, "accepting failed, trying again", err.Error(), "error", err)
+	})
+}
+
+// accept does the handshake of a connection that another node has dialled.
+func (m *Mesh) accept(c *gate.Conn) {
+	defer m.gate.Release(c)
+	ctx, cancel := context.WithTimeoutCause(m.ctx, m.cfg.HandshakeTimeout, ErrHandshakeTime)
+	defer cancel()
+	s, err := m.auth.Server(ctx, sock.New(ctx, c.Conn), func() *wire.Hello { return m.hello(c) })
+	c.Proved.Store(err == nil)
+	if err == nil && s.Kind == auth.Link {
+		err = m.acceptLink(ctx, c, s)
+	} else if err == nil {
+		err = m.acceptStream(ctx, c, s)
+	}
+	if err != nil {
+		m.logRefusal(c, abort(ctx, c, s, err))
+	}
+}
+
+func (m *Mesh) acceptLink(ctx context.Context, c *gate.Conn, s *auth.Session) error {
+	if err := s.ReadHello(); err != nil {
+		return err
+	}
+	defer m.releaseSlot(s)
+	if err := m.approve(ctx, s, dial.Target{}); err != nil {
+		return err
+	}
+	m.gate.Release(c)
+	return m.admit(s, dial.Target{})
+}
+
+// logRefusal logs a failed handshake, with a limit for each kind of failure and each source.
+func (m *Mesh) logRefusal(c *gate.Conn, err error) {
+	msg := "refused a connection"
+	switch code := codeOf(err); {
+	case m.ctx.Err() != nil || code == CodeDuplicate || code == CodeSelf || code == CodeCluster:
+		return // nothing is wrong, or it has a line of its own
+	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
+		return // a health check
+	case code != CodeNone:
+		msg += ": " + code.String()
+	case errors.Is(err, ErrProof):
+		msg += ": wrong secret"
+	case errors.Is(err, ErrHandshakeTime):
+		msg += ": timeout"
+	case errors.Is(err, ErrProtocol):
+		msg += ": another protocol"
+	}
+	m.log.Limited(slog.LevelWarn, msg, c.Source.String(), "remote", sock.AddrPort(c.RemoteAddr()).Addr(), "error", err)
+}

@@ -1,0 +1,141 @@
+package address
+
+import (
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+// TestExactInterfaces: the name of an interface means no other that begins with it.
+func TestExactInterfaces(t *testing.T) {
+	all, err := net.Interfaces()
+	if err != nil || len(all) == 0 {
+		t.Fatal("there is no interface:", err)
+	}
+	name := all[0].Name
+	for in, want := range map[string]string{name: "^" + name + "$", name + ".*": name + ".*"} {
+		in, want = `{{ GetInterfaceIP "`+in+`" }}:1`, `{{ GetInterfaceIP "`+want+`" }}:1`
+		if got := exactInterfaces(in); got != want {
+			t.Errorf("%s becomes %s, want %s", in, got, want)
+		}
+	}
+	if got := exactInterfaces("{{ GetInterfaceIP  `" + name + "` }}"); !strings.Contains(got, "^"+name+"$") {
+		t.Errorf("with other spaces and quotes it is %s", got)
+	}
+}
+
+func TestBindAddr(t *testing.T) {
+	tests := []struct{ bind, want, wrong string }{
+		{bind: ":4370", want: ":4370"},
+		{bind: "127.0.0.1:0", want: "127.0.0.1:0"},
+		{bind: "[::1]:5", want: "[::1]:5"},
+		{bind: `{{ GetAllInterfaces | include "flags" "loopback" | include "type" "IPv4" | limit 1 | attr "address" }}`, want: "127.0.0.1:4370"},
+		{bind: `{{ "127.0.0.1" }}:99`, want: "127.0.0.1:99"},
+		{bind: `{{ "fd00::1" }}:99`, want: "[fd00::1]:99"},
+		{bind: `[{{ "fd00::1" }}]:99`, want: "[fd00::1]:99"},
+		{bind: `{{ "fd00::1" }}`, want: "[fd00::1]:4370"},
+		{bind: `{{ GetInterfaceIP "no-such-interface" }}:4370`, wrong: "finds no address on this machine"},
+		{bind: "{{ nonsense }}:1", wrong: "not a go-sockaddr template"},
+		{bind: "{{ nonsense }}", wrong: "not a go-sockaddr template"},
+		{bind: `{{ GetAllInterfaces | include "name" "no-such-interface" | attr "address" }}`, wrong: "finds no address on this machine"},
+		{bind: "10.0.0.1:x", wrong: `port "x"`},
+		{bind: "10.0.0.1:70000", wrong: `port "70000"`},
+		{bind: "web", wrong: "want host:port"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.bind, func(t *testing.T) {
+			got, err := Bind(tt.bind)
+			if tt.wrong != "" {
+				if err == nil || !strings.Contains(err.Error(), tt.wrong) || !strings.Contains(err.Error(), "Config.Bind") {
+					t.Errorf("got %q, %v; want an error with %q", got, err, tt.wrong)
+				}
+			} else if err != nil || got != tt.want {
+				t.Errorf("got %q, %v; want %q", got, err, tt.want)
+			}
+		})
+	}
+}
+
+// A route of a test's machine: the source address of packets to a network.
+type testRoute struct{ to, source string }
+
+func testMachine(interfaces []string, routes []testRoute) *Machine {
+	m := &Machine{}
+	for _, line := range interfaces {
+		fields := strings.Fields(line)
+		i := Interface{Name: fields[0]}
+		for _, a := range fields[1:] {
+			i.Addrs = append(i.Addrs, netip.MustParseAddr(a))
+		}
+		m.Interfaces = append(m.Interfaces, i)
+	}
+	m.Route = func(to netip.Addr) (source netip.Addr) {
+		best := -1
+		for _, r := range routes { // the first of the most specific, as by metric
+			if p := netip.MustParsePrefix(r.to); p.Contains(to) && p.Bits() > best {
+				best, source = p.Bits(), netip.MustParseAddr(r.source)
+			}
+		}
+		return source
+	}
+	return m
+}
+
+func TestChooseAddr(t *testing.T) {
+	const lo, docker = "lo 127.0.0.1 ::1", "docker0 172.17.0.1"
+	dockerRoute := testRoute{"172.17.0.0/16", "172.17.0.1"}
+	vps := []string{lo, "eth0 203.0.113.1", docker}
+	vpsRoutes := []testRoute{{"0.0.0.0/0", "203.0.113.1"}, {"203.0.113.0/24", "203.0.113.1"}, dockerRoute}
+	private := []string{lo, docker, "eth0 203.0.113.1", "eth1 10.0.0.1"}
+	privateRoutes := append([]testRoute{{"10.0.0.0/24", "10.0.0.1"}}, vpsRoutes...)
+	swarm := []string{lo, "eth0 10.0.1.3", "eth1 172.18.0.3"}
+	swarmRoutes := []testRoute{{"0.0.0.0/0", "172.18.0.3"}, {"10.0.1.0/24", "10.0.1.3"}}
+	tests := []struct {
+		name       string
+		interfaces []string
+		routes     []testRoute
+		listed     string // addresses in the list
+		resolved   string // those of the names in the list
+		want, why  string
+	}{
+		{"laptop on Wi-Fi with Docker", []string{lo, "br-0a1b2c3d4e5f 172.18.0.1", docker, "wlan0 192.168.1.5"}, []testRoute{{"0.0.0.0/0", "192.168.1.5"}, dockerRoute}, "", "", "192.168.1.5", "default route"},
+		{"VPS without a private network", vps, vpsRoutes, "", "", "203.0.113.1", "default route"},
+		{"VPS that is listed", vps, vpsRoutes, "203.0.113.2:4370 203.0.113.1:4370", "", "203.0.113.1", "listed"},
+		{"VPS with a private network that is listed", private, privateRoutes, "10.0.0.2:4370 10.0.0.1:4370", "", "10.0.0.1", "listed"},
+		{"VPS with a private network, not itself listed", private, privateRoutes, "10.0.0.2:4370", "", "10.0.0.1", "10.0.0.2"},
+		{"VPS with a private network that isn't listed", private, privateRoutes, "", "", "203.0.113.1", "default route"},
+		{"k3s", []string{lo, "eth0 10.9.0.1", "flannel.1 10.42.0.0", "cni0 10.42.0.1"}, []testRoute{{"0.0.0.0/0", "10.9.0.1"}, {"10.42.0.0/24", "10.42.0.1"}}, "", "", "10.9.0.1", "default route"},
+		{"libvirt without a default route", []string{lo, "virbr0 192.168.122.1", "enp3s0 10.0.0.7"}, nil, "", "", "10.0.0.7", "enp3s0"},
+		{"WireGuard", []string{lo, "eth0 192.0.2.7", "wg0 10.8.0.1"}, []testRoute{{"0.0.0.0/0", "192.0.2.7"}, {"10.8.0.0/24", "10.8.0.1"}}, "10.8.0.2:4370 10.8.0.3:4370", "", "10.8.0.1", "10.8.0.2"},
+		{"Tailscale", []string{lo, "wlan0 192.168.1.5", "tailscale0 100.101.1.2"}, []testRoute{{"0.0.0.0/0", "192.168.1.5"}, {"100.64.0.0/10", "100.101.1.2"}}, "", "100.99.3.4:4370", "100.101.1.2", "100.99.3.4"},
+		{"two default routes", []string{lo, "wlan0 192.168.1.5", "eth0 10.0.0.5"}, []testRoute{{"0.0.0.0/0", "10.0.0.5"}, {"0.0.0.0/0", "192.168.1.5"}}, "", "", "10.0.0.5", "default route"},
+		{"IPv6 only", []string{lo, docker, "eth0 fe80::1 2001:db8::1"}, []testRoute{{"::/0", "2001:db8::1"}, dockerRoute}, "", "", "2001:db8::1", "default route"},
+		{"IPv6 without a default route", []string{lo, "eth0 fe80::1 fd00::1"}, []testRoute{{"fe80::/64", "fe80::1"}}, "", "", "fd00::1", "no default route"},
+		{"no default route, with Docker", []string{lo, docker, "eth0 10.0.0.5"}, []testRoute{dockerRoute}, "", "", "10.0.0.5", "eth0"},
+		{"pod", []string{lo, "eth0 10.42.0.9"}, []testRoute{{"0.0.0.0/0", "10.42.0.9"}}, "", "", "10.42.0.9", "default route"},
+		{"Swarm task that lists tasks.web", swarm, swarmRoutes, "", "10.0.1.4:4370 10.0.1.3:4370", "10.0.1.3", "listed"},
+		{"Swarm task that starts first", swarm, swarmRoutes, "", "10.0.1.2:4370", "10.0.1.3", "10.0.1.2"},
+		{"loopback only", []string{lo}, nil, "", "", "127.0.0.1", "only nodes on this host"},
+		{"offline laptop with Docker", []string{lo, docker}, []testRoute{dockerRoute}, "", "", "127.0.0.1", "only nodes on this host"},
+		{"its own name is a loopback address", vps, vpsRoutes, "", "127.0.1.1:4370 203.0.113.2:4370", "203.0.113.1", "203.0.113.2"},
+		{"several nodes on one host", vps, vpsRoutes, "127.0.0.1:4371 127.0.0.1:4370", "", "127.0.0.1", "listed"},
+		{"two addresses listed, one with this port", private, privateRoutes, "203.0.113.1:4371 10.0.0.1:4370", "", "10.0.0.1", "listed"},
+		{"no interface is up", nil, nil, "", "", "invalid IP", ""},
+	}
+	parse := func(list string) (addrs []netip.AddrPort) {
+		for a := range strings.FieldsSeq(list) {
+			addrs = append(addrs, netip.MustParseAddrPort(a))
+		}
+		return addrs
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			m := testMachine(tt.interfaces, tt.routes)
+			got, why := m.choose(DefaultPort, parse(tt.listed), func() []netip.AddrPort { return parse(tt.resolved) })
+			if got.String() != tt.want || !strings.Contains(why, tt.why) {
+				t.Errorf("it advertises %s (%s), want %s (%s)", got, why, tt.want, tt.why)
+			}
+		})
+	}
+}

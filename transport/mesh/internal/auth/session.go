@@ -1,0 +1,210 @@
+// Package auth secures a connection, and has both ends prove that they belong to the cluster.
+//
+// [Authenticator.Client] and [Authenticator.Server] do the first half of a handshake: TLS 1.3,
+// then the dialler's proof, then the acceptor's proof with its hello. A proof is an HMAC of a
+// value that TLS exports, so it is worthless on any other connection. Neither side says who it
+// is before it has checked the other's proof. SPEC.md has the formulas.
+//
+// The result is a [Session]. The caller uses it for the second half of the handshake, which
+// decides whether the connection is wanted. Later, a session can ask its peer for a new proof
+// when the secrets have changed.
+package auth
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// ErrProof means that the two ends have no secret in common.
+var ErrProof = errors.New("mesh: the proofs of the secret don't match; both nodes need the same one")
+
+// A Kind says what a connection is for. A proof for one kind is worthless for the other.
+type Kind byte
+
+// The kinds.
+const (
+	Link   Kind = 'L'
+	Stream Kind = 'S'
+)
+
+// An Authenticator has the credentials of a node. Its methods may be called from any goroutine.
+type Authenticator struct {
+	tls          *tls.Config // nil in an insecure mesh
+	certificates bool        // tls is the user's
+	keys         atomic.Pointer[[][]byte]
+}
+
+// New returns an authenticator for secrets, for certificates that have passed CheckTLS, or for
+// both. With neither, connections are neither encrypted nor checked.
+func New(secrets []string, certificates *tls.Config) (a *Authenticator, err error) {
+	a = &Authenticator{certificates: certificates != nil}
+	if a.certificates {
+		a.tls = harden(certificates)
+	} else if len(secrets) > 0 {
+		a.tls, err = SelfSigned()
+	}
+	return a, errors.Join(err, a.SetSecrets(secrets))
+}
+
+// A Session is a connection whose ends have proved themselves.
+type Session struct {
+	Conn    net.Conn // TLS on top of Raw, or Raw itself in an insecure mesh
+	Raw     *sock.Conn
+	Kind    Kind
+	Dialled bool
+	Peer    *wire.Hello   // the acceptor has it after ReadHello
+	Sent    *wire.Hello   // what the peer knows about this node; the dialler has it after SendHello
+	RTT     time.Duration // how long the latest Expect took
+
+	auth *Authenticator
+	ekm  []byte // the exported keying material, to which proofs are bound
+
+	// The callers of Challenge and Verify take turns.
+	key                   []byte // of the secret that the peer has proved
+	nonce                 []byte // of the open challenge
+	firstAsked, lastAsked time.Time
+}
+
+// Client does the dialler's side with one of Keys. The acceptor's certificate has to be valid
+// for host.
+func (a *Authenticator) Client(ctx context.Context, raw *sock.Conn, kind Kind, host string, key []byte) (*Session, error) {
+	s := &Session{Conn: raw, Raw: raw, Dialled: true, auth: a, key: key}
+	config := a.tls
+	if a.certificates && config.ServerName == "" {
+		config = config.Clone()
+		config.ServerName = host
+	}
+	if err := s.secure(ctx, tls.Client, config); err != nil {
+		return nil, err
+	}
+	if err := s.bind(kind); err != nil {
+		return nil, err
+	}
+	proof := s.proof(key, "D", nil)
+	_ = s.Send(wire.TypeProof, append([]byte{byte(kind)}, proof...)) // if it fails, the read says why
+	answer, err := s.Expect(wire.TypeAnswer)
+	_, refused := errors.AsType[*wire.Refusal](err)
+	switch {
+	case refused || err == nil && !hmac.Equal(answer[:wire.ProofSize], s.proof(key, "A", proof)):
+		return nil, ErrProof
+	case err != nil:
+		return nil, a.explain(err) // in TLS 1.3, the refusal of our certificate arrives only now
+	}
+	s.Peer, err = wire.DecodeHello(answer[wire.ProofSize:])
+	return s, err
+}
+
+// Server does the acceptor's side. It calls hello once the dialler has proved itself.
+func (a *Authenticator) Server(ctx context.Context, raw *sock.Conn, hello func() *wire.Hello) (*Session, error) {
+	s := &Session{Conn: raw, Raw: raw, auth: a}
+	if err := s.secure(ctx, tls.Server, a.tls); err != nil {
+		return nil, err
+	}
+	t, payload, err := wire.Read(s.Conn, 1+wire.ProofSize)
+	if err != nil {
+		return nil, a.explain(err)
+	}
+	if t == wire.TypeProof && len(payload) == 1+wire.ProofSize && s.bind(Kind(payload[0])) == nil {
+		for _, key := range a.Keys() {
+			if proof := payload[1:]; hmac.Equal(proof, s.proof(key, "D", nil)) {
+				s.key, s.Sent = key, hello()
+				return s, s.Send(wire.TypeAnswer, append(s.proof(key, "A", proof), s.Sent.Encode()...))
+			}
+		}
+	}
+	_ = s.Send(wire.TypeRefuse, new(wire.Refusal).Encode()) // the same, whatever was wrong
+	return nil, ErrProof
+}
+
+// secure does the TLS handshake, unless the mesh is insecure.
+func (s *Session) secure(ctx context.Context, side func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) error {
+	if config == nil {
+		return nil
+	}
+	conn := side(s.Raw, config)
+	s.Conn = conn
+	switch err := conn.HandshakeContext(ctx); {
+	case err != nil && (HungUp(err) || ctx.Err() != nil):
+		return fmt.Errorf("mesh: the connection ended during the TLS handshake: %w", err)
+	case err != nil:
+		return s.auth.explain(fmt.Errorf("%w: TLS: %w", wire.ErrProtocol, err))
+	case s.State().NegotiatedProtocol != ALPN:
+		return fmt.Errorf("%w: TLS without the protocol %q", wire.ErrProtocol, ALPN)
+	}
+	return nil
+}
+
+// HungUp reports whether an error is the end of a connection, and not about what was sent on it.
+func HungUp(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != remoteAlert
+}
+
+// State returns the state of TLS, which is zero in an insecure mesh.
+func (s *Session) State() (state tls.ConnectionState) {
+	if conn, ok := s.Conn.(*tls.Conn); ok {
+		state = conn.ConnectionState()
+	}
+	return state
+}
+
+// Certifies reports whether a dial of host would have accepted the peer's certificate.
+func (s *Session) Certifies(host string) bool {
+	if a := s.auth; !a.certificates || a.tls.InsecureSkipVerify || a.tls.ServerName != "" {
+		return true
+	}
+	return s.State().PeerCertificates[0].VerifyHostname(host) == nil
+}
+
+// Send writes a frame of the handshake.
+func (s *Session) Send(t wire.Type, payload []byte) error {
+	_, err := s.Conn.Write(wire.Append(nil, t, payload))
+	return err
+}
+
+// Expect reads a frame of the handshake. If the peer refuses instead, the error is a
+// *wire.Refusal.
+func (s *Session) Expect(want wire.Type) ([]byte, error) {
+	began := time.Now()
+	t, payload, err := wire.Read(s.Conn, wire.ProofSize+wire.MaxHello)
+	switch s.RTT = time.Since(began); {
+	case err != nil || t == want:
+		return payload, err
+	case t == wire.TypeRefuse:
+		return nil, wire.DecodeRefusal(payload)
+	}
+	return nil, wire.Malformed("type %d during the handshake; want %d", t, want)
+}
+
+// ReadHello reads the dialler's hello into Peer.
+func (s *Session) ReadHello() error {
+	payload, err := s.Expect(wire.TypeHello)
+	if err == nil {
+		s.Peer, err = wire.DecodeHello(payload)
+	}
+	return err
+}
+
+// SendHello sends the dialler's hello, and waits for the welcome.
+func (s *Session) SendHello(h *wire.Hello) error {
+	s.Sent = h
+	return s.Ask(wire.TypeHello, h.Encode())
+}
+
+// Ask sends the dialler's last frame of the handshake, and waits for the welcome.
+func (s *Session) Ask(t wire.Type, payload []byte) (err error) {
+	if err = s.Send(t, payload); err == nil {
+		_, err = s.Expect(wire.TypeWelcome)
+	}
+	return err
+}

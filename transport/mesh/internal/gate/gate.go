@@ -1,0 +1,99 @@
+// Package gate accepts connections, and limits how many of them may be in their handshake.
+//
+// At the limit, a [Gate] closes the oldest connection of the source that has the most. So a
+// flood from one source locks nobody else out, and even from that source a quick node gets in.
+// A source is an IPv4 address or an IPv6 /64.
+package gate
+
+import (
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+)
+
+// A Gate guards a listener. Its methods may be called from any goroutine.
+type Gate struct {
+	net.Listener
+	Limit int
+
+	mu      sync.Mutex
+	pending []*Conn // oldest first
+}
+
+// A Conn is an accepted connection.
+type Conn struct {
+	net.Conn
+	Source netip.Prefix
+	// Proved is set by the caller once the other end has proved that it is a member.
+	Proved atomic.Bool
+}
+
+// Serve calls start for each connection, until the listener is closed. start must not wait, and
+// has to arrange a call of Release. Serve reports errors, such as too many open files, and goes on.
+func (g *Gate) Serve(start func(*Conn), report func(error)) {
+	for {
+		switch conn, err := g.Accept(); {
+		case err == nil:
+			start(g.add(conn))
+		case errors.Is(err, net.ErrClosed):
+			return
+		default:
+			report(err)
+			time.Sleep(50 * time.Millisecond)
+		}
+	}
+}
+
+func (g *Gate) add(conn net.Conn) *Conn {
+	c, ip := &Conn{Conn: conn}, sock.AddrPort(conn.RemoteAddr()).Addr()
+	c.Source, _ = ip.Prefix(min(ip.BitLen(), 64))
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.pending) >= g.Limit {
+		i := victim(g.pending)
+		_ = g.pending[i].Close()
+		g.pending = slices.Delete(g.pending, i, i+1)
+	}
+	g.pending = append(g.pending, c)
+	return c
+}
+
+// victim returns the index of the connection to close. Members are nearly through and are
+// spared, unless they hold more than half of the places.
+func victim(pending []*Conn) (index int) {
+	members := 0
+	for _, c := range pending {
+		if c.Proved.Load() {
+			members++
+		}
+	}
+	counts, most := map[netip.Prefix]int{}, 0
+	for i, c := range slices.Backward(pending) {
+		if c.Proved.Load() == (2*members > len(pending)) {
+			if counts[c.Source]++; counts[c.Source] >= most {
+				index, most = i, counts[c.Source]
+			}
+		}
+	}
+	return index
+}
+
+// Release notes that a handshake is over, so the gate won't close its connection.
+func (g *Gate) Release(c *Conn) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.pending = slices.DeleteFunc(g.pending, func(other *Conn) bool { return other == c })
+}
+
+// Pending returns the number of handshakes.
+func (g *Gate) Pending() int {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.pending)
+}

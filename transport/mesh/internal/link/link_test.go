@@ -1,0 +1,39 @@
+package link
+
+import (
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// TestASuspendedNodeBlamesNobody: only ticks count as silence, and an answered ping ends it.
+func TestASuspendedNodeBlamesNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ours, theirs := net.Pipe()
+		raw := sock.New(t.Context(), ours)
+		o := &Options{Outbox: outbox.Options{Tasks: tasks.New(t.Context())}, Inbox: inbox.NewServer(inbox.Options{})}
+		l := New(o, &auth.Session{Conn: raw, Raw: raw, Peer: &wire.Hello{}})
+		go l.Read(nil)
+		time.Sleep(time.Hour)
+		if silence := l.Tick(time.Second, time.Second); silence != time.Second {
+			t.Errorf("silent for %s after one tick", silence)
+		}
+		_, ping, _ := wire.Read(theirs, 8)
+		if alive, err := l.Probe(t.Context()); alive || err != nil {
+			t.Errorf("without an answer: %v, %v", alive, err)
+		}
+		theirs.Write(wire.Append(nil, wire.TypePong, ping))
+		synctest.Wait()
+		if silence := l.Tick(time.Second, time.Second); silence != 0 || l.RTT() != ProbeTime {
+			t.Errorf("after the pong: silent for %s, round trip %s", silence, l.RTT())
+		}
+	})
+}

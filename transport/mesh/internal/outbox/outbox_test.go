@@ -1,0 +1,82 @@
+package outbox
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+)
+
+func newOutbox(t *testing.T, conn net.Conn, limit int) *Outbox {
+	t.Helper()
+	raw := sock.New(t.Context(), conn)
+	return New(&Options{Limit: limit, Tasks: tasks.New(t.Context())}, raw, raw)
+}
+
+func TestOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ours, theirs := net.Pipe()
+		o := newOutbox(t, ours, 2)
+		for _, frame := range "abcdefg" { // a is being written, b and c are queued, the others wait
+			go o.Send(t.Context(), Wait, []byte{byte(frame)}, nil)
+			synctest.Wait()
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for mode, want := range map[Mode]error{Wait: ErrFull, Bulk: ErrFull, NoWait: ErrFull, Force: nil} {
+			if err := o.Send(ctx, mode, []byte("F"), nil); !errors.Is(err, want) {
+				t.Errorf("mode %d: %v, want %v", mode, err, want)
+			}
+		}
+		o.Control([]byte("!"))
+		time.AfterFunc(time.Second, func() { o.Close(io.EOF, []byte(".")) })
+		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "a!bcFdefg." || !errors.Is(o.Send(ctx, Wait, nil, nil), io.EOF) {
+			t.Errorf("it writes %q", got)
+		}
+	})
+}
+
+func TestControlFramesAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ours, _ := net.Pipe()
+		o := newOutbox(t, ours, 1)
+		for range 10 {
+			o.Control(make([]byte, maxControl/2))
+		}
+		if _, err := ours.Read(make([]byte, 1)); err == nil {
+			t.Error("the connection lives on")
+		}
+	})
+}
+
+// TestDirectWrites never wait for the peer, and lose nothing when the kernel takes only a part.
+func TestDirectWrites(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	ours, _ := net.Dial("tcp", l.Addr().String())
+	theirs, _ := l.Accept()
+	defer ours.Close()
+	defer theirs.Close()
+	sent, got := make([]byte, 16<<20), make([]byte, 16<<20)
+	rand.Read(sent)
+	o := newOutbox(t, ours, len(sent))
+	for frame := range slices.Chunk(sent, 3*smallFrame+1) {
+		o.Send(t.Context(), Wait, frame[:1], frame[1:])
+	}
+	if _, err := io.ReadFull(theirs, got); err != nil || !bytes.Equal(got, sent) {
+		t.Errorf("other bytes arrive: %v", err)
+	}
+}

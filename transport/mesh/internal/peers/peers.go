@@ -1,0 +1,247 @@
+// Package peers is a node's table of peers. It answers who is linked, which peer a name means,
+// and who must stay disconnected. It does no I/O.
+//
+// A peer goes by the addresses that it advertises, and by aliases: the other names through which
+// it was dialled, such as a host name or a load balancer. Aliases outlive links, so a node that
+// comes back by itself has the same names as before.
+//
+// The owner of a [Table] guards it with a lock. Only [Table.Cached] may be called without.
+package peers
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// MaxRemembered limits the bans, the departures and the aliases.
+const MaxRemembered = 4096
+
+// A Peer is one instance of another node, for as long as its link lives.
+type Peer struct {
+	*wire.Hello
+	Session *auth.Session
+	Link    *link.Link
+	Target  dial.Target   // where the link was dialled; zero if the peer dialled
+	Opening chan struct{} // a token for each stream that is being dialled
+
+	Reached  atomic.Pointer[dial.Target] // where a stream was opened last
+	LastMeta map[string]string           // the owner's lock guards it
+}
+
+// A Table holds the peers. Its owner reads the exported maps, and changes them through methods.
+type Table struct {
+	ByID     map[wire.Instance]*Peer
+	ByAddr   map[string]*Peer // by each address that they advertise
+	Departed map[string]bool  // the addresses whose last link ended on purpose
+
+	aliases map[string]*alias        // by "host:port"
+	bans    map[string]wire.Instance // by address; zero stands for the instance that shows up next
+	cache   sync.Map                 // what Route has found since the last change
+}
+
+// NewTable returns an empty table.
+func NewTable() *Table {
+	return &Table{
+		ByID: map[wire.Instance]*Peer{}, ByAddr: map[string]*Peer{}, Departed: map[string]bool{},
+		aliases: map[string]*alias{}, bans: map[string]wire.Instance{},
+	}
+}
+
+// Add adds a peer. No other may have its instance or one of its addresses.
+func (t *Table) Add(p *Peer) {
+	t.ByID[p.Instance] = p
+	for _, a := range p.Addrs {
+		t.ByAddr[a] = p
+		delete(t.Departed, a)
+		t.Unban(a) // the banned instance has made way
+	}
+	t.Found(p.Target, p)
+	t.cache.Clear()
+}
+
+// Remove removes a peer.
+func (t *Table) Remove(p *Peer, onPurpose bool) {
+	delete(t.ByID, p.Instance)
+	for _, a := range p.Addrs {
+		if delete(t.ByAddr, a); onPurpose {
+			remember(t.Departed, a, true)
+		}
+	}
+	t.cache.Clear()
+}
+
+// Find returns the peers that a name in canonical form means now, sorted.
+func (t *Table) Find(n transport.Node) []*Peer {
+	if p := t.ByAddr[n.Addr()]; p != nil {
+		return []*Peer{p}
+	}
+	current, _ := t.behind(n.Addr())
+	slices.SortFunc(current, func(a, b *Peer) int { return cmp.Compare(a.Node, b.Node) })
+	return current
+}
+
+// Route returns the first peer that a name in any spelling means, or nil.
+func (t *Table) Route(n transport.Node) *Peer {
+	found := t.Find(Canonical(n))
+	if len(found) == 0 {
+		return nil
+	}
+	t.cache.Store(n, found[0])
+	return found[0]
+}
+
+// Cached returns what Route has returned, or nil if the table has changed since. Senders use it,
+// so they share no lock.
+func (t *Table) Cached(n transport.Node) *Peer {
+	found, _ := t.cache.Load(n)
+	p, _ := found.(*Peer)
+	return p
+}
+
+// Canonical returns the canonical form of a node, or the node itself if it is invalid.
+func Canonical(n transport.Node) transport.Node {
+	c, _ := transport.ParseNode(string(n))
+	return cmp.Or(c, n)
+}
+
+// Ban keeps out whatever a name means, until Unban or until it restarts. It returns the peers to
+// drop, and the addresses of the name.
+func (t *Table) Ban(n transport.Node) (linked []*Peer, addrs []string) {
+	linked, addrs = t.Find(n), []string{n.Addr()}
+	if x := t.aliases[n.Addr()]; x != nil {
+		addrs = slices.AppendSeq(addrs, maps.Keys(x.addrs))
+		delete(t.aliases, n.Addr())
+	}
+	for _, p := range linked {
+		t.BanInstance(p.Hello)
+	}
+	for _, a := range addrs {
+		if len(linked) == 0 {
+			remember(t.bans, a, t.bans[a]) // keeps an instance that is known
+		}
+	}
+	return linked, addrs
+}
+
+// BanInstance bans exactly one instance. The next one at its addresses is welcome.
+func (t *Table) BanInstance(h *wire.Hello) {
+	for _, a := range h.Addrs {
+		remember(t.bans, a, h.Instance)
+	}
+}
+
+// Banned reports whether a node is banned, or the target at which it was dialled.
+func (t *Table) Banned(h *wire.Hello, at dial.Target) bool {
+	for a, id := range t.bans {
+		if id == h.Instance || id == (wire.Instance{}) && (h.Has(a) || a == at.Addr || a == at.Name.Addr()) {
+			return true
+		}
+	}
+	return false
+}
+
+// Unban ends the ban of the node at an address.
+func (t *Table) Unban(addr string) {
+	if id := t.bans[addr]; id != (wire.Instance{}) {
+		maps.DeleteFunc(t.bans, func(_ string, other wire.Instance) bool { return other == id })
+	}
+	delete(t.bans, addr)
+}
+
+// remember sets a key. If the map is full, it forgets a random one.
+func remember[V any](m map[string]V, key string, value V) {
+	if len(m) >= MaxRemembered {
+		maps.DeleteFunc(m, func(string, V) bool { return len(m) >= MaxRemembered })
+	}
+	m[key] = value
+}
+
+// aliasTime is how long a peer keeps a name whose answers no longer have its address. Some DNS
+// servers return only a part of the addresses each time.
+const aliasTime = 10 * time.Minute
+
+// An alias is a name through which peers were reached.
+type alias struct {
+	names  []transport.Node         // as they were dialled, with different parts before the @
+	addrs  map[string]time.Time     // when each address was last in an answer
+	latest time.Time                // when the last answer came
+	found  map[wire.Instance]string // at which address each instance was reached
+}
+
+// Resolved notes the addresses that a name has now.
+func (t *Table) Resolved(n transport.Node, targets []dial.Target) {
+	x := t.aliases[n.Addr()]
+	if x == nil {
+		return
+	}
+	if !slices.ContainsFunc(targets, func(at dial.Target) bool { return x.addrs[at.Addr].Equal(x.latest) }) {
+		clear(x.addrs) // the name has moved to other hosts altogether
+	}
+	x.latest = time.Now()
+	for _, at := range targets {
+		x.addrs[at.Addr] = x.latest
+	}
+	maps.DeleteFunc(x.addrs, func(_ string, seen time.Time) bool { return time.Since(seen) >= aliasTime })
+	t.cache.Clear()
+}
+
+// Found notes that a target leads to a peer.
+func (t *Table) Found(at dial.Target, p *Peer) {
+	if at.Name == "" || at.Name == p.Node || string(at.Name) == p.Node.Addr() {
+		return
+	}
+	x := t.aliases[at.Name.Addr()]
+	if x == nil {
+		x = &alias{addrs: map[string]time.Time{}, latest: time.Now(), found: map[wire.Instance]string{}}
+		remember(t.aliases, at.Name.Addr(), x)
+	}
+	maps.DeleteFunc(x.found, func(id wire.Instance, addr string) bool {
+		return addr == at.Addr && p.Has(addr) || len(x.found) > MaxRemembered && t.ByID[id] == nil // replaced, or long gone
+	})
+	if !slices.Contains(x.names, at.Name) {
+		x.names = append(x.names, at.Name)
+	}
+	x.addrs[at.Addr], x.found[p.Instance] = x.latest, at.Addr
+	t.cache.Clear()
+}
+
+// behind returns the peers that go by an alias. The current ones were reached at an address of
+// its latest answer. The former ones were reached at an address that it had recently, or through
+// one that no peer has, such as that of a load balancer.
+func (t *Table) behind(name string) (current, former []*Peer) {
+	x := cmp.Or(t.aliases[name], &alias{})
+	for id, addr := range x.found {
+		p, holder := t.ByID[id], t.ByAddr[addr]
+		switch seen, recent := x.addrs[addr]; {
+		case p == nil || holder != nil && holder != p: // gone, or another node is there now
+		case addr != name && !p.Session.Certifies(transport.Node(name).Host()):
+		case seen.Equal(x.latest):
+			current = append(current, p)
+		case recent || holder == nil:
+			former = append(former, p)
+		}
+	}
+	return current, former
+}
+
+// Aliases returns the other names of each peer that has some.
+func (t *Table) Aliases() map[*Peer][]transport.Node {
+	names := map[*Peer][]transport.Node{}
+	for name, x := range t.aliases {
+		for _, p := range slices.Concat(t.behind(name)) {
+			names[p] = append(names[p], x.names...)
+			slices.Sort(names[p])
+		}
+	}
+	return names
+}

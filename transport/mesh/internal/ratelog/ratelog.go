@@ -1,0 +1,64 @@
+// Package ratelog logs things that happen again and again, without filling the disk.
+//
+// Strangers can cause some lines at will, from many addresses. So the limit is for each
+// message: a flood of one message hides no other.
+package ratelog
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+)
+
+const (
+	interval = 10 * time.Minute
+	maxKeys  = 256 // for each message
+)
+
+// A Logger is a slog.Logger with limits. Its methods may be called from any goroutine.
+type Logger struct {
+	*slog.Logger
+
+	mu   sync.Mutex
+	seen map[string]map[string]entry // by message and key
+}
+
+type entry struct {
+	logged  time.Time
+	skipped int
+}
+
+// New returns a logger that writes to another, which must not block.
+func New(to *slog.Logger) *Logger { return &Logger{Logger: to, seen: map[string]map[string]entry{}} }
+
+// Limited logs a line at most every ten minutes for each message and key. The attribute
+// "repeated" counts the lines that were left out.
+func (l *Logger) Limited(level slog.Level, msg, key string, args ...any) {
+	l.log(time.Now(), level, msg, key, args)
+}
+
+// Once logs a warning once for each message and key.
+func (l *Logger) Once(msg, key string, args ...any) {
+	l.log(time.Time{}, slog.LevelWarn, msg, key, args)
+}
+
+func (l *Logger) log(now time.Time, level slog.Level, msg, key string, args []any) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.seen[msg] == nil {
+		l.seen[msg] = map[string]entry{}
+	}
+	seen := l.seen[msg]
+	last, known := seen[key]
+	if known && now.Sub(last.logged) < interval {
+		seen[key] = entry{last.logged, last.skipped + 1}
+		return
+	}
+	maps.DeleteFunc(seen, func(_ string, e entry) bool { return len(seen) >= maxKeys && now.Sub(e.logged) >= interval })
+	if len(seen) < maxKeys {
+		seen[key] = entry{logged: now}
+		l.Log(context.Background(), level, msg, append(args, "repeated", last.skipped)...) //nolint:sloglint // the callers have constants
+	}
+}

@@ -1,0 +1,124 @@
+// Package sock is the TCP connection below TLS, and everything that depends on the operating
+// system.
+//
+// All socket options are best effort. Where a system lacks one, heartbeats notice a dead peer
+// a few seconds later. Connections that aren't TCP, as in tests, work without them.
+package sock
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"syscall"
+	"time"
+)
+
+// VanishAfter is when the kernel gives up a connection with a host that no longer answers. It
+// is shorter than the default heartbeat, because a ping would restart the kernel's timer.
+const VanishAfter = 4 * time.Second
+
+func keepAlive() net.KeepAliveConfig {
+	return net.KeepAliveConfig{Enable: true, Idle: VanishAfter - 2*time.Second, Interval: time.Second, Count: 2}
+}
+
+// Listen listens on a TCP address.
+func Listen(ctx context.Context, addr string) (net.Listener, error) {
+	return (&net.ListenConfig{KeepAliveConfig: keepAlive()}).Listen(ctx, "tcp", addr)
+}
+
+// Dial connects to a TCP address. If short is set, both sides send packets that fit any path.
+func Dial(ctx context.Context, addr string, short bool) (net.Conn, error) {
+	d := net.Dialer{KeepAliveConfig: keepAlive()}
+	if short {
+		d.Control = shortenPackets
+	}
+	return d.DialContext(ctx, "tcp", addr)
+}
+
+// AddrPort returns a TCP address in its plain form, and zero for any other address.
+func AddrPort(addr net.Addr) netip.AddrPort {
+	tcp, _ := addr.(*net.TCPAddr)
+	return netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
+}
+
+// A Conn is what a tls.Conn reads and writes. Its fields may be set while nobody does either.
+type Conn struct {
+	net.Conn
+	// Out takes what is written. At first it is the connection.
+	Out io.Writer
+	// Strict turns io.EOF into an error. crypto/tls takes an end without close_notify for an
+	// orderly one, although the sender may have been killed (RFC 8446, section 6.1).
+	Strict bool
+
+	raw    syscall.RawConn // nil if the connection isn't TCP
+	detach func() bool
+}
+
+// New wraps a connection for a handshake: until Detach, reads and writes fail when ctx is done.
+func New(ctx context.Context, conn net.Conn) *Conn {
+	c := &Conn{Conn: conn, Out: conn}
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		c.raw, _ = tcp.SyscallConn()
+	}
+	c.detach = context.AfterFunc(ctx, c.Interrupt)
+	return c
+}
+
+// Detach lets the connection outlive the context of New. It may be called once, and fails if
+// the context is done or the connection is closed.
+func (c *Conn) Detach() error {
+	if !c.detach() || c.SetDeadline(time.Time{}) != nil {
+		return net.ErrClosed
+	}
+	c.detach = nil // frees the context
+	return nil
+}
+
+func (c *Conn) Write(b []byte) (int, error) { return c.Out.Write(b) }
+
+func (c *Conn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.Strict && errors.Is(err, io.EOF) {
+		err = &net.OpError{Op: "read", Net: "tcp", Err: io.ErrUnexpectedEOF}
+	}
+	return n, err
+}
+
+// Interrupt makes reads and writes fail, including those that wait. It never blocks.
+func (c *Conn) Interrupt() { _ = c.SetDeadline(time.Unix(1, 0)) }
+
+// CloseWrite ends the writing side.
+func (c *Conn) CloseWrite() error {
+	return c.Conn.(interface{ CloseWrite() error }).CloseWrite()
+}
+
+// Reset closes the connection so that the other end reads an error instead of io.EOF.
+func (c *Conn) Reset() {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		_ = tcp.SetLinger(0)
+	}
+	_ = c.Close()
+}
+
+// Linger closes the connection without losing what was written. A kernel resets a closed
+// connection on which data arrive, and drops what it hasn't sent (RFC 1122, section
+// 4.2.2.13). So Linger discards what arrives until the other end has everything or has closed
+// its side. Once ctx is done, it takes a quarter of a second at most.
+func (c *Conn) Linger(ctx context.Context) {
+	const maxPause = 100 * time.Millisecond
+	defer c.Close()
+	if c.raw == nil || c.CloseWrite() != nil {
+		return
+	}
+	began := time.Now()
+	for pause := time.Millisecond; time.Since(began) < maxLinger; pause = min(2*pause, maxPause) {
+		_ = c.SetReadDeadline(time.Now().Add(pause))
+		_, err := io.Copy(io.Discard, c.Conn)
+		if !errors.Is(err, os.ErrDeadlineExceeded) || c.delivered() || pause == maxPause && ctx.Err() != nil {
+			return
+		}
+	}
+}

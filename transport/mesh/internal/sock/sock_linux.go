@@ -1,0 +1,53 @@
+package sock
+
+import (
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// shortSegment makes packets of at most 1280 bytes, which every IPv6 network has to carry
+	// (RFC 8200, section 5).
+	shortSegment = 1200
+	// maxUnsent limits the bytes that wait in the kernel, where a small message can't overtake.
+	maxUnsent = 128 << 10
+	// maxLinger can be long, because delivered usually ends it.
+	maxLinger = time.Minute
+)
+
+func setOption(c syscall.RawConn, option, value int) error {
+	return c.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, option, value) })
+}
+
+func shortenPackets(_, _ string, c syscall.RawConn) error {
+	return setOption(c, unix.TCP_MAXSEG, shortSegment)
+}
+
+// TuneLink limits the unsent bytes, and ends the connection if the other side takes no data
+// for VanishAfter. That doesn't suit streams, whose readers may take their time.
+func (c *Conn) TuneLink() {
+	if c.raw != nil {
+		_ = setOption(c.raw, unix.TCP_NOTSENT_LOWAT, maxUnsent)
+		_ = setOption(c.raw, unix.TCP_USER_TIMEOUT, int(VanishAfter.Milliseconds()))
+	}
+}
+
+// TryWrite writes as much as the kernel takes without waiting. It bypasses Out, and leaves
+// errors to the next ordinary write.
+func (c *Conn) TryWrite(b []byte) (n int) {
+	if c.raw != nil {
+		_ = c.raw.Control(func(fd uintptr) { n, _ = unix.Write(int(fd), b) })
+	}
+	return max(n, 0)
+}
+
+// delivered reports whether the other host has acknowledged everything, including the end.
+func (c *Conn) delivered() (ok bool) {
+	_ = c.raw.Control(func(fd uintptr) {
+		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+		ok = err == nil && info.State == unix.BPF_TCP_FIN_WAIT2
+	})
+	return ok
+}

@@ -1,0 +1,21 @@
+//go:build !linux
+
+package sock
+
+import (
+	"syscall"
+	"time"
+)
+
+// maxLinger is short, because a peer that keeps writing learns of the close only then.
+const maxLinger = 5 * time.Second
+
+func shortenPackets(string, string, syscall.RawConn) error { return nil }
+
+// TuneLink does nothing on this system.
+func (c *Conn) TuneLink() {}
+
+// TryWrite writes nothing on this system.
+func (c *Conn) TryWrite([]byte) int { return 0 }
+
+func (c *Conn) delivered() bool { return false }

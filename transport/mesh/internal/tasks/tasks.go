@@ -1,0 +1,91 @@
+// Package tasks runs the goroutines of a mesh, so that Close can wait for them and name the
+// user code that doesn't return.
+//
+// Unlike a sync.WaitGroup, a [Group] can be waited for with a deadline, and goroutines may
+// start at any time, also during and after the wait.
+package tasks
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/signal"
+)
+
+// A Group counts what is running. Its methods may be called from any goroutine.
+type Group struct {
+	pool  pool
+	ended signal.Signal
+
+	mu      sync.Mutex
+	running map[string]int // by name; the mesh's own code has none
+}
+
+// New returns a group. It keeps no idle goroutines once ctx is done.
+func New(ctx context.Context) *Group {
+	return &Group{pool: pool{stop: ctx.Done(), jobs: make(chan func())}, running: map[string]int{}}
+}
+
+// Add notes that n calls have begun, or ended if n is negative. User code has a name.
+func (g *Group) Add(name string, n int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.running[name] += n; g.running[name] == 0 {
+		delete(g.running, name)
+		g.ended.Ring()
+	}
+}
+
+// Go runs the mesh's own code on a new goroutine.
+func (g *Group) Go(f func()) { g.GoNamed("", f) }
+
+// GoNamed runs user code on a new goroutine.
+func (g *Group) GoNamed(name string, f func()) {
+	g.Add(name, 1)
+	go func() {
+		defer g.Add(name, -1)
+		f()
+	}()
+}
+
+// Call runs user code and returns its error. If ctx is done first, Call returns the cause,
+// and f goes on.
+func (g *Group) Call(ctx context.Context, name string, f func() error) error {
+	result := make(chan error, 1)
+	g.GoNamed(name, func() { result <- f() })
+	select {
+	case err := <-result:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Wait returns once nothing runs, or after the timeout with the names of the user code that does.
+func (g *Group) Wait(timeout time.Duration) (busy []string) {
+	Await(context.Background(), &g.ended, timeout, func() bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		busy = slices.Sorted(maps.Keys(g.running))
+		return len(busy) == 0
+	})
+	return slices.DeleteFunc(busy, func(name string) bool { return name == "" })
+}
+
+// Await calls ready now and whenever changed rings. It reports whether ready returned true
+// before the timeout passed or ctx was done.
+func Await(ctx context.Context, changed *signal.Signal, timeout time.Duration, ready func() bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for rung := changed.Wait(); !ready(); rung = changed.Wait() {
+		select {
+		case <-rung:
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}

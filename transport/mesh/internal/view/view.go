@@ -1,0 +1,223 @@
+// Package view keeps track of which nodes each peer is linked with. It does no I/O.
+//
+// A node sends its peers a digest of its links shortly after they have changed. Where two digests
+// differ, the nodes send each other their lists. From those, a [View] tells which nodes the peers
+// report, whether all agree, and which pairs aren't linked.
+//
+// The owner guards a View with a lock, and calls [View.Flush] whenever its Timer fires.
+package view
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+const (
+	// QuietTime is how long after the last change a digest is sent.
+	QuietTime = 50 * time.Millisecond
+	// MaxDelay is how long after the first change it is sent at the latest.
+	MaxDelay = time.Second
+	// ListTime, for each link, is how long digests must differ before the list follows. While a
+	// mesh forms, most of them soon agree by themselves.
+	ListTime = 5 * time.Millisecond
+	// MaxApart is how many pairs an Agreement names.
+	MaxApart = 64
+)
+
+// A View is what one node knows about the links of the cluster.
+type View struct {
+	Timer *time.Timer
+	// Diverged is the lasting disagreement that Check has found; nil if there is none.
+	Diverged *transport.Agreement
+
+	self     wire.Instance
+	exchange bool // whether lists are sent and taken
+	own      wire.Nodes
+	digest   wire.Digest // of own
+	shared   *wire.Nodes // a copy of own for the peers that agree; nil until one does
+	peers    map[wire.Instance]*peer
+
+	flushBy, agreedAt, checkedAt time.Time
+}
+
+type peer struct {
+	digest  wire.Digest
+	links   int         // zero until a digest arrives
+	nodes   *wire.Nodes // its latest known list, which is never changed; nil if there is none
+	changed time.Time   // when its digest or this node's last changed
+
+	sentDigest, sentList wire.Digest // of what it was sent last
+}
+
+// New returns a view without nodes. Unless exchange is set, only digests are compared.
+func New(self wire.Instance, exchange bool) *View {
+	return &View{Timer: time.NewTimer(MaxDelay), self: self, exchange: exchange, own: wire.Nodes{}, peers: map[wire.Instance]*peer{}, agreedAt: time.Now()}
+}
+
+// Set notes the name of this node or of a new peer. An empty name removes the peer.
+func (v *View) Set(id wire.Instance, n transport.Node) {
+	if old, ok := v.own[id]; ok {
+		v.digest.Toggle(id, old)
+		delete(v.own, id)
+		delete(v.peers, id)
+	}
+	if n != "" {
+		v.digest.Toggle(id, n)
+		if v.own[id] = n; id != v.self {
+			v.peers[id] = &peer{}
+		}
+	}
+	v.shared = nil
+	now := time.Now()
+	for _, p := range v.peers {
+		v.compare(p, now)
+	}
+	v.Schedule()
+}
+
+// compare gives a peer that agrees with this node the same list.
+func (v *View) compare(p *peer, now time.Time) {
+	if p.changed = now; p.digest != v.digest {
+		return
+	}
+	if v.shared == nil {
+		v.shared = new(maps.Clone(v.own))
+	}
+	p.nodes = v.shared
+}
+
+// Schedule sets the timer after a change.
+func (v *View) Schedule() {
+	if v.flushBy.IsZero() {
+		v.flushBy = time.Now().Add(MaxDelay)
+	}
+	if left := time.Until(v.flushBy); left > 0 {
+		v.Timer.Reset(min(QuietTime, left))
+	}
+}
+
+// TakeDigest handles the payload of a peer's digest frame.
+func (v *View) TakeDigest(from wire.Instance, payload []byte) {
+	p := v.peers[from]
+	p.digest, p.links = wire.Digest(payload), int(binary.BigEndian.Uint32(payload[len(p.digest):]))
+	if v.compare(p, time.Now()); p.digest != v.digest && v.flushBy.IsZero() {
+		v.Schedule()
+	}
+}
+
+// TakeList handles the payload of a peer's peers frame.
+func (v *View) TakeList(from wire.Instance, payload []byte) error {
+	nodes, err := wire.DecodeNodes(payload)
+	if p := v.peers[from]; err == nil && v.exchange && p.digest != v.digest {
+		p.nodes = &nodes
+	}
+	return err
+}
+
+// Flush sends the digests and lists that are due.
+func (v *View) Flush(send func(to wire.Instance, t wire.Type, payload []byte)) {
+	v.flushBy = time.Time{}
+	list := sync.OnceValue(v.own.Encode)
+	for id, p := range v.peers {
+		if p.sentDigest != v.digest {
+			p.sentDigest = v.digest
+			send(id, wire.TypeDigest, binary.BigEndian.AppendUint32(v.digest[:], uint32(len(v.peers))))
+		}
+		newcomer := 2*p.links <= len(v.peers)
+		switch {
+		case !v.exchange || p.links == 0 || p.digest == v.digest:
+			p.sentList = wire.Digest{} // agreeing has replaced the list that it has of this node
+		case p.sentList == v.digest:
+		case newcomer || time.Since(p.changed) >= ListTime*time.Duration(len(v.peers)):
+			p.sentList = v.digest
+			send(id, wire.TypePeers, list())
+		default:
+			v.Timer.Reset(QuietTime)
+		}
+	}
+}
+
+// lists returns the known lists, each with the peers that have it.
+func (v *View) lists() map[*wire.Nodes][]transport.Node {
+	lists := map[*wire.Nodes][]transport.Node{}
+	for id, p := range v.peers {
+		if p.nodes != nil {
+			lists[p.nodes] = append(lists[p.nodes], v.own[id])
+		}
+	}
+	return lists
+}
+
+// Reported implements transport.Reporter.
+func (v *View) Reported() (links []transport.Link) {
+	seen := map[wire.Instance][]transport.Node{} // a node that has moved may have two names
+	for list := range v.lists() {
+		for id, n := range *list {
+			if id != v.self && !slices.Contains(seen[id], n) {
+				seen[id] = append(seen[id], n)
+				links = append(links, transport.Link{Node: n, Instance: id.String()})
+			}
+		}
+	}
+	return links
+}
+
+// Agreement implements transport.Agreer.
+func (v *View) Agreement() transport.Agreement {
+	differ := v.differ()
+	if len(differ) == 0 {
+		return transport.Agreement{Agreed: true}
+	}
+	return transport.Agreement{Diverged: v.Diverged != nil, Differ: differ, Apart: v.apart()}
+}
+
+func (v *View) differ() (nodes []transport.Node) {
+	for id, p := range v.peers {
+		if p.digest != v.digest {
+			nodes = append(nodes, v.own[id])
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// apart returns the first pairs that aren't linked, as far as the known lists tell.
+func (v *View) apart() (pairs []transport.Pair) {
+	lists, all := v.lists(), wire.Nodes{}
+	lists[&v.own] = []transport.Node{v.own[v.self]}
+	for list := range lists {
+		maps.Copy(all, *list)
+	}
+	for list, holders := range lists {
+		for id, b := range all {
+			if _, linked := (*list)[id]; !linked {
+				for _, a := range holders {
+					pairs = append(pairs, transport.Pair{min(a, b), max(a, b)})
+				}
+			}
+		}
+	}
+	pairs = slices.DeleteFunc(pairs, func(p transport.Pair) bool { return p[0] == p[1] }) // two instances of one node
+	slices.SortFunc(pairs, func(x, y transport.Pair) int { return slices.Compare(x[:], y[:]) })
+	pairs = slices.Compact(pairs)
+	return pairs[:min(len(pairs), MaxApart)]
+}
+
+// Check is called regularly. It sets Diverged once the nodes have disagreed for the given time,
+// and replaces it at most once in each interval.
+func (v *View) Check(after, interval time.Duration) {
+	if len(v.differ()) == 0 {
+		v.agreedAt, v.Diverged = time.Now(), nil
+	} else if time.Since(v.agreedAt) >= after && time.Since(v.checkedAt) >= interval {
+		v.checkedAt = time.Now()
+		if a, old := v.Agreement(), v.Diverged; old == nil || !slices.Equal(a.Apart, old.Apart) || !slices.Equal(a.Differ, old.Differ) {
+			v.Diverged = &a
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package view
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// TestAChain has a linked with b, and b with c.
+func TestAChain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		views := map[wire.Instance]*View{}
+		for _, links := range []string{"ab", "bac", "cb"} {
+			v := New(wire.Instance{links[0]}, true)
+			for _, n := range links {
+				v.Set(wire.Instance{byte(n)}, transport.Node(n)+":1")
+			}
+			views[v.self] = v
+		}
+		frames := 0
+		for range 10 {
+			time.Sleep(QuietTime)
+			for from, v := range views {
+				v.Flush(func(to wire.Instance, kind wire.Type, payload []byte) {
+					if frames++; kind == wire.TypeDigest {
+						views[to].TakeDigest(from, payload)
+					} else {
+						views[to].TakeList(from, payload)
+					}
+				})
+			}
+		}
+		for _, v := range views {
+			if v.Check(QuietTime, 0); frames != 8 || len(v.Reported()) != 2 || !slices.Equal(v.Diverged.Apart, []transport.Pair{{"a:1", "c:1"}}) {
+				t.Errorf("after %d frames: reported %v, %+v", frames, v.Reported(), v.Diverged)
+			}
+		}
+	})
+}

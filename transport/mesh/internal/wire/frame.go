@@ -1,0 +1,169 @@
+// Package wire encodes and decodes the frames that SPEC.md describes. It has no state.
+//
+// A frame is a header of six bytes (type, flags, length) and a payload. [Append] builds one,
+// and [Read] reads one. Payloads with a structure have a type here: [Hello], [Refusal],
+// [Open], [Nodes], [Message] and [Large]. Every decoding error wraps [ErrProtocol].
+package wire
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// ErrProtocol means that the other end has sent something that SPEC.md doesn't allow.
+var ErrProtocol = errors.New("mesh: the other end doesn't speak this protocol")
+
+// Malformed returns an error that wraps ErrProtocol.
+func Malformed(format string, args ...any) error {
+	return fmt.Errorf("%w: malformed frame: %s", ErrProtocol, fmt.Sprintf(format, args...))
+}
+
+// A Type says what a frame is for.
+type Type byte
+
+// The types of frames, with their payloads.
+const (
+	TypeProof     Type = 1  // the connection's kind and the dialler's proof
+	TypeAnswer    Type = 2  // the acceptor's proof and Hello
+	TypeHello     Type = 3  // the dialler's Hello
+	TypeWelcome   Type = 4  // empty: the handshake is over
+	TypeRefuse    Type = 5  // a Refusal
+	TypePing      Type = 8  // 8 bytes
+	TypePong      Type = 9  // the 8 bytes of the ping
+	TypeClose     Type = 10 // a Refusal: the last frame of a link
+	TypePeers     Type = 11 // the Nodes that the sender is linked with
+	TypeChallenge Type = 12 // a nonce: prove a secret again
+	TypeReproof   Type = 13 // a proof of each secret
+	TypeOpen      Type = 14 // an Open
+	TypeMessage   Type = 16 // a Message
+	TypeRequest   Type = 17 // a Message
+	TypeReply     Type = 18 // a Message
+	TypeLarge     Type = 19 // a Large
+	TypePart      Type = 20 // the number of a Large and its next bytes; none cancels it
+	TypeDigest    Type = 24 // a Digest and the number of links
+	TypeMeta      Type = 25 // metadata that have changed since the Hello
+	TypeAck       Type = 26 // empty: four more parts have arrived
+	TypeDrain     Type = 27 // empty: the sender is stopping, so send no more requests
+	TypeDrained   Type = 28 // empty: the sender waits for no more replies
+)
+
+// Sizes in bytes, and other limits.
+const (
+	HeaderSize = 6
+	ProofSize  = 32 // also that of a nonce
+	MaxSecrets = 16
+	MaxAddrs   = 16
+	MaxSubject = 255
+	MaxText    = 1 << 10 // a Refusal, or the error in a reply
+	MaxMeta    = 16 << 10
+	MaxHello   = 32 << 10
+	MaxWhole   = 65 << 10 // a Message in one frame; longer ones travel in parts
+	MaxFrame   = 512 << 10
+	MaxHead    = 8 + 1 + MaxSubject // what precedes the data of a Message
+	MaxData    = 16 << 20
+)
+
+// sizes returns how short and how long a payload may be.
+func (t Type) sizes() (least, most int) {
+	switch t {
+	case TypeMessage, TypeRequest, TypeReply:
+		return 0, MaxWhole
+	case TypePart:
+		return 4, MaxWhole
+	case TypePing, TypePong:
+		return 8, 8
+	case TypeChallenge:
+		return ProofSize, ProofSize
+	case TypeDigest:
+		return len(Digest{}) + 4, len(Digest{}) + 4
+	case TypeAnswer:
+		return ProofSize, ProofSize + MaxHello
+	case TypeHello, TypeMeta:
+		return 0, MaxHello
+	default:
+		return 0, MaxFrame
+	}
+}
+
+// ParseHeader returns a frame's type and length. It fails if the length doesn't suit the type.
+func ParseHeader(header []byte) (Type, int, error) {
+	t, length := Type(header[0]), int64(binary.BigEndian.Uint32(header[2:]))
+	if least, most := t.sizes(); length < int64(least) || length > int64(most) {
+		return t, 0, Malformed("type %d with %d bytes; want %d to %d", t, length, least, most)
+	}
+	return t, int(length), nil
+}
+
+// AppendHeader appends the header of a frame whose payload has the given length.
+func AppendHeader(b []byte, t Type, length int) []byte {
+	return binary.BigEndian.AppendUint32(append(b, byte(t), 0), uint32(length))
+}
+
+// Append appends a frame.
+func Append(b []byte, t Type, payload []byte) []byte {
+	return append(AppendHeader(b, t, len(payload)), payload...)
+}
+
+// Read reads one frame with at most limit bytes of payload, and nothing beyond it.
+func Read(r io.Reader, limit int) (Type, []byte, error) {
+	const tlsAlert, tlsHandshake = 21, 22 // RFC 8446, section 5.1
+	header := make([]byte, HeaderSize)
+	if _, err := io.ReadFull(r, header); err != nil {
+		return 0, nil, err
+	}
+	t, length, err := ParseHeader(header)
+	switch {
+	case t == tlsAlert || t == tlsHandshake:
+		return 0, nil, Malformed("the other node uses TLS, and this one is Insecure")
+	case err != nil || length > limit:
+		return 0, nil, cmp.Or(err, Malformed("type %d with %d bytes; want at most %d", t, length, limit))
+	}
+	payload := make([]byte, length)
+	_, err = io.ReadFull(r, payload)
+	return t, payload, err
+}
+
+// A decoder takes values off the front of a payload. It keeps the first error, and returns
+// zeros after it.
+type decoder struct {
+	rest []byte
+	err  error
+}
+
+func (d *decoder) check(ok bool, problem string) {
+	if !ok && d.err == nil {
+		d.err = Malformed("%s", problem)
+	}
+}
+
+func (d *decoder) bytes(n int) (b []byte) {
+	if d.check(n <= len(d.rest), "it ends too early"); d.err != nil {
+		return make([]byte, n)
+	}
+	b, d.rest = d.rest[:n], d.rest[n:]
+	return b
+}
+
+func (d *decoder) uint16() uint16     { return binary.BigEndian.Uint16(d.bytes(2)) }
+func (d *decoder) uint32() uint32     { return binary.BigEndian.Uint32(d.bytes(4)) }
+func (d *decoder) uint64() uint64     { return binary.BigEndian.Uint64(d.bytes(8)) }
+func (d *decoder) string() string     { return string(d.bytes(int(d.uint16()))) }
+func (d *decoder) instance() Instance { return Instance(d.bytes(len(Instance{}))) }
+
+// node returns the canonical form, so that nodes can be compared and logged safely.
+func (d *decoder) node() transport.Node {
+	n, err := transport.ParseNode(d.string())
+	if err != nil {
+		d.check(false, err.Error())
+	}
+	return n
+}
+
+func appendString(b []byte, s string) []byte {
+	return append(binary.BigEndian.AppendUint16(b, uint16(len(s))), s...)
+}

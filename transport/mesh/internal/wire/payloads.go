@@ -1,0 +1,244 @@
+package wire
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/binary"
+	"encoding/hex"
+	"maps"
+	"slices"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// Version is the version of the protocol.
+const Version = 1
+
+// An Instance identifies one run of a node. It is random.
+type Instance [16]byte
+
+func (id Instance) String() string { return hex.EncodeToString(id[:]) }
+
+// Less compares byte by byte.
+func (id Instance) Less(other Instance) bool { return bytes.Compare(id[:], other[:]) < 0 }
+
+// A Hello is what a node says about itself after its proof. It is never changed.
+type Hello struct {
+	Min, Max uint16 // protocol versions
+	Features uint64 // reserved
+	Instance Instance
+	Cluster  string
+	Node     transport.Node
+	Addrs    []string // including that of Node
+	Meta     map[string]string
+}
+
+// Encode returns the payload.
+func (h *Hello) Encode() []byte {
+	b := binary.BigEndian.AppendUint16(nil, h.Min)
+	b = binary.BigEndian.AppendUint16(b, h.Max)
+	b = binary.BigEndian.AppendUint64(b, h.Features)
+	b = append(b, h.Instance[:]...)
+	b = appendString(b, h.Cluster)
+	b = appendString(b, string(h.Node))
+	b = binary.BigEndian.AppendUint16(b, uint16(len(h.Addrs)))
+	for _, a := range h.Addrs {
+		b = appendString(b, a)
+	}
+	return AppendMeta(b, h.Meta)
+}
+
+// DecodeHello ignores what a later version appends.
+func DecodeHello(payload []byte) (*Hello, error) {
+	d := decoder{rest: payload}
+	h := &Hello{Min: d.uint16(), Max: d.uint16(), Features: d.uint64(), Instance: d.instance(), Cluster: d.string(), Node: d.node()}
+	for n := d.uint16(); n > 0 && d.err == nil; n-- {
+		h.Addrs = append(h.Addrs, d.node().Addr())
+	}
+	if !h.Has(h.Node.Addr()) {
+		h.Addrs = slices.Insert(h.Addrs, 0, h.Node.Addr())
+	}
+	d.check(len(h.Addrs) <= MaxAddrs, "a hello with too many addresses")
+	d.check(h.Min <= h.Max && h.Instance != Instance{}, "a hello without a version or an instance")
+	meta, err := DecodeMeta(d.rest)
+	h.Meta = meta
+	return h, cmp.Or(d.err, err)
+}
+
+// Has reports whether the node advertises an address.
+func (h *Hello) Has(addr string) bool { return slices.Contains(h.Addrs, addr) }
+
+// SameNode reports whether two hellos have the same name and addresses, in any order.
+func (h *Hello) SameNode(other *Hello) bool {
+	set := func(addrs []string) []string { return slices.Compact(slices.Sorted(slices.Values(addrs))) }
+	return h.Node == other.Node && slices.Equal(set(h.Addrs), set(other.Addrs))
+}
+
+// AppendMeta appends metadata.
+func AppendMeta(b []byte, meta map[string]string) []byte {
+	b = binary.BigEndian.AppendUint16(b, uint16(len(meta)))
+	for _, k := range slices.Sorted(maps.Keys(meta)) {
+		b = appendString(appendString(b, k), meta[k])
+	}
+	return b
+}
+
+// DecodeMeta ignores what a later version appends.
+func DecodeMeta(payload []byte) (map[string]string, error) {
+	d, meta := decoder{rest: payload}, map[string]string{}
+	for n := d.uint16(); n > 0 && d.err == nil; n-- {
+		d.check(n <= MaxMeta/4, "too many metadata")
+		key := d.string()
+		meta[key] = d.string()
+	}
+	return meta, d.err
+}
+
+// A Refusal says why a node refuses or closes a connection.
+type Refusal struct { //nolint:errname // it is a payload first
+	Code   uint16
+	Reason string
+}
+
+func (r *Refusal) Error() string { return r.Reason }
+
+// Encode returns the payload. It shortens a long reason.
+func (r *Refusal) Encode() []byte {
+	return append(binary.BigEndian.AppendUint16(nil, r.Code), r.Reason[:min(len(r.Reason), MaxText-2)]...)
+}
+
+// DecodeRefusal returns a *Refusal, or the error that says why the payload isn't one.
+func DecodeRefusal(payload []byte) error {
+	d := decoder{rest: payload}
+	d.check(len(payload) <= MaxText, "a reason that is too long")
+	code := d.uint16()
+	return cmp.Or[error](d.err, &Refusal{code, string(bytes.ToValidUTF8(d.rest, []byte("?")))})
+}
+
+// An Open asks for a stream to a service.
+type Open struct {
+	From, To Instance
+	Proof    []byte // that the dialler holds the link between the two
+	Service  string
+}
+
+// Encode returns the payload.
+func (o Open) Encode() []byte { return slices.Concat(o.From[:], o.To[:], o.Proof, []byte(o.Service)) }
+
+// DecodeOpen is the inverse of Encode.
+func DecodeOpen(payload []byte) (Open, error) {
+	d := decoder{rest: payload}
+	o := Open{From: d.instance(), To: d.instance(), Proof: d.bytes(ProofSize)}
+	o.Service = string(d.rest)
+	d.check(o.Service != "" && len(o.Service) <= MaxSubject, "a bad service name")
+	return o, d.err
+}
+
+// Nodes are a node itself and the nodes that it is linked with.
+type Nodes map[Instance]transport.Node
+
+// Encode returns the payload. It leaves out the nodes that don't fit.
+func (ns Nodes) Encode() (b []byte) {
+	for id, n := range ns {
+		if len(b)+len(id)+2+len(n) <= MaxFrame {
+			b = appendString(append(b, id[:]...), string(n))
+		}
+	}
+	return b
+}
+
+// DecodeNodes is the inverse of Encode.
+func DecodeNodes(payload []byte) (Nodes, error) {
+	d, nodes := decoder{rest: payload}, Nodes{}
+	for len(d.rest) > 0 && d.err == nil {
+		id := d.instance()
+		nodes[id] = d.node()
+	}
+	return nodes, d.err
+}
+
+// A Digest stands for a set of nodes. It is the exclusive or of a hash of each.
+type Digest [16]byte
+
+// Toggle adds a node to the set, or removes it.
+func (d *Digest) Toggle(id Instance, n transport.Node) {
+	hash := sha256.Sum256(append(id[:], n...))
+	subtle.XORBytes(d[:], d[:], hash[:])
+}
+
+// A Status says how a request went.
+type Status byte
+
+// The statuses of replies.
+const (
+	StatusOK         Status = 0 // the data are the reply
+	StatusError      Status = 1 // the data are the error's text
+	StatusNoHandler  Status = 2
+	StatusOverloaded Status = 3
+	StatusPanicked   Status = 4
+	StatusTooLarge   Status = 5 // the request or the reply
+)
+
+// A Message is a one-way message, a request or a reply.
+type Message struct {
+	Type    Type
+	Status  Status // only in replies
+	ID      uint64 // only in requests and replies
+	Subject string // not sent in replies
+	Data    []byte
+}
+
+// Head builds in buf what precedes the data in the message's frame, including the header.
+func (m *Message) Head(buf []byte) []byte {
+	b := AppendHeader(buf[:0], m.Type, 0)
+	if m.Type != TypeMessage {
+		b = binary.BigEndian.AppendUint64(b, m.ID)
+	}
+	if m.Type == TypeReply {
+		b = append(b, byte(m.Status))
+	} else {
+		b = append(append(b, byte(len(m.Subject))), m.Subject...)
+	}
+	binary.BigEndian.PutUint32(b[2:], uint32(len(b)-HeaderSize+len(m.Data)))
+	return b
+}
+
+// Decode sets the fields that a message of type t has. Data points into the payload.
+func (m *Message) Decode(t Type, payload []byte) error {
+	d := decoder{rest: payload}
+	if m.Type, m.Status = t, StatusOK; t != TypeMessage {
+		m.ID = d.uint64()
+	}
+	if t == TypeReply {
+		m.Status = Status(d.bytes(1)[0])
+	} else if subject := d.bytes(int(d.bytes(1)[0])); m.Subject != string(subject) {
+		m.Subject = string(subject) // allocates only when the subject changes
+	}
+	d.check(t == TypeReply || m.Subject != "", "a message without a subject")
+	m.Data = d.rest
+	return d.err
+}
+
+// A Large announces a Message that follows in parts.
+type Large struct {
+	Number uint32
+	Type   Type
+	Length uint32 // of the message's payload
+}
+
+// Encode returns the payload.
+func (l Large) Encode() []byte {
+	b := append(binary.BigEndian.AppendUint32(nil, l.Number), byte(l.Type))
+	return binary.BigEndian.AppendUint32(b, l.Length)
+}
+
+// DecodeLarge is the inverse of Encode.
+func DecodeLarge(payload []byte) (Large, error) {
+	d := decoder{rest: payload}
+	l := Large{Number: d.uint32(), Type: Type(d.bytes(1)[0]), Length: d.uint32()}
+	d.check(len(d.rest) == 0 && l.Type >= TypeMessage && l.Type <= TypeReply, "a large frame that announces no message")
+	d.check(l.Length > MaxWhole && l.Length <= MaxHead+MaxData, "a large message with a bad length")
+	return l, d.err
+}

@@ -1,0 +1,168 @@
+package wire
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"math/big"
+	"os"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A hexed is bytes that the vectors have in hexadecimal digits.
+type hexed []byte
+
+func (h *hexed) UnmarshalText(text []byte) (err error) {
+	*h, err = hex.DecodeString(string(text))
+	return err
+}
+
+// UnmarshalText lets the vectors hold instances.
+func (id *Instance) UnmarshalText(text []byte) error { _, err := hex.Decode(id[:], text); return err }
+
+// A vector is from testdata/vectors.json, which a second implementation has made.
+type vector struct {
+	Name, What, Why, Service, Reason, Subject string
+	Type, Of                                  Type
+	Hex, Proof, Data, ID                      hexed
+	Own, Other                                Instance
+	Code                                      uint16
+	Status                                    Status
+	Transfer, Length                          uint32
+	Meta                                      map[string]string
+	Hello                                     *struct {
+		Hello
+		Features hexed
+	}
+	Nodes []struct {
+		Instance Instance
+		Node     transport.Node
+	}
+}
+
+// value returns the name of the vector's payload, and what it has to be decoded as.
+func (v *vector) value() (string, any) {
+	switch {
+	case v.Hello != nil:
+		v.Hello.Hello.Features = binary.BigEndian.Uint64(v.Hello.Features)
+		return "hello", &v.Hello.Hello
+	case v.Meta != nil:
+		return "meta", v.Meta
+	case v.Nodes != nil:
+		nodes, digest := Nodes{}, Digest{}
+		for _, n := range v.Nodes {
+			nodes[n.Instance] = n.Node
+			digest.Toggle(n.Instance, n.Node)
+		}
+		if v.Type == TypeDigest {
+			return "digest", digest
+		}
+		return "peers", nodes
+	case v.Type == TypeRefuse || v.Type == TypeClose:
+		return "reason", &Refusal{v.Code, v.Reason}
+	case v.Type == TypeOpen:
+		return "open", Open{v.Own, v.Other, v.Proof, v.Service}
+	case v.Type == TypeLarge:
+		return "large", Large{v.Transfer, v.Of, v.Length}
+	case v.Type >= TypeMessage && v.Type <= TypeReply:
+		return v.Name, Message{v.Type, v.Status, new(big.Int).SetBytes(v.ID).Uint64(), v.Subject, v.Data}
+	}
+	return v.Name, nil
+}
+
+// decode also encodes the result again.
+func decode(name string, b []byte) (value any, again []byte, err error) {
+	var decoded interface{ Encode() []byte }
+	switch name {
+	case "hello":
+		decoded, err = DecodeHello(b)
+	case "peers":
+		decoded, err = DecodeNodes(b)
+	case "open":
+		decoded, err = DecodeOpen(b)
+	case "large":
+		decoded, err = DecodeLarge(b)
+	case "reason":
+		if err := DecodeRefusal(b); !errors.As(err, &decoded) {
+			return nil, nil, err
+		}
+	case "meta":
+		meta, err := DecodeMeta(b)
+		return meta, AppendMeta(nil, meta), err
+	case "message", "request", "reply":
+		var m Message
+		err = m.Decode(map[string]Type{"message": TypeMessage, "request": TypeRequest, "reply": TypeReply}[name], b)
+		return m, append(m.Head(nil), m.Data...)[HeaderSize:], err
+	case "digest":
+		return Digest(slices.Concat(b, make([]byte, 16))), b, nil
+	default:
+		return nil, b, nil
+	}
+	return decoded, decoded.Encode(), err
+}
+
+func readVectors(t testing.TB) (v struct{ Frames, Accepted, Refused []vector }) {
+	t.Helper()
+	b, err := os.ReadFile("../../testdata/vectors.json")
+	if err = cmp.Or(err, json.Unmarshal(b, &v)); err != nil || len(v.Frames)*len(v.Accepted)*len(v.Refused) == 0 {
+		t.Fatal("no vectors:", err)
+	}
+	return v
+}
+
+func TestVectorsOfFrames(t *testing.T) {
+	for _, v := range readVectors(t).Frames {
+		kind, payload, err := Read(bytes.NewReader(v.Hex), MaxHello)
+		if err != nil || kind != v.Type || !bytes.Equal(Append(nil, kind, payload), v.Hex) {
+			t.Fatalf("%s is read as type %d: %v", v.Name, kind, err)
+		}
+		if kind == TypeAnswer {
+			payload = payload[ProofSize:]
+		}
+		name, want := v.value()
+		if got, again, err := decode(name, payload); err != nil || !reflect.DeepEqual(got, want) || !bytes.Equal(again, payload) {
+			t.Errorf("%s is decoded as %+v, %v, and encoded as %x; want %+v", v.Name, got, err, again, want)
+		}
+	}
+}
+
+func TestVectorsOfOddPayloads(t *testing.T) {
+	for _, v := range readVectors(t).Accepted {
+		name, want := v.value()
+		if got, _, err := decode(name, v.Hex); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %+v, %v; want %+v", v.Why, got, err, want)
+		}
+	}
+	for _, v := range readVectors(t).Refused {
+		if _, _, err := decode(v.What, v.Hex); !errors.Is(err, ErrProtocol) && v.What != "part" { // see package bulk
+			t.Errorf("%s, %s: got %v, want ErrProtocol", v.What, v.Why, err)
+		}
+	}
+}
+
+// FuzzDecode gives every input to every decoder. What is accepted must survive a round trip.
+func FuzzDecode(f *testing.F) {
+	for _, v := range readVectors(f).Frames {
+		f.Add([]byte(v.Hex))
+		f.Add([]byte(v.Hex[HeaderSize:]))
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if _, payload, _ := Read(bytes.NewReader(b), 33); len(payload) > 33 {
+			t.Fatalf("Read has returned %d bytes", len(payload))
+		}
+		for _, name := range []string{"hello", "peers", "open", "large", "reason", "meta", "message", "request", "reply"} {
+			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
+				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {
+					t.Fatalf("%s: %+v comes back as %+v, %v", name, first, second, err)
+				}
+			}
+		}
+	})
+}

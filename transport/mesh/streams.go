@@ -1,0 +1,202 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+const (
+	// maxOpening limits the handshakes of streams to one peer, so that a burst doesn't exceed the
+	// peer's Config.MaxHandshakes.
+	maxOpening = 32
+	// Many nodes together may still exceed it. openBackoff is the first backoff then.
+	openBackoff = 20 * time.Millisecond
+)
+
+// A NodeAddr is the address of an end of a stream: the node itself.
+type NodeAddr struct{ Node transport.Node }
+
+// Network returns "mesh".
+func (NodeAddr) Network() string { return "mesh" }
+
+// String returns the node.
+func (a NodeAddr) String() string { return string(a.Node) }
+
+// ListenService accepts the streams that other nodes [Mesh.Dial] to a service, until the listener
+// or the mesh is closed. At most 128 wait to be accepted. It fails with [ErrServiceTaken], with
+// [ErrSubject] unless the name has 1 to 255 bytes, and with [ErrClosed].
+func (m *Mesh) ListenService(service string) (net.Listener, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := cmp.Or(checkSubject(service), context.Cause(m.ctx)); err != nil {
+		return nil, err
+	}
+	return m.streams.Listen(service)
+}
+
+// Dial opens a stream to a service of a linked node (see [Mesh.ListenService]). A stream is a TCP
+// connection of its own, secured like the link, with flow control, deadlines and a CloseWrite
+// method. As with any TLS connection, a write that has timed out ends the writing side. Its
+// addresses are of type [NodeAddr].
+//
+// What was written before Close still arrives, if the other end reads it within a minute (5
+// seconds on systems other than Linux). [io.EOF] means that the other end has finished. If it was
+// killed, Read returns [io.ErrUnexpectedEOF], unless Config.Insecure is set.
+//
+// A stream survives the loss of its link for two minutes. It is cut when the node is disconnected
+// or replaced, or when its secret is revoked. Read and Write then fail with a [NodeError] with
+// [ErrDown], or with [ErrClosed] if this mesh was closed.
+//
+// Dial's error is a [NodeError] with [ErrSubject], [ErrNoNode], [ErrDown], [ErrStopping], or a cause
+// that [Mesh.Connect] lists. A [RefusedError] has [CodeNoService] if nobody listens there, and
+// [CodeOverloaded] if too many streams wait to be accepted.
+func (m *Mesh) Dial(ctx context.Context, n transport.Node, service string) (conn net.Conn, err error) {
+	err = m.whileOpen(ctx, "dial", n, func(ctx context.Context) error {
+		p, err := m.route(n)
+		if err = cmp.Or(checkSubject(service), err); err != nil {
+			return err
+		}
+		select {
+		case p.Opening <- struct{}{}:
+			defer func() { <-p.Opening }()
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		conn, err = m.retryStream(ctx, p.Instance, service)
+		return err
+	})
+	return conn, err
+}
+
+// retryStream dials again if the peer is too busy, or if its link has just been replaced.
+func (m *Mesh) retryStream(ctx context.Context, id wire.Instance, service string) (net.Conn, error) {
+	deadline := time.Now().Add(m.cfg.HandshakeTimeout)
+	for backoff := openBackoff; ; backoff *= 2 {
+		p := m.peer(id)
+		if p == nil {
+			return nil, ErrDown
+		} else if p.Link.Stopping() {
+			return nil, ErrStopping
+		}
+		conn, err := m.dialStream(ctx, p, service)
+		retry := errors.Is(err, ErrHungUp) || codeOf(err) == CodeNoLink && m.peer(id) != p
+		if pause := 1 + rand.N(backoff); !retry || time.Until(deadline) < pause || sleep(ctx, pause) != nil {
+			return conn, err
+		}
+	}
+}
+
+// dialStream tries the addresses at which a peer may be, until one answers.
+func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (conn net.Conn, errs error) {
+	targets := m.streamTargets(ctx, p)
+	for _, t := range targets {
+		share, cancel := context.WithTimeoutCause(ctx, m.cfg.HandshakeTimeout/time.Duration(len(targets)), ErrHandshakeTime)
+		err := m.dial(share, t, auth.Stream, func(ctx context.Context, s *auth.Session) (err error) {
+			conn, err = m.openStream(ctx, s, p, service)
+			return err
+		})
+		if cancel(); err == nil {
+			p.Reached.Store(&t)
+			return conn, nil
+		}
+		if errs = errors.Join(err, errs); codeOf(err) != CodeNone || ctx.Err() != nil {
+			break
+		}
+	}
+	return nil, errs
+}
+
+// streamTargets returns the address that is known to reach a peer. If there is none, it returns
+// those that the peer advertises, and then the other end of its link.
+func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer) (all []dial.Target) {
+	if t := p.Reached.Load(); t != nil || p.Has(p.Target.Addr) {
+		return []dial.Target{*cmp.Or(t, &p.Target)}
+	}
+	for _, addr := range p.Addrs {
+		found, _ := dial.Resolve(ctx, transport.Node(addr), m.lookUp) // another address may work
+		all = append(all, found...)
+	}
+	from := netip.AddrPortFrom(sock.AddrPort(p.Session.Raw.RemoteAddr()).Addr(), uint16(p.Node.Port())).String()
+	return slices.Compact(append(all, cmp.Or(p.Target, dial.Target{Name: transport.Node(from), Addr: from})))
+}
+
+// openStream is the dialler's second half of a stream's handshake.
+func (m *Mesh) openStream(ctx context.Context, s *auth.Session, p *peers.Peer, service string) (conn net.Conn, err error) {
+	if err := cmp.Or(m.verifyPeer(ctx, s), checkInstance(s.Peer, p.Instance)); err != nil {
+		return nil, err
+	}
+	open := wire.Open{From: m.self.Load().Instance, To: p.Instance, Proof: s.OpenProof(p.Session), Service: service}
+	if err = s.Ask(wire.TypeOpen, open.Encode()); err == nil {
+		conn, err = m.addStream(s, service)
+	}
+	if err != nil {
+		s.Raw.Reset() // the peer may have a stream by now, and must not read io.EOF
+	}
+	return conn, err
+}
+
+// acceptStream is the acceptor's second half of a stream's handshake.
+func (m *Mesh) acceptStream(ctx context.Context, c *gate.Conn, s *auth.Session) error {
+	payload, err := s.Expect(wire.TypeOpen)
+	open, malformed := wire.DecodeOpen(payload)
+	if err := cmp.Or(err, malformed, checkInstance(s.Sent, open.To)); err != nil {
+		return err
+	}
+	var p *peers.Peer
+	linked := func() bool {
+		p = m.peer(open.From)
+		return p != nil && hmac.Equal(open.Proof, s.OpenProof(p.Session))
+	}
+	if !tasks.Await(ctx, &m.changed, slotTime, linked) { // the link may come up here a moment later
+		return refuse(CodeNoLink, "%s has no such link with instance %s", m.Self(), open.From)
+	}
+	s.Peer = p.Hello
+	if err := m.verifyPeer(ctx, s); err != nil {
+		return err
+	}
+	m.gate.Release(c)
+	switch conn, err := m.addStream(s, open.Service); {
+	case errors.Is(err, stream.ErrNoService):
+		return refuse(CodeNoService, "service %q on %s: %v", open.Service, m.Self(), err)
+	case errors.Is(err, stream.ErrBacklog):
+		return refuse(CodeOverloaded, "service %q on %s: %v", open.Service, m.Self(), err)
+	case err != nil:
+		return err
+	default:
+		return conn.Welcome()
+	}
+}
+
+func checkInstance(h *wire.Hello, want wire.Instance) error {
+	if h.Instance != want {
+		return refuse(CodeOtherInstance, "%s is instance %s, not %s", h.Node, h.Instance, want)
+	}
+	return nil
+}
+
+// addStream makes a stream of a session, if its peer is still linked.
+func (m *Mesh) addStream(s *auth.Session, service string) (*stream.Conn, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := s.Raw.Detach(); err != nil || m.peers.ByID[s.Peer.Instance] == nil {
+		return nil, cmp.Or(err, ErrDown)
+	}
+	return m.streams.Add(s, NodeAddr{s.Peer.Node}, service)
+}
