@@ -34,35 +34,29 @@ func ParseNode(s string) (Node, error) { return ParseNodeWithPort(s, 0) }
 // "::1:4372" is an error. Use [net.JoinHostPort] and ParseNode for addresses that
 // come from a program.
 func ParseNodeWithPort(s string, defaultPort int) (Node, error) {
-	name, addr, named := cutName(s)
+	name, addr := Node(s).Name(), Node(s).Addr()
+	prefix := strings.TrimSuffix(s, addr) // "name@", or empty
 	host, port, err := splitHostPort(addr, defaultPort)
-	if named && err == nil {
-		err = checkName(name)
-	}
 	if err == nil {
 		host, err = canonicalHost(host)
+	}
+	if prefix == "@" || len(name) > maxName || strings.ContainsFunc(name, notInName) {
+		err = fmt.Errorf("the name before the @ must have 1 to %d bytes, without spaces, control characters and another @", maxName)
 	}
 	if err != nil {
 		return "", fmt.Errorf("transport: node %.300q: %w", s, err)
 	}
-	n := net.JoinHostPort(host, strconv.Itoa(port))
-	if named {
-		n = name + "@" + n
-	}
-	return Node(n), nil
+	return Node(prefix + net.JoinHostPort(host, strconv.Itoa(port))), nil
 }
 
 // Name returns the part before the @, empty if there is none.
-func (n Node) Name() string {
-	name, _, _ := cutName(string(n))
-	return name
-}
+func (n Node) Name() string { return string(n[:max(n.at(), 0)]) }
 
 // Addr returns "host:port", the address to dial.
-func (n Node) Addr() string {
-	_, addr, _ := cutName(string(n))
-	return addr
-}
+func (n Node) Addr() string { return string(n[n.at()+1:]) }
+
+// at returns the index of the @ that ends the name, or -1.
+func (n Node) at() int { return strings.LastIndexByte(string(n), '@') }
 
 // Host returns the host without brackets: an IP address or a name.
 func (n Node) Host() string {
@@ -84,37 +78,18 @@ func (n Node) IP() (netip.Addr, bool) {
 	return ip, err == nil
 }
 
-func cutName(s string) (name, addr string, named bool) {
-	if i := strings.LastIndexByte(s, '@'); i >= 0 {
-		return s[:i], s[i+1:], true
-	}
-	return "", s, false
-}
-
-func checkName(name string) error {
-	if name == "" || len(name) > maxName || strings.ContainsFunc(name, notInName) {
-		return fmt.Errorf("the name before the @ must have 1 to %d bytes, without spaces, control characters and another @", maxName)
-	}
-	return nil
-}
-
 func notInName(r rune) bool { return r <= ' ' || r == 0x7f || r == '@' || r == '\uFFFD' }
 
 func splitHostPort(addr string, defaultPort int) (host string, port int, err error) {
-	if defaultPort != 0 {
-		if ip, err := netip.ParseAddr(strings.Trim(addr, "[]")); err == nil {
-			return ip.String(), defaultPort, checkBrackets(addr)
-		}
-		if !strings.Contains(addr, ":") {
-			return addr, defaultPort, nil
-		}
+	if ip, err := netip.ParseAddr(strings.Trim(addr, "[]")); defaultPort != 0 && err == nil {
+		return ip.String(), defaultPort, checkBrackets(addr)
+	}
+	if defaultPort != 0 && !strings.Contains(addr, ":") {
+		return addr, defaultPort, nil
 	}
 	host, text, err := net.SplitHostPort(addr)
-	if err != nil {
-		if ae, ok := errors.AsType[*net.AddrError](err); ok {
-			err = errors.New(ae.Err) // without the address, which the caller adds
-		}
-		return "", 0, fmt.Errorf("%w; want host:port or name@host:port, with IPv6 in brackets", err)
+	if bad, ok := errors.AsType[*net.AddrError](err); ok { // the caller adds the address
+		return "", 0, fmt.Errorf("%s; want host:port or name@host:port, with IPv6 in brackets", bad.Err)
 	}
 	port, err = parsePort(text)
 	return host, port, err
@@ -123,17 +98,13 @@ func splitHostPort(addr string, defaultPort int) (host string, port int, err err
 // checkBrackets returns an error if addr, an IP address, can also be read as a
 // shorter IPv6 address and a port.
 func checkBrackets(addr string) error {
-	colon := strings.LastIndexByte(addr, ':')
-	if colon < 0 {
-		return nil
+	if colon := strings.LastIndexByte(addr, ':'); colon >= 0 {
+		withPort := "[" + addr[:colon] + "]" + addr[colon:]
+		if p, err := netip.ParseAddrPort(withPort); err == nil && p.Port() != 0 {
+			return fmt.Errorf("it may or may not end with a port; write %s if it does, else [%s]", withPort, addr)
+		}
 	}
-	host, port := addr[:colon], addr[colon+1:]
-	_, hostErr := netip.ParseAddr(host)
-	_, portErr := parsePort(port)
-	if hostErr != nil || portErr != nil {
-		return nil
-	}
-	return fmt.Errorf("it may or may not end with a port; write [%s]:%s if it does, else [%s]", host, port, addr)
+	return nil
 }
 
 func parsePort(text string) (int, error) {
