@@ -12,6 +12,7 @@
 package memory
 
 import (
+	"cmp"
 	"crypto/rand"
 	"sync"
 	"time"
@@ -23,20 +24,20 @@ import (
 // A Network connects nodes. Use [New] to make one.
 type Network struct {
 	changes signal.Tokens // of any link, which peers report to each other
+	healed  signal.Signal // rung by Heal
 
-	mu     sync.Mutex
-	nodes  map[string]*Transport       // by address
-	names  map[string][]transport.Node // what a name stands for
-	cut    map[[2]string]bool          // pairs of addresses, the smaller one first
-	hung   map[string]bool             // by address
-	healed chan struct{}               // closed by Heal
+	mu    sync.Mutex
+	nodes map[string]*Transport       // by address
+	names map[string][]transport.Node // what a name stands for
+	cut   map[[2]string]bool          // pairs of addresses, the smaller one first
+	hung  map[string]bool             // by address
 }
 
 // New returns a network without nodes.
 func New() *Network {
 	return &Network{
 		nodes: map[string]*Transport{}, names: map[string][]transport.Node{},
-		cut: map[[2]string]bool{}, hung: map[string]bool{}, healed: make(chan struct{}),
+		cut: map[[2]string]bool{}, hung: map[string]bool{},
 	}
 }
 
@@ -70,9 +71,9 @@ func (w *Network) Name(name transport.Node, nodes ...transport.Node) {
 // Cut breaks the link between two nodes, and prevents new ones until Heal.
 func (w *Network) Cut(a, b transport.Node) {
 	w.mu.Lock()
-	defer w.mu.Unlock()
 	w.cut[pair(addr(a), addr(b))] = true
-	w.unlink(w.nodes[addr(a)], w.nodes[addr(b)], false)
+	w.mu.Unlock()
+	w.Break(a, b)
 }
 
 // Break breaks the link between two nodes, which can connect again immediately.
@@ -96,8 +97,7 @@ func (w *Network) Heal() {
 	defer w.mu.Unlock()
 	clear(w.cut)
 	clear(w.hung)
-	close(w.healed)
-	w.healed = make(chan struct{})
+	w.healed.Ring()
 }
 
 // unlink ends the link between two nodes, if there is one. The caller holds mu.
@@ -111,12 +111,13 @@ func (w *Network) unlink(a, b *Transport, onPurpose bool) {
 	w.changes.Send()
 }
 
-// addr returns the address of a node, however it is spelled.
-func addr(n transport.Node) string {
-	if c, err := transport.ParseNode(string(n)); err == nil {
-		n = c
-	}
-	return n.Addr()
+// canonical returns the canonical form of a node, or n itself if that isn't valid.
+func canonical(n transport.Node) transport.Node {
+	c, _ := transport.ParseNode(string(n)) // empty after an error
+	return cmp.Or(c, n)
 }
+
+// addr returns the address of a node, however it is spelled.
+func addr(n transport.Node) string { return canonical(n).Addr() }
 
 func pair(a, b string) [2]string { return [2]string{min(a, b), max(a, b)} }

@@ -21,7 +21,7 @@ type Transport struct {
 	// The network's mu guards these.
 	self     transport.Node
 	links    map[*Transport]time.Time        // since when
-	names    map[transport.Node][]*Transport // the nodes that Connect reached by each name
+	names    map[transport.Node][]*Transport // the nodes that Connect reached by another name than their own
 	unwanted map[*Transport]bool             // disconnected, and refused until Connect
 	departed map[string]bool                 // by address: whether the last link ended on purpose
 }
@@ -52,10 +52,7 @@ func (t *Transport) Move(to transport.Node) error {
 
 // Connect implements [transport.Transport].
 func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
-	n, err := transport.ParseNode(string(n))
-	if err != nil {
-		return fmt.Errorf("memory: %w", err)
-	}
+	n = canonical(n)
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
 	nodes, named := t.net.names[n.Addr()]
@@ -74,8 +71,9 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 			failed = append(failed, err)
 		}
 	}
-	if !slices.Equal(t.names[n], reached) {
-		t.names[n] = reached
+	aliased := slices.DeleteFunc(slices.Clone(reached), func(peer *Transport) bool { return peer.self == n })
+	if !slices.Equal(t.names[n], aliased) {
+		t.names[n] = aliased
 		t.net.changes.Send()
 	}
 	switch {
@@ -92,14 +90,13 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 func (t *Transport) dial(ctx context.Context, addr string) (*Transport, error) {
 	w := t.net
 	for t.links[w.nodes[addr]].IsZero() && (w.hung[addr] || w.hung[t.self.Addr()]) {
-		healed := w.healed
+		healed := w.healed.Wait()
 		w.mu.Unlock()
 		select {
 		case <-healed:
+			w.mu.Lock()
 		case <-ctx.Done():
-		}
-		w.mu.Lock()
-		if ctx.Err() != nil {
+			w.mu.Lock()
 			return nil, context.Cause(ctx)
 		}
 	}
@@ -193,7 +190,5 @@ func (t *Transport) end(onPurpose bool) {
 	for peer := range t.links {
 		t.net.unlink(t, peer, onPurpose)
 	}
-	if t.net.nodes[t.self.Addr()] == t {
-		delete(t.net.nodes, t.self.Addr())
-	}
+	maps.DeleteFunc(t.net.nodes, func(_ string, node *Transport) bool { return node == t })
 }
