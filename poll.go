@@ -30,9 +30,8 @@ const (
 //
 // Each call's context ends after interval, or after 5 seconds if interval is
 // shorter, or 30 if it is longer. After an error, lookup is called again sooner,
-// with a backoff that starts at 100 ms. If it returns no node other than self
-// although there were some before, the answer is believed only after two more
-// lookups have confirmed it.
+// with a backoff that starts at 100 ms. If it returns no node other than self, the
+// answer is believed only after two more lookups have confirmed it.
 //
 // interval must be at least a millisecond. Since functions can't be compared,
 // [Supervisor.Apply] treats every Poll as a changed strategy, which disconnects
@@ -81,16 +80,18 @@ func (p poll) Run(ctx context.Context, d Discovery) error {
 			return nil
 		}
 		pause := p.interval - rand.N(p.interval/5+1)
-		switch {
-		case answer.Err != nil:
+		if answer.Err != nil {
 			failures++
 			pause = min(pause, backoff(failures))
-		case !answer.isEmpty(d.Self()):
-			failures, empty = 0, 0
-		case !answer.Partial && empty < confirmations:
+		} else {
+			failures = 0
+		}
+		if !answer.isEmpty(d.Self()) {
+			empty = 0
+		} else if answer.Err == nil && !answer.Partial && empty < confirmations {
 			// A source that lists nobody may be broken: nobody is missing until it has
 			// said so again.
-			failures, empty, answer.Partial = 0, empty+1, true
+			empty, answer.Partial = empty+1, true
 			pause = min(pause, confirmPause)
 		}
 		d.Report(answer)

@@ -148,3 +148,31 @@ func TestPollAnswersWakes(t *testing.T) {
 		w.wantLinked("woken", "a:1")
 	})
 }
+
+func TestPollForgetsFailuresAfterAnEmptyAnswer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, at := ask(t, time.Minute, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
+			if call%2 == 1 {
+				return nil, errSource
+			}
+			return nil, nil
+		})
+		if d := at[41].Sub(at[40]); d > 100*time.Millisecond {
+			t.Errorf("asked %s after a single failure, want at most 100ms", d)
+		}
+	})
+}
+
+func TestPollConfirmsAgainAfterAFailureWithNodes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := ask(t, time.Minute, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
+			if call > 3 && call%2 == 0 {
+				return nodes("a:1"), errSource
+			}
+			return nil, nil
+		})
+		w.wantLogged("never empty twice in a row", map[string]int{"node connected": 1, "node disconnected": 0})
+	})
+}

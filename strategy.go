@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"log/slog"
+	"slices"
 
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -22,7 +23,9 @@ type (
 // [Supervisor.Apply] call before they run anything, and a method
 // Equal(Strategy) bool, which tells Apply whether the strategy has changed.
 // Without Equal, strategies are compared with ==; those that can't be compared
-// count as changed. That disconnects nobody.
+// count as changed. That disconnects nobody. A strategy that knows its nodes in
+// advance may have a method Nodes() ([]Node, error); the mesh that Start makes then
+// advertises the address from which this host reaches them.
 type Strategy interface {
 	// Run looks for nodes and reports what it finds until ctx is done. It returns
 	// once every goroutine that it started has ended. Nil means that there is
@@ -79,11 +82,9 @@ type Answer struct {
 
 // isEmpty reports whether the answer names no node other than self.
 func (a Answer) isEmpty(self Node) bool {
-	for _, list := range [][]Node{a.Nodes, a.Keep, a.Gone} {
-		for _, n := range list {
-			if c, err := transport.ParseNode(string(n)); err != nil || c.Addr() != self.Addr() {
-				return false
-			}
+	for _, n := range slices.Concat(a.Nodes, a.Keep, a.Gone) {
+		if c, err := transport.ParseNode(string(n)); err != nil || c.Addr() != self.Addr() {
+			return false
 		}
 	}
 	return true

@@ -15,11 +15,8 @@ const (
 // doubled with each further one, up to 30 s. A random part of up to a half is taken off, so
 // that nodes that failed together don't try again together.
 func backoff(failures int) time.Duration {
-	ceiling := backoffMin
-	for ; failures > 1 && ceiling < backoffMax; failures-- {
-		ceiling *= 2
-	}
-	ceiling = min(ceiling, backoffMax)
+	doublings := min(max(failures-1, 0), 16) // enough for backoffMax, and too few to overflow
+	ceiling := min(backoffMin<<doublings, backoffMax)
 	return ceiling - rand.N(ceiling/2)
 }
 
