@@ -19,19 +19,18 @@ const listInterval = 5 * time.Second
 // funcs makes a [Transport] of a topology's three functions. It calls ListNodes every
 // 5 seconds, and after each call of the other two.
 type funcs struct {
-	topology atomic.Pointer[Topology] // Apply may bring other functions
-	changed  signal.Tokens            // for the reconciler
-	called   signal.Tokens            // for watch
+	topology  atomic.Pointer[Topology] // Apply may bring other functions
+	changed   signal.Tokens            // for the reconciler
+	called    signal.Tokens            // for watch
+	listError atomic.Value             // a string: the error of the latest ListNodes, or empty
 
 	mu    sync.Mutex
 	links map[Node]transport.Link
-	ended int          // calls of Connect and Disconnect that have ended
-	last  map[Node]int // the last of them for each node that no list has confirmed
-	err   error        // of the latest ListNodes
+	newer map[Node]bool // nodes for which a call has ended since the latest ListNodes began
 }
 
 func newFuncs(t Topology) *funcs {
-	f := &funcs{links: map[Node]transport.Link{}, last: map[Node]int{}}
+	f := &funcs{links: map[Node]transport.Link{}, newer: map[Node]bool{}}
 	f.topology.Store(&t)
 	return f
 }
@@ -60,47 +59,45 @@ func (f *funcs) Disconnect(ctx context.Context, n Node) error {
 // note takes the end of a call. Lists that were begun earlier don't change the node.
 func (f *funcs) note(n Node, err error, linked bool) {
 	f.mu.Lock()
-	f.ended++
-	f.last[n] = f.ended
-	if _, was := f.links[n]; err == nil && was != linked {
-		delete(f.links, n)
-		if linked {
-			f.links[n] = transport.Link{Node: n, Since: time.Now()}
-		}
+	f.newer[n] = true
+	if err == nil {
+		f.set(n, linked)
 	}
 	f.mu.Unlock()
 	f.changed.Send()
 	f.called.Send()
 }
 
+// set notes whether a node is linked. It is called under mu.
+func (f *funcs) set(n Node, linked bool) {
+	if !linked {
+		delete(f.links, n)
+	} else if _, known := f.links[n]; !known {
+		f.links[n] = transport.Link{Node: n, Since: time.Now()}
+	}
+}
+
 // watch has the reconciler call ListNodes until ctx is done.
 func (f *funcs) watch(ctx context.Context, r *reconciler) {
 	called := f.called.Subscribe(ctx)
-	for {
-		ended := make(chan struct{})
-		r.call(ctx, "ListNodes", f.list, "", func(err error) {
-			f.mu.Lock()
-			before := f.err
-			f.err = err
-			f.mu.Unlock()
-			if err != nil && before == nil {
-				r.sup.log.Warn("ListNodes failed, the linked nodes are taken to be those of before", "error", err)
-			}
-			close(ended)
-		})
-		<-ended
-		if !sleep(ctx, listInterval, called) {
-			return
+	ended := make(chan error)
+	for ctx.Err() == nil {
+		r.call(ctx, "ListNodes", f.list, "", func(err error) { ended <- err })
+		err := <-ended
+		before, _ := f.listError.Swap(text(err)).(string)
+		if err != nil && before == "" && ctx.Err() == nil {
+			r.sup.log.Warn("ListNodes failed, the last list stays valid", "error", err)
 		}
+		sleep(ctx, listInterval, called)
 	}
 }
 
 // list calls ListNodes once. If that fails, nothing changes.
 func (f *funcs) list(ctx context.Context, _ Node) error {
 	f.mu.Lock()
-	t, began := f.topology.Load(), f.ended
+	clear(f.newer)
 	f.mu.Unlock()
-	nodes, err := t.ListNodes(ctx)
+	nodes, err := f.topology.Load().ListNodes(ctx)
 	if err != nil {
 		return err
 	}
@@ -110,30 +107,16 @@ func (f *funcs) list(ctx context.Context, _ Node) error {
 		if err != nil {
 			return fmt.Errorf("cluster: ListNodes: %w", err)
 		}
-		listed[c] = c.Addr() != t.Self.Addr()
+		listed[c] = c.Addr() != f.Self().Addr()
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	maps.DeleteFunc(f.last, func(_ Node, call int) bool { return call <= began })
-	links := map[Node]transport.Link{}
-	for n, l := range f.links {
-		if _, newer := f.last[n]; listed[n] || newer {
-			links[n] = l
-		}
-	}
+	maps.DeleteFunc(f.links, func(n Node, _ transport.Link) bool { return !listed[n] && !f.newer[n] })
 	for n, linked := range listed {
-		if _, newer := f.last[n]; linked && !newer && links[n].Node == "" {
-			links[n] = transport.Link{Node: n, Since: time.Now()}
+		if !f.newer[n] {
+			f.set(n, linked)
 		}
 	}
-	f.links = links
 	f.changed.Send()
 	return nil
-}
-
-// listError returns the error of the latest ListNodes.
-func (f *funcs) listError() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.err
 }

@@ -216,3 +216,19 @@ func TestApplyOfOtherFunctions(t *testing.T) {
 		}
 	})
 }
+
+func TestAListThatStopCancelsIsNoFailure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		top := (&functions{}).topology("test", hosts{})
+		top.ListNodes = func(ctx context.Context) ([]cluster.Node, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		w.start([]cluster.Topology{top})
+		synctest.Wait()
+		w.sup.Stop()
+		w.wantLogged("after the stop", map[string]int{"ListNodes failed": 0})
+	})
+}

@@ -141,7 +141,7 @@ func (r *runner) currentStatus() TopologyStatus {
 	t := r.status
 	r.mu.Unlock()
 	if f, ok := r.reconciler.transport.(*funcs); ok {
-		t.ListError = text(f.listError())
+		t.ListError, _ = f.listError.Load().(string)
 	}
 	r.reconciler.mu.Lock()
 	defer r.reconciler.mu.Unlock()
