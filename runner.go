@@ -99,7 +99,9 @@ func (r *runner) end(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
 	}
-	r.status.State = StateOK
+	if r.status.State == StateStarting { // a failure that was its last answer stays one
+		r.status.State = StateOK
+	}
 	r.reconciler.update(func(*members, time.Time) { r.desired.end() })
 	r.sup.changed.Ring()
 }

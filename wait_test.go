@@ -174,3 +174,14 @@ func TestWaitConvergedWaitsForAgreement(t *testing.T) {
 		}
 	})
 }
+
+func TestAStrategyThatEndsAfterAFailureHasNotAnswered(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		src := w.startOne()
+		src.report(failure())
+		src.end <- nil
+		w.wantMissing("Run has returned", `topology "test" has not answered: the source can't be asked`)
+	})
+}
