@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -18,9 +17,9 @@ func (s *Supervisor) Apply(topologies []Topology) error {
 	if err != nil {
 		return err
 	}
-	byName := map[string]Topology{}
+	strategies := map[string]Strategy{}
 	for _, t := range topologies {
-		byName[t.Name] = t
+		strategies[t.Name] = t.Strategy
 		if usesDefault(t) && s.opts.transport == nil {
 			return fmt.Errorf("cluster: topology %q has no Transport, and Start made no mesh because no topology needed one; give Start WithMesh or WithTransport", t.Name)
 		}
@@ -31,7 +30,7 @@ func (s *Supervisor) Apply(topologies []Topology) error {
 		s.mu.Unlock()
 		same := map[string]bool{}
 		for _, r := range running { // Equal is user code, so no lock is held
-			next := byName[r.topology.Name].Strategy
+			next := strategies[r.topology.Name]
 			same[r.topology.Name] = next != nil && sameStrategy(r.topology.Strategy, next)
 		}
 		s.mu.Lock()
@@ -81,10 +80,7 @@ func (s *Supervisor) replace(topologies []Topology, same map[string]bool) {
 func (s *Supervisor) takeOver(before *runner, r *reconciler, topology string) *desired {
 	if before != nil && before.reconciler == r {
 		before.stop()
-		r.update(func(_ *members, now time.Time) {
-			before.desired.update(now, Answer{Err: errors.New("no time runs until the next strategy answers")})
-			before.desired.inherited = true
-		})
+		r.update(func(_ *members, now time.Time) { before.desired.inherit(now) })
 		return before.desired
 	}
 	if before != nil {

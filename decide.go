@@ -30,9 +30,8 @@ func (m *members) dial(now time.Time, self Node, do *actions) {
 // disconnect finds the links that a strategy has dropped and no topology wants.
 func (m *members) disconnect(now time.Time, do *actions) {
 	for n, l := range m.links {
-		_, dropped := m.dropped[key(l.Link)]
 		switch {
-		case !dropped || l.disconnecting || m.mayBeWanted(l):
+		case !m.isDropped(l.Link) || l.disconnecting || m.mayBeWanted(l):
 		case l.next.After(now):
 			do.next = earlier(do.next, l.next)
 		default:
@@ -46,7 +45,7 @@ func (m *members) disconnect(now time.Time, do *actions) {
 func (m *members) hasDropped() bool {
 	dropped := false
 	for _, l := range m.links {
-		dropped = dropped || !m.dropped[key(l.Link)].IsZero()
+		dropped = dropped || !m.droppedInstances[key(l.Link)].IsZero()
 	}
 	return dropped
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"slices"
 	"time"
 )
@@ -8,9 +9,9 @@ import (
 // desired is what the answers of one topology add up to. It is pure data; its
 // reconciler's lock guards it.
 type desired struct {
-	topology string
-	nodes    map[Node]*wish
-	dropped  []Node // given up since the last step, and not only as hints
+	topology    string
+	nodes       map[Node]*wish
+	justDropped []Node // given up since the last step, and not only as hints
 
 	// inherited is true after Apply has changed the strategy: the nodes are the
 	// old one's, until the new one answers.
@@ -50,7 +51,7 @@ func (d *desired) update(now time.Time, a Answer) {
 	list(a.Nodes, false)
 	for _, n := range a.Gone {
 		delete(d.nodes, n)
-		d.dropped = append(d.dropped, n)
+		d.justDropped = append(d.justDropped, n)
 	}
 	for n, w := range d.nodes {
 		switch {
@@ -59,7 +60,7 @@ func (d *desired) update(now time.Time, a Answer) {
 			w.since = now
 		case a.Err != nil:
 			w.since = time.Time{} // the next complete answer starts the grace again
-		case w.missing && !w.since.IsZero(): // it runs out
+		case w.missing && !w.since.IsZero(): // its grace is already running
 		case !a.Partial:
 			*w = wish{keep: w.keep, missing: true, since: now}
 		case d.inherited:
@@ -67,6 +68,13 @@ func (d *desired) update(now time.Time, a Answer) {
 		}
 	}
 	d.inherited = d.inherited && a.Err != nil
+}
+
+// inherit hands the nodes to another strategy. As after a failure, no grace runs until
+// that answers.
+func (d *desired) inherit(now time.Time) {
+	d.update(now, Answer{Err: errors.New("the strategy has changed")})
+	d.inherited = true
 }
 
 // end makes the last answer permanent: the strategy has nothing more to say.
@@ -102,7 +110,7 @@ func (d *desired) expire(now time.Time, grace, hintTTL time.Duration, linked fun
 			if up {
 				continue
 			}
-			due = slices.MaxFunc([]time.Time{w.since, since}, time.Time.Compare).Add(hintTTL)
+			due = later(w.since, since).Add(hintTTL)
 		}
 		if due.After(now) {
 			next = earlier(next, due)
@@ -110,11 +118,14 @@ func (d *desired) expire(now time.Time, grace, hintTTL time.Duration, linked fun
 		}
 		delete(d.nodes, n)
 		if !w.hint {
-			d.dropped = append(d.dropped, n)
+			d.justDropped = append(d.justDropped, n)
 		}
 	}
 	return next
 }
+
+// later returns the later of two times.
+func later(a, b time.Time) time.Time { return slices.MaxFunc([]time.Time{a, b}, time.Time.Compare) }
 
 // earlier returns the earlier of two times, where zero means never.
 func earlier(a, b time.Time) time.Time {

@@ -13,23 +13,25 @@
 //
 // # How a missing node gets disconnected
 //
-// The strategy reports an [Answer] that doesn't list the node. The topology's runner
-// passes it on to desired, which notes since when the node is missing. A failure clears
-// that time, and the next complete answer sets it again. Once the node has been missing for
-// the remove grace, desired forgets it. The next step of members finds a link that a
-// topology wanted and none wants any more, and the reconciler calls Disconnect on a
-// goroutine of its own. There is one exception: while a wanted host name can't be resolved,
-// nobody knows which nodes it stands for, so no node is disconnected.
+// The strategy reports a complete [Answer] that doesn't list the node, and runner.report
+// passes it to desired.update, which starts the remove grace. A failure stops the grace,
+// and the next complete answer starts it from the beginning. When it is over,
+// desired.expire drops the node; [Answer.Gone] does so immediately. If another topology on
+// the transport still lists the node, members.want ignores that. Otherwise it marks the
+// node's instance as dropped: members.report ignores what peers say about it, and
+// members.disconnect has the reconciler call Disconnect. There is one exception: the link
+// stays while a wanted host name may stand for the node, that is, until the name has been
+// resolved once since the link came up.
 //
 // # How a lost link gets redialled
 //
-// The transport sends a token on its Changed channel. The reconciler asks for the current
-// links and steps members, which compares them with the previous ones. The node is due
-// immediately, or after a backoff if the link lived for less than a second. The
-// reconciler publishes [NodeDisconnected], and calls Connect on a goroutine of its own when
-// the node is due.
-// After a failure, the node is due again after a backoff of up to 100 ms at first,
-// and of up to 30 s later.
+// The transport sends a token on its Changed channel. reconciler.step asks for the current
+// links, and members.observe compares them with the previous ones. The node is due
+// immediately, or after a backoff if the link lived for less than a second. members.dial
+// finds the nodes that are due, and the reconciler calls Connect for each on a goroutine
+// of its own. After a failure, members.connectEnded sets a backoff of up to 100 ms, which
+// doubles up to 30 s, or up to 2 s while peers report the node. The backoff ends early
+// when a peer reports that the node is back, or when an unlisted node links with this one.
 //
 // # Concurrency
 //

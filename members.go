@@ -17,13 +17,14 @@ const droppedTTL = 24 * time.Hour
 // pure: it has no clock, goroutine or lock. Its reconciler tells it what happened and
 // when, and carries out what step returns.
 type members struct {
-	opts    *options
-	desired []*desired           // of the topologies that share the transport, in their order
-	nodes   map[Node]*member     // by the names that topologies and peers use
-	links   map[Node]*link       // by the peers' own names
-	linked  map[Node]bool        // all names of the links; true for the peers' own
-	dropped map[string]time.Time // keys of the instances that a strategy dropped, and when each was last seen
-	events  []Event              // for the next step to return
+	opts             *options
+	desired          []*desired           // of the topologies that share the transport, in their order
+	nodes            map[Node]*member     // by the names that topologies and peers use
+	links            map[Node]*link       // by the peers' own names
+	linked           map[Node]bool        // all names of the links
+	ownNames         map[Node]bool        // those that are not aliases
+	droppedInstances map[string]time.Time // keys of the instances that a strategy dropped, and when each was last seen
+	events           []Event              // for the next step to return
 }
 
 // A member is a node that is to be linked, by one of its names.
@@ -77,9 +78,7 @@ type actions struct {
 }
 
 func newMembers(o *options) *members {
-	return &members{
-		opts: o, nodes: map[Node]*member{}, links: map[Node]*link{}, dropped: map[string]time.Time{},
-	}
+	return &members{opts: o, nodes: map[Node]*member{}, links: map[Node]*link{}, droppedInstances: map[string]time.Time{}}
 }
 
 // step compares what is wanted with what is linked. The calls that it returns count
@@ -119,27 +118,25 @@ func (m *members) want(now time.Time) (next time.Time) {
 			x.wanted, x.kept, x.dropped = x.wanted || !w.keep, x.kept || w.keep, false
 		}
 	}
+	// Only now is it known whether another topology still wants what one has dropped.
 	for _, d := range m.desired {
-		for _, n := range d.dropped {
+		for _, n := range d.justDropped {
 			if x := m.member(now, n); !x.wanted && !x.kept {
 				x.dropped = true
-				m.dropped[x.instance] = now
+				m.droppedInstances[x.instance] = now
 			}
 		}
-		d.dropped = nil
+		d.justDropped = nil
 	}
 	m.desired = slices.DeleteFunc(m.desired, func(d *desired) bool { return d.removed && len(d.nodes) == 0 })
 	return next
 }
 
 func (m *members) member(now time.Time, n Node) *member {
-	x := m.nodes[n]
-	if x == nil {
-		x = &member{since: now, next: now}
-		x.ownName, x.linked = m.linked[n] // the value, and whether there is one
-		m.nodes[n] = x
+	if m.nodes[n] == nil {
+		m.nodes[n] = &member{since: now, next: now, linked: m.linked[n], ownName: m.ownNames[n]}
 	}
-	return x
+	return m.nodes[n]
 }
 
 // report takes what peers say about other nodes. One that is back is dialled
@@ -149,8 +146,8 @@ func (m *members) report(now time.Time, reported []transport.Link) {
 	for _, r := range reported {
 		n := Node(r.Node.Addr())
 		x := m.nodes[n]
-		if _, dropped := m.dropped[key(r)]; dropped && (x == nil || !x.wanted) {
-			m.dropped[key(r)] = now
+		if m.isDropped(r) && (x == nil || !x.wanted) {
+			m.droppedInstances[key(r)] = now
 		} else {
 			alive[n] = key(r)
 		}
@@ -171,7 +168,7 @@ func (m *members) report(now time.Time, reported []transport.Link) {
 func (m *members) claim(now time.Time) {
 	for _, l := range m.links {
 		l.claimed = false
-		_, dropped := m.dropped[key(l.Link)]
+		dropped := m.isDropped(l.Link)
 		for _, n := range l.names {
 			x := m.nodes[n]
 			if x == nil {
@@ -184,9 +181,9 @@ func (m *members) claim(now time.Time) {
 			}
 		}
 		if l.claimed {
-			delete(m.dropped, key(l.Link))
+			delete(m.droppedInstances, key(l.Link))
 		} else if dropped {
-			m.dropped[key(l.Link)] = now
+			m.droppedInstances[key(l.Link)] = now
 		}
 		if !l.announced { // now that it is known which topology wants it
 			l.announced = true
@@ -200,8 +197,11 @@ func (m *members) forget(now time.Time) {
 	maps.DeleteFunc(m.nodes, func(_ Node, x *member) bool {
 		return !x.wanted && !x.kept && !x.dialing && (x.reported == "" || x.dropped)
 	})
-	maps.DeleteFunc(m.dropped, func(_ string, seen time.Time) bool { return now.Sub(seen) > droppedTTL })
+	maps.DeleteFunc(m.droppedInstances, func(_ string, seen time.Time) bool { return now.Sub(seen) > droppedTTL })
 }
+
+// isDropped reports whether a strategy has dropped the instance at the other end.
+func (m *members) isDropped(l transport.Link) bool { return !m.droppedInstances[key(l)].IsZero() }
 
 // key identifies the instance at the other end. Transports that can't tell instances apart
 // have only its address.

@@ -38,9 +38,9 @@ func outcomeOf(err error) outcome {
 
 // observe compares the links with those of the last step.
 func (m *members) observe(now time.Time, v view) {
-	current := map[Node]string{}
+	current := map[Node]bool{}
 	for _, l := range v.links {
-		current[l.Node] = l.Instance
+		current[l.Node] = true
 		old := m.links[l.Node]
 		if old != nil && old.Instance != l.Instance {
 			m.lost(now, old, ErrLost)
@@ -58,12 +58,12 @@ func (m *members) observe(now time.Time, v view) {
 		}
 	}
 	for n, l := range m.links {
-		if _, linked := current[n]; linked {
+		if current[n] {
 			continue
 		}
 		moved := l.Instance != "" && slices.ContainsFunc(v.links, func(other transport.Link) bool { return other.Instance == l.Instance })
-		switch _, dropped := m.dropped[key(l.Link)]; {
-		case dropped:
+		switch {
+		case m.isDropped(l.Link):
 			m.lost(now, l, ErrRemoved)
 		case moved:
 			m.lost(now, l, ErrMoved)
@@ -88,15 +88,16 @@ func (m *members) lost(now time.Time, l *link, cause error) {
 // observeMembers finds out which names are linked. One that has just lost its link is
 // due immediately if the link lasted for settleTime, and after a backoff otherwise.
 func (m *members) observeMembers(now time.Time) {
-	m.linked = map[Node]bool{}
+	m.linked, m.ownNames = map[Node]bool{}, map[Node]bool{}
 	for _, l := range m.links {
-		for i, n := range names(l.Link) {
-			m.linked[n] = m.linked[n] || i < 2
+		m.ownNames[l.Node], m.ownNames[Node(l.Node.Addr())] = true, true
+		for _, n := range names(l.Link) {
+			m.linked[n] = true
 		}
 	}
 	for n, x := range m.nodes {
 		before := x.linked
-		x.ownName, x.linked = m.linked[n] // the value, and whether there is one
+		x.linked, x.ownName = m.linked[n], m.ownNames[n]
 		switch {
 		case x.linked == before:
 			continue
