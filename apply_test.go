@@ -229,3 +229,19 @@ func TestRunReturnsNil(t *testing.T) {
 		}
 	})
 }
+
+// TestApplyRemovesATopologyWhileItDials: the attempt may still succeed.
+func TestApplyRemovesATopologyWhileItDials(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "a:1")
+		own := &dialled{Transport: w.join("own:1"), delay: time.Second}
+		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}, Transport: own}}, cluster.WithRemoveGrace(0))
+		synctest.Wait()
+		w.apply()
+		time.Sleep(time.Minute)
+		if links := own.Links(); len(links) > 0 {
+			t.Errorf("still linked: %v", links)
+		}
+	})
+}

@@ -41,11 +41,14 @@ func (m *members) disconnect(now time.Time, do *actions) {
 	}
 }
 
-// hasDropped reports whether there are links to disconnect.
+// hasDropped reports whether there are links to disconnect, or dials that may lead to some.
 func (m *members) hasDropped() bool {
 	dropped := false
 	for _, l := range m.links {
-		dropped = dropped || !m.droppedInstances[key(l.Link)].IsZero()
+		dropped = dropped || m.isDropped(l.Link)
+	}
+	for _, x := range m.nodes {
+		dropped = dropped || x.dropped && x.dialing
 	}
 	return dropped
 }
