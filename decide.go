@@ -10,6 +10,26 @@ const recheckInterval = 30 * time.Second
 // toDial reports whether the node is to be linked.
 func (x *member) toDial() bool { return x.wanted || x.reported != "" && !x.kept }
 
+// identify makes names due that may lead to a link that no topology claims, because only a
+// dial can tell. A node that has dialled this one may be one that could not be reached, and
+// a dropped node may still be wanted by another name. Each link costs a name one dial at most.
+func (m *members) identify(now time.Time) {
+	var unlisted, dropped time.Time // when the newest link of each kind came up
+	for _, l := range m.links {
+		if m.isDropped(l.Link) {
+			dropped = later(dropped, l.Since)
+		} else if !l.claimed {
+			unlisted = later(unlisted, l.Since)
+		}
+	}
+	for _, x := range m.nodes {
+		outdated := x.began.Before(dropped) || x.failures > 0 && x.began.Before(unlisted)
+		if outdated && x.wanted && !x.last.unwanted {
+			x.next = now
+		}
+	}
+}
+
 // dial finds the nodes that are due. There is no limit, so a node that doesn't answer never
 // delays another.
 func (m *members) dial(now time.Time, self Node, do *actions) {

@@ -90,6 +90,7 @@ func (m *members) step(now time.Time, v view) actions {
 	m.report(now, v.reported)
 	m.claim(now)
 	m.forget(now)
+	m.identify(now)
 	m.dial(now, v.self, &do)
 	m.disconnect(now, &do)
 	do.events, m.events = m.events, nil
@@ -142,11 +143,18 @@ func (m *members) member(now time.Time, n Node) *member {
 // report takes what peers say about other nodes. One that is back is dialled
 // immediately. What they say about a dropped instance doesn't count.
 func (m *members) report(now time.Time, reported []transport.Link) {
+	// A report is about an address, which a topology may list as name@address.
+	listedAs := map[string]Node{}
+	for n, x := range m.nodes {
+		if n.Name() != "" && (x.wanted || x.kept || x.dropped) {
+			listedAs[n.Addr()] = max(listedAs[n.Addr()], n) // of several, always the same
+		}
+	}
 	alive := map[Node]string{}
 	for _, r := range reported {
-		n := Node(r.Node.Addr())
-		x := m.nodes[n]
-		if m.isDropped(r) && (x == nil || !x.wanted) {
+		n := cmp.Or(listedAs[r.Node.Addr()], Node(r.Node.Addr()))
+		x := cmp.Or(m.nodes[n], &member{})
+		if x.dropped || m.isDropped(r) && !x.wanted {
 			m.droppedInstances[key(r)] = now
 		} else {
 			alive[n] = key(r)

@@ -91,6 +91,7 @@ type NodeStatus struct {
 
 	// Attempts counts the failed attempts to connect since the node was last linked.
 	// LastError is the latest one's error, and NextAttempt when the next one is due.
+	// They are also set for a linked name if some of its nodes can't be reached.
 	Attempts    int       `json:"attempts,omitempty"`
 	LastError   string    `json:"last_error,omitempty"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
@@ -114,7 +115,9 @@ func (s *Supervisor) Status() Status {
 	st := Status{Links: []transport.Link{}, Topologies: []TopologyStatus{}}
 	for _, r := range reconcilers {
 		st.Links = append(st.Links, r.look().links...)
-		st.Reported = append(st.Reported, r.reported()...)
+		r.mu.Lock()
+		st.Reported = append(st.Reported, r.members.status(r.members.onlyReported())...)
+		r.mu.Unlock()
 		st.Apart = append(st.Apart, agreementOf(r.transport).Apart...)
 	}
 	slices.SortFunc(st.Links, func(a, b transport.Link) int { return cmp.Compare(a.Node, b.Node) })
@@ -149,17 +152,20 @@ func (r *runner) currentStatus() TopologyStatus {
 	return t
 }
 
-// reported returns what is known about the nodes that only peers know.
-func (r *reconciler) reported() []NodeStatus {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// onlyReported returns the nodes that only peers know, as a topology without a name.
+func (m *members) onlyReported() *desired {
 	d := &desired{nodes: map[Node]*wish{}}
-	for n, x := range r.members.nodes {
+	for n, x := range m.nodes {
 		if x.topology == "" {
 			d.nodes[n] = &wish{}
 		}
 	}
-	return r.members.status(d)
+	for _, l := range m.links {
+		if l.claimed { // a topology knows it, if only by another name
+			delete(d.nodes, Node(l.Node.Addr()))
+		}
+	}
+	return d
 }
 
 // status returns what is known about the nodes of a topology.
@@ -180,7 +186,7 @@ func (m *members) status(d *desired) []NodeStatus {
 		}
 		if x := m.nodes[n]; x != nil {
 			s.Self, s.Linked, s.Since = x.last.self, x.linked, x.since
-			if !s.Linked && !s.Self && !w.keep {
+			if (!x.linked || x.last.partial && !x.ownName) && !s.Self && !w.keep {
 				s.Attempts, s.LastError, s.NextAttempt = x.failures, x.last.text, x.next
 			}
 		}

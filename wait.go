@@ -17,93 +17,92 @@ const maxMissing = 8
 // to start with a quorum. If ctx ends or the supervisor stops before, the error says how
 // many nodes there are.
 func (s *Supervisor) WaitNodes(ctx context.Context, n int) error {
-	for {
-		changed := s.changed.Wait()
+	return s.wait(ctx, func() (bool, string) {
 		linked := len(s.Nodes())
-		if linked >= n && s.ctx.Err() == nil {
-			return nil
-		}
-		if cause := s.wait(ctx, changed); cause != nil {
-			return fmt.Errorf("cluster: %d other nodes are linked, want %d (this node doesn't count): %w", linked, n, cause)
-		}
-	}
+		return linked >= n, fmt.Sprintf("%d other nodes are linked, want %d (this node doesn't count)", linked, n)
+	})
 }
 
 // WaitConverged waits until the cluster is complete: every topology has answered, every
 // node of a complete answer is linked, every other known node has been dialled, and all
 // linked nodes agree on who is linked, if the transport compares that.
 //
-// A listed host that is down keeps it waiting. If ctx ends or the supervisor stops before
-// the cluster is complete, the error says what is missing and why; [Supervisor.Status] has
-// the details.
+// A listed host that is down keeps it waiting, and so does a listed name with an address that
+// can't be reached. If ctx ends or the supervisor stops before the cluster is complete, the
+// error says what is missing and why; [Supervisor.Status] has the details.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
+	return s.wait(ctx, func() (bool, string) {
+		missing := s.missing()
+		if n := len(missing); n > maxMissing {
+			missing = append(missing[:maxMissing], fmt.Sprintf("and %d more", n-maxMissing))
+		}
+		return len(missing) == 0, "not complete: " + strings.Join(missing, "; ")
+	})
+}
+
+// wait calls check after each change until that is done. An error has the last state that
+// check returned.
+func (s *Supervisor) wait(ctx context.Context, check func() (done bool, state string)) error {
 	for {
 		changed := s.changed.Wait()
-		complete, missing := s.missing()
-		if complete && s.ctx.Err() == nil {
+		done, state := check()
+		if done && s.ctx.Err() == nil {
 			return nil
 		}
-		if cause := s.wait(ctx, changed); cause != nil {
-			if n := len(missing); n > maxMissing {
-				missing = append(missing[:maxMissing], fmt.Sprintf("and %d more", n-maxMissing))
-			}
-			return fmt.Errorf("cluster: not complete: %s: %w", strings.Join(missing, "; "), cause)
+		select {
+		case <-s.ctx.Done():
+			return fmt.Errorf("cluster: %s: %w", state, ErrStopped)
+		case <-ctx.Done():
+			return fmt.Errorf("cluster: %s: %w", state, context.Cause(ctx))
+		case <-changed:
 		}
 	}
 }
 
-// wait returns nil when something has changed, or why it never will.
-func (s *Supervisor) wait(ctx context.Context, changed <-chan struct{}) error {
-	select {
-	case <-s.ctx.Done():
-		return ErrStopped
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	case <-changed:
-		return nil
-	}
-}
-
-// missing finds out whether the cluster is complete, and what is missing.
-func (s *Supervisor) missing() (complete bool, missing []string) {
+// missing returns what keeps the cluster from being complete.
+func (s *Supervisor) missing() (missing []string) {
 	runners, reconcilers := s.current()
-	nodes := s.Nodes()
-	settled := true
 	for _, r := range runners {
-		t := r.currentStatus()
-		if t.State != StateOK && t.LastAnswer.IsZero() {
+		if t := r.currentStatus(); t.State != StateOK && t.LastAnswer.IsZero() {
 			missing = append(missing, fmt.Sprintf("topology %q has not answered: %s", t.Name, cmp.Or(t.LastError, "it is being asked")))
 		}
-		for _, n := range t.Nodes {
-			settled = settled && !n.Since.IsZero() // zero until the reconciler has seen the node
-			if n.Want == WantLink && !n.Linked && !n.Self {
-				missing = append(missing, fmt.Sprintf("%s is not linked: %s", n.Node, cmp.Or(n.LastError, "it is being dialled")))
-			}
-		}
 	}
+	published, agreed := s.Nodes(), true
+	isNew := func(l transport.Link) bool { return !slices.Contains(published, l.Node) }
 	for _, r := range reconcilers {
+		missing = append(missing, r.missing()...)
 		a := agreementOf(r.transport)
-		settled = settled && a.Agreed && r.isSettled(nodes)
+		agreed = agreed && a.Agreed && !slices.ContainsFunc(r.transport.Links(), isNew)
 		for _, p := range a.Apart {
 			missing = append(missing, p.String()+" are not linked with each other")
 		}
 	}
-	if !settled && len(missing) == 0 {
-		missing = []string{"the nodes have not agreed yet"}
+	if !agreed && len(missing) == 0 {
+		return []string{"the nodes have not agreed yet"}
 	}
-	return len(missing) == 0, missing
+	return missing
 }
 
-// isSettled reports whether every node that is known has been dialled, and all links are
-// among the published nodes.
-func (r *reconciler) isSettled(published []Node) bool {
-	links := r.transport.Links()
+// missing returns the listed nodes that aren't linked, and the nodes whose first dial
+// hasn't ended.
+func (r *reconciler) missing() (missing []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, x := range r.members.nodes {
-		if x.toDial() && !x.linked && x.last.text == "" && !x.last.self {
-			return false
+	for _, d := range append([]*desired{r.members.onlyReported()}, r.members.desired...) {
+		for _, n := range r.members.status(d) {
+			x := r.members.nodes[n.Node] // nil until the next step
+			listed := n.Want == WantLink && d.topology != ""
+			incomplete := !n.Linked && !n.Self || n.LastError != ""
+			if x == nil || x.awaitsDial() || listed && incomplete {
+				missing = append(missing, fmt.Sprintf("%s is not linked: %s", n.Node, cmp.Or(n.LastError, "it is being dialled")))
+			}
 		}
 	}
-	return !slices.ContainsFunc(links, func(l transport.Link) bool { return !slices.Contains(published, l.Node) })
+	return missing
+}
+
+// awaitsDial reports whether a dial has yet to show where the name leads. One link doesn't
+// show that for an alias, which may stand for more nodes.
+func (x *member) awaitsDial() bool {
+	return x.toDial() && !x.ownName && x.last.err == nil && !x.last.self && (!x.linked || x.resolved.IsZero())
 }
