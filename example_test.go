@@ -140,7 +140,7 @@ func greet(ctx context.Context, topologies []cluster.Topology) error {
 	if err != nil {
 		return err
 	}
-	if err := sup.WaitNodes(ctx, 2); err != nil { // two others, a quorum of three
+	if err := sup.WaitNodes(ctx, 2); err != nil { // two besides this one
 		return err
 	}
 	err = sup.Mesh().Broadcast(ctx, "greet", []byte("hello"))

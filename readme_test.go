@@ -58,6 +58,32 @@ func TestReadmeCode(t *testing.T) {
 	}
 }
 
+func TestReadmeIsShort(t *testing.T) {
+	t.Parallel()
+	if n := len(strings.Fields(matches(t, "README.md", `(?s)(.+)`)[0])); n > 1200 {
+		t.Errorf("the README has %d words, want at most 1200", n)
+	}
+	if n := strings.Count(matches(t, "README.md", "(?s)```go\n(package main.*?)```")[0], "\n"); n > 25 {
+		t.Errorf("its program has %d lines, want at most 25", n)
+	}
+}
+
+// TestReadmeKubernetes: the recipe makes the image and the secret that the Deployment uses.
+// internal/e2e/kubernetes applies the manifests.
+func TestReadmeKubernetes(t *testing.T) {
+	t.Parallel()
+	for made, used := range map[string]string{
+		`docker build .* -t (\S+)`:    `image: (\S+)`,
+		`create secret generic (\S+)`: `secretKeyRef:\s+name: (\S+)`,
+		`--from-literal=(\w+)=`:       `secretKeyRef:\s+name: \S+\s+key: (\S+)`,
+	} {
+		got, want := matches(t, "README.md", made), matches(t, "examples/kubernetes/manifests/deployment.yaml", used)
+		if !slices.Equal(got, want) {
+			t.Errorf("the README makes %q, but the Deployment uses %q", got, want)
+		}
+	}
+}
+
 func TestDocumentedPathsExist(t *testing.T) {
 	t.Parallel()
 	for _, doc := range []string{"README.md", "DESIGN.md", ".github/CONTRIBUTING.md"} {
