@@ -64,13 +64,10 @@ func newOptions(opts []Option) (options, error) {
 }
 
 func (o *options) validate() error {
-	var errs []error
+	errs := []error{checkDuration("WithHintTTL", o.hintTTL), checkDuration("WithConnectTimeout", o.connectTimeout)}
 	if o.removeGrace != 0 {
 		errs = append(errs, checkDuration("WithRemoveGrace", o.removeGrace))
 	}
-	errs = append(errs,
-		checkDuration("WithHintTTL", o.hintTTL),
-		checkDuration("WithConnectTimeout", o.connectTimeout))
 	if o.transport != nil {
 		errs = append(errs, checkTransport("cluster: the argument of WithTransport", o.transport))
 	}

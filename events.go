@@ -100,15 +100,14 @@ const eventQueue = 1024
 // more than 1024 events gets [Lagged] and a new Snapshot.
 func (s *Supervisor) Events(ctx context.Context) <-chan Event { return s.hub.Subscribe(ctx) }
 
-// publish sends and logs events, in order.
+// publish sends and logs events, in order. It wakes the Wait methods even if there are none,
+// because some changes have no event, such as one of the Agreement.
 func (s *Supervisor) publish(events ...Event) {
 	for _, e := range events {
 		s.hub.Publish(func() { s.count(e) }, e)
 		logEvent(s.log, e)
 	}
-	if len(events) > 0 {
-		s.changed.Ring()
-	}
+	s.changed.Ring()
 }
 
 // count keeps what a snapshot holds. It is called under the hub's lock.

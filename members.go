@@ -84,9 +84,8 @@ func newMembers(o *options) *members {
 // step compares what is wanted with what is linked. The calls that it returns count
 // as under way until connectEnded or disconnectEnded is called.
 func (m *members) step(now time.Time, v view) actions {
-	var do actions
 	m.observe(now, v)
-	do.next = m.want(now)
+	do := actions{next: m.want(now)}
 	m.report(now, v.reported)
 	m.claim(now)
 	m.forget(now)

@@ -73,7 +73,6 @@ func (r *reconciler) run(ctx context.Context) {
 		began := time.Now()
 		do := r.step()
 		r.sup.publish(r.findDepartures(do.events)...)
-		r.sup.changed.Ring() // for changes without an event, such as of Agreement
 		for _, n := range do.dial {
 			r.connect(ctx, n)
 		}

@@ -42,7 +42,7 @@ type Topology struct {
 // validate returns a copy of the topologies, or an error that names every mistake.
 func validate(topologies []Topology) ([]Topology, error) {
 	var errs []error
-	valid := make([]Topology, len(topologies))
+	valid := slices.Clone(topologies)
 	first := map[string]int{}
 	for i, t := range topologies {
 		if j, taken := first[t.Name]; taken && t.Name != "" {
@@ -50,8 +50,7 @@ func validate(topologies []Topology) ([]Topology, error) {
 		} else {
 			first[t.Name] = i
 		}
-		errs = append(errs, t.validate(i))
-		valid[i] = t
+		errs = append(errs, valid[i].validate(i))
 	}
 	return valid, errors.Join(errs...)
 }
