@@ -53,7 +53,7 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, "a:1")
-				tr := &dialled{Transport: w.me}
+				tr := &dialled{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
 				src := w.startOne(cluster.WithTransport(tr))
 				src.report(list("a:1"))
 				time.Sleep(tt.lived)
