@@ -43,7 +43,7 @@ func TestLoadBalancer(t *testing.T) {
 	sh(t, balancer, `nft flush chain ip lb in
 		nft add rule ip lb in tcp dport 4370 dnat to numgen inc mod 4 map \
 			{ 0 : 10.77.0.1, 1 : 10.77.0.2, 2 : 10.77.0.3, 3 : 10.77.0.4 }`)
-	by = time.Now().Add(45 * time.Second) // listed names are dialled again every 30 s
+	by = time.Now().Add(30 * time.Second)
 	for node := range nodes {
 		for other := range nodes {
 			if node != other {
