@@ -3,19 +3,18 @@
 //	go run ./against -commit 0d87497 -rounds 5
 //
 // It builds package supervise with both versions, runs them in turn, and prints the medians
-// of the CPU time and their ratio. It needs the repository's history.
+// of CPU time and elapsed time, and their ratios. It needs the repository's history.
 package main
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -43,20 +42,17 @@ func compare(commit string, rounds int) error {
 		return err
 	}
 	for _, workload := range []string{"topologies", "unreachable"} {
-		var before, now []float64
+		var before, now samples
 		for range rounds {
-			for _, version := range []struct {
-				program string
-				seconds *[]float64
-			}{{older, &before}, {newer, &now}} {
-				s, err := measure(version.program, workload)
-				if err != nil {
-					return err
-				}
-				*version.seconds = append(*version.seconds, s)
+			if err := errors.Join(before.measure(older, workload), now.measure(newer, workload)); err != nil {
+				return err
 			}
 		}
-		fmt.Printf("%-12s CPU %.3f s, %s %.3f s: %.2f times\n", workload, median(now), commit, median(before), median(now)/median(before))
+		row := func(what string, now, before float64) {
+			fmt.Printf("%-12s %-7s %.3f s, %s %.3f s: %.2f times\n", workload, what, now, commit, before, now/before)
+		}
+		row("CPU", median(now.cpu), median(before.cpu))
+		row("elapsed", median(now.elapsed), median(before.elapsed))
 	}
 	return nil
 }
@@ -90,12 +86,18 @@ func run(dir, name string, args ...string) error {
 	return nil
 }
 
-func measure(program, workload string) (float64, error) {
+// samples are the seconds that each round took.
+type samples struct{ cpu, elapsed []float64 }
+
+func (s *samples) measure(program, workload string) error {
 	out, err := exec.CommandContext(context.Background(), program, workload).Output()
 	if err != nil {
-		return 0, fmt.Errorf("%s: %w", workload, err)
+		return fmt.Errorf("%s: %w", workload, err)
 	}
-	return strconv.ParseFloat(string(bytes.TrimSpace(out)), 64)
+	var cpu, elapsed float64
+	_, err = fmt.Sscan(string(out), &cpu, &elapsed)
+	s.cpu, s.elapsed = append(s.cpu, cpu), append(s.elapsed, elapsed)
+	return err
 }
 
 func median(of []float64) float64 {

@@ -1,4 +1,5 @@
-// Command supervise measures what a supervisor costs, and prints the CPU seconds:
+// Command supervise measures what a supervisor costs, and prints the seconds of CPU time and
+// of elapsed time:
 //
 //	supervise unreachable  # 3,000 nodes that can't be reached, for a minute
 //	supervise topologies   # 1,000 topologies, until all of their nodes are linked
@@ -51,7 +52,7 @@ func main() {
 	default:
 		fatal(fmt.Errorf("unknown workload %q; want unreachable or topologies", os.Args[1]))
 	}
-	before := cpu()
+	before, began := cpu(), time.Now()
 	sup, err := cluster.Start(context.Background(), topologies, cluster.WithTransport(self), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		fatal(err)
@@ -61,7 +62,7 @@ func main() {
 	} else if err := sup.WaitNodes(context.Background(), nodes); err != nil {
 		fatal(err)
 	}
-	fmt.Println((cpu() - before).Seconds())
+	fmt.Println((cpu() - before).Seconds(), time.Since(began).Seconds())
 }
 
 func cpu() time.Duration {
