@@ -101,18 +101,17 @@ func (t *Topology) validateTransport() error {
 	}
 }
 
-func (t *Topology) validateSelf() error {
-	switch self, err := transport.ParseNode(string(t.Self)); {
-	case t.Self == "":
-		return nil
-	case !t.hasFuncs():
-		return fmt.Errorf("Self is %q, but a transport has its own; set Self only next to the three functions", t.Self)
-	case err != nil:
-		return fmt.Errorf("Self: %w", err)
-	default:
-		t.Self = self
+func (t *Topology) validateSelf() (err error) {
+	if t.Self == "" {
 		return nil
 	}
+	if !t.hasFuncs() {
+		return fmt.Errorf("Self is %q, but a transport has its own; set Self only next to the three functions", t.Self)
+	}
+	if t.Self, err = transport.ParseNode(string(t.Self)); err != nil {
+		return fmt.Errorf("Self: %w", err)
+	}
+	return nil
 }
 
 // checkTransport refuses a transport that topologies can't use.
