@@ -10,6 +10,26 @@ const recheckInterval = 30 * time.Second
 // toDial reports whether the node is to be linked.
 func (x *member) toDial() bool { return x.wanted || x.reported != "" && !x.kept }
 
+// identify makes names due that may lead to a link that no topology claims, because only a
+// dial can tell. A node that has dialled this one may be one that could not be reached, and
+// a dropped node may still be wanted by another name. Each link costs a name one dial at most.
+func (m *members) identify(now time.Time) {
+	var unlisted, dropped time.Time // when the newest link of each kind came up
+	for _, l := range m.links {
+		if m.isDropped(l.Link) {
+			dropped = later(dropped, l.Since)
+		} else if !l.claimed {
+			unlisted = later(unlisted, l.Since)
+		}
+	}
+	for _, x := range m.nodes {
+		outdated := x.began.Before(dropped) || x.failures > 0 && x.began.Before(unlisted)
+		if outdated && x.wanted && !x.last.unwanted {
+			x.next = now
+		}
+	}
+}
+
 // dial finds the nodes that are due. There is no limit, so a node that doesn't answer never
 // delays another.
 func (m *members) dial(now time.Time, self Node, do *actions) {
@@ -30,9 +50,8 @@ func (m *members) dial(now time.Time, self Node, do *actions) {
 // disconnect finds the links that a strategy has dropped and no topology wants.
 func (m *members) disconnect(now time.Time, do *actions) {
 	for n, l := range m.links {
-		_, dropped := m.dropped[key(l.Link)]
 		switch {
-		case !dropped || l.disconnecting || m.mayBeWanted(l):
+		case !m.isDropped(l.Link) || l.disconnecting || m.mayBeWanted(l):
 		case l.next.After(now):
 			do.next = earlier(do.next, l.next)
 		default:
@@ -42,11 +61,14 @@ func (m *members) disconnect(now time.Time, do *actions) {
 	}
 }
 
-// hasDropped reports whether there are links to disconnect.
+// hasDropped reports whether there are links to disconnect, or dials that may lead to some.
 func (m *members) hasDropped() bool {
 	dropped := false
 	for _, l := range m.links {
-		dropped = dropped || !m.dropped[key(l.Link)].IsZero()
+		dropped = dropped || m.isDropped(l.Link)
+	}
+	for _, x := range m.nodes {
+		dropped = dropped || x.dropped && x.dialing
 	}
 	return dropped
 }

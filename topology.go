@@ -42,7 +42,7 @@ type Topology struct {
 // validate returns a copy of the topologies, or an error that names every mistake.
 func validate(topologies []Topology) ([]Topology, error) {
 	var errs []error
-	valid := make([]Topology, len(topologies))
+	valid := slices.Clone(topologies)
 	first := map[string]int{}
 	for i, t := range topologies {
 		if j, taken := first[t.Name]; taken && t.Name != "" {
@@ -50,8 +50,7 @@ func validate(topologies []Topology) ([]Topology, error) {
 		} else {
 			first[t.Name] = i
 		}
-		errs = append(errs, t.validate(i))
-		valid[i] = t
+		errs = append(errs, valid[i].validate(i))
 	}
 	return valid, errors.Join(errs...)
 }
@@ -102,18 +101,17 @@ func (t *Topology) validateTransport() error {
 	}
 }
 
-func (t *Topology) validateSelf() error {
-	switch self, err := transport.ParseNode(string(t.Self)); {
-	case t.Self == "":
-		return nil
-	case !t.hasFuncs():
-		return fmt.Errorf("Self is %q, but a transport has its own; set Self only next to the three functions", t.Self)
-	case err != nil:
-		return fmt.Errorf("Self: %w", err)
-	default:
-		t.Self = self
+func (t *Topology) validateSelf() (err error) {
+	if t.Self == "" {
 		return nil
 	}
+	if !t.hasFuncs() {
+		return fmt.Errorf("Self is %q, but a transport has its own; set Self only next to the three functions", t.Self)
+	}
+	if t.Self, err = transport.ParseNode(string(t.Self)); err != nil {
+		return fmt.Errorf("Self: %w", err)
+	}
+	return nil
 }
 
 // checkTransport refuses a transport that topologies can't use.
