@@ -128,7 +128,7 @@ func TestManyNodesForm(t *testing.T) {
 }
 
 // TestASplitHeals: eight nodes are cut in halves for 150 s. After the repair they are a
-// full mesh within two seconds of the first link between the halves.
+// full mesh within two seconds.
 func TestASplitHeals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -149,12 +149,8 @@ func TestASplitHeals(t *testing.T) {
 		wantFull(t, "one half", all[:4])
 		wantFull(t, "the other", all[4:])
 		net.Heal()
-		meets := func(sup *cluster.Supervisor) bool { return len(sup.Nodes()) > 3 }
-		for began := time.Now(); !slices.ContainsFunc(all, meets) && time.Since(began) < 30*time.Second; {
-			time.Sleep(10 * time.Millisecond)
-		}
 		time.Sleep(2 * time.Second)
-		wantFull(t, "2 s after the first link", all)
+		wantFull(t, "2 s after the repair", all)
 	})
 }
 

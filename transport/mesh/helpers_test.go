@@ -151,3 +151,6 @@ func wantQuiet(t *testing.T, all ...<-chan Event) {
 }
 
 func echo(_ context.Context, m Message) ([]byte, error) { return m.Data, nil }
+
+// crowd is enough nodes for their dials to be paced.
+const crowd = 30

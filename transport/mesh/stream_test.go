@@ -47,7 +47,7 @@ func pair(t *testing.T, a, b *Mesh, l net.Listener) (dialled, accepted net.Conn)
 // no TLS connection allows. nettest can't leave them out, so they get an insecure stream twice.
 func TestStreamIsAConn(t *testing.T) {
 	t.Parallel()
-	notWithTLS := map[int]bool{7: true, 8: true, 9: true} // PastTimeout, PresentTimeout, FutureTimeout
+	notWithTLS := map[int]bool{7: true, 9: true, 11: true} // PastTimeout, FutureTimeout, ConcurrentMethods
 	for name, change := range map[string]func(*Config){"insecure": insecurely, "secret": nil} {
 		t.Run(name, func(t *testing.T) {
 			subtest := 0
@@ -483,8 +483,9 @@ func TestHalfAStreamIsNoEnd(t *testing.T) {
 	a, b, l := streams(t, insecurely)
 	for i := range rounds(60) {
 		time.AfterFunc(time.Duration(i)*5*time.Microsecond, func() { _ = b.Disconnect(t.Context(), a.Self()) })
-		c, err := a.Dial(t.Context(), b.Self(), "s")
-		if err == nil {
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond) // b would wait a second for the link
+		c, err := a.Dial(ctx, b.Self(), "s")
+		if cancel(); err == nil {
 			if _, err = c.Read(make([]byte, 1)); errors.Is(err, io.EOF) {
 				t.Fatal("a stream that was cut ends with io.EOF")
 			}
