@@ -96,8 +96,7 @@ func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
 	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
 		return transport.ErrSelf
 	}
-	m.dialer.Dials.Add(1)
-	defer m.dialer.Dials.Add(-1)
+	defer m.dialer.Begin()()
 	if !dial.First(m.Self().Addr(), t.Addr) {
 		m.dialer.Yield(ctx, func() bool { return m.peerAt(t.Addr) != nil }, m.gate.Pending)
 	}

@@ -119,6 +119,7 @@ func TestManyNodesForm(t *testing.T) {
 				all := superviseAll(t, mesh.NewFakeNet(), tt.nodes, listed...)
 				time.Sleep(time.Second)
 				wantFull(t, "after a second", all)
+				t.Log(handshakes(all), "handshakes")
 				if got, pairs := handshakes(all), int64(tt.nodes*(tt.nodes-1)/2); got*10 > pairs*11 {
 					t.Errorf("%d handshakes for %d pairs, more than 1.1 times as many", got, pairs)
 				}

@@ -38,6 +38,7 @@ const (
 
 	maxHandshakes = 8                      // that take turns
 	stallTime     = 500 * time.Millisecond // without a new link, after which nobody waits for handshakes
+	gatherTime    = time.Millisecond       // in which dials that are due together begin
 	maxShort      = 4096
 )
 
@@ -45,14 +46,17 @@ const (
 type Dialer struct {
 	// Connect makes a TCP connection.
 	Connect func(ctx context.Context, addr string, short bool) (net.Conn, error)
-	// The owner counts the Dials under way, the Links that have come up, whoever dialled, and
+	// The owner counts the Links that have come up, whoever dialled, and
 	// the Handshakes in which it has proved itself as the dialler of a link.
-	Dials, Links, Handshakes atomic.Int64
+	Links, Handshakes atomic.Int64
 
 	turns chan struct{} // a token for each paced handshake
 
-	mu    sync.Mutex
-	short map[string]bool
+	mu     sync.Mutex
+	short  map[string]bool
+	active int       // dials under way
+	burst  int       // dials that have begun together
+	last   time.Time // when the latest began
 }
 
 // New returns a dialer.
@@ -67,11 +71,35 @@ func First(self, other string) bool {
 	return bytes.Compare(a[:], b[:]) < 0
 }
 
+// Begin counts a dial. The caller calls end when it is over.
+func (d *Dialer) Begin() (end func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.active == 0 || time.Since(d.last) > YieldTime {
+		d.burst = 0
+	}
+	d.active, d.burst, d.last = d.active+1, d.burst+1, time.Now()
+	return func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.active--
+	}
+}
+
+// together returns the number of dials in the latest burst.
+func (d *Dialer) together() int {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.burst
+}
+
 // Yield is for the side that isn't First. If there are many dials, it waits until the pair is
 // linked or this node has been idle for YieldTime. accepting counts the incoming handshakes.
 func (d *Dialer) Yield(ctx context.Context, linked func() bool, accepting func() int) {
-	runtime.Gosched() // lets the dials that were started together be counted
-	if d.Dials.Load() <= Many {
+	if d.together() > 1 {
+		time.Sleep(gatherTime)
+	}
+	if d.together() <= Many {
 		return
 	}
 	for idle := time.Duration(0); idle < stallTime && !linked() && ctx.Err() == nil; {
@@ -91,7 +119,7 @@ func (d *Dialer) Yield(ctx context.Context, linked func() bool, accepting func()
 
 // Turn waits until a handshake may begin. The caller calls done when it is over.
 func (d *Dialer) Turn(ctx context.Context) (done func()) {
-	for links := int64(-1); d.Dials.Load() > Many && d.Links.Load() != links; {
+	for links := int64(-1); d.together() > Many && d.Links.Load() != links; {
 		links = d.Links.Load()
 		select {
 		case d.turns <- struct{}{}:

@@ -31,10 +31,12 @@ func TestWaits(t *testing.T) {
 	for _, tt := range []struct {
 		dials, stalled int64
 		want           time.Duration
-	}{{Many, Many, 0}, {Many + 1, 0, YieldTime}, {500, 499, stallTime}} {
+	}{{1, 1, 0}, {Many, Many, gatherTime}, {Many + 1, 0, gatherTime + YieldTime}, {500, 499, gatherTime + stallTime}} {
 		synctest.Test(t, func(t *testing.T) {
 			d, began := New(nil), time.Now()
-			d.Dials.Store(tt.dials)
+			for range tt.dials {
+				d.Begin()
+			}
 			for range tt.stalled {
 				go d.Turn(t.Context())
 			}
