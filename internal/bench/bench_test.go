@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 // BenchmarkCase measures each workload beside its peers, one round an
 // iteration, as the command does.
 func BenchmarkCase(b *testing.B) {
-	for _, c := range cases(fullSizes()) {
+	for _, c := range (plan{}).cases(fullSizes()) {
 		b.Run(strings.ReplaceAll(c.name, " ", "_"), func(b *testing.B) {
 			results := newResults(c)
 			for round := 0; b.Loop(); round++ {

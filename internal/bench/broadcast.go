@@ -31,13 +31,13 @@ type cast struct {
 
 // broadcastCase broadcasts to n-1 peers of which one is stopped, and its queue
 // full. The peer is the same mesh without that one.
-func broadcastCase(n, casts int) benchCase {
+func broadcastCase(n, casts int) workload {
 	without := fmt.Sprintf("%d peers", n-2)
 	all := []measured[cast]{
 		{metric{fmt.Sprintf("time of %d", casts), unitSeconds, without, atMost(1.2).ofPeer()}, func(c cast) float64 { return c.all }},
 		{metric{"p50 of one", unitSeconds, without, goal{}}, func(c cast) float64 { return c.p50 }},
 	}
-	return besideCase(fmt.Sprintf("broadcast to %d peers, one stopped", n-1), all,
+	return newWorkload(fmt.Sprintf("broadcast to %d peers, one stopped", n-1), all,
 		func(ctx context.Context, kind string) (cast, error) {
 			if kind == without {
 				return measureCasts(ctx, n-1, casts, false)

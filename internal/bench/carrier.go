@@ -28,17 +28,18 @@ type carrier interface {
 
 // The further kinds of carriers.
 const (
-	kindFloor = "floor"
-	kindGRPC  = "gRPC"
-	kindNATS  = "NATS"
-	kindYamux = "yamux"
+	kindInline = "inline" // the mesh, with handlers that run on the reading goroutine
+	kindFloor  = "floor"
+	kindGRPC   = "gRPC"
+	kindNATS   = "NATS"
+	kindYamux  = "yamux"
 )
 
 // listen opens the side that is dialled; addr is the server's for NATS.
 func listen(kind, addr string, got receiver) (c carrier, at string, err error) {
 	switch kind {
-	case kindMesh:
-		return listenMesh(got)
+	case kindMesh, kindInline:
+		return listenMesh(kind, got)
 	case kindGRPC:
 		return listenGRPC(got)
 	case kindNATS:
@@ -54,8 +55,8 @@ func listen(kind, addr string, got receiver) (c carrier, at string, err error) {
 // dial opens the other side.
 func dial(ctx context.Context, kind, addr string, got receiver) (carrier, error) {
 	switch kind {
-	case kindMesh:
-		return dialMesh(ctx, addr, got)
+	case kindMesh, kindInline:
+		return dialMesh(ctx, kind, addr, got)
 	case kindGRPC:
 		return dialGRPC(addr, got)
 	case kindNATS:
@@ -96,7 +97,7 @@ const (
 // unbounded is for queues that would drop what the peers' don't.
 const unbounded = 1 << 30
 
-func openMeshCarrier(ctx context.Context, got receiver) (c *meshCarrier, err error) {
+func openMeshCarrier(ctx context.Context, kind string, got receiver) (c *meshCarrier, err error) {
 	c = &meshCarrier{got: got}
 	c.answer = c.send
 	cfg := meshConfig()
@@ -106,6 +107,9 @@ func openMeshCarrier(ctx context.Context, got receiver) (c *meshCarrier, err err
 	cfg.Responders = map[string]mesh.Responder{subject: func(_ context.Context, m mesh.Message) ([]byte, error) {
 		return m.Data, nil
 	}}
+	if kind == kindInline {
+		runInline(&cfg)
+	}
 	if c.mesh, err = mesh.Listen(cfg); err != nil {
 		return nil, err
 	}
@@ -113,16 +117,16 @@ func openMeshCarrier(ctx context.Context, got receiver) (c *meshCarrier, err err
 	return c, nil
 }
 
-func listenMesh(got receiver) (carrier, string, error) {
-	c, err := openMeshCarrier(context.Background(), got)
+func listenMesh(kind string, got receiver) (carrier, string, error) {
+	c, err := openMeshCarrier(context.Background(), kind, got)
 	if err != nil {
 		return nil, "", err
 	}
 	return c, c.mesh.Self().Addr(), nil
 }
 
-func dialMesh(ctx context.Context, addr string, got receiver) (carrier, error) {
-	c, err := openMeshCarrier(ctx, got)
+func dialMesh(ctx context.Context, kind, addr string, got receiver) (carrier, error) {
+	c, err := openMeshCarrier(ctx, kind, got)
 	if err != nil {
 		return nil, err
 	}

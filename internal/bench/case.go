@@ -33,11 +33,13 @@ type reading struct{ ours, theirs float64 }
 
 // sizes are how large the workloads are.
 type sizes struct {
-	forming  []int // nodes
-	rivals   int   // the one of forming that is compared with memberlist
-	nodes    int   // processes of noticing and idling
-	idleSecs int
-	links    int // of memory
+	forming     []int // nodes
+	formingGoal int   // the one of forming that has a goal
+	rivals      int   // the one of forming that is compared with memberlist
+	nodes       int   // processes of noticing, restarting and idling
+	restarts    int   // how many of them are restarted
+	idleSecs    int
+	links       int // of memory
 
 	talk  time.Duration // how long each kind of talking is measured
 	mixed time.Duration // and how long small beside large
@@ -47,32 +49,28 @@ type sizes struct {
 // fullSizes are those that the goals are about.
 func fullSizes() sizes {
 	return sizes{
-		forming: []int{50, 100, 140}, rivals: 50, nodes: 20, idleSecs: 20, links: 1000,
-		talk: 2 * time.Second, mixed: 5 * time.Second, casts: 500,
+		forming: []int{50, 100, 140}, formingGoal: 100, rivals: 50, nodes: 20, restarts: 5, idleSecs: 20, links: 1000,
+		talk: 2 * time.Second, mixed: 4 * time.Second, casts: 500,
 	}
 }
 
 // smokeSizes only show that everything can be measured.
 func smokeSizes() sizes {
 	return sizes{
-		forming: []int{8}, rivals: 8, nodes: 4, idleSecs: 2, links: 50,
+		forming: []int{8}, formingGoal: 8, rivals: 8, nodes: 4, restarts: 1, idleSecs: 2, links: 50,
 		talk: 50 * time.Millisecond, mixed: 300 * time.Millisecond, casts: 20,
 	}
 }
 
-// cases are all workloads.
-func cases(s sizes) []benchCase {
+// cases returns the workloads of which the plan measures anything.
+func (p plan) cases(s sizes) []benchCase {
 	var all []benchCase
-	for _, n := range s.forming {
-		all = append(all,
-			formingCase(n, defaultExchange, 1.15, n == s.rivals),
-			formingCase(n, x25519, 1.3, false))
+	for _, w := range workloads(s) {
+		if c := p.benchCase(w); len(c.metrics) > 0 {
+			all = append(all, c)
+		}
 	}
-	all = append(all,
-		noticingCase(s.nodes, false, 0.005), noticingCase(s.nodes, true, 0.020),
-		idlingCase(s.nodes, s.idleSecs),
-		memoryCase(s.links))
-	return append(all, talkingCases(s)...)
+	return all
 }
 
 // measure runs the cases in turn, so many rounds, and says what it does. After each

@@ -15,6 +15,7 @@ import (
 
 const (
 	secret  = "only the benchmarks know it, 0123456789"
+	anyPort = "127.0.0.1:0"
 	subject = "load"
 	chunk   = 16 << 10 // of what is exchanged
 	message = 1 << 10  // of what is sent under load
@@ -49,7 +50,7 @@ const (
 func open(kind string, exchange bool) (endpoint, error) {
 	switch kind {
 	case kindMesh:
-		return openMesh(exchange)
+		return openMesh(anyPort, exchange)
 	case kindBare:
 		return openBare()
 	default:
@@ -91,13 +92,13 @@ type meshEndpoint struct {
 }
 
 func meshConfig() mesh.Config {
-	return mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}
+	return mesh.Config{Secrets: []string{secret}, Bind: anyPort, Logger: slog.New(slog.DiscardHandler)}
 }
 
-func openMesh(exchange bool) (*meshEndpoint, error) {
+func openMesh(bind string, exchange bool) (*meshEndpoint, error) {
 	e := &meshEndpoint{ended: newMoment()}
 	cfg := meshConfig()
-	cfg.NoPeerExchange = !exchange
+	cfg.Bind, cfg.NoPeerExchange = bind, !exchange
 	cfg.Handlers = map[string]mesh.Handler{subject: func(_ context.Context, m mesh.Message) {
 		e.bytes.Add(int64(len(m.Data)))
 	}}
@@ -127,8 +128,6 @@ func (e *meshEndpoint) addr() string { return e.mesh.Self().Addr() }
 func (e *meshEndpoint) dial(ctx context.Context, addr string) error {
 	return e.mesh.Connect(ctx, transport.Node(addr))
 }
-
-func (e *meshEndpoint) links() int { return len(e.mesh.Links()) }
 
 func (e *meshEndpoint) send(ctx context.Context, data []byte) error {
 	return e.mesh.Broadcast(ctx, subject, data)

@@ -20,49 +20,36 @@ const (
 // formWithin is how long anything may take to form.
 const formWithin = 2 * time.Minute
 
+const kindMemberlist = "memberlist"
+
 // formingCase has n nodes in one process link, each with all others.
-func formingCase(n int, exchange string, most float64, rivals bool) benchCase {
-	c := benchCase{name: fmt.Sprintf("forming %d", n)}
+func formingCase(n int, exchange string, rivals bool) workload {
+	name := fmt.Sprintf("forming %d", n)
 	if exchange == x25519 {
-		c.name += " with X25519 alone"
+		name += " with X25519 alone"
 	}
-	c.metrics = []metric{
-		{name: "CPU", unit: unitSeconds, peer: kindBare, goal: atMost(most).ofPeer()},
-		{name: "time", unit: unitSeconds, peer: kindBare},
+	wall := func(c Cost) float64 { return c.Wall.Seconds() }
+	all := []measured[Cost]{
+		{metric{"CPU", unitSeconds, kindBare, goal{}}, func(c Cost) float64 { return c.CPU.Seconds() }},
+		{metric{"time", unitSeconds, kindBare, goal{}}, wall},
 	}
 	if rivals {
-		c.metrics = append(c.metrics, metric{name: "time", unit: unitSeconds, peer: "memberlist", goal: atMost(1).ofPeer()})
+		all = append(all, measured[Cost]{metric{"time", unitSeconds, kindMemberlist, goal{}}, wall})
 	}
-	c.run = func(ctx context.Context, round int) ([]reading, error) {
+	methods := map[string]string{kindMesh: "Forming.Mesh", kindBare: "Forming.Bare", kindMemberlist: "Forming.Memberlist"}
+	return newWorkload(name, all, func(ctx context.Context, kind string) (c Cost, err error) {
 		p, err := start(ctx, exchange)
 		if err != nil {
-			return nil, err
+			return c, err
 		}
 		defer p.stop()
 		// Unmeasured: the first work of a process pays for its heap.
 		if err := p.call("Forming.Bare", max(n/2, 2), new(Cost)); err != nil {
-			return nil, err
+			return c, err
 		}
-		var ours, bare, members Cost
-		err = inTurn(round,
-			func() error { return p.call("Forming.Mesh", n, &ours) },
-			func() error { return p.call("Forming.Bare", n, &bare) })
-		if err != nil {
-			return nil, err
-		}
-		readings := []reading{
-			{ours.CPU.Seconds(), bare.CPU.Seconds()},
-			{ours.Wall.Seconds(), bare.Wall.Seconds()},
-		}
-		if rivals {
-			if err := p.call("Forming.Memberlist", n, &members); err != nil {
-				return nil, err
-			}
-			readings = append(readings, reading{ours.Wall.Seconds(), members.Wall.Seconds()})
-		}
-		return readings, nil
-	}
-	return c
+		err = p.call(methods[kind], n, &c)
+		return c, err
+	})
 }
 
 // Forming is what a child does for these cases. Its methods are called one at a

@@ -7,29 +7,25 @@ import (
 )
 
 // idlingCase measures what n processes use that are linked and do nothing.
-func idlingCase(n, secs int) benchCase {
-	return benchCase{
-		name:    fmt.Sprintf("idling, %d nodes", n),
-		metrics: []metric{{name: "CPU of a node", unit: unitShare, goal: atMost(0.001)}},
-		run: func(ctx context.Context, _ int) ([]reading, error) {
-			nodes, err := startNodes(ctx, n, kindMesh)
-			if err != nil {
-				return nil, err
-			}
-			defer nodes.stop()
-			before, err := usedAfter(ctx, nodes, calm)
-			if err != nil {
-				return nil, err
-			}
-			began := time.Now()
-			after, err := usedAfter(ctx, nodes, time.Duration(secs)*time.Second)
-			if err != nil {
-				return nil, err
-			}
-			used := (after - before).Seconds() / time.Since(began).Seconds() / float64(n)
-			return []reading{{ours: used}}, nil
-		},
-	}
+func idlingCase(n, secs int) workload {
+	all := []measured[float64]{{metric{"CPU of a node", unitShare, "", atMost(0.001)}, func(used float64) float64 { return used }}}
+	return newWorkload(fmt.Sprintf("idling, %d nodes", n), all, func(ctx context.Context, kind string) (float64, error) {
+		nodes, err := startNodes(ctx, n, kind)
+		if err != nil {
+			return 0, err
+		}
+		defer nodes.stop()
+		before, err := usedAfter(ctx, nodes, calm)
+		if err != nil {
+			return 0, err
+		}
+		began := time.Now()
+		after, err := usedAfter(ctx, nodes, time.Duration(secs)*time.Second)
+		if err != nil {
+			return 0, err
+		}
+		return (after - before).Seconds() / time.Since(began).Seconds() / float64(n), nil
+	})
 }
 
 // usedAfter waits, and returns what all processes have used by then.

@@ -3,6 +3,7 @@
 // are medians, their spread and ratios.
 //
 //	go run . -rounds 5 -only 'forming|memory' -json readings.json
+//	go run . -goals -against 0d87497
 //	go run . -from readings.json -svg plot.svg
 //	go run . scale -json scale.json -svg scale.svg
 //
@@ -40,7 +41,8 @@ func main() {
 type options struct {
 	rounds              int
 	only                *regexp.Regexp
-	smoke               bool
+	smoke, goals        bool
+	against             string
 	from                string
 	markdown, json, svg string
 }
@@ -65,6 +67,8 @@ func parse(args []string) (o options, err error) {
 	flags.IntVar(&o.rounds, "rounds", 5, "how often to measure each workload")
 	only := flags.String("only", "", "measure only the workloads whose name matches this `pattern`")
 	flags.BoolVar(&o.smoke, "smoke", false, "small workloads, to see that everything can be measured")
+	flags.BoolVar(&o.goals, "goals", false, "measure only the table of goals")
+	flags.StringVar(&o.against, "against", "", "measure the table of goals with the library of this `commit`, too")
 	flags.StringVar(&o.from, "from", "", "measure nothing: report what -json has written to this `file`")
 	flags.StringVar(&o.markdown, "md", "-", "write the table to this `file` after each round; - is the standard output, at the end")
 	flags.StringVar(&o.json, "json", "", "write all readings to this `file`, too, in the same way")
@@ -75,7 +79,7 @@ func parse(args []string) (o options, err error) {
 	o.only, err = regexp.Compile(*only)
 	ignored := ""
 	flags.Visit(func(f *flag.Flag) {
-		if f.Name == "rounds" || f.Name == "only" || f.Name == "smoke" {
+		if slices.Contains([]string{"rounds", "only", "smoke", "goals", "against"}, f.Name) {
 			ignored = f.Name
 		}
 	})
@@ -99,12 +103,23 @@ func (o *options) measure() error {
 	if o.smoke {
 		s = smokeSizes()
 	}
-	chosen := slices.DeleteFunc(cases(s), func(c benchCase) bool { return !o.only.MatchString(c.name) })
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	p := plan{goalsOnly: o.goals}
+	if o.against != "" {
+		dir, err := os.MkdirTemp("", "bench")
+		if err != nil {
+			return err
+		}
+		defer func() { _ = os.RemoveAll(dir) }()
+		if p.older, err = buildOlder(ctx, o.against, dir); err != nil {
+			return err
+		}
+	}
+	chosen := slices.DeleteFunc(p.cases(s), func(c benchCase) bool { return !o.only.MatchString(c.name) })
 	if len(chosen) == 0 {
 		return fmt.Errorf("-only %q matches no workload", o.only)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer stop()
 	return measure(ctx, chosen, o.rounds, func(line string) { fmt.Fprintln(os.Stderr, line) }, o.write)
 }
 

@@ -11,28 +11,15 @@ const exchanged = 256 << 10
 // memoryCase measures what one side of an idle link takes: one endpoint has n
 // of them, whose other ends are in another process. It has dialled half of
 // them, and accepted the others.
-func memoryCase(n int) benchCase {
-	return benchCase{
-		name: fmt.Sprintf("memory of %d idle links", n),
-		metrics: []metric{
-			{name: "live, when fresh", unit: unitBytes, peer: kindBare, goal: atMost(1.1).ofPeer()},
-			{name: "held, when fresh", unit: unitBytes, peer: kindBare},
-			{name: "live, after 256 KiB each way", unit: unitBytes, peer: kindBare, goal: atMost(0.6).ofPeer()},
-			{name: "held, after 256 KiB each way", unit: unitBytes, peer: kindBare},
-		},
-		run: func(ctx context.Context, round int) ([]reading, error) {
-			var ours, theirs held
-			err := inTurn(round,
-				func() (err error) { ours, err = hold(ctx, n, kindMesh); return err },
-				func() (err error) { theirs, err = hold(ctx, n, kindBare); return err })
-			return []reading{
-				{ours.fresh.Live, theirs.fresh.Live},
-				{ours.fresh.Held, theirs.fresh.Held},
-				{ours.used.Live, theirs.used.Live},
-				{ours.used.Held, theirs.used.Held},
-			}, err
-		},
+func memoryCase(n int) workload {
+	all := []measured[held]{
+		{metric{"live, when fresh", unitBytes, kindBare, goal{}}, func(h held) float64 { return h.fresh.Live }},
+		{metric{"held, when fresh", unitBytes, kindBare, goal{}}, func(h held) float64 { return h.fresh.Held }},
+		{metric{"live, after 256 KiB each way", unitBytes, kindBare, goal{}}, func(h held) float64 { return h.used.Live }},
+		{metric{"held, after 256 KiB each way", unitBytes, kindBare, goal{}}, func(h held) float64 { return h.used.Held }},
 	}
+	return newWorkload(fmt.Sprintf("memory of %d idle links", n), all,
+		func(ctx context.Context, kind string) (held, error) { return hold(ctx, n, kind) })
 }
 
 // held is what one link takes, when fresh and after the exchange.

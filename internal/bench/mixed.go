@@ -18,13 +18,13 @@ type mixed struct {
 
 // mixedCase asks for 64 bytes, one at a time, while one sender a side sends large
 // messages as fast as it can. gRPC and yamux have a stream for each.
-func mixedCase(d time.Duration) benchCase {
+func mixedCase(d time.Duration) workload {
 	p50 := func(m mixed) float64 { return m.p50 }
 	p99 := func(m mixed) float64 { return m.p99 }
 	flow := func(m mixed) float64 { return m.flow }
 	all := []measured[mixed]{
-		{metric{"p50", unitSeconds, kindGRPC, atMost(0.002)}, p50},
-		{metric{"p99", unitSeconds, kindGRPC, atMost(0.025)}, p99},
+		{metric{"p50", unitSeconds, kindGRPC, goal{}}, p50},
+		{metric{"p99", unitSeconds, kindGRPC, goal{}}, p99},
 		{metric{"p50", unitSeconds, kindYamux, goal{}}, p50},
 		{metric{"p99", unitSeconds, kindYamux, goal{}}, p99},
 		{metric{"large bytes", unitFlow, kindGRPC, goal{}}, flow},
@@ -32,7 +32,7 @@ func mixedCase(d time.Duration) benchCase {
 		{metric{"heartbeats missed", unitCount, "", atMost(0)}, func(m mixed) float64 { return m.missed }},
 		{metric{"links given up", unitCount, "", atMost(0)}, func(m mixed) float64 { return m.downs }},
 	}
-	return besideCase("request of 64 B beside 16 MiB both ways", all,
+	return newWorkload("request of 64 B beside 16 MiB both ways", all,
 		func(ctx context.Context, kind string) (mixed, error) { return measureMixed(ctx, kind, d) })
 }
 

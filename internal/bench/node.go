@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/libcluster-go/cluster"
 )
 
 // Node is what a child does as one of several processes, each of which has one
 // endpoint. Its methods are called one at a time, but for Down.
 type Node struct {
-	end endpoint
+	end        endpoint
+	supervisor *cluster.Supervisor // nil unless Supervise was called
 
 	// Of broadcasts: how many this node has made, and to which others answer.
 	casts uint64
@@ -93,7 +96,6 @@ func startNodes(ctx context.Context, n int, kind string) (nodes crowd, err error
 		}
 	}()
 	addrs := make([]string, n)
-	same := func(v any) func(int) any { return func(int) any { return v } }
 	if err := nodes.begin("Node.Open", same(kind), func(i int) any { return &addrs[i] })(); err != nil {
 		return nil, err
 	}

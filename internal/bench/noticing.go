@@ -18,22 +18,13 @@ const (
 
 // noticingCase kills one of n processes, and measures until the last of the
 // others has noticed.
-func noticingCase(n int, load bool, most float64) benchCase {
+func noticingCase(n int, load bool) workload {
 	name := fmt.Sprintf("noticing kill -9 of one of %d", n)
 	if load {
 		name += " under load"
 	}
-	return benchCase{
-		name:    name,
-		metrics: []metric{{name: "time until the last knows", unit: unitSeconds, peer: kindBare, goal: atMost(most)}},
-		run: func(ctx context.Context, round int) ([]reading, error) {
-			var ours, theirs time.Duration
-			err := inTurn(round,
-				func() (err error) { ours, err = notice(ctx, n, kindMesh, load); return err },
-				func() (err error) { theirs, err = notice(ctx, n, kindBare, load); return err })
-			return []reading{{ours.Seconds(), theirs.Seconds()}}, err
-		},
-	}
+	all := []measured[time.Duration]{{metric{"time until the last knows", unitSeconds, kindBare, goal{}}, time.Duration.Seconds}}
+	return newWorkload(name, all, func(ctx context.Context, kind string) (time.Duration, error) { return notice(ctx, n, kind, load) })
 }
 
 // notice returns the time from the kill until the last survivor noticed it.

@@ -6,18 +6,6 @@ import (
 	"time"
 )
 
-// oneWayGoals are multiples of the peers' messages a second, and of the floor's
-// CPU a message. Zero is no goal.
-type oneWayGoals struct{ rate, cpu, overGRPC, overNATS float64 }
-
-// leastOfPeer is no goal if the limit is zero.
-func leastOfPeer(limit float64) goal {
-	if limit == 0 {
-		return goal{}
-	}
-	return atLeast(limit).ofPeer()
-}
-
 // A flood is what messages in one direction have come to.
 type flood struct {
 	rate              float64 // that have come, a second
@@ -27,7 +15,7 @@ type flood struct {
 
 // oneWayCase has senders in one process send as fast as they can to a handler in
 // another.
-func oneWayCase(size, senders int, d time.Duration, g oneWayGoals) benchCase {
+func oneWayCase(size, senders int, d time.Duration) workload {
 	name := "one way, " + sizeName(size)
 	if senders > 1 {
 		name += fmt.Sprintf(", %d senders", senders)
@@ -35,20 +23,18 @@ func oneWayCase(size, senders int, d time.Duration, g oneWayGoals) benchCase {
 	rate := func(f flood) float64 { return f.rate }
 	cpu := func(f flood) float64 { return f.cpu }
 	all := []measured[flood]{
-		{metric{"messages", unitRate, kindFloor, leastOfPeer(g.rate)}, rate},
-		{metric{"CPU of a message", unitSeconds, kindFloor, atMost(g.cpu).ofPeer()}, cpu},
-		{metric{"messages", unitRate, kindGRPC, leastOfPeer(g.overGRPC)}, rate},
-		{metric{"messages", unitRate, kindNATS, leastOfPeer(g.overNATS)}, rate},
+		{metric{"messages", unitRate, kindFloor, goal{}}, rate},
+		{metric{"CPU of a message", unitSeconds, kindFloor, goal{}}, cpu},
+		{metric{"messages", unitRate, kindGRPC, goal{}}, rate},
+		{metric{"messages", unitRate, kindNATS, goal{}}, rate},
 		{metric{"messages", unitRate, kindYamux, goal{}}, rate},
 	}
 	if senders == 1 && size <= kib {
-		// Small parts of one are what TLS allocates for each record, pings, and
-		// the runtime.
 		all = append(all,
-			measured[flood]{metric{"allocations of a Send", unitCount, kindFloor, atMost(0.05)}, func(f flood) float64 { return f.sends }},
-			measured[flood]{metric{"allocations of a delivery", unitCount, kindFloor, atMost(1.05)}, func(f flood) float64 { return f.deliveries }})
+			measured[flood]{metric{"allocations of a Send", unitCount, kindFloor, goal{}}, func(f flood) float64 { return f.sends }},
+			measured[flood]{metric{"allocations of a delivery", unitCount, kindFloor, goal{}}, func(f flood) float64 { return f.deliveries }})
 	}
-	return besideCase(name, all, func(ctx context.Context, kind string) (flood, error) {
+	return newWorkload(name, all, func(ctx context.Context, kind string) (flood, error) {
 		return measureFlood(ctx, kind, FloodArgs{Size: size, Senders: senders, For: d})
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
 )
 
 // childEnv makes this program a child: it does what its parent calls over its
@@ -48,7 +49,7 @@ func start(ctx context.Context, env ...string) (*process, error) { return startB
 
 // startBy has another program, with its arguments, start the process in its own place.
 func startBy(ctx context.Context, other []string, env ...string) (*process, error) {
-	self, err := os.Executable()
+	self, err := programOf(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
@@ -139,3 +140,14 @@ func (c crowd) begin(method string, args, reply func(i int) any) (wait func() er
 type nothing = bool
 
 func none(int) any { return new(nothing) }
+
+// same gives every process the same argument.
+func same(v any) func(int) any { return func(int) any { return v } }
+
+// system runs a program, which must succeed.
+func system(ctx context.Context, program string, args ...string) error {
+	if out, err := exec.CommandContext(ctx, program, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, out)
+	}
+	return nil
+}

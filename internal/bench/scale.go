@@ -1,3 +1,5 @@
+//go:build !older
+
 package main
 
 import (
@@ -150,7 +152,7 @@ func newScaleCluster(ctx context.Context, name string) (*scaleCluster, error) {
 		}
 	}
 	pid := func(i int) string { return strconv.Itoa(c.hosts[i].cmd.Process.Pid) }
-	err = system("ip", "link", "add", "eth0", "netns", pid(0), "type", "veth", "peer", "name", "eth0", "netns", pid(1))
+	err = system(ctx, "ip", "link", "add", "eth0", "netns", pid(0), "type", "veth", "peer", "name", "eth0", "netns", pid(1))
 	if err == nil {
 		err = c.hosts.begin("Scale.Address", func(i int) any { return c.parts[i].IP }, none)()
 	}

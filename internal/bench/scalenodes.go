@@ -1,3 +1,5 @@
+//go:build !older
+
 package main
 
 import (
@@ -7,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -56,9 +57,9 @@ type scaleNode interface {
 // Address gives this host its address.
 func (s *Scale) Address(ip string, _ *nothing) error {
 	return errors.Join(
-		system("ip", "link", "set", "lo", "up"),
-		system("ip", "address", "add", ip+"/24", "dev", "eth0"),
-		system("ip", "link", "set", "eth0", "up"))
+		system(context.Background(), "ip", "link", "set", "lo", "up"),
+		system(context.Background(), "ip", "address", "add", ip+"/24", "dev", "eth0"),
+		system(context.Background(), "ip", "link", "set", "eth0", "up"))
 }
 
 // Open starts the nodes. They don't know each other yet.
@@ -200,23 +201,15 @@ func (s *Scale) Without(gone string, at *time.Duration) error {
 // Cut has this host ignore everything from the other one, or ends that.
 func (s *Scale) Cut(cut bool, _ *nothing) error {
 	if !cut {
-		return system("nft", "delete table inet cut")
+		return system(context.Background(), "nft", "delete table inet cut")
 	}
-	return system("nft", `table inet cut { chain input { type filter hook input priority 0; iifname "eth0" drop; }; }`)
+	return system(context.Background(), "nft", `table inet cut { chain input { type filter hook input priority 0; iifname "eth0" drop; }; }`)
 }
 
 // Most returns the most links that a node has.
 func (s *Scale) Most(_ nothing, links *int) error { //nolint:unparam // package rpc wants an error
 	for _, n := range s.nodes {
 		*links = max(*links, len(n.Links()))
-	}
-	return nil
-}
-
-// system runs a program, which must succeed.
-func system(program string, args ...string) error {
-	if out, err := exec.CommandContext(context.Background(), program, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s %s: %w: %s", program, strings.Join(args, " "), err, out)
 	}
 	return nil
 }

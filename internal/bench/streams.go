@@ -15,7 +15,7 @@ type pour struct {
 }
 
 // streamsCase writes to one stream as fast as it takes it.
-func streamsCase(d time.Duration) benchCase {
+func streamsCase(d time.Duration) workload {
 	flow := func(p pour) float64 { return p.flow }
 	mebi := func(p pour) float64 { return p.cpu * mib }
 	all := []measured[pour]{
@@ -24,7 +24,7 @@ func streamsCase(d time.Duration) benchCase {
 		{metric{"bytes", unitFlow, kindYamux, goal{}}, flow},
 		{metric{"CPU of a MiB", unitSeconds, kindYamux, goal{}}, mebi},
 	}
-	return besideCase("streams, writes of 64 KiB", all,
+	return newWorkload("streams, writes of 64 KiB", all,
 		func(ctx context.Context, kind string) (pour, error) { return measureStream(ctx, kind, d) })
 }
 

@@ -9,7 +9,7 @@ import (
 // TestCarriers has both sides in this process: all that is sent comes, and what
 // is asked is answered.
 func TestCarriers(t *testing.T) {
-	for _, kind := range []string{kindMesh, kindFloor, kindGRPC, kindNATS, kindYamux} {
+	for _, kind := range []string{kindMesh, kindInline, kindFloor, kindGRPC, kindNATS, kindYamux} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			var from, to Talk
@@ -32,7 +32,7 @@ func TestCarriers(t *testing.T) {
 			if len(took) == 0 || quantile(took, 0) <= 0 {
 				t.Errorf("%d trips took %s at least", len(took), quantile(took, 0))
 			}
-			if kind == kindMesh {
+			if kind == kindMesh || kind == kindInline {
 				must(t, from.Trips(TripArgs{Request: true, For: 5 * time.Millisecond}, &took))
 			}
 			var before, after Usage

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"slices"
 	"time"
 )
 
@@ -11,69 +9,6 @@ const (
 	kib = 1 << 10
 	mib = 1 << 20
 )
-
-// talkingCases are the workloads of two or more processes that talk.
-func talkingCases(s sizes) []benchCase {
-	return []benchCase{
-		oneWayCase(64, 1, s.talk, oneWayGoals{rate: 1.1, cpu: 0.8, overGRPC: 8, overNATS: 4}),
-		oneWayCase(64, 8, s.talk, oneWayGoals{rate: 1.1, cpu: 0.8, overGRPC: 8, overNATS: 4}),
-		oneWayCase(kib, 1, s.talk, oneWayGoals{rate: 0.9, cpu: 1.1}),
-		oneWayCase(kib, 8, s.talk, oneWayGoals{rate: 0.9, cpu: 1.1}),
-		oneWayCase(64*kib, 1, s.talk, oneWayGoals{rate: 0.9, cpu: 1.15}),
-		oneWayCase(64*kib, 8, s.talk, oneWayGoals{rate: 0.9, cpu: 1.15}),
-		tripsCase(true, s.talk),
-		tripsCase(false, s.talk),
-		mixedCase(s.mixed),
-		streamsCase(s.talk),
-		broadcastCase(s.nodes, s.casts),
-	}
-}
-
-// A measured is a metric, and where its value is in what a run of T returns.
-type measured[T any] struct {
-	metric
-	value func(T) float64
-}
-
-// besideCase measures the mesh, and with the same run all that its metrics name
-// as peers.
-func besideCase[T any](name string, all []measured[T], run func(ctx context.Context, kind string) (T, error)) benchCase {
-	c := benchCase{name: name}
-	kinds := []string{kindMesh}
-	for _, m := range all {
-		c.metrics = append(c.metrics, m.metric)
-		if m.peer != "" && !slices.Contains(kinds, m.peer) {
-			kinds = append(kinds, m.peer)
-		}
-	}
-	c.run = func(ctx context.Context, round int) ([]reading, error) {
-		found := make(map[string]T)
-		var turns []func() error
-		for _, kind := range kinds {
-			turns = append(turns, func() error {
-				t, err := run(ctx, kind)
-				if err != nil {
-					return fmt.Errorf("%s: %w", kind, err)
-				}
-				found[kind] = t
-				return nil
-			})
-		}
-		if err := inTurn(round, turns...); err != nil {
-			return nil, err
-		}
-		var readings []reading
-		for _, m := range all {
-			r := reading{ours: m.value(found[kindMesh])}
-			if m.peer != "" {
-				r.theirs = m.value(found[m.peer])
-			}
-			readings = append(readings, r)
-		}
-		return readings, nil
-	}
-	return c
-}
 
 // talkWithin is how long anything may take beyond the time that it is measured.
 const talkWithin = 30 * time.Second

@@ -20,18 +20,18 @@ type trips struct {
 // tripsCase sends something there and back, one at a time. By Request, the mesh
 // does for the program what it would have to do itself with messages, and what
 // the peers' programs do here: they send back what has come.
-func tripsCase(request bool, d time.Duration) benchCase {
+func tripsCase(request bool, d time.Duration) workload {
 	p50 := func(t trips) float64 { return t.p50 }
 	rate := func(t trips) float64 { return t.rate }
-	name, twice := "round trips by messages, 64 B", goal{}
+	name := "round trips by messages, 64 B"
 	if request {
-		name, twice = "round trips by Request, 64 B", atLeast(2).ofPeer()
+		name = "round trips by Request, 64 B"
 	}
 	all := []measured[trips]{
-		{metric{"p50", unitSeconds, kindFloor, atMost(1.05).ofPeer()}, p50},
+		{metric{"p50", unitSeconds, kindFloor, goal{}}, p50},
 		{metric{"p99", unitSeconds, kindFloor, goal{}}, func(t trips) float64 { return t.p99 }},
 		{metric{"CPU of a trip", unitSeconds, kindFloor, goal{}}, func(t trips) float64 { return t.cpu }},
-		{metric{"trips", unitRate, kindGRPC, twice}, rate},
+		{metric{"trips", unitRate, kindGRPC, goal{}}, rate},
 		{metric{"trips", unitRate, kindNATS, goal{}}, rate},
 		{metric{"trips", unitRate, kindYamux, goal{}}, rate},
 	}
@@ -41,8 +41,8 @@ func tripsCase(request bool, d time.Duration) benchCase {
 			func(t trips) float64 { return t.allocs },
 		})
 	}
-	return besideCase(name, all, func(ctx context.Context, kind string) (trips, error) {
-		return measureTrips(ctx, kind, TripArgs{Request: request && kind == kindMesh, For: d})
+	return newWorkload(name, all, func(ctx context.Context, kind string) (trips, error) {
+		return measureTrips(ctx, kind, TripArgs{Request: request && (kind == kindMesh || kind == kindInline), For: d})
 	})
 }
 
