@@ -6,5 +6,5 @@ import "github.com/libcluster-go/cluster/transport/mesh"
 
 // runInline has the handler and the responder of subject run on the reading goroutine.
 func runInline(cfg *mesh.Config) {
-	_ = cfg // the mesh has no inline handlers yet
+	cfg.Inline = []string{subject}
 }

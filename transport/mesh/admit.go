@@ -128,8 +128,11 @@ func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session) error {
 // checkOldLink refuses an instance whose existing link answers a ping. If it doesn't answer, the
 // other side has lost it, and admit replaces it.
 func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Peer) error {
-	if old == nil || !s.Dialled && !m.decides(old.Instance) && old.SameNode(s.Peer) {
-		return nil // there is none, or the deciding side has given it up before it sent its hello
+	if old == nil {
+		return nil
+	}
+	if deciderDialled := !s.Dialled && !m.decides(old.Instance); deciderDialled && old.SameNode(s.Peer) {
+		return nil // the decider sends a hello only after giving up the old link
 	}
 	switch alive, err := old.Link.Probe(ctx); {
 	case err != nil || !alive:
@@ -147,15 +150,16 @@ func (m *Mesh) logCopies(a, b *wire.Hello) {
 }
 
 // takeSlot gives the pair's slot to a session, if this node decides. It refuses if another handshake
-// has the slot, or has made a link since dead was checked.
-func (m *Mesh) takeSlot(s *auth.Session, dead *peers.Peer) error {
+// has the slot, or has made a link meanwhile. stale is the peer that didn't answer, or nil.
+func (m *Mesh) takeSlot(s *auth.Session, stale *peers.Peer) error {
 	id := s.Peer.Instance
 	if !m.decides(id) {
 		return nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if p := m.peers.ByID[id]; p != nil && p != dead || time.Since(m.slots[id].since) < slotTime {
+	slotHeld := m.slots[id].owner != nil && time.Since(m.slots[id].since) < slotTime
+	if p := m.peers.ByID[id]; slotHeld || p != nil && p != stale {
 		return refuse(CodeDuplicate, "another connection between the two was faster")
 	}
 	m.slots[id] = slot{s, time.Now()}
@@ -190,13 +194,16 @@ func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
 	h := s.Peer
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch err := cmp.Or(m.checkWanted(h, t), s.Raw.Detach()); {
+	switch err := m.checkWanted(h, t); {
 	case err != nil:
 		return err
 	case m.decides(h.Instance) && m.slots[h.Instance].owner != s:
 		return refuse(CodeDuplicate, "another connection between the two was faster")
 	case s.Sent.Node != m.Self():
 		return refuse(CodeNone, "the address of %s has changed to %s", s.Sent.Node, m.Self())
+	}
+	if err := s.Raw.Detach(); err != nil {
+		return err
 	}
 	if old := m.peers.ByID[h.Instance]; old != nil {
 		m.drop(old, ReasonLost, refuse(CodeDuplicate, "another connection replaces this one"))

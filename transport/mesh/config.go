@@ -36,33 +36,28 @@ type Config struct {
 	// own, which differs from all others. At most 255 bytes.
 	Cluster string
 
-	// Secrets prove to a peer that a node belongs here, and of the peer that it
-	// does. A node shows the first that its peer accepts and accepts them all,
-	// so a secret is changed in two steps: [new, old] everywhere, then [new].
-	// Each has at least 16 bytes and at least 8 different ones; [NewSecret]
-	// makes a good one.
+	// Secrets authenticate both ends of a connection, and are never sent. A dialler tries
+	// them in order, and an acceptor takes any of them. So a secret is changed in two
+	// steps: [new, old] everywhere, then [new]. Each needs at least 16 bytes, of which 8
+	// differ; [NewSecret] makes a good one.
 	Secrets []string
 
-	// TLS has the nodes prove themselves by certificates, instead of Secrets or
-	// beside them. It is copied, and hardened: TLS 1.3 only, no session tickets,
-	// and both sides show a certificate that is verified, by ClientCAs and
-	// RootCAs, which both have to be set. A dialler verifies the name that it
-	// dialled, or the address, or ServerName if that is set. InsecureSkipVerify
-	// needs VerifyConnection, which then decides alone when this node dials, and,
-	// without ClientCAs, when it is dialled. To change certificates
-	// at run time, use the callbacks GetCertificate, GetClientCertificate and
-	// GetConfigForClient; what the last returns is hardened in the same way.
+	// TLS authenticates nodes by certificates, instead of Secrets or in addition. The mesh
+	// uses a copy that allows only TLS 1.3 and has both sides verify, so RootCAs and
+	// ClientCAs are required. A dialler verifies the host that it has dialled, or
+	// ServerName if that is set. InsecureSkipVerify requires VerifyConnection, which then
+	// replaces RootCAs, and ClientCAs if that is nil. To change certificates at run time,
+	// use GetCertificate, GetClientCertificate and GetConfigForClient.
 	TLS *tls.Config
 
-	// VerifyPeer ties a certificate to a node: an error refuses the link, and
-	// the peer is told its text. Both sides call it for each address that the
-	// peer advertises, once it has said who it is, from goroutines of the mesh's
-	// own, several at once. Nil means that every certificate that is verified is
-	// good for every node. It needs TLS.
+	// VerifyPeer ties a certificate to a node. Both sides call it for each address that
+	// the peer advertises, possibly from several goroutines at once. An error refuses the
+	// connection, and the peer is told its text. Nil means that any verified certificate
+	// may be used by any node. It requires TLS.
 	VerifyPeer func(state tls.ConnectionState, n transport.Node) error
 
-	// Insecure makes links without TLS and without a proof: whoever reaches
-	// the port is a member and reads all. It can't be set beside Secrets or TLS.
+	// Insecure turns off encryption and authentication: anybody who reaches the port is a
+	// member. It can't be combined with Secrets or TLS.
 	Insecure bool
 
 	// Bind is the "host:port" to listen on. The host is an IP address, a
@@ -97,18 +92,18 @@ type Config struct {
 	// later. At most 16 KiB with the keys, counting 4 bytes more for each.
 	Meta map[string]string
 
-	// Heartbeat is how long a link may be silent before it is pinged. A ping
-	// and its answer cost about 80 µs of CPU, so a shorter one costs a node of
-	// N that much N times in each. Zero means 5 seconds; at least 10 ms.
+	// Heartbeat is how long a link may be silent before it is pinged. With N idle peers,
+	// pings cost about N × 80 µs of CPU per heartbeat. Zero means 5 seconds; the minimum
+	// is 10 ms.
 	Heartbeat time.Duration
 
-	// DownAfter is how long a link may be silent before it is given up: a
-	// shorter one notices a frozen peer sooner, and takes a busy one for frozen
-	// more often. Zero means 10 seconds; at least twice Heartbeat.
+	// DownAfter is how long a link may be silent before it is given up. A shorter time
+	// notices a frozen peer sooner, but may mistake a busy one for frozen. Zero means 10
+	// seconds; the minimum is twice Heartbeat.
 	DownAfter time.Duration
 
-	// HandshakeTimeout bounds a handshake, from accept or dial until both
-	// sides have proved themselves. Zero means 5 seconds.
+	// HandshakeTimeout limits the time from dialling or accepting until the link or stream
+	// is established. Zero means 5 seconds.
 	HandshakeTimeout time.Duration
 
 	// MaxHandshakes bounds the connections that have been accepted and haven't
@@ -116,9 +111,8 @@ type Config struct {
 	// or IPv6 /64 that has most of them is closed. Zero means 512.
 	MaxHandshakes int
 
-	// MaxPeers bounds the peers. One more is refused with [CodeFull]. It also bounds the peers that are gone while
-	// messages of theirs wait for a handler: of one more, what waits is dropped.
-	// Zero means 4096.
+	// MaxPeers limits the peers; one more is refused with [CodeFull]. It also limits the
+	// former peers whose messages may still wait for a handler. Zero means 4096.
 	MaxPeers int
 
 	// NoPeerExchange is for a mesh in which not all nodes are to be linked: this node
@@ -126,42 +120,33 @@ type Config struct {
 	// only nodes that are linked here, too.
 	NoPeerExchange bool
 
-	// DivergedAfter is how long this node and its peers may disagree about which nodes
-	// are linked before [Diverged] reports it. Zero means 30 seconds, or twice Heartbeat
-	// if that is longer; negative means never, for a mesh in which not all nodes are to
-	// be linked; else at least twice Heartbeat.
+	// DivergedAfter is how long nodes may disagree about which of them are linked before
+	// [Diverged] reports it. Zero means 30 seconds; the minimum is twice Heartbeat.
+	// Negative means never, for a mesh that isn't meant to be full.
 	DivergedAfter time.Duration
 
-	// MaxMessage is the most bytes that one message, request or reply may have,
-	// sent or received. All nodes of a cluster should have the same: one that is
-	// sent more than it takes drops it, and its sender is told only if that was a
-	// request or a reply. So raise it on all nodes before any sends more. Zero
-	// means 16 MiB, which is the most.
+	// MaxMessage limits the bytes of a message, request or reply, whether sent or
+	// received. A node drops a larger message without telling the sender, so raise the
+	// limit on all nodes before you use it. Zero means 16 MiB, which is the maximum.
 	MaxMessage int
 
-	// SendQueue is how many bytes may wait to be written to one peer before
-	// [Mesh.Send] waits. What has more than about 64 KiB isn't in it: it goes in
-	// parts between the others, and its sender waits for the last of them. Zero
-	// means 64 KiB.
+	// SendQueue is how many bytes may be queued for one peer before [Mesh.Send] waits.
+	// Zero means 64 KiB.
 	SendQueue int
 
-	// ReceiveQueue is how many bytes of messages may wait for the handler of
-	// one subject of one peer before further ones are dropped, and how many of
-	// requests for the responder before further ones are refused. Each counts
-	// its data and at most 64 bytes more; if none waits, one is taken
-	// however large it is. Zero means 1 MiB.
+	// ReceiveQueue is how many bytes from one peer may wait for one handler or responder.
+	// Further messages are dropped, and further requests refused. Each counts up to 64
+	// bytes more than its data. An empty queue takes one of any size. Zero means 1 MiB.
 	ReceiveQueue int
 
-	// ReceiveLarge is how many bytes of what comes in parts (more than about
-	// 64 KiB each) may be held for all peers together, from the first part until
-	// the handler has returned. Further ones are dropped; requests and replies
-	// fail with [ErrOverloaded]. Besides, one peer may have no more than four of
-	// them on the way. Zero means 256 MiB; at least twice MaxMessage.
+	// ReceiveLarge limits the bytes of large messages (over 64 KiB) that this node holds
+	// for all peers together, from the first part until the handler returns. Further
+	// messages are dropped; requests and replies fail with [ErrOverloaded]. Zero means 256
+	// MiB; the minimum is twice MaxMessage.
 	ReceiveLarge int
 
-	// MaxRequests is how many requests of one peer to one subject are responded
-	// to at once; those that a peer has made before it went down and came up again
-	// count. Zero means 64.
+	// MaxRequests is how many requests from one peer to one subject are handled at once.
+	// Zero means 64.
 	MaxRequests int
 
 	// Handlers are in place before the first peer is accepted, by subject, as

@@ -100,18 +100,20 @@ func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
 	if !dial.First(m.Self().Addr(), t.Addr) {
 		m.dialer.Yield(ctx, func() bool { return m.peerAt(t.Addr) != nil }, m.gate.Pending)
 	}
-	result := transport.ErrSelf
-	for dials := 0; dials < balancerDials; {
+	// The loop ends at its top once a peer advertises the address. Dials that reach a known node
+	// without that may have gone through a load balancer.
+	result := transport.ErrSelf // unless one of them reaches another node
+	for known := 0; known < balancerDials; {
 		if p := m.peerAt(t.Addr); p != nil {
 			return m.found(t, p)
 		}
 		switch id, err := m.dialLink(ctx, t); {
-		case errors.Is(err, errLinked):
+		case errors.Is(err, errLinked): // the peer was faster
 		case errors.Is(err, transport.ErrSelf):
-			dials++
+			known++
 		case codeOf(err) == CodeDuplicate:
 			if p := m.awaitWinner(ctx, id); p != nil {
-				dials++
+				known++
 				result = m.found(t, p)
 			}
 		default:
@@ -142,11 +144,11 @@ func (m *Mesh) dialLink(ctx context.Context, t dial.Target) (id wire.Instance, e
 		self := m.hello(s.Raw)
 		defer m.releaseSlot(s)
 		if err := m.approve(ctx, s, t); codeOf(err) == CodeCluster {
-			return cmp.Or(s.SendHello(self), err) // so that the acceptor can log both names, too
+			return cmp.Or(s.AskForLink(self), err) // so that the acceptor can log both names, too
 		} else if err != nil {
 			return err
 		}
-		if err := s.SendHello(self); err != nil {
+		if err := s.AskForLink(self); err != nil {
 			return err
 		}
 		return m.admit(s, t)

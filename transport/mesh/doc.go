@@ -50,18 +50,21 @@
 //  1. Connect resolves the name and dials each address (connect.go, internal/dial). On the
 //     other side, internal/gate accepts the connection.
 //  2. internal/auth does TLS and the proofs, and returns a session.
-//  3. The dialler, and then the acceptor, approve the other's hello (admit.go). The side with
-//     the smaller instance refuses all handshakes of a pair but one.
-//  4. The acceptor, and after its welcome the dialler, admit the session: it becomes a link
+//  3. The dialler, and then the acceptor, approve the other's hello (admit.go). A hello has a
+//     node's addresses and its instance, an ID that is random for each run. The side with the
+//     smaller instance refuses all handshakes of a pair but one (takeSlot).
+//  4. Both admit the session, the acceptor first, which sends a welcome. It is now a link
 //     (internal/link) in the table of peers (internal/peers), with a goroutine that reads it.
 //  5. internal/view tells the other peers. Whatever ends the link calls drop (links.go).
 //
 // # How a message reaches its handler
 //
 //  1. Send finds the peer (messages.go) and gives the message to its link.
-//  2. The link queues it in internal/outbox, which writes it. internal/bulk splits a large one.
+//  2. The link queues it in internal/outbox; internal/bulk splits a large one first. If the
+//     link is idle, the sender writes it. Otherwise a goroutine does, while there is work.
 //  3. The reader of the other side's link decodes it (internal/wire).
-//  4. internal/inbox calls the handler, or queues the message while that is busy.
+//  4. internal/inbox calls the handler on another goroutine, or on the reader if it is
+//     inline. While the handler is busy, the message waits in a queue.
 //
 // None of the internal packages knows the Mesh. SPEC.md describes the protocol.
 package mesh

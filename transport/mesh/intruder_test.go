@@ -263,7 +263,7 @@ func FuzzLink(f *testing.F) {
 		s, err := m.auth.Client(t.Context(), sock.New(t.Context(), conn), auth.Link, "", nil)
 		must(t, err)
 		rand.Read(hello.Instance[:])
-		must(t, s.SendHello(&hello))
+		must(t, s.AskForLink(&hello))
 		_, _ = conn.Write(frames)
 		_ = conn.Close()
 		until(t, m, "the link is gone", func() bool { return peerCount(m) == 0 })

@@ -2,8 +2,9 @@
 //
 // [Authenticator.Client] and [Authenticator.Server] do the first half of a handshake: TLS 1.3,
 // then the dialler's proof, then the acceptor's proof with its hello. A proof is an HMAC of a
-// value that TLS exports, so it is worthless on any other connection. Neither side says who it
-// is before it has checked the other's proof. SPEC.md has the formulas.
+// value that TLS exports, so it is worthless on any other connection. Neither side sends its
+// hello before it has checked the other's proof. The user's certificates are visible earlier, and
+// whoever answers a dial can use the proof to guess a weak secret. SPEC.md has the formulas.
 //
 // The result is a [Session]. The caller uses it for the second half of the handshake, which
 // decides whether the connection is wanted. Later, a session can ask its peer for a new proof
@@ -63,7 +64,7 @@ type Session struct {
 	Kind    Kind
 	Dialled bool
 	Peer    *wire.Hello   // the acceptor has it after ReadHello
-	Sent    *wire.Hello   // what the peer knows about this node; the dialler has it after SendHello
+	Sent    *wire.Hello   // what the peer knows about this node; the dialler has it after AskForLink
 	RTT     time.Duration // how long the latest Expect took
 
 	auth *Authenticator
@@ -195,8 +196,8 @@ func (s *Session) ReadHello() error {
 	return err
 }
 
-// SendHello sends the dialler's hello, and waits for the welcome.
-func (s *Session) SendHello(h *wire.Hello) error {
+// AskForLink sends the dialler's hello, and waits for the welcome.
+func (s *Session) AskForLink(h *wire.Hello) error {
 	s.Sent = h
 	return s.Ask(wire.TypeHello, h.Encode())
 }

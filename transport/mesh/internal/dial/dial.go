@@ -96,6 +96,7 @@ func (d *Dialer) together() int {
 // Yield is for the side that isn't First. If there are many dials, it waits until the pair is
 // linked or this node has been idle for YieldTime. accepting counts the incoming handshakes.
 func (d *Dialer) Yield(ctx context.Context, linked func() bool, accepting func() int) {
+	runtime.Gosched() // lets the dials that are due together begin
 	if d.together() > 1 {
 		time.Sleep(gatherTime)
 	}

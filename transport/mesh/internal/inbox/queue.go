@@ -114,8 +114,9 @@ func (w *worker) run() {
 		if w.reply.Type != 0 && !w.in.reply(w.reply, !w.inline) {
 			return
 		}
-		if finished = !w.next(); w.inline {
-			return
+		finished = !w.next()
+		if w.inline {
+			return // the deferred function hands on any remaining work
 		}
 	}
 }
