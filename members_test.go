@@ -124,3 +124,14 @@ func TestMembersAtRandom(t *testing.T) {
 		}
 	}
 }
+
+// TestAReplacedLink may have lost messages, so it is reported even if no step saw the gap.
+func TestAReplacedLink(t *testing.T) {
+	m, now := &members{links: map[Node]*link{}}, time.Now()
+	for _, since := range []time.Time{now, now, now.Add(time.Minute)} {
+		m.observe(since, view{links: []transport.Link{{Node: "a:1", Instance: "1", Since: since}}})
+	}
+	if len(m.events) != 1 {
+		t.Errorf("got %+v, want one NodeDisconnected", m.events)
+	}
+}

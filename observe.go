@@ -42,7 +42,7 @@ func (m *members) observe(now time.Time, v view) {
 	for _, l := range v.links {
 		current[l.Node] = true
 		old := m.links[l.Node]
-		if old != nil && old.Instance != l.Instance {
+		if old != nil && (old.Instance != l.Instance || l.Instance != "" && !old.Since.Equal(l.Since)) { // it is another link
 			m.lost(now, old, ErrLost)
 			old = nil
 		}

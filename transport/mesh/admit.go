@@ -116,6 +116,8 @@ func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session) error {
 			return conflict(self, addr, s.Raw.LocalAddr(), s.Raw.RemoteAddr())
 		}
 		if p := m.peerAt(addr); p != nil && p != dead && p.Instance != s.Peer.Instance {
+			// A peer that is draining has given up its port, but still answers.
+			tasks.Await(ctx, &m.changed, drainTime, func() bool { return !p.Link.Stopping() || m.peerAt(addr) != p })
 			if alive, err := p.Link.Probe(ctx); alive || err != nil {
 				return cmp.Or(err, conflict(p.Hello, addr, s.Raw.RemoteAddr()))
 			}
@@ -220,7 +222,6 @@ func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
 	}
 	m.peers.Add(p)
 	m.view.Set(h.Instance, h.Node)
-	m.dialer.Links.Add(1)
 	m.log.Debug("peer up", "node", h.Node, "dialled", s.Dialled)
 	m.publish(PeerUp{describe(p)})
 	m.tasks.Go(func() { m.read(p) })

@@ -26,9 +26,6 @@ import (
 // one although neither advertises it. The next time, a load balancer may lead to another node.
 const balancerDials = 4
 
-// errLinked ends a dial that is no longer needed.
-var errLinked = errors.New("mesh: linked meanwhile")
-
 // Connect links this node with n, and returns when messages can be sent. A host name is
 // resolved at every call and stands for all its addresses. Connect dials those that aren't
 // linked yet, except this node's own.
@@ -96,9 +93,8 @@ func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
 	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
 		return transport.ErrSelf
 	}
-	defer m.dialer.Begin()()
-	if !dial.First(m.Self().Addr(), t.Addr) {
-		m.dialer.Yield(ctx, func() bool { return m.peerAt(t.Addr) != nil }, m.gate.Pending)
+	if m.peerAt(t.Addr) == nil {
+		defer m.dialer.Wait(ctx, dial.First(m.Self().Addr(), t.Addr))()
 	}
 	// The loop ends at its top once a peer advertises the address. Dials that reach a known node
 	// without that may have gone through a load balancer.
@@ -108,7 +104,6 @@ func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
 			return m.found(t, p)
 		}
 		switch id, err := m.dialLink(ctx, t); {
-		case errors.Is(err, errLinked): // the peer was faster
 		case errors.Is(err, transport.ErrSelf):
 			known++
 		case codeOf(err) == CodeDuplicate:
@@ -170,22 +165,16 @@ func (m *Mesh) dial(ctx context.Context, t dial.Target, kind auth.Kind, finish f
 func (m *Mesh) dialWith(ctx context.Context, t dial.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, m.cfg.HandshakeTimeout, ErrHandshakeTime)
 	defer cancel()
-	conn, err := m.dialer.Dial(ctx, t.Addr)
+	conn, timedOut, err := m.dialer.Dial(ctx, t.Addr)
 	if err != nil {
 		return err
-	}
-	if kind == auth.Link {
-		defer m.dialer.Turn(ctx)()
-		if m.peerAt(t.Addr) != nil {
-			return errors.Join(errLinked, conn.Close())
-		}
 	}
 	began := time.Now()
 	s, err := m.auth.Client(ctx, sock.New(ctx, conn), kind, t.Name.Host(), key)
 	if err == nil {
 		err = finish(ctx, s)
-	} else if time.Since(began) >= m.cfg.HandshakeTimeout/2 { // the other side may give up first
-		m.dialer.TimedOut(t.Addr)
+	} else if deadline, _ := ctx.Deadline(); time.Since(began) > time.Until(deadline) { // over half the time: the other side may give up first
+		timedOut()
 		return fmt.Errorf("%w (the node may be frozen, or the path may lose long packets: check the MTU)", abort(ctx, conn, nil, err))
 	}
 	if err != nil {

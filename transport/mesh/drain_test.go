@@ -111,3 +111,42 @@ func TestInline(t *testing.T) {
 		callers.Wait()
 	})
 }
+
+// TestASuccessorWaitsForTheDrain: it isn't told that its address is taken.
+func TestASuccessorWaitsForTheDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		ms := n.listenAll(t, 2, nil)
+		connect(t, ms[0], ms[1])
+		ms[1].Respond("s", func(context.Context, Message) ([]byte, error) { time.Sleep(3 * time.Second); return nil, nil })
+		go ms[0].Request(t.Context(), nodeAt(1), "s", nil)
+		synctest.Wait()
+		go ms[1].Close()
+		time.Sleep(100 * time.Millisecond)
+		if err := n.listen(t, 1, nil).Connect(t.Context(), nodeAt(0)); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(10 * time.Second)
+	})
+}
+
+// TestDrainOutlastsAStall: a request survives a network that pauses for over a second.
+func TestDrainOutlastsAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		ms := n.listenAll(t, 2, nil)
+		connect(t, ms[0], ms[1])
+		ms[1].Respond("s", func(context.Context, Message) ([]byte, error) { time.Sleep(20 * time.Millisecond); return nil, nil })
+		go func() {
+			time.Sleep(10 * time.Millisecond)
+			cutOff(n, ms[0], ms[1])
+			go ms[1].Close()
+			time.Sleep(1200 * time.Millisecond)
+			n.heal()
+		}()
+		if _, err := ms[0].Request(t.Context(), nodeAt(1), "s", nil); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(10 * time.Second)
+	})
+}

@@ -3,6 +3,7 @@ package mesh
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
@@ -50,7 +51,7 @@ var (
 	// ErrHungUp means that the other end ended the connection during the handshake,
 	// as one does that has as many under way as its Config.MaxHandshakes allows,
 	// or that is no node.
-	ErrHungUp = errors.New("mesh: the other end hung up during the handshake; it may be busy, no node, or Insecure alone")
+	ErrHungUp = errors.New("mesh: the other end hung up during the handshake; it may be overloaded or another program, or only one of the two nodes is Insecure")
 	// ErrServiceTaken means that somebody listens for the service already.
 	ErrServiceTaken = stream.ErrTaken
 	// ErrHandlerBusy means that Close didn't wait any longer for a handler, or for
@@ -70,7 +71,7 @@ type NodeError struct {
 }
 
 func (e *NodeError) Error() string {
-	return fmt.Sprintf("mesh: %s %s: %v", e.Op, e.Node, e.Err)
+	return fmt.Sprintf("mesh: %s %s: %s", e.Op, e.Node, strings.TrimPrefix(fmt.Sprint(e.Err), "mesh: "))
 }
 
 // Unwrap returns the cause.

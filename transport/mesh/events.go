@@ -76,7 +76,7 @@ type (
 	// pairs change, at most once in a heartbeat.
 	Diverged struct {
 		// Apart are the pairs that aren't linked with each other, sorted: at most
-		// 64.
+		// 1,225.
 		Apart []transport.Pair
 		// Differ are the peers that are linked with other nodes than this one is,
 		// sorted.

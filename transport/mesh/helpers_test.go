@@ -6,7 +6,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/tls"
-	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -109,7 +108,7 @@ func (m *Mesh) held() int64 { return m.links.Inbox.Budget.Used.Load() }
 // dialAt dials an address once. A link that exists already is no error.
 func dialAt(ctx context.Context, m *Mesh, addr string) error {
 	_, err := m.dialLink(ctx, dial.Target{Name: transport.Node(addr), Addr: addr})
-	if codeOf(err) == CodeDuplicate || errors.Is(err, errLinked) {
+	if codeOf(err) == CodeDuplicate {
 		return nil
 	}
 	return err

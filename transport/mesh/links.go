@@ -112,7 +112,7 @@ func (m *Mesh) checkLinks(interval time.Duration) {
 		m.publish(Converged{})
 	default:
 		if before == nil {
-			m.log.Warn("the nodes don't agree about which of them are linked", "apart", now.Apart, "differ", now.Differ)
+			m.log.Warn("the nodes don't agree about which of them are linked", "apart", now.Apart[:min(len(now.Apart), 64)], "differ", now.Differ)
 		}
 		m.publish(Diverged{now.Apart, now.Differ})
 	}

@@ -258,3 +258,23 @@ func TestNobodyOpensForAnother(t *testing.T) {
 		}
 	}
 }
+
+// TestAStreamFollowsTheLink: the advertised address doesn't answer, but the dialled one does.
+func TestAStreamFollowsTheLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		a := n.listen(t, 0, nil)
+		h := n.blackHoles(0, 1)
+		defer n.heal()
+		b := n.listen(t, 1, func(c *Config) { c.Advertise = string(h[0]) })
+		b.ListenService("s")
+		must(t, a.Connect(t.Context(), nodeAt(1)))
+		for range 3 {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			if _, err := a.Dial(ctx, nodeAt(1), "s"); err != nil {
+				t.Error(err)
+			}
+			cancel()
+		}
+	})
+}

@@ -176,3 +176,55 @@ func TestAPowerCut(t *testing.T) {
 		}
 	})
 }
+
+// TestDisconnectAfterARestart: the second call bans the new instance.
+func TestDisconnectAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		ms := n.listenAll(t, 2, nil)
+		connect(t, ms[0], ms[1])
+		ms[0].Disconnect(t.Context(), nodeAt(1))
+		ms[1].Close()
+		b := n.listen(t, 1, nil)
+		ms[0].Disconnect(t.Context(), nodeAt(1))
+		if b.Connect(t.Context(), nodeAt(0)) == nil {
+			t.Error("up after Disconnect")
+		}
+	})
+}
+
+// TestDisconnectAName: an address that is still being dialled stays out, too.
+func TestDisconnectAName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		ms := n.listenAll(t, 3, func(c *Config) { c.Resolver = names{"db.test": {hostIP(1), hostIP(2)}} })
+		cutOff(n, ms[0], ms[2])
+		go ms[0].Connect(t.Context(), "db.test:4370")
+		time.Sleep(time.Second)
+		ms[0].Disconnect(t.Context(), "db.test:4370")
+		n.heal()
+		time.Sleep(time.Second)
+		if peerCount(ms[0]) != 0 {
+			t.Error("up after Disconnect", ms[0].Links())
+		}
+	})
+}
+
+// TestANameSurvivesARestart: even if the restarted node dials first.
+func TestANameSurvivesARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		ms := n.listenAll(t, 2, func(c *Config) { c.Resolver = names{"db.test": {hostIP(1)}} })
+		must(t, ms[0].Connect(t.Context(), "db.test:4370"))
+		ms[1].Close()
+		connect(t, n.listen(t, 1, nil), ms[0])
+		time.Sleep(time.Second)
+		if err := ms[0].Send(t.Context(), "db.test:4370", "s", nil); err != nil {
+			t.Error(err)
+		}
+		ms[0].Disconnect(t.Context(), "db.test:4370")
+		if peerCount(ms[0]) != 0 {
+			t.Error("Disconnect did nothing")
+		}
+	})
+}

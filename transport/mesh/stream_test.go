@@ -228,6 +228,13 @@ func TestStreamsEndWithTheirInstance(t *testing.T) {
 			_ = a.SetSecrets([]string{nextSecret})
 			time.Sleep(stream.OrphanTime + time.Second)
 		}, true},
+		{"said that it leaves, but keeps its streams", func(_ *testing.T, _ *fakeNet, a, b *Mesh) {
+			b.peer(a.id()).Link.Control(wire.TypeDrain, nil)
+			synctest.Wait()
+			lose(a, b)
+			b.stop(ErrClosed) // so that it doesn't cut them itself
+			time.Sleep(stream.OrphanTime + time.Second)
+		}, true},
 		{"another instance has its address", func(t *testing.T, net *fakeNet, a, b *Mesh) {
 			t.Helper()
 			breakLinks(b)

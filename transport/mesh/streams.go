@@ -113,10 +113,13 @@ func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (c
 			return err
 		})
 		if cancel(); err == nil {
-			p.Reached.Store(&t)
+			if t != p.Target { // which may be a load balancer
+				p.Reached.Store(&t)
+			}
 			return conn, nil
 		}
-		if errs = errors.Join(err, errs); codeOf(err) != CodeNone || ctx.Err() != nil {
+		errs = errors.Join(err, errs)
+		if code := codeOf(err); code != CodeNone && code != CodeOtherInstance || ctx.Err() != nil {
 			break
 		}
 	}
@@ -124,7 +127,7 @@ func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (c
 }
 
 // streamTargets returns the address that is known to reach a peer. If there is none, it returns
-// those that the peer advertises, and then the other end of its link.
+// the one that was dialled, those that the peer advertises, and the one that it has dialled from.
 func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer) (all []dial.Target) {
 	if t := p.Reached.Load(); t != nil || p.Has(p.Target.Addr) {
 		return []dial.Target{*cmp.Or(t, &p.Target)}
@@ -133,8 +136,11 @@ func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer) (all []dial.Tar
 		found, _ := dial.Resolve(ctx, transport.Node(addr), m.lookUp) // another address may work
 		all = append(all, found...)
 	}
+	if p.Session.Dialled {
+		return slices.Insert(all, 0, p.Target)
+	}
 	from := netip.AddrPortFrom(sock.AddrPort(p.Session.Raw.RemoteAddr()).Addr(), uint16(p.Node.Port())).String()
-	return slices.Compact(append(all, cmp.Or(p.Target, dial.Target{Name: transport.Node(from), Addr: from})))
+	return slices.Compact(append(all, dial.Target{Name: transport.Node(from), Addr: from}))
 }
 
 // openStream is the dialler's second half of a stream's handshake.

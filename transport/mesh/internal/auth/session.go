@@ -12,6 +12,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/tls"
@@ -65,7 +66,7 @@ type Session struct {
 	Dialled bool
 	Peer    *wire.Hello   // the acceptor has it after ReadHello
 	Sent    *wire.Hello   // what the peer knows about this node; the dialler has it after AskForLink
-	RTT     time.Duration // how long the latest Expect took
+	RTT     time.Duration // how long the first Expect took
 
 	auth *Authenticator
 	ekm  []byte // the exported keying material, to which proofs are bound
@@ -178,7 +179,7 @@ func (s *Session) Send(t wire.Type, payload []byte) error {
 func (s *Session) Expect(want wire.Type) ([]byte, error) {
 	began := time.Now()
 	t, payload, err := wire.Read(s.Conn, wire.ProofSize+wire.MaxHello)
-	switch s.RTT = time.Since(began); {
+	switch s.RTT = cmp.Or(s.RTT, max(1, time.Since(began))); {
 	case err != nil || t == want:
 		return payload, err
 	case t == wire.TypeRefuse:

@@ -2,9 +2,8 @@
 //
 // A node with a few dials does them all immediately. When a large mesh forms, each node dials
 // all others, which would take two handshakes for each pair and make them all time out together.
-// So with more than [Many] dials, one side of each pair gives the other time to dial
-// ([Dialer.Yield]), and handshakes take turns ([Dialer.Turn]). Both waits end soon after links stop
-// coming up, so hosts that don't answer can't hold up the others.
+// So with more than [Many] dials, one side of each pair gives the other time to dial, and dials
+// take turns for as long as the processor is busy ([Dialer.Wait]).
 //
 // Some paths silently lose long packets, such as tunnels behind a firewall that drops ICMP. TCP
 // connects there, but TLS times out. So after such a timeout, the next connection to that
@@ -33,35 +32,38 @@ import (
 const (
 	// Many is how many dials go ahead without pacing.
 	Many = 20
-	// YieldTime is how long Yield waits on an idle node.
+	// YieldTime is how long the side that isn't First waits.
 	YieldTime = 100 * time.Millisecond
 
-	maxHandshakes = 8                      // that take turns
-	stallTime     = 500 * time.Millisecond // without a new link, after which nobody waits for handshakes
-	gatherTime    = time.Millisecond       // in which dials that are due together begin
-	maxShort      = 4096
+	gatherTime  = time.Millisecond      // in which dials that are due together begin
+	maxTurns    = 2                     // paced dials at a time
+	maxTurnTime = time.Second           // after which a dial that hangs gives up its turn
+	probeTime   = 10 * time.Millisecond // between two looks at the processor
+	idleBatch   = 32                    // dials that go ahead each time it is idle
+	maxShort    = 4096
 )
 
 // A Dialer makes a node's connections. Its methods may be called from any goroutine.
 type Dialer struct {
 	// Connect makes a TCP connection.
 	Connect func(ctx context.Context, addr string, short bool) (net.Conn, error)
-	// The owner counts the Links that have come up, whoever dialled, and
-	// the Handshakes in which it has proved itself as the dialler of a link.
-	Links, Handshakes atomic.Int64
+	// Handshakes is counted by the owner.
+	Handshakes atomic.Int64
 
-	turns chan struct{} // a token for each paced handshake
+	active atomic.Int64  // dials under way
+	paced  atomic.Bool   // they have been more than Many since they were last zero
+	turns  chan struct{} // a token for each dial that has a turn
+	front  chan int      // holds how many dials may go without a turn; who takes it is at the front of the line
 
-	mu     sync.Mutex
-	short  map[string]bool
-	active int       // dials under way
-	burst  int       // dials that have begun together
-	last   time.Time // when the latest began
+	mu    sync.Mutex
+	short map[string]bool
 }
 
 // New returns a dialer.
 func New(connect func(ctx context.Context, addr string, short bool) (net.Conn, error)) *Dialer {
-	return &Dialer{Connect: connect, turns: make(chan struct{}, maxHandshakes), short: map[string]bool{}}
+	d := &Dialer{Connect: connect, turns: make(chan struct{}, maxTurns), front: make(chan int, 1), short: map[string]bool{}}
+	d.front <- 0
+	return d
 }
 
 // First reports which of two addresses dials first. Both sides get the same answer, and each node
@@ -71,84 +73,68 @@ func First(self, other string) bool {
 	return bytes.Compare(a[:], b[:]) < 0
 }
 
-// Begin counts a dial. The caller calls end when it is over.
-func (d *Dialer) Begin() (end func()) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.active == 0 || time.Since(d.last) > YieldTime {
-		d.burst = 0
+// Wait returns when a dial may begin, or soon after ctx is done. first is the result of First. The
+// caller calls done when the dial is over.
+func (d *Dialer) Wait(ctx context.Context, first bool) (done func()) {
+	if n := d.active.Add(1); n == 1 || n > Many {
+		d.paced.Store(n > Many)
 	}
-	d.active, d.burst, d.last = d.active+1, d.burst+1, time.Now()
-	return func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.active--
-	}
-}
-
-// together returns the number of dials in the latest burst.
-func (d *Dialer) together() int {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.burst
-}
-
-// Yield is for the side that isn't First. If there are many dials, it waits until the pair is
-// linked or this node has been idle for YieldTime. accepting counts the incoming handshakes.
-func (d *Dialer) Yield(ctx context.Context, linked func() bool, accepting func() int) {
-	runtime.Gosched() // lets the dials that are due together begin
-	if d.together() > 1 {
+	if runtime.Gosched(); d.active.Load() > 1 {
 		time.Sleep(gatherTime)
 	}
-	if d.together() <= Many {
-		return
+	if d.paced.Load() && !first {
+		time.Sleep(YieldTime)
 	}
-	for idle := time.Duration(0); idle < stallTime && !linked() && ctx.Err() == nil; {
-		links := d.Links.Load()
-		select {
-		case <-time.After(YieldTime):
-		case <-ctx.Done():
-		}
-		runtime.Gosched() // on a busy machine, timers overtake the work that would show progress
-		if idle += YieldTime; d.Links.Load() != links {
-			idle = 0
-		} else if len(d.turns)+accepting() == 0 {
-			return
+	if !d.paced.Load() || !d.takeTurn(ctx) {
+		return func() { d.active.Add(-1) }
+	}
+	expiry := time.AfterFunc(maxTurnTime, func() { <-d.turns })
+	return func() {
+		if d.active.Add(-1); expiry.Stop() {
+			<-d.turns
 		}
 	}
 }
 
-// Turn waits until a handshake may begin. The caller calls done when it is over.
-func (d *Dialer) Turn(ctx context.Context) (done func()) {
-	for links := int64(-1); d.together() > Many && d.Links.Load() != links; {
-		links = d.Links.Load()
+// takeTurn waits in line, and reports whether it has taken a turn. If the processor is idle although
+// no turn becomes free, the hosts are far away or don't answer, and waiting would be useless.
+func (d *Dialer) takeTurn(ctx context.Context) bool {
+	var free int
+	select {
+	case free = <-d.front:
+		defer func() { d.front <- max(free-1, 0) }()
+	case <-ctx.Done():
+	}
+	for free == 0 && ctx.Err() == nil {
+		began := time.Now()
 		select {
 		case d.turns <- struct{}{}:
-			return func() { <-d.turns }
-		case <-time.After(stallTime):
-		case <-ctx.Done():
+			return true
+		case <-time.After(probeTime):
+		}
+		// On a busy processor, the timer is late or other goroutines are waiting to run.
+		if runtime.Gosched(); time.Since(began) < probeTime+probeTime/5 {
+			free = idleBatch
 		}
 	}
-	return func() {}
+	return false
 }
 
-// Dial connects to an address.
-func (d *Dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
+// Dial connects to an address. The caller calls timedOut if the handshake takes too long. That
+// switches the address to short packets, or back if they haven't helped.
+func (d *Dialer) Dial(ctx context.Context, addr string) (conn net.Conn, timedOut func(), err error) {
 	d.mu.Lock()
 	short := d.short[addr]
 	d.mu.Unlock()
-	return d.Connect(ctx, addr, short)
-}
-
-// TimedOut notes that a handshake with an address took too long. It switches to short packets, or
-// back if they haven't helped.
-func (d *Dialer) TimedOut(addr string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.short) >= maxShort {
-		clear(d.short)
-	}
-	d.short[addr] = !d.short[addr]
+	conn, err = d.Connect(ctx, addr, short)
+	return conn, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if len(d.short) >= maxShort {
+			clear(d.short)
+		}
+		d.short[addr] = !short
+	}, err
 }
 
 // A Target is one address to dial.

@@ -27,23 +27,25 @@ func TestVectorsOfWhoDials(t *testing.T) {
 	}
 }
 
+// TestWaits begins a dial while others hang.
 func TestWaits(t *testing.T) {
 	for _, tt := range []struct {
-		dials, stalled int64
-		want           time.Duration
-	}{{1, 1, 0}, {Many, Many, gatherTime}, {Many + 1, 0, gatherTime + YieldTime}, {500, 499, gatherTime + stallTime}} {
+		hanging     int
+		first       bool
+		least, most time.Duration
+	}{
+		{0, false, 0, 0}, {Many - 1, false, 0, gatherTime}, {Many, true, 0, 2 * probeTime}, {Many, false, YieldTime, YieldTime + 2*probeTime}, {500, true, 0, 200 * time.Millisecond},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			d, began := New(nil), time.Now()
-			for range tt.dials {
-				d.Begin()
-			}
-			for range tt.stalled {
-				go d.Turn(t.Context())
+			for range tt.hanging {
+				go d.Wait(t.Context(), true)
 			}
 			synctest.Wait()
-			if d.Yield(t.Context(), func() bool { return false }, func() int { return 0 }); time.Since(began) != tt.want {
-				t.Errorf("%+v: Yield takes %s", tt, time.Since(began))
+			if d.Wait(t.Context(), tt.first); time.Since(began) < tt.least || time.Since(began) > tt.most {
+				t.Errorf("%+v: it waits for %s", tt, time.Since(began))
 			}
+			time.Sleep(time.Minute)
 		})
 	}
 }

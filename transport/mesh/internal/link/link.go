@@ -217,11 +217,15 @@ func (l *Link) await(ctx context.Context, timeout time.Duration, ready func() bo
 }
 
 // Drain tells the peer that this node is stopping. It returns when the peer has the replies to
-// all its requests, or at the deadline. A peer that seems dead is cut off sooner, unless a
-// handler is working for it.
+// all its requests, or at the deadline. A peer that seems dead is cut off sooner, unless
+// requests are under way.
 func (l *Link) Drain(deadline time.Time) {
+	l.mu.Lock()
+	asking := len(l.pending) > 0
+	l.mu.Unlock()
+	busy := asking || l.in.Busy()
 	l.Control(wire.TypeDrain, nil)
-	if alive, _ := l.Probe(l.ctx); !alive && !l.in.Busy() {
+	if alive, _ := l.Probe(l.ctx); !alive && !busy {
 		l.session.Raw.Interrupt()
 	}
 	l.await(l.ctx, time.Until(deadline), func() bool { return l.drained })

@@ -126,8 +126,8 @@ func (t *Table) Ban(n transport.Node) (linked []*Peer, addrs []string) {
 		t.BanInstance(p.Hello)
 	}
 	for _, a := range addrs {
-		if len(linked) == 0 {
-			remember(t.bans, a, t.bans[a]) // keeps an instance that is known
+		if t.ByAddr[a] == nil {
+			remember(t.bans, a, wire.Instance{})
 		}
 	}
 	return linked, addrs
@@ -221,7 +221,7 @@ func (t *Table) Found(at dial.Target, p *Peer) {
 func (t *Table) behind(name string) (current, former []*Peer) {
 	x := cmp.Or(t.aliases[name], &alias{})
 	for id, addr := range x.found {
-		p, holder := t.ByID[id], t.ByAddr[addr]
+		p, holder := cmp.Or(t.ByID[id], t.ByAddr[addr]), t.ByAddr[addr] // a restarted node keeps the name
 		switch seen, recent := x.addrs[addr]; {
 		case p == nil || holder != nil && holder != p: // gone, or another node is there now
 		case addr != name && !p.Session.Certifies(transport.Node(name).Host()):

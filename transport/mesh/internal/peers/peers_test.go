@@ -27,8 +27,7 @@ func TestBans(t *testing.T) {
 	if table.Remove(linked[0], true); table.Cached("x@A:1") != nil || !table.Departed["b:1"] {
 		t.Error("the peer is still there")
 	}
-	table.Ban("a:1")
-	check("a linked peer, twice", true, true, false)
+	check("a linked peer", true, true, false)
 	table.Unban("b:1")
 	check("after Unban", false, false, false)
 }

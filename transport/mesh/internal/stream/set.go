@@ -80,7 +80,7 @@ func (s *Set) Add(session *auth.Session, remote net.Addr, service string) (*Conn
 }
 
 // Cut resets the streams of the peers that match. Their reads and writes fail with cause. Streams
-// of a peer that has left are spared, because they may hold data that it has written.
+// of a peer that has left are spared until OrphanTime, because they may hold data that it has written.
 func (s *Set) Cut(cause error, match func(*wire.Hello) bool) {
 	s.each(func(c *Conn) {
 		if !c.left && match(c.session.Peer) {
@@ -98,7 +98,7 @@ func (s *Set) Left(id wire.Instance) {
 func (s *Set) CutOrphans(cause error, linked func(wire.Instance) bool) {
 	now := time.Now()
 	s.each(func(c *Conn) {
-		if c.left || linked(c.session.Peer.Instance) {
+		if linked(c.session.Peer.Instance) {
 			s.conns[c] = now
 		} else if now.Sub(s.conns[c]) >= OrphanTime {
 			s.cut(c, cause)

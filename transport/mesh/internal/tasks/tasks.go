@@ -72,6 +72,9 @@ func (g *Group) Wait(timeout time.Duration) (busy []string) {
 		busy = slices.Sorted(maps.Keys(g.running))
 		return len(busy) == 0
 	})
+	if slices.Equal(busy, []string{""}) {
+		return []string{"a callback of Config.TLS, or the mesh itself"}
+	}
 	return slices.DeleteFunc(busy, func(name string) bool { return name == "" })
 }
 

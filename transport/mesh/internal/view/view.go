@@ -26,8 +26,8 @@ const (
 	// ListTime, for each link, is how long digests must differ before the list follows. While a
 	// mesh forms, most of them soon agree by themselves.
 	ListTime = 5 * time.Millisecond
-	// MaxApart is how many pairs an Agreement names.
-	MaxApart = 64
+	// MaxApart is how many pairs an Agreement names: all pairs of 50 nodes.
+	MaxApart = 1225
 )
 
 // A View is what one node knows about the links of the cluster.
@@ -147,7 +147,7 @@ func (v *View) Flush(send func(to wire.Instance, t wire.Type, payload []byte)) {
 func (v *View) lists() map[*wire.Nodes][]transport.Node {
 	lists := map[*wire.Nodes][]transport.Node{}
 	for id, p := range v.peers {
-		if p.nodes != nil {
+		if p.nodes != nil && (v.exchange || p.digest == v.digest) { // otherwise nothing would correct it
 			lists[p.nodes] = append(lists[p.nodes], v.own[id])
 		}
 	}
