@@ -103,7 +103,7 @@ func (s Strategy) run(ctx context.Context, d cluster.Discovery, dial dialer) err
 	if err := s.Validate(); err != nil {
 		return err
 	}
-	lookup := (&lookups{Strategy: s, dial: dial}).next
+	lookup := (&lookups{Strategy: s, dial: dial, empty: make([]int, len(s.Queries))}).next
 	return cluster.PollAnswers(cmp.Or(s.Interval, defaultInterval), nil, lookup).Run(ctx, d)
 }
 

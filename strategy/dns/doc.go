@@ -26,7 +26,7 @@
 // A failure never removes a node. Its error names the name, the record type, the
 // server, and what to check. A single record that can't be a node's, such as the
 // address 0.0.0.0 or an SRV record whose host doesn't exist, is skipped and logged.
-// If three lookups in a row find nothing, a warning says so.
+// If three lookups in a row find nothing for a name, a warning says so.
 //
 // If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked
 // immediately, but no answer is complete. Set Strategy.Network to "ip4" then.

@@ -38,10 +38,8 @@ func (s Strategy) config() (config, error) {
 	if err != nil {
 		return config{}, fmt.Errorf("dns: resolv.conf: %w", err)
 	}
-	if s.Servers != nil {
-		parsed.Servers = s.Servers
-	}
-	if parsed.Servers, err = serverAddrs(parsed.Servers); err != nil {
+	// One of the two lists is empty.
+	if parsed.Servers, err = serverAddrs(slices.Concat(s.Servers, parsed.Servers)); err != nil {
 		return config{}, err
 	}
 	parsed.Attempts = cmp.Or(s.Attempts, parsed.Attempts)
@@ -50,11 +48,10 @@ func (s Strategy) config() (config, error) {
 }
 
 // serverAddrs adds the default port to servers that have none.
-func serverAddrs(servers []string) ([]string, error) {
+func serverAddrs(servers []string) (addrs []string, err error) {
 	if len(servers) == 0 {
 		return nil, errors.New(`dns: neither Servers nor resolv.conf names a server; want at least one, such as "10.0.0.53"`)
 	}
-	var addrs []string
 	for i, server := range servers {
 		n, err := transport.ParseNodeWithPort(withPort(server, 53), 53)
 		if err != nil || n.Name() != "" {

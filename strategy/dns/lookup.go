@@ -30,38 +30,41 @@ const (
 type lookups struct {
 	Strategy
 
-	dial    dialer
-	first   int      // the server that the next lookup begins with
-	servers []string // that the latest lookup could ask
-	empty   int      // how many of the latest lookups found nothing
-	err     error    // of the latest lookup
+	dial  dialer
+	first int   // the server that the next lookup begins with
+	empty []int // for each query, how many of the latest lookups found nothing
+	err   error // of the latest lookup
 }
 
 // next makes one lookup.
 func (l *lookups) next(ctx context.Context, d cluster.Discovery) cluster.Answer {
-	ask := l.askServers
 	if l.Resolver != nil {
-		ask = l.askResolver
+		return l.askResolver(ctx, d)
 	}
-	a := ask(ctx, d)
+	a := l.askServers(ctx, d)
 	l.err = a.Err
-	if a.Err != nil || len(a.Nodes) > 0 {
-		l.empty = 0
-	} else if l.empty++; l.empty == emptyLookups {
-		d.Logger.Warn("no nodes found: check that the names are spelt right, and that the DNS servers know their zone",
-			"names", l.Queries, "servers", l.servers)
-	}
 	return a
 }
 
+// countEmpty warns once if query i keeps finding nothing, whatever the others find.
+func (l *lookups) countEmpty(d cluster.Discovery, i int, server string, empty bool) {
+	if !empty {
+		l.empty[i] = 0
+	} else if l.empty[i]++; l.empty[i] == emptyLookups {
+		d.Logger.Warn("no nodes found: check that the name is spelt right, and that the DNS server knows its zone",
+			"name", l.Queries[i], "server", server)
+	}
+}
+
 // askResolver calls Resolver, whose hosts need no interpretation.
-func (l *lookups) askResolver(ctx context.Context, _ cluster.Discovery) cluster.Answer {
+func (l *lookups) askResolver(ctx context.Context, d cluster.Discovery) cluster.Answer {
 	a := cluster.Answer{Partial: !l.Authoritative}
 	timeout := l.timeout(ctx, len(l.Queries), time.Minute)
-	for _, query := range l.Queries {
+	for i, query := range l.Queries {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		hosts, err := l.Resolver(ctx, query)
 		cancel()
+		l.countEmpty(d, i, "Resolver", err == nil && len(hosts) == 0)
 		if err != nil {
 			a.Err = errors.Join(a.Err, fmt.Errorf("dns: Resolver for %q: %w", query, err))
 		}
@@ -79,7 +82,6 @@ func (l *lookups) askServers(ctx context.Context, d cluster.Discovery) cluster.A
 	if err != nil {
 		return cluster.Answer{Err: err}
 	}
-	l.servers = c.Servers
 	first, tries := l.first, c.Attempts*len(c.Servers)
 	if c.rotate {
 		l.first++
@@ -116,11 +118,16 @@ type server struct {
 	addr string
 }
 
+// askAll looks up all queries at the same time.
 func (s server) askAll(ctx context.Context, c config) []reply {
 	replies := make([][]reply, len(s.Queries))
 	var wait sync.WaitGroup
 	for i, query := range s.Queries {
-		wait.Go(func() { replies[i] = s.find(ctx, c.names(query)) })
+		wait.Go(func() {
+			replies[i] = s.find(ctx, c.names(query))
+			a := s.interpret(replies[i])
+			s.countEmpty(s.d, i, s.addr, a.Err == nil && len(a.Nodes) == 0)
+		})
 	}
 	wait.Wait()
 	return slices.Concat(replies...)

@@ -169,15 +169,17 @@ func TestSilentFamily(t *testing.T) {
 
 // TestNothingFound checks that names without records lead to one warning.
 func TestNothingFound(t *testing.T) {
-	for _, authoritative := range []bool{true, false} {
-		t.Run(fmt.Sprintf("authoritative=%v", authoritative), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := Strategy{Queries: []string{"wbe.internal."}, Port: 4370, Servers: []string{"10.0.0.53"}, Authoritative: authoritative}
-				_, log := watch(t, faked{s, &fake{says: map[string]string{"wbe.internal. A": "NXDOMAIN"}}}, time.Hour)
-				if strings.Count(log, "\n") != 1 || !strings.Contains(log, "[wbe.internal.]") || !strings.Contains(log, "10.0.0.53:53") || !strings.Contains(log, "spelt") {
-					t.Errorf("the log is %q", log)
-				}
-			})
+	for name, s := range map[string]Strategy{
+		"authoritative":     {Queries: []string{"wbe.internal."}, Authoritative: true},
+		"not authoritative": {Queries: []string{"wbe.internal."}},
+		"one of two names":  {Queries: []string{"web.", "wbe.internal."}, Authoritative: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s.Port, s.Servers = 4370, []string{"10.0.0.53"}
+			_, log := watch(t, faked{s, &fake{says: map[string]string{"wbe.internal. A": "NXDOMAIN", "web. A": a2}}}, time.Hour)
+			if strings.Count(log, "\n") != 1 || !strings.Contains(log, "name=wbe.internal. server=10.0.0.53:53") || !strings.Contains(log, "spelt") {
+				t.Errorf("%s: the log is %q", name, log)
+			}
 		})
 	}
 }
