@@ -32,7 +32,8 @@
 //
 // # Your own strategies
 //
-// A strategy works here if it is a struct with exported fields. Those with the tags
+// A strategy works here if it is a struct, not a pointer to one. A URL can set exported
+// strings, booleans, ints, durations and lists of strings. The fields with the tags
 // url:"host" and url:"path" are set by the parts before the question mark, and url:"-"
 // excludes a field.
 package fromurl
@@ -60,11 +61,11 @@ const EnvTopology = "CLUSTER_TOPOLOGY"
 // ones.
 func Parse(rawURL string, strategies map[string]cluster.Strategy) (cluster.Strategy, error) {
 	scheme, rest, _ := strings.Cut(rawURL, "://")
-	strategy, known := strategies[scheme]
+	strategy := strategies[scheme]
 	switch {
-	case !known && rawURL == "":
+	case strategy == nil && rawURL == "":
 		return nil, fmt.Errorf("fromurl: the URL is empty, perhaps because %s isn't set; want one that begins with %s", EnvTopology, schemes(strategies))
-	case !known:
+	case strategy == nil:
 		return nil, fmt.Errorf("fromurl: the URL begins with %.20q; want %s", rawURL, schemes(strategies))
 	}
 	strategy, err := with(strategy, scheme, rest)
@@ -169,25 +170,27 @@ func settable(t reflect.Type) bool {
 	}
 }
 
+// set parses text into the field. It goes by the kind, since the type may have a name of
+// its own, such as slog.Level.
 func (f field) set(text string) (err error) {
+	var value any = text
 	want := ""
-	switch p := f.value.Addr().Interface().(type) {
-	case *bool:
-		*p, err = strconv.ParseBool(text)
-		want = "true or false"
-	case *int:
-		*p, err = strconv.Atoi(text)
-		want = "a number"
-	case *time.Duration:
-		*p, err = time.ParseDuration(text)
+	switch kind := f.value.Kind(); {
+	case f.value.Type() == reflect.TypeFor[time.Duration]():
+		value, err = time.ParseDuration(text)
 		want = "a duration with a unit, such as 5s"
-	case *[]string:
-		*p = strings.Split(text, ",")
-	default:
-		f.value.SetString(text)
+	case kind == reflect.Bool:
+		value, err = strconv.ParseBool(text)
+		want = "true or false"
+	case kind == reflect.Int:
+		value, err = strconv.Atoi(text)
+		want = "a number"
+	case kind == reflect.Slice:
+		value = strings.Split(text, ",")
 	}
 	if err != nil {
 		return fmt.Errorf("%s is %q; want %s", f.name, text, want)
 	}
+	f.value.Set(reflect.ValueOf(value).Convert(f.value.Type()))
 	return nil
 }

@@ -32,6 +32,7 @@ func ExampleParse() {
 // own is a strategy as a user may write it.
 type own struct {
 	Table string `url:"host"`
+	Day   time.Weekday
 	Ratio float64
 	token string
 }
@@ -62,7 +63,7 @@ func TestParse(t *testing.T) {
 		"kubernetes://prod/web-nodes":                               kubernetes.Strategy{Namespaces: []string{"prod"}, Service: "web-nodes", PortName: "cluster"},
 		"kubernetes://a,b?source=Pods&selector=app%3Dweb,tier!%3Dx": kubernetes.Strategy{Namespaces: []string{"a", "b"}, Source: kubernetes.Pods, Selector: "app=web,tier!=x", PortName: "cluster"},
 		"rancher://?service=web&states=running,":                    rancher.Strategy{Service: "web", States: []string{"running", ""}},
-		"own://nodes":                                               own{Table: "nodes", token: "t"},
+		"own://nodes?day=1":                                         own{Table: "nodes", Day: time.Monday, token: "t"},
 	} {
 		got, err := fromurl.Parse(url, strategies())
 		if err != nil || !reflect.DeepEqual(got, want) {
