@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
+	"reflect"
 	"slices"
 	"time"
 
@@ -99,6 +100,9 @@ func (s Strategy) Validate() error {
 	_, interfaceErr := s.filter()
 	return errors.Join(append(errs, s.checkSecrets(), groupErr, interfaceErr)...)
 }
+
+// Equal implements the optional method of [cluster.Strategy].
+func (s Strategy) Equal(other cluster.Strategy) bool { return reflect.DeepEqual(s, other) }
 
 // Run implements [cluster.Strategy]. It reports the nodes that it hears, and any problem
 // with the network, until ctx is done. It returns an error only if Validate does.

@@ -29,7 +29,8 @@ const (
 	answerDelay = 20 * time.Millisecond
 	answerPause = 100 * time.Millisecond
 
-	// maxNewNodes is how many new addresses are reported in a minute.
+	// maxNewNodes is how many new addresses are reported in a minute. Somebody who
+	// repeats recorded packets can't have more than that dialled.
 	maxNewNodes = 100
 
 	// forgetAfter is how many intervals without a heartbeat make an address new again.
@@ -190,7 +191,7 @@ func (g *gossiper) hear(now time.Time, batch []message) {
 		switch {
 		case known && p.node != m.Node: // the first one stays, unless it falls silent
 		case known && now.Sub(p.at) < g.Interval/2: // the same heartbeat on another path
-		case known, g.admits(now):
+		case known, g.countNew(now) <= maxNewNodes:
 			g.heard[m.ID] = peer{m.Node, now}
 			g.report(m.Node)
 		}
@@ -208,14 +209,13 @@ func (g *gossiper) answer(now time.Time) {
 	}
 }
 
-// admits reports whether another new node may be reported. Somebody who repeats
-// recorded packets can't have more addresses dialled than that.
-func (g *gossiper) admits(now time.Time) bool {
+// countNew counts a new node, and returns how many there have been in this minute.
+func (g *gossiper) countNew(now time.Time) int {
 	if now.Sub(g.minute) >= time.Minute {
 		g.minute, g.fresh = now, 0
 	}
 	g.fresh++
-	return g.fresh <= maxNewNodes
+	return g.fresh
 }
 
 func (g *gossiper) report(nodes ...cluster.Node) {

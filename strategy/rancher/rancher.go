@@ -29,6 +29,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"reflect"
 	"sync"
 	"time"
 
@@ -107,6 +108,9 @@ func (s Strategy) Validate() error {
 	}
 	return errors.Join(errs...)
 }
+
+// Equal implements the optional method of [cluster.Strategy].
+func (s Strategy) Equal(other cluster.Strategy) bool { return reflect.DeepEqual(s, other) }
 
 // Run implements [cluster.Strategy]. It reports the containers until ctx is done.
 func (s Strategy) Run(ctx context.Context, d cluster.Discovery) error {
