@@ -52,8 +52,8 @@
 //
 // A failure disconnects nobody. The API server may refuse a request or not answer, the
 // service may not exist, or all pods may be skipped. The strategy reports the error, and
-// tries again with a backoff of up to 30 seconds. The token, the certificates and the kubeconfig are read again each time, so
-// they can rotate.
+// tries again with a backoff of up to 30 seconds. The token, the certificates and the
+// kubeconfig are read again each time, so they can rotate.
 //
 // When a watch ends, for whatever reason, everything is listed again up to a second
 // later, or up to three seconds if the watch was short. So nothing is missed if

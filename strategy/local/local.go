@@ -22,6 +22,8 @@
 //
 //   - a process in a terminal and one that cron or systemd started, because only
 //     the terminal sets XDG_RUNTIME_DIR
+//   - systemd services with PrivateTmp, if Dir or TMPDIR is below /tmp or /var/tmp:
+//     the path is the same, but each service has its own directory there
 //   - containers, unless they share a volume
 //
 // Processes of different users never find each other.
