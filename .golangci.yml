@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  build-tags: []
+  build-tags: [processes]
   relative-path-mode: gomod
 
 linters:

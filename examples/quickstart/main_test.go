@@ -1,3 +1,5 @@
+//go:build processes
+
 package main
 
 import (
@@ -109,7 +111,8 @@ func TestTheWholeShow(t *testing.T) {
 	}
 }
 
-// pictureFile is the picture in the README. QUICKSTART_PICTURE=1 go test draws it again.
+// pictureFile is the picture in the README. To draw it again, run
+// QUICKSTART_PICTURE=1 go test -tags processes.
 const pictureFile = "../../.github/quickstart.svg"
 
 // The README's picture shows what the program prints, but for the numbers.

@@ -3,10 +3,8 @@ package local
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -19,17 +17,6 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
-
-// childEnv makes the test program register a node in the directory that it names.
-const childEnv = "CLUSTER_LOCAL_TEST"
-
-func TestMain(m *testing.M) {
-	if path := os.Getenv(childEnv); path != "" {
-		fmt.Println(look(path, newEntry(), "10.0.0.9:4370"))
-		select {} // until it is killed
-	}
-	m.Run()
-}
 
 func must(tb testing.TB, errs ...error) {
 	tb.Helper()
@@ -103,24 +90,6 @@ func TestConformance(t *testing.T) {
 			return strategytest.Source{Strategy: s, Set: c.set, Faults: faults}
 		},
 	})
-}
-
-// TestKilled checks that a process disappears from the registry when it is killed.
-func TestKilled(t *testing.T) {
-	c := newCrowd(t, Strategy{Dir: t.TempDir()}, "10.0.0.2:4370")
-	child := exec.Command(os.Args[0])
-	child.Env = append(os.Environ(), childEnv+"="+c.path)
-	output, err := child.StdoutPipe()
-	must(t, err, child.Start())
-	_, err = output.Read(make([]byte, 1)) // it has registered
-	must(t, err)
-	both := look(c.path, newEntry(), "")
-	must(t, child.Process.Kill())
-	_ = child.Wait() // it says that it was killed
-	one := look(c.path, newEntry(), "")
-	if len(both.Nodes) != 2 || !slices.Equal(one.Nodes, []cluster.Node{"10.0.0.2:4370"}) || len(c.files()) != 1 {
-		t.Errorf("first there are %+v, then %+v and the files %q; want two nodes, then one", both, one, c.files())
-	}
 }
 
 // TestRun checks that a node is found under its current address, also after its file
