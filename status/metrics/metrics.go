@@ -101,7 +101,8 @@ func (i *instruments) observe(o metric.Observer, s cluster.Status) {
 	for _, t := range append(s.Topologies, cluster.TopologyStatus{Nodes: s.Reported}) {
 		counts := map[bool]int64{}
 		for _, n := range t.Nodes {
-			if !n.Self && (n.Linked || n.Want != cluster.WantKeep) { // it isn't ready, or is stopping
+			// Nobody should be alerted about a node that isn't ready or isn't listed any more.
+			if !n.Self && (n.Linked || n.Want == cluster.WantLink || n.Want == cluster.WantHint) {
 				counts[n.Linked]++
 			}
 		}

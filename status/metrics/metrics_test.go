@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -117,6 +118,12 @@ func TestPrometheus(t *testing.T) {
 		`cluster_disconnects_total\{cluster_disconnect_cause="lost"\} 1`,
 	})
 	checkDashboard(t, text)
+
+	// After scaling down, down:1 doesn't count, although its grace isn't over.
+	if err := sup.Apply([]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: []string{"a:1"}}}}); err != nil {
+		t.Fatal(err)
+	}
+	scrape(t, url, []string{`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`})
 }
 
 // checkDashboard checks that every metric of the dashboard exists.
