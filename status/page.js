@@ -3,6 +3,7 @@
 const pollInterval = 500; // ms
 const maxRows = 20; // nodes shown before someone asks for more
 const maxMatrix = 50; // nodes
+const manyPairs = 64; // from here on, a transport may leave out pairs that aren't linked
 
 const byId = id => document.getElementById(id);
 const compareNodes = new Intl.Collator("en", { numeric: true }).compare;
@@ -82,6 +83,8 @@ function listNodes() {
     }
     same.forEach(r => describe(r, n));
   }
+  const listed = new Set(status.topologies.flatMap(t => t.nodes).map(n => n.node));
+  for (const r of rows.filter(r => r.linked && !r.names.some(n => listed.has(n)))) r.state = "linked, not listed";
   const rank = r => r.problem ? 0 : r.linked ? 2 : 1;
   return rows.sort((a, b) => rank(a) - rank(b) || compareNodes(a.node, b.node));
 }
@@ -129,8 +132,17 @@ function showNodes(rows) {
     h("tr", {}, h("td", { colspan: 4 }, rows.length ? "No node has this name." : "None is known yet.")));
 }
 
+// whyAlone has the usual reason why a strategy finds no other node.
+const whyAlone = {
+  "dns.Strategy": "The name may be misspelt, or the DNS server may not know its zone.",
+  "dns.Kubernetes": "The service’s name may be misspelt, or it may lack publishNotReadyAddresses: true.",
+  "gossip.Strategy": "The network may drop multicast, or the secrets may differ.",
+  "local.Strategy": "Other processes may use another registry directory.",
+};
+
 function topology(t) {
-  const others = t.nodes.filter(n => !n.self && n.want !== "missing").length;
+  const listed = t.nodes.filter(n => !n.self && n.want !== "missing").map(n => n.node).sort(compareNodes);
+  const others = listed.length;
   const answered = t.last_answer && `Last answer ${span(t.last_answer)} ago: ${others ? count(others, "other node") : "no other nodes"}.`;
   const alone = t.state === "ok" && !others;
   const unready = others > 0 && t.nodes.every(n => n.self || n.want === "keep");
@@ -142,7 +154,8 @@ function topology(t) {
     t.state === "starting" && h("p", {}, "Waiting for the first answer."),
     t.list_error && h("p", {}, `ListNodes fails: ${t.list_error}`),
     answered && h("p", {}, answered),
-    alone && h("p", {}, "If there should be some, the log says more. To check the source, run ", h("code", {}, "cluster doctor"), "."),
+    others > 0 && h("details", {}, h("summary", {}, "Listed nodes"), h("code", {}, listed.join(", "))),
+    alone && h("p", {}, whyAlone[t.strategy.replace("*", "")], " If there should be other nodes, run ", h("code", {}, "cluster doctor"), "."),
     unready && h("p", {}, "None of them is ready. If pods wait for each other, set publishNotReadyAddresses: true on the headless service."),
     t.skipped && h("p", {}, `Skipped: ${t.skipped}`));
 }
@@ -162,7 +175,8 @@ function showPairs() {
     h("tr", {}, h("td", {}), nodes.map((_, i) => h("th", { scope: "col" }, (!many || i % 5 === 4) && i + 1))),
     nodes.map((a, i) => h("tr", {}, h("th", { scope: "row", title: a }, `${i + 1} ${a}`), nodes.map(b => cell(a, b)))));
   const list = h("ul", {}, apart.map(([a, b]) => h("li", {}, `${a} and ${b}`)));
-  show("pairs", matrix, apart.length <= 5 || !matrix ? list : h("details", {}, h("summary", {}, `All ${apart.length} pairs`), list));
+  const more = apart.length >= manyPairs && h("p", {}, "There may be more pairs than these.");
+  show("pairs", matrix, more, apart.length <= 5 ? list : h("details", {}, h("summary", {}, `List ${apart.length} pairs`), list));
 }
 
 const eventTexts = {

@@ -120,6 +120,9 @@ func TestFiles(t *testing.T) {
 				t.Errorf("%s: %s, want %s", path, got, want)
 			}
 		}
+		if r := get(http.StripPrefix("/cluster/", h), "/cluster/"); !strings.Contains(r.Body.String(), "<title>Cluster status") {
+			t.Errorf("behind StripPrefix: %d %s", r.Code, r.Body)
+		}
 		sup.Stop()
 	})
 }

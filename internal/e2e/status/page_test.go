@@ -52,6 +52,20 @@ func halves(n int) (pairs [][2]int) {
 	return pairs
 }
 
+// TestDetails checks what the page says below its summary.
+func TestDetails(t *testing.T) {
+	browser := launch(t)
+	for want, w := range map[string]world{
+		"10.0.0.3:4370linked, not listed":          {nodes: 3, unlisted: 1},
+		"Listed nodes10.0.0.2:4370, 10.0.0.3:4370": {nodes: 3},
+		"There may be more pairs":                  {nodes: 20, apart: halves(20)},
+	} {
+		p := open(t, browser, w.serve(t), screen{"dark", 375})
+		p.await(want, fmt.Sprintf("document.querySelector('main').textContent.includes(%q)", want))
+		p.check(fmt.Sprintf("details-%d-%d", w.nodes, w.unlisted))
+	}
+}
+
 func TestKeyboard(t *testing.T) {
 	p := open(t, launch(t), world{nodes: 60}.serve(t), screen{"light", 375})
 	p.await("20 nodes", "document.querySelectorAll('#nodes tr').length === 20")

@@ -19,11 +19,12 @@ import (
 
 // A world is a cluster in this process. Its first node serves the page.
 type world struct {
-	nodes   int
-	down    int      // of the nodes, the last ones
-	apart   [][2]int // pairs that aren't linked with each other
-	failing bool     // the source answers once, and then fails
-	unready bool     // the source says that the other nodes aren't ready
+	nodes    int
+	down     int      // of the nodes, the last ones
+	unlisted int      // of the nodes, the last ones; they connect by themselves
+	apart    [][2]int // pairs that aren't linked with each other
+	failing  bool     // the source answers once, and then fails
+	unready  bool     // the source says that the other nodes aren't ready
 }
 
 func node(i int) cluster.Node { return cluster.Node(fmt.Sprintf("10.0.0.%d:4370", i)) }
@@ -41,7 +42,12 @@ func (w world) serve(t *testing.T) string {
 			}
 		}
 	}
-	answer := cluster.Answer{Nodes: all}
+	answer := cluster.Answer{Nodes: all[:w.nodes-w.unlisted]}
+	for _, n := range all[len(answer.Nodes):] {
+		if err := network.Transport(n).Connect(t.Context(), node(1)); err != nil {
+			t.Fatal(err)
+		}
+	}
 	if w.unready {
 		answer = cluster.Answer{Nodes: all[:1], Keep: all}
 	}
