@@ -14,8 +14,13 @@ import (
 	"github.com/libcluster-go/cluster/strategy/gossip"
 )
 
-// gossipFor is how long to listen to nodes that gossip. They are silent for 5 seconds.
-const gossipFor = 6 * time.Second
+const (
+	// collectFor is how long partial answers are collected. Nodes that gossip are silent
+	// for 5 seconds, and a DNS lookup takes as long to fail.
+	collectFor = 6 * time.Second
+	// slowLookup is when a DNS lookup begins to report the nodes that it has so far.
+	slowLookup = 100 * time.Millisecond
+)
 
 // A source is a strategy to be asked. It doesn't learn of a node here, so nobody tries to
 // link with this process.
@@ -54,22 +59,28 @@ func (s source) answers(ctx context.Context) iter.Seq[cluster.Answer] {
 	}
 }
 
-// ask returns the first answer, or what is heard for some seconds from nodes that gossip,
-// because each of them speaks for itself.
+// ask returns what the source says now. That may take several answers: nodes that gossip
+// each speak for themselves, a slow lookup reports its first nodes early, and an empty
+// answer has to be confirmed.
 func (s source) ask(ctx context.Context) (all cluster.Answer) {
-	if _, ok := s.strategy.(gossip.Strategy); !ok {
-		for a := range s.answers(ctx) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	_, gossips := s.strategy.(gossip.Strategy)
+	began := time.Now()
+	var enough *time.Timer
+	for a := range s.answers(ctx) {
+		quick := !gossips && len(a.Nodes) > 0 && time.Since(began) < slowLookup
+		if !a.Partial || a.Err != nil || quick {
 			return a
 		}
-		return all
+		if enough == nil {
+			enough = time.AfterFunc(collectFor, cancel)
+		}
+		a.Nodes = slices.Concat(all.Nodes, a.Nodes)
+		slices.Sort(a.Nodes)
+		a.Nodes = slices.Compact(a.Nodes)
+		all = a
 	}
-	ctx, cancel := context.WithTimeout(ctx, gossipFor)
-	defer cancel()
-	for a := range s.answers(ctx) {
-		all.Nodes, all.Partial, all.Err = append(all.Nodes, a.Nodes...), true, a.Err
-	}
-	slices.Sort(all.Nodes)
-	all.Nodes = slices.Compact(all.Nodes)
 	return all
 }
 

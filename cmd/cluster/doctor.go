@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,12 +8,13 @@ import (
 	"net"
 	"os"
 	"slices"
-	"strings"
+	"syscall"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/dns"
-	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/strategy/gossip"
+	"github.com/libcluster-go/cluster/strategy/local"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -32,6 +32,8 @@ const (
 	fixReadiness = "if pods become ready once they are linked, they wait for each other forever: set publishNotReadyAddresses: true on the headless service"
 )
 
+var errLongPackets = errors.New("it times out with packets of full size, but works with short ones")
+
 // A check is one step of the way from the source to the nodes.
 type check struct {
 	// Check is "source", "node" or "links" if all is right. A problem with a node is one
@@ -41,6 +43,7 @@ type check struct {
 	Found string       `json:"found,omitempty"` // empty if there is a problem
 	Error string       `json:"error,omitempty"`
 	Fix   string       `json:"fix,omitempty"`
+	Note  string       `json:"note,omitempty"` // what may be wrong although the check has passed
 }
 
 func problem(what string, err error, fix string) check {
@@ -55,9 +58,12 @@ func (c check) print(p printer) (ok bool) {
 		}
 		if c.Error == "" {
 			fmt.Fprintf(p.out, "ok       %s: %s\n", what, c.Found)
-			return
+		} else {
+			fmt.Fprintf(p.out, "PROBLEM  %s: %s\n", what, c.Error)
 		}
-		fmt.Fprintf(p.out, "PROBLEM  %s: %s\n", what, c.Error)
+		if c.Note != "" {
+			fmt.Fprintf(p.out, "note     %s\n", c.Note)
+		}
 		if c.Fix != "" {
 			fmt.Fprintf(p.out, "fix      %s\n", c.Fix)
 		}
@@ -71,19 +77,18 @@ func doctor(ctx context.Context, s source, p printer) (ok bool) {
 	if !checkSource(s, answer).print(p) {
 		return false
 	}
-	m, err := listen()
-	if err != nil {
-		return problem("secret", err, "").print(p)
-	}
-	defer m.Close()
+	listed := map[string]cluster.Node{} // by instance
 	for _, n := range answer.Nodes {
-		c := checkNode(ctx, m, n)
+		c, links := checkNode(ctx, n)
 		c.Node = n
 		if !c.print(p) {
 			return false
 		}
+		for _, l := range links {
+			listed[l.Instance] = l.Node
+		}
 	}
-	return checkLinks(ctx, m, answer.Nodes).print(p)
+	return checkLinks(ctx, s, answer.Nodes[0], listed).print(p)
 }
 
 func checkSource(s source, a cluster.Answer) check {
@@ -93,13 +98,29 @@ func checkSource(s source, a cluster.Answer) check {
 	case len(a.Nodes) == 0 && len(a.Keep) > 0:
 		return problem("source", fmt.Errorf("it lists %s, but none is ready, and nodes that aren't ready aren't dialled", count(a.Keep)), fixReadiness)
 	case len(a.Nodes) == 0:
-		fix := "start a node; if one is running, check the spelling of the names in the URL, and that this host asks the same source as the node, such as the same DNS server or registry directory"
-		if _, ok := s.strategy.(dns.Kubernetes); ok {
-			fix += "; " + fixReadiness
-		}
-		return problem("source", errors.Join(append([]error{errors.New("it lists no nodes")}, a.Skipped...)...), fix)
+		err := errors.Join(errors.New("it lists no nodes"), errors.Join(a.Skipped...))
+		return problem("source", err, "start a node; if one is running, "+fixUnlisted(s))
+	case len(a.Skipped) > 0:
+		return check{Check: "source", Found: "it lists " + count(a.Nodes), Note: "skipped: " + errors.Join(a.Skipped...).Error()}
 	default:
 		return check{Check: "source", Found: "it lists " + count(a.Nodes)}
+	}
+}
+
+// fixUnlisted says what to do if a source doesn't list a node that is running.
+func fixUnlisted(s source) string {
+	const spelling = "check the spelling of the names in the URL"
+	switch s.strategy.(type) {
+	case local.Strategy:
+		return "it uses another registry directory: run all nodes as one user, and set Dir to a directory that they share; containers and systemd services with PrivateTmp each have their own /tmp"
+	case gossip.Strategy:
+		return "check that it has the same secret and cluster name, and that the network delivers multicast, which most clouds don't"
+	case dns.Strategy:
+		return spelling + ", and that this host's DNS servers know their zone"
+	case dns.Kubernetes:
+		return spelling + "; " + fixReadiness
+	default:
+		return spelling + ", and add the node to the source"
 	}
 }
 
@@ -115,23 +136,38 @@ func listen() (*mesh.Mesh, error) {
 	})
 }
 
-// checkNode checks everything that this process needs to link with a node.
-func checkNode(ctx context.Context, m *mesh.Mesh, n cluster.Node) check {
+// checkNode checks everything that this process needs to link with a node, and returns the
+// links that the name has led to.
+//
+// Each check has its own mesh. Peers learn of each other through a common one, so it would
+// merge nodes that are apart, even two clusters.
+func checkNode(ctx context.Context, n cluster.Node) (check, []transport.Link) {
+	m, err := listen()
+	if err != nil {
+		return problem("secret", err, ""), nil
+	}
+	defer m.Close()
 	if err := dial(ctx, n); err != nil {
-		return explainDial(err)
+		return explainDial(err), nil
 	}
 	if err := m.Connect(ctx, n); err != nil {
-		return explainConnect(err, n)
+		// After a handshake that timed out, the mesh uses short packets.
+		if errors.Is(err, mesh.ErrHandshakeTime) && m.Connect(ctx, n) == nil {
+			err = errLongPackets
+		}
+		return explainConnect(err, n), nil
 	}
-	for _, l := range m.Links() {
-		if !isAt(l, n) || l.Node.Addr() == n.Addr() {
+	links := slices.DeleteFunc(m.Links(), func(l transport.Link) bool { return !isAt(l, n) })
+	m.Close() // before the node tells its peers about this one
+	for _, l := range links {
+		if l.Node.Addr() == n.Addr() {
 			continue
 		}
 		if err := checkAddress(ctx, l); err != nil {
-			return problem("address", fmt.Errorf("the node tells others that it is at %s: %w", l.Node.Addr(), err), fixAddress(n))
+			return problem("address", fmt.Errorf("the node tells others that it is at %s: %w", l.Node.Addr(), err), fixAddress(n)), nil
 		}
 	}
-	return check{Check: "node", Found: "it can be linked"}
+	return check{Check: "node", Found: "it can be linked"}, links
 }
 
 // isAt reports whether a link leads to a node, by any of its names.
@@ -154,7 +190,10 @@ func explainDial(err error) check {
 	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
 		return problem("port", err, "the host is down, or a firewall drops the packets: allow TCP to that port from every node")
 	}
-	return problem("port", err, "nothing listens there: start the node; if it is running, its first log line shows where it listens, which CLUSTER_BIND sets")
+	if errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH) {
+		return problem("port", err, "the host is down or on another network, or a firewall rejects the packets: check the address, and allow TCP to that port from every node")
+	}
+	return problem("port", err, "nothing listens there, or a firewall rejects the connection: start the node; if it is running, its first log line shows where it listens, which CLUSTER_BIND sets")
 }
 
 func explainConnect(err error, n cluster.Node) check {
@@ -170,8 +209,10 @@ func explainConnect(err error, n cluster.Node) check {
 			"here, CLUSTER_NAME is %q: if the node belongs to this cluster, set it to the same value on all nodes; if not, remove the node from the source", os.Getenv(cluster.EnvName)))
 	case refused && refusal.Code == mesh.CodeAddressConflict:
 		return problem("address", err, fixAddress(n))
+	case errors.Is(err, errLongPackets):
+		return problem("handshake", err, "the network drops large packets, as some tunnels do: set the MTU of the network interfaces to a lower value, such as 1280")
 	case errors.Is(err, mesh.ErrHandshakeTime):
-		return problem("handshake", err, "small packets get through, so the network probably drops large ones, as some tunnels do: set the MTU of the network interfaces to a lower value, such as 1280")
+		return problem("handshake", err, "the port is open, but the program doesn't answer: check that it is a node, and isn't stopped or overloaded; otherwise try a lower MTU")
 	default:
 		return problem("handshake", err, "check that the program at that port is a node of this cluster, and read its log")
 	}
@@ -179,7 +220,7 @@ func explainConnect(err error, n cluster.Node) check {
 
 // checkAddress checks that a node is found at the address that it advertises.
 func checkAddress(ctx context.Context, l transport.Link) error {
-	m, err := listen() // because the other one is linked with it already
+	m, err := listen()
 	if err != nil {
 		return err
 	}
@@ -195,36 +236,4 @@ func checkAddress(ctx context.Context, l transport.Link) error {
 
 func fixAddress(n cluster.Node) string {
 	return fmt.Sprintf("set CLUSTER_ADVERTISE=%s on host %s, and give each of the others its own address", n.Host(), n.Host())
-}
-
-// checkLinks checks that the nodes are linked with each other, and not only with this
-// process.
-func checkLinks(ctx context.Context, m *mesh.Mesh, nodes []cluster.Node) check {
-	hosts := make([]string, len(nodes))
-	for i, n := range nodes {
-		hosts[i] = string(n)
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, convergeFor, fmt.Errorf("waited for %s", convergeFor))
-	defer cancel()
-	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "doctor", Strategy: static.Strategy{Hosts: hosts}}},
-		cluster.WithTransport(m), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	if err == nil {
-		err = sup.WaitConverged(ctx)
-		sup.Stop()
-		err = cmp.Or(err, sup.Wait())
-	}
-	if err != nil {
-		return problem("links", err, "run cluster doctor on the hosts of these nodes")
-	}
-	c := check{Check: "links", Found: "all nodes are linked with each other"}
-	var others []string
-	for _, l := range m.Links() {
-		if !slices.ContainsFunc(nodes, func(n cluster.Node) bool { return isAt(l, n) }) {
-			others = append(others, string(l.Node))
-		}
-	}
-	if len(others) > 0 {
-		c.Found += fmt.Sprintf(", also with %s, which the source doesn't list; if that is another cluster, give each its own CLUSTER_NAME", strings.Join(others, ", "))
-	}
-	return c
 }

@@ -22,9 +22,9 @@
 // It stops at the first problem and says how to fix it. With -json, each check is a JSON
 // object on a line.
 //
-// Run it where a node runs, with the environment of that node. It doesn't disturb the
-// node, but joins the cluster for a moment as another one. Clusters that use certificates
-// or no security at all can't be checked.
+// Run it where a node runs, with the environment of that node. It joins the cluster for a
+// moment as a node named doctor, so your program sees that node connect and disconnect.
+// Clusters that use certificates or no security at all can't be checked.
 //
 // # Exit status
 //
@@ -44,6 +44,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/dns"
@@ -96,10 +97,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		flags.Usage()
 		return exitUsage
 	}
-	strategy, err := fromurl.Parse(cmp.Or(url, os.Getenv(fromurl.EnvTopology)), map[string]cluster.Strategy{
-		"static": static.Strategy{}, "hostsfile": hostsfile.Strategy{}, "local": local.Strategy{}, "gossip": gossip.Strategy{},
-		"dns": dns.Strategy{}, "kubernetes-dns": dns.Kubernetes{}, "kubernetes": kubernetes.Strategy{}, "rancher": rancher.Strategy{},
-	})
+	url = cmp.Or(url, os.Getenv(fromurl.EnvTopology))
+	strategy, err := fromurl.Parse(url, strategies())
 	if err != nil {
 		fmt.Fprintln(stderr, err)
 		return exitUsage
@@ -110,6 +109,21 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitOK
 	}
 	return exitProblem
+}
+
+// strategies returns the strategy of each scheme.
+func strategies() map[string]cluster.Strategy {
+	const interval = 2 * time.Second // so that an empty answer is confirmed within collectFor
+	return map[string]cluster.Strategy{
+		"static":         static.Strategy{},
+		"hostsfile":      hostsfile.Strategy{},
+		"local":          local.Strategy{},
+		"gossip":         gossip.Strategy{},
+		"dns":            dns.Strategy{Interval: interval},
+		"kubernetes-dns": dns.Kubernetes{Interval: interval},
+		"kubernetes":     kubernetes.Strategy{},
+		"rancher":        rancher.Strategy{},
+	}
 }
 
 // A printer prints results: as JSON, or as text that may come with notes.

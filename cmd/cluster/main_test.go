@@ -13,7 +13,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	miekg "github.com/miekg/dns"
@@ -82,6 +84,7 @@ func TestDoctor(t *testing.T) {
 	}{
 		{"healthy", secret, "web", url, exitOK, []string{"it lists 2 nodes", "node " + second + ": it can be linked", "all nodes are linked with each other\n"}},
 		{"one seed", secret, "web", "static://" + second, exitOK, []string{"also with " + first, "CLUSTER_NAME"}},
+		{"alone", secret, "", "static://" + start(t, mesh.Config{}), exitOK, []string{"the node is alone\nnote "}},
 		{"no secret", "", "web", url, exitProblem, []string{"CLUSTER_SECRET is not set"}},
 		{"another secret", "another secret of the tests", "web", url, exitProblem, []string{"PROBLEM  secret " + first, "set CLUSTER_SECRET to the same value"}},
 		{"another cluster", secret, "billing", url, exitProblem, []string{"PROBLEM  cluster name " + first, " is web", `CLUSTER_NAME is "billing"`}},
@@ -102,7 +105,9 @@ func TestDoctorExplains(t *testing.T) {
 	for want, c := range map[string]check{
 		"make this host's DNS servers know it": explainDial(&net.DNSError{Err: "no such host", Name: "web", IsNotFound: true}),
 		"a firewall drops the packets":         explainDial(&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}),
-		"set the MTU":                          explainConnect(&mesh.NodeError{Op: "connect", Err: mesh.ErrHandshakeTime}, "10.0.0.1:4370"),
+		"set the MTU":                          explainConnect(errLongPackets, "10.0.0.1:4370"),
+		"stopped or overloaded":                explainConnect(&mesh.NodeError{Op: "connect", Err: mesh.ErrHandshakeTime}, "10.0.0.1:4370"),
+		"a firewall rejects the packets":       explainDial(&net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}),
 		"read its log":                         explainConnect(mesh.ErrHungUp, "10.0.0.1:4370"),
 	} {
 		if !strings.Contains(c.Fix, want) || c.Error == "" {
@@ -118,8 +123,9 @@ func TestDoctorAsksTheSource(t *testing.T) {
 	for _, tt := range []struct{ name, url, want string }{
 		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `needs the rule {apiGroups: ["discovery.k8s.io"]`},
 		{"nobody is ready", kubernetesAPI(t, http.StatusOK, unready), "set publishNotReadyAddresses: true"},
-		{"no such name", "dns://wbe.internal.?port=4370&authoritative=true&servers=" + nameserver(t), "check the spelling of the names"},
-		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&servers=" + nameserver(t), "set publishNotReadyAddresses: true"},
+		{"no such name", "dns://wbe.internal.?port=4370&authoritative=true&interval=10ms&servers=" + nameserver(t), "check the spelling of the names"},
+		{"which name", "dns://wbe.internal.?port=4370&authoritative=true&interval=10ms&servers=" + nameserver(t), "name=wbe.internal. server=127.0.0.1:"},
+		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "set publishNotReadyAddresses: true"},
 		{"no file", "hostsfile://" + filepath.ToSlash(t.TempDir()) + "/hosts", "hosts"},
 	} {
 		t.Run(tt.name, func(t *testing.T) { expect(t, exitProblem, []string{"doctor", tt.url}, "PROBLEM  source: ", tt.want) })
@@ -180,6 +186,21 @@ func TestDiscover(t *testing.T) {
 	expect(t, exitProblem, []string{"discover", "hostsfile://" + filepath.ToSlash(t.TempDir()) + "/none"}, "0 nodes", "error: hostsfile:")
 	t.Setenv("CLUSTER_TOPOLOGY", "static://10.0.0.9")
 	expect(t, exitOK, []string{"discover"}, "10.0.0.9:4370")
+}
+
+// A slow lookup reports its first nodes early, which isn't its answer yet.
+func TestAskWaitsForTheLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slow := cluster.PollAnswers(time.Minute, nil, func(_ context.Context, d cluster.Discovery) cluster.Answer {
+			time.Sleep(slowLookup)
+			d.Report(cluster.Answer{Nodes: []cluster.Node{"a:1"}, Partial: true})
+			time.Sleep(4 * time.Second)
+			return cluster.Answer{Nodes: []cluster.Node{"a:1", "b:1"}, Err: os.ErrDeadlineExceeded}
+		})
+		if a := (source{strategy: slow}).ask(t.Context()); len(a.Nodes) != 2 || a.Err == nil {
+			t.Errorf("got %+v; want two nodes and an error", a)
+		}
+	})
 }
 
 // A feed passes on each write.
