@@ -32,6 +32,8 @@ type wish struct {
 	// last heard of, or the first complete answer that lacked a missing node. Zero
 	// means that no time runs, because the node is listed or the source fails.
 	since time.Time
+	// listed is since when answers have named the node. It is zero while it is missing.
+	listed time.Time
 }
 
 // update takes an answer, whose nodes are in canonical form.
@@ -43,6 +45,10 @@ func (d *desired) update(now time.Time, a Answer) {
 			listed[n], d.nodes[n] = true, &wish{keep: keep}
 			if wasListed := old != nil && !old.hint && !old.missing && !d.inherited; a.Partial && !wasListed {
 				d.nodes[n] = &wish{keep: keep, hint: true, since: now}
+			}
+			d.nodes[n].listed = now
+			if old != nil && !old.listed.IsZero() {
+				d.nodes[n].listed = old.listed
 			}
 		}
 	}
@@ -63,7 +69,7 @@ func (d *desired) update(now time.Time, a Answer) {
 		case !a.Partial:
 			*w = wish{keep: w.keep, missing: true, since: now}
 		case d.inherited:
-			*w = wish{keep: w.keep, hint: true, since: now}
+			*w = wish{keep: w.keep, hint: true, since: now, listed: w.listed}
 		}
 	}
 	d.inherited = d.inherited && a.Err != nil
@@ -73,7 +79,7 @@ func (d *desired) update(now time.Time, a Answer) {
 func (d *desired) end() {
 	for _, w := range d.nodes {
 		if w.hint {
-			*w = wish{keep: w.keep}
+			*w = wish{keep: w.keep, listed: w.listed}
 		}
 	}
 }

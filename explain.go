@@ -7,34 +7,62 @@ import (
 	"time"
 )
 
-// Explain says in a few lines what is known about a node: whether it is linked, what
-// each topology wants of it, why it can't be reached, and which nodes aren't linked with
-// it. It is for people; [Supervisor.Status] has the same for programs.
+// Explain says in a few lines what is known about a node: whether it is linked, which
+// topologies list it and since when, why it can't be reached, and which peers see it. It
+// is for people; [Supervisor.Status] has the same for programs.
 func (s *Supervisor) Explain(n Node) string {
-	st, lines := s.Status(), []string(nil)
+	st, lines, own := s.Status(), []string(nil), []Node{n}
 	for _, l := range st.Links {
 		if slices.Contains(names(l), n) {
-			lines = append(lines, fmt.Sprintf("%s is linked since %s", l.Node, l.Since.Format(time.DateTime)))
+			lines, own = append(lines, fmt.Sprintf("%s has been linked since %s", l.Node, l.Since.Format(time.DateTime))), names(l)
 		}
 	}
-	for _, t := range append(st.Topologies, TopologyStatus{Name: "(none, but peers report it)", Nodes: st.Reported}) {
+	linked := lines != nil
+	for _, t := range append(st.Topologies, TopologyStatus{Nodes: st.Reported}) {
 		for _, x := range t.Nodes {
-			if x.Node != n {
-				continue
-			}
-			lines = append(lines, fmt.Sprintf("topology %s: want %s, linked %t", t.Name, x.Want, x.Linked))
-			if x.Attempts > 0 {
-				lines = append(lines, fmt.Sprintf("attempt %d failed, the next one is at %s: %s", x.Attempts, x.NextAttempt.Format(time.TimeOnly), x.LastError))
+			if slices.Contains(own, x.Node) {
+				lines = append(lines, x.explain(t.Name))
 			}
 		}
 	}
-	for _, p := range st.Apart {
-		if slices.Contains(p[:], n) {
-			lines = append(lines, p.String()+" are not linked with each other")
-		}
+	if len(st.Apart) > 0 || s.Mesh() != nil { // other transports may not know
+		lines = append(lines, st.explainPeers(own[0], linked)...)
 	}
 	if lines == nil {
 		return string(n) + " is unknown: no topology lists it, and no linked node reports it"
 	}
 	return strings.Join(lines, "\n")
+}
+
+// explain says what a topology wants of the node, and why it isn't linked.
+func (x NodeStatus) explain(topology string) string {
+	line := fmt.Sprintf("topology %s has listed %s since %s", topology, x.Node, x.ListedSince.Format(time.DateTime))
+	switch {
+	case topology == "":
+		line = fmt.Sprintf("no topology lists %s, but peers report it", x.Node)
+	case x.ListedSince.IsZero():
+		line = fmt.Sprintf("topology %s doesn't list %s any more", topology, x.Node)
+	case x.Self:
+		line += "; it is this node"
+	case x.Want == WantKeep:
+		line += "; it isn't ready or is stopping, so it isn't dialled"
+	}
+	if x.Attempts > 0 {
+		line += fmt.Sprintf("\nattempt %d to link it failed, the next one is at %s: %s", x.Attempts, x.NextAttempt.Format(time.TimeOnly), x.LastError)
+	}
+	return line
+}
+
+// explainPeers names the peers that aren't linked with n. Apart has a node only if
+// somebody is linked with it.
+func (st Status) explainPeers(n Node, linked bool) (lines []string) {
+	for _, p := range st.Apart {
+		if slices.Contains(p[:], n) {
+			lines = append(lines, p.String()+" are not linked with each other")
+		}
+	}
+	if linked || lines != nil {
+		lines = append(lines, "all other peers see it, as far as this node knows")
+	}
+	return lines
 }

@@ -11,15 +11,17 @@ import (
 
 func TestExplain(t *testing.T) {
 	t.Parallel()
+	const linked = "a:1 has been linked since T\ntopology test has listed alias:1 since T\n" +
+		"a:1 and b:1 are not linked with each other\nall other peers see it, as far as this node knows"
 	tests := []struct {
 		name string
 		node cluster.Node
 		want string
 	}{
-		{"linked", "a:1", "a:1 is linked since T\na:1 and b:1 are not linked with each other"},
-		{"linked, by an alias", "alias:1", "a:1 is linked since T\ntopology test: want link, linked true"},
-		{"down", "down:1", "topology test: want link, linked false\nattempt N failed, the next one is at T: memory: connection refused: down:1"},
-		{"known from a peer", "cut:1", "topology (none, but peers report it): want link, linked false\nattempt N failed, the next one is at T: memory: unreachable: cut:1"},
+		{"linked", "a:1", linked},
+		{"linked, by an alias", "alias:1", linked},
+		{"down", "down:1", "topology test has listed down:1 since T\nattempt N to link it failed, the next one is at T: memory: connection refused: down:1"},
+		{"known from a peer", "cut:1", "no topology lists cut:1, but peers report it\nattempt N to link it failed, the next one is at T: memory: unreachable: cut:1"},
 		{"unknown", "x:1", "x:1 is unknown: no topology lists it, and no linked node reports it"},
 	}
 	synctest.Test(t, func(t *testing.T) {

@@ -82,6 +82,8 @@ const (
 type NodeStatus struct {
 	Node Node `json:"node"`
 	Want Want `json:"want"`
+	// ListedSince is since when the topology has listed the node. It is zero if it doesn't.
+	ListedSince time.Time `json:"listed_since,omitzero"`
 
 	// Self is true if the name is this node's own, or leads back to it.
 	Self bool `json:"self,omitempty"`
@@ -167,7 +169,7 @@ func (m *members) status(d *desired) []NodeStatus {
 	nodes := make([]NodeStatus, 0, len(d.nodes))
 	for _, n := range slices.Sorted(maps.Keys(d.nodes)) {
 		w := d.nodes[n]
-		s := NodeStatus{Node: n, Want: WantLink}
+		s := NodeStatus{Node: n, Want: WantLink, ListedSince: w.listed}
 		switch {
 		case w.hint:
 			s.Want = WantHint

@@ -28,12 +28,12 @@ func TestStatusAsJSON(t *testing.T) {
 			`{"node":"b:1","instance":"I","since":"2000-01-01T00:00:00Z"},`+
 			`{"node":"c:1","instance":"I","since":"2000-01-01T00:00:01Z"}],"topologies":[`+
 			`{"name":"x","strategy":"*cluster_test.source","state":"ok","last_answer":"2000-01-01T00:00:01Z","last_complete":"2000-01-01T00:00:01Z","skipped":"a bad record","nodes":[`+
-			`{"node":"a:1","want":"link","linked":true,"since":"2000-01-01T00:00:00Z"},`+
+			`{"node":"a:1","want":"link","listed_since":"2000-01-01T00:00:00Z","linked":true,"since":"2000-01-01T00:00:00Z"},`+
 			`{"node":"b:1","want":"missing","linked":true,"since":"2000-01-01T00:00:00Z","remove_at":"2000-01-01T00:00:31Z"},`+
-			`{"node":"c:1","want":"hint","linked":true,"since":"2000-01-01T00:00:01Z"},`+
-			`{"node":"down:1","want":"link","linked":false,"since":"2000-01-01T00:00:00Z","attempts":N,"last_error":"memory: connection refused: down:1","next_attempt":"T"},`+
-			`{"node":"k:1","want":"keep","linked":false,"since":"2000-01-01T00:00:01Z"},`+
-			`{"node":"myself:1","want":"link","self":true,"linked":false,"since":"2000-01-01T00:00:00Z"}]},`+
+			`{"node":"c:1","want":"hint","listed_since":"2000-01-01T00:00:01Z","linked":true,"since":"2000-01-01T00:00:01Z"},`+
+			`{"node":"down:1","want":"link","listed_since":"2000-01-01T00:00:00Z","linked":false,"since":"2000-01-01T00:00:00Z","attempts":N,"last_error":"memory: connection refused: down:1","next_attempt":"T"},`+
+			`{"node":"k:1","want":"keep","listed_since":"2000-01-01T00:00:01Z","linked":false,"since":"2000-01-01T00:00:01Z"},`+
+			`{"node":"myself:1","want":"link","listed_since":"2000-01-01T00:00:00Z","self":true,"linked":false,"since":"2000-01-01T00:00:00Z"}]},`+
 			`{"name":"y","strategy":"*cluster_test.source","state":"failing","failing_since":"2000-01-01T00:00:01Z","failures":2,"last_error":"the source can't be asked","nodes":[]},`+
 			`{"name":"z","strategy":"*cluster_test.source","state":"starting","nodes":[]}]}`)
 	})
