@@ -174,7 +174,11 @@ func TestGossip(t *testing.T) {
 			for i, h := range net.Hosts {
 				all.start(t, h, tt.address(i+1), tt.strategy)
 			}
-			all.await(t, 2*time.Second)
+			within := time.Second
+			if tt.setup != "" {
+				within *= 2 // there are more sockets to open
+			}
+			all.await(t, within)
 		})
 	}
 }

@@ -24,6 +24,10 @@ const (
 	// paths, of which the best one is chosen.
 	batchFor = 10 * time.Millisecond
 
+	// openFor is the time to open all sockets. A heartbeat that is sent meanwhile may
+	// arrive on only some of its paths.
+	openFor = firstPause / 2
+
 	// An answer is sent after up to answerDelay, so that not all nodes send at the
 	// same moment, but no sooner than answerPause after the last heartbeat.
 	answerDelay = 20 * time.Millisecond
@@ -64,6 +68,7 @@ type gossiper struct {
 // A peer is a node that was heard lately.
 type peer struct {
 	node cluster.Node
+	rank int       // of node
 	at   time.Time // when it was last reported
 }
 
@@ -189,10 +194,11 @@ func (g *gossiper) hear(now time.Time, batch []message) {
 		}
 		p, known := g.heard[m.ID]
 		switch {
-		case known && p.node != m.Node: // the first one stays, unless it falls silent
-		case known && now.Sub(p.at) < g.Interval/2: // the same heartbeat on another path
+		case m.rank() > 0 && now.Sub(g.started) < openFor: // a better one may have been missed
+		case known && p.node != m.Node && p.rank <= m.rank(): // the best one stays, unless it falls silent
+		case known && p.node == m.Node && now.Sub(p.at) < g.Interval/2: // the same heartbeat on another path
 		case known, g.countNew(now) <= maxNewNodes:
-			g.heard[m.ID] = peer{m.Node, now}
+			g.heard[m.ID] = peer{m.Node, m.rank(), now}
 			g.report(m.Node)
 		}
 	}

@@ -116,6 +116,23 @@ func TestNetworks(t *testing.T) {
 	}
 }
 
+// TestBetterAddress loses the first heartbeats on a private network. The public address
+// must not stay the only one, since a firewall may close it.
+func TestBetterAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		private, public := &lan{loss: 1}, &lan{}
+		a, b := newHost("203.0.113.1:4370", public), newHost("203.0.113.2:4370", public)
+		a.connect("eth1", private, "10.0.0.1/24")
+		b.connect("eth1", private, "10.0.0.2/24")
+		a.start(t)
+		b.start(t)
+		time.Sleep(time.Second)
+		private.set(func(l *lan) { l.loss = 0 })
+		time.Sleep(time.Minute)
+		a.mustFind(t, defaultInterval, "10.0.0.2:4370")
+	})
+}
+
 // TestChange has a host get another address, and then another interface.
 func TestChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
