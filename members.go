@@ -101,6 +101,9 @@ func (m *members) step(now time.Time, v view) actions {
 // out.
 func (m *members) want(now time.Time) (next time.Time) {
 	for _, x := range m.nodes {
+		if x.kept && !x.wanted { // a node that becomes ready starts without a backoff
+			x.failures, x.flaps, x.next = 0, 0, now
+		}
 		x.topology, x.wanted, x.kept = "", false, false
 	}
 	linked := func(n Node) (bool, time.Time) {

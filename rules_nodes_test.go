@@ -233,3 +233,20 @@ func TestRule03_TenNodes(t *testing.T) {
 		})
 	})
 }
+
+func TestReadyNodeHasNoBackoff(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "a:1")
+		w.net.Cut("me:1", "a:1")
+		src := w.startOne()
+		src.report(list("a:1"))
+		time.Sleep(time.Minute)
+		src.report(cluster.Answer{Keep: nodes("a:1")})
+		w.net.Heal()
+		src.report(list("a:1"))
+		if len(w.sup.Nodes()) != 1 {
+			t.Error("a node that has become ready waits for an old backoff")
+		}
+	})
+}
