@@ -1,5 +1,5 @@
 // Command discover is a node that finds the others in a cloud, with go-discover. Its
-// argument says where, such as "provider=aws tag_key=cluster tag_value=web".
+// arguments say where, such as "provider=aws tag_key=cluster tag_value=web".
 package main
 
 import (
@@ -7,6 +7,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/go-discover"
@@ -15,16 +16,16 @@ import (
 )
 
 func main() {
-	nodes := cluster.Poll(30*time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return lookup(os.Args[1]) })
-	log.Fatal(cluster.Run(context.Background(), []cluster.Topology{{Name: "web", Strategy: nodes}}))
+	log.Fatal(cluster.Run(context.Background(), []cluster.Topology{{Name: "web", Strategy: cloud(strings.Join(os.Args[1:], " "))}}))
 }
 
-func lookup(where string) (nodes []cluster.Node, err error) {
-	hosts, err := new(discover.Discover).Addrs(where, log.New(io.Discard, "", 0))
-	for i := 0; i < len(hosts) && err == nil; i++ {
-		var n cluster.Node
-		n, err = transport.ParseNodeWithPort(hosts[i], 4370) // most clouds list addresses without a port
-		nodes = append(nodes, n)
-	}
-	return nodes, err
+func cloud(where string) cluster.Strategy {
+	return cluster.Poll(30*time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+		hosts, err := new(discover.Discover).Addrs(where, log.New(io.Discard, "", 0))
+		nodes := make([]cluster.Node, len(hosts))
+		for i := 0; i < len(hosts) && err == nil; i++ {
+			nodes[i], err = transport.ParseNodeWithPort(hosts[i], 4370) // most clouds list no ports
+		}
+		return nodes, err
+	})
 }

@@ -30,8 +30,14 @@ func TestLookup(t *testing.T) {
 	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "udp", conn.LocalAddr().String())
 	}}
-	nodes, err := lookup("provider=srv service=cluster domain=web.test")
-	if want := []cluster.Node{"node-1.web.test:4371"}; err != nil || !slices.Equal(nodes, want) {
-		t.Errorf("lookup returned %q, %v; want %q", nodes, err, want)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var first cluster.Answer
+	err = cloud("provider=srv service=cluster domain=web.test").Run(ctx, cluster.Discovery{
+		Self:   func() cluster.Node { return "self.test:4370" },
+		Report: func(a cluster.Answer) { first = a; cancel() },
+	})
+	if want := []cluster.Node{"node-1.web.test:4371"}; err != nil || first.Err != nil || !slices.Equal(first.Nodes, want) {
+		t.Errorf("the strategy reported %+v and returned %v; want %q", first, err, want)
 	}
 }
