@@ -14,8 +14,9 @@
 // # What it does
 //
 // Every few seconds, each node renews its row and reads those of the others. It deletes
-// its row when it stops. The row of a node that crashed is ignored after a minute, and
-// deleted when a node starts. Only the database's clock counts.
+// its row when it stops. The row of a node that crashed is ignored after a minute, or ten
+// intervals if that is longer. It is deleted when another node starts or stops.
+// Only the database's clock counts.
 //
 // The table is created if it is missing. If the database's user may not do that, create it
 // yourself:
@@ -88,7 +89,8 @@ type Strategy struct {
 	Table string
 
 	// Interval is how often the row is renewed and the table is read. Zero means 5 s.
-	// Negative values are rejected.
+	// Negative values are rejected. Give all nodes the same value, because each uses its
+	// own to decide which rows have expired.
 	Interval time.Duration
 
 	// Wake triggers a lookup whenever it delivers a value, for example because
