@@ -16,11 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-const (
-	defaultPort = 4370 // that of a mesh, so a strategy lists the same nodes
-	// streamTimeout limits each TCP connection. It is that of the supervisor's calls.
-	streamTimeout = 5 * time.Second
-)
+const defaultPort = 4370 // that of a mesh, so a strategy lists the same nodes
 
 // Config sets up a [Transport]. Only Secrets is required.
 type Config struct {
@@ -31,11 +27,13 @@ type Config struct {
 
 	// Settings may change the settings of memberlist, such as BindAddr, BindPort,
 	// AdvertiseAddr, or Label, which keeps clusters apart. They are those of its
-	// DefaultLANConfig, except that the port is 4370. Nil changes nothing.
+	// DefaultLANConfig, except that the port is 4370, TCPTimeout is 5 s, and compression
+	// is off. Name, Keyring, Delegate and Events are overwritten. Nil changes nothing.
 	Settings func(c *swim.Config)
 
 	// Handler receives the messages of the other nodes, one at a time. While it runs, 256
-	// further ones wait; the rest is dropped. Nil drops all.
+	// further ones wait; the rest is dropped. It must not call Close, which waits for it.
+	// Nil drops all.
 	Handler func(from transport.Node, data []byte)
 
 	// LookUp resolves a host name; network is "ip". Nil means that of
@@ -50,7 +48,8 @@ type Config struct {
 func (c *Config) settings() *swim.Config {
 	s := swim.DefaultLANConfig()
 	s.BindPort, s.AdvertisePort = defaultPort, defaultPort
-	s.TCPTimeout = streamTimeout
+	s.TCPTimeout = 5 * time.Second // as long as the supervisor waits for a call
+	s.EnableCompression = false    // it allocates 64 KiB for each packet, however small
 	s.Logger = slog.NewLogLogger(c.Logger.Handler(), slog.LevelDebug)
 	if c.Settings != nil {
 		c.Settings(s)
@@ -75,16 +74,18 @@ func (t *Transport) SetSecrets(secrets []string) error {
 		key := sha256.Sum256([]byte("libcluster-go memberlist " + s)) // a mesh may have the same secret
 		keys = append(keys, key[:])
 	}
-	var errs []error
-	for _, k := range slices.Backward(keys) { // UseKey puts a key in front of the others
-		errs = append(errs, t.keys.AddKey(k), t.keys.UseKey(k))
+	// Only the first key may ever encrypt, because other nodes may not know the rest yet.
+	errs := []error{t.keys.AddKey(keys[0]), t.keys.UseKey(keys[0])}
+	// Keys are removed from the end, because RemoveKey shifts a slice that memberlist reads
+	// without a lock.
+	unwanted := func(old []byte) bool {
+		return !slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, old) })
 	}
-	// Now the old keys are the last. They are removed from the end, because RemoveKey moves
-	// those that follow while they are in use.
-	for _, old := range slices.Backward(t.keys.GetKeys()) {
-		if !slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, old) }) {
-			errs = append(errs, t.keys.RemoveKey(old))
-		}
+	for ring := t.keys.GetKeys(); slices.ContainsFunc(ring, unwanted); ring = ring[:len(ring)-1] {
+		errs = append(errs, t.keys.RemoveKey(ring[len(ring)-1]))
+	}
+	for _, k := range keys[1:] {
+		errs = append(errs, t.keys.AddKey(k))
 	}
 	return errors.Join(errs...)
 }

@@ -98,7 +98,7 @@ func (t *Transport) join(ctx context.Context, to transport.Node) error {
 }
 
 // do calls a function of memberlist, which knows no contexts. If ctx ends first, the function
-// ends by itself within streamTimeout.
+// ends by itself after memberlist's TCPTimeout.
 func do(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
@@ -110,11 +110,12 @@ func do(ctx context.Context, f func() error) error {
 	}
 }
 
-// Disconnect returns nil if n is no member, and an error if it is one: memberlist can't
-// exclude a node. It forgets those that stop or don't respond.
+// Disconnect forgets n if it is down. It returns an error while n, or a node that Connect has
+// reached by that name, is a member: memberlist can't exclude a live node.
 func (t *Transport) Disconnect(_ context.Context, n transport.Node) error {
-	if t.linked(transport.Node(n.Addr())) {
+	if slices.ContainsFunc(t.Links(), func(l transport.Link) bool { return l.Node.Addr() == n.Addr() || slices.Contains(l.Names, n) }) {
 		return fmt.Errorf("memberlist: %s remains a member until it stops", n)
 	}
+	t.change(func() { delete(t.names, n) })
 	return nil
 }

@@ -1,9 +1,12 @@
 package memberlist_test
 
 import (
+	"bytes"
+	"context"
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -156,4 +159,88 @@ func TestConfig(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestDisconnectByName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const name = "alias.test:4370"
+		w := newNetwork(t)
+		a, b := w.start(t, 0, func(c *memberlist.Config) { c.LookUp = lookUp }), w.start(t, 1, nil)
+		connect(t, a, name)
+		time.Sleep(settle) // b can only say goodbye to nodes that it knows
+		if a.Disconnect(t.Context(), name) == nil {
+			t.Error("Disconnect returned nil for a node that is still linked")
+		}
+		_ = b.Close()
+		time.Sleep(settle)
+		if err := a.Disconnect(t.Context(), name); err != nil {
+			t.Error(err)
+		}
+		connect(t, w.start(t, 1, nil), node(0))
+		time.Sleep(settle)
+		if links := a.Links(); len(links) != 1 || len(links[0].Names) > 0 {
+			t.Errorf("another node has taken the address, and the links are %v; want one without the old name", links)
+		}
+	})
+}
+
+// A node that crashed and restarted is two members for a while, but gets each message once.
+func TestBroadcastAfterRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, got := newNetwork(t), make(chan struct{}, 2)
+		a := w.start(t, 0, nil)
+		w.start(t, 1, nil)
+		connect(t, a, node(1))
+		restarted := w.start(t, 1, func(c *memberlist.Config) { c.Handler = func(transport.Node, []byte) { got <- struct{}{} } })
+		connect(t, restarted, node(0))
+		synctest.Wait()
+		if err := a.Broadcast(nil); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if len(got) != 1 {
+			t.Errorf("the message has arrived %d times", len(got))
+		}
+	})
+}
+
+// The race detector fails this test if Send reads data after it has returned.
+func TestSendCancelled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newNetwork(t)
+		a := w.start(t, 0, nil)
+		w.start(t, 1, nil)
+		connect(t, a, node(1))
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		data := make([]byte, 100)
+		_ = a.Send(ctx, node(1), data)
+		data[0]++
+	})
+}
+
+// Not even for a moment may a node encrypt with a secret that the others don't know yet.
+func TestOnlyTheFirstSecretEncrypts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newNetwork(t)
+		var settings *swim.Config
+		a := w.start(t, 0, func(c *memberlist.Config) {
+			c.Settings = func(s *swim.Config) { s.Transport, settings = w.host(string(node(0))), s }
+		})
+		first := settings.Keyring.GetPrimaryKey()
+		var done atomic.Bool
+		go func() {
+			defer done.Store(true)
+			for i := range 5000 {
+				if err := a.SetSecrets([]string{secret, fmt.Sprint("the next secret, number ", i)}); err != nil {
+					t.Error(err)
+				}
+			}
+		}()
+		for !done.Load() {
+			if !bytes.Equal(settings.Keyring.GetPrimaryKey(), first) {
+				t.Fatal("the second secret encrypts")
+			}
+		}
+	})
 }

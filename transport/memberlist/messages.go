@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 
+	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -15,26 +17,27 @@ const (
 	maxWaiting = 256     // messages that wait for the handler
 )
 
-// A message is sent as the sender's name, a line feed, and the data.
-type message struct {
-	from transport.Node
-	data []byte
-}
-
+// encode returns a message: the sender's name, a line feed, and the data.
 func (t *Transport) encode(data []byte) []byte { return append([]byte(t.self+"\n"), data...) }
 
 // Send sends up to 1 MiB to a member, over a TCP connection of its own. It returns once the
-// data is written, not when it is handled.
+// data is written, not when it is handled. n is the Node of one of the links.
 func (t *Transport) Send(ctx context.Context, n transport.Node, data []byte) error {
 	if len(data) > maxStream {
 		return fmt.Errorf("memberlist: Send of %d bytes; want at most %d", len(data), maxStream)
 	}
-	for _, m := range t.list.Members() {
-		if m.Address() == n.Addr() {
-			return do(ctx, func() error { return t.list.SendReliable(m, t.encode(data)) })
-		}
+	to := transport.Node(n.Addr())
+	if !t.linked(to) {
+		return fmt.Errorf("memberlist: Send to %s: it is not a member", n)
 	}
-	return fmt.Errorf("memberlist: Send to %s: it is no member", n)
+	b := t.encode(data) // now, because the caller may reuse data once ctx is done
+	return do(ctx, func() error { return t.list.SendReliable(recipient(to), b) })
+}
+
+// recipient returns a member's address as memberlist wants it. The nodes that its Members
+// method returns aren't safe to read, because it keeps changing them.
+func recipient(n transport.Node) *swim.Node {
+	return &swim.Node{Name: string(n), Addr: net.ParseIP(n.Host()), Port: uint16(n.Port())} //nolint:gosec // a port
 }
 
 // Broadcast sends up to 1,000 bytes to all other members, in a UDP packet each, which can get
@@ -44,21 +47,18 @@ func (t *Transport) Broadcast(data []byte) error {
 		return fmt.Errorf("memberlist: Broadcast of %d bytes; want at most %d", len(data), maxPacket)
 	}
 	var errs []error
-	for _, m := range t.list.Members() {
-		if m.Name != t.instance {
-			errs = append(errs, t.list.SendBestEffort(m, t.encode(data)))
-		}
+	for _, l := range t.Links() {
+		errs = append(errs, t.list.SendBestEffort(recipient(l.Node), t.encode(data)))
 	}
 	return errors.Join(errs...)
 }
 
 // NotifyMsg takes a message from memberlist, which reuses b.
 func (t delegate) NotifyMsg(b []byte) {
-	from, data, _ := bytes.Cut(bytes.Clone(b), []byte("\n"))
 	select {
-	case t.messages <- message{transport.Node(from), data}:
+	case t.messages <- bytes.Clone(b):
 	default:
-		t.config.Logger.Debug("a message is dropped because Config.Handler is too slow", "from", from)
+		t.config.Logger.Debug("a message is dropped because Config.Handler is too slow")
 	}
 }
 
@@ -67,8 +67,8 @@ func (t *Transport) handle() {
 	for {
 		select {
 		case m := <-t.messages:
-			if t.config.Handler != nil {
-				t.config.Handler(m.from, m.data)
+			if from, data, ok := bytes.Cut(m, []byte("\n")); ok && t.config.Handler != nil {
+				t.config.Handler(transport.Node(from), data)
 			}
 		case <-t.closed:
 			return

@@ -29,7 +29,7 @@ type Transport struct {
 	keys     *swim.Keyring
 	rotation sync.Mutex // one SetSecrets at a time
 
-	messages chan message
+	messages chan []byte
 	handling sync.WaitGroup
 	closed   chan struct{}
 	close    func() error
@@ -52,7 +52,7 @@ func Listen(c Config) (*Transport, error) {
 	}
 	t := &Transport{
 		config: c, instance: fmt.Sprintf("%x-%.8s", time.Now().UnixMilli(), rand.Text()), keys: &swim.Keyring{},
-		messages: make(chan message, maxWaiting), closed: make(chan struct{}), turn: make(chan struct{}, 1),
+		messages: make(chan []byte, maxWaiting), closed: make(chan struct{}), turn: make(chan struct{}, 1),
 		members: map[string]transport.Link{}, names: map[transport.Node][]transport.Node{},
 	}
 	if err := t.SetSecrets(c.Secrets); err != nil {
@@ -124,8 +124,8 @@ func (t *Transport) linked(n transport.Node) bool {
 }
 
 // change changes what Links returns, and announces that after a millisecond per member.
-// While a large cluster forms, somebody joins all the time, and it takes a supervisor about
-// that long to look at all members.
+// While a large cluster forms, somebody joins all the time, and each announcement makes the
+// supervisor look at all members.
 func (t *Transport) change(f func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
