@@ -5,7 +5,7 @@
 //	go run . -rounds 5 -only 'forming|memory' -json readings.json
 //	go run . -goals -against 0d87497
 //	go run . -from readings.json -svg plot.svg
-//	go run . scale -json scale.json -svg scale.svg
+//	go run . scale -update
 //
 // What is measured, and how, is told in README.md.
 package main

@@ -3,24 +3,26 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
 // scaleGroups are the clusters that runScale measures by default, one after the other.
-// Those of one group have their networks cut at the same time, which saves some minutes.
-const scaleGroups = "mesh:10,mesh:50,mesh:100,memberlist:10,memberlist:50,memberlist:100,memberlist-alone:100,memberlist:200 memberlist:500 memberlist:1000"
+// Within a group, a cluster starts while the one before waits for its network, which saves some minutes.
+const scaleGroups = "mesh:10,mesh:50,mesh:100 memberlist:10,memberlist:50,memberlist:100,memberlist-alone:100,memberlist:200 memberlist-slow:500 memberlist-slow:1000"
+
+// scaleSmall is the size up to which a cut must end every link between the hosts. Larger
+// clusters take longer to give up on the last nodes; their rows say how many links were left.
+const scaleSmall = 100
 
 // scaleSeeds is how many nodes every supervisor gets. The others find each other.
 const scaleSeeds = 10
@@ -35,7 +37,8 @@ type scaleRow struct {
 	Sent      float64 `json:"sent"`
 	Form      float64 `json:"form_s"`
 	Notice    float64 `json:"notice_s"`
-	Heal      float64 `json:"heal_s"` // 0 means never
+	Heal      float64 `json:"heal_s"`      // 0 means never
+	Stale     int     `json:"stale_links"` // between the hosts, when the cut ended
 }
 
 // runScale measures clusters of different sizes. Each has two hosts, which are network
@@ -44,92 +47,85 @@ func runScale(args []string) error {
 	flags := flag.NewFlagSet("bench scale", flag.ContinueOnError)
 	cut := flags.Duration("cut", 100*time.Second, "how long the hosts can't reach each other")
 	rest := flags.Duration("rest", 10*time.Second, "how long to measure nodes that do nothing")
-	from := flags.String("from", "", "measure nothing: report what -json has written to this `file`")
-	asJSON := flags.String("json", "", "write the results to this `file`, too")
-	svg := flags.String("svg", "", "plot them into this `file`, too")
+	update := flags.Bool("update", false, "merge the results into scale.json, scale.svg and the doc comment of transport/memberlist")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	groups := flags.Args()
+	if len(groups) == 0 {
+		groups = strings.Fields(scaleGroups)
+	}
+	files := scaleFiles{"scale.json", "scale.svg", "../../transport/memberlist/doc.go"}
 	var rows []scaleRow
-	var failed error
-	if *from != "" {
-		b, err := os.ReadFile(*from)
-		if err := cmp.Or(err, json.Unmarshal(b, &rows)); err != nil {
-			return fmt.Errorf("-from: %w", err)
-		}
-	} else {
-		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-		defer stop()
-		groups := flags.Args()
-		if len(groups) == 0 {
-			groups = strings.Fields(scaleGroups)
-		}
-		for _, g := range groups {
-			measured, err := measureGroup(ctx, strings.Split(g, ","), *rest, *cut)
-			rows, failed = append(rows, measured...), errors.Join(failed, err)
+	var errs []error
+	for _, g := range groups {
+		measured, err := measureGroup(ctx, strings.Split(g, ","), *rest, *cut)
+		rows, errs = append(rows, measured...), append(errs, err)
+		if *update {
+			errs = append(errs, files.update(measured))
 		}
 	}
-	return errors.Join(failed,
-		write("-", func(w io.Writer) error { return writeScaleTable(w, rows) }),
-		write(*asJSON, func(w io.Writer) error {
-			e := json.NewEncoder(w)
-			e.SetIndent("", "  ")
-			return e.Encode(rows)
-		}),
-		write(*svg, func(w io.Writer) error { return writeScalePlot(w, rows) }))
+	fmt.Print(scaleTable(rows))
+	return errors.Join(errs...)
 }
 
-// measureGroup measures some clusters one after the other, and then cuts all of their
-// networks.
-func measureGroup(ctx context.Context, names []string, rest, cut time.Duration) (rows []scaleRow, err error) {
-	var clusters []*scaleCluster
-	defer func() {
-		for _, c := range clusters {
-			c.hosts.stop()
-		}
-	}()
-	for _, name := range names {
-		c, err := newScaleCluster(ctx, name)
-		if err != nil {
-			return rows, fmt.Errorf("%s: %w", name, err)
-		}
-		clusters = append(clusters, c)
-		if err := errors.Join(c.form(), c.rest(rest), c.notice(), c.cut(true)); err != nil {
-			return rows, fmt.Errorf("%s: %w", name, err)
-		}
-		c.healAt = time.Now().Add(cut)
-		fmt.Fprintf(os.Stderr, "%s: %+v\n", name, c.row)
+// measureGroup measures some clusters. Each starts once the network of the one before is
+// cut. Those that fail are left out.
+func measureGroup(ctx context.Context, names []string, rest, cut time.Duration) ([]scaleRow, error) {
+	rows, errs := make([]scaleRow, len(names)), make([]error, len(names))
+	var running sync.WaitGroup
+	for i, name := range names {
+		turn, next := context.WithCancel(ctx)
+		running.Go(func() {
+			defer next()
+			rows[i], errs[i] = measureCluster(ctx, name, rest, cut, next)
+		})
+		<-turn.Done()
 	}
-	for i, c := range clusters {
-		select {
-		case <-time.After(time.Until(c.healAt)):
-		case <-ctx.Done():
-			return rows, ctx.Err()
-		}
-		if err := c.heal(); err != nil {
-			return rows, fmt.Errorf("%s: %w", names[i], err)
-		}
-		c.hosts.stop()
-		rows = append(rows, c.row)
-		fmt.Fprintf(os.Stderr, "%s: %+v\n", names[i], c.row)
+	running.Wait()
+	return slices.DeleteFunc(rows, func(r scaleRow) bool { return r.Nodes == 0 }), errors.Join(errs...)
+}
+
+// measureCluster measures one cluster. It calls waiting when it cuts the network.
+func measureCluster(ctx context.Context, name string, rest, cut time.Duration, waiting func()) (scaleRow, error) {
+	c, err := newScaleCluster(ctx, name)
+	if err != nil {
+		return scaleRow{}, fmt.Errorf("%s: %w", name, err)
 	}
-	return rows, nil
+	defer c.hosts.stop()
+	for _, step := range []struct {
+		name string
+		run  func() error
+	}{
+		{"forming", c.form},
+		{"resting", func() error { return c.rest(rest) }},
+		{"noticing", c.notice},
+		{"cutting", func() error { waiting(); return c.partition(ctx, cut) }},
+		{"healing", func() error { return c.heal(ctx) }},
+	} {
+		if err := step.run(); err != nil {
+			return scaleRow{}, fmt.Errorf("%s: %s: %w", name, step.name, err)
+		}
+		fmt.Fprintf(os.Stderr, "after %s: %+v\n", step.name, c.row)
+	}
+	return c.row, nil
 }
 
 // A scaleCluster is two hosts. The first has the victim, too.
 type scaleCluster struct {
-	hosts  crowd
-	parts  [2]Part
-	row    scaleRow
-	healAt time.Time
+	hosts crowd
+	parts [2]Part
+	row   scaleRow
 }
 
 // newScaleCluster makes a cluster from "transport:nodes".
 func newScaleCluster(ctx context.Context, name string) (*scaleCluster, error) {
 	kind, size, _ := strings.Cut(name, ":")
 	n, err := strconv.Atoi(size)
-	if !slices.Contains([]string{scaleMesh, scaleMemberlist, scaleAlone}, kind) || err != nil || n < 4 {
-		return nil, fmt.Errorf("want %s, %s or %s, a colon, and at least 4 nodes", scaleMesh, scaleMemberlist, scaleAlone)
+	if !slices.Contains(scaleKinds(), kind) || err != nil || n < 4 {
+		return nil, fmt.Errorf("want one of %q, a colon, and at least 4 nodes", scaleKinds())
 	}
 	const port = 10_000
 	c := &scaleCluster{row: scaleRow{Transport: kind, Nodes: n}}
@@ -139,10 +135,14 @@ func newScaleCluster(ctx context.Context, name string) (*scaleCluster, error) {
 	for i := range min(scaleSeeds, n-2) {
 		seeds = append(seeds, fmt.Sprintf("%s:%d", c.parts[i%2].IP, port+i/2))
 	}
+	if kind == scaleSlow {
+		seeds = seeds[:2] // one on each host
+	}
 	for i := range c.parts {
 		c.parts[i].Seeds = seeds
 		host, err := startBy(ctx, []string{"unshare", "--net"})
 		if err != nil {
+			c.hosts.stop()
 			return nil, err
 		}
 		c.hosts = append(c.hosts, host)
@@ -208,33 +208,41 @@ func (c *scaleCluster) notice() error {
 	return err
 }
 
-func (c *scaleCluster) cut(cut bool) error {
-	return c.hosts.begin("Scale.Cut", func(int) any { return cut }, none)()
-}
-
-// heal repairs the network. Clusters without supervisors get half a minute to show that they
-// remain apart.
-func (c *scaleCluster) heal() error {
-	most := func() (int, error) {
-		links := make([]int, len(c.hosts))
-		err := c.hosts.begin("Scale.Most", none, func(i int) any { return &links[i] })()
-		return slices.Max(links), err
-	}
-	links, err := most()
-	if err != nil {
+// partition cuts the network, and waits.
+func (c *scaleCluster) partition(ctx context.Context, d time.Duration) (err error) {
+	if err := c.hosts.begin("Scale.Cut", same(true), none)(); err != nil {
 		return err
 	}
-	if links >= c.row.Nodes/2 {
-		return fmt.Errorf("during the cut, a node still has %d links; cut the network for longer", links)
+	c.row.Stale, err = c.acrossAfter(ctx, d)
+	return err
+}
+
+// acrossAfter waits, and counts the links from one host to the other.
+func (c *scaleCluster) acrossAfter(ctx context.Context, d time.Duration) (int, error) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+	var links [2]int
+	err := c.hosts.begin("Scale.Across", none, func(i int) any { return &links[i] })()
+	return links[0] + links[1], err
+}
+
+// heal repairs the network. A cluster without supervisors counts as never healing if it has no
+// link between its hosts a minute later.
+func (c *scaleCluster) heal(ctx context.Context) error {
+	if c.row.Stale > 0 && c.row.Nodes <= scaleSmall {
+		return fmt.Errorf("%d links between the hosts have outlasted the cut; cut the network for longer", c.row.Stale)
 	}
 	began, err := monotonic()
-	if err := errors.Join(err, c.cut(false)); err != nil {
+	if err := errors.Join(err, c.hosts.begin("Scale.Cut", same(false), none)()); err != nil {
 		return err
 	}
 	if c.row.Transport == scaleAlone {
-		time.Sleep(30 * time.Second)
-		if links, err = most(); links >= c.row.Nodes/2 {
-			return errors.New("memberlist alone has healed")
+		links, err := c.acrossAfter(ctx, time.Minute)
+		if links > 0 {
+			return fmt.Errorf("memberlist alone has %d links between the hosts again", links)
 		}
 		return err
 	}

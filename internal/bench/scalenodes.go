@@ -25,11 +25,14 @@ import (
 const (
 	scaleMesh       = "mesh"
 	scaleMemberlist = "memberlist"
+	scaleSlow       = "memberlist-slow"  // see scaleslow.go
 	scaleAlone      = "memberlist-alone" // without supervisors
 )
 
+func scaleKinds() []string { return []string{scaleMesh, scaleMemberlist, scaleSlow, scaleAlone} }
+
 // scaleWithin is how long anything may take.
-const scaleWithin = 3 * time.Minute
+const scaleWithin = 10 * time.Minute
 
 // Scale is what a child does that is one of the two hosts of a cluster. Its methods are
 // called one at a time.
@@ -70,6 +73,9 @@ func (s *Scale) Open(p Part, _ *nothing) error {
 		if err != nil {
 			return err
 		}
+		if p.Kind == scaleSlow {
+			n = slowNode{n}
+		}
 		s.nodes = append(s.nodes, n)
 	}
 	if !p.Victim {
@@ -92,21 +98,31 @@ func openScaleNode(kind, addr string) (scaleNode, error) {
 	return memberlist.Listen(memberlist.Config{Secrets: []string{secret}, Logger: log, Settings: func(c *swim.Config) {
 		n := transport.Node(addr)
 		c.BindAddr, c.BindPort = n.Host(), n.Port()
+		if kind == scaleSlow {
+			slowDown(c)
+		}
 	}})
 }
 
 // Start starts a supervisor for each node.
 func (s *Scale) Start(_ nothing, _ *nothing) error {
+	ctx, cancel := context.WithTimeout(context.Background(), scaleWithin)
+	defer cancel()
 	topology := cluster.Topology{Name: "all", Strategy: static.Strategy{Hosts: s.part.Seeds}}
 	for _, n := range s.nodes {
 		if s.part.Kind == scaleAlone {
-			if err := n.Connect(context.Background(), transport.Node(s.part.Seeds[0])); err != nil && !errors.Is(err, transport.ErrSelf) {
+			if err := n.Connect(ctx, transport.Node(s.part.Seeds[0])); err != nil && !errors.Is(err, transport.ErrSelf) {
 				return err
 			}
 			continue
 		}
 		_, err := cluster.Start(context.Background(), []cluster.Topology{topology},
 			cluster.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+		if err == nil && s.part.Kind == scaleSlow {
+			// One at a time: hundreds of joins at once time out on one machine, and are repeated.
+			time.Sleep(100 * time.Millisecond)
+			err = until(ctx, "a node has joined", func() bool { return len(n.Links()) > 0 })
+		}
 		if err != nil {
 			return err
 		}
@@ -127,8 +143,14 @@ func (s *Scale) await(at *time.Duration, what string, met func(scaleNode) bool) 
 	ctx, cancel := context.WithTimeout(context.Background(), scaleWithin)
 	defer cancel()
 	last := 0 // the node for which it wasn't so; to ask it first is cheap
+	reported := time.Now()
 	err = until(ctx, what, func() bool {
+		if time.Since(reported) > 20*time.Second {
+			reported = time.Now()
+			s.progress(what)
+		}
 		if !met(s.nodes[last]) {
+			time.Sleep(time.Duration(len(s.nodes)/100) * 50 * time.Millisecond) // asking a large cluster costs CPU
 			return false
 		}
 		last = max(0, slices.IndexFunc(s.nodes, func(n scaleNode) bool { return !met(n) }))
@@ -141,6 +163,16 @@ func (s *Scale) await(at *time.Duration, what string, met func(scaleNode) bool) 
 	return err
 }
 
+// progress shows whether a long wait is getting anywhere, and whether the CPU limits it.
+func (s *Scale) progress(what string) {
+	var links []float64
+	for _, n := range s.nodes {
+		links = append(links, float64(len(n.Links())))
+	}
+	used, _ := cpuTime() // only for this line
+	fmt.Fprintf(os.Stderr, "%s waits until %s: links %+v, CPU so far %.0f s\n", s.part.IP, what, summarize(links), used.Seconds())
+}
+
 // An Upkeep is what the nodes of a host cost while nothing happens.
 type Upkeep struct {
 	Memory float64 // bytes
@@ -150,7 +182,9 @@ type Upkeep struct {
 
 // Rest measures that for some time.
 func (s *Scale) Rest(d time.Duration, u *Upkeep) error {
-	time.Sleep(calm)
+	if err := s.settle(); err != nil {
+		return err
+	}
 	u.Memory = footprint().Held - s.before.Held
 	sent, err := sentBytes()
 	if err != nil {
@@ -163,6 +197,26 @@ func (s *Scale) Rest(d time.Duration, u *Upkeep) error {
 	after, err := sentBytes()
 	u.CPU, u.Sent = cost.CPU.Seconds()/cost.Wall.Seconds(), (after-sent)/cost.Wall.Seconds()
 	return err
+}
+
+// gossiping is a rate in bytes per second. A memberlist node sends several times as much
+// while it passes on news, and much less once there is none.
+const gossiping = 1500
+
+// settle waits until the nodes have stopped talking about how the cluster formed.
+func (s *Scale) settle() error {
+	for began := time.Now(); time.Since(began) < scaleWithin; {
+		before, err := sentBytes()
+		if err != nil {
+			return err
+		}
+		time.Sleep(calm)
+		after, err := sentBytes()
+		if err != nil || s.part.Kind == scaleMesh || (after-before)/calm.Seconds() < gossiping*float64(len(s.nodes)) {
+			return err
+		}
+	}
+	return fmt.Errorf("the nodes still gossip after %s", scaleWithin)
 }
 
 // sentBytes counts what this host has sent, with all headers.
@@ -206,10 +260,14 @@ func (s *Scale) Cut(cut bool, _ *nothing) error {
 	return system(context.Background(), "nft", `table inet cut { chain input { type filter hook input priority 0; iifname "eth0" drop; }; }`)
 }
 
-// Most returns the most links that a node has.
-func (s *Scale) Most(_ nothing, links *int) error { //nolint:unparam // package rpc wants an error
+// Across counts the links with nodes of the other host.
+func (s *Scale) Across(_ nothing, links *int) error { //nolint:unparam // package rpc wants an error
 	for _, n := range s.nodes {
-		*links = max(*links, len(n.Links()))
+		for _, l := range n.Links() {
+			if l.Node.Host() != s.part.IP {
+				*links++
+			}
+		}
 	}
 	return nil
 }

@@ -7,25 +7,24 @@ import (
 	"io"
 	"math"
 	"slices"
-	"strings"
 )
 
 // A scaleMetric is a column of the table, and a panel of the plot.
 type scaleMetric struct {
-	name  string
-	value func(scaleRow) float64
-	text  func(float64) string
+	name, title string
+	value       func(scaleRow) float64
+	text        func(float64) string
 }
 
 func scaleMetrics() []scaleMetric {
-	seconds := func(v float64) string { return fmt.Sprintf("%.2g s", v) }
+	seconds := rounded(1, "s")
 	return []scaleMetric{
-		{"memory", func(r scaleRow) float64 { return r.Memory }, func(v float64) string { return fmt.Sprintf("%.2g MB", v/1e6) }},
-		{"CPU", func(r scaleRow) float64 { return r.CPU }, func(v float64) string { return fmt.Sprintf("%.2g ms/s", v*1e3) }},
-		{"sent", func(r scaleRow) float64 { return r.Sent }, func(v float64) string { return fmt.Sprintf("%.2g kB/s", v/1e3) }},
-		{"forms in", func(r scaleRow) float64 { return r.Form }, seconds},
-		{"notices a dead node in", func(r scaleRow) float64 { return r.Notice }, seconds},
-		{"heals in", func(r scaleRow) float64 { return r.Heal }, func(v float64) string {
+		{"memory", "Memory", func(r scaleRow) float64 { return r.Memory }, rounded(1e6, "MB")},
+		{"CPU", "CPU", func(r scaleRow) float64 { return r.CPU }, rounded(1e-3, "ms/s")},
+		{"sent", "Bytes sent", func(r scaleRow) float64 { return r.Sent }, rounded(1e3, "kB/s")},
+		{"form", "Time to form", func(r scaleRow) float64 { return r.Form }, seconds},
+		{"notice", "Time to notice a dead node", func(r scaleRow) float64 { return r.Notice }, seconds},
+		{"heal", "Time to heal", func(r scaleRow) float64 { return r.Heal }, func(v float64) string {
 			if v == 0 {
 				return "never"
 			}
@@ -34,22 +33,14 @@ func scaleMetrics() []scaleMetric {
 	}
 }
 
-func writeScaleTable(w io.Writer, rows []scaleRow) error {
-	var b strings.Builder
-	b.WriteString("| transport | nodes |")
-	for _, m := range scaleMetrics() {
-		b.WriteString(" " + m.name + " |")
-	}
-	b.WriteString("\n|" + strings.Repeat(" --- |", 2+len(scaleMetrics())) + "\n")
-	for _, r := range rows {
-		fmt.Fprintf(&b, "| %s | %d |", r.Transport, r.Nodes)
-		for _, m := range scaleMetrics() {
-			b.WriteString(" " + m.text(m.value(r)) + " |")
+// rounded formats values in a unit of some size, with at least two significant digits.
+func rounded(size float64, unit string) func(float64) string {
+	return func(v float64) string {
+		if v /= size; v >= 10 {
+			return fmt.Sprintf("%.0f %s", v, unit)
 		}
-		b.WriteString("\n")
+		return fmt.Sprintf("%.2g %s", v, unit)
 	}
-	_, err := io.WriteString(w, b.String())
-	return err
 }
 
 // The measures of a panel of the plot, in pixels. There are three in a row.
@@ -71,7 +62,8 @@ func writeScalePlot(w io.Writer, rows []scaleRow) error {
 	}
 	d.text(plotMargin, 2*scaleHeight+16, 12, inkMissed, "start", "600", scaleMesh)
 	d.text(plotMargin+50, 2*scaleHeight+16, 12, inkReached, "start", "600", scaleMemberlist)
-	d.text(plotMargin+140, 2*scaleHeight+16, 12, inkFaint, "start", "", "by the number of nodes; memory, CPU and bytes are those of one node that does nothing")
+	d.text(plotMargin+140, 2*scaleHeight+16, 12, inkNone, "start", "600", scaleSlow)
+	d.text(plotMargin+270, 2*scaleHeight+16, 12, inkFaint, "start", "", "by the number of nodes; memory, CPU and bytes are those of one node that does nothing")
 	_, err := fmt.Fprintf(w, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%[1]d" height="%[2]d" font-family="system-ui, 'DejaVu Sans', sans-serif">`+"\n"+
 		`<rect width="100%%" height="100%%" rx="8" fill="#ffffff"/>`+"\n%s</svg>\n", 3*scaleWidth, 2*scaleHeight+32, d.b.String())
 	return err
@@ -90,14 +82,11 @@ func (d *drawing) scalePanel(m scaleMetric, rows []scaleRow, x, y float64) {
 		return (of(r) - least) / max(most-least, 1e-9)
 	}
 	bottom := y + scaleHeight - scaleInset
-	d.text(x+plotMargin, y+28, 14, inkText, "start", "600", m.name)
+	d.text(x+plotMargin, y+28, 14, inkText, "start", "600", m.title)
 	d.line(x+plotMargin, bottom+12, x+scaleWidth-plotMargin, bottom+12, 1, inkGrid)
 	before := map[string][2]float64{}
 	for _, r := range rows {
-		ink := inkReached
-		if r.Transport == scaleMesh {
-			ink = inkMissed
-		}
+		ink := map[string]string{scaleMesh: inkMissed, scaleMemberlist: inkReached, scaleSlow: inkNone}[r.Transport]
 		at := [2]float64{
 			x + scaleInset + place(r, size)*(scaleWidth-2*scaleInset),
 			bottom - place(r, value)*(scaleHeight-3*scaleInset),

@@ -13,7 +13,11 @@
 //
 // In a mesh, each node has a connection with every other one. Here, each node checks one
 // other node per second, and they pass on what they learn. So it takes longer until all know
-// of a change. `go run . scale` in internal/bench compares the two.
+// of a change.
+//
+//	transport   nodes  memory   CPU        sent       form    notice  heal
+//	memberlist  10     0.26 MB  1.6 ms/s   0.27 kB/s  0.26 s  7.4 s   0.46 s
+//	memberlist  50     0.28 MB  0.93 ms/s  0.25 kB/s  1.8 s   10 s    16 s
 //
 // # What the supervisor adds
 //
