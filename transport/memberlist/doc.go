@@ -13,11 +13,26 @@
 //
 // In a mesh, each node has a connection with every other one. Here, each node checks one
 // other node per second, and they pass on what they learn. So it takes longer until all know
-// of a change.
+// of a change, but a node's CPU and traffic don't grow with the cluster. Choose the mesh for up
+// to a few hundred nodes, or if you need requests or streams. Choose memberlist beyond that.
 //
-//	transport   nodes  memory   CPU        sent       form    notice  heal
-//	memberlist  10     0.26 MB  1.6 ms/s   0.27 kB/s  0.26 s  7.4 s   0.46 s
-//	memberlist  50     0.28 MB  0.93 ms/s  0.25 kB/s  1.8 s   10 s    16 s
+// The table has the cost of one idle node, and the times until all nodes see each other, have
+// noticed a killed node, and see each other again after a partition of 100 s.
+//
+//	transport         nodes  memory   CPU        sent       form    notice  heal
+//	memberlist        10     0.26 MB  1.6 ms/s   0.27 kB/s  0.26 s  7.4 s   0.46 s
+//	memberlist        50     0.28 MB  0.93 ms/s  0.25 kB/s  1.8 s   10 s    16 s
+//	memberlist        100    0.32 MB  0.64 ms/s  0.25 kB/s  2.3 s   9.6 s   65 s
+//	memberlist        200    0.59 MB  0.62 ms/s  0.24 kB/s  11 s    12 s    52 s
+//	memberlist-slow   500    0.74 MB  0.32 ms/s  2 kB/s     137 s   62 s    102 s
+//	memberlist-slow   1000   1.4 MB   0.23 ms/s  1.5 kB/s   322 s   56 s    217 s
+//	memberlist-alone  100    0.21 MB  0.52 ms/s  0.25 kB/s  2.9 s   10 s    never
+//
+// Each row is a single run with all nodes on one two-core machine. It was busy with other work
+// during the memberlist rows, so take them as rough. "Alone" means without supervisors. "Slow"
+// nodes start one by one and probe and gossip much less often, because the machine couldn't
+// run that many otherwise; their times don't predict those of a real cluster. The README of
+// internal/bench has a plot, and says how to repeat the measurements.
 //
 // # What the supervisor adds
 //
@@ -32,6 +47,8 @@
 // exclude a node. [Transport.Disconnect] returns an error then, and the supervisor repeats the
 // call at least every 30 seconds. It returns nil for nodes that are down, which memberlist
 // forgets by itself.
+//
+// CLUSTER_BIND, CLUSTER_ADVERTISE and CLUSTER_NAME have no effect; use [Config.Settings].
 //
 // There are no requests and no streams. To change the secret takes a step more, see
 // [Transport.SetSecrets].
