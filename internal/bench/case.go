@@ -50,7 +50,7 @@ type sizes struct {
 func fullSizes() sizes {
 	return sizes{
 		forming: []int{50, 100, 140}, formingGoal: 100, rivals: 50, nodes: 20, restarts: 5, idleSecs: 20, links: 1000,
-		talk: 2 * time.Second, mixed: 4 * time.Second, casts: 500,
+		talk: 1500 * time.Millisecond, mixed: 4 * time.Second, casts: 500,
 	}
 }
 
