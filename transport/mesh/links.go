@@ -122,6 +122,9 @@ func (m *Mesh) checkLinks(interval time.Duration) {
 func (m *Mesh) updatePeers() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.dialer.Busy() && m.view.Schedule() {
+		return // more links are about to come up
+	}
 	self := m.self.Load()
 	for _, p := range m.peers.ByID {
 		if p.Session.Sent != self && !maps.Equal(p.Session.Sent.Meta, self.Meta) {

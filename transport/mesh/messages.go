@@ -22,7 +22,8 @@ type Message struct {
 	From transport.Node
 	// Subject is the subject that it was sent to.
 	Subject string
-	// Data belongs to the handler.
+	// Data belongs to the handler. Small messages that arrive together share up to 4 KiB of
+	// memory, so copy those that you keep for long.
 	Data []byte
 }
 

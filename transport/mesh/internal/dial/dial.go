@@ -35,11 +35,12 @@ const (
 	// YieldTime is how long the side that isn't First waits.
 	YieldTime = 100 * time.Millisecond
 
-	gatherTime  = time.Millisecond      // in which dials that are due together begin
-	maxTurns    = 2                     // paced dials at a time
-	maxTurnTime = time.Second           // after which a dial that hangs gives up its turn
-	probeTime   = 10 * time.Millisecond // between two looks at the processor
-	idleBatch   = 32                    // dials that go ahead each time it is idle
+	gatherTime  = time.Millisecond     // in which dials that are due together begin
+	maxTurns    = 3                    // paced dials at a time
+	maxTurnTime = 2 * time.Second      // after which a dial that hangs gives up its turn
+	probeTime   = 2 * time.Millisecond // between two looks at the processor
+	idleProbes  = 10                   // looks in a row after which it counts as idle
+	idleBatch   = 50                   // dials that go ahead each time it is idle
 	maxShort    = 4096
 )
 
@@ -105,20 +106,26 @@ func (d *Dialer) takeTurn(ctx context.Context) bool {
 		defer func() { d.front <- max(free-1, 0) }()
 	case <-ctx.Done():
 	}
-	for free == 0 && ctx.Err() == nil {
-		began := time.Now()
+	for idle := 0; free == 0 && ctx.Err() == nil; {
 		select {
 		case d.turns <- struct{}{}:
 			return true
 		case <-time.After(probeTime):
 		}
-		// On a busy processor, the timer is late or other goroutines are waiting to run.
-		if runtime.Gosched(); time.Since(began) < probeTime+probeTime/5 {
+		// Gosched takes long if other goroutines have work. A single look proves little, because
+		// those that the network has woken join the queue only in batches.
+		began := time.Now()
+		if runtime.Gosched(); time.Since(began) > probeTime/10 {
+			idle = 0
+		} else if idle++; idle == idleProbes {
 			free = idleBatch
 		}
 	}
 	return false
 }
+
+// Busy reports whether dials are waiting in line.
+func (d *Dialer) Busy() bool { return len(d.front) == 0 }
 
 // Dial connects to an address. The caller calls timedOut if the handshake takes too long. That
 // switches the address to short packets, or back if they haven't helped.

@@ -34,7 +34,7 @@ func TestWaits(t *testing.T) {
 		first       bool
 		least, most time.Duration
 	}{
-		{0, false, 0, 0}, {Many - 1, false, 0, gatherTime}, {Many, true, 0, 2 * probeTime}, {Many, false, YieldTime, YieldTime + 2*probeTime}, {500, true, 0, 200 * time.Millisecond},
+		{0, false, 0, 0}, {Many - 1, false, 0, gatherTime}, {Many, true, 0, 25 * time.Millisecond}, {Many, false, YieldTime, YieldTime + 25*time.Millisecond}, {500, true, 0, 250 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d, began := New(nil), time.Now()

@@ -13,6 +13,9 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
+// maxBatch is how many messages go into the inbox at once.
+const maxBatch = 20
+
 // A reader is the state of the goroutine that reads a link.
 type reader struct {
 	link  *Link
@@ -20,6 +23,8 @@ type reader struct {
 	parts bulk.Receiver
 	last  wire.Message // the one that was decoded last
 	batch inbox.Item   // messages that have arrived together and aren't in the inbox yet
+	ahead int          // bytes that have arrived after the current frame
+	spare []byte       // the rest of the memory that keep has allocated last
 }
 
 // Read reads the link until it fails. The caller closes the connection. The error is a
@@ -44,6 +49,7 @@ func (l *Link) Read(other func(t wire.Type, payload []byte) error) error {
 // Read reads from the connection. That may take long, so it delivers the batch first.
 func (r *reader) Read(b []byte) (int, error) {
 	r.flush()
+	r.spare = nil
 	n, err := r.link.session.Conn.Read(b)
 	if n > 0 {
 		r.link.reads.Add(1)
@@ -68,7 +74,8 @@ func (r *reader) readBurst(header []byte) error {
 		if err != nil {
 			return err
 		}
-		if err = r.handle(t, payload); err != nil || buf.Buffered() == 0 {
+		r.ahead = buf.Buffered()
+		if err = r.handle(t, payload); err != nil || r.ahead == 0 {
 			return err
 		}
 		if header, err = next(buf, wire.HeaderSize); err != nil {
@@ -135,8 +142,7 @@ func (r *reader) deliver(t wire.Type, payload []byte, held int, refused wire.Sta
 	}
 	key, data := inbox.Key{Subject: m.Subject, Request: t == wire.TypeRequest}, m.Data
 	if m.Data = nil; held == 0 {
-		data = make([]byte, len(data)) // the payload is in the borrowed buffer
-		copy(data, payload[len(payload)-len(data):])
+		data = r.keep(data)
 	}
 	if len(data) > l.options.MaxData && m.Status == wire.StatusOK { // an error's text may be longer
 		refused = wire.StatusTooLarge
@@ -153,8 +159,11 @@ func (r *reader) deliver(t wire.Type, payload []byte, held int, refused wire.Sta
 	case refused != wire.StatusOK:
 		l.in.Reject(inbox.Item{Key: key, ID: m.ID, Data: [][]byte{nil}, Held: held}, refused)
 	default:
-		if key != r.batch.Key || key.Request || held+r.batch.Held > 0 {
+		if key != r.batch.Key || key.Request || held+r.batch.Held > 0 || len(r.batch.Data) == cap(r.batch.Data) {
 			r.flush()
+		}
+		if r.batch.Data == nil {
+			r.batch.Data = make([][]byte, 0, min(r.expected(len(payload)), maxBatch))
 		}
 		r.batch.Key, r.batch.ID, r.batch.Held = key, m.ID, held
 		r.batch.Data = append(r.batch.Data, data)

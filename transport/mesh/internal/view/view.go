@@ -8,6 +8,7 @@
 package view
 
 import (
+	"cmp"
 	"encoding/binary"
 	"maps"
 	"slices"
@@ -92,14 +93,14 @@ func (v *View) compare(p *peer, now time.Time) {
 	p.nodes = v.shared
 }
 
-// Schedule sets the timer after a change.
-func (v *View) Schedule() {
-	if v.flushBy.IsZero() {
-		v.flushBy = time.Now().Add(MaxDelay)
-	}
-	if left := time.Until(v.flushBy); left > 0 {
+// Schedule sets the timer after a change. It reports false if a Flush is overdue already.
+func (v *View) Schedule() bool {
+	v.flushBy = cmp.Or(v.flushBy, time.Now().Add(MaxDelay))
+	left := time.Until(v.flushBy)
+	if left > 0 {
 		v.Timer.Reset(min(QuietTime, left))
 	}
+	return left > 0
 }
 
 // TakeDigest handles the payload of a peer's digest frame.
