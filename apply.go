@@ -25,9 +25,7 @@ func (s *Supervisor) Apply(topologies []Topology) error {
 		}
 	}
 	for {
-		s.mu.Lock()
-		running := s.runners
-		s.mu.Unlock()
+		running, _ := s.current()
 		same := map[string]bool{}
 		for _, r := range running { // Equal is user code, so no lock is held
 			next := strategies[r.topology.Name]
@@ -60,35 +58,27 @@ func (s *Supervisor) replace(topologies []Topology, same map[string]bool) {
 	for i, t := range topologies {
 		r := s.reconcilerOf(t)
 		before := old[t.Name]
-		delete(old, t.Name)
-		if before != nil && same[t.Name] && before.reconciler == r {
-			runners[i] = before
-			continue
+		d := &desired{topology: t.Name, nodes: map[Node]*wish{}}
+		if before != nil && before.reconciler == r {
+			delete(old, t.Name)
+			if same[t.Name] {
+				runners[i] = before
+				continue
+			}
+			before.stop()
+			d = before.desired // the next strategy takes over its nodes
+			r.update(func(_ *members, now time.Time) { d.inherit(now) })
+		} else {
+			r.update(func(m *members, _ time.Time) { m.desired = append(m.desired, d) })
 		}
-		next := newRunner(s, t, r, s.takeOver(before, r, t.Name))
+		next := newRunner(s, t, r, d)
 		runners[i] = next
 		s.calls.Go(func() { next.run(before) })
 	}
-	for _, r := range old {
+	for _, r := range old { // their topologies are gone, or have another transport
 		r.remove()
 	}
 	s.runners = runners
-}
-
-// takeOver stops the runner before, if there is one, and returns what it wanted, for the
-// next strategy to answer. On another transport that starts with nothing.
-func (s *Supervisor) takeOver(before *runner, r *reconciler, topology string) *desired {
-	if before != nil && before.reconciler == r {
-		before.stop()
-		r.update(func(_ *members, now time.Time) { before.desired.inherit(now) })
-		return before.desired
-	}
-	if before != nil {
-		before.remove()
-	}
-	d := &desired{topology: topology, nodes: map[Node]*wish{}}
-	r.update(func(m *members, _ time.Time) { m.desired = append(m.desired, d) })
-	return d
 }
 
 // remove ends the runner, and lets its nodes run out.
@@ -103,13 +93,10 @@ func (s *Supervisor) reconcilerOf(t Topology) *reconciler {
 	transport := cmp.Or(t.Transport, s.opts.transport)
 	var key any = transport
 	if t.hasFuncs() {
-		key = t.Name // the functions are a transport of their own
+		key, transport = t.Name, newFuncs(t) // the functions are a transport of their own
 	}
 	r := s.reconcilers[key]
 	if r == nil {
-		if t.hasFuncs() {
-			transport = newFuncs(t)
-		}
 		r = &reconciler{sup: s, key: key, transport: transport, members: newMembers(&s.opts)}
 		s.reconcilers[key] = r
 		s.calls.Go(func() { r.run(s.ctx) })

@@ -60,10 +60,7 @@ func needsMesh(topologies []Topology, o options) bool {
 // listen makes the mesh that the options and the environment describe. The nodes that
 // the topologies list help it to choose the address that it advertises.
 func listen(topologies []Topology, o options) (*mesh.Mesh, error) {
-	var c mesh.Config
-	if o.mesh != nil {
-		c = *o.mesh
-	}
+	c := *cmp.Or(o.mesh, &mesh.Config{})
 	if len(c.Secrets) == 0 && c.TLS == nil && !c.Insecure {
 		secrets, err := SecretsFromEnvironment()
 		if err != nil {

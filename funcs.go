@@ -45,19 +45,16 @@ func (f *funcs) Links() []transport.Link {
 }
 
 func (f *funcs) Connect(ctx context.Context, n Node) error {
-	err := f.topology.Load().Connect(ctx, n)
-	f.note(n, err, true)
-	return err
+	return f.note(n, true, f.topology.Load().Connect(ctx, n))
 }
 
 func (f *funcs) Disconnect(ctx context.Context, n Node) error {
-	err := f.topology.Load().Disconnect(ctx, n)
-	f.note(n, err, false)
-	return err
+	return f.note(n, false, f.topology.Load().Disconnect(ctx, n))
 }
 
-// note takes the end of a call. Lists that were begun earlier don't change the node.
-func (f *funcs) note(n Node, err error, linked bool) {
+// note takes the end of a call and returns its error. Lists that were begun earlier don't
+// change the node.
+func (f *funcs) note(n Node, linked bool, err error) error {
 	f.mu.Lock()
 	f.newer[n] = true
 	if err == nil {
@@ -66,6 +63,7 @@ func (f *funcs) note(n Node, err error, linked bool) {
 	f.mu.Unlock()
 	f.changed.Send()
 	f.called.Send()
+	return err
 }
 
 // set notes whether a node is linked. It is called under mu.

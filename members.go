@@ -106,10 +106,8 @@ func (m *members) want(now time.Time) (next time.Time) {
 		x.topology, x.wanted, x.kept = "", false, false
 	}
 	linked := func(n Node) (bool, time.Time) {
-		if x := m.nodes[n]; x != nil {
-			return x.linked, x.since
-		}
-		return false, now
+		x := cmp.Or(m.nodes[n], &member{since: now})
+		return x.linked, x.since
 	}
 	for _, d := range m.desired {
 		next = earlier(next, d.expire(now, m.opts.removeGrace, m.opts.hintTTL, linked))

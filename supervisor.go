@@ -43,7 +43,19 @@ type Supervisor struct {
 	reconcilers map[any]*reconciler
 }
 
-func start(ctx context.Context, topologies []Topology, o options) (*Supervisor, error) {
+// Start runs the topologies until ctx is done or [Supervisor.Stop] is called. If an
+// option or a topology is wrong, nothing runs, and the error names every mistake with
+// its value and what would be right. The list may be empty, because
+// [Supervisor.Apply] can add topologies later. If ctx is already done, the error wraps
+// [ErrStopped] and the context's cause.
+func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervisor, error) {
+	o, err := newOptions(opts)
+	if _, invalid := validate(topologies); err != nil || invalid != nil {
+		return nil, errors.Join(err, invalid)
+	}
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("%w before it started: %w", ErrStopped, context.Cause(ctx))
+	}
 	s := &Supervisor{
 		opts: o, linked: map[Node]int{}, reconcilers: map[any]*reconciler{}, done: make(chan struct{}),
 	}
@@ -51,21 +63,33 @@ func start(ctx context.Context, topologies []Topology, o options) (*Supervisor, 
 	s.log = logqueue.New(o.log, func(write func()) {
 		s.calls.Start("the logger's handler", func() error { write(); return nil }, func(error) {})
 	})
-	s.ctx, s.cancel = context.WithCancel(ctx)
 	if needsMesh(topologies, o) {
 		m, err := listen(topologies, o)
 		if err != nil {
-			s.cancel()
 			return nil, err
 		}
 		s.mesh, s.opts.transport = m, m
 	}
+	s.ctx, s.cancel = context.WithCancel(ctx)
 	go s.end()
 	if err := s.Apply(topologies); err != nil {
 		s.Stop()
 		return nil, errors.Join(err, s.Wait())
 	}
 	return s, nil
+}
+
+// Run is [Start] followed by [Supervisor.Wait]. It returns nil after ctx is done and
+// everything has ended.
+func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
+	sup, err := Start(ctx, topologies, opts...)
+	switch {
+	case errors.Is(err, ErrStopped):
+		return nil
+	case err != nil:
+		return err
+	}
+	return sup.Wait()
 }
 
 // Stop stops the supervisor and returns immediately. Strategies and calls of transports
@@ -102,6 +126,5 @@ func (s *Supervisor) end() {
 		s.err = fmt.Errorf("cluster: not stopped within %s: %s", stopTimeout, s.calls.Stuck())
 	}
 	s.hub.Close()
-	s.changed.Ring()
 	close(s.done)
 }

@@ -43,12 +43,9 @@ type Topology struct {
 func validate(topologies []Topology) ([]Topology, error) {
 	var errs []error
 	valid := slices.Clone(topologies)
-	first := map[string]int{}
 	for i, t := range topologies {
-		if j, taken := first[t.Name]; taken && t.Name != "" {
+		if j := slices.IndexFunc(topologies, func(other Topology) bool { return other.Name == t.Name }); j < i && t.Name != "" {
 			errs = append(errs, fmt.Errorf("cluster: topologies %d and %d are both named %q; give each its own Name", j, i, t.Name))
-		} else {
-			first[t.Name] = i
 		}
 		errs = append(errs, valid[i].validate(i))
 	}

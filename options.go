@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"context"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -57,13 +57,7 @@ func newOptions(opts []Option) (options, error) {
 	for _, set := range opts {
 		set(&o)
 	}
-	if o.log == nil {
-		o.log = slog.Default()
-	}
-	return o, o.validate()
-}
-
-func (o *options) validate() error {
+	o.log = cmp.Or(o.log, slog.Default())
 	errs := []error{checkDuration("WithHintTTL", o.hintTTL), checkDuration("WithConnectTimeout", o.connectTimeout)}
 	if o.removeGrace != 0 {
 		errs = append(errs, checkDuration("WithRemoveGrace", o.removeGrace))
@@ -74,7 +68,7 @@ func (o *options) validate() error {
 	if o.transport != nil && o.mesh != nil {
 		errs = append(errs, errors.New("cluster: both WithTransport and WithMesh are given; use one of them"))
 	}
-	return errors.Join(errs...)
+	return o, errors.Join(errs...)
 }
 
 // checkDuration refuses durations without a unit, such as WithHintTTL(10).
@@ -83,33 +77,4 @@ func checkDuration(option string, d time.Duration) error {
 		return nil
 	}
 	return fmt.Errorf("cluster: %s(%s): want at least 1ms, such as 5*time.Second", option, d)
-}
-
-// Start runs the topologies until ctx is done or [Supervisor.Stop] is called. If an
-// option or a topology is wrong, nothing runs, and the error names every mistake with
-// its value and what would be right. The list may be empty, because
-// [Supervisor.Apply] can add topologies later. If ctx is already done, the error wraps
-// [ErrStopped] and the context's cause.
-func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervisor, error) {
-	o, err := newOptions(opts)
-	if _, invalid := validate(topologies); err != nil || invalid != nil {
-		return nil, errors.Join(err, invalid)
-	}
-	if ctx.Err() != nil {
-		return nil, fmt.Errorf("%w before it started: %w", ErrStopped, context.Cause(ctx))
-	}
-	return start(ctx, topologies, o)
-}
-
-// Run is [Start] followed by [Supervisor.Wait]. It returns nil after ctx is done and
-// everything has ended.
-func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
-	sup, err := Start(ctx, topologies, opts...)
-	switch {
-	case errors.Is(err, ErrStopped):
-		return nil
-	case err != nil:
-		return err
-	}
-	return sup.Wait()
 }
