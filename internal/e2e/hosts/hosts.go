@@ -184,6 +184,25 @@ func (n *Net) Unplug(h *Host) {
 	n.ip("-n", h.namespace, "link", "delete", "eth0")
 }
 
+// Pin gives all other hosts permanent neighbour entries for h, which are valid until one
+// side is unplugged. Connections to h then always time out while it is cut off. Without
+// them, they fail with "no route to host" once the kernel's own entry has expired.
+func (n *Net) Pin(h *Host) {
+	n.tb.Helper()
+	mac, err := h.Command(n.tb.Context(), "cat", "/sys/class/net/eth0/address").CombinedOutput()
+	if err != nil {
+		n.tb.Fatalf("hosts: reading the MAC address of %s: %v: %s", h.IPv4, err, mac)
+	}
+	for _, other := range n.Hosts {
+		if other == h {
+			continue
+		}
+		for _, addr := range []netip.Addr{h.IPv4, h.IPv6} {
+			n.ip("-n", other.namespace, "neighbour", "replace", addr.String(), "lladdr", strings.TrimSpace(string(mac)), "dev", "eth0", "nud", "permanent")
+		}
+	}
+}
+
 // ip runs ip(8), which must succeed.
 func (n *Net) ip(args ...string) {
 	n.tb.Helper()

@@ -57,12 +57,18 @@ func (s *space) silent(members []*member, name string, h *hosts.Host) *member {
 	late.await("that it is up", func(r node.Report) bool { return r.State != "" })
 	s.awaitUnready(name)
 	pause(s.Context(), leftAlone)
+	s.unlinked(members, late)
+	return late
+}
+
+// unlinked fails the test if a member is linked with the node of a pod that was never ready.
+func (s *space) unlinked(members []*member, late *member) {
+	s.Helper()
 	for _, m := range members {
 		if r, _ := m.Report(); slices.Contains(r.Linked, late.Node) {
 			s.Errorf("%s is linked with %s, whose pod isn't ready", m.Node, late.Node)
 		}
 	}
-	return late
 }
 
 // form creates n ready pods, and returns once their nodes are a full mesh.

@@ -111,12 +111,14 @@ func testRestored(s *space) {
 	gone, rest := members[0], members[1:]
 	late := s.silent(members, "late", s.free[5])
 	s.plane.Backup()
+	// Raise the versions with a pod that is linked already. The late one stays unready.
 	for i := range 200 {
-		s.setReady(late.name, i%2 == 0) // the last is unready
+		s.setReady(gone.name, i%2 == 1) // the last is ready
 	}
 	recovered(members)
 
 	s.plane.Restore()
+	s.unlinked(members, late)
 	restored := time.Now()
 	s.setReady(late.name, true)
 	s.delete(gone.name, 0)

@@ -52,6 +52,7 @@ type rig struct {
 func TestKubernetes(t *testing.T) {
 	net := hosts.New(t, 1+podHosts)
 	r := &rig{net: net, server: net.Hosts[0], free: net.Hosts[1:]}
+	net.Pin(r.server)
 	r.plane = controlplane.Start(t, r.server)
 	r.addNode(t)
 	for _, tt := range []struct {
