@@ -12,19 +12,17 @@ import (
 )
 
 func TestApplyChangesNothingAfterAMistake(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		src, added := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: src}})
 		src.report(list("a:1"))
 		if err := w.sup.Apply([]cluster.Topology{{Name: "new", Strategy: added}, {Name: "bad"}}); err == nil {
-			t.Fatal("it is accepted")
+			w.Fatal("it is accepted")
 		}
 		time.Sleep(time.Hour)
 		w.wantLinked("the old ones run on", "a:1")
 		if st := w.sup.Status().Topologies; len(st) != 1 || st[0].Name != "web" || src.ran() != 1 || added.ran() != 0 {
-			t.Errorf("%+v; run %d and %d times", st, src.ran(), added.ran())
+			w.Errorf("%+v; run %d and %d times", st, src.ran(), added.ran())
 		}
 	})
 }
@@ -59,29 +57,24 @@ func TestApplyRestartsWhatHasChanged(t *testing.T) {
 		{"with Equal", func(src *source, s string) cluster.Strategy { return alike{src, []string{s}} }, 1},
 		{"without Equal", func(src *source, s string) cluster.Strategy { return incomparable{src, []string{s}} }, 2},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t)
-				src := newSource()
-				w.start([]cluster.Topology{{Name: "web", Strategy: tt.with(src, "x")}})
-				synctest.Wait()
-				w.apply(cluster.Topology{Name: "web", Strategy: tt.with(src, "x")})
-				if src.ran() != tt.runs {
-					t.Errorf("run %d times, want %d", src.ran(), tt.runs)
-				}
-				w.apply(cluster.Topology{Name: "web", Strategy: alike{src, []string{"y"}}})
-				if src.ran() != tt.runs+1 {
-					t.Error("another strategy is no change")
-				}
-			})
+		runInWorld(t, tt.name, nil, func(w *world) {
+			src := newSource()
+			w.start([]cluster.Topology{{Name: "web", Strategy: tt.with(src, "x")}})
+			synctest.Wait()
+			w.apply(cluster.Topology{Name: "web", Strategy: tt.with(src, "x")})
+			if src.ran() != tt.runs {
+				w.Errorf("run %d times, want %d", src.ran(), tt.runs)
+			}
+			w.apply(cluster.Topology{Name: "web", Strategy: alike{src, []string{"y"}}})
+			if src.ran() != tt.runs+1 {
+				w.Error("another strategy is no change")
+			}
 		})
 	}
 }
 
 func TestApplyOfAnotherStrategyKeepsTheNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		old, src := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: old}})
 		old.report(list("a:1", "b:1"))
@@ -107,8 +100,7 @@ func TestApplyStartsAStrategyAfterTheOldOne(t *testing.T) {
 		{time.Second, time.Second},
 		{time.Minute, 5 * time.Second},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t)
+		runInWorld(t, tt.returns.String(), nil, func(w *world) {
 			old := runFunc(func(ctx context.Context, _ cluster.Discovery) error {
 				<-ctx.Done()
 				time.Sleep(tt.returns)
@@ -124,7 +116,7 @@ func TestApplyStartsAStrategyAfterTheOldOne(t *testing.T) {
 			time.Sleep(time.Nanosecond)
 			synctest.Wait()
 			if early != 0 || src.ran() != 1 {
-				t.Errorf("the old one returns after %s: run %d times before %s and %d after it, want 0 and 1", tt.returns, early, tt.starts, src.ran())
+				w.Errorf("the old one returns after %s: run %d times before %s and %d after it, want 0 and 1", tt.returns, early, tt.starts, src.ran())
 			}
 			time.Sleep(tt.returns)
 		})
@@ -132,9 +124,7 @@ func TestApplyStartsAStrategyAfterTheOldOne(t *testing.T) {
 }
 
 func TestApplyRemovesATopology(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1", "c:1")
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		web, db := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: db}})
 		web.report(list("a:1", "b:1"), hint("c:1"))
@@ -145,7 +135,7 @@ func TestApplyRemovesATopology(t *testing.T) {
 		time.Sleep(time.Nanosecond)
 		w.wantLinked("after it", "b:1")
 		if st := w.sup.Status(); len(st.Topologies) != 1 || db.ran() != 1 {
-			t.Errorf("status: %+v; the other was run %d times", st, db.ran())
+			w.Errorf("status: %+v; the other was run %d times", st, db.ran())
 		}
 		w.apply(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}})
 		w.wantLinked("a topology may come back", "a:1", "b:1")
@@ -153,28 +143,24 @@ func TestApplyRemovesATopology(t *testing.T) {
 }
 
 func TestApplyMovesATopologyToAnotherTransport(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
-		other := newWorld(t, "a:1").me // on another network
+	inWorld(t, nodes("a:1"), func(w *world) {
+		other := newWorld(w.T, "a:1").me // on another network
 		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}})
 		synctest.Wait()
 		w.apply(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}, Transport: other})
 		if len(other.Links()) != 1 || len(w.me.Links()) != 1 {
-			t.Errorf("during the grace, the new transport has the links %v, and the old one %v", other.Links(), w.me.Links())
+			w.Errorf("during the grace, the new transport has the links %v, and the old one %v", other.Links(), w.me.Links())
 		}
 		time.Sleep(removeGrace)
 		synctest.Wait()
 		if len(other.Links()) != 1 || len(w.me.Links()) != 0 || len(w.sup.Nodes()) != 1 {
-			t.Errorf("after it, the new transport has the links %v, and the old one %v", other.Links(), w.me.Links())
+			w.Errorf("after it, the new transport has the links %v, and the old one %v", other.Links(), w.me.Links())
 		}
 	})
 }
 
 func TestApplyFromManyGoroutines(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		w.start(nil)
 		done := make(chan error)
 		for range 20 {
@@ -182,66 +168,60 @@ func TestApplyFromManyGoroutines(t *testing.T) {
 		}
 		for range 20 {
 			if err := <-done; err != nil {
-				t.Error(err)
+				w.Error(err)
 			}
 		}
 		w.wantLinked("after all", "a:1")
 		if st := w.sup.Status(); len(st.Topologies) != 1 {
-			t.Errorf("%+v", st)
+			w.Errorf("%+v", st)
 		}
 	})
 }
 
 func TestStartWithADoneContext(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		why := errors.New("why")
-		ctx, cancel := context.WithCancelCause(t.Context())
+		ctx, cancel := context.WithCancelCause(w.Context())
 		cancel(why)
 		src := newSource()
 		topologies := []cluster.Topology{{Name: "test", Strategy: src}}
 		if err := cluster.Run(ctx, topologies, cluster.WithTransport(w.me)); err != nil {
-			t.Errorf("Run: %v", err)
+			w.Errorf("Run: %v", err)
 		}
 		if _, err := cluster.Start(ctx, topologies, cluster.WithTransport(w.me)); !errors.Is(err, why) || !errors.Is(err, cluster.ErrStopped) {
-			t.Errorf("Start: %v", err)
+			w.Errorf("Start: %v", err)
 		}
 		if err := cluster.Run(ctx, []cluster.Topology{{}}); err == nil {
-			t.Error("Run accepts a wrong configuration")
+			w.Error("Run accepts a wrong configuration")
 		}
 		if src.ran() > 0 {
-			t.Error("the strategy was run")
+			w.Error("the strategy was run")
 		}
 	})
 }
 
 // TestRunReturnsNil after its context has ended, so that a program can exit with 0.
 func TestRunReturnsNil(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	inWorld(t, nodes("a:1"), func(w *world) {
+		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 		defer cancel()
 		began := time.Now()
 		if err := cluster.Run(ctx, []cluster.Topology{{Name: "test", Strategy: hosts{"a:1"}}}, cluster.WithTransport(w.me), quiet()); err != nil || time.Since(began) != time.Minute {
-			t.Errorf("%v after %s", err, time.Since(began))
+			w.Errorf("%v after %s", err, time.Since(began))
 		}
 	})
 }
 
 // TestApplyRemovesATopologyWhileItDials: the attempt may still succeed.
 func TestApplyRemovesATopologyWhileItDials(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		own := &dialled{Transport: w.join("own:1"), delay: time.Second}
 		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}, Transport: own}}, cluster.WithRemoveGrace(0))
 		synctest.Wait()
 		w.apply()
 		time.Sleep(time.Minute)
 		if links := own.Links(); len(links) > 0 {
-			t.Errorf("still linked: %v", links)
+			w.Errorf("still linked: %v", links)
 		}
 	})
 }

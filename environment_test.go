@@ -16,9 +16,7 @@ func newMesh(t *testing.T) *mesh.Mesh {
 	m, err := mesh.Listen(mesh.Config{
 		Secrets: []string{goodSecret}, Cluster: "web", Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = m.Close() })
 	return m
 }
@@ -38,12 +36,8 @@ func TestWithMesh(t *testing.T) {
 		Handlers: map[string]mesh.Handler{"greet": func(context.Context, mesh.Message) { close(handled) }},
 	}))
 	peer := newMesh(t)
-	if err := peer.Connect(ctx, w.sup.Mesh().Self()); err != nil {
-		t.Fatal(err)
-	}
-	if err := peer.Broadcast(ctx, "greet", nil); err != nil {
-		t.Fatal(err)
-	}
+	must(t, peer.Connect(ctx, w.sup.Mesh().Self()))
+	must(t, peer.Broadcast(ctx, "greet", nil))
 	select {
 	case <-handled:
 	case <-ctx.Done():

@@ -13,28 +13,26 @@ import (
 )
 
 // wantEvents checks the events that are queued once nothing moves any more.
-func wantEvents(t *testing.T, when string, events <-chan cluster.Event, want ...cluster.Event) {
-	t.Helper()
+func (w *world) wantEvents(when string, events <-chan cluster.Event, want ...cluster.Event) {
+	w.Helper()
 	synctest.Wait()
 	var got []cluster.Event
 	for len(events) > 0 {
 		got = append(got, <-events)
 	}
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("%s: got %d events, want %d", when, len(got), len(want))
+		w.Errorf("%s: got %d events, want %d", when, len(got), len(want))
 		for _, e := range got {
-			t.Errorf("got %T%+v", e, e)
+			w.Errorf("got %T%+v", e, e)
 		}
 		for _, e := range want {
-			t.Errorf("want %T%+v", e, e)
+			w.Errorf("want %T%+v", e, e)
 		}
 	}
 }
 
 func TestEventsOfNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		var failing atomic.Bool
 		failing.Store(true)
 		f := &functions{before: func(op string) error {
@@ -45,23 +43,23 @@ func TestEventsOfNodes(t *testing.T) {
 		}}
 		src := newSource()
 		w.start([]cluster.Topology{f.topology("test", src)})
-		events := w.sup.Events(t.Context())
+		events := w.sup.Events(w.Context())
 		src.report(list("a:1"))
 		failing.Store(false)
-		wantEvents(t, "a failed attempt", events, cluster.Snapshot{},
+		w.wantEvents("a failed attempt", events, cluster.Snapshot{},
 			cluster.ConnectFailed{Node: "a:1", Topology: "test", Attempt: 1, Err: errSource})
 		time.Sleep(100 * time.Millisecond)
-		wantEvents(t, "a link", events, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("a link", events, cluster.NodeConnected{Node: "a:1", Topology: "test"})
 		time.Sleep(time.Minute)
 		failing.Store(true)
 		linked := w.sup.Status().Topologies[0].Nodes[0].Since
 		src.report(gone("a:1"))
 		failing.Store(false)
-		wantEvents(t, "a failed Disconnect", events,
+		w.wantEvents("a failed Disconnect", events,
 			cluster.DisconnectFailed{Node: "a:1", Topology: "test", Attempt: 1, Err: errSource})
 		e, ok := (<-events).(cluster.NodeDisconnected)
 		if !ok || e.Node != "a:1" || e.Topology != "test" || !errors.Is(e.Cause, cluster.ErrRemoved) || e.Duration != time.Since(linked) {
-			t.Errorf("disconnected: %+v", e)
+			w.Errorf("disconnected: %+v", e)
 		}
 	})
 }
@@ -77,39 +75,34 @@ func TestCausesOfADisconnect(t *testing.T) {
 		{"broken", func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, cluster.ErrLost, "a:1"},
 		{"crashed", func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, cluster.ErrLost, ""},
 		{"closed", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, cluster.ErrLeft, ""},
-		{"restarted", func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.dialMe("a:1") }, cluster.ErrLost, "a:1"},
+		{"restarted", func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, cluster.ErrLost, "a:1"},
 		{"moved", func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, cluster.ErrMoved, "b:1"},
 		{"removed", func(_ *world, src *source) { src.report(gone("a:1")) }, cluster.ErrRemoved, ""},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a:1")
-				src := w.startOne()
-				src.report(list("a:1"))
-				time.Sleep(time.Minute)
-				events := w.sup.Events(t.Context())
-				<-events
-				tt.end(w, src)
-				e, ok := (<-events).(cluster.NodeDisconnected)
-				if !ok || !errors.Is(e.Cause, tt.want) || e.Node != "a:1" || e.Topology != "test" || e.Duration != time.Minute {
-					t.Errorf("got %+v, want the cause %v", e, tt.want)
-				}
-				if tt.back != "" {
-					w.wantLinked("afterwards", tt.back)
-				}
-			})
+		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
+			src := w.startOne()
+			src.report(list("a:1"))
+			time.Sleep(time.Minute)
+			events := w.sup.Events(w.Context())
+			<-events
+			tt.end(w, src)
+			e, ok := (<-events).(cluster.NodeDisconnected)
+			if !ok || !errors.Is(e.Cause, tt.want) || e.Node != "a:1" || e.Topology != "test" || e.Duration != time.Minute {
+				w.Errorf("got %+v, want the cause %v", e, tt.want)
+			}
+			if tt.back != "" {
+				w.wantLinked("afterwards", tt.back)
+			}
 		})
 	}
 }
 
 func TestEventsOfStrategies(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		src := w.startOne()
-		events := w.sup.Events(t.Context())
+		events := w.sup.Events(w.Context())
 		src.report(failure(), failure(), hint(), hint())
-		wantEvents(t, "after two failures and two answers", events, cluster.Snapshot{},
+		w.wantEvents("after two failures and two answers", events, cluster.Snapshot{},
 			cluster.StrategyFailed{Topology: "test", Failures: 1, Err: errSource},
 			cluster.StrategyFailed{Topology: "test", Failures: 2, Err: errSource})
 	})
@@ -139,20 +132,18 @@ func TestEventsOfOneNodeOnTwoTransports(t *testing.T) {
 }
 
 func TestASlowReaderOfEvents(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne()
-		slow := w.sup.Events(t.Context())
+		slow := w.sup.Events(w.Context())
 		src.report(list("a:1"))
 		for range 1030 {
 			src.report(failure())
 		}
 		if first, ok := (<-slow).(cluster.Lagged); !ok || first.N < 1000 {
-			t.Errorf("first comes %+v, want Lagged with the number of events that were missed", first)
+			w.Errorf("first comes %+v, want Lagged with the number of events that were missed", first)
 		}
 		if s, ok := (<-slow).(cluster.Snapshot); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
-			t.Errorf("then comes %+v, want a snapshot with a:1", s)
+			w.Errorf("then comes %+v, want a snapshot with a:1", s)
 		}
 	})
 }

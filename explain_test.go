@@ -28,11 +28,8 @@ func TestExplain(t *testing.T) {
 		w := newWorld(t, "a:1", "cut:1")
 		w.net.Name("alias:1", "a:1")
 		w.net.Cut("me:1", "cut:1")
-		if err := w.net.Transport("a:1").Connect(t.Context(), "cut:1"); err != nil {
-			t.Fatal(err)
-		}
-		src := newSource()
-		w.start([]cluster.Topology{{Name: "test", Strategy: src}}, cluster.WithTransport(&opinion{
+		w.link("a:1", "cut:1")
+		src := w.startOne(cluster.WithTransport(&opinion{
 			Transport: w.me, agree: transport.Agreement{Apart: []transport.Pair{{"a:1", "b:1"}}},
 		}))
 		src.report(list("alias:1", "down:1"))

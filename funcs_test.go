@@ -60,13 +60,6 @@ func (f *functions) set(op string, n cluster.Node, linked bool) error {
 	return nil
 }
 
-// drop loses a link without a word.
-func (f *functions) drop(n cluster.Node) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.linked, n)
-}
-
 func (f *functions) nodes() []cluster.Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -74,9 +67,7 @@ func (f *functions) nodes() []cluster.Node {
 }
 
 func TestFunctionsAreATransport(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		x, y := &functions{}, &functions{}
 		src := newSource()
 		top := x.topology("x", src)
@@ -84,17 +75,17 @@ func TestFunctionsAreATransport(t *testing.T) {
 		w.start([]cluster.Topology{top, y.topology("y", hosts{"a:1"})})
 		src.report(list("a:1", "b:1", "me:1"))
 		if got := w.sup.Nodes(); !slices.Equal(x.nodes(), nodes("a:1", "b:1")) || !slices.Equal(got, x.nodes()) {
-			t.Errorf("linked with %v, and Nodes returns %v; want a:1 and b:1", x.nodes(), got)
+			w.Errorf("linked with %v, and Nodes returns %v; want a:1 and b:1", x.nodes(), got)
 		}
 		src.report(gone("a:1"))
 		if !slices.Equal(x.nodes(), nodes("b:1")) || !slices.Equal(y.nodes(), nodes("a:1")) {
-			t.Errorf("linked with %v and %v, want b:1 and a:1: each topology counts for itself", x.nodes(), y.nodes())
+			w.Errorf("linked with %v and %v, want b:1 and a:1: each topology counts for itself", x.nodes(), y.nodes())
 		}
-		x.drop("b:1")
+		must(w, x.set("", "b:1", false)) // the link is lost without a word
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
 		if !slices.Equal(x.nodes(), nodes("b:1")) {
-			t.Errorf("linked with %v, want b:1, whose loss the next list shows", x.nodes())
+			w.Errorf("linked with %v, want b:1, whose loss the next list shows", x.nodes())
 		}
 	})
 }
@@ -102,30 +93,26 @@ func TestFunctionsAreATransport(t *testing.T) {
 // TestAnOldListChangesNothing: ListNodes may return after a Connect or Disconnect that
 // it didn't see.
 func TestAnOldListChangesNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		f := &functions{slow: time.Second}
 		src := newSource()
 		w.start([]cluster.Topology{f.topology("test", src)})
-		events := w.sup.Events(t.Context())
+		events := w.sup.Events(w.Context())
 		time.Sleep(100 * time.Millisecond)
 		src.report(list("a:1")) // while the first list is under way
 		time.Sleep(time.Minute)
-		wantEvents(t, "linked once", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("linked once", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
 		time.Sleep(4500 * time.Millisecond) // while another list is under way
 		src.report(gone("a:1"))
 		time.Sleep(time.Minute)
 		if got := w.sup.Nodes(); len(got) > 0 {
-			t.Errorf("linked with %v after Disconnect", got)
+			w.Errorf("linked with %v after Disconnect", got)
 		}
 	})
 }
 
 func TestAListThatFails(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		var failing atomic.Bool
 		f := &functions{before: func(op string) error {
 			if op == "ListNodes" && failing.Load() {
@@ -138,13 +125,13 @@ func TestAListThatFails(t *testing.T) {
 		failing.Store(true)
 		time.Sleep(time.Minute)
 		if st := w.sup.Status().Topologies[0]; st.ListError != "can't list" || !st.Nodes[0].Linked {
-			t.Errorf("the links stay as they were, and the status says why: %+v", st)
+			w.Errorf("the links stay as they were, and the status says why: %+v", st)
 		}
 		w.wantLogged("while it fails", map[string]int{"ListNodes failed": 1})
 		failing.Store(false)
 		time.Sleep(time.Minute)
 		if st := w.sup.Status().Topologies[0]; st.ListError != "" {
-			t.Errorf("it works again: %+v", st)
+			w.Errorf("it works again: %+v", st)
 		}
 	})
 }
@@ -155,27 +142,24 @@ func TestFunctionsThatDontReturnAsTheyShould(t *testing.T) {
 	t.Parallel()
 	for name, instead := range map[string]func(){"panic": func() { panic("told to") }, "Goexit": runtime.Goexit} {
 		for _, op := range []string{"Connect", "Disconnect", "ListNodes"} {
-			t.Run(op+" "+name, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					w := newWorld(t)
-					var left atomic.Int32
-					left.Store(3)
-					f := &functions{before: func(at string) error {
-						if at == op && left.Add(-1) >= 0 {
-							instead()
-						}
-						return nil
-					}}
-					src := newSource()
-					w.start([]cluster.Topology{f.topology("test", src)})
-					src.report(list("a:1", "b:1"))
-					time.Sleep(time.Minute)
-					src.report(gone("a:1"))
-					time.Sleep(time.Minute)
-					if got := w.sup.Nodes(); !slices.Equal(got, nodes("b:1")) || left.Load() >= 0 {
-						t.Errorf("linked with %v, want b:1", got)
+			runInWorld(t, op+" "+name, nil, func(w *world) {
+				var left atomic.Int32
+				left.Store(3)
+				f := &functions{before: func(at string) error {
+					if at == op && left.Add(-1) >= 0 {
+						instead()
 					}
-				})
+					return nil
+				}}
+				src := newSource()
+				w.start([]cluster.Topology{f.topology("test", src)})
+				src.report(list("a:1", "b:1"))
+				time.Sleep(time.Minute)
+				src.report(gone("a:1"))
+				time.Sleep(time.Minute)
+				if got := w.sup.Nodes(); !slices.Equal(got, nodes("b:1")) || left.Load() >= 0 {
+					w.Errorf("linked with %v, want b:1", got)
+				}
 			})
 		}
 	}
@@ -184,9 +168,7 @@ func TestFunctionsThatDontReturnAsTheyShould(t *testing.T) {
 // TestAListWithOtherNames: a node that Connect links and ListNodes calls otherwise is
 // connected again and again, but not in a busy loop.
 func TestAListWithOtherNames(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		var connects atomic.Int32
 		w.start([]cluster.Topology{{
 			Name: "names", Strategy: hosts{"db@a:1"},
@@ -196,15 +178,13 @@ func TestAListWithOtherNames(t *testing.T) {
 		}})
 		time.Sleep(time.Hour)
 		if n, most := int(connects.Load()), int(time.Hour/maxBackoff*4); n > most {
-			t.Errorf("%d calls of Connect in an hour, more than %d", n, most)
+			w.Errorf("%d calls of Connect in an hour, more than %d", n, most)
 		}
 	})
 }
 
 func TestApplyOfOtherFunctions(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		old, latest := &functions{}, &functions{linked: map[cluster.Node]bool{"a:1": true}}
 		src := newSource()
 		w.start([]cluster.Topology{old.topology("web", src)})
@@ -212,15 +192,13 @@ func TestApplyOfOtherFunctions(t *testing.T) {
 		w.apply(latest.topology("web", src))
 		src.report(gone("a:1"))
 		if len(old.nodes()) != 1 || len(latest.nodes()) != 0 {
-			t.Errorf("the old functions list %v and the latest %v; want the latest Disconnect called", old.nodes(), latest.nodes())
+			w.Errorf("the old functions list %v and the latest %v; want the latest Disconnect called", old.nodes(), latest.nodes())
 		}
 	})
 }
 
 func TestAListThatStopCancelsIsNoFailure(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		top := (&functions{}).topology("test", hosts{})
 		top.ListNodes = func(ctx context.Context) ([]cluster.Node, error) {
 			<-ctx.Done()

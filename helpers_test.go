@@ -32,6 +32,13 @@ var (
 	errPanic  = errors.New("panic instead")
 )
 
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}
+
 func quiet() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHandler)) }
 
 func nodes(n ...cluster.Node) []cluster.Node { return n }
@@ -121,12 +128,23 @@ func newWorld(t *testing.T, others ...cluster.Node) *world {
 	return w
 }
 
+// inWorld runs a parallel test in virtual time, in a world with these other nodes.
+func inWorld(t *testing.T, others []cluster.Node, test func(w *world)) {
+	t.Helper()
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) { test(newWorld(t, others...)) })
+}
+
+// runInWorld is inWorld for a subtest.
+func runInWorld(t *testing.T, name string, others []cluster.Node, test func(w *world)) {
+	t.Helper()
+	t.Run(name, func(t *testing.T) { inWorld(t, others, test) })
+}
+
 func (w *world) join(n cluster.Node) *memory.Transport {
 	w.Helper()
 	tr, err := w.net.Join(n)
-	if err != nil {
-		w.Fatal(err)
-	}
+	must(w, err)
 	return tr
 }
 
@@ -135,9 +153,7 @@ func (w *world) start(topologies []cluster.Topology, opts ...cluster.Option) {
 	w.Helper()
 	defaults := []cluster.Option{cluster.WithTransport(w.me), cluster.WithLogger(slog.New(slog.NewTextHandler(w.log, nil)))}
 	sup, err := cluster.Start(w.Context(), topologies, append(defaults, opts...)...)
-	if err != nil {
-		w.Fatal(err)
-	}
+	must(w, err)
 	w.sup = sup
 	w.Cleanup(func() {
 		sup.Stop()
@@ -157,9 +173,7 @@ func (w *world) startOne(opts ...cluster.Option) *source {
 
 func (w *world) apply(topologies ...cluster.Topology) {
 	w.Helper()
-	if err := w.sup.Apply(topologies); err != nil {
-		w.Fatal(err)
-	}
+	must(w, w.sup.Apply(topologies))
 	synctest.Wait()
 }
 
@@ -190,12 +204,10 @@ func (w *world) wantLogged(when string, want map[string]int) {
 	}
 }
 
-// dialMe makes another node connect.
-func (w *world) dialMe(n cluster.Node) {
+// link makes one node dial another. They then report each other.
+func (w *world) link(from, to cluster.Node) {
 	w.Helper()
-	if err := w.net.Transport(n).Connect(w.Context(), "me:1"); err != nil {
-		w.Fatal(err)
-	}
+	must(w, w.net.Transport(from).Connect(w.Context(), to))
 }
 
 // A buffer may be written while it is read.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
@@ -12,44 +11,39 @@ import (
 
 // ask runs Poll for a while with a lookup that gets the number of its call, from 1 on.
 // It returns when each call began.
-func ask(t *testing.T, interval, during time.Duration, lookup func(ctx context.Context, call int) ([]cluster.Node, error)) (w *world, at []time.Time) {
-	t.Helper()
-	w = newWorld(t, "a:1")
+func (w *world) ask(interval, during time.Duration, lookup func(ctx context.Context, call int) ([]cluster.Node, error)) (at []time.Time) {
+	w.Helper()
 	w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poll(interval, func(ctx context.Context, self cluster.Node) ([]cluster.Node, error) {
 		if self != "me:1" {
-			t.Errorf("self is %q, want me:1", self)
+			w.Errorf("self is %q, want me:1", self)
 		}
 		at = append(at, time.Now())
 		return lookup(ctx, len(at))
 	})}})
 	time.Sleep(during)
 	w.sup.Stop()
-	if err := w.sup.Wait(); err != nil {
-		t.Error(err)
-	}
-	return w, at
+	must(w, w.sup.Wait())
+	return at
 }
 
 func TestPollAsksAtEachInterval(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
 		began := time.Now()
-		_, at := ask(t, time.Minute, time.Hour, func(context.Context, int) ([]cluster.Node, error) { return nodes("a:1"), nil })
+		at := w.ask(time.Minute, time.Hour, func(context.Context, int) ([]cluster.Node, error) { return nodes("a:1"), nil })
 		if len(at) < 60 || !at[0].Equal(began) {
-			t.Fatalf("asked %d times in an hour, first after %s", len(at), at[0].Sub(began))
+			w.Fatalf("asked %d times in an hour, first after %s", len(at), at[0].Sub(began))
 		}
 		for i := 1; i < len(at); i++ {
 			if d := at[i].Sub(at[i-1]); d < 48*time.Second || d > time.Minute {
-				t.Errorf("asked after %s, want a minute or up to a fifth less", d)
+				w.Errorf("asked after %s, want a minute or up to a fifth less", d)
 			}
 		}
 	})
 }
 
 func TestPollAsksSoonerAfterAFailure(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w, at := ask(t, 5*time.Second, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		at := w.ask(5*time.Second, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
 			if call == 1 {
 				return nodes("a:1"), nil
 			}
@@ -57,11 +51,11 @@ func TestPollAsksSoonerAfterAFailure(t *testing.T) {
 		})
 		for i, most := 2, 100*time.Millisecond; i < len(at); i, most = i+1, min(2*most, 5*time.Second) {
 			if d := at[i].Sub(at[i-1]); d > most {
-				t.Errorf("asked %s after failure %d, want at most %s", d, i-1, most)
+				w.Errorf("asked %s after failure %d, want at most %s", d, i-1, most)
 			}
 		}
 		if n := len(at); n < 700 || n > 2000 {
-			t.Errorf("asked %d times in an hour", n)
+			w.Errorf("asked %d times in an hour", n)
 		}
 		w.wantLinked("a failure removes nobody", "a:1")
 	})
@@ -72,17 +66,17 @@ func TestPollLimitsEachLookup(t *testing.T) {
 	for interval, want := range map[time.Duration]time.Duration{
 		time.Second: 5 * time.Second, 10 * time.Second: 10 * time.Second, time.Hour: 30 * time.Second,
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			_, at := ask(t, interval, 35*time.Second, func(ctx context.Context, call int) ([]cluster.Node, error) {
+		runInWorld(t, interval.String(), nodes("a:1"), func(w *world) {
+			at := w.ask(interval, 35*time.Second, func(ctx context.Context, call int) ([]cluster.Node, error) {
 				began := time.Now()
 				<-ctx.Done()
 				if d := time.Since(began); call == 1 && d != want {
-					t.Errorf("interval %s: the context ended after %s, want %s", interval, d, want)
+					w.Errorf("interval %s: the context ended after %s, want %s", interval, d, want)
 				}
 				return nil, context.Cause(ctx)
 			})
 			if len(at) < 2 {
-				t.Errorf("interval %s: asked %d times", interval, len(at))
+				w.Errorf("interval %s: asked %d times", interval, len(at))
 			}
 		})
 	}
@@ -103,40 +97,35 @@ func TestPollConfirmsAnEmptyAnswer(t *testing.T) {
 		{"twice", [][]cluster.Node{none, me, nodes("a:1")}, 0},
 		{"once, and then failures", [][]cluster.Node{none, nil}, 0},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a:1")
-				calls := 0
-				w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poll(5*time.Minute, func(context.Context, cluster.Node) ([]cluster.Node, error) {
-					if calls++; calls == 1 {
-						return nodes("a:1"), nil
-					}
-					if answer := tt.answers[min(calls-2, len(tt.answers)-1)]; answer != nil {
-						return answer, nil
-					}
-					return nil, errSource
-				})}})
-				events := w.sup.Events(t.Context())
-				began := time.Now()
-				time.Sleep(time.Hour)
-				w.sup.Stop()
-				for e := range events {
-					if e, ok := e.(cluster.NodeDisconnected); ok && (e.Duration > tt.removed || e.Duration < tt.removed-time.Minute-4*time.Second) {
-						t.Errorf("disconnected after %s, want %s or a little less", e.Duration, tt.removed)
-					}
+		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
+			calls := 0
+			w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poll(5*time.Minute, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+				if calls++; calls == 1 {
+					return nodes("a:1"), nil
 				}
-				if linked := slices.Contains(w.sup.Nodes(), "a:1"); linked != (tt.removed == 0) {
-					t.Errorf("linked after %s: %v", time.Since(began), linked)
+				if answer := tt.answers[min(calls-2, len(tt.answers)-1)]; answer != nil {
+					return answer, nil
 				}
-			})
+				return nil, errSource
+			})}})
+			events := w.sup.Events(w.Context())
+			began := time.Now()
+			time.Sleep(time.Hour)
+			w.sup.Stop()
+			for e := range events {
+				if e, ok := e.(cluster.NodeDisconnected); ok && (e.Duration > tt.removed || e.Duration < tt.removed-time.Minute-4*time.Second) {
+					w.Errorf("disconnected after %s, want %s or a little less", e.Duration, tt.removed)
+				}
+			}
+			if linked := slices.Contains(w.sup.Nodes(), "a:1"); linked != (tt.removed == 0) {
+				w.Errorf("linked after %s: %v", time.Since(began), linked)
+			}
 		})
 	}
 }
 
 func TestPollAnswersWakes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		wake := make(chan struct{})
 		answer := list()
 		w.start([]cluster.Topology{{Name: "test", Strategy: cluster.PollAnswers(time.Hour, wake, func(context.Context, cluster.Discovery) cluster.Answer {
@@ -150,24 +139,22 @@ func TestPollAnswersWakes(t *testing.T) {
 }
 
 func TestPollForgetsFailuresAfterAnEmptyAnswer(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		_, at := ask(t, time.Minute, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		at := w.ask(time.Minute, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
 			if call%2 == 1 {
 				return nil, errSource
 			}
 			return nil, nil
 		})
 		if d := at[41].Sub(at[40]); d > 100*time.Millisecond {
-			t.Errorf("asked %s after a single failure, want at most 100ms", d)
+			w.Errorf("asked %s after a single failure, want at most 100ms", d)
 		}
 	})
 }
 
 func TestPollConfirmsAgainAfterAFailureWithNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w, _ := ask(t, time.Minute, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.ask(time.Minute, time.Hour, func(_ context.Context, call int) ([]cluster.Node, error) {
 			if call > 3 && call%2 == 0 {
 				return nodes("a:1"), errSource
 			}

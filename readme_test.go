@@ -18,9 +18,7 @@ import (
 func matches(t *testing.T, file, pattern string) []string {
 	t.Helper()
 	b, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var all []string
 	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(b), -1) {
 		all = append(all, m[1])
@@ -35,12 +33,8 @@ func matches(t *testing.T, file, pattern string) []string {
 // TestReadmeCode: programs build, and fragments stand in an example, word for word.
 func TestReadmeCode(t *testing.T) {
 	t.Parallel()
-	b, err := os.ReadFile("example_test.go")
-	if err != nil {
-		t.Fatal(err)
-	}
 	unindent := func(code string) string { return regexp.MustCompile(`(?m)^\t+`).ReplaceAllString(code, "") }
-	examples := unindent(string(b))
+	examples := unindent(matches(t, "example_test.go", `(?s)(.+)`)[0])
 	for _, code := range matches(t, "README.md", "(?s)```go\n(.*?)```") {
 		if !strings.HasPrefix(code, "package ") {
 			if !strings.Contains(examples, unindent(code)) {
@@ -49,9 +43,7 @@ func TestReadmeCode(t *testing.T) {
 			continue
 		}
 		file := filepath.Join(t.TempDir(), "main.go")
-		if err := os.WriteFile(file, []byte(code), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.WriteFile(file, []byte(code), 0o600))
 		if out, err := exec.CommandContext(t.Context(), "go", "vet", file).CombinedOutput(); err != nil {
 			t.Errorf("%v: %s", err, out)
 		}

@@ -26,55 +26,46 @@ func TestRule07_AStrategyThatFailsAffectsNothingElse(t *testing.T) {
 		"a panic":  func() error { panic("told to") },
 		"Goexit":   func() error { runtime.Goexit(); return nil }, // as t.FailNow does
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a:1", "b:1")
-				var runs []time.Time
-				bad := runFunc(func(_ context.Context, d cluster.Discovery) error {
-					runs = append(runs, time.Now())
-					d.Report(list("a:1"))
-					return fail()
-				})
-				good := newSource()
-				w.start([]cluster.Topology{{Name: "bad", Strategy: bad}, {Name: "good", Strategy: good}})
-				good.report(list("b:1"))
-				time.Sleep(time.Hour)
-				w.wantLinked("after an hour", "a:1", "b:1")
-				w.sup.Stop()
-				if err := w.sup.Wait(); err != nil {
-					t.Fatal(err)
-				}
-				for i := 1; i < len(runs); i++ {
-					if d := runs[i].Sub(runs[i-1]); d > maxBackoff || i == 1 && d > 100*time.Millisecond {
-						t.Errorf("%s between runs %d and %d", d, i, i+1)
-					}
-				}
-				if n, most := len(runs), int(time.Hour/maxBackoff*4); n < most/4 || n > most || good.ran() != 1 {
-					t.Errorf("run %d times, want about %d, and the good one %d times, want once", n, most/2, good.ran())
-				}
+		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
+			var runs []time.Time
+			bad := runFunc(func(_ context.Context, d cluster.Discovery) error {
+				runs = append(runs, time.Now())
+				d.Report(list("a:1"))
+				return fail()
 			})
+			good := newSource()
+			w.start([]cluster.Topology{{Name: "bad", Strategy: bad}, {Name: "good", Strategy: good}})
+			good.report(list("b:1"))
+			time.Sleep(time.Hour)
+			w.wantLinked("after an hour", "a:1", "b:1")
+			w.sup.Stop()
+			must(w, w.sup.Wait())
+			for i := 1; i < len(runs); i++ {
+				if d := runs[i].Sub(runs[i-1]); d > maxBackoff || i == 1 && d > 100*time.Millisecond {
+					w.Errorf("%s between runs %d and %d", d, i, i+1)
+				}
+			}
+			if n, most := len(runs), int(time.Hour/maxBackoff*4); n < most/4 || n > most || good.ran() != 1 {
+				w.Errorf("run %d times, want about %d, and the good one %d times, want once", n, most/2, good.ran())
+			}
 		})
 	}
 }
 
 func TestRule08_StopEndsEverythingAndDisconnectsNobody(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		w.net.Hang("hangs:1")
 		src := w.startOne()
-		events := w.sup.Events(t.Context())
+		events := w.sup.Events(w.Context())
 		src.report(list("a:1", "hangs:1"))
 		began := time.Now()
 		w.sup.Stop()
 		w.sup.Stop()
 		for range 2 {
-			if err := w.sup.Wait(); err != nil {
-				t.Error(err)
-			}
+			must(w, w.sup.Wait())
 		}
 		if took := time.Since(began); took > 0 {
-			t.Errorf("stopping took %s", took)
+			w.Errorf("stopping took %s", took)
 		}
 		for range events { // ends
 		}
@@ -82,15 +73,13 @@ func TestRule08_StopEndsEverythingAndDisconnectsNobody(t *testing.T) {
 		time.Sleep(time.Hour)
 		w.wantLinked("a late answer does nothing", "a:1")
 		if err := w.sup.Apply(nil); !errors.Is(err, cluster.ErrStopped) {
-			t.Errorf("Apply: %v", err)
+			w.Errorf("Apply: %v", err)
 		}
 	})
 }
 
 func TestRule08_WaitNamesWhatIsStuck(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		release := make(chan struct{})
 		f := &functions{before: func(op string) error {
 			if op == "Connect" {
@@ -103,16 +92,14 @@ func TestRule08_WaitNamesWhatIsStuck(t *testing.T) {
 			<-release
 			return nil
 		})
-		sup, err := cluster.Start(t.Context(), []cluster.Topology{f.topology("web", stuck)}, cluster.WithTransport(w.me))
-		if err != nil {
-			t.Fatal(err)
-		}
+		sup, err := cluster.Start(w.Context(), []cluster.Topology{f.topology("web", stuck)}, cluster.WithTransport(w.me))
+		must(w, err)
 		time.Sleep(time.Second)
 		sup.Stop()
 		err = sup.Wait()
 		for _, want := range []string{`topology "web": cluster_test.runFunc.Run has not returned for 11s`, "Connect(a:1) has not returned for 11s"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("Wait returns %v, want it to name %q", err, want)
+				w.Errorf("Wait returns %v, want it to name %q", err, want)
 			}
 		}
 		close(release)
@@ -174,9 +161,7 @@ func (h nosyHandler) Handle(context.Context, slog.Record) error {
 }
 
 func TestRule10_UserCodeMayCallEverything(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		n := &nosy{Transport: w.me, source: newSource()}
 		topologies := []cluster.Topology{{Name: "test", Strategy: n}}
 		var called sync.Map
@@ -193,45 +178,37 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 			}
 			defer busy.Store(false)
 			_, _, _ = s.Status(), s.Nodes(), s.Mesh()
-			ctx, cancel := context.WithCancel(t.Context())
+			ctx, cancel := context.WithCancel(w.Context())
 			cancel()
 			s.Events(ctx)
 			_ = s.WaitNodes(ctx, 99)
 			_ = s.WaitConverged(ctx)
 			_ = s.Apply(topologies)
 		}
-		s, err := cluster.Start(t.Context(), nil, cluster.WithTransport(n), cluster.WithLogger(slog.New(nosyHandler{slog.DiscardHandler, n})))
-		if err != nil {
-			t.Fatal(err)
-		}
+		s, err := cluster.Start(w.Context(), nil, cluster.WithTransport(n), cluster.WithLogger(slog.New(nosyHandler{slog.DiscardHandler, n})))
+		must(w, err)
 		sup.Store(s)
 		w.sup = s
-		if err := s.Apply(topologies); err != nil {
-			t.Fatal(err)
-		}
+		must(w, s.Apply(topologies))
 		n.report(cluster.Answer{Nodes: nodes("a:1", "b:1", "down:1"), Err: nosyError{errSource, n}, Skipped: []error{nosyError{errSource, n}}})
 		time.Sleep(time.Minute)
 		n.report(gone("a:1"))
 		w.net.Break("me:1", "b:1")
 		w.wantLinked("it works nevertheless", "b:1")
 		s.Stop()
-		if err := s.Wait(); err != nil {
-			t.Error(err)
-		}
+		must(w, s.Wait())
 		for _, what := range []string{
 			"Self", "Links", "Reported", "Departed", "Connect", "Disconnect", "Validate", "Equal", "Run", "Error", "Is", "Handle",
 		} {
 			if _, ok := called.Load(what); !ok {
-				t.Errorf("%s was not called", what)
+				w.Errorf("%s was not called", what)
 			}
 		}
 	})
 }
 
 func TestRule11_TheLogRecordsTransitions(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1"))
 		broken := list("a:1")
@@ -258,25 +235,22 @@ func TestRule11_WhatAStrategySaysAfterItsStopIsNoFailure(t *testing.T) {
 		"stopped": func(w *world) { w.sup.Stop() },
 		"changed": func(w *world) { w.apply(cluster.Topology{Name: "test", Strategy: newSource()}) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a:1")
-				w.start([]cluster.Topology{{Name: "test", Strategy: runFunc(func(ctx context.Context, d cluster.Discovery) error {
-					d.Report(list("a:1"))
-					<-ctx.Done()
-					d.Report(failure())
-					d.Report(gone("a:1"))
-					return ctx.Err()
-				})}})
-				synctest.Wait()
-				stop(w)
-				time.Sleep(time.Second)
-				if st := w.sup.Status().Topologies[0]; st.LastError != "" {
-					t.Errorf("status: %+v", st)
-				}
-				w.wantLinked("and nothing changes", "a:1")
-				w.wantLogged("", map[string]int{"discovery failed": 0})
-			})
+		runInWorld(t, name, nodes("a:1"), func(w *world) {
+			w.start([]cluster.Topology{{Name: "test", Strategy: runFunc(func(ctx context.Context, d cluster.Discovery) error {
+				d.Report(list("a:1"))
+				<-ctx.Done()
+				d.Report(failure())
+				d.Report(gone("a:1"))
+				return ctx.Err()
+			})}})
+			synctest.Wait()
+			stop(w)
+			time.Sleep(time.Second)
+			if st := w.sup.Status().Topologies[0]; st.LastError != "" {
+				w.Errorf("status: %+v", st)
+			}
+			w.wantLinked("and nothing changes", "a:1")
+			w.wantLogged("", map[string]int{"discovery failed": 0})
 		})
 	}
 }

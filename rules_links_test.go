@@ -15,9 +15,7 @@ import (
 // The rules about which nodes are dialled when, and which are disconnected.
 
 func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		tr := &dialled{Transport: w.me}
 		src := w.startOne(cluster.WithTransport(tr))
 		src.report(list("a:1"))
@@ -26,11 +24,11 @@ func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
 		dials := tr.since(time.Time{}, "a:1")
 		for i := 1; i < len(dials); i++ {
 			if d := dials[i].Sub(dials[i-1]); d > maxBackoff || i == 1 && d > 100*time.Millisecond {
-				t.Errorf("%s between attempts %d and %d", d, i, i+1)
+				w.Errorf("%s between attempts %d and %d", d, i, i+1)
 			}
 		}
 		if most := int(day / maxBackoff * 4); len(dials) > most {
-			t.Errorf("%d attempts in a day, more than %d", len(dials), most)
+			w.Errorf("%d attempts in a day, more than %d", len(dials), most)
 		}
 		w.join("a:1")
 		time.Sleep(maxBackoff)
@@ -50,20 +48,17 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 		{"restarted", 50 * time.Second, func(w *world) { w.net.Transport("a:1").Crash(); w.join("a:1") }, 0},
 		{"a link that breaks again and again", 10 * time.Millisecond, func(w *world) { w.net.Break("me:1", "a:1") }, 100 * time.Millisecond},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a:1")
-				tr := &dialled{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
-				src := w.startOne(cluster.WithTransport(tr))
-				src.report(list("a:1"))
-				time.Sleep(tt.lived)
-				lost := time.Now()
-				tt.lose(w)
-				time.Sleep(time.Second)
-				if at := tr.since(lost, "a:1"); len(at) != 1 || at[0].Sub(lost) > tt.within {
-					t.Errorf("lost at %s and dialled at %s, want one attempt within %s", lost, at, tt.within)
-				}
-			})
+		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
+			tr := &dialled{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
+			src := w.startOne(cluster.WithTransport(tr))
+			src.report(list("a:1"))
+			time.Sleep(tt.lived)
+			lost := time.Now()
+			tt.lose(w)
+			time.Sleep(time.Second)
+			if at := tr.since(lost, "a:1"); len(at) != 1 || at[0].Sub(lost) > tt.within {
+				w.Errorf("lost at %s and dialled at %s, want one attempt within %s", lost, at, tt.within)
+			}
 		})
 	}
 }
@@ -89,14 +84,13 @@ func (f *flapping) Connect(ctx context.Context, n cluster.Node) error {
 func TestRule04_ALinkThatNeverLastsIsNoBusyLoop(t *testing.T) {
 	t.Parallel()
 	for _, after := range []time.Duration{0, 10 * time.Millisecond} {
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, "a:1")
+		runInWorld(t, after.String(), nodes("a:1"), func(w *world) {
 			tr := &flapping{&dialled{Transport: w.me}, w.net, after}
 			src := w.startOne(cluster.WithTransport(tr))
 			src.report(list("a:1"))
 			time.Sleep(time.Hour)
 			if n, most := len(tr.since(time.Time{}, "a:1")), int(time.Hour/maxBackoff*4); n > most {
-				t.Errorf("links break %s after Connect: %d attempts in an hour, more than %d", after, n, most)
+				w.Errorf("links break %s after Connect: %d attempts in an hour, more than %d", after, n, most)
 			}
 		})
 	}
@@ -105,18 +99,14 @@ func TestRule04_ALinkThatNeverLastsIsNoBusyLoop(t *testing.T) {
 // TestRule04_ANodeThatPeersReport is dialled when it is back, and often while it can't
 // be reached.
 func TestRule04_ANodeThatPeersReport(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		tr := &dialled{Transport: w.me}
 		src := w.startOne(cluster.WithTransport(tr))
 		src.report(list("a:1", "b:1"))
 		time.Sleep(time.Hour)
 		back := func() time.Time {
 			w.join("b:1")
-			if err := w.net.Transport("b:1").Connect(t.Context(), "a:1"); err != nil {
-				t.Fatal(err)
-			}
+			w.link("b:1", "a:1")
 			synctest.Wait()
 			return time.Now()
 		}
@@ -128,28 +118,24 @@ func TestRule04_ANodeThatPeersReport(t *testing.T) {
 		began := back()
 		time.Sleep(time.Minute)
 		if at := tr.since(began, "b:1"); len(at) < 30 || !at[0].Equal(began) {
-			t.Errorf("reported at %s and dialled at %s; want an attempt immediately, and one every 2 s", began, at)
+			w.Errorf("reported at %s and dialled at %s; want an attempt immediately, and one every 2 s", began, at)
 		}
 		w.net.Heal()
 		time.Sleep(4 * time.Second) // an attempt every 2 s, and time for its link to settle
 		w.wantLinked("healed", "a:1", "b:1")
 		time.Sleep(time.Minute)
-		if err := w.net.Transport("b:1").Disconnect(t.Context(), "me:1"); err != nil {
-			t.Fatal(err)
-		}
+		must(w, w.net.Transport("b:1").Disconnect(w.Context(), "me:1"))
 		refused := time.Now()
 		time.Sleep(10*maxBackoff - time.Second)
 		if n := len(tr.since(refused, "b:1")); n != 10 {
-			t.Errorf("a node that refuses this one was dialled %d times in 5 minutes, want once and then every %s", n, maxBackoff)
+			w.Errorf("a node that refuses this one was dialled %d times in 5 minutes, want once and then every %s", n, maxBackoff)
 		}
 	})
 }
 
 // TestRule05_OneBadNodeNeverDelaysTheOthers, and neither do many.
 func TestRule05_OneBadNodeNeverDelaysTheOthers(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		var all []cluster.Node
 		for i := range 600 {
 			n := cluster.Node(fmt.Sprintf("hangs%d:1", i))
@@ -179,37 +165,32 @@ func TestRule05_ASourceThatHangs(t *testing.T) {
 			})
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a:1")
-				w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}})
-				synctest.Wait()
-				release := make(chan struct{})
-				defer close(release)
-				w.apply(cluster.Topology{Name: "web", Strategy: strategy(release)})
-				time.Sleep(time.Minute)
-				st := w.sup.Status().Topologies[0]
-				if st.State != cluster.StateFailing || st.FailingSince.IsZero() || !strings.Contains(st.LastError, "not") {
-					t.Errorf("after a minute: %+v", st)
-				}
-				time.Sleep(time.Hour)
-				w.wantLinked("after an hour", "a:1")
-				w.wantLogged("after an hour", map[string]int{"discovery failed": 1})
-			})
+		runInWorld(t, name, nodes("a:1"), func(w *world) {
+			w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}})
+			synctest.Wait()
+			release := make(chan struct{})
+			defer close(release)
+			w.apply(cluster.Topology{Name: "web", Strategy: strategy(release)})
+			time.Sleep(time.Minute)
+			st := w.sup.Status().Topologies[0]
+			if st.State != cluster.StateFailing || st.FailingSince.IsZero() || !strings.Contains(st.LastError, "not") {
+				w.Errorf("after a minute: %+v", st)
+			}
+			time.Sleep(time.Hour)
+			w.wantLinked("after an hour", "a:1")
+			w.wantLogged("after an hour", map[string]int{"discovery failed": 1})
 		})
 	}
 }
 
 func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1", "c:1", "in:1")
+	inWorld(t, nodes("a:1", "b:1", "c:1", "in:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
 		x, y := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}})
 		x.report(list("a:1", "b:1", "c:1"))
 		y.report(cluster.Answer{Nodes: nodes("web:1"), Keep: nodes("c:1")}) // web:1 is a:1
-		w.dialMe("in:1")
+		w.link("in:1", "me:1")
 		w.wantLinked("both want a:1", "a:1", "b:1", "c:1", "in:1")
 		x.report(gone("a:1", "b:1", "c:1"))
 		w.wantLinked("y wants a:1 and keeps c:1", "a:1", "c:1", "in:1")
@@ -221,9 +202,7 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 // TestRule06_DroppedWhileItIsDialled: the attempt may succeed after nobody wants the
 // node any more.
 func TestRule06_DroppedWhileItIsDialled(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne(cluster.WithTransport(&dialled{Transport: w.me, delay: time.Second}))
 		src.report(list("a:1"), gone("a:1"))
 		time.Sleep(time.Minute)
@@ -232,19 +211,17 @@ func TestRule06_DroppedWhileItIsDialled(t *testing.T) {
 }
 
 func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("myself:1", "me:1")
 		w.net.Name("web:1", "me:1", "a:1")
 		tr := &dialled{Transport: w.me}
 		src := w.startOne(cluster.WithTransport(tr))
-		events := w.sup.Events(t.Context())
+		events := w.sup.Events(w.Context())
 		src.report(list("me:1", "other-name@me:1", "myself:1", "web:1"))
 		time.Sleep(time.Hour)
-		wantEvents(t, "itself is no failure", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("itself is no failure", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
 		if n := len(tr.since(time.Time{}, "me:1")) + len(tr.since(time.Time{}, "other-name@me:1")); n > 0 {
-			t.Errorf("dialled itself %d times", n)
+			w.Errorf("dialled itself %d times", n)
 		}
 		w.net.Name("myself:1", "b:1")
 		time.Sleep(maxBackoff)

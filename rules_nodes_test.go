@@ -19,28 +19,23 @@ func TestRule01_AFailureNeverRemovesANode(t *testing.T) {
 		"Run panics":              func(s *source) { s.end <- errPanic },
 		"a malformed node":        func(s *source) { s.report(list("not a node")) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, "a:1", "b:1")
-				src := w.startOne()
-				src.report(list("a:1", "b:1"))
-				w.wantLinked("at first", "a:1", "b:1")
-				for range 100 {
-					fail(src)
-					time.Sleep(time.Minute)
-				}
-				w.wantLinked("after 100 failures", "a:1", "b:1")
-				w.net.Break("me:1", "a:1")
-				w.wantLinked("a lost link is replaced meanwhile", "a:1", "b:1")
-			})
+		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
+			src := w.startOne()
+			src.report(list("a:1", "b:1"))
+			w.wantLinked("at first", "a:1", "b:1")
+			for range 100 {
+				fail(src)
+				time.Sleep(time.Minute)
+			}
+			w.wantLinked("after 100 failures", "a:1", "b:1")
+			w.net.Break("me:1", "a:1")
+			w.wantLinked("a lost link is replaced meanwhile", "a:1", "b:1")
 		})
 	}
 }
 
 func TestRule02_MissingIsNotGone(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1", "c:1")
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1", "b:1", "c:1"), gone("c:1"))
 		w.wantLinked("gone takes effect immediately", "a:1", "b:1")
@@ -62,26 +57,22 @@ func TestRule02_MissingIsNotGone(t *testing.T) {
 }
 
 func TestRule02_WithoutAGrace(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
 		src := w.startOne(cluster.WithRemoveGrace(0))
 		src.report(list("a:1", "b:1"), list("a:1"))
 		w.wantLinked("missing nodes are disconnected immediately", "a:1")
-		events := w.sup.Events(t.Context())
+		events := w.sup.Events(w.Context())
 		for range 3 {
 			src.report(list("web:1"))
 			src.report(list("a:1"))
 		}
-		wantEvents(t, "a node that is listed by another name stays linked", events, cluster.Snapshot{Nodes: nodes("a:1")})
+		w.wantEvents("a node that is listed by another name stays linked", events, cluster.Snapshot{Nodes: nodes("a:1")})
 	})
 }
 
 func TestRule02_KeptNodesAreLeftAlone(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1", "c:1")
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1", "b:1"), cluster.Answer{Nodes: nodes("a:1"), Keep: nodes("b:1", "c:1")})
 		time.Sleep(time.Hour)
@@ -95,9 +86,7 @@ func TestRule02_KeptNodesAreLeftAlone(t *testing.T) {
 // TestRule02_ANameMayLeadToOthers: nobody has said that a node left that a name
 // doesn't lead to any more.
 func TestRule02_ANameMayLeadToOthers(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
 		src := w.startOne()
 		src.report(list("web:1"))
@@ -111,9 +100,7 @@ func TestRule02_ANameMayLeadToOthers(t *testing.T) {
 }
 
 func TestRule02_WhileANameCantBeResolvedNobodyIsDisconnected(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1")
 		src := w.startOne()
 		src.report(list("a:1", "b:1"), list("web:1"))
@@ -126,9 +113,7 @@ func TestRule02_WhileANameCantBeResolvedNobodyIsDisconnected(t *testing.T) {
 }
 
 func TestRule03_APartialAnswerRemovesNobody(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1", "c:1")
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1"), hint("b:1", "c:1"), hint())
 		time.Sleep(10 * hintTTL)
@@ -152,16 +137,9 @@ func TestRule03_APartialAnswerRemovesNobody(t *testing.T) {
 // TestRule03_ReportsOfPeers: they add nodes, and never bring back one that a
 // strategy listed and then dropped.
 func TestRule03_ReportsOfPeers(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1", "c:1")
-		connect := func(from, to cluster.Node) {
-			if err := w.net.Transport(from).Connect(t.Context(), to); err != nil {
-				t.Fatal(err)
-			}
-		}
-		connect("a:1", "b:1")
-		connect("a:1", "c:1")
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
+		w.link("a:1", "b:1")
+		w.link("a:1", "c:1")
 		src := w.startOne()
 		src.report(list("a:1"))
 		w.wantLinked("all nodes that a:1 reports", "a:1", "b:1", "c:1")
@@ -170,22 +148,20 @@ func TestRule03_ReportsOfPeers(t *testing.T) {
 		w.wantLinked("dropped, though a:1 and c:1 report it", "a:1", "c:1")
 		w.net.Transport("b:1").Crash()
 		w.join("b:1")
-		connect("a:1", "b:1")
+		w.link("a:1", "b:1")
 		w.wantLinked("a new instance", "a:1", "b:1", "c:1")
 	})
 }
 
 // TestRule03_ANodeThatWasDroppedWhileItWasCutOff is disconnected when it comes back.
 func TestRule03_ANodeThatWasDroppedWhileItWasCutOff(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1", "b:1"))
 		w.net.Cut("me:1", "b:1")
 		src.report(gone("b:1"))
 		w.net.Heal()
-		w.dialMe("b:1")
+		w.link("b:1", "me:1")
 		w.wantLinked("it has dialled", "a:1")
 	})
 }
@@ -193,24 +169,22 @@ func TestRule03_ANodeThatWasDroppedWhileItWasCutOff(t *testing.T) {
 // TestRule03_TenNodes runs a supervisor on each. One node that all know is enough
 // for a full mesh. A node that the others no longer list stays out, though it wants them.
 func TestRule03_TenNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		sources := []*source{w.startOne()}
 		sups := []*cluster.Supervisor{w.sup}
 		all := nodes("me:1")
 		for i := range 9 {
 			n := cluster.Node(fmt.Sprintf("n%d:1", i))
-			other := &world{T: t, net: w.net, me: w.join(n), log: &buffer{}}
+			other := &world{T: w.T, net: w.net, me: w.join(n), log: &buffer{}}
 			sources, all = append(sources, other.startOne()), append(all, n)
 			sups = append(sups, other.sup)
 		}
 		linked := func(when string, want func(i int) int) {
-			t.Helper()
+			w.Helper()
 			synctest.Wait()
 			for i, sup := range sups {
 				if n := len(sup.Nodes()); n != want(i) {
-					t.Errorf("%s: %s is linked with %d nodes, want %d", when, all[i], n, want(i))
+					w.Errorf("%s: %s is linked with %d nodes, want %d", when, all[i], n, want(i))
 				}
 			}
 		}
@@ -235,9 +209,7 @@ func TestRule03_TenNodes(t *testing.T) {
 }
 
 func TestReadyNodeHasNoBackoff(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		w.net.Cut("me:1", "a:1")
 		src := w.startOne()
 		src.report(list("a:1"))
@@ -245,8 +217,6 @@ func TestReadyNodeHasNoBackoff(t *testing.T) {
 		src.report(cluster.Answer{Keep: nodes("a:1")})
 		w.net.Heal()
 		src.report(list("a:1"))
-		if len(w.sup.Nodes()) != 1 {
-			t.Error("a node that has become ready waits for an old backoff")
-		}
+		w.wantLinked("ready again, after a long backoff", "a:1")
 	})
 }

@@ -13,9 +13,7 @@ import (
 
 // TestStatusAsJSON: people read it, so it has words, messages and no zero times.
 func TestStatusAsJSON(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1", "c:1")
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		w.net.Name("myself:1", "me:1")
 		x, y := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}, {Name: "z", Strategy: newSource()}})
@@ -23,7 +21,7 @@ func TestStatusAsJSON(t *testing.T) {
 		time.Sleep(time.Second)
 		x.report(cluster.Answer{Nodes: nodes("a:1", "down:1", "myself:1"), Keep: nodes("k:1")}, cluster.Answer{Nodes: nodes("c:1"), Partial: true, Skipped: []error{errors.New("a bad record")}})
 		y.report(failure(), failure())
-		wantJSON(t, w.sup, `{"self":"me:1","links":[`+
+		wantJSON(w.T, w.sup, `{"self":"me:1","links":[`+
 			`{"node":"a:1","instance":"I","since":"2000-01-01T00:00:00Z"},`+
 			`{"node":"b:1","instance":"I","since":"2000-01-01T00:00:00Z"},`+
 			`{"node":"c:1","instance":"I","since":"2000-01-01T00:00:01Z"}],"topologies":[`+
@@ -42,9 +40,7 @@ func TestStatusAsJSON(t *testing.T) {
 func wantJSON(t *testing.T, sup *cluster.Supervisor, want string) {
 	t.Helper()
 	b, err := json.Marshal(sup.Status())
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	got := regexp.MustCompile(`"attempts":\d+`).ReplaceAllString(string(b), `"attempts":N`)
 	got = regexp.MustCompile(`"instance":"\w+"`).ReplaceAllString(got, `"instance":"I"`)
 	got = regexp.MustCompile(`"next_attempt":"[^"]+"`).ReplaceAllString(got, `"next_attempt":"T"`)
@@ -54,16 +50,14 @@ func wantJSON(t *testing.T, sup *cluster.Supervisor, want string) {
 }
 
 func TestStatusOfStrategies(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne()
 		want := func(when string, state cluster.State, failures int, lastError string) {
-			t.Helper()
+			w.Helper()
 			synctest.Wait()
 			st := w.sup.Status().Topologies[0]
 			if st.State != state || st.Failures != failures || st.LastError != lastError || st.FailingSince.IsZero() != (failures == 0) {
-				t.Errorf("%s: %+v, want it %s after %d failures, the last one %q", when, st, state, failures, lastError)
+				w.Errorf("%s: %+v, want it %s after %d failures, the last one %q", when, st, state, failures, lastError)
 			}
 		}
 		want("at first", cluster.StateStarting, 0, "")

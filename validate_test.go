@@ -36,9 +36,7 @@ func TestMistakesInTopologies(t *testing.T) {
 	connect := func(context.Context, cluster.Node) error { return nil }
 	listNodes := func(context.Context) ([]cluster.Node, error) { return nil, nil }
 	tr, err := memory.New().Join("me:1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	for _, tt := range []struct {
 		name       string
 		topologies tops
@@ -195,13 +193,9 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 	a := start(nil)
 	b := start(hosts{a.Mesh().Self()})
 	events := a.Events(ctx)
-	if err := errors.Join(a.WaitNodes(ctx, 1), b.WaitNodes(ctx, 1)); err != nil {
-		t.Fatal(err)
-	}
+	must(t, errors.Join(a.WaitNodes(ctx, 1), b.WaitNodes(ctx, 1)))
 	b.Stop()
-	if err := b.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	must(t, b.Wait())
 	for e := range events {
 		if e, ok := e.(cluster.NodeDisconnected); ok {
 			if !errors.Is(e.Cause, cluster.ErrLeft) {

@@ -17,31 +17,25 @@ import (
 )
 
 func TestWaitNodesCountsOtherNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		src := w.startOne()
 		later := make(chan error)
-		go func() { later <- w.sup.WaitNodes(t.Context(), 2) }()
+		go func() { later <- w.sup.WaitNodes(w.Context(), 2) }()
 		src.report(list("me:1", "a:1"))
-		if err := w.sup.WaitNodes(t.Context(), 1); err != nil {
-			t.Error(err)
-		}
+		must(w, w.sup.WaitNodes(w.Context(), 1))
 		src.report(list("me:1", "a:1", "b:1"))
-		if err := <-later; err != nil {
-			t.Error(err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		must(w, <-later)
+		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
 		defer cancel()
 		err := w.sup.WaitNodes(ctx, 3)
 		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "2 other nodes are linked, want 3 (this node doesn't count)") {
-			t.Errorf("in a complete cluster of three: %v", err)
+			w.Errorf("in a complete cluster of three: %v", err)
 		}
-		go func() { later <- w.sup.WaitNodes(t.Context(), 3) }()
+		go func() { later <- w.sup.WaitNodes(w.Context(), 3) }()
 		synctest.Wait()
 		w.sup.Stop()
 		if err := <-later; !errors.Is(err, cluster.ErrStopped) {
-			t.Errorf("after the stop: %v", err)
+			w.Errorf("after the stop: %v", err)
 		}
 	})
 }
@@ -64,9 +58,7 @@ func (w *world) wantMissing(when string, want ...string) {
 }
 
 func TestWaitConvergedWaitsForAnswers(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		quick, slow := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "quick", Strategy: quick}, {Name: "slow", Strategy: slow}})
 		quick.report(hint())
@@ -75,7 +67,7 @@ func TestWaitConvergedWaitsForAnswers(t *testing.T) {
 		w.wantMissing("it fails", `topology "slow" has not answered: the source can't be asked`)
 		w.apply(cluster.Topology{Name: "quick", Strategy: quick}, cluster.Topology{Name: "slow", Strategy: hosts{}})
 		if err := w.converged(time.Second); err != nil {
-			t.Errorf("all have answered: %v", err)
+			w.Errorf("all have answered: %v", err)
 		}
 		w.apply(cluster.Topology{Name: "quick", Strategy: newSource()})
 		w.wantMissing("another strategy is silent", `topology "quick" has not answered: it is being asked`)
@@ -84,9 +76,7 @@ func TestWaitConvergedWaitsForAnswers(t *testing.T) {
 
 // TestWaitConvergedWaitsForListedNodes: one that is down keeps it waiting.
 func TestWaitConvergedWaitsForListedNodes(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1", "b:1")
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "b:1", "me:1")
 		w.net.Name("myself:1", "me:1")
 		w.net.Hang("hangs:1")
@@ -97,25 +87,21 @@ func TestWaitConvergedWaitsForListedNodes(t *testing.T) {
 		w.join("down:1")
 		w.join("hangs:1")
 		began := time.Now()
-		if err := w.converged(time.Minute); err != nil {
-			t.Fatal(err)
-		}
+		must(w, w.converged(time.Minute))
 		w.wantLinked("after "+time.Since(began).String(), "a:1", "b:1", "down:1", "hangs:1")
 	})
 }
 
 // TestWaitConvergedDialsHints: nodes of partial answers are dialled once.
 func TestWaitConvergedDialsHints(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, "a:1")
+	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne(cluster.WithTransport(&dialled{Transport: w.me, delay: time.Second}))
 		done := make(chan error)
 		go func() { done <- w.converged(time.Minute) }()
 		began := time.Now()
 		src.report(hint("a:1", "down:1"))
 		if err := <-done; err != nil || time.Since(began) != time.Second {
-			t.Errorf("%v after %s, want nil after a second", err, time.Since(began))
+			w.Errorf("%v after %s, want nil after a second", err, time.Since(began))
 		}
 		w.wantLinked("then", "a:1")
 	})
@@ -146,16 +132,14 @@ func (o *opinion) set(a transport.Agreement) {
 }
 
 func TestWaitConvergedWaitsForAgreement(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		o := &opinion{Transport: w.me}
 		w.start([]cluster.Topology{{Name: "test", Strategy: hosts{}}}, cluster.WithTransport(o))
 		w.wantMissing("not yet", "the nodes have not agreed yet")
 		o.set(transport.Agreement{Apart: []transport.Pair{{"a:1", "b:1"}}, Differ: nodes("a:1")})
 		w.wantMissing("they disagree", "a:1 and b:1 are not linked with each other")
 		if st := w.sup.Status(); fmt.Sprint(st.Apart) != "[a:1 and b:1]" {
-			t.Errorf("status: %+v", st)
+			w.Errorf("status: %+v", st)
 		}
 		done := make(chan error)
 		go func() { done <- w.converged(time.Hour) }()
@@ -163,22 +147,20 @@ func TestWaitConvergedWaitsForAgreement(t *testing.T) {
 		o.set(transport.Agreement{Agreed: true})
 		began := time.Now()
 		if err := <-done; err != nil || time.Since(began) > 0 {
-			t.Errorf("%v, %s after they agree", err, time.Since(began))
+			w.Errorf("%v, %s after they agree", err, time.Since(began))
 		}
 		o.set(transport.Agreement{})
 		go func() { done <- w.converged(time.Hour) }()
 		synctest.Wait()
 		w.sup.Stop()
 		if err := <-done; !errors.Is(err, cluster.ErrStopped) {
-			t.Errorf("stopped: %v", err)
+			w.Errorf("stopped: %v", err)
 		}
 	})
 }
 
 func TestAStrategyThatEndsAfterAFailureHasNotAnswered(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+	inWorld(t, nil, func(w *world) {
 		src := w.startOne()
 		src.report(failure())
 		src.end <- nil

@@ -120,9 +120,7 @@ func FuzzInterpret(f *testing.F) {
 	q := question{"web.", miekg.TypeA}
 	for _, text := range []string{a2 + a3, soa, "NXDOMAIN" + soa, "tc" + a2, "|web. 5 CNAME b.|b. 5 A 10.0.0.2", "|web. 5 A 0.0.0.0", srv + extra} {
 		p, err := message(q, text).Pack()
-		if err != nil {
-			f.Fatal(err)
-		}
+		must(f, err)
 		f.Add(p, false)
 		f.Add(p, true)
 	}

@@ -62,9 +62,7 @@ func TestValidate(t *testing.T) {
 // TestKubernetes checks which name is looked up.
 func TestKubernetes(t *testing.T) {
 	account := filepath.Join(t.TempDir(), "namespace")
-	if err := os.WriteFile(account, []byte("prod\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(account, []byte("prod\n"), 0o600))
 	for name, tt := range map[string]struct {
 		k             Kubernetes
 		account       string // the file of the service account

@@ -130,3 +130,10 @@ type faked struct {
 func (s faked) Run(ctx context.Context, d cluster.Discovery) error {
 	return s.run(ctx, d, s.fake.dial)
 }
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}

@@ -64,9 +64,7 @@ func watch(t *testing.T, s cluster.Strategy, d time.Duration) (reports []report,
 func resolvConf(t *testing.T, text string) Strategy {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "resolv.conf")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(path, []byte(text), 0o600))
 	return Strategy{Queries: []string{"web"}, Port: 4370, Network: "ip4", ResolvConf: path, Authoritative: true}
 }
 
@@ -243,9 +241,7 @@ func TestNoServer(t *testing.T) {
 		if reports, _ := watch(t, faked{s, f}, time.Second); !matches(reports[0].Err, "neither Servers nor resolv.conf names a server") {
 			t.Errorf("the answer is %+v", reports[0])
 		}
-		if err := os.Remove(s.ResolvConf); err != nil {
-			t.Fatal(err)
-		}
+		must(t, os.Remove(s.ResolvConf))
 		if reports, _ := watch(t, faked{s, f}, time.Second); !errors.Is(reports[0].Err, os.ErrNotExist) {
 			t.Errorf("the answer is %+v", reports[0])
 		}

@@ -39,24 +39,17 @@ func TestStaysLinked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network := memory.New()
-				for _, n := range []cluster.Node{"10.0.0.2:4370", "10.0.0.3:4370"} {
-					if _, err := network.Join(n); err != nil {
-						t.Fatal(err)
-					}
-				}
-				self, err := network.Join("10.0.0.1:4370")
-				if err != nil {
-					t.Fatal(err)
+				for _, n := range []cluster.Node{"10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370"} {
+					_, err := network.Join(n)
+					must(t, err)
 				}
 				s := resolvConf(t, rotate)
 				s.Network = ""
 				f := &fake{says: tt.before}
 				var log bytes.Buffer
 				sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: faked{s, f}}},
-					cluster.WithTransport(self), cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-				if err != nil {
-					t.Fatal(err)
-				}
+					cluster.WithTransport(network.Transport("10.0.0.1:4370")), cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+				must(t, err)
 				time.Sleep(time.Minute)
 				for key, text := range tt.after {
 					f.set(key, text)
@@ -66,9 +59,7 @@ func TestStaysLinked(t *testing.T) {
 					t.Errorf("%d nodes are linked, want 2", n)
 				}
 				sup.Stop()
-				if err := sup.Wait(); err != nil {
-					t.Error(err)
-				}
+				must(t, sup.Wait())
 				warnings := strings.Count(log.String(), "level=WARN")
 				if strings.Count(log.String(), "node connected") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log.String(), tt.warning) {
 					t.Errorf("the log has %d warnings, want %q:\n%s", warnings, tt.warning, &log)

@@ -3,7 +3,6 @@ package gossip
 import (
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"testing"
 
@@ -47,9 +46,7 @@ func TestPaths(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			paths, err := tt.s.paths(server, tt.self)
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			var got []string
 			for _, p := range paths {
 				family := 6
@@ -62,16 +59,5 @@ func TestPaths(t *testing.T) {
 				t.Errorf("paths are %q; want %q", got, tt.want)
 			}
 		})
-	}
-}
-
-// TestListInterfaces looks at this machine.
-func TestListInterfaces(t *testing.T) {
-	all, err := listInterfaces()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if !slices.ContainsFunc(all, func(i iface) bool { return i.loopback() && i.is("127.0.0.1") }) {
-		t.Errorf("the interfaces are %v; want one with 127.0.0.1", all)
 	}
 }

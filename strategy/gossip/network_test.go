@@ -222,3 +222,10 @@ func (h *host) mustFindOnly(tb testing.TB, nodes ...cluster.Node) {
 		tb.Errorf("%s has found %v; want only %q", h.self, h.found, nodes)
 	}
 }
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
+}

@@ -15,9 +15,7 @@ import (
 func vector(tb testing.TB) map[string]string {
 	tb.Helper()
 	text, err := os.ReadFile("FORMAT.md")
-	if err != nil {
-		tb.Fatal(err)
-	}
+	must(tb, err)
 	v := map[string]string{}
 	for line := range strings.Lines(string(text)) {
 		if name, value, ok := strings.Cut(line, ": "); ok && strings.HasPrefix(line, "    ") {
@@ -31,29 +29,19 @@ func vector(tb testing.TB) map[string]string {
 func TestFormat(t *testing.T) {
 	v := vector(t)
 	nonce, err := hex.DecodeString(v["nonce"])
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	key, err := hkdf.Key(sha256.New, []byte(v["secret"]), nil, "cluster gossip 2", 32)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	block, err := aes.NewCipher(key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	gcm, err := cipher.NewGCM(block)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	packet := gcm.Seal(append([]byte("clg2"), nonce...), nonce, []byte(v["message"]), []byte("clg2"))
 	if got := hex.EncodeToString(packet); got != v["packet"] {
 		t.Errorf("the packet is %s; FORMAT.md has %s", got, v["packet"])
 	}
 	k, err := newKeys([]string{"another secret", v["secret"]})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	want := message{Cluster: "web", ID: "MNOPQRSTUVWXYZ234567ABCDEF", Node: "10.0.0.1:4370", Self: "203.0.113.1:4370", New: true}
 	if m, err := k.open(packet); err != nil || m != want {
 		t.Errorf("open returned %+v, %v; want %+v", m, err, want)
@@ -63,9 +51,7 @@ func TestFormat(t *testing.T) {
 // FuzzOpen has open take anything that a member may have encrypted, and anything else.
 func FuzzOpen(f *testing.F) {
 	k, err := newKeys(nil)
-	if err != nil {
-		f.Fatal(err)
-	}
+	must(f, err)
 	f.Add([]byte(vector(f)["message"]))
 	f.Add([]byte(`{"node":"x"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

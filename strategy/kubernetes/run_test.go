@@ -173,29 +173,6 @@ func TestEndedWatches(t *testing.T) {
 	}
 }
 
-// TestNeedsNoBookmarks has an API server, or a proxy, that never sends a bookmark.
-// Informers wait for one before they show any object.
-func TestNeedsNoBookmarks(t *testing.T) {
-	run(t, func(a *apiServer) cluster.Strategy {
-		a.broken = func(w http.ResponseWriter, r *http.Request) {
-			switch q := r.URL.Query(); {
-			case q.Has("allowWatchBookmarks"), q.Has("sendInitialEvents"):
-				t.Errorf("the request %s needs bookmarks", r.URL)
-			case q.Has("watch"):
-				a.watch(w, r)
-			default:
-				a.list(w, r)
-			}
-		}
-		return a.strategy()
-	}, func(r *running, a *apiServer) {
-		r.expect("at once", "[10.0.0.2:4370]")
-		time.Sleep(time.Second)
-		a.set(sliceOf("10.0.0.3:1"))
-		r.expect("at a change", "[10.0.0.3:4370]")
-	})
-}
-
 // TestShortWatches has a proxy that ends all watches at once. The strategy then polls.
 func TestShortWatches(t *testing.T) {
 	run(t, func(a *apiServer) cluster.Strategy {

@@ -128,17 +128,13 @@ func (a *apiServer) disconnect() {
 // write replaces a file of the service account.
 func (a *apiServer) write(name, content string) {
 	a.t.Helper()
-	if err := os.WriteFile(filepath.Join(a.account, name), []byte(content), 0o600); err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, os.WriteFile(filepath.Join(a.account, name), []byte(content), 0o600))
 }
 
 func (a *apiServer) read(name string) string {
 	a.t.Helper()
 	content, err := os.ReadFile(filepath.Join(a.account, name))
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, err)
 	return string(content)
 }
 
@@ -146,14 +142,10 @@ func (a *apiServer) read(name string) string {
 func (a *apiServer) newCertificate() tls.Certificate {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, err)
 	cert := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(24 * time.Hour), IsCA: true, BasicConstraintsValid: true, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, &key.PublicKey, key)
-	if err != nil {
-		a.t.Fatal(err)
-	}
+	must(a.t, err)
 	a.write("ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
@@ -190,6 +182,9 @@ func (a *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	broken := a.broken
 	a.mu.Unlock()
 	switch {
+	case r.URL.Query().Has("allowWatchBookmarks"), r.URL.Query().Has("sendInitialEvents"):
+		// Some servers and proxies never send one. Informers then show no object.
+		a.t.Errorf("the request %s needs bookmarks", r.URL)
 	case broken != nil:
 		broken(w, r)
 	case r.Header.Get("Authorization") != "Bearer good":
@@ -260,5 +255,12 @@ func refuse(code int) http.HandlerFunc {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
 		_ = json.NewEncoder(w).Encode(status)
+	}
+}
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
 	}
 }

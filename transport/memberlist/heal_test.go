@@ -75,9 +75,7 @@ func supervise(t *testing.T, n *memberlist.Transport, s cluster.Strategy) {
 	t.Helper()
 	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "all", Strategy: s}},
 		cluster.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = sup.Wait() }) // t.Context is done then
 }
 

@@ -22,9 +22,7 @@ const settle = 5 * time.Second
 
 func connect(t *testing.T, from *memberlist.Transport, to transport.Node) {
 	t.Helper()
-	if err := from.Connect(t.Context(), to); err != nil {
-		t.Fatal(err)
-	}
+	must(t, from.Connect(t.Context(), to))
 }
 
 func TestMessages(t *testing.T) {
@@ -41,15 +39,11 @@ func TestMessages(t *testing.T) {
 			}
 		}
 		time.Sleep(settle)
-		if err := nodes[3].Send(t.Context(), node(5), make([]byte, 1<<20)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, nodes[3].Send(t.Context(), node(5), make([]byte, 1<<20)))
 		if s, want := <-got, string(node(3))+" to 5: 1048576 bytes"; s != want {
 			t.Errorf("Send: got %q; want %q", s, want)
 		}
-		if err := nodes[3].Broadcast(make([]byte, 1000)); err != nil {
-			t.Fatal(err)
-		}
+		must(t, nodes[3].Broadcast(make([]byte, 1000)))
 		time.Sleep(settle)
 		if len(got) != size-1 {
 			t.Errorf("Broadcast: %d of %d nodes have called their handler", len(got), size-1)
@@ -77,9 +71,7 @@ func TestSecrets(t *testing.T) {
 		<-lost // both have joined
 		for _, step := range [][]string{{secret, next}, {next, secret}, {next}} {
 			for _, n := range nodes {
-				if err := n.SetSecrets(step); err != nil {
-					t.Fatal(err)
-				}
+				must(t, n.SetSecrets(step))
 				time.Sleep(20 * time.Second)
 			}
 		}
@@ -121,18 +113,14 @@ func TestSockets(t *testing.T) {
 			Secrets: []string{secret}, Handler: handler, Logger: slog.New(slog.DiscardHandler),
 			Settings: func(c *swim.Config) { c.BindAddr, c.BindPort, c.Label = "127.0.0.1", 0, "sockets" },
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		must(t, err)
 		t.Cleanup(func() { _ = m.Close() })
 		return m
 	}
 	a := listen(nil)
 	b := listen(func(from transport.Node, data []byte) { got <- string(from) + " says " + string(data) })
 	connect(t, a, transport.Node(fmt.Sprintf("localhost:%d", b.Self().Port())))
-	if err := a.Broadcast([]byte("hello")); err != nil {
-		t.Fatal(err)
-	}
+	must(t, a.Broadcast([]byte("hello")))
 	if s, want := <-got, string(a.Self())+" says hello"; s != want {
 		t.Errorf("got %q; want %q", s, want)
 	}
@@ -194,9 +182,7 @@ func TestBroadcastAfterRestart(t *testing.T) {
 		restarted := w.start(t, 1, func(c *memberlist.Config) { c.Handler = func(transport.Node, []byte) { got <- struct{}{} } })
 		connect(t, restarted, node(0))
 		synctest.Wait()
-		if err := a.Broadcast(nil); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.Broadcast(nil))
 		synctest.Wait()
 		if len(got) != 1 {
 			t.Errorf("the message has arrived %d times", len(got))

@@ -57,9 +57,7 @@ func (w *network) start(t testing.TB, i int, change func(*memberlist.Config)) *m
 		change(&c)
 	}
 	m, err := memberlist.Listen(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	t.Cleanup(func() { _ = m.Close() })
 	return m
 }
@@ -131,4 +129,11 @@ func (h *host) Shutdown() error {
 	delete(h.network.hosts, h.addr)
 	close(h.down)
 	return nil
+}
+
+func must(tb testing.TB, err error) {
+	tb.Helper()
+	if err != nil {
+		tb.Fatal(err)
+	}
 }
