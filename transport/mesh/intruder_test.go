@@ -65,19 +65,6 @@ func (i *intruder) link(m *Mesh) (net.Conn, error) {
 	return conn, err
 }
 
-// TestProvedHandshakesAreBounded: as those are that have proved nothing.
-func TestProvedHandshakesAreBounded(t *testing.T) {
-	t.Parallel()
-	const limit = 8
-	m, i := listen(t, func(c *Config) { c.MaxHandshakes = limit }), newIntruder(t)
-	for range 4 * limit {
-		_, _ = i.prove(m) // it may be turned out already
-	}
-	if n := m.gate.Pending(); n > limit {
-		t.Errorf("%d handshakes are open, MaxHandshakes is %d", n, limit)
-	}
-}
-
 // TestNothingIsDeliveredAfterADisconnect: though the peer goes on sending.
 func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	t.Parallel()

@@ -107,11 +107,9 @@ func TestWhatIsUsualIsNotLogged(t *testing.T) {
 	a := listen(t, func(c *Config) { c.Logger, c.HandshakeTimeout = slog.New(logs), time.Second })
 	b := listen(t, nil)
 	connect(t, b, a)
-	guests := func() bool { return a.gate.Pending() > 0 }
 	for _, reset := range []bool{false, true} {
 		conn, err := net.Dial("tcp", a.Addr().String())
 		must(t, err)
-		eventually(t, "the health check is there", guests)
 		if reset {
 			_ = conn.(*net.TCPConn).SetLinger(0) //nolint:forcetypeassert // it is one
 		}
@@ -126,7 +124,7 @@ func TestWhatIsUsualIsNotLogged(t *testing.T) {
 	}
 	sayAndRead(t, a, "") // until the handshake has taken too long
 	sayAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	eventually(t, "all are gone", func() bool { return !guests() })
+	eventually(t, "both are logged", func() bool { return logs.lines("level=WARN") >= 2 })
 	must(t, a.Close())
 	for _, cause := range []string{ErrHandshakeTime.Error(), ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {

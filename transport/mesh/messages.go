@@ -22,7 +22,7 @@ type Message struct {
 	From transport.Node
 	// Subject is the subject that it was sent to.
 	Subject string
-	// Data belongs to the handler. Small messages that arrive together share up to 4 KiB of
+	// Data belongs to the handler. Up to 32 small messages that arrive together share their
 	// memory, so copy those that you keep for long.
 	Data []byte
 }

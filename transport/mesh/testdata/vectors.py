@@ -199,7 +199,7 @@ def refused():
         {"what": "request", "why": "no subject", "hex": u64(1).hex() + "00"},
         {"what": "reply", "why": "no status", "hex": u64(1).hex()},
         {"what": "large", "why": "ends in the middle", "hex": (u32(1) + b"\x10").hex()},
-        {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(65 << 10)).hex()},
+        {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(64 << 10)).hex()},
         {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x11" + u32(264 + (16 << 20) + 1)).hex()},
         {"what": "large", "why": "a part of parts", "hex": (u32(1) + b"\x14" + u32(1 << 20)).hex()},
         {"what": "part", "why": "no number", "hex": "000000"},

@@ -1,6 +1,7 @@
 package address
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -114,26 +115,21 @@ func (m *Machine) nameOf(ip netip.Addr) string {
 
 // anyAddr is for a machine without a default route.
 func (m *Machine) anyAddr() (netip.Addr, string) {
-	var v6, loopback netip.Addr
+	var usable, loopback []netip.Addr
 	for _, i := range m.Interfaces {
 		for _, ip := range i.Addrs {
-			switch {
-			case ip.IsLoopback():
-				if !loopback.IsValid() {
-					loopback = ip
-				}
-			case !ip.IsGlobalUnicast() || forContainers(i.Name):
-			case ip.Is4():
-				return ip, "address of " + i.Name + ", as there is no default route"
-			case !v6.IsValid():
-				v6 = ip
+			if ip.IsLoopback() {
+				loopback = append(loopback, ip)
+			} else if ip.IsGlobalUnicast() && !forContainers(i.Name) {
+				usable = append(usable, ip)
 			}
 		}
 	}
-	if v6.IsValid() {
-		return v6, "the only kind of address, as there is no default route"
+	if len(usable) > 0 {
+		ip := usable[max(0, slices.IndexFunc(usable, netip.Addr.Is4))] // IPv4 if there is one
+		return ip, "address of " + m.nameOf(ip) + ", as there is no default route"
 	}
-	return loopback, "no network: only nodes on this host can reach it; set CLUSTER_ADVERTISE if that is wrong"
+	return cmp.Or(loopback...), "no network: only nodes on this host can reach it; set CLUSTER_ADVERTISE if that is wrong"
 }
 
 // forContainers reports whether an interface connects this machine only with

@@ -14,14 +14,6 @@ type Budget struct {
 	Used  atomic.Int64
 }
 
-func (b *Budget) take(n int) bool {
-	ok := b.Used.Add(int64(n)) <= int64(b.Limit)
-	if !ok {
-		b.Give(n)
-	}
-	return ok
-}
-
 // Give returns the bytes that a message held.
 func (b *Budget) Give(n int) { b.Used.Add(-int64(n)) }
 
@@ -55,9 +47,10 @@ func (r *Receiver) Begin(payload []byte) error {
 	switch length := int(large.Length); {
 	case length > wire.MaxHead+r.MaxData:
 		m.Refused = wire.StatusTooLarge
-	case r.Budget.take(length):
+	case r.Budget.Used.Add(int64(length)) <= int64(r.Budget.Limit):
 		m.Held = length
 	default:
+		r.Budget.Give(length)
 		m.Refused = wire.StatusOverloaded
 	}
 	m.Payload = make([]byte, max(m.Held, wire.MaxHead))

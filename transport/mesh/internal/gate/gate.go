@@ -90,10 +90,3 @@ func (g *Gate) Release(c *Conn) {
 	defer g.mu.Unlock()
 	g.pending = slices.DeleteFunc(g.pending, func(other *Conn) bool { return other == c })
 }
-
-// Pending returns the number of handshakes.
-func (g *Gate) Pending() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.pending)
-}

@@ -45,7 +45,7 @@ func TestTheBusiestPlaceMakesRoom(t *testing.T) {
 			}
 			g.add(&fakeConn{from: "10.0.0.99"})
 			for i, c := range all {
-				if gone := c.closed; gone != (i == tt.goes) || g.Pending() != g.Limit {
+				if gone := c.closed; gone != (i == tt.goes) || len(g.pending) != g.Limit {
 					t.Errorf("number %d, from %s: gone %v, want number %d to go", i, tt.from[i], gone, tt.goes)
 				}
 			}

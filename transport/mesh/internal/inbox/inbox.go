@@ -99,8 +99,9 @@ func (s *Server) Handle(key Key, h Handler) {
 type Item struct {
 	Key
 	ID   uint64 // of a request
-	Data [][]byte
-	Held int // bytes of the budget, which the inbox gives back
+	Data []byte
+	More wire.Run // the messages after the first
+	Held int      // bytes of the budget, which the inbox gives back
 
 	in *Inbox
 }
@@ -160,10 +161,10 @@ func (in *Inbox) Reject(i Item, why wire.Status) {
 	s.Budget.Give(i.Held)
 	switch {
 	case !i.Request && why == wire.StatusNoHandler:
-		s.Unhandled.Add(int64(len(i.Data)))
+		s.Unhandled.Add(int64(1 + i.More.Count))
 		in.log(slog.LevelWarn, "no handler for a message, dropping it", i.Key)
 	case !i.Request:
-		s.Dropped.Add(int64(len(i.Data)))
+		s.Dropped.Add(int64(1 + i.More.Count))
 	case why == wire.StatusOverloaded:
 		s.Overloaded.Add(1)
 	}

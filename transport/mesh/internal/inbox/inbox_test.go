@@ -1,7 +1,6 @@
 package inbox
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"runtime"
@@ -54,7 +53,11 @@ func TestQueues(t *testing.T) {
 					in = s.Open(&wire.Hello{Instance: wire.Instance{word[0]}, Node: transport.Node(word)}, nil)
 				default:
 					s.Budget.Used.Add(1)
-					in.Put(Item{Key: Key{Subject: "s"}, Data: bytes.Split([]byte(word), nil), Held: 1})
+					var frames []byte
+					for _, letter := range word[1:] {
+						frames = wire.Append(frames, wire.TypeMessage, []byte{1, 's', byte(letter)})
+					}
+					in.Put(Item{Key: Key{Subject: "s"}, Data: []byte(word[:1]), More: wire.CopyRun(frames, "s", 1), Held: 1})
 				}
 			}
 			s.Tasks.Wait(time.Second)

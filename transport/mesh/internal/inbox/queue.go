@@ -27,13 +27,7 @@ func (q *queue) pop() (i Item) {
 }
 
 // size is roughly the memory that an item takes.
-func (i *Item) size() int {
-	n := 40
-	for _, data := range i.Data {
-		n += 24 + len(data)
-	}
-	return n
-}
+func (i *Item) size() int { return 64 + len(i.Data) + len(i.More.Frames) }
 
 // yieldAbove is how many bytes may wait before Put lets other goroutines run. On a single
 // processor, a queue could otherwise fill up before its worker has started.
@@ -81,7 +75,7 @@ func (in *Inbox) place(i Item, inline bool) (w *worker, queued int) {
 		q.waiting = append(q.waiting, i)
 		q.bytes += size
 	default:
-		q.refused += len(i.Data)
+		q.refused += 1 + i.More.Count
 		in.log(slog.LevelWarn, "a handler is too slow, dropping what is sent to it", i.Key)
 		in.Reject(i, wire.StatusOverloaded)
 	}
@@ -90,10 +84,11 @@ func (in *Inbox) place(i Item, inline bool) (w *worker, queued int) {
 
 // A worker handles one item after the other, until its queue is empty.
 type worker struct {
-	Item   // the current one; Data is what the handler hasn't seen yet
-	queue  *queue
-	inline bool         // it runs on the link's reader, so it must not wait
-	reply  wire.Message // to the current item, if that is a request
+	Item         // the current one
+	handled bool // the handler has been called with Data
+	queue   *queue
+	inline  bool         // it runs on the link's reader, so it must not wait
+	reply   wire.Message // to the current item, if that is a request
 }
 
 // run continues on another goroutine whenever this one can't: because the handler has panicked
@@ -126,16 +121,19 @@ func (w *worker) handle() {
 	s := w.in.server
 	var h Handler
 	var handlers *map[Key]Handler
-	for len(w.Data) > 0 && s.ctx.Err() == nil {
+	for (!w.handled || w.More.Count > 0) && s.ctx.Err() == nil {
+		if w.handled {
+			w.Data = w.More.Next()
+		}
 		if now := s.handlers.Load(); now != handlers { // the handler may be replaced at any time
 			handlers, h = now, (*now)[w.Key]
 		}
 		if h.Func == nil {
-			w.in.Reject(Item{Key: w.Key, ID: w.ID, Data: w.Data}, wire.StatusNoHandler)
+			w.in.Reject(Item{Key: w.Key, ID: w.ID, More: w.More}, wire.StatusNoHandler)
 			return
 		}
-		msg := Message{w.in.from.Node, w.Subject, w.Data[0]}
-		if w.Data = w.Data[1:]; w.Request {
+		msg := Message{w.in.from.Node, w.Subject, w.Data}
+		if w.handled = true; w.Request {
 			w.respond(h, msg)
 		} else {
 			_, _ = h.Func(s.ctx, msg)
@@ -161,7 +159,7 @@ func (w *worker) next() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if len(q.waiting) > 0 {
-		w.Item, w.reply = q.pop(), wire.Message{}
+		w.Item, w.handled, w.reply = q.pop(), false, wire.Message{}
 		return true
 	}
 	if q.workers--; q.workers == 0 {

@@ -94,7 +94,7 @@ func (l *Link) Control(t wire.Type, payload []byte) { l.out.Control(wire.Append(
 // or is the one given to Close.
 func (l *Link) Send(ctx context.Context, mode outbox.Mode, m *wire.Message) error {
 	switch {
-	case len(m.Data) <= wire.MaxWhole-wire.MaxHead || len(m.Head(nil))+len(m.Data) <= wire.HeaderSize+wire.MaxWhole:
+	case len(m.Data) <= wire.MaxWhole-wire.MaxHead:
 		return l.out.Send(ctx, mode, m.Head(make([]byte, 0, 64)), m.Data)
 	case mode == outbox.NoWait:
 		return outbox.ErrFull

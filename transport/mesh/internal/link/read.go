@@ -2,6 +2,7 @@ package link
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"io"
@@ -13,18 +14,13 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// maxBatch is how many messages go into the inbox at once.
-const maxBatch = 20
-
 // A reader is the state of the goroutine that reads a link.
 type reader struct {
 	link  *Link
 	other func(wire.Type, []byte) error
 	parts bulk.Receiver
-	last  wire.Message // the one that was decoded last
-	batch inbox.Item   // messages that have arrived together and aren't in the inbox yet
-	ahead int          // bytes that have arrived after the current frame
-	spare []byte       // the rest of the memory that keep has allocated last
+	last  wire.Message  // the one that was decoded last
+	buf   *bufio.Reader // borrowed during readBurst
 }
 
 // Read reads the link until it fails. The caller closes the connection. The error is a
@@ -35,21 +31,22 @@ func (l *Link) Read(other func(t wire.Type, payload []byte) error) error {
 	r := &reader{link: l, other: other}
 	r.parts = bulk.Receiver{Budget: l.options.Inbox.Budget, MaxData: l.options.MaxData, Ack: func() { l.Control(wire.TypeAck, nil) }}
 	defer r.parts.Close()
-	defer r.flush()
 	for header := make([]byte, wire.HeaderSize); ; {
+		began := time.Now()
 		if _, err := io.ReadFull(r, header); err != nil {
 			return err
 		}
+		waited := time.Since(began)
 		if err := r.readBurst(header); err != nil {
 			return err
 		}
+		r.buf = nil
+		yieldIfIdle(waited)
 	}
 }
 
-// Read reads from the connection. That may take long, so it delivers the batch first.
+// Read reads from the connection, and counts that as a sign of life.
 func (r *reader) Read(b []byte) (int, error) {
-	r.flush()
-	r.spare = nil
 	n, err := r.link.session.Conn.Read(b)
 	if n > 0 {
 		r.link.reads.Add(1)
@@ -65,6 +62,7 @@ func (r *reader) readBurst(header []byte) error {
 		buf = bufio.NewReaderSize(nil, wire.MaxWhole)
 	}
 	defer r.link.options.readers.Put(buf)
+	r.buf = buf
 	for buf.Reset(r); ; {
 		t, length, err := wire.ParseHeader(header)
 		if err != nil {
@@ -74,8 +72,7 @@ func (r *reader) readBurst(header []byte) error {
 		if err != nil {
 			return err
 		}
-		r.ahead = buf.Buffered()
-		if err = r.handle(t, payload); err != nil || r.ahead == 0 {
+		if err = r.handle(t, payload); err != nil || buf.Buffered() == 0 {
 			return err
 		}
 		if header, err = next(buf, wire.HeaderSize); err != nil {
@@ -140,11 +137,11 @@ func (r *reader) deliver(t wire.Type, payload []byte, held int, refused wire.Sta
 		r.parts.Budget.Give(held)
 		return err
 	}
-	key, data := inbox.Key{Subject: m.Subject, Request: t == wire.TypeRequest}, m.Data
+	item := inbox.Item{Key: inbox.Key{Subject: m.Subject, Request: t == wire.TypeRequest}, ID: m.ID, Data: m.Data, Held: held}
 	if m.Data = nil; held == 0 {
-		data = r.keep(data)
+		item.Data = bytes.Clone(item.Data) // the payload is in the borrowed buffer
 	}
-	if len(data) > l.options.MaxData && m.Status == wire.StatusOK { // an error's text may be longer
+	if len(item.Data) > l.options.MaxData && m.Status == wire.StatusOK { // an error's text may be longer
 		refused = wire.StatusTooLarge
 	}
 	if refused != wire.StatusOK {
@@ -154,29 +151,19 @@ func (r *reader) deliver(t wire.Type, payload []byte, held int, refused wire.Sta
 	case t == wire.TypeReply:
 		r.parts.Budget.Give(held) // the data belong to the caller now
 		if replies := l.unregister(m.ID); replies != nil {
-			replies <- wire.Message{Status: cmp.Or(refused, m.Status), Data: data}
+			replies <- wire.Message{Status: cmp.Or(refused, m.Status), Data: item.Data}
 		}
 	case refused != wire.StatusOK:
-		l.in.Reject(inbox.Item{Key: key, ID: m.ID, Data: [][]byte{nil}, Held: held}, refused)
+		l.in.Reject(item, refused)
+	case t == wire.TypeMessage && held == 0:
+		ahead, _ := r.buf.Peek(r.buf.Buffered())
+		item.More = wire.CopyRun(ahead, m.Subject, l.options.MaxData)
+		_, _ = r.buf.Discard(len(item.More.Frames))
+		fallthrough
 	default:
-		if key != r.batch.Key || key.Request || held+r.batch.Held > 0 || len(r.batch.Data) == cap(r.batch.Data) {
-			r.flush()
-		}
-		if r.batch.Data == nil {
-			r.batch.Data = make([][]byte, 0, min(r.expected(len(payload)), maxBatch))
-		}
-		r.batch.Key, r.batch.ID, r.batch.Held = key, m.ID, held
-		r.batch.Data = append(r.batch.Data, data)
+		l.in.Put(item)
 	}
 	return nil
-}
-
-// flush puts the batch into the inbox.
-func (r *reader) flush() {
-	if batch := r.batch; batch.Data != nil {
-		r.batch = inbox.Item{}
-		r.link.in.Put(batch)
-	}
 }
 
 func (r *reader) logRefused(why wire.Status) {

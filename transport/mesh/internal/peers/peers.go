@@ -160,9 +160,7 @@ func (t *Table) Unban(addr string) {
 
 // remember sets a key. If the map is full, it forgets a random one.
 func remember[V any](m map[string]V, key string, value V) {
-	if len(m) >= MaxRemembered {
-		maps.DeleteFunc(m, func(string, V) bool { return len(m) >= MaxRemembered })
-	}
+	maps.DeleteFunc(m, func(string, V) bool { return len(m) >= MaxRemembered })
 	m[key] = value
 }
 

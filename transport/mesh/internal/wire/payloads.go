@@ -239,6 +239,6 @@ func DecodeLarge(payload []byte) (Large, error) {
 	d := decoder{rest: payload}
 	l := Large{Number: d.uint32(), Type: Type(d.bytes(1)[0]), Length: d.uint32()}
 	d.check(len(d.rest) == 0 && l.Type >= TypeMessage && l.Type <= TypeReply, "a large frame that announces no message")
-	d.check(l.Length > MaxWhole && l.Length <= MaxHead+MaxData, "a large message with a bad length")
+	d.check(l.Length > 64<<10 && l.Length <= MaxHead+MaxData, "a large message with a bad length")
 	return l, d.err
 }

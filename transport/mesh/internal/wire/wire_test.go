@@ -157,6 +157,13 @@ func FuzzDecode(f *testing.F) {
 		if _, payload, _ := Read(bytes.NewReader(b), 33); len(payload) > 33 {
 			t.Fatalf("Read has returned %d bytes", len(payload))
 		}
+		for run, r := CopyRun(b, "greet", 9), bytes.NewReader(b); run.Count > 0; {
+			var m Message
+			kind, payload, err := Read(r, MaxWhole)
+			if err != nil || m.Decode(kind, payload) != nil || m.Subject != "greet" || len(m.Data) > 9 || !bytes.Equal(run.Next(), m.Data) {
+				t.Fatalf("a run differs from its frames at %+v, %v", m, err)
+			}
+		}
 		for _, name := range []string{"hello", "peers", "open", "large", "reason", "meta", "message", "request", "reply"} {
 			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
 				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {
