@@ -21,6 +21,8 @@ type reader struct {
 	parts bulk.Receiver
 	last  wire.Message  // the one that was decoded last
 	buf   *bufio.Reader // borrowed during readBurst
+
+	yieldAfter time.Time
 }
 
 // Read reads the link until it fails. The caller closes the connection. The error is a
@@ -32,16 +34,14 @@ func (l *Link) Read(other func(t wire.Type, payload []byte) error) error {
 	r.parts = bulk.Receiver{Budget: l.options.Inbox.Budget, MaxData: l.options.MaxData, Ack: func() { l.Control(wire.TypeAck, nil) }}
 	defer r.parts.Close()
 	for header := make([]byte, wire.HeaderSize); ; {
-		began := time.Now()
 		if _, err := io.ReadFull(r, header); err != nil {
 			return err
 		}
-		waited := time.Since(began)
+		r.yield()
 		if err := r.readBurst(header); err != nil {
 			return err
 		}
 		r.buf = nil
-		yieldIfIdle(waited)
 	}
 }
 

@@ -7,11 +7,14 @@ import (
 
 // This file is an optimisation; internal/bench/README.md says what it gains.
 
-// yieldIfIdle lets the goroutine that the reader has just woken run on this thread, instead of
-// waiting for another thread to wake up. waited is how long the reader had waited for the frame. If
-// it didn't wait, more frames are probably there, and on a busy processor it would fall behind.
-func yieldIfIdle(waited time.Duration) {
-	if waited > 15*time.Microsecond {
+// yield is called when a frame arrives. It has the runtime wake a second thread early, which shortens
+// the handover to a handler or a caller. On a busy processor it would only delay the reader, so a
+// slow yield turns it off for a while.
+func (r *reader) yield() {
+	if began := time.Now(); began.After(r.yieldAfter) {
 		runtime.Gosched()
+		if took := time.Since(began); took > 200*time.Microsecond {
+			r.yieldAfter = began.Add(100 * took)
+		}
 	}
 }
