@@ -1,6 +1,6 @@
 // Package outbox is the send queue of one connection. It knows frames only as bytes.
 //
-// Senders append frames to a buffer. One writer at a time takes the whole buffer and writes
+// Senders append frames to a buffer. One goroutine takes the whole buffer and writes
 // it. An idle outbox has neither a buffer nor a goroutine.
 //
 // Data frames keep their order. When their queue is full, senders wait, and get room in the
@@ -18,7 +18,6 @@ import (
 	"io"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
@@ -71,8 +70,7 @@ type Outbox struct {
 	mu            sync.Mutex
 	control, data *bytes.Buffer // nil if empty
 	waiting       []*waiter
-	writing       bool // somebody will call next
-	idleSince     time.Time
+	writing       bool  // writeAll is running
 	err           error // given to Close
 }
 
@@ -105,12 +103,6 @@ func (o *Outbox) Send(ctx context.Context, mode Mode, head, data []byte) error {
 		return o.wait(ctx, w)
 	}
 	o.queue(head, data)
-	if (mode == Wait || mode == Bulk) && o.directPays(len(data)) {
-		o.writing = true
-		o.mu.Unlock()
-		o.writeDirectly()
-		return nil
-	}
 	o.startWriter()
 	o.mu.Unlock()
 	return nil
@@ -167,13 +159,13 @@ func (o *Outbox) queue(head, data []byte) {
 func (o *Outbox) startWriter() {
 	if !o.writing {
 		o.writing = true
-		o.options.Tasks.Do(func() { o.writeAll(o.next()) })
+		o.options.Tasks.Do(o.writeAll)
 	}
 }
 
-// writeAll writes buf, and goes on until nothing is queued.
-func (o *Outbox) writeAll(buf *bytes.Buffer) {
-	for ; buf != nil; buf = o.next() {
+// writeAll runs until nothing is queued.
+func (o *Outbox) writeAll() {
+	for buf := o.next(); buf != nil; buf = o.next() {
 		if _, err := buf.WriteTo(o.raw.Conn); err != nil {
 			o.raw.Interrupt()
 			return // writing stays set, so nothing follows half a frame
@@ -188,7 +180,7 @@ func (o *Outbox) next() *bytes.Buffer {
 	o.mu.Lock()
 	control, data := o.control, o.data
 	if control == nil && data == nil {
-		o.writing, o.idleSince, o.waiting = false, time.Now(), nil
+		o.writing, o.waiting = false, nil
 		o.mu.Unlock()
 		return nil
 	}

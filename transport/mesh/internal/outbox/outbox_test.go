@@ -2,13 +2,10 @@ package outbox
 
 import (
 	"bufio"
-	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"net"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,26 +54,4 @@ func TestControlFramesAreBounded(t *testing.T) {
 			t.Error("the connection lives on")
 		}
 	})
-}
-
-// TestDirectWrites never wait for the peer, and lose nothing when the kernel takes only a part.
-func TestDirectWrites(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	ours, _ := net.Dial("tcp", l.Addr().String())
-	theirs, _ := l.Accept()
-	defer ours.Close()
-	defer theirs.Close()
-	sent, got := make([]byte, 16<<20), make([]byte, 16<<20)
-	rand.Read(sent)
-	o := newOutbox(t, ours, len(sent))
-	for frame := range slices.Chunk(sent, 3*smallFrame+1) {
-		o.Send(t.Context(), Wait, frame[:1], frame[1:])
-	}
-	if _, err := io.ReadFull(theirs, got); err != nil || !bytes.Equal(got, sent) {
-		t.Errorf("other bytes arrive: %v", err)
-	}
 }

@@ -34,15 +34,6 @@ func (c *Conn) TuneLink() {
 	}
 }
 
-// TryWrite writes as much as the kernel takes without waiting. It bypasses Out, and leaves
-// errors to the next ordinary write.
-func (c *Conn) TryWrite(b []byte) (n int) {
-	if c.raw != nil {
-		_ = c.raw.Control(func(fd uintptr) { n, _ = unix.Write(int(fd), b) })
-	}
-	return max(n, 0)
-}
-
 // delivered reports whether the other host has acknowledged everything, including the end.
 func (c *Conn) delivered() (ok bool) {
 	_ = c.raw.Control(func(fd uintptr) {

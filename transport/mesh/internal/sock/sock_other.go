@@ -15,7 +15,4 @@ func shortenPackets(string, string, syscall.RawConn) error { return nil }
 // TuneLink does nothing on this system.
 func (c *Conn) TuneLink() {}
 
-// TryWrite writes nothing on this system.
-func (c *Conn) TryWrite([]byte) int { return 0 }
-
 func (c *Conn) delivered() bool { return false }
