@@ -61,7 +61,7 @@ linters:
             - github.com/libcluster-go/cluster/internal
             - github.com/libcluster-go/cluster/transport$
         mesh:
-          files: ["**/transport/mesh/*.go", "!$test"]
+          files: ["**/transport/mesh/**", "!$test"]
           list-mode: strict
           allow:
             - $gostd

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-discover"
+
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
 )

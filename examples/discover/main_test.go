@@ -6,8 +6,9 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/miekg/dns"
+
+	"github.com/libcluster-go/cluster"
 )
 
 // TestLookup uses the provider that needs no cloud: SRV records, here of a DNS server on

@@ -9,8 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh"
 	"go.uber.org/goleak"
+
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // TestMain is also a node of the show, which starts its own program again.

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
 	"github.com/libcluster-go/cluster"
 )
 

@@ -8,6 +8,7 @@ import (
 	"net"
 
 	"github.com/hashicorp/yamux"
+
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

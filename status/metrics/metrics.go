@@ -19,9 +19,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/libcluster-go/cluster"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
+
+	"github.com/libcluster-go/cluster"
 )
 
 const (

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
+
 	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
 )

@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/transporttest"
-
 	"github.com/libcluster-go/cluster/transport/memberlist"
+	"github.com/libcluster-go/cluster/transport/transporttest"
 )
 
 func TestConformance(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/static"
-
 	"github.com/libcluster-go/cluster/transport/memberlist"
 )
 

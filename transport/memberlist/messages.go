@@ -8,6 +8,7 @@ import (
 	"net"
 
 	swim "github.com/hashicorp/memberlist"
+
 	"github.com/libcluster-go/cluster/transport"
 )
 

@@ -43,3 +43,9 @@ func (r resolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, 
 	}
 	return r[host], nil
 }
+
+var _ interface {
+	transport.Reporter
+	transport.Agreer
+	transport.Departer
+} = (*mesh.Mesh)(nil)

@@ -94,7 +94,7 @@ func listenOn(network network, cfg Config) (m *Mesh, err error) {
 	}
 	m = &Mesh{cfg: cfg, dialer: dial.New(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
 	m.ctx, m.stop = context.WithCancelCause(context.Background())
-	m.tasks = tasks.New(m.ctx)
+	m.tasks = tasks.New()
 	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
 	m.events = feed.New(eventQueue, m.snapshot, func(n int) Event { return Lagged{N: n} })
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
@@ -200,7 +200,6 @@ func (m *Mesh) watchLinks() {
 		select {
 		case <-tick:
 			m.checkLinks(interval)
-			m.tasks.Shrink()
 		case <-m.view.Timer.C:
 			m.updatePeers()
 		case <-m.ctx.Done():

@@ -6,9 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/strategy/kubernetes"
-
 	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/node"
+	"github.com/libcluster-go/cluster/strategy/kubernetes"
 )
 
 // testHeadless serves the pods of a headless service with CoreDNS. Nodes find each other

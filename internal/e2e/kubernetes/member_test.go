@@ -11,7 +11,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/e2e/hosts"
-
 	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/controlplane"
 	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/node"
 )

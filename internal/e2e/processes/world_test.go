@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-
 	"github.com/libcluster-go/cluster/internal/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/e2e/process"
 )

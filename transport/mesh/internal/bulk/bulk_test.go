@@ -20,7 +20,7 @@ func TestWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
 		raw := sock.New(t.Context(), ours)
-		s := NewSender(outbox.New(&outbox.Options{Limit: 1, Tasks: tasks.New(t.Context())}, raw, raw), 3*partTime)
+		s := NewSender(outbox.New(&outbox.Options{Limit: 1, Tasks: tasks.New()}, raw, raw), 3*partTime)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		go s.Send(ctx, wire.Message{Type: wire.TypeMessage, Subject: "s", Data: make([]byte, 1<<20)})
@@ -46,8 +46,16 @@ func TestBrokenParts(t *testing.T) {
 		err    error
 		broken bool
 	}{
-		{noNumber, true}, {part(1), true}, {begin(0), false}, {begin(0), true}, {part(60_000), false}, {part(10_001), true},
-		{begin(1), false}, {begin(2), false}, {begin(3), false}, {begin(4), true},
+		{noNumber, true},
+		{part(1), true},
+		{begin(0), false},
+		{begin(0), true},
+		{part(60_000), false},
+		{part(10_001), true},
+		{begin(1), false},
+		{begin(2), false},
+		{begin(3), false},
+		{begin(4), true},
 	} {
 		if errors.Is(step.err, wire.ErrProtocol) != step.broken {
 			t.Errorf("step %d: %v", i, step.err)

@@ -32,7 +32,7 @@ func TestQueues(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			s := NewServer(Options{Queue: 2 * 65, MaxGone: 1, Budget: &bulk.Budget{}, Tasks: tasks.New(t.Context()), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil)))})
+			s := NewServer(Options{Queue: 2 * 65, MaxGone: 1, Budget: &bulk.Budget{}, Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil)))})
 			calls, began := make(chan byte, 99), time.Now()
 			s.Handle(Key{Subject: "s"}, Handler{Func: func(_ context.Context, m Message) ([]byte, error) {
 				time.Sleep(time.Until(began.Add(time.Duration(m.From[0]))))

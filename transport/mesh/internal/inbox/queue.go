@@ -46,7 +46,7 @@ func (in *Inbox) Put(i Item) {
 	case w != nil && w.inline:
 		w.run()
 	case w != nil:
-		in.server.Tasks.Do(w.run)
+		in.server.Tasks.Go(w.run)
 	case queued > yieldAbove:
 		runtime.Gosched()
 	}
@@ -101,7 +101,7 @@ func (w *worker) run() {
 		}
 		if !finished {
 			w.inline = false
-			w.in.server.Tasks.Do(w.run)
+			w.in.server.Tasks.Go(w.run)
 		}
 	}()
 	for !finished {

@@ -19,7 +19,7 @@ func TestASuspendedNodeBlamesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
 		raw := sock.New(t.Context(), ours)
-		o := &Options{Outbox: outbox.Options{Tasks: tasks.New(t.Context())}, Inbox: inbox.NewServer(inbox.Options{})}
+		o := &Options{Outbox: outbox.Options{Tasks: tasks.New()}, Inbox: inbox.NewServer(inbox.Options{})}
 		l := New(o, &auth.Session{Conn: raw, Raw: raw, Peer: &wire.Hello{}})
 		go l.Read(nil)
 		time.Sleep(time.Hour)

@@ -63,8 +63,7 @@ func (o *Options) write(buf *bytes.Buffer, b []byte) *bytes.Buffer {
 // An Outbox queues frames. Its methods may be called from any goroutine.
 type Outbox struct {
 	options *Options
-	conn    io.Writer // encrypts into records
-	records records
+	conn    io.Writer
 	raw     *sock.Conn
 
 	mu            sync.Mutex
@@ -82,9 +81,7 @@ type waiter struct {
 
 // New takes over the writing side of conn, which is either raw or TLS on top of it.
 func New(options *Options, conn io.Writer, raw *sock.Conn) *Outbox {
-	o := &Outbox{options: options, conn: conn, raw: raw, records: records{options: options}}
-	raw.Out = &o.records
-	return o
+	return &Outbox{options: options, conn: conn, raw: raw}
 }
 
 // Send queues a copy of the frame that consists of head and data. Its error is the one given
@@ -159,14 +156,14 @@ func (o *Outbox) queue(head, data []byte) {
 func (o *Outbox) startWriter() {
 	if !o.writing {
 		o.writing = true
-		o.options.Tasks.Do(o.writeAll)
+		o.options.Tasks.Go(o.writeAll)
 	}
 }
 
 // writeAll runs until nothing is queued.
 func (o *Outbox) writeAll() {
 	for buf := o.next(); buf != nil; buf = o.next() {
-		if _, err := buf.WriteTo(o.raw.Conn); err != nil {
+		if _, err := buf.WriteTo(o.conn); err != nil {
 			o.raw.Interrupt()
 			return // writing stays set, so nothing follows half a frame
 		}
@@ -174,21 +171,20 @@ func (o *Outbox) writeAll() {
 	}
 }
 
-// next empties the queues, lets waiting senders in, and returns the bytes for the socket. If
-// there are none, it returns nil, and its caller is no longer the writer.
+// next takes all queued frames, and lets waiting senders in. It returns nil if there are none.
 func (o *Outbox) next() *bytes.Buffer {
 	o.mu.Lock()
-	control, data := o.control, o.data
-	if control == nil && data == nil {
-		o.writing, o.waiting = false, nil
-		o.mu.Unlock()
-		return nil
+	defer o.mu.Unlock()
+	buf := cmp.Or(o.control, o.data)
+	if o.control != nil && o.data != nil {
+		buf.Write(o.data.Bytes())
+		o.options.buffers.Put(o.data)
 	}
-	o.control, o.data = nil, nil
+	o.control, o.data, o.writing = nil, nil, buf != nil
 	for ; len(o.waiting) > 0 && !o.full(); o.waiting = o.waiting[1:] {
 		o.queue(o.waiting[0].head, o.waiting[0].data)
 		o.waiting[0].done <- nil
+		o.waiting[0] = nil
 	}
-	o.mu.Unlock()
-	return o.encrypt(control, data)
+	return buf
 }

@@ -17,7 +17,7 @@ import (
 func newOutbox(t *testing.T, conn net.Conn, limit int) *Outbox {
 	t.Helper()
 	raw := sock.New(t.Context(), conn)
-	return New(&Options{Limit: limit, Tasks: tasks.New(t.Context())}, raw, raw)
+	return New(&Options{Limit: limit, Tasks: tasks.New()}, raw, raw)
 }
 
 func TestOrder(t *testing.T) {

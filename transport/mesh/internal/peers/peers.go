@@ -160,7 +160,12 @@ func (t *Table) Unban(addr string) {
 
 // remember sets a key. If the map is full, it forgets a random one.
 func remember[V any](m map[string]V, key string, value V) {
-	maps.DeleteFunc(m, func(string, V) bool { return len(m) >= MaxRemembered })
+	for old := range m {
+		if len(m) < MaxRemembered {
+			break
+		}
+		delete(m, old)
+	}
 	m[key] = value
 }
 

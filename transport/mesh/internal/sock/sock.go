@@ -44,11 +44,9 @@ func AddrPort(addr net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
 }
 
-// A Conn is what a tls.Conn reads and writes. Its fields may be set while nobody does either.
+// A Conn is what a tls.Conn reads and writes. Strict may be set while nobody reads.
 type Conn struct {
 	net.Conn
-	// Out takes what is written. At first it is the connection.
-	Out io.Writer
 	// Strict turns io.EOF into an error. crypto/tls takes an end without close_notify for an
 	// orderly one, although the sender may have been killed (RFC 8446, section 6.1).
 	Strict bool
@@ -59,7 +57,7 @@ type Conn struct {
 
 // New wraps a connection for a handshake: until Detach, reads and writes fail when ctx is done.
 func New(ctx context.Context, conn net.Conn) *Conn {
-	c := &Conn{Conn: conn, Out: conn}
+	c := &Conn{Conn: conn}
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		c.raw, _ = tcp.SyscallConn()
 	}
@@ -76,8 +74,6 @@ func (c *Conn) Detach() error {
 	c.detach = nil // frees the context
 	return nil
 }
-
-func (c *Conn) Write(b []byte) (int, error) { return c.Out.Write(b) }
 
 func (c *Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)

@@ -17,17 +17,14 @@ import (
 
 // A Group counts what is running. Its methods may be called from any goroutine.
 type Group struct {
-	pool  pool
 	ended signal.Signal
 
 	mu      sync.Mutex
 	running map[string]int // by name; the mesh's own code has none
 }
 
-// New returns a group. It keeps no idle goroutines once ctx is done.
-func New(ctx context.Context) *Group {
-	return &Group{pool: pool{stop: ctx.Done(), jobs: make(chan func())}, running: map[string]int{}}
-}
+// New returns an empty group.
+func New() *Group { return &Group{running: map[string]int{}} }
 
 // Add notes that n calls have begun, or ended if n is negative. User code has a name.
 func (g *Group) Add(name string, n int) {

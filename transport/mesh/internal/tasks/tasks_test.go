@@ -13,10 +13,7 @@ func TestWaitNamesWhatIsBusy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithTimeout(t.Context(), time.Second)
 		defer stop()
-		g := New(ctx)
-		for range 2 * maxIdle {
-			g.Do(func() {})
-		}
+		g := New()
 		err := g.Call(ctx, "slow", func() error { time.Sleep(time.Minute); return nil })
 		if busy := g.Wait(time.Second); !errors.Is(err, context.DeadlineExceeded) || !slices.Equal(busy, []string{"slow"}) {
 			t.Errorf("Call returns %v, and Wait %q", err, busy)
