@@ -24,7 +24,7 @@ const (
 	QuietTime = 50 * time.Millisecond
 	// MaxDelay is how long after the first change it is sent at the latest.
 	MaxDelay = time.Second
-	// ListTime, for each link, is how long digests must differ before the list follows. While a
+	// ListTime is how long, per link, digests must differ before the list follows. While a
 	// mesh forms, most of them soon agree by themselves.
 	ListTime = 5 * time.Millisecond
 	// MaxApart is how many pairs an Agreement names: all pairs of 50 nodes.
