@@ -135,8 +135,8 @@ type Config struct {
 	SendQueue int
 
 	// ReceiveQueue is how many bytes from one peer may wait for one handler or responder.
-	// Further messages are dropped, and further requests refused. Each counts up to 64
-	// bytes more than its data. An empty queue takes one of any size. Zero means 1 MiB.
+	// Further messages are dropped, and further requests refused. Each counts
+	// a little more than its data. An empty queue takes one of any size. Zero means 1 MiB.
 	ReceiveQueue int
 
 	// ReceiveLarge limits the bytes of large messages (over 64 KiB) that this node holds

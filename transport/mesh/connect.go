@@ -173,7 +173,7 @@ func (m *Mesh) dialWith(ctx context.Context, t dial.Target, kind auth.Kind, key 
 	s, err := m.auth.Client(ctx, sock.New(ctx, conn), kind, t.Name.Host(), key)
 	if err == nil {
 		err = finish(ctx, s)
-	} else if deadline, _ := ctx.Deadline(); time.Since(began) > time.Until(deadline) { // over half the time: the other side may give up first
+	} else if deadline, _ := ctx.Deadline(); time.Since(began) > max(time.Until(deadline), m.cfg.HandshakeTimeout/10) { // over half the time: the other side may give up first
 		timedOut()
 		return fmt.Errorf("%w (the node may be frozen, or the path may lose long packets: check the MTU)", abort(ctx, conn, nil, err))
 	}

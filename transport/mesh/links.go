@@ -223,7 +223,7 @@ func (m *Mesh) Departed(n transport.Node) bool {
 
 // Disconnect ends the link and the streams with n, which is told that it is unwanted. n is
 // refused from now on, even if it isn't linked at the moment, until Connect is called for it or
-// it restarts.
+// it restarts. If n isn't linked, the ban is for the next instance that shows up at its address.
 func (m *Mesh) Disconnect(_ context.Context, n transport.Node) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

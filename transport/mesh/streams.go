@@ -97,6 +97,9 @@ func (m *Mesh) retryStream(ctx context.Context, id wire.Instance, service string
 		}
 		conn, err := m.dialStream(ctx, p, service)
 		retry := errors.Is(err, ErrHungUp) || codeOf(err) == CodeNoLink && m.peer(id) != p
+		if codeOf(err) == CodeOtherInstance { // the remembered address may be a load balancer
+			retry = p.Reached.Swap(nil) != nil
+		}
 		if pause := 1 + rand.N(backoff); !retry || time.Until(deadline) < pause || sleep(ctx, pause) != nil {
 			return conn, err
 		}
@@ -113,9 +116,7 @@ func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (c
 			return err
 		})
 		if cancel(); err == nil {
-			if t != p.Target { // which may be a load balancer
-				p.Reached.Store(&t)
-			}
+			p.Reached.Store(&t)
 			return conn, nil
 		}
 		errs = errors.Join(err, errs)

@@ -35,13 +35,14 @@ const (
 	// YieldTime is how long the side that isn't First waits.
 	YieldTime = 100 * time.Millisecond
 
-	gatherTime  = time.Millisecond     // in which dials that are due together begin
-	maxTurns    = 3                    // paced dials at a time
-	maxTurnTime = 2 * time.Second      // after which a dial that hangs gives up its turn
-	probeTime   = 2 * time.Millisecond // between two looks at the processor
-	idleProbes  = 10                   // looks in a row after which it counts as idle
-	idleBatch   = 50                   // dials that go ahead each time it is idle
-	maxShort    = 4096
+	gatherTime = time.Millisecond // in which dials that are due together begin
+	maxTurns   = 3                // paced dials at a time
+	stallTime  = time.Second      // without a free turn, after which some dials go ahead anyway
+	stallBatch = 10
+	probeTime  = 2 * time.Millisecond // between two looks at the processor
+	idleProbes = 10                   // looks in a row after which it counts as idle
+	idleBatch  = 50                   // dials that go ahead each time it is idle
+	maxShort   = 4096
 )
 
 // A Dialer makes a node's connections. Its methods may be called from any goroutine.
@@ -52,7 +53,7 @@ type Dialer struct {
 	Handshakes atomic.Int64
 
 	active atomic.Int64  // dials under way
-	paced  atomic.Bool   // they have been more than Many since they were last zero
+	paced  atomic.Bool   // they were more than Many when the latest began
 	turns  chan struct{} // a token for each dial that has a turn
 	front  chan int      // holds how many dials may go without a turn; who takes it is at the front of the line
 
@@ -77,21 +78,16 @@ func First(self, other string) bool {
 // Wait returns when a dial may begin, or soon after ctx is done. first is the result of First. The
 // caller calls done when the dial is over.
 func (d *Dialer) Wait(ctx context.Context, first bool) (done func()) {
-	if n := d.active.Add(1); n == 1 || n > Many {
-		d.paced.Store(n > Many)
-	}
+	d.paced.Store(d.active.Add(1) > Many)
 	if runtime.Gosched(); d.active.Load() > 1 {
 		time.Sleep(gatherTime)
 	}
 	if d.paced.Load() && !first {
 		time.Sleep(YieldTime)
 	}
-	if !d.paced.Load() || !d.takeTurn(ctx) {
-		return func() { d.active.Add(-1) }
-	}
-	expiry := time.AfterFunc(maxTurnTime, func() { <-d.turns })
+	hasTurn := d.paced.Load() && d.takeTurn(ctx)
 	return func() {
-		if d.active.Add(-1); expiry.Stop() {
+		if d.active.Add(-1); hasTurn {
 			<-d.turns
 		}
 	}
@@ -106,11 +102,14 @@ func (d *Dialer) takeTurn(ctx context.Context) bool {
 		defer func() { d.front <- max(free-1, 0) }()
 	case <-ctx.Done():
 	}
-	for idle := 0; free == 0 && ctx.Err() == nil; {
+	for idle, since := 0, time.Now(); free == 0 && ctx.Err() == nil; {
 		select {
 		case d.turns <- struct{}{}:
 			return true
 		case <-time.After(probeTime):
+		}
+		if time.Since(since) > stallTime {
+			free = stallBatch
 		}
 		// Gosched takes long if other goroutines have work. A single look proves little, because
 		// those that the network has woken join the queue only in batches.
