@@ -10,8 +10,9 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// maxPause bounds how long a reconciler rests after a step.
-const maxPause = 20 * time.Millisecond
+// A reconciler rests between minRest and maxRest times as long as a step has taken, of which a
+// millisecond counts at most. The more links it has, the longer it rests.
+const minRest, maxRest = 20, 100
 
 // lateCall is how long after the end of its context a call of the transport is reported as
 // hanging.
@@ -82,9 +83,9 @@ func (r *reconciler) run(ctx context.Context) {
 		if r.sup.retire(r) {
 			return
 		}
-		// With thousands of nodes a step takes long enough to be worth sharing among
-		// changes, so the loop rests much longer than it works.
-		sleep(ctx, min(20*time.Since(began), maxPause), nil)
+		// With many nodes a step takes long enough to be worth sharing among
+		// changes, so the loop rests much longer than it works. Only step changes the links.
+		sleep(ctx, min(time.Since(began), time.Millisecond)*time.Duration(min(max(minRest, len(r.members.links)), maxRest)), nil)
 		var due <-chan time.Time
 		if !do.next.IsZero() {
 			due = time.After(time.Until(do.next))

@@ -43,8 +43,16 @@ type View struct {
 	digest   wire.Digest // of own
 	shared   *wire.Nodes // a copy of own for the peers that agree; nil until one does
 	peers    map[wire.Instance]*peer
+	holders  map[*wire.Nodes]int // how many peers have each list
+	reported map[report]int      // how many of those lists have each node
 
 	flushBy, agreedAt, checkedAt time.Time
+}
+
+// A report is a node in a list. One that has moved may have two for a while.
+type report struct {
+	id   wire.Instance
+	node transport.Node
 }
 
 type peer struct {
@@ -58,7 +66,10 @@ type peer struct {
 
 // New returns a view without nodes. Unless exchange is set, only digests are compared.
 func New(self wire.Instance, exchange bool) *View {
-	return &View{Timer: time.NewTimer(MaxDelay), self: self, exchange: exchange, own: wire.Nodes{}, peers: map[wire.Instance]*peer{}, agreedAt: time.Now()}
+	return &View{
+		Timer: time.NewTimer(MaxDelay), self: self, exchange: exchange, own: wire.Nodes{}, agreedAt: time.Now(),
+		peers: map[wire.Instance]*peer{}, holders: map[*wire.Nodes]int{}, reported: map[report]int{},
+	}
 }
 
 // Set notes the name of this node or of a new peer. An empty name removes the peer.
@@ -66,6 +77,9 @@ func (v *View) Set(id wire.Instance, n transport.Node) {
 	if old, ok := v.own[id]; ok {
 		v.digest.Toggle(id, old)
 		delete(v.own, id)
+	}
+	if p := v.peers[id]; p != nil {
+		v.setList(p, nil)
 		delete(v.peers, id)
 	}
 	if n != "" {
@@ -85,12 +99,40 @@ func (v *View) Set(id wire.Instance, n transport.Node) {
 // compare gives a peer that agrees with this node the same list.
 func (v *View) compare(p *peer, now time.Time) {
 	if p.changed = now; p.digest != v.digest {
+		if !v.exchange { // no list will come to correct the old one
+			v.setList(p, nil)
+		}
 		return
 	}
 	if v.shared == nil {
 		v.shared = new(maps.Clone(v.own))
 	}
-	p.nodes = v.shared
+	v.setList(p, v.shared)
+}
+
+// setList replaces a peer's list. It keeps the counts, because the supervisor calls Reported far
+// more often than lists change.
+func (v *View) setList(p *peer, list *wire.Nodes) {
+	if list != nil && count(v.holders, list, 1) == 1 {
+		for id, n := range *list {
+			count(v.reported, report{id, n}, 1)
+		}
+	}
+	if p.nodes != nil && count(v.holders, p.nodes, -1) == 0 {
+		for id, n := range *p.nodes {
+			count(v.reported, report{id, n}, -1)
+		}
+	}
+	p.nodes = list
+}
+
+// count adds to a counter and returns the sum. It deletes a counter that reaches zero.
+func count[K comparable](counters map[K]int, key K, n int) int {
+	n += counters[key]
+	if counters[key] = n; n == 0 {
+		delete(counters, key)
+	}
+	return n
 }
 
 // Schedule sets the timer after a change. It reports false if a Flush is overdue already.
@@ -116,7 +158,7 @@ func (v *View) TakeDigest(from wire.Instance, payload []byte) {
 func (v *View) TakeList(from wire.Instance, payload []byte) error {
 	nodes, err := wire.DecodeNodes(payload)
 	if p := v.peers[from]; err == nil && v.exchange && p.digest != v.digest {
-		p.nodes = &nodes
+		v.setList(p, &nodes)
 	}
 	return err
 }
@@ -148,7 +190,7 @@ func (v *View) Flush(send func(to wire.Instance, t wire.Type, payload []byte)) {
 func (v *View) lists() map[*wire.Nodes][]transport.Node {
 	lists := map[*wire.Nodes][]transport.Node{}
 	for id, p := range v.peers {
-		if p.nodes != nil && (v.exchange || p.digest == v.digest) { // otherwise nothing would correct it
+		if p.nodes != nil {
 			lists[p.nodes] = append(lists[p.nodes], v.own[id])
 		}
 	}
@@ -157,13 +199,10 @@ func (v *View) lists() map[*wire.Nodes][]transport.Node {
 
 // Reported implements transport.Reporter.
 func (v *View) Reported() (links []transport.Link) {
-	seen := map[wire.Instance][]transport.Node{} // a node that has moved may have two names
-	for list := range v.lists() {
-		for id, n := range *list {
-			if id != v.self && !slices.Contains(seen[id], n) {
-				seen[id] = append(seen[id], n)
-				links = append(links, transport.Link{Node: n, Instance: id.String()})
-			}
+	links = make([]transport.Link, 0, len(v.reported))
+	for r := range v.reported {
+		if r.id != v.self {
+			links = append(links, transport.Link{Node: r.node, Instance: r.id.String()})
 		}
 	}
 	return links

@@ -38,6 +38,12 @@ func TestAChain(t *testing.T) {
 			if v.Check(QuietTime, 0); frames != 8 || len(v.Reported()) != 2 || !slices.Equal(v.Diverged.Apart, []transport.Pair{{"a:1", "c:1"}}) {
 				t.Errorf("after %d frames: reported %v, %+v", frames, v.Reported(), v.Diverged)
 			}
+			for id := range v.peers {
+				v.Set(id, "")
+			}
+			if len(v.Reported()) > 0 {
+				t.Errorf("without peers: reported %v", v.Reported())
+			}
 		}
 	})
 }
