@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-discover"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
 )

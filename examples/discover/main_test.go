@@ -6,9 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/miekg/dns"
-
 	"github.com/libcluster-go/cluster"
+	"github.com/miekg/dns"
 )
 
 // TestLookup uses the provider that needs no cloud: SRV records, here of a DNS server on

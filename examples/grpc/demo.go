@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"google.golang.org/grpc"
 
 	"github.com/libcluster-go/cluster/examples/grpc/greeterpb"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 const (

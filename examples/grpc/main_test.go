@@ -9,9 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"go.uber.org/goleak"
 )
 
 // TestMain is also a node of the show, which starts its own program again.

@@ -7,12 +7,12 @@ import (
 	"log/slog"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/examples/grpc/greeterpb"
 	"github.com/libcluster-go/cluster/strategy/local"
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"google.golang.org/grpc"
+
+	"github.com/libcluster-go/cluster/examples/grpc/greeterpb"
 )
 
 const (

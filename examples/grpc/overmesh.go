@@ -5,14 +5,13 @@ import (
 	"net"
 	"sync"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
-
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // scheme is that of the targets which stand for all nodes of the mesh.

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/status"
 
 	"github.com/libcluster-go/cluster/examples/grpc/greeterpb"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 const patience = 10 * time.Second

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

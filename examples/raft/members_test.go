@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
-
 	"github.com/libcluster-go/cluster"
 )
 

@@ -13,12 +13,11 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
-	bbolterrors "go.etcd.io/bbolt/errors"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/local"
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"go.etcd.io/bbolt"
+	bbolterrors "go.etcd.io/bbolt/errors"
 )
 
 // raftTimeout bounds what waits for Raft or for another server.

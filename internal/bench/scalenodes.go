@@ -14,7 +14,6 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"

@@ -8,7 +8,6 @@ import (
 	"net"
 
 	"github.com/hashicorp/yamux"
-
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

@@ -18,10 +18,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/e2e/hosts"
-	"github.com/libcluster-go/cluster/internal/e2e/process"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 	"github.com/libcluster-go/cluster/transport/mesh"
+
+	"github.com/libcluster-go/cluster/internal/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/e2e/process"
 )
 
 const (

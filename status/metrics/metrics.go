@@ -19,10 +19,9 @@ import (
 	"errors"
 	"time"
 
+	"github.com/libcluster-go/cluster"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
-
-	"github.com/libcluster-go/cluster"
 )
 
 const (

@@ -14,15 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
 	"go.opentelemetry.io/otel/sdk/metric"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/status/metrics"
-	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // serve returns the URL of a Prometheus endpoint that has the metrics of a supervisor.

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-
 	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
 )

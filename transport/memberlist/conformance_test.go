@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/memberlist"
 	"github.com/libcluster-go/cluster/transport/transporttest"
+
+	"github.com/libcluster-go/cluster/transport/memberlist"
 )
 
 func TestConformance(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/static"
+
 	"github.com/libcluster-go/cluster/transport/memberlist"
 )
 

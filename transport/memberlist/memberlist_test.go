@@ -12,8 +12,8 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-
 	"github.com/libcluster-go/cluster/transport"
+
 	"github.com/libcluster-go/cluster/transport/memberlist"
 )
 

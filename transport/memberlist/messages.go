@@ -8,7 +8,6 @@ import (
 	"net"
 
 	swim "github.com/hashicorp/memberlist"
-
 	"github.com/libcluster-go/cluster/transport"
 )
 

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-
 	"github.com/libcluster-go/cluster/internal/signal"
 	"github.com/libcluster-go/cluster/transport"
 )

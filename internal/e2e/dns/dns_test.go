@@ -18,10 +18,9 @@ import (
 	"testing"
 	"time"
 
-	miekg "github.com/miekg/dns"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/dns"
+	miekg "github.com/miekg/dns"
 )
 
 // within is how long a server may take to start or to notice a new zone.

@@ -10,11 +10,10 @@ import (
 	"testing"
 	"time"
 
-	client "k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/rest"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
+	client "k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 )
 
 // An asking is a strategy that runs in the test itself, without a supervisor.

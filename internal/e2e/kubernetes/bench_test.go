@@ -10,16 +10,16 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/e2e/hosts"
+	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	client "k8s.io/client-go/kubernetes"
 
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/controlplane"
-	"github.com/libcluster-go/cluster/strategy/kubernetes"
 )
 
 // BenchmarkLarge measures the time from the start of Run to an answer with 5,000

@@ -6,8 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/node"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
+
+	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/node"
 )
 
 // testHeadless serves the pods of a headless service with CoreDNS. Nodes find each other

@@ -10,14 +10,13 @@ import (
 	"path/filepath"
 	"reflect"
 
+	"github.com/libcluster-go/cluster/internal/e2e/hosts"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/restmapper"
-
-	"github.com/libcluster-go/cluster/internal/e2e/hosts"
 )
 
 const (

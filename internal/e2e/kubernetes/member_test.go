@@ -11,6 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/e2e/hosts"
+
 	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/controlplane"
 	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/node"
 )

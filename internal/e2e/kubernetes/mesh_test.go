@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/node"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
+
+	"github.com/libcluster-go/cluster/internal/e2e/kubernetes/node"
 )
 
 // viaAPI returns nodes that discover each other through the service's slices.

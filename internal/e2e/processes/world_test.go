@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+
 	"github.com/libcluster-go/cluster/internal/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/e2e/process"
 )
