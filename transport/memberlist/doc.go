@@ -19,17 +19,17 @@
 // The table has the cost of one idle node, and the times until all nodes see each other, have
 // noticed a killed node, and see each other again after a partition of 100 s.
 //
-//	transport         nodes  memory   CPU        sent       form    notice   heal
-//	mesh              10     0.38 MB  0.33 ms/s  0.79 kB/s  0.18 s  0.011 s  0.94 s
-//	mesh              50     1.1 MB   0.41 ms/s  4.3 kB/s   1.2 s   0.016 s  1.3 s
-//	mesh              100    3.5 MB   0.99 ms/s  7.8 kB/s   26 s    0.07 s   14 s
-//	memberlist        10     0.26 MB  1.6 ms/s   0.27 kB/s  0.26 s  7.4 s    0.46 s
-//	memberlist        50     0.28 MB  0.93 ms/s  0.25 kB/s  1.8 s   10 s     16 s
-//	memberlist        100    0.32 MB  0.64 ms/s  0.25 kB/s  2.3 s   9.6 s    65 s
-//	memberlist        200    0.59 MB  0.62 ms/s  0.24 kB/s  11 s    12 s     52 s
-//	memberlist-slow   500    0.74 MB  0.32 ms/s  2 kB/s     137 s   62 s     102 s
-//	memberlist-slow   1000   1.4 MB   0.23 ms/s  1.5 kB/s   322 s   56 s     217 s
-//	memberlist-alone  100    0.21 MB  0.52 ms/s  0.25 kB/s  2.9 s   10 s     never
+//	transport         nodes  memory   CPU        sent       form    notice    heal
+//	mesh              10     0.4 MB   0.34 ms/s  0.81 kB/s  0.18 s  0.0037 s  0.25 s
+//	mesh              50     1.1 MB   0.41 ms/s  4.1 kB/s   1.1 s   0.023 s   1 s
+//	mesh              100    2.4 MB   0.83 ms/s  8.9 kB/s   6.7 s   0.035 s   4.8 s
+//	memberlist        10     0.26 MB  1.6 ms/s   0.27 kB/s  0.26 s  7.4 s     0.46 s
+//	memberlist        50     0.28 MB  0.93 ms/s  0.25 kB/s  1.8 s   10 s      16 s
+//	memberlist        100    0.32 MB  0.64 ms/s  0.25 kB/s  2.3 s   9.6 s     65 s
+//	memberlist        200    0.59 MB  0.62 ms/s  0.24 kB/s  11 s    12 s      52 s
+//	memberlist-slow   500    0.74 MB  0.32 ms/s  2 kB/s     137 s   62 s      102 s
+//	memberlist-slow   1000   1.4 MB   0.23 ms/s  1.5 kB/s   322 s   56 s      217 s
+//	memberlist-alone  100    0.21 MB  0.52 ms/s  0.25 kB/s  2.9 s   10 s      never
 //
 // Each row is a single run with all nodes on one two-core machine. It was busy with other work
 // during the memberlist rows, so take them as rough. "Alone" means without supervisors. "Slow"
