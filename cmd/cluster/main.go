@@ -98,7 +98,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return exitUsage
 	}
 	url = cmp.Or(url, os.Getenv(fromurl.EnvTopology))
-	strategy, err := fromurl.Parse(url, strategies())
+	strategy, err := fromurl.Parse(url, parsers())
 	if err != nil {
 		fmt.Fprintln(stderr, err)
 		return exitUsage
@@ -111,18 +111,18 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return exitProblem
 }
 
-// strategies returns the strategy of each scheme.
-func strategies() map[string]cluster.Strategy {
+// parsers returns the parser of each scheme.
+func parsers() map[string]fromurl.Parser {
 	const interval = 2 * time.Second // so that an empty answer is confirmed within collectFor
-	return map[string]cluster.Strategy{
-		"static":         static.Strategy{},
-		"hostsfile":      hostsfile.Strategy{},
-		"local":          local.Strategy{},
-		"gossip":         gossip.Strategy{},
-		"dns":            dns.Strategy{Interval: interval},
-		"kubernetes-dns": dns.Kubernetes{Interval: interval},
-		"kubernetes":     kubernetes.Strategy{},
-		"rancher":        rancher.Strategy{},
+	return map[string]fromurl.Parser{
+		"static":         fromurl.Fields(static.Strategy{}),
+		"hostsfile":      fromurl.Fields(hostsfile.Strategy{}),
+		"local":          fromurl.Fields(local.Strategy{}),
+		"gossip":         fromurl.Fields(gossip.Strategy{}),
+		"dns":            fromurl.Fields(dns.Strategy{Interval: interval}),
+		"kubernetes-dns": fromurl.Fields(dns.Kubernetes{Interval: interval}),
+		"kubernetes":     fromurl.Fields(kubernetes.Strategy{}),
+		"rancher":        fromurl.Fields(rancher.Strategy{}),
 	}
 }
 

@@ -20,9 +20,9 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	nodes, err := fromurl.Parse(os.Getenv(fromurl.EnvTopology), map[string]cluster.Strategy{
-		"kubernetes": kubernetes.Strategy{PortName: "cluster"},
-		"local":      local.Strategy{},
+	nodes, err := fromurl.Parse(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
+		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
+		"local":      fromurl.Fields(local.Strategy{}),
 	})
 	if err == nil {
 		err = run(ctx, nodes)

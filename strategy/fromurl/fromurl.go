@@ -1,9 +1,9 @@
 // Package fromurl makes a strategy from a URL, so that the same program finds its
 // nodes in different ways on a laptop and in production:
 //
-//	nodes, err := fromurl.Parse(os.Getenv(fromurl.EnvTopology), map[string]cluster.Strategy{
-//		"kubernetes": kubernetes.Strategy{PortName: "cluster"},
-//		"local":      local.Strategy{},
+//	nodes, err := fromurl.Parse(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
+//		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
+//		"local":      fromurl.Fields(local.Strategy{}),
 //	})
 //
 // With CLUSTER_TOPOLOGY=kubernetes://prod/web-nodes, these are the pods of a service,
@@ -12,9 +12,8 @@
 //
 // # URLs
 //
-// A URL sets fields of the strategy that the map has for its scheme. Fields that it
-// doesn't set stay as they are in the map. For the strategies of this module, URLs look
-// like these:
+// With [Fields], a URL sets fields of a strategy, and the others keep the values that the
+// program gave them. For the strategies of this module, URLs look like these:
 //
 //	static://10.0.0.1,10.0.0.2:4371
 //	hostsfile:///etc/cluster/hosts
@@ -32,8 +31,10 @@
 //
 // # Your own strategies
 //
-// A strategy works here if it is a struct, not a pointer to one. A URL can set exported
-// strings, booleans, ints, durations and lists of strings. The fields with the tags
+// Any function can be a [Parser], for example one that opens the database that the URL names.
+//
+// [Fields] works with any strategy that is a struct, not a pointer to one. A URL can set
+// exported strings, booleans, ints, durations and lists of strings. The fields with the tags
 // url:"host" and url:"path" are set by the parts before the question mark, and url:"-"
 // excludes a field.
 package fromurl
@@ -56,19 +57,22 @@ import (
 // EnvTopology is the environment variable that holds the URL, by convention.
 const EnvTopology = "CLUSTER_TOPOLOGY"
 
-// Parse returns the strategy that rawURL describes. The strategies have the URL's scheme
-// as their key. If the scheme, a parameter or a value is wrong, the error names the valid
-// ones.
-func Parse(rawURL string, strategies map[string]cluster.Strategy) (cluster.Strategy, error) {
-	scheme, rest, _ := strings.Cut(rawURL, "://")
-	strategy := strategies[scheme]
+// A Parser makes a strategy from a whole URL. It gets the text, because package net/url
+// refuses lists such as static://a:4370,[::1].
+type Parser func(rawURL string) (cluster.Strategy, error)
+
+// Parse calls the parser for the scheme of rawURL, and validates the strategy that it returns.
+// If there is no parser for the scheme, the error names the valid schemes.
+func Parse(rawURL string, parsers map[string]Parser) (cluster.Strategy, error) {
+	scheme, _, _ := strings.Cut(rawURL, "://")
+	parse := parsers[scheme]
 	switch {
-	case strategy == nil && rawURL == "":
-		return nil, fmt.Errorf("fromurl: the URL is empty, perhaps because %s isn't set; want one that begins with %s", EnvTopology, schemes(strategies))
-	case strategy == nil:
-		return nil, fmt.Errorf("fromurl: the URL begins with %.20q; want %s", rawURL, schemes(strategies))
+	case parse == nil && rawURL == "":
+		return nil, fmt.Errorf("fromurl: the URL is empty, perhaps because %s isn't set; want one that begins with %s", EnvTopology, schemes(parsers))
+	case parse == nil:
+		return nil, fmt.Errorf("fromurl: the URL begins with %.20q; want %s", rawURL, schemes(parsers))
 	}
-	strategy, err := with(strategy, scheme, rest)
+	strategy, err := parse(rawURL)
 	if err != nil {
 		return nil, fmt.Errorf("fromurl: %w", err)
 	}
@@ -80,12 +84,19 @@ func Parse(rawURL string, strategies map[string]cluster.Strategy) (cluster.Strat
 	return strategy, nil
 }
 
-func schemes(strategies map[string]cluster.Strategy) string {
-	return strings.Join(slices.Sorted(maps.Keys(strategies)), ":// or ") + "://"
+func schemes(parsers map[string]Parser) string {
+	return strings.Join(slices.Sorted(maps.Keys(parsers)), ":// or ") + "://"
+}
+
+// Fields returns a parser that copies defaults, and sets the fields that the URL names. If a
+// parameter or a value is wrong, its error names the valid ones. defaults must not be nil.
+func Fields(defaults cluster.Strategy) Parser {
+	return func(rawURL string) (cluster.Strategy, error) { return with(defaults, rawURL) }
 }
 
 // with returns a copy of a strategy with the fields that a URL sets.
-func with(strategy cluster.Strategy, scheme, rest string) (cluster.Strategy, error) {
+func with(strategy cluster.Strategy, rawURL string) (cluster.Strategy, error) {
+	scheme, rest, _ := strings.Cut(rawURL, "://")
 	place, query, _ := strings.Cut(rest, "?")
 	place, placeErr := url.PathUnescape(place)
 	params, queryErr := url.ParseQuery(query)

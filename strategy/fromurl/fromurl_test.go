@@ -21,9 +21,9 @@ import (
 
 func ExampleParse() {
 	// Production sets CLUSTER_TOPOLOGY=kubernetes://prod/web-nodes instead.
-	nodes, err := fromurl.Parse("local://web", map[string]cluster.Strategy{
-		"kubernetes": kubernetes.Strategy{PortName: "cluster"},
-		"local":      local.Strategy{Interval: 2 * time.Second},
+	nodes, err := fromurl.Parse("local://web", map[string]fromurl.Parser{
+		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
+		"local":      fromurl.Fields(local.Strategy{Interval: 2 * time.Second}),
 	})
 	fmt.Printf("%+v %v\n", nodes, err)
 	// Output: {Cluster:web Dir: Interval:2s} <nil>
@@ -39,13 +39,17 @@ type own struct {
 
 func (own) Run(context.Context, cluster.Discovery) error { return nil }
 
-func strategies() map[string]cluster.Strategy {
-	return map[string]cluster.Strategy{
+func parsers() map[string]fromurl.Parser {
+	all := map[string]fromurl.Parser{"func": func(url string) (cluster.Strategy, error) { return own{Table: url}, nil }}
+	for scheme, defaults := range map[string]cluster.Strategy{
 		"static": static.Strategy{}, "hostsfile": hostsfile.Strategy{}, "local": local.Strategy{Cluster: "dev", Interval: time.Second},
 		"gossip": gossip.Strategy{Secrets: []string{"0123456789abcdef"}}, "dns": dns.Strategy{}, "kubernetes-dns": dns.Kubernetes{},
 		"kubernetes": kubernetes.Strategy{PortName: "cluster"}, "rancher": rancher.Strategy{},
 		"own": own{token: "t"}, "poll": cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nil, nil }),
+	} {
+		all[scheme] = fromurl.Fields(defaults)
 	}
+	return all
 }
 
 func TestParse(t *testing.T) {
@@ -63,23 +67,24 @@ func TestParse(t *testing.T) {
 		"kubernetes://prod/web-nodes":                               kubernetes.Strategy{Namespaces: []string{"prod"}, Service: "web-nodes", PortName: "cluster"},
 		"kubernetes://a,b?source=Pods&selector=app%3Dweb,tier!%3Dx": kubernetes.Strategy{Namespaces: []string{"a", "b"}, Source: kubernetes.Pods, Selector: "app=web,tier!=x", PortName: "cluster"},
 		"rancher://?service=web&states=running,":                    rancher.Strategy{Service: "web", States: []string{"running", ""}},
+		"func://a?b":                                                own{Table: "func://a?b"},
 		"own://nodes?day=1":                                         own{Table: "nodes", Day: time.Monday, token: "t"},
 	} {
-		got, err := fromurl.Parse(url, strategies())
+		got, err := fromurl.Parse(url, parsers())
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("Parse(%q) = %+v, %v; want %+v", url, got, err, want)
 		}
 	}
-	if s, err := fromurl.Parse("poll://", strategies()); s == nil || err != nil {
+	if s, err := fromurl.Parse("poll://", parsers()); s == nil || err != nil {
 		t.Errorf("a strategy without fields: %v, %v", s, err)
 	}
 }
 
 func TestParseNamesWhatIsValid(t *testing.T) {
 	for url, want := range map[string]string{
-		"":                       "CLUSTER_TOPOLOGY isn't set…dns:// or gossip://",
-		"consul://web":           `"consul://web"…dns:// or gossip://`,
-		"local:web":              "dns:// or gossip://",
+		"":                       "CLUSTER_TOPOLOGY isn't set…dns:// or func:// or gossip://",
+		"consul://web":           `"consul://web"…dns:// or func:// or gossip://`,
+		"local:web":              "dns:// or func:// or gossip://",
 		"local://web?cluter=a":   `"cluter"…local://CLUSTER?NAME=VALUE…dir, interval`,
 		"kubernetes://a/b?x=":    `"x"…kubernetes://NAMESPACES/SERVICE?NAME=VALUE…basename, context`,
 		"gossip://?secrets=abc":  `can't have "secrets"; want gossip://CLUSTER`,
@@ -94,7 +99,7 @@ func TestParseNamesWhatIsValid(t *testing.T) {
 		"local://%zz":            `invalid URL escape "%zz"`,
 		"local://?a=%zz":         `invalid URL escape "%zz"`,
 	} {
-		_, err := fromurl.Parse(url, strategies())
+		_, err := fromurl.Parse(url, parsers())
 		if err == nil {
 			t.Errorf("Parse(%q) succeeded; want an error with %q", url, want)
 			continue
