@@ -60,22 +60,6 @@ func TestReadmeIsShort(t *testing.T) {
 	}
 }
 
-// TestReadmeKubernetes: the recipe makes the image and the secret that the Deployment uses.
-// internal/e2e/kubernetes applies the manifests.
-func TestReadmeKubernetes(t *testing.T) {
-	t.Parallel()
-	for made, used := range map[string]string{
-		`docker build .* -t (\S+)`:    `image: (\S+)`,
-		`create secret generic (\S+)`: `secretKeyRef:\s+name: (\S+)`,
-		`--from-literal=(\w+)=`:       `secretKeyRef:\s+name: \S+\s+key: (\S+)`,
-	} {
-		got, want := matches(t, "README.md", made), matches(t, "examples/kubernetes/manifests/deployment.yaml", used)
-		if !slices.Equal(got, want) {
-			t.Errorf("the README makes %q, but the Deployment uses %q", got, want)
-		}
-	}
-}
-
 func TestDocumentedPathsExist(t *testing.T) {
 	t.Parallel()
 	for _, doc := range []string{"README.md", "DESIGN.md", ".github/CONTRIBUTING.md"} {

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"os"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -50,10 +49,6 @@ func TestFiles(t *testing.T) {
 	_, statefulset, _ := strings.Cut(read(t, "manifests/statefulset.yaml"), "\n    spec:\n")
 	if deployment == "" || deployment != statefulset {
 		t.Errorf("the pods differ:\n%s\n%s", deployment, statefulset)
-	}
-	version := regexp.MustCompile(`(?m)^go (\d+\.\d+)`).FindStringSubmatch(read(t, "../../go.mod"))[1]
-	if image := "FROM golang:" + version + " "; !strings.Contains(read(t, "Dockerfile"), image) {
-		t.Errorf("the Dockerfile has no %q, though go.mod needs that version", image)
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -28,27 +27,48 @@ import (
 
 const (
 	example = "../../../examples/kubernetes"
-	// inPod mounts a service account where Kubernetes does, and runs a program. The
-	// mounts are visible only on that host.
-	inPod = `mount -t tmpfs tmpfs /var/run && mkdir -p "$1" && mount --bind "$2" "$1" && exec "$3"`
+	// testImage replaces printedImage, which a user of this machine may have built as well.
+	printedImage, testImage = "cluster-example:latest", "cluster-e2e-kubernetes"
+	// inPod runs an image's entry point as its user, in its files, which are read-only and
+	// include a service account. The mounts are visible only on that host.
+	inPod = `root=$1 user=$2 entrypoint=$3 account=$4
+		mount --bind -o ro "$root" "$root"
+		mount --bind "$account" "$root"` + kubernetes.DefaultServiceAccountPath + `
+		exec chroot --userspec="$user" "$root" "$entrypoint"`
 )
 
-// build builds the example's program with the command in its Dockerfile.
-func (s *space) build() (program string) {
+// output runs a command in the example's directory. It must succeed.
+func (s *space) output(cmd *exec.Cmd) string {
 	s.Helper()
-	program = filepath.Join(s.TempDir(), "node")
-	dockerfile, err := os.ReadFile(example + "/Dockerfile")
-	s.must(err)
-	command := regexp.MustCompile(`(?m)^RUN (.*go build .* -o )/node (.*)$`).FindSubmatch(dockerfile)
-	if command == nil {
-		s.Fatalf("there is no go build in the Dockerfile:\n%s", dockerfile)
+	var stderr strings.Builder
+	cmd.Dir, cmd.Stderr = example, &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		s.Fatalf("%s: %v\n%s%s", cmd, err, out, &stderr)
 	}
-	cmd := exec.CommandContext(s.Context(), "sh", "-c", string(command[1])+program+" "+string(command[2]))
-	cmd.Dir = "../../.."
-	if out, err := cmd.CombinedOutput(); err != nil {
-		s.Fatalf("%s: %v\n%s", command[0], err, out)
+	return strings.TrimSpace(string(out))
+}
+
+// shell is output for a script and its arguments.
+func (s *space) shell(script string, args ...string) string {
+	s.Helper()
+	return s.output(exec.CommandContext(s.Context(), "sh", append([]string{"-ec", script, "sh"}, args...)...))
+}
+
+// An image is the directory with the files of a container, and how to run it.
+type image struct{ root, user, entrypoint string }
+
+// unpack gets testImage from Docker.
+func (s *space) unpack() image {
+	s.Helper()
+	root := s.TempDir()
+	s.shell(`id=$(docker create "$1"); trap 'docker rm $id' EXIT; docker export $id | tar -xC "$2"; mkdir -p "$2$3"`,
+		testImage, root, kubernetes.DefaultServiceAccountPath)
+	user, entrypoint, _ := strings.Cut(s.shell(`docker inspect -f '{{.Config.User}},{{index .Config.Entrypoint 0}}' "$1"`, testImage), ",")
+	if !regexp.MustCompile(`^[1-9]\d*(:|$)`).MatchString(user) {
+		s.Fatalf("the image's user is %q, but runAsNonRoot needs a number other than 0", user)
 	}
-	return program
+	return image{root, user, entrypoint}
 }
 
 // A running pod runs the program of the example.
@@ -59,15 +79,19 @@ type running struct {
 	lines chan string // of its log
 }
 
-// runPod does what kubelet does to start a pod: it runs the program on a host, with the
+// runPod does what kubelet does to start a pod: it runs the image on a host, with the
 // pod's environment and service account. When the test ends, the program gets a SIGTERM,
 // and must exit with status 0.
-func (s *space) runPod(name, program string, h *hosts.Host) *running {
+func (s *space) runPod(name string, from image, h *hosts.Host) *running {
 	s.Helper()
 	pod, err := s.api.CoreV1().Pods(s.name).Get(s.Context(), name, metav1.GetOptions{})
 	s.must(err)
+	if wanted := pod.Spec.Containers[0].Image; wanted != printedImage {
+		s.Fatalf("%s needs the image %s, but the README builds %s", name, wanted, printedImage)
+	}
 	mount := s.mount(s.token(pod.Spec.ServiceAccountName, pod))
-	cmd := h.Command(context.Background(), "sh", "-c", inPod, "sh", kubernetes.DefaultServiceAccountPath, mount, program)
+	s.shell(`chmod -R a+rX "$1"`, mount)
+	cmd := h.Command(context.Background(), "sh", "-ec", inPod, "sh", from.root, from.user, from.entrypoint, mount)
 	cmd.Env = append(s.environment(pod), "PATH="+os.Getenv("PATH"))
 	out, in := io.Pipe()
 	cmd.Stdout, cmd.Stderr = in, in

@@ -74,7 +74,7 @@ func TestKubernetes(t *testing.T) {
 		{"token revoked", testTokenRevoked},
 		{"role taken away", testRoleTaken},
 		{"headless services", testHeadless},
-		{"manifests", testManifests},
+		{"the README's recipe", testRecipe},
 	} {
 		t.Run(tt.name, func(t *testing.T) { tt.test(newSpace(t, r)) })
 	}

@@ -31,6 +31,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -230,6 +231,16 @@ func (p *Plane) Kubeconfig(user *api.AuthInfo) []byte {
 		p.tb.Fatal(err)
 	}
 	return text
+}
+
+// Shell returns a command that runs a script in which kubectl may do everything, and uses
+// namespace by default.
+func (p *Plane) Shell(ctx context.Context, namespace, script string) *exec.Cmd {
+	p.tb.Helper()
+	config := p.write("kubectl.kubeconfig", p.Kubeconfig(&api.AuthInfo{ClientCertificateData: p.admin.CertData, ClientKeyData: p.admin.KeyData}))
+	cmd := p.host.Command(ctx, "sh", "-ec", "kubectl config set-context --current --namespace="+namespace+"\n"+script)
+	cmd.Env = []string{"KUBECONFIG=" + config, "HOME=" + p.dir, "PATH=" + p.programs + ":" + os.Getenv("PATH")}
+	return cmd
 }
 
 // Compact deletes the history of etcd before a revision. Resource versions are revisions.
