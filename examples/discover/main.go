@@ -1,5 +1,4 @@
-// Command discover is a node that finds the others in a cloud, with go-discover. Its
-// arguments say where, such as "provider=aws tag_key=cluster tag_value=web".
+// Command discover finds nodes in a cloud, for example with "provider=aws tag_key=app tag_value=web".
 package main
 
 import (

@@ -40,9 +40,9 @@
 // # What the supervisor adds
 //
 // After a minute or so without a network between them, the members of a memberlist give up
-// on each other for good: two halves remain two clusters, and so does a node that all others
-// took for dead. The supervisor dials the listed nodes forever, and one successful Connect
-// joins everything again.
+// on each other for good: two halves remain two clusters, and a single node remains alone once
+// it has given up on all the others. The supervisor dials the listed nodes forever, and one
+// successful Connect joins everything again.
 //
 // # What is different from a mesh
 //
@@ -50,6 +50,11 @@
 // exclude a node. [Transport.Disconnect] returns an error then, and the supervisor repeats the
 // call at least every 30 seconds. It returns nil for nodes that are down, which memberlist
 // forgets by itself.
+//
+// Don't count members to decide whether a node has a quorum. A node that is cut off has to miss
+// each member by its own probes, and probes less often when they fail (AwarenessMaxMultiplier in
+// memberlist's Config). With memberlist 0.7.0, one of 100 nodes still had 92 members after 100
+// seconds without a network.
 //
 // CLUSTER_BIND, CLUSTER_ADVERTISE and CLUSTER_NAME have no effect; use [Config.Settings].
 //

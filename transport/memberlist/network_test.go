@@ -37,7 +37,9 @@ func newNetwork(t testing.TB) *network {
 }
 
 // node returns the name of a node.
-func node(i int) transport.Node { return transport.Node(fmt.Sprintf("10.0.0.%d:4370", i+1)) }
+func node(i int) transport.Node {
+	return transport.Node(fmt.Sprintf("10.0.%d.%d:4370", i/250, i%250+1))
+}
 
 // put puts a node on a side.
 func (w *network) put(n transport.Node, side int) {
