@@ -76,15 +76,10 @@ func (s *Supervisor) replace(topologies []Topology, same map[string]bool) {
 		s.calls.Go(func() { next.run(before) })
 	}
 	for _, r := range old { // their topologies are gone, or have another transport
-		r.remove()
+		r.stop()
+		r.reconciler.update(func(_ *members, now time.Time) { r.desired.remove(now) })
 	}
 	s.runners = runners
-}
-
-// remove ends the runner, and lets its nodes run out.
-func (r *runner) remove() {
-	r.stop()
-	r.reconciler.update(func(_ *members, now time.Time) { r.desired.remove(now) })
 }
 
 // reconcilerOf finds or starts the reconciler of the topology's transport. It is called

@@ -8,8 +8,9 @@ import (
 )
 
 // Explain says in a few lines what is known about a node: whether it is linked, which
-// topologies list it and since when, why it can't be reached, and which peers see it. It
-// is for people; [Supervisor.Status] has the same for programs.
+// topologies list it and since when, the last error and what it means, when the next attempt
+// is due, and which peers see it. It is for people; [Supervisor.Status] has the same for
+// programs.
 func (s *Supervisor) Explain(n Node) string {
 	st, lines, own := s.Status(), []string(nil), []Node{n}
 	for _, l := range st.Links {
@@ -50,7 +51,7 @@ func (x NodeStatus) explain(topology string) string {
 	if x.Attempts > 0 {
 		line += fmt.Sprintf("\nattempt %d to link it failed, the next one is at %s: %s", x.Attempts, x.NextAttempt.Format(time.TimeOnly), x.LastError)
 	}
-	return line
+	return strings.TrimSpace(line + "\n" + x.Advice)
 }
 
 // explainPeers names the peers that aren't linked with n. Apart has a node only if

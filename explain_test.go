@@ -1,12 +1,17 @@
 package cluster_test
 
 import (
+	"log/slog"
 	"regexp"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 func TestExplain(t *testing.T) {
@@ -41,4 +46,28 @@ func TestExplain(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestExplainSaysWhatTheErrorMeans(t *testing.T) {
+	t.Parallel()
+	start := func(secret, name string, hosts ...string) *cluster.Supervisor {
+		sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: hosts}}},
+			cluster.WithLogger(slog.New(slog.DiscardHandler)), cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Cluster: name, Bind: "127.0.0.1:0"}))
+		must(t, err)
+		t.Cleanup(func() { must(t, sup.Wait()) })
+		return sup
+	}
+	secret := mesh.NewSecret()
+	for want, n := range map[string]cluster.Node{
+		"the secrets differ":       start(mesh.NewSecret(), "web").Status().Self,
+		"the cluster names differ": start(secret, "billing").Status().Self,
+		"nothing listens there":    "127.0.0.1:1",
+	} {
+		sup := start(secret, "web", string(n))
+		for began := time.Now(); !strings.Contains(sup.Explain(n), "\n"+want); time.Sleep(5 * time.Millisecond) {
+			if time.Since(began) > 20*time.Second {
+				t.Fatalf("%s\nwant a line with %q", sup.Explain(n), want)
+			}
+		}
+	}
 }

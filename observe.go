@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 const (
@@ -21,6 +22,7 @@ const (
 type outcome struct {
 	err        error
 	text       string // of err
+	advice     string // what err means
 	self       bool   // the name leads to this node
 	partial    bool   // some of the nodes that the name stands for are linked
 	unwanted   bool   // the other node refuses the link
@@ -31,14 +33,15 @@ type outcome struct {
 // under a lock.
 func outcomeOf(err error) outcome {
 	return outcome{
-		err: err, text: text(err), self: errors.Is(err, transport.ErrSelf), partial: errors.Is(err, transport.ErrPartial),
+		err: err, text: text(err), advice: mesh.Advice(err),
+		self: errors.Is(err, transport.ErrSelf), partial: errors.Is(err, transport.ErrPartial),
 		unwanted: errors.Is(err, transport.ErrUnwanted), unresolved: errors.Is(err, transport.ErrUnresolved),
 	}
 }
 
 // observe compares the links with those of the last step.
 func (m *members) observe(now time.Time, v view) {
-	current := map[Node]bool{}
+	current := make(map[Node]bool, len(v.links))
 	for _, l := range v.links {
 		current[l.Node] = true
 		old := m.links[l.Node]
@@ -88,7 +91,7 @@ func (m *members) lost(now time.Time, l *link, cause error) {
 // observeMembers finds out which names are linked. One that has just lost its link is
 // due immediately if the link lasted for settleTime, and after a backoff otherwise.
 func (m *members) observeMembers(now time.Time) {
-	m.linked, m.ownNames = map[Node]bool{}, map[Node]bool{}
+	m.linked, m.ownNames = make(map[Node]bool, len(m.links)), make(map[Node]bool, len(m.links))
 	for _, l := range m.links {
 		m.ownNames[l.Node], m.ownNames[Node(l.Node.Addr())] = true, true
 		for _, n := range names(l.Link) {

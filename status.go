@@ -97,6 +97,9 @@ type NodeStatus struct {
 	Attempts    int       `json:"attempts,omitempty"`
 	LastError   string    `json:"last_error,omitempty"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
+	// Advice says what LastError usually means, and what to do about it. It is empty for
+	// errors that only a custom transport knows.
+	Advice string `json:"advice,omitempty"`
 
 	// RemoveAt is when a missing node is disconnected. It is zero while the source
 	// fails.
@@ -189,7 +192,7 @@ func (m *members) status(d *desired) []NodeStatus {
 		if x := m.nodes[n]; x != nil {
 			s.Self, s.Linked, s.Since = x.last.self, x.linked, x.since
 			if (!x.linked || x.last.partial && !x.ownName) && !s.Self && !w.keep {
-				s.Attempts, s.LastError, s.NextAttempt = x.failures, x.last.text, x.next
+				s.Attempts, s.LastError, s.Advice, s.NextAttempt = x.failures, x.last.text, x.last.advice, x.next
 			}
 		}
 		nodes = append(nodes, s)

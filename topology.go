@@ -93,9 +93,8 @@ func (t *Topology) validateTransport() error {
 		return fmt.Errorf("both Transport (%T) and the three functions are set; set one of the two", t.Transport)
 	case t.Transport != nil:
 		return checkTransport("Transport", t.Transport)
-	default:
-		return nil
 	}
+	return nil
 }
 
 func (t *Topology) validateSelf() (err error) {
@@ -118,9 +117,8 @@ func checkTransport(field string, t Transport) error {
 		return fmt.Errorf("%s is a nil %T; leave it out for the default", field, t)
 	case !reflect.ValueOf(t).Comparable():
 		return fmt.Errorf("%s is a %T, which can't be compared, so topologies could not share it; use a pointer", field, t)
-	default:
-		return nil
 	}
+	return nil
 }
 
 // isNil reports whether v is nil, or an interface that holds a nil pointer.

@@ -76,8 +76,10 @@ function listNodes() {
   }));
   const known = status.topologies.flatMap(t => t.nodes).concat(status.reported ?? []);
   for (const n of known.filter(n => !n.self)) {
-    const same = rows.filter(r => r.names.includes(n.node));
-    if (same.length === 0 && !n.linked) {
+    // A name that has reached only some of its nodes gets a row of its own for the rest.
+    const incomplete = !n.linked || n.attempts;
+    const same = rows.filter(r => r.names.includes(n.node) && !(r.linked && n.linked && incomplete));
+    if (same.length === 0 && incomplete) {
       same.push({ node: n.node, since: n.since, names: [n.node] });
       rows.push(same[0]);
     }
@@ -101,9 +103,10 @@ function describe(row, n) {
     row.state ??= "not ready";
     row.detail ??= "It isn’t ready, or it is stopping, so this node doesn’t connect to it.";
   } else if (n.attempts) {
-    row.state = "not linked";
+    row.state = n.linked ? "partly linked" : "not linked";
     row.problem = true;
     row.detail = plain(n.last_error ?? "the link didn’t last", n.node);
+    row.advice = n.advice && n.advice[0].toUpperCase() + n.advice.slice(1) + ".";
     row.next = `${count(n.attempts, "attempt")}, the next one in ${span(status.time, n.next_attempt)}`;
   } else {
     row.state = "connecting";
@@ -117,7 +120,8 @@ function nodeRow(r) {
       h("td", {}, r.state),
       h("td", {}, roundTrip(r.rtt)),
       h("td", {}, r.since && span(r.since))),
-    r.detail && h("tr", { class: "detail" }, h("td", { colspan: 4 }, r.detail, " ", r.next && h("small", {}, r.next))),
+    r.detail && h("tr", { class: "detail" }, h("td", { colspan: 4 },
+      r.detail, " ", r.next && h("small", {}, r.next), r.advice && h("div", {}, r.advice))),
   ];
 }
 
@@ -215,7 +219,7 @@ function findProblems(rows) {
   const apart = (status.apart ?? []).filter(pair => !pair.some(n => n === status.self));
   return [
     ...status.topologies.filter(t => t.state === "failing" || t.list_error).map(t => `Topology ${t.name}: discovery fails`),
-    unlinked.length > 3 ? `${unlinked.length} nodes aren’t linked` : unlinked.map(r => `${r.node} isn’t linked`),
+    unlinked.length > 3 ? `${unlinked.length} nodes aren’t linked` : unlinked.map(r => `${r.node} ${r.state === "partly linked" ? "is only partly" : "isn’t"} linked`),
     apart.length > 3 ? `${apart.length} pairs of other nodes aren’t linked` : apart.map(([a, b]) => `${a} and ${b} aren’t linked with each other`),
   ].flat();
 }

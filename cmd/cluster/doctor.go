@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"net"
 	"os"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/libcluster-go/cluster"
@@ -185,15 +185,9 @@ func dial(ctx context.Context, n cluster.Node) error {
 
 func explainDial(err error) check {
 	if _, ok := errors.AsType[*net.DNSError](err); ok {
-		return problem("name", err, "correct the name in the source, or make this host's DNS servers know it")
+		return problem("name", err, mesh.Advice(err))
 	}
-	if e, ok := errors.AsType[net.Error](err); ok && e.Timeout() {
-		return problem("port", err, "the host is down, or a firewall drops the packets: allow TCP to that port from every node")
-	}
-	if errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH) {
-		return problem("port", err, "the host is down or on another network, or a firewall rejects the packets: check the address, and allow TCP to that port from every node")
-	}
-	return problem("port", err, "nothing listens there, or a firewall rejects the connection: start the node; if it is running, its first log line shows where it listens, which CLUSTER_BIND sets")
+	return problem("port", err, cmp.Or(mesh.Advice(err), "check the address, and this host's network and firewall"))
 }
 
 func explainConnect(err error, n cluster.Node) check {
@@ -203,18 +197,15 @@ func explainConnect(err error, n cluster.Node) check {
 	refusal, refused := errors.AsType[*mesh.RefusedError](err)
 	switch {
 	case errors.Is(err, mesh.ErrProof):
-		return problem("secret", err, "set CLUSTER_SECRET to the same value on all nodes")
+		return problem("secret", err, mesh.Advice(err))
 	case refused && refusal.Code == mesh.CodeCluster:
-		return problem("cluster name", err, fmt.Sprintf(
-			"here, CLUSTER_NAME is %q: if the node belongs to this cluster, set it to the same value on all nodes; if not, remove the node from the source", os.Getenv(cluster.EnvName)))
+		return problem("cluster name", err, fmt.Sprintf("%s (here, CLUSTER_NAME is %q)", mesh.Advice(err), os.Getenv(cluster.EnvName)))
 	case refused && refusal.Code == mesh.CodeAddressConflict:
 		return problem("address", err, fixAddress(n))
 	case errors.Is(err, errLongPackets):
 		return problem("handshake", err, "the network drops large packets, as some tunnels do: set the MTU of the network interfaces to a lower value, such as 1280")
-	case errors.Is(err, mesh.ErrHandshakeTime):
-		return problem("handshake", err, "the port is open, but the program doesn't answer: check that it is a node, and isn't stopped or overloaded; otherwise try a lower MTU")
 	default:
-		return problem("handshake", err, "check that the program at that port is a node of this cluster, and read its log")
+		return problem("handshake", err, cmp.Or(mesh.Advice(err), "check that the program at that port is a node of this cluster, and read its log"))
 	}
 }
 

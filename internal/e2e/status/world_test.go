@@ -24,6 +24,7 @@ type world struct {
 	unlisted int      // of the nodes, the last ones; they connect by themselves
 	apart    [][2]int // pairs that aren't linked with each other
 	failing  bool     // the source answers once, and then fails
+	named    bool     // the source lists one name for all nodes
 	unready  bool     // the source says that the other nodes aren't ready
 }
 
@@ -47,6 +48,10 @@ func (w world) serve(t *testing.T) string {
 		if err := network.Transport(n).Connect(t.Context(), node(1)); err != nil {
 			t.Fatal(err)
 		}
+	}
+	if w.named {
+		network.Name("web:4370", all...)
+		answer.Nodes = []cluster.Node{"web:4370"}
 	}
 	if w.unready {
 		answer = cluster.Answer{Nodes: all[:1], Keep: all}

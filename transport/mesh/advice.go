@@ -1,0 +1,46 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"net"
+	"syscall"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// Advice says what an error of [Mesh.Connect] usually means, and what to do about it. It also
+// knows the errors of package transport and of dialling, which other transports return too. For
+// nil and for errors that it doesn't know, it returns "". The text is for people, and may change.
+func Advice(err error) string {
+	op, ok := errors.AsType[*net.OpError](err)
+	dialing := ok && op.Op == "dial"
+	_, lookingUp := errors.AsType[*net.DNSError](err)
+	switch code := codeOf(err); {
+	case lookingUp || errors.Is(err, transport.ErrUnresolved):
+		return "DNS gives no address for the name: correct the name in the source, or make this host's DNS servers know it"
+	case errors.Is(err, ErrProof):
+		return "the secrets differ: set CLUSTER_SECRET to the same value on all nodes"
+	case errors.Is(err, transport.ErrUnwanted):
+		return "the node has disconnected this one on purpose: check that its source still lists this node"
+	case code == CodeCluster:
+		return "the cluster names differ: if the node belongs to this cluster, set CLUSTER_NAME to the same value on all nodes; if not, remove the node from the source"
+	case code == CodeAddressConflict:
+		return "two nodes advertise the same address: set CLUSTER_ADVERTISE on each to where the others reach it"
+	case code == CodeTLS:
+		return "a certificate was refused: check its authority, its names and its dates"
+	case code != CodeNone:
+		return "the network and the secret are fine, but one of the two nodes refuses the link: the error has its reason"
+	case dialing && op.Timeout():
+		return "the host is down, or a firewall drops the packets: allow TCP to that port from every node"
+	case errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH):
+		return "the host is down or on another network, or a firewall rejects the packets: check the address, and allow TCP to that port from every node"
+	case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.Errno(10061)): // WSAECONNREFUSED on Windows
+		return "nothing listens there, or a firewall rejects the connection: start the node; if it is running, check where it listens (for a mesh, CLUSTER_BIND)"
+	case errors.Is(err, ErrHandshakeTime) || errors.Is(err, context.DeadlineExceeded):
+		return "the program doesn't answer in time: check that it is a node, and isn't stopped or overloaded; otherwise try a lower MTU"
+	case errors.Is(err, ErrProtocol) || errors.Is(err, ErrHungUp):
+		return "the port is open, but the handshake fails: check that the program there is a node of this cluster, and read its log"
+	}
+	return ""
+}
