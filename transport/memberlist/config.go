@@ -2,16 +2,21 @@ package memberlist
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/netip"
+	"os"
 	"slices"
+	"strconv"
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
+	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -27,8 +32,9 @@ type Config struct {
 
 	// Settings may change the settings of memberlist, such as BindAddr, BindPort,
 	// AdvertiseAddr, or Label, which keeps clusters apart. They are those of its
-	// DefaultLANConfig, except that the port is 4370, TCPTimeout is 5 s, and compression
-	// is off. Name, Keyring, Delegate and Events are overwritten. Nil changes nothing.
+	// DefaultLANConfig, except that the port is 4370, TCPTimeout is 5 s, compression is off,
+	// and CLUSTER_BIND, CLUSTER_ADVERTISE and CLUSTER_NAME set the addresses and the Label.
+	// Name, Keyring, Delegate and Events are overwritten. Nil changes nothing.
 	Settings func(c *swim.Config)
 
 	// Handler receives the messages of the other nodes, one at a time. While it runs, 256
@@ -45,16 +51,40 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-func (c *Config) settings() *swim.Config {
+func (c *Config) settings() (*swim.Config, error) {
 	s := swim.DefaultLANConfig()
-	s.BindPort, s.AdvertisePort = defaultPort, defaultPort
+	s.BindPort, s.AdvertisePort, s.Label = defaultPort, 0, os.Getenv(cluster.EnvName)
 	s.TCPTimeout = 5 * time.Second // as long as the supervisor waits for a call
 	s.EnableCompression = false    // it allocates 64 KiB for each packet, however small
 	s.Logger = slog.NewLogLogger(c.Logger.Handler(), slog.LevelDebug)
+	err := errors.Join(readAddress(cluster.EnvBind, &s.BindAddr, &s.BindPort), readAddress(cluster.EnvAdvertise, &s.AdvertiseAddr, &s.AdvertisePort))
 	if c.Settings != nil {
 		c.Settings(s)
 	}
-	return s
+	s.AdvertisePort = cmp.Or(s.AdvertisePort, s.BindPort)
+	if s.AdvertiseAddr == "" && net.ParseIP(s.BindAddr).IsUnspecified() {
+		// memberlist 0.7.0 would take a private address, even that of docker0. Connecting a UDP
+		// socket to a root name server sends nothing, but shows the source of the default route.
+		if conn, err := net.Dial("udp", "198.41.0.4:9"); err == nil { //nolint:noctx // it doesn't block
+			defer conn.Close()
+			s.AdvertiseAddr = transport.Node(conn.LocalAddr().String()).Host()
+		}
+	}
+	return s, err
+}
+
+// readAddress sets those of ip and port that an environment variable has.
+func readAddress(variable string, ip *string, port *int) error {
+	host, digits, err := net.SplitHostPort(os.Getenv(variable))
+	if err != nil {
+		host, digits = os.Getenv(variable), strconv.Itoa(*port)
+	}
+	number, err := strconv.ParseUint(digits, 10, 16)
+	if err != nil || host != "" && net.ParseIP(host) == nil {
+		return fmt.Errorf("memberlist: %s is %q; want an IP address, a port or both, such as 10.0.0.1, :4370 or 10.0.0.1:4370", variable, os.Getenv(variable))
+	}
+	*ip, *port = cmp.Or(host, *ip), int(number)
+	return nil
 }
 
 // SetSecrets replaces [Config.Secrets] while the node runs. All nodes encrypt with their

@@ -56,7 +56,9 @@
 // memberlist's Config). With memberlist 0.7.0, one of 100 nodes still had 92 members after 100
 // seconds without a network.
 //
-// CLUSTER_BIND, CLUSTER_ADVERTISE and CLUSTER_NAME have no effect; use [Config.Settings].
+// CLUSTER_BIND and CLUSTER_ADVERTISE take IP addresses, but no host names or templates. Without
+// them, a node advertises the source address of its IPv4 default route, or a private address if
+// there is no such route. Set CLUSTER_ADVERTISE if the strategy lists the node by another one.
 //
 // There are no requests and no streams. To change the secret takes a step more, see
 // [Transport.SetSecrets].

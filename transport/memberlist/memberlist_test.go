@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -38,7 +39,7 @@ func TestMessages(t *testing.T) {
 				connect(t, nodes[i], node(0))
 			}
 		}
-		time.Sleep(settle)
+		awaitComplete(t, "forming", nodes, 5*time.Minute) // gossip may miss a node
 		must(t, nodes[3].Send(t.Context(), node(5), make([]byte, 1<<20)))
 		if s, want := <-got, string(node(3))+" to 5: 1048576 bytes"; s != want {
 			t.Errorf("Send: got %q; want %q", s, want)
@@ -105,48 +106,64 @@ func TestDisconnect(t *testing.T) {
 	})
 }
 
-// TestSockets uses TCP and UDP of this machine instead of the network of the other tests.
+// TestSockets uses TCP and UDP of this machine, and takes its settings from the environment.
 func TestSockets(t *testing.T) {
 	got := make(chan string, 1)
-	listen := func(handler func(transport.Node, []byte)) *memberlist.Transport {
+	listen := func(name, bind string) *memberlist.Transport {
+		t.Setenv("CLUSTER_NAME", name)
+		t.Setenv("CLUSTER_BIND", bind)
 		m, err := memberlist.Listen(memberlist.Config{
-			Secrets: []string{secret}, Handler: handler, Logger: slog.New(slog.DiscardHandler),
-			Settings: func(c *swim.Config) { c.BindAddr, c.BindPort, c.Label = "127.0.0.1", 0, "sockets" },
+			Secrets: []string{secret}, Logger: slog.New(slog.DiscardHandler),
+			Handler: func(from transport.Node, data []byte) { got <- string(from) + " says " + string(data) },
 		})
 		must(t, err)
 		t.Cleanup(func() { _ = m.Close() })
 		return m
 	}
-	a := listen(nil)
-	b := listen(func(from transport.Node, data []byte) { got <- string(from) + " says " + string(data) })
+	a, b := listen("web", "127.0.0.1:0"), listen("web", "127.0.0.1:0")
 	connect(t, a, transport.Node(fmt.Sprintf("localhost:%d", b.Self().Port())))
 	must(t, a.Broadcast([]byte("hello")))
 	if s, want := <-got, string(a.Self())+" says hello"; s != want {
 		t.Errorf("got %q; want %q", s, want)
 	}
+	if listen("billing", "127.0.0.1:0").Connect(t.Context(), a.Self()) == nil {
+		t.Error("a node of another cluster has joined")
+	}
+	// .ci/memberlist sets this on a host that has a public address and docker0.
+	if want := os.Getenv("WANT_ADVERTISED"); want != "" && string(listen("web", ":5000").Self()) != want {
+		t.Errorf("the node doesn't advertise %s", want)
+	}
 }
 
 func TestConfig(t *testing.T) {
 	for _, tt := range []struct {
-		name, want string
-		config     memberlist.Config
+		want, bind string
+		secrets    []string
 	}{
-		{"no secret", "openssl rand", memberlist.Config{}},
-		{"a short secret", "number 2 has 5 bytes", memberlist.Config{Secrets: []string{secret, "short"}}},
-		{"an address of another machine", "listening on 192.0.2.1, port 4370", memberlist.Config{
-			Secrets: []string{secret}, Settings: func(c *swim.Config) { c.BindAddr = "192.0.2.1" },
-		}},
+		{"openssl rand", "", nil},
+		{"number 2 has 5 bytes", "", []string{secret, "short"}},
+		{"listening on 192.0.2.1, port 4370", "192.0.2.1", []string{secret}},
+		{`CLUSTER_BIND is "web:80"; want an IP address`, "web:80", []string{secret}},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
-			m, err := memberlist.Listen(tt.config)
-			if err == nil {
-				_ = m.Close()
-			}
-			if err == nil || !strings.Contains(err.Error(), tt.want) {
-				t.Errorf("got %v; want an error with %q", err, tt.want)
-			}
-		})
+		t.Setenv("CLUSTER_BIND", tt.bind)
+		if _, err := memberlist.Listen(memberlist.Config{Secrets: tt.secrets}); err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("got %v; want an error with %q", err, tt.want)
+		}
 	}
+}
+
+func TestDeadNodesDontStarveLiveOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, began := newNetwork(t), time.Now()
+		a := w.start(t, 0, nil)
+		for i := range 100 {
+			go func() { _ = a.Connect(t.Context(), node(2+i)) }()
+		}
+		synctest.Wait()
+		if connect(t, a, w.start(t, 1, nil).Self()); time.Since(began) > 3*time.Second {
+			t.Errorf("joining took %s", time.Since(began))
+		}
+	})
 }
 
 func TestDisconnectByName(t *testing.T) {
@@ -161,9 +178,7 @@ func TestDisconnectByName(t *testing.T) {
 		}
 		_ = b.Close()
 		time.Sleep(settle)
-		if err := a.Disconnect(t.Context(), name); err != nil {
-			t.Error(err)
-		}
+		must(t, a.Disconnect(t.Context(), name))
 		connect(t, w.start(t, 1, nil), node(0))
 		time.Sleep(settle)
 		if links := a.Links(); len(links) != 1 || len(links[0].Names) > 0 {
