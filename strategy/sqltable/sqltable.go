@@ -1,15 +1,31 @@
 // Package sqltable discovers the nodes that register in a table of a database:
 // PostgreSQL, MariaDB, MySQL or SQLite.
 //
-//	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL"))
-//	if err != nil {
-//		return err
-//	}
-//	defer db.Close()
-//	return cluster.Run(ctx, []cluster.Topology{{Name: "web", Strategy: sqltable.Strategy{DB: db}}})
+//	package main
 //
-// Import the driver, here github.com/jackc/pgx/v5/stdlib. The program in examples/postgres is
-// complete, and has the database report new nodes immediately.
+//	import (
+//		"context"
+//		"database/sql"
+//		"log"
+//		"os"
+//		"os/signal"
+//		"syscall"
+//
+//		_ "github.com/jackc/pgx/v5/stdlib"
+//		"github.com/libcluster-go/cluster"
+//		"github.com/libcluster-go/cluster/strategy/sqltable"
+//	)
+//
+//	func main() {
+//		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+//		defer stop()
+//		db, _ := sql.Open("pgx", os.Getenv("DATABASE_URL")) // a bad URL fails each lookup, which is logged
+//		if err := cluster.Run(ctx, []cluster.Topology{{Name: "web", Strategy: sqltable.Strategy{DB: db}}}); err != nil {
+//			log.Fatal(err)
+//		}
+//	}
+//
+// The program in examples/postgres also has the database report new nodes immediately.
 //
 // # What it does
 //
@@ -172,8 +188,13 @@ func (m *member) prepare(ctx context.Context) error {
 		}
 		m.dialect = dialect
 	}
-	if _, err := m.read(ctx); err != nil {
-		_, _ = m.DB.ExecContext(ctx, m.dialect.Replace(createTable)) // if the table is still missing, the lookup says so
+	if _, err := m.read(ctx); err == nil {
+		return nil
+	}
+	if _, createErr := m.DB.ExecContext(ctx, m.dialect.Replace(createTable)); createErr != nil {
+		if _, err := m.read(ctx); err != nil { // otherwise another node was faster
+			return fmt.Errorf("%w; creating it: %w", err, createErr)
+		}
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
+	"regexp"
 	"syscall"
 	"testing"
 	"time"
@@ -47,6 +48,32 @@ func TestExample(t *testing.T) {
 	stopSecond()
 	if !rows(0)() {
 		t.Error("the nodes have stopped, but their rows are still there")
+	}
+}
+
+// TestDocumentedProgram runs the program in the package's doc comment.
+func TestDocumentedProgram(t *testing.T) {
+	t.Parallel()
+	doc, err := os.ReadFile("../../../strategy/sqltable/sqltable.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	comment := regexp.MustCompile(`(?s)//\tpackage main\n.*?\n//\t}\n`).Find(doc)
+	program := t.TempDir() + "/node"
+	if err := os.WriteFile(program+".go", regexp.MustCompile(`(?m)^//`).ReplaceAll(comment, nil), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("go", "build", "-o", program, program+".go").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	s := startPostgres(t)
+	for _, want := range []string{"mesh is listening", "node connected"} { // of the first node, and of the second
+		log, stop := startNode(t, program, s.dsn, "")
+		defer stop()
+		await(t, want, func() bool {
+			text, err := os.ReadFile(log)
+			return err == nil && bytes.Contains(text, []byte(want))
+		})
 	}
 }
 
