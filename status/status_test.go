@@ -22,7 +22,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // start starts a node that is linked with a:1 and can't reach down:1.
-func start(t *testing.T) (*memory.Network, *cluster.Supervisor) {
+func start(t *testing.T) (*memory.Network, *cluster.Supervisor, http.Handler) {
 	t.Helper()
 	network := memory.New()
 	for _, n := range []cluster.Node{"me:1", "a:1"} {
@@ -31,12 +31,16 @@ func start(t *testing.T) (*memory.Network, *cluster.Supervisor) {
 		}
 	}
 	hosts := static.Strategy{Hosts: []string{"me:1", "a:1", "down:1"}}
-	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: hosts}},
+	sup, err := cluster.Start(t.Context(), nil,
 		cluster.WithTransport(network.Transport("me:1")), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return network, sup
+	h := status.Handler(sup) // before the first dial, so that it sees every event
+	if err := sup.Apply([]cluster.Topology{{Name: "web", Strategy: hosts}}); err != nil {
+		t.Fatal(err)
+	}
+	return network, sup, h
 }
 
 func get(h http.Handler, path string) *httptest.ResponseRecorder {
@@ -57,8 +61,7 @@ func TestReady(t *testing.T) {
 		{"?nodes=two", http.StatusBadRequest, "nodes is \"two\"; want how many other nodes must be linked, such as 2\n"},
 	}
 	synctest.Test(t, func(t *testing.T) {
-		_, sup := start(t)
-		h := status.Handler(sup)
+		_, sup, h := start(t)
 		synctest.Wait()
 		for _, tt := range tests {
 			if r := get(h, "/readyz"+tt.query); r.Code != tt.code || r.Body.String() != tt.text {
@@ -74,8 +77,7 @@ func TestReady(t *testing.T) {
 
 func TestJSON(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, sup := start(t)
-		h := status.Handler(sup)
+		network, sup, h := start(t)
 		time.Sleep(time.Minute)
 		network.Cut("me:1", "a:1")
 		time.Sleep(time.Minute)
@@ -108,8 +110,7 @@ connected a:1 web
 
 func TestFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, sup := start(t)
-		h := status.Handler(sup)
+		_, sup, h := start(t)
 		for path, want := range map[string]string{
 			"/": "200 text/html", "/debug/cluster/": "200 text/html", "/debug/cluster/page.css": "200 text/css",
 			"/page.js": "200 text/javascript", "/status.go": "404 text/plain", "/debug/cluster": "404 text/plain",
