@@ -2,7 +2,6 @@ package cluster_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -30,22 +29,14 @@ func matches(t *testing.T, file, pattern string) []string {
 	return slices.Compact(all)
 }
 
-// TestReadmeCode: programs build, and fragments stand in an example, word for word.
+// TestReadmeCode: fragments stand in an example, word for word. internal/e2e runs the program.
 func TestReadmeCode(t *testing.T) {
 	t.Parallel()
 	unindent := func(code string) string { return regexp.MustCompile(`(?m)^\t+`).ReplaceAllString(code, "") }
 	examples := unindent(matches(t, "example_test.go", `(?s)(.+)`)[0])
 	for _, code := range matches(t, "README.md", "(?s)```go\n(.*?)```") {
-		if !strings.HasPrefix(code, "package ") {
-			if !strings.Contains(examples, unindent(code)) {
-				t.Errorf("example_test.go doesn't have:\n%s", code)
-			}
-			continue
-		}
-		file := filepath.Join(t.TempDir(), "main.go")
-		must(t, os.WriteFile(file, []byte(code), 0o600))
-		if out, err := exec.CommandContext(t.Context(), "go", "vet", file).CombinedOutput(); err != nil {
-			t.Errorf("%v: %s", err, out)
+		if !strings.HasPrefix(code, "package ") && !strings.Contains(examples, unindent(code)) {
+			t.Errorf("example_test.go doesn't have:\n%s", code)
 		}
 	}
 }
