@@ -14,7 +14,7 @@
 //
 // # What an answer means
 //
-// Every heartbeat that is heard is reported as a partial answer: the node is dialled, and
+// A node whose heartbeat is heard is reported in a partial answer: it is dialled, and
 // nobody is removed. A node that falls silent stays linked as long as its link works.
 // After that, it is dialled until [cluster.WithHintTTL] is over.
 //

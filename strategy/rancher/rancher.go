@@ -8,8 +8,8 @@
 //
 // # What an answer means
 //
-// Containers that run, or are starting, and aren't unhealthy are linked. The others
-// are neither dialled nor disconnected. Containers without an address are ignored,
+// Containers that run or are starting are linked if they are healthy or have no health check.
+// The others are neither dialled nor disconnected. Containers without an address are ignored,
 // except that one that shares the network of another has the address of that one.
 // A change is noticed within a second.
 //
@@ -18,6 +18,9 @@
 // On the host's network, a container isn't known to the metadata service, which then
 // answers 404 to a question about the container's own service. Set Service and Stack
 // there.
+//
+// If your health check waits for the cluster, add "initializing" to Health. Otherwise the
+// containers wait for each other.
 //
 // While the metadata service doesn't answer properly, nobody is disconnected.
 package rancher

@@ -31,7 +31,7 @@ func testRecipe(s *space) {
 		_ = exec.CommandContext(context.Background(), "docker", "rmi", testImage).Run()
 	})
 	s.shell(strings.ReplaceAll(build, printedImage, testImage))
-	s.output(s.plane.Shell(s.Context(), s.name, deploy))
+	s.output(s.plane.Shell(s.Context(), s.name, "CLUSTER_SECRET='"+secret+"'\n"+deploy))
 	deployed := s.awaitPods("ReplicaSet", replicas)
 	s.output(s.plane.Shell(s.Context(), s.name, "kubectl apply -f manifests/statefulset.yaml"))
 
