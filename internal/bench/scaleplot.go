@@ -45,7 +45,7 @@ func rounded(size float64, unit string) func(float64) string {
 
 // The measures of a panel of the plot, in pixels. There are three in a row.
 const (
-	scaleWidth  = 320
+	scaleWidth  = 440
 	scaleHeight = 250
 	scaleInset  = 44
 )
@@ -83,7 +83,7 @@ func (d *drawing) scalePanel(m scaleMetric, rows []scaleRow, x, y float64) {
 	}
 	bottom := y + scaleHeight - scaleInset
 	d.text(x+plotMargin, y+28, 14, inkText, "start", "600", m.title)
-	d.line(x+plotMargin, bottom+12, x+scaleWidth-plotMargin, bottom+12, 1, inkGrid)
+	d.line(x+plotMargin, bottom+22, x+scaleWidth-plotMargin, bottom+22, 1, inkGrid)
 	before := map[string][2]float64{}
 	for _, r := range rows {
 		ink := map[string]string{scaleMesh: inkMissed, scaleMemberlist: inkReached, scaleSlow: inkNone}[r.Transport]
@@ -96,7 +96,11 @@ func (d *drawing) scalePanel(m scaleMetric, rows []scaleRow, x, y float64) {
 		}
 		before[r.Transport] = at
 		fmt.Fprintf(&d.b, `<circle cx="%.1f" cy="%.1f" r="4" fill="%s"/>`+"\n", at[0], at[1], ink)
-		d.text(at[0], at[1]-8, 10, ink, "middle", "", m.text(m.value(r)))
-		d.text(at[0], bottom+26, 10, inkFaint, "middle", "", fmt.Sprint(r.Nodes))
+		offset := -8.0 // above the dot, unless another cluster of this size is higher
+		if slices.ContainsFunc(rows, func(other scaleRow) bool { return other.Nodes == r.Nodes && value(other) > value(r) }) {
+			offset = 16
+		}
+		d.text(at[0], at[1]+offset, 10, ink, "middle", "", m.text(m.value(r)))
+		d.text(at[0], bottom+36, 10, inkFaint, "middle", "", fmt.Sprint(r.Nodes))
 	}
 }
