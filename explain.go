@@ -47,11 +47,13 @@ func (x NodeStatus) explain(topology string) string {
 		line += "; it is this node"
 	case x.Want == WantKeep:
 		line += "; it isn't ready or is stopping, so it isn't dialled"
+	case !x.Linked:
+		line += "; it isn't linked"
 	}
 	if x.Attempts > 0 {
-		line += fmt.Sprintf("\nattempt %d to link it failed, the next one is at %s: %s", x.Attempts, x.NextAttempt.Format(time.TimeOnly), x.LastError)
+		line += fmt.Sprintf("\nattempt %d to link it failed, the next one is at %s: %s\n%s", x.Attempts, x.NextAttempt.Format(time.TimeOnly), x.LastError, x.Advice)
 	}
-	return strings.TrimSpace(line + "\n" + x.Advice)
+	return strings.TrimSuffix(line, "\n") // there may be no advice
 }
 
 // explainPeers names the peers that aren't linked with n. Apart has a node only if

@@ -25,7 +25,7 @@ func TestExplain(t *testing.T) {
 	}{
 		{"linked", "a:1", linked},
 		{"linked, by an alias", "alias:1", linked},
-		{"down", "down:1", "topology test has listed down:1 since T\nattempt N to link it failed, the next one is at T: memory: connection refused: down:1"},
+		{"down", "down:1", "topology test has listed down:1 since T; it isn't linked\nattempt N to link it failed, the next one is at T: memory: connection refused: down:1"},
 		{"known from a peer", "cut:1", "no topology lists cut:1, but peers report it\nattempt N to link it failed, the next one is at T: memory: unreachable: cut:1"},
 		{"unknown", "x:1", "x:1 is unknown: no topology lists it, and no linked node reports it"},
 	}

@@ -98,7 +98,7 @@ type NodeStatus struct {
 	LastError   string    `json:"last_error,omitempty"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
 	// Advice says what LastError usually means, and what to do about it. It is empty for
-	// errors that only a custom transport knows.
+	// errors that mesh.Advice doesn't know, such as most of those of other transports.
 	Advice string `json:"advice,omitempty"`
 
 	// RemoveAt is when a missing node is disconnected. It is zero while the source
@@ -191,6 +191,7 @@ func (m *members) status(d *desired) []NodeStatus {
 		}
 		if x := m.nodes[n]; x != nil {
 			s.Self, s.Linked, s.Since = x.last.self, x.linked, x.since
+			// Attempts matter only while the name, or one of its addresses, is still being dialled.
 			if (!x.linked || x.last.partial && !x.ownName) && !s.Self && !w.keep {
 				s.Attempts, s.LastError, s.Advice, s.NextAttempt = x.failures, x.last.text, x.last.advice, x.next
 			}

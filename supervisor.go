@@ -56,9 +56,7 @@ func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervi
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("%w before it started: %w", ErrStopped, context.Cause(ctx))
 	}
-	s := &Supervisor{
-		opts: o, linked: map[Node]int{}, reconcilers: map[any]*reconciler{}, done: make(chan struct{}),
-	}
+	s := &Supervisor{opts: o, linked: map[Node]int{}, reconcilers: map[any]*reconciler{}, done: make(chan struct{})}
 	s.hub = feed.New(eventQueue, s.snapshot, func(n int) Event { return Lagged{N: n} })
 	s.log = logqueue.New(o.log, func(write func()) {
 		s.calls.Start("the logger's handler", func() error { write(); return nil }, func(error) {})

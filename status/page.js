@@ -77,10 +77,10 @@ function listNodes() {
   const known = status.topologies.flatMap(t => t.nodes).concat(status.reported ?? []);
   for (const n of known.filter(n => !n.self)) {
     // A name that has reached only some of its nodes gets a row of its own for the rest.
-    const incomplete = !n.linked || n.attempts;
-    const same = rows.filter(r => r.names.includes(n.node) && !(r.linked && n.linked && incomplete));
-    if (same.length === 0 && incomplete) {
-      same.push({ node: n.node, since: n.since, names: [n.node] });
+    const partly = n.linked && Boolean(n.last_error);
+    const same = rows.filter(r => partly ? r.node === n.node : r.names.includes(n.node));
+    if (same.length === 0 && (partly || !n.linked)) {
+      same.push({ node: n.node, since: n.since, names: [n.node], partly });
       rows.push(same[0]);
     }
     same.forEach(r => describe(r, n));
@@ -102,12 +102,12 @@ function describe(row, n) {
   } else if (n.want === "keep") {
     row.state ??= "not ready";
     row.detail ??= "It isn’t ready, or it is stopping, so this node doesn’t connect to it.";
-  } else if (n.attempts) {
+  } else if (n.attempts || row.partly) {
     row.state = n.linked ? "partly linked" : "not linked";
     row.problem = true;
     row.detail = plain(n.last_error ?? "the link didn’t last", n.node);
     row.advice = n.advice && n.advice[0].toUpperCase() + n.advice.slice(1) + ".";
-    row.next = `${count(n.attempts, "attempt")}, the next one in ${span(status.time, n.next_attempt)}`;
+    row.next = `${count(n.attempts ?? 1, "attempt")}, the next one in ${span(status.time, n.next_attempt)}`;
   } else {
     row.state = "connecting";
   }
@@ -219,18 +219,19 @@ function findProblems(rows) {
   const apart = (status.apart ?? []).filter(pair => !pair.some(n => n === status.self));
   return [
     ...status.topologies.filter(t => t.state === "failing" || t.list_error).map(t => `Topology ${t.name}: discovery fails`),
-    unlinked.length > 3 ? `${unlinked.length} nodes aren’t linked` : unlinked.map(r => `${r.node} ${r.state === "partly linked" ? "is only partly" : "isn’t"} linked`),
+    unlinked.length > 3 ? `${unlinked.length} nodes aren’t linked` : unlinked.map(r => `${r.node} ${r.partly ? "is only partly" : "isn’t"} linked`),
     apart.length > 3 ? `${apart.length} pairs of other nodes aren’t linked` : apart.map(([a, b]) => `${a} and ${b} aren’t linked with each other`),
   ].flat();
 }
 
 function showSummary(rows) {
   const linked = rows.filter(r => r.linked).length;
-  const total = rows.filter(r => r.linked || r.problem || r.state === "connecting").length;
+  const total = rows.filter(r => r.linked || r.problem && !r.partly || r.state === "connecting").length;
   const problems = findProblems(rows);
   const all = total === 2 ? "both" : `all ${total}`;
   let summary = `This node is linked with ${linked === total ? all : `${linked} of ${total}`} others`;
   if (total === 1) summary = `This node is ${linked ? "" : "not "}linked with the other one`;
+  if (rows.some(r => r.partly)) summary = `This node is linked with ${count(linked, "other")}, but not with all`;
   if (total === 0) summary = rows.length ? "No other node is ready" : "This node knows no others";
   if (status.topologies.some(t => t.state === "stopped")) summary = "This node has stopped";
   if (lostAt) summary = `No answer from this node for ${span(lostAt, new Date())}`;

@@ -105,6 +105,10 @@ func TestDoctorExplains(t *testing.T) {
 	for want, c := range map[string]check{
 		"make this host's DNS servers know it": explainDial(&net.DNSError{Err: "no such host", Name: "web", IsNotFound: true}),
 		"a firewall drops the packets":         explainDial(&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}),
+		"the name may be right":                explainDial(&net.DNSError{Err: "server misbehaving", Name: "web"}),
+		"on purpose":                           explainConnect(&mesh.RefusedError{Code: mesh.CodeUnwanted}, "10.0.0.1:4370"),
+		"check its authority":                  explainConnect(&mesh.RefusedError{Code: mesh.CodeTLS}, "10.0.0.1:4370"),
+		"refuses the link":                     explainConnect(&mesh.RefusedError{Code: mesh.CodeFull}, "10.0.0.1:4370"),
 		"set the MTU":                          explainConnect(errLongPackets, "10.0.0.1:4370"),
 		"stopped or overloaded":                explainConnect(&mesh.NodeError{Op: "connect", Err: mesh.ErrHandshakeTime}, "10.0.0.1:4370"),
 		"a firewall rejects the packets":       explainDial(&net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}),

@@ -70,7 +70,8 @@ func Parse(rawURL string, parsers map[string]Parser) (cluster.Strategy, error) {
 	case parse == nil && rawURL == "":
 		return nil, fmt.Errorf("fromurl: the URL is empty, perhaps because %s isn't set; want one that begins with %s", EnvTopology, schemes(parsers))
 	case parse == nil:
-		return nil, fmt.Errorf("fromurl: the URL begins with %.20q; want %s", rawURL, schemes(parsers))
+		start, _, _ := strings.Cut(rawURL, ":") // the rest may have a password
+		return nil, fmt.Errorf("fromurl: the URL begins with %.20q; want %s", start, schemes(parsers))
 	}
 	strategy, err := parse(rawURL)
 	if err != nil {

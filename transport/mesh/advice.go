@@ -10,13 +10,17 @@ import (
 )
 
 // Advice says what an error of [Mesh.Connect] usually means, and what to do about it. It also
-// knows the errors of package transport and of dialling, which other transports return too. For
-// nil and for errors that it doesn't know, it returns "". The text is for people, and may change.
+// knows the errors of package transport and of net.Dial. If several addresses have failed, it
+// explains one of them. For nil and for errors that it doesn't know, it returns "". The text is
+// for people, and may change.
 func Advice(err error) string {
 	op, ok := errors.AsType[*net.OpError](err)
 	dialing := ok && op.Op == "dial"
-	_, lookingUp := errors.AsType[*net.DNSError](err)
+	_, own := errors.AsType[*NodeError](err)
+	lookup, lookingUp := errors.AsType[*net.DNSError](err)
 	switch code := codeOf(err); {
+	case lookingUp && !lookup.IsNotFound:
+		return "the DNS lookup fails, so the name may be right: check this host's DNS servers"
 	case lookingUp || errors.Is(err, transport.ErrUnresolved):
 		return "DNS gives no address for the name: correct the name in the source, or make this host's DNS servers know it"
 	case errors.Is(err, ErrProof):
@@ -37,10 +41,10 @@ func Advice(err error) string {
 		return "the host is down or on another network, or a firewall rejects the packets: check the address, and allow TCP to that port from every node"
 	case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.Errno(10061)): // WSAECONNREFUSED on Windows
 		return "nothing listens there, or a firewall rejects the connection: start the node; if it is running, check where it listens (for a mesh, CLUSTER_BIND)"
-	case errors.Is(err, ErrHandshakeTime) || errors.Is(err, context.DeadlineExceeded):
+	case errors.Is(err, ErrHandshakeTime) || own && errors.Is(err, context.DeadlineExceeded):
 		return "the program doesn't answer in time: check that it is a node, and isn't stopped or overloaded; otherwise try a lower MTU"
 	case errors.Is(err, ErrProtocol) || errors.Is(err, ErrHungUp):
-		return "the port is open, but the handshake fails: check that the program there is a node of this cluster, and read its log"
+		return "the port is open, but the handshake fails: check that the program there is a node of this cluster, and read its log; if that shows a timeout, try a lower MTU"
 	}
 	return ""
 }

@@ -20,7 +20,7 @@ func TestPage(t *testing.T) {
 		{"50 nodes", world{nodes: 50}, "This node is linked with all 49 others", 20},
 		{"200 nodes", world{nodes: 200}, "This node is linked with all 199 others", 20},
 		{"one of 5 is down", world{nodes: 5, down: 1}, "10.0.0.5:4370 isn’t linked", 5},
-		{"one behind a name is down", world{nodes: 4, down: 1, named: true}, "web:4370 is only partly linked", 4},
+		{"some behind a name are down", world{nodes: 6, down: 3, named: true}, "linked with 2 others, but not with all", 4},
 		{"30 of 200 are down", world{nodes: 200, down: 30}, "30 nodes aren’t linked", 40},
 		{"a pair is apart", world{nodes: 5, apart: [][2]int{{2, 4}}}, "10.0.0.2:4370 and 10.0.0.4:4370 aren’t linked with each other", 4},
 		{"two halves of 50", world{nodes: 50, apart: halves(50)}, "600 pairs of other nodes aren’t linked", 20},
