@@ -37,6 +37,13 @@
 // run that many otherwise; their times don't predict those of a real cluster. The README of
 // internal/bench has a plot, and says how to repeat the measurements.
 //
+// With the default settings, 1,000 nodes ran on a simulated network without delay, in virtual
+// time, where CPU is no limit. They formed in 51 s, and healed 149 s after a partition of 100 s.
+// Without supervisors, the halves were still apart five minutes later. Repeating this takes about
+// 17 minutes of CPU time and 10 GB or more of memory:
+//
+//	go test -timeout 1h -v -run TestHeal/two_halves -nodes 1000
+//
 // # What the supervisor adds
 //
 // After a minute or so without a network between them, the members of a memberlist give up
