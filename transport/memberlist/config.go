@@ -1,7 +1,6 @@
 package memberlist
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -20,8 +19,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
 )
-
-const defaultPort = 4370 // that of a mesh, so a strategy lists the same nodes
 
 // Config sets up a [Transport]. Only Secrets is required.
 type Config struct {
@@ -53,7 +50,8 @@ type Config struct {
 
 func (c *Config) settings() (*swim.Config, error) {
 	s := swim.DefaultLANConfig()
-	s.BindPort, s.AdvertisePort, s.Label = defaultPort, 0, os.Getenv(cluster.EnvName)
+	s.BindPort, s.AdvertisePort, s.Label = 4370, 0, os.Getenv(cluster.EnvName) // as for a mesh
+
 	s.TCPTimeout = 5 * time.Second // as long as the supervisor waits for a call
 	s.EnableCompression = false    // it allocates 64 KiB for each packet, however small
 	s.Logger = slog.NewLogLogger(c.Logger.Handler(), slog.LevelDebug)
@@ -62,13 +60,18 @@ func (c *Config) settings() (*swim.Config, error) {
 		c.Settings(s)
 	}
 	s.AdvertisePort = cmp.Or(s.AdvertisePort, s.BindPort)
-	if s.AdvertiseAddr == "" && net.ParseIP(s.BindAddr).IsUnspecified() {
+	if s.Transport == nil { // otherwise that knows where it listens
+		s.AdvertiseAddr = cmp.Or(s.AdvertiseAddr, s.BindAddr)
+	}
+	if err == nil && net.ParseIP(s.AdvertiseAddr).IsUnspecified() {
 		// memberlist 0.7.0 would take a private address, even that of docker0. Connecting a UDP
 		// socket to a root name server sends nothing, but shows the source of the default route.
-		if conn, err := net.Dial("udp", "198.41.0.4:9"); err == nil { //nolint:noctx // it doesn't block
-			defer conn.Close()
-			s.AdvertiseAddr = transport.Node(conn.LocalAddr().String()).Host()
+		conn, err := net.Dial("udp", "198.41.0.4:9") //nolint:noctx // it doesn't block
+		if err != nil {
+			return nil, errors.New("memberlist: this host has no IPv4 default route; set CLUSTER_ADVERTISE to the address at which other nodes reach it")
 		}
+		defer conn.Close()
+		s.AdvertiseAddr = transport.Node(conn.LocalAddr().String()).Host()
 	}
 	return s, err
 }
@@ -96,26 +99,24 @@ func (t *Transport) SetSecrets(secrets []string) error {
 	if len(secrets) == 0 {
 		return errors.New("memberlist: there are no secrets; give every node the same one, such as the output of `openssl rand -base64 32`")
 	}
-	var keys [][]byte
+	var keys []string
 	for i, s := range secrets {
 		if err := secret.Check(s); err != nil {
 			return fmt.Errorf("memberlist: secret number %d %w", i+1, err)
 		}
 		key := sha256.Sum256([]byte("libcluster-go memberlist " + s)) // a mesh may have the same secret
-		keys = append(keys, key[:])
+		keys = append(keys, string(key[:]))
 	}
 	// Only the first key may ever encrypt, because other nodes may not know the rest yet.
-	errs := []error{t.keys.AddKey(keys[0]), t.keys.UseKey(keys[0])}
+	errs := []error{t.keys.AddKey([]byte(keys[0])), t.keys.UseKey([]byte(keys[0]))}
 	// Keys are removed from the end, because RemoveKey shifts a slice that memberlist reads
 	// without a lock.
-	unwanted := func(old []byte) bool {
-		return !slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, old) })
-	}
+	unwanted := func(old []byte) bool { return !slices.Contains(keys, string(old)) }
 	for ring := t.keys.GetKeys(); slices.ContainsFunc(ring, unwanted); ring = ring[:len(ring)-1] {
 		errs = append(errs, t.keys.RemoveKey(ring[len(ring)-1]))
 	}
 	for _, k := range keys[1:] {
-		errs = append(errs, t.keys.AddKey(k))
+		errs = append(errs, t.keys.AddKey([]byte(k)))
 	}
 	return errors.Join(errs...)
 }

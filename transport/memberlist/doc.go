@@ -64,8 +64,8 @@
 // seconds without a network.
 //
 // CLUSTER_BIND and CLUSTER_ADVERTISE take IP addresses, but no host names or templates. Without
-// them, a node advertises the source address of its IPv4 default route, or a private address if
-// there is no such route. Set CLUSTER_ADVERTISE if the strategy lists the node by another one.
+// them, a node advertises the source address of its IPv4 default route. Set CLUSTER_ADVERTISE if
+// there is no such route, or if the strategy lists the node by another address.
 //
 // There are no requests and no streams. To change the secret takes a step more, see
 // [Transport.SetSecrets].

@@ -125,12 +125,12 @@ func awaitComplete(t *testing.T, what string, nodes []*memberlist.Transport, lim
 	t.Logf("%s took %s", what, time.Since(began))
 }
 
-// wantApart checks that two parts have given up on each other. A node that missed some gossip
-// keeps a member for minutes, so one link in 10,000 may be left: in a small cluster, none.
+// wantApart checks that two parts have given up on each other, and that each is whole. A node that
+// missed some gossip is wrong for minutes, so one link in 10,000 may be: in a small cluster, none.
 func wantApart(t *testing.T, when string, a, b []*memberlist.Transport) {
 	t.Helper()
-	if n := linksTo(a, b) + linksTo(b, a); n > 2*len(a)*len(b)/10_000 {
-		t.Errorf("%s, there are %d links between the parts", when, n)
+	if extra, missing := linksTo(a, b)+linksTo(b, a), lacking(a)+lacking(b); extra+missing > 2*len(a)*len(b)/10_000 {
+		t.Errorf("%s, there are %d links between the parts, and %d are missing within them", when, extra, missing)
 	}
 }
 
@@ -144,3 +144,6 @@ func linksTo(from, to []*memberlist.Transport) (count int) {
 	}
 	return count
 }
+
+// lacking counts the links that are missing within a part.
+func lacking(p []*memberlist.Transport) int { return len(p)*(len(p)-1) - linksTo(p, p) }

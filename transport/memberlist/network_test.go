@@ -83,10 +83,9 @@ type host struct {
 
 // reach returns the host with an address, if there is one, and whether it is on this side.
 func (h *host) reach(addr string) (to *host, sameSide bool) {
-	w := h.network
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.hosts[addr], w.sides[addr] == w.sides[h.addr]
+	h.network.mu.Lock()
+	defer h.network.mu.Unlock()
+	return h.network.hosts[addr], h.network.sides[addr] == h.network.sides[h.addr]
 }
 
 func (h *host) FinalAdvertiseAddr(string, int) (net.IP, int, error) {

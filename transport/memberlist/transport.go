@@ -114,7 +114,7 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	switch err = errors.Join(errs...); {
 	case len(nodes) == 0:
 		return fmt.Errorf("memberlist: %s: %w", n, transport.ErrSelf)
-	case err != nil && len(linked) > 0:
+	case err != nil && len(linked) > 0 && len(linked) < len(nodes):
 		return errors.Join(err, transport.ErrPartial)
 	}
 	return err
@@ -158,7 +158,7 @@ func (t *Transport) join(ctx context.Context, to transport.Node) error {
 			}
 		case <-joined:
 		case <-ctx.Done():
-			return fmt.Errorf("memberlist: no member advertises %s (if the node is running, check its CLUSTER_ADVERTISE): %w", to, context.Cause(ctx))
+			return fmt.Errorf("memberlist: %s isn't a member yet (if that persists, check its CLUSTER_ADVERTISE): %w", to, context.Cause(ctx))
 		}
 	}
 	return nil
