@@ -77,7 +77,7 @@ function listNodes() {
   const known = status.topologies.flatMap(t => t.nodes).concat(status.reported ?? []);
   for (const n of known.filter(n => !n.self)) {
     // A name that has reached only some of its nodes gets a row of its own for the rest.
-    const partly = n.linked && Boolean(n.last_error);
+    const partly = n.linked && n.want !== "missing" && Boolean(n.last_error);
     const same = rows.filter(r => partly ? r.node === n.node : r.names.includes(n.node));
     if (same.length === 0 && (partly || !n.linked)) {
       same.push({ node: n.node, since: n.since, names: [n.node], partly });

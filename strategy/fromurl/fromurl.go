@@ -46,6 +46,7 @@ import (
 	"maps"
 	"net/url"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -70,7 +71,7 @@ func Parse(rawURL string, parsers map[string]Parser) (cluster.Strategy, error) {
 	case parse == nil && rawURL == "":
 		return nil, fmt.Errorf("fromurl: the URL is empty, perhaps because %s isn't set; want one that begins with %s", EnvTopology, schemes(parsers))
 	case parse == nil:
-		start, _, _ := strings.Cut(rawURL, ":") // the rest may have a password
+		start := regexp.MustCompile(`^[^:]*:?/*`).FindString(rawURL) // the rest may have a password
 		return nil, fmt.Errorf("fromurl: the URL begins with %.20q; want %s", start, schemes(parsers))
 	}
 	strategy, err := parse(rawURL)

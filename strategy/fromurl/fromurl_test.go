@@ -83,7 +83,7 @@ func TestParse(t *testing.T) {
 func TestParseNamesWhatIsValid(t *testing.T) {
 	for url, want := range map[string]string{
 		"":                       "CLUSTER_TOPOLOGY isn't set…dns:// or func:// or gossip://",
-		"consul://web":           `"consul";…dns:// or func:// or gossip://`,
+		"consul://web":           `"consul://";…dns:// or func:// or gossip://`,
 		"local:web":              "dns:// or func:// or gossip://",
 		"local://web?cluter=a":   `"cluter"…local://CLUSTER?NAME=VALUE…dir, interval`,
 		"kubernetes://a/b?x=":    `"x"…kubernetes://NAMESPACES/SERVICE?NAME=VALUE…basename, context`,
