@@ -23,16 +23,17 @@
 //	mesh              10     0.4 MB   0.34 ms/s  0.81 kB/s  0.18 s  0.0037 s  0.25 s
 //	mesh              50     1.1 MB   0.41 ms/s  4.1 kB/s   1.1 s   0.023 s   1 s
 //	mesh              100    2.4 MB   0.83 ms/s  8.9 kB/s   6.7 s   0.035 s   4.8 s
-//	memberlist        10     0.26 MB  1.6 ms/s   0.27 kB/s  0.26 s  7.4 s     0.46 s
-//	memberlist        50     0.28 MB  0.93 ms/s  0.25 kB/s  1.8 s   10 s      16 s
-//	memberlist        100    0.32 MB  0.64 ms/s  0.25 kB/s  2.3 s   9.6 s     65 s
-//	memberlist        200    0.59 MB  0.62 ms/s  0.24 kB/s  11 s    12 s      52 s
-//	memberlist-slow   500    0.74 MB  0.32 ms/s  2 kB/s     137 s   62 s      102 s
-//	memberlist-slow   1000   1.4 MB   0.23 ms/s  1.5 kB/s   322 s   56 s      217 s
-//	memberlist-alone  100    0.21 MB  0.52 ms/s  0.25 kB/s  2.9 s   10 s      never
+//	memberlist        10     0.27 MB  1.1 ms/s   0.27 kB/s  0.38 s  5.6 s     0.41 s
+//	memberlist        50     0.28 MB  0.62 ms/s  0.25 kB/s  1.2 s   9.8 s     8.7 s
+//	memberlist        100    0.32 MB  0.55 ms/s  0.25 kB/s  2.8 s   11 s      1.4 s
+//	memberlist        200    0.43 MB  0.55 ms/s  0.24 kB/s  6.6 s   11 s      6.8 s
+//	memberlist-slow   500    0.78 MB  0.19 ms/s  1.2 kB/s   124 s   43 s      95 s
+//	memberlist-slow   1000   1.4 MB   0.25 ms/s  2.2 kB/s   175 s   59 s      139 s
+//	memberlist-alone  100    0.21 MB  0.47 ms/s  0.25 kB/s  3 s     10 s      never
 //
-// Each row is a single run with all nodes on one two-core machine. It was busy with other work
-// during the memberlist rows, so take them as rough. "Alone" means without supervisors. "Slow"
+// Each row is a single run with all nodes on one two-core machine. Times to heal vary a lot,
+// because they depend on when supervisors dial, and on which nodes miss the gossip.
+// "Alone" means without supervisors. "Slow"
 // nodes start one by one and probe and gossip much less often, because the machine couldn't
 // run that many otherwise; their times don't predict those of a real cluster. The README of
 // internal/bench has a plot, and says how to repeat the measurements.
