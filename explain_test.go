@@ -64,6 +64,7 @@ func TestExplainSaysWhatTheErrorMeans(t *testing.T) {
 		"nothing listens there":    "127.0.0.1:1",
 	} {
 		sup := start(secret, "web", string(n))
+		// This polls, because real sockets don't work in virtual time.
 		for began := time.Now(); !strings.Contains(sup.Explain(n), "\n"+want); time.Sleep(5 * time.Millisecond) {
 			if time.Since(began) > 20*time.Second {
 				t.Fatalf("%s\nwant a line with %q", sup.Explain(n), want)

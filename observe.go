@@ -110,7 +110,7 @@ func (m *members) observeMembers(now time.Time) {
 			x.next = now.Add(x.backoff())
 		default:
 			x.failures, x.flaps, x.next = 0, 0, now
-			x.last.text, x.last.advice = "", "" // they are from before the link
+			x.last.text, x.last.advice = "", "" // that error is older than the lost link
 		}
 		x.since = now
 	}

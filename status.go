@@ -98,7 +98,7 @@ type NodeStatus struct {
 	LastError   string    `json:"last_error,omitempty"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
 	// Advice says what LastError usually means, and what to do about it. It is empty for
-	// errors that mesh.Advice doesn't know, such as most of those of other transports.
+	// errors that mesh.Advice doesn't know, which includes most errors of other transports.
 	Advice string `json:"advice,omitempty"`
 
 	// RemoveAt is when a missing node is disconnected. It is zero while the source

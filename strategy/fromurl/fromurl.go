@@ -12,7 +12,7 @@
 //
 // # URLs
 //
-// With [Fields], a URL sets fields of a strategy, and the others keep the values that the
+// With [Fields], a URL sets fields of a strategy. All other fields keep the values that the
 // program gave them. For the strategies of this module, URLs look like these:
 //
 //	static://10.0.0.1,10.0.0.2:4371

@@ -133,7 +133,7 @@ func (m metadata) get(ctx context.Context, path string, v any) error {
 	defer func() { _ = resp.Body.Close() }() // it was only read
 	switch {
 	case resp.StatusCode == http.StatusNotFound && strings.HasPrefix(path, "self/"):
-		err = errors.New("404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service, and no Path")
+		err = errors.New("404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service, and leave Path empty")
 	case resp.StatusCode != http.StatusOK:
 		err = errors.New(resp.Status)
 	default:

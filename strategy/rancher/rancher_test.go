@@ -135,7 +135,7 @@ func TestPaths(t *testing.T) {
 		"another stack":        {Strategy{Stack: "shop"}, []cluster.Node{"10.0.0.4:4370", "10.0.0.5:4370"}, ""},
 		"an empty stack":       {Strategy{Stack: "empty"}, nil, ""},
 		"a path":               {Strategy{Path: "stacks/shop/services/db"}, []cluster.Node{"10.0.0.4:4370"}, ""},
-		"the host's network":   {Strategy{Path: "self/stack"}, nil, "/latest/self/stack: 404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service, and no Path"},
+		"the host's network":   {Strategy{Path: "self/stack"}, nil, "/latest/self/stack: 404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service, and leave Path empty"},
 		"one that is misspelt": {Strategy{Stack: "sohp"}, nil, "/latest/stacks/sohp: 404 Not Found"},
 	} {
 		t.Run(name, func(t *testing.T) {

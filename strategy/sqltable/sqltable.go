@@ -25,7 +25,7 @@
 //		}
 //	}
 //
-// The program in examples/postgres also has the database report new nodes immediately.
+// The program in examples/postgres also uses LISTEN to find new nodes immediately.
 //
 // # What it does
 //

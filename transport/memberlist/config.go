@@ -50,7 +50,7 @@ type Config struct {
 
 func (c *Config) settings() (*swim.Config, error) {
 	s := swim.DefaultLANConfig()
-	s.BindPort, s.AdvertisePort, s.Label = 4370, 0, os.Getenv(cluster.EnvName) // as for a mesh
+	s.BindPort, s.AdvertisePort, s.Label = 4370, 0, os.Getenv(cluster.EnvName) // the same port and name as a mesh
 
 	s.TCPTimeout = 5 * time.Second // as long as the supervisor waits for a call
 	s.EnableCompression = false    // it allocates 64 KiB for each packet, however small
@@ -60,7 +60,7 @@ func (c *Config) settings() (*swim.Config, error) {
 		c.Settings(s)
 	}
 	s.AdvertisePort = cmp.Or(s.AdvertisePort, s.BindPort)
-	if s.Transport == nil { // otherwise that knows where it listens
+	if s.Transport == nil { // a custom Transport knows its own address
 		s.AdvertiseAddr = cmp.Or(s.AdvertiseAddr, s.BindAddr)
 	}
 	if err == nil && net.ParseIP(s.AdvertiseAddr).IsUnspecified() {
@@ -76,7 +76,7 @@ func (c *Config) settings() (*swim.Config, error) {
 	return s, err
 }
 
-// readAddress sets those of ip and port that an environment variable has.
+// readAddress parses an environment variable into ip and port. Missing parts keep their values.
 func readAddress(variable string, ip *string, port *int) error {
 	host, digits, err := net.SplitHostPort(os.Getenv(variable))
 	if err != nil {

@@ -59,10 +59,10 @@
 // call at least every 30 seconds. It returns nil for nodes that are down, which memberlist
 // forgets by itself.
 //
-// Don't count members to decide whether a node has a quorum. A node that is cut off has to miss
-// each member by its own probes, and probes less often when they fail (AwarenessMaxMultiplier in
-// memberlist's Config). With memberlist 0.7.0, one of 100 nodes still had 92 members after 100
-// seconds without a network.
+// Don't count members to decide whether a node has a quorum. An isolated node hears no gossip, so
+// it drops members one by one as its own probes fail. Failures also slow its probes down (see
+// AwarenessMaxMultiplier in memberlist's Config). With memberlist 0.7.0, an isolated node in a
+// cluster of 100 still listed 92 members after 100 seconds.
 //
 // CLUSTER_BIND and CLUSTER_ADVERTISE take IP addresses, but no host names or templates. Without
 // them, a node advertises the source address of its IPv4 default route. Set CLUSTER_ADVERTISE if

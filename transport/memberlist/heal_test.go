@@ -125,8 +125,8 @@ func awaitComplete(t *testing.T, what string, nodes []*memberlist.Transport, lim
 	t.Logf("%s took %s", what, time.Since(began))
 }
 
-// wantApart checks that two parts have given up on each other, and that each is whole. A node that
-// missed some gossip is wrong for minutes, so one link in 10,000 may be: in a small cluster, none.
+// wantApart checks that the cluster has split into the parts a and b. Missed gossip takes minutes
+// to repair, so it tolerates one wrong link in 10,000. For a small cluster, that means none.
 func wantApart(t *testing.T, when string, a, b []*memberlist.Transport) {
 	t.Helper()
 	if extra, missing := linksTo(a, b)+linksTo(b, a), lacking(a)+lacking(b); extra+missing > 2*len(a)*len(b)/10_000 {

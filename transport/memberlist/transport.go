@@ -90,8 +90,8 @@ func (t *Transport) Self() transport.Node { return t.self }
 // Changed implements [transport.Transport].
 func (t *Transport) Changed(ctx context.Context) <-chan struct{} { return t.changes.Subscribe(ctx) }
 
-// Joins that are due together start joinInterval apart. Those that would have to wait longer
-// than joinSpread start at random times within two further spreads.
+// Concurrent joins start 200 ms apart, because the first usually makes the others unnecessary.
+// The wait is capped at a random time between 1 and 3 s, so dead nodes can't starve live ones.
 const joinInterval, joinSpread = 200 * time.Millisecond, time.Second
 
 // Connect joins the cluster of n, which links all nodes of both clusters. It returns once n
@@ -153,7 +153,7 @@ func (t *Transport) join(ctx context.Context, to transport.Node) error {
 				return nil
 			}
 			join := func() error { _, err := t.list.Join([]string{string(to)}); return err }
-			if err := do(ctx, join); err != nil {
+			if err := do(ctx, join); err != nil && !t.linked(to) { // gossip may have brought it meanwhile
 				return fmt.Errorf("memberlist: joining %s: %w", to, cmp.Or(errors.Unwrap(err), err)) // one line instead of a list
 			}
 		case <-joined:
@@ -164,7 +164,7 @@ func (t *Transport) join(ctx context.Context, to transport.Node) error {
 	return nil
 }
 
-// do calls a function of memberlist, which knows no contexts. If ctx ends first, the function
+// do calls a function of memberlist, which takes no context. If ctx ends first, the function
 // ends by itself after memberlist's TCPTimeout.
 func do(ctx context.Context, f func() error) error {
 	done := make(chan error, 1)

@@ -49,7 +49,7 @@ func (s *space) output(cmd *exec.Cmd) string {
 	return strings.TrimSpace(string(out))
 }
 
-// shell is output for a script and its arguments.
+// shell runs a script in the example's directory, and returns its output.
 func (s *space) shell(script string, args ...string) string {
 	s.Helper()
 	return s.output(exec.CommandContext(s.Context(), "sh", append([]string{"-ec", script, "sh"}, args...)...))

@@ -233,8 +233,8 @@ func (p *Plane) Kubeconfig(user *api.AuthInfo) []byte {
 	return text
 }
 
-// Shell returns a command that runs a script in which kubectl may do everything, and uses
-// namespace by default.
+// Shell returns a command that runs a shell script. In it, kubectl has admin rights, and
+// its default namespace is the given one.
 func (p *Plane) Shell(ctx context.Context, namespace, script string) *exec.Cmd {
 	p.tb.Helper()
 	config := p.write("kubectl.kubeconfig", p.Kubeconfig(&api.AuthInfo{ClientCertificateData: p.admin.CertData, ClientKeyData: p.admin.KeyData}))
