@@ -24,41 +24,43 @@ func TestAdvertised(t *testing.T) {
 	tests := []struct {
 		name, bind, advertise string
 		toward                []transport.Node
-		want                  string // PORT is the one that is listened on
-		wrong                 string
+		want                  string // PORT stands for the listening port
+		wantErr               string
 	}{
-		{name: "what is bound", bind: "127.0.0.1:0", want: "127.0.0.1:PORT"},
+		{name: "bound address", bind: "127.0.0.1:0", want: "127.0.0.1:PORT"},
 		{name: "host", advertise: "web-0.web", bind: all, want: "web-0.web:PORT"},
 		{name: "host and port", advertise: "web-0.web:8", bind: all, want: "web-0.web:8"},
 		{name: "dual stack", advertise: "10.0.0.1, fd00::1 [fd00::2]:9", bind: all, want: "10.0.0.1:PORT [fd00::1]:PORT [fd00::2]:9"},
 		{name: "template", advertise: `{{ "10.0.0.1" }}`, bind: all, want: "10.0.0.1:PORT"},
-		{name: "a template's IPv6 address that ends in digits", advertise: `{{ "fd00::242:ac11:2" }}`, bind: all, want: "[fd00::242:ac11:2]:PORT"},
+		{name: "template with an IPv6 address that ends in digits", advertise: `{{ "fd00::242:ac11:2" }}`, bind: all, want: "[fd00::242:ac11:2]:PORT"},
 		{name: "templates with ports", advertise: `{{ "10.0.0.1 fd00::1" }}:8 {{ "fd00::2" }}:9,a`, bind: all, want: "10.0.0.1:8 [fd00::1]:8 [fd00::2]:9 a:PORT"},
-		{name: "listed here", bind: all, toward: []transport.Node{"127.0.0.1:9"}, want: "127.0.0.1:PORT"},
-		{name: "a listed name", bind: all, toward: []transport.Node{"unknown:9", "localhost:9"}, want: "127.0.0.1:PORT"},
-		{name: "a template finds nothing", advertise: `{{ GetInterfaceIP "no-such-interface" }}:8`, bind: all, wrong: "finds no address"},
-		{name: "all interfaces", advertise: "0.0.0.0", bind: all, wrong: "not the address of one node"},
-		{name: "a name before the @", advertise: "me@10.0.0.1", bind: all, wrong: "belongs in Config.Name"},
-		{name: "too many", advertise: strings.Repeat("10.0.0.1 ", wire.MaxAddrs+1), bind: all, wrong: "want at most 16"},
-		{name: "bad port", advertise: "a:x", bind: all, wrong: `port "x"`},
+		{name: "listed loopback address", bind: all, toward: []transport.Node{"127.0.0.1:9"}, want: "127.0.0.1:PORT"},
+		{name: "listed name", bind: all, toward: []transport.Node{"unknown:9", "localhost:9"}, want: "127.0.0.1:PORT"},
+		{name: "a template finds nothing", advertise: `{{ GetInterfaceIP "no-such-interface" }}:8`, bind: all, wantErr: "finds no address"},
+		{name: "all interfaces", advertise: "0.0.0.0", bind: all, wantErr: "not the address of one node"},
+		{name: "a name before the @", advertise: "me@10.0.0.1", bind: all, wantErr: "belongs in Config.Name"},
+		{name: "too many", advertise: strings.Repeat("10.0.0.1 ", wire.MaxAddrs+1), bind: all, wantErr: "want at most 16"},
+		{name: "bad port", advertise: "a:x", bind: all, wantErr: `port "x"`},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			m, err := Listen(quiet(Config{
 				Insecure: true, Bind: tt.bind, Advertise: tt.advertise, Toward: tt.toward,
-				Resolver: names{"localhost": {netip.AddrFrom4([4]byte{127, 0, 0, 1})}},
+				Resolver: staticResolver{"localhost": {netip.AddrFrom4([4]byte{127, 0, 0, 1})}},
 			}))
-			if tt.wrong != "" {
-				if err == nil || !strings.Contains(err.Error(), tt.wrong) {
-					t.Errorf("got %v; want an error with %q", err, tt.wrong)
+			if tt.wantErr != "" {
+				if err == nil || !strings.Contains(err.Error(), tt.wantErr) {
+					t.Errorf("got %v; want an error with %q", err, tt.wantErr)
 				}
 				return
 			}
+
 			must(t, err)
 			defer m.Close()
 			want := strings.ReplaceAll(tt.want, "PORT", strconv.Itoa(int(m.address.Listen.Port())))
 			if got := strings.Join(m.self.Load().Addrs, " "); got != want {
-				t.Errorf("it advertises %s, want %s", got, want)
+				t.Errorf("advertised %s, want %s", got, want)
 			}
 		})
 	}
@@ -68,7 +70,7 @@ func TestAdvertised(t *testing.T) {
 func TestFirstLogLine(t *testing.T) {
 	t.Parallel()
 	for cluster, want := range map[string]string{"": "CLUSTER_NAME", "billing": "cluster=billing"} {
-		logs := newLogBook(nil)
+		logs := newLogRecorder(nil)
 		m := listen(t, func(c *Config) { c.Cluster, c.Logger = cluster, slog.New(logs) })
 		must(t, m.Close())
 		addr := m.Self().Addr()
@@ -78,10 +80,10 @@ func TestFirstLogLine(t *testing.T) {
 	}
 }
 
-// names is a resolver of fixed names.
-type names map[string][]netip.Addr
+// A staticResolver maps host names to fixed addresses.
+type staticResolver map[string][]netip.Addr
 
-func (n names) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
+func (n staticResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
 	if n[host] == nil {
 		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 	}
@@ -98,7 +100,7 @@ func freePort(t *testing.T, ips []netip.Addr) string {
 			if free = err == nil; !free {
 				break
 			}
-			defer l.Close() // not before all have been tried
+			defer l.Close() // hold the port until all addresses have been tried
 			_, port, _ = net.SplitHostPort(l.Addr().String())
 		}
 		if free {
@@ -111,56 +113,58 @@ func freePort(t *testing.T, ips []netip.Addr) string {
 
 // A name such as localhost means this node even if it has further addresses, unless another node
 // uses them.
-func TestANameOfThisMachine(t *testing.T) {
+func TestConnectToOwnHostName(t *testing.T) {
 	v4, v6, elsewhere := netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback(), netip.AddrFrom4([4]byte{127, 0, 0, 9})
 	m := listen(t, func(c *Config) {
-		c.Resolver = names{"me": {v4, v6}, "not-me": {v6}, "web": {v4, v6, elsewhere}}
+		c.Resolver = staticResolver{"me": {v4, v6}, "not-me": {v6}, "web": {v4, v6, elsewhere}}
 	})
 	port := ":" + strconv.Itoa(m.Self().Port())
 	if err := m.Connect(t.Context(), transport.Node("me"+port)); !errors.Is(err, transport.ErrSelf) {
-		t.Errorf("its own name: %v, want ErrSelf", err)
+		t.Errorf("Connect to its own name: got %v, want ErrSelf", err)
 	}
+
 	for _, name := range []string{"not-me", "web"} {
 		if err := m.Connect(t.Context(), transport.Node(name+port)); err == nil || errors.Is(err, transport.ErrSelf) {
-			t.Errorf("%s, of which an address isn't its own: %v", name, err)
+			t.Errorf("Connect to %s, which has a foreign address: got %v, want an error other than ErrSelf", name, err)
 		}
 	}
 	other, err := Listen(quiet(Config{Secrets: []string{testSecret}, Bind: "[::1]" + port}))
 	if err != nil {
-		t.Log("no other node beside it, since this machine has no IPv6:", err)
+		t.Log("skipping the rest, which needs IPv6:", err)
 		return
 	}
 	defer other.Close()
 	if err := m.Connect(t.Context(), transport.Node("me"+port)); err != nil || peerCount(m) != 1 {
-		t.Errorf("with another node at the other address: %v, and %d peers", err, peerCount(m))
+		t.Errorf("with another node at the IPv6 address: got %v and %d peers, want nil and 1", err, peerCount(m))
 	}
 }
 
-// One of localhost's two addresses is enough to reach it. For other names, a dead address counts.
-func TestANeighbourOnLocalhost(t *testing.T) {
+// Reaching one of localhost's two addresses is enough. For other names, a dead address is an error.
+func TestConnectToLocalhost(t *testing.T) {
 	v4, v6, elsewhere := netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback(), netip.AddrFrom4([4]byte{127, 0, 0, 9})
 	a, b := listen(t, func(c *Config) {
-		c.Resolver = names{"localhost": {v6, v4}, "web": {v6, elsewhere}}
+		c.Resolver = staticResolver{"localhost": {v6, v4}, "web": {v6, elsewhere}}
 	}), listen(t, func(c *Config) { c.Advertise = v4.String() + " " + elsewhere.String() })
 	port := ":" + strconv.Itoa(b.Self().Port())
-	for range 2 { // by a dial, and linked already
+	for range 2 { // first without a link, then with one
 		if err := a.Connect(t.Context(), transport.Node("localhost"+port)); err != nil {
 			t.Errorf("localhost: %v", err)
 		}
 	}
 	if err := a.Connect(t.Context(), transport.Node("web"+port)); !errors.Is(err, transport.ErrPartial) {
-		t.Errorf("a name of two hosts: %v, want ErrPartial", err)
+		t.Errorf("a name of two hosts: got %v, want ErrPartial", err)
 	}
+
 	must(t, b.Close())
 	if err := a.Connect(t.Context(), transport.Node("localhost"+port)); err == nil || errors.Is(err, transport.ErrPartial) {
-		t.Errorf("localhost, without a listener: %v", err)
+		t.Errorf("localhost without a listener: got %v, want an error other than ErrPartial", err)
 	}
 }
 
 // Every spelling that Connect accepts for a node works in all other calls.
-func TestAnySpelling(t *testing.T) {
+func TestNonCanonicalNodeNames(t *testing.T) {
 	t.Parallel()
-	loopback := names{"web": {netip.AddrFrom4([4]byte{127, 0, 0, 1})}}
+	loopback := staticResolver{"web": {netip.AddrFrom4([4]byte{127, 0, 0, 1})}}
 	loopback["web."] = loopback["web"]
 	a, b := listen(t, func(c *Config) { c.Resolver = loopback }), listen(t, nil)
 	must(t, b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, nil }))
@@ -173,26 +177,25 @@ func TestAnySpelling(t *testing.T) {
 		t.Run(string(n), func(t *testing.T) {
 			ctx := t.Context()
 			must(t, a.Connect(ctx, n))
-			_, requested := a.Request(ctx, n, "s", nil)
-			stream, dialled := a.Dial(ctx, n, "s")
-			must(t, errors.Join(a.Send(ctx, n, "s", nil), requested, dialled))
+			_, requestErr := a.Request(ctx, n, "s", nil)
+			stream, dialErr := a.Dial(ctx, n, "s")
+			must(t, errors.Join(a.Send(ctx, n, "s", nil), requestErr, dialErr))
 			_ = stream.Close()
-			if got := standsFor(a, n); !slices.Equal(got, []transport.Node{b.Self()}) {
-				t.Errorf("it stands for %v, want %s", got, b.Self())
+			if got := peersNamed(a, n); !slices.Equal(got, []transport.Node{b.Self()}) {
+				t.Errorf("the name refers to %v, want %s", got, b.Self())
 			}
 			if err := a.Disconnect(ctx, n); err != nil || peerCount(a) != 0 {
-				t.Errorf("Disconnect: %v, and %d peers", err, peerCount(a))
+				t.Errorf("Disconnect: got %v and %d peers, want nil and 0", err, peerCount(a))
 			}
 			if _, ok := n.IP(); ok && !a.Departed(n) {
-				t.Error("it hasn't departed")
+				t.Error("Departed = false, want true")
 			}
 		})
 	}
 }
 
-// TestANameStandsForAllItsAddresses: of five hosts behind one name, each links
-// with the four others, and knows them by that name.
-func TestANameStandsForAllItsAddresses(t *testing.T) {
+// Five hosts share one name. Each links with the other four, and knows them by that name.
+func TestConnectDialsAllAddressesOfAName(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("127.0.0.2 is an address of this machine on Linux only")
 	}
@@ -205,11 +208,12 @@ func TestANameStandsForAllItsAddresses(t *testing.T) {
 	for _, ip := range web {
 		meshes = append(meshes, listen(t, func(c *Config) {
 			c.Bind = net.JoinHostPort(ip.String(), port)
-			c.Resolver = names{"web": web, "me": web[:1]}
+			c.Resolver = staticResolver{"web": web, "me": web[:1]}
 		}))
 	}
+
 	name := transport.Node("web:" + port)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	errs := make(chan error, len(meshes))
 	for _, m := range meshes {
@@ -220,69 +224,70 @@ func TestANameStandsForAllItsAddresses(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	for _, m := range meshes {
-		until(t, m, "four links", func() bool { return peerCount(m) == 4 })
+		waitUntil(t, m, "four links", func() bool { return peerCount(m) == 4 })
 		var all []transport.Node
 		for _, l := range m.Links() {
 			all = append(all, l.Node)
 		}
 		slices.Sort(all)
-		if known := standsFor(m, name); !slices.Equal(known, all) {
-			t.Errorf("%s: %s stands for %v, want %v", m.Self(), name, known, all)
+		if known := peersNamed(m, name); !slices.Equal(known, all) {
+			t.Errorf("%s: %s refers to %v, want %v", m.Self(), name, known, all)
 		}
 	}
 	if err := meshes[0].Connect(ctx, transport.Node("me:"+port)); !errors.Is(err, transport.ErrSelf) {
-		t.Errorf("a name of this node alone: %v, want ErrSelf", err)
+		t.Errorf("name of only this node: got %v, want ErrSelf", err)
 	}
 	if err := meshes[0].Connect(ctx, transport.Node("nobody:"+port)); err == nil || !strings.Contains(err.Error(), "nobody") {
-		t.Errorf("an unknown name: %v", err)
+		t.Errorf("unknown name: got %v, want an error that contains the name", err)
 	}
+
 	must(t, meshes[4].Close())
-	until(t, meshes[0], "the fifth is seen to leave", func() bool { return peerCount(meshes[0]) == 3 })
+	waitUntil(t, meshes[0], "the fifth node to leave", func() bool { return peerCount(meshes[0]) == 3 })
 	if err := meshes[0].Connect(ctx, name); !errors.Is(err, transport.ErrPartial) {
-		t.Errorf("with one of five away: %v, want ErrPartial", err)
+		t.Errorf("with one of five nodes down: got %v, want ErrPartial", err)
 	}
 }
 
-// TestConflictAdvice: two nodes that advertise the same address are told one
-// that is known to work.
+// When two nodes advertise the same address, the error suggests one that is known to work.
 func TestConflictAdvice(t *testing.T) {
 	t.Parallel()
-	tests := []struct{ name, advertise, want, not string }{
-		{"of neither", "172.17.0.1", "set CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=172"},
-		{"of one", "10.0.0.1", "set CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=10.0.0.1"},
+	tests := []struct{ name, advertise, want, notWant string }{
+		{"address of neither node", "172.17.0.1", "set CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=172"},
+		{"address of the dialler", "10.0.0.1", "set CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=10.0.0.1"},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net, logs := newFakeNet(), newLogBook(nil)
+				net, logs := newFakeNet(), newLogRecorder(nil)
 				a := net.listen(t, 1, func(c *Config) { c.Advertise = tt.advertise })
 				b := net.listen(t, 2, func(c *Config) { c.Advertise, c.Logger = tt.advertise, slog.New(logs) })
 				for range 3 {
 					err := a.Connect(t.Context(), nodeAt(2))
-					if !refusedWith(CodeAddressConflict)(err) || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), tt.not) {
-						t.Errorf("the dialler is told: %v; want %q", err, tt.want)
+					if !refusedWith(CodeAddressConflict)(err) || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), tt.notWant) {
+						t.Errorf("Connect: got %v, want an address conflict with %q", err, tt.want)
 					}
 				}
 				synctest.Wait()
 				must(t, b.Close())
 				if n := logs.lines("refused a connection", tt.want); n != 1 {
-					t.Errorf("the acceptor logs it %d times, want once:\n%s", n, logs.out)
+					t.Errorf("the acceptor logged the refusal %d times, want once:\n%s", n, logs.out)
 				}
 			})
 		})
 	}
 }
 
-// TestAnAddressThatChanges: a node gets another address while it runs. It advertises that
-// one, its peers know it as the same instance, streams to it work, and another machine may
-// have the old address.
-func TestAnAddressThatChanges(t *testing.T) {
+// A running node gets a new address and advertises it. Its peers see the same instance, streams to
+// it work, and another machine can take the old address.
+func TestAddressChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, events := newFakeNet(), newLogBook(nil)
-		host := &roamer{net: net, ip: hostIP(3)}
-		m, err := listenOn(host.network(), quiet(Config{Insecure: true, Logger: slog.New(events)}))
+		net, logs := newFakeNet(), newLogRecorder(nil)
+		host := &movableHost{net: net, ip: hostIP(3)}
+		m, err := listenOn(host.network(), quiet(Config{Insecure: true, Logger: slog.New(logs)}))
 		must(t, err)
 		defer m.Close()
 		peer := net.listen(t, 1, nil)
@@ -293,36 +298,37 @@ func TestAnAddressThatChanges(t *testing.T) {
 		time.Sleep(addressCheck + 3*time.Second)
 		after := peer.Links()
 		if len(after) != 1 || after[0].Node != nodeAt(4) || after[0].Instance != before[0].Instance || m.Self() != nodeAt(4) {
-			t.Errorf("the peer was linked with %+v, and is with %+v; want %s", before, after, nodeAt(4))
+			t.Errorf("the peer's links changed from %+v to %+v, want the same instance at %s", before, after, nodeAt(4))
 		}
-		if events.lines("another address", nodeAt(3).Addr(), nodeAt(4).Addr()) != 1 {
-			t.Errorf("it isn't logged:\n%s", events.out)
+		if logs.lines("another address", nodeAt(3).Addr(), nodeAt(4).Addr()) != 1 {
+			t.Errorf("want one log line about the new address, got:\n%s", logs.out)
 		}
+
 		l, err := m.ListenService("s")
 		must(t, err)
-		c, accepted := pair(t, peer, m, l)
+		c, accepted := openStream(t, peer, m, l)
 		_, _ = c.Close(), accepted.Close()
 		net.heal()
 		connect(t, net.listen(t, 3, nil), peer)
 	})
 }
 
-// TestTheSameAddressOnEachHost: the default route belongs to a network on which all hosts
-// have the same address, like a Docker Swarm's gateway bridge. They are linked by the
-// addresses at which they reach each other.
-func TestTheSameAddressOnEachHost(t *testing.T) {
+// The default route is on a network where all hosts have the same address, like Docker Swarm's
+// gateway bridge. The nodes switch to the addresses at which they reach each other.
+func TestSameAddressOnEachHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, gateway := newFakeNet(), netip.MustParseAddr("172.18.0.3")
 		var meshes []*Mesh
 		for i := range 3 {
-			n := (&roamer{net: net, ip: hostIP(i + 1)}).network()
+			n := (&movableHost{net: net, ip: hostIP(i + 1)}).network()
 			n.machine = func() *address.Machine {
 				return &address.Machine{
 					Interfaces: []address.Interface{{Name: "eth0", Addrs: []netip.Addr{gateway}}, {Name: "eth1", Addrs: []netip.Addr{hostIP(i + 1)}}},
 					Route:      func(netip.Addr) netip.Addr { return gateway },
 				}
 			}
+
 			m, err := listenOn(n, quiet(Config{Insecure: true}))
 			must(t, err)
 			defer m.Close()
@@ -347,21 +353,21 @@ func TestTheSameAddressOnEachHost(t *testing.T) {
 	})
 }
 
-// TestCopiesOfAMachine: two nodes with one instance are reported.
-func TestCopiesOfAMachine(t *testing.T) {
+// A second node with the same instance is refused and logged.
+func TestClonedInstanceIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, logs := newFakeNet(), newLogBook(nil)
+		net, logs := newFakeNet(), newLogRecorder(nil)
 		peer := net.listen(t, 0, func(c *Config) { c.Logger = slog.New(logs) })
 		first, second := net.listen(t, 1, nil), net.listen(t, 2, nil)
 		impersonate(second, first.id())
 		connect(t, first, peer)
 		if err := second.Connect(t.Context(), peer.Self()); !refusedWith(CodeAddressConflict)(err) {
-			t.Errorf("the copy is told: %v", err)
+			t.Errorf("Connect from the clone: got %v, want an address conflict", err)
 		}
 		synctest.Wait()
 		if logs.lines("level=WARN", "snapshot", string(first.Self()), string(second.Self())) != 1 {
-			t.Errorf("it isn't logged:\n%s", logs.out)
+			t.Errorf("want one warning that names both nodes, got:\n%s", logs.out)
 		}
 	})
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// An attacker reaches the port, and knows no secret. It speaks the protocol with
-// a certificate of its own, as any node of a mesh of secrets does.
+// An attacker can reach the port but knows no secret. It uses a self-signed certificate, like any
+// node that authenticates with secrets.
 type attacker struct {
 	t   *testing.T
 	tls *tls.Config
@@ -43,8 +43,8 @@ func (a *attacker) dial(m *Mesh) *tls.Conn {
 	return conn
 }
 
-// accept takes one connection that is dialled, whose dialler's error is sent to
-// the channel in the end.
+// accept makes m dial the attacker, and completes the TLS handshake. The channel receives the
+// result of m's dial.
 func (a *attacker) accept(m *Mesh) (*tls.Conn, <-chan error) {
 	a.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -60,32 +60,31 @@ func (a *attacker) accept(m *Mesh) (*tls.Conn, <-chan error) {
 	return conn, dialled
 }
 
-// wantRefused reads the fixed refusal without a reason, after which the
-// connection ends.
+// wantRefused checks that conn delivers the fixed refusal, which has no reason, and then ends.
 func wantRefused(t *testing.T, what string, conn net.Conn) {
 	t.Helper()
 	kind, payload, err := wire.Read(conn, wire.MaxHello)
 	if err != nil || kind != wire.TypeRefuse || !bytes.Equal(payload, []byte{0, 0}) {
-		t.Errorf("%s: type %d with %q, %v; want the fixed refusal", what, kind, payload, err)
+		t.Errorf("%s: got type %d with %q, %v; want the fixed refusal", what, kind, payload, err)
 	}
 	if _, err := io.ReadAll(conn); err != nil {
-		t.Errorf("%s: the connection goes on: %v", what, err)
+		t.Errorf("%s: read after the refusal: got %v, want EOF", what, err)
 	}
 }
 
-// proofOf reads the frame that a dialler begins with.
-func proofOf(t *testing.T, conn net.Conn) []byte {
+// readProof reads a dialler's first frame.
+func readProof(t *testing.T, conn net.Conn) []byte {
 	t.Helper()
 	kind, payload, err := wire.Read(conn, 1+wire.ProofSize)
 	if err != nil || kind != wire.TypeProof {
-		t.Fatalf("type %d, %v; want a proof", kind, err)
+		t.Fatalf("got type %d, %v; want a proof", kind, err)
 	}
 	return payload
 }
 
 // A relay that terminates TLS on both sides and forwards every frame is refused, because proofs are
 // bound to their connections.
-func TestARelayCantJoin(t *testing.T) {
+func TestManInTheMiddleIsRefused(t *testing.T) {
 	a, b := listen(t, nil), listen(t, nil)
 	evil := newAttacker(t)
 	fromA, dialled := evil.accept(a)
@@ -98,26 +97,25 @@ func TestARelayCantJoin(t *testing.T) {
 		})
 	}
 	if err := <-dialled; !errors.Is(err, ErrProof) {
-		t.Errorf("the dialler: %v, want ErrProof", err)
+		t.Errorf("the dialler: got %v, want ErrProof", err)
 	}
 	relay.Wait()
 	if peerCount(a)+peerCount(b) > 0 {
-		t.Error("the relay has joined them")
+		t.Error("the nodes linked through the relay")
 	}
 }
 
-// TestAReplayIsRefused: neither the bytes of a connection nor the proof inside
-// are good for another.
-func TestAReplayIsRefused(t *testing.T) {
+// Neither the recorded bytes of a connection nor its proof are valid on another connection.
+func TestReplayIsRefused(t *testing.T) {
 	a, b := listen(t, nil), listen(t, nil)
 	var recorded lockedBytes
 	r := startRecorder(t, b.Addr().String(), nil, recorded.write)
 	must(t, dialAt(t.Context(), a, r.addr()))
-	until(t, b, "the honest link is up", func() bool { return peerCount(b) == 1 })
+	waitUntil(t, b, "the genuine link", func() bool { return peerCount(b) == 1 })
 	conn, err := net.Dial("tcp", b.Addr().String())
 	must(t, err)
 	defer conn.Close()
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := conn.Write(recorded.bytes()); err != nil {
 		t.Fatal(err)
 	}
@@ -125,26 +123,26 @@ func TestAReplayIsRefused(t *testing.T) {
 
 	evil := newAttacker(t)
 	fromA, _ := evil.accept(a)
-	proof := proofOf(t, fromA)
+	proof := readProof(t, fromA)
 	toB := evil.dial(b)
 	must(t, writeFrame(toB, wire.TypeProof, proof))
 	wantRefused(t, "a proof of another connection", toB)
 	if n := peerCount(b); n != 1 {
-		t.Errorf("%d peers, want the honest one", n)
+		t.Errorf("got %d peers, want 1", n)
 	}
 }
 
-// TestAReflectedProofIsRefused: a dialler's own proof doesn't answer it, and an
-// acceptor's own dial doesn't prove anything to it.
-func TestAReflectedProofIsRefused(t *testing.T) {
+// A node refuses its own proof, both as the answer to its dial and on an incoming connection.
+func TestReflectedProofIsRefused(t *testing.T) {
 	a := listen(t, nil)
 	evil := newAttacker(t)
 	fromA, dialled := evil.accept(a)
-	proof := proofOf(t, fromA)
+	proof := readProof(t, fromA)
 	must(t, writeFrame(fromA, wire.TypeAnswer, proof[1:], a.self.Load().Encode()))
 	if err := <-dialled; !errors.Is(err, ErrProof) {
-		t.Errorf("the dialler: %v, want ErrProof", err)
+		t.Errorf("the dialler: got %v, want ErrProof", err)
 	}
+
 	toA := evil.dial(a)
 	must(t, writeFrame(toA, wire.TypeProof, proof))
 	wantRefused(t, "its own proof", toA)
@@ -162,19 +160,21 @@ func TestNothingIsRevealedBeforeAProof(t *testing.T) {
 		"another kind": func(c *tls.Conn) {
 			_ = writeFrame(c, wire.TypeProof, append([]byte{'S'}, make([]byte, wire.ProofSize)...))
 		},
-		"a hello at once": func(c *tls.Conn) { _ = writeFrame(c, wire.TypeHello, []byte("hello")) },
+		"a hello instead of a proof": func(c *tls.Conn) { _ = writeFrame(c, wire.TypeHello, []byte("hello")) },
 	}
-	for name, say := range tests {
+
+	for name, send := range tests {
 		t.Run(name, func(t *testing.T) {
 			conn := newAttacker(t).dial(a)
-			say(conn)
+			send(conn)
 			wantRefused(t, name, conn)
 		})
 	}
+
 	t.Run("silence", func(t *testing.T) {
 		conn := newAttacker(t).dial(a)
 		if b, _ := io.ReadAll(conn); len(b) > 0 {
-			t.Errorf("it says %q", b)
+			t.Errorf("the node sent %q, want nothing", b)
 		}
 	})
 }
@@ -196,9 +196,9 @@ func (l *lockedBytes) bytes() []byte {
 	return bytes.Clone(l.b.Bytes())
 }
 
-// TestAnInstanceCantBeTaken: a member that knows another's instance, which
-// peers frames tell everybody, doesn't get its messages.
-func TestAnInstanceCantBeTaken(t *testing.T) {
+// Every member learns the others' instances from peers frames. Claiming one of them doesn't
+// redirect that node's messages.
+func TestInstanceCannotBeHijacked(t *testing.T) {
 	t.Parallel()
 	ca := newAuthority(t)
 	verify := func(s tls.ConnectionState, n transport.Node) error {
@@ -206,17 +206,18 @@ func TestAnInstanceCantBeTaken(t *testing.T) {
 	}
 	node := func(name string) *Mesh {
 		return listen(t, func(c *Config) {
-			certified(ca.config(t, name))(c)
+			withTLS(ca.config(t, name))(c)
 			c.Name, c.VerifyPeer, c.NoPeerExchange = name, verify, true
 		})
 	}
+
 	a, b, c := node("a"), node("b"), node("c")
-	impersonate(a, wire.Instance{1}) // a decides
+	impersonate(a, wire.Instance{1}) // makes a the decider
 	connect(t, b, a)
-	impersonate(c, b.id()) // c lies; its certificate and name are its own
+	impersonate(c, b.id()) // c keeps its own certificate and name
 	_ = dialAt(t.Context(), c, a.Self().Addr())
 	if got := a.peer(b.id()).Session.State().PeerCertificates[0].DNSNames[0]; got != "b" {
-		t.Errorf("what is sent to b goes to %s", got)
+		t.Errorf("the link with b has the certificate of %s, want b", got)
 	}
 }
 
@@ -229,17 +230,17 @@ func TestFirstClaimToAnAddressWins(t *testing.T) {
 		must(t, node.Close())
 		member := net.listen(t, 2, func(c *Config) { c.Advertise = fmt.Sprint(hostIP(2), " ", hostIP(1)) })
 		connect(t, member, a)
-		again := net.listen(t, 1, nil)
-		if err := again.Connect(t.Context(), a.Self()); !refusedWith(CodeAddressConflict)(err) {
-			t.Errorf("the node that is back: %v, want code %s", err, CodeAddressConflict)
+		restarted := net.listen(t, 1, nil)
+		if err := restarted.Connect(t.Context(), a.Self()); !refusedWith(CodeAddressConflict)(err) {
+			t.Errorf("Connect from the restarted node: got %v, want code %s", err, CodeAddressConflict)
 		}
-		if err := a.Connect(t.Context(), again.Self()); err != nil {
+		if err := a.Connect(t.Context(), restarted.Self()); err != nil {
 			t.Error(err)
 		}
-		if is := standsFor(a, again.Self()); len(is) != 1 || is[0] != member.Self() {
-			t.Errorf("its address means %v, want %s", is, member.Self())
+		if got := peersNamed(a, restarted.Self()); len(got) != 1 || got[0] != member.Self() {
+			t.Errorf("the address refers to %v, want %s", got, member.Self())
 		}
 		must(t, member.Close())
-		connect(t, again, a)
+		connect(t, restarted, a)
 	})
 }

@@ -26,7 +26,7 @@ func TestConnectByAnyNameLiftsTheBan(t *testing.T) {
 	}
 }
 
-func TestAnEarlierConnectLiftsNoBan(t *testing.T) {
+func TestEarlierConnectDoesNotLiftABan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		a, b := net.listen(t, 0, nil), net.listen(t, 1, func(c *Config) { c.Advertise = "web-1" })

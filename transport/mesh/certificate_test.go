@@ -22,7 +22,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 )
 
-// An authority makes the certificates of one cluster.
+// An authority issues the certificates of one cluster.
 type authority struct {
 	cert *x509.Certificate
 	key  ed25519.PrivateKey
@@ -32,13 +32,13 @@ type authority struct {
 func newAuthority(t *testing.T) *authority {
 	t.Helper()
 	a := &authority{pool: x509.NewCertPool()}
-	a.cert, a.key = a.make(t, "authority")
+	a.cert, a.key = a.issue(t, "authority")
 	a.pool.AddCert(a.cert)
 	return a
 }
 
-// make makes a certificate for a name, or the authority's own.
-func (a *authority) make(t *testing.T, name string) (*x509.Certificate, ed25519.PrivateKey) {
+// issue creates a certificate for a name. The first call creates the authority's own.
+func (a *authority) issue(t *testing.T, name string) (*x509.Certificate, ed25519.PrivateKey) {
 	t.Helper()
 	public, key, err := ed25519.GenerateKey(rand.Reader)
 	must(t, err)
@@ -48,6 +48,7 @@ func (a *authority) make(t *testing.T, name string) (*x509.Certificate, ed25519.
 		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}
+
 	parent, signer := a.cert, a.key
 	if parent == nil {
 		template.IsCA, template.BasicConstraintsValid, template.ExtKeyUsage = true, true, nil
@@ -62,27 +63,27 @@ func (a *authority) make(t *testing.T, name string) (*x509.Certificate, ed25519.
 
 func (a *authority) certificate(t *testing.T, name string) tls.Certificate {
 	t.Helper()
-	cert, key := a.make(t, name)
+	cert, key := a.issue(t, name)
 	return tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert}
 }
 
-// config is what a node of the cluster has.
+// config returns the TLS configuration for a node.
 func (a *authority) config(t *testing.T, name string) *tls.Config {
 	t.Helper()
 	return &tls.Config{Certificates: []tls.Certificate{a.certificate(t, name)}, RootCAs: a.pool, ClientCAs: a.pool}
 }
 
-// certified is a mesh's configuration with certificates instead of a secret.
-func certified(c *tls.Config) func(*Config) {
+// withTLS makes a mesh use certificates instead of a secret.
+func withTLS(c *tls.Config) func(*Config) {
 	return func(cfg *Config) { cfg.Secrets, cfg.TLS = nil, c }
 }
 
 func TestObserverWithACertificate(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t)
-	plain := listen(t, certified(ours.config(t, "a")))
+	plain := listen(t, withTLS(ours.config(t, "a")))
 	strict := listen(t, func(c *Config) {
-		certified(ours.config(t, "b"))(c)
+		withTLS(ours.config(t, "b"))(c)
 		c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { return nil }
 	})
 	connect(t, plain, strict)
@@ -100,31 +101,33 @@ func TestCertificates(t *testing.T) {
 	t.Parallel()
 	ours, theirs := newAuthority(t), newAuthority(t)
 	both := func(c *Config) { c.Secrets, c.TLS = []string{testSecret}, ours.config(t, "a") }
-	loose := ours.config(t, "a") // tries to let everybody in, later
+	loose := ours.config(t, "a") // its callback tries to turn off client verification
 	loose.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		c := ours.config(t, "a")
 		c.ClientAuth, c.MinVersion, c.NextProtos = tls.NoClientCert, tls.VersionTLS10, nil
 		return c, nil
 	}
+
 	named, other := ours.config(t, "cluster.internal"), ours.config(t, "other.internal")
 	named.ServerName, other.ServerName = "cluster.internal", "other.internal"
 	tests := []struct {
 		name string
 		a, b func(*Config)
 		ok   bool
-		code Code // of the refusal; none: another error
+		code Code // the refusal's code; zero accepts any error
 	}{
-		{"one authority", certified(ours.config(t, "a")), certified(ours.config(t, "b")), true, 0},
-		{"a name for all", certified(named), certified(named), true, 0},
-		{"another name", certified(other), certified(named), false, CodeTLS},
-		{"another authority", certified(ours.config(t, "a")), certified(theirs.config(t, "b")), false, CodeTLS},
-		{"and a secret", both, both, true, 0},
-		{"and another secret", both, func(c *Config) { both(c); c.Secrets = []string{"another horse battery staple"} }, false, 0},
-		{"only one has a secret, too", both, certified(ours.config(t, "b")), false, 0},
-		{"a secret alone", certified(ours.config(t, "a")), func(*Config) {}, false, 0},
-		{"a config that loosens", certified(loose), certified(ours.config(t, "b")), true, 0},
-		{"a config that loosens, and a stranger", certified(loose), certified(theirs.config(t, "b")), false, CodeTLS},
+		{"one authority", withTLS(ours.config(t, "a")), withTLS(ours.config(t, "b")), true, 0},
+		{"same ServerName", withTLS(named), withTLS(named), true, 0},
+		{"different ServerName", withTLS(other), withTLS(named), false, CodeTLS},
+		{"another authority", withTLS(ours.config(t, "a")), withTLS(theirs.config(t, "b")), false, CodeTLS},
+		{"certificate and secret", both, both, true, 0},
+		{"certificate and wrong secret", both, func(c *Config) { both(c); c.Secrets = []string{"another horse battery staple"} }, false, 0},
+		{"one side has no secret", both, withTLS(ours.config(t, "b")), false, 0},
+		{"one side has no certificate", withTLS(ours.config(t, "a")), func(*Config) {}, false, 0},
+		{"lax callback", withTLS(loose), withTLS(ours.config(t, "b")), true, 0},
+		{"lax callback and another authority", withTLS(loose), withTLS(theirs.config(t, "b")), false, CodeTLS},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			for _, flip := range []bool{false, true} {
@@ -132,12 +135,12 @@ func TestCertificates(t *testing.T) {
 				if flip {
 					a, b = b, a
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 				err := a.Connect(ctx, b.Self())
 				cancel()
 				switch refusal, typed := errors.AsType[*RefusedError](err); {
 				case (err == nil) != tt.ok:
-					t.Errorf("got %v, want it linked: %v", err, tt.ok)
+					t.Errorf("got %v, want success: %v", err, tt.ok)
 				case tt.code != CodeNone && (!typed || refusal.Code != tt.code):
 					t.Errorf("got %v, want code %s", err, tt.code)
 				}
@@ -146,14 +149,13 @@ func TestCertificates(t *testing.T) {
 	}
 }
 
-// TestLateAlertIsARefusal: in TLS 1.3 the dialler's handshake is over before the
-// acceptor has looked at its certificate.
+// In TLS 1.3, the dialler's handshake ends before the acceptor has checked its certificate.
 func TestLateAlertIsARefusal(t *testing.T) {
 	t.Parallel()
 	ours, theirs := newAuthority(t), newAuthority(t)
-	trusting := theirs.config(t, "b") // it takes our certificates, and we don't take its own
+	trusting := theirs.config(t, "b") // b trusts a, but a doesn't trust b
 	trusting.RootCAs = ours.pool
-	a, b := listen(t, certified(ours.config(t, "a"))), listen(t, certified(trusting))
+	a, b := listen(t, withTLS(ours.config(t, "a"))), listen(t, withTLS(trusting))
 	for range 20 {
 		refusal, ok := errors.AsType[*RefusedError](b.Connect(t.Context(), a.Self()))
 		if !ok || refusal.Code != CodeTLS || !refusal.ByPeer {
@@ -162,8 +164,8 @@ func TestLateAlertIsARefusal(t *testing.T) {
 	}
 }
 
-// TestVerifyPeer: a certificate is good for its own node only, and a member
-// can't take another's place by its hello.
+// With VerifyPeer, a certificate is valid only for its own node, so a member can't replace another
+// by forging a hello.
 func TestVerifyPeer(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t)
@@ -172,9 +174,10 @@ func TestVerifyPeer(t *testing.T) {
 			return state.PeerCertificates[0].VerifyHostname(n.Name())
 		}
 	}
+
 	start := func(cert, name string, change func(*Config)) *Mesh {
 		return listen(t, func(c *Config) {
-			certified(ours.config(t, cert))(c)
+			withTLS(ours.config(t, cert))(c)
 			verify(c)
 			c.Name = name
 			if change != nil {
@@ -182,6 +185,7 @@ func TestVerifyPeer(t *testing.T) {
 			}
 		})
 	}
+
 	a, b := start("a", "a", nil), start("b", "b", nil)
 	connect(t, a, b)
 	impostor := start("c", "b", func(c *Config) { c.Advertise = b.Self().Addr() })
@@ -190,15 +194,15 @@ func TestVerifyPeer(t *testing.T) {
 		func() error { return dialAt(t.Context(), a, impostor.Addr().String()) },
 	} {
 		if err := dial(); !refusedWith(CodeTLS)(err) || !strings.Contains(err.Error(), "VerifyPeer") {
-			t.Errorf("got %v, want code %s and who refused", err, CodeTLS)
+			t.Errorf("got %v, want code %s and a mention of VerifyPeer", err, CodeTLS)
 		}
 	}
 	if p := a.Peers(); len(p) != 1 || p[0].Instance != b.id().String() {
-		t.Errorf("peers: %+v", p)
+		t.Errorf("got peers %+v, want only b", p)
 	}
 }
 
-// TestCertificatesAreReloaded: new links use what the callbacks return now.
+// New links use the certificates that the callbacks currently return.
 func TestCertificatesAreReloaded(t *testing.T) {
 	t.Parallel()
 	old, next := newAuthority(t), newAuthority(t)
@@ -213,16 +217,18 @@ func TestCertificatesAreReloaded(t *testing.T) {
 		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return current.Load(), nil },
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return current.Load(), nil },
 	}
-	m := listen(t, certified(reloading))
-	outdated := next.config(t, "b") // trusts the new authority alone
-	connect(t, m, listen(t, certified(&tls.Config{Certificates: old.config(t, "c").Certificates, RootCAs: pool, ClientCAs: pool})))
-	strict := listen(t, certified(outdated))
+
+	m := listen(t, withTLS(reloading))
+	newOnly := next.config(t, "b") // trusts only the new authority
+	connect(t, m, listen(t, withTLS(&tls.Config{Certificates: old.config(t, "c").Certificates, RootCAs: pool, ClientCAs: pool})))
+	strict := listen(t, withTLS(newOnly))
 	if err := m.Connect(t.Context(), strict.Self()); !refusedWith(CodeTLS)(err) {
-		t.Errorf("with the old certificate: %v, want code %s", err, CodeTLS)
+		t.Errorf("with the old certificate: got %v, want code %s", err, CodeTLS)
 	}
+
 	current.Store(&second)
 	connect(t, m, strict)
-	connect(t, listen(t, certified(next.config(t, "d"))), m)
+	connect(t, listen(t, withTLS(next.config(t, "d"))), m)
 }
 
 func TestBadTLSConfig(t *testing.T) {
@@ -232,25 +238,27 @@ func TestBadTLSConfig(t *testing.T) {
 		f(c)
 		return Config{TLS: c, Bind: "127.0.0.1:0"}
 	}
+
 	tests := []struct {
 		name string
 		cfg  Config
 		want string
 	}{
 		{"unverified", change(func(c *tls.Config) { c.InsecureSkipVerify = true }), "Config.TLS.InsecureSkipVerify is true and VerifyConnection is nil"},
-		{"no authority to dial by", change(func(c *tls.Config) { c.RootCAs = nil }), "Config.TLS.RootCAs is nil"},
-		{"old", change(func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }), "Config.TLS.MaxVersion is TLS 1.2"},
-		{"no authority", change(func(c *tls.Config) { c.ClientCAs = nil }), "Config.TLS.ClientCAs is nil"},
+		{"no RootCAs", change(func(c *tls.Config) { c.RootCAs = nil }), "Config.TLS.RootCAs is nil"},
+		{"TLS 1.2", change(func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }), "Config.TLS.MaxVersion is TLS 1.2"},
+		{"no ClientCAs", change(func(c *tls.Config) { c.ClientCAs = nil }), "Config.TLS.ClientCAs is nil"},
 		{"no certificate", change(func(c *tls.Config) { c.Certificates = nil }), "Config.TLS has no certificate to accept peers with"},
-		{"none to dial with", change(func(c *tls.Config) {
+		{"no client certificate", change(func(c *tls.Config) {
 			c.Certificates, c.GetCertificate = nil, func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }
 		}), "Config.TLS has no certificate to dial peers with"},
 		{"insecure", Config{TLS: ours.config(t, "a"), Insecure: true}, "Config.Insecure is true and Config.TLS is set"},
-		{"nothing to verify", Config{
+		{"VerifyPeer without TLS", Config{
 			Secrets:    []string{testSecret},
 			VerifyPeer: func(tls.ConnectionState, transport.Node) error { return nil },
 		}, "Config.VerifyPeer is set and Config.TLS is not"},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			m, err := Listen(tt.cfg)
@@ -264,19 +272,19 @@ func TestBadTLSConfig(t *testing.T) {
 	}
 }
 
-// TestTheUsersConfigIsNotChanged: it is the user's, and may serve others too.
-func TestTheUsersConfigIsNotChanged(t *testing.T) {
+// The caller may share its tls.Config with other code.
+func TestTLSConfigIsNotModified(t *testing.T) {
 	ours := newAuthority(t)
 	c := ours.config(t, "a")
-	m := listen(t, certified(c))
-	connect(t, m, listen(t, certified(ours.config(t, "b"))))
+	m := listen(t, withTLS(c))
+	connect(t, m, listen(t, withTLS(ours.config(t, "b"))))
 	if c.MinVersion != 0 || c.ClientAuth != tls.NoClientCert || c.NextProtos != nil || c.SessionTicketsDisabled {
-		t.Errorf("changed: %+v", c)
+		t.Errorf("the config was modified: %+v", c)
 	}
 }
 
-// TestGetConfigForClient: what it returns needs only what accepting needs, and nil
-// means the base, which then has to verify.
+// A config from GetConfigForClient needs only the server's fields. A nil result selects the base
+// config. Either must be able to verify clients.
 func TestGetConfigForClient(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t)
@@ -285,16 +293,17 @@ func TestGetConfigForClient(t *testing.T) {
 		base := ours.config(t, "a")
 		base.ClientCAs = nil
 		base.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return c, nil }
-		return certified(base)
+		return withTLS(base)
 	}
+
 	get := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &cert, nil }
-	b := listen(t, certified(ours.config(t, "b")))
+	b := listen(t, withTLS(ours.config(t, "b")))
 	if err := b.Connect(t.Context(), listen(t, answer(&tls.Config{ClientCAs: ours.pool, GetCertificate: get})).Self()); err != nil {
-		t.Errorf("what accepting needs: %v", err)
+		t.Errorf("config with only the server's fields: %v", err)
 	}
-	for name, c := range map[string]*tls.Config{"the base, which verifies nobody": nil, "one that verifies nobody": {GetCertificate: get}} {
+	for name, c := range map[string]*tls.Config{"base config without ClientCAs": nil, "returned config without ClientCAs": {GetCertificate: get}} {
 		if err := b.Connect(t.Context(), listen(t, answer(c)).Self()); err == nil {
-			t.Errorf("%s: linked", name)
+			t.Errorf("%s: Connect succeeded, want an error", name)
 		}
 	}
 }
@@ -305,22 +314,23 @@ func TestLocalVerificationFailureIsARefusal(t *testing.T) {
 	revoked := errors.New("revoked")
 	strict := ours.config(t, "a")
 	strict.VerifyConnection = func(tls.ConnectionState) error { return revoked }
-	a, b := listen(t, certified(strict)), listen(t, certified(ours.config(t, "b")))
+	a, b := listen(t, withTLS(strict)), listen(t, withTLS(ours.config(t, "b")))
 	if err := a.Connect(t.Context(), b.Self()); !refusedWith(CodeTLS)(err) || errors.Is(err, ErrProtocol) || !strings.Contains(err.Error(), "revoked") {
-		t.Errorf("got %v, want code %s and why", err, CodeTLS)
+		t.Errorf("got %v, want code %s and the callback's error", err, CodeTLS)
 	}
 }
 
-// TestANameGoesToNoOtherCertificate: a member says that it is the instance that was lost.
-func TestANameGoesToNoOtherCertificate(t *testing.T) {
-	ca, hosts := newAuthority(t), names{"db.test": loopbackOnly(), "other.test": loopbackOnly()}
+// A member that claims the instance of a lost peer doesn't inherit that peer's host name.
+func TestImpostorDoesNotInheritAName(t *testing.T) {
+	ca, hosts := newAuthority(t), staticResolver{"db.test": loopbackOnly(), "other.test": loopbackOnly()}
 	start := func(host string) *Mesh {
-		return listen(t, func(c *Config) { certified(ca.config(t, host))(c); c.Resolver = hosts })
+		return listen(t, func(c *Config) { withTLS(ca.config(t, host))(c); c.Resolver = hosts })
 	}
 	named := func(m *Mesh, host string) transport.Node {
 		_, port, _ := net.SplitHostPort(m.Self().Addr())
 		return transport.Node(net.JoinHostPort(host, port))
 	}
+
 	a, db, other := start("a.test"), start("db.test"), start("other.test")
 	must(t, a.Connect(t.Context(), named(db, "db.test")))
 	a.mu.Lock()
@@ -328,17 +338,16 @@ func TestANameGoesToNoOtherCertificate(t *testing.T) {
 	a.mu.Unlock()
 	impersonate(other, db.id())
 	must(t, a.Connect(t.Context(), named(other, "other.test")))
-	if got := standsFor(a, named(db, "db.test")); slices.Contains(got, other.Self()) {
-		t.Errorf("db.test stands for %v, whose certificate isn't good for it", got)
+	if got := peersNamed(a, named(db, "db.test")); slices.Contains(got, other.Self()) {
+		t.Errorf("db.test refers to %v, whose certificate isn't valid for that name", got)
 	}
 }
 
-// TestALinkedPeerIsRefusedByAnotherName: a name that leads to a linked peer, but isn't in its
-// certificate, must not reach it.
-func TestALinkedPeerIsRefusedByAnotherName(t *testing.T) {
-	ca, hosts := newAuthority(t), names{"db.test": loopbackOnly(), "evil.test": loopbackOnly()}
+// A name that resolves to a linked peer, but isn't in its certificate, must not reach it.
+func TestNameIsVerifiedForALinkedPeer(t *testing.T) {
+	ca, hosts := newAuthority(t), staticResolver{"db.test": loopbackOnly(), "evil.test": loopbackOnly()}
 	start := func(host string) *Mesh {
-		return listen(t, func(c *Config) { certified(ca.config(t, host))(c); c.Resolver = hosts })
+		return listen(t, func(c *Config) { withTLS(ca.config(t, host))(c); c.Resolver = hosts })
 	}
 	a, db := start("a.test"), start("db.test")
 	_, port, _ := net.SplitHostPort(db.Self().Addr())
@@ -352,7 +361,7 @@ func TestALinkedPeerIsRefusedByAnotherName(t *testing.T) {
 	}
 }
 
-// TestVerifyPeerSeesEveryAddress: a member can't claim another's beside its own.
+// A member can't claim another node's address in addition to its own.
 func TestVerifyPeerSeesEveryAddress(t *testing.T) {
 	ours := newAuthority(t)
 	allowed := map[transport.Node]bool{}
@@ -362,9 +371,10 @@ func TestVerifyPeerSeesEveryAddress(t *testing.T) {
 		}
 		return nil
 	}
-	a := listen(t, func(c *Config) { certified(ours.config(t, "a"))(c); c.VerifyPeer = verify })
+
+	a := listen(t, func(c *Config) { withTLS(ours.config(t, "a"))(c); c.VerifyPeer = verify })
 	c := listen(t, func(c *Config) {
-		certified(ours.config(t, "c"))(c)
+		withTLS(ours.config(t, "c"))(c)
 		c.Name, c.Advertise = "c", "127.0.0.1:1 127.0.0.1:2"
 	})
 	allowed["c@127.0.0.1:1"] = true
@@ -374,7 +384,7 @@ func TestVerifyPeerSeesEveryAddress(t *testing.T) {
 }
 
 // A client without credentials sees the certificate. A generated one shows only a key.
-func TestWhatCertificatesShow(t *testing.T) {
+func TestCertificateVisibility(t *testing.T) {
 	const name = "payments.test"
 	ours := newAuthority(t)
 	secret, cert := listen(t, nil), listen(t, func(c *Config) { c.TLS = ours.config(t, name) })
@@ -382,24 +392,25 @@ func TestWhatCertificatesShow(t *testing.T) {
 		return newAttacker(t).dial(m).ConnectionState().PeerCertificates[0]
 	}
 	if got := shown(cert).DNSNames; len(got) != 1 || got[0] != name {
-		t.Errorf("with certificates, it reads %q, want %q", got, name)
-	}
-	one, same, other := shown(secret), shown(secret), shown(listen(t, nil))
-	if !one.Equal(same) || one.Equal(other) {
-		t.Error("with secrets, a node has one certificate, and another has another")
-	}
-	if len(one.Subject.Names) > 0 || len(one.DNSNames) > 0 || one.NotBefore.Unix() != 0 || !one.NotAfter.Equal(other.NotAfter) {
-		t.Errorf("with secrets, it reads %s, %q, %s to %s", one.Subject, one.DNSNames, one.NotBefore, one.NotAfter)
+		t.Errorf("with certificates: got DNS names %q, want %q", got, name)
 	}
 
-	var line lockedBytes
-	r := startRecorder(t, cert.Addr().String(), nil, line.write)
+	one, same, other := shown(secret), shown(secret), shown(listen(t, nil))
+	if !one.Equal(same) || one.Equal(other) {
+		t.Error("with secrets: want each node to keep one certificate, and different nodes to have different ones")
+	}
+	if len(one.Subject.Names) > 0 || len(one.DNSNames) > 0 || one.NotBefore.Unix() != 0 || !one.NotAfter.Equal(other.NotAfter) {
+		t.Errorf("with secrets: got subject %s, names %q, validity %s to %s; want no names and fixed dates", one.Subject, one.DNSNames, one.NotBefore, one.NotAfter)
+	}
+
+	var recorded lockedBytes
+	r := startRecorder(t, cert.Addr().String(), nil, recorded.write)
 	dialler := listen(t, func(c *Config) { c.TLS = ours.config(t, "a") })
 	if _, err := dialler.dialLink(t.Context(), dial.Target{Addr: r.addr(), Name: name + ":1"}); err != nil {
 		t.Fatal(err)
 	}
-	if !bytes.Contains(line.bytes(), []byte(name)) {
-		t.Error("the name that is dialled isn't on the line")
+	if !bytes.Contains(recorded.bytes(), []byte(name)) {
+		t.Error("the dialled name is missing from the recorded traffic")
 	}
 }
 
@@ -407,10 +418,10 @@ func TestWhatCertificatesShow(t *testing.T) {
 func TestStreamsByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, ours := newFakeNet(), newAuthority(t)
-		hosts := names{"a.test": {hostIP(0)}, "b.test": {hostIP(1)}}
+		hosts := staticResolver{"a.test": {hostIP(0)}, "b.test": {hostIP(1)}}
 		start := func(i int, host string) *Mesh {
 			m := net.listen(t, i, func(c *Config) {
-				certified(ours.config(t, host))(c)
+				withTLS(ours.config(t, host))(c)
 				c.Advertise, c.Resolver = host, hosts
 			})
 			if _, err := m.ListenService("s"); err != nil {
@@ -418,13 +429,14 @@ func TestStreamsByName(t *testing.T) {
 			}
 			return m
 		}
+
 		a, b := start(0, "a.test"), start(1, "b.test")
 		connect(t, a, b)
 		for _, pair := range [][2]*Mesh{{a, b}, {b, a}} {
 			began := time.Now()
 			conn, err := pair[0].Dial(t.Context(), pair[1].Self(), "s")
-			if took := time.Since(began); err != nil || took > 0 { // as a second attempt does
-				t.Fatalf("%s dials %s: %v after %s", pair[0].Self(), pair[1].Self(), err, took)
+			if took := time.Since(began); err != nil || took > 0 { // a retry would take time
+				t.Fatalf("Dial from %s to %s: got %v after %s, want immediate success", pair[0].Self(), pair[1].Self(), err, took)
 			}
 			_ = conn.Close()
 		}
@@ -436,17 +448,17 @@ func loopbackOnly() []netip.Addr { return []netip.Addr{netip.MustParseAddr("127.
 // InsecureSkipVerify applies to dialling. It admits no client that ClientCAs refuses.
 func TestInsecureSkipVerifyOnlyAffectsDialling(t *testing.T) {
 	t.Parallel()
-	ours, strange := newAuthority(t), newAuthority(t)
+	ours, theirs := newAuthority(t), newAuthority(t)
 	cfg := ours.config(t, "a")
 	cfg.InsecureSkipVerify = true
 	cfg.VerifyConnection = func(tls.ConnectionState) error { return nil }
-	a := listen(t, certified(cfg))
-	stranger := strange.config(t, "b")
-	stranger.RootCAs = ours.pool
-	if err := listen(t, certified(stranger)).Connect(t.Context(), a.Self()); !refusedWith(CodeTLS)(err) {
-		t.Errorf("a stranger: %v, want code %s", err, CodeTLS)
+	a := listen(t, withTLS(cfg))
+	untrusted := theirs.config(t, "b")
+	untrusted.RootCAs = ours.pool
+	if err := listen(t, withTLS(untrusted)).Connect(t.Context(), a.Self()); !refusedWith(CodeTLS)(err) {
+		t.Errorf("untrusted client: got %v, want code %s", err, CodeTLS)
 	}
-	connect(t, listen(t, certified(ours.config(t, "c"))), a)
+	connect(t, listen(t, withTLS(ours.config(t, "c"))), a)
 }
 
 // Connect returns when its context is done.
@@ -455,15 +467,15 @@ func TestConnectDoesNotWaitForCallbacks(t *testing.T) {
 	ours := newAuthority(t)
 	hang := make(chan struct{})
 	a := listen(t, func(c *Config) {
-		certified(ours.config(t, "a"))(c)
+		withTLS(ours.config(t, "a"))(c)
 		c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { <-hang; return nil }
 	})
 	defer close(hang)
-	b := listen(t, certified(ours.config(t, "b")))
+	b := listen(t, withTLS(ours.config(t, "b")))
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	began := time.Now()
-	if err := a.Connect(ctx, b.Self()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > patience {
-		t.Errorf("got %v after %s", err, time.Since(began))
+	if err := a.Connect(ctx, b.Self()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > testTimeout {
+		t.Errorf("got %v after %s, want DeadlineExceeded at the deadline", err, time.Since(began))
 	}
 }

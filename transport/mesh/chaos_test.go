@@ -13,12 +13,12 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// chaosHosts is the number of hosts in a chaos. Each wants all the others.
+// chaosHosts is the number of hosts in a chaosCluster. Each lists all the others.
 const chaosHosts = 4
 
-// A chaos is a cluster with random faults: hosts restart, links are cut, and a name resolves to
+// A chaosCluster suffers random faults: hosts restart, links are cut, and a name resolves to
 // changing subsets. No source reports a departure, so no node may be disconnected.
-type chaos struct {
+type chaosCluster struct {
 	t     *testing.T
 	r     *rand.Rand
 	net   mesh.FakeNet
@@ -42,8 +42,8 @@ func TestWantedNodesAreNeverDisconnected(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &chaos{t: t, r: rand.New(rand.NewPCG(seed, 0)), net: mesh.NewFakeNet(), began: time.Now()}
-				c.play()
+				c := &chaosCluster{t: t, r: rand.New(rand.NewPCG(seed, 0)), net: mesh.NewFakeNet(), began: time.Now()}
+				c.run()
 				if t.Failed() {
 					for _, line := range c.log {
 						t.Log(line)
@@ -54,7 +54,7 @@ func TestWantedNodesAreNeverDisconnected(t *testing.T) {
 	}
 }
 
-func (c *chaos) play() {
+func (c *chaosCluster) run() {
 	for i := range c.hosts {
 		c.hosts[i] = chaosHost{topologies: c.topologies(), zone: &zone{hosts: []int{0, 1, 2, 3}}}
 		c.start(i)
@@ -63,7 +63,8 @@ func (c *chaos) play() {
 		time.Sleep(time.Duration(c.r.ExpFloat64() * float64(3*time.Second)))
 		c.injectFault(c.r.IntN(chaosHosts))
 	}
-	c.note("all is well")
+
+	c.note("the faults end")
 	c.net.Heal()
 	for i := range c.hosts {
 		c.hosts[i].zone.set(0, 1, 2, 3)
@@ -71,22 +72,23 @@ func (c *chaos) play() {
 	time.Sleep(2 * time.Minute)
 	for i := range c.hosts {
 		if n := c.hosts[i].sup.Nodes(); len(n) != chaosHosts-1 {
-			c.t.Errorf("in the end host %d is linked with %v", i, n)
+			c.t.Errorf("in the end, host %d is linked with %v, want all other hosts", i, n)
 		}
 	}
+
 	for i := range c.hosts {
 		c.stop(i)
 	}
 }
 
-// topologies want all hosts: by their name, by their addresses, or both.
-func (c *chaos) topologies() []cluster.Topology {
+// topologies lists all hosts by name, by address or both, at random.
+func (c *chaosCluster) topologies() []cluster.Topology {
 	byName := topology("name", "web:4370")
 	byAddress := topology("addresses", string(node(0)), string(node(1)), string(node(2)), string(node(3)))
 	return [][]cluster.Topology{{byName}, {byAddress}, {byName, byAddress}}[c.r.IntN(3)]
 }
 
-func (c *chaos) injectFault(i int) {
+func (c *chaosCluster) injectFault(i int) {
 	switch h := &c.hosts[i]; c.r.IntN(5) {
 	case 0:
 		c.note("host %d is restarted", i)
@@ -95,14 +97,14 @@ func (c *chaos) injectFault(i int) {
 		c.start(i)
 	case 1:
 		some := slices.DeleteFunc([]int{0, 1, 2, 3}, func(int) bool { return c.r.IntN(2) == 0 })
-		c.note("for host %d the name is that of %v", i, some)
+		c.note("on host %d, the name resolves to %v", i, some)
 		h.zone.set(some...)
 	case 2:
 		other := (i + 1 + c.r.IntN(chaosHosts-1)) % chaosHosts
-		c.note("hosts %d and %d are cut apart", i, other)
+		c.note("the network between hosts %d and %d is cut", i, other)
 		c.net.Cut(i, other)
 	case 3:
-		c.note("the network is whole")
+		c.note("the network heals")
 		c.net.Heal()
 	case 4:
 		c.note("Apply on host %d", i)
@@ -112,27 +114,28 @@ func (c *chaos) injectFault(i int) {
 	}
 }
 
-func (c *chaos) start(i int) {
+func (c *chaosCluster) start(i int) {
 	h := &c.hosts[i]
 	h.mesh = c.net.Listen(c.t, i, func(cfg *mesh.Config) { cfg.Resolver, cfg.NoPeerExchange = h.zone, i%2 == 0 })
 	h.sup = superviseOn(c.t, h.mesh, h.topologies...)
 	h.events = h.sup.Events(c.t.Context())
 }
 
-// stop ends a host, and looks through what has happened there.
-func (c *chaos) stop(i int) {
+// stop stops a host, and checks that it never removed a peer.
+func (c *chaosCluster) stop(i int) {
 	h := &c.hosts[i]
 	h.sup.Stop()
 	if err := errors.Join(h.sup.Wait(), h.mesh.Close()); err != nil {
 		c.t.Error(err)
 	}
+
 	for e := range h.events {
 		if e, ok := e.(cluster.NodeDisconnected); ok && errors.Is(e.Cause, cluster.ErrRemoved) {
-			c.t.Errorf("host %d, until %s, has cut %+v", i, time.Since(c.began), e)
+			c.t.Errorf("host %d removed a peer within the first %s: %+v", i, time.Since(c.began), e)
 		}
 	}
 }
 
-func (c *chaos) note(format string, args ...any) {
+func (c *chaosCluster) note(format string, args ...any) {
 	c.log = append(c.log, fmt.Sprintf("%s ", time.Since(c.began))+fmt.Sprintf(format, args...))
 }

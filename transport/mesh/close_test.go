@@ -15,8 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 
-// TestCloseWhileConnecting: a call that is under way ends with the mesh, and
-// begins nothing after it.
+// Close ends the Connect calls in progress, and they start nothing afterwards.
 func TestCloseWhileConnecting(t *testing.T) {
 	t.Parallel()
 	b := listen(t, nil)
@@ -26,11 +25,12 @@ func TestCloseWhileConnecting(t *testing.T) {
 		for range 4 {
 			connecting.Go(func() {
 				if err := a.Connect(context.Background(), b.Self()); err != nil && !errors.Is(err, ErrClosed) {
-					t.Errorf("Connect: %v, want ErrClosed", err)
+					t.Errorf("Connect: got %v, want ErrClosed", err)
 				}
 			})
 		}
-		time.Sleep(time.Duration(i) * 50 * time.Microsecond) // so that it meets every part of a handshake
+
+		time.Sleep(time.Duration(i) * 50 * time.Microsecond) // to hit every phase of the handshake
 		if err := a.Close(); err != nil {
 			t.Error(err)
 		}
@@ -38,10 +38,10 @@ func TestCloseWhileConnecting(t *testing.T) {
 	}
 }
 
-// resolver is a Resolver of one func.
-type resolver func(host string) ([]netip.Addr, error)
+// A resolverFunc adapts a function to the Resolver interface.
+type resolverFunc func(host string) ([]netip.Addr, error)
 
-func (r resolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
+func (r resolverFunc) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
 	return r(host)
 }
 
@@ -54,12 +54,13 @@ func TestCallbacksMayCallClose(t *testing.T) {
 		set  func(c *Config, f func())
 	}{
 		{"Config.Resolver", func(c *Config, f func()) {
-			c.Resolver = resolver(func(string) ([]netip.Addr, error) { f(); return nil, errors.New("closed") })
+			c.Resolver = resolverFunc(func(string) ([]netip.Addr, error) { f(); return nil, errors.New("closed") })
 		}},
 		{"Config.VerifyPeer", func(c *Config, f func()) {
 			c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { f(); return nil }
 		}},
 	}
+
 	closed := make([]chan error, len(tests))
 	var connecting sync.WaitGroup
 	for i, tt := range tests {
@@ -68,25 +69,26 @@ func TestCallbacksMayCallClose(t *testing.T) {
 		once := sync.OnceFunc(func() { closed[i] <- m.Close() })
 		ready := make(chan struct{})
 		m = listen(t, func(c *Config) {
-			certified(ours.config(t, "a"))(c)
+			withTLS(ours.config(t, "a"))(c)
 			tt.set(c, func() { <-ready; once() })
 		})
 		close(ready)
-		b := listen(t, certified(ours.config(t, "b")))
+		b := listen(t, withTLS(ours.config(t, "b")))
 		connecting.Go(func() {
 			_ = m.Connect(t.Context(), transport.Node("b.test:1"))
 			_ = m.Connect(t.Context(), b.Self())
 		})
 	}
-	for i, tt := range tests { // Close has waited for them side by side
+
+	for i, tt := range tests { // the cases run concurrently, because each Close waits for its timeout
 		if err := <-closed[i]; !errors.Is(err, ErrHandlerBusy) || !strings.Contains(err.Error(), tt.name) {
-			t.Errorf("Close: %v, want ErrHandlerBusy and %s", err, tt.name)
+			t.Errorf("Close: got %v, want ErrHandlerBusy and %s", err, tt.name)
 		}
 	}
 	connecting.Wait()
 }
 
-// TestPeerDownDescribesTheLink: as it was while it was up.
+// PeerDown describes the link as it was before it ended.
 func TestPeerDownDescribesTheLink(t *testing.T) {
 	t.Parallel()
 	a, b := listen(t, nil), listen(t, nil)
@@ -95,11 +97,11 @@ func TestPeerDownDescribesTheLink(t *testing.T) {
 	up := a.Peers()[0]
 	breakLinks(b)
 	if down := nextDown(t, events).Peer; down.RemoteAddr != up.RemoteAddr || down.Dialled != up.Dialled || down.RemoteAddr == "" || !down.Dialled {
-		t.Errorf("down: %+v, was %+v", down, up)
+		t.Errorf("PeerDown has %+v, want the address and direction of %+v", down, up)
 	}
 }
 
-// TestCloseWhileStreaming: Dial and Accept end with the mesh, too.
+// Close ends the Dial and Accept calls in progress.
 func TestCloseWhileStreaming(t *testing.T) {
 	t.Parallel()
 	for i := range 50 {
@@ -114,12 +116,14 @@ func TestCloseWhileStreaming(t *testing.T) {
 					_ = c.Close()
 				}
 			})
+
 			using.Go(func() {
 				if c, err := l.Accept(); err == nil {
 					_ = c.Close()
 				}
 			})
 		}
+
 		using.Go(func() { _ = l.Close() })
 		time.Sleep(time.Duration(i) * 50 * time.Microsecond)
 		for _, m := range []*Mesh{b, a} {
@@ -131,16 +135,16 @@ func TestCloseWhileStreaming(t *testing.T) {
 	}
 }
 
-// TestCloseWithUnresponsivePeer returns soon if nothing can be lost.
+// Close doesn't wait long for a silent peer if no message can be lost.
 func TestCloseWithUnresponsivePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		var closing sync.WaitGroup
 		for i := range 10 {
-			m := net.listen(t, i, secretly)
+			m := net.listen(t, i, withSecret)
 			conn, err := net.connect(t.Context(), hostIP(100), m.Addr().String())
 			must(t, err)
-			newStrangerOn(t, conn).link()
+			newSpecClient(t, conn).link()
 			synctest.Wait() // its last frame must not count as a sign of life
 			closing.Go(func() {
 				began := time.Now()
@@ -148,7 +152,7 @@ func TestCloseWithUnresponsivePeer(t *testing.T) {
 					t.Error(err)
 				}
 				if took := time.Since(began); took > 3*link.CloseTime/2 {
-					t.Errorf("it took %s", took)
+					t.Errorf("Close took %s, want at most %s", took, 3*link.CloseTime/2)
 				}
 			})
 		}

@@ -13,52 +13,54 @@ import (
 	"time"
 )
 
-// TestARollingRestart fails no request. A caller that is told that its request wasn't sent tries
-// the next node.
-func TestARollingRestart(t *testing.T) {
+// A rolling restart fails no request, provided that callers try the next node when a request wasn't
+// sent.
+func TestRequestsDuringARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		net.SetDelay(100 * time.Microsecond)
 		serve := func(c *Config) {
-			c.MaxRequests = 2 // so that some wait
+			c.MaxRequests = 2 // so that some requests wait
 			c.Responders = map[string]Responder{"s": func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }}
 		}
+
 		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
 		for _, m := range servers {
 			connect(t, client, m)
 		}
 		var callers sync.WaitGroup
-		var turnedAway atomic.Int32
+		var refused atomic.Int32
 		for i := range 12 {
 			callers.Go(func() {
 				for end := time.Now().Add(2 * time.Second); time.Now().Before(end); i++ {
 					if _, err := client.Request(t.Context(), nodeAt(i%3), "s", nil); errors.Is(err, ErrStopping) {
-						turnedAway.Add(1)
+						refused.Add(1)
 					} else if err != nil && !errors.Is(err, ErrNoNode) {
 						t.Error(err)
 					}
 				}
 			})
 		}
+
 		for i := range 9 {
 			time.Sleep(107 * time.Millisecond)
 			began := time.Now()
 			if err := servers[i%3].Close(); err != nil || time.Since(began) > 200*time.Millisecond {
-				t.Errorf("Close: %v after %s", err, time.Since(began))
+				t.Errorf("Close: got %v after %s, want nil within 200ms", err, time.Since(began))
 			}
 			servers[i%3] = net.listen(t, i%3, serve)
 			connect(t, servers[i%3], client)
 		}
-		if callers.Wait(); turnedAway.Load() == 0 {
-			t.Error("no request has met a stopping node")
+		if callers.Wait(); refused.Load() == 0 {
+			t.Error("setup: no request was made while a node was stopping")
 		}
 	})
 }
 
-// TestCloseWaitsForRequests in both directions, for five seconds at most.
+// Close waits up to five seconds for requests in either direction.
 func TestCloseWaitsForRequests(t *testing.T) {
 	for _, tt := range []struct {
-		closes      int // 0 is the caller
+		closes      int // the node that closes: 0 is the caller, 1 the responder
 		takes, wait time.Duration
 		want        error
 	}{{0, 3 * time.Second, 3 * time.Second, nil}, {1, 3 * time.Second, 3 * time.Second, nil}, {0, time.Hour, drainTime, ErrClosed}, {1, time.Hour, drainTime, ErrDown}} {
@@ -73,21 +75,21 @@ func TestCloseWaitsForRequests(t *testing.T) {
 			began := time.Now()
 			must(t, ms[tt.closes].Close())
 			if err := <-result; !errors.Is(err, tt.want) || time.Since(began) != tt.wait {
-				t.Errorf("%+v: %v after %s", tt, err, time.Since(began))
+				t.Errorf("node %d closes: got %v after %s, want %v after %s", tt.closes, err, time.Since(began), tt.want, tt.wait)
 			}
 		})
 	}
 }
 
-// TestInline: inline functions run on the reader, may panic, and may have replies that don't fit
-// the queue, also in both directions at once.
+// Inline functions run on the link's reader. They may panic, and their replies may exceed the send
+// queue, even in both directions at once.
 func TestInline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		onReader := func() bool { return bytes.Contains(debug.Stack(), []byte("link.(*Link).Read")) }
 		ms := newFakeNet().listenAll(t, 2, func(c *Config) {
 			c.Inline, c.SendQueue = []string{"echo", "where", "panics"}, 1
 			where := func(context.Context, Message) ([]byte, error) { return fmt.Append(nil, onReader()), nil }
-			c.Responders = map[string]Responder{"echo": echo, "where": where, "default": where, "panics": func(context.Context, Message) ([]byte, error) { panic("told to") }}
+			c.Responders = map[string]Responder{"echo": echo, "where": where, "default": where, "panics": func(context.Context, Message) ([]byte, error) { panic("test panic") }}
 		})
 		connect(t, ms[0], ms[1])
 		got := make(chan bool, 1)
@@ -97,14 +99,15 @@ func TestInline(t *testing.T) {
 		inline, _ := ms[0].Request(t.Context(), ms[1].Self(), "where", nil)
 		other, _ := ms[0].Request(t.Context(), ms[1].Self(), "default", nil)
 		if !<-got || !errors.Is(err, ErrPanicked) || string(inline) != "true" || string(other) != "false" {
-			t.Errorf("the panic is %v; on the reader: %s, and by default %s", err, inline, other)
+			t.Errorf("got error %v, inline on the reader: %s, default on the reader: %s; want ErrPanicked, true, false, and the handler on the reader", err, inline, other)
 		}
+
 		var callers sync.WaitGroup
 		for i := range 40 {
 			callers.Go(func() {
 				data := bytes.Repeat([]byte{byte(i)}, 1<<(i/2))
 				if reply, err := ms[i%2].Request(t.Context(), ms[1-i%2].Self(), "echo", data); err != nil || !bytes.Equal(reply, data) {
-					t.Errorf("%d bytes come back as %d: %v", len(data), len(reply), err)
+					t.Errorf("echo of %d bytes: got %d bytes, %v; want the same data", len(data), len(reply), err)
 				}
 			})
 		}
@@ -112,8 +115,8 @@ func TestInline(t *testing.T) {
 	})
 }
 
-// TestASuccessorWaitsForTheDrain: it isn't told that its address is taken.
-func TestASuccessorWaitsForTheDrain(t *testing.T) {
+// A node that takes the address of a draining node waits instead of getting an address conflict.
+func TestSuccessorWaitsForTheDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		ms := n.listenAll(t, 2, nil)
@@ -130,7 +133,7 @@ func TestASuccessorWaitsForTheDrain(t *testing.T) {
 	})
 }
 
-// TestDrainOutlastsAStall: a request survives a network that pauses for over a second.
+// A request to a draining node survives a network outage of over a second.
 func TestDrainOutlastsAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()

@@ -9,16 +9,16 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// Two nodes that share a secret link and talk. Both are in one process here;
-// usually each is on a host of its own.
+// Two nodes that share a secret connect and exchange a message. Both run in one process here;
+// usually each has its own host.
 func Example() {
 	ctx := context.Background()
 	secret := mesh.NewSecret()
-	heard := make(chan string)
+	received := make(chan string)
 
 	a, err := mesh.Listen(mesh.Config{
 		Secrets: []string{secret}, Bind: "127.0.0.1:0",
-		Handlers: map[string]mesh.Handler{"greet": func(_ context.Context, msg mesh.Message) { heard <- string(msg.Data) }},
+		Handlers: map[string]mesh.Handler{"greet": func(_ context.Context, msg mesh.Message) { received <- string(msg.Data) }},
 	})
 	if err != nil {
 		fmt.Println(err)
@@ -40,11 +40,11 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
-	fmt.Println(<-heard)
+	fmt.Println(<-received)
 	// Output: hello
 }
 
-// A node asks another, which answers with a reply or an error.
+// A request returns the responder's reply or its error.
 func ExampleMesh_Request() {
 	ctx := context.Background()
 	secret := mesh.NewSecret()
@@ -90,7 +90,7 @@ func ExampleMesh_Request() {
 	// true
 }
 
-// A node may set a responder at any time, and take it away again.
+// A responder can be added and removed at any time.
 func ExampleMesh_Respond() {
 	m, err := mesh.Listen(mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"})
 	if err != nil {
@@ -105,8 +105,8 @@ func ExampleMesh_Respond() {
 	// Output: <nil> <nil>
 }
 
-// A node without the secret isn't let in, and isn't told why.
-func ExampleMesh_Connect_stranger() {
+// A node with the wrong secret can't connect.
+func ExampleMesh_Connect_wrongSecret() {
 	ctx := context.Background()
 	a, err := mesh.Listen(mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"})
 	if err != nil {
@@ -114,19 +114,19 @@ func ExampleMesh_Connect_stranger() {
 		return
 	}
 	defer a.Close()
-	stranger, err := mesh.Listen(mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"})
+	b, err := mesh.Listen(mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	defer stranger.Close()
+	defer b.Close()
 
-	err = stranger.Connect(ctx, a.Self())
+	err = b.Connect(ctx, a.Self())
 	fmt.Println(errors.Is(err, mesh.ErrProof), len(a.Peers()))
 	// Output: true 0
 }
 
-// Peers see metadata that change.
+// Peers are notified when a node's metadata changes.
 func ExampleMesh_SetMeta() {
 	ctx := context.Background()
 	secret := mesh.NewSecret()
@@ -161,8 +161,8 @@ func ExampleMesh_SetMeta() {
 	// Output: ready
 }
 
-// Without a secret there is no mesh, unless Insecure says that it is meant.
-func ExampleListen_mistake() {
+// Listen requires a secret, unless TLS or Insecure is set.
+func ExampleListen_noSecret() {
 	_, err := mesh.Listen(mesh.Config{})
 	fmt.Println(err)
 	// Output: mesh: Config.Secrets is empty: give every node the same secret (mesh.NewSecret makes one), or set Config.TLS, or Config.Insecure for a mesh that anyone may join

@@ -15,12 +15,12 @@ func certifiedPair(t *testing.T, first, second *tls.Config) (a, b *Mesh, stream 
 	t.Helper()
 	first.ServerName, second.ServerName = "node", "node"
 	fake := newFakeNet()
-	a, b = fake.listen(t, 0, certified(first)), fake.listen(t, 1, certified(second))
+	a, b = fake.listen(t, 0, withTLS(first)), fake.listen(t, 1, withTLS(second))
 	connect(t, a, b)
 
 	l, err := b.ListenService("s")
 	must(t, err)
-	stream, _ = pair(t, a, b, l)
+	stream, _ = openStream(t, a, b, l)
 	return a, b, stream
 }
 
@@ -28,11 +28,12 @@ func certifiedPair(t *testing.T, first, second *tls.Config) (a, b *Mesh, stream 
 func wantEvicted(t *testing.T, a, b *Mesh, stream net.Conn) {
 	t.Helper()
 	if _, err := stream.Write([]byte{0}); err == nil || peerCount(a) > 0 {
-		t.Errorf("there are %d peers, and writing to the stream returns %v", peerCount(a), err)
+		t.Errorf("got %d peers and write error %v, want no peers and an error", peerCount(a), err)
 	}
+
 	for _, err := range []error{a.Connect(t.Context(), b.Self()), b.Connect(t.Context(), a.Self())} {
 		if codeOf(err) != CodeTLS {
-			t.Errorf("linking again: %v, want code %s", err, CodeTLS)
+			t.Errorf("linking again: got %v, want code %s", err, CodeTLS)
 		}
 	}
 }
@@ -100,7 +101,7 @@ func TestRenewedCertificateLinksAgain(t *testing.T) {
 	})
 }
 
-// This is the procedure of SECURITY.md.
+// This test follows the procedure in SECURITY.md.
 func TestEvictingACertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca := newAuthority(t)

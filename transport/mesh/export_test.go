@@ -9,11 +9,10 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A FakeNet is the network in virtual time, for tests of the mesh below a
-// supervisor, which package mesh itself can't import.
+// A FakeNet exposes fakeNet to the tests that need a supervisor, which package mesh can't import.
 type FakeNet struct{ net *fakeNet }
 
-// NewFakeNet returns one without hosts.
+// NewFakeNet returns a network without hosts.
 func NewFakeNet() FakeNet { return FakeNet{newFakeNet()} }
 
 // Listen starts a mesh on the i-th host.
@@ -22,7 +21,7 @@ func (f FakeNet) Listen(t testing.TB, i int, change func(*Config)) *Mesh {
 	return f.net.listen(t, i, change)
 }
 
-// Dials is how often the i-th host was dialled since.
+// Dials counts the dials to the i-th host since the given time.
 func (f FakeNet) Dials(i int, since time.Time) (n int) {
 	for _, d := range f.net.dialled(since) {
 		if d.to.Addr() == hostIP(i) {
@@ -32,24 +31,25 @@ func (f FakeNet) Dials(i int, since time.Time) (n int) {
 	return n
 }
 
-// Crash ends a mesh as a kill of its process would, without telling its peers.
+// Crash simulates a killed process: m's connections close without notice.
 func Crash(m *Mesh) { crash(m) }
 
-// Rounds is how often a randomised test repeats, if n times are thorough.
+// Rounds returns the number of iterations for a randomised test: n, or fewer with the race
+// detector.
 func Rounds(n int) int { return rounds(n) }
 
-// Many is n if CLUSTER_FULL is set. Otherwise it is less, to keep go test quick.
-func Many(n int) int {
+// ClusterSize returns n if CLUSTER_FULL is set. Otherwise it limits n, to keep go test quick.
+func ClusterSize(n int) int {
 	if os.Getenv("CLUSTER_FULL") != "" {
 		return n
 	}
-	return min(n, crowd)
+	return min(n, pacedNodes)
 }
 
 // HostIP is the address of the i-th host.
 func HostIP(i int) netip.Addr { return hostIP(i) }
 
-// Balance has the i-th host forward each connection to the next of some others.
+// Balance makes the i-th host a round-robin load balancer for the others.
 func (f FakeNet) Balance(i int, others ...int) {
 	var backends []netip.Addr
 	for _, other := range others {
@@ -58,11 +58,11 @@ func (f FakeNet) Balance(i int, others ...int) {
 	f.net.Balance(hostIP(i), backends...)
 }
 
-// Cut cuts two hosts apart, until Heal.
+// Cut blocks the traffic between two hosts until Heal.
 func (f FakeNet) Cut(i, j int) { f.net.Cut(hostIP(i), hostIP(j)) }
 
-// BlackHoles are n nodes from which the i-th host gets no answer, until Heal.
+// BlackHoles returns n nodes that don't answer the i-th host until Heal.
 func (f FakeNet) BlackHoles(i, n int) []transport.Node { return f.net.blackHoles(i, n) }
 
-// Heal joins all hosts again.
+// Heal undoes all cuts.
 func (f FakeNet) Heal() { f.net.heal() }

@@ -30,7 +30,7 @@ type fakeDial struct {
 
 func newFakeNet() *fakeNet {
 	f := &fakeNet{Network: simnet.New(), hosts: map[netip.Addr]*simnet.Host{}}
-	f.Buffer = 64 << 10 // little data fills it
+	f.Buffer = 64 << 10 // small, so that tests can fill it
 	return f
 }
 
@@ -42,8 +42,8 @@ func nodeAt(i int) transport.Node {
 	return transport.Node(netip.AddrPortFrom(hostIP(i), Port).String())
 }
 
-// listen starts a mesh on the i-th host, at port 4370. It is an insecure one unless
-// change gives it secrets or certificates, as TLS is most of what such a test costs.
+// listen starts a mesh on the i-th host, at port 4370. The mesh is insecure unless change sets
+// secrets or certificates, because TLS would dominate the cost of the test.
 func (f *fakeNet) listen(t testing.TB, i int, change func(*Config)) *Mesh {
 	t.Helper()
 	cfg := Config{Bind: netip.AddrPortFrom(hostIP(i), Port).String()}
@@ -57,17 +57,17 @@ func (f *fakeNet) listen(t testing.TB, i int, change func(*Config)) *Mesh {
 	return m
 }
 
-// A roamer is a host whose address can change.
-type roamer struct {
+// A movableHost is a host whose address can change.
+type movableHost struct {
 	net  *fakeNet
-	ip   netip.Addr // the one that it starts with
+	ip   netip.Addr // the initial address
 	host *simnet.Host
 }
 
-func (r *roamer) addr() netip.Addr { return r.host.Addrs()[0] }
+func (r *movableHost) addr() netip.Addr { return r.host.Addrs()[0] }
 
-// move gives the host another address. What was connected with the old one is cut off.
-func (r *roamer) move(ip netip.Addr) {
+// move gives the host a new address, and cuts the connections of the old one.
+func (r *movableHost) move(ip netip.Addr) {
 	for i := range 10 {
 		r.net.Cut(r.addr(), hostIP(i))
 	}
@@ -75,12 +75,12 @@ func (r *roamer) move(ip netip.Addr) {
 }
 
 // network boots the host.
-func (r *roamer) network() network {
+func (r *movableHost) network() network {
 	r.host = r.net.Boot(r.ip)
 	return networkOf(r.host)
 }
 
-// booted returns the host that was booted with an address.
+// booted returns the host with an address, and boots it if necessary.
 func (f *fakeNet) booted(ip netip.Addr) *simnet.Host {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -90,7 +90,7 @@ func (f *fakeNet) booted(ip netip.Addr) *simnet.Host {
 	return f.hosts[ip]
 }
 
-// host is the network as one host sees it.
+// host returns one host's view of the network.
 func (f *fakeNet) host(ip netip.Addr) network {
 	n := networkOf(f.booted(ip))
 	n.dial = func(ctx context.Context, addr string, _ bool) (net.Conn, error) { return f.connect(ctx, ip, addr) }
@@ -108,7 +108,7 @@ func (f *fakeNet) connect(ctx context.Context, from netip.Addr, addr string) (ne
 	return f.booted(from).Dial(ctx, addr)
 }
 
-// split cuts hosts of different groups apart.
+// split blocks the traffic between hosts of different groups.
 func (f *fakeNet) split(groups ...[]*Mesh) {
 	for i, g := range groups {
 		for _, other := range groups[i+1:] {
@@ -121,7 +121,7 @@ func (f *fakeNet) split(groups ...[]*Mesh) {
 	}
 }
 
-// blackHoles are n nodes from which the i-th host gets no answer, until heal.
+// blackHoles returns n nodes that don't answer the i-th host until heal.
 func (f *fakeNet) blackHoles(i, n int) (holes []transport.Node) {
 	for k := range n {
 		f.Cut(hostIP(i), hostIP(1000+k))
@@ -130,7 +130,7 @@ func (f *fakeNet) blackHoles(i, n int) (holes []transport.Node) {
 	return holes
 }
 
-// heal joins all hosts again.
+// heal undoes all cuts.
 func (f *fakeNet) heal() { f.Heal() }
 
 // powerOff silences host i. The next mesh at its address gets a new host.

@@ -24,7 +24,7 @@ import (
 // keep no member out, break no link, and leak nothing.
 func TestFlood(t *testing.T) {
 	const each = 1000
-	said := rounds(each) // of each kind
+	attacks := rounds(each) // of each kind
 	before := goleak.IgnoreCurrent()
 	a, member := listen(t, nil), listen(t, nil)
 	connect(t, a, member)
@@ -38,29 +38,29 @@ func TestFlood(t *testing.T) {
 		silent = append(silent, dialFrom(t, i, a))
 	}
 	var flood sync.WaitGroup
-	under, over := make(chan struct{}), make(chan struct{})
-	once := sync.OnceFunc(func() { close(under) })
+	started, finished := make(chan struct{}), make(chan struct{})
+	once := sync.OnceFunc(func() { close(started) })
 	for w := range 4 {
 		flood.Go(func() {
-			for i := w; i < said; i += 4 {
-				sayRandom(dialFrom(t, i, a))
+			for i := w; i < attacks; i += 4 {
+				sendRandom(dialFrom(t, i, a))
 				sendMutated(bad, dialFrom(t, i, a), i%2 == 0)
-				if i > said/10 {
+				if i > attacks/10 {
 					once()
 				}
 			}
 		})
 	}
-	go func() { defer close(over); flood.Wait() }()
+	go func() { defer close(finished); flood.Wait() }()
 
-	<-under
+	<-started
 	good := listen(t, nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 	if err := good.Connect(ctx, a.Self()); err != nil {
-		t.Errorf("the good node: %v", err)
+		t.Errorf("Connect during the flood: %v", err)
 	}
-	<-over
+	<-finished
 	for _, c := range silent {
 		_ = c.Close()
 	}
@@ -69,6 +69,7 @@ func TestFlood(t *testing.T) {
 			t.Errorf("a member's link flapped: %+v", e)
 		}
 	}
+
 	closeAll := func(meshes ...*Mesh) {
 		for _, m := range meshes {
 			if err := m.Close(); err != nil {
@@ -76,24 +77,25 @@ func TestFlood(t *testing.T) {
 			}
 		}
 	}
-	closeAll(good, bad) // which may be linked: not every wrong bit falls into its handshake
-	settles(t, idle)
+
+	closeAll(good, bad) // bad may be linked, because some flipped bits lie beyond the handshake
+	waitForGoroutines(t, idle)
 	closeAll(a, member)
 	goleak.VerifyNone(t, before)
 }
 
-// settles waits until the number of goroutines is back to idle. A connection's goroutines must end
-// with it, not with the mesh.
-func settles(t *testing.T, idle int) {
+// waitForGoroutines waits until the number of goroutines is back to idle. A connection's goroutines
+// must end with it, not with the mesh.
+func waitForGoroutines(t *testing.T, idle int) {
 	t.Helper()
-	late := time.After(patience)
-	for look := time.NewTicker(10 * time.Millisecond); runtime.NumGoroutine() > idle; {
+	timeout := time.After(testTimeout)
+	for ticker := time.NewTicker(10 * time.Millisecond); runtime.NumGoroutine() > idle; {
 		select {
-		case <-look.C:
-		case <-late:
+		case <-ticker.C:
+		case <-timeout:
 			var stacks strings.Builder
 			_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
-			t.Fatalf("%d goroutines live, but before the flood there were %d:\n%s", runtime.NumGoroutine(), idle, &stacks)
+			t.Fatalf("got %d goroutines, want at most %d as before the flood:\n%s", runtime.NumGoroutine(), idle, &stacks)
 		}
 	}
 }
@@ -114,7 +116,7 @@ func dialFrom(t *testing.T, i int, to *Mesh) net.Conn {
 	return conn
 }
 
-func sayRandom(conn net.Conn) {
+func sendRandom(conn net.Conn) {
 	defer conn.Close()
 	b := make([]byte, mathrand.IntN(2048))
 	_, _ = rand.Read(b)
@@ -126,17 +128,17 @@ func sayRandom(conn net.Conn) {
 func sendMutated(m *Mesh, raw net.Conn, inside bool) {
 	defer raw.Close()
 	_ = raw.SetDeadline(time.Now().Add(100 * time.Millisecond)) // a wrong length makes both sides wait
-	say := raw
+	records := raw
 	if !inside {
-		say = &flipper{Conn: raw, at: mathrand.IntN(2000)}
+		records = &bitFlipper{Conn: raw, at: mathrand.IntN(2000)}
 	}
-	conn := tls.Client(say, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{auth.ALPN}})
+	conn := tls.Client(records, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{auth.ALPN}})
 	if conn.HandshakeContext(context.Background()) != nil {
 		return
 	}
 	frames := net.Conn(conn)
 	if inside {
-		frames = &flipper{Conn: conn, at: mathrand.IntN(200)}
+		frames = &bitFlipper{Conn: conn, at: mathrand.IntN(200)}
 	}
 	_ = writeFrame(frames, wire.TypeProof, []byte{byte(auth.Link)}, proofFor(conn, testSecret, "D", nil))
 	if t, _, err := wire.Read(conn, wire.ProofSize+wire.MaxHello); err != nil || t != wire.TypeAnswer {
@@ -147,13 +149,13 @@ func sendMutated(m *Mesh, raw net.Conn, inside bool) {
 	_, _ = io.Copy(io.Discard, conn)
 }
 
-// A flipper flips one bit of what is written.
-type flipper struct {
+// A bitFlipper flips one bit of the written byte at offset at.
+type bitFlipper struct {
 	net.Conn
 	at int
 }
 
-func (f *flipper) Write(b []byte) (int, error) {
+func (f *bitFlipper) Write(b []byte) (int, error) {
 	if f.at >= 0 && f.at < len(b) {
 		b = append([]byte(nil), b...)
 		b[f.at] ^= 1 << mathrand.IntN(8)

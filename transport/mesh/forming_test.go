@@ -39,7 +39,7 @@ func converge(t *testing.T, all []*cluster.Supervisor, within time.Duration) tim
 
 // Five nodes that list only the first converge within seconds, and again when a sixth joins. While
 // one pair is cut, all nodes report that pair and none has converged.
-func TestAClusterConverges(t *testing.T) {
+func TestClusterConverges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := mesh.NewFakeNet()
@@ -47,11 +47,12 @@ func TestAClusterConverges(t *testing.T) {
 		t.Logf("converged after %s", converge(t, all, 15*time.Second))
 		wantFull(t, "converged", all)
 		if took := converge(t, all, time.Second); took > 0 {
-			t.Errorf("converged, and waits for %s", took)
+			t.Errorf("WaitConverged on a converged cluster took %s, want 0s", took)
 		}
+
 		all = append(all, superviseOn(t, net.Listen(t, 5, nil), topology("web", string(node(0)))))
-		t.Logf("with one more after %s", converge(t, reversed(all), 15*time.Second))
-		wantFull(t, "with one more", all)
+		t.Logf("converged with a sixth node after %s", converge(t, reversed(all), 15*time.Second))
+		wantFull(t, "with a sixth node", all)
 
 		net.Cut(1, 2)
 		time.Sleep(15 * time.Second)
@@ -59,24 +60,25 @@ func TestAClusterConverges(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			apart := transport.Pair{node(1), node(2)}.String()
 			if err := sup.WaitConverged(ctx); err == nil || !strings.Contains(err.Error(), apart) {
-				t.Errorf("node %d has converged without a pair: %v, want %s", i, err, apart)
+				t.Errorf("node %d: WaitConverged returned %v, want an error that names %s", i, err, apart)
 			}
 			cancel()
 		}
+
 		net.Heal()
 		converge(t, all, 45*time.Second)
 		wantFull(t, "healed", all)
 	})
 }
 
-// reversed has the newest first, which knows least.
+// reversed returns a reversed copy. That puts the newest node, which knows the least, first.
 func reversed(all []*cluster.Supervisor) []*cluster.Supervisor {
 	all = slices.Clone(all)
 	slices.Reverse(all)
 	return all
 }
 
-// wantFull checks that every two nodes are linked.
+// wantFull checks that every node is linked with all the others.
 func wantFull(t *testing.T, when string, all []*cluster.Supervisor) {
 	t.Helper()
 	synctest.Wait()
@@ -95,18 +97,19 @@ func handshakes(all []*cluster.Supervisor) (n int64) {
 	return n
 }
 
-// TestManyNodesForm: whether all nodes list all others or only one of them, they are a
-// full mesh within a second, by little more than one handshake for each pair.
-func TestManyNodesForm(t *testing.T) {
+// Whether the nodes list each other or only a seed, they form a full mesh within a second, with
+// little more than one handshake per pair.
+func TestLargeMeshForms(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name  string
 		nodes int
 		seed  bool // they list only the first
 	}{
-		{"a hundred that list all", mesh.Many(100), false},
-		{"thirty that know one seed", mesh.Many(30), true},
+		{"all nodes listed", mesh.ClusterSize(100), false},
+		{"one seed listed", mesh.ClusterSize(30), true},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -119,16 +122,15 @@ func TestManyNodesForm(t *testing.T) {
 				wantFull(t, "after a second", all)
 				t.Log(handshakes(all), "handshakes")
 				if got, pairs := handshakes(all), int64(tt.nodes*(tt.nodes-1)/2); got*10 > pairs*11 {
-					t.Errorf("%d handshakes for %d pairs, more than 1.1 times as many", got, pairs)
+					t.Errorf("got %d handshakes for %d pairs, want at most 1.1 per pair", got, pairs)
 				}
 			})
 		})
 	}
 }
 
-// TestASplitHeals: eight nodes are cut in halves for 150 s. After the repair they are a
-// full mesh within two seconds.
-func TestASplitHeals(t *testing.T) {
+// Eight nodes are split in half for 150 s. They form a full mesh within two seconds of the repair.
+func TestSplitHeals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := mesh.NewFakeNet()
@@ -144,21 +146,22 @@ func TestASplitHeals(t *testing.T) {
 				net.Cut(i, 4+j)
 			}
 		}
+
 		time.Sleep(150 * time.Second)
 		wantFull(t, "one half", all[:4])
-		wantFull(t, "the other", all[4:])
+		wantFull(t, "the other half", all[4:])
 		net.Heal()
 		time.Sleep(2 * time.Second)
 		wantFull(t, "2 s after the repair", all)
 	})
 }
 
-// TestDroppedNodeStaysOut: a node that the only strategy has dropped is disconnected, and
-// stays so, although all others are linked with it and say so.
-func TestDroppedNodeStaysOut(t *testing.T) {
+// A node that the only strategy has dropped stays disconnected, although all other peers still
+// report it.
+func TestDroppedNodeStaysDisconnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, source := mesh.NewFakeNet(), make(saying)
+		net, source := mesh.NewFakeNet(), make(manualStrategy)
 		all := superviseAll(t, net, 3, string(node(0)), string(node(1)), string(node(2)))
 		dropping := superviseOn(t, net.Listen(t, 3, nil), cluster.Topology{Name: "web", Strategy: source})
 		source <- cluster.Answer{Nodes: []cluster.Node{node(0), node(1), node(2)}, Complete: true}
@@ -173,10 +176,10 @@ func TestDroppedNodeStaysOut(t *testing.T) {
 	})
 }
 
-// saying is a strategy that reports what it is given.
-type saying chan cluster.Answer
+// A manualStrategy reports the answers that are sent to it.
+type manualStrategy chan cluster.Answer
 
-func (s saying) Run(ctx context.Context, d cluster.Discovery) error {
+func (s manualStrategy) Run(ctx context.Context, d cluster.Discovery) error {
 	for {
 		select {
 		case a := <-s:
@@ -187,13 +190,12 @@ func (s saying) Run(ctx context.Context, d cluster.Discovery) error {
 	}
 }
 
-// TestAPairThatCantMeet: two nodes can't reach each other while all others report both.
-// They try again at least every two seconds and not much more often, no link flaps, and
-// every node names the pair.
-func TestAPairThatCantMeet(t *testing.T) {
+// Two nodes can't reach each other, while all others report both. The two keep dialling at a
+// moderate rate, no other link flaps, and every node reports the pair.
+func TestUnreachablePair(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, n := mesh.NewFakeNet(), mesh.Many(100)
+		net, n := mesh.NewFakeNet(), mesh.ClusterSize(100)
 		net.Cut(1, 2)
 		defer net.Heal()
 		all := superviseAll(t, net, n, string(node(0)))
@@ -201,11 +203,12 @@ func TestAPairThatCantMeet(t *testing.T) {
 		began, before := time.Now(), handshakes(all)
 		time.Sleep(time.Minute)
 		if dials := net.Dials(1, began) + net.Dials(2, began); dials < 8 || dials > 120 {
-			t.Errorf("%d dials in a minute between the two", dials)
+			t.Errorf("the pair made %d dials in a minute, want 8 to 120", dials)
 		}
 		if more := handshakes(all) - before; more != 0 {
-			t.Errorf("%d more handshakes of others in a minute", more)
+			t.Errorf("got %d more handshakes in a minute, want 0", more)
 		}
+
 		for i, sup := range all {
 			want := n - 1
 			if i == 1 || i == 2 {
@@ -215,7 +218,7 @@ func TestAPairThatCantMeet(t *testing.T) {
 				t.Errorf("node %d is linked with %d others, want %d", i, got, want)
 			}
 			if a := sup.Mesh().Agreement(); a.Agreed || !slices.Equal(a.Apart, []transport.Pair{{node(1), node(2)}}) {
-				t.Errorf("node %d finds %+v", i, a)
+				t.Errorf("node %d: Agreement = %+v, want only nodes 1 and 2 apart", i, a)
 			}
 		}
 	})

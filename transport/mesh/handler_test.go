@@ -15,8 +15,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 
-// TestAPanicIsContained: the next message is delivered all the same.
-func TestAPanicIsContained(t *testing.T) {
+// After a handler panics, the next message is still delivered.
+func TestPanicIsContained(t *testing.T) {
 	t.Parallel()
 	var calls atomic.Int32
 	done := make(chan struct{})
@@ -24,7 +24,7 @@ func TestAPanicIsContained(t *testing.T) {
 	b := listen(t, func(c *Config) {
 		c.Handlers = map[string]Handler{"s": func(context.Context, Message) {
 			if calls.Add(1) == 1 {
-				panic("told to")
+				panic("test panic")
 			}
 			close(done)
 		}}
@@ -35,8 +35,8 @@ func TestAPanicIsContained(t *testing.T) {
 	}
 	select {
 	case <-done:
-	case <-time.After(patience):
-		t.Fatal("nothing is delivered after a panic")
+	case <-time.After(testTimeout):
+		t.Fatal("the message after the panic was not delivered")
 	}
 }
 
@@ -69,15 +69,15 @@ func TestGoexitIsContained(t *testing.T) {
 			if data != want {
 				t.Errorf("got %q, want %q", data, want)
 			}
-		case <-time.After(patience):
-			t.Fatalf("%q is not delivered", want)
+		case <-time.After(testTimeout):
+			t.Fatalf("%q was not delivered", want)
 		}
 	}
 	if _, err := a.Request(t.Context(), b.Self(), "s", []byte("exit")); !errors.Is(err, ErrPanicked) {
-		t.Errorf("a responder that ends its goroutine: %v, want ErrPanicked", err)
+		t.Errorf("a responder that ends its goroutine: got %v, want ErrPanicked", err)
 	}
 	if reply, err := a.Request(t.Context(), b.Self(), "s", []byte("stay")); err != nil || string(reply) != "stay" {
-		t.Errorf("the next request: %q, %v", reply, err)
+		t.Errorf("next request: got %q, %v; want the echo", reply, err)
 	}
 }
 
@@ -89,40 +89,40 @@ func TestNoNode(t *testing.T) {
 	connect(t, a, lost)
 	must(t, left.Close())
 	_ = lost.gate.Close()
-	until(t, a, "both are down", func() bool {
+	waitUntil(t, a, "both peers to go down", func() bool {
 		breakLinks(lost)
 		return len(a.Peers()) == 0
 	})
+
 	done, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, tt := range []struct {
-		what   string
-		ctx    context.Context
-		to     transport.Node
-		is     []error
-		andNot error
+		name    string
+		ctx     context.Context
+		to      transport.Node
+		want    []error
+		notWant error
 	}{
-		{"one that has left", t.Context(), left.Self(), []error{ErrNoNode}, transport.ErrSelf},
-		{"one that is lost", t.Context(), lost.Self(), []error{ErrNoNode}, transport.ErrSelf},
-		{"one never heard of", t.Context(), "127.0.0.1:9", []error{ErrNoNode}, transport.ErrSelf},
-		{"none, as it is too late", done, left.Self(), []error{context.Canceled}, ErrQueueFull},
+		{"departed node", t.Context(), left.Self(), []error{ErrNoNode}, transport.ErrSelf},
+		{"lost node", t.Context(), lost.Self(), []error{ErrNoNode}, transport.ErrSelf},
+		{"unknown node", t.Context(), "127.0.0.1:9", []error{ErrNoNode}, transport.ErrSelf},
+		{"cancelled context", done, left.Self(), []error{context.Canceled}, ErrQueueFull},
 	} {
 		_, err := a.Request(tt.ctx, tt.to, "s", nil)
 		for _, err := range []error{a.Send(tt.ctx, tt.to, "s", nil), err} {
-			for _, want := range tt.is {
-				if !errors.Is(err, want) || errors.Is(err, tt.andNot) {
-					t.Errorf("%s: %v, want %v and not %v", tt.what, err, want, tt.andNot)
+			for _, want := range tt.want {
+				if !errors.Is(err, want) || errors.Is(err, tt.notWant) {
+					t.Errorf("%s: got %v, want %v and not %v", tt.name, err, want, tt.notWant)
 				}
 			}
 		}
 	}
 }
 
-// TestOrderAcrossDisconnect: the messages of a node that was disconnected and connected again are
-// handled one at a time and in order.
+// Messages from a node that is disconnected and reconnected are handled one at a time, in order.
 func TestOrderAcrossDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, calls := newFakeNet(), newTally()
+		net, calls := newFakeNet(), newCallRecorder()
 		b := net.listen(t, 0, func(c *Config) { c.Handlers = map[string]Handler{"s": calls.handle} })
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)
@@ -130,6 +130,7 @@ func TestOrderAcrossDisconnect(t *testing.T) {
 			must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
 			synctest.Wait()
 		}
+
 		send("1")
 		send("2")
 		_ = b.Disconnect(t.Context(), a.Self())
@@ -138,8 +139,8 @@ func TestOrderAcrossDisconnect(t *testing.T) {
 		send("3")
 		close(calls.hold)
 		synctest.Wait()
-		if got, most := calls.sofar(); most != 1 || !slices.Equal(got, []string{"1", "2", "3"}) {
-			t.Errorf("%d at once, in the order %q", most, got)
+		if got, peak := calls.snapshot(); peak != 1 || !slices.Equal(got, []string{"1", "2", "3"}) {
+			t.Errorf("got %d concurrent calls and messages %q, want one call at a time and messages 1, 2, 3", peak, got)
 		}
 	})
 }
@@ -147,62 +148,64 @@ func TestOrderAcrossDisconnect(t *testing.T) {
 // eventually polls for a condition that no event reports.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for late := time.After(patience); !ok(); {
+	for timeout := time.After(testTimeout); !ok(); {
 		select {
 		case <-time.After(5 * time.Millisecond):
-		case <-late:
-			t.Fatalf("not in %s: %s", patience, what)
+		case <-timeout:
+			t.Fatalf("timed out after %s waiting for %s", testTimeout, what)
 		}
 	}
 }
 
-// A tally records the calls of a handler or a responder, and how many overlap.
-type tally struct {
+// A callRecorder records the calls of a handler or a responder, and how many overlap.
+type callRecorder struct {
 	hold chan struct{} // closed to let the calls end
 
 	mu            sync.Mutex
 	got           []string
-	running, most int
+	running, peak int
 }
 
-func newTally() *tally { return &tally{hold: make(chan struct{})} }
+func newCallRecorder() *callRecorder { return &callRecorder{hold: make(chan struct{})} }
 
-func (c *tally) handle(ctx context.Context, msg Message) {
+func (c *callRecorder) handle(ctx context.Context, msg Message) {
 	c.mu.Lock()
 	c.got = append(c.got, string(msg.Data))
 	c.running++
-	c.most = max(c.most, c.running)
+	c.peak = max(c.peak, c.running)
 	c.mu.Unlock()
 	select {
 	case <-c.hold:
 	case <-ctx.Done():
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.running--
 }
 
-func (c *tally) respond(ctx context.Context, msg Message) ([]byte, error) {
+func (c *callRecorder) respond(ctx context.Context, msg Message) ([]byte, error) {
 	c.handle(ctx, msg)
 	return nil, nil
 }
 
-// sofar returns the recorded calls and the largest number that overlapped.
-func (c *tally) sofar() (got []string, most int) {
+// snapshot returns the recorded calls and the largest number that overlapped.
+func (c *callRecorder) snapshot() (got []string, peak int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Clone(c.got), c.most
+	return slices.Clone(c.got), c.peak
 }
 
-// TestOrderAfterSilence: what comes from a peer after it was given up, and before
-// its link has ended, isn't mixed with what it sends on the next link.
+// Messages that arrive on a link after it has timed out are dropped, so they can't mix with those
+// of the next link.
 func TestOrderAfterSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, calls := newFakeNet(), newTally()
+		net, calls := newFakeNet(), newCallRecorder()
 		b := net.listen(t, 0, func(c *Config) {
 			c.Heartbeat, c.DownAfter = 100*time.Millisecond, 500*time.Millisecond
 			c.Handlers = map[string]Handler{"s": calls.handle}
 		})
+
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
@@ -213,8 +216,9 @@ func TestOrderAfterSilence(t *testing.T) {
 		send("1")
 		send("2")
 		if down := nextDown(t, events); down.Reason != ReasonSilent {
-			t.Fatalf("down: %s", down.Reason)
+			t.Fatalf("got reason %s, want %s", down.Reason, ReasonSilent)
 		}
+
 		net.heal()
 		time.Sleep(link.CloseTime / 2)
 		connect(t, a, b)
@@ -222,8 +226,8 @@ func TestOrderAfterSilence(t *testing.T) {
 		time.Sleep(2 * link.CloseTime)
 		close(calls.hold)
 		synctest.Wait()
-		if got, most := calls.sofar(); most != 1 || !slices.Equal(got, []string{"3"}) {
-			t.Errorf("%d at once, %q; want 3 alone", most, got)
+		if got, peak := calls.snapshot(); peak != 1 || !slices.Equal(got, []string{"3"}) {
+			t.Errorf("got %d concurrent calls and messages %q, want only message 3", peak, got)
 		}
 	})
 }

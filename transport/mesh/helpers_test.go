@@ -19,12 +19,12 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// insecurely leaves out what costs CPU and doesn't matter to the test.
-func insecurely(c *Config) { c.Secrets, c.Insecure = nil, true }
+// withoutTLS makes a mesh insecure, which saves CPU time in tests that don't need TLS.
+func withoutTLS(c *Config) { c.Secrets, c.Insecure = nil, true }
 
-func secretly(c *Config) { c.Secrets = []string{testSecret} }
+func withSecret(c *Config) { c.Secrets = []string{testSecret} }
 
-// listenAll starts n meshes, each on a host of its own.
+// listenAll starts n meshes, each on its own host.
 func (f *fakeNet) listenAll(t *testing.T, n int, change func(*Config)) []*Mesh {
 	t.Helper()
 	meshes := make([]*Mesh, n)
@@ -36,7 +36,7 @@ func (f *fakeNet) listenAll(t *testing.T, n int, change func(*Config)) []*Mesh {
 
 func cutOff(net *fakeNet, a, b *Mesh) { net.split([]*Mesh{a}, []*Mesh{b}) }
 
-// wantFull checks that every two are linked.
+// wantFull checks that every mesh is linked with all the others.
 func wantFull(t *testing.T, when string, meshes []*Mesh) {
 	t.Helper()
 	for _, m := range meshes {
@@ -47,8 +47,7 @@ func wantFull(t *testing.T, when string, meshes []*Mesh) {
 	}
 }
 
-// keepLinked dials all of the meshes again and again, as a supervisor does, until the
-// test ends.
+// keepLinked makes the meshes redial each other until the test ends, as supervisors would.
 func keepLinked(t *testing.T, meshes []*Mesh) {
 	t.Helper()
 	for _, m := range meshes {
@@ -71,15 +70,15 @@ func keepLinked(t *testing.T, meshes []*Mesh) {
 	}
 }
 
-// alias gives a host a second address, which it doesn't advertise. So whoever dials that
-// finds out only in the handshake whom it has reached.
+// alias gives m's host a second address, which it doesn't advertise. A node that dials it learns
+// which peer it has reached only during the handshake.
 func (f *fakeNet) alias(m *Mesh, i int) (addr string) {
 	f.Balance(hostIP(i), m.address.Listen.Addr())
 	return netip.AddrPortFrom(hostIP(i), Port).String()
 }
 
-// standsFor returns the peers that go by n.
-func standsFor(m *Mesh, n transport.Node) (nodes []transport.Node) {
+// peersNamed returns the peers that m knows by the name n.
+func peersNamed(m *Mesh, n transport.Node) (nodes []transport.Node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, p := range m.peers.Find(peers.Canonical(n)) {
@@ -109,10 +108,10 @@ func (m *Mesh) id() wire.Instance { return m.self.Load().Instance }
 
 func (m *Mesh) linked(id wire.Instance) bool { return m.peer(id) != nil }
 
-// held is how much of Config.ReceiveLarge is in use.
+// held returns the number of bytes of Config.ReceiveLarge in use.
 func (m *Mesh) held() int64 { return int64(m.links.Budget.Used()) }
 
-// dialAt dials an address once. A link that exists already is not an error.
+// dialAt dials an address once. An existing link is not an error.
 func dialAt(ctx context.Context, m *Mesh, addr string) error {
 	_, err := m.dialLink(ctx, dial.Target{Name: transport.Node(addr), Addr: addr})
 	if codeOf(err) == CodeDuplicate {
@@ -121,7 +120,7 @@ func dialAt(ctx context.Context, m *Mesh, addr string) error {
 	return err
 }
 
-// impersonate has a mesh say that it is another instance.
+// impersonate makes m claim to be another instance.
 func impersonate(m *Mesh, id wire.Instance) {
 	h := *m.self.Load()
 	h.Instance = id
@@ -143,14 +142,14 @@ func proofFor(conn *tls.Conn, secret, label string, answered []byte) []byte {
 	return mac.Sum(nil)
 }
 
-// wantQuiet fails if there are events besides the snapshot.
-func wantQuiet(t *testing.T, all ...<-chan Event) {
+// wantNoEvents checks that no events other than snapshots are pending.
+func wantNoEvents(t *testing.T, all ...<-chan Event) {
 	t.Helper()
 	for _, events := range all {
 		for len(events) > 0 {
 			e := <-events
 			if _, ok := e.(Snapshot); !ok {
-				t.Errorf("a link has flapped: %+v", e)
+				t.Errorf("unexpected event: %+v", e)
 			}
 		}
 	}
@@ -158,5 +157,5 @@ func wantQuiet(t *testing.T, all ...<-chan Event) {
 
 func echo(_ context.Context, m Message) ([]byte, error) { return m.Data, nil }
 
-// crowd is enough nodes for their dials to be paced.
-const crowd = 30
+// pacedNodes is a cluster size at which dials are paced.
+const pacedNodes = 30

@@ -21,12 +21,12 @@ import (
 // An intruder is a member that writes frames by hand, so it can break the protocol.
 type intruder struct {
 	t    *testing.T
-	mesh *Mesh // whose secret and TLS it has
+	mesh *Mesh // supplies the secret and the TLS configuration
 	wire.Hello
 }
 
-// newIntruder has a greater instance than anybody, so that the other side
-// decides.
+// newIntruder returns an intruder with the greatest possible instance, so the other side is the
+// decider.
 func newIntruder(t *testing.T) *intruder {
 	t.Helper()
 	m := listen(t, nil)
@@ -38,7 +38,7 @@ func newIntruder(t *testing.T) *intruder {
 	return i
 }
 
-// prove opens a connection and proves the secret, and says no more.
+// prove opens a connection and proves the secret, but sends no hello.
 func (i *intruder) prove(m *Mesh) (net.Conn, error) {
 	i.t.Helper()
 	raw, err := net.Dial("tcp", m.Addr().String())
@@ -51,7 +51,7 @@ func (i *intruder) prove(m *Mesh) (net.Conn, error) {
 	return s.Conn, nil
 }
 
-// link makes a link.
+// link completes a handshake with m.
 func (i *intruder) link(m *Mesh) (net.Conn, error) {
 	i.t.Helper()
 	conn, err := i.prove(m)
@@ -65,7 +65,7 @@ func (i *intruder) link(m *Mesh) (net.Conn, error) {
 	return conn, err
 }
 
-// TestNothingIsDeliveredAfterADisconnect: though the peer goes on sending.
+// Messages that a peer sends after Disconnect are dropped.
 func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	t.Parallel()
 	var handled atomic.Int64
@@ -75,15 +75,15 @@ func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	i := newIntruder(t)
 	conn, err := i.link(m)
 	must(t, err)
-	say := func() error { return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) }
-	must(t, say())
-	eventually(t, "it is handled", func() bool { return handled.Load() == 1 })
+	send := func() error { return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) }
+	must(t, send())
+	eventually(t, "the first message", func() bool { return handled.Load() == 1 })
 	must(t, m.Disconnect(t.Context(), i.Node))
-	for say() == nil { // until the connection is closed
+	for send() == nil { // until the connection is closed
 		time.Sleep(time.Millisecond)
 	}
 	if handled.Load() != 1 || m.Stats().Dropped == 0 {
-		t.Errorf("%d messages are handled, and %d counted as dropped", handled.Load(), m.Stats().Dropped)
+		t.Errorf("got %d handled and %d dropped messages, want 1 and at least 1", handled.Load(), m.Stats().Dropped)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestLateMessagesDoNotFailClose(t *testing.T) {
 	m, i := listen(t, func(*Config) {}), newIntruder(t)
 	conn, err := i.link(m)
 	must(t, err)
-	eventually(t, "it is linked", func() bool { return peerCount(m) == 1 })
+	eventually(t, "the link", func() bool { return peerCount(m) == 1 })
 	must(t, m.Disconnect(t.Context(), i.Node))
 
 	closed := make(chan error)
@@ -107,11 +107,11 @@ func TestLateMessagesDoNotFailClose(t *testing.T) {
 // The limit holds even if all handshakes have passed the early check.
 func TestMaxPeersWithConcurrentHandshakes(t *testing.T) {
 	t.Parallel()
-	const crowd = 5
-	m := listen(t, func(c *Config) { insecurely(c); c.MaxPeers = 1 })
+	const handshakes = 5
+	m := listen(t, func(c *Config) { withoutTLS(c); c.MaxPeers = 1 })
 	var checked, done sync.WaitGroup
-	checked.Add(crowd)
-	for n := range crowd {
+	checked.Add(handshakes)
+	for n := range handshakes {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		must(t, err)
 		h := *m.self.Load()
@@ -132,8 +132,9 @@ func TestMaxPeersWithConcurrentHandshakes(t *testing.T) {
 			checked.Done()
 			checked.Wait()
 			_ = writeFrame(c, wire.TypeWelcome)
-			_, _, _ = wire.Read(c, wire.MaxHello) // until it is begun or closed
+			_, _, _ = wire.Read(c, wire.MaxHello) // wait for the link's first frame or its end
 		})
+
 		done.Go(func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()
@@ -142,7 +143,7 @@ func TestMaxPeersWithConcurrentHandshakes(t *testing.T) {
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			if n := len(m.peers.ByID); n > 1 {
-				t.Errorf("%d peers with MaxPeers 1", n)
+				t.Errorf("got %d peers, want at most 1", n)
 			}
 		})
 	}
@@ -151,8 +152,8 @@ func TestMaxPeersWithConcurrentHandshakes(t *testing.T) {
 
 // A newcomer that gives up before the holder of an address answers doesn't replace it.
 func TestConflictWaitsForTheProbe(t *testing.T) {
-	for _, patience := range []time.Duration{100 * time.Millisecond, 10 * time.Second} {
-		t.Run(patience.String(), func(t *testing.T) {
+	for _, timeout := range []time.Duration{100 * time.Millisecond, 10 * time.Second} {
+		t.Run(timeout.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := newFakeNet()
 				a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
@@ -160,21 +161,21 @@ func TestConflictWaitsForTheProbe(t *testing.T) {
 				c := net.listen(t, 2, func(c *Config) { c.Advertise = "10.0.0.2 " + b.Self().Addr() })
 				events := a.Events(t.Context())
 				cutOff(net, a, b)
-				time.AfterFunc(400*time.Millisecond, net.heal) // what b's answer takes
-				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				time.AfterFunc(400*time.Millisecond, net.heal) // delays b's answer to the probe
+				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
 				if err := dialAt(ctx, a, c.Self().Addr()); err == nil {
-					t.Error("the newcomer is linked")
+					t.Error("the dial of the newcomer succeeded, want an error")
 				}
 				time.Sleep(time.Second)
-				wantQuiet(t, events)
+				wantNoEvents(t, events)
 			})
 		})
 	}
 }
 
 // The time until an eviction doesn't depend on the heartbeat.
-func TestEvictionIsInTime(t *testing.T) {
+func TestEvictionDeadline(t *testing.T) {
 	t.Parallel()
 	for _, heartbeat := range []time.Duration{5 * time.Second, 5 * time.Minute} {
 		t.Run(heartbeat.String(), func(t *testing.T) {
@@ -182,11 +183,12 @@ func TestEvictionIsInTime(t *testing.T) {
 				net := newFakeNet()
 				var last atomic.Int64
 				a := net.listen(t, 0, func(c *Config) {
-					secretly(c)
+					withSecret(c)
 					c.Heartbeat = heartbeat
 					c.Handlers = map[string]Handler{"s": func(context.Context, Message) { last.Store(time.Now().UnixNano()) }}
 				})
-				thief := net.listen(t, 1, secretly)
+
+				thief := net.listen(t, 1, withSecret)
 				connect(t, thief, a)
 				time.Sleep(1234 * time.Millisecond)
 				began := time.Now()
@@ -196,22 +198,22 @@ func TestEvictionIsInTime(t *testing.T) {
 					time.Sleep(10 * time.Millisecond)
 				}
 				if d := time.Unix(0, last.Load()).Sub(began); d > proveWithin || d < proveWithin/2 {
-					t.Errorf("the thief is heard for %s after SetSecrets", d)
+					t.Errorf("the thief's last message arrived %s after SetSecrets, want %s to %s", d, proveWithin/2, proveWithin)
 				}
 			})
 		})
 	}
 }
 
-// TestANameIsVerifiedWhoeverDialled: a link that the other side made doesn't give
-// it a name that its certificate isn't good for.
-func TestANameIsVerifiedWhoeverDialled(t *testing.T) {
+// A peer can't acquire a name that isn't in its certificate by dialling first.
+func TestNameIsVerifiedForAnIncomingLink(t *testing.T) {
 	ours := newAuthority(t)
 	a := listen(t, func(c *Config) {
-		certified(ours.config(t, "a"))(c)
-		c.Resolver = names{"web": loopbackOnly(), "evil": loopbackOnly()}
+		withTLS(ours.config(t, "a"))(c)
+		c.Resolver = staticResolver{"web": loopbackOnly(), "evil": loopbackOnly()}
 	})
-	evil := listen(t, certified(ours.config(t, "evil")))
+
+	evil := listen(t, withTLS(ours.config(t, "evil")))
 	name := func(host string) transport.Node {
 		return transport.Node(strings.Replace(string(evil.Self()), "127.0.0.1", host, 1))
 	}
@@ -220,41 +222,42 @@ func TestANameIsVerifiedWhoeverDialled(t *testing.T) {
 			connect(t, evil, a)
 		}
 		if err := a.Connect(t.Context(), name("web")); !refusedWith(CodeTLS)(err) {
-			t.Errorf("linked %v: %v, want code %s", linked, err, CodeTLS)
+			t.Errorf("linked %v: got %v, want code %s", linked, err, CodeTLS)
 		}
 	}
 	if err := a.Connect(t.Context(), name("evil")); err != nil {
-		t.Errorf("by its own name: %v", err)
+		t.Errorf("Connect to the name in the certificate: %v", err)
 	}
-	if got := standsFor(a, name("web")); len(got) > 0 {
-		t.Errorf("it goes by a name that isn't its own: %v", got)
+	if got := peersNamed(a, name("web")); len(got) > 0 {
+		t.Errorf("a name that isn't in the certificate refers to %v, want no peer", got)
 	}
 }
 
-// TestDisconnectDuringAHandshake: a handshake that both sides have approved doesn't bring the node back.
+// Disconnect also stops a handshake that has already been approved.
 func TestDisconnectDuringAHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
-		a.dialer.Connect = network{dial: a.dialer.Connect}.overheard(func(frame []byte) {
+		a.dialer.Connect = network{dial: a.dialer.Connect}.withWriteHook(func(frame []byte) {
 			if wire.Type(frame[0]) == wire.TypeHello {
 				must(t, a.Disconnect(t.Context(), b.Self()))
 			}
 		}).dial
 		err := a.Connect(t.Context(), b.Self())
 		if synctest.Wait(); !errors.Is(err, transport.ErrUnwanted) || peerCount(a)+peerCount(b) > 0 {
-			t.Errorf("%v, with %d and %d peers", err, peerCount(a), peerCount(b))
+			t.Errorf("got %v with %d and %d peers, want ErrUnwanted and no peers", err, peerCount(a), peerCount(b))
 		}
 	})
 }
 
-// FuzzLink: whatever a peer sends, the mesh survives, and nothing of the link is left.
+// FuzzLink checks that the mesh survives any frames from a peer, and frees the link's memory.
 func FuzzLink(f *testing.F) {
 	for kind := range wire.Type(44) {
 		for _, payload := range []string{"", "\x01sabcdef", "12345678\x01s0123456789", strings.Repeat("\x00", 32)} {
 			f.Add(wire.Append(nil, kind, []byte(payload)))
 		}
 	}
+
 	large := wire.Append(nil, wire.TypeLarge, wire.Large{Type: wire.TypeMessage, Length: 70_000, NeedsRoom: true, Subject: "s"}.Encode())
 	f.Add(wire.Append(large, wire.TypePart, []byte("\x00\x00\x00\x00\x01sdata")))
 	net := newFakeNet()
@@ -269,7 +272,7 @@ func FuzzLink(f *testing.F) {
 		must(t, s.AskForLink(&hello))
 		_, _ = conn.Write(frames)
 		_ = conn.Close()
-		until(t, m, "the link is gone", func() bool { return peerCount(m) == 0 })
-		eventually(t, "its memory is free", func() bool { return m.held() == 0 })
+		waitUntil(t, m, "the link to end", func() bool { return peerCount(m) == 0 })
+		eventually(t, "the receive budget to be released", func() bool { return m.held() == 0 })
 	})
 }

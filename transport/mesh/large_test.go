@@ -12,36 +12,36 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// TestLargeAndSmallStayInOrder: messages of one subject, of which each may be
-// large or small.
+// The messages of one subject arrive in order, whatever their sizes.
 func TestLargeAndSmallStayInOrder(t *testing.T) {
 	t.Parallel()
 	const messages = 400
 	sizes := []int{0, 10, 1000, 60_000, 70_000, 100_000, 10, 200_000}
 	window, failed := make(chan struct{}, 8), make(chan string, messages)
 	next := uint64(0)
-	a := listen(t, insecurely)
+	a := listen(t, withoutTLS)
 	b := listen(t, func(c *Config) {
-		insecurely(c)
+		withoutTLS(c)
 		c.ReceiveQueue = 100 << 20
 		c.Handlers = map[string]Handler{"n": func(_ context.Context, m Message) {
 			got := binary.BigEndian.Uint64(m.Data)
 			if want := 8 + sizes[got%uint64(len(sizes))]; got != next || len(m.Data) != want {
-				failed <- fmt.Sprintf("message %d of %d bytes came where %d was due, of %d", got, len(m.Data), next, want)
+				failed <- fmt.Sprintf("got message %d with %d bytes, want message %d with %d bytes", got, len(m.Data), next, want)
 			}
 			next = got + 1
 			<-window
 		}}
 	})
 	connect(t, a, b)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 	defer cancel()
 	for i := range uint64(messages) {
 		select {
 		case window <- struct{}{}:
 		case <-ctx.Done():
-			t.Fatalf("messages before %d are lost", i)
+			t.Fatalf("timed out waiting for the messages before %d", i)
 		}
+
 		data := make([]byte, 8+sizes[i%uint64(len(sizes))])
 		binary.BigEndian.PutUint64(data, i)
 		must(t, a.Send(ctx, b.Self(), "n", data))
@@ -50,18 +50,18 @@ func TestLargeAndSmallStayInOrder(t *testing.T) {
 		select {
 		case window <- struct{}{}:
 		case <-ctx.Done():
-			t.Fatal("messages are lost")
+			t.Fatal("timed out waiting for the last messages")
 		}
 	}
 	close(failed)
 	for f := range failed {
 		t.Error(f)
 	}
-	eventually(t, "the budget is free", func() bool { return b.held() == 0 })
+	eventually(t, "the receive budget to be released", func() bool { return b.held() == 0 })
 }
 
-// TestSmallMessagesOvertakeLargeOnes: on a line that takes seconds for a large message, a
-// small one of another subject, a request and the pings come through meanwhile.
+// While a large message takes seconds to cross a slow network, pings, requests and small messages
+// of other subjects still get through.
 func TestSmallMessagesOvertakeLargeOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -88,20 +88,21 @@ func TestSmallMessagesOvertakeLargeOnes(t *testing.T) {
 			at := time.Now()
 			must(t, a.Send(t.Context(), b.Self(), "small", nil))
 			if took := (<-small).Sub(at); took > 100*time.Millisecond {
-				t.Errorf("a small message takes %s", took)
+				t.Errorf("a small message took %s, want at most 100ms", took)
 			}
+
 			at = time.Now()
 			if _, err := a.Request(t.Context(), b.Self(), "echo", []byte("hello")); err != nil || time.Since(at) > 200*time.Millisecond {
-				t.Errorf("a request takes %s: %v", time.Since(at), err)
+				t.Errorf("Request took %s and returned %v, want nil within 200ms", time.Since(at), err)
 			}
 		}
 		if took := (<-large).Sub(began); took < size/perSecond*time.Second {
-			t.Errorf("the large one takes %s, which the line can't do", took)
+			t.Errorf("setup: the large message took %s, less than the bandwidth allows", took)
 		}
 		if err := <-sent; err != nil {
 			t.Error(err)
 		}
-		wantQuiet(t, events)
+		wantNoEvents(t, events)
 	})
 }
 
@@ -121,29 +122,29 @@ func TestLargeMessageIsCancelled(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		if err := a.Send(ctx, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, ErrQueueFull) || !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("Send: %v, want ErrQueueFull and the context's cause", err)
+			t.Errorf("Send: got %v, want ErrQueueFull and the context's cause", err)
 		}
 		if n := b.held(); n < 8<<20 {
-			t.Errorf("the receiver holds %d bytes in the middle: the test is void", n)
+			t.Errorf("setup: the receiver holds %d bytes during the transfer, want at least 8 MiB", n)
 		}
-		again, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+
+		requestCtx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		if _, err := a.Request(again, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, ErrQueueFull) {
-			t.Errorf("Request: %v, want ErrQueueFull", err)
+		if _, err := a.Request(requestCtx, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, ErrQueueFull) {
+			t.Errorf("Request: got %v, want ErrQueueFull", err)
 		}
 		must(t, a.Send(t.Context(), b.Self(), "s", make([]byte, 100_000)))
 		if n := <-got; n != 100_000 {
-			t.Errorf("%d bytes come", n)
+			t.Errorf("got %d bytes, want 100000", n)
 		}
 		synctest.Wait()
 		if n := b.held(); n != 0 {
-			t.Errorf("%d bytes of the budget are still held", n)
+			t.Errorf("%d bytes of the receive budget are in use, want 0", n)
 		}
 	})
 }
 
-// TestCloseAbortsLargeMessages: a node that leaves while a large message is on its
-// way for long is seen to leave, and the sender gets an error.
+// If a node closes during a long transfer, Send fails and the peer still sees an orderly departure.
 func TestCloseAbortsLargeMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -153,18 +154,18 @@ func TestCloseAbortsLargeMessages(t *testing.T) {
 		connect(t, a, b)
 		events := b.Events(t.Context())
 		sent := make(chan error, 2)
-		for _, subject := range []string{"s", "s"} { // the second doesn't begin
+		for _, subject := range []string{"s", "s"} { // the second transfer never starts
 			go func() { sent <- a.Send(t.Context(), b.Self(), subject, make([]byte, 16<<20)) }()
 		}
 		time.Sleep(time.Second)
 		must(t, a.Close())
 		for range 2 {
 			if err := <-sent; !errors.Is(err, ErrClosed) {
-				t.Errorf("Send: %v, want ErrClosed", err)
+				t.Errorf("Send: got %v, want ErrClosed", err)
 			}
 		}
 		if down := nextDown(t, events); down.Reason != ReasonLeft {
-			t.Errorf("down: %+v", down)
+			t.Errorf("got %+v, want reason %s", down, ReasonLeft)
 		}
 	})
 }
@@ -176,7 +177,7 @@ func TestTooManyUnfinishedMessages(t *testing.T) {
 	conn, err := i.link(m)
 	must(t, err)
 	var frames []byte
-	for n := range uint32(10) { // of which four fill what may be open
+	for n := range uint32(10) { // only four may be open at a time
 		frames = wire.Append(frames, wire.TypeLarge, wire.Large{Number: n, Type: wire.TypeMessage, Length: 10 << 20, NeedsRoom: true, Subject: "s"}.Encode())
 		frames = wire.Append(frames, wire.TypePart, append(binary.BigEndian.AppendUint32(nil, n), "\x01sdata"...))
 	}
@@ -184,9 +185,9 @@ func TestTooManyUnfinishedMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	if down := nextDown(t, events); down.Reason != ReasonLost {
-		t.Errorf("down: %+v", down)
+		t.Errorf("got %+v, want reason %s", down, ReasonLost)
 	}
 	if n := m.held(); n != 0 {
-		t.Errorf("%d bytes of the budget are still held", n)
+		t.Errorf("%d bytes of the receive budget are in use, want 0", n)
 	}
 }

@@ -19,19 +19,19 @@ func TestMaxPeers(t *testing.T) {
 	for range 2 {
 		connect(t, listen(t, nil), full)
 	}
-	more := listen(t, nil)
-	if err := more.Connect(t.Context(), full.Self()); !refusedWith(CodeFull)(err) {
-		t.Errorf("it is dialled: %v, want code %s", err, CodeFull)
+	extra := listen(t, nil)
+	if err := extra.Connect(t.Context(), full.Self()); !refusedWith(CodeFull)(err) {
+		t.Errorf("Connect to the full node: got %v, want code %s", err, CodeFull)
 	}
-	if err := full.Connect(t.Context(), more.Self()); !refusedWith(CodeFull)(err) {
-		t.Errorf("it dials: %v, want code %s", err, CodeFull)
+	if err := full.Connect(t.Context(), extra.Self()); !refusedWith(CodeFull)(err) {
+		t.Errorf("Connect from the full node: got %v, want code %s", err, CodeFull)
 	}
 	full.Disconnect(t.Context(), full.Peers()[0].Node)
-	connect(t, more, full)
+	connect(t, extra, full)
 }
 
 // Neither side waits longer than the timeout for a silent peer.
-func TestHandshakeTime(t *testing.T) {
+func TestHandshakeTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 3 * time.Second
 		net := newFakeNet()
@@ -45,7 +45,8 @@ func TestHandshakeTime(t *testing.T) {
 		if took := time.Since(began); took != limit {
 			t.Errorf("a silent dialler is closed after %s, want %s", took, limit)
 		}
-		const host = transport.Node("10.0.0.2:2") // of the two, m dials first
+
+		const host = transport.Node("10.0.0.2:2") // m dials this address without yielding
 		silent, err := net.open(host.Addr())
 		must(t, err)
 		accepted := make(chan io.Closer, 1)
@@ -55,9 +56,9 @@ func TestHandshakeTime(t *testing.T) {
 		}()
 		began = time.Now()
 		err = m.Connect(t.Context(), host)
-		late, ok := errors.AsType[*NodeError](err)
-		if took := time.Since(began); !errors.Is(err, ErrHandshakeTime) || !ok || late.Node != host || took != limit {
-			t.Errorf("a silent acceptor: %v after %s, want ErrHandshakeTime of %s after %s", err, took, host, limit)
+		ne, ok := errors.AsType[*NodeError](err)
+		if took := time.Since(began); !errors.Is(err, ErrHandshakeTime) || !ok || ne.Node != host || took != limit {
+			t.Errorf("a silent acceptor: got %v after %s, want ErrHandshakeTime for %s after %s", err, took, host, limit)
 		}
 		_ = (<-accepted).Close()
 		_ = conn.Close()
@@ -83,7 +84,7 @@ func TestHungUp(t *testing.T) {
 	n := transport.Node(full.Addr().String())
 	err = listen(t, nil).Connect(t.Context(), n)
 	if refused, ok := errors.AsType[*NodeError](err); !errors.Is(err, ErrHungUp) || !ok || refused.Node != n {
-		t.Errorf("got %v, want ErrHungUp of %s", err, n)
+		t.Errorf("got %v, want ErrHungUp for %s", err, n)
 	}
 }
 
@@ -94,13 +95,13 @@ func TestTooLarge(t *testing.T) {
 	a, b := listen(t, nil), listen(t, small)
 	connect(t, a, b)
 	if err := b.Send(t.Context(), a.Self(), "s", make([]byte, limit)); err != nil {
-		t.Errorf("Send of as much as may be: %v", err)
+		t.Errorf("Send of exactly MaxMessage bytes: %v", err)
 	}
 	if err := b.Send(t.Context(), a.Self(), "s", make([]byte, limit+1)); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("Send: %v, want ErrTooLarge", err)
+		t.Errorf("Send: got %v, want ErrTooLarge", err)
 	}
 	if err := b.Broadcast(t.Context(), "s", make([]byte, limit+1)); !errors.Is(err, ErrTooLarge) {
-		t.Errorf("Broadcast: %v, want ErrTooLarge", err)
+		t.Errorf("Broadcast: got %v, want ErrTooLarge", err)
 	}
 }
 
@@ -108,8 +109,8 @@ func TestTooLarge(t *testing.T) {
 func TestTooLargeForTheOtherNode(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct{ limit, size int }{
-		"whole": {2000, 4000}, "whole, by a byte": {2000, 2001}, "small": {10, 11},
-		"in parts": {2000, 1 << 20}, "in parts, by a byte": {100_000, 100_001},
+		"whole": {2000, 4000}, "whole, one byte over": {2000, 2001}, "small": {10, 11},
+		"in parts": {2000, 1 << 20}, "in parts, one byte over": {100_000, 100_001},
 	} {
 		t.Run(name, func(t *testing.T) {
 			limit, size := tt.limit, tt.size
@@ -128,25 +129,26 @@ func TestTooLargeForTheOtherNode(t *testing.T) {
 			for range 2 {
 				for _, n := range []int{1, size, limit} {
 					if err := a.Send(t.Context(), b.Self(), "s", make([]byte, n)); errors.Is(err, ErrTooLarge) != (n > limit) {
-						t.Fatalf("Send of %d bytes: %v", n, err)
+						t.Fatalf("Send of %d bytes: got %v, want ErrTooLarge only above %d", n, err, limit)
 					}
 				}
 				if first, second := <-got, <-got; first != 1 || second != limit {
-					t.Errorf("messages of %d and %d bytes come, want 1 and %d", first, second, limit)
+					t.Errorf("got messages of %d and %d bytes, want 1 and %d", first, second, limit)
 				}
 			}
 			if _, err := a.Request(t.Context(), b.Self(), "echo", make([]byte, size)); !errors.Is(err, ErrTooLarge) {
-				t.Errorf("a request: %v, want ErrTooLarge", err)
+				t.Errorf("a request: got %v, want ErrTooLarge", err)
 			}
 			if _, err := b.Request(t.Context(), a.Self(), "large", nil); !errors.Is(err, ErrTooLarge) {
-				t.Errorf("a reply: %v, want ErrTooLarge", err)
+				t.Errorf("a reply: got %v, want ErrTooLarge", err)
 			}
 			if n := b.Stats().Dropped; n != 0 {
-				t.Errorf("%d messages are counted as dropped", n)
+				t.Errorf("Dropped = %d, want 0", n)
 			}
 			if n := b.held(); n != 0 {
-				t.Errorf("%d bytes of the budget are held", n)
+				t.Errorf("%d bytes of the receive budget are in use, want 0", n)
 			}
+
 			select {
 			case e := <-events:
 				t.Errorf("the link flapped: %+v", e)
@@ -156,13 +158,12 @@ func TestTooLargeForTheOtherNode(t *testing.T) {
 	}
 }
 
-// TestQueueFull: a peer that reads no more holds a bounded part of what is sent,
-// and the sender's wait ends with its context.
+// When a peer stops reading, the queue fills, and Send waits until its context ends.
 func TestQueueFull(t *testing.T) {
 	t.Parallel()
 	a, b := listen(t, nil), listen(t, nil)
 	var frozen sync.RWMutex
-	r := startRelay(t, b.Addr().String(), waitFor(&frozen))
+	r := startRelay(t, b.Addr().String(), pauseWhileLocked(&frozen))
 	must(t, dialAt(t.Context(), a, r.addr()))
 	frozen.Lock()
 	defer frozen.Unlock()
@@ -173,18 +174,19 @@ func TestQueueFull(t *testing.T) {
 		err = a.Send(ctx, b.Self(), "s", make([]byte, 64<<10))
 	}
 	if !errors.Is(err, ErrQueueFull) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Send: %v, want ErrQueueFull and the context's cause", err)
+		t.Errorf("Send: got %v, want ErrQueueFull and the context's cause", err)
 	}
+
 	var ne *NodeError
 	if !errors.As(err, &ne) || ne.Node != b.Self() || ne.Op != "send" {
-		t.Errorf("Send: %#v, want a NodeError", err)
+		t.Errorf("Send: got %#v, want a NodeError", err)
 	}
 }
 
 // A frozen peer delays the caller until the context or the link ends. It delays no other peer.
 func TestBroadcastWaitsForTheSlowest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const most = 100 * time.Millisecond
+		const timeout = 100 * time.Millisecond
 		net := newFakeNet()
 		a, stopped := net.listen(t, 0, nil), net.listen(t, 2, nil)
 		got := make(chan time.Time, 1)
@@ -196,56 +198,56 @@ func TestBroadcastWaitsForTheSlowest(t *testing.T) {
 		time.Sleep(time.Second)
 		net.split([]*Mesh{a, b}, []*Mesh{stopped})
 		defer net.heal()
-		cast := func() (took time.Duration, err error) {
-			ctx, cancel := context.WithTimeout(t.Context(), most)
+		broadcast := func() (took time.Duration, err error) {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
 			defer cancel()
 			began := time.Now()
 			err = a.Broadcast(ctx, "s", make([]byte, 1<<10))
 			if late := (<-got).Sub(began); late > 0 {
-				t.Errorf("the other peer has it after %s", late)
+				t.Errorf("the healthy peer got the message after %s, want 0s", late)
 			}
 			return time.Since(began), err
 		}
-		took, err := cast()
+
+		took, err := broadcast()
 		for err == nil && took == 0 {
-			took, err = cast()
+			took, err = broadcast()
 		}
-		if ne, ok := errors.AsType[*NodeError](err); !ok || ne.Node != stopped.Self() || !errors.Is(err, ErrQueueFull) || took != most {
-			t.Errorf("%v after %s, want ErrQueueFull of %s after %s", err, took, stopped.Self(), most)
+		if ne, ok := errors.AsType[*NodeError](err); !ok || ne.Node != stopped.Self() || !errors.Is(err, ErrQueueFull) || took != timeout {
+			t.Errorf("got %v after %s, want ErrQueueFull for %s after %s", err, took, stopped.Self(), timeout)
 		}
+
 		time.Sleep(a.cfg.DownAfter + time.Second)
-		if took, err := cast(); err != nil || took > 0 {
-			t.Errorf("once it is given up: %v after %s", err, took)
+		if took, err := broadcast(); err != nil || took > 0 {
+			t.Errorf("after the link timed out: got %v after %s, want immediate success", err, took)
 		}
 	})
 }
 
-// TestCancelledContextSendsNothing: what is sent with a context that is done isn't sent.
 func TestCancelledContextSendsNothing(t *testing.T) {
 	a, b := listen(t, nil), listen(t, nil)
 	connect(t, a, b)
-	over := errors.New("the caller has gone")
+	cause := errors.New("the caller has gone")
 	ctx, cancel := context.WithCancelCause(t.Context())
-	cancel(over)
+	cancel(cause)
 	for name, send := range map[string]func() error{
 		"Send":      func() error { return a.Send(ctx, b.Self(), "s", nil) },
 		"Broadcast": func() error { return a.Broadcast(ctx, "s", nil) },
 		"Request":   func() error { _, err := a.Request(ctx, b.Self(), "s", nil); return err },
 	} {
-		if err := send(); !errors.Is(err, over) || errors.Is(err, ErrQueueFull) {
-			t.Errorf("%s: %v, want the context's cause alone", name, err)
+		if err := send(); !errors.Is(err, cause) || errors.Is(err, ErrQueueFull) {
+			t.Errorf("%s: got %v, want only the context's cause", name, err)
 		}
 	}
 }
 
-// TestFloodFromTheSameAddress: a good node gets in though the flood comes from its
-// own address.
+// A member can connect even during a flood from its own IP address.
 func TestFloodFromTheSameAddress(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		const perSecond = 500 // twice what one place may begin
+		const perSecond = 500
 		net := newFakeNet()
-		m, good := net.listen(t, 0, secretly), net.listen(t, 1, secretly)
+		m, good := net.listen(t, 0, withSecret), net.listen(t, 1, withSecret)
 		ctx, cancel := context.WithCancel(t.Context())
 		var flood sync.WaitGroup
 		flood.Go(func() {
@@ -255,12 +257,13 @@ func TestFloodFromTheSameAddress(t *testing.T) {
 					return
 				}
 				flood.Go(func() {
-					_, _ = io.Copy(io.Discard, conn) // until it is closed there
+					_, _ = io.Copy(io.Discard, conn) // until the mesh closes it
 					_ = conn.Close()
 				})
 				time.Sleep(time.Second / perSecond)
 			}
 		})
+
 		time.Sleep(2 * time.Second)
 		began := time.Now()
 		err := errors.New("not tried")
@@ -268,9 +271,9 @@ func TestFloodFromTheSameAddress(t *testing.T) {
 			err = good.Connect(t.Context(), m.Self())
 		}
 		if took := time.Since(began); err != nil || took > 20*time.Second {
-			t.Errorf("the good node is in after %s: %v", took, err)
+			t.Errorf("connecting took %s and ended with %v, want success within 20s", took, err)
 		} else {
-			t.Logf("in after %s", took)
+			t.Logf("connected after %s", took)
 		}
 		cancel()
 		_ = m.Close()

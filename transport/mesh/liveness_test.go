@@ -54,6 +54,7 @@ func TestDistantNodesDoNotFlap(t *testing.T) {
 					Mesh:  mesh.Config{Secrets: []string{mesh.NewSecret()}},
 					Setup: func(ctx context.Context, n *meshtest.Node) { events[n.Index] = n.Mesh().Events(ctx) },
 				})
+
 				for i := range events {
 					_ = c.Stop(i)
 				}
@@ -80,7 +81,7 @@ func TestDistantNodesDoNotFlap(t *testing.T) {
 	}
 }
 
-// The dial of an alias makes the node probe the link that it has.
+// Dialling an alias makes the node probe its existing link.
 func TestSecondDialKeepsADistantLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(t)
@@ -116,7 +117,7 @@ func TestStreamToANodeThatAcceptsNoConnections(t *testing.T) {
 	})
 }
 
-// A supervisor dials an alias again and again, so some outages begin during such a handshake.
+// A supervisor dials an alias repeatedly, so some outages begin during such a handshake.
 func TestOutageDuringASecondDialKeepsTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := meshtest.NewNetwork(t)

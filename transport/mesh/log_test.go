@@ -15,8 +15,8 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A logBook keeps what is logged, and may do something at every line.
-type logBook struct {
+// A logRecorder records log lines. If each isn't nil, it is called before every line.
+type logRecorder struct {
 	slog.Handler
 	each func()
 
@@ -24,13 +24,13 @@ type logBook struct {
 	out *bytes.Buffer
 }
 
-func newLogBook(each func()) *logBook {
-	b := &logBook{each: each, mu: &sync.Mutex{}, out: &bytes.Buffer{}}
+func newLogRecorder(each func()) *logRecorder {
+	b := &logRecorder{each: each, mu: &sync.Mutex{}, out: &bytes.Buffer{}}
 	b.Handler = slog.NewTextHandler(b.out, &slog.HandlerOptions{Level: slog.LevelDebug})
 	return b
 }
 
-func (b *logBook) Handle(ctx context.Context, r slog.Record) error {
+func (b *logRecorder) Handle(ctx context.Context, r slog.Record) error {
 	if b.each != nil {
 		b.each()
 	}
@@ -39,8 +39,8 @@ func (b *logBook) Handle(ctx context.Context, r slog.Record) error {
 	return b.Handler.Handle(ctx, r)
 }
 
-// lines counts the lines with all of the parts.
-func (b *logBook) lines(parts ...string) (n int) {
+// lines counts the lines that contain all of the parts.
+func (b *logRecorder) lines(parts ...string) (n int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 lines:
@@ -55,12 +55,11 @@ lines:
 	return n
 }
 
-// TestRefusalsAreLoggedOnce: whatever comes to the port is refused, logged once
-// a kind, and changes nothing for the others.
+// Each kind of bad connection is logged once, and existing links are unaffected.
 func TestRefusalsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	const times = 3
-	logs := newLogBook(nil)
+	logs := newLogRecorder(nil)
 	a := listen(t, func(c *Config) { c.Logger = slog.New(logs) })
 	good := listen(t, nil)
 	connect(t, good, a)
@@ -68,22 +67,23 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	<-events // the snapshot
 
 	secret := listen(t, func(c *Config) { c.Secrets = []string{"another horse battery staple"} })
-	theirs := newLogBook(nil)
+	theirs := newLogRecorder(nil)
 	cluster := listen(t, func(c *Config) { c.Cluster, c.Logger = "other", slog.New(theirs) })
 	for range times {
 		for _, m := range []*Mesh{secret, cluster} {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			if m.Connect(ctx, a.Self()) == nil {
-				t.Error("a stranger is let in")
+				t.Error("Connect with the wrong secret or cluster succeeded")
 			}
 			cancel()
 		}
 		sendAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 		sendAndRead(t, a, "\x00\x01\x02 garbage")
 	}
+
 	select {
 	case e := <-events:
-		t.Errorf("a peer is touched: %+v", e)
+		t.Errorf("unexpected event: %+v", e)
 	default:
 	}
 	must(t, a.Close())
@@ -92,10 +92,11 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 			t.Errorf("%q is logged %d times, want once:\n%s", cause, n, logs.out)
 		}
 	}
+
 	must(t, cluster.Close())
-	for side, b := range map[string]*logBook{"acceptor": logs, "dialler": theirs} {
+	for side, b := range map[string]*logRecorder{"acceptor": logs, "dialler": theirs} {
 		if b.lines("another cluster", "other", "(not set)") != 1 {
-			t.Errorf("the %s doesn't log both clusters once:\n%s", side, b.out)
+			t.Errorf("%s: want one log line with both cluster names, got:\n%s", side, b.out)
 		}
 	}
 }
@@ -104,7 +105,7 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 // problems.
 func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	t.Parallel()
-	logs := newLogBook(nil)
+	logs := newLogRecorder(nil)
 	a := listen(t, func(c *Config) { c.Logger, c.HandshakeTimeout = slog.New(logs), time.Second })
 	b := listen(t, nil)
 	connect(t, b, a)
@@ -112,20 +113,21 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 		conn, err := net.Dial("tcp", a.Addr().String())
 		must(t, err)
 		if reset {
-			_ = conn.(*net.TCPConn).SetLinger(0) //nolint:forcetypeassert // it is one
+			_ = conn.(*net.TCPConn).SetLinger(0) //nolint:forcetypeassert // the type is known
 		}
 		_ = conn.Close()
 	}
 	if err := dialAt(t.Context(), b, a.Addr().String()); err != nil {
-		t.Errorf("a linked node dials: %v", err)
+		t.Errorf("duplicate dial: %v", err)
 	}
+
 	r := startRelay(t, a.Addr().String(), nil)
 	if err := dialAt(t.Context(), a, r.addr()); !errors.Is(err, transport.ErrSelf) {
-		t.Errorf("it dials itself: %v", err)
+		t.Errorf("dial of itself: got %v, want ErrSelf", err)
 	}
-	sendAndRead(t, a, "") // until the handshake has taken too long
+	sendAndRead(t, a, "") // until the handshake times out
 	sendAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	eventually(t, "both are logged", func() bool { return logs.lines("level=WARN") >= 2 })
+	eventually(t, "two warnings", func() bool { return logs.lines("level=WARN") >= 2 })
 	must(t, a.Close())
 	for _, cause := range []string{ErrHandshakeTime.Error(), ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
@@ -133,7 +135,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 		}
 	}
 	if n := logs.lines("level=WARN"); n != 2 {
-		t.Errorf("%d warnings, want 2:\n%s", n, logs.out)
+		t.Errorf("got %d warnings, want 2:\n%s", n, logs.out)
 	}
 }
 
@@ -149,31 +151,32 @@ func sendAndRead(t *testing.T, m *Mesh, text string) {
 	}
 }
 
-// TestALoggerMayCallTheMesh: it runs under no lock.
-func TestALoggerMayCallTheMesh(t *testing.T) {
+// The logger is never called under a lock.
+func TestLoggerMayCallTheMesh(t *testing.T) {
 	t.Parallel()
 	var m *Mesh
 	ready := make(chan struct{})
-	logs := newLogBook(func() {
+	logs := newLogRecorder(func() {
 		<-ready
 		_ = m.Peers()
 		_ = m.Disconnect(context.Background(), "10.0.0.1:1")
 		_ = m.Handle("s", nil)
 	})
+
 	m = listen(t, func(c *Config) { c.Logger = slog.New(logs) })
 	close(ready)
 	connect(t, m, listen(t, nil))
 	must(t, m.Close())
 	for _, line := range []string{"peer up", "peer down"} {
 		if logs.lines(line) != 1 {
-			t.Errorf("%q isn't logged:\n%s", line, logs.out)
+			t.Errorf("want one log line with %q, got:\n%s", line, logs.out)
 		}
 	}
 }
 
-func TestLosingTheLastPeerIsNoAgreement(t *testing.T) {
+func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, logs := newFakeNet(), newLogBook(nil)
+		net, logs := newFakeNet(), newLogRecorder(nil)
 		a, b := net.listen(t, 0, func(c *Config) { c.Logger = slog.New(logs) }), net.listen(t, 1, nil)
 		connect(t, a, b)
 		connect(t, b, net.listen(t, 2, nil))

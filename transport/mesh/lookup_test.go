@@ -15,7 +15,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
-// A slowResolver answers 10.0.0.2 after the delay for the network, and never without one.
+// A slowResolver maps a network to the delay after which it answers 10.0.0.2. Lookups for other
+// networks hang.
 type slowResolver map[string]time.Duration
 
 func (r slowResolver) LookupNetIP(ctx context.Context, network, _ string) ([]netip.Addr, error) {
@@ -36,9 +37,9 @@ func TestSlowLookups(t *testing.T) {
 		resolver slowResolver
 		failures int
 	}{
-		"AAAA queries are dropped": {slowResolver{"ip4": time.Millisecond}, 0},
-		"the first server is dead": {slowResolver{"ip": 5100 * time.Millisecond}, 1},
-		"for five search domains":  {slowResolver{"ip": 26 * time.Second}, 2},
+		"AAAA queries are dropped":            {slowResolver{"ip4": time.Millisecond}, 0},
+		"the first server is dead":            {slowResolver{"ip": 5100 * time.Millisecond}, 1},
+		"dead server and five search domains": {slowResolver{"ip": 26 * time.Second}, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -65,7 +66,7 @@ func TestSlowLookups(t *testing.T) {
 	}
 }
 
-func TestAStreamWaitsForAnAddressThatHasWorked(t *testing.T) {
+func TestDialWaitsForAKnownGoodAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := meshtest.NewNetwork(t)
 		a := net.Boot("10.0.0.1").Listen(mesh.Config{})

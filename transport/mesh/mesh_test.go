@@ -1,5 +1,5 @@
-// Two nodes of these tests agree on a key by X25519 alone, as the handshakes are most
-// of what the tests cost. TestTwoNodesTalk is by the hybrid of the default as well.
+// These tests use plain X25519 key exchange, because handshakes dominate their cost.
+// TestConnectAndSend also covers the default hybrid key exchange.
 //
 //go:debug tlsmlkem=0
 
@@ -24,10 +24,10 @@ func TestMain(m *testing.M) { testmain.Run(m, 6) }
 
 const testSecret = "correct horse battery staple"
 
-// patience is the timeout for things that must happen. A passing test never waits that long.
-const patience = 30 * time.Second
+// testTimeout limits waits for things that must happen. A passing test never waits that long.
+const testTimeout = 30 * time.Second
 
-// listen starts a mesh on a free port of loopback, which ends with the test.
+// listen starts a mesh on a free loopback port, and closes it when the test ends.
 func listen(t *testing.T, change func(*Config)) *Mesh {
 	t.Helper()
 	cfg := Config{Secrets: []string{testSecret}, Bind: "127.0.0.1:0"}
@@ -40,7 +40,7 @@ func listen(t *testing.T, change func(*Config)) *Mesh {
 	return m
 }
 
-// quiet has nothing logged unless the test wants it.
+// quiet discards the log, unless c has a logger.
 func quiet(c Config) Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -50,16 +50,16 @@ func quiet(c Config) Config {
 
 func connect(t *testing.T, a, b *Mesh) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	must(t, a.Connect(ctx, b.Self()))
-	until(t, b, "the other side is up", func() bool { return b.linked(a.id()) })
+	waitUntil(t, b, "the acceptor's end of the link", func() bool { return b.linked(a.id()) })
 }
 
-// until waits for a change of m that makes ok true.
-func until(t *testing.T, m *Mesh, what string, ok func() bool) {
+// waitUntil waits for a change of m that makes ok true.
+func waitUntil(t *testing.T, m *Mesh, what string, ok func() bool) {
 	t.Helper()
-	late := time.After(patience)
+	timeout := time.After(testTimeout)
 	for {
 		changed := m.changed.Wait()
 		if ok() {
@@ -67,8 +67,8 @@ func until(t *testing.T, m *Mesh, what string, ok func() bool) {
 		}
 		select {
 		case <-changed:
-		case <-late:
-			t.Fatalf("not in %s: %s", patience, what)
+		case <-timeout:
+			t.Fatalf("timed out after %s waiting for %s", testTimeout, what)
 		}
 	}
 }
@@ -78,30 +78,31 @@ func peerCount(m *Mesh) int { return len(m.Peers()) }
 // nextDown returns the first peer that goes down.
 func nextDown(t *testing.T, events <-chan Event) PeerDown {
 	t.Helper()
-	late := time.After(patience)
+	timeout := time.After(testTimeout)
 	for {
 		select {
 		case e := <-events:
 			if down, ok := e.(PeerDown); ok {
 				return down
 			}
-		case <-late:
-			t.Fatalf("no peer went down in %s", patience)
+		case <-timeout:
+			t.Fatalf("no peer went down in %s", testTimeout)
 		}
 	}
 }
 
-func TestTwoNodesTalk(t *testing.T) {
+func TestConnectAndSend(t *testing.T) {
 	tests := []struct {
 		name   string
 		debug  string
 		change func(*Config)
-		curve  tls.CurveID // that the key is agreed on by; zero: there is none
+		curve  tls.CurveID // the key exchange; zero without TLS
 	}{
-		{"by default", "tlsmlkem=1", func(*Config) {}, tls.X25519MLKEM768},
-		{"as these tests do", "", func(*Config) {}, tls.X25519},
-		{"insecure", "", insecurely, 0},
+		{"default", "tlsmlkem=1", func(*Config) {}, tls.X25519MLKEM768},
+		{"without ML-KEM", "", func(*Config) {}, tls.X25519},
+		{"insecure", "", withoutTLS, 0},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Setenv("GODEBUG", tt.debug)
@@ -116,15 +117,16 @@ func TestTwoNodesTalk(t *testing.T) {
 			must(t, a.Send(t.Context(), b.Self(), "greet", []byte("hello")))
 			m := <-got
 			if m.From != a.Self() || m.Subject != "greet" || string(m.Data) != "hello" {
-				t.Errorf("got %+v from %s", m, a.Self())
+				t.Errorf("got %+v, want the greeting from %s", m, a.Self())
 			}
-			until(t, a, "the peer is described", func() bool { return peerCount(a) == 1 })
+
+			waitUntil(t, a, "the peer to be listed", func() bool { return peerCount(a) == 1 })
 			p := a.Peers()[0]
 			if p.Node != b.Self() || p.Node.Name() != "bob" || p.Meta["zone"] != "z1" || !p.Dialled || p.Instance != b.id().String() {
-				t.Errorf("peer: %+v", p)
+				t.Errorf("got peer %+v, want b as a dialled peer with its name, metadata and instance", p)
 			}
 			if curve := curveOf(a, b); curve != tt.curve {
-				t.Errorf("the key is agreed on by %s, want %s", curve, tt.curve)
+				t.Errorf("got key exchange %s, want %s", curve, tt.curve)
 			}
 		})
 	}
@@ -144,20 +146,21 @@ func TestRefusals(t *testing.T) {
 		{"another cluster", func(c *Config) { c.Cluster = "other" }, refusedWith(CodeCluster)},
 		{"no TLS", func(c *Config) { c.Secrets, c.Insecure = nil, true }, func(err error) bool { return err != nil }},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			a, good, stranger := listen(t, nil), listen(t, nil), listen(t, tt.change)
+			a, good, bad := listen(t, nil), listen(t, nil), listen(t, tt.change)
 			connect(t, good, a)
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
-			if err := stranger.Connect(ctx, a.Self()); !tt.check(err) {
-				t.Errorf("the stranger dials: %v", err)
+			if err := bad.Connect(ctx, a.Self()); !tt.check(err) {
+				t.Errorf("Connect from the misconfigured node: got %v, want a matching refusal", err)
 			}
-			if err := a.Connect(ctx, stranger.Self()); !tt.check(err) {
-				t.Errorf("the stranger is dialled: %v", err)
+			if err := a.Connect(ctx, bad.Self()); !tt.check(err) {
+				t.Errorf("Connect to the misconfigured node: got %v, want a matching refusal", err)
 			}
 			if n := peerCount(a); n != 1 {
-				t.Errorf("%d peers, want the good one alone", n)
+				t.Errorf("got %d peers, want 1", n)
 			}
 		})
 	}
@@ -186,18 +189,18 @@ func TestSecretsRotate(t *testing.T) {
 func TestNeverLinksToItself(t *testing.T) {
 	m := listen(t, nil)
 	if err := m.Connect(t.Context(), m.Self()); !errors.Is(err, transport.ErrSelf) {
-		t.Errorf("by its own address: %v", err)
+		t.Errorf("own address: got %v, want ErrSelf", err)
 	}
-	// A relay hides that the address leads back, and the handshake tells.
+	// Behind a relay, only the handshake reveals that the address leads back to this node.
 	r := startRelay(t, m.Addr().String(), nil)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if err := dialAt(ctx, m, r.addr()); !errors.Is(err, transport.ErrSelf) {
-		t.Errorf("by a relay: %v", err)
+		t.Errorf("through a relay: got %v, want ErrSelf", err)
 	}
 }
 
-func TestLeftLostUnwanted(t *testing.T) {
+func TestPeerDownReasons(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name     string
@@ -206,10 +209,11 @@ func TestLeftLostUnwanted(t *testing.T) {
 		departed bool
 	}{
 		{"closed", func(_, b *Mesh) { _ = b.Close() }, ReasonLeft, true},
-		{"disconnected there", func(a, b *Mesh) { _ = b.Disconnect(context.Background(), a.Self()) }, ReasonUnwanted, true},
-		{"disconnected here", func(a, b *Mesh) { _ = a.Disconnect(context.Background(), b.Self()) }, ReasonUnwanted, true},
+		{"disconnected by the peer", func(a, b *Mesh) { _ = b.Disconnect(context.Background(), a.Self()) }, ReasonUnwanted, true},
+		{"disconnected locally", func(a, b *Mesh) { _ = a.Disconnect(context.Background(), b.Self()) }, ReasonUnwanted, true},
 		{"broken", func(_, b *Mesh) { breakLinks(b) }, ReasonLost, false},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			a, b := listen(t, nil), listen(t, nil)
@@ -217,19 +221,19 @@ func TestLeftLostUnwanted(t *testing.T) {
 			connect(t, a, b)
 			tt.end(a, b)
 			if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Node != b.Self() {
-				t.Errorf("down: %+v, want reason %s", down, tt.want)
+				t.Errorf("got %+v, want reason %s", down, tt.want)
 			}
 			if got := a.Departed(b.Self()); got != tt.departed {
 				t.Errorf("Departed = %v, want %v", got, tt.departed)
 			}
 			if err := a.Send(t.Context(), b.Self(), "s", nil); !errors.Is(err, ErrNoNode) {
-				t.Errorf("Send: %v, want ErrNoNode", err)
+				t.Errorf("Send: got %v, want ErrNoNode", err)
 			}
 		})
 	}
 }
 
-// breakLinks cuts the connections without a word, as a crash would.
+// breakLinks closes the connections of m's links without a close frame.
 func breakLinks(m *Mesh) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -238,37 +242,37 @@ func breakLinks(m *Mesh) {
 	}
 }
 
-// TestRestartUnderOneAddress: a new instance at the same address is another
-// node, which comes up after the first went down.
-func TestRestartUnderOneAddress(t *testing.T) {
+// A new instance at the same address is a different node. It comes up after the old one goes down.
+func TestRestartAtTheSameAddress(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
-		end  func(b *Mesh) // makes room on the port
+		end  func(b *Mesh) // frees the port
 		want Reason
 	}{
-		{"it left", func(b *Mesh) { _ = b.Close() }, ReasonLeft},
-		{"it crashed", crash, ReasonLost},
+		{"after Close", func(b *Mesh) { _ = b.Close() }, ReasonLeft},
+		{"after a crash", crash, ReasonLost},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			a, b := listen(t, nil), listen(t, nil)
 			events := a.Events(t.Context())
 			connect(t, a, b)
 			tt.end(b)
-			again := listen(t, func(c *Config) { c.Bind = b.Self().Addr() })
-			connect(t, again, a)
+			restarted := listen(t, func(c *Config) { c.Bind = b.Self().Addr() })
+			connect(t, restarted, a)
 			if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Instance != b.id().String() {
-				t.Errorf("down: %+v, want reason %s", down, tt.want)
+				t.Errorf("got %+v, want reason %s", down, tt.want)
 			}
-			if p := a.Peers(); len(p) != 1 || p[0].Instance != again.id().String() || p[0].Instance != a.Links()[0].Instance {
-				t.Errorf("peers: %+v; links: %+v", p, a.Links())
+			if p := a.Peers(); len(p) != 1 || p[0].Instance != restarted.id().String() || p[0].Instance != a.Links()[0].Instance {
+				t.Errorf("got peers %+v and links %+v, want only the new instance", p, a.Links())
 			}
 		})
 	}
 }
 
-// crash ends a mesh as a kill of its process would, without telling its peers.
+// crash simulates a killed process: m's listener and connections close without notice.
 func crash(m *Mesh) {
 	_ = m.gate.Close()
 	breakLinks(m)
@@ -280,8 +284,8 @@ func TestNewcomerReplacesASilentNode(t *testing.T) {
 	a, b := listen(t, nil), listen(t, nil)
 	events := a.Events(t.Context())
 	var frozen sync.RWMutex
-	r := startRelay(t, b.Addr().String(), waitFor(&frozen))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	r := startRelay(t, b.Addr().String(), pauseWhileLocked(&frozen))
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	must(t, dialAt(ctx, a, r.addr()))
 	frozen.Lock()
@@ -289,10 +293,10 @@ func TestNewcomerReplacesASilentNode(t *testing.T) {
 	next := listen(t, func(c *Config) { c.Advertise = b.Self().Addr() })
 	connect(t, next, a)
 	if down := nextDown(t, events); down.Reason != ReasonReplaced || down.Peer.Instance != b.id().String() {
-		t.Errorf("down: %+v, want reason %s", down, ReasonReplaced)
+		t.Errorf("got %+v, want reason %s", down, ReasonReplaced)
 	}
 	if p := a.Peers(); len(p) != 1 || p[0].Instance != next.id().String() {
-		t.Errorf("peers: %+v", p)
+		t.Errorf("got peers %+v, want only the newcomer", p)
 	}
 }
 
@@ -302,39 +306,40 @@ func TestAddressConflict(t *testing.T) {
 	connect(t, a, first)
 	second := listen(t, func(c *Config) { c.Advertise = first.Self().Addr() })
 	events := a.Events(t.Context())
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	for range 3 {
 		err := second.Connect(ctx, a.Self())
 		if !refusedWith(CodeAddressConflict)(err) || !strings.Contains(err.Error(), first.id().String()) ||
 			!strings.Contains(err.Error(), second.id().String()) {
-			t.Fatalf("the second is told: %v", err)
+			t.Fatalf("got %v, want an address conflict that names both instances", err)
 		}
 	}
 	if p := a.Peers(); len(p) != 1 || p[0].Instance != first.id().String() {
-		t.Errorf("peers: %+v", p)
+		t.Errorf("got peers %+v, want only the first node", p)
 	}
 	<-events // the snapshot
 	select {
 	case e := <-events:
-		t.Errorf("the first flapped: %+v", e)
+		t.Errorf("unexpected event: %+v", e)
 	default:
 	}
 }
 
-// TestFormsWithOneHandshakeAPair: many nodes that all know each other.
-func TestFormsWithOneHandshakeAPair(t *testing.T) {
-	n := Many(100)
+// Many nodes dial each other at the same time.
+func TestOneHandshakePerPair(t *testing.T) {
+	n := ClusterSize(100)
 	meshes := make([]*Mesh, n)
 	for i := range meshes {
 		meshes[i] = listen(t, func(c *Config) { // a busy machine must not look like a silent peer
-			c.HandshakeTimeout, c.Heartbeat, c.DownAfter = 3*patience, 3*patience, 6*patience
+			c.HandshakeTimeout, c.Heartbeat, c.DownAfter = 3*testTimeout, 3*testTimeout, 6*testTimeout
 			if raceEnabled {
-				insecurely(c)
+				withoutTLS(c)
 			}
 		})
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 	defer cancel()
 	var dialers sync.WaitGroup
 	start := make(chan struct{})
@@ -360,14 +365,15 @@ func TestFormsWithOneHandshakeAPair(t *testing.T) {
 			}
 		}
 	}
+
 	for _, m := range meshes {
-		until(t, m, "the mesh is full", func() bool { return peerCount(m) == n-1 })
+		waitUntil(t, m, "a full mesh", func() bool { return peerCount(m) == n-1 })
 		total += m.Stats().Handshakes
 	}
 	pairs := int64(n * (n - 1) / 2)
 	t.Logf("%d handshakes for %d pairs", total, pairs)
 	if n == 100 && total*10 > pairs*11 { // in real time, fewer nodes are linked before pacing matters
-		t.Error("that is more than 1.1 times as many")
+		t.Error("want at most 1.1 handshakes per pair")
 	}
 }
 
@@ -377,19 +383,19 @@ func TestSilentPeerGoesDown(t *testing.T) {
 	b := listen(t, nil)
 	events := a.Events(t.Context())
 	var frozen sync.RWMutex
-	r := startRelay(t, b.Addr().String(), waitFor(&frozen))
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	r := startRelay(t, b.Addr().String(), pauseWhileLocked(&frozen))
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	must(t, dialAt(ctx, a, r.addr()))
-	frozen.Lock() // what has been sent stays on the way
+	frozen.Lock() // the relay stops forwarding
 	defer frozen.Unlock()
 	if down := nextDown(t, events); down.Reason != ReasonSilent {
-		t.Errorf("down: %+v", down)
+		t.Errorf("got %+v, want reason %s", down, ReasonSilent)
 	}
 }
 
-// TestCloseFromAHandler: it says that it doesn't wait for itself, and a second
-// call waits for the rest.
+// Close can't wait for the handler that calls it. It returns ErrHandlerBusy, and the mesh is
+// closed.
 func TestCloseFromAHandler(t *testing.T) {
 	t.Parallel()
 	a, b := listen(t, nil), listen(t, nil)
@@ -398,33 +404,32 @@ func TestCloseFromAHandler(t *testing.T) {
 	connect(t, a, b)
 	must(t, a.Send(t.Context(), b.Self(), "close", nil))
 	if err := <-closed; !errors.Is(err, ErrHandlerBusy) || !strings.Contains(err.Error(), `"close"`) {
-		t.Errorf("Close: %v, want ErrHandlerBusy and the subject", err)
+		t.Errorf("Close: got %v, want ErrHandlerBusy and the subject", err)
 	}
 	if err := b.Connect(t.Context(), a.Self()); !errors.Is(err, ErrClosed) {
-		t.Errorf("Connect after Close: %v, want ErrClosed", err)
+		t.Errorf("Connect after Close: got %v, want ErrClosed", err)
 	}
 	if err := b.Send(t.Context(), a.Self(), "s", nil); !errors.Is(err, ErrClosed) {
-		t.Errorf("Send after Close: %v, want ErrClosed", err)
+		t.Errorf("Send after Close: got %v, want ErrClosed", err)
 	}
 	if err := b.Broadcast(t.Context(), "s", nil); !errors.Is(err, ErrClosed) {
-		t.Errorf("Broadcast after Close: %v, want ErrClosed", err)
+		t.Errorf("Broadcast after Close: got %v, want ErrClosed", err)
 	}
 }
 
 // The errors of both sides name the cause.
 func TestOnlyOneSideIsInsecure(t *testing.T) {
 	t.Parallel()
-	secret, insecure := listen(t, nil), listen(t, insecurely)
+	secret, insecure := listen(t, nil), listen(t, withoutTLS)
 	for _, tt := range []struct{ from, to *Mesh }{{secret, insecure}, {insecure, secret}} {
 		if err := tt.from.Connect(t.Context(), tt.to.Self()); err == nil || !strings.Contains(err.Error(), "Insecure") {
-			t.Errorf("got %v, want an error that says Insecure", err)
+			t.Errorf("got %v, want an error that mentions Insecure", err)
 		}
 	}
 }
 
-// TestAResetIsNotAnotherProtocol: a node that is killed in a handshake speaks
-// the protocol.
-func TestAResetIsNotAnotherProtocol(t *testing.T) {
+// A connection reset during the handshake may come from a killed node, so it isn't ErrProtocol.
+func TestResetIsNotAProtocolError(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	reset := make(chan struct{})
@@ -435,7 +440,7 @@ func TestAResetIsNotAnotherProtocol(t *testing.T) {
 			return
 		}
 		_, _ = c.Read(make([]byte, 1))
-		_ = c.(*net.TCPConn).SetLinger(0) //nolint:forcetypeassert // it is one
+		_ = c.(*net.TCPConn).SetLinger(0) //nolint:forcetypeassert // the type is known
 		_ = c.Close()
 	}()
 	err = listen(t, nil).Connect(t.Context(), transport.Node(l.Addr().String()))

@@ -16,7 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// metaOf is what m knows of other's metadata.
+// metaOf returns other's metadata as m sees it.
 func metaOf(m, other *Mesh) map[string]string {
 	for _, p := range m.Peers() {
 		if p.Node == other.Self() {
@@ -28,7 +28,7 @@ func metaOf(m, other *Mesh) map[string]string {
 
 // A linked peer gets one event for several calls. A peer that links later sees the metadata from
 // the start.
-func TestSetMetaIsSeen(t *testing.T) {
+func TestSetMetaReachesPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		a := net.listen(t, 0, func(c *Config) { c.Meta = map[string]string{"zone": "z1", "v": "0"} })
@@ -46,51 +46,55 @@ func TestSetMetaIsSeen(t *testing.T) {
 			}
 			return metas
 		}
+
 		var last map[string]string
 		for i := range 100 {
 			last = map[string]string{"v": fmt.Sprint(i)}
 			must(t, a.SetMeta(last))
 		}
 		kept := maps.Clone(last)
-		last["v"] = "the caller's own again"
+		last["v"] = "modified after SetMeta"
 		time.Sleep(view.MaxDelay)
 		if got := changes(); len(got) != 1 || !maps.Equal(got[0], kept) || !maps.Equal(metaOf(b, a), kept) {
-			t.Errorf("the peer sees %v, then %v; want %v", got, metaOf(b, a), kept)
+			t.Errorf("got changes %v and metadata %v, want one change to %v", got, metaOf(b, a), kept)
 		}
 		if s, ok := (<-b.Events(t.Context())).(Snapshot); !ok || !maps.Equal(s.Peers[0].Meta, kept) {
-			t.Errorf("the snapshot is %+v", s)
+			t.Errorf("got snapshot %+v, want metadata %v", s, kept)
 		}
+
 		must(t, a.SetMeta(kept))
 		time.Sleep(view.MaxDelay)
 		if got := changes(); len(got) > 0 {
-			t.Errorf("the same again is told: %v", got)
+			t.Errorf("after setting the same metadata: got changes %v, want none", got)
 		}
 		c := net.listen(t, 2, nil)
-		news := c.Events(t.Context())
-		<-news
+		laterEvents := c.Events(t.Context())
+		<-laterEvents
 		connect(t, c, a)
-		if up, ok := (<-news).(PeerUp); !ok || !maps.Equal(up.Peer.Meta, kept) {
-			t.Errorf("a later peer sees %+v", up)
+		if up, ok := (<-laterEvents).(PeerUp); !ok || !maps.Equal(up.Peer.Meta, kept) {
+			t.Errorf("a later peer got %+v, want PeerUp with metadata %v", up, kept)
 		}
+
 		must(t, a.SetMeta(nil))
 		time.Sleep(view.MaxDelay)
 		if got := changes(); len(got) != 1 || len(got[0]) > 0 {
-			t.Errorf("without metadata, the peer sees %v", got)
+			t.Errorf("after SetMeta(nil): got changes %v, want one to empty metadata", got)
 		}
 	})
 }
 
-func TestSetMetaRefuses(t *testing.T) {
+func TestSetMetaErrors(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
 		meta map[string]string
 		ok   bool
 	}{
-		{"as large as can be", map[string]string{"k": strings.Repeat("v", wire.MaxMeta-5)}, true},
+		{"at the limit", map[string]string{"k": strings.Repeat("v", wire.MaxMeta-5)}, true},
 		{"one byte more", map[string]string{"k": strings.Repeat("v", wire.MaxMeta-4)}, false},
 		{"many pairs", pairs(wire.MaxMeta/9 + 1), false},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			before := map[string]string{"v": "before"}
@@ -98,25 +102,27 @@ func TestSetMetaRefuses(t *testing.T) {
 			b := listen(t, nil)
 			err := a.SetMeta(tt.meta)
 			if (err == nil) != tt.ok || err != nil && !strings.HasPrefix(err.Error(), "mesh: SetMeta has ") {
-				t.Errorf("%v", err)
+				t.Errorf("SetMeta: got %v, want success: %v", err, tt.ok)
 			}
+
 			want := tt.meta
 			if !tt.ok {
 				want = before
 			}
 			connect(t, b, a)
 			if got := metaOf(b, a); !maps.Equal(got, want) {
-				t.Errorf("the peer sees %d pairs", len(got))
+				t.Errorf("the peer sees the wrong metadata: got %d pairs, want %d", len(got), len(want))
 			}
+
 			must(t, a.Close())
 			if err := a.SetMeta(nil); !errors.Is(err, ErrClosed) {
-				t.Errorf("after Close: %v", err)
+				t.Errorf("after Close: got %v, want ErrClosed", err)
 			}
 		})
 	}
 }
 
-// pairs has n pairs of 9 bytes, as they count.
+// pairs returns metadata with n pairs, each of which counts as 9 bytes.
 func pairs(n int) map[string]string {
 	meta := map[string]string{}
 	for i := range n {
@@ -125,8 +131,8 @@ func pairs(n int) map[string]string {
 	return meta
 }
 
-// TestSetMetaRacesWithLinks: while links come up, cross and are lost, the metadata
-// change; in the end everybody has the last.
+// The metadata changes while nodes dial in both directions. In the end, every peer has the latest
+// version.
 func TestSetMetaRacesWithLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -148,6 +154,7 @@ func TestSetMetaRacesWithLinks(t *testing.T) {
 					}
 				}
 			})
+
 			racing.Go(func() {
 				if err := a.SetMeta(map[string]string{"v": fmt.Sprint(i)}); err != nil {
 					t.Error(err)
@@ -169,36 +176,38 @@ func TestSetMetaRacesWithLinks(t *testing.T) {
 	})
 }
 
-// The metadata change after the hello is sent, but before there is a link to announce that on.
-func TestAHelloOlderThanTheMetadata(t *testing.T) {
+// The metadata changes after the hello is encoded, but before there is a link to announce it on.
+func TestSetMetaDuringAHandshake(t *testing.T) {
 	tests := []struct {
 		name  string
-		hello wire.Type // in which a's metadata go
+		hello wire.Type // the frame that carries a's metadata
 	}{
-		{"of the dialler", wire.TypeHello},
-		{"of the acceptor", wire.TypeAnswer},
+		{"dialler", wire.TypeHello},
+		{"acceptor", wire.TypeAnswer},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := newFakeNet()
 				var a *Mesh
-				late := func(b []byte) {
+				changeMeta := func(b []byte) {
 					if wire.Type(b[0]) != tt.hello {
 						return
 					}
 					if err := a.SetMeta(map[string]string{"v": "new"}); err != nil {
 						t.Error(err)
 					}
-					time.Sleep(2 * view.MaxDelay) // all peers know by then
+					time.Sleep(2 * view.MaxDelay) // until the change has been announced
 				}
+
 				var err error
-				a, err = listenOn(fake.host(hostIP(0)).overheard(late), quiet(Config{
+				a, err = listenOn(fake.host(hostIP(0)).withWriteHook(changeMeta), quiet(Config{
 					Insecure: true, Bind: "10.0.0.0:4370", Meta: map[string]string{"v": "old"},
 				}))
 				must(t, err)
 				defer a.Close()
-				b := fake.listen(t, 1, insecurely)
+				b := fake.listen(t, 1, withoutTLS)
 				from, to := a, b
 				if tt.hello == wire.TypeAnswer {
 					from, to = b, a
@@ -206,44 +215,44 @@ func TestAHelloOlderThanTheMetadata(t *testing.T) {
 				connect(t, from, to)
 				time.Sleep(2 * view.MaxDelay)
 				if got := metaOf(b, a); got["v"] != "new" {
-					t.Errorf("the peer sees %v", got)
+					t.Errorf("the peer sees %v, want v=new", got)
 				}
 			})
 		})
 	}
 }
 
-// overheard has each of this host's writes shown before it is made.
-func (n network) overheard(before func([]byte)) network {
+// withWriteHook returns a network whose connections call before ahead of each write.
+func (n network) withWriteHook(before func([]byte)) network {
 	return network{
 		machine: n.machine,
 		listen: func(ctx context.Context, addr string) (net.Listener, error) {
 			l, err := n.listen(ctx, addr)
-			return overheardListener{l, before}, err
+			return hookedListener{l, before}, err
 		},
 		dial: func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
 			c, err := n.dial(ctx, addr, false)
-			return overheardConn{c, before}, err
+			return hookedConn{c, before}, err
 		},
 	}
 }
 
-type overheardListener struct {
+type hookedListener struct {
 	net.Listener
 	before func([]byte)
 }
 
-func (l overheardListener) Accept() (net.Conn, error) {
+func (l hookedListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	return overheardConn{c, l.before}, err
+	return hookedConn{c, l.before}, err
 }
 
-type overheardConn struct {
+type hookedConn struct {
 	net.Conn
 	before func([]byte)
 }
 
-func (c overheardConn) Write(b []byte) (int, error) {
+func (c hookedConn) Write(b []byte) (int, error) {
 	c.before(b)
 	return c.Conn.Write(b)
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// A zone answers for the name web, with the hosts that it has now.
+// A zone resolves the name "web" to a changeable set of hosts.
 type zone struct {
 	mu    sync.Mutex
 	hosts []int
@@ -46,8 +46,8 @@ func (z *zone) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, err
 
 func node(i int) cluster.Node { return cluster.Node(fmt.Sprintf("%s:%d", mesh.HostIP(i), mesh.Port)) }
 
-// behind returns the linked nodes that go by a name.
-func behind(m *mesh.Mesh, name cluster.Node) (nodes []cluster.Node) {
+// peersNamed returns the peers that m knows by a name.
+func peersNamed(m *mesh.Mesh, name cluster.Node) (nodes []cluster.Node) {
 	for _, l := range m.Links() {
 		if slices.Contains(l.Names, name) {
 			nodes = append(nodes, l.Node)
@@ -94,10 +94,9 @@ func wantNodes(t *testing.T, when string, sup *cluster.Supervisor, hosts ...int)
 	}
 }
 
-// TestANameOfFiveHosts: static web:4370 with five addresses behind it, this node
-// among them, ends in four links each and no flapping; what the name stands for
-// later is followed.
-func TestANameOfFiveHosts(t *testing.T) {
+// Five nodes list one name that resolves to all of them. Each gets four stable links. An address
+// that is added later is dialled, and one that is removed stays linked.
+func TestNameWithFiveAddresses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, z := mesh.NewFakeNet(), &zone{hosts: []int{0, 1, 2, 3, 4}}
@@ -106,17 +105,17 @@ func TestANameOfFiveHosts(t *testing.T) {
 			sups = append(sups, supervise(t, net, i, z, topology("web", "web:4370")))
 		}
 		time.Sleep(5 * time.Second)
-		wantNodes(t, "the first", sups[0], 1, 2, 3, 4)
-		wantNodes(t, "the last", sups[4], 0, 1, 2, 3)
+		wantNodes(t, "first node", sups[0], 1, 2, 3, 4)
+		wantNodes(t, "last node", sups[4], 0, 1, 2, 3)
 
 		events, since := sups[0].Events(t.Context()), time.Now()
 		time.Sleep(10 * time.Minute)
 		for <-events; len(events) > 0; {
-			t.Errorf("in 10 quiet minutes: %+v", <-events)
+			t.Errorf("unexpected event in an idle cluster: %+v", <-events)
 		}
 		for i := range 5 {
 			if n := net.Dials(i, since); n > 0 {
-				t.Errorf("host %d was dialled %d times, though all is well", i, n)
+				t.Errorf("host %d was dialled %d times in an idle cluster, want 0", i, n)
 			}
 		}
 
@@ -124,24 +123,24 @@ func TestANameOfFiveHosts(t *testing.T) {
 		newcomer := supervise(t, net, 5, z)
 		time.Sleep(time.Minute)
 		wantNodes(t, "a sixth address", sups[0], 1, 2, 3, 4, 5)
-		wantNodes(t, "the sixth, which dials nobody", newcomer, 0, 1, 2, 3, 4)
+		wantNodes(t, "sixth node, which lists no others", newcomer, 0, 1, 2, 3, 4)
 
 		z.set(0, 1, 2, 3, 5)
 		time.Sleep(5 * time.Minute)
-		wantNodes(t, "an answer without one of them", sups[0], 1, 2, 3, 4, 5)
+		wantNodes(t, "after an address is removed", sups[0], 1, 2, 3, 4, 5)
 	})
 }
 
-// The name always resolves to both hosts. The attempt that reaches one begins before the other
-// restarts.
-func TestARestartWhileAnotherHostIsCutOff(t *testing.T) {
+// One host behind a name restarts while a dial of the other is in progress. Neither is
+// disconnected.
+func TestRestartWhileAnotherHostIsCutOff(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name  string
-		hosts []int // that the name has from the restart on
+		hosts []int // the name's hosts after the restart
 	}{
-		{"which the name still has", []int{1, 2}},
-		{"which the name has only when it is ready", []int{2}},
+		{"restarted host stays in DNS", []int{1, 2}},
+		{"restarted host leaves DNS until it is ready", []int{2}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -171,7 +170,7 @@ func TestARestartWhileAnotherHostIsCutOff(t *testing.T) {
 				wantNodes(t, "ready", sup, 1, 2)
 				for <-events; len(events) > 0; {
 					if e, ok := (<-events).(cluster.NodeDisconnected); ok {
-						t.Errorf("disconnected: %+v", e)
+						t.Errorf("unexpected event: %+v", e)
 					}
 				}
 			})
@@ -179,9 +178,9 @@ func TestARestartWhileAnotherHostIsCutOff(t *testing.T) {
 	}
 }
 
-// TestANameThatCantBeResolved: while DNS fails, a name replaces a topology's addresses. It
-// protects the links for one more grace period, and restores them once it resolves.
-func TestANameThatCantBeResolved(t *testing.T) {
+// While DNS fails, a name replaces a topology's addresses. It protects the links for one more grace
+// period, and restores them once it resolves.
+func TestUnresolvableNameProtectsLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, z := mesh.NewFakeNet(), &zone{}
@@ -195,19 +194,19 @@ func TestANameThatCantBeResolved(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		time.Sleep(59 * time.Second)
 		wantNodes(t, "the DNS fails", sups[0], 1, 2)
 		time.Sleep(10 * time.Minute)
 		wantNodes(t, "the name has never resolved", sups[0])
 		z.set(0, 1)
 		time.Sleep(2 * time.Minute)
-		wantNodes(t, "the name stands for two", sups[0], 1)
+		wantNodes(t, "the name resolves to two hosts", sups[0], 1)
 	})
 }
 
-// TestANameFailsOver: it leads to another host since the first one is cut off, and stays
-// there when that is back.
-func TestANameFailsOver(t *testing.T) {
+// A name moves to a second host while the first is cut off, and stays there when the first returns.
+func TestNameFailsOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
@@ -221,15 +220,15 @@ func TestANameFailsOver(t *testing.T) {
 		time.Sleep(time.Minute)
 		net.Heal()
 		time.Sleep(time.Minute)
-		wantNodes(t, "the first is back", sup, 1, 2)
-		if got := behind(m, "web:4370"); !slices.Equal(got, []cluster.Node{node(2)}) {
-			t.Errorf("the name stands for %v, want the second", got)
+		wantNodes(t, "the first host is back", sup, 1, 2)
+		if got := peersNamed(m, "web:4370"); !slices.Equal(got, []cluster.Node{node(2)}) {
+			t.Errorf("the name refers to %v, want host 2", got)
 		}
 	})
 }
 
 // After an outage, the new links have the same names as the old ones.
-func TestANodeKeepsItsNames(t *testing.T) {
+func TestNamesSurviveAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
@@ -241,16 +240,17 @@ func TestANodeKeepsItsNames(t *testing.T) {
 		for range 2 {
 			net.Cut(0, 1)
 			time.Sleep(20 * time.Second)
-			if got := behind(m, "web:4370"); len(got) > 0 {
-				t.Errorf("while it is cut off, the name stands for %v", got)
+			if got := peersNamed(m, "web:4370"); len(got) > 0 {
+				t.Errorf("during the outage, the name refers to %v, want no peer", got)
 			}
+
 			net.Heal()
 			if err := other.Connect(t.Context(), m.Self()); err != nil {
 				t.Error(err)
 			}
 			synctest.Wait()
-			if got := behind(m, "web:4370"); !slices.Equal(got, []cluster.Node{node(1)}) {
-				t.Errorf("after that the name stands for %v", got)
+			if got := peersNamed(m, "web:4370"); !slices.Equal(got, []cluster.Node{node(1)}) {
+				t.Errorf("after the outage, the name refers to %v, want host 1", got)
 			}
 			if err := m.Send(t.Context(), "web:4370", "x", nil); err != nil {
 				t.Error(err)
@@ -267,28 +267,28 @@ func TestTwoNamesOfOneNode(t *testing.T) {
 		sup := supervise(t, net, 0, z, byAddr, byName)
 		supervise(t, net, 1, z)
 		time.Sleep(time.Minute)
-		wantNodes(t, "both want it", sup, 1)
+		wantNodes(t, "listed by both", sup, 1)
 		apply := func(topologies ...cluster.Topology) {
 			if err := sup.Apply(topologies); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Minute)
 		}
+
 		apply(byName)
-		wantNodes(t, "one wants it, by name", sup, 1)
+		wantNodes(t, "listed by name", sup, 1)
 		apply(byAddr, byName)
 		apply(byAddr)
-		wantNodes(t, "one wants it, by address", sup, 1)
+		wantNodes(t, "listed by address", sup, 1)
 		apply()
-		wantNodes(t, "neither does", sup)
+		wantNodes(t, "not listed", sup)
 	})
 }
 
-// TestBlackHolesInATopology: 500 hosts that don't answer don't delay one that does
-// by a second, wherever it stands among them.
+// 500 unresponsive hosts delay a healthy one by less than a second, wherever it sorts among them.
 func TestBlackHolesInATopology(t *testing.T) {
 	t.Parallel()
-	for _, good := range []int{1, 3000} { // before or after them
+	for _, good := range []int{1, 3000} { // sorts before or after the black holes
 		t.Run(string(node(good)), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := mesh.NewFakeNet()
@@ -304,25 +304,24 @@ func TestBlackHolesInATopology(t *testing.T) {
 					t.Error(err)
 				}
 				if took := time.Since(began); took >= time.Second {
-					t.Errorf("it is linked after %s", took)
+					t.Errorf("linked after %s, want less than 1s", took)
 				}
 			})
 		})
 	}
 }
 
-// TestOneSidedWantSettles: a node that another wants and that doesn't want it is
-// dialled at the longest backoff from the first refusal on, and the link doesn't
-// flap; when it wants it again, the link is there at once.
-func TestOneSidedWantSettles(t *testing.T) {
+// Node a lists b, but b has dropped a. From the first refusal on, a dials with the longest backoff,
+// and the link doesn't flap. When b lists a again, they link immediately.
+func TestUnwantedNodeBacksOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, z := mesh.NewFakeNet(), &zone{}
 		a := supervise(t, net, 0, z, topology("b", string(node(1))))
 		b := supervise(t, net, 1, z, topology("a", string(node(0))))
 		time.Sleep(time.Minute)
-		wantNodes(t, "both want it", a, 1)
-		const backoff, hour = 30 * time.Second, 50 * time.Minute
+		wantNodes(t, "both list each other", a, 1)
+		const backoff, period = 30 * time.Second, 50 * time.Minute
 		events := a.Events(t.Context())
 		if err := b.Apply(nil); err != nil {
 			t.Fatal(err)
@@ -331,26 +330,27 @@ func TestOneSidedWantSettles(t *testing.T) {
 		for range 4 {
 			at := nextRefusal(t, events)
 			if pause := at.Sub(last); pause < backoff/2 || pause > backoff+time.Second {
-				t.Errorf("dialled %s after a refusal, want at least %s and at most %s", pause, backoff/2, backoff)
+				t.Errorf("dialled %s after a refusal, want at least %s and at limit %s", pause, backoff/2, backoff)
 			}
 			last = at
 		}
-		wantNodes(t, "one doesn't any more", a)
+		wantNodes(t, "b has dropped a", a)
 		since := time.Now()
-		time.Sleep(hour)
-		if n, most := net.Dials(1, since), int(hour/(backoff/2)); n > most || n < int(hour/backoff)/2 {
-			t.Errorf("%d dials in %s, want at most %d, forever", n, hour, most)
+		time.Sleep(period)
+		if n, limit := net.Dials(1, since), int(period/(backoff/2)); n > limit || n < int(period/backoff)/2 {
+			t.Errorf("got %d dials in %s, want %d to %d", n, period, int(period/backoff)/2, limit)
 		}
+
 		for <-events; len(events) > 0; {
 			if e, ok := (<-events).(cluster.NodeConnected); ok {
-				t.Errorf("it flaps: %+v", e)
+				t.Errorf("unexpected event: %+v", e)
 			}
 		}
 		if err := b.Apply([]cluster.Topology{topology("a", string(node(0)))}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		wantNodes(t, "both want it again", a, 1)
+		wantNodes(t, "b lists a again", a, 1)
 	})
 }
 
@@ -360,12 +360,12 @@ func nextRefusal(t *testing.T, events <-chan cluster.Event) time.Time {
 	for e := range events {
 		if failed, ok := e.(cluster.ConnectFailed); ok {
 			if !errors.Is(failed.Err, transport.ErrUnwanted) {
-				t.Errorf("it is refused for another reason: %v", failed.Err)
+				t.Errorf("got %v, want ErrUnwanted", failed.Err)
 			}
 			return time.Now()
 		}
 	}
-	t.Fatal("there are no more events")
+	t.Fatal("the events ended before a refusal")
 	return time.Time{}
 }
 
@@ -388,19 +388,20 @@ func TestReplacementThatDialsFirstIsKept(t *testing.T) {
 		if err := next.Connect(t.Context(), node(0)); err != nil {
 			t.Error(err)
 		}
+
 		time.Sleep(time.Minute)
 		wantNodes(t, "replaced", sup, 1)
 		for len(events) > 0 {
 			if e, ok := (<-events).(mesh.PeerDown); ok {
-				t.Errorf("it was told %+v", e)
+				t.Errorf("unexpected event: %+v", e)
 			}
 		}
 	})
 }
 
-// TestANameThatMoves: DNS moves a name to another host while the old one lives on, and is
-// linked for another reason. What is sent to the name reaches the new host.
-func TestANameThatMoves(t *testing.T) {
+// DNS moves a name to a new host, while another topology keeps the old one linked. Messages to the
+// name reach the new host.
+func TestNameMovesToAnotherHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
@@ -411,6 +412,7 @@ func TestANameThatMoves(t *testing.T) {
 				c.Handlers = map[string]mesh.Handler{"s": func(context.Context, mesh.Message) { got <- i }}
 			})
 		}
+
 		superviseOn(t, m, topology("name", "web:4370"), topology("old", string(node(1))))
 		for _, host := range []int{1, 2} {
 			z.set(host)
@@ -419,15 +421,15 @@ func TestANameThatMoves(t *testing.T) {
 				t.Fatal(err)
 			}
 			if i := <-got; i != host {
-				t.Errorf("what is sent to the name reaches host %d, want %d", i, host)
+				t.Errorf("the message reached host %d, want %d", i, host)
 			}
 		}
 	})
 }
 
-// TestALoadBalancer: all nodes list one address, which forwards to any of them. They are
-// one cluster soon, although some meet only each other at first.
-func TestALoadBalancer(t *testing.T) {
+// All nodes list only a load balancer. They soon form one cluster, even if they start as separate
+// pairs.
+func TestJoinThroughALoadBalancer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := mesh.NewFakeNet()

@@ -4,5 +4,5 @@ package mesh
 
 const raceEnabled = false
 
-// rounds is how often a randomised test repeats.
+// rounds returns the number of iterations for a randomised test.
 func rounds(n int) int { return n }

@@ -34,12 +34,12 @@ func TestObserve(t *testing.T) {
 			t.Errorf("with a wrong secret, got %+v; want only ErrProof", o)
 		}
 		if o := observe(mesh.Config{Secrets: []string{secret}, Cluster: "other"}); !strings.Contains(mesh.Advice(o.Err), "CLUSTER_NAME") {
-			t.Errorf("with another cluster's name, got %+v", o)
+			t.Errorf("with another cluster's name, got %+v; want advice about CLUSTER_NAME", o)
 		}
 
 		select {
 		case e := <-events:
-			t.Errorf("the observed node reports %+v", e)
+			t.Errorf("unexpected event on the observed node: %+v", e)
 		case <-time.After(time.Minute):
 		}
 	})
@@ -59,7 +59,7 @@ func TestAdviceForADialler(t *testing.T) {
 
 			err := second.Connect(t.Context(), seed.Self())
 			if err == nil || strings.Contains(err.Error(), "CLUSTER_ADVERTISE=10.0.0.3:4370 ") != advised {
-				t.Errorf("a node that listens at %s is told: %v", bind, err)
+				t.Errorf("bound to %s: got %v, want a refusal (that suggests the source address: %t)", bind, err, advised)
 			}
 		})
 	}

@@ -3,6 +3,7 @@ package mesh
 import (
 	"context"
 	"errors"
+	"io"
 	"math"
 	"net"
 	"strings"
@@ -21,8 +22,8 @@ import (
 
 func TestDialRefusals(t *testing.T) {
 	t.Parallel()
-	a, b, l := streams(t, nil)
-	stranger := listen(t, nil)
+	a, b, l := servicePair(t, nil)
+	unlinked := listen(t, nil)
 	tests := []struct {
 		name    string
 		node    transport.Node
@@ -31,11 +32,12 @@ func TestDialRefusals(t *testing.T) {
 		check   func(error) bool
 	}{
 		{"no such service", b.Self(), "other", nil, refusedWith(CodeNoService)},
-		{"no link", stranger.Self(), "s", nil, is(ErrNoNode)},
+		{"no link", unlinked.Self(), "s", nil, is(ErrNoNode)},
 		{"itself", a.Self(), "s", nil, is(transport.ErrSelf)},
-		{"no name", b.Self(), "", nil, is(ErrSubject)},
+		{"empty service name", b.Self(), "", nil, is(ErrSubject)},
 		{"another instance", b.Self(), "s", func() { impersonate(b, wire.Instance{1}) }, refusedWith(CodeOtherInstance)},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			if tt.prepare != nil {
@@ -44,14 +46,14 @@ func TestDialRefusals(t *testing.T) {
 			conn, err := a.Dial(t.Context(), tt.node, tt.service)
 			var ne *NodeError
 			if conn != nil || !tt.check(err) || !errors.As(err, &ne) || ne.Op != "dial" || ne.Node != tt.node {
-				t.Errorf("got %v, %v", conn, err)
+				t.Errorf("got %v, %v; want a NodeError with the matching cause", conn, err)
 			}
 		})
 	}
 	_ = l.Close()
 }
 
-// TestDialNoLink: a stream without a link is refused soon.
+// A stream from an instance without a link is refused within a second.
 func TestDialNoLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
@@ -60,13 +62,13 @@ func TestDialNoLink(t *testing.T) {
 		impersonate(a, wire.Instance{1})
 		began := time.Now()
 		if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(CodeNoLink)(err) || time.Since(began) > link.ProbeTime {
-			t.Errorf("%v after %s, want code %s within a second", err, time.Since(began), CodeNoLink)
+			t.Errorf("got %v after %s, want code %s within a second", err, time.Since(began), CodeNoLink)
 		}
 	})
 }
 
 // Opening more streams at once than the peer has handshake slots fails none of them.
-func TestABurstOfStreams(t *testing.T) {
+func TestBurstOfStreams(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const burst = 4 * maxOpening
@@ -100,37 +102,40 @@ func TestDialRetriesABusyNode(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := newFakeNet()
-				b := fake.listen(t, 1, insecurely)
+				b := fake.listen(t, 1, withoutTLS)
 				if _, err := b.ListenService("s"); err != nil {
 					t.Fatal(err)
 				}
-				var left atomic.Int32
+				var hangUps atomic.Int32
 				host := fake.host(hostIP(0))
 				dial := host.dial
 				host.dial = func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
 					conn, err := dial(ctx, addr, false)
-					if left.Add(-1) >= 0 {
+					if hangUps.Add(-1) >= 0 {
 						conn = hungUpConn{conn}
 					}
 					return conn, err
 				}
+
 				a, err := listenOn(host, quiet(Config{Insecure: true, Bind: "10.0.0.0:4370"}))
 				must(t, err)
 				defer a.Close()
 				connect(t, a, b)
-				left.Store(tt.times)
+				hangUps.Store(tt.times)
 				began := time.Now()
 				_, err = a.Dial(t.Context(), b.Self(), "s")
 				if took := time.Since(began); !errors.Is(err, tt.want) || took > a.cfg.HandshakeTimeout {
-					t.Errorf("%v after %s, want %v", err, took, tt.want)
+					t.Errorf("got %v after %s, want %v", err, took, tt.want)
 				}
 			})
 		})
 	}
 }
 
-// A hungUpConn is one that the other end has closed.
+// A hungUpConn behaves as if the other end had closed it.
 type hungUpConn struct{ net.Conn }
+
+func (hungUpConn) Read([]byte) (int, error) { return 0, io.EOF }
 
 // Queued dials keep their callers' deadlines, and end with the link.
 func TestStreamsToASilentNode(t *testing.T) {
@@ -153,27 +158,27 @@ func TestStreamsToASilentNode(t *testing.T) {
 		}
 		synctest.Wait()
 		if _, err := a.Dial(t.Context(), other.Self(), "s"); err != nil || time.Since(began) > 0 {
-			t.Errorf("one to another node: %v after %s", err, time.Since(began))
+			t.Errorf("Dial to a healthy node: got %v after %s, want immediate success", err, time.Since(began))
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := a.Dial(ctx, b.Self(), "s"); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != time.Second {
-			t.Errorf("one with a second: %v after %s", err, time.Since(began))
+			t.Errorf("Dial with a deadline: got %v after %s, want DeadlineExceeded after 1s", err, time.Since(began))
 		}
 		for range cap(errs) {
 			if err := <-errs; err == nil {
-				t.Error("a stream is opened through a cut")
+				t.Error("Dial across the cut succeeded, want an error")
 			}
 		}
-		if took, most := time.Since(began), a.cfg.DownAfter+a.cfg.HandshakeTimeout+time.Second; took > most {
-			t.Errorf("the last ends after %s, more than %s", took, most)
+		if took, limit := time.Since(began), a.cfg.DownAfter+a.cfg.HandshakeTimeout+time.Second; took > limit {
+			t.Errorf("the last Dial returned after %s, want at limit %s", took, limit)
 		}
 	})
 }
 
-// TestASlowAddressHasTime: the one that has answered before isn't given up soon because
-// there are others.
-func TestASlowAddressHasTime(t *testing.T) {
+// An address that has worked before gets more than an equal share of the timeout.
+func TestDialWaitsForASlowAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		net.SetDelay(200 * time.Millisecond)
@@ -188,34 +193,34 @@ func TestASlowAddressHasTime(t *testing.T) {
 		l, err := b.ListenService("s")
 		must(t, err)
 		began := time.Now()
-		c, accepted := pair(t, a, b, l)
+		c, accepted := openStream(t, a, b, l)
 		if took := time.Since(began); took < a.cfg.HandshakeTimeout/8 {
-			t.Errorf("it took %s: the test is void", took)
+			t.Errorf("setup: Dial took %s, want at least an eighth of HandshakeTimeout", took)
 		}
 		_, _ = c.Close(), accepted.Close()
 	})
 }
 
-// TestStreamPastADeadAddress: an address that says nothing leaves time for the others,
-// and is tried once.
-func TestStreamPastADeadAddress(t *testing.T) {
+// An unresponsive address leaves time for the others, and the next Dial skips it.
+func TestDialSkipsADeadAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		hole := net.blackHoles(0, 1)[0]
 		defer net.heal()
 		a := net.listen(t, 0, nil)
 		b := net.listen(t, 1, func(c *Config) { c.Advertise = hole.Addr() + "," + nodeAt(1).Addr() })
-		connect(t, b, a) // so a knows only what b says
+		connect(t, b, a) // so a knows only the advertised addresses
 		l, err := b.ListenService("s")
 		must(t, err)
-		for _, most := range []time.Duration{a.cfg.HandshakeTimeout / 2, 0} {
+		for _, limit := range []time.Duration{a.cfg.HandshakeTimeout / 2, 0} {
 			ctx, cancel := context.WithTimeout(t.Context(), a.cfg.HandshakeTimeout-time.Second)
 			began := time.Now()
 			c, err := a.Dial(ctx, b.Self(), "s")
 			cancel()
-			if took := time.Since(began); err != nil || took > most {
-				t.Fatalf("%v after %s, want a stream in %s", err, took, most)
+			if took := time.Since(began); err != nil || took > limit {
+				t.Fatalf("got %v after %s, want a stream within %s", err, took, limit)
 			}
+
 			accepted, err := l.Accept()
 			must(t, err)
 			_, _ = c.Close(), accepted.Close()
@@ -238,6 +243,7 @@ func TestStreamsCannotBeImpersonated(t *testing.T) {
 			return s.Ask(wire.TypeOpen, wire.Open{From: from.id(), To: a.id(), Proof: s.OpenProof(link), Service: "db"}.Encode())
 		})
 	}
+
 	link := thief.peer(a.id()).Session
 	for _, tt := range []struct {
 		name string
@@ -245,18 +251,18 @@ func TestStreamsCannotBeImpersonated(t *testing.T) {
 		link *auth.Session
 		ok   bool
 	}{
-		{"its own", thief, link, true},
-		{"another's name", b, link, false},
+		{"own instance", thief, link, true},
+		{"another member's instance", b, link, false},
 		{"no proof", b, &auth.Session{}, false},
 	} {
 		if err := open(tt.from, tt.link); tt.ok && err != nil || !tt.ok && !refusedWith(CodeNoLink)(err) {
-			t.Errorf("%s: %v", tt.name, err)
+			t.Errorf("%s: got %v, want success: %t (or else code %s)", tt.name, err, tt.ok, CodeNoLink)
 		}
 	}
 }
 
-// TestAStreamFollowsTheLink: the advertised address doesn't answer, but the dialled one does.
-func TestAStreamFollowsTheLink(t *testing.T) {
+// The advertised address doesn't answer, but the address of the link does.
+func TestDialUsesTheLinkAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		a := n.listen(t, 0, nil)

@@ -11,10 +11,9 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// TestCrossingDials: both nodes dial each other at the same moment, 300 times, and send as
-// soon as Connect returns. One link is left, nothing is lost or out of order, and neither
-// node goes down.
-func TestCrossingDials(t *testing.T) {
+// Two nodes dial each other at the same moment, and send as soon as Connect returns. No message is
+// lost or reordered, and neither node goes down.
+func TestSimultaneousDials(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
@@ -26,6 +25,7 @@ func TestCrossingDials(t *testing.T) {
 					c.Handlers = map[string]Handler{"n": func(_ context.Context, m Message) { got[i] = append(got[i], m.Data[0]) }}
 				})
 			}
+
 			events := [2]<-chan Event{ms[0].Events(t.Context()), ms[1].Events(t.Context())}
 			var both sync.WaitGroup
 			for i, m := range ms {
@@ -33,6 +33,7 @@ func TestCrossingDials(t *testing.T) {
 					if err := m.Connect(t.Context(), ms[1-i].Self()); err != nil {
 						t.Error(err)
 					}
+
 					for n := range byte(20) {
 						if err := m.Send(t.Context(), ms[1-i].Self(), "n", []byte{n}); err != nil {
 							t.Error(err)
@@ -44,11 +45,12 @@ func TestCrossingDials(t *testing.T) {
 			synctest.Wait()
 			for i := range ms {
 				if len(got[i]) != 20 || got[i][0] != 0 || got[i][19] != 19 {
-					t.Errorf("round %d: node %d gets %v", round, i, got[i])
+					t.Errorf("round %d: node %d got %v, want 0 to 19", round, i, got[i])
 				}
+
 				for <-events[i]; len(events[i]) > 0; {
 					if e, down := (<-events[i]).(PeerDown); down {
-						t.Errorf("round %d: %+v", round, e)
+						t.Errorf("round %d: unexpected event: %+v", round, e)
 					}
 				}
 			}
@@ -57,13 +59,13 @@ func TestCrossingDials(t *testing.T) {
 	})
 }
 
-// twoWays are two nodes of which the second has two addresses, so that one of the two
-// connections between them can be cut.
-func twoWays(t *testing.T, firstDecides bool) (net *fakeNet, a, b *Mesh, alias string, cut func()) {
+// pairWithAlias starts two nodes and gives b a second address. cut blocks only the path from a to
+// that address.
+func pairWithAlias(t *testing.T, aDecides bool) (net *fakeNet, a, b *Mesh, alias string, cut func()) {
 	t.Helper()
 	net = newFakeNet()
 	a, b = net.listen(t, 0, nil), net.listen(t, 1, nil)
-	if a.id().Less(b.id()) != firstDecides {
+	if a.id().Less(b.id()) != aDecides {
 		a, b = b, a
 	}
 	alias = net.alias(b, 2)
@@ -72,46 +74,48 @@ func twoWays(t *testing.T, firstDecides bool) (net *fakeNet, a, b *Mesh, alias s
 	}
 }
 
-// TestALinkThatOneSideHasLost: the other side hasn't noticed, and is linked again within
-// little more than a second, whichever side decides. If the other side dials, it keeps its
-// silent link, which it can't tell from one in a short outage.
-func TestALinkThatOneSideHasLost(t *testing.T) {
-	for _, firstDecides := range []bool{true, false} {
-		for _, loserDials := range []bool{true, false} {
+// Node a has lost the link, and b hasn't noticed. If a dials, they link again in about a second,
+// whichever is the decider. If b dials, it keeps its silent link, because the silence may be a
+// short outage.
+func TestHalfOpenLink(t *testing.T) {
+	for _, aDecides := range []bool{true, false} {
+		for _, aDials := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
-				net, a, b, alias, cut := twoWays(t, firstDecides)
+				net, a, b, alias, cut := pairWithAlias(t, aDecides)
 				defer net.heal()
 				must(t, dialAt(t.Context(), a, alias))
 				time.Sleep(time.Second)
 				cut()
-				breakLinks(a) // which b can't see
+				breakLinks(a) // the cut hides this from b
 				synctest.Wait()
 				from, to := a, b
-				if !loserDials {
+				if !aDials {
 					from, to = b, a
 					b.mu.Lock()
-					delete(b.peers.ByAddr, a.Self().Addr()) // it dials another address of a, as behind a name
+					delete(b.peers.ByAddr, a.Self().Addr()) // as if b dialled an alias of a
 					b.mu.Unlock()
 				}
+
 				began := time.Now()
-				if err := dialAt(t.Context(), from, to.Self().Addr()); err != nil || a.linked(b.id()) != loserDials || !b.linked(a.id()) {
-					t.Errorf("the first decides %t, the loser dials %t: %v", firstDecides, loserDials, err)
+				if err := dialAt(t.Context(), from, to.Self().Addr()); err != nil || a.linked(b.id()) != aDials || !b.linked(a.id()) {
+					t.Errorf("aDecides=%t, aDials=%t: got %v, a linked: %t, b linked: %t; want nil, %t, true",
+						aDecides, aDials, err, a.linked(b.id()), b.linked(a.id()), aDials)
 				}
 				if took := time.Since(began); took > 1100*time.Millisecond {
-					t.Errorf("the first decides %t, the loser dials %t: it took %s", firstDecides, loserDials, took)
+					t.Errorf("aDecides=%t, aDials=%t: the dial took %s, want at most 1.1s", aDecides, aDials, took)
 				}
 			})
 		}
 	}
 }
 
-// TestAStalledHandshake doesn't keep the other side from linking.
-func TestAStalledHandshake(t *testing.T) {
-	for _, firstDecides := range []bool{true, false} {
+// A stalled handshake doesn't keep the other side from linking.
+func TestStalledHandshake(t *testing.T) {
+	for _, aDecides := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			net, a, b, alias, cut := twoWays(t, firstDecides)
+			net, a, b, alias, cut := pairWithAlias(t, aDecides)
 			defer net.heal()
-			a.dialer.Connect = network{dial: a.dialer.Connect}.overheard(func(frame []byte) {
+			a.dialer.Connect = network{dial: a.dialer.Connect}.withWriteHook(func(frame []byte) {
 				if wire.Type(frame[0]) == wire.TypeHello {
 					cut()
 				}
@@ -122,16 +126,16 @@ func TestAStalledHandshake(t *testing.T) {
 			synctest.Wait()
 			began := time.Now()
 			if err := b.Connect(t.Context(), a.Self()); err != nil || !a.linked(b.id()) {
-				t.Error(err)
+				t.Errorf("aDecides=%t: got %v, linked: %t; want a link", aDecides, err, a.linked(b.id()))
 			}
 			if took := time.Since(began); took > slotTime+100*time.Millisecond {
-				t.Errorf("the first decides %t: it took %s", firstDecides, took)
+				t.Errorf("aDecides=%t: Connect took %s, want about %s at most", aDecides, took, slotTime)
 			}
 		})
 	}
 }
 
-// TestOnlyOneSideCanDial: the address of the other leads nowhere.
+// A node that advertises an unreachable address can still link by dialling.
 func TestOnlyOneSideCanDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
@@ -146,14 +150,14 @@ func TestOnlyOneSideCanDial(t *testing.T) {
 		}
 		<-dialled
 		if err := a.Connect(t.Context(), b.Self()); err != nil || peerCount(a) != 1 {
-			t.Errorf("%v, and %d peers", err, peerCount(a))
+			t.Errorf("got %v and %d peers, want nil and 1", err, peerCount(a))
 		}
 	})
 }
 
-// TestAPowerCut: a host that is back after 4 s, at the same address, is linked at once,
-// though the others haven't noticed that it was away.
-func TestAPowerCut(t *testing.T) {
+// A host loses power and returns at the same address after 4 s. It links in about a second,
+// although its peer hasn't noticed the outage.
+func TestRestartAfterAPowerCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
@@ -163,20 +167,20 @@ func TestAPowerCut(t *testing.T) {
 		_ = b.Close()
 		time.Sleep(4 * time.Second)
 		if peerCount(a) != 1 {
-			t.Fatal("the test is void: it is noticed")
+			t.Fatal("setup: the peer noticed the power cut before the restart")
 		}
-		again := net.listen(t, 1, nil)
+		restarted := net.listen(t, 1, nil)
 		began := time.Now()
-		if err := again.Connect(t.Context(), a.Self()); err != nil || time.Since(began) > 1100*time.Millisecond {
-			t.Errorf("%v after %s", err, time.Since(began))
+		if err := restarted.Connect(t.Context(), a.Self()); err != nil || time.Since(began) > 1100*time.Millisecond {
+			t.Errorf("Connect: got %v after %s, want nil within 1.1s", err, time.Since(began))
 		}
-		if links := a.Links(); len(links) != 1 || links[0].Instance != again.id().String() {
-			t.Errorf("linked with %+v", links)
+		if links := a.Links(); len(links) != 1 || links[0].Instance != restarted.id().String() {
+			t.Errorf("got links %+v, want only the new instance", links)
 		}
 	})
 }
 
-// TestDisconnectAfterARestart: the second call bans the new instance.
+// A second Disconnect bans the new instance.
 func TestDisconnectAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
@@ -187,16 +191,16 @@ func TestDisconnectAfterARestart(t *testing.T) {
 		b := n.listen(t, 1, nil)
 		ms[0].Disconnect(t.Context(), nodeAt(1))
 		if b.Connect(t.Context(), nodeAt(0)) == nil {
-			t.Error("up after Disconnect")
+			t.Error("Connect from the banned node succeeded, want an error")
 		}
 	})
 }
 
-// TestDisconnectAName: an address that is still being dialled stays out, too.
+// Disconnecting a name also bans those of its addresses that are still being dialled.
 func TestDisconnectAName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
-		ms := n.listenAll(t, 3, func(c *Config) { c.Resolver = names{"db.test": {hostIP(1), hostIP(2)}} })
+		ms := n.listenAll(t, 3, func(c *Config) { c.Resolver = staticResolver{"db.test": {hostIP(1), hostIP(2)}} })
 		cutOff(n, ms[0], ms[2])
 		go ms[0].Connect(t.Context(), "db.test:4370")
 		time.Sleep(time.Second)
@@ -204,16 +208,16 @@ func TestDisconnectAName(t *testing.T) {
 		n.heal()
 		time.Sleep(time.Second)
 		if peerCount(ms[0]) != 0 {
-			t.Error("up after Disconnect", ms[0].Links())
+			t.Errorf("got links %+v after Disconnect, want none", ms[0].Links())
 		}
 	})
 }
 
-// TestANameSurvivesARestart: even if the restarted node dials first.
-func TestANameSurvivesARestart(t *testing.T) {
+// A restarted node keeps its host name, even if it dials first.
+func TestNameSurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
-		ms := n.listenAll(t, 2, func(c *Config) { c.Resolver = names{"db.test": {hostIP(1)}} })
+		ms := n.listenAll(t, 2, func(c *Config) { c.Resolver = staticResolver{"db.test": {hostIP(1)}} })
 		must(t, ms[0].Connect(t.Context(), "db.test:4370"))
 		ms[1].Close()
 		connect(t, n.listen(t, 1, nil), ms[0])
@@ -221,9 +225,10 @@ func TestANameSurvivesARestart(t *testing.T) {
 		if err := ms[0].Send(t.Context(), "db.test:4370", "s", nil); err != nil {
 			t.Error(err)
 		}
+
 		ms[0].Disconnect(t.Context(), "db.test:4370")
 		if peerCount(ms[0]) != 0 {
-			t.Error("Disconnect did nothing")
+			t.Errorf("got links %+v after Disconnect, want none", ms[0].Links())
 		}
 	})
 }

@@ -6,12 +6,12 @@ import (
 	"testing"
 )
 
-// A relay passes connections on, as a network would that can be slow or freeze.
+// A relay is a TCP proxy that can delay or record traffic.
 type relay struct {
 	listener net.Listener
 	to       string
-	before   func()         // called before each piece is passed on
-	record   func(b []byte) // given what the dialler sends
+	before   func()         // called before each chunk is forwarded
+	record   func(b []byte) // called with the data that the dialler sends
 	running  sync.WaitGroup
 
 	mu     sync.Mutex
@@ -25,7 +25,7 @@ func startRelay(t *testing.T, to string, before func()) *relay {
 	return startRecorder(t, to, before, nil)
 }
 
-// startRecorder runs a relay that shows what it passes on.
+// startRecorder is like startRelay, but also passes the dialler's data to record.
 func startRecorder(t *testing.T, to string, before func(), record func([]byte)) *relay {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -54,17 +54,18 @@ func (r *relay) accept() {
 			return
 		}
 		out, err := net.Dial("tcp", r.to)
-		if err != nil || !r.keep(in, out) {
+		if err != nil || !r.track(in, out) {
 			_ = in.Close()
 			continue
 		}
-		r.running.Go(func() { r.pass(in, out, r.record) })
-		r.running.Go(func() { r.pass(out, in, nil) })
+		r.running.Go(func() { r.forward(in, out, r.record) })
+		r.running.Go(func() { r.forward(out, in, nil) })
 	}
 }
 
-// keep notes connections to close at the end; after that it closes out.
-func (r *relay) keep(in, out net.Conn) bool {
+// track registers connections for cleanup. If the relay is already closed, it closes out and
+// returns false.
+func (r *relay) track(in, out net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -75,7 +76,7 @@ func (r *relay) keep(in, out net.Conn) bool {
 	return true
 }
 
-func (r *relay) pass(from, to net.Conn, record func([]byte)) {
+func (r *relay) forward(from, to net.Conn, record func([]byte)) {
 	defer from.Close()
 	defer to.Close()
 	b := make([]byte, 4096)
@@ -96,9 +97,8 @@ func (r *relay) pass(from, to net.Conn, record func([]byte)) {
 	}
 }
 
-// waitFor is for a relay that passes on what it has only while nobody holds the
-// lock.
-func waitFor(frozen *sync.RWMutex) func() {
+// pauseWhileLocked returns a hook that stops a relay while frozen is locked.
+func pauseWhileLocked(frozen *sync.RWMutex) func() {
 	return func() {
 		frozen.RLock()
 		defer frozen.RUnlock()

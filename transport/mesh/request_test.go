@@ -17,17 +17,17 @@ import (
 
 func TestRequest(t *testing.T) {
 	t.Parallel()
-	logs := newLogBook(nil)
+	logs := newLogRecorder(nil)
 	a, other := listen(t, nil), listen(t, nil)
 	b := listen(t, func(c *Config) {
 		c.Logger, c.MaxMessage = slog.New(logs), 100_000
 		c.Responders = map[string]Responder{
-			"echo":   echo,
-			"who":    func(_ context.Context, m Message) ([]byte, error) { return []byte(m.From + " " + "to " + "who"), nil },
-			"panics": func(context.Context, Message) ([]byte, error) { panic("told to") },
-			"fails":  func(context.Context, Message) ([]byte, error) { return []byte("not this"), errors.New("out of stock") },
-			"wordy":  func(context.Context, Message) ([]byte, error) { return nil, errors.New(strings.Repeat("x", 5000)) },
-			"vast":   func(context.Context, Message) ([]byte, error) { return make([]byte, 100_001), nil },
+			"echo":        echo,
+			"sender":      func(_ context.Context, m Message) ([]byte, error) { return []byte("from " + m.From), nil },
+			"panics":      func(context.Context, Message) ([]byte, error) { panic("test panic") },
+			"fails":       func(context.Context, Message) ([]byte, error) { return []byte("ignored"), errors.New("out of stock") },
+			"long error":  func(context.Context, Message) ([]byte, error) { return nil, errors.New(strings.Repeat("x", 5000)) },
+			"large reply": func(context.Context, Message) ([]byte, error) { return make([]byte, 100_001), nil },
 		}
 		c.Handlers = map[string]Handler{"messages": func(context.Context, Message) {}}
 	})
@@ -38,66 +38,69 @@ func TestRequest(t *testing.T) {
 			return errors.As(err, &re) && re.Text == text
 		}
 	}
+
 	big := strings.Repeat("0123456789", 10_000)
 	tests := []struct {
 		subject, data string
 		want          string
-		wrong         func(error) bool // nil if it goes well
+		wantErr       func(error) bool // nil if the request must succeed
 	}{
 		{subject: "echo", data: "hello", want: "hello"},
 		{subject: "echo"},
 		{subject: "echo", data: big, want: big},
-		{subject: "who", want: string(a.Self()) + " to who"},
-		{subject: "nobody", wrong: is(ErrNoHandler)},
-		{subject: "messages", wrong: is(ErrNoHandler)},
-		{subject: "panics", wrong: is(ErrPanicked)},
-		{subject: "fails", wrong: remote("out of stock")},
-		{subject: "wordy", wrong: remote(strings.Repeat("x", wire.MaxText))},
-		{subject: "vast", wrong: is(ErrTooLarge)},
-		{subject: "", wrong: is(ErrSubject)},
-		{subject: "echo", data: strings.Repeat("x", a.cfg.MaxMessage+1), wrong: is(ErrTooLarge)},
+		{subject: "sender", want: "from " + string(a.Self())},
+		{subject: "unknown", wantErr: is(ErrNoHandler)},
+		{subject: "messages", wantErr: is(ErrNoHandler)},
+		{subject: "panics", wantErr: is(ErrPanicked)},
+		{subject: "fails", wantErr: remote("out of stock")},
+		{subject: "long error", wantErr: remote(strings.Repeat("x", wire.MaxText))},
+		{subject: "large reply", wantErr: is(ErrTooLarge)},
+		{subject: "", wantErr: is(ErrSubject)},
+		{subject: "echo", data: strings.Repeat("x", a.cfg.MaxMessage+1), wantErr: is(ErrTooLarge)},
 	}
+
 	for _, tt := range tests {
 		t.Run(fmt.Sprintf("%s of %d bytes", tt.subject, len(tt.data)), func(t *testing.T) {
 			reply, err := a.Request(t.Context(), b.Self(), tt.subject, []byte(tt.data))
 			var ne *NodeError
 			switch {
-			case tt.wrong == nil && (err != nil || string(reply) != tt.want):
-				t.Errorf("%.100q, %v; want %.100q", reply, err, tt.want)
-			case tt.wrong != nil && (!tt.wrong(err) || !errors.As(err, &ne) || ne.Op != "request" || ne.Node != b.Self()):
-				t.Errorf("%.100q, %v", reply, err)
+			case tt.wantErr == nil && (err != nil || string(reply) != tt.want):
+				t.Errorf("got %.100q, %v; want %.100q", reply, err, tt.want)
+			case tt.wantErr != nil && (!tt.wantErr(err) || !errors.As(err, &ne) || ne.Op != "request" || ne.Node != b.Self()):
+				t.Errorf("got %.100q, %v; want a NodeError with the matching cause", reply, err)
 			}
 		})
 	}
 	if _, err := a.Request(t.Context(), other.Self(), "echo", nil); !errors.Is(err, ErrNoNode) {
-		t.Errorf("a node that isn't linked: %v, want ErrNoNode", err)
+		t.Errorf("a node that isn't linked: got %v, want ErrNoNode", err)
 	}
+
 	must(t, b.Respond("echo", nil))
 	if _, err := a.Request(t.Context(), b.Self(), "echo", nil); !errors.Is(err, ErrNoHandler) {
-		t.Errorf("a responder that was removed: %v, want ErrNoHandler", err)
+		t.Errorf("a responder that was removed: got %v, want ErrNoHandler", err)
 	}
 	must(t, b.Close())
 	if n := logs.lines("a handler panicked"); n != 1 {
-		t.Errorf("the panic is logged %d times where it happened, want once", n)
+		t.Errorf("the responding node logged the panic %d times, want once", n)
 	}
 	if _, err := b.Request(t.Context(), a.Self(), "echo", nil); !errors.Is(err, ErrClosed) {
-		t.Errorf("a closed mesh: %v, want ErrClosed", err)
+		t.Errorf("a closed mesh: got %v, want ErrClosed", err)
 	}
 }
 
-// TestRequestIsGivenUp: with the context, and immediately when the link
-// ends. What is replied later is dropped.
-func TestRequestIsGivenUp(t *testing.T) {
+// Request returns as soon as its context or the link ends. A late reply is dropped.
+func TestRequestEndsWithContextOrLink(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
 		end  func(cancel func(), a, b *Mesh)
 		want error
 	}{
-		{"the context", func(cancel func(), _, _ *Mesh) { cancel() }, context.Canceled},
+		{"the context is cancelled", func(cancel func(), _, _ *Mesh) { cancel() }, context.Canceled},
 		{"the link breaks", func(_ func(), _, b *Mesh) { breakLinks(b) }, ErrDown},
 		{"disconnected", func(_ func(), a, b *Mesh) { _ = a.Disconnect(context.Background(), b.Self()) }, ErrDown},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			asked, release, replied := make(chan struct{}), make(chan struct{}), make(chan struct{})
@@ -122,7 +125,7 @@ func TestRequestIsGivenUp(t *testing.T) {
 			}()
 			_, err := a.Request(ctx, b.Self(), "slow", nil)
 			if !errors.Is(err, tt.want) {
-				t.Errorf("%v, want %v", err, tt.want)
+				t.Errorf("got %v, want %v", err, tt.want)
 			}
 			close(release)
 			<-replied
@@ -130,14 +133,13 @@ func TestRequestIsGivenUp(t *testing.T) {
 				return
 			}
 			if reply, err := a.Request(t.Context(), b.Self(), "quick", nil); err != nil || string(reply) != "quick" {
-				t.Errorf("after a late reply: %q, %v", reply, err)
+				t.Errorf("after a late reply: got %q, %v; want quick", reply, err)
 			}
 		})
 	}
 }
 
-// TestUnansweredRequest ends with its context to the tick, and the link
-// stays up meanwhile.
+// An unanswered request ends exactly at its deadline, and the link stays up.
 func TestUnansweredRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
@@ -155,7 +157,7 @@ func TestUnansweredRequest(t *testing.T) {
 		began := time.Now()
 		_, err := a.Request(ctx, b.Self(), "never", nil)
 		if took := time.Since(began); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrQueueFull) || took != limit {
-			t.Errorf("%v after %s, want %v after %s", err, took, context.DeadlineExceeded, limit)
+			t.Errorf("got %v after %s, want %v after %s", err, took, context.DeadlineExceeded, limit)
 		}
 		if peerCount(a) != 1 {
 			t.Error("the link went down")
@@ -163,32 +165,35 @@ func TestUnansweredRequest(t *testing.T) {
 	})
 }
 
-// TestRequestsAcrossAReconnect: MaxRequests holds for a node that comes up again,
-// too, and what waited when it went down is dropped.
+// MaxRequests also counts the running requests from a peer's earlier links. Requests that were
+// still waiting when their link ended are dropped.
 func TestRequestsAcrossAReconnect(t *testing.T) {
 	tests := []struct {
 		name string
 		end  func(a, b *Mesh)
 	}{
-		{"its link breaks", func(_, b *Mesh) { breakLinks(b) }},
-		{"it is disconnected", func(a, b *Mesh) { _ = b.Disconnect(context.Background(), a.Self()) }},
+		{"the link breaks", func(_, b *Mesh) { breakLinks(b) }},
+		{"disconnected", func(a, b *Mesh) { _ = b.Disconnect(context.Background(), a.Self()) }},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net, calls := newFakeNet(), newTally()
+				net, calls := newFakeNet(), newCallRecorder()
 				b := net.listen(t, 0, func(c *Config) {
 					c.MaxRequests = 1
 					c.Responders = map[string]Responder{"s": func(_ context.Context, msg Message) ([]byte, error) {
 						return calls.respond(t.Context(), msg) // it ignores the end of the link
 					}}
 				})
+
 				a := net.listen(t, 1, nil)
 				ask := func(data string) {
 					if _, err := a.Request(t.Context(), b.Self(), "s", []byte(data)); err != nil && !errors.Is(err, ErrDown) {
 						t.Error(err)
 					}
 				}
+
 				large := strings.Repeat("x", 2*wire.MaxWhole)
 				for _, first := range []string{"1", "2", "3"} {
 					connect(t, b, a)
@@ -200,15 +205,15 @@ func TestRequestsAcrossAReconnect(t *testing.T) {
 					time.Sleep(2 * link.CloseTime)
 				}
 				if n := b.held(); n != 0 {
-					t.Errorf("requests of a former peer hold %d bytes of ReceiveLarge", n)
+					t.Errorf("requests of a former peer hold %d bytes of ReceiveLarge, want 0", n)
 				}
 				connect(t, b, a)
 				go ask("4")
 				synctest.Wait()
 				close(calls.hold)
 				synctest.Wait()
-				if got, most := calls.sofar(); most != 1 || !slices.Equal(got, []string{"1", "4"}) {
-					t.Errorf("%d at once, %.50q; want 1 and then 4", most, got)
+				if got, peak := calls.snapshot(); peak != 1 || !slices.Equal(got, []string{"1", "4"}) {
+					t.Errorf("got %d concurrent calls and requests %.50q, want request 1 and then request 4", peak, got)
 				}
 			})
 		})

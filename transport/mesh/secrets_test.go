@@ -11,12 +11,12 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 )
 
-// proveWithin is what SetSecrets promises.
+// proveWithin is the time within which SetSecrets promises to evict a peer.
 const proveWithin = 10 * time.Second
 
 const nextSecret = "a secret of the second generation"
 
-// rotate sets the secrets of all, one after the other.
+// rotate sets the secrets of the meshes, one per second.
 func rotate(t *testing.T, meshes []*Mesh, secrets ...string) {
 	t.Helper()
 	for _, m := range meshes {
@@ -25,23 +25,22 @@ func rotate(t *testing.T, meshes []*Mesh, secrets ...string) {
 	}
 }
 
-// fullOf starts n meshes that are all linked.
-func (f *fakeNet) fullOf(t *testing.T, n int) []*Mesh {
+// fullMesh starts n meshes that are all linked.
+func (f *fakeNet) fullMesh(t *testing.T, n int) []*Mesh {
 	t.Helper()
-	meshes := f.listenAll(t, n, secretly)
+	meshes := f.listenAll(t, n, withSecret)
 	keepLinked(t, meshes)
 	time.Sleep(5 * time.Second)
 	wantFull(t, "at first", meshes)
 	return meshes
 }
 
-// TestRotationDropsNothing: [new, old] everywhere, then [new], and a node that
-// has the new one alone joins after that.
+// All nodes get [new, old] and then [new]. Afterwards, a node with only the new secret can join.
 func TestRotationDropsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
-		meshes := net.fullOf(t, 5)
+		meshes := net.fullMesh(t, 5)
 		var events []<-chan Event
 		for _, m := range meshes {
 			events = append(events, m.Events(t.Context()))
@@ -50,37 +49,37 @@ func TestRotationDropsNothing(t *testing.T) {
 		rotate(t, meshes, nextSecret)
 		time.Sleep(time.Minute)
 		wantFull(t, "after the rotation", meshes)
-		wantQuiet(t, events...)
+		wantNoEvents(t, events...)
 		newcomer := net.listen(t, 5, func(c *Config) { c.Secrets = []string{nextSecret} })
 		connect(t, newcomer, meshes[0])
 	})
 }
 
 // A node with only the old secret is disconnected within 10 seconds, and stays out.
-func TestAStolenSecretIsEvicted(t *testing.T) {
+func TestRotationEvictsAStolenSecret(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
-		meshes := net.fullOf(t, 6)
+		meshes := net.fullMesh(t, 6)
 		thief, rest := meshes[5], meshes[:5]
 		events := rest[0].Events(t.Context())
 		rotate(t, rest, nextSecret, testSecret)
-		wantFull(t, "while the old one is good", meshes)
+		wantFull(t, "while the old secret is valid", meshes)
 		for _, m := range rest {
 			must(t, m.SetSecrets([]string{nextSecret}))
 		}
 		synctest.Wait()
-		wantFull(t, "in the time that is given", meshes)
+		wantFull(t, "before the deadline for proofs", meshes)
 		time.Sleep(proveWithin + time.Second)
 		wantFull(t, "without the thief", rest)
 		if n := peerCount(thief); n != 0 {
-			t.Errorf("the thief still has %d peers", n)
+			t.Errorf("the thief has %d peers, want 0", n)
 		}
 		if down := nextDown(t, events); down.Reason != ReasonSecret || down.Peer.Node != thief.Self() {
-			t.Errorf("down: %+v, want reason %s", down, ReasonSecret)
+			t.Errorf("got %+v, want reason %s", down, ReasonSecret)
 		}
-		time.Sleep(time.Minute) // it is dialled again and again
-		wantFull(t, "minutes later", rest)
+		time.Sleep(time.Minute) // the nodes keep redialling
+		wantFull(t, "a minute later", rest)
 	})
 }
 
@@ -90,47 +89,47 @@ func TestRotationWithALongRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		net.SetDelay(auth.AskAgain * 3 / 4)
-		meshes := net.listenAll(t, 2, func(c *Config) { secretly(c); c.HandshakeTimeout = time.Minute })
+		meshes := net.listenAll(t, 2, func(c *Config) { withSecret(c); c.HandshakeTimeout = time.Minute })
 		connect(t, meshes[0], meshes[1])
 		events := meshes[0].Events(t.Context())
 		rotate(t, meshes, nextSecret, testSecret)
 		rotate(t, meshes, nextSecret)
 		time.Sleep(time.Minute)
-		wantQuiet(t, events)
+		wantNoEvents(t, events)
 	})
 }
 
-// TestMistypedSecretIsCorrected: half of the nodes get a wrong one, or none, and
-// the right one a minute later; all find each other again.
+// Half of the nodes get a mistyped secret or keep the old one. When they get the right one a minute
+// later, all nodes link again.
 func TestMistypedSecretIsCorrected(t *testing.T) {
 	t.Parallel()
-	for name, typo := range map[string]string{"a wrong one": "a secret of the secnod generation", "none": testSecret} {
+	for name, typo := range map[string]string{"mistyped": "a secret of the secnod generation", "not updated": testSecret} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				meshes := newFakeNet().fullOf(t, 4)
+				meshes := newFakeNet().fullMesh(t, 4)
 				set := func(meshes []*Mesh, secret string) {
 					for _, m := range meshes {
 						must(t, m.SetSecrets([]string{secret}))
 					}
 				}
+
 				set(meshes[:2], typo)
 				set(meshes[2:], nextSecret)
 				time.Sleep(time.Minute)
-				wantFull(t, "one half, with a wrong secret", meshes[:2])
-				wantFull(t, "the other", meshes[2:])
+				wantFull(t, "the half with the wrong secret", meshes[:2])
+				wantFull(t, "the other half", meshes[2:])
 				set(meshes[:2], nextSecret)
 				time.Sleep(2 * time.Second)
-				wantFull(t, "when it is put right", meshes)
+				wantFull(t, "after the correction", meshes)
 			})
 		})
 	}
 }
 
-// TestALateSecretIsInTime: a node that gets the new secret within the 10 seconds
-// loses no link.
-func TestALateSecretIsInTime(t *testing.T) {
+// A node that gets the new secret within 10 seconds of the others loses no link.
+func TestLateRotationKeepsLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		meshes := newFakeNet().fullOf(t, 3)
+		meshes := newFakeNet().fullMesh(t, 3)
 		late, rest := meshes[0], meshes[1:]
 		events := late.Events(t.Context())
 		for _, m := range rest {
@@ -139,12 +138,12 @@ func TestALateSecretIsInTime(t *testing.T) {
 		time.Sleep(proveWithin - 3*time.Second)
 		must(t, late.SetSecrets([]string{nextSecret}))
 		time.Sleep(time.Minute)
-		wantFull(t, "after that", meshes)
-		wantQuiet(t, events)
+		wantFull(t, "after the rotation", meshes)
+		wantNoEvents(t, events)
 	})
 }
 
-func TestSetSecretsRefuses(t *testing.T) {
+func TestSetSecretsErrors(t *testing.T) {
 	t.Parallel()
 	m := listen(t, nil)
 	tests := []struct {
@@ -156,6 +155,7 @@ func TestSetSecretsRefuses(t *testing.T) {
 		{"short", []string{nextSecret, "short"}, "SetSecrets[1] has 5 bytes; want at least 16"},
 		{"weak", []string{strings.Repeat("a", 32)}, "SetSecrets[0] has 1 different bytes; want at least 8"},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			if err := m.SetSecrets(tt.secrets); err == nil || !strings.Contains(err.Error(), tt.want) {
@@ -163,16 +163,15 @@ func TestSetSecretsRefuses(t *testing.T) {
 			}
 		})
 	}
-	connect(t, m, listen(t, nil)) // the old one is good still
-	if err := listen(t, insecurely).SetSecrets([]string{nextSecret}); err == nil || !strings.Contains(err.Error(), "without Config.Secrets") {
-		t.Errorf("without secrets: %v", err)
+	connect(t, m, listen(t, nil)) // the old secret is still valid
+	if err := listen(t, withoutTLS).SetSecrets([]string{nextSecret}); err == nil || !strings.Contains(err.Error(), "without Config.Secrets") {
+		t.Errorf("insecure mesh: got %v, want an error about Config.Secrets", err)
 	}
 }
 
-// TestSecretsThatChangeDuringAHandshake: the acceptor drops the secret of a proof
-// between that and the end of the handshake. The dialler, which has the new one too,
-// is asked for it after its welcome, and the link is up.
-func TestSecretsThatChangeDuringAHandshake(t *testing.T) {
+// The acceptor drops a secret after the dialler has proved it, but before the handshake ends. The
+// handshake still succeeds, because the challenge for the new secret follows the welcome.
+func TestSetSecretsDuringAHandshake(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t)
 	older, newer := NewSecret(), NewSecret()

@@ -33,9 +33,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// constants reads the constants of a file that have a prefix and a type, or all
-// with that prefix if the type is empty; those whose value isn't a number alone
-// are zero.
+// constants returns a file's constants with the given name prefix and type. An empty kind matches
+// any type. Values other than integer literals are returned as zero.
 func constants(t *testing.T, file, prefix, kind string) map[string]int {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
@@ -63,14 +62,14 @@ func constants(t *testing.T, file, prefix, kind string) map[string]int {
 	return found
 }
 
-// table returns the rows of the first table below a heading of SPEC.md, without
-// its head.
+// table returns the rows of the first table below a heading of SPEC.md, without the header.
 func table(t *testing.T, heading string) (rows [][]string) {
 	t.Helper()
 	_, rest, ok := strings.Cut(readSpec(t), "\n"+heading+"\n")
 	if !ok {
 		t.Fatalf("SPEC.md has no heading %q", heading)
 	}
+
 	for line := range strings.Lines(rest) {
 		line = strings.TrimSpace(line)
 		if !strings.HasPrefix(line, "|") {
@@ -79,6 +78,7 @@ func table(t *testing.T, heading string) (rows [][]string) {
 			}
 			continue
 		}
+
 		var cells []string
 		for cell := range strings.SplitSeq(strings.Trim(line, "|"), "|") {
 			cells = append(cells, strings.Trim(strings.TrimSpace(cell), "`"))
@@ -105,7 +105,7 @@ func numbered(t *testing.T, heading string) map[string]int {
 	for _, row := range table(t, heading) {
 		n, err := strconv.Atoi(row[0])
 		if _, twice := names[row[1]]; err != nil || twice {
-			t.Fatalf("%s: row %q", heading, row)
+			t.Fatalf("%s: invalid or duplicate row %q", heading, row)
 		}
 		names[row[1]] = n
 	}
@@ -121,7 +121,7 @@ func TestSpecFrames(t *testing.T) {
 		}
 	}
 	if spec := numbered(t, "## Frame types"); !reflect.DeepEqual(spec, code) {
-		t.Errorf("SPEC.md has %v, the code %v", spec, code)
+		t.Errorf("SPEC.md has %v, the code has %v", spec, code)
 	}
 }
 
@@ -131,7 +131,7 @@ func TestSpecCodes(t *testing.T) {
 		code[Code(n).String()] = n
 	}
 	if spec := numbered(t, "## Codes"); !reflect.DeepEqual(spec, code) {
-		t.Errorf("SPEC.md has %v, the code %v", spec, code)
+		t.Errorf("SPEC.md has %v, the code has %v", spec, code)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestSpecStatuses(t *testing.T) {
 		spec[strings.ReplaceAll(name, "_", "")] = n
 	}
 	if !reflect.DeepEqual(spec, code) {
-		t.Errorf("SPEC.md has %v, the code %v", spec, code)
+		t.Errorf("SPEC.md has %v, the code has %v", spec, code)
 	}
 }
 
@@ -155,7 +155,7 @@ func TestSpecLimits(t *testing.T) {
 		"Cluster": maxClusterName, "Name": longestName(), "Advertise": wire.MaxAddrs, "Meta": wire.MaxMeta, "Secrets": wire.MaxSecrets,
 		"secret": secret.MinBytes, "distinct": secret.MinDistinct,
 		"MaxHandshakes": int64(c.MaxHandshakes), "MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
-		"most MaxMessage": wire.MaxData, "SendQueue": int64(c.SendQueue), "ReceiveQueue": defaultWindow,
+		"largest MaxMessage": wire.MaxData, "SendQueue": int64(c.SendQueue), "ReceiveQueue": defaultWindow,
 		"largest window": defaultMaxWindow, "leftover": maxLeftover, "announced": bulk.MaxAnnounced,
 		"ReceiveLarge": int64(c.ReceiveLarge), "MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
 		"hello": wire.MaxHello, "reason": wire.MaxText, "peers": wire.MaxFrame, "subject": wire.MaxSubject,
@@ -164,7 +164,7 @@ func TestSpecLimits(t *testing.T) {
 	compareValues(t, "## Limits", code)
 }
 
-// longestName is how long the name before the @ may be.
+// longestName returns the maximum length of the name before the @.
 func longestName() (n int64) {
 	for n = 1; ; n++ {
 		if _, err := transport.ParseNode(strings.Repeat("n", int(n)+1) + "@h:1"); err != nil {
@@ -191,25 +191,27 @@ func compareValues(t *testing.T, heading string, code map[string]int64) {
 	t.Helper()
 	spec := map[string]int64{}
 	for _, row := range table(t, heading) {
-		v, err := value(row[1])
+		v, err := parseValue(row[1])
 		if _, twice := spec[row[0]]; err != nil || twice {
-			t.Fatalf("%s: row %q: %v", heading, row, err)
+			t.Fatalf("%s: invalid or duplicate row %q: %v", heading, row, err)
 		}
 		spec[row[0]] = v
 	}
+
 	for name, want := range code {
 		if got, ok := spec[name]; !ok || got != want {
-			t.Errorf("%s: SPEC.md has %d (%v) for %s, the code %d", heading, got, ok, name, want)
+			t.Errorf("%s: SPEC.md has %d (found: %v) for %s, the code has %d", heading, got, ok, name, want)
 		}
 		delete(spec, name)
 	}
+
 	for name := range spec {
-		t.Errorf("%s: SPEC.md has %s, and nothing in the code is compared with it", heading, name)
+		t.Errorf("%s: SPEC.md has %s, which this test doesn't check", heading, name)
 	}
 }
 
-// value reads "512", "32 KiB" or "5 s".
-func value(s string) (int64, error) {
+// parseValue parses values such as "512", "32 KiB" or "5 s".
+func parseValue(s string) (int64, error) {
 	number, unit, _ := strings.Cut(s, " ")
 	n, err := strconv.ParseInt(number, 10, 64)
 	if err != nil {
@@ -220,7 +222,7 @@ func value(s string) (int64, error) {
 		"ms": int64(time.Millisecond), "s": int64(time.Second), "min": int64(time.Minute), "h": int64(time.Hour),
 	}
 	if units[unit] == 0 {
-		return 0, fmt.Errorf("%q has no unit that is known", s)
+		return 0, fmt.Errorf("%q has an unknown unit", s)
 	}
 	return n * units[unit], nil
 }
@@ -250,6 +252,7 @@ func TestNamedTestsExist(t *testing.T) {
 		must(t, err)
 		code.Write(b)
 	}
+
 	for _, doc := range []string{"SPEC.md", filepath.Join("..", "..", ".github", "SECURITY.md")} {
 		b, err := os.ReadFile(doc)
 		must(t, err)
@@ -257,6 +260,7 @@ func TestNamedTestsExist(t *testing.T) {
 		if len(names) == 0 {
 			t.Errorf("%s names no test", doc)
 		}
+
 		for _, name := range names {
 			if !strings.Contains(code.String(), "\nfunc "+name+"(") {
 				t.Errorf("%s names %s, which doesn't exist", doc, name)
@@ -265,32 +269,32 @@ func TestNamedTestsExist(t *testing.T) {
 	}
 }
 
-// An outsider is the other end of a link that is made of nothing but the document
-// and the standard library.
-type outsider struct {
+// A specClient is an independent implementation of a dialler, based only on SPEC.md and the
+// standard library.
+type specClient struct {
 	t    *testing.T
 	conn *tls.Conn
 }
 
-func newStranger(t *testing.T, m *Mesh) *outsider {
+func dialSpecClient(t *testing.T, m *Mesh) *specClient {
 	t.Helper()
 	conn, err := net.Dial("tcp", m.Addr().String())
 	must(t, err)
-	return newStrangerOn(t, conn)
+	return newSpecClient(t, conn)
 }
 
-func newStrangerOn(t *testing.T, raw net.Conn) *outsider {
+func newSpecClient(t *testing.T, raw net.Conn) *specClient {
 	t.Helper()
 	conn := tls.Client(raw, &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{"libcluster/1"}, InsecureSkipVerify: true, //nolint:gosec // as the document says
+		MinVersion: tls.VersionTLS13, NextProtos: []string{"libcluster/1"}, InsecureSkipVerify: true, //nolint:gosec // as SPEC.md requires
 	})
 	t.Cleanup(func() { _ = conn.Close() })
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	must(t, conn.Handshake())
-	return &outsider{t, conn}
+	return &specClient{t, conn}
 }
 
-func (s *outsider) say(kind byte, payload string) {
+func (s *specClient) send(kind byte, payload string) {
 	s.t.Helper()
 	frame := binary.BigEndian.AppendUint32([]byte{kind, 0}, uint32(len(payload)))
 	if _, err := s.conn.Write(append(frame, payload...)); err != nil {
@@ -298,14 +302,15 @@ func (s *outsider) say(kind byte, payload string) {
 	}
 }
 
-// hear reads on to a frame of that type.
-func (s *outsider) hear(kind byte) string {
+// receive skips to the next frame of the given type, and returns its payload.
+func (s *specClient) receive(kind byte) string {
 	s.t.Helper()
 	for {
 		var header [6]byte
 		if _, err := io.ReadFull(s.conn, header[:]); err != nil {
-			s.t.Fatalf("type %d was due: %v", kind, err)
+			s.t.Fatalf("waiting for a frame of type %d: %v", kind, err)
 		}
+
 		payload := make([]byte, binary.BigEndian.Uint32(header[2:]))
 		if _, err := io.ReadFull(s.conn, payload); err != nil {
 			s.t.Fatal(err)
@@ -316,30 +321,30 @@ func (s *outsider) hear(kind byte) string {
 	}
 }
 
-// prove proves the secret, and checks that the other end does.
-func (s *outsider) prove() {
+// prove sends the dialler's proof, and verifies the acceptor's.
+func (s *specClient) prove() {
 	s.t.Helper()
 	proofD := proofFor(s.conn, testSecret, "D", nil)
-	s.say(1, "L"+string(proofD))
-	if answer := s.hear(2); answer[:32] != string(proofFor(s.conn, testSecret, "A", proofD)) {
-		s.t.Fatal("proof_A is no good")
+	s.send(1, "L"+string(proofD))
+	if answer := s.receive(2); answer[:32] != string(proofFor(s.conn, testSecret, "A", proofD)) {
+		s.t.Fatal("proof_A is invalid")
 	}
 }
 
-// link links with the other end.
-func (s *outsider) link() {
+// link completes the handshake.
+func (s *specClient) link() {
 	s.t.Helper()
 	s.prove()
-	s.say(3, "\x00\x02"+"\x00\x09"+"\x00\x00\x00\x00\x00\x00\x00\x00"+ // versions, features
-		strings.Repeat("\xff", 16)+ // the greatest instance: it follows
+	s.send(3, "\x00\x02"+"\x00\x09"+"\x00\x00\x00\x00\x00\x00\x00\x00"+ // versions, features
+		strings.Repeat("\xff", 16)+ // the greatest instance, so the other side is the decider
 		"\x00\x00"+"\x00\x10stranger@h:65535"+"\x00\x01"+"\x00\x07h:65535"+
 		strings.Repeat("\x00\x10\x00\x00", 4)+"\x00\x00") // limits, metadata
-	s.hear(4)
-	s.say(33, "\x00\x00") // no backlog
+	s.receive(4)
+	s.send(33, "\x00\x00") // no backlog
 }
 
 // An independent implementation links, learns the peers, and exchanges messages.
-func TestAStrangersImplementation(t *testing.T) {
+func TestIndependentImplementation(t *testing.T) {
 	t.Parallel()
 	got := make(chan Message, 1)
 	m := listen(t, func(c *Config) {
@@ -347,80 +352,85 @@ func TestAStrangersImplementation(t *testing.T) {
 		c.Responders = map[string]Responder{"echo": echo}
 	})
 	connect(t, listen(t, nil), m)
-	s := newStranger(t, m)
+	s := dialSpecClient(t, m)
 	s.link()
-	s.say(24, strings.Repeat("\x00", 16)+"\x00\x00\x00\x01"+"newer") // that it has one link, and isn't linked with the same nodes
-	if digest := s.hear(24); digest[16:] != "\x00\x00\x00\x02" {
-		t.Errorf("digest is %q", digest)
+	s.send(24, strings.Repeat("\x00", 16)+"\x00\x00\x00\x01"+"newer") // a different digest, one link, and an unknown field
+	if digest := s.receive(24); digest[16:] != "\x00\x00\x00\x02" {
+		t.Errorf("got digest %q, want a link count of 2", digest)
 	}
-	if peers := s.hear(11); !strings.Contains(peers, "\x00\x10stranger@h:65535") {
-		t.Errorf("peers is %q", peers)
+	if peers := s.receive(11); !strings.Contains(peers, "\x00\x10stranger@h:65535") {
+		t.Errorf("got peers %q, want a list that includes the client", peers)
 	}
-	s.say(99, "of another version")
-	s.say(8, "8 bytes.")
-	if pong := s.hear(9); pong != "8 bytes." {
-		t.Errorf("pong is %q", pong)
+
+	s.send(99, "unknown frame type")
+	s.send(8, "8 bytes.")
+	if pong := s.receive(9); pong != "8 bytes." {
+		t.Errorf("got pong %q, want the ping's payload", pong)
 	}
-	s.say(16, "\x05greethello")
+	s.send(16, "\x05greethello")
 	if msg := <-got; string(msg.Data) != "hello" || msg.From != "stranger@h:65535" {
-		t.Errorf("it is heard as %+v", msg)
+		t.Errorf("got message %+v, want hello from the client", msg)
 	}
-	if credit := s.hear(32); credit != "\x00\x00\x00\x45"+"\x00\x05greet" {
-		t.Errorf("credit is %q", credit)
+	if credit := s.receive(32); credit != "\x00\x00\x00\x45"+"\x00\x05greet" {
+		t.Errorf("got credit %q, want 69 bytes for greet", credit)
 	}
-	s.say(19, "\x00\x00\x00\x01"+"\x11"+"\x00\x01\x86\xa0"+"\x01\x04echo") // a request of 100,000 bytes
-	if grant := s.hear(34); grant != "\x00\x00\x00\x01\x01" {
-		t.Errorf("grant is %q", grant)
+
+	s.send(19, "\x00\x00\x00\x01"+"\x11"+"\x00\x01\x86\xa0"+"\x01\x04echo") // a request of 100,000 bytes
+	if grant := s.receive(34); grant != "\x00\x00\x00\x01\x01" {
+		t.Errorf("got grant %q, want room for number 1", grant)
 	}
 	noTimeout := strings.Repeat("\x00", 8)
 	request := "8 bytes." + noTimeout + "\x04echo" + strings.Repeat("0123456789", 9999)[:100_000-21]
-	s.say(20, "\x00\x00\x00\x01"+request[:60_000])
-	s.say(17, "the next"+noTimeout+"\x04echohello")
-	if reply := s.hear(18); reply != "the next"+"\x00hello" {
-		t.Errorf("the reply to a small request is %q", reply)
+	s.send(20, "\x00\x00\x00\x01"+request[:60_000])
+	s.send(17, "the next"+noTimeout+"\x04echohello")
+	if reply := s.receive(18); reply != "the next"+"\x00hello" {
+		t.Errorf("small request: got reply %q, want the echo", reply)
 	}
-	s.say(20, "\x00\x00\x00\x01"+request[60_000:])
-	large := s.hear(19)
+
+	s.send(20, "\x00\x00\x00\x01"+request[60_000:])
+	large := s.receive(19)
 	var reply string
 	for len(reply) < int(binary.BigEndian.Uint32([]byte(large[5:]))) {
-		reply += s.hear(20)[4:]
+		reply += s.receive(20)[4:]
 	}
 	if want := "8 bytes." + "\x00" + request[21:]; reply != want || large[4] != 18 {
-		t.Errorf("the reply to a large request is %.100q, as type %d", reply, large[4])
+		t.Errorf("large request: got reply %.100q of type %d, want the echo of type 18", reply, large[4])
 	}
-	s.say(10, "\x00\x07")
-	until(t, m, "it has left", func() bool { return peerCount(m) == 1 })
+
+	s.send(10, "\x00\x07")
+	waitUntil(t, m, "the client to leave", func() bool { return peerCount(m) == 1 })
 	if !m.Departed("stranger@h:65535") {
-		t.Error("it isn't known to have left")
+		t.Error("Departed = false, want true")
 	}
 }
 
 // Recorded traffic shows no secret, node name or message, unless the mesh is insecure.
 func TestEavesdropperLearnsNothing(t *testing.T) {
-	const name, subject, data = "who-is-there", "the-subject", "what-is-said"
+	const name, subject, data = "the-node-name", "the-subject", "the-message"
 	for _, insecure := range []bool{false, true} {
 		t.Run(fmt.Sprint("insecure ", insecure), func(t *testing.T) {
-			said := make(chan struct{})
+			received := make(chan struct{})
 			named := func(c *Config) {
 				c.Name, c.Insecure = name, insecure
-				if c.Handlers = map[string]Handler{subject: func(context.Context, Message) { close(said) }}; insecure {
+				if c.Handlers = map[string]Handler{subject: func(context.Context, Message) { close(received) }}; insecure {
 					c.Secrets = nil
 				}
 			}
+
 			a, b := listen(t, named), listen(t, named)
 			var recorded lockedBytes
 			r := startRecorder(t, b.Addr().String(), nil, recorded.write)
 			must(t, dialAt(t.Context(), a, r.addr()))
 			must(t, a.Send(t.Context(), b.Self(), subject, []byte(data)))
-			<-said
-			line := recorded.bytes()
+			<-received
+			traffic := recorded.bytes()
 			for _, part := range []string{name, subject, data} {
-				if shown := bytes.Contains(line, []byte(part)); shown != insecure {
-					t.Errorf("%q is on the line: %v", part, shown)
+				if shown := bytes.Contains(traffic, []byte(part)); shown != insecure {
+					t.Errorf("%q is visible in the traffic: got %v, want %v", part, shown, insecure)
 				}
 			}
-			if bytes.Contains(line, []byte(testSecret)) {
-				t.Error("the secret is on the line")
+			if bytes.Contains(traffic, []byte(testSecret)) {
+				t.Error("the secret is visible in the traffic")
 			}
 		})
 	}
@@ -428,20 +438,21 @@ func TestEavesdropperLearnsNothing(t *testing.T) {
 
 // An impostor that is dialled can test guesses of the secret against the proof, and learns nothing
 // else.
-func TestWhatAnImpostorLearns(t *testing.T) {
-	m := listen(t, func(c *Config) { c.Name = "who-is-there" })
+func TestImpostorLearnsOnlyTheProof(t *testing.T) {
+	m := listen(t, func(c *Config) { c.Name = "the-node-name" })
 	conn, dialled := newAttacker(t).accept(m)
-	shown := proofOf(t, conn)
+	proof := readProof(t, conn)
 	for guess, right := range map[string]bool{testSecret: true, nextSecret: false} {
-		if hit := bytes.Equal(proofFor(conn, guess, "D", nil), shown[1:]); hit != right {
-			t.Errorf("the guess %q: %v", guess, hit)
+		if hit := bytes.Equal(proofFor(conn, guess, "D", nil), proof[1:]); hit != right {
+			t.Errorf("guess %q matches the proof: got %v, want %v", guess, hit, right)
 		}
 	}
+
 	must(t, writeFrame(conn, wire.TypeAnswer, make([]byte, wire.ProofSize), m.self.Load().Encode()))
 	if err := <-dialled; !errors.Is(err, ErrProof) {
-		t.Errorf("the dialler: %v, want ErrProof", err)
+		t.Errorf("the dialler: got %v, want ErrProof", err)
 	}
 	if more, _ := io.ReadAll(conn); len(more) > 0 {
-		t.Errorf("it says %q besides", more)
+		t.Errorf("the dialler sent %q after its proof, want nothing", more)
 	}
 }

@@ -39,7 +39,7 @@ func TestVersionIsNegotiated(t *testing.T) {
 			must(t, err)
 			for _, m := range meshes {
 				if got := m.Peers()[0].Version; got != tt.want {
-					t.Errorf("%v: got version %d", tt, got)
+					t.Errorf("%v: got version %d, want %d", tt, got, tt.want)
 				}
 			}
 		})
@@ -56,7 +56,7 @@ func TestUnknownFramesChangeNothing(t *testing.T) {
 		meshes[0].peer(meshes[1].id()).Link.Control(200, []byte("from a later version"))
 		synctest.Wait()
 		if len(changed) > 0 {
-			t.Error("the frame has woken a watcher")
+			t.Error("Changed fired after an unknown frame")
 		}
 	})
 }

@@ -25,6 +25,7 @@ func TestBindAddr(t *testing.T) {
 		{bind: "10.0.0.1:70000", wrong: `port "70000"`},
 		{bind: "web", wrong: "want host:port"},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.bind, func(t *testing.T) {
 			got, err := Bind(tt.bind)
@@ -56,6 +57,7 @@ func testMachine(interfaces []string, routes []testRoute) *Machine {
 		}
 		m.Interfaces = append(m.Interfaces, i)
 	}
+
 	m.Route = func(to netip.Addr) (source netip.Addr) {
 		best := -1
 		for _, r := range routes { // the first of the most specific, as by metric
@@ -114,12 +116,14 @@ func TestChooseAddr(t *testing.T) {
 		{"a single address among those of other hosts", []string{lo, "eth0 203.0.113.1/24", "bgp0 10.9.0.1/32"}, vpsRoutes, "10.9.0.1:4370 10.9.0.2:4370", "", "10.9.0.1", "listed"},
 		{"no interface is up", nil, nil, "", "", "invalid IP", ""},
 	}
+
 	parse := func(list string) (addrs []netip.AddrPort) {
 		for a := range strings.FieldsSeq(list) {
 			addrs = append(addrs, netip.MustParseAddrPort(a))
 		}
 		return addrs
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			m := testMachine(tt.interfaces, tt.routes)

@@ -23,6 +23,7 @@ func TestTheAddressFollowsEvidence(t *testing.T) {
 		linked  string // the local address of an existing link
 		want    string
 	}
+
 	for name, tt := range map[string]struct {
 		toward []transport.Node
 		steps  []step

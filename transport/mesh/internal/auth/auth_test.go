@@ -20,13 +20,14 @@ func (h *hexed) UnmarshalText(text []byte) (err error) {
 	return err
 }
 
-func TestVectorsOfProofs(t *testing.T) {
+func TestProofVectors(t *testing.T) {
 	var all struct {
 		Keys, Proofs, Reproofs, Openings []struct {
 			Secret, Role                                    string
 			Key, EKM, Dialler, Acceptor, Nonce, Proof, Link hexed
 		}
 	}
+
 	b, err := os.ReadFile("../../testdata/vectors.json")
 	if err = cmp.Or(err, json.Unmarshal(b, &all)); err != nil || len(all.Keys)*len(all.Proofs)*len(all.Reproofs)*len(all.Openings) == 0 {
 		t.Fatal("no vectors:", err)
@@ -36,6 +37,7 @@ func TestVectorsOfProofs(t *testing.T) {
 			t.Errorf("got %x, want %x", got, want)
 		}
 	}
+
 	a := &Authenticator{}
 	for _, v := range all.Keys {
 		a.SetSecrets([]string{v.Secret})
@@ -46,6 +48,7 @@ func TestVectorsOfProofs(t *testing.T) {
 		check(s.proof(v.Key, "D", nil), v.Dialler)
 		check(s.proof(v.Key, "A", v.Dialler), v.Acceptor)
 	}
+
 	for _, v := range all.Reproofs {
 		a.keys.Store(&[][]byte{v.Key})
 		check((&Session{auth: a, Kind: Link, ekm: v.EKM, Dialled: v.Role == "D"}).Prove(v.Nonce), v.Proof)

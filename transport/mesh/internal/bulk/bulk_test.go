@@ -53,6 +53,7 @@ func TestBrokenParts(t *testing.T) {
 		_, err := r.Part(append([]byte{3: n}, make([]byte, size)...))
 		return err
 	}
+
 	_, _, noNumber := wire.ParseHeader(wire.AppendHeader(nil, wire.TypePart, 3))
 	for i, step := range []struct {
 		err    error

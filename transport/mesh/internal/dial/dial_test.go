@@ -14,13 +14,14 @@ import (
 	"time"
 )
 
-func TestVectorsOfWhoDials(t *testing.T) {
+func TestDialOrderVectors(t *testing.T) {
 	var all struct {
 		Pairs []struct {
 			Self, Other string
 			First       bool
 		} `json:"dials_first"`
 	}
+
 	b, err := os.ReadFile("../../testdata/vectors.json")
 	if err = cmp.Or(err, json.Unmarshal(b, &all)); err != nil || len(all.Pairs) == 0 {
 		t.Fatal("no vectors:", err)
@@ -52,6 +53,7 @@ func TestWaits(t *testing.T) {
 				done := d.Wait(t.Context(), "early", true) // so that none of the others finds itself alone
 				time.AfterFunc(time.Nanosecond, done)
 			}
+
 			for i := range tt.hanging {
 				go func() {
 					d.Wait(t.Context(), strconv.Itoa(i), true)

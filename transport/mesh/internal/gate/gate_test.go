@@ -35,6 +35,7 @@ func TestBusiestAddressLosesASlot(t *testing.T) {
 		{"more than half are proved", []string{there, there, here, here, here}, []int{1, 2, 3}, 2},
 		{"all are proved", []string{there, here}, []int{0, 1}, 0},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			g := &Gate{Limit: len(tt.from)}
@@ -43,6 +44,7 @@ func TestBusiestAddressLosesASlot(t *testing.T) {
 				all = append(all, &fakeConn{from: addr})
 				g.add(all[i]).Proved.Store(slices.Contains(tt.proved, i))
 			}
+
 			g.add(&fakeConn{from: "10.0.0.99"})
 			for i, c := range all {
 				if gone := c.closed; gone != (i == tt.goes) || len(g.pending) != g.Limit {

@@ -59,6 +59,7 @@ func TestQueues(t *testing.T) {
 					in.Put(Item{Key: wire.Key{Subject: "s"}, Data: []byte(word[:1]), More: wire.CopyRun(frames, "s", 1)})
 				}
 			}
+
 			s.Tasks.Wait(time.Second)
 			var got []byte
 			for len(calls) > 0 {

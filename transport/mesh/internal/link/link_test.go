@@ -27,6 +27,7 @@ func TestASuspendedNodeBlamesNobody(t *testing.T) {
 		if silence := l.Tick(time.Second, time.Second); silence != time.Second {
 			t.Errorf("silent for %s after one tick", silence)
 		}
+
 		_, ping, _ := wire.Read(theirs, 8)
 		if alive, err := l.Probe(t.Context()); alive || err != nil {
 			t.Errorf("without an answer: %v, %v", alive, err)

@@ -28,6 +28,7 @@ func TestOrder(t *testing.T) {
 			go o.Send(t.Context(), Wait, []byte{byte(frame)}, nil)
 			synctest.Wait()
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		for mode, want := range map[Mode]error{Wait: ErrFull, Bulk: ErrFull, NoWait: ErrFull, Force: nil} {
@@ -35,6 +36,7 @@ func TestOrder(t *testing.T) {
 				t.Errorf("mode %d: %v, want %v", mode, err, want)
 			}
 		}
+
 		o.Control([]byte("!"))
 		time.AfterFunc(time.Second, func() { o.Close(io.EOF, []byte(".")) })
 		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "a!bcFdefg." || !errors.Is(o.Send(ctx, Wait, nil, nil), io.EOF) {

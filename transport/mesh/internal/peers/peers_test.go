@@ -19,6 +19,7 @@ func TestBans(t *testing.T) {
 			}
 		}
 	}
+
 	table.Ban("a:1")
 	check("an address without a link", true, false, true)
 	table.Add(&Peer{Hello: first})
@@ -27,6 +28,7 @@ func TestBans(t *testing.T) {
 	if table.Remove(linked[0], true); table.Cached("x@A:1") != nil || !table.Departed["b:1"] {
 		t.Error("the peer is still there")
 	}
+
 	check("a linked peer", true, true, false)
 	table.Unban("b:1")
 	check("after Unban", false, false, false)

@@ -18,6 +18,7 @@ func TestLimits(t *testing.T) {
 				l.Limited(slog.LevelWarn, "flood", strconv.Itoa(i))
 				l.Once("once", "")
 			}
+
 			l.Limited(slog.LevelWarn, "rare", "")
 			l.Limited(slog.LevelWarn, "rare", "")
 			time.Sleep(interval)

@@ -21,6 +21,7 @@ func TestTheContextEndsOnlyTheHandshake(t *testing.T) {
 		if _, err := late.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || late.Detach() == nil {
 			t.Errorf("a late handshake goes on: %v", err)
 		}
+
 		time.AfterFunc(time.Second, late.Reset)
 		if _, err := done.Read(make([]byte, 1)); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("after Detach: %v, want io.ErrUnexpectedEOF", err)

@@ -22,6 +22,7 @@ func TestAChain(t *testing.T) {
 			}
 			views[v.self] = v
 		}
+
 		frames := 0
 		for range 10 {
 			time.Sleep(QuietTime)
@@ -35,6 +36,7 @@ func TestAChain(t *testing.T) {
 				})
 			}
 		}
+
 		for _, v := range views {
 			if v.Check(QuietTime, 0); frames != 8 || len(v.Reported()) != 2 || !slices.Equal(v.Diverged.Apart, []transport.Pair{{"a:1", "c:1"}}) {
 				t.Errorf("after %d frames: reported %v, %+v", frames, v.Reported(), v.Diverged)

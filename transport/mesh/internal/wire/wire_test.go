@@ -46,6 +46,7 @@ type vector struct {
 		Hello
 		Features hexed
 	}
+
 	Nodes []struct {
 		Instance Instance
 		Node     transport.Node
@@ -146,7 +147,7 @@ func readVectors(t testing.TB) (v struct{ Frames, Accepted, Refused []vector }) 
 	return v
 }
 
-func TestVectorsOfFrames(t *testing.T) {
+func TestFrameVectors(t *testing.T) {
 	for _, v := range readVectors(t).Frames {
 		kind, payload, err := Read(bytes.NewReader(v.Hex), MaxHello)
 		if err != nil || kind != v.Type || !bytes.Equal(Append(nil, kind, payload), v.Hex) {
@@ -162,13 +163,14 @@ func TestVectorsOfFrames(t *testing.T) {
 	}
 }
 
-func TestVectorsOfOddPayloads(t *testing.T) {
+func TestUnusualPayloadVectors(t *testing.T) {
 	for _, v := range readVectors(t).Accepted {
 		name, want := v.value()
 		if got, _, err := decode(name, v.Hex); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, %v; want %+v", v.Why, got, err, want)
 		}
 	}
+
 	for _, v := range readVectors(t).Refused {
 		if _, _, err := decode(v.What, v.Hex); !errors.Is(err, ErrProtocol) && v.What != "part" { // see package bulk
 			t.Errorf("%s, %s: got %v, want ErrProtocol", v.What, v.Why, err)
@@ -182,6 +184,7 @@ func FuzzDecode(f *testing.F) {
 		f.Add([]byte(v.Hex))
 		f.Add([]byte(v.Hex[HeaderSize:]))
 	}
+
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if _, payload, _ := Read(bytes.NewReader(b), 33); len(payload) > 33 {
 			t.Fatalf("Read has returned %d bytes", len(payload))
@@ -193,6 +196,7 @@ func FuzzDecode(f *testing.F) {
 				t.Fatalf("a run differs from its frames at %+v, %v", m, err)
 			}
 		}
+
 		for _, name := range []string{"hello", "peers", "open", "large", "reason", "meta", "relay", "message", "request", "reply", "notice", "credit", "backlog", "grant", "cancel"} {
 			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
 				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {

@@ -15,24 +15,24 @@ import (
 // closes early.
 func TestAnswerAfterHalfClose(t *testing.T) {
 	t.Parallel()
-	halfClose := func(c net.Conn) error { return c.(*stream.Conn).CloseWrite() } //nolint:forcetypeassert // it is one
+	halfClose := func(c net.Conn) error { return c.(*stream.Conn).CloseWrite() } //nolint:forcetypeassert // the type is known
 	const total = 4 << 20                                                        // much of it waits in the kernel
 	for _, tt := range []struct {
 		name   string
 		change func(*Config)
-		late   bool // the half is closed only after the writer has closed
-		leaves bool // the writer closes its mesh, too
+		late   bool // the client half-closes after the server has closed
+		leaves bool // the server also closes its mesh
 	}{
-		{"by a secret", nil, false, false},
-		{"by a secret, late", nil, true, false},
-		{"by a secret, and leaves", nil, false, true},
-		{"insecure", insecurely, false, false},
-		{"insecure, late", insecurely, true, false},
-		{"insecure, and leaves", insecurely, false, true},
+		{"secret", nil, false, false},
+		{"secret, late", nil, true, false},
+		{"secret, server leaves", nil, false, true},
+		{"insecure", withoutTLS, false, false},
+		{"insecure, late", withoutTLS, true, false},
+		{"insecure, server leaves", withoutTLS, false, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			a, b, l := streams(t, tt.change)
-			c1, c2 := pair(t, a, b, l)
+			a, b, l := servicePair(t, tt.change)
+			c1, c2 := openStream(t, a, b, l)
 			if _, err := c1.Write([]byte("a question")); err != nil {
 				t.Fatal(err)
 			}
@@ -59,9 +59,10 @@ func TestAnswerAfterHalfClose(t *testing.T) {
 				<-closed
 				must(t, halfClose(c1))
 			}
+
 			n, err := io.Copy(io.Discard, c1)
 			if got += n; err != nil || got != total {
-				t.Errorf("%d bytes of %d, %v", got, total, err)
+				t.Errorf("got %d bytes, want %d; error: %v", got, total, err)
 			}
 			<-closed
 		})
@@ -69,20 +70,20 @@ func TestAnswerAfterHalfClose(t *testing.T) {
 }
 
 // A writer notices the other end's Close without reading.
-func TestAWriterLearnsOfAClose(t *testing.T) {
+func TestWriteFailsAfterRemoteClose(t *testing.T) {
 	t.Parallel()
 	if runtime.GOOS != "linux" {
-		t.Skip("elsewhere it takes as long as a closed stream reads on")
+		t.Skip("on other systems, a closed stream keeps reading until a timeout")
 	}
-	a, b, l := streams(t, nil)
-	c1, c2 := pair(t, a, b, l)
+	a, b, l := servicePair(t, nil)
+	c1, c2 := openStream(t, a, b, l)
 	_ = c2.Close()
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
-		if _, err := c1.Write([]byte("on and on")); err != nil {
+		if _, err := c1.Write([]byte("data")); err != nil {
 			break
 		}
 		if time.Since(began) > 5*time.Second {
-			t.Fatal("it still writes")
+			t.Fatal("Write still succeeds 5s after the other end closed")
 		}
 	}
 }
@@ -91,25 +92,25 @@ func TestAWriterLearnsOfAClose(t *testing.T) {
 // after half a record.
 func TestCloseEndsAWrite(t *testing.T) {
 	t.Parallel()
-	a, b, l := streams(t, nil)
-	c1, c2 := pair(t, a, b, l)
+	a, b, l := servicePair(t, nil)
+	c1, c2 := openStream(t, a, b, l)
 	wrote := make(chan error, 1)
 	go func() { _, err := c1.Write(make([]byte, 64<<20)); wrote <- err }()
-	if _, err := io.ReadFull(c2, make([]byte, 1)); err != nil { // it is under way
+	if _, err := io.ReadFull(c2, make([]byte, 1)); err != nil { // the Write has started
 		t.Fatal(err)
 	}
-	time.Sleep(100 * time.Millisecond) // until nothing goes any more
+	time.Sleep(100 * time.Millisecond) // let the buffers fill
 	began := time.Now()
 	if err := c1.Close(); err != nil {
 		t.Error(err)
 	}
 	if took := time.Since(began); took > 3*time.Second {
-		t.Errorf("Close takes %s", took)
+		t.Errorf("Close took %s, want at most 3s", took)
 	}
 	if err := <-wrote; !errors.Is(err, net.ErrClosed) {
-		t.Errorf("Write: %v, want net.ErrClosed", err)
+		t.Errorf("Write: got %v, want net.ErrClosed", err)
 	}
 	if _, err := io.Copy(io.Discard, c2); err == nil {
-		t.Error("the other end takes what it has got for all")
+		t.Error("the reader got EOF after truncated data, want an error")
 	}
 }

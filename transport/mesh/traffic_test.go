@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// A talk is two nodes on a slow network that exchange requests and messages of all sizes, while
-// further connections between them are made at random.
-type talk struct {
+// A trafficTest has two nodes on a slow network. They exchange requests and messages of all sizes,
+// and dial each other again at random times.
+type trafficTest struct {
 	t      *testing.T
 	nodes  [2]*Mesh
 	breaks bool // links break at random, too
@@ -23,33 +23,33 @@ type talk struct {
 	all    sync.WaitGroup
 
 	mu   sync.Mutex
-	sent map[speech]uint64
-	next map[speech]uint64 // that is due
+	sent map[destination]uint64
+	next map[destination]uint64 // the next expected sequence number
 }
 
-// A speech is what one node says on one subject: its messages are numbered.
-type speech struct {
+// A destination is a node and a subject. The messages to it are numbered.
+type destination struct {
 	to      *Mesh
 	subject string
 }
 
-// talkLarge is the most that a message has; it takes a slow line longer than DownAfter.
-const talkLarge = 4 << 20
+// maxTrafficSize is the size of the largest message, which can take longer than DownAfter to send.
+const maxTrafficSize = 4 << 20
 
 // No link ends, no request fails, and no message is lost, duplicated or reordered.
 func TestTrafficDuringNewDials(t *testing.T) {
 	t.Parallel()
-	talkAtRandom(t, false)
+	runRandomTraffic(t, false)
 }
 
 // Messages may be lost and requests may fail, but nothing is duplicated or reordered, and no call
 // hangs.
 func TestTrafficWhileLinksBreak(t *testing.T) {
 	t.Parallel()
-	talkAtRandom(t, true)
+	runRandomTraffic(t, true)
 }
 
-func talkAtRandom(t *testing.T, breaks bool) {
+func runRandomTraffic(t *testing.T, breaks bool) {
 	t.Helper()
 	n := uint64(3)
 	if os.Getenv("CLUSTER_NIGHTLY") != "" {
@@ -58,21 +58,21 @@ func talkAtRandom(t *testing.T, breaks bool) {
 	for seed := range n {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				newTalk(t, rand.New(rand.NewPCG(seed, 8)), breaks).play()
+				newTrafficTest(t, rand.New(rand.NewPCG(seed, 8)), breaks).run()
 			})
 		})
 	}
 }
 
-func newTalk(t *testing.T, r *rand.Rand, breaks bool) *talk {
+func newTrafficTest(t *testing.T, r *rand.Rand, breaks bool) *trafficTest {
 	t.Helper()
-	k := &talk{t: t, breaks: breaks, sent: map[speech]uint64{}, next: map[speech]uint64{}}
+	k := &trafficTest{t: t, breaks: breaks, sent: map[destination]uint64{}, next: map[destination]uint64{}}
 	net := newFakeNet()
 	net.SetBandwidth(1 << (17 + r.IntN(4)))
 	net.SetDelay(time.Duration(r.IntN(20)) * time.Millisecond)
 	for i := range k.nodes {
 		k.nodes[i] = net.listen(t, i, func(c *Config) {
-			c.Handlers = map[string]Handler{"s": k.hear(i), "t": k.hear(i)}
+			c.Handlers = map[string]Handler{"s": k.receive(i), "t": k.receive(i)}
 			c.Responders = map[string]Responder{"r": func(_ context.Context, m Message) ([]byte, error) {
 				time.Sleep(time.Duration(binary.BigEndian.Uint64(m.Data)))
 				return m.Data, nil
@@ -88,21 +88,21 @@ func newTalk(t *testing.T, r *rand.Rand, breaks bool) *talk {
 		other := k.nodes[1-i]
 		alias := net.alias(other, 10+i)
 		for _, subject := range []string{"s", "t"} {
-			k.until(r, time.Second, func(r *rand.Rand) { k.say(r, m, speech{other, subject}) })
+			k.repeat(r, time.Second, func(r *rand.Rand) { k.send(r, m, destination{other, subject}) })
 		}
-		k.until(r, time.Second, func(r *rand.Rand) { k.ask(r, m, other) })
-		k.until(r, 15*time.Second, func(*rand.Rand) {
+		k.repeat(r, time.Second, func(r *rand.Rand) { k.request(r, m, other) })
+		k.repeat(r, 15*time.Second, func(*rand.Rand) {
 			_ = dialAt(t.Context(), m, alias)
 		})
 		if breaks {
-			k.until(r, 30*time.Second, func(r *rand.Rand) { breakOne(m, r) })
+			k.repeat(r, 30*time.Second, func(r *rand.Rand) { breakLink(m, r) })
 		}
 	}
 	return k
 }
 
-// until does something again and again after a random pause, to the talk's end.
-func (k *talk) until(r *rand.Rand, pause time.Duration, do func(*rand.Rand)) {
+// repeat calls do after random pauses, until k.end.
+func (k *trafficTest) repeat(r *rand.Rand, pause time.Duration, do func(*rand.Rand)) {
 	own := rand.New(rand.NewPCG(r.Uint64(), 0))
 	k.all.Go(func() {
 		for time.Now().Before(k.end) {
@@ -112,31 +112,31 @@ func (k *talk) until(r *rand.Rand, pause time.Duration, do func(*rand.Rand)) {
 	})
 }
 
-// say sends the next message, of which one in ten is large.
-func (k *talk) say(r *rand.Rand, from *Mesh, s speech) {
+// send sends the next message. One in ten is large.
+func (k *trafficTest) send(r *rand.Rand, from *Mesh, s destination) {
 	k.mu.Lock()
 	data := binary.BigEndian.AppendUint64(nil, k.sent[s])
 	k.sent[s]++
 	k.mu.Unlock()
 	size := r.IntN(100)
 	if r.IntN(10) == 0 {
-		size = r.IntN(talkLarge)
+		size = r.IntN(maxTrafficSize)
 	}
-	k.allowed("Send", func(ctx context.Context) error {
+	k.check("Send", func(ctx context.Context) error {
 		return from.Send(ctx, s.to.Self(), s.subject, append(data, make([]byte, size)...))
 	})
 }
 
-func (k *talk) ask(r *rand.Rand, from, to *Mesh) {
+func (k *trafficTest) request(r *rand.Rand, from, to *Mesh) {
 	data := binary.BigEndian.AppendUint64(nil, r.Uint64N(uint64(10*time.Second)))
-	k.allowed("Request", func(ctx context.Context) error {
+	k.check("Request", func(ctx context.Context) error {
 		_, err := from.Request(ctx, to.Self(), "r", data)
 		return err
 	})
 }
 
-// allowed looks at how a call ends.
-func (k *talk) allowed(what string, call func(context.Context) error) {
+// check runs a call. It must not hang, and may fail only if links break.
+func (k *trafficTest) check(what string, call func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(k.t.Context(), 5*time.Minute)
 	defer cancel()
 	if err := call(ctx); errors.Is(err, context.DeadlineExceeded) || err != nil && !k.breaks {
@@ -144,19 +144,19 @@ func (k *talk) allowed(what string, call func(context.Context) error) {
 	}
 }
 
-func (k *talk) hear(i int) Handler {
+func (k *trafficTest) receive(i int) Handler {
 	return func(_ context.Context, m Message) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		s, got := speech{k.nodes[i], m.Subject}, binary.BigEndian.Uint64(m.Data)
+		s, got := destination{k.nodes[i], m.Subject}, binary.BigEndian.Uint64(m.Data)
 		if got < k.next[s] || got > k.next[s] && !k.breaks {
-			k.t.Errorf("%s on %q: %d comes where %d is due", s.to.Self(), s.subject, got, k.next[s])
+			k.t.Errorf("%s on %q: got message %d, want %d", s.to.Self(), s.subject, got, k.next[s])
 		}
 		k.next[s] = got + 1
 	}
 }
 
-func (k *talk) play() {
+func (k *trafficTest) run() {
 	var events []<-chan Event
 	for _, m := range k.nodes {
 		ch := m.Events(k.t.Context())
@@ -171,21 +171,21 @@ func (k *talk) play() {
 	}
 	for _, ch := range events {
 		for len(ch) > 0 {
-			k.t.Errorf("a healthy pair: %+v", <-ch)
+			k.t.Errorf("unexpected event: %+v", <-ch)
 		}
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for s, n := range k.sent {
 		if k.next[s] != n {
-			k.t.Errorf("%s on %q: %d of %d have come", s.to.Self(), s.subject, k.next[s], n)
+			k.t.Errorf("%s on %q: got %d messages, want %d", s.to.Self(), s.subject, k.next[s], n)
 		}
 	}
 }
 
-// breakOne has a node lose one of its links: by the connection's end, or by a write that
-// fails.
-func breakOne(m *Mesh, r *rand.Rand) {
+// breakLink breaks m's link, either by closing the connection or by making its I/O fail.
+func breakLink(m *Mesh, r *rand.Rand) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, p := range m.peers.ByID {

@@ -16,19 +16,20 @@ import (
 func TestMaxHandshakes(t *testing.T) {
 	const limit, good = 8, 1
 	tests := []struct {
-		name string
-		from func(i int) int // the host of the i-th stranger
-		late int             // of the silentConns come while the node's handshake goes on
-		goes []int           // silentConns, in the end
-		want error
+		name    string
+		from    func(i int) int // the host of the i-th silent connection
+		late    int             // how many of them open during the good node's handshake
+		evicted []int           // the silent connections that must be closed
+		want    error
 	}{
-		{name: "from elsewhere", from: func(int) int { return 2 }, goes: []int{0}},
-		{name: "each from elsewhere", from: func(i int) int { return 2 + i }, goes: []int{0}},
-		{name: "from its own address", from: func(int) int { return good }, goes: []int{0}},
-		{name: "mostly from elsewhere", from: func(i int) int { return good + min(i%3, 1) }, goes: []int{1}},
-		{name: "from elsewhere, while it is slow", from: func(int) int { return 2 }, late: limit, goes: []int{0}},
-		{name: "from its own address, while it is slow", from: func(int) int { return good }, late: limit, goes: []int{0}, want: ErrHungUp},
+		{name: "from one other host", from: func(int) int { return 2 }, evicted: []int{0}},
+		{name: "from many other hosts", from: func(i int) int { return 2 + i }, evicted: []int{0}},
+		{name: "from the same host", from: func(int) int { return good }, evicted: []int{0}},
+		{name: "mostly from another host", from: func(i int) int { return good + min(i%3, 1) }, evicted: []int{1}},
+		{name: "from another host during the handshake", from: func(int) int { return 2 }, late: limit, evicted: []int{0}},
+		{name: "from the same host during the handshake", from: func(int) int { return good }, late: limit, evicted: []int{0}, want: ErrHungUp},
 	}
+
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -36,23 +37,23 @@ func TestMaxHandshakes(t *testing.T) {
 				full := net.listen(t, 0, func(c *Config) { c.MaxHandshakes = limit })
 				node := net.listen(t, good, nil)
 				var s silentConns
-				defer s.leave()
-				node.slow(func() { s.come(t, net, full, tt.late, tt.from) })
-				s.come(t, net, full, limit-tt.late, tt.from)
+				defer s.closeAll()
+				node.beforeFirstWrite(func() { s.open(t, net, full, tt.late, tt.from) })
+				s.open(t, net, full, limit-tt.late, tt.from)
 				err := node.Connect(t.Context(), full.Self())
-				wanted := err == nil
+				matches := err == nil
 				if tt.want != nil {
 					ne, ok := errors.AsType[*NodeError](err)
-					wanted = ok && ne.Op == "connect" && ne.Node == full.Self() && errors.Is(err, tt.want)
+					matches = ok && ne.Op == "connect" && ne.Node == full.Self() && errors.Is(err, tt.want)
 				}
-				if !wanted {
-					t.Errorf("the good node is told %v, want %v", err, tt.want)
+				if !matches {
+					t.Errorf("Connect: got %v, want %v", err, tt.want)
 				}
 				if err = node.Connect(t.Context(), full.Self()); err != nil {
-					t.Errorf("when it tries again: %v", err)
+					t.Errorf("second Connect: %v", err)
 				}
-				if gone := s.turnedOut(); !slices.Equal(gone, tt.goes) {
-					t.Errorf("connections %v were evicted, want %v", gone, tt.goes)
+				if gone := s.evicted(); !slices.Equal(gone, tt.evicted) {
+					t.Errorf("connections %v were evicted, want %v", gone, tt.evicted)
 				}
 			})
 		})
@@ -61,49 +62,49 @@ func TestMaxHandshakes(t *testing.T) {
 
 // silentConns are connections that send nothing.
 type silentConns struct {
-	waits sync.WaitGroup
-	conns []net.Conn
+	readers sync.WaitGroup
+	conns   []net.Conn
 
 	mu   sync.Mutex
-	gone []int // by their numbers, those whose connection was closed there
+	gone []int // indexes of the connections that the mesh has closed
 }
 
-// come opens n connections, one after the other.
-func (s *silentConns) come(t *testing.T, net *fakeNet, to *Mesh, n int, from func(i int) int) {
+// open opens n connections, one after the other.
+func (s *silentConns) open(t *testing.T, net *fakeNet, to *Mesh, n int, from func(i int) int) {
 	t.Helper()
 	for range n {
 		i := len(s.conns)
 		conn, err := net.connect(t.Context(), hostIP(from(i)), to.Self().Addr())
 		must(t, err)
 		s.conns = append(s.conns, conn)
-		s.waits.Go(func() {
+		s.readers.Go(func() {
 			if _, err := io.Copy(io.Discard, conn); err == nil {
 				s.mu.Lock()
 				defer s.mu.Unlock()
 				s.gone = append(s.gone, i)
 			}
 		})
-		synctest.Wait() // the next comes after this one
+		synctest.Wait() // so that they are accepted in order
 	}
 }
 
-func (s *silentConns) turnedOut() []int {
+func (s *silentConns) evicted() []int {
 	synctest.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(slices.Values(s.gone))
 }
 
-func (s *silentConns) leave() {
+func (s *silentConns) closeAll() {
 	for _, c := range s.conns {
 		_ = c.Close()
 	}
-	s.waits.Wait()
+	s.readers.Wait()
 }
 
-// slow has something happen before the mesh's first dial sends its proof.
-func (m *Mesh) slow(happens func()) {
-	once := sync.OnceFunc(happens)
+// beforeFirstWrite arranges for f to run before m's first dial sends its proof.
+func (m *Mesh) beforeFirstWrite(f func()) {
+	once := sync.OnceFunc(f)
 	dial := m.dialer.Connect
 	m.dialer.Connect = func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
 		conn, err := dial(ctx, addr, false)
@@ -132,6 +133,6 @@ func TestStalledMembersDoNotBlockHandshakes(t *testing.T) {
 		}
 	}
 	if err := listen(t, nil).Connect(t.Context(), m.Self()); err != nil {
-		t.Errorf("a good node: %v", err)
+		t.Errorf("Connect with all slots taken: %v", err)
 	}
 }
