@@ -18,7 +18,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// This file keeps the advertised address right, and gives advice where only configuration helps.
+// This file keeps the advertised address up to date, and gives advice when only the user can fix
+// it.
 
 // probeTime limits the test of an address before it is recommended.
 const probeTime = time.Second
@@ -61,8 +62,8 @@ func (m *Mesh) watchAddress() {
 	}
 }
 
-// hello returns what this node says about itself on an authenticated connection. One that is to
-// become a link may show a better address first.
+// hello returns this node's hello for an authenticated connection. If the connection is for a link,
+// it may first change the advertised address to a better one.
 func (m *Mesh) hello(conn net.Conn, kind auth.Kind) *wire.Hello {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -74,8 +75,8 @@ func (m *Mesh) hello(conn net.Conn, kind auth.Kind) *wire.Hello {
 	return m.self.Load()
 }
 
-// warnOfGuess is called when a dial has failed. If nodes register their guessed addresses, as in
-// a database, and those lead nowhere, no connection can ever correct them.
+// warnOfGuess is called when a dial has failed. If nodes register guessed addresses, for example in
+// a database, and those are unreachable, no connection can ever correct them.
 func (m *Mesh) warnOfGuess(addr string, err error) {
 	var netErr net.Error
 	timedOut := errors.As(err, &netErr) && netErr.Timeout()

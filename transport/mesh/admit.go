@@ -19,7 +19,7 @@ import (
 // slot.go has the rules for two nodes that dial each other.
 
 // approve returns a refusal unless the session may become a link. It may take the pair's slot, so
-// the caller calls releaseSlot in the end. t is zero if the peer has dialled.
+// the caller must call releaseSlot. t is zero for an incoming connection.
 func (m *Mesh) approve(ctx context.Context, s *auth.Session, t dial.Target) error {
 	if err := m.verifyPeer(ctx, s); err != nil { // first, because a hello may cost another node its link
 		return err
@@ -80,7 +80,7 @@ func refuseExpired(s *auth.Session) *RefusedError {
 	return refuse(CodeTLS, "the certificate of %s expired at %s", s.Peer.Node, s.NotAfter.Format(time.RFC3339))
 }
 
-// checkWanted has the checks whose result can change during a handshake. The caller holds mu.
+// checkWanted runs the checks whose result can change during a handshake. The caller holds mu.
 func (m *Mesh) checkWanted(h *wire.Hello, t dial.Target) error {
 	switch {
 	case m.ctx.Err() != nil:
@@ -154,8 +154,8 @@ func (m *Mesh) logCopies(a, b *wire.Hello) {
 	m.log.Limited(slog.LevelWarn, msg, a.Instance.String(), "instance", a.Instance.String(), "node", a.Node, "other", b.Node)
 }
 
-// admit makes a link of an approved session, unless something has changed since. The acceptor's
-// welcome is the link's first frame.
+// admit turns an approved session into a link, unless something has changed since the approval. The
+// acceptor's welcome is the link's first frame.
 func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
 	h := s.Peer
 	m.mu.Lock()

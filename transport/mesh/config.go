@@ -22,24 +22,24 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Port is the port that a mesh listens on when Config.Bind names none: 4370.
+// Port is the port that a mesh listens on by default: 4370.
 const Port = address.DefaultPort
 
 const maxClusterName = 255
 
-// Config sets up a [Mesh]. Only Secrets or TLS (or an explicit Insecure) has to
-// be given; every other field has a default that suits a data centre. Listen
-// copies what it needs and doesn't change it.
+// Config sets up a [Mesh]. Only Secrets or TLS (or an explicit Insecure) is required; every other
+// field has a default that suits a data centre. Listen copies what it needs, and doesn't modify the
+// Config.
 type Config struct {
-	// Cluster is the name of the cluster. It keeps clusters apart that share a
-	// secret: nodes with different names refuse each other. Empty is a name of its
-	// own, which differs from all others. At most 255 bytes.
+	// Cluster is the name of the cluster, at most 255 bytes. Nodes with different names refuse each
+	// other, which separates clusters that share a secret. An empty name matches only another empty
+	// name.
 	Cluster string
 
-	// Secrets authenticate both ends of a connection, and are never sent. A dialler tries
-	// them in order, and an acceptor takes any of them. So a secret is changed in two
-	// steps: [new, old] everywhere, then [new]. Each needs at least 16 bytes, of which 8
-	// differ; [NewSecret] makes a good one.
+	// Secrets authenticate both ends of a connection, and are never sent. A dialler tries them in
+	// order, and an acceptor accepts any of them. So a secret is changed in two steps: [new, old]
+	// everywhere, then [new]. Each must be at least 16 bytes long and contain 8 distinct bytes;
+	// [NewSecret] generates a suitable one.
 	Secrets []string
 
 	// TLS authenticates nodes by certificates, instead of Secrets or in addition. The mesh
@@ -50,8 +50,8 @@ type Config struct {
 	// use GetCertificate, GetClientCertificate and GetConfigForClient. No callback replaces
 	// RootCAs; to change authorities at run time, verify in VerifyConnection instead.
 	//
-	// A link and its streams end when the certificate that the peer showed for it expires,
-	// even if the peer has a new one by then. A supervisor then links the two again.
+	// A link and its streams end when the certificate from its handshake expires, even if the peer
+	// has a new one by then. A supervisor then links the two nodes again.
 	TLS *tls.Config
 
 	// VerifyPeer ties a certificate to a node. Both sides call it for each address that
@@ -74,30 +74,28 @@ type Config struct {
 	// and interfaces that are down.
 	Bind string
 
-	// Advertise is where the other nodes reach this one: "host", "host:port",
-	// or several of them separated by spaces or commas (dual stack), of which
-	// the first names the node. Each may be a go-sockaddr template, as in Bind; a
-	// port that is missing is the one that is listened on.
+	// Advertise is the address at which other nodes reach this one: "host" or "host:port". Several
+	// may be given, separated by spaces or commas (dual stack); the first one names the node. Each
+	// may be a go-sockaddr template, as in Bind. The port defaults to the listening port.
 	//
-	// Empty means the address of Bind, and if that is all interfaces, the one by
-	// which the nodes in Toward know this host or are reached, else the source
-	// address of the default route. The log says which and why. That choice follows
-	// better evidence: a new interface or route, as of a VPN that starts late, or the
-	// address that connections with other nodes really use. The links are made again
-	// when it changes. Behind NAT or a mapped port, set Advertise.
+	// Empty means the address of Bind. If that is all interfaces, the mesh picks this host's
+	// address in Toward, or the source address of the route to those nodes, or else that of the
+	// default route. The log reports the choice and the reason. The choice changes with better
+	// evidence: a new interface or route, such as a VPN that starts late, or the address that
+	// connections with other nodes really use. The links are then re-established. Behind NAT or a
+	// mapped port, set Advertise.
 	Advertise string
 
-	// Toward are nodes that this one will talk to, perhaps with this node among
-	// them. They only help to choose the advertised address if Advertise is empty.
-	// Names of hosts are looked up for at most two seconds. Nil means that they
-	// aren't known.
+	// Toward lists nodes that this one will talk to, and may include this node. It only helps to
+	// choose the advertised address if Advertise is empty. Host name lookups are limited to two
+	// seconds. Nil means that the nodes aren't known.
 	Toward []transport.Node
 
 	// Name goes before the @ in this node's name. Empty means none.
 	Name string
 
-	// Meta is told to every peer, which sees it in [Peer]; SetMeta changes it
-	// later. At most 16 KiB with the keys, counting 4 bytes more for each.
+	// Meta is sent to every peer, which sees it in [Peer]; SetMeta changes it later. Keys and
+	// values may total 16 KiB, counting 4 extra bytes per pair.
 	Meta map[string]string
 
 	// Heartbeat is how long a link may be silent before it is pinged. With N idle peers,
@@ -105,7 +103,7 @@ type Config struct {
 	// is 10 ms.
 	Heartbeat time.Duration
 
-	// DownAfter is how long a link may be silent before it is given up, which happens within
+	// DownAfter is how long a link may be silent before it is closed, which happens within
 	// another half second. TCP doubles its pause after each retransmission, so a link
 	// survives a network outage of about (DownAfter - Heartbeat) / 2. With the defaults, in a
 	// data centre, it survives 5 seconds: reliably on Linux 6.15 and later, and usually on older
@@ -116,12 +114,12 @@ type Config struct {
 	// is established. Four round trips are added for a distant node. Zero means 5 seconds.
 	HandshakeTimeout time.Duration
 
-	// MaxHandshakes bounds the connections that have been accepted and haven't
-	// proved themselves yet. When it is reached, the oldest of the IPv4 address
-	// or IPv6 /64 that has most of them is closed. Zero means 512.
+	// MaxHandshakes limits the incoming handshakes in progress. At the limit, the mesh closes the
+	// oldest connection from the IPv4 address or IPv6 /64 that has the most. Zero means 512.
 	MaxHandshakes int
 
-	// MaxPeers limits the peers; one more is refused with [CodeFull]. Zero means 4096.
+	// MaxPeers limits the number of peers. Further nodes are refused with [CodeFull]. Zero means
+	// 4096.
 	MaxPeers int
 
 	// NoPeerExchange is for a mesh in which not all nodes are to be linked: this node
@@ -149,61 +147,59 @@ type Config struct {
 	// millisecond of the round trip, up to 16 MiB. The maximum is 512 MiB.
 	ReceiveQueue int
 
-	// ReceiveLarge limits the bytes that this node holds, for all peers together, of messages,
-	// requests and replies that are larger than ReceiveQueue. Their senders wait for room.
-	// One subject gets about half of what the others leave, and one reply may exceed the limit.
-	// Zero means 256 MiB; the minimum is twice MaxMessage.
+	// ReceiveLarge limits the memory for messages, requests and replies that are larger than
+	// ReceiveQueue, in bytes, for all peers together. Their senders wait for room. One subject gets
+	// about half of what the others leave, and one reply may exceed the limit. Zero means 256 MiB;
+	// the minimum is twice MaxMessage.
 	ReceiveLarge int
 
 	// MaxRequests is how many requests from one peer to one subject are handled at once, as long
-	// as their data fit into 64 MiB. Further callers wait. Zero means 4096; the maximum is 1<<20.
+	// as their data fits in 64 MiB. Further callers wait. Zero means 4096; the maximum is 1<<20.
 	MaxRequests int
 
-	// Handlers are in place before the first peer is accepted, by subject, as
-	// [Mesh.Handle] would set them later.
+	// Handlers maps subjects to handlers. They are registered as by [Mesh.Handle], before the first
+	// peer is accepted.
 	Handlers map[string]Handler
 
-	// Responders are in place as early, as [Mesh.Respond] would set them later.
+	// Responders is like Handlers, for [Mesh.Respond].
 	Responders map[string]Responder
 
 	// Inline lists the subjects of Handlers and Responders that are set with the option
 	// [Inline].
 	Inline []string
 
-	// Resolver looks up the hosts of nodes that are names, at every attempt to
-	// connect them. A slow lookup may outlast the attempt by up to two minutes; its
-	// answer then serves the next one. Nil means [net.DefaultResolver].
+	// Resolver looks up host names at every attempt to connect. A slow lookup may outlast the
+	// attempt by up to two minutes; its answer then serves the next one. Nil means
+	// [net.DefaultResolver].
 	Resolver Resolver
 
 	// Network carries the connections. Package meshtest sets it. Nil means this machine's TCP.
 	Network Network
 
-	// Logger takes what somebody should look into, such as refusals, at level
-	// Warn, and the ups and downs of peers at Debug. The first line, at level
-	// Info, says where this node listens, what it advertises and why, and the
-	// cluster's name. The handler is called from a goroutine of the mesh's own.
-	// Nil means [slog.Default].
+	// Logger receives problems, such as refusals, at level Warn, and peers going up and down at
+	// level Debug. The first line, at level Info, has the listening address, the advertised address
+	// and why it was chosen, and the cluster's name. The handler runs on a separate goroutine. Nil
+	// means [slog.Default].
 	Logger *slog.Logger
 }
 
-// A Resolver looks names up, as a [net.Resolver] does. It is called from any
-// goroutine, several at once, and should return soon after ctx is done.
+// A Resolver looks up host names, like [net.Resolver]. It must be safe for concurrent use, and
+// should return soon after ctx is done.
 type Resolver interface {
 	// LookupNetIP returns the addresses of a host. The network is "ip". If that
 	// takes over half a second, the mesh also asks for "ip4" and "ip6".
 	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// NewSecret returns a new secret of 32 random bytes in base64, fit for
-// Config.Secrets.
+// NewSecret returns a value for Config.Secrets: 32 random bytes in base64.
 func NewSecret() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // never fails: crypto/rand ends the program instead
 	return base64.RawStdEncoding.EncodeToString(b[:])
 }
 
-// complete fills in the defaults, and copies what the mesh reads later. Its error names each field
-// that is wrong, its value, and what would be right.
+// complete fills in the defaults, and copies the data that the mesh reads later. Its error names
+// each invalid field, its value, and the valid values.
 func (c *Config) complete() error {
 	const shortest = 10 * time.Millisecond
 	c.Bind = cmp.Or(c.Bind, fmt.Sprintf(":%d", Port))
@@ -211,27 +207,27 @@ func (c *Config) complete() error {
 	c.Resolver = cmp.Or[Resolver](c.Resolver, net.DefaultResolver)
 	c.Meta, c.Toward = maps.Clone(c.Meta), slices.Clone(c.Toward)
 	err := errors.Join(
-		number("Heartbeat", &c.Heartbeat, 2*time.Second, shortest),
-		number("HandshakeTimeout", &c.HandshakeTimeout, 5*time.Second, shortest),
-		number("MaxHandshakes", &c.MaxHandshakes, 512, 1),
-		number("MaxPeers", &c.MaxPeers, 4096, 1),
-		number("MaxMessage", &c.MaxMessage, wire.MaxData, 1),
-		number("SendQueue", &c.SendQueue, 64<<10, 1),
-		number("ReceiveQueue", &c.ReceiveQueue, 0, 0),
-		number("MaxRequests", &c.MaxRequests, 4096, 1))
+		completeField("Heartbeat", &c.Heartbeat, 2*time.Second, shortest),
+		completeField("HandshakeTimeout", &c.HandshakeTimeout, 5*time.Second, shortest),
+		completeField("MaxHandshakes", &c.MaxHandshakes, 512, 1),
+		completeField("MaxPeers", &c.MaxPeers, 4096, 1),
+		completeField("MaxMessage", &c.MaxMessage, wire.MaxData, 1),
+		completeField("SendQueue", &c.SendQueue, 64<<10, 1),
+		completeField("ReceiveQueue", &c.ReceiveQueue, 0, 0),
+		completeField("MaxRequests", &c.MaxRequests, 4096, 1))
 	if c.DivergedAfter >= 0 {
-		err = errors.Join(err, number("DivergedAfter", &c.DivergedAfter, 30*time.Second, 2*c.Heartbeat))
+		err = errors.Join(err, completeField("DivergedAfter", &c.DivergedAfter, 30*time.Second, 2*c.Heartbeat))
 	}
 	return errors.Join(c.checkSecurity(), c.checkRest(), err,
-		number("DownAfter", &c.DownAfter, 10*time.Second, 2*c.Heartbeat),
-		number("ReceiveLarge", &c.ReceiveLarge, 256<<20, 2*c.MaxMessage))
+		completeField("DownAfter", &c.DownAfter, 10*time.Second, 2*c.Heartbeat),
+		completeField("ReceiveLarge", &c.ReceiveLarge, 256<<20, 2*c.MaxMessage))
 }
 
-// number gives a field that is zero its default, and refuses a value below least.
-func number[T int | time.Duration](name string, field *T, byDefault, least T) error {
-	*field = cmp.Or(*field, max(byDefault, least))
-	if *field < least {
-		return fmt.Errorf("mesh: Config.%s is %v; want at least %v, or zero for the default", name, *field, least)
+// completeField sets a zero field to its default, and rejects a value below the minimum.
+func completeField[T int | time.Duration](name string, field *T, byDefault, minimum T) error {
+	*field = cmp.Or(*field, max(byDefault, minimum))
+	if *field < minimum {
+		return fmt.Errorf("mesh: Config.%s is %v; want at least %v, or zero for the default", name, *field, minimum)
 	}
 	return nil
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// balancerDials is how often Connect dials an address that leads to this node or to a linked
-// one although neither advertises it. The next time, a load balancer may lead to another node.
+// balancerDials is how many times Connect dials an address that leads to this node or to a peer,
+// although neither advertises it. It may be a load balancer that picks another node next time.
 const balancerDials = 4
 
 // Connect links this node with n, and returns when messages can be sent. A host name is
@@ -29,9 +29,9 @@ const balancerDials = 4
 // linked yet, except this node's own. It undoes [Mesh.Disconnect] for every node that n leads to.
 //
 // Its error is a [NodeError] with the cause: [ErrClosed], [ErrProof], [ErrProtocol],
-// [ErrHandshakeTime], [ErrHungUp], a [RefusedError], an error of the network,
+// [ErrHandshakeTime], [ErrHungUp], a [RefusedError], a network error,
 // [transport.ErrSelf] if n leads back here, or [transport.ErrPartial] if only some of a
-// name's addresses are linked. Of the two addresses of localhost, one is enough.
+// name's addresses are linked. For localhost, one of the two addresses is enough.
 func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
 	return m.whileOpen(ctx, "connect", n, func(ctx context.Context) error {
 		n, err := transport.ParseNode(string(n))
@@ -110,8 +110,8 @@ func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
 	return result
 }
 
-// found notes that a target leads to a peer that is linked already. Like a dial, it refuses a
-// certificate that isn't valid for the host name.
+// found records that a target leads to an existing peer. Like a dial, it refuses a certificate that
+// isn't valid for the host name.
 func (m *Mesh) found(t dial.Target, p *peers.Peer) error {
 	if t.Resolved() && !p.Session.Certifies(t.Name.Host()) {
 		return refuse(CodeTLS, "the certificate of %s isn't valid for %q", t.Addr, t.Name.Host())
@@ -156,8 +156,8 @@ func (m *Mesh) dialLink(ctx context.Context, t dial.Target) (answered *auth.Sess
 	return answered, err
 }
 
-// dial connects and authenticates, with one secret after the other. Then finish does the rest of
-// the handshake. If anything fails, the connection is closed.
+// dial connects and authenticates, trying each secret in turn. Then finish does the rest of the
+// handshake. If anything fails, the connection is closed.
 func (m *Mesh) dial(ctx context.Context, t dial.Target, kind auth.Kind, finish func(context.Context, *auth.Session) error) (err error) {
 	for _, key := range m.auth.Keys() {
 		if err = m.dialWith(ctx, t, kind, key, finish); !errors.Is(err, ErrProof) {
@@ -237,7 +237,7 @@ func (m *Mesh) accept(c *gate.Conn) {
 	s, err := m.auth.Server(ctx, sock.New(ctx, c.Conn), func(kind auth.Kind) *wire.Hello { return m.hello(c, kind) })
 	if err == nil {
 		c.Proved.Store(true)
-		timer.allowFor(timer.elapsed()) // TLS took a round trip; strangers get no extra time
+		timer.allowFor(timer.elapsed()) // TLS took a round trip; only members get extra time
 	}
 
 	switch {
@@ -271,7 +271,7 @@ func (m *Mesh) logRefusal(c *gate.Conn, err error) {
 	msg := "refused a connection"
 	switch code := codeOf(err); {
 	case m.ctx.Err() != nil || code == CodeDuplicate || code == CodeSelf || code == CodeCluster:
-		return // nothing is wrong, or it has a line of its own
+		return // harmless, or logged elsewhere
 	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
 		return // a health check
 	case code != CodeNone:

@@ -8,15 +8,13 @@
 //	err = m.Connect(ctx, "10.0.0.2:4370")
 //	err = m.Send(ctx, "10.0.0.2:4370", "greet", []byte("hello"))
 //
-// Nodes belong to a mesh by a secret that they share; no certificates have to
-// be made. Each link is a TLS 1.3 connection over which both ends prove that
-// they know the secret. The proof is bound to that connection, so a relay gains
-// nothing.
+// Nodes authenticate with a shared secret, so no certificates are needed. Each link is a TLS 1.3
+// connection over which both ends prove that they know the secret. The proof is bound to that
+// connection, so a man in the middle can't reuse it.
 //
-// Two nodes that dial each other end up with one link: the handshake decides. The
-// mesh dials only what Connect is called for. Nodes tell their peers which nodes they
-// are linked with ([Mesh.Reported]), and the supervisor of package cluster connects
-// them, so one common node is enough for a full mesh.
+// Two nodes that dial each other end up with one link. The mesh dials only when Connect is called.
+// Nodes tell their peers which nodes they are linked with ([Mesh.Reported]), and the supervisor of
+// package cluster connects them, so one common node is enough for a full mesh.
 //
 // # Messages and requests
 //
@@ -30,15 +28,15 @@
 // caller's. [NotHandled] reports whether a failed request is safe to repeat. A node can
 // send to itself, too.
 //
-// Each may have up to Config.MaxMessage bytes. Large ones travel in parts, so a small one
-// waits behind about 256 KiB of them, plus 128 KiB for each millisecond of the round trip.
-// That is 2 ms at a gigabit per second, but several seconds at a megabit.
+// Messages, requests and replies may have up to Config.MaxMessage bytes. Large ones travel in
+// parts, so a small one waits behind about 256 KiB of them, plus 128 KiB for each millisecond of
+// the round trip. That is 2 ms at a gigabit per second, but several seconds at a megabit.
 //
 // # Streams
 //
-// Whatever takes a [net.Listener] and a dial func, such as net/http, gRPC or Raft,
-// runs over the mesh unchanged: [Mesh.ListenService] and [Mesh.Dial] give real
-// connections, secured as the links are, between nodes that are linked.
+// Code that takes a [net.Listener] and a dial function, such as net/http, gRPC or Raft, runs over
+// the mesh unchanged. [Mesh.ListenService] and [Mesh.Dial] provide real connections between linked
+// nodes, secured like the links.
 //
 // # Agreement
 //
@@ -47,10 +45,10 @@
 //
 // # Concurrency
 //
-// All methods may be called from any goroutine, including from a [Handler]. A handler is
-// called for one message at a time of each peer and subject, a [Responder] for several
-// requests at once. No lock is held then, and no link waits for it, unless it was
-// registered as [Inline]. Events come in the order in which they happened.
+// All methods may be called from any goroutine, including from a [Handler]. A handler gets one
+// message at a time per peer and subject; a [Responder] gets several requests at once. Neither runs
+// under a lock, and neither blocks the link unless it was registered as [Inline]. Events are
+// delivered in order.
 //
 // # How a link is established
 //

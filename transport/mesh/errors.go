@@ -14,14 +14,14 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// What the mesh's methods return, mostly inside of a [NodeError].
+// Errors that the mesh's methods return, usually wrapped in a [NodeError].
 var (
 	// ErrClosed means that the mesh was closed.
 	ErrClosed = errors.New("mesh: closed")
 	// ErrNoNode means that no link with that node is up.
 	ErrNoNode = errors.New("mesh: no link with that node")
-	// ErrDown means that the link went down before the call was done. A request
-	// may have been handled or not.
+	// ErrDown means that the link went down during the call. A request may or may not have been
+	// handled.
 	ErrDown = errors.New("mesh: the link went down")
 	// ErrStopping means that the node is stopping. Nothing was sent, so it is safe
 	// to try another node.
@@ -49,25 +49,23 @@ var (
 	// ErrHandshakeTime means that a handshake took longer than
 	// Config.HandshakeTimeout.
 	ErrHandshakeTime = errors.New("mesh: the handshake took too long")
-	// ErrHungUp means that the other end ended the connection during the handshake,
-	// as one does that has as many under way as its Config.MaxHandshakes allows,
-	// or that is no node.
+	// ErrHungUp means that the other end closed the connection during the handshake. It may have
+	// reached its Config.MaxHandshakes, or may not be a node.
 	ErrHungUp = errors.New("mesh: the other end hung up during the handshake; it may be overloaded or another program, or only one of the two nodes is Insecure")
 	// ErrSubjectTaken means that an [Exclusive] handler or responder would replace another.
 	ErrSubjectTaken = errors.New("mesh: the subject has a handler already")
-	// ErrServiceTaken means that somebody listens for the service already.
+	// ErrServiceTaken means that the service already has a listener.
 	ErrServiceTaken = stream.ErrTaken
-	// ErrHandlerBusy means that Close didn't wait any longer for a handler, or for
-	// one of Config's funcs.
+	// ErrHandlerBusy means that Close gave up waiting for a handler or a callback of Config.
 	ErrHandlerBusy = errors.New("mesh: a handler has not returned")
 )
 
 // A NodeError reports which operation failed with which node.
 type NodeError struct {
-	// Op is "connect", "disconnect", "send", "request" or "dial"; of a stream,
-	// "read" or "write".
+	// Op is "connect", "disconnect", "send", "request" or "dial". For a stream, it is "read" or
+	// "write".
 	Op string
-	// Node is the node as the caller named it; of a stream, as it names itself.
+	// Node is the name that the caller used. For a stream, it is the peer's own name.
 	Node transport.Node
 	// Err is the cause.
 	Err error
@@ -82,10 +80,9 @@ func (e *NodeError) Error() string {
 // Unwrap returns the cause.
 func (e *NodeError) Unwrap() error { return e.Err }
 
-// A RemoteError is the error with which another node's responder answered a
-// request.
+// A RemoteError is an error that another node's responder returned.
 type RemoteError struct {
-	// Text is the error's text: at most 1 KiB of it.
+	// Text is the error's text, truncated to 1 KiB.
 	Text string
 }
 
@@ -94,24 +91,24 @@ func (e *RemoteError) Error() string { return "mesh: the responder failed: " + e
 // A Code says why a node refused or closed a link, or refused a stream.
 type Code uint16
 
-// The codes of the wire. A code that isn't listed comes from a newer node.
+// The codes that the protocol defines. Newer nodes may send others.
 const (
 	CodeNone            Code = 0  // no reason is given: the proof failed
 	CodeProtocol        Code = 1  // no protocol version in common
-	CodeCluster         Code = 2  // another cluster's name
-	CodeSelf            Code = 3  // dialled itself
+	CodeCluster         Code = 2  // the cluster names differ
+	CodeSelf            Code = 3  // the node dialled itself
 	CodeAddressConflict Code = 4  // another live node has that address
 	CodeUnwanted        Code = 5  // disconnected on purpose
-	CodeDuplicate       Code = 6  // linked already
-	CodeLeft            Code = 7  // the node leaves
-	CodeMalformed       Code = 8  // a frame that can't be
-	CodeSilent          Code = 9  // nothing was heard for Config.DownAfter
+	CodeDuplicate       Code = 6  // already linked
+	CodeLeft            Code = 7  // the node is leaving
+	CodeMalformed       Code = 8  // an invalid frame (reserved)
+	CodeSilent          Code = 9  // nothing was received for Config.DownAfter
 	CodeTLS             Code = 10 // the certificate was refused
 	CodeFull            Code = 11 // Config.MaxPeers is reached
-	CodeSecret          Code = 12 // not proved again after SetSecrets
-	CodeNoService       Code = 13 // nobody listens for that service
+	CodeSecret          Code = 12 // no valid proof after SetSecrets
+	CodeNoService       Code = 13 // the service has no listener
 	CodeNoLink          Code = 14 // a stream without a link
-	CodeOtherInstance   Code = 15 // a stream to an instance that isn't there any more
+	CodeOtherInstance   Code = 15 // a stream to an instance that is no longer at that address
 	CodeOverloaded      Code = 16 // too many streams wait to be accepted
 )
 
@@ -127,12 +124,12 @@ func (c Code) String() string {
 	return fmt.Sprintf("code_%d", uint16(c))
 }
 
-// A RefusedError is a link or a stream that a node refused after both had proved
-// themselves.
+// A RefusedError reports that one of two nodes refused a link or a stream. Except with [CodeTLS],
+// both had already authenticated.
 type RefusedError struct {
-	// Code is the reason for programs.
+	// Code is the machine-readable reason.
 	Code Code
-	// Reason is the sentence for people.
+	// Reason is the human-readable explanation.
 	Reason string
 	// ByPeer is true when the other node refused, false when this one did.
 	ByPeer bool
@@ -146,7 +143,7 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("mesh: %s refused (%s): %s", by, e.Code, e.Reason)
 }
 
-// Is lets errors.Is find the transport's sentinels that a code stands for.
+// Is matches [transport.ErrUnwanted] for [CodeUnwanted], and [transport.ErrSelf] for [CodeSelf].
 func (e *RefusedError) Is(target error) bool {
 	return e.Code == CodeUnwanted && target == transport.ErrUnwanted ||
 		e.Code == CodeSelf && target == transport.ErrSelf
@@ -156,7 +153,7 @@ func (e *RefusedError) wire() *wire.Refusal {
 	return &wire.Refusal{Code: uint16(e.Code), Reason: e.Reason}
 }
 
-// refuse makes this node's refusal.
+// refuse returns a refusal by this node.
 func refuse(c Code, format string, args ...any) *RefusedError {
 	return &RefusedError{Code: c, Reason: fmt.Sprintf(format, args...)}
 }

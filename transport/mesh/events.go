@@ -6,7 +6,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A Peer is a node with which a link is up, as it was at one moment.
+// A Peer is a snapshot of a linked node.
 type Peer struct {
 	// Node is the peer's own name: the first address that it advertises, with the
 	// name before the @ if it has one.
@@ -15,14 +15,13 @@ type Peer struct {
 	Addrs []string
 	// Instance is new each time the peer starts: 32 hexadecimal digits.
 	Instance string
-	// Meta is the peer's Config.Meta, or what it has given to SetMeta since.
+	// Meta is the peer's current metadata, from Config.Meta or SetMeta.
 	Meta map[string]string
 	// State is what the peer's supervisor has announced. A mesh without a supervisor
 	// stays joining. Every mesh is stopping once its Close is called.
 	State transport.State
-	// RTT is the time that the latest ping took. A link is pinged when it has been
-	// silent for Config.Heartbeat; before that, it is what an answer took in the
-	// handshake.
+	// RTT is the round-trip time of the latest ping, or of the handshake before the first ping. A
+	// link is pinged when it has been silent for Config.Heartbeat.
 	RTT time.Duration
 	// Since is when the peer came up.
 	Since time.Time
@@ -43,7 +42,7 @@ const (
 	ReasonLeft Reason = "left"
 	// ReasonLost: the connection broke, or the peer stopped before all messages were confirmed.
 	ReasonLost Reason = "lost"
-	// ReasonSilent: nothing was heard for Config.DownAfter.
+	// ReasonSilent: nothing was received for Config.DownAfter.
 	ReasonSilent Reason = "silent"
 	// ReasonUnwanted: this node or the peer called Disconnect.
 	ReasonUnwanted Reason = "unwanted"
@@ -57,14 +56,13 @@ const (
 	ReasonExpired Reason = "expired"
 )
 
-// An Event is one of [Snapshot], [PeerUp], [PeerChanged], [PeerDown], [Diverged],
-// [Converged] and [Lagged]. All readers get the same one, so what it holds must
-// not be changed.
+// An Event is one of [Snapshot], [PeerUp], [PeerChanged], [PeerDown], [Diverged], [Converged] and
+// [Lagged]. All readers share the same value, and must not modify its contents.
 type Event interface{ event() }
 
 type (
-	// Snapshot holds the peers that are up. It is the first event, and the one after
-	// Lagged. Diverged is the last such event unless a Converged has come since.
+	// Snapshot holds the peers that are up. It is the first event, and also follows Lagged.
+	// Diverged is the latest Diverged event, or nil if the nodes have converged since.
 	Snapshot struct {
 		Peers    []Peer
 		Diverged *Diverged
@@ -78,15 +76,12 @@ type (
 		Peer   Peer
 		Reason Reason
 	}
-	// Diverged reports that this node and its peers have disagreed for
-	// Config.DivergedAfter about which nodes are linked. It comes again when the
-	// pairs change, at most once in a heartbeat.
+	// Diverged reports that this node and its peers have disagreed for Config.DivergedAfter about
+	// which nodes are linked. It is sent again when the pairs change, at most once per heartbeat.
 	Diverged struct {
-		// Apart are the pairs that aren't linked with each other, sorted: at most
-		// 1,225.
+		// Apart lists up to 1,225 pairs of nodes that aren't linked, sorted.
 		Apart []transport.Pair
-		// Differ are the peers that are linked with other nodes than this one is,
-		// sorted.
+		// Differ lists the peers that see a different set of nodes than this one does, sorted.
 		Differ []transport.Node
 	}
 	// Converged reports that all nodes agree again.

@@ -56,7 +56,7 @@ func (m *Mesh) openLoopback() (*link.Link, error) {
 	return m.loopback.Load(), nil
 }
 
-// tickCredit lets an interval pass for flow control. The caller holds mu.
+// tickCredit advances the flow control timers. The caller holds mu.
 func (m *Mesh) tickCredit(interval time.Duration) {
 	m.links.Budget.Tick()
 	for _, p := range m.peers.ByID {
@@ -81,11 +81,11 @@ func (m *Mesh) tickWhileDraining(interval time.Duration) {
 	}
 }
 
-// Stats count what has happened since Listen.
+// Stats holds counters that start at Listen.
 type Stats struct {
 	transport.Traffic
 	// Handshakes counts the connections that this node has dialled for links and on which both
-	// sides proved themselves, including those that turned out to be duplicates.
+	// sides authenticated, including those that turned out to be duplicates.
 	Handshakes int64
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// A Message is what a peer has sent.
+// A Message is a message or a request that this node has received.
 type Message struct {
 	// From is the node that sent it.
 	From transport.Node
@@ -19,23 +19,22 @@ type Message struct {
 	// Data belongs to the handler. Up to 32 small messages that arrive together share their
 	// memory, so copy those that you keep for long.
 	Data []byte
-	// Notice is true if the sender has called [Mesh.Notify]; see also [LinkNotices]. There are
-	// no data then.
+	// Notice is true if the sender has called [Mesh.Notify]; see also [LinkNotices]. Data is empty
+	// then.
 	Notice bool
 }
 
-// A Handler handles the messages of one subject. The mesh calls it on a goroutine of its own:
-// for each peer, with one message at a time and in the order in which the peer sent them; for
-// several peers at once. A slow handler delays only its peer and subject. Once
-// Config.ReceiveQueue is full, that peer's [Mesh.Send] waits. A handler may call every method of
-// the mesh. ctx is done when [Mesh.Close] has stopped waiting for handlers. A panic is logged, and
-// the next message is delivered. See [Inline] for an exception.
+// A Handler handles the messages of one subject. The mesh calls it on a separate goroutine.
+// Messages from one peer are handled one at a time and in order; those from different peers are
+// handled concurrently. A slow handler delays only its peer and subject. Once Config.ReceiveQueue
+// is full, that peer's [Mesh.Send] waits. A handler may call any method of the mesh. ctx is done
+// when [Mesh.Close] has stopped waiting for handlers. A panic is logged, and the next message is
+// delivered. See [Inline] for an exception.
 type Handler func(ctx context.Context, msg Message)
 
-// A Responder answers the requests of one subject. The mesh calls it on a goroutine of its
-// own, for several requests at once and in no particular order: for at most
-// Config.MaxRequests of each peer and subject. Further callers wait. A responder may call every
-// method of the mesh.
+// A Responder answers the requests of one subject. The mesh calls it concurrently and in no
+// particular order, for up to Config.MaxRequests requests per peer and subject. Further callers
+// wait. A responder may call any method of the mesh.
 //
 // ctx has the caller's deadline. It is done when the caller gives up, the link ends, or the reply
 // has been sent. A request that is known to be abandoned doesn't start. The reply must not

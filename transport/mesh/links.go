@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// This file has the life of a link after admit, and what users can ask about links.
+// This file manages links after admit, and has the methods that report on them.
 
 // read runs a link's reader, and drops the peer when that ends.
 func (m *Mesh) read(p *peers.Peer) {
@@ -26,12 +26,12 @@ func (m *Mesh) read(p *peers.Peer) {
 func (m *Mesh) readEnded(p *peers.Peer, err error) {
 	defer p.Session.Raw.Close() // last, so the peer is down here when its own Close returns
 	reason := ReasonLost
-	switch told, ok := errors.AsType[*wire.Refusal](err); {
+	switch refusal, ok := errors.AsType[*wire.Refusal](err); {
 	case m.ctx.Err() != nil:
 		reason = ReasonClosed
-	case ok && Code(told.Code) == CodeUnwanted:
+	case ok && Code(refusal.Code) == CodeUnwanted:
 		reason = ReasonUnwanted
-	case ok && Code(told.Code) == CodeLeft && p.Link.Settled():
+	case ok && Code(refusal.Code) == CodeLeft && p.Link.Settled():
 		reason = ReasonLeft
 	case errors.Is(err, ErrProtocol):
 		m.log.Limited(slog.LevelWarn, "a peer broke the protocol", string(p.Node), "node", p.Node, "error", err)
@@ -95,7 +95,7 @@ func (m *Mesh) drop(p *peers.Peer, reason Reason, why *RefusedError) {
 	m.publish(PeerDown{describe(p), reason})
 }
 
-// checkLink drops a peer that is silent or whose credentials have run out. The caller holds mu.
+// checkLink drops a peer that is silent or whose credentials have expired. The caller holds mu.
 func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
 	proofOverdue := p.Session.Challenge(p.Link.Control)
 	silence := p.Link.Tick(interval, m.cfg.Heartbeat)
@@ -149,7 +149,7 @@ func (m *Mesh) updatePeers() {
 	m.view.Flush(m.sendControl)
 }
 
-// publish tells everybody who waits for a change. The caller holds mu, which keeps events in order.
+// publish sends an event and wakes all waiters. The caller holds mu, which keeps events in order.
 func (m *Mesh) publish(e Event) {
 	m.events.Publish(nil, e)
 	m.changed.Ring()
@@ -201,9 +201,9 @@ func (m *Mesh) allPeers() []*peers.Peer {
 // Peers returns the peers that are up, sorted by node.
 func (m *Mesh) Peers() []Peer { return locked(m, m.snapshot).(Snapshot).Peers }
 
-// Events returns a [Snapshot], and then the peers' ups, downs and changes. The channel is
-// closed when ctx is done or the mesh is closed. A reader that falls behind by
-// more than 256 events gets [Lagged] and a new Snapshot.
+// Events returns a channel that delivers a [Snapshot], and then an event whenever a peer comes up,
+// changes or goes down. The channel is closed when ctx is done or the mesh is closed. A reader that
+// falls behind by more than 256 events gets [Lagged] and a new Snapshot.
 func (m *Mesh) Events(ctx context.Context) <-chan Event {
 	return locked(m, func() <-chan Event { return m.events.Subscribe(ctx) })
 }
@@ -220,8 +220,8 @@ func (m *Mesh) Links() []transport.Link {
 	return links
 }
 
-// Changed returns a channel that receives a token after every change that Self, Links,
-// Reported, Departed or Agreement shows, until ctx is done. It is never closed.
+// Changed returns a channel that receives a value whenever the result of Self, Links, Reported,
+// Departed or Agreement changes, until ctx is done. It is never closed.
 func (m *Mesh) Changed(ctx context.Context) <-chan struct{} { return m.watchers.Subscribe(ctx) }
 
 // Reported returns the nodes that peers are linked with, except this one. It implements

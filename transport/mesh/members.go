@@ -80,7 +80,7 @@ func (m *Mesh) Sync(ctx context.Context) error {
 	}
 }
 
-// setRecord replaces this node's record. The caller holds mu, and has the view send it.
+// setRecord replaces this node's record. The caller holds mu, and schedules sending it.
 func (m *Mesh) setRecord(record wire.Record) {
 	self := *m.self.Load()
 	record.Revision = self.Revision + 1

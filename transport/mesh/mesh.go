@@ -46,8 +46,8 @@ const (
 	lookUpTimeout = 2 * time.Second
 )
 
-// A Mesh is this node's end of the links with all others. Make one with
-// [Listen]; its methods may be called from any goroutine, handlers included.
+// A Mesh holds this node's links with all other nodes. Create one with [Listen]. Its methods may be
+// called from any goroutine, including from handlers.
 type Mesh struct {
 	cfg   Config
 	log   *ratelog.Logger // queues lines, so it may be used under a lock
@@ -79,8 +79,8 @@ type Mesh struct {
 	noLoopback bool                      // it is too late to start one
 }
 
-// Listen starts a mesh, which accepts peers immediately. The error names the field of
-// cfg that is wrong, its value, and what would be right.
+// Listen starts a mesh, which accepts peers immediately. If cfg is invalid, the error names the
+// field, its value, and the valid values.
 func Listen(cfg Config) (*Mesh, error) {
 	return listenOn(networkOf(cfg.Network), cfg)
 }
@@ -118,7 +118,7 @@ func newMesh(network network, cfg Config) *Mesh {
 	return m
 }
 
-// listen opens the port, and finds out who this node is.
+// listen opens the port, and sets this node's addresses and instance.
 func (m *Mesh) listen(network network) error {
 	bind, err := address.Bind(m.cfg.Bind)
 	if err != nil {
@@ -184,7 +184,7 @@ func (m *Mesh) move(to address.Choice) {
 	m.watchers.Send()
 }
 
-// watchLinks has the timers of all links.
+// watchLinks runs the timers of all links.
 func (m *Mesh) watchLinks() {
 	interval := min(m.cfg.Heartbeat/4, maxTick)
 	for tick := time.Tick(interval); m.ctx.Err() == nil; {
@@ -199,7 +199,7 @@ func (m *Mesh) watchLinks() {
 	m.tickWhileDraining(interval)
 }
 
-// sleep returns the cause of ctx if that is done.
+// sleep waits for d. If ctx ends first, it returns the cause.
 func sleep(ctx context.Context, d time.Duration) error {
 	select {
 	case <-time.After(d):
@@ -208,7 +208,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 	return context.Cause(ctx)
 }
 
-// Self returns this node by the address that it advertises now.
+// Self returns this node's name, with the address that it currently advertises.
 func (m *Mesh) Self() transport.Node { return m.self.Load().Node }
 
 // Cluster returns Config.Cluster.
@@ -223,9 +223,9 @@ func (m *Mesh) Addr() net.Addr {
 }
 
 // SetSecrets replaces Config.Secrets while the mesh runs, under the same rules. A peer that
-// has proved a secret that is gone has to prove one of the new ones within 10 seconds, or its
-// link and streams are closed. To lose no link, set [new, old] on every node, and then [new]
-// on every node. It fails on a mesh that has no secrets.
+// authenticated with a removed secret must prove a current one within 10 seconds, or its link and
+// streams are closed. To keep all links, set [new, old] on every node, and then [new] on every
+// node. SetSecrets fails on a mesh that has no secrets.
 func (m *Mesh) SetSecrets(secrets []string) error {
 	if m.absent() {
 		return ErrNoMesh
@@ -239,9 +239,9 @@ func (m *Mesh) SetSecrets(secrets []string) error {
 	return m.auth.SetSecrets(secrets) // checkLinks does the rest
 }
 
-// SetMeta replaces Config.Meta while the mesh runs, under the same rules. Peers see it within
-// about a second, in a [PeerChanged]; of several calls in that time they see the last. Its
-// error says what is too large, or is [ErrClosed]; nothing is changed then.
+// SetMeta replaces Config.Meta while the mesh runs, under the same rules. Peers get a [PeerChanged]
+// within about a second; several calls in that time may be merged into one event. If meta is too
+// large or the mesh is closed ([ErrClosed]), SetMeta fails and changes nothing.
 func (m *Mesh) SetMeta(meta map[string]string) error {
 	if err := checkMeta("SetMeta", meta); err != nil {
 		return err

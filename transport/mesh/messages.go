@@ -39,7 +39,7 @@ func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data 
 }
 
 // TrySend is like [Mesh.Send], but fails with [ErrQueueFull] instead of waiting. It can't wait
-// for parts either, so data of more than 1 MiB fail with [ErrTooLarge].
+// for parts either, so data of more than 1 MiB fails with [ErrTooLarge].
 func (m *Mesh) TrySend(n transport.Node, subject string, data []byte) error {
 	ctx := context.Background()
 	l, err := m.prepare(ctx, n, subject, data)
@@ -185,7 +185,7 @@ func checkBurst(data []byte) error {
 	return nil
 }
 
-// route returns the peer that a name means. The error is transport.ErrSelf if it means this node.
+// route returns the peer that a name refers to, or transport.ErrSelf if it refers to this node.
 func (m *Mesh) route(n transport.Node) (*peers.Peer, error) {
 	if n == m.Self() {
 		return nil, transport.ErrSelf

@@ -38,12 +38,12 @@ type Observation struct {
 	ShortPackets bool
 }
 
-// Observe asks the nodes that n stands for who they are and whom they are linked with. It
-// returns one observation for each address of n, sorted by address.
+// Observe asks the nodes at n for their identities and links. It returns one observation for each
+// address of n, sorted by address.
 //
 // An observer proves the secret or its certificate like a node, but makes no link and listens on
 // no port. So it is in no list, event, digest or broadcast, and it can't introduce nodes to each
-// other. Of cfg, it uses Cluster, Secrets, TLS, Insecure, HandshakeTimeout, Resolver and Network.
+// other. From cfg, it uses Cluster, Secrets, TLS, Insecure, HandshakeTimeout, Resolver and Network.
 // A node with Config.VerifyPeer refuses observers, because they have no address to verify.
 //
 // The error says that cfg or n is invalid, or wraps [transport.ErrUnresolved].

@@ -88,7 +88,7 @@ func TestRotationWithALongRoundTrip(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
-		net.SetDelay(auth.AskAgain * 3 / 4)
+		net.SetDelay(auth.ChallengeInterval * 3 / 4)
 		meshes := net.listenAll(t, 2, func(c *Config) { withSecret(c); c.HandshakeTimeout = time.Minute })
 		connect(t, meshes[0], meshes[1])
 		events := meshes[0].Events(t.Context())

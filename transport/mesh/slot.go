@@ -51,7 +51,7 @@ func (m *Mesh) takeSlot(s *auth.Session, dead *peers.Peer) error {
 		return refuse(CodeDuplicate, "another connection between the two was faster")
 	}
 
-	m.slots[id] = slot{owner: s, expires: time.Now().Add(link.Patience(slotTime, s.RTT))}
+	m.slots[id] = slot{owner: s, expires: time.Now().Add(link.ExtendTimeout(slotTime, s.RTT))}
 	return nil
 }
 
@@ -74,7 +74,7 @@ func (m *Mesh) releaseSlot(s *auth.Session) {
 // connection is a link, or nil when it is time to dial again.
 func (m *Mesh) awaitWinner(ctx context.Context, refused *auth.Session) (p *peers.Peer) {
 	id := refused.Peer.Instance
-	tasks.Await(ctx, &m.changed, link.Patience(slotTime, refused.RTT), func() bool {
+	tasks.Await(ctx, &m.changed, link.ExtendTimeout(slotTime, refused.RTT), func() bool {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		p = m.peers.ByID[id]

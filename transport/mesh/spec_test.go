@@ -159,7 +159,7 @@ func TestSpecLimits(t *testing.T) {
 		"largest window": defaultMaxWindow, "leftover": maxLeftover, "announced": bulk.MaxAnnounced,
 		"ReceiveLarge": int64(c.ReceiveLarge), "MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
 		"hello": wire.MaxHello, "reason": wire.MaxText, "peers": wire.MaxFrame, "subject": wire.MaxSubject,
-		"bans": peers.MaxRemembered, "apart": view.MaxApart, "streams": maxOpening, "many dials": dial.Many,
+		"bans": peers.MaxRemembered, "apart": view.MaxApart, "streams": maxOpening, "many dials": dial.MaxUnpaced,
 	}
 	compareValues(t, "## Limits", code)
 }
@@ -178,7 +178,7 @@ func TestSpecTimes(t *testing.T) {
 	code := map[string]int64{}
 	for name, d := range map[string]time.Duration{
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter, "DivergedAfter": c.DivergedAfter,
-		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.AskAgain, "close": link.CloseTime, "drain": drainTime, "keepalive": sock.KeepAliveIdle,
+		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime, "keepalive": sock.KeepAliveIdle,
 		"yield": dial.YieldTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
 	} {
 		code[name] = int64(d)

@@ -14,7 +14,7 @@ import (
 )
 
 // A StopError means that [Mesh.Close] couldn't make sure that all accepted messages were
-// delivered. The mesh is closed all the same.
+// delivered. The mesh is closed anyway.
 type StopError struct {
 	// Unhandled counts the messages that this node had received, and that never reached their
 	// handlers.

@@ -53,16 +53,15 @@ func (m *Mesh) ListenService(service string) (net.Listener, error) {
 	return m.streams.Listen(service)
 }
 
-// Dial opens a stream to a service of a linked node (see [Mesh.ListenService]). A stream is a TCP
-// connection of its own, secured like the link, with flow control, deadlines and a CloseWrite
+// Dial opens a stream to a service of a linked node (see [Mesh.ListenService]). A stream is a
+// separate TCP connection, secured like the link, with flow control, deadlines and a CloseWrite
 // method. As with any TLS connection, a write that has timed out ends the writing side. Its
-// addresses are of type [NodeAddr]. The node has to accept connections from this one, even if it has
-// dialled the link itself.
+// addresses are of type [NodeAddr].
 //
 // This node must be able to connect to the other one. A node that can only dial out, as behind NAT
 // without a forwarded port, gets messages and requests, but has to open all streams itself.
 //
-// What was written before Close still arrives, if the other end reads it within a minute (5
+// Data written before Close still arrives, if the other end reads it within a minute (5
 // seconds on systems other than Linux). [io.EOF] means that the other end has finished. If it was
 // killed, Read returns [io.ErrUnexpectedEOF], unless Config.Insecure is set.
 //
@@ -71,7 +70,7 @@ func (m *Mesh) ListenService(service string) (net.Listener, error) {
 // [NodeError] with [ErrDown], or with [ErrClosed] if this mesh was closed.
 //
 // Dial's error is a [NodeError] with [ErrSubject], [ErrNoNode], [ErrDown], [ErrStopping], or a cause
-// that [Mesh.Connect] lists. A [RefusedError] has [CodeNoService] if nobody listens there, and
+// that [Mesh.Connect] lists. A [RefusedError] has [CodeNoService] if there is no listener, and
 // [CodeOverloaded] if too many streams wait to be accepted. Unlike a message, a stream can't go to
 // this node itself; that fails with [transport.ErrSelf].
 func (m *Mesh) Dial(ctx context.Context, n transport.Node, service string) (conn net.Conn, err error) {
@@ -127,8 +126,8 @@ func (m *Mesh) retryStream(ctx context.Context, id wire.Instance, service string
 	}
 }
 
-// leadsElsewhere reports whether an address has led to another node or to none. That of a load
-// balancer may do so after it has worked.
+// leadsElsewhere reports whether an address has led to another node or to none. A load balancer's
+// address can do that even if it worked before.
 func leadsElsewhere(err error) bool {
 	return isUnreachable(err) || codeOf(err) == CodeOtherInstance
 }
@@ -153,7 +152,7 @@ func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (c
 		if !slices.Contains(known, t) {
 			timeout /= time.Duration(len(targets))
 		}
-		share, cancel := context.WithTimeoutCause(ctx, p.Link.Patience(timeout), ErrHandshakeTime)
+		share, cancel := context.WithTimeoutCause(ctx, p.Link.ExtendTimeout(timeout), ErrHandshakeTime)
 		err := m.dial(share, t, auth.Stream, func(ctx context.Context, s *auth.Session) (err error) {
 			conn, err = m.openStream(ctx, s, p, service)
 			return err
@@ -243,7 +242,7 @@ func (m *Mesh) acceptStream(ctx context.Context, c *gate.Conn, s *auth.Session) 
 		p = m.peer(open.From)
 		return p != nil && hmac.Equal(open.Proof, s.OpenProof(p.Session))
 	}
-	if !tasks.Await(ctx, &m.changed, link.Patience(slotTime, s.RTT), linked) { // the link may come up here a moment later
+	if !tasks.Await(ctx, &m.changed, link.ExtendTimeout(slotTime, s.RTT), linked) { // the link may come up here a moment later
 		return refuse(CodeNoLink, "%s has no such link with instance %s", m.Self(), open.From)
 	}
 	s.Peer = p.Hello
@@ -270,7 +269,7 @@ func checkInstance(h *wire.Hello, want wire.Instance) error {
 	return nil
 }
 
-// addStream makes a stream of a session, if its peer is still linked.
+// addStream turns a session into a stream, if its peer is still linked.
 func (m *Mesh) addStream(s *auth.Session, service string) (*stream.Conn, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

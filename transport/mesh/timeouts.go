@@ -29,7 +29,7 @@ func (h *handshakeTimer) elapsed() time.Duration { return time.Since(h.began) }
 
 // allowFor extends the limit after a round trip has been measured.
 func (h *handshakeTimer) allowFor(rtt time.Duration) {
-	h.limit = max(h.limit, link.Patience(h.base, rtt))
+	h.limit = max(h.limit, link.ExtendTimeout(h.base, rtt))
 	h.timer.Reset(h.limit - h.elapsed())
 }
 
@@ -59,8 +59,9 @@ func (m *Mesh) longestOutage() time.Duration {
 	return max(m.cfg.DownAfter, m.cfg.DownAfter+stream.OrphanTime) // the sum may overflow
 }
 
-// retransmitPause is the longest pause with which a link resumes in good time after an outage. It
-// grows with DownAfter, because Linux also gives up after 15 unanswered probes of a closed window.
+// retransmitPause limits TCP's retransmission backoff, so that a link resumes soon after an outage.
+// It grows with DownAfter, because Linux also gives up after 15 unanswered probes of a closed
+// window.
 func (m *Mesh) retransmitPause(rtt time.Duration) time.Duration {
 	return max(m.cfg.DownAfter/5, 2*rtt)
 }

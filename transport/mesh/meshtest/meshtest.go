@@ -47,11 +47,11 @@ const (
 
 // Options apply to all nodes of a [Cluster]. The zero value works.
 type Options struct {
-	// Mesh configures the meshes, with the defaults of [Host.Config]. Its Logger is also that of
-	// the supervisors. Leave Bind and Advertise empty.
+	// Mesh configures the meshes, with the defaults of [Host.Config]. The supervisors use its
+	// Logger too. Leave Bind and Advertise empty.
 	Mesh mesh.Config
 
-	// Supervisor are further options for [cluster.Start], other than WithMesh and WithTransport.
+	// Supervisor holds extra options for [cluster.Start], other than WithMesh and WithTransport.
 	Supervisor []cluster.Option
 
 	// Setup starts your service on a node. Start and Restart call it right after the node's
@@ -59,7 +59,7 @@ type Options struct {
 	Setup func(ctx context.Context, n *Node)
 }
 
-// A Cluster is a number of nodes that all list each other. Node 0 has the address 10.0.0.1,
+// A Cluster is a set of nodes that all list each other. Node 0 has the address 10.0.0.1,
 // node 1 has 10.0.0.2, and so on. Call Restart and WaitConverged from the test's goroutine,
 // because they may fail the test; the other methods may be called from any goroutine.
 type Cluster struct {
@@ -159,7 +159,7 @@ func (c *Cluster) Running() []*Node {
 func (c *Cluster) Cut(i, j int) { c.Network.Cut(c.ips[i], c.ips[j]) }
 
 // Partition cuts each node off from the nodes of the other groups. A node that is in no group
-// still reaches all.
+// still reaches all others.
 func (c *Cluster) Partition(groups ...[]int) {
 	for g, group := range groups {
 		others := slices.Concat(groups[g+1:]...)
@@ -174,7 +174,7 @@ func (c *Cluster) Partition(groups ...[]int) {
 // Heal undoes all cuts and partitions. It doesn't wait for the nodes to link again.
 func (c *Cluster) Heal() { c.Network.Heal() }
 
-// Delay sets how long bytes travel between any two nodes. A round trip takes twice as long.
+// Delay sets the one-way latency between any two nodes. A round trip takes twice as long.
 func (c *Cluster) Delay(oneWay time.Duration) { c.Network.Delay(oneWay) }
 
 // Stop stops node i in an orderly way, and returns the result of its supervisor's Wait.

@@ -149,7 +149,7 @@ func (r recorder) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-func TestWaitConvergedSaysWhatIsMissing(t *testing.T) {
+func TestWaitConvergedReportsMissingLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := recorder{t, make(chan string)}
 		c := meshtest.Start(r, 2, meshtest.Options{})
@@ -158,7 +158,7 @@ func TestWaitConvergedSaysWhatIsMissing(t *testing.T) {
 
 		go c.WaitConverged()
 		if got := <-r.failure; !strings.Contains(got, "node 0 is linked with []; want [10.0.0.2:4370]") {
-			t.Errorf("the failure is %q", got)
+			t.Errorf("got failure %q, want it to name node 0's missing link", got)
 		}
 	})
 }

@@ -29,14 +29,14 @@ func NewNetwork(t testing.TB) *Network {
 // restarts. A host's own address includes its aliases and the balancers in front of it.
 func (n *Network) Cut(a, b string) { n.net.Cut(n.parse(a), n.parse(b)) }
 
-// Restore undoes one Cut. As with TCP, what was sent in the meantime arrives now, on the
+// Restore undoes one Cut. As with TCP, data sent in the meantime arrives now, on the
 // connections that are still open.
 func (n *Network) Restore(a, b string) { n.net.Restore(n.parse(a), n.parse(b)) }
 
 // Heal undoes every Cut.
 func (n *Network) Heal() { n.net.Heal() }
 
-// Delay sets how long bytes travel from now on. A round trip takes twice as long.
+// Delay sets the one-way latency from now on. A round trip takes twice as long.
 func (n *Network) Delay(oneWay time.Duration) { n.net.SetDelay(oneWay) }
 
 // Bandwidth limits each direction of each connection. Zero means no limit.
@@ -124,7 +124,7 @@ func (h *Host) Listen(c mesh.Config) *mesh.Mesh {
 }
 
 // Crash looks to other hosts like a killed process: connections are reset, and new ones are
-// refused. The host's goroutines run on without a network until the test stops them.
+// refused. The host's goroutines keep running without a network until the test stops them.
 func (h *Host) Crash() { h.host.Crash() }
 
 // PowerOff is like Crash, but the host just falls silent. Its peers notice after DownAfter.

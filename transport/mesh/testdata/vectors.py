@@ -186,7 +186,7 @@ def dials_first():
 
 
 def accepted():
-    """Payloads in a form that no sender of this version makes, and how they are read."""
+    """Payloads that this version never sends, and their decoded values."""
     growing = [f for f in frames() if f["name"] in ("open", "large", "credit", "backlog", "grant", "cancel")]
     return [
         *({**f, "why": "fields of a newer version follow", "hex": f["hex"][12:] + b"newer".hex()} for f in growing),
@@ -217,11 +217,11 @@ def refused():
     return [
         {"what": "hello", "why": "empty", "hex": ""},
         {"what": "hello", "why": "ends in the middle", "hex": p[:-1].hex()},
-        {"what": "hello", "why": "versions the wrong way round", "hex": hello({**PLAIN, "min": 3}).hex()},
+        {"what": "hello", "why": "min is greater than max", "hex": hello({**PLAIN, "min": 3}).hex()},
         {"what": "hello", "why": "no instance", "hex": hello({**PLAIN, "instance": bytes(16).hex()}).hex()},
         {"what": "hello", "why": "17 addresses", "hex": hello({**PLAIN, "addrs": [f"10.0.0.1:{i + 1}" for i in range(17)]}).hex()},
         {"what": "hello", "why": "a node without a port", "hex": hello({**PLAIN, "node": "10.0.0.1"}).hex()},
-        {"what": "hello", "why": "an address of nobody", "hex": hello({**PLAIN, "addrs": ["0.0.0.0:4370"]}).hex()},
+        {"what": "hello", "why": "an unspecified address", "hex": hello({**PLAIN, "addrs": ["0.0.0.0:4370"]}).hex()},
         {"what": "peers", "why": "ends in the middle", "hex": peers(NODES)[:-1].hex()},
         {"what": "peers", "why": "a bad node", "hex": peers([{**NODES[0], "node": "10.0.0.1:0"}]).hex()},
         {"what": "relay", "why": "no record", "hex": count(16, 1).hex()},
@@ -239,13 +239,13 @@ def refused():
         {"what": "large", "why": "ends in the middle", "hex": (u32(1) + b"\x10").hex()},
         {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(64 << 10) + b"\x00\x01s").hex()},
         {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x11" + u32(272 + (16 << 20) + 1) + b"\x01\x01s").hex()},
-        {"what": "large", "why": "a part of parts", "hex": (u32(1) + b"\x14" + u32(1 << 20) + b"\x00\x01s").hex()},
+        {"what": "large", "why": "announces a part frame", "hex": (u32(1) + b"\x14" + u32(1 << 20) + b"\x00\x01s").hex()},
         {"what": "credit", "why": "ends in the subject", "hex": credit(CREDITS[0])[:-1].hex()},
         {"what": "backlog", "why": "an entry is missing", "hex": u16(1).hex()},
         {"what": "grant", "why": "no flag", "hex": u32(1).hex()},
         {"what": "cancel", "why": "no flag", "hex": u64(1).hex()},
         {"what": "part", "why": "no number", "hex": "000000"},
-        {"what": "part", "why": "of nothing that is open", "hex": (u32(9) + b"data").hex()},
+        {"what": "part", "why": "not announced", "hex": (u32(9) + b"data").hex()},
         {"what": "reason", "why": "no code", "hex": "00"},
         {"what": "reason", "why": "more than 1 KiB", "hex": (u16(1) + b"a" * 1023).hex()},
     ]
@@ -262,7 +262,7 @@ def reproofs():
 
 
 def openings():
-    """Of a stream, each by the values that the link and the stream export."""
+    """proof_O of a stream, from the keying material of the link and of the stream."""
     return [{"link": l.hex(), "ekm": e.hex(), "proof": mac(l, b"O", b"S", e).hex()}
             for l, e in ((EKM, bytes(32)), (bytes(32), EKM))]
 

@@ -190,8 +190,8 @@ func (a *Advertiser) Connected(local, remote netip.Addr, alone bool) Choice {
 	return a.current.withPort(a.Listen.Port())
 }
 
-// Alternatives returns what else the node could advertise, if its address is only a guess: an
-// address in each other network of the machine, private ones first.
+// Alternatives returns other addresses that the node could advertise, if its current one is only a
+// guess. They are the machine's addresses in other networks, private ones first.
 func (a *Advertiser) Alternatives() []string {
 	if a.current.evidence >= connection {
 		return nil

@@ -7,7 +7,7 @@ import (
 )
 
 func TestBindAddr(t *testing.T) {
-	tests := []struct{ bind, want, wrong string }{
+	tests := []struct{ bind, want, wantErr string }{
 		{bind: ":4370", want: ":4370"},
 		{bind: "127.0.0.1:0", want: "127.0.0.1:0"},
 		{bind: "[fe80::1%eth0]:5", want: "[fe80::1%eth0]:5"},
@@ -17,21 +17,21 @@ func TestBindAddr(t *testing.T) {
 		{bind: `{{ "fd00::1" }}:99`, want: "[fd00::1]:99"},
 		{bind: `[{{ "fd00::1" }}]:99`, want: "[fd00::1]:99"},
 		{bind: `{{ "fd00::1" }}`, want: "[fd00::1]:4370"},
-		{bind: `{{ GetInterfaceIP "no-such-interface" }}:4370`, wrong: "finds no address on this machine"},
-		{bind: "{{ nonsense }}:1", wrong: "not a go-sockaddr template"},
-		{bind: "{{ nonsense }}", wrong: "not a go-sockaddr template"},
-		{bind: `{{ GetAllInterfaces | include "name" "no-such-interface" | attr "address" }}`, wrong: "finds no address on this machine"},
-		{bind: "10.0.0.1:x", wrong: `port "x"`},
-		{bind: "10.0.0.1:70000", wrong: `port "70000"`},
-		{bind: "web", wrong: "want host:port"},
+		{bind: `{{ GetInterfaceIP "no-such-interface" }}:4370`, wantErr: "finds no address on this machine"},
+		{bind: "{{ nonsense }}:1", wantErr: "not a go-sockaddr template"},
+		{bind: "{{ nonsense }}", wantErr: "not a go-sockaddr template"},
+		{bind: `{{ GetAllInterfaces | include "name" "no-such-interface" | attr "address" }}`, wantErr: "finds no address on this machine"},
+		{bind: "10.0.0.1:x", wantErr: `port "x"`},
+		{bind: "10.0.0.1:70000", wantErr: `port "70000"`},
+		{bind: "web", wantErr: "want host:port"},
 	}
 
 	for _, tt := range tests {
 		t.Run(tt.bind, func(t *testing.T) {
 			got, err := Bind(tt.bind)
-			if tt.wrong != "" {
-				if err == nil || !strings.Contains(err.Error(), tt.wrong) || !strings.Contains(err.Error(), "Config.Bind") {
-					t.Errorf("got %q, %v; want an error with %q", got, err, tt.wrong)
+			if tt.wantErr != "" {
+				if err == nil || !strings.Contains(err.Error(), tt.wantErr) || !strings.Contains(err.Error(), "Config.Bind") {
+					t.Errorf("got %q, %v; want an error with %q", got, err, tt.wantErr)
 				}
 			} else if err != nil || got != tt.want {
 				t.Errorf("got %q, %v; want %q", got, err, tt.want)
@@ -40,7 +40,7 @@ func TestBindAddr(t *testing.T) {
 	}
 }
 
-// A route of a test's machine: the source address of packets to a network.
+// A testRoute gives the source address for packets to a network.
 type testRoute struct{ to, source string }
 
 func testMachine(interfaces []string, routes []testRoute) *Machine {
@@ -60,7 +60,7 @@ func testMachine(interfaces []string, routes []testRoute) *Machine {
 
 	m.Route = func(to netip.Addr) (source netip.Addr) {
 		best := -1
-		for _, r := range routes { // the first of the most specific, as by metric
+		for _, r := range routes { // the longest prefix wins, and then the first route
 			if p := netip.MustParsePrefix(r.to); p.Contains(to) && p.Bits() > best {
 				best, source = p.Bits(), netip.MustParseAddr(r.source)
 			}
@@ -83,8 +83,8 @@ func TestChooseAddr(t *testing.T) {
 		name       string
 		interfaces []string
 		routes     []testRoute
-		listed     string // addresses in the list
-		resolved   string // those of the names in the list
+		listed     string // listed addresses
+		resolved   string // addresses of the listed names
 		want, why  string
 	}{
 		{"laptop on Wi-Fi with Docker", []string{lo, "br-0a1b2c3d4e5f 172.18.0.1", docker, "wlan0 192.168.1.5"}, []testRoute{{"0.0.0.0/0", "192.168.1.5"}, dockerRoute}, "", "", "192.168.1.5", "default route"},
@@ -113,7 +113,7 @@ func TestChooseAddr(t *testing.T) {
 		{"a listed address with a zone", []string{lo, "eth0 fe80::1/64"}, nil, "[fe80::2%eth0]:4370 [fe80::1%eth0]:4370", "", "fe80::1%eth0", "listed"},
 		{"a LAN that is named like a network of containers", []string{lo, "docker0 172.17.0.1/16", "vEthernet 10.0.0.5/24"}, nil, "", "", "10.0.0.5", "vEthernet"},
 		{"a load balancer's address", []string{lo, "eth0 203.0.113.1/24", "lb0 10.96.0.9/32"}, vpsRoutes, "10.96.0.9:4370", "", "203.0.113.1", "default route"},
-		{"a single address among those of other hosts", []string{lo, "eth0 203.0.113.1/24", "bgp0 10.9.0.1/32"}, vpsRoutes, "10.9.0.1:4370 10.9.0.2:4370", "", "10.9.0.1", "listed"},
+		{"a /32 address listed with other hosts", []string{lo, "eth0 203.0.113.1/24", "bgp0 10.9.0.1/32"}, vpsRoutes, "10.9.0.1:4370 10.9.0.2:4370", "", "10.9.0.1", "listed"},
 		{"no interface is up", nil, nil, "", "", "invalid IP", ""},
 	}
 
@@ -130,7 +130,7 @@ func TestChooseAddr(t *testing.T) {
 			c := m.choose(DefaultPort, parse(tt.listed+" "+tt.resolved))
 			got, why := c.ip, c.Why
 			if got.String() != tt.want || !strings.Contains(why, tt.why) {
-				t.Errorf("it advertises %s (%s), want %s (%s)", got, why, tt.want, tt.why)
+				t.Errorf("got %s (%s), want %s (%s)", got, why, tt.want, tt.why)
 			}
 		})
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hostaddr"
 )
 
-// An evidence says how sure it is that other nodes reach an address. Greater is better.
+// An evidence ranks how likely other nodes are to reach an address. Greater is better.
 type evidence int
 
 const (
@@ -19,7 +19,7 @@ const (
 	guess               // the default route has it, or just some interface
 	sameHost            // a connection with a node on this machine has used it
 	connection          // a connection with a node on another machine has used it
-	routed              // a listed node is in its subnet, or has a route of its own through it
+	routed              // a listed node is in its subnet, or has a specific route through it
 	listed              // it is among the listed nodes
 	configured          // it is in Config.Advertise or Config.Bind
 )
@@ -27,7 +27,8 @@ const (
 // maxRoutes limits the listed nodes whose routes are looked up, which happens regularly.
 const maxRoutes = 32
 
-// A Choice is what to advertise, and the reason for the log. The first address names the node.
+// A Choice holds the addresses to advertise, and the reason for the log. The first address names
+// the node.
 type Choice struct {
 	Addrs []string
 	Why   string
@@ -59,7 +60,7 @@ func (m *Machine) choose(port uint16, nodes []netip.AddrPort) Choice {
 	return m.withoutRoute()
 }
 
-// amongListed returns the listed addresses that mean this machine.
+// amongListed returns the listed addresses that belong to this machine.
 func (m *Machine) amongListed(nodes []netip.AddrPort) []netip.AddrPort {
 	var owned, shared, remote []netip.AddrPort
 	for _, n := range nodes {
@@ -126,7 +127,7 @@ func (m *Machine) withoutRoute() (best Choice) {
 	return best
 }
 
-// byConnection returns what a connection with another node shows.
+// byConnection returns the address that a connection with another node suggests.
 func (m *Machine) byConnection(local, remote netip.Addr) Choice {
 	if local.IsLoopback() {
 		return Choice{}

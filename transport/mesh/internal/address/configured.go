@@ -50,7 +50,8 @@ func parseAdvertise(advertise string, port uint16) (Choice, error) {
 
 	c := Choice{Why: "Config.Advertise (CLUSTER_ADVERTISE)", evidence: configured}
 	for _, host := range hosts {
-		// A person may mean a port by the end of fd00::1:2, but a template doesn't.
+		// In a typed fd00::1:2, the last group might be meant as a port. In a template's result it
+		// isn't.
 		if ip, err := netip.ParseAddr(host); err == nil && hostaddr.IsTemplate(advertise) {
 			host = netip.AddrPortFrom(ip, port).String()
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hostaddr"
 )
 
-// A Machine is what the choice of an address depends on.
+// A Machine describes a host's interfaces and routes.
 type Machine struct {
 	Interfaces []Interface // those that are up
 	// Route returns the source address of packets to an address; zero if no route leads there.
@@ -78,8 +78,8 @@ func (m *Machine) subnetOf(ip netip.Addr) netip.Prefix {
 	return netip.Prefix{}
 }
 
-// owns reports whether the machine has an address that is probably on no other. The addresses of
-// load balancers, and those that move between hosts, are added without a network of their own.
+// owns reports whether ip is an address of this machine, and probably of no other. Load balancer
+// addresses and floating addresses are usually configured without a subnet.
 func (m *Machine) owns(ip netip.Addr) bool {
 	flags := m.interfaceOf(ip).Flags
 	withoutNetwork := m.subnetOf(ip).IsSingleIP() || flags&net.FlagLoopback != 0

@@ -9,7 +9,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-func TestTheAddressFollowsEvidence(t *testing.T) {
+func TestAddressFollowsEvidence(t *testing.T) {
 	const lan, vpn, lease = "192.168.1.5", "100.64.0.5", "192.168.1.6"
 	routes := []testRoute{{"0.0.0.0/0", lan}, {"100.64.0.0/10", vpn}}
 	down := testMachine([]string{"eth0 " + lan + "/24", "docker0 172.17.0.1/16"}, routes[:1])
@@ -61,7 +61,7 @@ func TestTheAddressFollowsEvidence(t *testing.T) {
 						got = a.Connected(local, local.Next(), len(inUse) == 0)
 					}
 					if got.Addrs[0] != s.want+":4370" {
-						t.Fatalf("step %d: it advertises %s (%s); want %s", i, got.Addrs, got.Why, s.want)
+						t.Fatalf("step %d: got %s (%s); want %s", i, got.Addrs, got.Why, s.want)
 					}
 				}
 			})

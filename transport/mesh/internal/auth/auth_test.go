@@ -12,10 +12,10 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// A hexed is bytes that the vectors have in hexadecimal digits.
-type hexed []byte
+// hexBytes is a byte string that is hexadecimal in JSON.
+type hexBytes []byte
 
-func (h *hexed) UnmarshalText(text []byte) (err error) {
+func (h *hexBytes) UnmarshalText(text []byte) (err error) {
 	*h, err = hex.DecodeString(string(text))
 	return err
 }
@@ -24,7 +24,7 @@ func TestProofVectors(t *testing.T) {
 	var all struct {
 		Keys, Proofs, Reproofs, Openings []struct {
 			Secret, Role                                    string
-			Key, EKM, Dialler, Acceptor, Nonce, Proof, Link hexed
+			Key, EKM, Dialler, Acceptor, Nonce, Proof, Link hexBytes
 		}
 	}
 
@@ -58,8 +58,8 @@ func TestProofVectors(t *testing.T) {
 	}
 }
 
-// TestOnlyTheRightReproofCounts: not one that is early, reflected, or made for something else.
-func TestOnlyTheRightReproofCounts(t *testing.T) {
+// A proof is ignored if it is unsolicited, reflected, or made for another nonce or connection.
+func TestInvalidReproofsAreIgnored(t *testing.T) {
 	a, _ := New([]string{"new"}, nil)
 	ours := Session{auth: a, Kind: Link, ekm: []byte("link"), key: []byte("old")}
 	theirs := Session{auth: a, Kind: Link, ekm: ours.ekm, Dialled: true}
@@ -69,9 +69,9 @@ func TestOnlyTheRightReproofCounts(t *testing.T) {
 	ours.Challenge(func(_ wire.Type, payload []byte) { nonce = payload })
 	zeros := make([]byte, wire.ProofSize)
 	if ours.Verify(slices.Concat(ours.Prove(nonce), theirs.Prove(zeros), elsewhere.Prove(nonce), zeros)); string(ours.key) != "old" {
-		t.Fatal("a wrong proof is accepted")
+		t.Fatal("Verify accepted an invalid proof")
 	}
 	if ours.Verify(theirs.Prove(nonce)); !bytes.Equal(ours.key, a.Keys()[0]) {
-		t.Error("the right proof is refused")
+		t.Error("Verify rejected the valid proof")
 	}
 }

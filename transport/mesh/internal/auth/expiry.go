@@ -26,8 +26,8 @@ func (s *Session) noteExpiry(config *tls.Config) {
 	}
 }
 
-// notAfter returns until when the peer's certificate can be verified. A chain ends with the
-// first of its certificates to expire, and one valid chain is enough.
+// notAfter returns the time until which the peer's certificate is valid. A chain expires with its
+// earliest certificate, and one valid chain is enough.
 func notAfter(state tls.ConnectionState) (latest time.Time) {
 	if len(state.VerifiedChains) == 0 { // VerifyConnection has decided, by a chain that we don't know
 		return state.PeerCertificates[0].NotAfter

@@ -18,8 +18,8 @@ const (
 
 	// ProveWithin is how long a peer has to answer a challenge.
 	ProveWithin = 9 * time.Second
-	// AskAgain is the pause between two challenges. The peer may get the new secret meanwhile.
-	AskAgain = time.Second
+	// ChallengeInterval is the pause between challenges. The peer may get the new secret meanwhile.
+	ChallengeInterval = time.Second
 )
 
 // SetSecrets replaces the secrets.
@@ -38,7 +38,7 @@ func (a *Authenticator) SetSecrets(secrets []string) (err error) {
 func (a *Authenticator) Keys() [][]byte { return *a.keys.Load() }
 
 // bind sets the kind, and exports the value that ties proofs to this connection (RFC 8446,
-// section 7.5). A relay that ends TLS on both of its sides gets two different values.
+// section 7.5). A relay that terminates TLS on both sides gets two different values.
 func (s *Session) bind(kind Kind) (err error) {
 	s.Kind = kind
 	if kind != Link && kind != Stream && kind != Observer {
@@ -65,17 +65,17 @@ func (s *Session) proof(key []byte, label string, extra []byte) []byte {
 func (s *Session) OpenProof(link *Session) []byte { return s.proof(link.ekm, "O", nil) }
 
 // Challenge is called regularly. If the secret that the peer has proved is no longer valid, it
-// sends a challenge now and then. It reports whether the peer's time is up.
+// sends a challenge every ChallengeInterval. It reports whether the peer's time is up.
 func (s *Session) Challenge(send func(wire.Type, []byte)) (overdue bool) {
 	if slices.ContainsFunc(s.auth.Keys(), func(key []byte) bool { return hmac.Equal(key, s.key) }) {
 		s.nonce = nil
 		return false
 	}
-	if s.nonce == nil { // it stays the same, because an answer may take longer than AskAgain
+	if s.nonce == nil { // keep the nonce, because an answer may arrive after the next challenge
 		s.nonce, s.firstAsked = make([]byte, wire.ProofSize), time.Now()
 		_, _ = rand.Read(s.nonce)
 	}
-	if time.Since(s.lastAsked) >= AskAgain {
+	if time.Since(s.lastAsked) >= ChallengeInterval {
 		s.lastAsked = time.Now()
 		send(wire.TypeChallenge, s.nonce)
 	}
@@ -90,7 +90,7 @@ func (s *Session) Prove(nonce []byte) (proofs []byte) {
 	return proofs
 }
 
-// Verify takes the answer to a challenge. One good proof ends the challenge.
+// Verify checks the answer to a challenge. One valid proof ends the challenge.
 func (s *Session) Verify(proofs []byte) {
 	for _, key := range s.auth.Keys() {
 		want := s.proof(key, reproofLabel(!s.Dialled), s.nonce)

@@ -58,7 +58,7 @@ func New(secrets []string, certificates *tls.Config) (a *Authenticator, err erro
 	return a, errors.Join(err, a.SetSecrets(secrets))
 }
 
-// A Session is a connection whose ends have proved themselves.
+// A Session is a connection on which both ends have authenticated.
 type Session struct {
 	Conn    net.Conn // TLS on top of Raw, or Raw itself in an insecure mesh
 	Raw     *sock.Conn
@@ -75,14 +75,14 @@ type Session struct {
 	auth *Authenticator
 	ekm  []byte // the exported keying material, to which proofs are bound
 
-	// The callers of Challenge and Verify take turns.
+	// Challenge and Verify use these fields, and must not be called concurrently.
 	key                   []byte // of the secret that the peer has proved
 	nonce                 []byte // of the open challenge
 	firstAsked, lastAsked time.Time
 }
 
-// Client does the dialler's side with one of Keys. The acceptor's certificate has to be valid
-// for host.
+// Client runs the dialler's side of the handshake with one of Keys. The acceptor's certificate must
+// be valid for host.
 func (a *Authenticator) Client(ctx context.Context, raw *sock.Conn, kind Kind, host string, key []byte) (*Session, error) {
 	s := &Session{Conn: raw, Raw: raw, Dialled: true, auth: a, key: key}
 	config := a.tls
@@ -110,7 +110,8 @@ func (a *Authenticator) Client(ctx context.Context, raw *sock.Conn, kind Kind, h
 	return s, err
 }
 
-// Server does the acceptor's side. It calls hello once the dialler has proved itself.
+// Server runs the acceptor's side of the handshake. It calls hello once the dialler has
+// authenticated.
 func (a *Authenticator) Server(ctx context.Context, raw *sock.Conn, hello func(Kind) *wire.Hello) (*Session, error) {
 	s := &Session{Conn: raw, Raw: raw, auth: a}
 	if err := s.secure(ctx, tls.Server, a.tls); err != nil {
@@ -152,13 +153,13 @@ func (s *Session) secure(ctx context.Context, side func(net.Conn, *tls.Config) *
 	return nil
 }
 
-// HungUp reports whether an error is the end of a connection, and not about what was sent on it.
+// HungUp reports whether err means that the connection ended, rather than that its data was bad.
 func HungUp(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != remoteAlert
 }
 
-// State returns the state of TLS, which is zero in an insecure mesh.
+// State returns the TLS state, which is zero in an insecure mesh.
 func (s *Session) State() (state tls.ConnectionState) {
 	if conn, ok := s.Conn.(*tls.Conn); ok {
 		state = conn.ConnectionState()

@@ -25,7 +25,7 @@ type CertificateError struct {
 
 func (e *CertificateError) Error() string { return e.Reason }
 
-// explain turns an error of TLS into a CertificateError if it is about a certificate.
+// explain turns a TLS error into a CertificateError if it is about a certificate.
 func (a *Authenticator) explain(err error) error {
 	if own, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return &CertificateError{Reason: "the peer's certificate: " + own.Err.Error()}
@@ -36,7 +36,7 @@ func (a *Authenticator) explain(err error) error {
 	return err
 }
 
-// CheckTLS refuses a configuration that can't work or would let strangers in.
+// CheckTLS rejects a configuration that can't work or would accept unverified peers.
 func CheckTLS(c *tls.Config) error {
 	if c.GetConfigForClient == nil { // otherwise its results are checked
 		if err := checkAccepting("Config.TLS", c); err != nil {
@@ -69,7 +69,7 @@ func checkVerifying(name string, c *tls.Config, field string, authorities *x509.
 	return nil
 }
 
-// restrict sets what all connections of a mesh have in common.
+// restrict applies the settings that all connections of a mesh share.
 func restrict(c *tls.Config) *tls.Config {
 	c.MinVersion, c.MaxVersion = tls.VersionTLS13, tls.VersionTLS13
 	c.NextProtos = []string{ALPN}
@@ -87,10 +87,10 @@ func harden(c *tls.Config) *tls.Config {
 		c.ClientAuth = tls.RequireAnyClientCert
 	}
 	if verify := c.VerifyConnection; verify != nil {
-		c.VerifyConnection = func(state tls.ConnectionState) error { return verdict(verify(state)) }
+		c.VerifyConnection = func(state tls.ConnectionState) error { return wrapVerifyError(verify(state)) }
 	}
 	if verify := c.VerifyPeerCertificate; verify != nil {
-		c.VerifyPeerCertificate = func(raw [][]byte, chains [][]*x509.Certificate) error { return verdict(verify(raw, chains)) }
+		c.VerifyPeerCertificate = func(raw [][]byte, chains [][]*x509.Certificate) error { return wrapVerifyError(verify(raw, chains)) }
 	}
 	if get := c.GetConfigForClient; get != nil {
 		c.GetConfigForClient = func(info *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -110,17 +110,17 @@ func harden(c *tls.Config) *tls.Config {
 	return c
 }
 
-// verdict marks the error of one of the user's callbacks as a refused certificate.
-func verdict(err error) error {
+// wrapVerifyError marks an error from a user's callback as a refused certificate.
+func wrapVerifyError(err error) error {
 	if err == nil {
 		return nil
 	}
 	return &tls.CertificateVerificationError{Err: fmt.Errorf("refused by Config.TLS: %w", err)}
 }
 
-// SelfSigned returns the configuration of a node that has only secrets. Nobody verifies its
-// certificate, because the proofs take that place. Strangers can see the certificate, so it
-// has no name and fixed dates.
+// SelfSigned returns the configuration of a node that has only secrets. Its certificate is never
+// verified, because the proofs authenticate the node. Any client can see the certificate, so it has
+// no name and fixed dates.
 func SelfSigned() (*tls.Config, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {

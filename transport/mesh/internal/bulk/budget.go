@@ -7,7 +7,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// A Budget shares out the room for large messages among all links of a node. Its methods may be
+// A Budget divides the memory for large messages among all links of a node. Its methods may be
 // called from any goroutine.
 type Budget struct {
 	limit int
@@ -51,7 +51,7 @@ func (b *Budget) reserve(key wire.Key, size int, notify func(granted bool)) *Roo
 	return r
 }
 
-// grant serves the messages to each handler in the order in which they came. The caller holds mu.
+// grant gives room to waiting messages, in order of arrival per handler. The caller holds mu.
 func (b *Budget) grant() {
 	blocked := map[wire.Key]bool{}
 	for _, r := range b.waiting {

@@ -15,7 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// TestWindow: a sender stops without acks, and what it gives up frees the receiver's memory.
+// A sender stops when acks stop. When it gives up, the receiver frees the message's memory.
 func TestWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
@@ -38,7 +38,7 @@ func TestWindow(t *testing.T) {
 			_, payload, _ = wire.Read(theirs, wire.MaxWhole)
 		}
 		if want := uint(minWindow + 3 + partsPerAck); r.parts != want {
-			t.Errorf("%d parts have arrived, want %d", r.parts, want)
+			t.Errorf("got %d parts, want %d", r.parts, want)
 		}
 	})
 }
@@ -77,10 +77,10 @@ func TestBrokenParts(t *testing.T) {
 		{announce(6, 200_000, true), true},
 	} {
 		if errors.Is(step.err, wire.ErrProtocol) != step.broken {
-			t.Errorf("step %d: %v", i, step.err)
+			t.Errorf("step %d: got %v, want ErrProtocol: %t", i, step.err, step.broken)
 		}
 	}
 	if r.Close(); r.Budget.Used() != 0 {
-		t.Error("memory is still held")
+		t.Errorf("Used = %d after Close, want 0", r.Budget.Used())
 	}
 }

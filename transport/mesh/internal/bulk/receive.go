@@ -17,11 +17,11 @@ type Receiver struct {
 	parts     uint
 }
 
-// A Message is one that arrives in parts.
+// A Message is a large message that arrives in parts.
 type Message struct {
 	wire.Large
 	Payload []byte
-	Room    *Room // the taker of the message releases it
+	Room    *Room // the caller of Part releases it
 }
 
 // Begin handles the payload of a large frame.

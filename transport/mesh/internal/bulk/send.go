@@ -61,8 +61,8 @@ func NewSender(out *outbox.Outbox, rtt func() time.Duration, stallTime time.Dura
 	}
 }
 
-// Send returns when the last part of m is queued. Its error is credit.ErrStalled or one of the
-// outbox. The receiver is then told to forget the message.
+// Send returns when the last part of m is queued. It fails with credit.ErrStalled or an error from
+// the outbox, and then tells the receiver to discard the message.
 func (s *Sender) Send(ctx context.Context, m wire.Message, needsRoom bool) error {
 	if err := acquire(ctx, s.announced); err != nil {
 		return err

@@ -172,10 +172,10 @@ func (l *Ledger) Open(backlog wire.Backlog) {
 	}
 }
 
-// Tick lets an interval pass, and reports whether messages wait for credit. Those that have waited
-// for longer than limit without any coming back fail. So do later ones, until some does; otherwise
-// a cycle of handlers would move by one message per limit. Requests wait on, because their
-// responders may take as long as their callers allow.
+// Tick advances the stall timers, and reports whether messages are waiting for credit. Messages
+// fail if they have waited for longer than limit without any credit coming back. Later ones fail
+// too, until credit arrives; otherwise a cycle of handlers would move by one message per limit.
+// Requests keep waiting, because their responders may take as long as their callers allow.
 func (l *Ledger) Tick(interval, limit time.Duration) (waiting bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,7 +2,7 @@
 //
 // A node with a few dials does them all immediately. When a large mesh forms, each node dials
 // all others, which would take two handshakes for each pair and make them all time out together.
-// So with more than [Many] dials, one side of each pair gives the other time to dial, and only
+// So with more than [MaxUnpaced] dials, one side of each pair gives the other time to dial, and only
 // a few dials run at a time ([Dialer.Wait]).
 //
 // Some paths silently lose long packets, such as tunnels behind a firewall that drops ICMP. TCP
@@ -29,12 +29,12 @@ import (
 )
 
 const (
-	// Many is how many dials go ahead without pacing.
-	Many = 20
+	// MaxUnpaced is how many dials go ahead without pacing.
+	MaxUnpaced = 20
 	// YieldTime is how long the side that isn't First waits.
 	YieldTime = 100 * time.Millisecond
 
-	gatherTime = time.Millisecond // in which dials that are due together begin
+	gatherTime = time.Millisecond // lets simultaneous dials be counted together
 	maxShort   = 4096
 )
 
@@ -46,7 +46,7 @@ type Dialer struct {
 	Handshakes atomic.Int64
 
 	active  atomic.Int64 // dials under way
-	paced   atomic.Bool  // they were more than Many when the latest began
+	paced   atomic.Bool  // active exceeded MaxUnpaced when the latest dial began
 	limiter limiter
 
 	mu    sync.Mutex
@@ -68,7 +68,7 @@ func First(self, other string) bool {
 // Wait returns when a dial of addr may begin, or soon after ctx is done. first is the result of
 // First. The caller calls done when the dial is over.
 func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func()) {
-	d.paced.Store(d.active.Add(1) > Many)
+	d.paced.Store(d.active.Add(1) > MaxUnpaced)
 
 	// Let the dials that are due together be counted before any of them goes ahead.
 	runtime.Gosched()
@@ -127,9 +127,9 @@ func (d *Dialer) Shorten(addr string) {
 
 // A Target is one address to dial.
 type Target struct {
-	Name transport.Node // by which it was found; a certificate has to be valid for its host
+	Name transport.Node // the name that led to Addr; a certificate must be valid for its host
 	Addr string
-	// Epoch is that of the table of peers when Connect was called. Later bans stay in force.
+	// Epoch is the peer table's epoch when Connect was called. Later bans stay in force.
 	Epoch uint64
 }
 
@@ -159,7 +159,7 @@ func Resolve(ctx context.Context, n transport.Node, lookUp func(context.Context,
 }
 
 // All calls connect for the targets of a name at the same time, and combines the errors as
-// transport.Transport.Connect has to.
+// transport.Transport.Connect requires.
 func All(targets []Target, connect func(Target) error) error {
 	if len(targets) == 1 {
 		return connect(targets[0])

@@ -28,12 +28,12 @@ func TestDialOrderVectors(t *testing.T) {
 	}
 	for _, p := range all.Pairs {
 		if First(p.Self, p.Other) != p.First || First(p.Other, p.Self) == p.First {
-			t.Errorf("wrong for %+v", p)
+			t.Errorf("First(%q, %q): want %t, and the opposite in reverse", p.Self, p.Other, p.First)
 		}
 	}
 }
 
-// TestWaits begins a dial while others hang, before or after TCP has connected.
+// A dial begins while others hang, before or after TCP has connected.
 func TestWaits(t *testing.T) {
 	for _, tt := range []struct {
 		hanging          int
@@ -41,16 +41,16 @@ func TestWaits(t *testing.T) {
 		want             time.Duration
 	}{
 		{hanging: 0},
-		{hanging: Many - 1, connected: true},
-		{hanging: 6 * Places, first: true, want: 313 * time.Millisecond}, // one full lease, then ever shorter ones,
-		{hanging: 6 * Places, want: 313 * time.Millisecond},
-		{hanging: 6 * Places, first: true, connected: true, want: 6 * baseLease},
-		{hanging: 120 * Places, first: true, want: 898 * time.Millisecond},
+		{hanging: MaxUnpaced - 1, connected: true},
+		{hanging: 6 * Permits, first: true, want: 313 * time.Millisecond}, // one full lease, then shorter and shorter ones
+		{hanging: 6 * Permits, want: 313 * time.Millisecond},
+		{hanging: 6 * Permits, first: true, connected: true, want: 6 * baseLease},
+		{hanging: 120 * Permits, first: true, want: 898 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := New(func(context.Context, string, bool) (net.Conn, error) { return &net.TCPConn{}, nil })
 			if tt.hanging > 1 {
-				done := d.Wait(t.Context(), "early", true) // so that none of the others finds itself alone
+				done := d.Wait(t.Context(), "early", true) // so that the first hanging dial waits for the rest
 				time.AfterFunc(time.Nanosecond, done)
 			}
 
@@ -67,30 +67,30 @@ func TestWaits(t *testing.T) {
 			began := time.Now()
 			d.Wait(t.Context(), "last", tt.first)
 			if took := time.Since(began); took < tt.want || took > tt.want+gatherTime {
-				t.Errorf("%+v: it waits for %s", tt, took)
+				t.Errorf("%+v: Wait took %s, want %s", tt, took, tt.want)
 			}
 			time.Sleep(time.Minute)
 		})
 	}
 }
 
-// On a busy machine even connecting takes long. If the places expired meanwhile, all handshakes
+// On a busy machine even connecting takes long. If the permits expired meanwhile, all handshakes
 // would run at once and time out together.
-func TestSlowConnectsKeepTheirPlaces(t *testing.T) {
+func TestSlowConnectsKeepTheirPermits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var connecting atomic.Int32
 		d := New(func(context.Context, string, bool) (net.Conn, error) {
-			if n := connecting.Add(1); n > Places {
-				t.Errorf("%d dials at a time, want at most %d", n, Places)
+			if n := connecting.Add(1); n > Permits {
+				t.Errorf("%d dials at a time, want at most %d", n, Permits)
 			}
 			defer connecting.Add(-1)
 			time.Sleep(100 * time.Millisecond)
 			return &net.TCPConn{}, nil
 		})
-		d.active.Store(Many) // so that all further dials are paced
+		d.active.Store(MaxUnpaced) // so that all further dials are paced
 
 		var dials sync.WaitGroup
-		for i := range 10 * Places {
+		for i := range 10 * Permits {
 			dials.Go(func() {
 				defer d.Wait(t.Context(), strconv.Itoa(i), true)()
 				_, _, _ = d.Dial(t.Context(), strconv.Itoa(i))
@@ -101,7 +101,7 @@ func TestSlowConnectsKeepTheirPlaces(t *testing.T) {
 		began := time.Now()
 		d.Wait(t.Context(), "second", false)()
 		if took := time.Since(began); took != gatherTime+YieldTime {
-			t.Errorf("with free places, the side that isn't first waits for %s, want %s", took, gatherTime+YieldTime)
+			t.Errorf("with free permits, the side that isn't first waited for %s, want %s", took, gatherTime+YieldTime)
 		}
 	})
 }

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// Places is how many paced dials run at a time.
-	Places = 4
+	// Permits is how many paced dials run at a time.
+	Permits = 4
 
-	// A place expires, so that hosts that are dead or frozen don't hold up the others. Its lease is
+	// A permit expires, so that hosts that are dead or frozen don't hold up the others. Its lease is
 	// baseLease, plus leaseTrips times as long as the last TCP connect took: where connecting is slow,
 	// so is the rest.
 	baseLease  = 250 * time.Millisecond
@@ -20,12 +20,12 @@ const (
 	maxLease   = 2 * time.Second
 )
 
-// A limiter is a semaphore whose places expire. Its zero value works.
+// A limiter is a semaphore whose permits expire. Its zero value works.
 type limiter struct {
 	mu          sync.Mutex
 	waiting     []*ticket     // oldest first
-	started     []*ticket     // with or without a place
-	used        int           // places
+	started     []*ticket     // with or without a permit
+	used        int           // permits
 	connectTime time.Duration // of the last dial that connected
 	expired     int           // leases since then
 }
@@ -34,10 +34,10 @@ type limiter struct {
 type ticket struct {
 	addr  string
 	start chan struct{}
-	lease *time.Timer // nil while it has no place
+	lease *time.Timer // nil while it has no permit
 }
 
-// acquire waits for a place, or until ctx is done. Either way, the caller calls release.
+// acquire waits for a permit, or until ctx is done. Either way, the caller calls release.
 func (l *limiter) acquire(ctx context.Context, addr string) *ticket {
 	t := &ticket{addr: addr, start: make(chan struct{})}
 	l.mu.Lock()
@@ -52,7 +52,7 @@ func (l *limiter) acquire(ctx context.Context, addr string) *ticket {
 	return t
 }
 
-// connected gives the dial of addr a place for its handshake, even if that exceeds the limit.
+// connected gives the dial of addr a permit for its handshake, even if that exceeds the limit.
 func (l *limiter) connected(addr string, took time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,9 +81,9 @@ func (l *limiter) inUse() bool {
 	return l.used > 0
 }
 
-// startNext fills the free places. The caller holds mu.
+// startNext fills the free permits. The caller holds mu.
 func (l *limiter) startNext() {
-	for len(l.waiting) > 0 && l.used < Places {
+	for len(l.waiting) > 0 && l.used < Permits {
 		t := l.waiting[0]
 		l.waiting = l.waiting[1:]
 		l.started = append(l.started, t)
@@ -92,14 +92,14 @@ func (l *limiter) startNext() {
 	}
 }
 
-// leaseTime returns how long a new place lasts. It halves with each lease that expires while no
+// leaseTime returns how long a new permit lasts. It halves with each lease that expires while no
 // dial connects, so that a long list of dead hosts passes quickly. The caller holds mu.
 func (l *limiter) leaseTime() time.Duration {
 	full := min(baseLease+leaseTrips*l.connectTime, maxLease)
 	return max(full>>l.expired, minLease)
 }
 
-// occupy gives t a place with a new lease. The caller holds mu.
+// occupy gives t a permit with a new lease. The caller holds mu.
 func (l *limiter) occupy(t *ticket) {
 	l.vacate(t)
 	l.used++
@@ -117,7 +117,7 @@ func (l *limiter) occupy(t *ticket) {
 	t.lease = lease
 }
 
-// vacate frees t's place if it has one. The caller holds mu.
+// vacate frees t's permit if it has one. The caller holds mu.
 func (l *limiter) vacate(t *ticket) {
 	if t.lease != nil {
 		t.lease.Stop()

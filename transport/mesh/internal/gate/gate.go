@@ -1,8 +1,8 @@
 // Package gate accepts connections, and limits how many of them may be in their handshake.
 //
-// At the limit, a [Gate] closes the oldest connection of the source that has the most. So a
-// flood from one source locks nobody else out, and even from that source a quick node gets in.
-// A source is an IPv4 address or an IPv6 /64.
+// At the limit, a [Gate] closes the oldest connection of the source that has the most. So a flood
+// from one source doesn't block other sources, and a fast node can connect even from the same
+// source. A source is an IPv4 address or an IPv6 /64.
 package gate
 
 import (
@@ -34,8 +34,9 @@ type Conn struct {
 	Proved atomic.Bool
 }
 
-// Serve calls start for each connection, until the listener is closed. start must not wait, and
-// has to arrange a call of Release. Serve reports errors, such as too many open files, and goes on.
+// Serve calls start for each connection, until the listener is closed. start must not block, and
+// must arrange for Release to be called. Serve reports errors, such as too many open files, and
+// continues.
 func (g *Gate) Serve(start func(*Conn), report func(error)) {
 	for {
 		switch conn, err := g.Accept(); {
@@ -64,8 +65,8 @@ func (g *Gate) add(conn net.Conn) *Conn {
 	return c
 }
 
-// victim returns the index of the connection to close. Members are nearly through and are
-// spared, unless they hold more than half of the places.
+// victim returns the index of the connection to close. Authenticated connections have nearly
+// finished and are spared, unless they hold more than half of the slots.
 func victim(pending []*Conn) (index int) {
 	members := 0
 	for _, c := range pending {

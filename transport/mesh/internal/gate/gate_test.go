@@ -15,25 +15,24 @@ type fakeConn struct {
 func (c *fakeConn) Close() error         { c.closed = true; return nil }
 func (c *fakeConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.from)} }
 
-// TestBusiestAddressLosesASlot: when there are too many, the oldest of the place that has
-// the most goes.
+// At the limit, the oldest connection from the busiest source is closed.
 func TestBusiestAddressLosesASlot(t *testing.T) {
-	const here, there = "10.0.0.1", "10.0.0.2"
+	const hostA, hostB = "10.0.0.1", "10.0.0.2"
 	tests := []struct {
 		name   string
 		from   []string
 		proved []int
-		goes   int
+		victim int
 	}{
-		{"the oldest of the busiest", []string{"10.0.0.9", here, there, here, "10.0.0.3"}, nil, 1},
-		{"all are alike", []string{here, there, "10.0.0.3"}, nil, 0},
-		{"an IPv6 network", []string{here, "2001:db8::1", "2001:db8:0:1::1", "2001:db8::2", there}, nil, 1},
-		{"the same, mapped", []string{there, "::ffff:10.0.0.1", here, "10.0.0.3"}, nil, 1},
-		{"the oldest is proved", []string{here, here, there}, []int{0}, 1},
-		{"two of the busiest are proved", []string{here, here, here, there, there}, []int{0, 1}, 3},
-		{"half are proved", []string{there, here, here, there}, []int{1, 2}, 0},
-		{"more than half are proved", []string{there, there, here, here, here}, []int{1, 2, 3}, 2},
-		{"all are proved", []string{there, here}, []int{0, 1}, 0},
+		{"oldest from the busiest source", []string{"10.0.0.9", hostA, hostB, hostA, "10.0.0.3"}, nil, 1},
+		{"equally busy sources", []string{hostA, hostB, "10.0.0.3"}, nil, 0},
+		{"an IPv6 network", []string{hostA, "2001:db8::1", "2001:db8:0:1::1", "2001:db8::2", hostB}, nil, 1},
+		{"IPv4-mapped address", []string{hostB, "::ffff:10.0.0.1", hostA, "10.0.0.3"}, nil, 1},
+		{"the oldest is authenticated", []string{hostA, hostA, hostB}, []int{0}, 1},
+		{"two of the busiest are authenticated", []string{hostA, hostA, hostA, hostB, hostB}, []int{0, 1}, 3},
+		{"half are authenticated", []string{hostB, hostA, hostA, hostB}, []int{1, 2}, 0},
+		{"more than half are authenticated", []string{hostB, hostB, hostA, hostA, hostA}, []int{1, 2, 3}, 2},
+		{"all are authenticated", []string{hostB, hostA}, []int{0, 1}, 0},
 	}
 
 	for _, tt := range tests {
@@ -47,8 +46,8 @@ func TestBusiestAddressLosesASlot(t *testing.T) {
 
 			g.add(&fakeConn{from: "10.0.0.99"})
 			for i, c := range all {
-				if gone := c.closed; gone != (i == tt.goes) || len(g.pending) != g.Limit {
-					t.Errorf("number %d, from %s: gone %v, want number %d to go", i, tt.from[i], gone, tt.goes)
+				if c.closed != (i == tt.victim) || len(g.pending) != g.Limit {
+					t.Errorf("connection %d: closed = %v with %d pending, want only connection %d closed", i, c.closed, len(g.pending), tt.victim)
 				}
 			}
 		})

@@ -43,16 +43,16 @@ func (i *Item) cost() int {
 	return i.in.server.Limits.Cost(i.Key, len(i.Data)) + i.More.Cost(i.Subject)
 }
 
-// A Link is the way back to the peer.
+// A Link sends frames back to the peer.
 type Link interface {
 	// Control sends a frame without waiting.
 	Control(t wire.Type, payload []byte)
-	// Reply sends a reply, or gives up when ctx is done. Unless it may wait, it reports false if
-	// it would have to.
+	// Reply sends a reply, or gives up when ctx is done. If mayWait is false, it returns false
+	// instead of blocking.
 	Reply(ctx context.Context, reply wire.Message, mayWait bool) bool
 }
 
-// An Inbox takes what arrives on one link. Its methods may be called from any goroutine.
+// An Inbox receives the items of one link. Its methods may be called from any goroutine.
 type Inbox struct {
 	*sender
 	from     *wire.Hello
@@ -83,7 +83,7 @@ func (in *Inbox) Open() {
 	defer in.mu.Unlock()
 	var backlog wire.Backlog
 	for _, q := range in.queues {
-		in.returnCredit(q) // to nobody, because the link that spent it has ended
+		in.returnCredit(q) // sends nothing, because the link that spent it has ended
 		q.inherited = q.held
 		backlog = append(backlog, wire.Credit{Key: q.Key, Amount: q.held})
 	}
@@ -222,7 +222,7 @@ func (in *Inbox) drop(i Item) {
 	in.server.Dropped.Add(i.messages())
 }
 
-// node returns the peer's name. That of this node may change while the loopback lives.
+// node returns the peer's name. On the loopback, that is this node's name, which can change.
 func (in *Inbox) node() transport.Node {
 	if in.loopback {
 		return in.server.Self()

@@ -15,7 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// TestQueues plays scripts while the handler is blocked. A word is an item with a message for each
+// TestQueues runs scripts while the handler is blocked. A word is an item with a message for each
 // letter. The handler panics at p and ends its goroutine at x. "-" closes the inbox, and a digit
 // opens one for that instance.
 func TestQueues(t *testing.T) {
@@ -37,7 +37,7 @@ func TestQueues(t *testing.T) {
 				time.Sleep(time.Until(began.Add(time.Duration(m.From[0]))))
 				switch calls <- m.Data[0]; m.Data[0] {
 				case 'p':
-					panic("told to")
+					panic("test panic")
 				case 'x':
 					runtime.Goexit()
 				}
@@ -49,7 +49,7 @@ func TestQueues(t *testing.T) {
 				case word == "-":
 					in.Close(nil)
 				case word <= "9":
-					in = s.NewInbox(&wire.Hello{Instance: wire.Instance{word[0]}, Node: transport.Node(word)}, nowhere{}, false)
+					in = s.NewInbox(&wire.Hello{Instance: wire.Instance{word[0]}, Node: transport.Node(word)}, discardLink{}, false)
 					in.Open()
 				default:
 					var frames []byte
@@ -67,17 +67,18 @@ func TestQueues(t *testing.T) {
 			}
 			dropped := s.Dropped.Load() + s.Late.Load()
 			if string(got) != tt.want || dropped != tt.dropped || s.leftover.Load() != 0 || strings.Count(log.String(), tt.logged) != 1 {
-				t.Errorf("%s: handled %q, dropped %d, holds %d bytes, logged %q", name, got, dropped, s.leftover.Load(), &log)
+				t.Errorf("%s: handled %q, dropped %d, holds %d bytes, logged %q; want %q, %d, 0, %q",
+					name, got, dropped, s.leftover.Load(), &log, tt.want, tt.dropped, tt.logged)
 			}
 		})
 	}
 }
 
-// nowhere is a link that discards everything.
-type nowhere struct{}
+// discardLink is a link that discards everything.
+type discardLink struct{}
 
-func (nowhere) Control(wire.Type, []byte)                      {}
-func (nowhere) Reply(context.Context, wire.Message, bool) bool { return true }
+func (discardLink) Control(wire.Type, []byte)                      {}
+func (discardLink) Reply(context.Context, wire.Message, bool) bool { return true }
 
 func TestAbandonedRequestsDoNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -88,7 +89,7 @@ func TestAbandonedRequestsDoNotStart(t *testing.T) {
 			time.Sleep(time.Second)
 			return nil, nil
 		}})
-		in := s.NewInbox(&wire.Hello{}, nowhere{}, false)
+		in := s.NewInbox(&wire.Hello{}, discardLink{}, false)
 		in.Open()
 
 		for id, timeout := range []time.Duration{0, 0, time.Millisecond} {
@@ -99,7 +100,7 @@ func TestAbandonedRequestsDoNotStart(t *testing.T) {
 		in.Cancel(wire.Cancel{ID: 1})
 		s.Tasks.Wait(time.Minute)
 		if started != 1 || in.Requests() != 0 {
-			t.Errorf("%d started and %d are left; want only the first to start", started, in.Requests())
+			t.Errorf("got %d started and %d unfinished requests, want 1 and 0", started, in.Requests())
 		}
 	})
 }

@@ -8,8 +8,7 @@ import (
 )
 
 const (
-	// returnShare: credit goes back in batches of a window divided by this, and the rest at the
-	// next Flush.
+	// Credit is returned in batches of 1/returnShare of a window, and the rest at the next Flush.
 	returnShare = 4
 	// maxIdle is how many queues a peer may have before idle ones no longer wait for Flush.
 	maxIdle = 1024

@@ -10,7 +10,7 @@ import (
 
 // A request is the context of a responder.
 type request struct {
-	context.Context //nolint:containedctx // it is one
+	context.Context //nolint:containedctx // it implements Context
 	cancel          context.CancelCauseFunc
 	stopTimer       context.CancelFunc // nil without a deadline
 }

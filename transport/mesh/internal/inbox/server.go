@@ -57,7 +57,7 @@ type Server struct {
 	// Late counts the messages that arrived after their link had ended. They aren't in the counters
 	// above, because they were lost with that link and must not fail a later stop.
 	Late atomic.Int64
-	// Requests counts those that were received.
+	// Requests counts the received requests.
 	Requests atomic.Int64
 
 	ctx      context.Context //nolint:containedctx // for the handlers

@@ -132,8 +132,8 @@ func (w *worker) protect(f func()) {
 	returned = true
 }
 
-// reply answers the current item if a caller waits for that. Unless it may wait, it reports false
-// if it would have to.
+// reply answers the current item if a caller is waiting for it. If mayWait is false, it returns
+// false instead of blocking.
 func (w *worker) reply(mayWait bool) bool {
 	if !w.Request || !w.taken || w.request.abandoned() {
 		return true

@@ -3,7 +3,7 @@
 // [Link.Send] and [Link.Request] spend credit, and then put frames into the link's outbox or pass
 // large messages to package bulk.
 //
-// [Link.Read] runs on a goroutine of its own. It puts messages and requests
+// [Link.Read] runs on its own goroutine. It puts messages and requests
 // into the link's inbox, hands replies to the callers that wait for them, answers pings, and
 // passes all other frames to its owner.
 //
@@ -77,7 +77,7 @@ type Link struct {
 	sent, received markers
 }
 
-// New makes a link of a session whose handshake lacks only the acceptor's welcome.
+// New turns a session into a link. On the acceptor, it sends the welcome that ends the handshake.
 func New(o *Options, s *auth.Session) *Link { return newLink(o, s, false) }
 
 func newLink(o *Options, s *auth.Session, loopback bool) *Link {

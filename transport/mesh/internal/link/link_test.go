@@ -14,8 +14,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// TestASuspendedNodeBlamesNobody: only ticks count as silence, and an answered ping ends it.
-func TestASuspendedNodeBlamesNobody(t *testing.T) {
+// Silence is counted in ticks, so a suspension doesn't add to it. A pong resets it.
+func TestSuspensionIsNotSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
 		raw := sock.New(t.Context(), ours)
@@ -25,17 +25,17 @@ func TestASuspendedNodeBlamesNobody(t *testing.T) {
 		go l.Read(nil)
 		time.Sleep(time.Hour)
 		if silence := l.Tick(time.Second, time.Second); silence != time.Second {
-			t.Errorf("silent for %s after one tick", silence)
+			t.Errorf("Tick = %s after a suspension, want 1s", silence)
 		}
 
 		_, ping, _ := wire.Read(theirs, 8)
 		if alive, err := l.Probe(t.Context()); alive || err != nil {
-			t.Errorf("without an answer: %v, %v", alive, err)
+			t.Errorf("Probe without an answer = %v, %v; want false, nil", alive, err)
 		}
 		theirs.Write(wire.Append(nil, wire.TypePong, ping))
 		synctest.Wait()
 		if silence := l.Tick(time.Second, time.Second); silence != 0 || l.RTT() != ProbeTime {
-			t.Errorf("after the pong: silent for %s, round trip %s", silence, l.RTT())
+			t.Errorf("after the pong: got silence %s and RTT %s, want 0s and %s", silence, l.RTT(), ProbeTime)
 		}
 	})
 }

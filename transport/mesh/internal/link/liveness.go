@@ -11,17 +11,19 @@ import (
 const (
 	// ProbeTime is how long Probe waits for a sign of life from a nearby peer.
 	ProbeTime = time.Second
-	// RoundTrips is how many round trips Patience adds. A whole handshake takes that many.
+	// RoundTrips is how many round trips ExtendTimeout adds. A whole handshake takes that many.
 	RoundTrips = 4
 )
 
-// Patience stretches a timeout that suits a data centre for a path with the given round-trip time.
-func Patience(base, rtt time.Duration) time.Duration {
+// ExtendTimeout adapts a timeout that suits a data centre to a path with the given round-trip time.
+func ExtendTimeout(base, rtt time.Duration) time.Duration {
 	return max(base, base+RoundTrips*rtt.Truncate(time.Millisecond)) // the sum may overflow
 }
 
-// Patience stretches a timeout for this link.
-func (l *Link) Patience(base time.Duration) time.Duration { return Patience(base, l.steadyRTT()) }
+// ExtendTimeout adapts a timeout to this link's round-trip time.
+func (l *Link) ExtendTimeout(base time.Duration) time.Duration {
+	return ExtendTimeout(base, l.steadyRTT())
+}
 
 // steadyRTT returns the shorter of the last two round trips,
 // because one ping that an outage has held up says nothing about the distance.
@@ -36,11 +38,11 @@ func (l *Link) steadyRTT() time.Duration {
 // RTT returns the latest round-trip time.
 func (l *Link) RTT() time.Duration { return time.Duration(l.rtt.Load()) }
 
-// Tick lets an interval pass, and returns for how long the link has been silent. It sends a
-// ping when that reaches heartbeat. Only one goroutine may call it.
+// Tick advances the link's clock by interval, and returns how long the link has been silent. It
+// sends a ping when that reaches heartbeat. Only one goroutine may call it.
 //
 // Silence is counted in ticks and not by the clock. So a node that was suspended, and has
-// missed its ticks, doesn't take its peers for dead.
+// missed its ticks, doesn't declare its peers dead.
 func (l *Link) Tick(interval, heartbeat time.Duration) time.Duration {
 	if reads := l.reads.Load(); reads != l.lastReads {
 		l.lastReads, l.silence = reads, 0
@@ -71,8 +73,8 @@ func (l *Link) takePong(payload []byte) {
 // Closed reports whether the link has ended.
 func (l *Link) Closed() bool { return l.ctx.Err() != nil }
 
-// Probe pings the peer, and reports whether anything arrives within ProbeTime, stretched by
-// Patience. The error is the cause of ctx; the result means nothing then.
+// Probe pings the peer, and reports whether anything arrives within ProbeTime, extended by
+// ExtendTimeout. The error is the cause of ctx; the result means nothing then.
 func (l *Link) Probe(ctx context.Context) (alive bool, err error) {
 	const steps = 10 // a suspension of this node uses up only one
 	before := l.reads.Load()
@@ -80,7 +82,7 @@ func (l *Link) Probe(ctx context.Context) (alive bool, err error) {
 
 	l.ping()
 	for range steps {
-		l.await(ctx, l.Patience(ProbeTime)/steps, heard)
+		l.await(ctx, l.ExtendTimeout(ProbeTime)/steps, heard)
 	}
 	return heard() && !l.Closed(), context.Cause(ctx)
 }

@@ -147,7 +147,7 @@ func (r *reader) deliver(t wire.Type, payload []byte, large *bulk.Message) error
 		item.Room.Release()
 		return err
 	case t == wire.TypeReply:
-		item.Room.Release() // the data belong to the caller now
+		item.Room.Release() // the data belongs to the caller now
 		if replies := r.link.unregister(item.ID); replies != nil {
 			replies <- wire.Message{Status: r.last.Status, Data: item.Data}
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// maxSmall is the most data that travel in one frame if the sender can wait for parts.
+// maxSmall is the largest data size that is sent in one frame if the sender can wait for parts.
 const maxSmall = wire.MaxWhole - wire.MaxHead
 
 // ErrTooLarge means that a message exceeds a node's limit.
@@ -148,7 +148,7 @@ func (l *Link) unregister(id uint64) chan wire.Message {
 	return replies
 }
 
-// Reply implements inbox.Link. If it fails while it may wait, the caller has gone.
+// Reply implements inbox.Link. With mayWait set, it fails only if the caller has gone.
 func (l *Link) Reply(ctx context.Context, m wire.Message, mayWait bool) bool {
 	limit := min(l.options.Inbox.Limits.MaxMessage, l.credit.Limits.MaxMessage)
 	if m.Status == wire.StatusOK && len(m.Data) > limit {
@@ -173,8 +173,8 @@ func (l *Link) returnCredit(c wire.Credit) {
 	l.reportProgress()
 }
 
-// TickCredit lets an interval pass. It returns the credit that is due to the peer, and fails the
-// senders that have waited too long for theirs.
+// TickCredit advances the flow control timers. It returns the credit that is due to the peer, and
+// fails the senders that have waited too long for theirs.
 func (l *Link) TickCredit(interval time.Duration) {
 	l.in.Flush()
 

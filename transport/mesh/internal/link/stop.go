@@ -14,7 +14,7 @@ import (
 //	     | -------- drain --------> |  sends no new messages or requests
 //	     | <------- end ----------- |  all its messages have reached their handlers
 //	     | <------- drained ------- |  it waits for no more replies
-//	     | <------- credit -------- |  all of the stopping node's have reached theirs
+//	     | <------- credit -------- |  confirms the stopping node's messages
 //	     | -------- close --------> |
 //
 // Both ends may do that at the same time.
@@ -47,8 +47,8 @@ func (l *Link) nothingAtStake() bool {
 	return l.callers.Load() == 0 && l.in.Requests() == 0 && l.credit.Settled() && !l.options.Inbox.HandlesMessages()
 }
 
-// Finish fails this node's new messages and requests with err. It waits until the deadline for the
-// replies to the others, and for the confirmation of the messages.
+// Finish fails this node's new messages and requests with err. It waits until the deadline for
+// pending replies, and for the confirmation of sent messages.
 func (l *Link) Finish(deadline time.Time, err error) {
 	l.refuse(err)
 
@@ -150,7 +150,7 @@ func (l *Link) Close(err error, why *wire.Refusal) {
 
 	linger := CloseTime
 	if l.unresponsive.Load() {
-		linger /= 4 // it has had its time
+		linger /= 4 // Drain has already waited for it
 	}
 	_ = l.session.Raw.SetDeadline(time.Now().Add(linger))
 	l.out.Close(err, wire.Append(nil, wire.TypeClose, why.Encode()))

@@ -33,14 +33,14 @@ func TestOrder(t *testing.T) {
 		defer cancel()
 		for mode, want := range map[Mode]error{Wait: ErrFull, Bulk: ErrFull, NoWait: ErrFull, Force: nil} {
 			if err := o.Send(ctx, mode, []byte("F"), nil); !errors.Is(err, want) {
-				t.Errorf("mode %d: %v, want %v", mode, err, want)
+				t.Errorf("mode %d: got %v, want %v", mode, err, want)
 			}
 		}
 
 		o.Control([]byte("!"))
 		time.AfterFunc(time.Second, func() { o.Close(io.EOF, []byte(".")) })
 		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "a!bcFdefg." || !errors.Is(o.Send(ctx, Wait, nil, nil), io.EOF) {
-			t.Errorf("it writes %q", got)
+			t.Errorf("wrote %q, want a!bcFdefg. and then EOF from Send", got)
 		}
 	})
 }
@@ -54,7 +54,7 @@ func TestControlFramesAreBounded(t *testing.T) {
 			synctest.Wait()
 		}
 		if _, err := ours.Read(make([]byte, 1)); err == nil {
-			t.Error("the connection lives on")
+			t.Error("Read succeeded, want the connection to be interrupted")
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestMergedFramesAreBounded(t *testing.T) {
 			synctest.Wait()
 		}
 		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "-ab-a." {
-			t.Errorf("it writes %q", got)
+			t.Errorf("wrote %q, want -ab-a.", got)
 		}
 	})
 }

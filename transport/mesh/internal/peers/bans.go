@@ -9,7 +9,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// A ban keeps out one instance. The next one at the same address is welcome.
+// A ban excludes one instance. It doesn't apply to the next one at the same address.
 type ban struct {
 	instance wire.Instance // zero stands for the instance that shows up next
 	epoch    uint64

@@ -1,11 +1,11 @@
-// Package peers is a node's table of peers. It answers who is linked, which peer a name means,
-// and who must stay disconnected. It does no I/O.
+// Package peers is a node's table of peers. It tracks the linked peers, their names, and the banned
+// instances. It does no I/O.
 //
-// A peer goes by the addresses that it advertises, and by aliases: the other names through which
+// A peer is known by the addresses that it advertises, and by aliases: the other names through which
 // it was dialled, such as a host name or a load balancer. Aliases outlive links, so a node that
 // comes back by itself has the same names as before.
 //
-// The owner of a [Table] guards it with a lock. Only [Table.Cached] may be called without.
+// The owner of a [Table] guards it with a lock. Only [Table.Cached] may be called without it.
 package peers
 
 import (
@@ -47,8 +47,8 @@ type Table struct {
 	aliases map[string]*alias // by "host:port"
 	bans    map[string]ban    // by address
 	epoch   uint64            // counts the calls of Ban
-	all     []*Peer           // what All has returned since the last change
-	cache   sync.Map          // what Route has found since the last change
+	all     []*Peer           // caches All until the next change
+	cache   sync.Map          // caches Route until the next change
 }
 
 // NewTable returns an empty table.
@@ -93,7 +93,7 @@ func (t *Table) All() []*Peer {
 	return t.all
 }
 
-// Find returns the peers that a name in canonical form means now, sorted.
+// Find returns the peers that a canonical name currently refers to, sorted.
 func (t *Table) Find(n transport.Node) []*Peer {
 	if p := t.ByAddr[n.Addr()]; p != nil {
 		return []*Peer{p}
@@ -103,7 +103,7 @@ func (t *Table) Find(n transport.Node) []*Peer {
 	return current
 }
 
-// Route returns the first peer that a name in any spelling means, or nil.
+// Route returns the first peer that a name refers to, or nil. The name needn't be canonical.
 func (t *Table) Route(n transport.Node) *Peer {
 	found := t.Find(Canonical(n))
 	if len(found) == 0 {
@@ -113,8 +113,8 @@ func (t *Table) Route(n transport.Node) *Peer {
 	return found[0]
 }
 
-// Cached returns what Route has returned, or nil if the table has changed since. Senders use it,
-// so they share no lock.
+// Cached returns Route's last result for n, or nil if the table has changed since. It lets senders
+// avoid the lock.
 func (t *Table) Cached(n transport.Node) *Peer {
 	found, _ := t.cache.Load(n)
 	p, _ := found.(*Peer)
@@ -194,7 +194,7 @@ func (t *Table) Found(at dial.Target, p *Peer) {
 	t.cache.Clear()
 }
 
-// behind returns the peers that go by an alias. The current ones were reached at an address of
+// behind returns the peers that an alias refers to. The current ones were reached at an address of
 // its latest answer. The former ones were reached at an address that it had recently, or through
 // one that no peer has, such as that of a load balancer.
 func (t *Table) behind(name string) (current, former []*Peer) {
@@ -222,7 +222,7 @@ func (t *Table) behind(name string) (current, former []*Peer) {
 	return current, former
 }
 
-// Aliases returns the other names of each peer that has some.
+// Aliases returns the other names of each peer that has any.
 func (t *Table) Aliases() map[*Peer][]transport.Node {
 	names := map[*Peer][]transport.Node{}
 	for name, x := range t.aliases {
@@ -234,7 +234,7 @@ func (t *Table) Aliases() map[*Peer][]transport.Node {
 	return names
 }
 
-// Targets returns where dials have reached a peer.
+// Targets returns the addresses at which dials have reached a peer.
 func (t *Table) Targets(p *Peer) (targets []dial.Target) {
 	if p.Target.Addr != "" {
 		targets = append(targets, p.Target)

@@ -15,7 +15,7 @@ func TestBans(t *testing.T) {
 	check := func(when string, want ...bool) {
 		for i, h := range []*wire.Hello{first, moved, restarted} {
 			if table.Banned(h, dial.Target{}) != want[i] {
-				t.Errorf("%s: node %d banned: %v", when, i, !want[i])
+				t.Errorf("%s: Banned(node %d) = %v, want %v", when, i, !want[i], want[i])
 			}
 		}
 	}
@@ -26,7 +26,7 @@ func TestBans(t *testing.T) {
 	table.Route("x@A:1")
 	linked, _ := table.Ban("a:1")
 	if table.Remove(linked[0], true); table.Cached("x@A:1") != nil || !table.Departed["b:1"] {
-		t.Error("the peer is still there")
+		t.Error("after Remove, the peer is still cached or not marked as departed")
 	}
 
 	check("a linked peer", true, true, false)

@@ -1,7 +1,7 @@
-// Package ratelog logs things that happen again and again, without filling the disk.
+// Package ratelog limits the rate of repeated log lines.
 //
-// Strangers can cause some lines at will, from many addresses. So the limit is for each
-// message: a flood of one message hides no other.
+// Unauthenticated clients can trigger some lines at will, from many addresses. So each message has
+// its own limit, and a flood of one message hides no other.
 package ratelog
 
 import (

@@ -1,6 +1,6 @@
 // Package resolve looks up host names, and copes with name servers that are slow.
 //
-// The system's resolver takes 5 seconds to give up a dead server, and 10 for each search domain
+// The system's resolver takes 5 seconds to give up on a dead server, and 10 for each search domain
 // if AAAA queries are dropped. That is longer than an attempt to connect may take. So a lookup
 // goes on when its caller gives up, and its late answer serves the next caller whose lookup is
 // slow (compare RFC 8767). Meanwhile, each address family is also asked for separately.

@@ -17,7 +17,7 @@ import (
 // maxSegment makes a long write arrive in pieces when the bandwidth is limited.
 const maxSegment = 16 << 10
 
-// A segment is some bytes on their way, or the end of the bytes.
+// A segment is data in flight, or the end of the stream.
 type segment struct {
 	data    []byte
 	end     error // io.EOF or ECONNRESET
@@ -53,7 +53,7 @@ func (h *Host) newConn(local, remote netip.AddrPort, paths []path) *conn {
 	return c
 }
 
-// send puts a segment on its way to the peer, or keeps it until there is a way.
+// send transmits a segment to the peer, or holds it until the peer is reachable.
 func (c *conn) send(s segment) {
 	n := c.net
 	switch {

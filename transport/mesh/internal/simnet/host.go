@@ -57,7 +57,7 @@ func (h *Host) Addrs() []netip.Addr {
 // Crash resets the host's connections and refuses new ones, as if its process was killed.
 func (h *Host) Crash() { h.halt(false) }
 
-// PowerOff ends the host without telling anybody. Once another host has booted at its address,
+// PowerOff stops the host silently. Once another host has booted at its address,
 // that one resets the old connections on which something is sent.
 func (h *Host) PowerOff() { h.halt(true) }
 

@@ -80,7 +80,7 @@ func (n *Network) Heal() {
 	n.retransmit()
 }
 
-// retransmit sends again what hasn't got through. The caller holds mu.
+// retransmit resends the segments that were held up. The caller holds mu.
 func (n *Network) retransmit() {
 	stalled := n.stalled
 	n.stalled = nil
@@ -94,7 +94,7 @@ func (n *Network) retransmit() {
 	n.changed.Ring()
 }
 
-// SetDelay sets how long bytes travel in one direction.
+// SetDelay sets the one-way latency.
 func (n *Network) SetDelay(d time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -161,5 +161,5 @@ func (n *Network) wait(changed *signal.Signal, done <-chan struct{}, times ...ti
 	}
 }
 
-// passed reports whether t is set and has come.
+// passed reports whether t is set and not in the future.
 func passed(t time.Time) bool { return !t.IsZero() && !time.Now().Before(t) }

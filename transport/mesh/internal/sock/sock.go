@@ -45,11 +45,11 @@ func AddrPort(addr net.Addr) netip.AddrPort {
 	return netip.AddrPortFrom(tcp.AddrPort().Addr().Unmap(), tcp.AddrPort().Port())
 }
 
-// A Conn is what a tls.Conn reads and writes. Strict may be set while nobody reads.
+// A Conn is what a tls.Conn reads and writes. Strict may be set while no Read is running.
 type Conn struct {
 	net.Conn
-	// Strict turns io.EOF into an error. crypto/tls takes an end without close_notify for an
-	// orderly one, although the sender may have been killed (RFC 8446, section 6.1).
+	// Strict turns io.EOF into an error. crypto/tls treats an end without close_notify as orderly,
+	// although the sender may have been killed (RFC 8446, section 6.1).
 	Strict bool
 
 	raw    syscall.RawConn // nil if the connection isn't TCP
@@ -104,7 +104,7 @@ func (c *Conn) Reset() {
 }
 
 // Linger closes the connection without losing what was written. A kernel resets a closed
-// connection on which data arrive, and drops what it hasn't sent (RFC 1122, section
+// connection on which data arrives, and drops what it hasn't sent (RFC 1122, section
 // 4.2.2.13). So Linger discards what arrives until the other end has everything or has closed
 // its side. Once ctx is done, it takes a quarter of a second at most.
 func (c *Conn) Linger(ctx context.Context) {

@@ -11,20 +11,20 @@ import (
 	"time"
 )
 
-func TestTheContextEndsOnlyTheHandshake(t *testing.T) {
+func TestContextEndsOnlyTheHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		a, b := net.Pipe()
-		late, done := New(ctx, a), New(ctx, b)
-		done.Strict = done.Detach() == nil
-		if _, err := late.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || late.Detach() == nil {
-			t.Errorf("a late handshake goes on: %v", err)
+		attached, detached := New(ctx, a), New(ctx, b)
+		detached.Strict = detached.Detach() == nil
+		if _, err := attached.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || attached.Detach() == nil {
+			t.Errorf("after the context ended: Read returned %v, want a timeout and Detach to fail", err)
 		}
 
-		time.AfterFunc(time.Second, late.Reset)
-		if _, err := done.Read(make([]byte, 1)); !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("after Detach: %v, want io.ErrUnexpectedEOF", err)
+		time.AfterFunc(time.Second, attached.Reset)
+		if _, err := detached.Read(make([]byte, 1)); !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Errorf("after Detach: got %v, want io.ErrUnexpectedEOF", err)
 		}
 	})
 }

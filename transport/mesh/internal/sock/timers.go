@@ -31,7 +31,7 @@ func (c *Conn) HoldLink(outage, maxPause time.Duration) {
 // stream in the tables of firewalls, and ends one whose path is dead although the link's isn't.
 //
 // Retransmission keeps the system's limit. On Linux, a limit of our own would also end a stream
-// whose reader merely takes its time (tcp(7), TCP_USER_TIMEOUT).
+// whose reader is merely slow (tcp(7), TCP_USER_TIMEOUT).
 func (c *Conn) HoldStream(outage time.Duration) {
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {
 		interval := min(outage, maxOutage) / (keepAliveProbes - 1) // the last probe leaves after the outage

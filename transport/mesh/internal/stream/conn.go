@@ -99,7 +99,8 @@ func (c *Conn) Close() (err error) {
 	c.calls.Lock()
 	c.calls.Unlock() //nolint:staticcheck // waits for the interrupted calls
 	if conn, ok := c.session.Conn.(*tls.Conn); ok {
-		// An empty write fails if an earlier one was cut off. Nobody could read a close_notify then.
+		// An empty write fails if an earlier one was cut off. A close_notify would be unreadable
+		// then.
 		if _, broken := conn.Write(nil); broken == nil {
 			err = conn.CloseWrite()
 		}

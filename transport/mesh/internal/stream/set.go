@@ -1,6 +1,6 @@
 // Package stream turns sessions into the net.Conn and net.Listener that users get.
 //
-// A stream is a TCP connection of its own, next to the link of two nodes. A [Set] holds a node's
+// A stream is a separate TCP connection between two linked nodes. A [Set] holds a node's
 // streams, so that it can cut those of a peer that is disconnected or gone. The other end of a
 // cut stream reads an error and never io.EOF, which always means that the writer has finished.
 package stream
@@ -59,7 +59,7 @@ func NewSet(ctx context.Context, o Options) *Set {
 	return &Set{Options: o, ctx: ctx, conns: map[*Conn]time.Time{}, listeners: map[string]*listener{}}
 }
 
-// Add makes a stream of a session. If the peer has dialled, the stream is queued for the service's
+// Add turns a session into a stream. If the peer has dialled, the stream is queued for the service's
 // listener, and the caller has to call Welcome.
 func (s *Set) Add(session *auth.Session, remote net.Addr, service string) (*Conn, error) {
 	c := &Conn{set: s, session: session, remote: remote, welcomed: make(chan struct{})}
@@ -89,7 +89,7 @@ func (s *Set) Cut(cause error, match func(*wire.Hello) bool) {
 	})
 }
 
-// Left notes that a peer has left in good order, and has ended its streams itself.
+// Left notes that a peer has left cleanly, and has ended its streams itself.
 func (s *Set) Left(id wire.Instance) {
 	s.each(func(c *Conn) { c.left = c.left || c.session.Peer.Instance == id })
 }

@@ -50,7 +50,7 @@ func (g *Group) GoNamed(name string, f func()) {
 }
 
 // Call runs user code and returns its error. If ctx is done first, Call returns the cause,
-// and f goes on.
+// and f keeps running.
 func (g *Group) Call(ctx context.Context, name string, f func() error) error {
 	result := make(chan error, 1)
 	g.GoNamed(name, func() { result <- f() })
@@ -62,7 +62,8 @@ func (g *Group) Call(ctx context.Context, name string, f func() error) error {
 	}
 }
 
-// Wait returns once nothing runs, or after the timeout with the names of the user code that does.
+// Wait waits until nothing is running. After the timeout, it returns the names of the user code
+// that is still running.
 func (g *Group) Wait(timeout time.Duration) (busy []string) {
 	Await(context.Background(), &g.ended, timeout, func() bool {
 		g.mu.Lock()

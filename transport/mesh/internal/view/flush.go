@@ -81,7 +81,7 @@ func (v *View) sendList(p *peer, urgent bool, send Sender) {
 
 	switch {
 	case !v.exchange || p.links == 0 || p.digest == v.digest:
-		p.sentList, p.relayed = false, nil // agreeing has replaced the list that it has of this node
+		p.sentList, p.relayed = false, nil // a peer that agrees discards the list that it got from this node
 	case p.sentList:
 	case urgent || newcomer || lasting:
 		if v.encoded == nil {

@@ -83,7 +83,7 @@ func (v *View) relay(p *peer, send Sender) (complete bool) {
 func (v *View) memberNodes() wire.Nodes {
 	nodes := make(wire.Nodes, len(v.own))
 	for r := range v.reported {
-		nodes[r.id] = max(nodes[r.id], r.node) // of a moved node's two names, always the same
+		nodes[r.id] = max(nodes[r.id], r.node) // picks one of a moved node's two names deterministically
 	}
 	maps.Copy(nodes, v.own)
 	return nodes

@@ -17,7 +17,7 @@ type syncs struct {
 	valid   uint64 // the first round since this node's links last changed
 }
 
-// BeginSync starts a sync and returns its round. The caller calls EndSync in the end.
+// BeginSync starts a sync and returns its round. The caller must call EndSync.
 func (v *View) BeginSync() (round uint64) {
 	v.syncs.waiting++
 	v.syncs.latest++
@@ -63,7 +63,7 @@ func (v *View) TakeSynced(from wire.Instance, payload []byte) {
 // mustAsk reports whether a sync waits for a round that the peer hasn't been asked for.
 func (v *View) mustAsk(p *peer) bool { return v.syncs.waiting > 0 && p.asked < v.syncs.latest }
 
-// sendSyncs sends the question and the answer that are due. The peer has been told all else.
+// sendSyncs sends the sync and synced frames that are due. All other frames must have been sent.
 func (v *View) sendSyncs(p *peer, send Sender) {
 	if v.mustAsk(p) {
 		p.asked = v.syncs.latest

@@ -1,7 +1,7 @@
 // Package view keeps track of the members, and of which nodes each peer is linked with. It does no I/O.
 //
 // A node sends its peers a digest of its links shortly after they have changed. Where two digests
-// differ, the nodes send each other their lists. From those, a [View] tells which nodes the peers
+// differ, the nodes send each other their lists. From those, a [View] derives which nodes the peers
 // report, whether all agree, and which pairs aren't linked.
 //
 // Each member also has a record with its state, metadata and claims. A node sends its own to its
@@ -68,7 +68,7 @@ type peer struct {
 	current bool        // nodes is the list that digest stands for
 	changed time.Time   // when its digest or this node's last changed
 
-	// What it was sent last.
+	// The state that was last sent to the peer.
 	sentRevision uint64
 	sentDigest   wire.Digest
 	sentList     bool                           // the list that sentDigest stands for
@@ -240,7 +240,7 @@ func (v *View) differ() (nodes []transport.Node) {
 	return nodes
 }
 
-// apart returns the first pairs that aren't linked, as far as the known lists tell.
+// apart returns the first pairs that aren't linked, according to the known lists.
 func (v *View) apart() (pairs []transport.Pair) {
 	lists, all := v.lists(), wire.Nodes{}
 	lists[&v.own] = []transport.Node{v.own[v.self]}

@@ -10,8 +10,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// TestAChain has a linked with b, and b with c.
-func TestAChain(t *testing.T) {
+// Node a is linked with b, and b with c. All three must report that a and c are apart.
+func TestChainDiverges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		views := map[wire.Instance]*View{}
 		for _, links := range []string{"ab", "bac", "cb"} {
@@ -39,13 +39,13 @@ func TestAChain(t *testing.T) {
 
 		for _, v := range views {
 			if v.Check(QuietTime, 0); frames != 8 || len(v.Reported()) != 2 || !slices.Equal(v.Diverged.Apart, []transport.Pair{{"a:1", "c:1"}}) {
-				t.Errorf("after %d frames: reported %v, %+v", frames, v.Reported(), v.Diverged)
+				t.Errorf("got %d frames, reported %v, diverged %+v; want 8 frames, 2 nodes, and a and c apart", frames, v.Reported(), v.Diverged)
 			}
 			for id := range v.peers {
 				v.Set(id, "")
 			}
 			if len(v.Reported()) > 0 {
-				t.Errorf("without peers: reported %v", v.Reported())
+				t.Errorf("without peers: Reported = %v, want none", v.Reported())
 			}
 		}
 	})

@@ -85,7 +85,7 @@ func (t Type) Known() bool {
 		between(TypeDigest, TypeDrained) || between(TypeCredit, TypeEnd) || between(TypeRelay, TypeSynced)
 }
 
-// sizes returns how short and how long a payload may be.
+// sizes returns the minimum and maximum length of a payload.
 func (t Type) sizes() (least, most int) {
 	switch t {
 	case TypeMessage:

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// A Status says how a request went.
+// A Status is the outcome of a request.
 type Status byte
 
 // The statuses of replies.
 const (
-	StatusOK        Status = 0 // the data are the reply
-	StatusError     Status = 1 // the data are the error's text
+	StatusOK        Status = 0 // the data is the reply
+	StatusError     Status = 1 // the data is the error's text
 	StatusNoHandler Status = 2
 	StatusPanicked  Status = 4
 	StatusTooLarge  Status = 5 // the reply exceeds the limit of either node

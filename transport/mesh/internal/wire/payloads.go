@@ -22,7 +22,7 @@ func (id Instance) String() string { return hex.EncodeToString(id[:]) }
 // Less compares byte by byte.
 func (id Instance) Less(other Instance) bool { return bytes.Compare(id[:], other[:]) < 0 }
 
-// A Hello is what a node says about itself after its proof. It is never changed.
+// A Hello describes a node, which sends it after its proof. It is never modified.
 type Hello struct {
 	Min, Max uint16 // protocol versions
 	Features uint64 // reserved

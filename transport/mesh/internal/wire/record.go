@@ -72,7 +72,7 @@ func DecodeRecord(payload []byte) (*Record, error) {
 	r.Revision = d.uint64()
 	d.check(r.Revision > 0, "an announcement without a revision")
 
-	// A node in a state of a later version gets no work.
+	// An unknown state counts as joining, so the node gets no work.
 	r.State = transport.Joining
 	if number := int(d.bytes(1)[0]); number < len(states()) {
 		r.State = states()[number]

@@ -17,10 +17,10 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A hexed is bytes that the vectors have in hexadecimal digits.
-type hexed []byte
+// hexBytes is a byte string that is hexadecimal in JSON.
+type hexBytes []byte
 
-func (h *hexed) UnmarshalText(text []byte) (err error) {
+func (h *hexBytes) UnmarshalText(text []byte) (err error) {
 	*h, err = hex.DecodeString(string(text))
 	return err
 }
@@ -28,11 +28,11 @@ func (h *hexed) UnmarshalText(text []byte) (err error) {
 // UnmarshalText lets the vectors hold instances.
 func (id *Instance) UnmarshalText(text []byte) error { _, err := hex.Decode(id[:], text); return err }
 
-// A vector is from testdata/vectors.json, which a second implementation has made.
+// A vector is an entry of testdata/vectors.json, which an independent implementation generates.
 type vector struct {
 	Name, What, Why, Service, Reason, Subject string
 	Type, Of                                  Type
-	Hex, Proof, Data, ID                      hexed
+	Hex, Proof, Data, ID                      hexBytes
 	Own, Other                                Instance
 	Code                                      uint16
 	Status                                    Status
@@ -44,7 +44,7 @@ type vector struct {
 	Record                                    *Record
 	Hello                                     *struct {
 		Hello
-		Features hexed
+		Features hexBytes
 	}
 
 	Nodes []struct {
@@ -53,7 +53,7 @@ type vector struct {
 	}
 }
 
-// value returns the name of the vector's payload, and what it has to be decoded as.
+// value returns the name of the vector's payload, and its expected decoded value.
 func (v *vector) value() (string, any) {
 	switch {
 	case v.Hello != nil:
@@ -95,7 +95,7 @@ func (v *vector) value() (string, any) {
 	return v.Name, nil
 }
 
-// decode also encodes the result again.
+// decode decodes a payload of the named kind, and re-encodes the result.
 func decode(name string, b []byte) (value any, again []byte, err error) {
 	var decoded interface{ Encode() []byte }
 	switch name {
@@ -151,7 +151,7 @@ func TestFrameVectors(t *testing.T) {
 	for _, v := range readVectors(t).Frames {
 		kind, payload, err := Read(bytes.NewReader(v.Hex), MaxHello)
 		if err != nil || kind != v.Type || !bytes.Equal(Append(nil, kind, payload), v.Hex) {
-			t.Fatalf("%s is read as type %d: %v", v.Name, kind, err)
+			t.Fatalf("%s: Read returned type %d, %v; want type %d and the same bytes", v.Name, kind, err, v.Type)
 		}
 		if kind == TypeAnswer {
 			payload = payload[ProofSize:]
@@ -178,7 +178,7 @@ func TestUnusualPayloadVectors(t *testing.T) {
 	}
 }
 
-// FuzzDecode gives every input to every decoder. What is accepted must survive a round trip.
+// FuzzDecode gives every input to every decoder. Accepted input must survive a round trip.
 func FuzzDecode(f *testing.F) {
 	for _, v := range readVectors(f).Frames {
 		f.Add([]byte(v.Hex))
@@ -187,7 +187,7 @@ func FuzzDecode(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if _, payload, _ := Read(bytes.NewReader(b), 33); len(payload) > 33 {
-			t.Fatalf("Read has returned %d bytes", len(payload))
+			t.Fatalf("Read returned %d bytes, want at most 33", len(payload))
 		}
 		for run, r := CopyRun(b, "greet", 9), bytes.NewReader(b); run.Count > 0; {
 			var m Message
@@ -200,7 +200,7 @@ func FuzzDecode(f *testing.F) {
 		for _, name := range []string{"hello", "peers", "open", "large", "reason", "meta", "relay", "message", "request", "reply", "notice", "credit", "backlog", "grant", "cancel"} {
 			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
 				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {
-					t.Fatalf("%s: %+v comes back as %+v, %v", name, first, second, err)
+					t.Fatalf("%s: after a round trip, got %+v, %v; want %+v", name, second, err, first)
 				}
 			}
 		}
