@@ -180,7 +180,7 @@ func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
 		if old := m.peers.ByAddr[addr]; old != nil {
 			m.drop(old, ReasonReplaced, refuse(CodeAddressConflict, "another instance has taken the address %s", addr))
 		}
-		m.streams.Cut(ErrDown, func(old *wire.Hello) bool { return old.Instance != h.Instance && old.Has(addr) })
+		m.streams.CutUnlessLeft(ErrDown, func(old *wire.Hello) bool { return old.Instance != h.Instance && old.Has(addr) })
 	}
 	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t, Latest: &h.Record, Opening: make(chan struct{}, maxOpening)}
 	m.peers.Add(p)

@@ -79,9 +79,18 @@ func (s *Set) Add(session *auth.Session, remote net.Addr, service string) (*Conn
 	return c, nil
 }
 
-// Cut resets the streams of the peers that match. Their reads and writes fail with cause. Streams
-// of a peer that has left are spared until OrphanTime, because they may hold data that it has written.
+// Cut resets the streams of the peers that match. Their reads and writes fail with cause.
 func (s *Set) Cut(cause error, match func(*wire.Hello) bool) {
+	s.each(func(c *Conn) {
+		if match(c.session.Peer) {
+			s.cut(c, cause)
+		}
+	})
+}
+
+// CutUnlessLeft is like Cut, but spares the streams of a peer that has left, because they may
+// hold data that it has written. Those end after OrphanTime.
+func (s *Set) CutUnlessLeft(cause error, match func(*wire.Hello) bool) {
 	s.each(func(c *Conn) {
 		if !c.left && match(c.session.Peer) {
 			s.cut(c, cause)
