@@ -1,0 +1,159 @@
+package members_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+)
+
+// These tests measure times of DESIGN.md with default settings.
+
+// atEachPhase runs a test with delays that cover the time between two pings.
+func atEachPhase(t *testing.T, test func(t *testing.T, delay time.Duration)) {
+	t.Helper()
+	for delay := 5 * time.Second; delay < 8*time.Second; delay += 230 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, delay) })
+		})
+	}
+}
+
+func TestKeysAndSingletonsLeaveASilentHost(t *testing.T) {
+	atEachPhase(t, func(t *testing.T, delay time.Duration) {
+		t.Helper()
+		j := &job{t: t, minMembers: 2}
+		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		time.Sleep(delay)
+		j.wantOn(r[0])
+
+		c.Partition(r[:1], r[1:])
+		time.Sleep(11 * time.Second)
+		j.wantOn(r[1])
+		for _, i := range r[1:] {
+			wantStates(t, c.Node(i).Members(), "ready ready")
+		}
+	})
+}
+
+func TestSilentPeerDelaysSingletonsAndDrainForElevenSeconds(t *testing.T) {
+	atEachPhase(t, func(t *testing.T, delay time.Duration) {
+		t.Helper()
+		j := &job{t: t, minMembers: 2}
+		c, r := meshtest.Start(t, 3, meshtest.Options{}), rank(3)
+		time.Sleep(delay)
+
+		c.PowerOff(r[2])
+		j.setup(t.Context(), c.Node(r[0]))
+		time.Sleep(7 * time.Second)
+		j.wantOn()
+
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+		defer cancel()
+		must(t, c.Node(r[1]).Drain(ctx))
+		<-ctx.Done()
+		j.wantOn(r[0])
+	})
+}
+
+// Two nodes are the slowest to heal, because no third one reports either of them.
+func TestSplitOfTwoNodesHeals(t *testing.T) {
+	atEachPhase(t, func(t *testing.T, delay time.Duration) {
+		t.Helper()
+		c := meshtest.Start(t, 2, meshtest.Options{})
+		c.Cut(0, 1)
+		time.Sleep(5*time.Minute + delay)
+		wantStates(t, c.Node(0).Members(), "ready")
+
+		c.Heal()
+		time.Sleep(30 * time.Second)
+		wantStates(t, c.Node(0).Members(), "ready ready")
+	})
+}
+
+// The owner sees enough members, but not the node that runs the singleton.
+func TestSingletonInAPartlyHealedPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{t: t, minMembers: 3}
+		c, r := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup}), rank(5)
+		c.Partition([]int{r[0], r[4]}, r[1:4])
+		time.Sleep(time.Minute)
+
+		from, to := c.Node(r[4]), c.Node(r[3])
+		c.Network.Restore(from.Host.IP(), to.Host.IP())
+		must(t, from.Mesh().Connect(t.Context(), to.Host.Node()))
+		time.Sleep(3*time.Second - 1)
+		j.wantOn(r[1])
+		time.Sleep(2 * time.Second)
+		j.wantOn(r[1], r[0])
+	})
+}
+
+func TestPausesOfASingletonThatPanics(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		logged := cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
+		c := meshtest.Start(t, 1, meshtest.Options{Supervisor: []cluster.Option{logged}})
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+
+		var pauses []time.Duration
+		last := time.Now()
+		must(t, c.Node(0).RunSingleton(ctx, "job", 1, func(context.Context) {
+			pauses, last = append(pauses, time.Since(last)), time.Now()
+			panic("boom")
+		}))
+		must(t, c.Stop(0))
+
+		if got, want := fmt.Sprint(pauses[1:]), "[100ms 200ms 400ms 800ms 1.6s 3.2s 6.4s 12.8s 25.6s 30s 30s]"; got != want {
+			t.Errorf("pauses: got %s, want %s", got, want)
+		}
+		if !strings.Contains(log.String(), "boom") {
+			t.Errorf("the panic isn't logged:\n%s", &log)
+		}
+	})
+}
+
+func TestStopWaitsForSingletonsAndThenForRequests(t *testing.T) {
+	for _, tt := range []struct {
+		name                     string
+		singleton, request, want time.Duration
+	}{
+		{"both finish", 4 * time.Second, 8 * time.Second, 8 * time.Second},
+		{"slow singleton", time.Minute, 0, 5 * time.Second},
+		{"slow request", 0, time.Minute, 5 * time.Second},
+		{"both are slow", time.Minute, time.Minute, 10 * time.Second},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				j := &job{t: t, minMembers: 2, cleanup: tt.singleton}
+				c, r := meshtest.Start(t, 2, meshtest.Options{}), rank(2)
+				owner, caller := c.Node(r[0]), c.Node(r[1])
+				j.setup(t.Context(), owner)
+				owner.Mesh().Respond("s", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+					select {
+					case <-time.After(tt.request):
+					case <-ctx.Done():
+					}
+					return nil, nil
+				})
+				time.Sleep(time.Second)
+				go func() { _, _ = caller.Mesh().Request(t.Context(), owner.Host.Node(), "s", nil) }()
+				synctest.Wait()
+
+				began := time.Now()
+				err := c.Stop(r[0])
+				if took := time.Since(began); took != tt.want {
+					t.Errorf("stopping took %s and returned %v, want %s", took, err, tt.want)
+				}
+			})
+		})
+	}
+}
