@@ -52,7 +52,7 @@ func wantEndAfter(t *testing.T, conn net.Conn, least, most time.Duration) {
 func TestDefaultLimitsOfHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fake := newFakeNet()
-		m := fake.listen(t, 0, secretly)
+		m := fake.listen(t, 0, withSecret)
 		var conns []net.Conn
 		for range 512 + 1 {
 			conns = append(conns, fake.rawConn(t, 1, m))
@@ -60,7 +60,7 @@ func TestDefaultLimitsOfHandshakes(t *testing.T) {
 
 		wantEndAfter(t, conns[0], 0, 0)
 		wantEndAfter(t, conns[1], 5*time.Second, 5*time.Second)
-		connect(t, fake.listen(t, 1, secretly), m) // the failures haven't banned the address
+		connect(t, fake.listen(t, 1, withSecret), m) // the failures haven't banned the address
 	})
 }
 
@@ -94,7 +94,7 @@ func TestSizeOfTheFirstFrame(t *testing.T) {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := newFakeNet()
-				conn := tls.Client(fake.rawConn(t, 1, fake.listen(t, 0, secretly)), newAttacker(t).tls)
+				conn := tls.Client(fake.rawConn(t, 1, fake.listen(t, 0, withSecret)), newAttacker(t).tls)
 				_, err := conn.Write(wire.AppendHeader(nil, wire.TypeProof, size))
 				must(t, err)
 				wantEndAfter(t, conn, wait, wait)
@@ -109,7 +109,7 @@ func TestLongestHandshakes(t *testing.T) {
 	t.Run("incoming", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			fake := newFakeNet()
-			m := fake.listen(t, 0, secretly)
+			m := fake.listen(t, 0, withSecret)
 			conn, limit := fake.rawConn(t, 1, m), time.Now().Add(25*time.Second)
 
 			time.Sleep(5*time.Second - margin)
@@ -121,7 +121,7 @@ func TestLongestHandshakes(t *testing.T) {
 	t.Run("outgoing", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			fake := newFakeNet()
-			m, limit := fake.listen(t, 0, secretly), time.Now().Add(85*time.Second)
+			m, limit := fake.listen(t, 0, withSecret), time.Now().Add(85*time.Second)
 			l, err := fake.open(nodeAt(1).Addr())
 			must(t, err)
 			fake.Cut(hostIP(0), hostIP(1))
@@ -147,11 +147,11 @@ func helloOfHost(i int) *wire.Hello {
 // withStream links the hosts 0 and 1, and returns the first one's end of a stream between them.
 func (f *fakeNet) withStream(t *testing.T) (a, b *Mesh, stream net.Conn) {
 	t.Helper()
-	a, b = f.listen(t, 0, secretly), f.listen(t, 1, secretly)
+	a, b = f.listen(t, 0, withSecret), f.listen(t, 1, withSecret)
 	connect(t, a, b)
 	l, err := b.ListenService("s")
 	must(t, err)
-	stream, _ = pair(t, a, b, l)
+	stream, _ = openStream(t, a, b, l)
 	return a, b, stream
 }
 
@@ -223,7 +223,7 @@ func TestMemberThatExceedsALimitLosesItsLink(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := newFakeNet()
-				m := fake.listen(t, 0, secretly)
+				m := fake.listen(t, 0, withSecret)
 				m.Handle("s", func(context.Context, Message) { <-t.Context().Done() })
 				s, err := authenticate(t, m, fake.rawConn(t, 1, m))
 				must(t, err)
@@ -252,7 +252,7 @@ func TestTimeUntilASilentNodeIsReplaced(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := newFakeNet()
 				fake.SetDelay(roundTrip / 2)
-				m, holder := fake.listen(t, 0, secretly), fake.listen(t, 1, secretly)
+				m, holder := fake.listen(t, 0, withSecret), fake.listen(t, 1, withSecret)
 				connect(t, m, holder)
 				time.Sleep(time.Minute) // pings measure the round trip
 				hello := helloOfHost(2)
