@@ -41,12 +41,12 @@ type Validator interface {
 
 // An Equaler is a [Strategy] that can tell whether its settings have changed. Other
 // strategies are compared with ==, and count as changed if they can't be compared. A changed
-// strategy is restarted, which disconnects nobody.
+// strategy is restarted, which disconnects no node.
 //
-// The supervisor runs a copy of an Equaler that has its own exported slices and maps, so the
-// caller may load a new configuration into the same variables.
+// The supervisor copies an Equaler, including its exported slices and maps, so the caller
+// may load a new configuration into the same variables.
 type Equaler interface {
-	// Equal reports whether this strategy, which is running, does the same as next.
+	// Equal reports whether next has the same settings as this running strategy.
 	Equal(next Strategy) bool
 }
 
@@ -57,7 +57,7 @@ type Lister interface {
 	Nodes() ([]Node, error)
 }
 
-// Discovery is what a running strategy works with. Tests of a strategy can build
+// Discovery connects a running strategy with its caller. Tests of a strategy can build
 // one themselves.
 type Discovery struct {
 	// Self returns this node as others reach it now. It can change. Empty means
@@ -76,9 +76,9 @@ type Discovery struct {
 	Report func(Answer)
 }
 
-// An Answer is everything that a source says at one moment. The zero value removes nobody.
-// If a node is in several of its lists, Gone beats Nodes, and Nodes beats Keep. This node may
-// be listed like any other. A node that can't be parsed makes the answer a failure.
+// An Answer is everything that a source says at one moment. The zero value removes no node.
+// If a node is in several of its lists, Gone overrides Nodes, and Nodes overrides Keep. This
+// node may be listed like any other. A node that can't be parsed makes the answer a failure.
 type Answer struct {
 	// Nodes are to be linked.
 	Nodes []Node

@@ -14,16 +14,16 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// maxCauses is how many causes an error lists: hundreds of questions can fail.
+// maxCauses limits the causes that an error lists, because hundreds of queries can fail.
 const maxCauses = 4
 
-// interpret says what all replies of a lookup mean together:
+// interpret combines all replies of a lookup into one answer:
 //
 //   - If any question failed, the answer has an error: its nodes are linked, and no
 //     node is missing.
 //   - Otherwise the answer is complete if Strategy.Complete is set. A
 //     name that doesn't exist or has no records stands for no nodes.
-//   - Records that can't be a node's are skipped.
+//   - Records that don't describe a valid node are skipped.
 func (s Strategy) interpret(replies []reply) strategy.Answer {
 	a := strategy.Answer{Complete: s.Complete, Err: failures(replies)}
 	addrs := s.addrs(replies)
@@ -67,8 +67,8 @@ func (s Strategy) add(a *strategy.Answer, name, host string, port int) {
 	a.Nodes = append(a.Nodes, n)
 }
 
-// hosts returns where an SRV record's node is: its target if that is an address or
-// if Names is set, and the target's addresses otherwise.
+// hosts returns the hosts of an SRV record's node: the target itself if it is an address
+// or if Names is set, and the target's addresses otherwise.
 func (s Strategy) hosts(srv *miekg.SRV, addrs map[string][]string) []string {
 	if ip, err := netip.ParseAddr(strings.TrimSuffix(srv.Target, ".")); err == nil {
 		return []string{ip.String()}
@@ -87,7 +87,7 @@ func (s Strategy) addrs(replies []reply) map[string][]string {
 		for i, rr := range slices.Concat(r.msg.Answer, r.msg.Extra) {
 			name := miekg.CanonicalName(rr.Header().Name)
 			if i < len(r.msg.Answer) {
-				name = r.name // which can be an alias
+				name = r.name // the target may be an alias
 			}
 			if slices.Contains(kinds, rr.Header().Rrtype) {
 				addrs[name] = append(addrs[name], miekg.Field(rr, 1))
@@ -97,8 +97,8 @@ func (s Strategy) addrs(replies []reply) map[string][]string {
 	return addrs
 }
 
-// unresolved returns the questions for the addresses that SRV records came without. Those
-// for IPv4 come first, so that they don't wait behind AAAA queries that get no answer.
+// unresolved returns the questions for the SRV targets whose addresses are missing. IPv4
+// questions come first, so that they don't wait behind AAAA queries that get no answer.
 func (s Strategy) unresolved(replies []reply) []question {
 	addrs := s.addrs(replies)
 	isIPv4 := func(addr string) bool { return !strings.Contains(addr, ":") }
@@ -126,16 +126,15 @@ func (s Strategy) unresolved(replies []reply) []question {
 	return questions
 }
 
-// records returns the records that were asked for, also those behind an alias
-// (CNAME).
+// records returns the requested records, including those behind an alias (CNAME).
 func (r reply) records() []miekg.RR { return ofType(r.msg.Answer, r.kind) }
 
 func ofType(records []miekg.RR, kind uint16) []miekg.RR {
 	return slices.DeleteFunc(slices.Clone(records), func(rr miekg.RR) bool { return rr.Header().Rrtype != kind })
 }
 
-// failure says why a reply doesn't answer its question completely. That a name or
-// its records don't exist is an answer.
+// failure returns why a reply doesn't answer its question completely. A name or record
+// that doesn't exist is not a failure.
 func (r reply) failure() error {
 	switch m := r.msg; {
 	case r.err != nil:

@@ -19,7 +19,7 @@ const (
 	extra  = "|extra|p1. 5 A 10.0.0.2|p2. 5 A 10.0.0.3|p2. 5 TXT 10.0.0.9"
 )
 
-// TestInterpret is the table of what answers mean.
+// TestInterpret checks which answer each combination of replies produces.
 func TestInterpret(t *testing.T) {
 	for name, tt := range map[string]struct {
 		says    map[string]string // by name and type; "error" means that there was no answer
@@ -100,7 +100,7 @@ func replies(says map[string]string) (all []reply) {
 	return all
 }
 
-// matches reports whether an error contains a text, or whether neither exists.
+// matches reports whether err contains the text. An empty text matches only a nil error.
 func matches(err error, text string) bool {
 	return (err == nil) == (text == "") && (err == nil || strings.Contains(err.Error(), text))
 }
@@ -116,8 +116,7 @@ func TestManyFailures(t *testing.T) {
 	}
 }
 
-// FuzzInterpret checks that whatever a server sends, only its own addresses become
-// nodes.
+// FuzzInterpret checks that only addresses from the server's reply become nodes.
 func FuzzInterpret(f *testing.F) {
 	q := question{"web.", miekg.TypeA}
 	for _, text := range []string{a2 + a3, soa, "NXDOMAIN" + soa, "tc" + a2, "|web. 5 CNAME b.|b. 5 A 10.0.0.2", "|web. 5 A 0.0.0.0", srv + extra} {

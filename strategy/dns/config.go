@@ -27,12 +27,12 @@ type config struct {
 	search   *miekg.ClientConfig
 	timeout  time.Duration // for one question
 	attempts int           // for each server
-	rotate   bool          // each lookup begins with another server
+	rotate   bool          // each lookup begins with the next server
 	tcpOnly  bool
 	noAAAA   bool
 }
 
-// usesSystemConfig reports whether names mean what they mean to other programs on this host.
+// usesSystemConfig reports whether names are resolved with this host's own configuration.
 func (s Strategy) usesSystemConfig() bool { return s.Servers == nil && s.ResolvConf == "" }
 
 // config combines the strategy's fields with resolv.conf.
@@ -80,7 +80,7 @@ func readSystemResolvConf() (string, error) {
 		return "", err
 	}
 
-	hostname, _ := os.Hostname() // without one, there is no default domain
+	hostname, _ := os.Hostname() // without a host name, there is no default domain
 	_, domain, _ := strings.Cut(hostname, ".")
 	lines := []string{"search " + domain, string(data), "options " + os.Getenv("RES_OPTIONS")}
 	if domains, ok := os.LookupEnv("LOCALDOMAIN"); ok {

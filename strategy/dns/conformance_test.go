@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 
-// zone returns a source in which the strategy asks a fake server.
+// zone returns a source that is backed by a fake server.
 func zone(s Strategy, nodes []cluster.Node) strategytest.Source {
 	s.Servers, s.Interval = []string{"10.0.0.53"}, time.Second
 	f, name := &fake{says: map[string]string{}}, s.Queries[0]

@@ -18,17 +18,15 @@ import (
 
 const (
 	defaultInterval = 5 * time.Second
-	// minDuration is the shortest Interval and Timeout. Less is a number that lacks
-	// its unit.
+	// minDuration is the shortest Interval and Timeout. A smaller value probably lacks its unit.
 	minDuration = 10 * time.Millisecond
 )
 
 // Strategy discovers the nodes behind DNS names. Only Queries is required.
 type Strategy struct {
-	// Queries are the names to look up, such as "web.internal.". A name that ends
-	// in a dot is fully qualified; for others, the search list of resolv.conf applies.
-	// A port after a name, as in "web.internal:4371", overrides Port. The nodes of all
-	// names belong to one answer.
+	// Queries are the names to look up, such as "web.internal.". A name that ends in a dot is fully
+	// qualified; for others, the search list of resolv.conf applies. A port after a name, as in
+	// "web.internal:4371", overrides Port. The results for all names form one answer.
 	Queries []string `url:"queries,host"`
 
 	// SRV looks up SRV records, which name a host and a port each, instead of
@@ -68,9 +66,9 @@ type Strategy struct {
 	// Empty means /etc/resolv.conf. Windows has no such file; set Servers there.
 	ResolvConf string `url:"resolvconf"`
 
-	// Interval is the time between two lookups. Zero means 5 s; less than 10 ms is
-	// rejected. With Complete, at most a third of the remove grace makes sense:
-	// a node is then missing from several answers before it is disconnected.
+	// Interval is the time between two lookups. Zero means 5 s; less than 10 ms is rejected.
+	// With Complete, use at most a third of the remove grace, so that a node is missing from
+	// several answers before it is disconnected.
 	Interval time.Duration `url:"interval"`
 
 	// Timeout is how long a server may take to answer one question. Zero means the
@@ -78,8 +76,8 @@ type Strategy struct {
 	// limited as well, see [strategy.Poller].
 	Timeout time.Duration `url:"timeout"`
 
-	// Attempts is how often each server is asked before a lookup fails. Zero means
-	// the number in resolv.conf, or 2. Negative values are rejected.
+	// Attempts is how many times each server is asked before a lookup fails. Zero means the
+	// number in resolv.conf, or 2. Negative values are rejected.
 	Attempts int `url:"attempts"`
 
 	// Resolver replaces the DNS servers if it isn't nil. It is called with each of
@@ -87,8 +85,8 @@ type Strategy struct {
 	// means that the lookup failed; no hosts and no error mean that there are no
 	// nodes. SRV, Names, Network and Attempts have no effect then.
 	//
-	// net.DefaultResolver.LookupHost fits, but not with Complete: if it can
-	// look up only one address family, it returns that one without an error.
+	// net.DefaultResolver.LookupHost can be used, but not with Complete: if it can look up
+	// only one address family, it returns that one without an error.
 	Resolver func(ctx context.Context, query string) (hosts []string, err error)
 }
 
@@ -143,7 +141,7 @@ func (s Strategy) checkQueries(p *settings.Problems) {
 	}
 }
 
-// checkServers checks who is asked, and how often.
+// checkServers checks which servers are asked, and how often.
 func (s Strategy) checkServers(p *settings.Problems) {
 	if s.Servers != nil && len(s.Servers) == 0 {
 		p.Add(`Servers is empty; want at least one, such as "10.0.0.53", or nil for those in resolv.conf`)
@@ -169,7 +167,7 @@ func (s Strategy) checkServers(p *settings.Problems) {
 	}
 }
 
-// A query is one of Strategy.Queries. Its Port is that of the name's nodes.
+// A query is one of Strategy.Queries. Its Port applies to the nodes that it finds.
 type query struct {
 	Strategy
 

@@ -54,7 +54,7 @@ func TestValidate(t *testing.T) {
 				t.Errorf("the error is %v, want %q", err, tt.says)
 			}
 			if err != nil && tt.strategy.Run(t.Context(), cluster.Discovery{}) == nil {
-				t.Error("Run accepts it")
+				t.Error("Run accepted invalid settings")
 			}
 		})
 	}
@@ -91,7 +91,7 @@ func TestKubernetes(t *testing.T) {
 			t.Setenv(EnvDomain, tt.domain)
 			s, err := tt.k.strategy(tt.account)
 			if !matches(err, tt.says) || err == nil && (s.Queries[0] != tt.query || !s.Complete || s.Names != tt.k.SRV) {
-				t.Errorf("it is %+v with the error %v; want the query %q, or the error %q", s, err, tt.query, tt.says)
+				t.Errorf("got %+v with the error %v; want the query %q, or the error %q", s, err, tt.query, tt.says)
 			}
 		})
 	}

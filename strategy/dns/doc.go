@@ -10,10 +10,10 @@
 //
 // # What an answer means
 //
-// By default, answers only add nodes: many DNS servers return a selection, such as 8
-// of 50 nodes. If the source always lists all nodes, as a headless service or a zone
-// file does, set Strategy.Complete. Nodes that are missing from its answers are
-// then disconnected after the remove grace.
+// By default, answers only add nodes: many DNS servers return a subset, such as 8 of 50
+// nodes. If the source always lists all nodes, as a headless service or a zone file does,
+// set Strategy.Complete. Nodes that are missing from its answers are then disconnected
+// after the remove grace.
 //
 //	                                         default      Complete
 //	records                                  adds nodes   lists all nodes
@@ -23,11 +23,10 @@
 //	SERVFAIL, REFUSED and other codes        a failure    a failure
 //	no server, no answer, a broken answer    a failure    a failure
 //
-// A failure never removes a node. Its error names the name, the record type, the
-// server, and what to check. A single record that can't be a node's, such as the
-// address 0.0.0.0 or an SRV record whose host doesn't exist, is skipped and logged;
-// if no other record is left, that is a failure.
-// If three lookups in a row find nothing for a name, a warning says so.
+// A failure never removes a node. Its error names the name, the record type, the server, and what
+// to check. A single record that doesn't describe a valid node, such as the address 0.0.0.0 or an
+// SRV record whose host doesn't exist, is skipped and logged; if no other record is left, that is
+// a failure. If three lookups in a row find nothing for a name, a warning says so.
 //
 // If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked
 // immediately, but no answer is complete. Set Strategy.Network to "ip4" then.
@@ -39,17 +38,17 @@
 // the default server is this host, the default search domain is that of the host's name,
 // and the variables LOCALDOMAIN and RES_OPTIONS apply.
 //
-// One server is asked everything about a name, both address families included. The next
-// server is asked as well if anything fails, or after a second. A lookup that runs out of
-// time gets more the next time. With rotate, each lookup begins with another server; a
-// node that only one of two servers knows is then in every other answer, and stays linked.
+// All queries for a name go to the same server, for both address families. The next server
+// is asked as well if anything fails, or after a second. After a lookup times out, the
+// next one gets more time. With rotate, each lookup begins with the next server; a node
+// that only one of two servers knows is then in every other answer, and stays linked.
 //
 // The search list ends at the first name that has records. With Complete, it also ends at
 // a name that can't be looked up, because the next one may belong to other nodes; a failed
 // AAAA query alone doesn't end it. Aliases (CNAME) must be resolved by the server.
 //
 // If the servers find no address, /etc/hosts is consulted, unless Servers or ResolvConf is
-// set. For other sources of the system, such as mDNS or the resolvers of macOS and
+// set. To use the system's other sources, such as mDNS or the resolvers of macOS and
 // Windows, set Strategy.Resolver to net.DefaultResolver.LookupHost.
 //
 // Queries don't use EDNS0. Answers of more than 512 bytes, which is about 28 IPv4
@@ -83,10 +82,10 @@
 //
 // # Consul and Nomad
 //
-// Consul's agent listens on port 8600 and lists healthy instances with their ports.
-// It returns at most three of them unless its option enable_truncate is set, so its
-// answers aren't complete. Nomad registers services in Consul; a task with its
-// own network reaches the agent only if that listens on more than loopback.
+// Consul's agent listens on port 8600 and lists healthy instances with their ports. It
+// returns at most three of them unless its option enable_truncate is set, so its answers
+// aren't complete. Nomad registers services in Consul; a task with its own network
+// reaches the agent only if the agent listens on more than loopback.
 //
 //	dns.Strategy{Queries: []string{"web.service.consul."}, SRV: true, Servers: []string{"127.0.0.1:8600"}}
 //	dns.Strategy{Queries: []string{"_web._tcp.service.consul."}, SRV: true, Servers: []string{"172.17.0.1:8600"}}

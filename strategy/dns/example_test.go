@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/memory"
 )
 
-// A function stands for the DNS servers here, and a network in memory for the mesh.
+// Here, a function replaces the DNS servers, and an in-memory network replaces the mesh.
 // Without Resolver and WithTransport, this is a real program.
 func Example() {
 	strategy := dns.Strategy{

@@ -16,9 +16,8 @@ import (
 
 func TestMain(m *testing.M) { testmain.Run(m, 8) }
 
-// message returns the answer to a question that a text describes: words, and then
-// records after | signs, of which those after "ns" and "extra" belong to these
-// sections. The words are a code and flags.
+// message builds a reply to q from text. The text has a response code and flags, followed
+// by records separated by "|". The items "ns" and "extra" start those sections.
 //
 //	NXDOMAIN tc|web. 5 CNAME db.|ns|. 60 SOA a. b. 1 1 1 1 60
 func message(q question, text string) *miekg.Msg {
@@ -61,9 +60,9 @@ func message(q question, text string) *miekg.Msg {
 	return m
 }
 
-// fake stands for all DNS servers. It answers by the most exact key that it has,
-// "[address ][network ]name TYPE", with a [message], or wrongly if that is "silent",
-// "garbage" or "tc, cut". Names without a key have no records.
+// A fake simulates all DNS servers. It looks up the most specific key of the form
+// "[address ][network ]name TYPE", and replies with that [message]. The values "silent",
+// "garbage" and "tc, cut" simulate faults. Names without a key have no records.
 type fake struct {
 	mu    sync.Mutex
 	says  map[string]string

@@ -120,11 +120,11 @@ type Kubernetes struct {
 	// of the service, which is right if it has only one.
 	PortName string `url:"portname"`
 
-	// Complete is that of [Strategy], except that nil means true. With new(false), a pod
+	// Complete works as in [Strategy], except that nil means true. With new(false), a pod
 	// that is no longer listed stays connected.
 	Complete *bool `url:"complete"`
 
-	// The other fields are those of [Strategy]. With SRV, Network must be empty.
+	// The other fields work as in [Strategy]. With SRV, Network must be empty.
 	Basename   string        `url:"basename"`
 	Network    string        `url:"network"`
 	Servers    []string      `url:"servers"`
@@ -154,7 +154,7 @@ func (k Kubernetes) Validate() error {
 	return err
 }
 
-// strategy returns the Strategy that k is short for.
+// strategy returns the equivalent Strategy.
 func (k Kubernetes) strategy(namespaceFile string) (Strategy, error) {
 	problems := &settings.Problems{Package: "dns"}
 	name := k.serviceName(namespaceFile, problems)

@@ -13,8 +13,8 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// emptyLookups in a row lead to a warning. Fewer are normal: the first instance of a
-// service looks for itself before it is listed.
+// emptyLookups is how many empty lookups in a row cause a warning. Fewer are normal: the
+// first instance of a service looks for itself before it is listed.
 const emptyLookups = 3
 
 // lookups is the state of a running Strategy.
@@ -49,7 +49,7 @@ func (l *lookups) next(ctx context.Context, d strategy.Discovery) strategy.Answe
 }
 
 // merge combines the answers to all queries. It warns once about a query that keeps
-// finding nothing, whatever the others find.
+// finding nothing, even if the others find nodes.
 func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy.Answer) strategy.Answer {
 	all := strategy.Answer{Complete: l.Complete}
 	for i, a := range answers {
@@ -73,8 +73,8 @@ func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy
 	return all
 }
 
-// spellSelf returns a copy of nodes in which this node is spelt as it spells itself. The
-// targets of SRV records have a final dot, which an advertised name usually lacks.
+// spellSelf returns a copy of nodes in which this node appears under its advertised name.
+// The targets of SRV records have a final dot, which an advertised name usually lacks.
 func spellSelf(nodes []strategy.Node, self strategy.Node) []strategy.Node {
 	nodes = slices.Clone(nodes)
 	for i, n := range nodes {
@@ -85,7 +85,7 @@ func spellSelf(nodes []strategy.Node, self strategy.Node) []strategy.Node {
 	return nodes
 }
 
-// askResolver calls Resolver for each query in turn. They share the time of the lookup.
+// askResolver calls Resolver for each query in turn. The calls share the lookup's timeout.
 func (l *lookups) askResolver(ctx context.Context) []strategy.Answer {
 	answers := make([]strategy.Answer, len(l.Queries))
 	for i, text := range l.Queries {
@@ -166,7 +166,7 @@ func (q query) addFromHostsFile(ctx context.Context, a *strategy.Answer) {
 	}
 }
 
-// share divides the time that a lookup has left by n. The poller always sets a deadline.
+// share divides a lookup's remaining time by n. The poller always sets a deadline.
 func share(ctx context.Context, n int) time.Duration {
 	deadline, _ := ctx.Deadline()
 	return time.Until(deadline) / time.Duration(n)

@@ -18,7 +18,7 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// A report is an answer, and when it came.
+// A report is an answer and the time when it arrived.
 type report struct {
 	cluster.Answer
 
@@ -36,7 +36,7 @@ func (r report) String() string {
 	return text
 }
 
-// watch runs a strategy for a while in a bubble, and returns its answers and log.
+// watch runs a strategy for a while in virtual time, and returns its answers and log.
 func watch(t *testing.T, s cluster.Strategy, d time.Duration) (reports []report, log string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -113,8 +113,8 @@ func TestAsked(t *testing.T) {
 	}
 }
 
-// TestSearchListWithoutComplete checks that a name that fails doesn't end the search if
-// answers only add nodes.
+// TestSearchListWithoutComplete checks that without Complete, the search continues after
+// a name fails.
 func TestSearchListWithoutComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := resolvConf(t, "nameserver 10.0.0.1\nsearch a")
@@ -195,7 +195,7 @@ func TestSeveralQueries(t *testing.T) {
 		s := Strategy{Queries: []string{"db.", "web."}, Port: 4370, Basename: "app", Servers: []string{"10.0.0.53"}, Complete: true}
 		f := &fake{says: map[string]string{"db. A": "silent", "web. A": a2}}
 		if reports, _ := watch(t, faked{s, f}, 5*time.Second+time.Millisecond); reports[len(reports)-1].String() != "[app@10.0.0.2] error" {
-			t.Errorf("with one name that can't be asked for, the answers are %s", reports)
+			t.Errorf("with one failing name, the answers are %s", reports)
 		}
 		f.set("db. A", "|db. 5 A 10.0.0.3")
 		if reports, _ := watch(t, faked{s, f}, time.Second); reports[0].String() != "[app@10.0.0.2 app@10.0.0.3]" {

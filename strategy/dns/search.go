@@ -16,7 +16,7 @@ const (
 	// reportEvery is how often a slow lookup passes on the nodes that it has found so far.
 	reportEvery = 100 * time.Millisecond
 
-	// headStart is how long an attempt runs before the next one starts beside it.
+	// headStart is how long an attempt runs before the next one starts in parallel.
 	headStart = time.Second
 
 	// maxQuestions is how many questions an attempt asks at once. dnsmasq refuses more
@@ -33,9 +33,10 @@ type search struct {
 	progress *progress
 }
 
-// run makes attempts until one succeeds. Each asks one server everything, so its replies
-// fit together even if the servers' data differ. A slow attempt continues while the next
-// one starts: a dead server then costs little time, and a slow one still gets all of it.
+// run makes attempts until one succeeds. Each sends all its questions to one server, so
+// the replies are consistent even if the servers' data differ. A slow attempt continues
+// while the next one starts: a dead server then costs little time, and a slow one still
+// gets the full timeout.
 func (s search) run(ctx context.Context) strategy.Answer {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -117,10 +118,10 @@ func (s search) attempt(ctx context.Context, number int) []reply {
 	return s.askTargets(ctx, srv, replies)
 }
 
-// askName asks for a name's records of each kind. If one address family has none, the other
-// gets only the time patience: where AAAA queries are dropped, the first name on the
-// search list would otherwise use up the whole lookup.
-func (s search) askName(ctx context.Context, srv server, name string, kinds []uint16, patience time.Duration) []reply {
+// askName asks for a name's records of each kind. If one address family has none, it waits
+// at most maxWait for the other. Otherwise, on a network that drops AAAA queries, the first
+// name on the search list would use up the whole timeout.
+func (s search) askName(ctx context.Context, srv server, name string, kinds []uint16, maxWait time.Duration) []reply {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
@@ -137,7 +138,7 @@ func (s search) askName(ctx context.Context, srv server, name string, kinds []ui
 			replies = append(replies, r)
 			s.progress.add(s.interpret(replies).Nodes)
 			if len(r.records()) == 0 {
-				giveUp = time.After(patience)
+				giveUp = time.After(maxWait)
 			}
 		case <-giveUp:
 			cancel()
@@ -146,9 +147,9 @@ func (s search) askName(ctx context.Context, srv server, name string, kinds []ui
 	return replies
 }
 
-// endsSearch reports whether the replies for one name end the search list: the name has
-// records, or answers must be complete and it may have some. The next name could belong
-// to other nodes. A failed AAAA query alone is no reason, since some networks drop them all.
+// endsSearch reports whether the search stops at this name. It stops if the name has records.
+// With Complete, it also stops after a failure, because the next name could belong to other
+// nodes. A failed AAAA query alone doesn't stop it, since some networks drop them all.
 func (s search) endsSearch(replies []reply) bool {
 	absent := false
 	for _, r := range replies {

@@ -12,8 +12,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/memory"
 )
 
-// TestStaysLinked checks that DNS servers that disagree or fail disconnect nobody, and
-// lead to one warning at most.
+// TestStaysLinked checks that no node is disconnected when DNS servers disagree or fail,
+// and that at most one warning is logged.
 func TestStaysLinked(t *testing.T) {
 	const rotate = "nameserver 10.0.0.1\nnameserver 10.0.0.2\noptions rotate\n"
 	for name, tt := range map[string]struct {

@@ -133,7 +133,7 @@ func (f fields) usage(scheme string) string {
 	return text
 }
 
-// set parses text into a field. Its error says what would be right.
+// set parses text into a field. Its error describes the valid values.
 func set(field reflect.Value, text string) error {
 	field.SetZero() // the old value may share memory with the defaults
 

@@ -32,7 +32,7 @@ func ExampleParse() {
 	// Output: {Cluster:web Dir: Interval:2s} <nil>
 }
 
-// own is a strategy as a user may write it.
+// own is an example of a user-defined strategy.
 type own struct {
 	Table    string       `url:"table,host"`
 	Weekday  time.Weekday `url:"day"`
@@ -91,7 +91,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseNamesWhatIsValid(t *testing.T) {
+func TestParseErrorsListValidValues(t *testing.T) {
 	for url, want := range map[string]string{
 		"":                        "CLUSTER_TOPOLOGY isn't set…dns:// or func:// or gossip://",
 		"consul://web":            `"consul://";…dns:// or func:// or gossip://`,

@@ -20,7 +20,7 @@
 //
 // # Which address is dialled
 //
-// A heartbeat names the address of the interface that it leaves by, with the port of
+// A heartbeat names the address of the interface on which it is sent, with the port of
 // Discovery.Self. So hosts that share only a private network find each other there, even if
 // each advertises a public address. If a node is heard on several networks, its private
 // address is preferred, then the one that it advertises. If Self isn't an address of the
@@ -33,13 +33,13 @@
 //
 // A port that can't be opened and a network that accepts no packets are reported as failures,
 // and tried again with every heartbeat. Two things are logged once: that a node with another
-// secret was heard, and that nobody was heard for a minute, which usually means that a
+// secret was heard, and that no node was heard for a minute, which usually means that a
 // firewall or a cloud drops the packets.
 //
-// Somebody on the network who doesn't know the secret can't read or forge heartbeats,
-// but can replay old ones. That only causes failed dials, because the mesh admits only peers
-// that know the secret. At most 100 new nodes a minute are reported, which bounds
-// those dials. A larger cluster takes a little longer to discover.
+// An attacker on the network who doesn't know the secret can't read or forge heartbeats, but
+// can replay old ones. That only causes failed dials, because the mesh admits only peers
+// that know the secret. At most 100 new nodes a minute are reported, which bounds those
+// dials. A larger cluster takes a little longer to discover.
 //
 // # Coming from libcluster
 //

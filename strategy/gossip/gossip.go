@@ -19,8 +19,8 @@ import (
 const (
 	DefaultPort  = 45892
 	DefaultGroup = "233.252.1.32"
-	// DefaultGroup6 has link-local scope (RFC 4291, section 2.7) and an identifier
-	// from the range for groups that nobody has registered (RFC 3307, section 4.3).
+	// DefaultGroup6 has link-local scope (RFC 4291, section 2.7) and an identifier from the
+	// range for dynamically allocated groups (RFC 3307, section 4.3).
 	DefaultGroup6 = "ff12::8000:b344"
 
 	defaultInterval = 5 * time.Second
@@ -44,8 +44,8 @@ type Strategy struct {
 	// CLUSTER_SECRET, separated by commas.
 	Secrets []string
 
-	// Insecure replaces Secrets with a key that everybody knows. Anyone on the
-	// network can then see the nodes, and make nodes dial any address.
+	// Insecure replaces Secrets with a publicly known key. Anyone on the network can then
+	// see the nodes, and make nodes dial any address.
 	Insecure bool
 
 	// Port is the UDP port, the same on all nodes. Several processes on one host

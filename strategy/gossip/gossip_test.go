@@ -38,7 +38,7 @@ func TestValidate(t *testing.T) {
 		{"two groups of a family", func(s *s) { s.Groups = []string{"239.1.2.3", "239.1.2.4"} }, "Groups is"},
 		{"no group", func(s *s) { s.Groups = []string{} }, "Groups is []"},
 		{"groups and broadcast", func(s *s) { s.Groups, s.BroadcastOnly = []string{"239.1.2.3"}, true }, "BroadcastOnly is true and Groups is"},
-		{"an interface that may come", func(s *s) { s.Interface = "wlan7 10.1.2.3" }, ""},
+		{"an interface that doesn't exist yet", func(s *s) { s.Interface = "wlan7 10.1.2.3" }, ""},
 		{"a template", func(s *s) { s.Interface = `{{ GetPrivateInterfaces | attr "name" }}` }, ""},
 		{"a broken template", func(s *s) { s.Interface = "{{ Get" }, `Interface is "{{ Get", which is not a valid go-sockaddr template`},
 		{"an invalid IfAddr", func(s *s) { s.IfAddr = "eth0" }, `IfAddr is "eth0"; want an IP address of this host`},

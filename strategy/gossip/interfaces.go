@@ -33,7 +33,7 @@ func listInterfaces() ([]iface, error) {
 		}
 		addrs, err := i.Addrs()
 		if err != nil {
-			continue // the interface has just gone
+			continue // the interface was just removed
 		}
 		found := iface{Interface: i}
 		for _, a := range addrs {
@@ -174,7 +174,7 @@ func (s Strategy) filter() (allowed func(i iface, group netip.Addr) bool, err er
 	}, nil
 }
 
-// expand returns text, or what it evaluates to if it is a go-sockaddr template.
+// expand evaluates text if it is a go-sockaddr template, and returns it unchanged otherwise.
 func expand(field, text string) (string, error) {
 	out, err := hostaddr.Expand(text)
 	if err != nil {

@@ -26,9 +26,9 @@ type lan struct {
 	mu       sync.Mutex
 	sockets  []*lanSocket
 	sent     int
-	loss     float64 // the probability that a packet doesn't arrive somewhere
+	loss     float64 // the probability that a receiver misses a packet
 	recorded [][]byte
-	broken   error // what sending fails with
+	broken   error // the error that sending returns
 }
 
 func (l *lan) set(change func(*lan)) {

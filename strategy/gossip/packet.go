@@ -20,7 +20,7 @@ const (
 	keySize = 32 // AES-256
 )
 
-// errNoKey is the error of open for a packet that none of the keys decrypts.
+// errNoKey is returned by open for a packet that none of the keys decrypts.
 var errNoKey = errors.New("gossip: the packet was encrypted with another secret")
 
 // A message is the content of a heartbeat. FORMAT.md describes its fields.
@@ -32,8 +32,8 @@ type message struct {
 	New     bool          `json:"new,omitempty"`
 }
 
-// rank is lower for better addresses: private ones are better than public ones, which
-// firewalls often close, and among those the sender's own choice is the best.
+// rank is lower for better addresses. Private addresses beat public ones, which firewalls
+// often block. Within each class, the sender's advertised address wins.
 func (m message) rank() (rank int) {
 	if ip, _ := m.Node.IP(); !ip.IsPrivate() {
 		rank = 2
@@ -44,7 +44,7 @@ func (m message) rank() (rank int) {
 	return rank
 }
 
-// Keys encrypt with the first of them, and decrypt with any.
+// A keys value encrypts with its first key, and decrypts with any.
 type keys []cipher.AEAD
 
 func newKeys(secrets []string) (all keys, err error) {

@@ -48,7 +48,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-// FuzzOpen passes arbitrary data to open, both encrypted and as it is.
+// FuzzOpen passes arbitrary data to open, both encrypted and unencrypted.
 func FuzzOpen(f *testing.F) {
 	k, err := newKeys(nil)
 	must(f, err)
@@ -56,7 +56,7 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte(`{"node":"x"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if _, err := k.open(text); err == nil {
-			t.Error("open accepted a packet that nobody has encrypted")
+			t.Error("open accepted an unencrypted packet")
 		}
 		m, err := k.open(k[0].Seal([]byte(magic), nil, text, []byte(magic)))
 		if err != nil {

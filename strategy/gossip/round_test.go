@@ -10,8 +10,8 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// TestFirstRound: a new node's first final answer has the nodes that were already running, and
-// later ones leave out a node that has fallen silent.
+// TestFirstRound checks that a new node's first non-provisional answer lists the running
+// nodes, and that later answers omit a node that has fallen silent.
 func TestFirstRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &lan{}

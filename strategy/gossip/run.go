@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// The first pauses between heartbeats are firstPause, twice as long, and so on up
-	// to the interval. Heartbeats ask for answers while the pause is below newBelow.
+	// The pause between heartbeats starts at firstPause and doubles up to the interval.
+	// Heartbeats ask for answers while the pause is below newBelow.
 	firstPause = 100 * time.Millisecond
 	newBelow   = time.Second
 
-	// firstRound is how long a new node listens before it says who is there. The others have
-	// then had time to answer two heartbeats.
+	// firstRound is how long a new node listens before its first non-provisional answer. The
+	// others have then had time to answer two heartbeats.
 	firstRound = 2 * firstPause
 
-	// batchFor is how long heartbeats are collected. Those of one node come on several
-	// paths, of which the best one is chosen.
+	// batchFor is how long heartbeats are collected. A node's heartbeat arrives on several
+	// paths, and the best address is chosen.
 	batchFor = 10 * time.Millisecond
 
-	// openFor is the time to open all sockets. A heartbeat that is sent meanwhile may
-	// arrive on only some of its paths.
+	// openFor is the time allowed to open all sockets. A heartbeat that is sent meanwhile
+	// may arrive on only some of its paths.
 	openFor = firstPause / 2
 
 	// An answer is sent after up to answerDelay, so that not all nodes send at the
@@ -38,35 +38,35 @@ const (
 	answerDelay = 20 * time.Millisecond
 	answerPause = 100 * time.Millisecond
 
-	// maxNewNodes is how many new addresses are reported in a minute. Somebody who
+	// maxNewNodes is how many new addresses are reported in a minute. An attacker who
 	// replays recorded packets can't cause more dials than that.
 	maxNewNodes = 100
 
-	// forgetAfter is how many intervals without a heartbeat make an address new again.
+	// forgetAfter is the number of intervals after which a silent node is forgotten.
 	forgetAfter = 3
 
-	// aloneFor is how long a node may hear no other node before it logs that.
+	// aloneFor is how long a node may hear no other node before it logs a warning.
 	aloneFor = time.Minute
 )
 
-// A gossiper is one Run. Its fields belong to the goroutine that called Run.
+// A gossiper holds the state of one Run. Its fields belong to the goroutine that called Run.
 type gossiper struct {
 	Strategy
 
 	d       strategy.Discovery
 	keys    keys
 	sockets sockets
-	id      string // of this node, and its paths
+	id      string // identifies this node; changes when its paths do
 
 	started, last, next time.Time     // heartbeats
 	pause               time.Duration // between next and the one after it
 	err                 error         // why heartbeats can't be sent
 
 	heard  map[string]peer // by ID
-	minute time.Time       // in which new nodes are counted
+	minute time.Time       // the start of the minute in which new nodes are counted
 	fresh  int             // new nodes in that minute
 
-	alone  bool // nobody was heard yet, and that wasn't logged
+	alone  bool // no node was heard yet, and that hasn't been logged
 	warned bool // about another secret
 }
 
@@ -145,8 +145,8 @@ func (g *gossiper) heartbeat(ctx context.Context, now time.Time) {
 	g.pause = min(2*g.pause, g.Interval)
 }
 
-// send sends a heartbeat on each path. It fails if none can have reached another host,
-// or another process if this host has only the loopback interface.
+// send sends a heartbeat on each path, and fails if none was sent. Loopback paths count
+// only if there are no others.
 func (g *gossiper) send(ctx context.Context, self strategy.Node) error {
 	paths := g.sockets.paths
 	onlyLoopback := !slices.ContainsFunc(paths, func(p path) bool { return !p.loopback })
@@ -170,8 +170,8 @@ func (g *gossiper) send(ctx context.Context, self strategy.Node) error {
 	return nil
 }
 
-// open decrypts a packet, which anybody may have sent. It returns false if it isn't from
-// another node of this cluster.
+// open decrypts an untrusted packet. It returns false if it isn't from another node of
+// this cluster.
 func (g *gossiper) open(packet []byte) (message, bool) {
 	m, err := g.keys.open(packet)
 	if errors.Is(err, errNoKey) && !g.warned {

@@ -109,7 +109,7 @@ func TestNetworks(t *testing.T) {
 				b.mustFindOnly(t, tt.want[1])
 				a.stop()
 				if a.log.Len() > 0 {
-					t.Errorf("it logged: %s", a.log.String())
+					t.Errorf("unexpected log: %s", a.log.String())
 				}
 			})
 		})
@@ -117,7 +117,7 @@ func TestNetworks(t *testing.T) {
 }
 
 // TestBetterAddress loses the first heartbeats on a private network. The public address
-// must not stay the only one, since a firewall may close it.
+// must not stay the only one, since a firewall may block it.
 func TestBetterAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		private, public := &lan{loss: 1}, &lan{}
@@ -230,8 +230,8 @@ func TestRecordedPackets(t *testing.T) {
 	})
 }
 
-// TestFailures breaks what a node needs. It reports that, with what to do, and works again
-// once it is repaired. A failure of less than a second isn't worth a report.
+// TestFailures breaks a node's network. The node must report the cause, and recover after
+// the repair. Failures shorter than a second must not be reported.
 func TestFailures(t *testing.T) {
 	refuse := func(_ *host, l *lan) { l.broken = errors.New("operation not permitted") }
 	repair := func(_ *host, l *lan) { l.broken = nil }
@@ -291,8 +291,8 @@ func TestFailures(t *testing.T) {
 	}
 }
 
-// TestUnknownSelf runs a node that doesn't know its address. It hears others, and says why
-// they don't hear it.
+// TestUnknownSelf runs a node that doesn't know its address. It must find other nodes, and
+// log why they can't find it.
 func TestUnknownSelf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := &lan{}
@@ -304,12 +304,12 @@ func TestUnknownSelf(t *testing.T) {
 		b.mustFindOnly(t)
 		a.stop()
 		if err := errors.Join(a.reported()...); err != nil || !strings.Contains(a.log.String(), "set the Self field of the Topology") {
-			t.Errorf("it reported %v and logged %q", err, a.log.String())
+			t.Errorf("the node reported %v and logged %q", err, a.log.String())
 		}
 	})
 }
 
-// TestConformance runs the contract of strategies in virtual time.
+// TestConformance runs the conformance suite in virtual time.
 func TestConformance(t *testing.T) {
 	strategytest.Test(t, strategytest.Harness{
 		NeverComplete: true, Bubble: true,

@@ -14,8 +14,8 @@ import (
 // options are off. Other systems look at what the socket has joined. See ip(7).
 const ipMulticastAll, ipv6MulticastAll = 49, 29
 
-// sharePort lets other sockets on this host, also those of other processes, listen on
-// the same port.
+// sharePort lets other sockets on this host, including those of other processes, listen
+// on the same port.
 func sharePort(_, _ string, c syscall.RawConn) error {
 	var err error
 	control := c.Control(func(fd uintptr) {

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// sharePort lets other sockets on this host, also those of other processes, listen on
-// the same port.
+// sharePort lets other sockets on this host, including those of other processes, listen
+// on the same port.
 func sharePort(_, _ string, c syscall.RawConn) error {
 	var err error
 	control := c.Control(func(fd uintptr) {

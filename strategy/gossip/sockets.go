@@ -44,7 +44,7 @@ type sockets struct {
 	readers    sync.WaitGroup
 }
 
-// refresh finds the current paths, and closes the sockets of others. It
+// refresh finds the current paths, and closes the sockets of paths that are gone. It
 // reports whether the paths have changed.
 func (s *sockets) refresh(self strategy.Node) (changed bool, err error) {
 	if now := time.Now(); now.Sub(s.looked) >= lookInterval {
@@ -98,7 +98,7 @@ func (s *sockets) close() {
 	s.readers.Wait()
 }
 
-// read passes on what a socket receives until that fails.
+// read forwards a socket's packets until receiving fails.
 func (s *sockets) read(ctx context.Context, one socket) {
 	defer func() { _ = one.Close() }() // so that sending fails as well, which replaces the socket
 	buf := make([]byte, maxDatagram)

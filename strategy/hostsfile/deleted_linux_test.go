@@ -22,7 +22,7 @@ func TestReplacedMount(t *testing.T) {
 	write(t, inside, "")
 	if err := syscall.Mount(outside, inside, "", syscall.MS_BIND, ""); err == nil {
 		t.Cleanup(func() { must(t, syscall.Unmount(inside, syscall.MNT_DETACH)) })
-	} else { // without the privilege, an open file leads to the old one in the same way
+	} else { // without permission to mount, an open descriptor pins the old file in the same way
 		file, err := os.Open(outside)
 		must(t, err)
 		defer file.Close()
@@ -31,12 +31,12 @@ func TestReplacedMount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := start(t, Strategy{Path: inside})
 		if a := <-answers; a.Err != nil {
-			t.Errorf("before the change it reports %+v", a)
+			t.Errorf("before the change, got %+v", a)
 		}
 		write(t, outside, "10.0.0.3:4370\n")
 		a := <-answers
 		if !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) || a.Err == nil || !strings.Contains(a.Err.Error(), "mount its directory instead") {
-			t.Errorf("after the change it reports %+v; want the old node and an error that says what to do", a)
+			t.Errorf("after the change, got %+v; want the old node and an error that says what to do", a)
 		}
 	})
 }

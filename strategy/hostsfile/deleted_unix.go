@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// isDeleted reports whether no directory lists the file any more.
+// isDeleted reports whether the file has been removed from all directories.
 func isDeleted(info fs.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	return ok && stat.Nlink == 0

@@ -24,7 +24,7 @@
 //
 // # What can go wrong
 //
-// While the file is missing, unreadable or has a line that isn't a node, nobody is
+// While the file is missing, unreadable or has a line that isn't a node, no node is
 // disconnected; the nodes on the other lines are linked. The log says what is wrong.
 //
 // Replace the file with a rename, as most editors do and Kubernetes does with a
@@ -32,9 +32,8 @@
 // there. That disconnects no node as long as the rest follows within the remove
 // grace.
 //
-// In a container, mount the directory that holds the file, not the file itself. A
-// mounted file stays the old one after a rename on the host. The log says so when
-// that happens.
+// In a container, mount the directory that holds the file, not the file itself. A mounted file
+// keeps its old content after a rename on the host. The log says so when that happens.
 package hostsfile
 
 import (
@@ -55,7 +54,7 @@ import (
 
 const (
 	defaultInterval = time.Second
-	maxSize         = 1 << 20 // some 60,000 nodes
+	maxSize         = 1 << 20 // about 60,000 nodes
 )
 
 // Strategy discovers the nodes that a file lists. Its zero value searches for the
@@ -90,8 +89,7 @@ func (s Strategy) Validate() error {
 	return problems.Err()
 }
 
-// Run implements [strategy.Strategy]. It reports what the file says until ctx is
-// done.
+// Run implements [strategy.Strategy]. It reports the file's nodes until ctx is done.
 func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 	if err := s.Validate(); err != nil {
 		return err

@@ -144,7 +144,7 @@ func TestSearch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answers := start(t, Strategy{})
 		if a := <-answers; !errors.Is(a.Err, fs.ErrNotExist) || !strings.Contains(a.Err.Error(), filepath.Join(home, ".hosts")) {
-			t.Errorf("without a file it reports %+v; want an error that names the paths", a)
+			t.Errorf("without a file, got %+v; want an error that names the paths", a)
 		}
 		write(t, filepath.Join(home, ".hosts"), "10.0.0.2\n")
 		time.Sleep(10 * time.Second)
@@ -155,7 +155,7 @@ func TestSearch(t *testing.T) {
 			last = <-answers
 		}
 		if last.Err != nil || !slices.Equal(last.Nodes, []cluster.Node{"10.0.0.2:4370"}) {
-			t.Errorf("it reports %+v; want it to keep using the file in the home directory", last)
+			t.Errorf("got %+v; want it to keep using the file in the home directory", last)
 		}
 		if a := <-start(t, Strategy{}); !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.3:4370"}) {
 			t.Errorf("another Run reports %+v; want the file in the working directory", a)

@@ -44,7 +44,7 @@ func (s Strategy) connect(life context.Context, dial dialFunc) (*Client, error) 
 		return nil, err
 	}
 
-	scheme := runtime.NewScheme() // client-go's own has all kinds of objects
+	scheme := runtime.NewScheme() // client-go's own scheme registers every kind of object
 	if err := errors.Join(corev1.AddToScheme(scheme), discoveryv1.AddToScheme(scheme)); err != nil {
 		return nil, err
 	}
@@ -64,8 +64,8 @@ func (s Strategy) connect(life context.Context, dial dialFunc) (*Client, error) 
 	return fromREST(client), err
 }
 
-// newHTTPClient returns a client with connections of its own. Those of client-go are
-// shared by the whole process, and never closed.
+// newHTTPClient returns a client with its own connections. By default, client-go's
+// connections are shared by the whole process, and never closed.
 func newHTTPClient(life context.Context, cfg *rest.Config, dial dialFunc) (*http.Client, error) {
 	tlsConfig, err := rest.TLSConfigFor(cfg)
 	if err != nil {
@@ -109,13 +109,13 @@ func (s Strategy) config() (cfg *rest.Config, namespace string, err error) {
 	file, err := rules.Load()
 	if err == nil {
 		selected := clientcmd.NewNonInteractiveClientConfig(*file, s.Context, &clientcmd.ConfigOverrides{}, nil)
-		namespace, _, _ = selected.Namespace() // it fails as ClientConfig does
+		namespace, _, _ = selected.Namespace() // it fails only if ClientConfig does
 		cfg, err = selected.ClientConfig()
 	}
 
 	switch {
 	case err != nil:
-	case cfg.Insecure: // the token would be sent to anyone, and their answers be believed
+	case cfg.Insecure: // any server could get the token and forge answers
 		err = errors.New("it has insecure-skip-tls-verify; set certificate-authority instead, and tls-server-name if the certificate has another name")
 	case !rest.IsConfigTransportTLS(*cfg):
 		err = fmt.Errorf("the server is %q; want an https URL", cfg.Host)
@@ -126,7 +126,7 @@ func (s Strategy) config() (cfg *rest.Config, namespace string, err error) {
 	return cfg, namespace, nil
 }
 
-// inCluster describes the access that every pod has.
+// inCluster returns the configuration for the pod's service account.
 func (s Strategy) inCluster() (*rest.Config, error) {
 	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
 	if s.APIServer == "" && host == "" {

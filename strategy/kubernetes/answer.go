@@ -16,9 +16,9 @@ import (
 // maxSkipped limits how many skipped pods one answer names.
 const maxSkipped = 10
 
-// answer turns the pods that the API server lists into an answer for the node self.
-// This pod is listed as self. waits reports whether this pod isn't ready and no other
-// pod is, so that none of them dials any other.
+// answer turns the pods that the API server lists into an answer for the node self. This
+// pod is listed as self. waits reports whether all pods, including this one, are unready,
+// in which case none of them dials.
 func (s Strategy) answer(pods []pod, self strategy.Node) (a strategy.Answer, waits bool) {
 	a.Complete = true
 	anyUsable, anyReady := false, false
@@ -53,7 +53,7 @@ func (s Strategy) answer(pods []pod, self strategy.Node) (a strategy.Answer, wai
 	return a, waits && !anyReady
 }
 
-// merged returns each pod once, in the order in which they are listed first.
+// merged returns each pod once, in order of first appearance.
 func merged(pods []pod) []pod {
 	all, index := make([]pod, 0, len(pods)), make(map[string]int, len(pods))
 	for _, p := range pods {

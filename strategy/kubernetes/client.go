@@ -29,8 +29,8 @@ type objects struct {
 //
 //	kubernetes.Strategy{Service: "web-nodes", Client: kubernetes.FromClientset(clientset)}
 //
-// The compiler infers the type parameters. They spare programs without a clientset
-// the import of client-go's package kubernetes, which adds 42 MB.
+// The compiler infers the type parameters. They avoid importing client-go's package
+// kubernetes, which would add 42 MB to programs that don't use a clientset.
 func FromClientset[
 	S interface {
 		CoreV1() C
@@ -91,8 +91,7 @@ func fromREST(client rest.Interface) *Client {
 	}}
 }
 
-// names returns what the API calls the source: its path, and the group and resource
-// for roles.
+// names returns the API's names for the source: its path, and the group and resource for roles.
 func (s Source) names() (path, group, resource string) {
 	switch s {
 	case Pods:
@@ -104,8 +103,8 @@ func (s Source) names() (path, group, resource string) {
 	}
 }
 
-// explain wraps the error of a request with what was requested, and with advice if
-// there is any.
+// explain wraps the error of a request with a description of the request, and with advice
+// if there is any.
 func (s Source) explain(verb, namespace string, err error) error {
 	_, group, resource := s.names()
 	advice := ""

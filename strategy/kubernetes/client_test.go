@@ -15,8 +15,8 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// A clientset has the methods of client-go's, whose package takes long to compile. The
-// end-to-end tests use that.
+// A clientset imitates client-go's, whose package is slow to compile. The end-to-end
+// tests use the real one.
 type clientset struct {
 	pods      lister[*corev1.PodList]
 	slices    lister[*discoveryv1.EndpointSliceList]
@@ -40,7 +40,7 @@ func (l lister[L]) Watch(context.Context, metav1.ListOptions) (watch.Interface, 
 	return watch.NewFake(), nil
 }
 
-// TestFromClientset reads each source, and asks for no more than what is selected.
+// TestFromClientset reads each source, and checks that only the selected objects are requested.
 func TestFromClientset(t *testing.T) {
 	var asked string
 	ask := func(o metav1.ListOptions) {

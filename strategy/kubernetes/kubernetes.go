@@ -32,13 +32,13 @@ const (
 	// EndpointSlices are the slices of a service (discovery.k8s.io/v1). They are
 	// small, and they state which pods are ready and which are terminating.
 	EndpointSlices Source = "EndpointSlices"
-	// Pods need no service, but cost the most traffic: whenever a pod changes, all
-	// of it is sent to every node.
+	// Pods need no service, but cost the most traffic: whenever a pod changes, the whole
+	// object is sent to every node.
 	Pods Source = "Pods"
-	// Endpoints are what services had before Kubernetes 1.21. They hold at most
-	// 1,000 addresses; the other pods of a larger service aren't found. They don't
-	// state which pods are terminating: such a pod is missing, and is disconnected
-	// while it still runs if that takes longer than the remove grace.
+	// Endpoints are the older API that EndpointSlices replaced in Kubernetes 1.21. They hold
+	// at most 1,000 addresses; the other pods of a larger service aren't found. They don't
+	// state which pods are terminating: such a pod counts as missing, and is disconnected if
+	// its shutdown takes longer than the remove grace.
 	Endpoints Source = "Endpoints"
 )
 
@@ -142,8 +142,8 @@ type Strategy struct {
 	// list at once. Zero means 10 minutes. Values under a second are rejected.
 	Relist time.Duration `url:"relist"`
 
-	// Client is a clientset of your own, wrapped by [FromClientset]. Nil means that
-	// the strategy connects by itself, as Kubeconfig or the service account says.
+	// Client is your own clientset, wrapped by [FromClientset]. Nil means that the strategy
+	// connects by itself, using Kubeconfig or the service account.
 	Client *Client
 
 	// Kubeconfig is the path of a kubeconfig file, for programs that run outside of

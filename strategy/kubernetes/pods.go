@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 )
 
-// A pod is what an API object says about a pod, as far as it matters. All objects are
-// read as EndpointSlices; Pods and Endpoints are turned into those first.
+// A pod holds the fields of a Kubernetes pod that discovery needs. All objects are read
+// as EndpointSlices; Pods and Endpoints are turned into those first.
 type pod struct {
 	id        string // its UID, or its address if the object has no UID
 	namespace string
@@ -91,8 +91,7 @@ func podsOfSlice(s *discoveryv1.EndpointSlice, portName string) (pods []pod) {
 	return pods
 }
 
-// sliceOfPod returns the slice that a service with the name of the pod's subdomain
-// would have.
+// sliceOfPod converts a pod to a slice. The pod's subdomain serves as the service name.
 func sliceOfPod(p *corev1.Pod) *discoveryv1.EndpointSlice {
 	s := newSlice(p.Namespace, p.Spec.Subdomain)
 	for _, c := range slices.Concat(p.Spec.Containers, p.Spec.InitContainers) { // sidecars are init containers

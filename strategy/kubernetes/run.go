@@ -70,7 +70,7 @@ type search struct {
 
 	last    time.Time // when the last answer was made
 	empty   bool      // the last answer named no other node
-	waiting time.Time // since when neither this pod nor any other is ready, or zero
+	waiting time.Time // when all pods became unready; zero if one is ready
 	warned  bool      // the warning about readiness has been logged
 }
 
@@ -82,9 +82,8 @@ func (s *search) notify() {
 	}
 }
 
-// lookup combines all views into an answer. It asks the API server only for those that no
-// watch keeps up to date, or for all if the last answer was empty: that has to be
-// confirmed.
+// lookup combines all views into an answer. It lists a namespace again only if its watch
+// has ended, or to confirm an empty answer.
 func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answer {
 	time.Sleep(spacing - time.Since(s.last))
 
@@ -117,7 +116,7 @@ func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answ
 	return answer
 }
 
-// read returns the pods of a view. Its error says why there may be more.
+// read returns the pods of a view. Its error says why the list may be incomplete.
 func (s *search) read(v *view) (pods []pod, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// A running strategy and what it reports, for one test in a bubble.
+// A running value records a strategy's answers and log during one test in virtual time.
 type running struct {
 	*testing.T
 
@@ -104,7 +104,7 @@ func (r *running) expect(when string, want ...string) {
 	r.answers = nil
 }
 
-// expectLast checks only the last answer, which contains the wanted text, and returns
+// expectLast checks only the last answer, which must contain the wanted text, and returns
 // those before it.
 func (r *running) expectLast(when, want string) (before []string) {
 	r.Helper()
@@ -206,7 +206,7 @@ func TestMissedEvents(t *testing.T) {
 	})
 }
 
-// TestEmptyAnswersAreConfirmed simulates a source that lists nobody for a moment.
+// TestEmptyAnswersAreConfirmed simulates a source that lists no pods for a moment.
 func TestEmptyAnswersAreConfirmed(t *testing.T) {
 	run(t, nil, func(r *running, a *apiServer) {
 		r.expect("at the start", "[10.0.0.2:4370]")
@@ -223,7 +223,7 @@ func TestEmptyAnswersAreConfirmed(t *testing.T) {
 		lists := a.listed()
 		time.Sleep(time.Hour)
 		if most := lists + int(time.Hour/DefaultRelist*5/4); a.listed() > most {
-			t.Errorf("with nobody else there, there were %d lists in an hour; want at most %d", a.listed()-lists, most-lists)
+			t.Errorf("without other pods, there were %d lists in an hour; want at most %d", a.listed()-lists, most-lists)
 		}
 	})
 }
@@ -246,7 +246,7 @@ func TestMissingService(t *testing.T) {
 }
 
 // TestPodWithoutThePort simulates a rollout that adds the port: the old pod is skipped, and
-// deleted pods still go.
+// deleted pods are still removed.
 func TestPodWithoutThePort(t *testing.T) {
 	run(t, func(a *apiServer) cluster.Strategy {
 		modern, port := sliceOf("10.0.0.2:1", "10.0.0.3:1"), int32(4370)

@@ -31,9 +31,9 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// An apiServer is an API server in memory, which speaks HTTP/2 over TLS. It serves
-// the slices of the service web-nodes in the namespace app as the real one does, but
-// never sends a bookmark. It works in bubbles of synctest.
+// An apiServer is an API server in memory, which speaks HTTP/2 over TLS. It serves the
+// slices of the service web-nodes in the namespace app as the real one does, but never
+// sends a bookmark. It works with testing/synctest.
 type apiServer struct {
 	t        testing.TB
 	account  string // the directory of a service account
@@ -46,7 +46,7 @@ type apiServer struct {
 	slices  map[string]*discoveryv1.EndpointSlice
 	events  []event
 	changed chan struct{}    // closed at the next change
-	broken  http.HandlerFunc // answers instead; may be nil
+	broken  http.HandlerFunc // replaces the normal handler; may be nil
 	conns   []net.Conn
 	lists   int
 }
@@ -140,7 +140,7 @@ func (a *apiServer) read(name string) string {
 	return string(content)
 }
 
-// newCertificate returns a certificate that signs itself, and writes it to ca.crt.
+// newCertificate returns a self-signed certificate, and writes it to ca.crt.
 func (a *apiServer) newCertificate() tls.Certificate {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -200,7 +200,7 @@ func (a *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// listed returns how many lists there were.
+// listed returns the number of list requests.
 func (a *apiServer) listed() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -22,7 +22,7 @@ func (s Strategy) Validate() error {
 	return err
 }
 
-// check does what Validate does, and returns the namespaces to search.
+// check is like Validate, but also returns the namespaces to search.
 func (s Strategy) check() (namespaces []string, err error) {
 	s = s.canonical()
 	problems := &settings.Problems{Package: "kubernetes"}

@@ -20,15 +20,15 @@ const (
 	pageSize = 500
 	// watchWithin is how long the API server may take to accept a watch.
 	watchWithin = 5 * time.Second
-	// relistMax is how long the next list waits at most after a watch has ended. The
+	// relistMax bounds the usual pause between the end of a watch and the next list. The
 	// pause is random, since the watches of all pods end when the API server restarts.
 	relistMax = time.Second
 	// relistMin is the minimum time between two lists if every watch ends at once.
 	relistMin = 3 * time.Second
 )
 
-// A view is what the API server says about one namespace. A watch keeps it up to
-// date. When the watch ends, a new view replaces this one.
+// A view holds the pods of one namespace. A watch keeps it up to date. When the watch
+// ends, a new view replaces this one.
 type view struct {
 	namespace string
 	life      context.Context    //nolint:containedctx // done when the watch has ended
@@ -108,7 +108,7 @@ func (s *search) list(ctx context.Context, api objects, options metav1.ListOptio
 		case options.Continue:
 			return "", errors.New("the server sent the same page twice; a proxy may have dropped the parameter continue")
 		}
-		// The token names the version, and the server refuses to get both.
+		// The token includes the version, and the server rejects requests that set both.
 		options.Continue, options.ResourceVersion = info.GetContinue(), ""
 	}
 }
@@ -134,8 +134,7 @@ func (s *search) follow(v *view, events watch.Interface) {
 	time.AfterFunc(max(rand.N(relistMax), relistMin-time.Since(began)), s.notify)
 }
 
-// apply takes an event into account, and reports whether it changes anything that
-// matters.
+// apply updates the view with an event, and reports whether the view has changed.
 func (v *view) apply(e watch.Event, portName string) bool {
 	m, err := meta.Accessor(e.Object)
 	if err != nil {

@@ -38,9 +38,9 @@ func TestKilled(t *testing.T) {
 	must(t, err)
 	both := scan(c.path, newEntry(), "")
 	must(t, child.Process.Kill())
-	_ = child.Wait() // it says that it was killed
+	_ = child.Wait() // the error only says that it was killed
 	one := scan(c.path, newEntry(), "")
 	if len(both.Nodes) != 2 || !slices.Equal(one.Nodes, []cluster.Node{"10.0.0.2:4370"}) || len(c.files()) != 1 {
-		t.Errorf("first there are %+v, then %+v and the files %q; want two nodes, then one", both, one, c.files())
+		t.Errorf("got %+v, then %+v and the files %q; want two nodes, then one", both, one, c.files())
 	}
 }

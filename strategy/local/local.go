@@ -12,7 +12,7 @@
 // The file contains the process's node. The operating system releases the lock when
 // the process ends, even after a crash, and the others then remove the file.
 //
-// The directory must belong to the user and be closed to others (mode 0700), so
+// The directory must belong to the user and be inaccessible to others (mode 0700), so
 // that nobody else can add nodes. It must be on a local disk.
 //
 // # What can go wrong
@@ -28,8 +28,8 @@
 //
 // Processes of different users never find each other.
 //
-// A topology with its own Connect, Disconnect and ListNodes must also set Self, which is
-// what this process registers.
+// A topology with its own Connect, Disconnect and ListNodes must also set Self, the
+// address that this process registers.
 package local
 
 import (

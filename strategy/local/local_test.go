@@ -26,7 +26,7 @@ func must(tb testing.TB, errs ...error) {
 	}
 }
 
-// A fakeProcesses stands for the other processes in a registry.
+// A fakeProcesses simulates the other processes in a registry.
 type fakeProcesses struct {
 	tb      testing.TB
 	path    string
@@ -98,8 +98,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// TestRun checks that a node is found under its current address, also after its file
-// was removed, and that it leaves nothing behind.
+// TestRun checks that a node is found under its current address, even after its file was
+// removed, and that it leaves nothing behind.
 func TestRun(t *testing.T) {
 	var log bytes.Buffer
 	s := Strategy{Dir: t.TempDir(), Cluster: "Web/1"}
@@ -139,13 +139,13 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// TestBadFile checks that a file that isn't a node hides no other.
+// TestBadFile checks that an invalid file doesn't hide the other nodes.
 func TestBadFile(t *testing.T) {
 	c := newFakeProcesses(t, Strategy{Dir: t.TempDir()}, "10.0.0.2:4370", "what is this?")
 	must(t, os.WriteFile(filepath.Join(c.path, "notes.txt"), nil, 0o600))
 	a := scan(c.path, newEntry(), "")
 	if a.Err != nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) || len(a.Skipped) != 1 {
-		t.Errorf("it finds %+v; want one node and one skipped file", a)
+		t.Errorf("got %+v; want one node and one skipped file", a)
 	}
 }
 

@@ -24,7 +24,7 @@ func (s Strategy) registry() (string, error) {
 	dir, name := s.Dir, url.QueryEscape(cmp.Or(s.Cluster, "default"))
 	if dir == "" {
 		dir = os.Getenv("XDG_RUNTIME_DIR")
-		if dir == "" || checkPrivate(dir) != nil { // sudo may pass on another user's
+		if dir == "" || checkPrivate(dir) != nil { // sudo may pass on another user's directory
 			dir = tempDir()
 			name = fmt.Sprintf("%d-%s", os.Geteuid(), name)
 		}
@@ -170,5 +170,5 @@ func (e *entry) close() {
 
 func (e *entry) remove(path string) {
 	e.close()
-	_ = os.Remove(filepath.Join(path, e.name)) // the others do it if this fails
+	_ = os.Remove(filepath.Join(path, e.name)) // if this fails, another process removes it
 }

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// tryLock locks f until it is closed, also by the end of the process. It fails if
-// any process, including this one, has locked the file already.
+// tryLock locks f until it is closed or the process exits. It fails if any process,
+// including this one, has locked the file already.
 func tryLock(f *os.File) error {
 	return os.NewSyscallError("flock", syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB))
 }

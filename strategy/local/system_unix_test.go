@@ -24,11 +24,11 @@ func TestDefaultDir(t *testing.T) {
 		runtime, tmp string
 		want         string
 	}{
-		"a session":           {Strategy{}, private, open, private + "/cluster-default"},
-		"another user's":      {Strategy{}, open, private, private + "/" + uid + "default"},
-		"a service":           {Strategy{Cluster: "../Web"}, "", "", shared + "/" + uid + "..%2FWeb"},
-		"Dir":                 {Strategy{Dir: "/srv/x"}, private, open, "/srv/x/cluster-default"},
-		"one that is missing": {Strategy{}, private + "/missing", private, private + "/" + uid + "default"},
+		"a session":                {Strategy{}, private, open, private + "/cluster-default"},
+		"another user's directory": {Strategy{}, open, private, private + "/" + uid + "default"},
+		"a service":                {Strategy{Cluster: "../Web"}, "", "", shared + "/" + uid + "..%2FWeb"},
+		"Dir":                      {Strategy{Dir: "/srv/x"}, private, open, "/srv/x/cluster-default"},
+		"a missing directory":      {Strategy{}, private + "/missing", private, private + "/" + uid + "default"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("XDG_RUNTIME_DIR", tt.runtime)

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// tryLock locks f until it is closed, also by the end of the process. It fails if
-// any process, including this one, has locked the file already.
+// tryLock locks f until it is closed or the process exits. It fails if any process,
+// including this one, has locked the file already.
 func tryLock(f *os.File) error {
 	// A locked range can't be read, so lock one byte far beyond the content.
 	at := windows.Overlapped{OffsetHigh: 1 << 30}

@@ -16,7 +16,7 @@ import (
 // none stands for a state that is null in the metadata.
 const none = "none"
 
-// answer says which containers are to be linked and which to be left alone.
+// answer sorts the containers into those to link and those to leave alone.
 func (s Strategy) answer(containers []container) strategy.Answer {
 	states, health := s.States, s.Health
 	if states == nil {

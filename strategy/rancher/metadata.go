@@ -14,15 +14,14 @@ import (
 )
 
 const (
-	// watchTimeout is longer than the 30 s after which the metadata service answers a
-	// request that waits for a change. It may take 5 s more.
+	// watchTimeout limits a long poll. The metadata service answers one after 30 to 35 s.
 	watchTimeout = 40 * time.Second
 
-	// watchPause limits the requests to a metadata service that doesn't wait, and the
-	// lookups while many containers change.
+	// watchPause limits the request rate if the metadata service doesn't support long polls,
+	// or if many containers change.
 	watchPause = time.Second
 
-	maxBody = 8 << 20 // some 10,000 containers
+	maxBody = 8 << 20 // about 10,000 containers
 )
 
 // metadata is a client of the metadata service.

@@ -62,9 +62,9 @@ type Strategy struct {
 	// Service is empty.
 	Stack string `url:"stack"`
 
-	// Path is where the metadata has the service or stack, such as "self/stack" for
-	// all containers of this container's stack. It takes precedence over Service and
-	// Stack. Empty means DefaultPath if those are empty, too.
+	// Path is the metadata path of the service or stack, such as "self/stack" for all
+	// containers of this container's stack. It takes precedence over Service and Stack.
+	// Empty means DefaultPath if those are empty, too.
 	Path string `url:"path"`
 
 	// Basename is the name of every node: "web" results in "web@10.42.1.5:4370". Empty
@@ -74,13 +74,12 @@ type Strategy struct {
 	// Port is the port of all nodes. Zero means 4370.
 	Port int `url:"port"`
 
-	// States are the states of containers to link, in any case; "none" stands for a
+	// States are the states of containers to link, ignoring case; "none" stands for a
 	// missing state. Nil means "running", "starting" and "none".
 	States []string `url:"states"`
 
-	// Health are the health states of containers to link, in any case; "none" stands for
-	// a container without a health check. Nil means "healthy", "updating-healthy" and
-	// "none".
+	// Health are the health states of containers to link, ignoring case; "none" stands for a
+	// container without a health check. Nil means "healthy", "updating-healthy" and "none".
 	Health []string `url:"health"`
 
 	// Interval is how often the service is looked up even if the metadata service
@@ -143,7 +142,7 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 	return strategy.Poller{Interval: cmp.Or(s.Interval, defaultInterval), Wake: changed, Lookup: lookup}.Run(ctx, d)
 }
 
-// path returns where the metadata has the service or stack.
+// path returns the metadata path of the service or stack.
 func (s Strategy) path() string {
 	service, stack := url.PathEscape(s.Service), url.PathEscape(s.Stack)
 	switch {

@@ -85,8 +85,8 @@ func TestChange(t *testing.T) {
 		within       time.Duration
 		requestsHour int
 	}{
-		"it waits":               {false, 0, 3600/30 + 10},
-		"it answers immediately": {true, time.Second, 3600 + 10},
+		"long polls":    {false, 0, 3600/30 + 10},
+		"no long polls": {true, time.Second, 3600 + 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -105,7 +105,7 @@ func TestChange(t *testing.T) {
 				m.set(running("10.0.0.3"))
 				a := <-answers
 				if took := time.Since(began); took > tt.within || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.3:4370"}) {
-					t.Errorf("after %s it reports %+v; want the new node within %s", took, a, tt.within)
+					t.Errorf("after %s, got %+v; want the new node within %s", took, a, tt.within)
 				}
 			})
 		})
@@ -129,20 +129,20 @@ func TestPaths(t *testing.T) {
 		want     []cluster.Node
 		wantErr  string // empty: none
 	}{
-		"this service":         {Strategy{}, []cluster.Node{"10.0.0.2:4370"}, ""},
-		"another service":      {Strategy{Service: "db"}, []cluster.Node{"10.0.0.3:4370"}, ""},
-		"one of another stack": {Strategy{Service: "db", Stack: "shop"}, []cluster.Node{"10.0.0.4:4370"}, ""},
-		"another stack":        {Strategy{Stack: "shop"}, []cluster.Node{"10.0.0.4:4370", "10.0.0.5:4370"}, ""},
-		"an empty stack":       {Strategy{Stack: "empty"}, nil, ""},
-		"a path":               {Strategy{Path: "stacks/shop/services/db"}, []cluster.Node{"10.0.0.4:4370"}, ""},
-		"the host's network":   {Strategy{Path: "self/stack"}, nil, "/latest/self/stack: 404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service, and leave Path empty"},
-		"one that is misspelt": {Strategy{Stack: "sohp"}, nil, "/latest/stacks/sohp: 404 Not Found"},
+		"this service":               {Strategy{}, []cluster.Node{"10.0.0.2:4370"}, ""},
+		"another service":            {Strategy{Service: "db"}, []cluster.Node{"10.0.0.3:4370"}, ""},
+		"a service of another stack": {Strategy{Service: "db", Stack: "shop"}, []cluster.Node{"10.0.0.4:4370"}, ""},
+		"another stack":              {Strategy{Stack: "shop"}, []cluster.Node{"10.0.0.4:4370", "10.0.0.5:4370"}, ""},
+		"an empty stack":             {Strategy{Stack: "empty"}, nil, ""},
+		"a path":                     {Strategy{Path: "stacks/shop/services/db"}, []cluster.Node{"10.0.0.4:4370"}, ""},
+		"the host's network":         {Strategy{Path: "self/stack"}, nil, "/latest/self/stack: 404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service, and leave Path empty"},
+		"a misspelt stack":           {Strategy{Stack: "sohp"}, nil, "/latest/stacks/sohp: 404 Not Found"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt.strategy.BaseURL = web.URL + "/latest"
 			a := <-start(t, tt.strategy)
 			if !slices.Equal(a.Nodes, tt.want) || (a.Err == nil) != (tt.wantErr == "") || a.Err != nil && !strings.HasSuffix(a.Err.Error(), tt.wantErr) {
-				t.Errorf("it reports %+v; want %q, %q", a, tt.want, tt.wantErr)
+				t.Errorf("got %+v; want %q, %q", a, tt.want, tt.wantErr)
 			}
 		})
 	}
@@ -162,23 +162,23 @@ func TestContainers(t *testing.T) {
 		container  object
 		link, keep []cluster.Node
 	}{
-		"running":                   {Strategy{}, running(addr), one, nil},
-		"starting":                  {Strategy{}, state("starting"), one, nil},
-		"stopped":                   {Strategy{}, state("stopped"), nil, one},
-		"healthy":                   {Strategy{}, health("healthy"), one, nil},
-		"healthy while updated":     {Strategy{}, health("updating-healthy"), one, nil},
-		"unhealthy":                 {Strategy{}, health("unhealthy"), nil, one},
-		"initializing":              {Strategy{}, health("initializing"), nil, one},
-		"a state in States":         {Strategy{States: []string{"stopped"}}, state("stopped"), one, nil},
-		"a state not in States":     {Strategy{States: []string{"stopped"}}, running(addr), nil, one},
-		"a health in Health":        {Strategy{Health: []string{"unhealthy"}}, health("unhealthy"), one, nil},
-		"upper case and none":       {Strategy{States: []string{"Running"}, Health: []string{"NONE"}}, running(addr), one, nil},
-		"Port and Basename":         {Strategy{Port: 17, Basename: "app"}, running("2001:DB8::1"), []cluster.Node{"app@[2001:db8::1]:17"}, nil},
-		"no address yet":            {Strategy{}, sharing(""), nil, nil},
-		"the network of another":    {Strategy{}, sharing("uuid-10.0.0.2"), one, nil},
-		"the network of a sharer":   {Strategy{}, sharing("sharer"), one, nil},
-		"a network that is missing": {Strategy{}, sharing("missing"), nil, nil},
-		"its own network":           {Strategy{}, sharing("uuid-10.0.0.9"), nil, nil},
+		"running":                    {Strategy{}, running(addr), one, nil},
+		"starting":                   {Strategy{}, state("starting"), one, nil},
+		"stopped":                    {Strategy{}, state("stopped"), nil, one},
+		"healthy":                    {Strategy{}, health("healthy"), one, nil},
+		"healthy while updated":      {Strategy{}, health("updating-healthy"), one, nil},
+		"unhealthy":                  {Strategy{}, health("unhealthy"), nil, one},
+		"initializing":               {Strategy{}, health("initializing"), nil, one},
+		"a state in States":          {Strategy{States: []string{"stopped"}}, state("stopped"), one, nil},
+		"a state not in States":      {Strategy{States: []string{"stopped"}}, running(addr), nil, one},
+		"a health in Health":         {Strategy{Health: []string{"unhealthy"}}, health("unhealthy"), one, nil},
+		"upper case and none":        {Strategy{States: []string{"Running"}, Health: []string{"NONE"}}, running(addr), one, nil},
+		"Port and Basename":          {Strategy{Port: 17, Basename: "app"}, running("2001:DB8::1"), []cluster.Node{"app@[2001:db8::1]:17"}, nil},
+		"no address yet":             {Strategy{}, sharing(""), nil, nil},
+		"a shared network":           {Strategy{}, sharing("uuid-10.0.0.2"), one, nil},
+		"a chain of shared networks": {Strategy{}, sharing("sharer"), one, nil},
+		"a network that is missing":  {Strategy{}, sharing("missing"), nil, nil},
+		"its own network":            {Strategy{}, sharing("uuid-10.0.0.9"), nil, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -189,7 +189,7 @@ func TestContainers(t *testing.T) {
 				tt.strategy.Client = &http.Client{Transport: m}
 				a := <-start(t, tt.strategy)
 				if a.Err != nil || a.Skipped != nil || !slices.Equal(a.Nodes, tt.link) || !slices.Equal(a.Keep, tt.keep) {
-					t.Errorf("it reports %+v; want to link %q and to keep %q", a, tt.link, tt.keep)
+					t.Errorf("got %+v; want to link %q and to keep %q", a, tt.link, tt.keep)
 				}
 			})
 		})

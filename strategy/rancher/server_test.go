@@ -13,14 +13,14 @@ import (
 
 type object = map[string]any
 
-// A server answers as Rancher's metadata service v0.9.5 does. It is its own client,
-// so it works in virtual time.
+// A server answers as Rancher's metadata service v0.9.5 does. It is also an
+// http.RoundTripper, so it works in virtual time.
 type server struct {
 	mu       sync.Mutex
 	metadata object // by path
 	version  int
 	changed  chan struct{}    // closed at the next change
-	broken   http.HandlerFunc // answers instead; nil if the server is healthy
+	broken   http.HandlerFunc // replaces the normal handler; nil if the server is healthy
 	requests int
 	noWait   bool // it doesn't wait for a change
 }
@@ -52,7 +52,7 @@ func service(name string, containers ...object) object {
 	return s
 }
 
-// set makes these the containers of the service that asks.
+// set replaces the containers of the client's own service.
 func (s *server) set(containers ...object) {
 	web := service("web", containers...)
 	s.load(object{"self/service": web, "self/stack": object{"name": "default", "services": []any{web}}, "containers": containers})

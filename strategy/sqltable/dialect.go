@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// The statements, which a dialect completes. Each write names one row by its key. A scan
-// would lock the rows of other nodes, and MariaDB's sql_safe_updates forbids it.
+// Statement templates; a dialect fills in the placeholders. Each write names one row by its key.
+// A scan would lock the rows of other nodes, and MariaDB's sql_safe_updates forbids it.
 const (
 	createTable = "CREATE TABLE IF NOT EXISTS {table} (id VARCHAR(26) NOT NULL PRIMARY KEY, " +
 		"cluster VARCHAR(255) NOT NULL, node VARCHAR(600) NOT NULL, renewed BIGINT NOT NULL)"
@@ -35,7 +35,7 @@ type dialect struct {
 	embedded     bool   // there is no server, and closing a connection may drop the data
 }
 
-// detectDialect asks the database what it is.
+// detectDialect finds out which kind of database is in use.
 func detectDialect(ctx context.Context, conn *sql.Conn, table string) (*dialect, error) {
 	replacer := func(now, update string, more ...string) *strings.Replacer {
 		return strings.NewReplacer(append(more, "{table}", table, "{now}", now, "{update}", update)...)

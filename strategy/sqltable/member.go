@@ -42,7 +42,7 @@ type member struct {
 	connector connector
 
 	id         string        // of this node's row
-	registered strategy.Node // what was last written to the row
+	registered strategy.Node // the value last written to the row
 	tableSeen  bool          // the table has been read at least once
 	cleaned    bool          // expired rows were deleted after the start
 	expired    []row         // as of the last read

@@ -74,7 +74,7 @@ func (c *connector) connect(ctx context.Context) (*session, error) {
 		err = c.checkAbandoned(ctx, conn)
 	}
 	if err != nil {
-		_ = conn.Close() // err says more
+		_ = conn.Close() // err is more useful
 		return nil, err
 	}
 

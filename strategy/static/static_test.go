@@ -21,7 +21,7 @@ func TestConformance(t *testing.T) {
 		},
 		Ends:   true,
 		Bubble: true,
-		Cannot: strategytest.Cannot{Change: "the list is fixed", Fail: "the list is always there"},
+		Cannot: strategytest.Cannot{Change: "the list is fixed", Fail: "a fixed list can't fail"},
 	})
 }
 

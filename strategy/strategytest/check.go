@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// returnWithin is how soon after its context Run must return. After that, a
+	// returnWithin is how soon Run must return once its context is done. After that, a
 	// supervisor starts the strategy that replaces it.
 	returnWithin = 5 * time.Second
 
@@ -31,7 +31,7 @@ type check struct {
 	self, a, b, c strategy.Node
 	source        Source
 	fault         Fault           // the one to check, if any
-	now, then     []strategy.Node // what the source lists, and what it listed before: canonical, without this node
+	now, then     []strategy.Node // the current and previous nodes of the source, canonical and without this node
 	runs          []*run
 }
 
@@ -58,13 +58,12 @@ func (c *check) start(self strategy.Node) *run {
 	return r
 }
 
-// listening opens a source that lists a and b, and waits until the strategy has
-// reported them.
-func (c *check) listening(fault string) *run {
+// startHealthy opens a source that lists a and b, and waits until the strategy reports them.
+func (c *check) startHealthy(fault string) *run {
 	c.Helper()
 	c.open(fault, c.a, c.b)
 	r := c.start(c.self)
-	c.answered(r, 0)
+	c.awaitNodes(r, 0)
 	return r
 }
 
@@ -77,7 +76,7 @@ func (c *check) stop(r *run) {
 	}
 }
 
-// close stops what still runs, and checks that nothing is left of it.
+// close stops all runs, and checks for leaked goroutines and late reports.
 func (c *check) close() {
 	c.Helper()
 	for _, r := range c.runs {
@@ -93,8 +92,8 @@ func (c *check) close() {
 	}
 }
 
-// set makes the source list nodes, and waits until all runs have reported them.
-// Partial answers needn't repeat what they said before.
+// set makes the source list nodes, and waits until all runs have reported them. Partial
+// answers needn't repeat earlier nodes.
 func (c *check) set(nodes []strategy.Node, runs ...*run) {
 	c.Helper()
 	marks := make([]int, len(runs))
@@ -106,12 +105,12 @@ func (c *check) set(nodes []strategy.Node, runs ...*run) {
 	c.source.Set(nodes...)
 	c.then, c.now = c.now, canonical(c.self, nodes)
 	for i, r := range runs {
-		c.answered(r, marks[i])
+		c.awaitNodes(r, marks[i])
 	}
 }
 
-// answered waits until the answers from mark on say what the source lists now.
-func (c *check) answered(r *run, mark int) {
+// awaitNodes waits until the answers since mark match the source's current nodes.
+func (c *check) awaitNodes(r *run, mark int) {
 	c.Helper()
 	var heard []strategy.Node // in partial answers
 	c.await(r, mark, fmt.Sprintf("answer with exactly the nodes %q", c.now), func(a strategy.Answer) bool {
@@ -124,14 +123,13 @@ func (c *check) answered(r *run, mark int) {
 	})
 }
 
-// failed waits until an answer from mark on says that the source has failed.
-func (c *check) failed(r *run, mark int) {
+// awaitFailure waits until an answer since mark reports a failure.
+func (c *check) awaitFailure(r *run, mark int) {
 	c.Helper()
 	c.await(r, mark, "answer with Err", c.isFailure)
 }
 
-// await waits until an answer from mark on fulfils a condition. It is asked about each
-// answer once.
+// await waits until an answer since mark meets a condition. It calls met once for each answer.
 func (c *check) await(r *run, mark int, what string, met func(strategy.Answer) bool) {
 	c.Helper()
 	within := c.h.Within
@@ -153,7 +151,7 @@ func (c *check) await(r *run, mark int, what string, met func(strategy.Answer) b
 		select {
 		case <-more:
 		case <-r.done:
-			returned = true // look once more at what it reported before
+			returned = true // check its last answers once more
 		case <-deadline:
 			c.Fatalf("after %s there is no %s. The strategy reported:%s", within, what, describe(all))
 		}
@@ -191,7 +189,7 @@ func (c *check) verify(r *run) {
 	}
 }
 
-// isFailure reports whether an answer says that the source has the fault.
+// isFailure reports whether an answer reflects the injected fault.
 func (c *check) isFailure(a strategy.Answer) bool {
 	return a.Err != nil || c.fault.Skips && len(a.Skipped) > 0
 }

@@ -10,10 +10,10 @@ import (
 
 // A rule is one statement of the contract.
 type rule struct {
-	name   string
-	skip   string // why it doesn't apply; empty if it does
-	faulty bool   // it is checked for each fault
-	check  func(c *check, fault string)
+	name     string
+	skip     string // why it doesn't apply; empty if it does
+	perFault bool   // it is checked for each fault
+	check    func(c *check, fault string)
 }
 
 func rules(cannot Cannot) []rule {
@@ -26,16 +26,16 @@ func rules(cannot Cannot) []rule {
 		{"an observer finds the nodes", "", false, observes},
 		{"changes are reported", cannot.Change, false, changes},
 		{"a source that becomes empty is reported", cmp.Or(cannot.Empty, cannot.Change), false, becomesEmpty},
-		{"a failure removes nobody", cannot.Fail, true, fails},
-		{"a failure at the start removes nobody", cannot.Fail, true, failsAtStart},
-		{"Run returns no sooner than it should", "", false, returns},
+		{"a failure removes no node", cannot.Fail, true, fails},
+		{"a failure at the start removes no node", cannot.Fail, true, failsAtStart},
+		{"Run does not return early", "", false, returns},
 		{"Run returns when its context is done", "", false, stops},
 		{"Run can be called twice at once", "", false, runsTwice},
 	}
 }
 
-// play checks the rule.
-func (r rule) play(t testing.TB, h Harness, fault string) {
+// verify checks the rule.
+func (r rule) verify(t testing.TB, h Harness, fault string) {
 	t.Helper()
 	c := &check{TB: t, h: h, self: h.Nodes[0], a: h.Nodes[1], b: h.Nodes[2], c: h.Nodes[3]}
 	r.check(c, fault)
@@ -47,7 +47,7 @@ func (c *check) reports(nodes ...strategy.Node) {
 	c.Helper()
 	c.open("", nodes...)
 	r := c.start(c.self)
-	c.answered(r, 0)
+	c.awaitNodes(r, 0)
 	answers, _ := r.since(0)
 	for _, a := range answers {
 		if a.Err != nil || len(a.Skipped) > 0 {
@@ -58,31 +58,31 @@ func (c *check) reports(nodes ...strategy.Node) {
 
 func observes(c *check, _ string) {
 	c.open("", c.a, c.b)
-	c.answered(c.start(""), 0)
+	c.awaitNodes(c.start(""), 0)
 }
 
 func changes(c *check, _ string) {
-	r := c.listening("")
+	r := c.startHealthy("")
 	for _, nodes := range [][]strategy.Node{{c.a, c.b, c.c}, {c.a, c.b}, {c.a, c.c}} {
 		c.set(nodes, r)
 	}
 }
 
 func becomesEmpty(c *check, _ string) {
-	r := c.listening("")
+	r := c.startHealthy("")
 	c.set(nil, r)
 	c.set([]strategy.Node{c.b, c.c}, r)
 }
 
 // fails breaks and repairs the source twice, and leaves it broken while Run returns.
 func fails(c *check, fault string) {
-	r := c.listening(fault)
+	r := c.startHealthy(fault)
 	for range 2 {
 		from := r.mark()
 		c.fault.Break()
 		to := r.mark()
-		c.failed(r, from)
-		c.silent(r, to, true)
+		c.awaitFailure(r, from)
+		c.wantNoCompleteAnswer(r, to, true)
 		c.mend(r)
 	}
 	if c.source.Set != nil {
@@ -96,17 +96,17 @@ func failsAtStart(c *check, fault string) {
 	c.open(fault, c.a, c.b)
 	c.fault.Break()
 	r := c.start(c.self)
-	c.failed(r, 0)
-	c.silent(r, 0, false)
+	c.awaitFailure(r, 0)
+	c.wantNoCompleteAnswer(r, 0, false)
 	c.stop(r)
 	r = c.start(c.self)
-	c.failed(r, 0)
+	c.awaitFailure(r, 0)
 	c.mend(r)
 }
 
-// silent checks that no complete answer comes from a source that was broken at a mark,
-// except the first if a lookup may have been under way.
-func (c *check) silent(r *run, mark int, underWay bool) {
+// wantNoCompleteAnswer checks that a broken source produces no complete answer after mark. If
+// underWay is true, the first answer is exempt: its lookup may have begun before the fault.
+func (c *check) wantNoCompleteAnswer(r *run, mark int, underWay bool) {
 	c.Helper()
 	r.wait(c.h.Quiet)
 	c.verify(r)
@@ -125,11 +125,11 @@ func (c *check) mend(r *run) {
 	c.Helper()
 	mark := r.mark()
 	c.fault.Mend()
-	c.answered(r, mark)
+	c.awaitNodes(r, mark)
 }
 
 func returns(c *check, _ string) {
-	r := c.listening("")
+	r := c.startHealthy("")
 	switch {
 	case c.h.Ends && !r.wait(c.h.Within):
 		c.Fatalf("Run has not returned nil %s after its answer, but Harness.Ends is true", c.h.Within)
@@ -138,11 +138,11 @@ func returns(c *check, _ string) {
 	}
 }
 
-// stops cancels Run at moments spread over the time that a first answer takes, and
-// somewhat later. What the source lists then is reported by the next Run.
+// stops cancels Run at various moments before and shortly after its first answer. It then
+// changes the source, and checks that the next Run reports the new nodes.
 func stops(c *check, _ string) {
 	began := time.Now()
-	c.stop(c.listening(""))
+	c.stop(c.startHealthy(""))
 	first := min(time.Since(began), c.h.Quiet)
 	for i := range 10 {
 		r := c.start(c.self)
@@ -152,14 +152,14 @@ func stops(c *check, _ string) {
 	if c.source.Set != nil {
 		c.set([]strategy.Node{c.a, c.c})
 	}
-	c.answered(c.start(c.self), 0)
+	c.awaitNodes(c.start(c.self), 0)
 }
 
 // runsTwice checks that two runs of one value don't disturb each other, even when
 // one ends.
 func runsTwice(c *check, _ string) {
-	first, second := c.listening(""), c.start(c.self)
-	c.answered(second, 0)
+	first, second := c.startHealthy(""), c.start(c.self)
+	c.awaitNodes(second, 0)
 	if c.source.Set != nil {
 		c.set([]strategy.Node{c.a, c.b, c.c}, first, second)
 		c.stop(first)

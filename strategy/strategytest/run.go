@@ -12,13 +12,13 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// restartAfter is how long a supervisor waits at least before it calls Run again.
+// restartAfter is a supervisor's shortest pause before it calls Run again.
 const restartAfter = 100 * time.Millisecond
 
-// A run is a strategy that runs as under a supervisor, and what it has reported.
+// A run runs a strategy as a supervisor would, and records its answers.
 type run struct {
 	cancel   func()
-	done     chan struct{} // closed once Run has returned for good
+	done     chan struct{} // closed once Run has returned for the last time
 	late     atomic.Bool   // Report was called after Run had returned
 	verified int           // the number of answers that the check has verified
 
@@ -90,7 +90,7 @@ func (r *run) mark() int {
 	return len(answers)
 }
 
-// wait returns after d, or true once Run has returned.
+// wait waits up to d for Run to return, and reports whether it did.
 func (r *run) wait(d time.Duration) (returned bool) {
 	select {
 	case <-r.done:

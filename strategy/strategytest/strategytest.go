@@ -1,4 +1,4 @@
-// Package strategytest checks that a [strategy.Strategy] keeps its contract.
+// Package strategytest checks that a [strategy.Strategy] follows its contract.
 //
 //	strategytest.Test(t, strategytest.Harness{New: func(t testing.TB, nodes ...strategy.Node) strategytest.Source {
 //		f := newFile(t, nodes)
@@ -68,23 +68,23 @@ type Harness struct {
 	// A correct strategy doesn't make a test wait that long.
 	Within time.Duration
 
-	// Quiet is how long the suite watches for something that must not happen,
-	// such as an answer from a broken source. Zero means 100 milliseconds. A
-	// polled source should be asked several times in it.
+	// Quiet is how long the suite watches for something that must not happen, such as an
+	// answer from a broken source. Zero means 100 milliseconds. A polled source should be
+	// asked several times during this period.
 	Quiet time.Duration
 }
 
-// A Source is what a strategy asks, together with the strategy.
+// A Source is a test's source of nodes, together with the strategy that reads it.
 type Source struct {
 	// Strategy asks the source. The same value is run again, and twice at once.
 	Strategy strategy.Strategy
 
-	// Set makes the source list exactly these nodes, in one step if it can. It
-	// isn't called during a fault. Nil needs a reason in Cannot.Change.
+	// Set makes the source list exactly these nodes, in one step if it can. It isn't called
+	// during a fault. If it is nil, Cannot.Change must give a reason.
 	Set func(nodes ...strategy.Node)
 
-	// Faults are the ways in which the source can fail, by name. New must return
-	// the same names each time. None needs a reason in Cannot.Fail.
+	// Faults are the ways in which the source can fail, by name. New must return the same
+	// names each time. If there are none, Cannot.Fail must give a reason.
 	Faults map[string]Fault
 }
 
@@ -93,8 +93,8 @@ type Fault struct {
 	// Break makes the source fail. It has failed once Break returns.
 	Break func()
 
-	// Mend makes the source list the same nodes again as before. A check can end
-	// without it.
+	// Mend repairs the source, so that it lists the same nodes as before. A check may end
+	// without calling it.
 	Mend func()
 
 	// Skips says that Break damages single records and the others stay readable.
@@ -103,8 +103,8 @@ type Fault struct {
 	Skips bool
 }
 
-// Cannot lists what a source can't do. Each field is the reason, with which the
-// rules that need it are skipped. An empty field means that the source can do it.
+// Cannot lists what a source can't do. Setting a field skips the rules that need that
+// ability, with the text as the reason. An empty field means that the source can do it.
 type Cannot struct {
 	Change string // list other nodes later
 	Fail   string // fail
@@ -131,14 +131,14 @@ func Test(t *testing.T, h Harness) {
 				t.Skip(r.skip)
 			}
 			h.parallel(t)
-			if !r.faulty {
-				h.run(t, func(t testing.TB) { r.play(t, h, "") })
+			if !r.perFault {
+				h.run(t, func(t testing.TB) { r.verify(t, h, "") })
 				return
 			}
 			for _, fault := range faults {
 				t.Run(fault, func(t *testing.T) {
 					h.parallel(t)
-					h.run(t, func(t testing.TB) { r.play(t, h, fault) })
+					h.run(t, func(t testing.TB) { r.verify(t, h, fault) })
 				})
 			}
 		})

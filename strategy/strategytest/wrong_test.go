@@ -20,15 +20,15 @@ type mistake struct {
 	says     string   // part of each failure
 }
 
-// reports makes a strategy that polls and changes what it reports.
+// reports makes a strategy that polls and alters its answers.
 func reports(change func(d cluster.Discovery, a *cluster.Answer)) func(*table) cluster.Strategy {
 	return polls(func(d cluster.Discovery, a cluster.Answer) { change(d, &a); d.Report(a) })
 }
 
 // wrongAnswers are mistakes in what a strategy reports.
 func wrongAnswers() []mistake {
-	const stranger = cluster.Node("10.9.9.9:4370")
-	faults := []string{"a failure removes nobody", "a failure at the start removes nobody"}
+	const unlisted = cluster.Node("10.9.9.9:4370")
+	faults := []string{"a failure removes no node", "a failure at the start removes no node"}
 	return []mistake{
 		{"a failure is an empty answer", reports(func(_ cluster.Discovery, a *cluster.Answer) { a.Err = nil }), faults, "isn't in a complete answer"},
 		{"a failure is a skipped record", reports(func(_ cluster.Discovery, a *cluster.Answer) {
@@ -55,7 +55,7 @@ func wrongAnswers() []mistake {
 			d.Report(cluster.Answer{Nodes: a.Nodes[:min(1, len(a.Nodes))], Complete: true})
 		}), []string{"all nodes are reported"}, "isn't in a complete answer"},
 		{"a node is made up", reports(func(_ cluster.Discovery, a *cluster.Answer) {
-			a.Nodes = append(slices.Clone(a.Nodes), stranger)
+			a.Nodes = append(slices.Clone(a.Nodes), unlisted)
 		}), []string{"all nodes are reported"}, "the source doesn't list it"},
 		{"an empty answer isn't reported", polls(func(d cluster.Discovery, a cluster.Answer) {
 			if len(a.Nodes) > 0 {
@@ -92,7 +92,7 @@ func wrongAnswers() []mistake {
 	}
 }
 
-// runs makes a strategy that polls and does something more when Run returns.
+// runs makes a strategy that polls and runs extra code when Run returns.
 func runs(end func(ctx context.Context, d cluster.Discovery)) func(*table) cluster.Strategy {
 	return func(s *table) cluster.Strategy {
 		return runFunc(func(ctx context.Context, d cluster.Discovery) error {
@@ -110,14 +110,14 @@ func (invalid) Validate() error { return errors.New("invalid") }
 func wrongRuns() []mistake {
 	stops := []string{"Run returns when its context is done"}
 	return []mistake{
-		{"it isn't valid", func(*table) cluster.Strategy { return invalid{} }, stops, "Validate returned"},
+		{"the settings are invalid", func(*table) cluster.Strategy { return invalid{} }, stops, "Validate returned"},
 		{"Run returns after an answer", func(s *table) cluster.Strategy {
 			return runFunc(func(ctx context.Context, d cluster.Discovery) error {
 				nodes, err := s.lookup(ctx, "")
 				d.Report(cluster.Answer{Nodes: nodes, Err: err, Complete: true})
 				return nil
 			})
-		}, []string{"Run returns no sooner than it should", "changes are reported"}, "Run has returned nil"},
+		}, []string{"Run does not return early", "changes are reported"}, "Run has returned nil"},
 		{"Run ignores its context", runs(func(context.Context, cluster.Discovery) { time.Sleep(time.Minute) }), stops, "Run has not returned"},
 		{"Run leaves a goroutine", runs(func(context.Context, cluster.Discovery) { go time.Sleep(time.Minute) }), stops, "left goroutines"},
 		{"a context leaves a goroutine", func(s *table) cluster.Strategy {
@@ -166,8 +166,8 @@ func TestMistakes(t *testing.T) {
 				broken[r.name] = true
 				h := harness(m.strategy).withDefaults()
 				h.Within = time.Second
-				if got := suite.Failure(t, func(t testing.TB) { r.play(t, h, "refuses") }); !strings.Contains(got, m.says) {
-					t.Errorf("the rule %q says %q; want %q in that", r.name, got, m.says)
+				if got := suite.Failure(t, func(t testing.TB) { r.verify(t, h, "refuses") }); !strings.Contains(got, m.says) {
+					t.Errorf("the rule %q failed with %q; want it to contain %q", r.name, got, m.says)
 				}
 			}
 		})
