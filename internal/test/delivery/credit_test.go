@@ -145,14 +145,14 @@ func TestReconnectingDoesNotRefillTheWindow(t *testing.T) {
 
 func TestWindowFollowsTheRoundTrip(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
-		w.net.Delay(50 * time.Millisecond) // after the handshake has measured none
+		w.net.Delay(50 * time.Millisecond) // the handshake has measured no delay
 		w.b.Handle("s", stuck)
-		for range 2 { // it takes two pings to believe a longer round trip
+		for range 2 { // a longer round trip counts only after two pings
 			w.fill(w.a, "s", 32*kib)
 		}
 		w.b.Handle("later", stuck)
 		if window := w.fill(w.a, "later", 32*kib); window < 8*mib || window > 16*mib {
-			w.Errorf("%d bytes may be on their way", window)
+			w.Errorf("%d bytes may be in flight", window)
 		}
 	})
 }
@@ -174,7 +174,7 @@ func TestNoCreditLeaks(t *testing.T) {
 		synctest.Wait()
 		w.want("Unhandled", w.b.Stats().Unhandled, 3100)
 
-		w.b.Handle("s", func(context.Context, mesh.Message) { panic("told to") })
+		w.b.Handle("s", func(context.Context, mesh.Message) { panic("test panic") })
 		w.send(w.a, w.b, 100, 32*kib)
 		w.net.Bandwidth(mib)
 		w.wantError(w.a.Send(w.within(time.Second), w.b.Self(), "s", make([]byte, 4*mib)), context.DeadlineExceeded)

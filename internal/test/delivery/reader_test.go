@@ -27,8 +27,8 @@ func TestOnlyInlineHandlersRunOnTheReader(t *testing.T) {
 	})
 }
 
-// On a busy node, each turn that the reader gives away delays all subjects by several time slices.
-// So it must not yield to a handler that is behind. The test counts turns instead of measuring time.
+// On a busy node, each yield by the reader delays all subjects by several time slices. So it must
+// not yield to a handler that is behind. The test counts yields instead of measuring time.
 func TestReaderDoesNotYieldToASlowHandler(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	run(t, mesh.Config{}, func(w *world) {
@@ -49,14 +49,14 @@ func TestReaderDoesNotYieldToASlowHandler(t *testing.T) {
 		}
 		w.must(w.a.TrySend(w.b.Self(), "last", nil))
 
-		// Only turns between which the reader has moved count, so the machine's load doesn't matter.
+		// A yield counts only if the reader has made progress, so the machine's load doesn't matter.
 		seen := map[int64]bool{}
 		for !arrived.Load() && !w.Failed() {
 			seen[w.b.Stats().Received] = true
 			runtime.Gosched()
 		}
 		if len(seen) > messages/10 {
-			w.Errorf("the reader gave way %d times during %d messages", len(seen), messages)
+			w.Errorf("the reader yielded %d times during %d messages", len(seen), messages)
 		}
 	})
 }

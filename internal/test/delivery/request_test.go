@@ -43,7 +43,7 @@ func TestCallersWaitBeyondTheLimit(t *testing.T) {
 	}
 }
 
-func TestAnsweredRequestsHoldNoPlace(t *testing.T) {
+func TestAnsweredRequestsFreeTheirSlots(t *testing.T) {
 	run(t, mesh.Config{MaxRequests: 10}, func(w *world) {
 		w.b.Respond("s", echo)
 		w.must(w.ask(w.Context(), "s", 0))
@@ -69,7 +69,7 @@ func TestResponderContextEndsWithTheCallers(t *testing.T) {
 			return nil, ctx.Err()
 		})
 
-		for range 70 { // each frees its place
+		for range 70 { // each frees its slot
 			w.wantError(w.ask(w.within(time.Second), "s", 0), context.DeadlineExceeded)
 			w.want("responder", <-ended, "context deadline exceeded with 0s")
 		}
@@ -103,7 +103,7 @@ func TestNotHandled(t *testing.T) {
 		w.b.Respond("silent", neverAnswer)
 		w.b.Respond("busy", neverAnswer)
 		w.b.Respond("long", func(context.Context, mesh.Message) ([]byte, error) { return make([]byte, 2*kib), nil })
-		w.b.Respond("panics", func(context.Context, mesh.Message) ([]byte, error) { panic("told to") })
+		w.b.Respond("panics", func(context.Context, mesh.Message) ([]byte, error) { panic("test panic") })
 		w.b.Respond("forwards", func(ctx context.Context, _ mesh.Message) ([]byte, error) { return nil, w.ask(ctx, "nobody", 0) })
 		ctx := w.Context()
 		go w.ask(ctx, "busy", 0)
@@ -118,7 +118,7 @@ func TestNotHandled(t *testing.T) {
 			"no responder":         {w.ask(ctx, "nobody", 0), true},
 			"request too large":    {w.ask(ctx, "long", 2*kib), true},
 			"expired before":       {w.ask(w.within(0), "silent", 0), true},
-			"expired in line":      {w.ask(w.within(time.Second), "busy", 0), true},
+			"expired in the queue": {w.ask(w.within(time.Second), "busy", 0), true},
 			"expired while it ran": {w.ask(w.within(time.Second), "silent", 0), false},
 			"reply too large":      {w.ask(ctx, "long", 0), false},
 			"panic":                {w.ask(ctx, "panics", 0), false},

@@ -14,7 +14,8 @@ import (
 )
 
 // TestLoadBalancer lists nothing but a load balancer, which leads to any of four nodes. At
-// first it makes two pairs. They must become one cluster when it leads them to each other.
+// first the balancer splits them into two pairs. They must merge into one cluster once it
+// uses all backends in turn.
 func TestLoadBalancer(t *testing.T) {
 	t.Parallel()
 	path := readme.Build(t, readme.Program(t))
@@ -39,7 +40,7 @@ func TestLoadBalancer(t *testing.T) {
 	for _, pair := range [][2]int{{0, 1}, {1, 0}, {2, 3}, {3, 2}} {
 		await(by, pair[0], pair[1])
 	}
-	time.Sleep(3 * time.Second) // until all have dialled: no log line shows one that leads to a linked node
+	time.Sleep(3 * time.Second) // until all have dialled; a dial that reaches a linked node isn't logged
 	sh(t, balancer, `nft flush chain ip lb in
 		nft add rule ip lb in tcp dport 4370 dnat to numgen inc mod 4 map \
 			{ 0 : 10.77.0.1, 1 : 10.77.0.2, 2 : 10.77.0.3, 3 : 10.77.0.4 }`)

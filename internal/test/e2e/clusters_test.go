@@ -48,7 +48,7 @@ func TestTwoClusters(t *testing.T) {
 	}
 
 	shop0, shop1 := start("shop", 0, 1), start("shop", 1, 0)
-	billing2, billing3 := start("billing", 2, 3), start("billing", 3, 2, 0) // 0 is the mistake
+	billing2, billing3 := start("billing", 2, 3), start("billing", 3, 2, 0) // host 0 is listed by mistake
 	shop0.Await(by, bothNames)
 	billing3.Await(by, bothNames)
 	check(billing3, 2, 1)

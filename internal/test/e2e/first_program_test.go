@@ -22,7 +22,7 @@ const (
 	public  = "ip addr add 203.0.113.%[1]d/24 dev eth0; ip route add default via 203.0.113.254\n"
 	private = "ip addr add 10.0.0.%[1]d/24 dev eth0; ip route add default via 10.0.0.254\n"
 
-	// second makes eth1 of the network with the other hosts. A new eth0 leads to none of them.
+	// second renames the shared interface to eth1, and adds an eth0 that reaches no other host.
 	second = "ip link set eth0 down; ip link set eth0 name eth1; ip link set eth1 up; ip addr add 10.0.0.%[1]d/24 dev eth1\n" +
 		"ip link add eth0 type veth peer name gateway; ip link set gateway up; ip link set eth0 up\n"
 	same = "ip addr add 172.18.0.3/16 dev eth0; ip route add default via 172.18.0.1\n"
@@ -35,7 +35,7 @@ const (
 
 // TestFirstProgram runs the README's first program, as it is printed, on three hosts of
 // several kinds. Without any configuration but the secret and the list of hosts, they
-// form a full mesh. No other program can be found there, as in an image from scratch.
+// form a full mesh. No other programs are available, as in a scratch image.
 func TestFirstProgram(t *testing.T) {
 	t.Parallel()
 	source := readme.Program(t)
@@ -84,7 +84,7 @@ func TestFirstProgram(t *testing.T) {
 // TestLaptop runs the README's three lines for one machine.
 func TestLaptop(t *testing.T) {
 	t.Parallel()
-	host := hosts.New(t, 1).Hosts[0] // where nobody else has the ports
+	host := hosts.New(t, 1).Hosts[0] // in a namespace, the ports are free
 	path := readme.Build(t, readme.Program(t))
 	var nodes []*program.Program
 	for _, port := range []string{"4371", "4372", "4373"} {

@@ -41,11 +41,11 @@ type gossiper struct {
 	Strategy        gossip.Strategy
 }
 
-// A gossiped is what such a process reports whenever it changes.
-type gossiped struct {
+// A gossipReport is the state of such a process. It is sent after each change.
+type gossipReport struct {
 	Up       bool
 	Linked   []cluster.Node
-	Warnings string // the lines of its log that warn
+	Warnings string // the warnings in its log
 }
 
 func runGossiper(ctx context.Context, cfg gossiper) error {
@@ -58,9 +58,9 @@ func runGossiper(ctx context.Context, cfg gossiper) error {
 		return err
 	}
 	out := json.NewEncoder(os.Stdout)
-	var last gossiped
+	var last gossipReport
 	for ctx.Err() == nil {
-		now := gossiped{true, node.Nodes(), log.String()}
+		now := gossipReport{true, node.Nodes(), log.String()}
 		if !last.Up || !slices.Equal(now.Linked, last.Linked) || now.Warnings != last.Warnings {
 			if err := out.Encode(now); err != nil {
 				return err
@@ -72,7 +72,7 @@ func runGossiper(ctx context.Context, cfg gossiper) error {
 	return node.Wait()
 }
 
-// Warnings is a log that keeps only those.
+// A warnings value is a log that keeps only warnings.
 type warnings struct {
 	mu    sync.Mutex
 	lines bytes.Buffer
@@ -102,25 +102,25 @@ func sh(t *testing.T, h *hosts.Host, script string) {
 }
 
 // gossipers are the processes by their nodes.
-type gossipers map[cluster.Node]*process.Process[gossiped]
+type gossipers map[cluster.Node]*process.Process[gossipReport]
 
 // start starts a process at an address of a host.
 func (g gossipers) start(t *testing.T, h *hosts.Host, address netip.Addr, s gossip.Strategy) {
 	t.Helper()
 	node := netip.AddrPortFrom(address, port).String()
-	g[cluster.Node(node)] = process.Start[gossiped](t, h, node, gossiper{Bind: fmt.Sprintf(":%d", port), Advertise: node, Strategy: s})
+	g[cluster.Node(node)] = process.Start[gossipReport](t, h, node, gossiper{Bind: fmt.Sprintf(":%d", port), Advertise: node, Strategy: s})
 }
 
-// await waits until each process is linked with all others. That may take so long once all
-// have started. None may have a warning.
+// await waits until each process is linked with all others. The time limit begins once all
+// have started. No process may log a warning.
 func (g gossipers) await(t *testing.T, within time.Duration) {
 	t.Helper()
 	for _, p := range g {
-		p.Await(time.Now().Add(time.Minute), "that it has started", func(r gossiped) bool { return r.Up })
+		p.Await(time.Now().Add(time.Minute), "that it has started", func(r gossipReport) bool { return r.Up })
 	}
 	started := time.Now()
 	for self, p := range g {
-		p.Await(started.Add(within), "links with all others", func(r gossiped) bool {
+		p.Await(started.Add(within), "links with all others", func(r gossipReport) bool {
 			return len(r.Linked) == len(g)-1 && !slices.Contains(r.Linked, self)
 		})
 		if r, _ := p.Report(); r.Warnings != "" {
@@ -130,8 +130,8 @@ func (g gossipers) await(t *testing.T, within time.Duration) {
 	t.Logf("a full mesh %s after the last process had started", time.Since(started).Round(time.Millisecond))
 }
 
-// TestGossip has five hosts form a full mesh by each way of sending, and on networks of
-// several kinds. All of them have a bridge for containers.
+// TestGossip checks that five hosts form a full mesh with each kind of multicast and
+// broadcast, and on networks of several kinds. All of them have a bridge for containers.
 func TestGossip(t *testing.T) {
 	const bridge = "ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev docker0; ip link set docker0 up\n"
 	ipv4 := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, 0, byte(i)}) }
@@ -183,7 +183,7 @@ func TestGossip(t *testing.T) {
 	}
 }
 
-// TestGossipPlugged has a host lose its network and get another interface.
+// TestGossipPlugged removes a host's interface and later gives it a new one.
 func TestGossipPlugged(t *testing.T) {
 	net := hosts.New(t, 3)
 	net.Unplug(net.Hosts[0])
@@ -193,7 +193,7 @@ func TestGossipPlugged(t *testing.T) {
 	}
 	all.await(t, 2*time.Second)
 	all.start(t, net.Hosts[0], net.Hosts[0].IPv4, gossip.Strategy{})
-	time.Sleep(time.Second) // it has nobody to wait for
+	time.Sleep(time.Second) // without a network, there is no link to wait for
 	net.Plug(net.Hosts[0])
 	all.await(t, 10*time.Second)
 }

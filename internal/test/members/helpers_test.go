@@ -138,7 +138,8 @@ func (j *job) wantOn(nodes ...int) {
 	}
 }
 
-// wantSmooth checks that the job has never run twice at once, and never paused for that long.
+// wantSmooth checks that the job has never run twice at once, and never paused for as long as
+// the limit.
 func (j *job) wantSmooth(pause time.Duration) {
 	j.t.Helper()
 	j.mu.Lock()

@@ -11,42 +11,42 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-func TestApplyChangesNothingAfterAMistake(t *testing.T) {
+func TestInvalidApplyChangesNothing(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src, added := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: src}})
 		src.report(list("a:1"))
 		if err := w.sup.Apply([]cluster.Topology{{Name: "new", Strategy: added}, {Name: "bad"}}); err == nil {
-			w.Fatal("it is accepted")
+			w.Fatal("Apply accepted an invalid topology")
 		}
 		time.Sleep(time.Hour)
-		w.wantLinked("the old ones run on", "a:1")
+		w.wantLinked("the old topologies keep running", "a:1")
 		if st := w.sup.Status().Topologies; len(st) != 1 || st[0].Name != "web" || src.ran() != 1 || added.ran() != 0 {
 			w.Errorf("%+v; run %d and %d times", st, src.ran(), added.ran())
 		}
 	})
 }
 
-// alike is a strategy that can't be compared, and says itself whether it has changed.
-type alike struct {
+// withEqual is a strategy that can't be compared with ==, but has an Equal method.
+type withEqual struct {
 	*source
 
 	settings []string
 }
 
-func (a alike) Equal(b cluster.Strategy) bool {
-	other, ok := b.(alike)
+func (a withEqual) Equal(b cluster.Strategy) bool {
+	other, ok := b.(withEqual)
 	return ok && slices.Equal(a.settings, other.settings)
 }
 
-// incomparable is one that doesn't.
+// incomparable is like withEqual, but has no Equal method.
 type incomparable struct {
 	*source
 
 	settings []string
 }
 
-func TestApplyRestartsWhatHasChanged(t *testing.T) {
+func TestApplyRestartsChangedStrategies(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name string
@@ -54,7 +54,7 @@ func TestApplyRestartsWhatHasChanged(t *testing.T) {
 		runs int // after the same settings were applied again
 	}{
 		{"a pointer", func(src *source, _ string) cluster.Strategy { return src }, 1},
-		{"with Equal", func(src *source, s string) cluster.Strategy { return alike{src, []string{s}} }, 1},
+		{"with Equal", func(src *source, s string) cluster.Strategy { return withEqual{src, []string{s}} }, 1},
 		{"without Equal", func(src *source, s string) cluster.Strategy { return incomparable{src, []string{s}} }, 2},
 	} {
 		runInWorld(t, tt.name, nil, func(w *world) {
@@ -65,9 +65,9 @@ func TestApplyRestartsWhatHasChanged(t *testing.T) {
 			if src.ran() != tt.runs {
 				w.Errorf("run %d times, want %d", src.ran(), tt.runs)
 			}
-			w.apply(cluster.Topology{Name: "web", Strategy: alike{src, []string{"y"}}})
+			w.apply(cluster.Topology{Name: "web", Strategy: withEqual{src, []string{"y"}}})
 			if src.ran() != tt.runs+1 {
-				w.Error("another strategy is no change")
+				w.Error("a different strategy was treated as unchanged")
 			}
 		})
 	}
@@ -80,7 +80,7 @@ func TestApplyOfAnotherStrategyKeepsTheNodes(t *testing.T) {
 		old.report(list("a:1", "b:1"))
 		w.apply(cluster.Topology{Name: "web", Strategy: src})
 		old.report(gone("a:1"))
-		w.wantLinked("an answer of the old one is too late", "a:1", "b:1")
+		w.wantLinked("a late answer of the old strategy is ignored", "a:1", "b:1")
 		time.Sleep(time.Hour)
 		src.report(failure())
 		time.Sleep(time.Hour)
@@ -171,7 +171,7 @@ func TestApplyFromManyGoroutines(t *testing.T) {
 				w.Error(err)
 			}
 		}
-		w.wantLinked("after all", "a:1")
+		w.wantLinked("at the end", "a:1")
 		if st := w.sup.Status(); len(st.Topologies) != 1 {
 			w.Errorf("%+v", st)
 		}
@@ -200,7 +200,7 @@ func TestStartWithADoneContext(t *testing.T) {
 	})
 }
 
-// TestRunReturnsNil after its context has ended, so that a program can exit with 0.
+// Run returns nil after its context has ended, so that a program can exit with status 0.
 func TestRunReturnsNil(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
@@ -212,10 +212,10 @@ func TestRunReturnsNil(t *testing.T) {
 	})
 }
 
-// TestApplyRemovesATopologyWhileItDials: the attempt may still succeed.
+// A dial that succeeds after its topology was removed must not leave a link.
 func TestApplyRemovesATopologyWhileItDials(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		own := &dialled{Transport: w.join("own:1"), delay: time.Second}
+		own := &dialRecorder{Transport: w.join("own:1"), delay: time.Second}
 		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}, Transport: own}}, cluster.WithRemoveGrace(0))
 		synctest.Wait()
 		w.apply()

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// A program links what it uses, and no more.
+// Importing the root package must not pull in the dependencies of optional packages.
 func TestDependencies(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "github.com/libcluster-go/cluster", "github.com/libcluster-go/cluster/strategy/static").CombinedOutput()
 	if err != nil {

@@ -21,8 +21,8 @@ func newMesh(t *testing.T) *mesh.Mesh {
 	return m
 }
 
-// TestWithMesh: the environment fills only the empty fields, and the handlers get the first
-// peer's first message.
+// TestWithMesh checks that the environment fills only the empty fields, and the handlers
+// get the first peer's first message.
 func TestWithMesh(t *testing.T) {
 	t.Setenv(cluster.EnvSecret, goodSecret)
 	t.Setenv(cluster.EnvName, "web")

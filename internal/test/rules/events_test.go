@@ -12,7 +12,7 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// wantEvents checks the events that are queued once nothing moves any more.
+// wantEvents checks the events that are queued once all goroutines are idle.
 func (w *world) wantEvents(when string, events <-chan cluster.Event, want ...cluster.Event) {
 	w.Helper()
 	synctest.Wait()
@@ -139,7 +139,7 @@ func TestEventsOfStrategies(t *testing.T) {
 	})
 }
 
-// TestEventsOfOneNodeOnTwoTransports: each reports its links, and Nodes the names.
+// Each transport's link has its own events, but Nodes lists the node only once.
 func TestEventsOfOneNodeOnTwoTransports(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -154,10 +154,10 @@ func TestEventsOfOneNodeOnTwoTransports(t *testing.T) {
 		}
 		first, second := <-events, <-events
 		if s, ok := first.(cluster.Snapshot); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
-			t.Errorf("first comes %+v", first)
+			t.Errorf("the first event is %+v", first)
 		}
 		if e, ok := second.(cluster.NodeDisconnected); !ok || e.Topology != "one" {
-			t.Errorf("then comes %+v", second)
+			t.Errorf("the second event is %+v", second)
 		}
 	})
 }
@@ -171,10 +171,10 @@ func TestASlowReaderOfEvents(t *testing.T) {
 			src.report(failure())
 		}
 		if first, ok := (<-slow).(cluster.Lagged); !ok || first.N < 1000 {
-			w.Errorf("first comes %+v, want Lagged with the number of events that were missed", first)
+			w.Errorf("the first event is %+v, want Lagged with the number of events that were missed", first)
 		}
 		if s, ok := (<-slow).(cluster.Snapshot); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
-			w.Errorf("then comes %+v, want a snapshot with a:1", s)
+			w.Errorf("the second event is %+v, want a snapshot with a:1", s)
 		}
 	})
 }

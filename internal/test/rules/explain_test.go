@@ -34,7 +34,7 @@ func TestExplain(t *testing.T) {
 		w.net.Name("alias:1", "a:1")
 		w.net.Cut("me:1", "cut:1")
 		w.link("a:1", "cut:1")
-		src := w.startOne(cluster.WithTransport(&opinion{
+		src := w.startOne(cluster.WithTransport(&fakeAgreement{
 			Transport: w.me, agree: transport.Agreement{Apart: []transport.Pair{{"a:1", "b:1"}}},
 		}))
 		src.report(list("alias:1", "down:1"))

@@ -32,8 +32,8 @@ func TestRule01_SkippedRecords(t *testing.T) {
 	}
 }
 
-// needs is a call that succeeds if it is given so much time.
-func needs(ctx context.Context, d time.Duration) error {
+// slowCall succeeds after d, unless ctx ends first.
+func slowCall(ctx context.Context, d time.Duration) error {
 	select {
 	case <-timing.Due(d):
 		return nil
@@ -42,12 +42,12 @@ func needs(ctx context.Context, d time.Duration) error {
 	}
 }
 
-func TestASlowSourceIsNotGivenUp(t *testing.T) {
+func TestASlowSourceGetsMoreTime(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.ask(time.Second, 5*time.Minute, func(ctx context.Context, _ int) ([]cluster.Node, error) {
-			return nodes("a:1"), needs(ctx, 11*time.Second)
+			return nodes("a:1"), slowCall(ctx, 11*time.Second)
 		})
-		w.wantLogged("it keeps the time that it needs", map[string]int{"discovery failed": 1, "failures=2": 1})
+		w.wantLogged("the timeout stays long enough", map[string]int{"discovery failed": 1, "failures=2": 1})
 	})
 }
 
@@ -58,7 +58,7 @@ func TestRule04_AConnectThatTimedOutGetsMoreTime(t *testing.T) {
 		top.Connect = func(ctx context.Context, _ cluster.Node) error {
 			deadline, _ := ctx.Deadline()
 			timeouts <- time.Until(deadline)
-			return needs(ctx, time.Hour)
+			return slowCall(ctx, time.Hour)
 		}
 		began := time.Now()
 		w.start([]cluster.Topology{top})
@@ -134,7 +134,7 @@ func TestRule11_APanicIsLoggedOnceWithItsStack(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		f := &functions{linked: map[cluster.Node]bool{"b:1": true}, before: func(op string) error {
 			if op != "ListNodes" {
-				panic("told to")
+				panic("test panic")
 			}
 			return nil
 		}}
@@ -155,7 +155,7 @@ func TestRule11_CodeThatDoesNotReturn(t *testing.T) {
 			d.Report(list("a:1"))
 			time.Sleep(time.Minute)
 			return nil
-		})}}, cluster.WithTransport(&dialled{Transport: w.me, delay: time.Minute}))
+		})}}, cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Minute}))
 		synctest.Wait()
 		w.apply(cluster.Topology{Name: "test", Strategy: hosts{"a:1"}})
 
@@ -197,7 +197,7 @@ func TestRule08_StopFromAStrategy(t *testing.T) {
 	})
 }
 
-func TestRule11_APlannedRestartIsNoWarning(t *testing.T) {
+func TestRule11_APlannedRestartLogsNoWarning(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.startOne().report(list("a:1", "b:1"))
 		time.Sleep(time.Minute)

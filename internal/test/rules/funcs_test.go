@@ -86,17 +86,16 @@ func TestFunctionsAreATransport(t *testing.T) {
 		if !slices.Equal(x.nodes(), nodes("b:1")) || !slices.Equal(y.nodes(), nodes("c:1")) {
 			w.Errorf("linked with %v and %v, want b:1 and c:1", x.nodes(), y.nodes())
 		}
-		must(w, x.set("", "b:1", false)) // the link is lost without a word
+		must(w, x.set("", "b:1", false)) // the link is lost silently
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
 		if !slices.Equal(x.nodes(), nodes("b:1")) {
-			w.Errorf("linked with %v, want b:1, whose loss the next list shows", x.nodes())
+			w.Errorf("linked with %v, want b:1 relinked after the next list", x.nodes())
 		}
 	})
 }
 
-// TestAnOldListChangesNothing: ListNodes may return after a Connect or Disconnect that
-// it didn't see.
+// ListNodes may return after a Connect or Disconnect that it didn't see.
 func TestAnOldListChangesNothing(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		f := &functions{slow: time.Second}
@@ -141,11 +140,10 @@ func TestAListThatFails(t *testing.T) {
 	})
 }
 
-// TestFunctionsThatDontReturnAsTheyShould: a panic or the end of the goroutine is an
-// error like others.
-func TestFunctionsThatDontReturnAsTheyShould(t *testing.T) {
+// A panic or runtime.Goexit is treated like any other error.
+func TestFunctionsThatPanicOrExit(t *testing.T) {
 	t.Parallel()
-	for name, instead := range map[string]func(){"panic": func() { panic("told to") }, "Goexit": runtime.Goexit} {
+	for name, instead := range map[string]func(){"panic": func() { panic("test panic") }, "Goexit": runtime.Goexit} {
 		for _, op := range []string{"Connect", "Disconnect", "ListNodes"} {
 			runInWorld(t, op+" "+name, nil, func(w *world) {
 				var left atomic.Int32
@@ -170,8 +168,8 @@ func TestFunctionsThatDontReturnAsTheyShould(t *testing.T) {
 	}
 }
 
-// TestAListWithOtherNames: a node that Connect links and ListNodes calls otherwise is
-// connected again and again, but not in a busy loop.
+// If ListNodes reports a node under a different name than Connect got, Connect is
+// repeated, but not in a busy loop.
 func TestAListWithOtherNames(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		var connects atomic.Int32
@@ -202,7 +200,7 @@ func TestApplyOfOtherFunctions(t *testing.T) {
 	})
 }
 
-func TestAListThatStopCancelsIsNoFailure(t *testing.T) {
+func TestAListCancelledByStopIsNotAFailure(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		top := (&functions{}).topology("test", hosts{})
 		top.ListNodes = func(ctx context.Context) ([]cluster.Node, error) {

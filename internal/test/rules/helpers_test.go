@@ -24,7 +24,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 const (
 	removeGrace = 30 * time.Second
 	hintTTL     = 10 * time.Minute
-	maxBackoff  = 30 * time.Second // also how often a name is dialled that is linked
+	maxBackoff  = 30 * time.Second // also how often a linked name is dialled again
 )
 
 var (
@@ -50,7 +50,7 @@ func gone(n ...cluster.Node) cluster.Answer { return cluster.Answer{Gone: n} }
 
 func failure() cluster.Answer { return cluster.Answer{Err: errSource} }
 
-// A source is a strategy that reports what the test tells it to.
+// A source is a strategy that the test controls.
 type source struct {
 	end chan error // makes Run return, or panic for errPanic
 
@@ -69,7 +69,7 @@ func (s *source) Run(ctx context.Context, d cluster.Discovery) error {
 	select {
 	case err := <-s.end:
 		if errors.Is(err, errPanic) {
-			panic("told to")
+			panic("test panic")
 		}
 		return err
 	case <-ctx.Done():
@@ -177,7 +177,7 @@ func (w *world) apply(topologies ...cluster.Topology) {
 	synctest.Wait()
 }
 
-// wantLinked checks which nodes are linked once nothing moves any more.
+// wantLinked checks which nodes are linked once all goroutines are idle.
 func (w *world) wantLinked(when string, want ...cluster.Node) {
 	w.Helper()
 	synctest.Wait()
@@ -228,8 +228,8 @@ func (b *buffer) String() string {
 	return b.b.String()
 }
 
-// A dialled transport notes when each node was dialled.
-type dialled struct {
+// A dialRecorder is a transport that records when each node was dialled.
+type dialRecorder struct {
 	*memory.Transport
 
 	delay time.Duration // of each Connect
@@ -238,7 +238,7 @@ type dialled struct {
 	at map[cluster.Node][]time.Time
 }
 
-func (d *dialled) Connect(ctx context.Context, n cluster.Node) error {
+func (d *dialRecorder) Connect(ctx context.Context, n cluster.Node) error {
 	d.mu.Lock()
 	if d.at == nil {
 		d.at = map[cluster.Node][]time.Time{}
@@ -249,8 +249,8 @@ func (d *dialled) Connect(ctx context.Context, n cluster.Node) error {
 	return d.Transport.Connect(ctx, n)
 }
 
-// since returns when a node was dialled from a time on.
-func (d *dialled) since(from time.Time, n cluster.Node) []time.Time {
+// since returns the times at which a node was dialled, starting at the given time.
+func (d *dialRecorder) since(from time.Time, n cluster.Node) []time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(d.at[n]), func(at time.Time) bool { return at.Before(from) })

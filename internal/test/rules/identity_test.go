@@ -15,7 +15,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
-// Which peers a name stands for, and what dropping or losing them means.
+// These tests check which peers a name stands for, and what happens when they are dropped
+// or lost.
 
 func (w *world) wantExplained(n cluster.Node, want string) {
 	w.Helper()
@@ -25,12 +26,12 @@ func (w *world) wantExplained(n cluster.Node, want string) {
 	}
 }
 
-func TestRule02_ADroppedAliasRemovesOnlyAPeerThatItStoodForAlone(t *testing.T) {
+func TestRule02_ADroppedAliasRemovesOnlyItsSolePeer(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name    string
 		before  []cluster.Node // where the alias leads before it leads to a:1
-		crashed bool           // b:1, in between
+		crashed bool           // b:1 crashes before the alias is dropped
 		stay    []cluster.Node
 	}{
 		{"one peer", nodes("a:1"), false, nil},
@@ -186,8 +187,8 @@ func TestRule03_ABanLastsWhileThePeerIsInSight(t *testing.T) {
 	})
 }
 
-// meshes runs real meshes whose sources all say the same. Node i is 10.0.0.i, and can also be
-// reached at 10.1.0.i.
+// meshes runs real meshes whose sources all give the same answers. Node i is 10.0.0.i, and
+// can also be reached at 10.1.0.i.
 type meshes struct {
 	*testing.T
 
@@ -218,7 +219,7 @@ func (m *meshes) add(c mesh.Config) (*cluster.Supervisor, *source) {
 	return sup, src
 }
 
-// list has all sources list some hosts of a network, and waits for the effect.
+// list makes all sources list some hosts of a network, and waits for the effect.
 func (m *meshes) list(network string, hosts ...int) {
 	a := list()
 	for _, i := range hosts {
@@ -274,7 +275,7 @@ func TestRule04_OnlyARemovedNodeStopsDialling(t *testing.T) {
 		down, removed bool
 	}{
 		{"removed", [][]cluster.Node{{"a:1"}}, false, true},
-		{"nobody refuses it", [][]cluster.Node{{"a:1"}}, true, false},
+		{"no peer refuses it", [][]cluster.Node{{"a:1"}}, true, false},
 		{"listed again", [][]cluster.Node{{"a:1"}, {"me:1", "a:1"}}, false, false},
 		{"linked with another", [][]cluster.Node{{"a:1", "b:1"}}, false, false},
 		{"all were removed", [][]cluster.Node{{}, {"a:1"}}, false, false},

@@ -72,13 +72,13 @@ func TestWaitJoinedThroughASeed(t *testing.T) {
 }
 
 // A neverReported transport waits forever for the first report of a:1.
-type neverReported struct{ *opinion }
+type neverReported struct{ *fakeAgreement }
 
 func (*neverReported) Pending() []transport.Node { return nodes("a:1") }
 
 func TestWaitJoinedWithAPeerThatNeverReports(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		o := &neverReported{&opinion{Transport: w.me, agree: transport.Agreement{Differ: nodes("a:1"), Diverged: true}}}
+		o := &neverReported{&fakeAgreement{Transport: w.me, agree: transport.Agreement{Differ: nodes("a:1"), Diverged: true}}}
 		w.startOne(cluster.WithTransport(o)).report(list("a:1"))
 		wantJoinedAfter(w.T, w.sup, 5*time.Second, 5*time.Second)
 		w.wantMissing("joined", "a:1 doesn't see the same nodes yet")
@@ -101,7 +101,7 @@ func TestWaitingDoesNotTrustAnOldStep(t *testing.T) {
 		"a new report":    func(w *world) { w.link("b:1", "a:1") },
 	} {
 		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
-			w.startOne(cluster.WithTransport(&opinion{Transport: w.me, agree: transport.Agreement{Agreed: true}})).report(list("a:1"))
+			w.startOne(cluster.WithTransport(&fakeAgreement{Transport: w.me, agree: transport.Agreement{Agreed: true}})).report(list("a:1"))
 			change(w)
 			w.wantMissing(name, "the links have just changed")
 		})
@@ -129,7 +129,7 @@ func TestWaitConvergedNamesOnlyAFewNodes(t *testing.T) {
 	})
 }
 
-func TestNeverAloneInSilence(t *testing.T) {
+func TestBeingAloneIsReported(t *testing.T) {
 	t.Parallel()
 	for cause, answer := range map[string]cluster.Answer{
 		"/etc/hosts":          list("web:1"),

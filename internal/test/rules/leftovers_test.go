@@ -10,7 +10,7 @@ import (
 
 func TestRule02_ADropDuringADialSparesALaterNodeAtThatAddress(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		src := w.startOne(cluster.WithTransport(&dialled{Transport: w.me, delay: time.Second}))
+		src := w.startOne(cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Second}))
 		w.join("b:1")
 		src.report(list("b:1"))
 		time.Sleep(time.Minute)

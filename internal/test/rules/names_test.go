@@ -7,7 +7,7 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// The rules also hold for nodes that a strategy lists by another name than their address.
+// The rules also hold for nodes that a strategy lists by a name other than their address.
 
 func TestRule02_GoneIsImmediateNextToAHostName(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
@@ -37,8 +37,8 @@ func TestRule03_ReportsDontOverruleAStrategy(t *testing.T) {
 	}
 }
 
-// TestWaitConvergedWhenALateNodeDials: only a dial shows that the listed name leads to the
-// new link, and that must not wait for the backoff.
+// Only a dial shows that the listed name leads to the new link, and that dial must not
+// wait for the backoff.
 func TestWaitConvergedWhenALateNodeDials(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.net.Name("db:1", "a:1")

@@ -9,8 +9,8 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// ask runs Poll for a while with a lookup that gets the number of its call, from 1 on.
-// It returns when each call began.
+// ask runs Poll for a while with a lookup that gets the number of its call, starting at
+// 1. It returns when each call began.
 func (w *world) ask(interval, during time.Duration, lookup func(ctx context.Context, call int) ([]cluster.Node, error)) (at []time.Time) {
 	w.Helper()
 	w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poll(interval, func(ctx context.Context, self cluster.Node) ([]cluster.Node, error) {
@@ -57,7 +57,7 @@ func TestPollAsksSoonerAfterAFailure(t *testing.T) {
 		if n := len(at); n < 700 || n > 2000 {
 			w.Errorf("asked %d times in an hour", n)
 		}
-		w.wantLinked("a failure removes nobody", "a:1")
+		w.wantLinked("a failure removes no node", "a:1")
 	})
 }
 
@@ -82,7 +82,7 @@ func TestPollLimitsEachLookup(t *testing.T) {
 	}
 }
 
-// TestPollConfirmsAnEmptyAnswer: only the third in a row is believed.
+// Only the third empty answer in a row is believed.
 func TestPollConfirmsAnEmptyAnswer(t *testing.T) {
 	t.Parallel()
 	none, me := []cluster.Node{}, nodes("me:1")
@@ -124,7 +124,7 @@ func TestPollConfirmsAnEmptyAnswer(t *testing.T) {
 	}
 }
 
-func TestPollAnswersWakes(t *testing.T) {
+func TestWakeTriggersALookup(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		wake := make(chan struct{})
 		answer := list()

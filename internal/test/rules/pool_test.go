@@ -12,7 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/funcs"
 )
 
-// The three functions as people write them: shared, asynchronous and imperfect.
+// These tests use realistic versions of the three functions: shared, asynchronous and imperfect.
 
 func (w *world) wantPool(f *functions, want ...cluster.Node) {
 	w.Helper()

@@ -15,8 +15,8 @@ import (
 
 func repository() fs.FS { return os.DirFS("../../..") }
 
-// matches returns what the first group of a pattern matches in a file, sorted and each
-// once. There must be something, so that a change of form isn't taken for agreement.
+// matches returns the first group of each match in a file, sorted and without duplicates.
+// It fails if nothing matches, so that a change of format can't make a test pass.
 func matches(t *testing.T, file, pattern string) []string {
 	t.Helper()
 	b, err := fs.ReadFile(repository(), file)

@@ -23,7 +23,7 @@ func TestRule07_AStrategyThatFailsAffectsNothingElse(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]func() error{
 		"an error": func() error { return errSource },
-		"a panic":  func() error { panic("told to") },
+		"a panic":  func() error { panic("test panic") },
 		"Goexit":   func() error { runtime.Goexit(); return nil }, // as t.FailNow does
 	} {
 		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
@@ -52,7 +52,7 @@ func TestRule07_AStrategyThatFailsAffectsNothingElse(t *testing.T) {
 	}
 }
 
-func TestRule08_StopEndsEverythingAndDisconnectsNobody(t *testing.T) {
+func TestRule08_StopEndsEverythingAndKeepsLinks(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.net.Hang("hangs:1")
 		src := w.startOne()
@@ -106,63 +106,63 @@ func TestRule08_WaitNamesWhatIsStuck(t *testing.T) {
 	})
 }
 
-// A nosy transport and strategy calls the supervisor whenever it is called itself.
-type nosy struct {
+// A reentrant is a transport and a strategy that calls the supervisor from each of its methods.
+type reentrant struct {
 	*memory.Transport
 	*source
 
 	ask func(what string)
 }
 
-func (n *nosy) Self() cluster.Node            { n.ask("Self"); return n.Transport.Self() }
-func (n *nosy) Links() []transport.Link       { n.ask("Links"); return n.Transport.Links() }
-func (n *nosy) Reported() []transport.Link    { n.ask("Reported"); return n.Transport.Reported() }
-func (n *nosy) Departed(c cluster.Node) bool  { n.ask("Departed"); return n.Transport.Departed(c) }
-func (n *nosy) Validate() error               { n.ask("Validate"); return nil }
-func (n *nosy) Equal(s cluster.Strategy) bool { n.ask("Equal"); return s == cluster.Strategy(n) }
+func (n *reentrant) Self() cluster.Node            { n.ask("Self"); return n.Transport.Self() }
+func (n *reentrant) Links() []transport.Link       { n.ask("Links"); return n.Transport.Links() }
+func (n *reentrant) Reported() []transport.Link    { n.ask("Reported"); return n.Transport.Reported() }
+func (n *reentrant) Departed(c cluster.Node) bool  { n.ask("Departed"); return n.Transport.Departed(c) }
+func (n *reentrant) Validate() error               { n.ask("Validate"); return nil }
+func (n *reentrant) Equal(s cluster.Strategy) bool { n.ask("Equal"); return s == cluster.Strategy(n) }
 
-func (n *nosy) Connect(ctx context.Context, to cluster.Node) error {
+func (n *reentrant) Connect(ctx context.Context, to cluster.Node) error {
 	n.ask("Connect")
 	if err := n.Transport.Connect(ctx, to); err != nil {
-		return nosyError{err, n}
+		return reentrantError{err, n}
 	}
 	return nil
 }
 
-func (n *nosy) Disconnect(ctx context.Context, from cluster.Node) error {
+func (n *reentrant) Disconnect(ctx context.Context, from cluster.Node) error {
 	n.ask("Disconnect")
 	return n.Transport.Disconnect(ctx, from)
 }
 
-func (n *nosy) Run(ctx context.Context, d cluster.Discovery) error {
+func (n *reentrant) Run(ctx context.Context, d cluster.Discovery) error {
 	n.ask("Run")
 	return n.source.Run(ctx, d)
 }
 
-type nosyError struct {
+type reentrantError struct {
 	error
-	nosy *nosy
+	reentrant *reentrant
 }
 
-func (e nosyError) Error() string { e.nosy.ask("Error"); return e.error.Error() }
-func (e nosyError) Is(error) bool { e.nosy.ask("Is"); return false }
+func (e reentrantError) Error() string { e.reentrant.ask("Error"); return e.error.Error() }
+func (e reentrantError) Is(error) bool { e.reentrant.ask("Is"); return false }
 
-// A nosyHandler does the same as a log handler.
-type nosyHandler struct {
+// A reentrantHandler is a log handler that does the same.
+type reentrantHandler struct {
 	slog.Handler
-	nosy *nosy
+	reentrant *reentrant
 }
 
-func (h nosyHandler) Enabled(context.Context, slog.Level) bool { return true }
-func (h nosyHandler) WithAttrs([]slog.Attr) slog.Handler       { return h }
-func (h nosyHandler) Handle(context.Context, slog.Record) error {
-	h.nosy.ask("Handle")
+func (h reentrantHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (h reentrantHandler) WithAttrs([]slog.Attr) slog.Handler       { return h }
+func (h reentrantHandler) Handle(context.Context, slog.Record) error {
+	h.reentrant.ask("Handle")
 	return nil
 }
 
 func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		n := &nosy{Transport: w.me, source: newSource()}
+		n := &reentrant{Transport: w.me, source: newSource()}
 		topologies := []cluster.Topology{{Name: "test", Strategy: n}}
 		var called sync.Map
 		var busy atomic.Bool
@@ -185,12 +185,12 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 			_ = s.WaitConverged(ctx)
 			_ = s.Apply(topologies)
 		}
-		s, err := cluster.Start(w.Context(), nil, cluster.WithTransport(n), cluster.WithLogger(slog.New(nosyHandler{slog.DiscardHandler, n})))
+		s, err := cluster.Start(w.Context(), nil, cluster.WithTransport(n), cluster.WithLogger(slog.New(reentrantHandler{slog.DiscardHandler, n})))
 		must(w, err)
 		sup.Store(s)
 		w.sup = s
 		must(w, s.Apply(topologies))
-		n.report(cluster.Answer{Nodes: nodes("a:1", "b:1", "down:1"), Err: nosyError{errSource, n}, Skipped: []error{nosyError{errSource, n}}, Complete: true})
+		n.report(cluster.Answer{Nodes: nodes("a:1", "b:1", "down:1"), Err: reentrantError{errSource, n}, Skipped: []error{reentrantError{errSource, n}}, Complete: true})
 		time.Sleep(time.Minute)
 		n.report(gone("a:1"))
 		w.net.Break("me:1", "b:1")
@@ -229,7 +229,7 @@ func TestRule11_TheLogRecordsTransitions(t *testing.T) {
 	})
 }
 
-func TestRule11_WhatAStrategySaysAfterItsStopIsNoFailure(t *testing.T) {
+func TestRule11_ErrorsOfAStoppedStrategyAreIgnored(t *testing.T) {
 	t.Parallel()
 	for name, stop := range map[string]func(w *world){
 		"stopped": func(w *world) { w.sup.Stop() },

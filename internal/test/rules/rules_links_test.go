@@ -17,7 +17,7 @@ import (
 
 func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		tr := &dialled{Transport: w.me}
+		tr := &dialRecorder{Transport: w.me}
 		src := w.startOne(cluster.WithTransport(tr))
 		src.report(list("a:1"))
 		const day = 24 * time.Hour
@@ -50,7 +50,7 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 		{"a link that breaks again and again", 10 * time.Millisecond, func(w *world) { w.net.Break("me:1", "a:1") }, 100 * time.Millisecond},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
-			tr := &dialled{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
+			tr := &dialRecorder{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
 			src := w.startOne(cluster.WithTransport(tr))
 			src.report(list("a:1"))
 			time.Sleep(tt.lived)
@@ -66,14 +66,14 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 
 // A flapping transport loses each link some time after Connect.
 type flapping struct {
-	*dialled
+	*dialRecorder
 
 	net   *memory.Network
 	after time.Duration
 }
 
 func (f *flapping) Connect(ctx context.Context, n cluster.Node) error {
-	err := f.dialled.Connect(ctx, n)
+	err := f.dialRecorder.Connect(ctx, n)
 	if f.after == 0 {
 		f.net.Break(f.Self(), n)
 	} else {
@@ -82,11 +82,11 @@ func (f *flapping) Connect(ctx context.Context, n cluster.Node) error {
 	return err
 }
 
-func TestRule04_ALinkThatNeverLastsIsNoBusyLoop(t *testing.T) {
+func TestRule04_AFlappingLinkCausesNoBusyLoop(t *testing.T) {
 	t.Parallel()
 	for _, after := range []time.Duration{0, 10 * time.Millisecond} {
 		runInWorld(t, after.String(), nodes("a:1"), func(w *world) {
-			tr := &flapping{&dialled{Transport: w.me}, w.net, after}
+			tr := &flapping{&dialRecorder{Transport: w.me}, w.net, after}
 			src := w.startOne(cluster.WithTransport(tr))
 			src.report(list("a:1"))
 			time.Sleep(time.Hour)
@@ -97,11 +97,10 @@ func TestRule04_ALinkThatNeverLastsIsNoBusyLoop(t *testing.T) {
 	}
 }
 
-// TestRule04_ANodeThatPeersReport is dialled when it is back, and often while it can't
-// be reached.
+// A node is dialled as soon as peers report it, and then frequently while it is unreachable.
 func TestRule04_ANodeThatPeersReport(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		tr := &dialled{Transport: w.me}
+		tr := &dialRecorder{Transport: w.me}
 		src := w.startOne(cluster.WithTransport(tr))
 		src.report(list("a:1", "b:1"))
 		time.Sleep(time.Hour)
@@ -134,7 +133,7 @@ func TestRule04_ANodeThatPeersReport(t *testing.T) {
 	})
 }
 
-// TestRule05_OneBadNodeNeverDelaysTheOthers, and neither do many.
+// The rule also holds for many bad nodes.
 func TestRule05_OneBadNodeNeverDelaysTheOthers(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		var all []cluster.Node
@@ -154,7 +153,7 @@ func TestRule05_OneBadNodeNeverDelaysTheOthers(t *testing.T) {
 	})
 }
 
-// TestRule05_ASourceThatHangs is reported within a minute, and its nodes stay.
+// A source that hangs is reported within a minute, and its nodes stay linked.
 func TestRule05_ASourceThatHangs(t *testing.T) {
 	t.Parallel()
 	for name, strategy := range map[string]func(release chan struct{}) cluster.Strategy{
@@ -200,11 +199,10 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 	})
 }
 
-// TestRule06_DroppedWhileItIsDialled: the attempt may succeed after nobody wants the
-// node any more.
+// A dial may succeed after the last topology has dropped the node.
 func TestRule06_DroppedWhileItIsDialled(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		src := w.startOne(cluster.WithTransport(&dialled{Transport: w.me, delay: time.Second}))
+		src := w.startOne(cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Second}))
 		src.report(list("a:1"), gone("a:1"))
 		time.Sleep(time.Minute)
 		w.wantLinked("after the attempt")
@@ -215,12 +213,12 @@ func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("myself:1", "me:1")
 		w.net.Name("web:1", "me:1", "a:1")
-		tr := &dialled{Transport: w.me}
+		tr := &dialRecorder{Transport: w.me}
 		src := w.startOne(cluster.WithTransport(tr))
 		events := w.sup.Events(w.Context())
 		src.report(list("me:1", "other-name@me:1", "myself:1", "web:1"))
 		time.Sleep(time.Hour)
-		w.wantEvents("itself is no failure", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("dialling itself is not a failure", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
 		if n := len(tr.since(time.Time{}, "me:1")) + len(tr.since(time.Time{}, "other-name@me:1")); n > 0 {
 			w.Errorf("dialled itself %d times", n)
 		}

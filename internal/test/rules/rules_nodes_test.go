@@ -83,8 +83,7 @@ func TestRule02_KeptNodesAreLeftAlone(t *testing.T) {
 	})
 }
 
-// TestRule02_ANameMayLeadToOthers: nobody has said that a node left that a name
-// doesn't lead to any more.
+// A node stays linked when its name starts to lead elsewhere, because no source has dropped it.
 func TestRule02_ANameMayLeadToOthers(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
@@ -95,7 +94,7 @@ func TestRule02_ANameMayLeadToOthers(t *testing.T) {
 		time.Sleep(maxBackoff)
 		w.wantLinked("the name is dialled again", "a:1", "b:1")
 		src.report(gone("web:1"))
-		w.wantLinked("the name stood for neither alone", "a:1", "b:1")
+		w.wantLinked("the name has led to both, so neither is removed", "a:1", "b:1")
 	})
 }
 
@@ -112,7 +111,7 @@ func TestRule02_ANameThatResolvesLateKeepsItsNode(t *testing.T) {
 	})
 }
 
-func TestRule03_APartialAnswerRemovesNobody(t *testing.T) {
+func TestRule03_APartialAnswerRemovesNoNode(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1"), hint("b:1", "c:1"), hint())
@@ -134,8 +133,7 @@ func TestRule03_APartialAnswerRemovesNobody(t *testing.T) {
 	})
 }
 
-// TestRule03_ReportsOfPeers: they add nodes, and never bring back one that a
-// strategy listed and then dropped.
+// Peers' reports add nodes, but never bring back one that a strategy has dropped.
 func TestRule03_ReportsOfPeers(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		w.link("a:1", "b:1")
@@ -153,7 +151,7 @@ func TestRule03_ReportsOfPeers(t *testing.T) {
 	})
 }
 
-// TestRule03_ANodeThatWasDroppedWhileItWasCutOff is disconnected when it comes back.
+// A node that was dropped while it was cut off is disconnected when it comes back.
 func TestRule03_ANodeThatWasDroppedWhileItWasCutOff(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		src := w.startOne()
@@ -166,8 +164,8 @@ func TestRule03_ANodeThatWasDroppedWhileItWasCutOff(t *testing.T) {
 	})
 }
 
-// TestRule03_TenNodes runs a supervisor on each. One node that all know is enough
-// for a full mesh. A node that the others no longer list stays out, though it wants them.
+// TestRule03_TenNodes runs ten supervisors. One common seed is enough for a full mesh. A
+// node that the others no longer list stays out, even though it still lists them.
 func TestRule03_TenNodes(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		sources := []*source{w.startOne()}

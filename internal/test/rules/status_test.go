@@ -12,7 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/status"
 )
 
-// TestStatusAsJSON: people read it, so it has words, messages and no zero times.
+// People read the JSON, so it has named states and error messages, and omits zero times.
 func TestStatusAsJSON(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		w.net.Name("myself:1", "me:1")
@@ -75,7 +75,7 @@ func TestStatusOfStrategies(t *testing.T) {
 		src.report(list("a:1"))
 		want("an answer", status.SourceOK, 0, "another error")
 		src.end <- nil
-		want("it has ended well", status.SourceOK, 0, "another error")
+		want("Run has returned nil", status.SourceOK, 0, "another error")
 		w.apply(cluster.Topology{Name: "test", Strategy: newSource()})
 		want("another strategy", status.SourceStarting, 0, "")
 		w.sup.Stop()

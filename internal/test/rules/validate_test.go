@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// wrong is a strategy that doesn't accept its settings.
+// wrong is a strategy whose Validate fails.
 type wrong struct {
 	source
 
@@ -29,7 +29,7 @@ type byValue struct {
 	Zones []string
 }
 
-func TestMistakesInTopologies(t *testing.T) {
+func TestInvalidTopologies(t *testing.T) {
 	t.Parallel()
 	type tops = []cluster.Topology
 	src := newSource()
@@ -76,7 +76,7 @@ func TestMistakesInTopologies(t *testing.T) {
 		},
 		{"Self next to a transport", tops{{Name: "web", Strategy: src, Transport: tr, Self: "me:1"}}, []string{`topology "web": Self is "me:1", but a transport has its own; set Self only next to the three functions`}},
 		{
-			"Self that is no node",
+			"an invalid Self",
 			tops{{Name: "web", Strategy: src, Self: "me", Connect: connect, Disconnect: connect, ListNodes: listNodes}},
 			[]string{`topology "web": Self: transport: node "me": missing port in address; want host:port or name@host:port`},
 		},
@@ -97,7 +97,7 @@ func TestMistakesInTopologies(t *testing.T) {
 func wantLines(t *testing.T, err error, want []string) {
 	t.Helper()
 	if err == nil {
-		t.Fatal("it is accepted")
+		t.Fatal("got no error")
 	}
 	lines := strings.Split(err.Error(), "\n")
 	if len(lines) != len(want) {
@@ -110,7 +110,7 @@ func wantLines(t *testing.T, err error, want []string) {
 	}
 }
 
-func TestMistakesInOptions(t *testing.T) {
+func TestInvalidOptions(t *testing.T) {
 	t.Parallel()
 	type opts = []cluster.Option
 	tr := (*memory.Transport)(nil)
@@ -123,7 +123,7 @@ func TestMistakesInOptions(t *testing.T) {
 		{"a grace without a unit", opts{cluster.WithRemoveGrace(30)}, []string{"cluster: WithRemoveGrace(30ns): want at least 1ms, such as 5*time.Second"}},
 		{"zeros", opts{cluster.WithHintTTL(0), cluster.WithConnectTimeout(0)}, []string{"cluster: WithHintTTL(0s): want", "cluster: WithConnectTimeout(0s): want"}},
 		{"a nil transport", opts{cluster.WithTransport(tr)}, []string{"the argument of WithTransport is a nil *memory.Transport; leave it out for the default"}},
-		{"a transport and a mesh", opts{cluster.WithTransport(&opinion{}), cluster.WithMesh(mesh.Config{})}, []string{"cluster: both WithTransport and WithMesh are given; use one of them"}},
+		{"a transport and a mesh", opts{cluster.WithTransport(&fakeAgreement{}), cluster.WithMesh(mesh.Config{})}, []string{"cluster: both WithTransport and WithMesh are given; use one of them"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web"}}, tt.opts...)
@@ -134,7 +134,7 @@ func TestMistakesInOptions(t *testing.T) {
 
 const goodSecret = "correct horse battery staple"
 
-func TestMistakesInTheEnvironment(t *testing.T) {
+func TestInvalidEnvironment(t *testing.T) {
 	for _, tt := range []struct {
 		name                    string
 		secret, bind, advertise string
@@ -153,7 +153,7 @@ func TestMistakesInTheEnvironment(t *testing.T) {
 			t.Setenv(cluster.EnvAdvertise, tt.advertise)
 			_, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: newSource()}})
 			if err == nil {
-				t.Fatal("it is accepted")
+				t.Fatal("got no error")
 			}
 			for _, want := range tt.want {
 				if !strings.Contains(err.Error(), want) {
@@ -179,8 +179,7 @@ func TestSecretsFromEnvironment(t *testing.T) {
 	}
 }
 
-// TestAMeshFromTheEnvironment also shows that the stop of one node is known to the
-// other as such.
+// TestAMeshFromTheEnvironment also checks that a node that stops is reported as having left.
 func TestAMeshFromTheEnvironment(t *testing.T) {
 	t.Setenv(cluster.EnvSecret, goodSecret+", another one of sixteen bytes")
 	t.Setenv(cluster.EnvBind, "127.0.0.1:0")
@@ -205,7 +204,7 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 			return
 		}
 	}
-	t.Errorf("not told that the node left: %v", ctx.Err())
+	t.Errorf("no event reports that the node left: %v", ctx.Err())
 }
 
 func TestNoMeshWhereNoneIsNeeded(t *testing.T) {

@@ -40,7 +40,7 @@ func TestWaitNodesCountsOtherNodes(t *testing.T) {
 	})
 }
 
-// converged waits for so long until the cluster is complete.
+// converged calls WaitConverged with a timeout.
 func (w *world) converged(within time.Duration) error {
 	ctx, cancel := context.WithTimeout(w.Context(), within)
 	defer cancel()
@@ -74,7 +74,7 @@ func TestWaitConvergedWaitsForAnswers(t *testing.T) {
 	})
 }
 
-// TestWaitConvergedWaitsForListedNodes: one that is down keeps it waiting.
+// A listed node that is down keeps WaitConverged waiting.
 func TestWaitConvergedWaitsForListedNodes(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "b:1", "me:1")
@@ -92,10 +92,10 @@ func TestWaitConvergedWaitsForListedNodes(t *testing.T) {
 	})
 }
 
-// TestWaitJoinedDialsHints: nodes of partial answers are dialled once.
+// WaitJoined waits for one dial of each node in a partial answer.
 func TestWaitJoinedDialsHints(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		src := w.startOne(cluster.WithTransport(&dialled{Transport: w.me, delay: time.Second}))
+		src := w.startOne(cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Second}))
 		done := make(chan error)
 		go func() { done <- w.sup.WaitJoined(w.Context()) }()
 		began := time.Now()
@@ -112,8 +112,8 @@ func TestWaitJoinedDialsHints(t *testing.T) {
 	})
 }
 
-// An opinion is a transport whose nodes agree as far as the test says.
-type opinion struct {
+// A fakeAgreement is a transport whose Agreement the test sets.
+type fakeAgreement struct {
 	*memory.Transport
 
 	changed signal.Tokens
@@ -121,15 +121,15 @@ type opinion struct {
 	agree   transport.Agreement
 }
 
-func (o *opinion) Changed(ctx context.Context) <-chan struct{} { return o.changed.Subscribe(ctx) }
+func (o *fakeAgreement) Changed(ctx context.Context) <-chan struct{} { return o.changed.Subscribe(ctx) }
 
-func (o *opinion) Agreement() transport.Agreement {
+func (o *fakeAgreement) Agreement() transport.Agreement {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.agree
 }
 
-func (o *opinion) set(a transport.Agreement) {
+func (o *fakeAgreement) set(a transport.Agreement) {
 	o.mu.Lock()
 	o.agree = a
 	o.mu.Unlock()
@@ -138,7 +138,7 @@ func (o *opinion) set(a transport.Agreement) {
 
 func TestWaitConvergedWaitsForAgreement(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		o := &opinion{Transport: w.me}
+		o := &fakeAgreement{Transport: w.me}
 		w.start([]cluster.Topology{{Name: "test", Strategy: hosts{}}}, cluster.WithTransport(o))
 		w.wantMissing("not yet", "the nodes have not agreed yet")
 		o.set(transport.Agreement{Apart: []transport.Pair{{"a:1", "b:1"}}, Differ: nodes("a:1")})
@@ -175,7 +175,7 @@ func TestAStrategyThatEndsAfterAFailureHasNotAnswered(t *testing.T) {
 
 func TestStatusAgreesOnlyIfAllTransportsDo(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		first, second := &opinion{Transport: w.me}, &opinion{Transport: w.join("me:2")}
+		first, second := &fakeAgreement{Transport: w.me}, &fakeAgreement{Transport: w.join("me:2")}
 		w.start([]cluster.Topology{{Name: "test", Strategy: hosts{}, Transport: second}}, cluster.WithTransport(first))
 
 		for _, agreed := range [][2]bool{{false, true}, {true, false}, {true, true}} {

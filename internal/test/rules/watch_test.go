@@ -61,7 +61,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-func TestMistakesInWatch(t *testing.T) {
+func TestInvalidWatchArguments(t *testing.T) {
 	err := cluster.Watch(t.Context(), nil, nil, cluster.WithHintTTL(0), cluster.WithMesh(mesh.Config{}))
 	wantLines(t, err, []string{"WithHintTTL(0s)", "no Strategy", "nil function", "want only the options"})
 }

@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package docker_test runs the recipes of examples/deploying.md on a real engine, as they are
-// printed but for names and addresses.
+// Package docker_test runs the recipes of examples/deploying.md on a real engine. Only names
+// and addresses are changed.
 package docker_test
 
 import (
@@ -22,17 +22,17 @@ import (
 )
 
 const (
-	// name replaces the guide's "web", which a user of this machine may have as well.
+	// name replaces the guide's "web", which a user of this machine may already use.
 	name = "cluster-e2e"
 
-	// swarmAddr is that of a Swarm of one node that was made here.
+	// swarmAddr is the address of the single-node Swarm that this test creates.
 	swarmAddr = "127.0.0.1"
 
 	// formWithin is how long a cluster may take to form, including its containers.
 	formWithin = time.Minute
 )
 
-// printed returns what the guide has, with the name changed.
+// printed returns a recipe from the guide, with the name replaced.
 func printed(t *testing.T, pattern string) string {
 	t.Helper()
 	return strings.ReplaceAll(readme.Recipe(t, pattern), "web", name)
@@ -56,7 +56,7 @@ func do(t *testing.T, line string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// TestRecipes has each recipe form a full mesh.
+// TestRecipes checks that each recipe forms a full mesh.
 func TestRecipes(t *testing.T) {
 	if os.Getenv("CLUSTER_E2E") == "skip" {
 		t.Skip("CLUSTER_E2E is skip")
@@ -74,7 +74,7 @@ func TestRecipes(t *testing.T) {
 		}
 	}
 	compose := composeProgram() + " -p " + name + " -f " + filepath.Join(dir, "compose.yaml") + " "
-	clean := func() { // also what a run has left that was killed
+	clean := func() { // includes the leftovers of a killed run
 		swarm := do(t, "docker info -f {{.Swarm.NodeAddr}}") == swarmAddr
 		if swarm {
 			do(t, "docker swarm leave --force")
@@ -153,8 +153,8 @@ func testSwarm(t *testing.T) {
 	do(t, printed(t, "\n    (docker network create .*)"))
 	t.Cleanup(func() { do(t, "docker network rm "+name) })
 
-	// The image is in no registry. And until Docker knows a name, it asks the host's DNS
-	// server: this test has none that answers.
+	// The image is in no registry. Docker forwards names that it doesn't know yet to the
+	// host's DNS server, which doesn't answer in this test.
 	const here = "docker service create --detach --no-resolve-image --dns 127.0.0.1 --dns-option timeout:1 --dns-option attempts:1"
 	do(t, strings.Replace(printed(t, "\n    (docker service create .*)"), "docker service create", here, 1))
 	t.Cleanup(func() {
@@ -169,7 +169,7 @@ func testSwarm(t *testing.T) {
 	}
 }
 
-// testPublishedPorts has the containers meet only at the address of their host.
+// testPublishedPorts links containers only through the published ports of their host.
 func testPublishedPorts(t *testing.T) {
 	t.Parallel()
 	bridge, err := net.InterfaceByName("docker0")

@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 )
 
-// project runs the Compose recipe with two replicas and more lines, until the test ends.
+// project runs the Compose recipe with two replicas and extra settings, until the test ends.
 func project(t *testing.T, cluster, more string) *program.Program {
 	t.Helper()
 	recipe := printed(t, "(?s)```yaml\n(services:.*?)```")

@@ -14,7 +14,7 @@
 // it skips the test instead. No packet leaves the machine.
 //
 // Everything is removed when the test ends. If the test process is killed, the next New
-// removes what it has left.
+// removes its leftovers.
 //
 // A Net isn't safe for concurrent use.
 package hosts
@@ -75,7 +75,7 @@ func New(tb testing.TB, n int) *Net {
 	if os.Getenv(SkipVariable) == SkipValue {
 		tb.Skipf("%s is %q", SkipVariable, SkipValue)
 	}
-	if err := possible(os.Geteuid(), exec.LookPath); err != nil {
+	if err := checkRequirements(os.Geteuid(), exec.LookPath); err != nil {
 		tb.Fatal(err)
 	}
 	if n < 1 || n > maxHosts {
@@ -92,8 +92,8 @@ func New(tb testing.TB, n int) *Net {
 	return net
 }
 
-// possible returns an error that names what is missing.
-func possible(user int, look func(program string) (path string, err error)) error {
+// checkRequirements returns an error that names the missing privilege or program.
+func checkRequirements(user int, look func(program string) (path string, err error)) error {
 	const instead = "or set " + SkipVariable + "=" + SkipValue + " to skip the tests that need hosts"
 	if user != 0 {
 		return errors.New("hosts: making network namespaces needs root: run the tests as root, " + instead)

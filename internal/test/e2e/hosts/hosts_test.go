@@ -148,8 +148,8 @@ func TestFaults(t *testing.T) {
 	check("all healed", c, a.IPv4, 95, 100)
 }
 
-// TestRemoved checks that nothing is left when a test ends, and that New removes what a
-// dead process has left.
+// TestRemoved checks that nothing is left when a test ends, and that New removes the
+// leftovers of a dead process.
 func TestRemoved(t *testing.T) {
 	list := func() string {
 		out, err := exec.Command("ip", "netns", "list").Output()

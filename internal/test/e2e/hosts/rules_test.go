@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestPossible checks that the error names what is missing and what to do.
-func TestPossible(t *testing.T) {
+// TestCheckRequirements checks that the error names what is missing and what to do.
+func TestCheckRequirements(t *testing.T) {
 	for name, tt := range map[string]struct {
 		user   int
 		absent []string
@@ -25,7 +25,7 @@ func TestPossible(t *testing.T) {
 		"nothing, not root": {1000, []string{"ip", "nft"}, []string{"needs root"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			err := possible(tt.user, func(program string) (string, error) {
+			err := checkRequirements(tt.user, func(program string) (string, error) {
 				if slices.Contains(tt.absent, program) {
 					return "", errors.New("not found")
 				}

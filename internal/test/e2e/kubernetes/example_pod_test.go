@@ -29,8 +29,8 @@ const (
 	example = "../../../../examples/kubernetes"
 	// testImage replaces printedImage, which a user of this machine may have built as well.
 	printedImage, testImage = "cluster-example:latest", "cluster-e2e-kubernetes"
-	// inPod runs an image's entry point as its user, in its files, which are read-only and
-	// include a service account. The mounts are visible only on that host.
+	// inPod runs an image's entry point as the image's user, in a read-only root that
+	// includes a service account. The mounts are visible only on that host.
 	inPod = `root=$1 user=$2 entrypoint=$3 account=$4
 		mount --bind -o ro "$root" "$root"
 		mount --bind "$account" "$root"` + kubernetes.DefaultServiceAccountPath + `
@@ -79,9 +79,9 @@ type running struct {
 	lines chan string // of its log
 }
 
-// runPod does what kubelet does to start a pod: it runs the image on a host, with the
-// pod's environment and service account. When the test ends, the program gets a SIGTERM,
-// and must exit with status 0.
+// runPod starts a pod as kubelet would: it runs the image on a host, with the pod's
+// environment and service account. When the test ends, the program gets a SIGTERM, and
+// must exit with status 0.
 func (s *space) runPod(name string, from image, h *hosts.Host) *running {
 	s.Helper()
 	pod, err := s.api.CoreV1().Pods(s.name).Get(s.Context(), name, metav1.GetOptions{})
@@ -158,7 +158,7 @@ func (r *running) awaitGreetings(nodes ...string) {
 		case line := <-r.lines:
 			log = append(log, line)
 			if before, greets := strings.CutSuffix(line, " says: hello"); greets {
-				delete(missing, before[strings.LastIndex(before, " ")+1:]) // after the time
+				delete(missing, before[strings.LastIndex(before, " ")+1:]) // skip the timestamp
 			}
 		case <-late.C:
 			r.Fatalf("after %s, %s has no greeting from %q:\n%s", soon, r.name, slices.Sorted(maps.Keys(missing)), strings.Join(log, "\n"))

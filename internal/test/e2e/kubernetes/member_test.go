@@ -17,8 +17,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/node"
 )
 
-// leftAlone is how long a test watches that nobody dials a node. It is longer than
-// the pause of the side of a pair that dials second.
+// leftAlone is how long a test checks that a node isn't dialled. It exceeds the delay
+// before the second node of a pair dials.
 const leftAlone = 300 * time.Millisecond
 
 // A member is a pod and its node.
@@ -50,8 +50,7 @@ func (s *space) joinWith(token, name string, h *hosts.Host, cfg node.Config) *me
 	return m
 }
 
-// silent starts a node that waits until others discover it, in a pod that isn't ready,
-// and checks that the members leave it alone.
+// silent starts a node without discovery in an unready pod, and checks that no member dials it.
 func (s *space) silent(members []*member, name string, h *hosts.Host) *member {
 	s.Helper()
 	late := s.join(name, h, node.Config{})
@@ -97,9 +96,9 @@ func (m *member) cuts() []node.Cut {
 }
 
 // others returns the nodes of all members but one, sorted.
-func others(members []*member, but *member) (all []cluster.Node) {
+func others(members []*member, except *member) (all []cluster.Node) {
 	for _, m := range members {
-		if m != but {
+		if m != except {
 			all = append(all, m.Node)
 		}
 	}
@@ -133,27 +132,27 @@ func awaitUnlinked(members []*member, n cluster.Node) {
 	}
 }
 
-// checkNoLinkEnded fails the test if any link has ended, except for links with the nodes in but.
-func checkNoLinkEnded(t *testing.T, members []*member, but ...cluster.Node) {
+// checkNoLinkEnded fails the test if any link has ended, except for links with the exempt nodes.
+func checkNoLinkEnded(t *testing.T, members []*member, exempt ...cluster.Node) {
 	t.Helper()
 	for _, m := range members {
 		for _, c := range m.cuts() {
-			if !slices.Contains(but, c.Node) {
+			if !slices.Contains(exempt, c.Node) {
 				t.Errorf("%s has lost its link with %s: %s", m.Node, c.Node, c.Cause)
 			}
 		}
 	}
 }
 
-// checkSettled fails the test unless the members and a late one are linked well after the
-// remove grace, and no link has ended except those with the nodes in but.
-func (s *space) checkSettled(members []*member, late *member, but ...cluster.Node) {
+// checkSettled waits for twice the remove grace. It then checks that all members, including the
+// late one, are linked, and that only links with the exempt nodes have ended.
+func (s *space) checkSettled(members []*member, late *member, exempt ...cluster.Node) {
 	s.Helper()
 	pause(s.Context(), 2*grace)
 	for _, m := range append(slices.Clip(members), late) {
 		linked(members, m.Node)
 	}
-	checkNoLinkEnded(s.T, members, but...)
+	checkNoLinkEnded(s.T, members, exempt...)
 }
 
 // failing waits until the strategies of all members report an error with this text.

@@ -61,13 +61,13 @@ func testBecomingReady(s *space) {
 		good, _ = measure("again")
 	}
 	if !good {
-		s.Errorf("5 nodes are linked with one more later than within %s (median) and always within %s", half, all)
+		s.Errorf("linking a sixth node was too slow; want a median of at most %s and a maximum of %s", half, all)
 	}
 	checkNoLinkEnded(s.T, members, cluster.Node(bind(s.free[5])))
 }
 
 // timeJoin makes one more pod ready, and returns how long it took until the slice arrived
-// and until the members were linked with it. The new node discovers nobody itself. Then
+// and until the members were linked with it. The new node does no discovery itself. Then
 // the pod is deleted.
 func (s *space) timeJoin(members []*member, name string) (linkedAfter, toldAfter time.Duration) {
 	s.Helper()
@@ -85,9 +85,9 @@ func (s *space) timeJoin(members []*member, name string) (linkedAfter, toldAfter
 	return linkedAfter, toldAfter
 }
 
-// testDeleted deletes two pods. One is terminating for long, and must stay linked until
-// its process ends. The other is gone from the API at once while its process goes on, and
-// must be disconnected after the grace.
+// testDeleted deletes two pods. One takes a long time to terminate, and must stay linked
+// until its process ends. The other is gone from the API at once while its process keeps
+// running, and must be disconnected after the grace.
 func testDeleted(s *space) {
 	s.grant(account, rule(slicesResource, "list", "watch"))
 	members := s.form(5, viaAPI())
@@ -117,8 +117,8 @@ func testDeleted(s *space) {
 	checkNoLinkEnded(s.T, rest, ends.Node, stays.Node)
 }
 
-// testFailingProbes makes half of the pods unready for much longer than the grace.
-// Nobody may be disconnected.
+// testFailingProbes makes half of the pods unready for much longer than the grace. No
+// node may be disconnected.
 func testFailingProbes(s *space) {
 	s.grant(account, rule(slicesResource, "list", "watch"))
 	members := s.form(6, viaAPI())

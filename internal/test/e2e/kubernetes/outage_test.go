@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 )
 
-// testStopped stops the API server for a while. Nobody may be disconnected meanwhile,
-// and the nodes must find out what has changed before they reach it again.
+// testStopped stops the API server for a while. No node may be disconnected meanwhile.
+// Afterwards, the nodes must catch up on the changes that they missed.
 func testStopped(s *space) {
 	s.surviveOutage(func(members []*member) {
 		s.plane.StopAPI()
@@ -103,8 +103,8 @@ func (s *space) expired(version string) error {
 }
 
 // testRestored restores etcd from a backup, so that resource versions go backwards. A
-// watch that is resumed from the old version would be silent until the API server
-// reaches that again.
+// watch that is resumed from the old version would be silent until the API server reaches
+// that version again.
 func testRestored(s *space) {
 	s.grant(account, rule(slicesResource, "list", "watch"))
 	members := s.form(4, viaAPI())

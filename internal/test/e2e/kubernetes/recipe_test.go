@@ -53,7 +53,7 @@ func testRecipe(s *space) {
 	}
 }
 
-// place does what the scheduler and kubelet do to run a pod on a host.
+// place runs a pod on a host, as the scheduler and kubelet would.
 func (s *space) place(pod string, h *hosts.Host) {
 	s.Helper()
 	s.must(s.api.CoreV1().Pods(s.name).Bind(s.Context(), &corev1.Binding{

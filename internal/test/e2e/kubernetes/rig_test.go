@@ -1,8 +1,7 @@
 //go:build linux
 
-// Package kubernetes_test runs strategy/kubernetes against a real kube-apiserver, with
-// real nodes on hosts of their own as the pods. .ci/kubernetes builds the servers and
-// runs these tests.
+// Package kubernetes_test runs strategy/kubernetes against a real kube-apiserver, with a real
+// node on a separate host for each pod. .ci/kubernetes builds the servers and runs these tests.
 package kubernetes_test
 
 import (
@@ -23,8 +22,8 @@ const (
 	port    = 4370
 	machine = "machine"
 	secret  = "a secret of the tests of Kubernetes"
-	// soon is how long anything may take that has no limit of its own. After an outage
-	// of a minute, the strategy tries again only every 30 seconds.
+	// soon is the default timeout. After an outage of a minute, the strategy tries again
+	// only every 30 seconds.
 	soon = time.Minute
 	// grace is the remove grace of the nodes.
 	grace = 3 * time.Second
@@ -39,7 +38,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A rig is what the tests share, because it takes seconds to start.
+// A rig holds the hosts and the control plane. Tests share it, because it takes seconds to start.
 type rig struct {
 	plane *controlplane.Plane
 	net   *hosts.Net

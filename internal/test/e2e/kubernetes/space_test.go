@@ -30,7 +30,7 @@ const (
 	service  = "web"  // the headless service of the pods
 	portName = "cluster"
 
-	adminName, adminPort = "admin", 9000 // another port of each
+	adminName, adminPort = "admin", 9000 // a second port of each pod
 )
 
 // A space is a test's own namespace, with a service account and a headless service that
@@ -235,7 +235,7 @@ func (s *space) awaitListed(what string, met func(listed map[string]bool) bool) 
 			return
 		}
 	}
-	s.Fatalf("after %s, the endpoint slice is not one with %s", soon, what)
+	s.Fatalf("after %s, there is no endpoint slice with %s", soon, what)
 }
 
 // bind returns the address of a node on a host.

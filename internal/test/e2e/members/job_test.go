@@ -148,7 +148,7 @@ func TestJobWithOneLinkCut(t *testing.T) {
 	c.net.Cut(first, second)
 	c.awaitMembers(first, size, size-1)
 	c.awaitMembers(second, size, size-1)
-	time.Sleep(time.Second) // for a wrong reaction to show
+	time.Sleep(time.Second) // long enough for a wrong reaction to show
 	for h, node := range c.nodes {
 		if r, _ := node.Report(); !slices.Equal(r.Owners, before.Owners) || r.running() != (h == first) {
 			t.Errorf("%s reports %+v; want no change", h.IPv4, r)

@@ -38,7 +38,7 @@ func onlyInFullRun(t *testing.T) {
 	}
 }
 
-// soon is a deadline that even a busy machine keeps.
+// soon returns a deadline that even a busy machine can meet.
 func soon() time.Time { return time.Now().Add(time.Minute) }
 
 // start returns a process once it runs.

@@ -58,7 +58,7 @@ type report struct {
 	Warnings          string
 }
 
-// A recorder has the report, and takes the log.
+// A recorder holds the report and collects the log.
 type recorder struct {
 	mu sync.Mutex
 	r  report

@@ -162,7 +162,7 @@ func TestAddressIsReusedByAnotherCluster(t *testing.T) {
 	}
 }
 
-// As on ECS, DNS returns a changing selection, and another interface has the same link-local
+// As on ECS, DNS returns a changing subset, and another interface has the same link-local
 // address in each task.
 func TestSelectionOfRecords(t *testing.T) {
 	onlyInFullRun(t)

@@ -42,7 +42,7 @@ func TestRandomFaultsUnderLoad(t *testing.T) {
 	for end := time.Now().Add(span); time.Now().Before(end); time.Sleep(rand.N(400 * time.Millisecond)) {
 		w.disturb(stableNodes + rand.IntN(unstableNodes))
 		if w.allUseSecrets() {
-			step++ // to the new secret beside the old one, or to the new one alone
+			step++ // add the new secret, or drop the old one
 			secrets := []string{fmt.Sprintf("secret-%d-of-these-tests", step/2), fmt.Sprintf("secret-%d-of-these-tests", step/2-1)}
 			w.setSecrets(secrets[:2-step%2]...)
 			w.done["secrets changed"]++
@@ -120,7 +120,7 @@ func (w *chaos) clear() {
 	}
 }
 
-// checkStableNodes fails the test if a node has seen something wrong, or has lost a stable node.
+// checkStableNodes fails the test if a node has reported a problem, or has lost a stable node.
 func (w *chaos) checkStableNodes(i int) {
 	w.t.Helper()
 	if r, _ := w.nodes[i].Report(); r.Wrong != "" {
@@ -149,7 +149,7 @@ func (w *chaos) awaitAlone(limit int) (most int) {
 	w.t.Helper()
 	for _, n := range w.nodes[:stableNodes] {
 		last := 0
-		n.Await(time.Now().Add(patience), fmt.Sprintf("links with only the stableNodes, and %d goroutines", limit), func(r report) bool {
+		n.Await(time.Now().Add(waitLimit), fmt.Sprintf("links with only the stable nodes, and %d goroutines", limit), func(r report) bool {
 			last = r.Goroutines
 			return len(r.Linked) == stableNodes-1 && r.Goroutines <= limit && r.Heap <= 8<<20
 		})

@@ -20,20 +20,20 @@ type fault struct {
 	config config
 	setup  string // a script for each host
 	begin  func(w *world)
-	lasts  time.Duration  // at least; it ends only after it was noticed
-	end    func(w *world) // nil: the nodes have to cope with the fault
+	lasts  time.Duration  // the minimum; the fault also lasts until it is noticed
+	end    func(w *world) // nil if the fault is permanent
 
 	affected []pair        // the pairs whose links may end
 	noticed  time.Duration // the limit for those links to end; 0 means that they may stay
 	linked   time.Duration // from the fault's end until all nodes are linked and talk again
-	spread   time.Duration // between the first and the last of the new links; 0: any
+	spread   time.Duration // between the first and the last of the new links; 0 means no limit
 }
 
 const (
-	// slowly makes a message of 16 MiB take 13 seconds, longer than a link may be silent.
-	slowly = "tc qdisc add dev eth0 root tbf rate 10mbit burst 32kb latency 100ms"
-	// packets sends each packet by itself, as a network card does.
-	packets = "ip link set dev eth0 gso_max_segs 1"
+	// slowLink makes a message of 16 MiB take 13 seconds, longer than a link may be silent.
+	slowLink = "tc qdisc add dev eth0 root tbf rate 10mbit burst 32kb latency 100ms"
+	// singlePackets sends each packet by itself, as a network card does.
+	singlePackets = "ip link set dev eth0 gso_max_segs 1"
 )
 
 // TestFaults checks which nodes notice each fault, and how soon the cluster recovers.
@@ -61,19 +61,20 @@ func TestFaults(t *testing.T) {
 			name: "one direction is lost", nodes: 3,
 			begin: func(w *world) { w.drop(0, 1, "") },
 			end: func(w *world) {
-				// Node 1 hears node 0 until that has filled its congestion window, so its DownAfter starts later.
+				// Node 1 hears node 0 until node 0 has filled its congestion window, so its DownAfter starts
+				// later.
 				w.nodes[1].Await(time.Now().Add(11*time.Second), "a lost link", func(r report) bool { return r.Lost[w.node(0)] > 0 })
 				w.sh(0, "nft delete table ip lost")
 			},
 			affected: []pair{{0, 1}}, noticed: 11 * time.Second, linked: 3 * time.Second,
 		},
 		{
-			name: "long packets are lost", nodes: 3, setup: packets, config: config{Size: 32 << 10},
+			name: "long packets are lost", nodes: 3, setup: singlePackets, config: config{Size: 32 << 10},
 			begin:    loseLong,
 			affected: zeroAndOne, noticed: 11 * time.Second, linked: 6 * time.Second,
 		},
 		{
-			name: "a node starts where long packets are lost", nodes: 3, setup: packets,
+			name: "a node starts where long packets are lost", nodes: 3, setup: singlePackets,
 			begin:    func(w *world) { loseLong(w); w.nodes[0].Stop(); w.restart(0) },
 			affected: zeroAndOthers, linked: 6 * time.Second,
 		},
@@ -100,12 +101,12 @@ func TestFaults(t *testing.T) {
 			affected: []pair{{1, 0}, {2, 0}}, noticed: 11 * time.Second, linked: time.Second,
 		},
 		{
-			name: "a process freezes for 4 s beside 16 MiB messages", nodes: 2, setup: slowly, config: config{Bulk: true},
+			name: "a process freezes for 4 s beside 16 MiB messages", nodes: 2, setup: slowLink, config: config{Bulk: true},
 			begin: func(w *world) { w.freeze(0); time.Sleep(4 * time.Second); w.thaw(0) }, lasts: 30 * time.Second,
 			linked: time.Second,
 		},
 		{
-			name: "a process freezes for 15 s beside 16 MiB messages", nodes: 2, setup: slowly, config: config{Bulk: true},
+			name: "a process freezes for 15 s beside 16 MiB messages", nodes: 2, setup: slowLink, config: config{Bulk: true},
 			begin: func(w *world) { w.freeze(0) }, lasts: 15 * time.Second, end: func(w *world) { w.thaw(0) },
 			affected: []pair{{1, 0}}, noticed: 11 * time.Second, linked: 3 * time.Second,
 		},
@@ -149,7 +150,7 @@ func (f fault) run(t *testing.T) {
 		inPlace := time.Now() // begin runs programs, which takes time
 		for _, p := range f.affected {
 			other := w.node(p.other)
-			w.nodes[p.node].Await(began.Add(patience), "a lost link with "+string(other), func(r report) bool { return r.Lost[other] > 0 })
+			w.nodes[p.node].Await(began.Add(waitLimit), "a lost link with "+string(other), func(r report) bool { return r.Lost[other] > 0 })
 		}
 		check(t, "until it was noticed", time.Since(inPlace), f.noticed)
 	}
@@ -159,7 +160,7 @@ func (f fault) run(t *testing.T) {
 	}
 	ended := time.Now()
 	first, last := w.awaitLinks(ended)
-	check(t, "until all was well again", time.Since(ended), f.linked)
+	check(t, "until the cluster had recovered", time.Since(ended), f.linked)
 	if f.spread > 0 {
 		check(t, "from the first new link to the last", last.Sub(first), f.spread)
 	}
@@ -202,8 +203,8 @@ func (w *world) drop(to, from int, match string) {
 		"nft add rule ip lost in ip saddr %s %s drop", w.addresses[from], match))
 }
 
-// move changes a host's address. Without promote_secondaries, the new one would go with the
-// old one.
+// move changes a host's address. Without promote_secondaries, deleting the old address
+// would delete the new one too.
 func (w *world) move(i int, address string) {
 	w.sh(i, fmt.Sprintf("echo 1 >/proc/sys/net/ipv4/conf/eth0/promote_secondaries\n"+
 		"ip addr add %s/24 dev eth0\nip addr del %s/24 dev eth0", address, w.addresses[i]))

@@ -17,8 +17,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 )
 
-// patience limits each wait, so that a test that fails can say how long it took.
-const patience = time.Minute
+// waitLimit limits each wait. It is generous, so that a failing test can report the actual time.
+const waitLimit = time.Minute
 
 // A world has one node on each of its hosts.
 type world struct {
@@ -56,7 +56,7 @@ func (w *world) start(i int) {
 func (w *world) restart(i int) {
 	w.t.Helper()
 	w.start(i)
-	w.nodes[i].Await(time.Now().Add(patience), "that it has started", func(r report) bool { return !r.At.IsZero() })
+	w.nodes[i].Await(time.Now().Add(waitLimit), "that it has started", func(r report) bool { return !r.At.IsZero() })
 }
 
 // node returns the name of a host's node.
@@ -104,7 +104,7 @@ func (w *world) awaitLinks(since time.Time) (first, last time.Time) {
 	w.t.Helper()
 	for _, p := range pairs(len(w.nodes)) {
 		other := w.node(p.other)
-		w.nodes[p.node].Await(since.Add(patience), fmt.Sprintf("a link with %s and a message after %s", other, since), func(r report) bool {
+		w.nodes[p.node].Await(since.Add(waitLimit), fmt.Sprintf("a link with %s and a message after %s", other, since), func(r report) bool {
 			return !r.Linked[other].IsZero() && r.Heard[other].After(since)
 		})
 		r, _ := w.nodes[p.node].Report()

@@ -1,7 +1,6 @@
 //go:build linux
 
-// Package program runs programs as their users do, and sees what users see: the log and
-// the exit status.
+// Package program runs programs as their users do, and observes only their log and exit status.
 package program
 
 import (
@@ -89,7 +88,7 @@ func (p *Program) AwaitFunc(deadline time.Time, want string, met func(log string
 		select {
 		case <-more:
 		case <-late.C:
-			p.tb.Fatalf("the log of %s doesn't show in time: %s", p.name, want)
+			p.tb.Fatalf("timed out waiting for the log of %s to show %s", p.name, want)
 		}
 	}
 }

@@ -23,7 +23,7 @@ func root(tb testing.TB) string {
 	return strings.TrimSpace(string(out))
 }
 
-// Find returns what the first group of the pattern matches first in the README.
+// Find returns the first group of the pattern's first match in the README.
 func Find(tb testing.TB, pattern string) string {
 	tb.Helper()
 	return find(tb, "README.md", pattern)

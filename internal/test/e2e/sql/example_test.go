@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// TestExample checks that examples/postgres hears of a new node. Nobody can dial the first
-// node, so it has to dial the second one, long before it reads the table again.
+// TestExample checks that examples/postgres is notified of a new node. The first node can't be
+// dialled, so it has to dial the second one, long before it reads the table again.
 func TestExample(t *testing.T) {
 	t.Parallel()
 	const example = "../../../../examples/postgres"

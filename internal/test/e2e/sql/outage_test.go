@@ -94,7 +94,7 @@ func survive(t *testing.T, open func(testing.TB) *sql.DB, interval time.Duration
 	n.add()
 }
 
-func TestNobodyIsDisconnected(t *testing.T) {
+func TestNoNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
 	for name, start := range map[string]func(testing.TB) *server{"PostgreSQL": startPostgres, "MariaDB": startMariaDB} {
 		t.Run(name, func(t *testing.T) {

@@ -31,7 +31,7 @@ type server struct {
 	process *exec.Cmd
 
 	lock string // makes other connections wait for the table
-	idle string // has the server close connections that are idle for a second
+	idle string // makes the server close connections that are idle for a second
 }
 
 // newSQLite returns a database that needs no server.
@@ -59,8 +59,8 @@ func startPostgres(t testing.TB) *server {
 	return s
 }
 
-// startPgBouncer puts a pooler in transaction mode before a server. All its clients share one
-// connection to the server.
+// startPgBouncer puts a pooler in transaction mode in front of a server. All its clients
+// share one connection to the server.
 func startPgBouncer(t testing.TB, postgres *server) *server {
 	t.Helper()
 	dir := newDir(t)
@@ -111,7 +111,7 @@ func startMariaDB(t testing.TB) *server {
 	return s
 }
 
-// newDir returns an empty directory with a short path, as sockets need it.
+// newDir returns an empty directory with a short path, which Unix sockets need.
 func newDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "sql") //nolint:usetesting // the path of t.TempDir can be too long
@@ -165,7 +165,7 @@ func (s *server) stop() {
 	}
 }
 
-// open returns a new connection pool, as each node has one.
+// open returns a new connection pool. Each node has its own.
 func (s *server) open(t testing.TB) *sql.DB {
 	t.Helper()
 	return open(t, s.driver, s.dsn)

@@ -61,7 +61,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// TestLockedFor20Minutes has the default settings, in virtual time.
+// TestLockedFor20Minutes uses the default settings, in virtual time.
 func TestLockedFor20Minutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		survive(t, newSQLite(t).open, 0, func(n *nodes) {
@@ -110,7 +110,7 @@ func checkRows(t *testing.T, db *sql.DB) {
 	// With this interval, rows expire after ten hours.
 	answers, stop := discover(t, sqltable.Strategy{DB: db, Cluster: "web", CreateTable: true, Interval: time.Hour, Wake: wake}, func() cluster.Node { return self.Load().(cluster.Node) })
 	if a := awaitAnswer(t, answers, ""); !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.1:4370"}) {
-		t.Fatalf("at the start, it reports %+v; want only this node", a)
+		t.Fatalf("at the start, got %+v; want only this node", a)
 	}
 	const other = "INSERT INTO cluster_nodes SELECT '%s', '%s', '10.0.0.%d:4370', renewed + 3600 * %d FROM cluster_nodes WHERE node = '10.0.0.1:4370'"
 	execute(t, db,
@@ -123,7 +123,7 @@ func checkRows(t *testing.T, db *sql.DB) {
 	a := <-answers
 	slices.Sort(a.Nodes)
 	if a.Err != nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370", "10.0.0.6:4370"}) {
-		t.Errorf("after the changes, it reports %+v; want the one that is alive, and this node at its new address", a)
+		t.Errorf("after the changes, got %+v; want the one that is alive, and this node at its new address", a)
 	}
 	stop()
 	var left string
@@ -140,6 +140,6 @@ func TestReadOnly(t *testing.T) {
 	answers, stop := discover(t, sqltable.Strategy{DB: open(t, "sqlite", s.dsn+"?_pragma=query_only(1)")}, func() cluster.Node { return "10.0.0.1:4370" })
 	defer stop()
 	if a := <-answers; a.Err == nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) {
-		t.Errorf("it reports %+v; want the other node and an error", a)
+		t.Errorf("got %+v; want the other node and an error", a)
 	}
 }

@@ -105,7 +105,7 @@ func (p *page) await(what, expression string) {
 	}
 }
 
-// check reports what the page has done wrong, and writes a picture of it to the directory
+// check reports the page's errors, and writes a screenshot to the directory
 // CLUSTER_SCREENSHOTS if that is set.
 func (p *page) check(name string) {
 	p.Helper()

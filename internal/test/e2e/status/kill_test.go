@@ -24,7 +24,7 @@ func topologies(hosts []string) []cluster.Topology {
 	return []cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: hosts}}}
 }
 
-// TestKilledNode kills a process, which the page shows within a second.
+// TestKilledNode checks that the page shows a killed process within a second.
 func TestKilledNode(t *testing.T) {
 	hosts, err := child.FreeAddrs(4)
 	if err != nil {

@@ -44,7 +44,7 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// halves returns every pair between two halves of the nodes, of which the first has the
+// halves returns every pair between two halves of the nodes. The first half includes the
 // node that serves the page.
 func halves(n int) (pairs [][2]int) {
 	for i := 2; i <= n/2; i++ {

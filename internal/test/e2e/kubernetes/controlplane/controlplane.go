@@ -84,7 +84,7 @@ func Start(tb testing.TB, h *hosts.Host) *Plane {
 	tb.Helper()
 	p := &Plane{Addr: netip.AddrPortFrom(h.IPv4, Port), tb: tb, host: h, dir: tb.TempDir(), programs: os.Getenv(programsVariable)}
 	if p.programs == "" {
-		tb.Fatalf("%s is not set to the folder of etcd, kube-apiserver and kube-controller-manager: .ci/kubernetes builds them and does", programsVariable)
+		tb.Fatalf("%s is not set to the directory of etcd, kube-apiserver and kube-controller-manager: .ci/kubernetes builds them and sets it", programsVariable)
 	}
 	keys := newPKI(tb, net.IP(h.IPv4.AsSlice()))
 	p.CA = keys.ca
@@ -197,10 +197,10 @@ func (p *Plane) await(s *server, what string, ready func() error) {
 	}
 }
 
-// Client returns a client that may do everything.
+// Client returns a client with admin rights.
 func (p *Plane) Client() kubernetes.Interface { return p.client }
 
-// Config returns the configuration of a client that may do everything.
+// Config returns the configuration of a client with admin rights.
 func (p *Plane) Config() *rest.Config { return rest.CopyConfig(p.admin) }
 
 // TokenConfig returns the configuration of a client with this token.
@@ -270,7 +270,7 @@ func (p *Plane) StartDNS() string {
 	p.tb.Helper()
 	program := os.Getenv(coreDNSVariable)
 	if program == "" {
-		p.tb.Fatalf("%s is not set to the program coredns: .ci/kubernetes builds it and does", coreDNSVariable)
+		p.tb.Fatalf("%s is not set to the program coredns: .ci/kubernetes builds it and sets the variable", coreDNSVariable)
 	}
 	corefile := p.write("Corefile", fmt.Appendf(nil, `%s:53 {
 	bind %s

@@ -36,7 +36,7 @@ func newServer(tb testing.TB, h *hosts.Host, program string, args ...string) *se
 	tb.Cleanup(func() {
 		s.stop()
 		if tb.Failed() {
-			tb.Logf("the last that %s has logged:\n%s", filepath.Base(program), s.log.String())
+			tb.Logf("the end of the log of %s:\n%s", filepath.Base(program), s.log.String())
 		}
 	})
 	return s

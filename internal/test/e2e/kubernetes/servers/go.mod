@@ -1,5 +1,5 @@
-// The servers that the tests beside this module need, as tools, apart from the tests'
-// own module, which stays small so.
+// This module pins the servers that the Kubernetes tests need. It is separate so that the
+// tests' own module stays small.
 module github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/servers
 
 go 1.26.0
@@ -193,8 +193,8 @@ require (
 	sigs.k8s.io/yaml v1.6.0 // indirect
 )
 
-// k8s.io/kubernetes has these as folders of its own, which the module proxy serves
-// as modules.
+// These are subdirectories of k8s.io/kubernetes, which the module proxy serves as
+// separate modules.
 replace (
 	k8s.io/api => k8s.io/api v0.37.2
 	k8s.io/apiextensions-apiserver => k8s.io/apiextensions-apiserver v0.37.2
