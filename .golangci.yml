@@ -1,4 +1,4 @@
-# The linters' version is pinned in .ci/run, which installs it.
+# The linters' version is pinned in .ci/lint, which installs it.
 version: "2"
 
 run:
@@ -134,18 +134,18 @@ linters:
             - pkg: github.com/libcluster-go/cluster$
               desc: a strategy needs only package strategy
             - pkg: github.com/libcluster-go/cluster/strategy/
-              desc: a strategy knows no sibling
+              desc: a strategy must not import another
             - pkg: github.com/libcluster-go/cluster/transport/
               desc: a strategy never touches a connection
         root:
           files: ["$all", "!$test", "!**/strategy/**", "!**/transport/**", "!**/cmd/**", "!**/examples/**", "!**/internal/**"]
           deny:
             - pkg: github.com/libcluster-go/cluster/strategy/
-              desc: the root knows no strategy
+              desc: the root must not import a strategy
             - pkg: github.com/miekg/dns
-              desc: the root knows no DNS
+              desc: the root must not depend on a DNS library
             - pkg: k8s.io
-              desc: the root knows no Kubernetes
+              desc: the root must not depend on Kubernetes
     errcheck:
       exclude-functions:
         - (net.Conn).Close
@@ -197,17 +197,16 @@ linters:
   exclusions:
     generated: strict
     rules:
-      # A test waits as long as it needs, and says so with its own words.
+      # Tests set their own deadlines, and may ignore errors that don't matter to them.
       - path: _test\.go
         linters: [noctx, containedctx, contextcheck, errcheck]
-      # A mesh outlives the call that makes it, and its Close bounds what it
-      # waits for by itself.
+      # A mesh outlives the call that creates it, and Close has its own timeout.
       - linters: [contextcheck]
         text: Close|Listen
-      # What takes a testing.TB there is a check itself, and no helper.
+      # There, functions that take a testing.TB are the checks themselves, not helpers.
       - path: ^strategy/strategytest/
         linters: [thelper]
-      # An example's program may keep its flags and its output short.
+      # Examples may use the shorter calls that take no context.
       - path: ^examples/
         linters: [noctx]
 
