@@ -50,11 +50,11 @@ type (
 
 	// Strategy discovers the nodes of one topology. [Poll] makes one from a function.
 	Strategy = strategy.Strategy
-	// Discovery is what a running strategy works with.
+	// Discovery connects a running strategy with its caller.
 	Discovery = strategy.Discovery
 	// Answer is everything that a source says at one moment.
 	Answer = strategy.Answer
-	// Poller is [Poll] for a lookup that has more to say than a list of nodes.
+	// Poller is [Poll] for a lookup that returns a full [Answer].
 	Poller = strategy.Poller
 
 	// Status is everything that a supervisor knows at one moment.
@@ -77,7 +77,7 @@ type (
 	DisconnectFailed = status.DisconnectFailed
 	// StrategyFailed reports that a source can't be asked.
 	StrategyFailed = status.StrategyFailed
-	// StrategyRecovered reports that it answers again.
+	// StrategyRecovered reports that a source answers again.
 	StrategyRecovered = status.StrategyRecovered
 	// TransportReleased reports that a transport is no longer used.
 	TransportReleased = status.TransportReleased
@@ -195,8 +195,8 @@ type options struct {
 	manualReady    bool
 }
 
-// WithTransport sets the transport of the topologies that have none of their own. The
-// caller closes it. Without it, Start makes a mesh, unless every topology has a transport.
+// WithTransport sets the transport of the topologies that don't set their own. The caller
+// closes it. Without it, Start makes a mesh, unless every topology has a transport.
 func WithTransport(t Transport) Option { return func(o *options) { o.transport = t } }
 
 // WithMesh sets up the mesh that Start makes. Secrets, Bind, Advertise and Cluster are
@@ -254,10 +254,10 @@ func checkDuration(option string, d time.Duration) error {
 	return fmt.Errorf("cluster: %s(%s): want at least 1ms, such as 5*time.Second", option, d)
 }
 
-// The environment variables from which Start takes what [WithMesh] leaves empty.
+// Start reads these environment variables for the fields that [WithMesh] leaves empty.
 const (
-	// EnvSecret is the secret that all nodes share. While it is being changed, it
-	// holds several, separated by commas, of which the first is the new one.
+	// EnvSecret is the secret that all nodes share. While it is being changed, it holds
+	// several, separated by commas, with the new one first.
 	EnvSecret = "CLUSTER_SECRET"
 	// EnvName is the cluster's name, mesh.Config.Cluster. Nodes with different names
 	// refuse each other.

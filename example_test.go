@@ -94,7 +94,7 @@ func ExamplePoll() {
 	// Output: <nil> [web2:4370]
 }
 
-// watch is a strategy that hears of changes.
+// watch is a strategy that is notified of changes.
 type watch chan []cluster.Node
 
 func (w watch) Run(ctx context.Context, d cluster.Discovery) error {

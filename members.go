@@ -130,7 +130,7 @@ func (s *Supervisor) WaitReady(ctx context.Context) error {
 	}
 }
 
-// A stoppingError is ErrStopped in words that also suit a node that only drains.
+// A stoppingError wraps ErrStopped, with a message that also fits a draining node.
 type stoppingError struct{}
 
 func (stoppingError) Error() string { return "cluster: this node is stopping or has stopped" }

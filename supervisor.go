@@ -24,7 +24,7 @@ import (
 const (
 	// stopTimeout is how long Wait waits after the stop for calls of user code.
 	stopTimeout = 10 * time.Second
-	// maxMissing is how many things the error of a Wait method names.
+	// maxMissing limits the items that the error of a Wait method lists.
 	maxMissing = 8
 )
 
@@ -284,7 +284,7 @@ func (s *Supervisor) WaitConverged(ctx context.Context) error {
 	return s.wait(ctx, "cluster: not complete", s.runners.NotConverged)
 }
 
-// wait calls check after each change, until that finds nothing missing.
+// wait calls check after each change, until check finds nothing missing.
 func (s *Supervisor) wait(ctx context.Context, prefix string, check func() []string) error {
 	for {
 		changed := s.changed.Wait()

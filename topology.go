@@ -180,8 +180,8 @@ func isNil(v any) bool {
 	return v == nil
 }
 
-// needsMesh reports whether Start has to make a mesh. One that starts without topologies
-// may get some later.
+// needsMesh reports whether Start has to make a mesh. A supervisor that starts without
+// topologies may get some later.
 func needsMesh(topologies []Topology, o options) bool {
 	if o.transport != nil {
 		return false

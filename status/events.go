@@ -21,8 +21,8 @@ var (
 	ErrRemoved = errors.New("cluster: no topology wants the node any more")
 )
 
-// An Event is one of the types below. All subscribers get the same value, so what it
-// holds must not be changed. Topology is the first topology that wants the node. It is
+// An Event is one of the types below. All subscribers get the same value, so they must
+// not modify its contents. Topology is the first topology that wants the node. It is
 // empty if none does, because the other side dialled or peers reported the node.
 type Event interface{ event() }
 
@@ -43,9 +43,9 @@ type (
 		Topology  string
 	}
 
-	// ConnectFailed reports a failed attempt to connect. Attempt counts the attempts
-	// since the node was last linked. Another one follows after a backoff. A name of
-	// which only some nodes can't be reached is not reported.
+	// ConnectFailed reports a failed attempt to connect. Attempt counts the attempts since
+	// the node was last linked. Another one follows after a backoff. There is no event for a
+	// name if some of its nodes can be reached.
 	ConnectFailed struct {
 		Time     time.Time
 		Node     transport.Node
@@ -69,8 +69,8 @@ type (
 		Duration  time.Duration
 	}
 
-	// DisconnectFailed reports that a node that no topology wants could not be
-	// disconnected. Another attempt follows after a backoff.
+	// DisconnectFailed reports a failed attempt to disconnect an unwanted node. Another
+	// attempt follows after a backoff.
 	DisconnectFailed struct {
 		Time     time.Time
 		Node     transport.Node
@@ -79,8 +79,8 @@ type (
 		Err      error
 	}
 
-	// StrategyFailed reports an answer with an error, or that Run failed. Failures
-	// counts them since the last answer without one. No node is disconnected for it.
+	// StrategyFailed reports an answer with an error, or that Run failed. Failures counts
+	// the failures since the last good answer. A failure disconnects no node.
 	StrategyFailed struct {
 		Time     time.Time
 		Topology string
@@ -88,7 +88,8 @@ type (
 		Err      error
 	}
 
-	// StrategyRecovered reports the first believed answer after so many Failures.
+	// StrategyRecovered reports the first believed answer after a series of failures.
+	// Failures is their number.
 	StrategyRecovered struct {
 		Time     time.Time
 		Topology string

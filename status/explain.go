@@ -43,7 +43,7 @@ func (s Status) Explain(n transport.Node) string {
 	return strings.Join(lines, "\n")
 }
 
-// explain says what a topology wants of the node, and why it isn't linked.
+// explain describes how a topology lists the node, and why it isn't linked.
 func (n Node) explain(t Topology) []string {
 	line := fmt.Sprintf("topology %s has listed %s since %s", t.Name, n.Node, n.ListedSince.Format(time.DateTime))
 	switch {
@@ -90,7 +90,7 @@ func (s Status) explainPeers(n transport.Node, linked bool) []string {
 		}
 	}
 
-	// Apart has a node only if somebody is linked with it.
+	// A node appears in Apart only if some node is linked with it.
 	isMember := linked || len(lines) > 0
 	compared := s.Agreed || len(s.Apart) > 0
 	if isMember && compared {

@@ -28,12 +28,12 @@ type Status struct {
 	// Reported are the nodes that no topology lists, but that peers report or whose link was
 	// lost. This node links with them, too.
 	Reported []Node `json:"reported,omitempty"`
-	// Agreed is true if the nodes compare who is linked, and all agree. Diverged is true once
-	// they have disagreed for long, such as mesh.Config.DivergedAfter.
+	// Agreed is true if the nodes compare their links, and all agree. Diverged is true once
+	// they have disagreed for some time; see mesh.Config.DivergedAfter.
 	Agreed   bool `json:"agreed,omitempty"`
 	Diverged bool `json:"diverged,omitempty"`
 	// Apart are the pairs of nodes that aren't linked with each other, as far as the
-	// transports know. It is empty while all nodes agree on who is linked.
+	// transports know. It is empty while all nodes agree.
 	Apart []transport.Pair `json:"apart,omitempty"`
 	// Traffic counts the messages of all transports together. It is nil if none counts them.
 	Traffic *transport.Traffic `json:"traffic,omitempty"`
@@ -58,7 +58,7 @@ const (
 	SourceStopped  SourceState = "stopped"  // the supervisor has stopped
 )
 
-// A Topology is what is known about one topology.
+// A Topology is the status of one topology.
 type Topology struct {
 	Name     string      `json:"name"`
 	Strategy string      `json:"strategy"` // its Go type, for people to read; it may change
@@ -69,8 +69,8 @@ type Topology struct {
 	LastAnswer   time.Time `json:"last_answer,omitzero"`
 	LastComplete time.Time `json:"last_complete,omitzero"`
 
-	// FailingSince is when the first of the latest Failures happened. It is zero after
-	// an answer. LastError stays.
+	// FailingSince is when the current series of Failures began. A good answer resets it to
+	// zero, but leaves LastError set.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	Failures     int       `json:"failures,omitempty"`
 	LastError    string    `json:"last_error,omitempty"`
@@ -102,11 +102,11 @@ const (
 	Remembered Listing = "remembered" // no topology lists it, but its link was lost recently
 )
 
-// A Node is what is known about a node, by the name that its topology uses.
+// A Node is the status of one node, under the name that its topology uses.
 type Node struct {
 	Node    transport.Node `json:"node"`
 	Listing Listing        `json:"listing"`
-	// ListedSince is since when the topology has listed the node. It is zero if it doesn't.
+	// ListedSince is when the topology began to list the node. It is zero if the node isn't listed.
 	ListedSince time.Time `json:"listed_since,omitzero"`
 
 	// Self is true if the name is this node's own, or leads back to it.

@@ -2,7 +2,7 @@ package transport
 
 import "context"
 
-// A State is the stage of its life that a member is in.
+// A State is a stage in a member's life cycle.
 type State string
 
 // The states, in the order in which a member goes through them. It may skip Ready.
@@ -17,12 +17,12 @@ const (
 
 // A Member is one running instance in the cluster, as this node sees it.
 type Member struct {
-	// Node is the member's own name for itself.
+	// Node is the name that the member advertises.
 	Node Node `json:"node"`
 	// Instance is new each time the member starts. Empty means that the transport
 	// can't tell.
 	Instance string `json:"instance,omitempty"`
-	// State is the latest that the member is known to have announced.
+	// State is the last state that the member is known to have announced.
 	State State `json:"state"`
 	// Identity decides which keys the member owns. It is the part of Node before
 	// the @, or the address if the member has no name or shares it. It is empty

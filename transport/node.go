@@ -9,17 +9,17 @@ import (
 	"strings"
 )
 
-// A Node names one instance of a service by where it can be reached:
-// "host:port" or "name@host:port", with IPv6 addresses in brackets. Two nodes
-// are the same if their canonical forms, which [ParseNode] makes, are equal.
+// A Node names one instance of a service by its address: "host:port" or "name@host:port",
+// with IPv6 addresses in brackets. Two nodes are the same if their canonical forms, which
+// [ParseNode] makes, are equal.
 type Node string
 
-// The longest parts of a Node. Those of hosts are from RFC 1035, section 2.3.4.
+// Length limits for the parts of a Node. The limits for hosts are from RFC 1035, section 2.3.4.
 const (
 	maxName  = 255
 	maxHost  = 253
 	maxLabel = 63
-	maxZone  = 64 // more than any system's interfaces have
+	maxZone  = 64 // longer than any system's interface names
 )
 
 // ParseNode returns the canonical form of s: the host in lower case, IPv6 in its
@@ -27,8 +27,8 @@ const (
 // zeros. The name before the @ stays as it is. The error quotes s and says what is
 // wrong with it.
 //
-// A final dot is kept: "web." is looked up without the resolver's search domains,
-// so it may be another host than "web" (RFC 1034, section 3.1).
+// A final dot is kept: "web." is looked up without the resolver's search domains, so it
+// may be a different host from "web" (RFC 1034, section 3.1).
 func ParseNode(s string) (Node, error) { return ParseNodeWithPort(s, 0) }
 
 // ParseNodeWithPort is [ParseNode] for text that people write, in which the port
@@ -101,7 +101,7 @@ func splitHostPort(addr string, defaultPort int) (host string, port int, err err
 }
 
 // trimBrackets removes brackets only as a pair. Otherwise the end of
-// "[fe80::1%eth0]:4370" would pass for a zone.
+// "[fe80::1%eth0]:4370" would be mistaken for a zone.
 func trimBrackets(s string) string {
 	if strings.HasPrefix(s, "[") && strings.HasSuffix(s, "]") {
 		return s[1 : len(s)-1]

@@ -46,7 +46,7 @@ func TestParseNode(t *testing.T) {
 		{name: "empty host", in: ":80", wantErr: "host has 0 bytes"},
 		{name: "empty name", in: "@h:80", wantErr: "before the @ must have"},
 		{name: "space in name", in: "a b@h:80", wantErr: "without spaces"},
-		{name: "two ats", in: "a@b@h:80", wantErr: "another @"},
+		{name: "two @ signs", in: "a@b@h:80", wantErr: "another @"},
 		{name: "bad octet", in: "10.0.0.256:80", wantErr: "neither an IP address nor a name"},
 		{name: "slash", in: "http://h:80", wantErr: "too many colons"},
 		{name: "space in host", in: "a b:80", wantErr: `"a b" can't be`},
@@ -89,8 +89,7 @@ func TestNodeParts(t *testing.T) {
 	}
 }
 
-// FuzzParseNode checks that what is accepted is stable, and that its parts put
-// it together again.
+// FuzzParseNode checks that parsing is idempotent, and that a node can be rebuilt from its parts.
 func FuzzParseNode(f *testing.F) {
 	for _, s := range []string{"a@10.0.0.1:4370", "[::1]:1", "h", "H.:1", "@", "[::ffff:1.2.3.4]:9", "fe80::1%x"} {
 		f.Add(s, 0)

@@ -49,10 +49,10 @@ type Transport interface {
 
 // A Link is the connection with one node.
 type Link struct {
-	// Node is the peer's own name for itself.
+	// Node is the name that the peer advertises.
 	Node Node `json:"node"`
-	// Names are the other names by which Connect has reached the peer, such as
-	// a host name. A name that leads to another node by now isn't among them.
+	// Names are the other names by which Connect has reached the peer, such as a host name.
+	// Names that now lead to another node are left out.
 	Names []Node `json:"names,omitempty"`
 	// Instance is new each time the peer starts, and stays the same when its
 	// address changes. Empty means that the transport can't tell.
@@ -68,7 +68,7 @@ func (l Link) HasName(n Node) bool {
 	return n == l.Node || string(n) == l.Node.Addr() || slices.Contains(l.Names, n)
 }
 
-// A Poller is a [Transport] that notices changes only by looking for them.
+// A Poller is a [Transport] that notices changes only by polling.
 type Poller interface {
 	// Poll looks for changes until ctx is done. The supervisor runs it on its own
 	// goroutine while it uses the transport.
@@ -99,8 +99,8 @@ type PendingReporter interface {
 // An AgreementReporter is a [Transport] whose nodes compare which nodes they are linked
 // with, so that each knows whether all of them see the same cluster.
 type AgreementReporter interface {
-	// Agreement returns what is known now. It must not block. The caller owns
-	// the result.
+	// Agreement returns the current state of the comparison. It must not block. The caller
+	// owns the result.
 	Agreement() Agreement
 }
 
@@ -115,8 +115,7 @@ type Agreement struct {
 	// reported, and until they match again.
 	Diverged bool
 
-	// Differ are the linked nodes that see other nodes than this one does,
-	// sorted.
+	// Differ are the linked nodes that see a different set of nodes from this one, sorted.
 	Differ []Node
 
 	// Apart are the pairs of nodes that aren't linked with each other, sorted.
@@ -138,7 +137,7 @@ type DepartureReporter interface {
 	Departed(n Node) bool
 }
 
-// Errors that Connect may wrap, next to the transport's own.
+// Errors that Connect may wrap, in addition to the transport's own.
 var (
 	// ErrSelf means that the name leads back to this node.
 	ErrSelf = errors.New("transport: that node is this node itself")

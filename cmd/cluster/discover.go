@@ -15,12 +15,12 @@ import (
 	"github.com/libcluster-go/cluster/strategy/gossip"
 )
 
-// collectFor is how long provisional answers and gossip are collected. Nodes that gossip are
-// silent for 5 seconds, and a DNS lookup takes as long to fail.
+// collectFor is how long provisional answers and gossip are collected. Heartbeats are up to
+// 5 seconds apart, and a DNS lookup takes as long to fail.
 const collectFor = 6 * time.Second
 
-// A source is a strategy to be asked. It registers no node, so nobody tries to link with this
-// process.
+// A source is a strategy to be asked. It registers no node, so no peer tries to link with
+// this process.
 type source struct {
 	name     string // empty if it is the only one
 	strategy cluster.Strategy
@@ -58,9 +58,9 @@ func (s source) answers(ctx context.Context) iter.Seq[cluster.Answer] {
 	}
 }
 
-// ask returns what the source says now. That may take several answers: nodes that gossip
-// each speak for themselves, a slow lookup reports its first nodes early, and an empty
-// answer has to be confirmed.
+// ask returns the source's current answer. That may take several answers: gossip reports
+// nodes one by one, a slow lookup reports its first nodes early, and an empty answer has
+// to be confirmed.
 func (s source) ask(ctx context.Context) (all cluster.Answer) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

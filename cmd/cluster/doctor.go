@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// handshakeFor is less than the nodes wait, so that the error says that time ran out,
-	// and not that the node hung up.
+	// handshakeFor is shorter than the nodes' own timeout, so that a stalled handshake is
+	// reported as a timeout and not as a closed connection.
 	handshakeFor = 4 * time.Second
 
 	fixReadiness = "if pods become ready once they are linked, they wait for each other forever: set publishNotReadyAddresses: true on the headless service"
@@ -77,10 +77,10 @@ func readSecrets() ([]string, error) {
 	return secrets, nil
 }
 
-// A check is one step of the way from the source to the nodes.
+// A check is the result of one diagnostic step.
 type check struct {
-	// Check is "source", "node" or "links" if all is right. A problem with a node is one
-	// with its "name", "port", "handshake", "secret", "cluster name" or "address".
+	// Check is "source", "node" or "links" on success. For a problem with a node, it is
+	// "name", "port", "handshake", "secret", "cluster name" or "address".
 	Check  string       `json:"check"`
 	Source string       `json:"source,omitempty"` // if there are several
 	Node   cluster.Node `json:"node,omitempty"`
@@ -88,7 +88,7 @@ type check struct {
 	Found  string       `json:"found,omitempty"` // empty if there is a problem
 	Error  string       `json:"error,omitempty"`
 	Fix    string       `json:"fix,omitempty"`
-	Note   string       `json:"note,omitempty"` // what else may matter
+	Note   string       `json:"note,omitempty"` // additional information
 }
 
 func problem(what string, err error, fix string) check {

@@ -15,7 +15,7 @@ import (
 const (
 	// linkWithin is how long nodes that have just started may take to link with each other.
 	linkWithin = 5 * time.Second
-	// askAgain is the pause between two looks at their links.
+	// askAgain is the pause between two checks of their links.
 	askAgain = time.Second
 )
 

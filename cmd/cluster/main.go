@@ -17,16 +17,15 @@
 //
 // # doctor
 //
-// cluster doctor follows the way from the source to each node: the source's answer, the
-// node's name, its port, the handshake, the secret, the cluster's name, and the address
-// that the node advertises. Finally it checks that all nodes are linked with each other.
-// It reports the problem of each node and says how to fix it. With -json, each check is a
-// JSON object on a line.
+// cluster doctor checks each step from the source to each node: the source's answer, the node's
+// name, its port, the handshake, the secret, the cluster's name, and the address that the node
+// advertises. Finally it checks that all nodes are linked with each other. It reports the problem
+// of each node and says how to fix it. With -json, each check is a JSON object on a line.
 //
 // Run it where a node runs, with the environment of that node. It is safe in production:
 // it only observes (see mesh.Observe), so your program sees no node come or go.
 //
-// It can judge the default transport, the mesh, if that uses CLUSTER_SECRET. With
+// It can check the default transport, the mesh, if the mesh uses CLUSTER_SECRET. With
 // certificates, without security, with memberlist or with your own connections, only the
 // checks of the source, the names and the ports apply. It expects a full mesh. For a
 // source without a URL, such as sqltable, list some nodes with static://.
@@ -87,7 +86,7 @@ func main() {
 	os.Exit(run(ctx, os.Args[1:], os.Stdout, os.Stderr)) //nolint:gocritic // the process ends anyway
 }
 
-// run does what the arguments say and returns the exit status.
+// run executes the command line and returns the exit status.
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	line, err := parseArgs(args)
 	if errors.Is(err, flag.ErrHelp) {
@@ -119,7 +118,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	return exitOK
 }
 
-// A commandLine is what the user has asked for.
+// A commandLine holds the parsed arguments.
 type commandLine struct {
 	command, url string
 	json, watch  bool
@@ -132,7 +131,7 @@ func parseArgs(args []string) (commandLine, error) {
 	flags.BoolVar(&line.json, "json", false, "")
 	flags.BoolVar(&line.watch, "watch", false, "")
 
-	// Parse stops at each operand, but flags may stand anywhere.
+	// Parse stops at each operand, but flags may appear anywhere.
 	var operands []string
 	for {
 		if err := flags.Parse(args); err != nil {

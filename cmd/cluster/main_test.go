@@ -113,7 +113,7 @@ func TestDoctor(t *testing.T) {
 	}
 }
 
-// TestDoctorExplains has errors that are hard to cause on one host.
+// TestDoctorExplains covers errors that are hard to cause on one host.
 func TestDoctorExplains(t *testing.T) {
 	for want, c := range map[string]check{
 		"make this host's DNS servers know it": explain(&net.DNSError{Err: "no such host", Name: "web", IsNotFound: true}),
@@ -139,7 +139,7 @@ func TestDoctorAsksTheSource(t *testing.T) {
 		{"metadata":{"name":"web-1"},"endpoints":[{"addresses":["10.0.0.1"],"conditions":{"ready":false}}]}]}`
 	for _, tt := range []struct{ name, url, want string }{
 		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `needs the rule {apiGroups: ["discovery.k8s.io"]`},
-		{"nobody is ready", kubernetesAPI(t, http.StatusOK, unready), "set publishNotReadyAddresses: true"},
+		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready), "set publishNotReadyAddresses: true"},
 		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "check the spelling of the names"},
 		{"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "name=wbe.internal. server=127.0.0.1:"},
 		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "set publishNotReadyAddresses: true"},
@@ -149,7 +149,7 @@ func TestDoctorAsksTheSource(t *testing.T) {
 	}
 }
 
-// kubernetesAPI starts an API server that always says the same, and returns the URL of a
+// kubernetesAPI starts an API server with a fixed response, and returns the URL of a
 // service there.
 func kubernetesAPI(t *testing.T, status int, body string) (url string) {
 	t.Helper()
@@ -205,7 +205,7 @@ func TestDiscover(t *testing.T) {
 	expect(t, exitOK, []string{"discover"}, "10.0.0.9:4370")
 }
 
-// A slow lookup reports its first nodes early, which isn't its answer yet.
+// The early results of a slow lookup must not be taken for its answer.
 func TestAskWaitsForTheLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := cluster.Poller{Interval: time.Minute, Lookup: func(_ context.Context, d cluster.Discovery) cluster.Answer {

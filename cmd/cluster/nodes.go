@@ -13,7 +13,7 @@ import (
 
 var errLongPackets = errors.New("it times out with packets of full size, but works with short ones")
 
-// checkNode judges what was found at one address.
+// checkNode evaluates the observation of one address.
 func (s *survey) checkNode(n node) check {
 	var c check
 	switch {
@@ -37,8 +37,8 @@ func (s *survey) checkNode(n node) check {
 	return c
 }
 
-// checkUnreachable judges an address that takes no connection from here. It may be this host's
-// own, because many gateways don't lead a connection back to where it came from.
+// checkUnreachable diagnoses an address that can't be reached from here. It may be this host's
+// own outside address, because many gateways don't support hairpinning.
 func (s *survey) checkUnreachable(n node) check {
 	c := explain(n.Err)
 	localIsListed := slices.ContainsFunc(s.nodes, func(other node) bool { return other.Instance == s.local.Instance && !other.unlisted })

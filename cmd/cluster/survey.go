@@ -29,7 +29,7 @@ type survey struct {
 	local  node   // the node on this host; asked only if an address is unreachable
 }
 
-// A node is what was found at one address.
+// A node is the observation of one address.
 type node struct {
 	mesh.Observation
 

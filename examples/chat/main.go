@@ -53,7 +53,7 @@ func run(name, room string) error {
 	return errors.Join(err, sup.Wait())
 }
 
-// chat publishes the lines of in, and writes what is said in the room to out.
+// chat publishes the lines of in, and writes the room's messages to out.
 func chat(ctx context.Context, sup *cluster.Supervisor, name, room string, in io.Reader, out io.Writer) error {
 	ps, err := pubsub.New(sup.Mesh())
 	if err != nil {
@@ -65,7 +65,7 @@ func chat(ctx context.Context, sup *cluster.Supervisor, name, room string, in io
 		return err
 	}
 
-	// A Logger, because the subscriber is called for several nodes at once.
+	// A Logger serializes the writes, because the subscriber is called for several nodes at once.
 	screen := log.New(out, "", 0)
 	_, err = ps.Subscribe(room, pubsub.Subscriber{
 		Message: func(_ context.Context, m pubsub.Message) { screen.Printf("%s", m.Data) },

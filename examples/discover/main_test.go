@@ -39,7 +39,7 @@ func serveSRV(t *testing.T, listed *atomic.Int32) {
 }
 
 // The test uses the provider that needs no cloud: SRV records.
-func TestShortListDisconnectsNobody(t *testing.T) {
+func TestShortListDisconnectsNoNode(t *testing.T) {
 	const size = 3
 	var listed atomic.Int32
 	listed.Store(size)

@@ -7,7 +7,7 @@ replace github.com/libcluster-go/cluster => ../..
 require (
 	github.com/hashicorp/go-hclog v1.6.3 // indirect
 	github.com/hashicorp/raft v1.8.0
-	github.com/hashicorp/raft-boltdb/v2 v2.3.0 // v2.3.1 needs what go-metrics v0.7.0 of raft v1.8.0 no longer has
+	github.com/hashicorp/raft-boltdb/v2 v2.3.0 // v2.3.1 is incompatible with go-metrics v0.7.0, which raft v1.8.0 needs
 	github.com/libcluster-go/cluster v0.1.0
 	go.etcd.io/bbolt v1.5.0
 )

@@ -2,7 +2,7 @@
 // If your source has to be asked instead, pass a function to [cluster.Poll].
 //
 // The source here is a TCP server that sends a line with all nodes whenever they change.
-// To play that server, run `nc -l 127.0.0.1 9000`. Then start two nodes:
+// To simulate that server, run `nc -l 127.0.0.1 9000`. Then start two nodes:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)
 //	CLUSTER_BIND=127.0.0.1:4372 go run ./examples/node 127.0.0.1:4372 &

@@ -42,7 +42,7 @@ func (r Registry) Run(ctx context.Context, d cluster.Discovery) error {
 
 	reader := bufio.NewReader(conn)
 	for {
-		// A line that was cut off is an error. It must not pass for a shorter list.
+		// A line that was cut off is an error. It must not be mistaken for a shorter list.
 		line, err := reader.ReadString('\n')
 		if err != nil {
 			return fmt.Errorf("registry: reading from %s: %w", r.Addr, err)

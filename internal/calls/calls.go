@@ -48,7 +48,7 @@ func (c *Calls) Start(what string, f func() error, ended func(error)) {
 	})
 }
 
-// Do is Start for a caller that waits for the error.
+// Do is like Start, but waits and returns the error.
 func (c *Calls) Do(what string, f func() error) error {
 	result := make(chan error, 1)
 	c.Start(what, f, func(err error) { result <- err })

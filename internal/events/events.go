@@ -1,5 +1,5 @@
-// Package events passes a supervisor's events to its subscribers and to the log, and keeps the
-// links that they add up to.
+// Package events passes a supervisor's events to its subscribers and to the log, and derives
+// the current links from them.
 package events
 
 import (
@@ -17,8 +17,8 @@ import (
 // queueSize is how many events a subscriber may be behind.
 const queueSize = 1024
 
-// warnAtAttempt returns which failed Connect is logged. The first ones are normal while a node
-// starts, and more of them during a planned restart.
+// warnAtAttempt returns the number of the failed Connect to log. The first ones are normal
+// while a node starts, and more are expected during a planned restart.
 func warnAtAttempt(left bool) int {
 	if left {
 		return 10 // after 25 to 50 seconds
@@ -26,7 +26,7 @@ func warnAtAttempt(left bool) int {
 	return 5 // after about a second
 }
 
-// A Bus is where events are published. Its methods never block or run user code.
+// A Bus distributes events. Its methods never block or run user code.
 type Bus struct {
 	hub *feed.Hub[status.Event]
 	log *slog.Logger

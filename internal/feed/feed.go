@@ -17,7 +17,7 @@ import (
 	"sync"
 )
 
-// A Hub is where events are published. Make one with [New].
+// A Hub distributes events to subscribers. Make one with [New].
 type Hub[E any] struct {
 	size     int
 	snapshot func() E
@@ -43,9 +43,8 @@ func New[E any](size int, snapshot func() E, lagged func(dropped int) E) *Hub[E]
 	return &Hub[E]{size: size, snapshot: snapshot, lagged: lagged, subs: map[*subscriber[E]]struct{}{}}
 }
 
-// Publish calls update, which may be nil and changes what snapshot reads, and
-// queues the events for every subscriber, as one step. After Close it only
-// calls update.
+// Publish atomically calls update and queues the events for every subscriber. update changes the
+// state that snapshot reads, and may be nil. After Close, Publish only calls update.
 func (h *Hub[E]) Publish(update func(), events ...E) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -61,11 +61,11 @@ func TestDroppedCountsEachEventOnce(t *testing.T) {
 		first string
 	}{
 		{"the count is unread", 0, 1, "dropped 4"},
-		{"and overflows again", 0, 5, "dropped 10"},
-		{"and again and again", 0, 100, "dropped 103"},
+		{"a second overflow", 0, 5, "dropped 10"},
+		{"many overflows", 0, 100, "dropped 103"},
 		{"the count is read", 1, 4, "dropped 4"},
-		{"the snapshot, too", 2, 5, "dropped 5"},
-		{"and an event", 3, 5, "dropped 5"},
+		{"the snapshot is read", 2, 5, "dropped 5"},
+		{"an event is read", 3, 5, "dropped 5"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

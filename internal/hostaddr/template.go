@@ -34,7 +34,7 @@ func Expand(text string) (string, error) {
 	return host{all, DefaultSources(SourceOf)}.expand(text)
 }
 
-// A host is what templates choose from.
+// A host holds the addresses that templates choose from.
 type host struct {
 	all      sockaddr.IfAddrs
 	defaults []netip.Addr // see DefaultSources

@@ -21,13 +21,13 @@ import (
 const (
 	// limit is how many lines may wait. Further lines are dropped and counted.
 	limit = 1024
-	// limitDebug is limit for lines below Info, so that they leave room for the others.
+	// limitDebug is the limit for lines below Info, so that they leave room for the others.
 	limitDebug = limit / 2
 )
 
-// New returns a logger whose lines reach the handler of to a little later. start runs its
-// argument on a goroutine, that the owner waits for. It is called with a lock held,
-// so it must not log.
+// New returns a logger that passes its lines to the given logger asynchronously. start
+// runs its argument on a goroutine that the caller waits for. It is called with a lock
+// held, so it must not log.
 func New(to *slog.Logger, start func(f func())) *slog.Logger {
 	return slog.New(handler{to: to.Handler(), queue: &queue{start: start}})
 }

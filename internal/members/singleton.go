@@ -24,7 +24,8 @@ import (
 //  5. and withdraws the claim when it no longer owns the key and the function has returned.
 //
 // Of two nodes that claim at once, at least one sees the other in step 3. They can't wait for
-// each other forever: both rank the two alike, so one of them finds that it isn't the owner.
+// each other forever: both compute the same ranking, so one of them finds that it isn't the
+// owner.
 
 // The pause before a function is run again doubles between these. A run that has lasted for
 // maxBackoff resets it.
@@ -141,7 +142,7 @@ func (s *singleton) awaitTurn(ctx context.Context) (bool, error) {
 			return false, err
 		}
 
-		// The token for what Sync has revealed may still be on its way.
+		// The notification of a change that Sync has revealed may not have arrived yet.
 		if s.mayStart(t.refresh()) {
 			return true, nil
 		}
@@ -171,7 +172,7 @@ func (s *singleton) call(ctx context.Context) {
 	}
 }
 
-// log is silent about a function that has outlived the supervisor, whose log is closed.
+// log logs a line unless the function has outlived the supervisor, whose log is then closed.
 func (s *singleton) log() *slog.Logger {
 	if s.tracker.left.Load() {
 		return slog.New(slog.DiscardHandler)
@@ -196,8 +197,8 @@ func (t *Tracker) unregister(key string) {
 	t.changed.Ring()
 }
 
-// probeClaims tries a claim that stands for no key. So a transport without claims is an error
-// on every node at the start, and not only on the owner, at some later time.
+// probeClaims announces a dummy claim. If the transport doesn't support claims, every node
+// then fails at the start, instead of only the owner failing later.
 func (t *Tracker) probeClaims() error {
 	if err := t.addClaim(0); err != nil {
 		return err

@@ -1,8 +1,8 @@
-// Package members computes what programs do with a cluster: who its members are, which of them
-// owns a key, and where a singleton runs.
+// Package members computes a cluster's members, which of them owns a key, and where a
+// singleton runs.
 //
-// A [View] is pure. A [Tracker] makes views from what a transport knows, but only when somebody
-// asks, and announces this node's state and claims through that transport.
+// A [View] is pure. A [Tracker] makes views from what a transport knows, but only on demand,
+// and announces this node's state and claims through that transport.
 package members
 
 import (
@@ -52,7 +52,7 @@ type Tracker struct {
 	singletons map[string]bool // the keys of the calls of RunSingleton
 }
 
-// A snapshot is what the transport has said at one moment.
+// A snapshot is the transport's membership at one moment.
 type snapshot struct {
 	*View
 	claims []transport.Claim // of the other members
@@ -124,7 +124,7 @@ func (t *Tracker) refresh() *snapshot {
 	return s
 }
 
-// received receives from a channel if that needs no waiting, and reports whether it did.
+// received does a non-blocking receive, and reports whether it succeeded.
 func received(ch <-chan struct{}) bool {
 	select {
 	case <-ch:
@@ -135,7 +135,7 @@ func received(ch <-chan struct{}) bool {
 }
 
 // await returns the first snapshot for which done returns true. It returns nil if ctx is done or
-// the node stops before.
+// the node stops first.
 func (t *Tracker) await(ctx context.Context, done func(*snapshot) bool) *snapshot {
 	for ctx.Err() == nil && !received(t.stopped) {
 		s := t.current()
@@ -153,7 +153,7 @@ func (t *Tracker) await(ctx context.Context, done func(*snapshot) bool) *snapsho
 }
 
 // Next waits for a view that differs from last, which may be nil. It returns nil if ctx is done
-// or the node stops before.
+// or the node stops first.
 func (t *Tracker) Next(ctx context.Context, last *View) *View {
 	s := t.await(ctx, func(s *snapshot) bool { return !s.equal(last) })
 	if s == nil {

@@ -28,7 +28,7 @@ type View struct {
 	err    error              // why keys have no owners; nil if they do
 }
 
-// NewView takes over a list of members.
+// NewView returns a view of the members, and takes ownership of the slice.
 func NewView(all []transport.Member) *View {
 	slices.SortFunc(all, func(a, b transport.Member) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Instance, b.Instance))
@@ -50,8 +50,9 @@ func withoutReplaced(all []transport.Member) []transport.Member {
 	return slices.DeleteFunc(all, func(m transport.Member) bool { return !m.Linked && linked[m.Node.Addr()] })
 }
 
-// completeIdentities gives each ready member an identity of its own. Members have none if their
-// transport carries none. They have the same one if they share a name and became ready apart.
+// completeIdentities gives each ready member a unique identity. Members have none if their
+// transport carries none. They have the same one if they share a name and became ready without
+// seeing each other.
 func completeIdentities(all []transport.Member) {
 	users := map[string]int{}
 	for i, m := range all {

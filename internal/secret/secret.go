@@ -9,9 +9,9 @@ const (
 	MinDistinct = 8
 )
 
-// Check returns an error if somebody who has recorded a packet or a handshake could guess
-// the secret. The error continues the name of a field, as in "Secrets[0] has 5 bytes", and
-// doesn't contain the secret.
+// Check returns an error if an attacker who has recorded a packet or a handshake could
+// guess the secret. The error's text is meant to follow the name of a field, as in
+// "Secrets[0] has 5 bytes", and doesn't contain the secret.
 func Check(s string) error {
 	if len(s) < MinBytes {
 		return fmt.Errorf("has %d bytes; want at least %d", len(s), MinBytes)

@@ -25,7 +25,7 @@ func Port(port int) int {
 	return port
 }
 
-// Problems collects what is wrong with a strategy.
+// Problems collects the errors in a strategy's settings.
 type Problems struct {
 	// Package is the prefix of each error.
 	Package string
@@ -60,7 +60,7 @@ func (p *Problems) CheckBasename(name string) {
 
 // CheckInterval checks a field called Interval, in which zero means fallback.
 func (p *Problems) CheckInterval(interval, fallback time.Duration) {
-	// A tiny interval is a number that lacks its unit.
+	// A tiny interval probably lacks its unit.
 	if interval != 0 && interval < time.Millisecond {
 		p.Add("Interval is %s; want at least 1ms, or 0 for %s", interval, fallback)
 	}

@@ -16,7 +16,7 @@ func Failure(t *testing.T, check func(testing.TB)) string {
 	p := &probe{}
 	synctest.Test(t, func(t *testing.T) {
 		p.TB = t
-		t.Cleanup(func() { time.Sleep(time.Hour) }) // a goroutine that check left must end before the bubble
+		t.Cleanup(func() { time.Sleep(time.Hour) }) // leaked goroutines must end before the bubble does
 		done := make(chan struct{})
 		go func() {
 			defer close(done) // after runtime.Goexit, too

@@ -14,17 +14,17 @@ const (
 )
 
 // Backoff returns how long to wait after a number of consecutive failures: 100 ms after the
-// first, doubled with each further one, up to 30 s. random, from 0 to 1, takes off up to a
-// half, so that nodes that failed together don't retry together.
+// first, doubled with each further one, up to 30 s. random, from 0 to 1, shortens the wait
+// by up to half, so that nodes that failed together don't retry together.
 func Backoff(failures int, random float64) time.Duration {
 	doublings := min(max(failures-1, 0), 16) // enough for MaxBackoff, and too few to overflow
 	ceiling := min(MinBackoff<<doublings, MaxBackoff)
 	return ceiling - time.Duration(random*float64(ceiling/2))
 }
 
-// NextTimeout returns the timeout for a call whose predecessor took so long: twice that,
-// within the bounds. The timeout thus doubles while calls time out, and stays long for as
-// long as they are slow.
+// NextTimeout returns the timeout for the next call: twice the duration of the previous
+// one, within the bounds. The timeout thus doubles while calls time out, and stays long
+// for as long as they are slow.
 func NextTimeout(took, least, most time.Duration) time.Duration {
 	return max(least, min(2*took, most))
 }

@@ -1,4 +1,4 @@
-// Package metrics reports how a cluster is doing to OpenTelemetry, and from there to
+// Package metrics reports a cluster's metrics to OpenTelemetry, and from there to
 // Prometheus, for example:
 //
 //	err := metrics.Start(sup, otel.GetMeterProvider())
@@ -90,7 +90,7 @@ func newInstruments(m metric.Meter) (*instruments, error) {
 	return &i, errors.Join(errs...)
 }
 
-// begin sets the counters to 0, because Prometheus sees only changes of what it knows.
+// begin sets the counters to 0, because Prometheus misses the first increase of a new series.
 func (i *instruments) begin(s cluster.Status) {
 	ctx := context.Background()
 	for _, cause := range []string{"lost", "left", "moved", "removed"} {
@@ -102,7 +102,7 @@ func (i *instruments) begin(s cluster.Status) {
 	}
 }
 
-// observe reports the state when it is asked for.
+// observe reports the current state at each collection.
 func (i *instruments) observe(o metric.Observer, s cluster.Status) {
 	if s.Traffic != nil {
 		i.traffic.observe(o, *s.Traffic)
@@ -113,7 +113,7 @@ func (i *instruments) observe(o metric.Observer, s cluster.Status) {
 	for _, t := range append(s.Topologies, status.Topology{Nodes: s.Reported}) {
 		counts := map[bool]int64{}
 		for _, n := range t.Nodes {
-			// Nobody should be alerted about a node that isn't ready or isn't listed any more.
+			// A node that isn't ready or is no longer listed should not trigger an alert.
 			expected := n.Linked || n.Listing == status.Listed || n.Listing == status.Hinted || n.Listing == status.Reported
 			if expected && !n.Self {
 				counts[n.Linked]++
@@ -133,7 +133,7 @@ func (i *instruments) observe(o metric.Observer, s cluster.Status) {
 	}
 }
 
-// count counts what happens.
+// count updates the counters from events.
 func (i *instruments) count(e cluster.Event) {
 	ctx := context.Background()
 	switch e := e.(type) {

@@ -77,7 +77,7 @@ func (counting) Traffic() transport.Traffic {
 	return transport.Traffic{Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8}
 }
 
-// scrape returns the endpoint's text once it has everything that it should.
+// scrape returns the endpoint's text once it matches all patterns.
 func scrape(t *testing.T, url string, want []string) string {
 	t.Helper()
 	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(50 * time.Millisecond) {

@@ -11,17 +11,16 @@ import (
 // maxEvents is how many events are remembered.
 const maxEvents = 200
 
-// An Event is something that has happened. Of attempts that fail again and again, only
-// the first is an event.
+// An Event is an entry in the page's history. Only the first of repeated failures is recorded.
 type Event struct {
 	Time     time.Time    `json:"time"`
 	Type     EventType    `json:"type"`
 	Node     cluster.Node `json:"node,omitempty"`
 	Topology string       `json:"topology,omitempty"` // empty if no topology lists the node
-	Error    string       `json:"error,omitempty"`    // or why a node was disconnected
+	Error    string       `json:"error,omitempty"`    // the error, or why a node was disconnected
 }
 
-// An EventType says what has happened.
+// An EventType is the kind of an [Event].
 type EventType string
 
 // The types of events.

@@ -10,11 +10,11 @@ const byId = id => document.getElementById(id);
 const compareNodes = new Intl.Collator("en", { numeric: true }).compare;
 const count = (n, one, many = one + "s") => `${n} ${n === 1 ? one : many}`;
 const addr = node => node.slice(node.lastIndexOf("@") + 1);
-// plain leaves out of an error what the page says next to it.
+// plain strips the parts of an error that the page already shows next to it.
 const plain = (error, node) => error.replaceAll(/\b(cluster|mesh): /g, "").replace(`connect ${node}: `, "");
 
 let status; // the latest answer
-let lostAt; // since when this node doesn't answer
+let lostAt; // when this node stopped answering
 let showAll = false;
 
 // h makes an element. Children that are null or false are left out.
@@ -190,7 +190,7 @@ function topology(t) {
     t.skipped && h("p", {}, `Skipped: ${t.skipped}`));
 }
 
-// showPairs shows who isn't linked with whom, as a matrix if that isn't too large.
+// showPairs shows the pairs that aren't linked, as a matrix if that isn't too large.
 function showPairs() {
   const apart = status.apart ?? [];
   byId("pairs-section").hidden = apart.length === 0;
@@ -227,7 +227,7 @@ const eventTexts = {
 };
 
 // groupEvents returns the events, newest first, with similar ones within two seconds as
-// one group. What happened to one node stays in order.
+// one group. The events of each node stay in order.
 function groupEvents() {
   const groups = [];
   let open = 0; // earlier groups take no more events
@@ -251,7 +251,7 @@ function showEvents() {
   groups.length === 0 && h("li", {}, "Nothing has happened yet."));
 }
 
-// findProblems returns a line for each thing that is wrong.
+// findProblems returns a line for each problem.
 function findProblems(rows) {
   const unlinked = rows.filter(r => r.problem);
   const apart = (status.apart ?? []).filter(pair => !pair.some(n => n === status.self));

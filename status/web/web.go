@@ -1,11 +1,11 @@
-// Package web shows how a cluster is doing, to people and to programs. Mount its
-// handler next to pprof:
+// Package web serves a cluster's status as a web page and as JSON. Mount its handler next
+// to pprof:
 //
 //	http.Handle("/debug/cluster/", web.Handler(sup))
 //
-// The last part of a request's path says what it gets:
+// The last part of a request's path selects the response:
 //
-//   - /debug/cluster/ is a page for people, which follows what happens.
+//   - /debug/cluster/ is a page that updates live.
 //   - /debug/cluster/status.json is a [Status] as JSON.
 //   - /debug/cluster/readyz answers 200 while this node is ready, and 503 while it is
 //     joining or stopping; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain].
@@ -41,7 +41,7 @@ import (
 //go:embed page.html page.css page.js
 var files embed.FS
 
-// A Status is what status.json contains: the fields of [cluster.Status], and three more.
+// A Status is the content of status.json: the fields of [cluster.Status], and three more.
 type Status struct {
 	cluster.Status
 
@@ -84,7 +84,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 var errNotReady = errors.New("not ready")
 
-// ready looks at the nodes once. It doesn't wait, because those who ask will ask again.
+// ready checks readiness once. It doesn't wait, because probes are repeated.
 func (h *handler) ready(w http.ResponseWriter, r *http.Request) {
 	text := r.FormValue("nodes")
 	n, err := strconv.Atoi(cmp.Or(text, "0"))

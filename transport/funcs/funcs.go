@@ -91,12 +91,12 @@ type Transport struct {
 	panics  calls.PanicLog
 	lists   atomic.Uint64 // how many calls of ListNodes have begun
 
-	// The turn of ListNodes guards these.
+	// These are accessed only while holding the turn for ListNodes.
 	lastList uint64        // the number of the last call that wasn't abandoned
 	listTook time.Duration // by that call
 
 	mu      sync.Mutex
-	linked  map[transport.Node]time.Time // since when
+	linked  map[transport.Node]time.Time // when each link was first listed
 	listErr error
 }
 

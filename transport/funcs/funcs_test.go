@@ -165,7 +165,7 @@ func TestPoll(t *testing.T) {
 				case 1:
 					return []transport.Node{"no port", "a:1"}, nil
 				case 2, 3:
-					panic("told to")
+					panic("test panic")
 				}
 				return []transport.Node{"a:1", "x@me:1"}, nil
 			})

@@ -21,8 +21,8 @@ import (
 
 // Config sets up a [Transport]. Only Secrets is required.
 type Config struct {
-	// Secrets encrypt everything that nodes send. They can be those of a mesh: each has
-	// at least 16 bytes, of which 8 are different. A node encrypts with the first, and
+	// Secrets encrypt everything that nodes send. The rules are the same as for a mesh: each
+	// has at least 16 bytes, of which 8 are different. A node encrypts with the first, and
 	// accepts all. See [Transport.SetSecrets] for how to change them.
 	Secrets []string
 
@@ -46,8 +46,7 @@ type Config struct {
 	// [net.DefaultResolver].
 	LookUp func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
-	// Logger takes the log. Lines of memberlist itself have level Debug. Nil means
-	// [slog.Default].
+	// Logger receives the log. memberlist's own lines have level Debug. Nil means [slog.Default].
 	Logger *slog.Logger
 }
 

@@ -19,8 +19,8 @@ import (
 const joinInterval, joinSpread = 200 * time.Millisecond, time.Second
 
 // Connect joins the cluster of n, which links all nodes of both clusters. It returns once n
-// itself is a member. A name must lead to the addresses that the nodes advertise, so not to
-// a load balancer.
+// itself is a member. A name must lead to the addresses that the nodes advertise, not to a
+// load balancer.
 func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	if t.ctx.Err() != nil {
 		return nodeError("connect", n, mesh.ErrClosed)
@@ -75,7 +75,7 @@ func (t *Transport) resolve(ctx context.Context, n transport.Node) (nodes []tran
 }
 
 // join returns once the node with an address is a member. A join exchanges everything that
-// both clusters know, and usually makes the ones that wait unnecessary.
+// both clusters know, and usually makes the waiting joins unnecessary.
 func (t *Transport) join(ctx context.Context, to transport.Node) error {
 	ahead := t.joining.Add(1) - 1
 	defer t.joining.Add(-1)

@@ -27,9 +27,9 @@
 //
 // # What the supervisor adds
 //
-// After as little as 20 seconds without a network, the members of a memberlist give up
-// on each other for good: two halves remain two clusters, and a single node remains alone once
-// it has given up on all the others. The supervisor dials the listed nodes forever, and one
+// After as little as 20 seconds without a network, the members of a memberlist give up on each
+// other permanently: two halves remain two clusters, and a single node remains alone once it
+// has given up on all the others. The supervisor dials the listed nodes forever, and one
 // successful Connect joins everything again.
 //
 // # What is different from a mesh

@@ -64,7 +64,7 @@ func TestHeal(t *testing.T) {
 	}
 }
 
-// TestIsolatedNodeKeepsMembers shows what the package's documentation warns of.
+// TestIsolatedNodeKeepsMembers shows the limitation that the package documentation describes.
 func TestIsolatedNodeKeepsMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newNetwork(t)

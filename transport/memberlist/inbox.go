@@ -17,7 +17,7 @@ import (
 
 const (
 	maxQueued       = 16 << 20        // bytes that may wait for one handler
-	messageOverhead = 256             // bytes that a waiting message counts beyond its data
+	messageOverhead = 256             // the overhead in bytes that is charged for each queued message
 	drainTime       = 5 * time.Second // how long Close waits for handlers
 	warnInterval    = time.Minute     // between two warnings about drops with the same cause
 )

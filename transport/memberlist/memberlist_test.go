@@ -54,7 +54,7 @@ func TestMessages(t *testing.T) {
 }
 
 // TestSecrets changes the secret of a running cluster. No node is lost, and the old secret
-// is worth nothing afterwards.
+// is rejected afterwards.
 func TestSecrets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const next = "the secret of next year"
@@ -168,7 +168,7 @@ func TestDisconnectByName(t *testing.T) {
 		w := newNetwork(t)
 		a, b := w.start(t, 0, func(c *memberlist.Config) { c.LookUp = lookUp }), w.start(t, 1, nil)
 		connect(t, a, name)
-		time.Sleep(settle) // b can only say goodbye to nodes that it knows
+		time.Sleep(settle) // b can announce its departure only to nodes that it knows
 		if a.Disconnect(t.Context(), name) == nil {
 			t.Error("Disconnect returned nil for a node that is still linked")
 		}
@@ -216,7 +216,7 @@ func TestSendCancelled(t *testing.T) {
 	})
 }
 
-// Not even for a moment may a node encrypt with a secret that the others don't know yet.
+// A node must never encrypt with a secret that the others don't know yet, even briefly.
 func TestOnlyTheFirstSecretEncrypts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newNetwork(t)

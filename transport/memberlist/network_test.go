@@ -18,7 +18,7 @@ import (
 
 const (
 	secret = "only these tests know it"
-	// lastProbe is how long memberlist may go on to probe a node after it has been shut down.
+	// lastProbe is how long memberlist may keep probing a node after it has been shut down.
 	lastProbe = 10 * time.Second
 )
 

@@ -44,7 +44,7 @@ func (t *table) setLatest(m *member) {
 	t.latest[m.Node] = m
 }
 
-// update takes an instance's profile, unless a later one has overtaken it.
+// update stores an instance's profile, unless a newer one has already arrived.
 func (t *table) update(instance string, p profile) {
 	if m := t.alive[instance]; m != nil && p.version > m.profile.version {
 		m.profile = p
@@ -110,7 +110,8 @@ func (t *table) setName(name transport.Node, addrs []transport.Node) {
 	}
 }
 
-// route returns the address of the member that a name means; of several, the lowest.
+// route returns the address of the member that a name refers to. If there are several, it
+// returns the lowest.
 func (t *table) route(name transport.Node) (transport.Node, bool) {
 	if addr := transport.Node(name.Addr()); t.linked(addr) {
 		return addr, true

@@ -111,7 +111,7 @@ func (t *Transport) configure() (*swim.Config, error) {
 
 // Close tells the other members that this node leaves, which takes up to 3 seconds, and stops it.
 // Handlers get 5 more seconds for the messages that have arrived; after that, the error wraps
-// [mesh.ErrHandlerBusy]. memberlist may go on to probe another node for a few seconds.
+// [mesh.ErrHandlerBusy]. memberlist may keep probing another node for a few seconds.
 func (t *Transport) Close() error { return t.close() }
 
 func (t *Transport) leave() error {
@@ -119,8 +119,8 @@ func (t *Transport) leave() error {
 	t.loops.Wait()
 
 	// memberlist 0.7.0 doesn't tell its delegate whether a node left or died: Node.State is
-	// always StateAlive. So the profile says it first. If all of this gets lost, the others
-	// report this node as lost.
+	// always StateAlive. So the departure is announced in the profile first. If all of this
+	// gets lost, the others report this node as lost.
 	t.change(func() {
 		t.profile.version++
 		t.profile.state = left
@@ -169,7 +169,7 @@ func (t *Transport) linked(addr transport.Node) bool {
 	return t.table.linked(addr)
 }
 
-// route returns the address of the member that a name means.
+// route returns the address of the member that a name refers to.
 func (t *Transport) route(n transport.Node) (addr transport.Node, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

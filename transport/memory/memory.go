@@ -7,8 +7,8 @@
 //	_ = a.Connect(ctx, "b:1")  // now a and b are linked
 //	network.Cut("a:1", "b:1")  // now they aren't, and can't connect
 //
-// The package starts no goroutines, so it works in the bubbles of testing/synctest.
-// All methods may be called from any goroutine.
+// The package starts no goroutines, so it works with testing/synctest. All methods may be
+// called from any goroutine.
 package memory
 
 import (
@@ -27,7 +27,7 @@ type Network struct {
 
 	mu    sync.Mutex
 	nodes map[string]*Transport       // by address
-	names map[string][]transport.Node // what a name stands for
+	names map[string][]transport.Node // the nodes behind each name
 	cut   map[[2]string]bool          // pairs of addresses, the smaller one first
 	hung  map[string]bool             // by address
 }

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	// within is how long the suite waits for what must happen, such as the loss of a
-	// node that crashed.
+	// within is how long the suite waits for an expected event, such as the loss of a node
+	// that crashed.
 	within = 30 * time.Second
 
-	// quiet is how long it watches for what must not happen.
+	// quiet is how long the suite watches for an event that must not happen.
 	quiet = 100 * time.Millisecond
 )
 

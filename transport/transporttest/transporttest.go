@@ -1,4 +1,4 @@
-// Package transporttest checks that a [transport.Transport] keeps its contract.
+// Package transporttest checks that a [transport.Transport] follows its contract.
 //
 //	transporttest.Test(t, transporttest.Harness{New: func(t testing.TB) transporttest.Network {
 //		return transporttest.Network{Start: func(node int) (transport.Transport, func()) {
@@ -31,24 +31,24 @@ type Harness struct {
 	Bubble bool
 }
 
-// A Network is where the nodes of one check live. Only Start is required. Each other
-// field that is empty needs a reason in [Cannot].
+// A Network connects the nodes of one check. Only Start is required. If another field is
+// empty, [Cannot] must give a reason.
 type Network struct {
 	// Start starts node 0, 1 or 2, and returns its transport and a function that
 	// stops it. A node that was stopped can be started again at the same address.
 	Start func(node int) (t transport.Transport, stop func())
 
-	Crash      func()         // makes the others lose node 1, which doesn't say that it leaves
+	Crash      func()         // ends node 1 without notifying the others
 	Alias      transport.Node // another name for node 1
 	Partial    transport.Node // a name that stands for node 1 and for a host that is down
 	Unresolved transport.Node // a name that can't be resolved
 	Silent     transport.Node // a host that never replies
 }
 
-// Cannot lists what a transport or its network can't do. Each field is the reason,
-// with which the rules that need it are skipped.
+// Cannot lists what a transport or its network can't do. Setting a field skips the rules
+// that need that ability, with the text as the reason.
 type Cannot struct {
-	Crash      string // lose a node that doesn't say that it leaves
+	Crash      string // lose a node without notice
 	Alias      string // remember by which other names a node was reached
 	Partial    string // reach several nodes by one name
 	Unresolved string // fail to resolve a name

@@ -115,7 +115,7 @@ func TestMistakes(t *testing.T) {
 		}, func(w *wrong, net *memory.Network) {
 			w.disconnect = func(_ context.Context, n transport.Node) error { net.Cut(w.Self(), n); return nil }
 		}},
-		{"Links keeps lost ones", []string{"a peer that stops disappears"}, func(w *wrong, _ *memory.Network) {
+		{"Links keeps lost links", []string{"a peer that stops disappears"}, func(w *wrong, _ *memory.Network) {
 			var ever []transport.Link
 			change(w, func(l []transport.Link) []transport.Link {
 				if len(l) > 0 {

@@ -1,4 +1,4 @@
-// Package demo stages the quickstart: it starts nodes as processes, kills and restarts
+// Package demo drives the quickstart: it starts nodes as processes, kills and restarts
 // them, and draws their links in the terminal. A real service needs none of this.
 package demo
 

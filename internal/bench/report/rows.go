@@ -14,7 +14,7 @@ type row struct {
 // ours is the name of this library's system in all benchmarks.
 const ours = "mesh"
 
-// rate is the only metric of which more is better.
+// rate is the only metric for which higher is better.
 const rate = "msgs/s"
 
 func allRows(nodes int) []row {
