@@ -62,7 +62,7 @@ type Poller struct {
 	// Wake triggers a lookup with each value. If it is nil or closed, only Interval does.
 	Wake <-chan struct{}
 
-	// Lookup asks the source, the first time immediately. Its calls by one Run never overlap.
+	// Lookup asks the source, the first time immediately. Within one Run, calls never overlap.
 	Lookup func(ctx context.Context, d Discovery) Answer
 }
 
@@ -102,7 +102,7 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 			failures = 0
 		}
 
-		// A source that lists nobody may be broken, so it has to say that again.
+		// A source that lists no nodes may be broken, so further lookups must confirm the answer.
 		if !answer.isEmpty(d.Self()) {
 			empty = 0
 		} else if answer.Err == nil && empty < confirmations {
@@ -117,8 +117,8 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 	return nil
 }
 
-// ask makes one lookup. If that ignores the end of its context, ask reports a failure and
-// keeps waiting.
+// ask makes one lookup. If the lookup ignores the end of its context, ask reports a
+// failure and keeps waiting.
 func (p Poller) ask(ctx context.Context, d Discovery, timeout time.Duration) Answer {
 	stop := timing.After(timeout+hangsAfter, func() {
 		d.Report(Answer{Err: fmt.Errorf("a lookup has not returned for %s, though its context ended after %s; there is no other until it does", timeout+hangsAfter, timeout)})

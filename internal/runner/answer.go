@@ -35,7 +35,7 @@ func check(a strategy.Answer, self transport.Node) strategy.Answer {
 		a.Err = errors.Join(append(malformed, a.Err)...)
 	}
 
-	// This node's own record proves nothing, since it may have written that itself.
+	// This node's own record proves nothing, since it may have written the record itself.
 	isOther := func(n transport.Node) bool { return n.Addr() != self.Addr() }
 	hasOthers := slices.ContainsFunc(a.Nodes, isOther) || slices.ContainsFunc(a.Keep, isOther)
 	if skipped := skippedError(a); skipped != nil && !hasOthers && a.Err == nil {
@@ -80,7 +80,7 @@ func (r *Runner) report(ctx context.Context, a strategy.Answer) {
 	})
 }
 
-// reportSilence makes it a failure if the strategy has not answered yet.
+// reportSilence reports a failure if the strategy has not answered yet.
 func (r *Runner) reportSilence(ctx context.Context) {
 	r.update(ctx, func() {
 		if r.status.State == status.SourceStarting {
@@ -91,7 +91,8 @@ func (r *Runner) reportSilence(ctx context.Context) {
 	})
 }
 
-// finish notes that Run has returned nil. If its last answer was a failure, it stays one.
+// finish notes that Run has returned nil. If its last answer was a failure, the source
+// stays failing.
 func (r *Runner) finish(ctx context.Context) {
 	r.update(ctx, func() {
 		r.cfg.Sink.Finish()

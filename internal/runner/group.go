@@ -45,7 +45,7 @@ type running struct {
 	source *reconcile.Source
 }
 
-// NewGroup returns a group without topologies. base has what all runners share.
+// NewGroup returns a group without topologies. base has the settings that all runners share.
 func NewGroup(base Config, set *reconcile.Set) *Group {
 	return &Group{base: base, set: set, shorthand: map[string]*funcs.Transport{}}
 }
@@ -185,7 +185,7 @@ func (g *Group) inTurn(f func(context.Context, transport.Node) error) func(conte
 	}
 }
 
-// Sources returns how each topology's source is doing, without its nodes.
+// Sources returns the status of each topology's source, without its nodes.
 func (g *Group) Sources() []status.Topology {
 	var all []status.Topology
 	for _, r := range g.current() {

@@ -28,7 +28,7 @@ const (
 // A Sink takes the answers of a runner, with their nodes in canonical form.
 type Sink interface {
 	Update(strategy.Answer)
-	// Finish is called when the strategy has nothing more to say.
+	// Finish is called when the strategy has given its final answer.
 	Finish()
 }
 
@@ -52,7 +52,7 @@ type Config struct {
 type Runner struct {
 	cfg    Config
 	cancel context.CancelFunc
-	done   chan struct{} // closed when the strategy has returned for good
+	done   chan struct{} // closed when the strategy has returned for the last time
 	panics calls.PanicLog
 
 	mu     sync.Mutex
@@ -83,7 +83,7 @@ func (r *Runner) Stop() {
 	r.cancel()
 }
 
-// Status returns how the source is doing, without its nodes.
+// Status returns the source's status, without its nodes.
 func (r *Runner) Status() status.Topology {
 	r.mu.Lock()
 	defer r.mu.Unlock()
