@@ -107,12 +107,12 @@ func freePort(t *testing.T, ips []netip.Addr) string {
 			return port
 		}
 	}
-	t.Fatal("no port is free at all of", ips)
+	t.Fatal("no port is free on all of these addresses:", ips)
 	return ""
 }
 
-// A name such as localhost means this node even if it has further addresses, unless another node
-// uses them.
+// A name such as localhost refers to this node even if the node listens on only one of its
+// addresses, unless another node listens on the other.
 func TestConnectToOwnHostName(t *testing.T) {
 	v4, v6, elsewhere := netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback(), netip.AddrFrom4([4]byte{127, 0, 0, 9})
 	m := listen(t, func(c *Config) {

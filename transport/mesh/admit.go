@@ -84,7 +84,7 @@ func refuseExpired(s *auth.Session) *RefusedError {
 func (m *Mesh) checkWanted(h *wire.Hello, t dial.Target) error {
 	switch {
 	case m.ctx.Err() != nil:
-		return refuse(CodeLeft, "%s leaves", m.Self())
+		return refuse(CodeLeft, "%s is leaving", m.Self())
 	case m.peers.Banned(h, t):
 		return refuse(CodeUnwanted, "%s has disconnected %s", m.Self(), h.Node)
 	case m.peers.ByID[h.Instance] == nil && len(m.peers.ByID) >= m.cfg.MaxPeers:
@@ -143,10 +143,10 @@ func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Pee
 	case !alive && !mayRecover:
 		return nil
 	case old.SameNode(s.Peer):
-		return refuse(CodeDuplicate, "linked already")
+		return refuse(CodeDuplicate, "already linked")
 	}
 	m.logCopies(old.Hello, s.Peer)
-	return refuse(CodeAddressConflict, "%s says that it is instance %s, which is %s", s.Peer.Node, old.Instance, old.Node)
+	return refuse(CodeAddressConflict, "%s claims instance %s, which belongs to %s", s.Peer.Node, old.Instance, old.Node)
 }
 
 func (m *Mesh) logCopies(a, b *wire.Hello) {

@@ -9,10 +9,10 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// Advice says what an error of [Mesh.Connect] usually means, and what to do about it. It also
-// knows the errors of package transport and of net.Dial. If several addresses have failed, it
-// explains one of them. For nil and for errors that it doesn't know, it returns "". The text is
-// for people, and may change.
+// Advice explains what an error from [Mesh.Connect] usually means, and what to do about it. It also
+// recognises errors from package transport and net.Dial. If several addresses have failed, it
+// explains one of them. It returns "" for nil and for unknown errors. The text is meant for humans,
+// and may change.
 func Advice(err error) string {
 	op, ok := errors.AsType[*net.OpError](err)
 	dialing := ok && op.Op == "dial"

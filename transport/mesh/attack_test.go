@@ -126,7 +126,7 @@ func TestReplayIsRefused(t *testing.T) {
 	proof := readProof(t, fromA)
 	toB := evil.dial(b)
 	must(t, writeFrame(toB, wire.TypeProof, proof))
-	wantRefused(t, "a proof of another connection", toB)
+	wantRefused(t, "a proof from another connection", toB)
 	if n := peerCount(b); n != 1 {
 		t.Errorf("got %d peers, want 1", n)
 	}

@@ -18,7 +18,7 @@ func TestConnectByAnyNameLiftsTheBan(t *testing.T) {
 				must(t, a.Disconnect(t.Context(), b.Self()))
 				synctest.Wait()
 				if err := b.Connect(t.Context(), a.Self()); !errors.Is(err, transport.ErrUnwanted) {
-					t.Errorf("Connect of the banned node returned %v; want ErrUnwanted", err)
+					t.Errorf("Connect from the banned node returned %v; want ErrUnwanted", err)
 				}
 				must(t, a.Connect(t.Context(), nodeAt(1)))
 			}

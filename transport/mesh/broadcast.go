@@ -17,7 +17,7 @@ import (
 // [Mesh.TryBroadcast].
 //
 // The error joins a [NodeError] for each peer that misses the message, or is [ErrClosed],
-// [ErrTooLarge], [ErrSubject], or the cause of ctx if that was done before.
+// [ErrTooLarge], [ErrSubject], or the cause of ctx if ctx was already done.
 func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte) error {
 	return m.broadcast(ctx, subject, data, false)
 }

@@ -50,8 +50,8 @@ type Config struct {
 	// use GetCertificate, GetClientCertificate and GetConfigForClient. No callback replaces
 	// RootCAs; to change authorities at run time, verify in VerifyConnection instead.
 	//
-	// A link and its streams end when the certificate from its handshake expires, even if the peer
-	// has a new one by then. A supervisor then links the two nodes again.
+	// A link and its streams end when the peer's certificate from the handshake expires, even if
+	// the peer has a new one by then. A supervisor then links the two nodes again.
 	TLS *tls.Config
 
 	// VerifyPeer ties a certificate to a node. Both sides call it for each address that
@@ -241,7 +241,7 @@ func (c *Config) checkSecurity() (err error) {
 	case !c.Insecure && len(c.Secrets) == 0 && c.TLS == nil:
 		return errors.New("mesh: Config.Secrets is empty: give every node the same secret (mesh.NewSecret makes one), or set Config.TLS, or Config.Insecure for a mesh that anyone may join")
 	case c.VerifyPeer != nil && c.TLS == nil:
-		return errors.New("mesh: Config.VerifyPeer is set and Config.TLS is not, so that there are no certificates to verify: set TLS, too")
+		return errors.New("mesh: Config.VerifyPeer is set and Config.TLS is not, so there are no certificates to verify: set TLS, too")
 	case c.TLS != nil:
 		err = auth.CheckTLS(c.TLS)
 	}

@@ -88,8 +88,8 @@ func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
 	if m.peerAt(t.Addr) == nil {
 		defer m.dialer.Wait(ctx, t.Addr, dial.First(m.Self().Addr(), t.Addr))()
 	}
-	// The loop ends at its top once a peer advertises the address. Dials that reach a known node
-	// without that may have gone through a load balancer.
+	// The loop ends once a peer advertises the address. A dial that reaches a known node that
+	// doesn't advertise it may have gone through a load balancer, so it is repeated.
 	result := transport.ErrSelf // unless one of them reaches another node
 	for known := 0; known < balancerDials; {
 		if p := m.peerAt(t.Addr); p != nil {

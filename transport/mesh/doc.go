@@ -12,9 +12,9 @@
 // connection over which both ends prove that they know the secret. The proof is bound to that
 // connection, so a man in the middle can't reuse it.
 //
-// Two nodes that dial each other end up with one link. The mesh dials only when Connect is called.
-// Nodes tell their peers which nodes they are linked with ([Mesh.Reported]), and the supervisor of
-// package cluster connects them, so one common node is enough for a full mesh.
+// Two nodes that dial each other end up with one link. The mesh dials a link only when Connect is
+// called. Nodes tell their peers which nodes they are linked with ([Mesh.Reported]), and the
+// supervisor of package cluster connects them, so one common node is enough for a full mesh.
 //
 // # Messages and requests
 //

@@ -53,7 +53,7 @@ var (
 	// reached its Config.MaxHandshakes, or may not be a node.
 	ErrHungUp = errors.New("mesh: the other end hung up during the handshake; it may be overloaded or another program, or only one of the two nodes is Insecure")
 	// ErrSubjectTaken means that an [Exclusive] handler or responder would replace another.
-	ErrSubjectTaken = errors.New("mesh: the subject has a handler already")
+	ErrSubjectTaken = errors.New("mesh: the subject already has a handler")
 	// ErrServiceTaken means that the service already has a listener.
 	ErrServiceTaken = stream.ErrTaken
 	// ErrHandlerBusy means that Close gave up waiting for a handler or a callback of Config.
@@ -62,8 +62,7 @@ var (
 
 // A NodeError reports which operation failed with which node.
 type NodeError struct {
-	// Op is "connect", "disconnect", "send", "request" or "dial". For a stream, it is "read" or
-	// "write".
+	// Op is "connect", "send", "request" or "dial". For a stream, it is "read" or "write".
 	Op string
 	// Node is the name that the caller used. For a stream, it is the peer's own name.
 	Node transport.Node

@@ -13,7 +13,7 @@ type Peer struct {
 	Node transport.Node
 	// Addrs are all the addresses that it advertises.
 	Addrs []string
-	// Instance is new each time the peer starts: 32 hexadecimal digits.
+	// Instance is a random ID of 32 hexadecimal digits. It changes each time the peer starts.
 	Instance string
 	// Meta is the peer's current metadata, from Config.Meta or SetMeta.
 	Meta map[string]string

@@ -38,9 +38,9 @@ func wantEvicted(t *testing.T, a, b *Mesh, stream net.Conn) {
 	}
 }
 
-// All certificates of these tests are valid for an hour.
+// The certificates in these tests are valid for an hour.
 func TestExpiredCertificateEndsLinkAndStreams(t *testing.T) {
-	for _, name := range []string{"dialler", "acceptor", "authority", "own verification", "stream without a link"} {
+	for _, name := range []string{"dialler", "acceptor", "authority", "custom verification", "stream without a link"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				oldCA := newAuthority(t)
@@ -58,7 +58,7 @@ func TestExpiredCertificateEndsLinkAndStreams(t *testing.T) {
 				switch name {
 				case "dialler":
 					first, second = expiring, valid
-				case "own verification":
+				case "custom verification":
 					valid.InsecureSkipVerify, valid.ClientCAs = true, nil
 					valid.VerifyConnection = func(tls.ConnectionState) error { return nil }
 				}
@@ -95,7 +95,7 @@ func TestRenewedCertificateLinksAgain(t *testing.T) {
 		current.Store(new(next.certificate(t, "node")))
 		time.Sleep(61 * time.Second)
 		if down := nextDown(t, events); down.Reason != ReasonExpired {
-			t.Errorf("the reason is %q, want %q", down.Reason, ReasonExpired)
+			t.Errorf("got reason %q, want %q", down.Reason, ReasonExpired)
 		}
 		connect(t, a, b)
 	})

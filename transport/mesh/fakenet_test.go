@@ -142,7 +142,7 @@ func (f *fakeNet) powerOff(i int) {
 	delete(f.hosts, hostIP(i))
 }
 
-// dialled returns the attempts since a time.
+// dialled returns the dials since the given time.
 func (f *fakeNet) dialled(since time.Time) (dials []fakeDial) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

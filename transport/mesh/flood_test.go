@@ -20,8 +20,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// A thousand silent connections, a thousand with random bytes and a thousand corrupted handshakes
-// keep no member out, break no link, and leak nothing.
+// During a flood of silent connections, random bytes and corrupted handshakes, a member can still
+// connect. No link breaks, and no goroutine leaks.
 func TestFlood(t *testing.T) {
 	const each = 1000
 	attacks := rounds(each) // of each kind
@@ -149,7 +149,7 @@ func sendMutated(m *Mesh, raw net.Conn, inside bool) {
 	_, _ = io.Copy(io.Discard, conn)
 }
 
-// A bitFlipper flips one bit of the written byte at offset at.
+// A bitFlipper flips one bit in the written data. at is the offset of that byte.
 type bitFlipper struct {
 	net.Conn
 	at int

@@ -15,7 +15,7 @@ import (
 // This file has the parts of flow control that all links share.
 
 const (
-	// The window if Config.ReceiveQueue is zero: nearby, and at the longest round trips.
+	// The windows for nearby and for the most distant peers, if Config.ReceiveQueue is zero.
 	defaultWindow    = 1 << 20
 	defaultMaxWindow = 16 << 20
 	// maxLeftover is how many bytes from lost links may wait for handlers, unless a window is larger.

@@ -61,8 +61,9 @@ const LinkNotices Option = 2
 // Exclusive fails with [ErrSubjectTaken] instead of replacing a handler or a responder.
 const Exclusive Option = 3
 
-// Handle sets the handler of a subject's messages and replaces the previous one. Nil removes
-// it. Messages without a handler are dropped, counted and logged. The error is [ErrSubject].
+// Handle sets the handler of a subject's messages and replaces the previous one. Nil removes it.
+// Messages without a handler are dropped, counted and logged. An invalid subject fails with
+// [ErrSubject].
 func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
 	return m.setHandler(wire.Key{Subject: subject}, h == nil, options, func(ctx context.Context, msg inbox.Message) ([]byte, error) {
 		h(ctx, Message(msg))
@@ -70,8 +71,8 @@ func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
 	})
 }
 
-// Respond sets the responder of a subject's requests and replaces the previous one. Nil
-// removes it. It is independent of the subject's [Handler]. The error is [ErrSubject].
+// Respond sets the responder of a subject's requests and replaces the previous one. Nil removes it.
+// It is independent of the subject's [Handler]. An invalid subject fails with [ErrSubject].
 func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
 	return m.setHandler(wire.Key{Subject: subject, Request: true}, r == nil, options, func(ctx context.Context, msg inbox.Message) ([]byte, error) {
 		return r(ctx, Message(msg))

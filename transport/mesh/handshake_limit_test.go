@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 )
 
-// Silent connections fill all handshake slots. A good node still gets in, because the busiest
-// address loses a slot. A slow node at that address is refused, and gets in when it retries.
+// Silent connections fill all handshake slots. A member can still connect, because the busiest
+// address loses a slot. A slow member at that address is refused, and succeeds when it retries.
 func TestMaxHandshakes(t *testing.T) {
 	const limit, good = 8, 1
 	tests := []struct {
@@ -122,7 +122,7 @@ func (c *slowConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// Authenticated connections that stall fill all handshake slots, and the oldest is closed.
+// A member can connect while stalled, authenticated connections fill all handshake slots.
 func TestStalledMembersDoNotBlockHandshakes(t *testing.T) {
 	t.Parallel()
 	const limit = 4

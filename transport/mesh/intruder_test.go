@@ -150,7 +150,8 @@ func TestMaxPeersWithConcurrentHandshakes(t *testing.T) {
 	done.Wait()
 }
 
-// A newcomer that gives up before the holder of an address answers doesn't replace it.
+// A newcomer claims the address of a live peer. It doesn't replace that peer, even if the dial
+// times out before the peer answers the probe.
 func TestConflictWaitsForTheProbe(t *testing.T) {
 	for _, timeout := range []time.Duration{100 * time.Millisecond, 10 * time.Second} {
 		t.Run(timeout.String(), func(t *testing.T) {

@@ -43,7 +43,7 @@ func TestHandshakeTimeout(t *testing.T) {
 			t.Error(err)
 		}
 		if took := time.Since(began); took != limit {
-			t.Errorf("a silent dialler is closed after %s, want %s", took, limit)
+			t.Errorf("a silent dialler was closed after %s, want %s", took, limit)
 		}
 
 		const host = transport.Node("10.0.0.2:2") // m dials this address without yielding

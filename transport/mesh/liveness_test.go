@@ -112,7 +112,7 @@ func TestStreamToANodeThatAcceptsNoConnections(t *testing.T) {
 		}
 
 		if _, err := m.Dial(t.Context(), hidden.Self(), "s"); err == nil || !strings.Contains(err.Error(), "open its port") {
-			t.Errorf("got %v, want advice", err)
+			t.Errorf("got %v, want the advice to open the port", err)
 		}
 	})
 }

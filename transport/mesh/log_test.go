@@ -89,7 +89,7 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	must(t, a.Close())
 	for _, cause := range []string{ErrProof.Error(), ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
-			t.Errorf("%q is logged %d times, want once:\n%s", cause, n, logs.out)
+			t.Errorf("%q was logged %d times, want once:\n%s", cause, n, logs.out)
 		}
 	}
 
@@ -131,7 +131,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	must(t, a.Close())
 	for _, cause := range []string{ErrHandshakeTime.Error(), ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
-			t.Errorf("%q is logged %d times, want once", cause, n)
+			t.Errorf("%q was logged %d times, want once", cause, n)
 		}
 	}
 	if n := logs.lines("level=WARN"); n != 2 {

@@ -231,7 +231,7 @@ func (m *Mesh) SetSecrets(secrets []string) error {
 		return ErrNoMesh
 	}
 	if len(m.cfg.Secrets) == 0 {
-		return errors.New("mesh: SetSecrets on a mesh without Config.Secrets, whose links have proved none")
+		return errors.New("mesh: SetSecrets can't be used on a mesh without Config.Secrets")
 	}
 	if err := checkSecrets("SetSecrets", secrets); err != nil {
 		return err

@@ -372,7 +372,7 @@ func TestOneHandshakePerPair(t *testing.T) {
 	}
 	pairs := int64(n * (n - 1) / 2)
 	t.Logf("%d handshakes for %d pairs", total, pairs)
-	if n == 100 && total*10 > pairs*11 { // in real time, fewer nodes are linked before pacing matters
+	if n == 100 && total*10 > pairs*11 { // smaller clusters form before pacing takes effect
 		t.Error("want at most 1.1 handshakes per pair")
 	}
 }

@@ -222,7 +222,7 @@ func TestSetMetaDuringAHandshake(t *testing.T) {
 	}
 }
 
-// withWriteHook returns a network whose connections call before ahead of each write.
+// withWriteHook returns a network whose connections pass their data to a hook before each write.
 func (n network) withWriteHook(before func([]byte)) network {
 	return network{
 		machine: n.machine,

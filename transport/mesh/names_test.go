@@ -330,7 +330,7 @@ func TestUnwantedNodeBacksOff(t *testing.T) {
 		for range 4 {
 			at := nextRefusal(t, events)
 			if pause := at.Sub(last); pause < backoff/2 || pause > backoff+time.Second {
-				t.Errorf("dialled %s after a refusal, want at least %s and at limit %s", pause, backoff/2, backoff)
+				t.Errorf("dialled %s after a refusal, want at least %s and at most %s", pause, backoff/2, backoff)
 			}
 			last = at
 		}

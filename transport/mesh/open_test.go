@@ -172,7 +172,7 @@ func TestStreamsToASilentNode(t *testing.T) {
 			}
 		}
 		if took, limit := time.Since(began), a.cfg.DownAfter+a.cfg.HandshakeTimeout+time.Second; took > limit {
-			t.Errorf("the last Dial returned after %s, want at limit %s", took, limit)
+			t.Errorf("the last Dial returned after %s, want at most %s", took, limit)
 		}
 	})
 }

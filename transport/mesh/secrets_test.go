@@ -55,7 +55,7 @@ func TestRotationDropsNothing(t *testing.T) {
 	})
 }
 
-// A node with only the old secret is disconnected within 10 seconds, and stays out.
+// A node with only the old secret is disconnected within 10 seconds, and can't reconnect.
 func TestRotationEvictsAStolenSecret(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -123,9 +123,9 @@ func (m *Mesh) closeLinks(all []*peers.Peer) (unconfirmed []transport.Node) {
 	defer m.mu.Unlock()
 	m.streams.Close(ErrClosed)
 	for _, p := range all {
-		why := refuse(CodeLeft, "the node leaves")
+		why := refuse(CodeLeft, "the node is leaving")
 		if !p.Link.Confirmed() {
-			why = refuse(CodeNone, "the node leaves, and messages may have been lost")
+			why = refuse(CodeNone, "the node is leaving, and messages may have been lost")
 			unconfirmed = append(unconfirmed, p.Node)
 		}
 		if m.peers.ByID[p.Instance] == p {

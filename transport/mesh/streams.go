@@ -25,7 +25,7 @@ const (
 	// maxOpening limits the handshakes of streams to one peer, so that a burst doesn't exceed the
 	// peer's Config.MaxHandshakes.
 	maxOpening = 32
-	// Many nodes together may still exceed it. openBackoff is the first backoff then.
+	// openBackoff is the initial retry delay for when many nodes together still exceed it.
 	openBackoff = 20 * time.Millisecond
 )
 
@@ -58,7 +58,7 @@ func (m *Mesh) ListenService(service string) (net.Listener, error) {
 // method. As with any TLS connection, a write that has timed out ends the writing side. Its
 // addresses are of type [NodeAddr].
 //
-// This node must be able to connect to the other one. A node that can only dial out, as behind NAT
+// This node must be able to connect to the other one. A node that can only dial out, say behind NAT
 // without a forwarded port, gets messages and requests, but has to open all streams itself.
 //
 // Data written before Close still arrives, if the other end reads it within a minute (5

@@ -33,8 +33,8 @@ func (h *handshakeTimer) allowFor(rtt time.Duration) {
 	h.timer.Reset(h.limit - h.elapsed())
 }
 
-// stalled reports whether a handshake that failed after waiting this long has run out of time.
-// Half of the time counts, because the other side may give up first.
+// stalled reports whether a handshake that failed after waiting this long should count as timed
+// out. Half of the timeout is enough, because the other side may give up first.
 func (h *handshakeTimer) stalled(ctx context.Context, waited time.Duration) bool {
 	left := h.base - h.elapsed()
 	if deadline, ok := ctx.Deadline(); ok {

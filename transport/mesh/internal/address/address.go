@@ -151,8 +151,8 @@ func (a *Advertiser) shouldFollow(s *Survey, inUse []netip.Addr) bool {
 	case next.ip == now.ip:
 		return better
 	case !now.ip.IsLoopback() && !s.machine.has(now.ip):
-		// A new address replaces the lost one. Without that, it may come back before its links
-		// end, as when a VPN restarts.
+		// The current address is gone. Switch if the machine has gained a new one. Otherwise wait
+		// for the links to end, because the address may come back, as when a VPN restarts.
 		return !a.lastSeen.has(next.ip) || !slices.Contains(inUse, now.ip)
 	case !better:
 		unproven := now.evidence == guess || now.evidence == configured

@@ -45,8 +45,8 @@ func ThisMachine() *Machine {
 	return m
 }
 
-// IsLocal reports whether this machine has an address. Of the many loopback addresses, only the
-// two of localhost count.
+// IsLocal reports whether ip belongs to this machine. The only loopback addresses that count are
+// the two of localhost.
 func IsLocal(ip netip.Addr) bool { return ip == netip.IPv6Loopback() || ThisMachine().has(ip) }
 
 func (m *Machine) addrs() (all []netip.Addr) {

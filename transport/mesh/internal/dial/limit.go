@@ -81,7 +81,7 @@ func (l *limiter) inUse() bool {
 	return l.used > 0
 }
 
-// startNext fills the free permits. The caller holds mu.
+// startNext gives the free permits to waiting dials. The caller holds mu.
 func (l *limiter) startNext() {
 	for len(l.waiting) > 0 && l.used < Permits {
 		t := l.waiting[0]

@@ -58,7 +58,7 @@ type Inbox struct {
 	from     *wire.Hello
 	link     Link
 	loopback bool         // the peer is this node
-	running  atomic.Int64 // the length of requests
+	running  atomic.Int64 // len(requests)
 
 	// The sender's mu guards the rest.
 	requests map[uint64]*request // the unfinished ones

@@ -38,8 +38,8 @@ func (l *Link) steadyRTT() time.Duration {
 // RTT returns the latest round-trip time.
 func (l *Link) RTT() time.Duration { return time.Duration(l.rtt.Load()) }
 
-// Tick advances the link's clock by interval, and returns how long the link has been silent. It
-// sends a ping when that reaches heartbeat. Only one goroutine may call it.
+// Tick records that interval has passed, and returns how long the link has been silent. It sends a
+// ping when that reaches heartbeat. Only one goroutine may call it.
 //
 // Silence is counted in ticks and not by the clock. So a node that was suspended, and has
 // missed its ticks, doesn't declare its peers dead.
@@ -73,8 +73,8 @@ func (l *Link) takePong(payload []byte) {
 // Closed reports whether the link has ended.
 func (l *Link) Closed() bool { return l.ctx.Err() != nil }
 
-// Probe pings the peer, and reports whether anything arrives within ProbeTime, extended by
-// ExtendTimeout. The error is the cause of ctx; the result means nothing then.
+// Probe pings the peer, and reports whether anything arrives within ProbeTime plus a few round
+// trips. The error is the cause of ctx; the result means nothing then.
 func (l *Link) Probe(ctx context.Context) (alive bool, err error) {
 	const steps = 10 // a suspension of this node uses up only one
 	before := l.reads.Load()

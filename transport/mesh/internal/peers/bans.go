@@ -15,7 +15,7 @@ type ban struct {
 	epoch    uint64
 }
 
-// covers reports whether the ban of addr applies to a node, which was dialled at a target.
+// covers reports whether the ban of addr applies to the node h, which was dialled at the target.
 func (b ban) covers(addr string, h *wire.Hello, at dial.Target) bool {
 	if b.instance != (wire.Instance{}) {
 		return b.instance == h.Instance
@@ -26,7 +26,7 @@ func (b ban) covers(addr string, h *wire.Hello, at dial.Target) bool {
 // Epoch returns a number that grows with each call of Ban. It orders bans and dials.
 func (t *Table) Epoch() uint64 { return t.epoch }
 
-// Ban keeps out whatever a name means, until it is dialled again or restarts. It returns the
+// Ban bans the nodes that a name refers to, until they are dialled again or restart. It returns the
 // peers to drop, and the addresses of the name.
 func (t *Table) Ban(n transport.Node) (linked []*Peer, addrs []string) {
 	t.epoch++
@@ -57,7 +57,7 @@ func (t *Table) banInstance(h *wire.Hello, epoch uint64) {
 // zero if that node has dialled.
 //
 // A dial under any name lifts the bans that are older than it. The remaining bans of the node's
-// addresses now know which instance they mean.
+// addresses are tied to its instance.
 func (t *Table) Identify(h *wire.Hello, at dial.Target) {
 	var latest uint64
 	for addr, b := range t.bans {

@@ -66,7 +66,7 @@ func (t *Table) Add(p *Peer) {
 	for _, a := range p.Addrs {
 		t.ByAddr[a] = p
 		delete(t.Departed, a)
-		t.Unban(a) // the banned instance has made way
+		t.Unban(a) // a new instance has replaced the banned one
 	}
 	t.Found(p.Target, p)
 	t.cache.Clear()

@@ -5,7 +5,7 @@ import "bytes"
 // This file is an optimisation. crypto/tls makes a system call for each record of 16 KiB, and
 // each call may wake the receiver.
 
-// Batch calls f, collects what is written to c meanwhile in buf, and writes that at once.
+// Batch calls f, buffers its writes to c in buf, and then sends them in one write.
 func (c *Conn) Batch(buf *bytes.Buffer, f func() error) error {
 	c.batchMu.Lock()
 	c.batch = buf

@@ -29,8 +29,8 @@ const (
 
 // Errors of Listen and Add.
 var (
-	ErrTaken     = errors.New("mesh: the service has a listener already")
-	ErrNoService = errors.New("nobody listens for it")
+	ErrTaken     = errors.New("mesh: the service already has a listener")
+	ErrNoService = errors.New("no listener")
 	ErrBacklog   = errors.New("too many streams wait to be accepted")
 )
 

@@ -6,9 +6,9 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// A sync is a round trip to every peer. The question follows everything that this node has to
-// tell the peer, and the answer follows everything that the peer has to tell this node. So if two
-// nodes claim a key and are linked, or have a peer in common, the later one learns of the earlier.
+// A sync is a round trip to every peer. Each side flushes its pending updates before it sends the
+// sync or synced frame. So if two nodes claim a key and are linked, or have a peer in common, the
+// later one learns of the earlier.
 
 // syncs are this node's syncs. They share numbered rounds: an answer counts for earlier ones, too.
 type syncs struct {

@@ -54,7 +54,7 @@ type View struct {
 	flushBy, agreedAt, checkedAt time.Time
 }
 
-// A report is a node in a list. One that has moved may have two for a while.
+// A report is a node in a list. A node whose address has changed may briefly have two reports.
 type report struct {
 	id   wire.Instance
 	node transport.Node

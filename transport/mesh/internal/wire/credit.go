@@ -62,7 +62,7 @@ func (c Credit) Encode() []byte {
 	return appendName(appendBool(b, c.Request), c.Subject)
 }
 
-// DecodeCredit ignores what a later version appends.
+// DecodeCredit decodes a payload. It ignores fields that a later version appends.
 func DecodeCredit(payload []byte) (Credit, error) {
 	d := decoder{rest: payload}
 	c := d.credit()
@@ -86,7 +86,7 @@ func (l Backlog) Encode() []byte {
 	return b
 }
 
-// DecodeBacklog ignores what a later version appends.
+// DecodeBacklog decodes a payload. It ignores fields that a later version appends.
 func DecodeBacklog(payload []byte) (l Backlog, err error) {
 	d := decoder{rest: payload}
 	for n := d.uint16(); n > 0 && d.err == nil; n-- {

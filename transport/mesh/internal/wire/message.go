@@ -43,7 +43,7 @@ func (m *Message) SetDeadline(deadline time.Time, ok bool) {
 	}
 }
 
-// Head builds in buf what precedes the data in the message's frame, including the header.
+// Head encodes the message's frame up to the data, including the header, into buf.
 func (m *Message) Head(buf []byte) []byte {
 	b := AppendHeader(buf[:0], m.Type, 0)
 	switch m.Type {
@@ -101,7 +101,7 @@ func (c Cancel) Encode() []byte {
 	return appendBool(binary.BigEndian.AppendUint64(nil, c.ID), c.Expired)
 }
 
-// DecodeCancel ignores what a later version appends.
+// DecodeCancel decodes a payload. It ignores fields that a later version appends.
 func DecodeCancel(payload []byte) (Cancel, error) {
 	d := decoder{rest: payload}
 	c := Cancel{ID: d.uint64(), Expired: d.bool()}
@@ -127,7 +127,7 @@ func (l Large) Encode() []byte {
 	return appendName(appendBool(b, l.NeedsRoom), l.Subject)
 }
 
-// DecodeLarge ignores what a later version appends.
+// DecodeLarge decodes a payload. It ignores fields that a later version appends.
 func DecodeLarge(payload []byte) (Large, error) {
 	d := decoder{rest: payload}
 	l := Large{Number: d.uint32(), Type: Type(d.uint8()), Length: d.uint32(), NeedsRoom: d.bool(), Subject: string(d.name())}
@@ -148,7 +148,7 @@ func (g Grant) Encode() []byte {
 	return appendBool(binary.BigEndian.AppendUint32(nil, g.Number), g.Granted)
 }
 
-// DecodeGrant ignores what a later version appends.
+// DecodeGrant decodes a payload. It ignores fields that a later version appends.
 func DecodeGrant(payload []byte) (Grant, error) {
 	d := decoder{rest: payload}
 	g := Grant{Number: d.uint32(), Granted: d.bool()}

@@ -52,7 +52,7 @@ func (h *Hello) Encode() []byte {
 	return append(b, h.Record.Encode()...)
 }
 
-// DecodeHello ignores what a later version appends.
+// DecodeHello decodes a payload. It ignores fields that a later version appends.
 func DecodeHello(payload []byte) (*Hello, error) {
 	d := decoder{rest: payload}
 	h := &Hello{Min: d.uint16(), Max: d.uint16(), Features: d.uint64(), Instance: d.instance(), Cluster: d.string(), Node: d.node()}
@@ -130,7 +130,7 @@ func (o Open) Encode() []byte {
 	return appendName(slices.Concat(o.From[:], o.To[:], o.Proof), o.Service)
 }
 
-// DecodeOpen ignores what a later version appends.
+// DecodeOpen decodes a payload. It ignores fields that a later version appends.
 func DecodeOpen(payload []byte) (Open, error) {
 	d := decoder{rest: payload}
 	o := Open{From: d.instance(), To: d.instance(), Proof: d.bytes(ProofSize)}

@@ -56,12 +56,12 @@ func (r *Record) Encode() []byte {
 	return b
 }
 
-// DecodeRecord ignores what a later version appends.
+// DecodeRecord decodes a payload. It ignores fields that a later version appends.
 func DecodeRecord(payload []byte) (*Record, error) {
 	d := decoder{rest: payload}
 	r := &Record{Meta: map[string]string{}}
 	for n := d.uint16(); n > 0 && d.err == nil; n-- {
-		d.check(n <= MaxMeta/4, "too many metadata")
+		d.check(n <= MaxMeta/4, "too many metadata pairs")
 		key := d.string()
 		r.Meta[key] = d.string()
 	}
