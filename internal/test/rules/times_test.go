@@ -27,7 +27,7 @@ func TestRule04_AReportedNodeIsDialledWhileItsReporterIsLinked(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.link("a:1", "b:1")
 		w.net.Cut("me:1", "b:1")
-		tr := &dialled{Transport: w.me}
+		tr := &dialRecorder{Transport: w.me}
 		w.startOne(cluster.WithTransport(tr)).report(list("a:1"))
 		dialsInAMinute := func() int {
 			began := time.Now()
