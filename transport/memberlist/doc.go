@@ -13,17 +13,17 @@
 //
 // In a mesh, each node has a connection with every other one. Here, each node checks one
 // other node per second, and they pass on what they learn. So it takes longer until all know
-// of a change, but a node's CPU and traffic don't grow with the cluster. Choose the mesh for up
-// to a few hundred nodes, or if you need requests or streams. Choose memberlist beyond that.
+// of a change, but a node's CPU and traffic don't grow with the cluster. The mesh has been
+// measured with up to 100 nodes. Choose it up to that size, or if you need requests or streams.
+// Consider memberlist beyond that.
 //
 // internal/bench/README.md in the repository compares the two at 100 nodes.
 //
-// With the default settings, 1,000 nodes ran on a simulated network without delay, in virtual
-// time, where CPU is no limit. They formed in 51 s, and healed 149 s after a partition of 100 s.
-// Without supervisors, the halves were still apart five minutes later. Repeating this takes about
-// 17 minutes of CPU time and 10 GB or more of memory:
+// With the default settings, 250 nodes formed a cluster in 11 s. That was on a simulated network
+// without delay, in virtual time, where CPU is no limit. Repeating it takes minutes of CPU time
+// and more than 1 GB of memory:
 //
-//	go test -timeout 1h -v -run TestHeal/two_halves -nodes 1000
+//	go test -timeout 1h -v -run TestHeal/two_halves -nodes 250
 //
 // # What the supervisor adds
 //

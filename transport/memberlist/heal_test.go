@@ -17,7 +17,7 @@ import (
 )
 
 // In virtual time, no probe or join is late because the machine is busy. So one machine can run
-// 1,000 nodes with the default settings, although that takes many minutes and gigabytes.
+// a large cluster with the default settings, although that takes minutes and gigabytes.
 var splitSize = flag.Int("nodes", 6, "the size of the cluster that TestHeal cuts in half") //nolint:gochecknoglobals // a flag
 
 // TestHeal cuts the network for 100 seconds. By itself, memberlist never reunites nodes
