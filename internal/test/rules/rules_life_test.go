@@ -114,12 +114,35 @@ type reentrant struct {
 	ask func(what string)
 }
 
-func (n *reentrant) Self() cluster.Node            { n.ask("Self"); return n.Transport.Self() }
-func (n *reentrant) Links() []transport.Link       { n.ask("Links"); return n.Transport.Links() }
-func (n *reentrant) Reported() []transport.Link    { n.ask("Reported"); return n.Transport.Reported() }
-func (n *reentrant) Departed(c cluster.Node) bool  { n.ask("Departed"); return n.Transport.Departed(c) }
-func (n *reentrant) Validate() error               { n.ask("Validate"); return nil }
-func (n *reentrant) Equal(s cluster.Strategy) bool { n.ask("Equal"); return s == cluster.Strategy(n) }
+func (n *reentrant) Self() cluster.Node {
+	n.ask("Self")
+	return n.Transport.Self()
+}
+
+func (n *reentrant) Links() []transport.Link {
+	n.ask("Links")
+	return n.Transport.Links()
+}
+
+func (n *reentrant) Reported() []transport.Link {
+	n.ask("Reported")
+	return n.Transport.Reported()
+}
+
+func (n *reentrant) Departed(c cluster.Node) bool {
+	n.ask("Departed")
+	return n.Transport.Departed(c)
+}
+
+func (n *reentrant) Validate() error {
+	n.ask("Validate")
+	return nil
+}
+
+func (n *reentrant) Equal(s cluster.Strategy) bool {
+	n.ask("Equal")
+	return s == cluster.Strategy(n)
+}
 
 func (n *reentrant) Connect(ctx context.Context, to cluster.Node) error {
 	n.ask("Connect")
