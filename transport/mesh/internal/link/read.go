@@ -155,7 +155,7 @@ func (r *reader) deliver(t wire.Type, payload []byte, large *bulk.Message) error
 	case t == wire.TypeMessage && large == nil:
 		ahead, _ := r.buf.Peek(r.buf.Buffered())
 		item.More = wire.CopyRun(ahead, item.Subject, r.parts.Limits.MaxMessage)
-		_, _ = r.buf.Discard(len(item.More.Frames))
+		_, _ = r.buf.Discard(item.More.Size)
 	}
 	return r.link.in.Put(item)
 }

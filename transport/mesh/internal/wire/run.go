@@ -5,42 +5,60 @@ import (
 	"encoding/binary"
 )
 
-// This file is an optimisation. Messages to one subject that arrive together are copied and queued together.
+// This file is an optimisation. Messages to one subject that arrive together are copied and queued
+// together, which also wakes their handler's goroutine only once.
 
-// maxRun limits the memory that a handler keeps alive by keeping one message.
-const maxRun = 32
+// maxShared is how many messages share one allocation. It limits the memory that a handler keeps
+// alive by keeping one message.
+const maxShared = 32
 
 // A Run is consecutive message frames with the same subject.
 type Run struct {
-	Frames []byte
-	Count  int
+	Count  int      // of messages
+	Size   int      // of their frames, in bytes
+	chunks [][]byte // of whole frames
 }
 
 // CopyRun copies the complete messages to a subject from the front of b.
 func CopyRun(b []byte, subject string, maxData int) (r Run) {
+	for {
+		count, size := measureChunk(b[r.Size:], subject, maxData)
+		if count == 0 {
+			return r
+		}
+		r.chunks = append(r.chunks, bytes.Clone(b[r.Size:r.Size+size]))
+		r.Count, r.Size = r.Count+count, r.Size+size
+	}
+}
+
+// measureChunk returns the number and the size of up to maxShared messages at the front of b.
+func measureChunk(b []byte, subject string, maxData int) (count, size int) {
 	rest, head := b, HeaderSize+1+len(subject)
-	for ; r.Count < maxRun && len(rest) >= head && Type(rest[0]) == TypeMessage; r.Count++ {
-		size := HeaderSize + int(min(binary.BigEndian.Uint32(rest[2:]), MaxFrame))
-		complete := size >= head && size <= min(len(rest), head+maxData)
+	for ; count < maxShared && len(rest) >= head && Type(rest[0]) == TypeMessage; count++ {
+		frame := HeaderSize + int(min(binary.BigEndian.Uint32(rest[2:]), MaxFrame))
+		complete := frame >= head && frame <= min(len(rest), head+maxData)
 		if !complete || int(rest[HeaderSize]) != len(subject) || string(rest[HeaderSize+1:head]) != subject {
 			break
 		}
-		rest = rest[size:]
+		rest = rest[frame:]
 	}
-	r.Frames = bytes.Clone(b[:len(b)-len(rest)])
-	return r
+	return count, len(b) - len(rest)
 }
 
 // Cost returns the credit that the messages need together.
 func (r *Run) Cost(subject string) int {
-	data := len(r.Frames) - r.Count*(HeaderSize+1+len(subject))
+	data := r.Size - r.Count*(HeaderSize+1+len(subject))
 	return data + r.Count*Overhead
 }
 
 // Next removes the first message and returns its data.
 func (r *Run) Next() []byte {
-	size := HeaderSize + int(binary.BigEndian.Uint32(r.Frames[2:]))
-	data := r.Frames[HeaderSize+1+int(r.Frames[HeaderSize]) : size : size]
-	r.Frames, r.Count = r.Frames[size:], r.Count-1
-	return data
+	if len(r.chunks[0]) == 0 {
+		r.chunks = r.chunks[1:]
+	}
+
+	frames := r.chunks[0]
+	size := HeaderSize + int(binary.BigEndian.Uint32(frames[2:]))
+	r.chunks[0], r.Count, r.Size = frames[size:], r.Count-1, r.Size-size
+	return frames[HeaderSize+1+int(frames[HeaderSize]) : size : size]
 }

@@ -206,3 +206,27 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestARunIsCopiedInChunks(t *testing.T) {
+	const count = 3*maxShared + 1
+	var frames []byte
+	for i := range count {
+		frames = Append(frames, TypeMessage, []byte{1, 's', byte(i)})
+	}
+	arrived := Append(slices.Clone(frames), TypePing, make([]byte, 8))
+
+	run := CopyRun(arrived, "s", 1)
+	clear(arrived)
+	if run.Count != count || run.Size != len(frames) || len(run.chunks) != 4 {
+		t.Fatalf("got %d messages, %d bytes, %d chunks; want %d, %d, 4", run.Count, run.Size, len(run.chunks), count, len(frames))
+	}
+
+	for i := range count {
+		if got, want := run.Cost("s"), (count-i)*(Overhead+1); got != want {
+			t.Fatalf("the messages from %d on cost %d, want %d", i, got, want)
+		}
+		if data := run.Next(); !bytes.Equal(data, []byte{byte(i)}) {
+			t.Fatalf("message %d is %v", i, data)
+		}
+	}
+}
