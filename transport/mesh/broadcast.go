@@ -66,18 +66,21 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 // sendToSlow waits for all recipients at once.
 func (m *Mesh) sendToSlow(ctx context.Context, slow []recipient, subject string, data []byte) error {
 	errs := make([]error, len(slow))
-	var sends sync.WaitGroup
-	for i, r := range slow {
-		sends.Go(func() {
-			err := r.link.Send(ctx, outbox.Wait, oneWay(subject, data))
+	send := func(i int) {
+		err := slow[i].link.Send(ctx, outbox.Wait, oneWay(subject, data))
 
-			// ErrQueueFull comes with the cause of ctx, which may be another call's ErrStopping.
-			closing := errors.Is(err, ErrStopping) && !errors.Is(err, ErrQueueFull)
-			if !closing {
-				errs[i] = m.sendError("send", r.node, err)
-			}
-		})
+		// ErrQueueFull comes with the cause of ctx, which may be another call's ErrStopping.
+		closing := errors.Is(err, ErrStopping) && !errors.Is(err, ErrQueueFull)
+		if !closing {
+			errs[i] = m.sendError("send", slow[i].node, err)
+		}
 	}
+
+	var sends sync.WaitGroup
+	for i := 1; i < len(slow); i++ {
+		sends.Go(func() { send(i) })
+	}
+	send(0) // usually the only one
 	sends.Wait()
 	return errors.Join(errs...)
 }
