@@ -53,7 +53,7 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 // An answer that names no node, or a complete one that names only this node, is believed
 // only after two more lookups, at most 5 seconds apart, have confirmed it. Until then it is
 // reported as provisional. Each Apply restarts a Poller, because functions can't be compared,
-// and so restarts that count.
+// but the count goes on.
 type Poller struct {
 	// Interval is the pause between lookups, at least a millisecond. Each pause is up to a
 	// fifth shorter, so that the nodes don't all ask at the same moment.
@@ -85,7 +85,7 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 	}
 
 	usualTimeout := min(max(p.Interval, minTimeout), maxTimeout)
-	timeout, failures, empty := usualTimeout, 0, 0
+	timeout, failures, empty := usualTimeout, 0, d.EmptyAnswers
 	for ctx.Err() == nil {
 		began := time.Now()
 		answer := p.ask(ctx, d, timeout)

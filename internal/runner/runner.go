@@ -55,16 +55,22 @@ type Runner struct {
 	done   chan struct{} // closed when the strategy has returned for the last time
 	panics calls.PanicLog
 
-	mu     sync.Mutex
-	status status.Topology
+	answerDue time.Time // when it is reported that there is no first answer
+
+	mu           sync.Mutex
+	status       status.Topology
+	emptyAnswers int // see strategy.Discovery
 }
 
 // Start runs a strategy until it finishes, ctx is done or Stop is called. previous is the stopped
 // runner that this one replaces, or nil.
 func Start(ctx context.Context, cfg Config, previous *Runner) *Runner {
-	r := &Runner{cfg: cfg, done: make(chan struct{})}
+	r := &Runner{cfg: cfg, done: make(chan struct{}), answerDue: time.Now().Add(silenceTimeout)}
 	r.status = status.Topology{Name: cfg.Name, Strategy: fmt.Sprintf("%T", cfg.Strategy), State: status.SourceStarting}
 	ctx, r.cancel = context.WithCancel(ctx)
+	if previous != nil {
+		r.continueFrom(previous)
+	}
 
 	cfg.Calls.Go(func() {
 		defer close(r.done)
@@ -74,6 +80,25 @@ func Start(ctx context.Context, cfg Config, previous *Runner) *Runner {
 		r.run(ctx)
 	})
 	return r
+}
+
+// continueFrom takes over the counts and the clock of a strategy of the same type. Apply restarts those that
+// can't be compared even if they haven't changed.
+func (r *Runner) continueFrom(previous *Runner) {
+	previous.mu.Lock()
+	defer previous.mu.Unlock()
+	old := previous.status
+	if old.Strategy != r.status.Strategy {
+		return
+	}
+
+	r.emptyAnswers = previous.emptyAnswers
+	if old.Failures > 0 {
+		r.status.Failures, r.status.FailingSince, r.status.LastError = old.Failures, old.FailingSince, old.LastError
+	}
+	if old.State == status.SourceStarting {
+		r.answerDue = previous.answerDue
+	}
 }
 
 // Stop ends the runner. No answer counts after it has returned.
@@ -125,7 +150,11 @@ func (r *Runner) runOnce(ctx context.Context, d strategy.Discovery) error {
 	defer cancel() // answers don't count once Run has returned
 	d.Report = func(a strategy.Answer) { r.report(ctx, a) }
 
-	stop := timing.After(silenceTimeout, func() { r.reportSilence(ctx) })
+	r.mu.Lock()
+	d.EmptyAnswers = r.emptyAnswers
+	r.mu.Unlock()
+
+	stop := timing.After(time.Until(r.answerDue), func() { r.reportSilence(ctx) })
 	defer stop()
 
 	what := fmt.Sprintf("topology %q: %T.Run", r.cfg.Name, r.cfg.Strategy)

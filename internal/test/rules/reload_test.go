@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
@@ -61,6 +62,57 @@ func TestFrequentReloadsPostponeNothing(t *testing.T) {
 			time.Sleep(removeGrace / 3)
 		}
 		w.wantLinked("after it", "a:1")
+	})
+}
+
+// reload applies a strategy every second, for some seconds.
+func (w *world) reload(seconds int, s cluster.Strategy) {
+	w.Helper()
+	for range seconds {
+		w.apply(cluster.Topology{Name: "test", Strategy: s})
+		time.Sleep(time.Second)
+	}
+}
+
+func TestFrequentReloadsDoNotRestartTheConfirmationOfAnEmptyAnswer(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start(nil)
+		w.reload(5, polls(list("me:1")))
+		if state := w.sup.Members().Self().State; state != cluster.Ready {
+			w.Errorf("the first node is %s", state)
+		}
+
+		w.reload(1, polls(list("a:1")))
+		w.reload(3, polls(failure())) // these don't confirm anything
+		w.reload(2+29, polls(list()))
+		w.wantLinked("two lookups and most of the grace", "a:1")
+		w.reload(1, polls(list()))
+		w.wantLinked("after the grace")
+	})
+}
+
+func TestAnotherKindOfStrategyConfirmsNoEmptyAnswer(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.startOne().report(hint(), hint())
+		w.reload(1, polls(list()))
+		if state := w.sup.Status().Topologies[0].State; state != status.SourceStarting {
+			w.Errorf("after one empty lookup, the source is %s", state)
+		}
+	})
+}
+
+func TestFrequentReloadsNeitherRepeatNorHideAFailure(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start(nil)
+		w.reload(5, polls(failure()))
+		w.reload(5, polls(list("a:1")))
+		w.wantLogged("it failed for a while", map[string]int{"discovery failed": 1, "discovery works again": 1})
+
+		w.reload(60, cluster.Poller{Interval: time.Minute, Lookup: func(ctx context.Context, _ cluster.Discovery) cluster.Answer {
+			<-ctx.Done()
+			return list()
+		}})
+		w.wantLogged("each reload cancels a slow lookup", map[string]int{"has not answered": 1})
 	})
 }
 
