@@ -75,10 +75,15 @@ func (n Node) explain(t Topology) []string {
 }
 
 func (d Dropped) explain() string {
-	if d.Protected != "" {
-		return fmt.Sprintf("a source has dropped %s, but it stays linked: %s", d.Node, d.Protected)
+	what := fmt.Sprintf("a source has dropped %s", d.Node)
+	if d.RemovedBy != "" {
+		what = fmt.Sprintf("%s has removed %s and no topology here lists it", d.RemovedBy, d.Node)
 	}
-	return fmt.Sprintf("a source has dropped %s, so it is kept out until it is listed again or restarts", d.Node)
+
+	if d.Protected != "" {
+		return what + ", but it stays linked: " + d.Protected
+	}
+	return what + ", so it is kept out until it is listed again or restarts"
 }
 
 // explainPeers names the peers that aren't linked with n.

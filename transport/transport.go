@@ -5,7 +5,7 @@
 // Package transport/mesh is the default transport. Package transport/memory is
 // an in-process one for tests. To write your own, implement [Transport], and run
 // the suite of package transport/transporttest against it. The optional
-// interfaces [Reporter], [AgreementReporter], [DepartureReporter] and [Announcer] are for transports that know
+// interfaces, such as [Reporter] and [Announcer], are for transports that know
 // more than their own links.
 package transport
 
@@ -94,6 +94,20 @@ type PendingReporter interface {
 	// up to the connect timeout, since a peer may never report. Pending is called after every
 	// change while this node joins. It must not block. The caller owns the slice.
 	Pending() []Node
+}
+
+// A RemovalReporter is a [Reporter] whose nodes tell each other which running nodes their sources
+// have dropped. That keeps such a node from staying in the cluster through nodes that started too
+// late to see it listed. Neither method may block.
+type RemovalReporter interface {
+	// SetRemoved replaces the nodes that this one has removed, and takes over the slice. Of each
+	// [Link], only Node and Instance are set. All present and future peers are told, except
+	// those in the list.
+	SetRemoved(removed []Link)
+
+	// RemovedBy maps the instance of each linked peer to the instances that it has removed. It
+	// may leave out the peers that have removed none. The caller owns the result.
+	RemovedBy() map[string][]string
 }
 
 // An AgreementReporter is a [Transport] whose nodes compare which nodes they are linked

@@ -19,7 +19,7 @@ func (t *Table) listsSelf(s *Source) bool {
 
 // excludes reports whether this node has been removed from a source's cluster: the source has
 // dropped it, it has no links, and a listed node refuses it. It then stops dialling, because nodes
-// that start later don't know of the removal, and would let it back into a part of the cluster.
+// that start later would let it in until they have learned of the removal.
 // Whoever lists it again dials it.
 func (t *Table) excludes(s *Source) bool {
 	if s.selfMissingSince.IsZero() || t.hasLinks() {

@@ -10,7 +10,7 @@
 //
 //   - A listing is what one source says about a name (source.go).
 //   - A target is a name that is dialled. It may lead to no peer, one or many (target.go).
-//   - A peer is a running instance of the service (peer.go, drop.go).
+//   - A peer is a running instance of the service (peer.go, drop.go, adopt.go).
 //
 // A peer is identified by its instance, or by its full name if the transport can't tell
 // instances apart. A target leads to a peer directly if it is the peer's own name or address,

@@ -12,21 +12,32 @@ import (
 
 // A drop is a name that a source has given up.
 type drop struct {
-	node  Node
-	grace time.Duration // of that source
+	node   Node
+	reason reason
+}
+
+// A reason says why a peer is unwelcome.
+type reason struct {
+	grace       time.Duration // of the source that dropped it
+	byAnswer    bool          // an answer dropped it, not the end of a topology
+	adoptedFrom Node          // the peer whose removal this node has adopted; empty if there is none
 }
 
 // A removal is the progress of disconnecting a peer.
 type removal struct {
-	grace    time.Duration // of the source that dropped it
-	attempts int           // calls of Disconnect for the current link
-	due      time.Time     // of the next call
-	cameBack bool          // the link came up while the peer was banned
+	reason
+
+	attempts    int       // calls of Disconnect for the current link
+	due         time.Time // of the next call
+	cameBack    bool      // the link came up while the peer was banned
+	seenRunning bool      // it was disconnected, or reported while it was banned
 }
 
+func (p *peer) isWelcome() bool { return p.state != dropped && p.state != banned }
+
 // reject makes a peer unwelcome.
-func (p *peer) reject(now time.Time, grace time.Duration) {
-	p.removal.grace = grace
+func (p *peer) reject(now time.Time, r reason) {
+	p.removal.reason = r
 	switch p.state {
 	case linked:
 		p.enter(now, dropped)
@@ -110,7 +121,7 @@ func (t *Table) applyDrops() {
 
 		for _, p := range t.peers.values {
 			if t.standsFor(d.node, p) && t.listedAs(p) == nil {
-				p.reject(t.now, d.grace)
+				p.reject(t.now, d.reason)
 			}
 		}
 	}
@@ -132,7 +143,7 @@ func (t *Table) endSources() {
 
 	for _, p := range t.peers.values {
 		if t.cfg.HasReports || len(p.aliases) > 0 { // any other link isn't ours to close
-			p.reject(t.now, 0)
+			p.reject(t.now, reason{})
 		}
 	}
 }
@@ -144,14 +155,15 @@ func (t *Table) disconnectDropped() {
 			continue
 		}
 
-		reason, until := t.protection(p)
+		why, until := t.protection(p)
 		switch {
-		case reason != "":
+		case why != "":
 			t.stepAt(until)
 		case p.removal.due.After(t.now):
 			t.stepAt(p.removal.due)
 		default:
 			p.removal.attempts++
+			p.removal.seenRunning = true
 			t.disconnecting[p.link.Node.Addr()] = true
 			t.actions.Disconnect = append(t.actions.Disconnect, p.link.Node)
 		}
@@ -160,7 +172,7 @@ func (t *Table) disconnectDropped() {
 
 // protection returns why a dropped peer stays linked, or "", and when to ask again; zero means
 // after the next dial.
-func (t *Table) protection(p *peer) (reason string, until time.Time) {
+func (t *Table) protection(p *peer) (why string, until time.Time) {
 	if t.cfg.WantedElsewhere(p.link.Node) {
 		return "another topology with the three functions lists it", t.now.Add(settleTime)
 	}

@@ -211,7 +211,7 @@ func (t *Table) forgetPeers() {
 		if p.state != lost {
 			continue
 		}
-		if end := p.since.Add(t.hintTTL(p)); isDue(t.now, end) {
+		if end := p.since.Add(t.timingOf(p).HintTTL); isDue(t.now, end) {
 			p.enter(t.now, known)
 		} else {
 			t.stepAt(end)
@@ -233,12 +233,12 @@ func (t *Table) forgetPeers() {
 	})
 }
 
-// hintTTL returns how long a lost peer is remembered.
-func (t *Table) hintTTL(p *peer) time.Duration {
+// timingOf returns the times of the source that lists a peer, or that last did.
+func (t *Table) timingOf(p *peer) Timing {
 	for _, s := range t.sources {
 		if s.name == p.topology {
-			return s.timing.HintTTL
+			return s.timing
 		}
 	}
-	return t.cfg.Timing.HintTTL
+	return t.cfg.Timing
 }

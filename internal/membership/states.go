@@ -56,6 +56,10 @@ func (targetState) transitions() []transition[targetState] {
 // known. It ends only while it is neither linked nor reported: immediately if another instance is
 // linked at its address, or if it is known and no listed name stands for it; otherwise after
 // banTTL as known or banned.
+//
+// A peer is removed when a source drops it, when the last source ends, or when this node adopts a
+// peer's removal. That is undone when it is listed again under any name, when a first source is
+// added, or when no peer vouches for the adopted removal any more.
 type peerState string
 
 const (
@@ -69,17 +73,17 @@ const (
 func (peerState) transitions() []transition[peerState] {
 	return []transition[peerState]{
 		{known, linked},   // a link comes up
-		{known, banned},   // a source drops it, or the last source ends
+		{known, banned},   // it is removed
 		{linked, lost},    // the link breaks
 		{linked, known},   // it leaves on purpose, or the link ends and it has no instance
-		{linked, dropped}, // a source drops it, or the last source ends
+		{linked, dropped}, // it is removed
 		{lost, linked},    // a link comes up
 		{lost, known},     // the hint TTL is over
-		{lost, banned},    // a source drops it, or the last source ends
+		{lost, banned},    // it is removed
 		{dropped, banned}, // the link ends
-		{dropped, linked}, // it is listed again under any name, or a first source is added
+		{dropped, linked}, // its removal is undone
 		{banned, dropped}, // a link comes up
-		{banned, known},   // it is listed again under any name, or a first source is added
+		{banned, known},   // its removal is undone
 	}
 }
 

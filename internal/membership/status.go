@@ -59,7 +59,7 @@ func (t *Table) Unlisted() []status.Node {
 	listings := map[Node]status.Listing{}
 	for _, p := range t.peers.values {
 		switch {
-		case p.state == dropped || p.state == banned || t.listedAs(p) != nil:
+		case !p.isWelcome() || t.listedAs(p) != nil:
 		case p.reported:
 			listings[p.addr()] = status.Reported
 		case p.state == lost && listings[p.addr()] == "":
@@ -81,10 +81,10 @@ func (t *Table) Dropped() []status.Dropped {
 	var all []status.Dropped
 	for _, p := range t.peers.values {
 		if p.state == dropped {
-			reason, _ := t.protection(p)
-			all = append(all, status.Dropped{Node: p.link.Node, Protected: reason})
+			why, _ := t.protection(p)
+			all = append(all, status.Dropped{Node: p.link.Node, RemovedBy: p.removal.adoptedFrom, Protected: why})
 		} else if p.state == banned && p.reported {
-			all = append(all, status.Dropped{Node: p.link.Node})
+			all = append(all, status.Dropped{Node: p.link.Node, RemovedBy: p.removal.adoptedFrom})
 		}
 	}
 	return all

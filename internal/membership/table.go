@@ -52,6 +52,8 @@ type View struct {
 	Reported []transport.Link
 	Departed map[Node]bool // of the links that have ended, those that did so on purpose
 
+	RemovedBy map[string][]string // see transport.RemovalReporter
+
 	Connects    []Result
 	Disconnects []Result
 }
@@ -72,6 +74,7 @@ type Result struct {
 type Actions struct {
 	Connect    []Dial
 	Disconnect []Node
+	Removed    []transport.Link // to be told to the peers, before any Disconnect
 	Events     []status.Event
 	Alone      []Alone   // to be logged
 	Next       time.Time // when to step again; zero means when something happens
@@ -112,6 +115,7 @@ func (t *Table) Step(now time.Time, v View) Actions {
 	// Which peers are welcome. That needs all listings, because any of them overrules a drop.
 	t.applyDrops()
 	t.endSources()
+	t.adoptRemovals(v.RemovedBy)
 	t.welcomeListed()
 	t.forgetPeers()
 
@@ -129,6 +133,7 @@ func (t *Table) Step(now time.Time, v View) Actions {
 
 	// What to do. Disconnects come first, because their addresses must not be dialled.
 	t.disconnectDropped()
+	t.shareRemovals()
 	t.identifyPeers()
 	t.dialTargets()
 	t.checkAlone()
@@ -140,7 +145,7 @@ func (t *Table) Step(now time.Time, v View) Actions {
 func (t *Table) expireListings() {
 	for _, s := range t.sources {
 		for _, n := range s.expire(t.now, t.deadline) {
-			t.drops = append(t.drops, drop{n, s.timing.Grace})
+			t.drops = append(t.drops, drop{n, reason{grace: s.timing.Grace, byAnswer: s.endsAt.IsZero()}})
 			if t.isSelf(n) {
 				s.selfMissingSince = t.now.Add(-s.timing.Grace)
 			}

@@ -115,7 +115,7 @@ func (t *Table) addPeerTargets() {
 	reports := make(map[*target]string, len(t.peers.values))
 	for _, p := range t.peers.values {
 		remembered := p.state == lost || p.state == linked
-		reported := p.reported && p.state != dropped && p.state != banned
+		reported := p.reported && p.isWelcome()
 		if !remembered && !reported {
 			continue
 		}

@@ -21,7 +21,10 @@ type reconciler struct {
 	set       *Set
 	transport transport.Transport
 	wake      signal.Tokens
-	links     []transport.Link // at the last step; only the loop uses them
+
+	// Only the loop uses these.
+	links   []transport.Link // at the last step
+	removed []transport.Link // as the transport was last told
 
 	connectPanics, disconnectPanics calls.PanicLog
 
@@ -56,12 +59,15 @@ func (r *reconciler) run(ctx context.Context) {
 		})
 	}
 
+	defer r.setRemoved(nil) // the transport may outlive the supervisor
+
 	for ctx.Err() == nil {
 		began := time.Now()
 		actions, retired := r.step(ctx, r.view())
 		if retired {
 			return
 		}
+		r.setRemoved(actions.Removed)
 		for _, d := range actions.Connect {
 			r.connect(ctx, d)
 		}
@@ -106,8 +112,24 @@ func (r *reconciler) view() membership.View {
 	v := look(r.transport)
 	v.Connects, v.Disconnects = connects, disconnects
 	v.Departed = departures(r.transport, r.links, v.Links)
+	if reporter, ok := r.transport.(transport.RemovalReporter); ok {
+		v.RemovedBy = reporter.RemovedBy()
+	}
 	r.links = v.Links
 	return v
+}
+
+// setRemoved tells the transport which peers were removed, if that has changed.
+func (r *reconciler) setRemoved(removed []transport.Link) {
+	reporter, ok := r.transport.(transport.RemovalReporter)
+	sameInstance := func(a, b transport.Link) bool { return a.Instance == b.Instance }
+	if !ok || slices.EqualFunc(removed, r.removed, sameInstance) {
+		return
+	}
+
+	defer r.set.cfg.Calls.Begin("a method of the transport that must not block")()
+	r.removed = removed
+	reporter.SetRemoved(slices.Clone(removed))
 }
 
 func look(t transport.Transport) membership.View {

@@ -185,6 +185,9 @@ func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
 	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t, Latest: &h.Record, Opening: make(chan struct{}, maxOpening)}
 	m.peers.Add(p)
 	m.view.AddPeer(h, s.Sent)
+	if len(m.removed) > 0 {
+		m.sendRemoved(p)
+	}
 	m.log.Debug("peer up", "node", h.Node, "dialled", s.Dialled)
 	m.publish(PeerUp{describe(p)})
 	m.tasks.Go(func() { m.read(p) })

@@ -123,8 +123,8 @@ type Config struct {
 	MaxPeers int
 
 	// NoPeerExchange is for a mesh in which not all nodes are to be linked: this node
-	// doesn't tell its peers which nodes it is linked with, and [Mesh.Reported] returns
-	// only nodes that are linked here, too.
+	// doesn't tell its peers which nodes it is linked with or has removed, ignores their
+	// removals, and [Mesh.Reported] returns only nodes that are linked here, too.
 	NoPeerExchange bool
 
 	// DivergedAfter is how long nodes may disagree about which of them are linked before

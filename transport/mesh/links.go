@@ -56,6 +56,8 @@ func (m *Mesh) handleFrame(p *peers.Peer, t wire.Type, payload []byte) error {
 		m.view.TakeDigest(p.Instance, payload)
 	case wire.TypePeers:
 		return m.view.TakeList(p.Instance, payload)
+	case wire.TypeRemoved:
+		return m.takeRemoved(p, payload)
 	case wire.TypeChallenge:
 		p.Link.Control(wire.TypeReproof, p.Session.Prove(payload))
 	case wire.TypeReproof:
@@ -221,7 +223,7 @@ func (m *Mesh) Links() []transport.Link {
 }
 
 // Changed returns a channel that receives a value whenever the result of Self, Links, Reported,
-// Departed or Agreement changes, until ctx is done. It is never closed.
+// RemovedBy, Departed or Agreement changes, until ctx is done. It is never closed.
 func (m *Mesh) Changed(ctx context.Context) <-chan struct{} { return m.watchers.Subscribe(ctx) }
 
 // Reported returns the nodes that peers are linked with, except this one. It implements

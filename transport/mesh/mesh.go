@@ -68,12 +68,13 @@ type Mesh struct {
 
 	unsent atomic.Int64 // see Stats
 
-	mu     sync.Mutex
-	self   atomic.Pointer[wire.Hello] // may be read without mu
-	peers  *peers.Table
-	slots  map[wire.Instance]slot
-	view   *view.View
-	events *feed.Hub[Event]
+	mu      sync.Mutex
+	self    atomic.Pointer[wire.Hello] // may be read without mu
+	peers   *peers.Table
+	slots   map[wire.Instance]slot
+	view    *view.View
+	events  *feed.Hub[Event]
+	removed wire.Nodes // from SetRemoved
 
 	loopback   atomic.Pointer[link.Link] // to this node itself, from its first use; may be read without mu
 	noLoopback bool                      // it is too late to start one

@@ -17,6 +17,7 @@ import (
 	"reflect"
 	"regexp"
 	"strconv"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -245,9 +246,10 @@ func TestSpecStrings(t *testing.T) {
 func TestNamedTestsExist(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	inside, err2 := filepath.Glob("internal/*/*_test.go")
-	must(t, errors.Join(err, err2))
+	rules, err3 := filepath.Glob("../../internal/test/rules/*_test.go")
+	must(t, errors.Join(err, err2, err3))
 	var code strings.Builder
-	for _, f := range append(files, inside...) {
+	for _, f := range slices.Concat(files, inside, rules) {
 		b, err := os.ReadFile(f)
 		must(t, err)
 		code.Write(b)

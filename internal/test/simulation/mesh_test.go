@@ -87,6 +87,37 @@ func (c *meshChecker) hasDropped(q *process) bool {
 	return false
 }
 
+// mayAdopt reports whether this process lists another that has dropped q.
+func (c *meshChecker) mayAdopt(q *process) bool {
+	return slices.ContainsFunc(c.world.processes, func(r *process) bool {
+		r.model.expire()
+		mayBeLinked := r.running() || time.Since(r.ended) < noticeTime
+		lists := c.model.wants(func(target cluster.Node, _ *entry) bool { return leadsTo(target, r) })
+		return r != q && mayBeLinked && lists && r.peers.hasDropped(q)
+	})
+}
+
+// wasDropped reports whether any other process has ever dropped this one.
+func (c *meshChecker) wasDropped() bool {
+	return slices.ContainsFunc(c.world.processes, func(r *process) bool { return r != c.process && r.peers.hasDropped(c.process) })
+}
+
+// mustAdopt reports whether a peer that is listed by its address has removed q, and the sources of
+// this process work and don't list q.
+func (c *meshChecker) mustAdopt(q *process) bool {
+	fails := func(t *topology) bool { return t.source.condition != working }
+	mayLeadToIt := func(target cluster.Node, _ *entry) bool { return leadsTo(target, q) || target == nodeAt(retiredName) }
+	if slices.ContainsFunc(c.applied(), fails) || c.model.wants(mayLeadToIt) {
+		return false
+	}
+
+	return slices.ContainsFunc(c.world.running(), func(r *process) bool {
+		omits := func(t *topology) bool { return !t.lastAnswer.Complete || !slices.Contains(t.lastAnswer.Nodes, r.node) }
+		byAnswer := len(r.applied()) == len(r.model.topologies)
+		return r != q && c.linked[r.node] && !slices.ContainsFunc(c.applied(), omits) && byAnswer && r.peers.mustRemove(q)
+	})
+}
+
 // mayRemove reports whether the rules allow this process to disconnect or refuse q.
 func (c *meshChecker) mayRemove(q *process) bool {
 	protects := func(target cluster.Node, e *entry) bool {
@@ -101,7 +132,7 @@ func (c *meshChecker) mayRemove(q *process) bool {
 			return !e.keep && !isBalancer(target)
 		}
 	}
-	return c.hasDropped(q) && !c.model.wants(protects)
+	return (c.hasDropped(q) || c.mayAdopt(q)) && !c.model.wants(protects)
 }
 
 // checkDisconnect checks that a link has ended for a reason.
@@ -115,11 +146,11 @@ func (c *meshChecker) checkDisconnect(e cluster.NodeDisconnected) {
 
 	switch {
 	case w.endedAround(e.Node, linked), w.outages[pairOf(c.machine, q.machine)].mayBreak(linked), c.mayRemove(q):
-	case errors.Is(e.Cause, cluster.ErrRemoved) && c.hasDropped(q):
+	case errors.Is(e.Cause, cluster.ErrRemoved) && (c.hasDropped(q) || c.mayAdopt(q)):
 		w.failf("rule 6: %s removed %s, which a topology wants", c, q)
 	case errors.Is(e.Cause, cluster.ErrRemoved):
 		w.failf("rules 1 to 3: %s removed %s, which no source has dropped", c, q)
-	case !q.peers.hasDropped(c.process): // if it has, q checks its own decision
+	case !q.peers.hasDropped(c.process) && !q.peers.mayAdopt(c.process): // otherwise q checks its own decision
 		w.failf("healthy links stay: %s lost %s: %v", c, q, e.Cause)
 	}
 }
@@ -142,6 +173,8 @@ func (c *meshChecker) checkSettled() {
 			w.failf("dead links end: %s is still linked with %s", c, q)
 		case c.mustRemove(q):
 			w.failf("rule 2: %s is still linked with %s, which it has dropped", c, q)
+		case c.mustAdopt(q):
+			w.failf("rule 2: %s is still linked with %s, which a listed peer has removed", c, q)
 		}
 	}
 
@@ -160,8 +193,20 @@ func (c *meshChecker) dials(q *process) bool {
 	return c.model.wants(func(target cluster.Node, e *entry) bool { return leadsTo(target, q) && !e.keep && !isBalancer(target) })
 }
 
-// mayRefuse reports whether q may be banned here. Only a dial lifts a ban.
-func (c *meshChecker) mayRefuse(q *process) bool { return c.hasDropped(q) && !c.dials(q) }
+// mayRefuse reports whether q may be banned here. Only a dial lifts a ban. After an adopted
+// removal has ended, that takes a peer that reports q.
+func (c *meshChecker) mayRefuse(q *process) bool {
+	dialsReported := c.hasCommonPeer(q) && !c.keeps(q) && !c.mayAdopt(q)
+	return !c.dials(q) && (c.hasDropped(q) || q.peers.wasDropped() && !dialsReported)
+}
+
+func (c *meshChecker) keeps(q *process) bool {
+	return c.model.wants(func(target cluster.Node, e *entry) bool { return leadsTo(target, q) && e.keep })
+}
+
+func (c *meshChecker) hasCommonPeer(q *process) bool {
+	return slices.ContainsFunc(c.world.running(), func(r *process) bool { return r.linked[c.node] && r.linked[q.node] })
+}
 
 // mustRemove reports whether no target leads to q any more, and those that did were known to
 // stand for q alone.
@@ -194,19 +239,16 @@ func (c *meshChecker) mayBeExcluded() bool {
 
 // reasonToLink says why this process has to link with q, if it has to.
 func (c *meshChecker) reasonToLink(q *process) string {
-	keeps := c.model.wants(func(target cluster.Node, e *entry) bool { return leadsTo(target, q) && e.keep })
-	commonPeer := slices.ContainsFunc(c.world.running(), func(r *process) bool { return r.linked[c.node] && r.linked[q.node] })
-
 	switch {
 	case c.mayBeExcluded():
 		return ""
 	case c.dials(q):
 		return "a source lists it"
-	case keeps:
+	case c.keeps(q):
 		return ""
-	case commonPeer:
+	case c.hasCommonPeer(q):
 		return "they have a common peer"
-	case c.hasReached(q.node, q) && !q.peers.hasDropped(c.process):
+	case c.hasReached(q.node, q) && !c.wasDropped():
 		return "it is a lost peer"
 	case len(c.linked) == 0 && c.dialsHealthyBalancer():
 		return "a listed balancer leads to it"

@@ -153,6 +153,7 @@ def frames():
         f("relay", 40, count(16, 1) + record(RECORD), other=count(16, 1).hex(), record=RECORD),
         f("sync", 41, u64(5)),
         f("synced", 42, u64(5)),
+        f("removed", 43, peers(NODES[:1]), nodes=NODES[:1]),
         f("meta", 25, record(RECORD), record=RECORD),
         f("meta", 25, meta(RICH["meta"]), meta=RICH["meta"]),
         f("meta", 25, meta({}), meta={}),

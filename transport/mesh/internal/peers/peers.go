@@ -35,7 +35,10 @@ type Peer struct {
 	Opening chan struct{} // a token for each stream that is being dialled
 
 	Reached atomic.Pointer[dial.Target] // where a stream was opened last
-	Latest  *wire.Record                // the owner's lock guards it
+
+	// The owner's lock guards these.
+	Latest  *wire.Record
+	Removed wire.Nodes // the nodes that it has removed
 }
 
 // A Table holds the peers. Its owner reads the exported maps, and changes them through methods.

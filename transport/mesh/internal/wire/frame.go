@@ -56,9 +56,10 @@ const (
 	TypeNotice    Type = 36 // a Message without data, which needs no credit
 	TypeEnd       Type = 37 // empty: all of the sender's messages have reached their handlers
 
-	TypeRelay  Type = 40 // a Relay
-	TypeSync   Type = 41 // the number of a round: send what is due, and then synced
-	TypeSynced Type = 42 // the number from the sync
+	TypeRelay   Type = 40 // a Relay
+	TypeSync    Type = 41 // the number of a round: send what is due, and then synced
+	TypeSynced  Type = 42 // the number from the sync
+	TypeRemoved Type = 43 // the Nodes that the sender's sources have dropped
 )
 
 // Sizes in bytes, and other limits.
@@ -82,7 +83,7 @@ const (
 func (t Type) Known() bool {
 	between := func(first, last Type) bool { return t >= first && t <= last }
 	return between(TypeProof, TypeRefuse) || between(TypePing, TypeOpen) || between(TypeMessage, TypePart) ||
-		between(TypeDigest, TypeDrained) || between(TypeCredit, TypeEnd) || between(TypeRelay, TypeSynced)
+		between(TypeDigest, TypeDrained) || between(TypeCredit, TypeEnd) || between(TypeRelay, TypeRemoved)
 }
 
 // sizes returns the minimum and maximum length of a payload.

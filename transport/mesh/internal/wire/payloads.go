@@ -19,6 +19,15 @@ type Instance [16]byte
 
 func (id Instance) String() string { return hex.EncodeToString(id[:]) }
 
+// ParseInstance is the inverse of String.
+func ParseInstance(s string) (id Instance, ok bool) {
+	b, err := hex.DecodeString(s)
+	if err != nil || len(b) != len(id) {
+		return Instance{}, false
+	}
+	return Instance(b), true
+}
+
 // Less compares byte by byte.
 func (id Instance) Less(other Instance) bool { return bytes.Compare(id[:], other[:]) < 0 }
 
@@ -139,7 +148,7 @@ func DecodeOpen(payload []byte) (Open, error) {
 	return o, d.err
 }
 
-// Nodes are a node itself and the nodes that it is linked with.
+// Nodes are a set of nodes, such as a node itself and those that it is linked with.
 type Nodes map[Instance]transport.Node
 
 // Encode returns the payload. It leaves out the nodes that don't fit.

@@ -1,0 +1,60 @@
+package mesh
+
+import (
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// SetRemoved implements [transport.RemovalReporter] for the supervisor. With Config.NoPeerExchange,
+// it does nothing.
+func (m *Mesh) SetRemoved(removed []transport.Link) {
+	if m.cfg.NoPeerExchange {
+		return
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.removed = wire.Nodes{}
+	for _, l := range removed {
+		if id, ok := wire.ParseInstance(l.Instance); ok {
+			m.removed[id] = l.Node
+		}
+	}
+
+	for _, p := range m.peers.ByID {
+		m.sendRemoved(p)
+	}
+}
+
+// RemovedBy implements [transport.RemovalReporter] for the supervisor.
+func (m *Mesh) RemovedBy() map[string][]string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	removedBy := map[string][]string{}
+	for _, p := range m.peers.ByID {
+		for id := range p.Removed {
+			by := p.Instance.String()
+			removedBy[by] = append(removedBy[by], id.String())
+		}
+	}
+	return removedBy
+}
+
+// sendRemoved tells a peer which nodes this one has removed, unless the peer is among them. A node
+// whose source has dropped everybody must not make them drop each other. The caller holds mu.
+func (m *Mesh) sendRemoved(p *peers.Peer) {
+	if _, removed := m.removed[p.Instance]; !removed {
+		p.Link.Control(wire.TypeRemoved, m.removed.Encode())
+	}
+}
+
+// takeRemoved handles the payload of a peer's removed frame. The caller holds mu.
+func (m *Mesh) takeRemoved(p *peers.Peer, payload []byte) error {
+	removed, err := wire.DecodeNodes(payload)
+	if err == nil && !m.cfg.NoPeerExchange {
+		p.Removed = removed
+	}
+	return err
+}
