@@ -6,6 +6,7 @@
 // Every event and every call of the three functions is compared with that model when it happens.
 // What must be linked and what must be gone is checked 40 seconds after the last change. Some
 // clusters also run a singleton and a topic, and check members and owners (service_test.go).
+// One of their steps is a rolling restart under load (deploy_test.go).
 //
 // A failure prints its seed and its steps. The seed fixes the steps, but not the order of
 // goroutines or the library's random backoffs, so a rare failure may need repeating:

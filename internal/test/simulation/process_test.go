@@ -62,7 +62,9 @@ func (w *world) start(m *machine) {
 	options := []cluster.Option{cluster.WithLogger(slog.New(logChecker{process: p})), cluster.WithHintTTL(time.Hour)}
 	if w.kind == overMesh {
 		p.peers = newMeshChecker(p)
-		options = append(options, cluster.WithMesh(p.host.Config(mesh.Config{Advertise: m.ip})))
+		options = append(options, cluster.WithMesh(p.host.Config(mesh.Config{
+			Advertise: m.ip, Responders: map[string]mesh.Responder{"get": lookUp},
+		})))
 	} else {
 		p.pool = newPool(p)
 	}

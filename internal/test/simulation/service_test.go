@@ -85,6 +85,7 @@ func (s *service) job(ctx context.Context) {
 	defer w.mu.Unlock()
 
 	w.notef("    the job starts on %s", s)
+	w.checkJobPause()
 	for _, q := range w.processes {
 		if q.service.runsJob && !q.killed && !s.killed && !w.maySplit() {
 			w.failf("singleton: the job starts on %s while it runs on %s", s, q)
@@ -96,14 +97,34 @@ func (s *service) job(ctx context.Context) {
 		<-ctx.Done()
 		time.Sleep(jobStopTime)
 	})
-	s.runsJob = false
+	s.runsJob, w.jobEnded = false, time.Now()
 	w.notef("    the job ends on %s", s)
 }
 
 // maySplit reports whether some nodes may not know of each other, because of a cut, a crash or a
 // removal. Only then may the job run twice.
 func (w *world) maySplit() bool {
+	if w.deployment != nil {
+		return false
+	}
 	return w.recentlySilent() || slices.ContainsFunc(w.processes, func(p *process) bool { return p.peers.hasRemoved })
+}
+
+// checkMinority checks that the job has left a node that the network has cut off from a majority.
+// The nodes have had time to notice all faults.
+func (s *service) checkMinority() {
+	w := s.world
+	reaches := func(a, b *process) bool { return a == b || !w.isCut(a.machine, b.machine) }
+
+	members := 0
+	for _, q := range w.running() {
+		if slices.ContainsFunc(w.running(), func(r *process) bool { return reaches(s.process, r) && reaches(r, q) }) {
+			members++
+		}
+	}
+	if s.runsJob && members < w.majority() {
+		w.failf("singleton: %s runs the job, but can know of only %d members", s, members)
+	}
 }
 
 func (s *service) publishBursts(ctx context.Context, topics *pubsub.PubSub) {

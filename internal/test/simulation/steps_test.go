@@ -15,6 +15,9 @@ func (w *world) chooseSteps() (steps []func()) {
 		{w.changeNaming},
 		{w.reconfigure, w.reconfigure},
 	}
+	if w.hasService {
+		groups = append(groups, []func(){w.deploy})
+	}
 	if w.kind != overMesh {
 		groups = append(groups, []func(){w.breakFunctions, w.breakFunctions})
 	}
@@ -77,11 +80,15 @@ func (w *world) end(p *process) {
 		if w.hasService && w.oneIn(2) {
 			p.service.drain()
 		}
-		w.notef("%s stops", p)
-		stopped := p.stop()
-		w.unlocked(func() { <-stopped })
-		w.sleep(0)
+		w.stopGracefully(p)
 	}
+}
+
+func (w *world) stopGracefully(p *process) {
+	w.notef("%s stops", p)
+	stopped := p.stop()
+	w.unlocked(func() { <-stopped })
+	w.sleep(0)
 }
 
 func (w *world) restart() {

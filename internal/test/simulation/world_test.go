@@ -61,6 +61,8 @@ type world struct {
 	stepped        chan struct{}     // closed and replaced after each step
 	lastChange     time.Time
 	lastDisconnect time.Time
+	deployment     *deployment // nil unless one is under way
+	jobEnded       time.Time
 	history        []string
 	failure        string // the first
 }
@@ -144,7 +146,14 @@ func (w *world) pause() {
 
 	millis := pick(w, 0, 0, 30, 300, 1500, 1500, 4500, 4500, 13_000, 13_000, 33_000)
 	jitter := 1 + w.rand.IntN(1e7) // keeps a step from coinciding with the end of a grace
-	w.sleep(time.Duration(millis)*time.Millisecond + time.Duration(jitter))
+	pause := time.Duration(millis)*time.Millisecond + time.Duration(jitter)
+	w.sleep(pause)
+
+	if w.hasService && pause > noticeTime+reaction {
+		for _, p := range w.running() {
+			p.service.checkMinority()
+		}
+	}
 }
 
 // settle waits until nothing has changed for settleTime, and checks the links.
@@ -169,6 +178,9 @@ func (w *world) sleep(d time.Duration) {
 
 	for _, p := range w.running() {
 		p.inspect()
+	}
+	if w.hasService {
+		w.checkJobPause()
 	}
 	if w.failure != "" {
 		w.t.FailNow()
