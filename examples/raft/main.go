@@ -6,7 +6,8 @@
 //	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:0 go run . -name b
 //	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:0 go run . -name c
 //
-// Stop any node, and the other two continue. The leader logs errors until it is back.
+// The first start needs all three. After that, stop any node, and the other two continue. The
+// leader logs errors until it is back.
 //
 // Configuration says who the voters are; discovery only says where they are. Give all
 // nodes the same -voters, such as the pod names of a StatefulSet. Use each name for only
@@ -69,6 +70,10 @@ func run(m *mesh.Mesh, voters []string, dir string) error {
 		case <-time.After(time.Second):
 		}
 
+		if err := s.bootstrap(ctx); err != nil {
+			log.Print(err)
+			continue
+		}
 		number, err := s.increment(ctx)
 		if err != nil {
 			log.Print(err)

@@ -22,7 +22,8 @@ const timeout = 5 * time.Second
 // A server is one voter of a Raft cluster.
 type server struct {
 	mesh    *mesh.Mesh
-	service string // names both the streams and the requests
+	voters  []string // sorted
+	service string   // names both the streams and the requests
 	store   *raftboltdb.BoltStore
 	raft    *raft.Raft
 }
@@ -48,19 +49,22 @@ func openServer(m *mesh.Mesh, voters []string, dir string) (*server, error) {
 
 	// Nodes that were given different voters use different services, so their logs never mix.
 	service := fmt.Sprintf("raft/%x", sha256.Sum256([]byte(strings.Join(voters, ","))))
-	s := &server{mesh: m, service: service, store: store}
-	if err := s.startRaft(voters, snapshots); err != nil {
+	s := &server{mesh: m, voters: voters, service: service, store: store}
+	if err := s.startRaft(snapshots); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
 
 	respond := func(context.Context, mesh.Message) ([]byte, error) { return s.apply() }
-	if err := m.Respond(service, respond); err != nil {
+	if err := errors.Join(m.Respond(service, respond), m.Respond(service+"/empty", s.confirmEmpty)); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
 	return s, nil
 }
 
-func (s *server) startRaft(voters []string, snapshots raft.SnapshotStore) error {
+func (s *server) startRaft(snapshots raft.SnapshotStore) error {
+	if err := pinVoters(s.store, s.voters); err != nil {
+		return err
+	}
 	listener, err := s.mesh.ListenService(s.service)
 	if err != nil {
 		return err
@@ -70,19 +74,6 @@ func (s *server) startRaft(voters []string, snapshots raft.SnapshotStore) error 
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(s.mesh.Self().Name())
 	config.LogOutput, config.LogLevel = log.Writer(), "WARN"
-
-	// Every voter bootstraps with the same list, so all create the same cluster, whichever
-	// nodes they can see. Never bootstrap with the nodes that discovery has found so far:
-	// both sides of a partition would create a cluster of their own.
-	var initial raft.Configuration
-	for _, name := range voters {
-		initial.Servers = append(initial.Servers, raft.Server{ID: raft.ServerID(name), Address: raft.ServerAddress(name)})
-	}
-	err = raft.BootstrapCluster(config, s.store, s.store, snapshots, transport, initial)
-	restarted := errors.Is(err, raft.ErrCantBootstrap)
-	if err != nil && !restarted {
-		return errors.Join(err, transport.Close())
-	}
 
 	s.raft, err = raft.NewRaft(config, new(counter), s.store, s.store, snapshots, transport)
 	if err != nil {

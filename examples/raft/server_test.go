@@ -59,6 +59,12 @@ func start(t *testing.T, network *meshtest.Network, ip, name, voters, dir string
 func wantNumbers(t *testing.T, want string, nodes ...node) {
 	t.Helper()
 	time.Sleep(settleTime)
+	for _, n := range nodes {
+		if err := n.bootstrap(t.Context()); err != nil {
+			t.Logf("%s: %v", n.mesh.Self(), err)
+		}
+	}
+	time.Sleep(settleTime)
 
 	var got []string
 	for _, n := range nodes {
@@ -76,12 +82,11 @@ func wantNumbers(t *testing.T, want string, nodes ...node) {
 
 func TestPartitionAtStartMakesOneCluster(t *testing.T) {
 	for _, tt := range []struct {
-		name          string
-		split         int
-		during, after string
+		name  string
+		split int
 	}{
-		{"equal halves", 3, "- - - - - -", "1 2 3 4 5 6"},
-		{"minority and majority", 2, "- - 1 2 3 4", "5 6 7 8 9 10"},
+		{"equal halves", 3},
+		{"minority and majority", 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -97,10 +102,16 @@ func TestPartitionAtStartMakesOneCluster(t *testing.T) {
 				for i, name := range strings.Split(voters, ",") {
 					nodes = append(nodes, start(t, network, ips[i], name, voters, dir))
 				}
-				wantNumbers(t, tt.during, nodes...)
+				wantNumbers(t, "- - - - - -", nodes...)
 
 				network.Heal()
-				wantNumbers(t, tt.after, nodes...)
+				wantNumbers(t, "1 2 3 4 5 6", nodes...)
+
+				for _, right := range ips[2:] {
+					network.Cut(ips[0], right)
+					network.Cut(ips[1], right)
+				}
+				wantNumbers(t, "- - 7 8 9 10", nodes...)
 			})
 		})
 	}
@@ -113,10 +124,10 @@ func TestNodesRestartAtNewAddresses(t *testing.T) {
 		wantNumbers(t, "-", a)
 
 		b := start(t, network, "10.0.0.2", "b", "c,b,a", dir)
+		c := start(t, network, "10.0.0.3", "c", "a,b,c", dir)
 		wantNumbers(t, "1 2", a, b)
 
 		a.stop()
-		c := start(t, network, "10.0.0.3", "c", "a,b,c", dir)
 		wantNumbers(t, "3 4", b, c)
 
 		// Only b's snapshot has the latest value now.
@@ -137,7 +148,48 @@ func TestDifferentVotersDoNotMix(t *testing.T) {
 		network, dir := meshtest.NewNetwork(t), t.TempDir()
 		a := start(t, network, "10.0.0.1", "a", "a,b,c", dir)
 		b := start(t, network, "10.0.0.2", "b", "a,b,d", dir)
-		wantNumbers(t, "- -", a, b)
+		c := start(t, network, "10.0.0.3", "c", "a,b,c", dir)
+		wantNumbers(t, "- - -", a, b, c)
+	})
+}
+
+func TestChangedVotersMakeNoSecondCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, dir := meshtest.NewNetwork(t), t.TempDir()
+		a := start(t, network, "10.0.0.1", "a", "a", dir)
+		wantNumbers(t, "1", a)
+		a.stop()
+
+		m := network.Boot("10.0.0.1").Listen(mesh.Config{Name: "a"})
+		_, err := openServer(m, []string{"a", "b", "c"}, filepath.Join(dir, "a"))
+		if err == nil || !strings.Contains(err.Error(), `want "a"`) {
+			t.Fatalf("got %v, want an error about the voters", err)
+		}
+
+		b := start(t, network, "10.0.0.2", "b", "a,b,c", dir)
+		c := start(t, network, "10.0.0.3", "c", "a,b,c", dir)
+		wantNumbers(t, "- -", b, c)
+	})
+}
+
+func TestNodesWithoutTheirLogsMakeNoSecondCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, dir, emptyDir := meshtest.NewNetwork(t), t.TempDir(), t.TempDir()
+		var nodes []node
+		for i, name := range []string{"a", "b", "c"} {
+			nodes = append(nodes, start(t, network, addresses()[i], name, "a,b,c", dir))
+		}
+		wantNumbers(t, "1 2 3", nodes...)
+		for _, n := range nodes {
+			n.stop()
+		}
+
+		b := start(t, network, "10.0.0.2", "b", "a,b,c", emptyDir)
+		c := start(t, network, "10.0.0.3", "c", "a,b,c", emptyDir)
+		wantNumbers(t, "- -", b, c)
+
+		a := start(t, network, "10.0.0.1", "a", "a,b,c", dir)
+		wantNumbers(t, "4 5 6", b, c, a)
 	})
 }
 
