@@ -17,15 +17,6 @@ import (
 // queueSize is how many events a subscriber may be behind.
 const queueSize = 1024
 
-// warnAtAttempt returns the number of the failed Connect to log. The first ones are normal
-// while a node starts, and more are expected during a planned restart.
-func warnAtAttempt(left bool) int {
-	if left {
-		return 10 // after 25 to 50 seconds
-	}
-	return 5 // after about a second
-}
-
 // A Bus distributes events. Its methods never block or run user code.
 type Bus struct {
 	hub *feed.Hub[status.Event]
@@ -58,10 +49,6 @@ func (b *Bus) Publish(e status.Event) {
 		b.log.Info("node connected", "node", e.Node, "topology", e.Topology)
 	case status.NodeDisconnected:
 		b.log.Info("node disconnected", "node", e.Node, "topology", e.Topology, "cause", e.Cause, "connected_for", e.Duration.Round(time.Millisecond))
-	case status.ConnectFailed:
-		if e.Attempt == warnAtAttempt(e.Left) {
-			b.log.Warn("can't connect, will keep trying", "node", e.Node, "topology", e.Topology, "error", e.Err)
-		}
 	case status.DisconnectFailed:
 		if e.Attempt == 1 {
 			b.log.Warn("can't disconnect, will keep trying", "node", e.Node, "topology", e.Topology, "error", e.Err)

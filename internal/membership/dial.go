@@ -20,6 +20,9 @@ const (
 	// more often, so that nodes behind a load balancer soon find each other.
 	recheckInterval = 30 * time.Second
 
+	// slowDial is how long a dial must take to fail for that alone to be worth a warning.
+	slowDial = 2 * time.Second
+
 	// maxTimeoutFactor limits how far slow dials stretch the connect timeout.
 	maxTimeoutFactor = 8
 )
@@ -83,9 +86,12 @@ func (t *Table) connectEnded(r Result) {
 	case r.Err != nil && !r.Self:
 		// A slow attempt counts towards the longest pause.
 		x.failures++
+		if x.failures == 1 {
+			x.warned = false
+		}
 		x.due = earlier(t.now.Add(t.backoff(x)), x.began.Add(timing.MaxBackoff))
 		if x.state == waiting && !r.Partial {
-			t.emit(status.ConnectFailed{Time: t.now, Node: x.node, Topology: x.need.topology, Attempt: x.failures, Left: x.left, Err: r.Err})
+			t.reportFailure(x)
 		}
 	case x.state == waiting: // the link has ended already
 		x.flaps++
@@ -94,6 +100,26 @@ func (t *Table) connectEnded(r Result) {
 		age := t.now.Sub(x.since)
 		x.failures, x.due = 0, t.now.Add(min(max(age, settleTime), recheckInterval))
 	}
+}
+
+// reportFailure emits the event of a failed dial, and asks for one warning per series of failures.
+func (t *Table) reportFailure(x *target) {
+	e := status.ConnectFailed{Time: t.now, Node: x.node, Topology: x.need.topology, Attempt: x.failures, Left: x.left, Err: x.last.Err}
+	t.emit(e)
+
+	if !x.warned && x.deservesWarning() {
+		x.warned = true
+		t.actions.Unreachable = append(t.actions.Unreachable, e)
+	}
+}
+
+// deservesWarning reports whether a target has failed for longer than is normal while its node
+// starts, or during a planned restart.
+func (x *target) deservesWarning() bool {
+	if x.left {
+		return x.failures >= 10 // 25 to 50 seconds of refused dials
+	}
+	return x.failures >= 5 || x.took >= slowDial // about a second of them, or one dial of a silent host
 }
 
 // backoff returns how long to wait after a failure.

@@ -72,12 +72,13 @@ type Result struct {
 
 // Actions are what a step asks for. Each call counts as under way until a [View] has its result.
 type Actions struct {
-	Connect    []Dial
-	Disconnect []Node
-	Removed    []transport.Link // to be told to the peers, before any Disconnect
-	Events     []status.Event
-	Alone      []Alone   // to be logged
-	Next       time.Time // when to step again; zero means when something happens
+	Connect     []Dial
+	Disconnect  []Node
+	Removed     []transport.Link // to be told to the peers, before any Disconnect
+	Events      []status.Event
+	Alone       []Alone                // to be logged
+	Unreachable []status.ConnectFailed // to be logged
+	Next        time.Time              // when to step again; zero means when something happens
 }
 
 // A Dial is a call of Connect.

@@ -24,6 +24,7 @@ type target struct {
 	resolved time.Time     // start of the last that resolved the name
 	tried    bool          // one has ended, or none was needed
 	failures int           // failed dials since it was last linked
+	warned   bool          // those failures were logged
 	flaps    int           // links in a row that didn't last for settleTime
 }
 

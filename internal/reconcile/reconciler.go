@@ -174,6 +174,9 @@ func (r *reconciler) step(ctx context.Context, v membership.View) (actions membe
 	for _, a := range actions.Alone {
 		s.cfg.Log.Warn("this node is alone", "topology", a.Topology, "cause", a.Cause)
 	}
+	for _, e := range actions.Unreachable {
+		s.cfg.Log.Warn("can't connect, will keep trying", "node", e.Node, "topology", e.Topology, "error", e.Err)
+	}
 
 	retired = r.transport != s.cfg.Default && r.table.Done()
 	if retired {

@@ -373,6 +373,17 @@ func TestRule02_ThisNodesOwnHostNameDelaysNoRemoval(t *testing.T) {
 	})
 }
 
+func TestRule11_ASilentHostIsLoggedAfterItsFirstDial(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.net.Hang("hangs:1")
+		w.startOne().report(list("hangs:1"))
+		for _, pause := range []time.Duration{5 * time.Second, time.Hour} {
+			time.Sleep(pause)
+			w.wantLogged(fmt.Sprint("after ", pause), map[string]int{"can't connect": 1})
+		}
+	})
+}
+
 func TestStatusHasAttemptsOnlyForFailingDials(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.net.Hang("hangs:1")
