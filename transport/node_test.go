@@ -37,6 +37,7 @@ func TestParseNode(t *testing.T) {
 		{name: "default port, bare ipv6 with a port", in: "::1:4372", port: 4370, wantErr: "write [::1]:4372 if it does, else [::1:4372]"},
 		{name: "default port, named bare ipv6 with a port", in: "a@fd00::1:80", port: 4370, wantErr: "write [fd00::1]:80"},
 		{name: "underscore", in: "my_svc:1", want: "my_svc:1"},
+		{name: "a list", in: "a:1,b:2", wantErr: "one node per entry"},
 		{name: "no port", in: "h", wantErr: "missing port"},
 		{name: "long zone", in: "[fe80::1%" + strings.Repeat("z", 65) + "]:9", wantErr: "not the name of an interface"},
 		{name: "empty", in: "", wantErr: `node ""`},
