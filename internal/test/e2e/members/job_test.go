@@ -4,6 +4,7 @@ package members_test
 
 import (
 	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -128,6 +129,54 @@ func TestJobWithAHostDown(t *testing.T) {
 	c.start(c.hosts[0])
 	c.awaitJob(c.hosts[0])
 	c.wantNoOverlap()
+}
+
+// These two tests limit times, so they don't share the processors with the others either.
+
+func TestJobAndKeysAfterACrash(t *testing.T) {
+	c := startJobs(t)
+	crashed := c.awaitMembers(c.hosts[0], size, size).Rank[0]
+	killed := time.Now()
+	c.nodes[c.hosts[0]].Kill()
+
+	for _, h := range c.hosts[1:] {
+		c.await(h, "the job and the keys to move", func(r report) bool {
+			return !slices.Contains(r.Owners, crashed) && r.running() == (h == c.hosts[1])
+		})
+	}
+	if took := time.Since(killed); took > time.Second {
+		t.Errorf("the job and the keys have moved after %s, want at most 1s", took)
+	}
+}
+
+func TestJobOnAFrozenNode(t *testing.T) {
+	if !isFull() {
+		t.Skip("waits for 15 seconds; set CLUSTER_FULL=1")
+	}
+	c := startJobs(t)
+	frozen, successor := c.hosts[0], c.hosts[1]
+	before, _ := c.nodes[frozen].Report()
+
+	c.nodes[frozen].Signal(syscall.SIGSTOP)
+	resume := time.After(15 * time.Second)
+	c.await(successor, "the job", func(r report) bool { return r.running() })
+	<-resume
+	resumed := time.Now()
+	c.nodes[frozen].Signal(syscall.SIGCONT)
+
+	// One of the two copies has to end, and the job returns to its first owner.
+	r := c.await(successor, "the end of the job", func(r report) bool { return !r.running() })
+	c.awaitHealthy()
+	after, _ := c.nodes[frozen].Report()
+	ended := r.Runs[len(r.Runs)-1].Ended
+	if old := after.Runs[len(before.Runs)-1].Ended; !old.IsZero() && old.Before(ended) {
+		ended = old
+	}
+
+	t.Logf("the overlap ended %s after the node resumed, including %s for the job to return", ended.Sub(resumed), cleanupTime)
+	if ended.Sub(resumed) > time.Second {
+		t.Error("want at most 1s")
+	}
 }
 
 func (c *jobCluster) wantNoOverlap() {
