@@ -8,8 +8,8 @@
 // The [Supervisor] links them through a [Transport]: the encrypted TCP mesh of package
 // transport/mesh by default, or three functions of your own.
 //
-// A failure never disconnects a node, and a node that is wanted is dialled forever. DESIGN.md
-// lists everything that always holds.
+// A failed lookup never disconnects a node, and a node that is wanted is dialled forever.
+// DESIGN.md lists everything that always holds.
 //
 // [Supervisor.Members], [Supervisor.Owner] and [Supervisor.RunSingleton] divide work among the
 // nodes. [Watch] is discovery alone, for programs that only want the list of nodes.

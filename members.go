@@ -118,6 +118,9 @@ func (s *Supervisor) MarkReady() { s.members.MarkReady() }
 // [Supervisor.WaitJoined], and a source has answered or a peer is linked. So nodes whose source
 // fails don't each own all keys. [WithManualReady] delays it further.
 //
+// A node whose source answers, but that can't link with anybody, becomes ready alone and owns all
+// keys. A wrong secret has that effect. Call [Supervisor.WaitNodes], too, if that would do harm.
+//
 // If ctx ends first, the error says what is missing. After Drain or Stop, it wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	switch err := s.members.WaitReady(ctx); {
@@ -143,9 +146,11 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 //	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // outlives the signal
 //	…
 //	<-ctx.Done()
-//	sup.Drain(timeout)
+//	stopCtx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+//	defer cancel()
+//	sup.Drain(stopCtx)
 //	time.Sleep(delay) // until the load balancer has noticed
-//	server.Shutdown(timeout)
+//	server.Shutdown(stopCtx)
 //	sup.Stop()
 //	sup.Wait()
 //

@@ -1,6 +1,6 @@
 // Command cluster shows which nodes a source lists, and finds out why they aren't linked.
 //
-//	go install github.com/libcluster-go/cluster/cmd/cluster@latest
+//	go install ./cmd/cluster # in a checkout
 //	cluster discover dns://web.internal?port=4370
 //	cluster doctor dns://web.internal?port=4370
 //

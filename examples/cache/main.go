@@ -1,5 +1,5 @@
 // Command cache is a cache behind HTTP that is sharded over a cluster. Any node takes a request
-// and asks the key's owner, so each value is loaded and stored only once. Nodes can be restarted
+// and asks the key's owner, so a value is normally stored on one node. Nodes can be restarted
 // one by one without a failed request. The arguments are the hosts of all nodes:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)

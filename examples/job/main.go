@@ -1,5 +1,5 @@
 // Command job runs a scheduled job on one node of a cluster. Stop the node that runs it, and
-// another takes over. The arguments are the hosts of all nodes:
+// another takes over. Give one argument for each node, because their number sets the majority:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)
 //	for port in 4371 4372 4373; do

@@ -1,6 +1,6 @@
 // Command kubernetes is one node of a cluster. It greets every other node that it is
 // linked with. CLUSTER_TOPOLOGY says how it finds them: through the Kubernetes API in
-// production, and without any configuration on a laptop. README.md says how to run it.
+// production, and with local:// on a laptop. README.md says how to run it.
 package main
 
 import (

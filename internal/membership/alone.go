@@ -10,7 +10,7 @@ import (
 // it is normal, because some node has to start first.
 const aloneAfter = 15 * time.Second
 
-// Alone says that a topology has begun to keep this node alone, and the likely cause.
+// Alone reports that a topology leads to no other node, and the likely cause.
 type Alone struct{ Topology, Cause string }
 
 func (t *Table) listsSelf(s *Source) bool {
@@ -20,7 +20,7 @@ func (t *Table) listsSelf(s *Source) bool {
 // excludes reports whether this node has been removed from a source's cluster: the source has
 // dropped it, it has no links, and a listed node refuses it. It then stops dialling, because nodes
 // that start later would let it in until they have learned of the removal.
-// Whoever lists it again dials it.
+// Any node that lists it again dials it.
 func (t *Table) excludes(s *Source) bool {
 	if s.selfMissingSince.IsZero() || t.hasLinks() {
 		return false

@@ -90,7 +90,7 @@ type Strategy struct {
 	Resolver func(ctx context.Context, query string) (hosts []string, err error)
 }
 
-// Run implements [strategy.Strategy]. Its error is that of Validate.
+// Run implements [strategy.Strategy]. It fails only if Validate does.
 func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 	return s.run(ctx, d, new(net.Dialer).DialContext)
 }

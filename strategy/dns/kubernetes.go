@@ -135,7 +135,7 @@ type Kubernetes struct {
 	Resolver   func(ctx context.Context, query string) (hosts []string, err error)
 }
 
-// Run implements [strategy.Strategy]. Its error is that of Validate.
+// Run implements [strategy.Strategy]. It fails only if Validate does.
 func (k Kubernetes) Run(ctx context.Context, d strategy.Discovery) error {
 	s, err := k.strategy(namespaceFile)
 	if err != nil {

@@ -30,7 +30,7 @@ const (
 	maxEndpoints = 1000
 )
 
-// Run implements [strategy.Strategy]. Its error is that of Validate.
+// Run implements [strategy.Strategy]. It fails only if Validate does.
 func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 	return s.run(ctx, d, new(net.Dialer).DialContext)
 }

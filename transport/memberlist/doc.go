@@ -14,8 +14,8 @@
 // In a mesh, each node has a connection with every other one. Here, each node checks one
 // other node per second, and they pass on what they learn. So it takes longer until all know
 // of a change, but a node's CPU and traffic don't grow with the cluster. The mesh has been
-// measured with up to 100 nodes. Choose it up to that size, or if you need requests or streams.
-// Consider memberlist beyond that.
+// measured with up to 100 nodes. Choose the mesh up to that size, or if you need requests or
+// streams. Consider memberlist beyond that.
 //
 // internal/bench/README.md in the repository compares the two at 100 nodes.
 //

@@ -54,8 +54,8 @@ const Inline Option = 1
 
 // LinkNotices marks the places where a peer's messages may be missing. The [Handler] gets a notice,
 // as from [Mesh.Notify], after the last message of a link that has ended, and before the first
-// message of a new one. The peer sends the latter, so use the option on all nodes. It isn't for
-// responders.
+// message of a new one. The peer sends the second notice, so set the option on all nodes. It isn't
+// for responders.
 const LinkNotices Option = 2
 
 // Exclusive fails with [ErrSubjectTaken] instead of replacing a handler or a responder.

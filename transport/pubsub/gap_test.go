@@ -63,7 +63,7 @@ func TestStuckSubscriberIsToldOfTheGap(t *testing.T) {
 	}
 }
 
-func TestMessageThatReachesNobodyIsAGap(t *testing.T) {
+func TestUndeliveredMessageIsAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ps := start(t, 2, mesh.Config{})
 		local, remote := record(t, ps[0], "t", nil), record(t, ps[1], "t", nil)

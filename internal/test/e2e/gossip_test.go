@@ -183,8 +183,7 @@ func TestGossip(t *testing.T) {
 	}
 }
 
-// TestGossipPlugged removes a host's interface and later gives it a new one.
-func TestGossipPlugged(t *testing.T) {
+func TestGossipAfterAnInterfaceIsReplaced(t *testing.T) {
 	net := hosts.New(t, 3)
 	net.Unplug(net.Hosts[0])
 	all := gossipers{}

@@ -117,7 +117,7 @@ func TestWaitConvergedWaitsForPeers(t *testing.T) {
 		}
 	}
 
-	t.Run("gossip beside running nodes", func(t *testing.T) {
+	t.Run("gossip while other nodes are running", func(t *testing.T) {
 		all := hosts.New(t, 3).Hosts
 		awaitMesh(startAll(t, all[1:], config{Broadcast: true}), "")
 		wantTwoPeers(t, start(t, all[0], config{Broadcast: true}))

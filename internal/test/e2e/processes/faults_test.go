@@ -101,12 +101,12 @@ func TestFaults(t *testing.T) {
 			affected: []pair{{1, 0}, {2, 0}}, noticed: 11 * time.Second, linked: time.Second,
 		},
 		{
-			name: "a process freezes for 4 s beside 16 MiB messages", nodes: 2, setup: slowLink, config: config{Bulk: true},
+			name: "a process freezes for 4 s during 16 MiB messages", nodes: 2, setup: slowLink, config: config{Bulk: true},
 			begin: func(w *world) { w.freeze(0); time.Sleep(4 * time.Second); w.thaw(0) }, lasts: 30 * time.Second,
 			linked: time.Second,
 		},
 		{
-			name: "a process freezes for 15 s beside 16 MiB messages", nodes: 2, setup: slowLink, config: config{Bulk: true},
+			name: "a process freezes for 15 s during 16 MiB messages", nodes: 2, setup: slowLink, config: config{Bulk: true},
 			begin: func(w *world) { w.freeze(0) }, lasts: 15 * time.Second, end: func(w *world) { w.thaw(0) },
 			affected: []pair{{1, 0}}, noticed: 11 * time.Second, linked: 3 * time.Second,
 		},

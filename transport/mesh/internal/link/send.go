@@ -91,8 +91,8 @@ func (l *Link) Notify(subject string) error {
 	return l.sendWhole(l.ctx, outbox.Merge, &wire.Message{Type: wire.TypeNotice, Subject: subject})
 }
 
-// Request sends a request and waits for its reply. If it wasn't sent, the error is that of Send.
-// Otherwise it is the one given to Close, or the cause of ctx.
+// Request sends a request and waits for its reply. If the request wasn't sent, it fails like Send.
+// Otherwise its error is the one given to Close, or the cause of ctx.
 func (l *Link) Request(ctx context.Context, subject string, data []byte) (reply wire.Message, sent bool, err error) {
 	l.callers.Add(1)
 	defer l.leave()

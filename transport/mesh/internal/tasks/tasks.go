@@ -26,7 +26,7 @@ type Group struct {
 // New returns an empty group.
 func New() *Group { return &Group{running: map[string]int{}} }
 
-// Add notes that n calls have begun, or ended if n is negative. User code has a name.
+// Add counts n calls as started, or as finished if n is negative. name is set only for user code.
 func (g *Group) Add(name string, n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// Version is the version of the protocol. Version 1 had no flow control and was never released.
+// Version is the version of the protocol.
 const Version = 2
 
 // An Instance identifies one run of a node. It is random.
