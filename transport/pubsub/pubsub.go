@@ -33,8 +33,9 @@ type PubSub struct {
 	buffers sync.Pool // of *[]byte
 	closed  atomic.Bool
 
-	mu     sync.RWMutex
-	topics map[string][]*Subscription // elements never change, so a slice may be read without mu
+	mu       sync.RWMutex
+	topics   map[string]list
+	wantGaps list // the subscriptions of all topics that have a Gap function
 }
 
 // New returns the PubSub of a mesh. Call it once on every node; a node without one logs the
@@ -44,7 +45,7 @@ func New(m *mesh.Mesh) (*PubSub, error) {
 		return nil, errors.New("pubsub: the mesh is nil; topics work only with the mesh transport")
 	}
 
-	p := &PubSub{mesh: m, topics: map[string][]*Subscription{}}
+	p := &PubSub{mesh: m, topics: map[string]list{}}
 	p.buffers.New = func() any { return new([]byte) }
 
 	switch err := m.Handle(Subject, p.receive, mesh.Exclusive, mesh.LinkNotices); {
@@ -58,7 +59,8 @@ func New(m *mesh.Mesh) (*PubSub, error) {
 
 // Close ends all subscriptions as [Subscription.Close] does, and leaves the mesh open. It may be
 // called again. A program that stops needn't call it: a PubSub has no goroutines, and closing the
-// mesh first delivers the messages that are on their way.
+// mesh first delivers the messages that are on their way. After Close, new links no longer begin
+// with a [Gap] from this node.
 func (p *PubSub) Close() {
 	if p.closed.Swap(true) {
 		return
@@ -67,7 +69,7 @@ func (p *PubSub) Close() {
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.topics = nil
+	p.topics, p.wantGaps = nil, list{}
 }
 
 // Publish sends data to the topic's subscribers on this node and on all linked nodes. It returns

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -270,4 +272,49 @@ func BenchmarkPublish(b *testing.B) {
 			b.Fatal(err)
 		}
 	}
+}
+
+// allocated returns how many bytes f allocates. Unlike time, that doesn't depend on the machine.
+func allocated(f func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
+func TestManySubscribersAreCheapToCloseAndToSkip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count = 20_000
+		c, all := start(t, 1, mesh.Config{})
+		var calls atomic.Int64
+		var subs []*pubsub.Subscription
+		for range count {
+			sub, err := all[0].Subscribe("room", pubsub.Subscriber{Message: func(context.Context, pubsub.Message) { calls.Add(1) }})
+			must(t, err)
+			subs = append(subs, sub)
+		}
+
+		gaps := allocated(func() {
+			for range 100 {
+				must(t, c.Node(0).Mesh().Notify(c.Node(0).Mesh().Self(), pubsub.Subject))
+				synctest.Wait()
+			}
+		})
+		closing := allocated(func() {
+			for _, sub := range subs[10:] {
+				sub.Close()
+				sub.Close()
+			}
+		})
+		if gaps > 8<<20 || closing > 8<<20 {
+			t.Errorf("100 gaps allocate %d bytes, and closing %d; want at most 8 MiB each", gaps, closing)
+		}
+
+		must(t, all[0].Publish(t.Context(), "room", nil))
+		synctest.Wait()
+		if calls.Load() != 10 {
+			t.Errorf("%d subscribers were called, want the 10 that are open", calls.Load())
+		}
+	})
 }

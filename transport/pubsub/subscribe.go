@@ -64,33 +64,55 @@ func (p *PubSub) Subscribe(topic string, s Subscriber) (*Subscription, error) {
 	}
 
 	sub := &Subscription{pubsub: p, topic: topic, subscriber: s}
-	p.topics[topic] = append(p.topics[topic], sub)
+	p.topics[topic] = p.topics[topic].with(sub)
+	if s.Gap != nil {
+		p.wantGaps = p.wantGaps.with(sub)
+	}
 	return sub, nil
 }
 
 // Close ends the subscription. It doesn't wait, so a subscriber may call it; one more call for each
 // publishing node may be under way when it returns. It may be called again.
 func (s *Subscription) Close() {
-	s.closed.Store(true)
-
 	p := s.pubsub
 	p.mu.Lock()
 	defer p.mu.Unlock()
-
-	subs := p.topics[s.topic]
-	switch i := slices.Index(subs, s); {
-	case i < 0: // closed before
-	case len(subs) == 1:
-		delete(p.topics, s.topic)
-	default:
-		p.topics[s.topic] = slices.Concat(subs[:i], subs[i+1:])
+	if s.closed.Swap(true) || p.closed.Load() {
+		return
 	}
+
+	p.topics[s.topic] = p.topics[s.topic].afterClose()
+	if len(p.topics[s.topic].subs) == 0 {
+		delete(p.topics, s.topic)
+	}
+	if s.subscriber.Gap != nil {
+		p.wantGaps = p.wantGaps.afterClose()
+	}
+}
+
+// A list holds subscriptions in the order of their start. The elements of subs never change, so a
+// copy may be read without a lock.
+type list struct {
+	subs   []*Subscription
+	closed int // how many of them are closed
+}
+
+func (l list) with(s *Subscription) list { return list{append(l.subs, s), l.closed} }
+
+// afterClose notes that one more subscription is closed. It removes them only once they are half
+// of the list, or else closing all would take quadratic time.
+func (l list) afterClose() list {
+	l.closed++
+	if 2*l.closed < len(l.subs) {
+		return l
+	}
+	return list{subs: slices.DeleteFunc(slices.Clone(l.subs), func(s *Subscription) bool { return s.closed.Load() })}
 }
 
 func (p *PubSub) hasSubscribers(topic string) bool {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return len(p.topics[topic]) > 0
+	return len(p.topics[topic].subs) > 0
 }
 
 // receive is the mesh's handler for Subject.
@@ -102,7 +124,7 @@ func (p *PubSub) receive(ctx context.Context, m mesh.Message) {
 	}
 
 	p.mu.RLock()
-	subs := p.topics[string(topic)]
+	subs := p.topics[string(topic)].subs
 	p.mu.RUnlock()
 
 	callAll(subs, func(s *Subscription) {
@@ -112,17 +134,10 @@ func (p *PubSub) receive(ctx context.Context, m mesh.Message) {
 
 func (p *PubSub) receiveGap(from transport.Node) {
 	p.mu.RLock()
-	all := make([]*Subscription, 0, len(p.topics))
-	for _, subs := range p.topics {
-		all = append(all, subs...)
-	}
+	subs := p.wantGaps.subs
 	p.mu.RUnlock()
 
-	callAll(all, func(s *Subscription) {
-		if s.subscriber.Gap != nil {
-			s.subscriber.Gap(Gap{From: from, Topic: s.topic})
-		}
-	})
+	callAll(subs, func(s *Subscription) { s.subscriber.Gap(Gap{From: from, Topic: s.topic}) })
 }
 
 // callAll calls f for each open subscription. A panic is held back until all have had their
