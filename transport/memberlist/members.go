@@ -66,7 +66,7 @@ func (t *Transport) Members() ([]transport.Member, []transport.Claim) {
 }
 
 func (p profile) member(n transport.Node, instance string) transport.Member {
-	return transport.Member{Node: n, Instance: instance, State: p.state, Identity: p.identity, Meta: p.meta, Linked: true}
+	return transport.Member{Node: n, Instance: instance, State: p.state, Identity: p.identity, Meta: maps.Clone(p.meta), Linked: true}
 }
 
 // Sync implements [transport.Announcer]. It sends the announcement to each member, but doesn't

@@ -13,6 +13,9 @@ import (
 // earlier instance at its address can't bring that one back.
 const endedTTL = 10 * time.Minute
 
+// maxEarly limits the profiles that wait for their member.
+const maxEarly = 1024
+
 // A member is one instance of another node.
 type member struct {
 	transport.Link
@@ -29,10 +32,18 @@ func (m *member) running() bool { return m.ended.IsZero() && m.profile.state != 
 type table struct {
 	alive  map[string]*member         // what memberlist lists, by instance
 	latest map[transport.Node]*member // by address
+	early  map[string]profile         // by instance; these have overtaken the gossip about their node's start
+}
+
+func newTable() table {
+	return table{alive: map[string]*member{}, latest: map[transport.Node]*member{}, early: map[string]profile{}}
 }
 
 func (t *table) add(m *member) {
 	t.alive[m.Instance] = m
+	t.update(m.Instance, t.early[m.Instance])
+	delete(t.early, m.Instance)
+
 	if other := t.latest[m.Node]; other == nil || other.Instance <= m.Instance {
 		t.setLatest(m)
 	}
@@ -46,8 +57,15 @@ func (t *table) setLatest(m *member) {
 
 // update stores an instance's profile, unless a newer one has already arrived.
 func (t *table) update(instance string, p profile) {
-	if m := t.alive[instance]; m != nil && p.version > m.profile.version {
+	m := t.alive[instance]
+	switch {
+	case m != nil && p.version > m.profile.version:
 		m.profile = p
+	case m == nil && p.version > t.early[instance].version:
+		if len(t.early) == maxEarly { // most are of nodes that have ended, and gossip makes up for the others
+			clear(t.early)
+		}
+		t.early[instance] = p
 	}
 }
 

@@ -78,7 +78,7 @@ func newTransport(c Config) *Transport {
 		keys:        &swim.Keyring{},
 		updated:     make(chan struct{}, 1),
 		profile:     profile{state: transport.Joining},
-		table:       table{alive: map[string]*member{}, latest: map[transport.Node]*member{}},
+		table:       newTable(),
 		subscribers: map[chan struct{}]bool{},
 	}
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())

@@ -1,0 +1,27 @@
+package memberlist
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A new node sends "ready" straight to each member, which may not have heard of it yet.
+func TestAProfileMayArriveBeforeItsMember(t *testing.T) {
+	table := newTable()
+	for i := range 3 * maxEarly {
+		table.update(fmt.Sprint("ended", i), profile{version: 1})
+	}
+	if len(table.early) > maxEarly {
+		t.Errorf("%d profiles are kept, want at most %d", len(table.early), maxEarly)
+	}
+
+	table.update("new", profile{version: 3, state: transport.Ready})
+	table.update("new", profile{version: 2, state: transport.Joining})
+	m := &member{Link: transport.Link{Node: "a:1", Instance: "new"}, profile: profile{version: 1, state: transport.Joining}}
+	table.add(m)
+	if m.profile.state != transport.Ready {
+		t.Errorf("the member is %s, want ready", m.profile.state)
+	}
+}
