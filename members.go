@@ -63,13 +63,14 @@ func (m Members) Filter(keep func(Member) bool) Members { return Members{m.get()
 // The result depends only on the key and on the identities of the ready members, and is the
 // same in every release. Keys are spread evenly by rendezvous hashing. When a member comes or
 // goes, no key moves between the others. To keep a node's keys when its address changes, give
-// it a unique mesh.Config.Name.
+// it a unique mesh.Config.Name. That works once its previous instance is stopping or gone, which
+// takes 11 seconds after a loss of power. A node that becomes ready sooner goes by its address.
 //
 // Owning a key is not exclusive. Nodes disagree for a moment after each change, and each side
 // of a partition has its own owners.
 //
 // The error is [ErrNoOwner] if no member is ready. It wraps [errors.ErrUnsupported] if the
-// transport doesn't know this node's name.
+// transport doesn't know this node's name, or if Apply has replaced it; see [Supervisor.Members].
 func (m Members) Owner(key string) (Member, error) {
 	owner, err := m.get().Owner(key)
 	if err != nil {
@@ -87,6 +88,8 @@ func (m Members) Owners(key string, n int) ([]Member, error) { return m.get().Ow
 //
 // If topologies have different transports, these are the members of the first one given to
 // Start that carries states, as the mesh does. If none does, every linked node counts as ready.
+// That choice is final. If Apply leaves only topologies on other transports, or brings the first
+// one that carries states, keys have no owners and singletons fail.
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. A slow
@@ -141,7 +144,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 
 // Drain announces that this node is stopping, which can't be undone. Its keys and singletons
 // move to other members, and /readyz fails, but it can still send and answer. Drain returns
-// once its singletons have returned and its peers know. To stop without failing a request:
+// once its singletons have returned and, on a mesh, its peers have confirmed that they know. To
+// stop without failing a request:
 //
 //	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // outlives the signal
 //	…
@@ -163,7 +167,12 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.ctx.Err() != nil {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, see context.WithoutCancel", ErrStopped)
 	}
-	return s.members.Drain(ctx)
+
+	err := s.members.Drain(ctx)
+	if err != nil && s.ctx.Err() != nil {
+		return fmt.Errorf("%w during Drain: %w", ErrStopped, err)
+	}
+	return err
 }
 
 // RunSingleton runs a function on one node of the cluster. It is not a lock: a node that is
@@ -186,9 +195,9 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 // function has returned. Ending ctx doesn't move the key to another node; Drain and Stop do.
 // Stop waits 5 seconds for the function, and Drain as long as its context allows.
 //
-// It fails if minMembers is less than 1, if this node already uses the key, or if it would run
-// more than 1,024 singletons on a mesh. The error wraps [errors.ErrUnsupported] if the transport
-// carries no claims.
+// It fails if minMembers is less than 1, if this node already uses the key, or if 1,024 other calls
+// are running on it. The error wraps [errors.ErrUnsupported] if the transport carries no claims, as
+// with mesh.Config.NoPeerExchange, or if [Supervisor.Owner] fails that way.
 func (s *Supervisor) RunSingleton(ctx context.Context, key string, minMembers int, run func(ctx context.Context)) error {
 	var err error
 	switch {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -114,6 +115,9 @@ func (s *Supervisor) Apply(topologies []Topology) error {
 	if !applied {
 		return ErrStopped
 	}
+	if s.members != nil { // nil during Start
+		s.members.TransportsChanged()
+	}
 	return nil
 }
 
@@ -203,6 +207,10 @@ func (s *Supervisor) Events(ctx context.Context) <-chan Event { return s.events.
 func (s *Supervisor) Status() Status {
 	st := s.runners.Status()
 	st.Members = s.Members().All()
+	for i, m := range st.Members {
+		st.Members[i].Meta = maps.Clone(m.Meta)
+	}
+
 	if s.ctx.Err() != nil {
 		for i := range st.Topologies {
 			st.Topologies[i].State = status.SourceStopped
@@ -254,16 +262,16 @@ func (s *Supervisor) waitJoined(ctx context.Context) error {
 	})
 }
 
-// waitEstablished waits until this node has joined, and has a believed answer or a linked peer.
-// The nodes of a late first answer are tried first, even though WaitJoined has long returned.
+// waitEstablished waits until this node has joined, and has a believed answer or a linked peer on
+// the transport that carries the members. The nodes of a late first answer are tried first, even
+// though WaitJoined has long returned.
 func (s *Supervisor) waitEstablished(ctx context.Context) error {
 	if err := s.waitJoined(ctx); err != nil {
 		return err
 	}
 
-	answered := func(t status.Topology) bool { return !t.LastAnswer.IsZero() }
 	return s.wait(ctx, "cluster", func() []string {
-		if !slices.ContainsFunc(s.runners.Sources(), answered) && len(s.Nodes()) == 0 {
+		if !slices.ContainsFunc(s.runners.Answered(), s.members.IsRelevant) && !s.members.View().HasPeer() {
 			return []string{"no source has answered"}
 		}
 		return s.runners.NotJoined()

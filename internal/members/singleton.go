@@ -34,6 +34,10 @@ const (
 	maxBackoff = 30 * time.Second
 )
 
+// maxSingletons is how many claims the mesh carries. It limits the calls of RunSingleton, because
+// any node may come to own all keys.
+const maxSingletons = 1024
+
 // linkTime is how long awaitLinks waits: enough for a dial whose first packets are lost.
 const linkTime = 3 * time.Second
 
@@ -65,18 +69,38 @@ func (t *Tracker) RunSingleton(ctx context.Context, key string, minMembers int, 
 			return err
 		}
 
-		now := t.await(ctx, func(now *snapshot) bool { return s.belongsHere(now) || now.stopping() })
-		if now != nil && !now.stopping() {
-			err = s.serve(ctx)
-		}
+		err = s.step(ctx)
 	}
+}
+
+// step serves the singleton or waits, until the members call for something else.
+func (s *singleton) step(ctx context.Context) error {
+	t := s.tracker
+	switch now := t.current(); {
+	case errors.Is(now.err, errors.ErrUnsupported):
+		return now.err
+	case s.belongsHere(now):
+		return s.serve(ctx)
+	case s.isOwner(now):
+		s.log().Info("singleton waits for more members", "members", len(now.All), "min_members", s.minMembers)
+		t.await(ctx, func(now *snapshot) bool { return !s.isOwner(now) || s.belongsHere(now) })
+	default:
+		t.await(ctx, func(now *snapshot) bool {
+			return s.isOwner(now) || now.stopping() || errors.Is(now.err, errors.ErrUnsupported)
+		})
+	}
+	return nil
 }
 
 func (s *snapshot) stopping() bool { return s.Self().State == transport.Stopping }
 
-func (s *singleton) belongsHere(now *snapshot) bool {
+func (s *singleton) isOwner(now *snapshot) bool {
 	m, err := now.Owner(s.key)
-	return err == nil && m.Self && len(now.All) >= s.minMembers
+	return err == nil && m.Self
+}
+
+func (s *singleton) belongsHere(now *snapshot) bool {
+	return s.isOwner(now) && len(now.All) >= s.minMembers
 }
 
 func (s *singleton) mayStart(now *snapshot) bool {
@@ -185,6 +209,9 @@ func (t *Tracker) register(key string) error {
 	defer t.mu.Unlock()
 	if t.singletons[key] {
 		return errors.New("another call on this node has the same key; give each singleton its own")
+	}
+	if len(t.singletons) == maxSingletons {
+		return fmt.Errorf("this node has %d singletons, which is the maximum; let one of them do several jobs", maxSingletons)
 	}
 	t.singletons[key] = true
 	return nil

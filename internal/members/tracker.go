@@ -8,6 +8,7 @@ package members
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -30,8 +31,10 @@ type Config struct {
 
 // A Tracker is one node's part in the membership. Its methods may be called from any goroutine.
 type Tracker struct {
-	announcer transport.Announcer
-	log       *slog.Logger
+	transports func() []transport.Transport
+	carrier    transport.Transport // the one that is the announcer; nil if none is
+	announcer  transport.Announcer
+	log        *slog.Logger
 
 	// Both channels get a token when the transport changes. Run waits for one, and readers
 	// poll the other, so that they never lag behind the transport.
@@ -63,7 +66,7 @@ type snapshot struct {
 // calls Run.
 func New(ctx context.Context, c Config) *Tracker {
 	t := &Tracker{
-		announcer: &linksOnly{transports: c.Transports}, changed: c.LinksChanged,
+		transports: c.Transports, announcer: &linksOnly{transports: c.Transports}, changed: c.LinksChanged,
 		log: c.Log, stopped: ctx.Done(), singletons: map[string]bool{},
 	}
 	t.permitted.Store(!c.ManualReady)
@@ -73,7 +76,7 @@ func New(ctx context.Context, c Config) *Tracker {
 	ctx, t.unsubscribe = context.WithCancel(context.WithoutCancel(ctx))
 	for _, candidate := range c.Transports() {
 		if announcer, ok := candidate.(transport.Announcer); ok {
-			t.announcer, t.changed = announcer, new(signal.Signal)
+			t.carrier, t.announcer, t.changed = candidate, announcer, new(signal.Signal)
 			t.wake, t.dirty = candidate.Changed(ctx), candidate.Changed(ctx)
 			break
 		}
@@ -99,6 +102,28 @@ func (t *Tracker) Run() error {
 	}
 }
 
+// IsRelevant reports whether the sources of a transport can make this node ready. If a transport in
+// use carries the members, only its own can.
+func (t *Tracker) IsRelevant(candidate transport.Transport) bool {
+	return t.carrier == nil || t.carrier == candidate || t.carrierReplaced()
+}
+
+// TransportsChanged notes that Config.Transports may return others.
+func (t *Tracker) TransportsChanged() { t.changed.Ring() }
+
+// carrierReplaced reports whether the cluster has moved to a transport that New didn't choose.
+// This node's state and claims don't reach the other nodes then.
+func (t *Tracker) carrierReplaced() bool {
+	inUse := t.transports()
+	if t.carrier != nil {
+		return len(inUse) > 0 && !slices.Contains(inUse, t.carrier)
+	}
+	return slices.ContainsFunc(inUse, func(candidate transport.Transport) bool {
+		_, announces := candidate.(transport.Announcer)
+		return announces
+	})
+}
+
 // View returns the current members. It allocates only if something has changed.
 func (t *Tracker) View() *View { return t.current().View }
 
@@ -120,6 +145,9 @@ func (t *Tracker) refresh() *snapshot {
 	all, claims := t.announcer.Members()
 
 	s := &snapshot{NewView(all), claims, stale}
+	if t.carrierReplaced() {
+		s.err = errCarrierReplaced
+	}
 	t.latest.Store(s)
 	return s
 }

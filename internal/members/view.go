@@ -17,6 +17,9 @@ var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is
 var errNoSelf = fmt.Errorf("cluster: keys have no owners, because the transport doesn't know this node's name; "+
 	"use package transport/funcs and set Config.Self: %w", errors.ErrUnsupported)
 
+var errCarrierReplaced = fmt.Errorf("cluster: keys have no owners, because Apply has replaced the transport that carries "+
+	"the members; keep a topology on the transport that Start got, or start a new supervisor: %w", errors.ErrUnsupported)
+
 // A View is the members at one moment. It is never changed.
 type View struct {
 	// All are the members, sorted by node and instance.
@@ -98,7 +101,16 @@ func index(all []transport.Member) *View {
 
 // Filter returns the view of the members for which keep returns true.
 func (v *View) Filter(keep func(transport.Member) bool) *View {
-	return index(slices.DeleteFunc(slices.Clone(v.All), func(m transport.Member) bool { return !keep(m) }))
+	kept := index(slices.DeleteFunc(slices.Clone(v.All), func(m transport.Member) bool { return !keep(m) }))
+	if errors.Is(v.err, errCarrierReplaced) {
+		kept.err = v.err
+	}
+	return kept
+}
+
+// HasPeer reports whether this node is linked with another member.
+func (v *View) HasPeer() bool {
+	return slices.ContainsFunc(v.All, func(m transport.Member) bool { return m.Linked && !m.Self })
 }
 
 // Self returns this node, or the zero Member if it isn't in the view.

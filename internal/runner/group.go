@@ -218,6 +218,17 @@ func (g *Group) Transports() []transport.Transport {
 	return all
 }
 
+// Answered returns the transport of each topology whose source has given a believed answer.
+func (g *Group) Answered() []transport.Transport {
+	var all []transport.Transport
+	for _, r := range g.current() {
+		if !r.runner.Status().LastAnswer.IsZero() {
+			all = append(all, r.Transport)
+		}
+	}
+	return all
+}
+
 // NotJoined describes what keeps this node from having joined.
 func (g *Group) NotJoined() []string {
 	var missing []string

@@ -124,7 +124,8 @@ type Config struct {
 
 	// NoPeerExchange is for a mesh in which not all nodes are to be linked: this node
 	// doesn't tell its peers which nodes it is linked with or has removed, ignores their
-	// removals, and [Mesh.Reported] returns only nodes that are linked here, too.
+	// removals, and [Mesh.Reported] returns only nodes that are linked here, too. Nodes with
+	// different links then have different members and owners of keys, and singletons fail.
 	NoPeerExchange bool
 
 	// DivergedAfter is how long nodes may disagree about which of them are linked before

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,8 +12,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Announce implements [transport.Announcer] for the supervisor. It accepts up to 1,024 claims.
-// After Close, it returns [ErrClosed].
+// Announce implements [transport.Announcer] for the supervisor. It accepts up to 1,024 claims,
+// and none with Config.NoPeerExchange. After Close, it returns [ErrClosed].
 func (m *Mesh) Announce(a transport.Announcement) error {
 	switch {
 	case !wire.ValidState(a.State):
@@ -21,6 +22,8 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 		return fmt.Errorf("mesh: can't announce an identity of %d bytes; want at most %d", len(a.Identity), wire.MaxIdentity)
 	case len(a.Claims) > wire.MaxClaims:
 		return fmt.Errorf("mesh: can't announce %d singletons on one node; want at most %d", len(a.Claims), wire.MaxClaims)
+	case len(a.Claims) > 0 && m.cfg.NoPeerExchange:
+		return fmt.Errorf("mesh: with Config.NoPeerExchange, both ends of a cut link would run a singleton; leave it unset: %w", errors.ErrUnsupported)
 	}
 
 	m.mu.Lock()

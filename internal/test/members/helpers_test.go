@@ -28,11 +28,11 @@ func must(t *testing.T, err error) {
 }
 
 // start runs a supervisor until the test ends.
-func start(t *testing.T, topology cluster.Topology) *cluster.Supervisor {
+func start(t *testing.T, topology cluster.Topology, more ...cluster.Topology) *cluster.Supervisor {
 	t.Helper()
 	topology.Name = "test"
 	quiet := cluster.WithLogger(slog.New(slog.DiscardHandler))
-	sup, err := cluster.Start(t.Context(), []cluster.Topology{topology}, quiet)
+	sup, err := cluster.Start(t.Context(), append([]cluster.Topology{topology}, more...), quiet)
 	must(t, err)
 	t.Cleanup(func() { _ = sup.Wait() })
 	return sup

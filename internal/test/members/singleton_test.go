@@ -1,8 +1,10 @@
 package members_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -296,5 +298,50 @@ func TestMembersAcrossACutCountTowardsTheMinimum(t *testing.T) {
 		j.setup(t.Context(), c.Node(r[0]))
 		time.Sleep(4 * time.Second)
 		j.wantOn(r[0])
+	})
+}
+
+// A node that is left alone has to run all singletons, so the limit is on the calls.
+func TestTooManySingletonsFailAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 2, meshtest.Options{})
+		var running atomic.Int64
+		run := func(ctx context.Context, key int) error {
+			return c.Node(0).RunSingleton(ctx, fmt.Sprint(key), 1, func(ctx context.Context) {
+				running.Add(1)
+				<-ctx.Done()
+			})
+		}
+		for key := range 1024 {
+			go run(t.Context(), key)
+		}
+		time.Sleep(time.Second)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := run(ctx, 1024); err == nil || !strings.Contains(err.Error(), "1024") {
+			t.Errorf("got %v, want an error that names the limit", err)
+		}
+
+		c.Stop(1)
+		time.Sleep(time.Second)
+		if running.Load() != 1024 {
+			t.Errorf("%d singletons run on the last node, want 1024", running.Load())
+		}
+	})
+}
+
+func TestSingletonSaysThatItLacksMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		logger := cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
+		j := &job{t: t, minMembers: 3}
+		c := meshtest.Start(t, 1, meshtest.Options{Setup: j.setup, Supervisor: []cluster.Option{logger}})
+		time.Sleep(time.Hour)
+		c.Stop(0)
+
+		if n := strings.Count(log.String(), `"singleton waits for more members" key=job members=1 min_members=3`); n != 1 {
+			t.Errorf("the reason is logged %d times, want once:\n%s", n, &log)
+		}
 	})
 }

@@ -233,3 +233,25 @@ func TestKeysHaveOwnersRightAfterWaitJoined(t *testing.T) {
 		}
 	})
 }
+
+func TestStopDuringDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 2, meshtest.Options{})
+		c.PowerOff(1)
+		time.AfterFunc(time.Second, c.Node(0).Stop)
+		if err := c.Node(0).Drain(t.Context()); !errors.Is(err, cluster.ErrStopped) {
+			t.Errorf("got %v, want ErrStopped", err)
+		}
+	})
+}
+
+func TestChangingAStatusDoesNotChangeTheMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := meshtest.Start(t, 1, meshtest.Options{Mesh: mesh.Config{Meta: map[string]string{"role": "worker"}}}).Node(0)
+		time.Sleep(time.Second)
+		clear(node.Status().Members[0].Meta)
+		if meta := node.Members().Self().Meta; meta["role"] != "worker" {
+			t.Errorf("the metadata is now %v", meta)
+		}
+	})
+}

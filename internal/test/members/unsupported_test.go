@@ -11,6 +11,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // A plain transport has none of the optional interfaces.
@@ -89,5 +90,15 @@ func TestMeshOfASupervisorWithoutOne(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// Without peer exchange, the two ends of a cut link would both run the job.
+func TestSingletonsNeedPeerExchange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := meshtest.Start(t, 1, meshtest.Options{Mesh: mesh.Config{NoPeerExchange: true}}).Node(0)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		wantUnsupported(t, "RunSingleton", node.RunSingleton(ctx, "job", 1, func(context.Context) {}))
 	})
 }
