@@ -85,6 +85,7 @@ linters:
           allow:
             - $gostd
             - github.com/libcluster-go/cluster/internal/timing$
+            - github.com/libcluster-go/cluster/internal/resume$
             - github.com/libcluster-go/cluster/transport$
         web:
           files: ["**/status/web/*.go", "!$test"]
@@ -125,6 +126,7 @@ linters:
             - github.com/libcluster-go/cluster/internal/signal$
             - github.com/libcluster-go/cluster/transport/funcs$
             - github.com/libcluster-go/cluster/internal/timing$
+            - github.com/libcluster-go/cluster/internal/resume$
             - github.com/libcluster-go/cluster/status$
             - github.com/libcluster-go/cluster/strategy$
             - github.com/libcluster-go/cluster/transport$

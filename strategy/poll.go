@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/resume"
 	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -52,8 +53,10 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 //
 // An answer that names no node, or a complete one that names only this node, is believed
 // only after two more lookups, at most 5 seconds apart, have confirmed it. Until then it is
-// reported as provisional. Each Apply restarts a Poller, because functions can't be compared,
-// but the count goes on.
+// reported as provisional.
+//
+// Each Apply restarts a Poller, because functions can't be compared. That cancels a lookup that is
+// under way and starts another, but resets neither the timeout nor the confirmation.
 type Poller struct {
 	// Interval is the pause between lookups, at least a millisecond. Each pause is up to a
 	// fifth shorter, so that the nodes don't all ask at the same moment.
@@ -85,14 +88,16 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 	}
 
 	usualTimeout := min(max(p.Interval, minTimeout), maxTimeout)
-	timeout, failures, empty := usualTimeout, 0, d.EmptyAnswers
-	for ctx.Err() == nil {
+	store, failures := resume.From(ctx), 0
+	progress := store.Load()
+
+	for first := true; ctx.Err() == nil; first = false {
 		began := time.Now()
-		answer := p.ask(ctx, d, timeout)
+		answer := p.ask(ctx, d, timing.NextTimeout(progress.Took, usualTimeout, slowTimeout))
 		if ctx.Err() != nil {
 			break
 		}
-		timeout = timing.NextTimeout(time.Since(began), usualTimeout, slowTimeout)
+		progress.Took = time.Since(began)
 
 		pause := p.Interval - rand.N(p.Interval/5+1)
 		if answer.Err != nil {
@@ -103,14 +108,20 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 		}
 
 		// A source that lists no nodes may be broken, so further lookups must confirm the answer.
-		if !answer.isEmpty(d.Self()) {
-			empty = 0
-		} else if answer.Err == nil && empty < confirmations {
-			empty++
+		switch {
+		case !answer.isEmpty(d.Self()):
+			progress.Empty, progress.ConfirmAt = 0, time.Time{}
+		case answer.Err != nil:
+		case first && began.Before(progress.ConfirmAt): // a restart has caused this lookup
+			answer.Complete, answer.Provisional = false, true
+			pause = min(pause, time.Until(progress.ConfirmAt))
+		case progress.Empty < confirmations:
 			answer.Complete, answer.Provisional = false, true
 			pause = min(pause, confirmPause)
+			progress.Empty, progress.ConfirmAt = progress.Empty+1, time.Now().Add(pause)
 		}
 
+		store.Save(progress)
 		d.Report(answer)
 		p.wait(ctx, pause)
 	}
@@ -134,7 +145,7 @@ func (p Poller) ask(ctx context.Context, d Discovery, timeout time.Duration) Ans
 func (p Poller) wait(ctx context.Context, pause time.Duration) {
 	due := time.Now().Add(pause)
 	select {
-	case <-time.After(pause):
+	case <-timing.Due(pause):
 	case <-ctx.Done():
 	case _, open := <-p.Wake:
 		if !open {

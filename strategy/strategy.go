@@ -68,11 +68,6 @@ type Discovery struct {
 	// is empty then, and the strategy must not register or announce anything.
 	Observer bool
 
-	// EmptyAnswers is how many answers in a row had named no other node when Run was called.
-	// It counts those of earlier calls, and of a strategy of the same type that Apply has
-	// replaced. [Poller] continues this count, so restarts don't delay a confirmation.
-	EmptyAnswers int
-
 	// Logger adds the topology's name to each line.
 	Logger *slog.Logger
 

@@ -36,17 +36,12 @@ func check(a strategy.Answer, self transport.Node) strategy.Answer {
 	}
 
 	// This node's own record proves nothing, since it may have written the record itself.
-	hasOthers := namesOthers(self, a.Nodes, a.Keep)
+	isOther := func(n transport.Node) bool { return n.Addr() != self.Addr() }
+	hasOthers := slices.ContainsFunc(a.Nodes, isOther) || slices.ContainsFunc(a.Keep, isOther)
 	if skipped := skippedError(a); skipped != nil && !hasOthers && a.Err == nil {
 		a.Err = fmt.Errorf("all records of other nodes were skipped: %w", skipped)
 	}
 	return a
-}
-
-// namesOthers reports whether one of the lists has a node besides self.
-func namesOthers(self transport.Node, lists ...[]transport.Node) bool {
-	isOther := func(n transport.Node) bool { return n.Addr() != self.Addr() }
-	return slices.ContainsFunc(lists, func(nodes []transport.Node) bool { return slices.ContainsFunc(nodes, isOther) })
 }
 
 func skippedError(a strategy.Answer) error { return calls.Safe(errors.Join(a.Skipped...)) }
@@ -64,18 +59,11 @@ func (r *Runner) update(ctx context.Context, change func()) {
 // report takes an answer.
 func (r *Runner) report(ctx context.Context, a strategy.Answer) {
 	// The methods of errors are user code, so they run before the lock is taken.
-	self := r.cfg.Discovery.Self()
-	a = check(a, self)
+	a = check(a, r.cfg.Discovery.Self())
 	failure, skipped := calls.Text(a.Err), calls.Text(skippedError(a))
 
 	r.update(ctx, func() {
 		r.cfg.Sink.Update(a)
-		if namesOthers(self, a.Nodes, a.Keep, a.Gone) {
-			r.emptyAnswers = 0
-		} else if a.Err == nil {
-			r.emptyAnswers++
-		}
-
 		switch {
 		case a.Err != nil:
 			r.failed(a.Err, failure)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/resume"
 	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
@@ -53,21 +54,25 @@ type Runner struct {
 	cfg    Config
 	cancel context.CancelFunc
 	done   chan struct{} // closed when the strategy has returned for the last time
-	panics calls.PanicLog
 
-	answerDue time.Time // when it is reported that there is no first answer
+	// These, like the failures in status, carry over to a strategy of the same type.
+	panics     *calls.PanicLog
+	progress   *resume.Store // nil unless the strategy is a Poller
+	askedSince time.Time     // since when the first answer is awaited
 
-	mu           sync.Mutex
-	status       status.Topology
-	emptyAnswers int // see strategy.Discovery
+	mu     sync.Mutex
+	status status.Topology
 }
 
 // Start runs a strategy until it finishes, ctx is done or Stop is called. previous is the stopped
 // runner that this one replaces, or nil.
 func Start(ctx context.Context, cfg Config, previous *Runner) *Runner {
-	r := &Runner{cfg: cfg, done: make(chan struct{}), answerDue: time.Now().Add(silenceTimeout)}
+	r := &Runner{cfg: cfg, done: make(chan struct{}), panics: new(calls.PanicLog), askedSince: time.Now()}
 	r.status = status.Topology{Name: cfg.Name, Strategy: fmt.Sprintf("%T", cfg.Strategy), State: status.SourceStarting}
 	ctx, r.cancel = context.WithCancel(ctx)
+	if _, ok := cfg.Strategy.(strategy.Poller); ok {
+		r.progress = new(resume.Store)
+	}
 	if previous != nil {
 		r.continueFrom(previous)
 	}
@@ -82,8 +87,8 @@ func Start(ctx context.Context, cfg Config, previous *Runner) *Runner {
 	return r
 }
 
-// continueFrom takes over the counts and the clock of a strategy of the same type. Apply restarts those that
-// can't be compared even if they haven't changed.
+// continueFrom takes over what a strategy of the same type has learned and logged. Apply restarts
+// those that can't be compared even if they haven't changed.
 func (r *Runner) continueFrom(previous *Runner) {
 	previous.mu.Lock()
 	defer previous.mu.Unlock()
@@ -92,12 +97,12 @@ func (r *Runner) continueFrom(previous *Runner) {
 		return
 	}
 
-	r.emptyAnswers = previous.emptyAnswers
+	r.panics, r.progress, r.status.Skipped = previous.panics, previous.progress, old.Skipped
 	if old.Failures > 0 {
 		r.status.Failures, r.status.FailingSince, r.status.LastError = old.Failures, old.FailingSince, old.LastError
 	}
 	if old.State == status.SourceStarting {
-		r.answerDue = previous.answerDue
+		r.askedSince = previous.askedSince
 	}
 }
 
@@ -131,6 +136,11 @@ func (r *Runner) run(ctx context.Context) {
 	d := r.cfg.Discovery
 	d.Logger = d.Logger.With("topology", r.cfg.Name)
 
+	// Reloads may restart the strategy so often that no single run lasts for silenceTimeout.
+	if time.Since(r.askedSince) >= silenceTimeout {
+		r.reportSilence(ctx)
+	}
+
 	for failures := 1; ctx.Err() == nil; failures++ {
 		began := time.Now()
 		if err := r.runOnce(ctx, d); err == nil {
@@ -150,15 +160,11 @@ func (r *Runner) runOnce(ctx context.Context, d strategy.Discovery) error {
 	defer cancel() // answers don't count once Run has returned
 	d.Report = func(a strategy.Answer) { r.report(ctx, a) }
 
-	r.mu.Lock()
-	d.EmptyAnswers = r.emptyAnswers
-	r.mu.Unlock()
-
-	stop := timing.After(time.Until(r.answerDue), func() { r.reportSilence(ctx) })
+	stop := timing.After(silenceTimeout, func() { r.reportSilence(ctx) })
 	defer stop()
 
 	what := fmt.Sprintf("topology %q: %T.Run", r.cfg.Name, r.cfg.Strategy)
-	err := r.cfg.Calls.Do(what, func() error { return r.cfg.Strategy.Run(ctx, d) })
+	err := r.cfg.Calls.Do(what, func() error { return r.cfg.Strategy.Run(resume.With(ctx, r.progress), d) })
 	if err != nil {
 		r.panics.Log(r.cfg.Log, err)
 		r.report(ctx, strategy.Answer{Err: err})

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
@@ -74,30 +73,68 @@ func (w *world) reload(seconds int, s cluster.Strategy) {
 	}
 }
 
-func TestFrequentReloadsDoNotRestartTheConfirmationOfAnEmptyAnswer(t *testing.T) {
+func TestFrequentReloadsNeitherDelayNorHurryTheConfirmationOfAnEmptyAnswer(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.start(nil)
-		w.reload(5, polls(list("me:1")))
+		w.reload(9, polls(list("me:1")))
+		if state := w.sup.Members().Self().State; state != cluster.Joining {
+			w.Errorf("after 9 seconds, the first node is %s", state)
+		}
+		w.reload(2, polls(list("me:1")))
 		if state := w.sup.Members().Self().State; state != cluster.Ready {
-			w.Errorf("the first node is %s", state)
+			w.Errorf("after 11 seconds, the first node is %s", state)
 		}
 
 		w.reload(1, polls(list("a:1")))
-		w.reload(3, polls(failure())) // these don't confirm anything
-		w.reload(2+29, polls(list()))
-		w.wantLinked("two lookups and most of the grace", "a:1")
-		w.reload(1, polls(list()))
+		w.reload(10+29, polls(list()))
+		w.wantLinked("the confirmation and most of the grace", "a:1")
+		w.reload(2, polls(list()))
 		w.wantLinked("after the grace")
 	})
 }
 
-func TestAnotherKindOfStrategyConfirmsNoEmptyAnswer(t *testing.T) {
-	inWorld(t, nil, func(w *world) {
-		w.startOne().report(hint(), hint())
-		w.reload(1, polls(list()))
-		if state := w.sup.Status().Topologies[0].State; state != status.SourceStarting {
-			w.Errorf("after one empty lookup, the source is %s", state)
+// slowly returns a Poller whose lookups take some time.
+func slowly(took time.Duration, a cluster.Answer) cluster.Strategy {
+	return cluster.Poller{Interval: 5 * time.Second, Lookup: func(ctx context.Context, _ cluster.Discovery) cluster.Answer {
+		select {
+		case <-time.After(took):
+			return a
+		case <-ctx.Done():
+			return failure()
 		}
+	}}
+}
+
+func TestReloadsKeepTheTimeoutOfASlowSource(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		w.startOne().report(list("a:1", "b:1"))
+		for range 3 {
+			w.apply(cluster.Topology{Name: "test", Strategy: slowly(6*time.Second, list("a:1"))})
+			time.Sleep(25 * time.Second)
+		}
+		w.wantLinked("after the grace", "a:1")
+	})
+}
+
+func TestTheSuccessorOfASilentSourceHasTimeToAnswer(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		hangs := cluster.Poller{Interval: time.Minute, Lookup: func(ctx context.Context, _ cluster.Discovery) cluster.Answer {
+			<-ctx.Done()
+			return cluster.Answer{Provisional: true}
+		}}
+		w.start([]cluster.Topology{{Name: "test", Strategy: hangs}})
+		time.Sleep(44 * time.Second)
+		w.apply(cluster.Topology{Name: "test", Strategy: slowly(3*time.Second, list("a:1"))})
+		wantJoinedAfter(w.T, w.sup, 3*time.Second, 3*time.Second)
+	})
+}
+
+func TestRule11_ReloadsRepeatNoWarning(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start(nil)
+		w.reload(20, polls(cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errSource}}))
+		w.reload(20, runFunc(func(context.Context, cluster.Discovery) error { panic("test panic") }))
+		w.wantLogged("after the reloads", map[string]int{"broken records": 1, "recovered from a panic": 1})
 	})
 }
 
@@ -108,10 +145,7 @@ func TestFrequentReloadsNeitherRepeatNorHideAFailure(t *testing.T) {
 		w.reload(5, polls(list("a:1")))
 		w.wantLogged("it failed for a while", map[string]int{"discovery failed": 1, "discovery works again": 1})
 
-		w.reload(60, cluster.Poller{Interval: time.Minute, Lookup: func(ctx context.Context, _ cluster.Discovery) cluster.Answer {
-			<-ctx.Done()
-			return list()
-		}})
+		w.reload(60, slowly(2*time.Second, list()))
 		w.wantLogged("each reload cancels a slow lookup", map[string]int{"has not answered": 1})
 	})
 }
