@@ -2,6 +2,7 @@ package membership
 
 import (
 	"slices"
+	"time"
 
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -10,31 +11,37 @@ import (
 // with the peer, which would then be a member that the other nodes can't reach. So nodes tell each
 // other which running peers their sources have dropped, and adopt those removals.
 //
-// An adopted removal is never passed on, and lasts only while a peer vouches for it. Otherwise two
-// nodes could keep each other's bans alive after the peer is listed again.
+// An adopted removal is never passed on, and lasts only while a listed peer announces it. Otherwise
+// two nodes could keep each other's bans alive after the peer is listed again.
 
-// adoptRemovals rejects the unlisted peers that a listed peer has removed, and welcomes those whose
-// removal nobody vouches for any more.
+// adoptRemovals rejects the unlisted peers that a trusted peer has removed. It takes back those
+// whose removal no listed peer announces any more.
 func (t *Table) adoptRemovals(removedBy map[string][]string) {
-	removers := map[string]*peer{} // by the instance that they have removed
+	announced, removers := map[string]bool{}, map[string]*peer{} // by the removed instance
 	for _, p := range t.peers.values {
 		instances := removedBy[p.link.Instance]
-		if len(instances) == 0 || !t.isTrusted(p) {
+		if len(instances) == 0 || t.listedAs(p) == nil {
 			continue
 		}
+
+		trusted := t.isTrusted(p)
 		for _, instance := range instances {
-			removers[instance] = p
+			announced[instance] = true
+			if trusted {
+				removers[instance] = p
+			}
 		}
 	}
 
-	// A source that is failing or has yet to answer might list the peer.
+	// A source that is failing or has yet to answer might list the peer. That prevents new
+	// adoptions, but doesn't prolong old ones.
 	inDoubt := slices.ContainsFunc(t.sources, func(s *Source) bool { return !s.healthy || s.inherited })
 
 	for _, p := range t.peers.values {
 		remover := removers[p.link.Instance]
 		switch {
-		case remover == nil && p.removal.adoptedFrom != "":
-			p.welcome(t.now)
+		case p.removal.adoptedFrom != "" && !announced[p.link.Instance]:
+			p.takeBack(t.now)
 		case remover == nil || inDoubt:
 		case p.isWelcome() && t.listedAs(p) == nil:
 			p.reject(t.now, reason{grace: t.timingOf(remover).Grace, adoptedFrom: remover.link.Node})
@@ -42,20 +49,34 @@ func (t *Table) adoptRemovals(removedBy map[string][]string) {
 	}
 }
 
-// isTrusted reports whether a complete answer lists a peer by a name that stands for it alone.
-func (t *Table) isTrusted(p *peer) bool {
-	x := t.listedAs(p)
-	if x == nil || !t.standsFor(x.node, p) {
-		return false
+// takeBack ends an adopted removal. The peer is dialled like one that was lost, because nothing
+// else lifts the transport's ban.
+func (p *peer) takeBack(now time.Time) {
+	if p.state == banned {
+		p.enter(now, lost)
 	}
-	return slices.ContainsFunc(t.sources, func(s *Source) bool {
-		l := s.listings.get(x.node)
-		return l != nil && l.state == listed
-	})
+	p.welcome(now)
 }
 
-// shareRemovals lists the peers whose removal the other nodes are to be told of. Most dropped
-// peers have ended long before, and are left out.
+// isTrusted reports whether a complete answer lists a peer by a name that stands for it alone.
+func (t *Table) isTrusted(p *peer) bool {
+	names := slices.Concat([]Node{p.link.Node, p.addr()}, p.link.Names)
+	if x := t.listedAt[p.link.Node.Addr()]; x != nil {
+		names = append(names, x.node)
+	}
+
+	for _, s := range t.sources {
+		for _, n := range names {
+			if l := s.listings.get(n); l != nil && l.state == listed && t.standsFor(n, p) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// shareRemovals notes which removed peers still run, and announces those that an answer has
+// dropped. Most dropped peers have ended long before, and are left out.
 func (t *Table) shareRemovals() {
 	for _, p := range t.peers.values {
 		if p.state == banned && p.reported {

@@ -19,7 +19,7 @@ type drop struct {
 // A reason says why a peer is unwelcome.
 type reason struct {
 	grace       time.Duration // of the source that dropped it
-	byAnswer    bool          // an answer dropped it, not the end of a topology
+	byAnswer    bool          // an answer dropped it here; false if a topology has ended, or if it is adopted
 	adoptedFrom Node          // the peer whose removal this node has adopted; empty if there is none
 }
 
@@ -30,7 +30,7 @@ type removal struct {
 	attempts    int       // calls of Disconnect for the current link
 	due         time.Time // of the next call
 	cameBack    bool      // the link came up while the peer was banned
-	seenRunning bool      // it was disconnected, or reported while it was banned
+	seenRunning bool      // Disconnect was called, or it was reported while it was banned
 }
 
 func (p *peer) isWelcome() bool { return p.state != dropped && p.state != banned }

@@ -154,7 +154,7 @@ func TestInvariantsHoldAndSeedsReplay(t *testing.T) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			first, second := play(t, seed), play(t, seed)
-			if !reflect.DeepEqual(first, second) {
+			if !reflect.DeepEqual(first, second) { //nolint:govet // there is only one error
 				t.Error("two runs differ")
 			}
 		})

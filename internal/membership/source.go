@@ -20,9 +20,10 @@ type Source struct {
 	listings sortedMap[Node, listing]
 	gone     []Node // named as gone since the last call of expire
 
-	healthy   bool      // the latest answer that wasn't provisional had no error
-	inherited bool      // the listings are those of a previous strategy, so none expires
-	endsAt    time.Time // when the grace of a removed topology is over; zero if it isn't removed
+	healthy    bool      // the latest answer that wasn't provisional had no error
+	believedAt time.Time // of the latest believed answer
+	inherited  bool      // the listings are those of a previous strategy, so none expires
+	endsAt     time.Time // when the grace of a removed topology is over; zero if it isn't removed
 
 	selfMissingSince time.Time // if it has dropped this node, when the grace for that began
 	aloneSince       time.Time // since when it leads to no other node; zero if it does
@@ -33,11 +34,12 @@ type Source struct {
 type listing struct {
 	node    Node
 	state   listingState
-	keep    bool      // the node is neither dialled nor disconnected
-	current bool      // the latest believed answer has it
-	own     bool      // the present strategy has named it, not just a previous one
-	since   time.Time // since when answers name it; zero while it is missing
-	expires time.Time // the end of the grace or hint TTL; zero if listed, or after a failure
+	keep    bool          // the node is neither dialled nor disconnected
+	current bool          // the latest believed answer has it
+	own     bool          // the present strategy has named it, not just a previous one
+	since   time.Time     // since when answers name it; zero while it is missing
+	expires time.Time     // the end of the grace or hint TTL; zero if listed, or after a failure
+	ttlLeft time.Duration // of a hint whose clock a failure has stopped
 }
 
 // NewSource returns a source that has not answered yet.
@@ -60,13 +62,22 @@ func (s *Source) Update(now time.Time, a strategy.Answer) {
 
 	switch {
 	case a.Err != nil:
-		// A failure stops all clocks. The next answer starts them from the beginning.
-		s.healthy = false
-		for _, l := range s.listings.values {
-			l.expires = time.Time{}
-		}
+		s.stopClocks()
 	case !a.Provisional:
 		s.believe(now, named, a.Complete)
+	}
+}
+
+// stopClocks keeps all listings until the next believed answer. A grace then starts from the
+// beginning. A hint continues with the time that it had left at the last good answer, so that it
+// expires even if the source fails now and then.
+func (s *Source) stopClocks() {
+	s.healthy = false
+	for _, l := range s.listings.values {
+		if !l.expires.IsZero() {
+			l.ttlLeft = min(l.expires.Sub(s.believedAt), s.timing.HintTTL)
+		}
+		l.expires = time.Time{}
 	}
 }
 
@@ -87,7 +98,7 @@ func (s *Source) mention(now time.Time, n Node) *listing {
 // believe draws the conclusions that only a final answer without an error allows.
 func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
 	for _, l := range s.listings.values {
-		restartsTTL := l.current || l.expires.IsZero() // first omitted now, or after a failure
+		wasCurrent := l.current
 		l.current = named[l.node]
 
 		switch {
@@ -95,13 +106,15 @@ func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
 			l.markListed()
 		case complete:
 			s.markMissing(now, l)
-		case l.state == hinted && restartsTTL:
+		case l.state == hinted && wasCurrent: // the TTL counts from the first answer that omits it
 			s.markHinted(now, l)
+		case l.state == hinted && l.expires.IsZero():
+			l.expires = now.Add(l.ttlLeft)
 		case l.state != hinted && s.inherited:
 			s.markHinted(now, l) // this strategy may never send the complete answer that ends it
 		}
 	}
-	s.healthy, s.inherited = true, false
+	s.healthy, s.inherited, s.believedAt = true, false, now
 }
 
 func (l *listing) markListed() {
@@ -151,6 +164,8 @@ func (s *Source) Remove(now time.Time) {
 		s.markMissing(now, l)
 	}
 }
+
+func (s *Source) isRemoved() bool { return !s.endsAt.IsZero() }
 
 // expire ends the listings whose deadline has come, and returns the names that are dropped.
 func (s *Source) expire(now time.Time, deadline func(*Source, *listing) time.Time) []Node {

@@ -28,7 +28,8 @@ func (listingState) transitions() []transition[listingState] {
 }
 
 // A targetState says whether and when a name is dialled. A target starts as idle. It ends when
-// no source lists it and no peer needs it, but not while it is dialling.
+// no source lists it and no peer needs it, but not while it is dialling. [Table.excludes] says when
+// this node is excluded.
 type targetState string
 
 const (
@@ -43,12 +44,12 @@ func (targetState) transitions() []transition[targetState] {
 		{idle, waiting},     // it is wanted
 		{waiting, dialling}, // it is due
 		{waiting, reached},  // the peer has dialled, or it is this node's address
-		{waiting, idle},     // it is only kept, or this node was removed
+		{waiting, idle},     // answers have it only in Keep, or this node is excluded
 		{dialling, reached}, // Connect has returned, and it leads somewhere
 		{dialling, waiting}, // Connect has returned, and it doesn't
 		{reached, dialling}, // an alias is checked again, because it may lead to more peers
 		{reached, waiting},  // its last link has ended
-		{reached, idle},     // it is only kept, or this node was removed
+		{reached, idle},     // answers have it only in Keep, or this node is excluded
 	}
 }
 
@@ -59,7 +60,7 @@ func (targetState) transitions() []transition[targetState] {
 //
 // A peer is removed when a source drops it, when the last source ends, or when this node adopts a
 // peer's removal. That is undone when it is listed again under any name, when a first source is
-// added, or when no peer vouches for the adopted removal any more.
+// added, or when no listed peer announces the adopted removal any more.
 type peerState string
 
 const (
@@ -83,6 +84,7 @@ func (peerState) transitions() []transition[peerState] {
 		{dropped, banned}, // the link ends
 		{dropped, linked}, // its removal is undone
 		{banned, dropped}, // a link comes up
+		{banned, lost},    // its adopted removal is no longer announced
 		{banned, known},   // its removal is undone
 	}
 }

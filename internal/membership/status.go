@@ -76,7 +76,7 @@ func (t *Table) Unlisted() []status.Node {
 	return nodes
 }
 
-// Dropped returns the peers that a source has dropped, but that are still linked or reported.
+// Dropped returns the removed peers that are still linked or reported.
 func (t *Table) Dropped() []status.Dropped {
 	var all []status.Dropped
 	for _, p := range t.peers.values {

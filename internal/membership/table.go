@@ -146,7 +146,7 @@ func (t *Table) Step(now time.Time, v View) Actions {
 func (t *Table) expireListings() {
 	for _, s := range t.sources {
 		for _, n := range s.expire(t.now, t.deadline) {
-			t.drops = append(t.drops, drop{n, reason{grace: s.timing.Grace, byAnswer: s.endsAt.IsZero()}})
+			t.drops = append(t.drops, drop{n, reason{grace: s.timing.Grace, byAnswer: !s.isRemoved()}})
 			if t.isSelf(n) {
 				s.selfMissingSince = t.now.Add(-s.timing.Grace)
 			}

@@ -19,7 +19,10 @@
 //   - Connect may be called for a node that is linked or still connecting, and should then
 //     return nil.
 //   - Disconnect is called only for nodes that ListNodes has listed, so not for one that died
-//     before it was removed. Release a dead connection when you notice it.
+//     before it was removed. Release a dead connection when you notice it. Disconnect may be
+//     called again for the same node, and should then return nil.
+//   - After cluster.TransportReleased, nothing is called any more. Close the connections that are
+//     left then, including those that a Connect has only just finished in the background.
 //   - The context of a call ends soon after it returns. Don't tie a connection to it.
 //   - The supervisor treats a panic as an error, and logs its stack.
 package funcs

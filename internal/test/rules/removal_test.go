@@ -114,6 +114,50 @@ func TestRule02_ARemovalDuringAPartitionIsAdoptedToo(t *testing.T) {
 	})
 }
 
+func TestRule02_AnyNameOfTheRemoverWillDo(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.net.SetName("all", "10.0.0.1", "10.0.0.2")
+		m.net.SetName("first", "10.0.0.1")
+		m.removeThird(mesh.Config{})
+		m.tell(list("all:4370", "first:4370"), 4)
+		time.Sleep(time.Minute)
+		m.wantLinks("one name is shared", 2, 2, 0, 2)
+	})
+}
+
+func TestRule02_AnAdoptedRemovalLastsWhileAListedPeerAnnouncesIt(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(*meshes){
+		"the remover stops": func(m *meshes) { m.sups[0].Stop() },
+		"the remover lists it again, but can't reach it": func(m *meshes) {
+			m.net.Cut("10.0.0.1", "10.0.0.3")
+			m.tell(list(node2, node3), 1)
+		},
+		"the remover removes this node, too": func(m *meshes) { m.tell(gone(node2), 1) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withMeshes(t, 3, func(m *meshes) {
+				m.tell(list(node2, node3), 1)
+				m.tell(list(node1), 2, 3)
+				time.Sleep(time.Minute)
+				m.tell(gone(node3), 1)
+
+				for _, a := range []cluster.Answer{list(), failure(), list(node1)} {
+					m.tell(a, 2)
+					time.Sleep(5 * time.Second)
+					m.wantLinks("the remover is listed or within its grace", 1, 1, 0)
+				}
+
+				end(m)
+				time.Sleep(time.Second)
+				if linked := m.sups[1].Nodes(); !slices.Contains(linked, node3) {
+					m.Errorf("the second node is linked only with %v", linked)
+				}
+			})
+		})
+	}
+}
+
 func TestRule03_APeerAloneRemovesNobody(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {

@@ -27,6 +27,7 @@ func TestWatch(t *testing.T) {
 		{"hints expire", answers{hint("a:1", "b:1"), hint("b:1"), hint("b:1")}, "0s[a:1 b:1]1m10s[b:1]"},
 		{"hints outlast a failure", answers{hint("a:1"), hint(), failure()}, "0s[a:1]"},
 		{"hints expire after a failure", answers{hint("a:1"), hint(), failure(), hint()}, "0s[a:1]1m30s[]"},
+		{"hints expire between failures", answers{hint("a:1"), hint(), hint(), hint(), failure(), hint(), hint(), hint(), failure(), hint()}, "0s[a:1]1m50s[]"},
 		{"a hint of a listed node", answers{list("a:1"), hint("a:1"), hint()}, "0s[a:1]"},
 		{"a hint of a missing node", answers{list("a:1"), list(), hint("a:1")}, "0s[a:1]"},
 		{"the zero answer", answers{list("a:1"), {}}, "0s[a:1]"},

@@ -22,7 +22,7 @@ const (
 
 // A deployment is a rolling restart that is under way.
 type deployment struct {
-	ctx     context.Context //nolint:containedctx // ends the load
+	ctx     context.Context // ends the load
 	clients sync.WaitGroup
 }
 

@@ -193,11 +193,11 @@ func (c *meshChecker) dials(q *process) bool {
 	return c.model.wants(func(target cluster.Node, e *entry) bool { return leadsTo(target, q) && !e.keep && !isBalancer(target) })
 }
 
-// mayRefuse reports whether q may be banned here. Only a dial lifts a ban. After an adopted
-// removal has ended, that takes a peer that reports q.
+// mayRefuse reports whether q may be banned here. Only a dial lifts a ban, even that of an
+// adopted removal that has ended.
 func (c *meshChecker) mayRefuse(q *process) bool {
-	dialsReported := c.hasCommonPeer(q) && !c.keeps(q) && !c.mayAdopt(q)
-	return !c.dials(q) && (c.hasDropped(q) || q.peers.wasDropped() && !dialsReported)
+	keptSinceAdoption := c.keeps(q) && q.peers.wasDropped()
+	return !c.dials(q) && (c.hasDropped(q) || c.mayAdopt(q) || keptSinceAdoption)
 }
 
 func (c *meshChecker) keeps(q *process) bool {
@@ -248,7 +248,7 @@ func (c *meshChecker) reasonToLink(q *process) string {
 		return ""
 	case c.hasCommonPeer(q):
 		return "they have a common peer"
-	case c.hasReached(q.node, q) && !c.wasDropped():
+	case c.hasReached(q.node, q) && !q.peers.hasDropped(c.process):
 		return "it is a lost peer"
 	case len(c.linked) == 0 && c.dialsHealthyBalancer():
 		return "a listed balancer leads to it"
