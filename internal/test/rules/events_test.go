@@ -1,6 +1,7 @@
 package rules_test
 
 import (
+	"context"
 	"errors"
 	"reflect"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // wantEvents checks the events that are queued once all goroutines are idle.
@@ -175,6 +177,46 @@ func TestASlowReaderOfEvents(t *testing.T) {
 		}
 		if s, ok := (<-slow).(cluster.Snapshot); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
 			w.Errorf("the second event is %+v, want a snapshot with a:1", s)
+		}
+	})
+}
+
+// unnoticed is a transport whose changes show only when something else causes a step.
+type unnoticed struct{ *memory.Transport }
+
+func (unnoticed) Changed(context.Context) <-chan struct{} { return make(chan struct{}) }
+
+func TestANodeThatRestartsBetweenTwoStepsHasLeft(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src := w.startOne(cluster.WithTransport(unnoticed{w.me}))
+		src.report(list("a:1"))
+		time.Sleep(time.Minute)
+		events := w.sup.Events(w.Context())
+
+		must(w, w.net.Transport("a:1").Close())
+		w.join("a:1")
+		w.link("a:1", "me:1")
+		src.report(list("a:1"))
+		w.wantEvents("its link was replaced", events, cluster.Snapshot{Nodes: nodes("a:1")},
+			cluster.NodeDisconnected{Node: "a:1", Topology: "test", Cause: cluster.ErrLeft, Duration: time.Minute},
+			cluster.NodeConnected{Node: "a:1", Topology: "test"})
+	})
+}
+
+func TestAPartialConnectIsNoFailureEvenIfItsLinkHasEnded(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.net.Name("web:1", "a:1", "slow:1")
+		w.net.Hang("slow:1")
+		w.startOne().report(list("web:1"))
+		w.wantLinked("during the dial", "a:1")
+		w.net.Transport("a:1").Crash()
+		synctest.Wait()
+
+		events := w.sup.Events(w.Context())
+		w.net.Heal()
+		w.wantEvents("the dial has ended", events, cluster.Snapshot{})
+		if n := w.sup.Status().Topologies[0].Nodes[0]; n.Attempts != 1 {
+			w.Errorf("the status has %+v, want one attempt", n)
 		}
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
@@ -231,5 +232,17 @@ func TestRemovingASilentTopologyEndsTheWait(t *testing.T) {
 		w.startOne()
 		time.AfterFunc(time.Second, func() { _ = w.sup.Apply(nil) })
 		wantJoinedAfter(w.T, w.sup, time.Second, time.Second)
+	})
+}
+
+func TestAGoneNodeRestartsTheConfirmationOfAnEmptyAnswer(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start(nil)
+		w.reload(1, polls(list("a:1", "b:1")))
+		w.reload(2, polls(gone("b:1")))
+		w.reload(1, polls(list()))
+		if state := w.sup.Status().Topologies[0].State; state != status.SourceStarting {
+			w.Errorf("after one empty lookup, the source is %s", state)
+		}
 	})
 }

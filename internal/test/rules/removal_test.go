@@ -3,10 +3,14 @@ package rules_test
 import (
 	"slices"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -243,4 +247,77 @@ func TestRule03_ASeedThatTurnsAwayDoesNotSplitTheOthers(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRule02_AnAdoptedRemovalEndsEvenWhileTheSourceFails(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.tell(list(node1, node3), 1)
+		m.tell(list(node1), 2, 3)
+		time.Sleep(time.Minute)
+
+		m.tell(gone(node3), 1)
+		time.Sleep(time.Second)
+		m.wantLinks("the seed has removed it", 1, 1, 0)
+
+		m.tell(failure(), 2)
+		m.tell(list(node1, node3), 1)
+		time.Sleep(time.Second)
+		m.wantLinks("the seed lists it again", 2, 2, 2)
+	})
+}
+
+// A removalRecorder is a transport that records which removals its peers are to be told of.
+type removalRecorder struct {
+	*memory.Transport
+
+	mu      sync.Mutex
+	removed []transport.Link
+}
+
+func (r *removalRecorder) RemovedBy() map[string][]string { return nil }
+
+func (r *removalRecorder) SetRemoved(removed []transport.Link) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.removed = removed
+}
+
+// wantShared checks which removals are shared once all goroutines are idle.
+func (w *world) wantShared(when string, r *removalRecorder, want ...cluster.Node) {
+	w.Helper()
+	synctest.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var got []cluster.Node
+	for _, l := range r.removed {
+		got = append(got, l.Node)
+	}
+	if !slices.Equal(got, want) {
+		w.Errorf("%s: shares the removals of %v, want %v", when, got, want)
+	}
+}
+
+func TestRule02_OnlyTheRemovalsOfRunningNodesAreShared(t *testing.T) {
+	inWorld(t, nodes("dead:1", "running:1"), func(w *world) {
+		r := &removalRecorder{Transport: w.me}
+		src := w.startOne(cluster.WithTransport(r))
+		src.report(list("dead:1", "running:1"))
+		w.net.Transport("dead:1").Crash()
+
+		src.report(list())
+		time.Sleep(removeGrace + time.Second)
+		w.wantShared("both were dropped", r, "running:1")
+	})
+}
+
+func TestRule08_StoppingWithdrawsTheRemovals(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		r := &removalRecorder{Transport: w.me}
+		w.startOne(cluster.WithTransport(r)).report(list("a:1"), gone("a:1"))
+		w.wantShared("it was dropped", r, "a:1")
+
+		w.sup.Stop()
+		must(w, w.sup.Wait())
+		w.wantShared("the transport outlives the supervisor", r)
+	})
 }
