@@ -22,13 +22,13 @@ type meshChecker struct {
 	// reached has the peers to which each target is known to have led. A supervisor can't
 	// know more about an alias or a balancer than its dials have shown.
 	reached map[cluster.Node]map[*process]time.Time // when that was first seen
-	shared  map[cluster.Node]bool                   // it has led to several peers at once
+	shared  map[cluster.Node]time.Time              // when it last led to several peers at once
 
 	hasRemoved bool // it has disconnected a peer
 }
 
 func newMeshChecker(p *process) *meshChecker {
-	return &meshChecker{process: p, reached: map[cluster.Node]map[*process]time.Time{}, shared: map[cluster.Node]bool{}}
+	return &meshChecker{process: p, reached: map[cluster.Node]map[*process]time.Time{}, shared: map[cluster.Node]time.Time{}}
 }
 
 // processAt returns the latest process with an address.
@@ -59,7 +59,7 @@ func (c *meshChecker) inspect() {
 
 			peers[target]++
 			if peers[target] > 1 {
-				c.shared[target] = true
+				c.shared[target] = time.Now()
 			}
 		}
 	}
@@ -80,7 +80,8 @@ func (w *world) endedAround(n cluster.Node, linked time.Time) bool {
 // hasDropped reports whether a target that stood for q alone was dropped while q ran.
 func (c *meshChecker) hasDropped(q *process) bool {
 	for target, when := range c.model.dropped {
-		if leadsTo(target, q) && !c.shared[target] && !when.Before(q.started) {
+		knownAsShared := c.shared[target].After(c.model.hadSince[target]) // an earlier listing is forgotten
+		if leadsTo(target, q) && !knownAsShared && !when.Before(q.started) {
 			return true
 		}
 	}

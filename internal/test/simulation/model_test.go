@@ -14,6 +14,7 @@ type model struct {
 	world      *world
 	topologies []*topology                // including those that Apply has removed
 	dropped    map[cluster.Node]time.Time // when a topology last dropped each target
+	hadSince   map[cluster.Node]time.Time // since when that topology had listed it
 }
 
 type topology struct {
@@ -86,7 +87,7 @@ func (m *model) expire() {
 			delete(t.entries, target)
 			m.world.changedAt(e.expires)
 			if e.expires.After(m.dropped[target]) {
-				m.dropped[target] = e.expires
+				m.dropped[target], m.hadSince[target] = e.expires, e.since
 			}
 		}
 	}

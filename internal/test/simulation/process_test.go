@@ -51,7 +51,7 @@ func (w *world) start(m *machine) {
 	p := &process{
 		world: w, machine: m, host: w.network.Boot(m.ip, m.publicIP()), started: time.Now(),
 		node: nodeAt(m.ip), addrs: []cluster.Node{nodeAt(m.ip), nodeAt(m.publicIP()), nodeAt(m.hostName())},
-		model: model{world: w, dropped: map[cluster.Node]time.Time{}},
+		model: model{world: w, dropped: map[cluster.Node]time.Time{}, hadSince: map[cluster.Node]time.Time{}},
 		links: map[link]bool{}, linked: map[cluster.Node]bool{}, logged: map[string]int{},
 	}
 	m.process = p
