@@ -181,6 +181,9 @@ const (
 	defaultRemoveGrace    = 30 * time.Second
 	defaultHintTTL        = 10 * time.Minute
 	defaultConnectTimeout = 5 * time.Second
+
+	// maxConnectTimeout is as good as none, and small enough that its multiples don't overflow.
+	maxConnectTimeout = 365 * 24 * time.Hour
 )
 
 // An Option changes how a supervisor works.
@@ -232,6 +235,7 @@ func newOptions(opts []Option) (options, error) {
 		set(&o)
 	}
 	o.log = cmp.Or(o.log, slog.Default())
+	o.connectTimeout = min(o.connectTimeout, maxConnectTimeout)
 
 	errs := []error{checkDuration("WithHintTTL", o.timing.HintTTL), checkDuration("WithConnectTimeout", o.connectTimeout)}
 	if o.timing.Grace != 0 {

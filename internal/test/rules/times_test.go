@@ -2,6 +2,7 @@ package rules_test
 
 import (
 	"context"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -86,5 +87,30 @@ func TestPollConfirmsAnEmptyAnswerInTenSeconds(t *testing.T) {
 		w.wantLinked("just before", "a:1")
 		time.Sleep(time.Nanosecond)
 		w.wantLinked("after 10 seconds and the grace")
+	})
+}
+
+func TestTheLongestDurationMeansNever(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		const never = math.MaxInt64
+		w.net.Hang("hangs:1")
+		src := w.startOne(cluster.WithConnectTimeout(never), cluster.WithRemoveGrace(never), cluster.WithHintTTL(never))
+		src.report(list("a:1", "hangs:1"), list(), hint("b:1"), failure(), hint())
+		w.net.Transport("b:1").Crash()
+		time.Sleep(24 * time.Hour)
+
+		w.join("b:1")
+		time.Sleep(maxBackoff)
+		w.wantLinked("a day later", "a:1", "b:1")
+		w.wantLogged("a day later", map[string]int{"has not returned": 0})
+
+		w.apply(cluster.Topology{Name: "test", Strategy: cluster.Poll(never, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+			return nodes("a:1"), nil
+		})})
+		answered := time.Now()
+		time.Sleep(24 * time.Hour)
+		if last := w.sup.Status().Topologies[0].LastAnswer; !last.Equal(answered) {
+			w.Errorf("the last lookup was at %s, want only one at %s", last, answered)
+		}
 	})
 }
