@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "b29d8b3641262f818f458a2d5bc34149bb8a51da"
+const compatibleCommit = "99a30d49377764ded9e3ec49bb5a053b6243c03d"
 
 const (
 	repository  = "../../../.."
