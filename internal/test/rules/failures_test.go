@@ -209,3 +209,19 @@ func TestRule11_APlannedRestartLogsNoWarning(t *testing.T) {
 		w.wantLogged("it isn't back", map[string]int{`trying" node=a:1`: 1})
 	})
 }
+
+func TestRule11_EachOutageOfANodeIsLoggedOnce(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.startOne().report(list("a:1"))
+		time.Sleep(time.Minute)
+		w.wantLogged("the first outage", map[string]int{"can't connect": 1})
+
+		a := w.join("a:1")
+		time.Sleep(time.Minute)
+		w.wantLinked("it has started", "a:1")
+
+		a.Crash()
+		time.Sleep(time.Minute)
+		w.wantLogged("the second outage", map[string]int{"can't connect": 2})
+	})
+}

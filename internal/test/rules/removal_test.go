@@ -321,3 +321,37 @@ func TestRule08_StoppingWithdrawsTheRemovals(t *testing.T) {
 		w.wantShared("the transport outlives the supervisor", r)
 	})
 }
+
+// The name might be that of the removed node, and no peer may remove a node that is listed here.
+func TestRule03_ANameThatWasNeverResolvedDelaysAnAdoptedRemoval(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.tell(list(node1, node3), 1)
+		m.tell(list(node1, "retired:4370"), 2)
+		m.tell(list(node1), 3)
+		time.Sleep(time.Minute)
+
+		m.tell(gone(node3), 1)
+		time.Sleep(removeGrace - time.Second)
+		m.wantLinks("during the grace", 1, 2, 1)
+		want := string(node1) + " has removed " + string(node3) + " and no topology here lists it, but it stays linked"
+		if got := m.sups[1].Explain(node3); !strings.Contains(got, want) {
+			m.Errorf("Explain returns:\n%s\nwant %q", got, want)
+		}
+
+		time.Sleep(2 * time.Second)
+		m.wantLinks("after the grace", 1, 1, 0)
+	})
+}
+
+func TestRule02_ARemovalThatReplacesAnotherIsShared(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		r := &removalRecorder{Transport: w.me}
+		src := w.startOne(cluster.WithTransport(r))
+		src.report(list("a:1", "b:1"), gone("a:1"))
+		w.wantShared("one was dropped", r, "a:1")
+
+		// A kept node isn't dialled, so both changes happen in the same step.
+		src.report(cluster.Answer{Keep: nodes("a:1"), Gone: nodes("b:1")})
+		w.wantShared("it is back, and the other was dropped", r, "b:1")
+	})
+}

@@ -187,3 +187,18 @@ func TestStatusAgreesOnlyIfAllTransportsDo(t *testing.T) {
 		}
 	})
 }
+
+func TestStatusHasDivergedIfAnyTransportHas(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		first, second := &fakeAgreement{Transport: w.me}, &fakeAgreement{Transport: w.join("me:2")}
+		w.start([]cluster.Topology{{Name: "test", Strategy: hosts{}, Transport: second}}, cluster.WithTransport(first))
+
+		for _, diverged := range [][2]bool{{false, true}, {true, false}, {false, false}} {
+			first.set(transport.Agreement{Diverged: diverged[0]})
+			second.set(transport.Agreement{Diverged: diverged[1]})
+			if got, want := w.sup.Status().Diverged, diverged[0] || diverged[1]; got != want {
+				w.Errorf("the transports say %v, and the status %t", diverged, got)
+			}
+		}
+	})
+}
