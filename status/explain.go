@@ -83,6 +83,9 @@ func (d Dropped) explain() string {
 	if d.Protected != "" {
 		return what + ", but it stays linked: " + d.Protected
 	}
+	if d.RemovedBy != "" {
+		return what + ", so it is kept out until it is listed again, it restarts, or that node stops"
+	}
 	return what + ", so it is kept out until it is listed again or restarts"
 }
 

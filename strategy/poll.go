@@ -56,7 +56,8 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 // reported as provisional.
 //
 // Each Apply restarts a Poller, because functions can't be compared. That cancels a lookup that is
-// under way and starts another, but resets neither the timeout nor the confirmation.
+// under way and starts another, but resets neither the timeout nor the confirmation. A strategy that
+// wraps a Poller starts from the beginning, so it should implement [Equaler].
 type Poller struct {
 	// Interval is the pause between lookups, at least a millisecond. Each pause is up to a
 	// fifth shorter, so that the nodes don't all ask at the same moment.
@@ -90,6 +91,9 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 	usualTimeout := min(max(p.Interval, minTimeout), maxTimeout)
 	store, failures := resume.From(ctx), 0
 	progress := store.Load()
+	if time.Since(progress.ConfirmAt) > maxTimeout { // old empty answers say nothing about the next
+		progress.Empty = 0
+	}
 
 	for first := true; ctx.Err() == nil; first = false {
 		began := time.Now()
@@ -119,6 +123,8 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 			answer.Complete, answer.Provisional = false, true
 			pause = min(pause, confirmPause)
 			progress.Empty, progress.ConfirmAt = progress.Empty+1, time.Now().Add(pause)
+		default:
+			progress.ConfirmAt = time.Now()
 		}
 
 		store.Save(progress)

@@ -65,7 +65,7 @@ func pinVoters(store raft.StableStore, voters []string) error {
 	case errors.Is(err, raftboltdb.ErrKeyNotFound):
 		return store.Set(key, []byte(given))
 	case err == nil && string(stored) != given:
-		return fmt.Errorf("-voters is %q; want %q, to whom this node's log belongs", given, stored)
+		return fmt.Errorf("-voters is %q; want %q, the voters that this node's log was created with", given, stored)
 	}
 	return err
 }

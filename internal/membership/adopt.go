@@ -9,7 +9,7 @@ import (
 
 // A node that starts after a source has stopped listing a peer never sees that drop. It would link
 // with the peer, which would then be a member that the other nodes can't reach. So nodes tell each
-// other which running peers their sources have dropped, and adopt those removals.
+// other which peers their sources have dropped while they ran, and adopt those removals.
 //
 // An adopted removal is never passed on, and lasts only while a listed peer announces it. Otherwise
 // two nodes could keep each other's bans alive after the peer is listed again.
@@ -39,12 +39,14 @@ func (t *Table) adoptRemovals(removedBy map[string][]string) {
 
 	for _, p := range t.peers.values {
 		remover := removers[p.link.Instance]
+		mayAdopt := remover != nil && !inDoubt && p.isWelcome()
+
 		switch {
 		case p.removal.adoptedFrom != "" && !announced[p.link.Instance]:
 			p.takeBack(t.now)
-		case remover == nil || inDoubt:
-		case p.isWelcome() && t.listedAs(p) == nil:
-			p.reject(t.now, reason{grace: t.timingOf(remover).Grace, adoptedFrom: remover.link.Node})
+		case mayAdopt && t.listedAs(p) == nil:
+			grace := t.timingOf(t.listedAs(remover).need.topology).Grace
+			p.reject(t.now, reason{grace: grace, adoptedFrom: remover.link.Node})
 		}
 	}
 }
@@ -75,7 +77,7 @@ func (t *Table) isTrusted(p *peer) bool {
 	return false
 }
 
-// shareRemovals notes which removed peers still run, and announces those that an answer has
+// shareRemovals notes which peers have outlived their removal, and announces those that an answer has
 // dropped. Most dropped peers have ended long before, and are left out.
 func (t *Table) shareRemovals() {
 	for _, p := range t.peers.values {

@@ -211,7 +211,7 @@ func (t *Table) forgetPeers() {
 		if p.state != lost {
 			continue
 		}
-		if end := p.since.Add(t.timingOf(p).HintTTL); isDue(t.now, end) {
+		if end := p.since.Add(t.timingOf(p.topology).HintTTL); isDue(t.now, end) {
 			p.enter(t.now, known)
 		} else {
 			t.stepAt(end)
@@ -233,10 +233,10 @@ func (t *Table) forgetPeers() {
 	})
 }
 
-// timingOf returns the times of the source that lists a peer, or that last did.
-func (t *Table) timingOf(p *peer) Timing {
+// timingOf returns the times of a topology, or the table's own if there is no such topology.
+func (t *Table) timingOf(topology string) Timing {
 	for _, s := range t.sources {
-		if s.name == p.topology {
+		if s.name == topology {
 			return s.timing
 		}
 	}

@@ -20,10 +20,9 @@ type Source struct {
 	listings sortedMap[Node, listing]
 	gone     []Node // named as gone since the last call of expire
 
-	healthy    bool      // the latest answer that wasn't provisional had no error
-	believedAt time.Time // of the latest believed answer
-	inherited  bool      // the listings are those of a previous strategy, so none expires
-	endsAt     time.Time // when the grace of a removed topology is over; zero if it isn't removed
+	healthy   bool      // the latest answer that wasn't provisional had no error
+	inherited bool      // the listings are those of a previous strategy, so none expires
+	endsAt    time.Time // when the grace of a removed topology is over; zero if it isn't removed
 
 	selfMissingSince time.Time // if it has dropped this node, when the grace for that began
 	aloneSince       time.Time // since when it leads to no other node; zero if it does
@@ -62,20 +61,20 @@ func (s *Source) Update(now time.Time, a strategy.Answer) {
 
 	switch {
 	case a.Err != nil:
-		s.stopClocks()
+		s.stopClocks(now)
 	case !a.Provisional:
 		s.believe(now, named, a.Complete)
 	}
 }
 
 // stopClocks keeps all listings until the next believed answer. A grace then starts from the
-// beginning. A hint continues with the time that it had left at the last good answer, so that it
-// expires even if the source fails now and then.
-func (s *Source) stopClocks() {
+// beginning. A hint continues with the time that it had left, so that it expires even if the
+// source fails now and then.
+func (s *Source) stopClocks(now time.Time) {
 	s.healthy = false
 	for _, l := range s.listings.values {
 		if !l.expires.IsZero() {
-			l.ttlLeft = min(l.expires.Sub(s.believedAt), s.timing.HintTTL)
+			l.ttlLeft = l.expires.Sub(now)
 		}
 		l.expires = time.Time{}
 	}
@@ -114,7 +113,7 @@ func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
 			s.markHinted(now, l) // this strategy may never send the complete answer that ends it
 		}
 	}
-	s.healthy, s.inherited, s.believedAt = true, false, now
+	s.healthy, s.inherited = true, false
 }
 
 func (l *listing) markListed() {

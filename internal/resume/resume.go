@@ -15,7 +15,7 @@ import (
 type Progress struct {
 	Took      time.Duration // by the last lookup
 	Empty     int           // empty answers in a row
-	ConfirmAt time.Time     // when the lookup is due that may confirm them
+	ConfirmAt time.Time     // when the next lookup may confirm them
 }
 
 // A Store holds the progress of one topology's Poller. The zero value works.

@@ -1,6 +1,8 @@
 package mesh
 
 import (
+	"slices"
+
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -34,16 +36,15 @@ func (m *Mesh) RemovedBy() map[string][]string {
 
 	removedBy := map[string][]string{}
 	for _, p := range m.peers.ByID {
-		for id := range p.Removed {
-			by := p.Instance.String()
-			removedBy[by] = append(removedBy[by], id.String())
+		if len(p.Removed) > 0 {
+			removedBy[p.Instance.String()] = slices.Clone(p.Removed)
 		}
 	}
 	return removedBy
 }
 
 // sendRemoved tells a peer which nodes this one has removed, unless the peer is among them. A node
-// whose source has dropped everybody must not make them drop each other. The caller holds mu.
+// whose source has dropped all peers at once must not make them drop each other. The caller holds mu.
 func (m *Mesh) sendRemoved(p *peers.Peer) {
 	if _, removed := m.removed[p.Instance]; !removed {
 		p.Link.Control(wire.TypeRemoved, m.removed.Encode())
@@ -53,8 +54,13 @@ func (m *Mesh) sendRemoved(p *peers.Peer) {
 // takeRemoved handles the payload of a peer's removed frame. The caller holds mu.
 func (m *Mesh) takeRemoved(p *peers.Peer, payload []byte) error {
 	removed, err := wire.DecodeNodes(payload)
-	if err == nil && !m.cfg.NoPeerExchange {
-		p.Removed = removed
+	if err != nil || m.cfg.NoPeerExchange {
+		return err
 	}
-	return err
+
+	p.Removed = nil
+	for id := range removed {
+		p.Removed = append(p.Removed, id.String())
+	}
+	return nil
 }

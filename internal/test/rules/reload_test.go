@@ -94,6 +94,19 @@ func TestFrequentReloadsNeitherDelayNorHurryTheConfirmationOfAnEmptyAnswer(t *te
 	})
 }
 
+func TestOldEmptyAnswersConfirmNoNewOne(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start(nil)
+		w.reload(1, polls(list("a:1")))
+		w.reload(7, polls(list()))
+		w.reload(60, polls(failure()))
+
+		w.reload(1, polls(list()))
+		time.Sleep(removeGrace)
+		w.wantLinked("the confirmation has delayed the grace", "a:1")
+	})
+}
+
 // slowly returns a Poller whose lookups take some time.
 func slowly(took time.Duration, a cluster.Answer) cluster.Strategy {
 	return cluster.Poller{Interval: 5 * time.Second, Lookup: func(ctx context.Context, _ cluster.Discovery) cluster.Answer {

@@ -38,7 +38,7 @@ type Peer struct {
 
 	// The owner's lock guards these.
 	Latest  *wire.Record
-	Removed wire.Nodes // the nodes that it has removed
+	Removed []string // the instances that it has removed
 }
 
 // A Table holds the peers. Its owner reads the exported maps, and changes them through methods.
