@@ -88,8 +88,8 @@ func (m Members) Owners(key string, n int) ([]Member, error) { return m.get().Ow
 //
 // If topologies have different transports, these are the members of the first one given to
 // Start that carries states, as the mesh does. If none does, every linked node counts as ready.
-// That choice is final. If Apply leaves only topologies on other transports, or brings the first
-// one that carries states, keys have no owners and singletons fail.
+// Apply can't change that choice. While it leaves only topologies on other transports, or adds the
+// first one that carries states, keys have no owners, and calls of RunSingleton return an error.
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. A slow
@@ -217,15 +217,9 @@ func (s *Supervisor) RunSingleton(ctx context.Context, key string, minMembers in
 
 // startMembers makes the tracker, once the first topologies have been applied.
 func (s *Supervisor) startMembers() {
-	transports := func() []Transport {
-		inUse := s.runners.Transports()
-		if len(inUse) == 0 && s.opts.transport != nil { // Apply may add topologies later
-			return []Transport{s.opts.transport}
-		}
-		return inUse
-	}
 	s.members = members.New(s.ctx, members.Config{
-		Transports: transports, LinksChanged: &s.changed, ManualReady: s.opts.manualReady, Log: s.log,
+		Transports: s.runners.Transports, Default: s.opts.transport,
+		LinksChanged: &s.changed, ManualReady: s.opts.manualReady, Log: s.log,
 	})
 
 	s.calls.Go(func() { s.join(s.ctx) })

@@ -21,12 +21,22 @@ type Config struct {
 	// Transports returns the transports in use. The first Announcer among those that New
 	// finds carries the members. Without one, they are the links of all transports.
 	Transports func() []transport.Transport
+	// Default stands in for them while there are none. It may be nil.
+	Default transport.Transport
 	// LinksChanged is rung when those links change.
 	LinksChanged *signal.Signal
 	// ManualReady keeps the node joining until MarkReady is called.
 	ManualReady bool
 	// Log must not block.
 	Log *slog.Logger
+}
+
+func (c Config) transportsOrDefault() []transport.Transport {
+	inUse := c.Transports()
+	if len(inUse) == 0 && c.Default != nil {
+		return []transport.Transport{c.Default}
+	}
+	return inUse
 }
 
 // A Tracker is one node's part in the membership. Its methods may be called from any goroutine.
@@ -66,7 +76,7 @@ type snapshot struct {
 // calls Run.
 func New(ctx context.Context, c Config) *Tracker {
 	t := &Tracker{
-		transports: c.Transports, announcer: &linksOnly{transports: c.Transports}, changed: c.LinksChanged,
+		transports: c.Transports, announcer: &linksOnly{transports: c.transportsOrDefault}, changed: c.LinksChanged,
 		log: c.Log, stopped: ctx.Done(), singletons: map[string]bool{},
 	}
 	t.permitted.Store(!c.ManualReady)
@@ -74,7 +84,7 @@ func New(ctx context.Context, c Config) *Tracker {
 
 	// A singleton may still look at the members while it stops.
 	ctx, t.unsubscribe = context.WithCancel(context.WithoutCancel(ctx))
-	for _, candidate := range c.Transports() {
+	for _, candidate := range c.transportsOrDefault() {
 		if announcer, ok := candidate.(transport.Announcer); ok {
 			t.carrier, t.announcer, t.changed = candidate, announcer, new(signal.Signal)
 			t.wake, t.dirty = candidate.Changed(ctx), candidate.Changed(ctx)

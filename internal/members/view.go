@@ -145,7 +145,9 @@ func (v *View) Owners(key string, n int) ([]transport.Member, error) {
 	return owners, nil
 }
 
-func (v *View) equal(other *View) bool { return other != nil && reflect.DeepEqual(v.All, other.All) }
+func (v *View) equal(other *View) bool {
+	return other != nil && errors.Is(v.err, other.err) && reflect.DeepEqual(v.All, other.All)
+}
 
 // chooseIdentity returns this node's name, or its address if it has no name or shares it. A
 // member that is stopping doesn't count, so its replacement gets the same keys.

@@ -3,6 +3,7 @@ package members_test
 import (
 	"context"
 	"errors"
+	"iter"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,8 +46,13 @@ func TestApplyCannotMoveTheMembersToAnotherTransport(t *testing.T) {
 		_, err := sup.Owner("key")
 		must(t, err)
 
+		next, stop := iter.Pull(sup.WatchMembers(t.Context()))
+		defer stop()
+		next()
+
 		must(t, sup.Apply([]cluster.Topology{second}))
-		_, err = sup.Owner("key")
+		members, _ := next()
+		_, err = members.Owner("key")
 		wantUnsupported(t, "Owner", err)
 		_, err = sup.Members().Filter(func(cluster.Member) bool { return true }).Owners("key", 2)
 		wantUnsupported(t, "Owners of filtered members", err)
