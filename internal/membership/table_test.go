@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"reflect"
@@ -203,6 +204,11 @@ func TestAReplacedLinkIsReported(t *testing.T) {
 			r.want("1m", "")
 		}
 		r.wantEvents(want)
+		for _, e := range r.events {
+			if e, ok := e.(status.NodeDisconnected); ok && !errors.Is(e.Cause, status.ErrLost) {
+				t.Errorf("the cause is %q, want %q", e.Cause, status.ErrLost)
+			}
+		}
 	}
 }
 
@@ -227,5 +233,172 @@ func TestPeersThatHaveLeftAreForgotten(t *testing.T) {
 	}
 	if peers, targets := len(r.table.peers.byKey), len(r.table.targets.byKey); peers != 1 || targets != 2 {
 		t.Errorf("%d peers and %d targets, want 1 and 2", peers, targets)
+	}
+}
+
+func TestAPeerThatHasLeftIsForgottenAfterADayEvenIfItIsListed(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.link("a:1")
+	r.want("1m", "")
+	r.Links, r.Departed = nil, map[Node]bool{"a:1": true}
+	r.want("0s", "+a:1")
+	r.want("25h", "")
+	r.want("0s", "")
+	if peers := r.table.peers.keys; len(peers) > 0 {
+		t.Errorf("still knows %v", peers)
+	}
+}
+
+func TestALostPeerIsRememberedForAHintTTLOfMoreThanADay(t *testing.T) {
+	r := newRig(t)
+	r.table.cfg.Timing.HintTTL = 48 * time.Hour
+	r.link("a:1")
+	r.want("1m", "")
+	r.Links = nil
+	r.want("0s", "+a:1")
+	r.want("25h", "")
+	r.fail("a:1")
+	r.want("0s", "+a:1")
+}
+
+func TestAReportDoesNotRenameALinkedPeer(t *testing.T) {
+	r := newRig(t)
+	r.link("a:1")
+	r.Reported = []transport.Link{{Node: "old:1", Instance: r.Links[0].Instance}}
+	r.want("1m", "")
+	r.wantEvents("NodeConnected")
+}
+
+func TestAReportedPeerIsDialledOnlyByItsListedName(t *testing.T) {
+	r := newRig(t, "app@a:1")
+	r.Reported = []transport.Link{{Node: "a:1", Instance: "1"}}
+	r.want("0s", "+app@a:1")
+}
+
+func TestAShortLinkFromThePeerResetsTheFailures(t *testing.T) {
+	r := newRig(t, "a:1")
+	for pause := range strings.FieldsSeq("0s 100ms 200ms") {
+		r.want(pause, "+a:1")
+		r.Connects = []Result{{Node: "a:1", Err: os.ErrClosed, Text: "refused"}}
+	}
+	r.want("1ms", "")
+	r.link("a:1")
+	r.want("1ms", "")
+	r.Links = nil
+	r.want("0s", "")
+
+	if got, want := fmt.Sprint(r.table.Awaited(true)), "[a:1 is not linked: its link has ended]"; got != want {
+		t.Errorf("waits for %s, want %s", got, want)
+	}
+	r.want("100ms", "+a:1")
+}
+
+func TestAReportEndsTheBackoffAfterAShortLink(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.want("0s", "+a:1")
+	r.link("a:1")
+	r.succeed("a:1")
+	r.want("1ms", "")
+	r.Links = nil
+	r.want("1ms", "")
+	r.Reported = []transport.Link{{Node: "a:1", Instance: "2"}}
+	r.want("0s", "+a:1")
+}
+
+func TestANameThatLeadsToThisNodeIsCheckedLikeAnAlias(t *testing.T) {
+	r := newRig(t, "web:1")
+	for pause := range strings.FieldsSeq("0s 1s 1s 2s 4s") {
+		r.want(pause, "+web:1")
+		r.Connects = []Result{{Node: "web:1", Err: transport.ErrSelf, Self: true}}
+	}
+}
+
+func TestOnlyTheFifthRefusedDialIsLogged(t *testing.T) {
+	r := newRig(t, "a:1")
+	for i, pause := range strings.Fields("0s 100ms 200ms 400ms 800ms 1.6s") {
+		r.want(pause, "+a:1")
+		r.fail("a:1")
+		r.want("0s", "")
+		if logged := len(r.table.actions.Unreachable) > 0; logged != (i+1 == 5) {
+			t.Errorf("failure %d: logged is %t", i+1, logged)
+		}
+	}
+}
+
+func TestALinkedNodeShowsNoFailedAttempts(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.want("0s", "+a:1")
+	r.link("a:1") // the peer's own dial has won
+	r.fail("a:1")
+	r.want("1s", "")
+
+	var st status.Topology
+	r.table.Describe(r.source, &st)
+	if n := st.Nodes[0]; !n.Linked || n.Attempts > 0 {
+		t.Errorf("got %+v", n)
+	}
+}
+
+func TestAnAddressIsShownAsReportedRatherThanRemembered(t *testing.T) {
+	for _, successor := range []string{"0", "2"} { // sorted before and after the lost instance
+		r := newRig(t)
+		r.link("a:1")
+		r.want("1m", "")
+		r.Links, r.Reported = nil, []transport.Link{{Node: "a:1", Instance: successor}}
+		r.want("0s", "+a:1")
+		if got := r.table.Unlisted(); len(got) != 1 || got[0].Listing != status.Reported {
+			t.Errorf("instance %s: got %+v", successor, got)
+		}
+	}
+}
+
+func TestANodeThatListsOnlyItsOwnIPAddressIsAlone(t *testing.T) {
+	r := newRig(t, "10.0.0.1:1")
+	r.Self = "10.0.0.1:1"
+	r.want("1m", "")
+
+	var st status.Topology
+	r.table.Describe(r.source, &st)
+	if !strings.Contains(st.Alone, "check that the source lists them") {
+		t.Errorf("the status says %q", st.Alone)
+	}
+}
+
+func TestAListedNodeIsAwaitedEvenIfAnotherSourceHasAnOldHint(t *testing.T) {
+	r := newRig(t, "a:1")
+	other := NewSource("other", config().Timing)
+	r.table.Add(r.now, other)
+	other.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
+	other.Update(r.now, strategy.Answer{})
+	r.want("0s", "+a:1")
+	r.fail("a:1")
+	r.want("0s", "")
+	if got := r.table.Awaited(true); len(got) != 1 {
+		t.Errorf("waits for %q, want a:1", got)
+	}
+}
+
+func TestHasSeen(t *testing.T) {
+	r := newRig(t)
+	r.link("a:1")
+	r.link("lost:1")
+	a, away, far := r.Links[0], r.Links[1], transport.Link{Node: "far:1", Instance: "2"}
+	r.want("1m", "")
+	r.Links, r.Reported = []transport.Link{a}, []transport.Link{far}
+	r.want("0s", "+far:1+lost:1")
+
+	for name, tt := range map[string]struct {
+		link, reported transport.Link
+		want           bool
+	}{
+		"nothing has changed":           {a, far, true},
+		"a linked peer is reported":     {a, a, true},
+		"a lost peer is reported":       {a, away, false},
+		"one link has replaced another": {far, far, false},
+	} {
+		v := View{Links: []transport.Link{tt.link}, Reported: []transport.Link{tt.reported}}
+		if got := r.table.HasSeen(v); got != tt.want {
+			t.Errorf("%s: got %t", name, got)
+		}
 	}
 }

@@ -218,3 +218,27 @@ func TestReadyNodeHasNoBackoff(t *testing.T) {
 		w.wantLinked("ready again, after a long backoff", "a:1")
 	})
 }
+
+func TestRule02_AMissingNodeIsDroppedEvenIfTheStrategyFinishes(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		src := w.startOne()
+		src.report(list("a:1", "b:1"), list("a:1"))
+		src.end <- nil
+		time.Sleep(removeGrace + time.Second)
+		w.wantLinked("after the grace", "a:1")
+	})
+}
+
+func TestRule03_AHintThatExpiresBansNobody(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.startOne().report(hint("a:1"), hint())
+		time.Sleep(time.Minute)
+		w.net.Cut("me:1", "a:1")
+		time.Sleep(hintTTL + time.Minute)
+
+		w.net.Heal()
+		w.link("a:1", "me:1")
+		time.Sleep(time.Minute)
+		w.wantLinked("it has dialled this node", "a:1")
+	})
+}
