@@ -234,3 +234,45 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 		t.Errorf("got the links %v, want a:1", links)
 	}
 }
+
+func TestCallsForANodeWithAName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
+		wantError(t, f.Connect(t.Context(), "web@a:1"), "<nil>")
+		wantError(t, f.Connect(t.Context(), "db@a:1"), "doesn't list db@a:1")
+		wantError(t, f.Disconnect(t.Context(), "web@a:1"), "still lists web@a:1")
+	})
+}
+
+func TestTheLoggerIsOptional(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := listing(func(context.Context) ([]transport.Node, error) { return nil, errors.New("can't list") })
+		c.Logger = nil
+		f := newTransport(t, c)
+		pollFor(t, f, time.Second)
+		wantError(t, f.PollError(), "can't list")
+	})
+}
+
+func TestNoListFollowsACancelledCall(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	c := listing(func(context.Context) ([]transport.Node, error) {
+		t.Error("ListNodes was called")
+		return nil, nil
+	})
+	c.Connect = func(context.Context, transport.Node) error { cancel(); return ctx.Err() }
+	wantError(t, newTransport(t, c).Connect(ctx, "a:1"), "canceled")
+}
+
+func TestAListThatOutlastsItsCallerCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) {
+			time.Sleep(2 * time.Second)
+			return []transport.Node{"a:1"}, nil
+		}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		wantError(t, f.Connect(ctx, "a:1"), "<nil>")
+	})
+}

@@ -3,7 +3,9 @@ package rules_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -222,6 +224,116 @@ func TestApplyRemovesATopologyWhileItDials(t *testing.T) {
 		time.Sleep(time.Minute)
 		if links := own.Links(); len(links) > 0 {
 			w.Errorf("still linked: %v", links)
+		}
+	})
+}
+
+func TestApplyStopsTheStrategyOfARemovedTopology(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		var stopped atomic.Bool
+		w.start([]cluster.Topology{{Name: "web", Strategy: runFunc(func(ctx context.Context, _ cluster.Discovery) error {
+			<-ctx.Done()
+			stopped.Store(true)
+			return nil
+		})}})
+		synctest.Wait()
+
+		w.apply()
+		if !stopped.Load() {
+			w.Error("the strategy is still running")
+		}
+	})
+}
+
+func TestApplyMovesAnUnchangedStrategyToAnotherTransport(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		other := newWorld(w.T, "a:1").me // on another network
+		src := w.startOne()
+		src.report(list("a:1"))
+
+		w.apply(cluster.Topology{Name: "test", Strategy: src, Transport: other})
+		src.report(list("a:1"))
+		time.Sleep(removeGrace + time.Second)
+		if len(other.Links()) != 1 || len(w.me.Links()) != 0 {
+			w.Errorf("the new transport has the links %v, and the old one %v", other.Links(), w.me.Links())
+		}
+	})
+}
+
+// A slowEqual strategy takes a second to find that it hasn't changed.
+type slowEqual struct{ *source }
+
+func (slowEqual) Equal(cluster.Strategy) bool {
+	time.Sleep(time.Second)
+	return true
+}
+
+func TestApplyThatAnotherOneOvertakes(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src := newSource()
+		web := []cluster.Topology{{Name: "web", Strategy: slowEqual{src}}}
+		w.start(web)
+		done := make(chan error)
+		go func() { done <- w.sup.Apply(web) }()
+		synctest.Wait()
+
+		w.apply()
+		must(w, <-done)
+		src.report(list("a:1"))
+		w.wantLinked("the Apply that ends last counts", "a:1")
+	})
+}
+
+func TestApplyThatStopOvertakesChangesNothing(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		web := cluster.Topology{Name: "web", Strategy: slowEqual{newSource()}}
+		w.start([]cluster.Topology{web})
+		done := make(chan error)
+		go func() { done <- w.sup.Apply([]cluster.Topology{web, {Name: "db", Strategy: hosts{}}}) }()
+		synctest.Wait()
+
+		w.sup.Stop()
+		err := <-done
+		if st := w.sup.Status().Topologies; !errors.Is(err, cluster.ErrStopped) || len(st) != 1 {
+			w.Errorf("got %v and the topologies %+v, want ErrStopped and only web", err, st)
+		}
+	})
+}
+
+// An optional strategy fails unless its settings are nil.
+type optional struct {
+	Ports  []int
+	Labels map[string]string
+}
+
+func (optional) Equal(cluster.Strategy) bool { return false }
+
+func (o optional) Run(context.Context, cluster.Discovery) error {
+	if o.Ports != nil || o.Labels != nil {
+		return fmt.Errorf("got %#v", o)
+	}
+	return nil
+}
+
+// The supervisor runs a copy of a strategy, to which nil may mean something other than empty.
+func TestNilSettingsOfAStrategyStayNil(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.start([]cluster.Topology{{Name: "web", Strategy: optional{}}})
+		must(w, w.converged(time.Second))
+	})
+}
+
+func TestFunctionsThatComeBackStartWithoutLinks(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		old := &functions{linked: map[cluster.Node]bool{"unlisted:1": true}}
+		w.start([]cluster.Topology{old.topology("web", hosts{})})
+		synctest.Wait()
+		w.apply()
+		time.Sleep(time.Minute)
+
+		w.apply((&functions{slow: time.Second}).topology("web", hosts{}))
+		if got := w.sup.Nodes(); len(got) > 0 {
+			w.Errorf("linked with %v before ListNodes has returned", got)
 		}
 	})
 }

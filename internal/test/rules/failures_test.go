@@ -2,6 +2,7 @@ package rules_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -223,5 +224,37 @@ func TestRule11_EachOutageOfANodeIsLoggedOnce(t *testing.T) {
 		a.Crash()
 		time.Sleep(time.Minute)
 		w.wantLogged("the second outage", map[string]int{"can't connect": 2})
+	})
+}
+
+func TestRule02_ASilentStrategyStartsTheGraceAgain(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		w.startOne().report(list("a:1", "b:1"), list("a:1"))
+		src := newSource()
+		w.apply(cluster.Topology{Name: "test", Strategy: src})
+		time.Sleep(time.Minute) // so long that it counts as a failure
+
+		src.report(list("a:1"))
+		time.Sleep(removeGrace - time.Second)
+		w.wantLinked("during the grace", "a:1", "b:1")
+		time.Sleep(2 * time.Second)
+		w.wantLinked("after it", "a:1")
+	})
+}
+
+func TestSkippedRecordsDoNotHideTheErrorOfAnAnswer(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.startOne().report(cluster.Answer{Err: errSource, Skipped: []error{errors.New("a bad record")}})
+		if st := w.sup.Status().Topologies[0]; st.LastError != errSource.Error() || st.Skipped != "a bad record" {
+			w.Errorf("status: %+v", st)
+		}
+	})
+}
+
+func TestRule11_ARepairedRecordLogsNoWarning(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		broken := cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errSource}, Complete: true}
+		w.startOne().report(broken, list("a:1"))
+		w.wantLogged("after the repair", map[string]int{"records were skipped": 1})
 	})
 }

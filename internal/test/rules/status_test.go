@@ -10,6 +10,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // People read the JSON, so it has named states and error messages, and omits zero times.
@@ -80,5 +82,56 @@ func TestStatusOfStrategies(t *testing.T) {
 		want("another strategy", status.SourceStarting, 0, "")
 		w.sup.Stop()
 		want("stopped", status.SourceStopped, 0, "")
+	})
+}
+
+func TestStatusSaysWhenTheLastCompleteAnswerCame(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		src, began := w.startOne(), time.Now()
+		src.report(list())
+		time.Sleep(time.Second)
+		src.report(hint())
+		if st := w.sup.Status().Topologies[0]; !st.LastComplete.Equal(began) || !st.LastAnswer.Equal(time.Now()) {
+			w.Errorf("got %+v, want a complete answer at the start and another answer now", st)
+		}
+	})
+}
+
+func TestStatusHasSelfWithoutTopologies(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.start(nil)
+		if got := w.sup.Status().Self; got != "me:1" {
+			w.Errorf("got %q, want me:1", got)
+		}
+	})
+}
+
+// A fixedTraffic transport always reports the same counts.
+type fixedTraffic struct{ *memory.Transport }
+
+func (fixedTraffic) Traffic() transport.Traffic {
+	return transport.Traffic{Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8}
+}
+
+func TestStatusAddsUpTheTrafficOfAllTransports(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.start([]cluster.Topology{
+			{Name: "web", Strategy: hosts{}, Transport: fixedTraffic{w.join("me:2")}},
+			{Name: "db", Strategy: hosts{}, Transport: fixedTraffic{w.join("me:3")}},
+		})
+		want := transport.Traffic{Sent: 2, Received: 4, RequestsSent: 6, RequestsReceived: 8, Waits: 10, Unsent: 12, Unhandled: 14, Dropped: 16}
+		if got := w.sup.Status().Traffic; got == nil || *got != want {
+			w.Errorf("got %+v, want %+v", got, want)
+		}
+	})
+}
+
+func TestStatusAgreesNextToATransportThatDoesNotCompare(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		agreeing := &fakeAgreement{Transport: w.me, agree: transport.Agreement{Agreed: true}}
+		w.start([]cluster.Topology{(&functions{}).topology("test", hosts{})}, cluster.WithTransport(agreeing))
+		if st := w.sup.Status(); !st.Agreed {
+			w.Errorf("status: %+v", st)
+		}
 	})
 }

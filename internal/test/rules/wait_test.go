@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -200,5 +201,84 @@ func TestStatusHasDivergedIfAnyTransportHas(t *testing.T) {
 				w.Errorf("the transports say %v, and the status %t", diverged, got)
 			}
 		}
+	})
+}
+
+// A lateReport transport has a peer whose first report comes when the test says so.
+type lateReport struct {
+	*fakeAgreement
+
+	reported atomic.Bool
+}
+
+func (l *lateReport) Pending() []transport.Node {
+	if l.reported.Load() {
+		return nil
+	}
+	return nodes("a:1")
+}
+
+func TestWaitJoinedDialsTheNodesOfAReportThatHasJustCome(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		o := &lateReport{fakeAgreement: &fakeAgreement{Transport: w.me}}
+		w.startOne(cluster.WithTransport(o)).report(list("a:1"))
+
+		w.link("b:1", "a:1")
+		o.reported.Store(true)
+		time.AfterFunc(time.Second, o.changed.Send)
+		must(w, w.sup.WaitJoined(w.Context()))
+		if links := w.me.Links(); len(links) != 2 {
+			w.Errorf("joined with %v, want a:1 and b:1", links)
+		}
+	})
+}
+
+// A slowAgreement transport takes 100 ms to return the agreement that it has read.
+type slowAgreement struct{ *fakeAgreement }
+
+func (s slowAgreement) Agreement() transport.Agreement {
+	defer time.Sleep(100 * time.Millisecond)
+	return s.fakeAgreement.Agreement()
+}
+
+func TestWaitConvergedDoesNotTrustAnOldAgreement(t *testing.T) {
+	start := func(w *world) slowAgreement {
+		o := slowAgreement{&fakeAgreement{Transport: w.me, agree: transport.Agreement{Agreed: true}}}
+		w.startOne(cluster.WithTransport(o)).report(list("a:1"))
+		time.Sleep(time.Second)
+		return o
+	}
+
+	t.Parallel()
+	runInWorld(t, "a link ends while it is read", nodes("a:1"), func(w *world) {
+		start(w)
+		time.AfterFunc(50*time.Millisecond, func() { w.net.Break("a:1", "me:1") })
+		w.wantMissing("then", "the links have just changed")
+	})
+	runInWorld(t, "a link comes up while it is read", nodes("a:1", "b:1"), func(w *world) {
+		o := start(w)
+		time.AfterFunc(50*time.Millisecond, func() {
+			w.link("b:1", "me:1")
+			o.set(transport.Agreement{})
+		})
+		w.wantMissing("then", "the nodes have not agreed yet")
+	})
+}
+
+func TestWaitConvergedNamesAMissingNodeWhileLinksChange(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.net.Hang("hangs:1")
+		w.startOne(cluster.WithTransport(&fakeAgreement{Transport: w.me})).report(list("hangs:1"))
+		w.link("a:1", "me:1") // the transport doesn't signal it
+		w.wantMissing("a new link", "hangs:1 is not linked: it is being dialled")
+	})
+}
+
+func TestWaitConvergedNamesATopologyThatWasAddedMeanwhile(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		web := cluster.Topology{Name: "web", Strategy: newSource()}
+		w.start([]cluster.Topology{web})
+		time.AfterFunc(time.Millisecond, func() { _ = w.sup.Apply([]cluster.Topology{web, {Name: "db", Strategy: newSource()}}) })
+		w.wantMissing("both are silent", `topology "web" has not answered: it is being asked`, `topology "db" has not answered: it is being asked`)
 	})
 }
