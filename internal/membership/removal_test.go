@@ -12,9 +12,9 @@ import (
 
 func (r *rig) gone(nodes ...Node) { r.source.Update(r.now, strategy.Answer{Gone: nodes}) }
 
-// announce makes a peer report that it has removed another. It replaces all earlier reports.
-func (r *rig) announce(remover, removed Node) {
-	r.RemovedBy = map[string][]string{"1" + remover.Addr(): {"1" + removed.Addr()}}
+// announce makes a peer report that it has removed a:1. It replaces all earlier reports.
+func (r *rig) announce(remover Node) {
+	r.RemovedBy = map[string][]string{"1" + remover.Addr(): {"1a:1"}}
 }
 
 // wantShared checks how many removals this node announces.
@@ -122,7 +122,7 @@ func TestADisconnectThatTakesEffectLateHasNotFailed(t *testing.T) {
 func TestALostPeerThatIsStillListedIsRemembered(t *testing.T) {
 	for name, remove := range map[string]func(*rig){
 		"its address is dropped": func(r *rig) { r.gone("a:1") },
-		"a peer removes it":      func(r *rig) { r.announce("seed:1", "a:1") },
+		"a peer removes it":      func(r *rig) { r.announce("seed:1") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newRig(t, "seed:1", "web:1")
@@ -146,7 +146,7 @@ func TestARemoverMayBeListedWithAName(t *testing.T) {
 	r.link("10.0.0.1:1")
 	r.link("a:1")
 	r.want("0s", "+app@10.0.0.1:1")
-	r.announce("10.0.0.1:1", "a:1")
+	r.announce("10.0.0.1:1")
 	r.want("5s", "-a:1")
 }
 
@@ -155,12 +155,12 @@ func TestAnUnlistedPeerDoesNotProlongAnAdoptedRemoval(t *testing.T) {
 	r.link("seed:1")
 	r.link("unlisted:1")
 	r.link("a:1")
-	r.announce("seed:1", "a:1")
+	r.announce("seed:1")
 	r.want("0s", "-a:1")
 	r.Disconnects, r.Links = []Result{{Node: "a:1"}}, r.Links[:2]
 	r.want("1m", "")
 
-	r.announce("unlisted:1", "a:1")
+	r.announce("unlisted:1")
 	r.want("0s", "+a:1")
 }
 
@@ -168,7 +168,7 @@ func TestAnAdoptedRemovalThatEndsInTimeKeepsTheLink(t *testing.T) {
 	r := newRig(t, "seed:1", "web:1")
 	r.link("seed:1")
 	r.link("a:1")
-	r.announce("seed:1", "a:1")
+	r.announce("seed:1")
 	r.want("0s", "+web:1") // which delays the removal
 	r.want("1s", "")
 
@@ -181,7 +181,7 @@ func TestAnAdoptedRemovalDoesNotReplaceThisNodesOwn(t *testing.T) {
 	r.link("seed:1")
 	r.link("a:1")
 	r.gone("a:1")
-	r.announce("seed:1", "a:1")
+	r.announce("seed:1")
 	r.want("0s", "-a:1")
 	r.wantShared(1)
 
