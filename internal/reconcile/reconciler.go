@@ -91,10 +91,11 @@ func (r *reconciler) run(ctx context.Context) {
 
 // batchTime returns how long the loop sleeps after a step, so that changes share the next one. It is a
 // multiple of the step's duration that grows with the number of links, because a large cluster has
-// both more changes and slower steps.
+// both more changes and slower steps. The curve was fitted to BenchmarkRestart and BenchmarkCluster.
 func batchTime(step time.Duration, links int) time.Duration {
-	const minFactor, maxFactor = 20, 400
-	factor := min(max(links*links/10, minFactor), maxFactor)
+	const minFactor, maxFactor = 5, 400
+	links = min(links, 100) // keeps the cube from overflowing
+	factor := min(max(links*links*links/640, minFactor), maxFactor)
 
 	step = min(step, time.Millisecond) // a longer one was probably preempted
 	return time.Duration(factor) * step

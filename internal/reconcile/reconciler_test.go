@@ -12,8 +12,9 @@ func TestBatchTime(t *testing.T) {
 		links int
 		want  time.Duration
 	}{
-		{time.Microsecond, 2, 20 * time.Microsecond},
-		{time.Microsecond, 50, 250 * time.Microsecond},
+		{time.Microsecond, 2, 5 * time.Microsecond},
+		{time.Microsecond, 20, 12 * time.Microsecond},
+		{time.Microsecond, 40, 100 * time.Microsecond},
 		{time.Second, 500, 400 * time.Millisecond},
 	} {
 		if got := batchTime(tt.step, tt.links); got != tt.want {
