@@ -179,7 +179,7 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 // frozen or cut off overlaps with its successor until it notices, and every partition with
 // minMembers members runs its own copy. If two copies must never run, use Raft or a lease in
 // a database. When five processes were split into two and three, the function moved after 9 to
-// 11 seconds. The two copies overlapped by at most 0.3 seconds in ten trials, of which 0.2 were
+// 11 seconds. The two copies overlapped by at most 0.8 seconds in 20 trials, of which 0.2 were
 // the time that the old one took to return. Allow for up to mesh.Config.Heartbeat more, and for
 // as long as a node may freeze. Copies can also overlap while a partition is only partly healed.
 //
