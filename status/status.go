@@ -43,8 +43,8 @@ type Status struct {
 // again or restarts.
 type Dropped struct {
 	Node transport.Node `json:"node"`
-	// RemovedBy is the peer whose source has dropped the node, if this node only follows that
-	// peer. Otherwise it is empty.
+	// RemovedBy is the peer whose source has dropped the node, if this node has adopted that
+	// removal. It is empty if this node's own source has dropped it.
 	RemovedBy transport.Node `json:"removed_by,omitempty"`
 	// Protected says why the node stays linked for now. It is empty if it doesn't.
 	Protected string `json:"protected,omitempty"`

@@ -73,7 +73,8 @@ func (t *Tracker) RunSingleton(ctx context.Context, key string, minMembers int, 
 	}
 }
 
-// step serves the singleton or waits, until the members call for something else.
+// step runs the singleton if it belongs on this node, and otherwise waits. It returns when that
+// may have changed.
 func (s *singleton) step(ctx context.Context) error {
 	t := s.tracker
 	switch now := t.current(); {

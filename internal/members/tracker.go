@@ -21,7 +21,7 @@ type Config struct {
 	// Transports returns the transports in use. The first Announcer among those that New
 	// finds carries the members. Without one, they are the links of all transports.
 	Transports func() []transport.Transport
-	// Default stands in for them while there are none. It may be nil.
+	// Default is used while no topology has a transport. It may be nil.
 	Default transport.Transport
 	// LinksChanged is rung when those links change.
 	LinksChanged *signal.Signal
@@ -42,7 +42,7 @@ func (c Config) transportsOrDefault() []transport.Transport {
 // A Tracker is one node's part in the membership. Its methods may be called from any goroutine.
 type Tracker struct {
 	transports func() []transport.Transport
-	carrier    transport.Transport // the one that is the announcer; nil if none is
+	carrier    transport.Transport // the transport that carries the members; nil if none does
 	announcer  transport.Announcer
 	log        *slog.Logger
 
@@ -112,13 +112,13 @@ func (t *Tracker) Run() error {
 	}
 }
 
-// IsRelevant reports whether the sources of a transport can make this node ready. If a transport in
-// use carries the members, only its own can.
+// IsRelevant reports whether the sources of a transport can make this node ready. While the carrier
+// is in use, only the carrier's sources can.
 func (t *Tracker) IsRelevant(candidate transport.Transport) bool {
 	return t.carrier == nil || t.carrier == candidate || t.carrierReplaced()
 }
 
-// TransportsChanged notes that Config.Transports may return others.
+// TransportsChanged notes that Apply may have changed the transports in use.
 func (t *Tracker) TransportsChanged() { t.changed.Ring() }
 
 // carrierReplaced reports whether the cluster has moved to a transport that New didn't choose.

@@ -20,7 +20,7 @@ const (
 	// more often, so that nodes behind a load balancer soon find each other.
 	recheckInterval = 30 * time.Second
 
-	// slowDial is how long a dial must take to fail for that alone to be worth a warning.
+	// A single failed dial is worth a warning if it has taken at least slowDial.
 	slowDial = 2 * time.Second
 
 	// maxTimeoutFactor limits how far slow dials stretch the connect timeout.
@@ -119,7 +119,7 @@ func (x *target) deservesWarning() bool {
 	if x.left {
 		return x.failures >= 10 // 25 to 50 seconds of refused dials
 	}
-	return x.failures >= 5 || x.took >= slowDial // about a second of them, or one dial of a silent host
+	return x.failures >= 5 || x.took >= slowDial // about a second of refused dials, or one dial of a silent host
 }
 
 // backoff returns how long to wait after a failure.

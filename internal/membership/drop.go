@@ -19,7 +19,7 @@ type drop struct {
 // A reason says why a peer is unwelcome.
 type reason struct {
 	grace       time.Duration // of the source that dropped it
-	byAnswer    bool          // an answer dropped it here; false if a topology has ended, or if it is adopted
+	byAnswer    bool          // an answer of this node's own source dropped it, so peers are told
 	adoptedFrom Node          // the peer whose removal this node has adopted; empty if there is none
 }
 

@@ -32,7 +32,7 @@ func (m *member) running() bool { return m.ended.IsZero() && m.profile.state != 
 type table struct {
 	alive  map[string]*member         // what memberlist lists, by instance
 	latest map[transport.Node]*member // by address
-	early  map[string]profile         // by instance; these have overtaken the gossip about their node's start
+	early  map[string]profile         // by instance; these arrived before memberlist listed their node
 }
 
 func newTable() table {

@@ -88,3 +88,18 @@ func TestANodeWithoutOwnersStillBecomesReady(t *testing.T) {
 		must(t, sup.WaitReady(t.Context()))
 	})
 }
+
+func TestRemovingAllTopologiesDoesNotReplaceTheTransportOfTheMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		own := listing(join(t, memory.New(), "a:1"), "a:1")
+		own.Name = "own"
+		sup, err := cluster.Start(t.Context(), []cluster.Topology{own}, cluster.WithTransport(join(t, memory.New(), "a:1")))
+		must(t, err)
+		t.Cleanup(func() { _ = sup.Wait() })
+		must(t, sup.WaitReady(t.Context()))
+
+		must(t, sup.Apply(nil))
+		_, err = sup.Owner("key")
+		must(t, err)
+	})
+}
