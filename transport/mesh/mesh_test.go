@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/testmain"
@@ -280,24 +281,23 @@ func crash(m *Mesh) {
 
 // A new node can take the address of a host that has vanished.
 func TestNewcomerReplacesASilentNode(t *testing.T) {
-	t.Parallel()
-	a, b := listen(t, nil), listen(t, nil)
-	events := a.Events(t.Context())
-	var frozen sync.RWMutex
-	r := startRelay(t, b.Addr().String(), pauseWhileLocked(&frozen))
-	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-	defer cancel()
-	must(t, dialAt(ctx, a, r.addr()))
-	frozen.Lock()
-	defer frozen.Unlock()
-	next := listen(t, func(c *Config) { c.Advertise = b.Self().Addr() })
-	connect(t, next, a)
-	if down := nextDown(t, events); down.Reason != ReasonReplaced || down.Peer.Instance != b.id().String() {
-		t.Errorf("got %+v, want reason %s", down, ReasonReplaced)
-	}
-	if p := a.Peers(); len(p) != 1 || p[0].Instance != next.id().String() {
-		t.Errorf("got peers %+v, want only the newcomer", p)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		events := a.Events(t.Context())
+		connect(t, a, b)
+		synctest.Wait() // a frame that is still on its way would count as a sign of life
+		cutOff(net, a, b)
+
+		next := net.listen(t, 2, func(c *Config) { c.Advertise = b.Self().Addr() })
+		connect(t, next, a)
+		if down := nextDown(t, events); down.Reason != ReasonReplaced || down.Peer.Instance != b.id().String() {
+			t.Errorf("got %+v, want reason %s", down, ReasonReplaced)
+		}
+		if p := a.Peers(); len(p) != 1 || p[0].Instance != next.id().String() {
+			t.Errorf("got peers %+v, want only the newcomer", p)
+		}
+	})
 }
 
 func TestAddressConflict(t *testing.T) {
