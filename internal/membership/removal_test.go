@@ -176,6 +176,27 @@ func TestAnAdoptedRemovalThatEndsInTimeKeepsTheLink(t *testing.T) {
 	r.want("1m", "")
 }
 
+// The links and the announcement arrive in the same step, as they do on a node that has just started.
+func TestAnAdoptedRemovalHasTheGraceOfTheRemoversTopology(t *testing.T) {
+	r := newRig(t)
+	timing := config().Timing
+	timing.Grace = 7 * time.Second
+	seeds := NewSource("seeds", timing)
+	r.table.Add(r.now, seeds)
+	seeds.Update(r.now, strategy.Answer{Nodes: []Node{"seed:1", "web:1"}, Complete: true})
+
+	r.link("seed:1")
+	r.link("a:1")
+	r.announce("seed:1")
+	r.want("0s", "+web:1")
+
+	// A name that has never been resolved protects the link for one grace period.
+	r.Connects = []Result{{Node: "web:1", Err: os.ErrNotExist, Unresolved: true}}
+	r.want("0s", "")
+	r.want("100ms", "+web:1")
+	r.want("6.9s", "-a:1")
+}
+
 func TestAnAdoptedRemovalDoesNotReplaceThisNodesOwn(t *testing.T) {
 	r := newRig(t, "seed:1", "a:1")
 	r.link("seed:1")

@@ -78,6 +78,18 @@ func TestMeta(t *testing.T) {
 	})
 }
 
+func TestCallersCannotChangeMeta(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newNetwork(t).start(t, 0, func(c *memberlist.Config) { c.Meta = map[string]string{"zone": "east"} })
+		members, _ := a.Members()
+		members[0].Meta["zone"] = "west"
+
+		if members, _ = a.Members(); members[0].Meta["zone"] != "east" {
+			t.Errorf("got %v; want the zone east", members[0].Meta)
+		}
+	})
+}
+
 // All nodes get the errors immediately, not only the owner of the singleton.
 func TestUnsupported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
