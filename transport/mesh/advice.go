@@ -40,7 +40,7 @@ func Advice(err error) string {
 	case errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH):
 		return "the host is down or on another network, or a firewall rejects the packets: check the address, and allow TCP to that port from every node"
 	case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.Errno(10061)): // WSAECONNREFUSED on Windows
-		return "nothing listens there, or a firewall rejects the connection: start the node; if it is running, check where it listens (for a mesh, CLUSTER_BIND)"
+		return "nothing listens there, or a firewall rejects the connection: start the node; if it is running, check where it listens (for a mesh, CLUSTER_BIND), and that the source gives that port"
 	case errors.Is(err, ErrHandshakeTime) || own && errors.Is(err, context.DeadlineExceeded):
 		return "the program doesn't answer in time: check that it is a node, and isn't stopped or overloaded; otherwise try a lower MTU"
 	case errors.Is(err, ErrProtocol) || errors.Is(err, ErrHungUp):
