@@ -1,6 +1,9 @@
 package transport
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // A State is a stage in a member's life cycle.
 type State string
@@ -73,4 +76,11 @@ type Announcer interface {
 	// wait for a peer whose link has ended. It fails if ctx is done or the transport
 	// is closed. A transport that refuses claims only has to send the announcement.
 	Sync(ctx context.Context) error
+}
+
+// A HeartbeatReporter is an [Announcer] that pings its idle links. The links of a partition then
+// end up to a heartbeat apart, and RunSingleton allows for that.
+type HeartbeatReporter interface {
+	// Heartbeat returns how long a link may be silent before it is pinged. It must not block.
+	Heartbeat() time.Duration
 }

@@ -38,8 +38,8 @@ const (
 // any node may come to own all keys.
 const maxSingletons = 1024
 
-// linkTime is how long awaitLinks waits: enough for a dial whose first packets are lost.
-const linkTime = 3 * time.Second
+// dialTime is enough for a dial whose first packets are lost.
+const dialTime = 3 * time.Second
 
 // A singleton is one call of RunSingleton.
 type singleton struct {
@@ -147,12 +147,21 @@ func (s *singleton) serve(ctx context.Context) error {
 }
 
 // awaitLinks delays a start that reaches minMembers only with members that aren't linked. That
-// happens while a partition heals, and the node that runs the function on the other side may
-// still be out of sight. Two nodes that are each linked with a majority have a peer in common.
+// happens while a partition begins or heals, and the node that runs the function on the other side
+// may be out of sight. Two nodes that are each linked with a majority have a peer in common.
 func (s *singleton) awaitLinks(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, linkTime)
+	ctx, cancel := context.WithTimeout(ctx, s.tracker.linkTime())
 	defer cancel()
 	s.tracker.await(ctx, func(now *snapshot) bool { return now.linked >= s.minMembers })
+}
+
+// linkTime returns how long the links take to follow a partition. When it heals, they have to be
+// dialled. When it begins, they end up to a heartbeat apart, and the news has to arrive.
+func (t *Tracker) linkTime() time.Duration {
+	if reporter, ok := t.announcer.(transport.HeartbeatReporter); ok {
+		return max(dialTime, reporter.Heartbeat()+time.Second)
+	}
+	return dialTime
 }
 
 // awaitTurn is steps 2 and 3. It reports whether the function may start.

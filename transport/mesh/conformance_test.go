@@ -45,6 +45,7 @@ func (r resolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, 
 }
 
 var _ interface {
+	transport.HeartbeatReporter
 	transport.Reporter
 	transport.AgreementReporter
 	transport.DepartureReporter

@@ -215,6 +215,9 @@ func (m *Mesh) Self() transport.Node { return m.self.Load().Node }
 // Cluster returns Config.Cluster.
 func (m *Mesh) Cluster() string { return m.cfg.Cluster }
 
+// Heartbeat returns Config.Heartbeat, or its default. It implements [transport.HeartbeatReporter].
+func (m *Mesh) Heartbeat() time.Duration { return m.cfg.Heartbeat }
+
 // Addr returns the address that the mesh listens on.
 func (m *Mesh) Addr() net.Addr {
 	if m.absent() {

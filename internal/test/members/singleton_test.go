@@ -16,6 +16,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
@@ -344,4 +345,32 @@ func TestSingletonSaysThatItLacksMembers(t *testing.T) {
 			t.Errorf("the reason is logged %d times, want once:\n%s", n, &log)
 		}
 	})
+}
+
+// The links of a partition end up to a heartbeat apart. In between, a node of the smaller side may
+// own the key, and see a majority through a link of its peer that hasn't ended yet.
+func TestSingletonStaysOffTheSmallerSide(t *testing.T) {
+	const phases = 8
+	for _, heartbeat := range []time.Duration{2 * time.Second, 10 * time.Second} {
+		for phase := range time.Duration(phases) {
+			delay := 3*heartbeat + phase*heartbeat/phases
+			t.Run(fmt.Sprintf("heartbeat %s, cut at %s", heartbeat, delay), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					j, r := &job{t: t, minMembers: 3}, rank(5)
+					config := mesh.Config{Heartbeat: heartbeat, DownAfter: 5 * heartbeat}
+					c := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup, Mesh: config})
+					time.Sleep(delay)
+
+					// Traffic makes this link the last one to end.
+					must(t, c.Node(r[2]).Mesh().Send(t.Context(), c.Node(r[4]).Host.Node(), "any", nil))
+					synctest.Wait()
+					c.Partition([]int{r[1], r[4]}, []int{r[0], r[2], r[3]})
+					time.Sleep(2 * config.DownAfter)
+
+					j.wantOn(r[0])
+					j.wantSmooth(time.Second)
+				})
+			})
+		}
+	}
 }
