@@ -18,8 +18,8 @@
 //
 // All functions and methods may be called from any goroutine, including from strategies
 // and transports; only [Supervisor.Wait] would wait for itself there. User code is never
-// called while a lock is held. The one exception to both is the Announce method of a
-// [transport.Announcer].
+// called while a lock is held. The Announce method of a [transport.Announcer] is the one exception
+// to both rules.
 package cluster
 
 import (
@@ -151,9 +151,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch announces nothing, so gossip, local and sqltable find only nodes that run a supervisor.
 // update runs on the caller's goroutine and owns the slice; if it is slow, it skips lists.
 //
-// A failure removes no node. A node that complete answers lack leaves the list after the remove
-// grace. One that successful partial answers no longer list leaves it after the hint TTL, which
-// is one minute by default here. A node in an answer's Keep stays in the list, but doesn't enter it.
+// A failure removes no node. A node that is missing from complete answers leaves the list after the
+// remove grace. With partial answers, it leaves after the hint TTL, which is one minute by default
+// here. A node in an answer's Keep stays in the list, but doesn't enter it.
 //
 // The options may be [WithLogger], [WithRemoveGrace] and [WithHintTTL]. Watch returns nil after
 // ctx is done and the strategy has returned. It fails like [Start] and [Supervisor.Wait].
@@ -182,7 +182,7 @@ const (
 	defaultHintTTL        = 10 * time.Minute
 	defaultConnectTimeout = 5 * time.Second
 
-	// maxConnectTimeout is as good as none, and small enough that its multiples don't overflow.
+	// maxConnectTimeout is practically unlimited, yet its multiples don't overflow.
 	maxConnectTimeout = 365 * 24 * time.Hour
 )
 

@@ -179,9 +179,10 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 // frozen or cut off overlaps with its successor until it notices, and every partition with
 // minMembers members runs its own copy. If two copies must never run, use Raft or a lease in
 // a database. When five processes were split into two and three, the function moved after 9 to
-// 11 seconds. The two copies overlapped by at most 0.8 seconds in 20 trials, of which 0.2 were
-// the time that the old one took to return. Allow for up to mesh.Config.Heartbeat more, and for
-// as long as a node may freeze. Copies can also overlap while a partition is only partly healed.
+// 11 seconds. In 20 trials, the two copies overlapped by at most 0.8 seconds, including the 0.2
+// seconds that the old one took to return. The overlap can be longer by up to
+// mesh.Config.Heartbeat, and by the time for which a node is frozen. Copies can also overlap while
+// a partition is only partly healed.
 //
 // Call it on every node, with the same key and minMembers. The function runs while this node
 // is the key's [Supervisor.Owner] and sees at least minMembers members in any state, itself
@@ -232,8 +233,8 @@ func (s *Supervisor) join(ctx context.Context) {
 	}
 }
 
-// updateState is join without waiting. It keeps a program that calls Owner right after WaitJoined
-// from overtaking the goroutine that makes the node ready.
+// updateState is join without waiting. Without it, a program could call Owner right after
+// WaitJoined, before the background goroutine has made the node ready.
 func (s *Supervisor) updateState() {
 	ctx, cancel := context.WithCancel(s.ctx)
 	cancel()

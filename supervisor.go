@@ -263,8 +263,8 @@ func (s *Supervisor) waitJoined(ctx context.Context) error {
 }
 
 // waitEstablished waits until this node has joined, and has a believed answer or a linked peer on
-// the transport that carries the members. The nodes of a late first answer are tried first, even
-// though WaitJoined has long returned.
+// the transport that carries the members. If a source first answers after WaitJoined has returned,
+// it also waits until that answer's nodes have been tried.
 func (s *Supervisor) waitEstablished(ctx context.Context) error {
 	if err := s.waitJoined(ctx); err != nil {
 		return err

@@ -91,7 +91,7 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 	usualTimeout := min(max(p.Interval, minTimeout), maxTimeout)
 	store, failures := resume.From(ctx), 0
 	progress := store.Load()
-	if time.Since(progress.ConfirmAt) > maxTimeout { // old empty answers say nothing about the next
+	if time.Since(progress.ConfirmAt) > maxTimeout { // those empty answers are too old to count
 		progress.Empty = 0
 	}
 

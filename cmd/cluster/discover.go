@@ -84,8 +84,8 @@ func (s source) ask(ctx context.Context) (all cluster.Answer) {
 	return all
 }
 
-// discover prints one answer of each source, or all of them. It reports whether the last ones
-// were good and list nodes.
+// discover prints one answer of each source, or every answer if watch is set. It reports whether
+// each source's last answer was good and listed nodes.
 func discover(ctx context.Context, sources []source, watch bool, p *printer) bool {
 	good := make([]bool, len(sources))
 	var watching sync.WaitGroup

@@ -33,7 +33,7 @@ type survey struct {
 type node struct {
 	mesh.Observation
 
-	name     cluster.Node // that was dialled
+	name     cluster.Node // the name that was dialled
 	unlisted bool         // only a peer has named it
 	addrErr  error        // why the address that it advertises doesn't lead to it
 }

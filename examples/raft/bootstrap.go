@@ -57,7 +57,7 @@ func (s *server) confirmEmpty(context.Context, mesh.Message) ([]byte, error) {
 	return nil, nil
 }
 
-// pinVoters records the voters next to the log, and refuses others from then on.
+// pinVoters records the voters next to the log, and refuses a different list from then on.
 func pinVoters(store raft.StableStore, voters []string) error {
 	key, given := []byte("voters"), strings.Join(voters, ",")
 	stored, err := store.Get(key)

@@ -146,9 +146,9 @@ func (s *singleton) serve(ctx context.Context) error {
 	}
 }
 
-// awaitLinks delays a start that reaches minMembers only with members that aren't linked. That
-// happens while a partition begins or heals, and the node that runs the function on the other side
-// may be out of sight. Two nodes that are each linked with a majority have a peer in common.
+// awaitLinks waits up to linkTime until minMembers members are linked, not just known. While a
+// partition begins or heals, this node may know enough members, but not the one that runs the
+// function on the other side. Two nodes that are each linked with a majority have a peer in common.
 func (s *singleton) awaitLinks(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.tracker.linkTime())
 	defer cancel()

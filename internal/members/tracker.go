@@ -18,12 +18,12 @@ import (
 
 // Config connects a Tracker with its supervisor.
 type Config struct {
-	// Transports returns the transports in use. The first Announcer among those that New
-	// finds carries the members. Without one, they are the links of all transports.
+	// Transports returns the transports in use. New chooses the first Announcer among them to carry
+	// the members. If there is none, the members are the linked nodes of all transports.
 	Transports func() []transport.Transport
 	// Default is used while no topology has a transport. It may be nil.
 	Default transport.Transport
-	// LinksChanged is rung when those links change.
+	// LinksChanged is rung when the links of those transports change.
 	LinksChanged *signal.Signal
 	// ManualReady keeps the node joining until MarkReady is called.
 	ManualReady bool
@@ -149,7 +149,8 @@ func (t *Tracker) current() *snapshot {
 	return t.refresh()
 }
 
-// refresh asks the transport. Calls may overlap: a snapshot that replaces a newer one is stale.
+// refresh takes a new snapshot from the transport. Calls may overlap, so an older snapshot may
+// replace a newer one. It is then already marked as stale.
 func (t *Tracker) refresh() *snapshot {
 	stale := t.changed.Wait()
 	all, claims := t.announcer.Members()

@@ -34,7 +34,7 @@ func (t *Table) adoptRemovals(removedBy map[string][]string) {
 	}
 
 	// A source that is failing or has yet to answer might list the peer. That prevents new
-	// adoptions, but doesn't prolong old ones.
+	// adoptions, but doesn't keep old ones from ending.
 	inDoubt := slices.ContainsFunc(t.sources, func(s *Source) bool { return !s.healthy || s.inherited })
 
 	for _, p := range t.peers.values {
@@ -77,8 +77,8 @@ func (t *Table) isTrusted(p *peer) bool {
 	return false
 }
 
-// shareRemovals notes which peers have outlived their removal, and announces those that an answer has
-// dropped. Most dropped peers have ended long before, and are left out.
+// shareRemovals announces the peers that an answer has dropped and that were seen running
+// afterwards. Most dropped peers have ended long before, and are left out.
 func (t *Table) shareRemovals() {
 	for _, p := range t.peers.values {
 		if p.state == banned && p.reported {

@@ -26,8 +26,8 @@ func (t *Table) excludes(s *Source) bool {
 		return false
 	}
 
-	// Only a node that has stayed listed is a witness. If the source has dropped or renamed all
-	// nodes, they refuse each other, and each has to dial to lift its own bans.
+	// Only the refusal of a node that has stayed listed counts. If the source has dropped or
+	// renamed all nodes, they refuse each other, and each has to dial to lift its own bans.
 	return slices.ContainsFunc(s.listings.values, func(l *listing) bool {
 		stayed := l.state == listed && l.since.Before(s.selfMissingSince)
 		x := t.targets.get(l.node)

@@ -16,8 +16,8 @@ const (
 	// reportedBackoff is the longest backoff for a node that peers report as alive.
 	reportedBackoff = 2 * time.Second
 
-	// recheckInterval is how often a reached alias is dialled again. At first that happens
-	// more often, so that nodes behind a load balancer soon find each other.
+	// recheckInterval is how often an alias that already leads to a peer is dialled again. At first
+	// that happens more often, so that nodes behind a load balancer soon find each other.
 	recheckInterval = 30 * time.Second
 
 	// A single failed dial is worth a warning if it has taken at least slowDial.
@@ -68,8 +68,8 @@ func (t *Table) stateBetweenDials(x *target) targetState {
 
 // connectEnded takes the result of a Connect.
 func (t *Table) connectEnded(r Result) {
-	// This step has applied the drops that waited for the dial. The next one may come much later,
-	// when another instance has the address.
+	// This step has applied the drops that waited for the dial, so delete them. The next step may
+	// come much later, when another instance has the address.
 	t.drops = slices.DeleteFunc(t.drops, func(d drop) bool { return d.node == r.Node })
 
 	x := t.targets.get(r.Node)
@@ -84,7 +84,7 @@ func (t *Table) connectEnded(r Result) {
 
 	switch {
 	case r.Err != nil && !r.Self:
-		// A slow attempt counts towards the longest pause.
+		// The time of a slow attempt counts towards MaxBackoff.
 		x.failures++
 		if x.failures == 1 {
 			x.warned = false
@@ -135,8 +135,8 @@ func (t *Table) backoff(x *target) time.Duration {
 }
 
 // identifyPeers redials listed names when an unlisted link appears, since one of them may lead to
-// that peer. A peer that has dialled this node may be one that couldn't be reached, and a dropped
-// one may be listed under another name. Each link costs a name at most one dial.
+// that peer. The peer may be a listed node that this one couldn't reach, or a dropped peer that is
+// listed under another name. Each new link causes at most one dial of each name.
 func (t *Table) identifyPeers() {
 	var newestUnlisted, newestDropped time.Time
 	for _, p := range t.peers.values {

@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A drop is a name that a source has given up.
+// A drop is a name that a source no longer lists.
 type drop struct {
 	node   Node
 	reason reason
@@ -109,8 +109,8 @@ func (t *Table) applyDrops() {
 			continue
 		}
 
-		// A dial that is under way may yet lead to a peer. With the three functions, so may
-		// one that has returned, and the peer will then have exactly this name.
+		// A dial that is under way may yet lead to a peer. With the three functions, a link may
+		// appear even after Connect has returned. It will have exactly this name.
 		x := t.targets.get(d.node)
 		if x != nil && x.state == dialling {
 			pending = append(pending, d)
@@ -129,7 +129,8 @@ func (t *Table) applyDrops() {
 }
 
 // endSources deletes the removed sources whose grace is over. With the last one, this node leaves
-// the cluster: to stay linked with the unlisted peers would keep them from ever agreeing.
+// the cluster. If it stayed linked with the unlisted peers, they could never agree on who is
+// linked.
 func (t *Table) endSources() {
 	if len(t.sources) == 0 {
 		return
@@ -195,9 +196,10 @@ func (t *Table) protection(p *peer) (why string, until time.Time) {
 	return "", time.Time{}
 }
 
-// mayHide reports whether a listed target may lead to a dropped peer without that being known. A
-// host name always may. So may another address of an instance, but one that has timed out counts
-// only once the peer has come back, or a dead seed would delay removals.
+// mayHide reports whether a listed target may be an unknown alias of a dropped peer. That is always
+// possible for a host name. For an IP address, it is possible only if the transport has instances.
+// An address whose last dial timed out counts only if the peer has linked again despite its ban.
+// Otherwise a dead seed would delay removals.
 func (t *Table) mayHide(x *target, p *peer) bool {
 	if !x.need.requested || x.route == direct || x.node.Addr() == t.self.Addr() {
 		return false // it isn't dialled
@@ -218,7 +220,7 @@ func (t *Table) disconnectEnded(r Result) {
 			continue
 		}
 
-		// The pause outlasts the link, in case the transport lets the peer in again.
+		// The pause still applies after the link has ended, in case the peer links again.
 		pause := timing.Backoff(p.removal.attempts, t.cfg.Random())
 		if r.Err == nil {
 			pause = max(pause, settleTime)

@@ -7,7 +7,8 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// banTTL is how long a banned or known peer is kept at most once it is out of sight.
+// banTTL is the longest time that a banned or known peer is kept while it is neither linked nor
+// reported.
 const banTTL = 24 * time.Hour
 
 // A peer is a running instance of the service.
@@ -130,7 +131,7 @@ func (t *Table) linkEnded(p *peer, next *transport.Link, onPurpose bool) {
 		}
 		x.left = onPurpose
 
-		// An alias may still lead to other peers, and would then not notice the loss.
+		// An alias that still leads to other peers would otherwise not be dialled after this loss.
 		if t.now.Sub(p.linkedAt) >= settleTime {
 			x.due = t.now
 		}

@@ -13,7 +13,7 @@ type Timing struct {
 	HintTTL time.Duration // for a hint that isn't repeated
 }
 
-// A Source is what the answers of one topology add up to.
+// A Source is the combined result of one topology's answers.
 type Source struct {
 	name     string
 	timing   Timing
@@ -25,8 +25,8 @@ type Source struct {
 	endsAt    time.Time // when the grace of a removed topology is over; zero if it isn't removed
 
 	selfMissingSince time.Time // if it has dropped this node, when the grace for that began
-	aloneSince       time.Time // since when it leads to no other node; zero if it does
-	alone            string    // the likely cause, once that has lasted
+	aloneSince       time.Time // since when it has led to no other node; zero if it leads to one
+	alone            string    // the likely cause, set after aloneAfter
 }
 
 // A listing is what one source says about a name.
@@ -36,7 +36,7 @@ type listing struct {
 	keep    bool          // the node is neither dialled nor disconnected
 	current bool          // the latest believed answer has it
 	own     bool          // the present strategy has named it, not just a previous one
-	since   time.Time     // since when answers name it; zero while it is missing
+	since   time.Time     // since when answers have named it; zero while it is missing
 	expires time.Time     // the end of the grace or hint TTL; zero if listed, or after a failure
 	ttlLeft time.Duration // of a hint whose clock a failure has stopped
 }

@@ -170,8 +170,9 @@ func (t *Table) deadline(s *Source, l *listing) time.Time {
 	}
 }
 
-// scheduleExpiry asks for a step when the next listing or source ends. It asks for another once
-// the newest link is no longer new, which wakes those who wait for its peer's first report.
+// scheduleExpiry asks for a step when the next listing or source ends. It also asks for one when
+// the newest link is ConnectTimeout old. That step wakes the callers that wait for the peer's first
+// report.
 func (t *Table) scheduleExpiry() {
 	var newest time.Time
 	for _, p := range t.peers.values {

@@ -18,10 +18,10 @@ type target struct {
 	reportOf string    // the identities of the peers that are reported at its address
 
 	// Its dials.
-	began    time.Time     // start of the latest
-	took     time.Duration // by the last that ended
-	last     Result        // of that one
-	resolved time.Time     // start of the last that resolved the name
+	began    time.Time     // when the latest one began
+	took     time.Duration // how long the last finished one took
+	last     Result        // the result of the last finished one
+	resolved time.Time     // when the last one that resolved the name began
 	tried    bool          // one has ended, or none was needed
 	failures int           // failed dials since it was last linked
 	warned   bool          // those failures were logged
@@ -140,8 +140,8 @@ func (t *Table) addPeerTargets() {
 	}
 }
 
-// targetOf returns the target through which a peer is dialled: its address, unless a source lists
-// that under a name, or wants the peer left alone.
+// targetOf returns the target through which a peer is dialled. That is its listed target if that
+// has the peer's own name or address, or isn't to be dialled. Otherwise it is the peer's address.
 func (t *Table) targetOf(p *peer) *target {
 	x := t.listedAs(p)
 	if x == nil {

@@ -137,8 +137,9 @@ func (s *Set) NotConverged() []string {
 	return missing
 }
 
-// awaited returns what the table waits for. before is a view from before the caller read the
-// agreement: the table and the agreement fit together only if nothing has changed since.
+// awaited returns what the table waits for. The caller must take the view in before first, and then
+// read the agreement. The table and the agreement are consistent only if nothing has changed since
+// that view.
 func (r *reconciler) awaited(before membership.View, strict bool) []string {
 	after := look(r.transport)
 

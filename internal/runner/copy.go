@@ -9,7 +9,8 @@ import (
 // detach returns a strategy that doesn't change when the caller loads a new configuration into the
 // same variables. Otherwise the next Apply would compare the new settings with themselves.
 func detach(s strategy.Strategy) strategy.Strategy {
-	// If no method has a pointer receiver, as with &static.Strategy{}, the value does the same.
+	// If no method has a pointer receiver, as with &static.Strategy{}, a copy of the value works
+	// too.
 	v := reflect.ValueOf(s)
 	if v.Kind() == reflect.Pointer && v.Elem().NumMethod() == v.NumMethod() {
 		v = v.Elem()

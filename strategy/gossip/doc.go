@@ -9,8 +9,8 @@
 // # What it does
 //
 // Every node sends an encrypted heartbeat on each network interface every few seconds. It
-// contains the name of the cluster and the node's address. A new node is answered at once,
-// so five hosts form a full mesh within a second. FORMAT.md describes the packets.
+// contains the name of the cluster and the node's address. A new node is answered immediately, so
+// five hosts form a full mesh within a second. FORMAT.md describes the packets.
 //
 // # What an answer means
 //

@@ -58,7 +58,7 @@ type gossiper struct {
 	sockets sockets
 	id      string // identifies this node; changes when its paths do
 
-	started, last, next time.Time     // heartbeats
+	started, last, next time.Time     // when Run began, and the times of the last and next heartbeat
 	pause               time.Duration // between next and the one after it
 	err                 error         // why heartbeats can't be sent
 

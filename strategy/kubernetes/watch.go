@@ -23,7 +23,7 @@ const (
 	// relistMax bounds the usual pause between the end of a watch and the next list. The
 	// pause is random, since the watches of all pods end when the API server restarts.
 	relistMax = time.Second
-	// relistMin is the minimum time between two lists if every watch ends at once.
+	// relistMin is the minimum time between two lists if every watch ends immediately.
 	relistMin = 3 * time.Second
 )
 

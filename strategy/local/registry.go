@@ -155,7 +155,7 @@ func (e *entry) register(dir *os.Root, node strategy.Node) error {
 	}
 	if err != nil {
 		e.close()
-		_ = dir.Remove(temp) // its name makes the others ignore it
+		_ = dir.Remove(temp) // if this fails, the others ignore the file because of its name
 	}
 	return err
 }

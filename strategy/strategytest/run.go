@@ -32,7 +32,7 @@ func start(t testing.TB, s strategy.Strategy, self strategy.Node) *run {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &run{done: make(chan struct{}), more: make(chan struct{})}
-	r.cancel = func() { suite.Do(t.Name(), cancel) } // which starts the functions of context.AfterFunc
+	r.cancel = func() { suite.Do(t.Name(), cancel) } // context.AfterFunc may start goroutines
 	d := strategy.Discovery{
 		Self:     func() strategy.Node { return self },
 		Observer: self == "",

@@ -62,7 +62,7 @@ func (t *table) update(instance string, p profile) {
 	case m != nil && p.version > m.profile.version:
 		m.profile = p
 	case m == nil && p.version > t.early[instance].version:
-		if len(t.early) == maxEarly { // most are of nodes that have ended, and gossip makes up for the others
+		if len(t.early) == maxEarly { // most belong to ended nodes; gossip repeats the others
 			clear(t.early)
 		}
 		t.early[instance] = p

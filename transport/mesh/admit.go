@@ -122,8 +122,8 @@ func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session, t dial.Target) e
 	return nil
 }
 
-// checkOldLink refuses an instance whose existing link answers a ping. If it doesn't answer
-// although the peer asks for a new one, the peer has lost it, and admit replaces it.
+// checkOldLink refuses an instance whose existing link answers a ping. If the peer asks for a new
+// link and the old one is silent, the peer has lost the old one, and admit replaces it.
 func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Peer) error {
 	if old == nil {
 		return nil

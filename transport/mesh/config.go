@@ -150,8 +150,8 @@ type Config struct {
 
 	// ReceiveLarge limits the memory for messages, requests and replies that are larger than
 	// ReceiveQueue, in bytes, for all peers together. Their senders wait for room. One subject gets
-	// about half of what the others leave, and one reply may exceed the limit. Zero means 256 MiB;
-	// the minimum is twice MaxMessage.
+	// about half of the memory that other subjects don't use, and one reply may exceed the limit.
+	// Zero means 256 MiB; the minimum is twice MaxMessage.
 	ReceiveLarge int
 
 	// MaxRequests is how many requests from one peer to one subject are handled at once, as long

@@ -41,8 +41,8 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 	record.State, record.Identity, record.Claims = a.State, a.Identity, slices.Clone(a.Claims)
 	m.setRecord(record)
 
-	// Becoming ready can wait for a digest that is due. Hurrying would send that digest
-	// before the links are quiet, and then another.
+	// If a digest is already scheduled, the change to ready is sent with it. Hurrying would send
+	// that digest while links are still changing, and another would have to follow.
 	if !becomesReady || !m.view.Scheduled() {
 		m.view.Hurry()
 	}

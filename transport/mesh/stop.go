@@ -96,8 +96,8 @@ func (m *Mesh) drain(all []*peers.Peer, deadline time.Time) {
 
 // drainLocal waits for this node's handlers, and for what it has sent to itself.
 func (m *Mesh) drainLocal(deadline time.Time) {
-	// Handlers may send to this node, which starts further handlers. That gets only half of the
-	// time, because other goroutines may go on sending until they are refused.
+	// Handlers may send to this node, which starts further handlers. This loop gets only half of
+	// the time, because other goroutines may go on sending until they are refused.
 	halfway := time.Now().Add(time.Until(deadline) / 2)
 	for time.Now().Before(halfway) {
 		m.links.Inbox.Drain(halfway)

@@ -144,7 +144,7 @@ func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (c
 	targets := m.streamTargets(ctx, p, known)
 	for _, t := range targets {
 		if p.Session.Raw.ShortPackets() {
-			m.dialer.Shorten(t.Addr) // the peer has needed that to dial the link
+			m.dialer.Shorten(t.Addr) // the link's connection needed short packets
 		}
 
 		// An address that has worked gets the whole timeout. The others share one.

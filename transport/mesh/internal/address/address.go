@@ -21,8 +21,8 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// holdTime is how long a connection protects its address before it has become a link. Otherwise
-// handshakes over two networks could undo each other forever.
+// holdTime is how long the current address is kept after a handshake has used it, even without a
+// link. Otherwise handshakes over two networks could switch the address back and forth forever.
 const holdTime = 5 * time.Second
 
 // An Advertiser chooses a node's addresses. Call Choose first. After that, one goroutine calls

@@ -72,7 +72,7 @@ func (b *Budget) fits(r *Room) bool {
 	// One reply always fits, because the handlers that hold all the room may be waiting for it.
 	onlyReply := r.key == wire.Key{} && b.held[r.key] == 0
 
-	// A handler gets about half of what the others leave, so one that is stuck blocks no other.
+	// A handler gets about half of the room that others don't hold, so a stuck one blocks no other.
 	return onlyReply || b.held[r.key]+r.size <= b.limit-b.used
 }
 

@@ -188,7 +188,8 @@ func (s *Sender) enter() (number uint32, grant <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	// A round trip that was measured behind parts would make the window feed its own growth.
+	// Update the window only while few parts are in flight. Parts lengthen the measured round trip,
+	// so a larger window would otherwise lead to an even larger one.
 	if s.unacked < partsPerAck {
 		s.window = minWindow + int(s.rtt()/partTime)
 	}

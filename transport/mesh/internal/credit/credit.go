@@ -19,10 +19,11 @@ import (
 )
 
 const (
-	// bytesPerMillisecond of the round trip are added to the window. That allows about a gigabit
-	// per second at any distance.
+	// The window grows by bytesPerMillisecond for each millisecond of the round trip. That allows
+	// about a gigabit per second at any distance.
 	bytesPerMillisecond = 128 << 10
-	// openingShare divides the window until the peer has reported its backlog.
+	// Senders that can wait get 1/openingShare of the window until the peer has reported its
+	// backlog.
 	openingShare = 16
 )
 
@@ -111,7 +112,7 @@ func (l *Ledger) spendOrQueue(key wire.Key, cost int, mayWait bool) (*account, *
 		return nil, nil, l.err
 	}
 
-	// A sender that can't wait gets the whole window, or every new link would fail its bursts.
+	// A sender that can't wait gets the whole window, or bursts would fail on every new link.
 	a, window := l.account(key), l.window(key, l.opened || !mayWait)
 	switch {
 	case a.used < window && a.waiters.Len() == 0:

@@ -25,9 +25,9 @@ type limiter struct {
 	mu          sync.Mutex
 	waiting     []*ticket     // oldest first
 	started     []*ticket     // with or without a permit
-	used        int           // permits
+	used        int           // permits in use
 	connectTime time.Duration // of the last dial that connected
-	expired     int           // leases since then
+	expired     int           // leases that have expired since that dial
 }
 
 // A ticket is one dial, from acquire until release.

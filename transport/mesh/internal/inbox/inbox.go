@@ -106,8 +106,8 @@ func (in *Inbox) Put(i Item) error {
 		return err
 	}
 
-	// Discarding an item without a handler needs no goroutine. The loopback can't be dialled
-	// again, so its reader never runs user code.
+	// Discarding an item without a handler needs no goroutine. The loopback's reader never runs
+	// user code, because that link couldn't be replaced if it were lost.
 	w.handler, w.changes = s.handler(i.Key)
 	if inline := w.handler.Inline && !in.loopback; inline || w.handler.Func == nil {
 		w.runInline()

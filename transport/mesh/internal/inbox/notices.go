@@ -10,7 +10,7 @@ import (
 // This file implements Handler.LinkNotices. The callers of the inbox's methods hold mu.
 
 // noticeStart tells the peer's handlers that a link begins. The notice comes from the sending side,
-// because the link may be up there later, and messages are missed until then.
+// because the link may come up later on that side, and messages are missed until then.
 func (in *Inbox) noticeStart() {
 	for _, key := range in.noticedKeys() {
 		notice := wire.Message{Type: wire.TypeNotice, Subject: key.Subject}

@@ -10,7 +10,7 @@ import (
 const (
 	// Credit is returned in batches of 1/returnShare of a window, and the rest at the next Flush.
 	returnShare = 4
-	// maxIdle is how many queues a peer may have before idle ones no longer wait for Flush.
+	// If a peer has more than maxIdle queues, idle ones are removed without waiting for Flush.
 	maxIdle = 1024
 )
 

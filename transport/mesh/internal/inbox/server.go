@@ -2,10 +2,10 @@
 // receiver's half of flow control; package credit is the sender's half.
 //
 // A node has one [Server] with its handlers, and opens an [Inbox] for each link. The link's
-// reader calls [Inbox.Put], which never waits. If the handler is free for that peer, Put starts a
-// worker, which calls it. Otherwise the item waits in the queue of that peer and subject. A queue
-// has one worker for messages, which keeps them in order, and one for each request. For an inline
-// handler that is free, Put does the worker's job itself.
+// reader calls [Inbox.Put], which waits only for an inline handler. If the handler is free for that
+// peer, Put starts a worker, which calls it. Otherwise the item waits in the queue of that peer and
+// subject. A queue has one worker for messages, which keeps them in order, and one for each
+// request. For an inline handler that is free, Put does the worker's job itself.
 //
 // Credit keeps the queues short. A message's credit is due when it reaches its handler, and a
 // request's when it has been answered.
@@ -69,7 +69,7 @@ type Server struct {
 	handlersMu sync.RWMutex
 	handlers   map[wire.Key]Handler
 	noticed    map[wire.Key]bool // the handlers with LinkNotices
-	changes    atomic.Uint64     // of handlers, so that workers needn't look theirs up each time
+	changes    atomic.Uint64     // counts changes of handlers, so that workers can cache theirs
 
 	mu   sync.Mutex
 	gone map[wire.Instance]*sender // peers without a link, for which handlers may still run

@@ -76,7 +76,7 @@ func (l *Link) Closed() bool { return l.ctx.Err() != nil }
 // Probe pings the peer, and reports whether anything arrives within ProbeTime plus a few round
 // trips. The error is the cause of ctx; the result means nothing then.
 func (l *Link) Probe(ctx context.Context) (alive bool, err error) {
-	const steps = 10 // a suspension of this node uses up only one
+	const steps = 10 // if this process is suspended, the wait loses only one step
 	before := l.reads.Load()
 	heard := func() bool { return l.reads.Load() > before }
 

@@ -158,7 +158,7 @@ func (l *Link) Reply(ctx context.Context, m wire.Message, mayWait bool) bool {
 	switch {
 	case len(m.Data) > maxSmall:
 		return mayWait && l.sendLarge(ctx, &m) == nil
-	case m.Status == wire.StatusNoHandler: // a peer can invent subjects, so none may keep a goroutine
+	case m.Status == wire.StatusNoHandler: // never waits, or made-up subjects could tie up goroutines
 		l.out.Control(m.Head(nil))
 		return true
 	case mayWait:

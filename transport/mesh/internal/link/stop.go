@@ -52,7 +52,8 @@ func (l *Link) nothingAtStake() bool {
 func (l *Link) Finish(deadline time.Time, err error) {
 	l.refuse(err)
 
-	// Another link may have used up the time, while this one was still taking messages.
+	// Other links may have used up the time while this one still accepted messages. So it gets a
+	// minimum time for their confirmation.
 	confirmBy := time.Now().Add(CloseTime / 2)
 	l.Settle(deadline)
 	l.Settle(confirmBy)

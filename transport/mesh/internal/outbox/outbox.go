@@ -47,7 +47,7 @@ const (
 	NoWait             // return ErrFull instead of waiting
 	Burst              // like NoWait with a higher limit, since the writer may just not have run yet
 	Force              // ignore the limit
-	Merge              // like Force, but a frame isn't repeated while only such frames were queued after it
+	Merge              // like Force, but skips a duplicate of the Merge frames that end the queue
 )
 
 // Options are shared by the outboxes of a node.

@@ -197,9 +197,9 @@ func (t *Table) Found(at dial.Target, p *Peer) {
 	t.cache.Clear()
 }
 
-// behind returns the peers that an alias refers to. The current ones were reached at an address of
-// its latest answer. The former ones were reached at an address that it had recently, or through
-// one that no peer has, such as that of a load balancer.
+// behind returns the peers that an alias refers to. The current ones were reached at an address in
+// the alias's latest answer. The former ones were reached at an address in a recent answer, or at
+// an address that no peer advertises, such as that of a load balancer.
 func (t *Table) behind(name string) (current, former []*Peer) {
 	x := t.aliases[name]
 	if x == nil {

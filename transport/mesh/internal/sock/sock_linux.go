@@ -13,7 +13,7 @@ const (
 	shortSegment = 1200
 	// maxUnsent limits the bytes that wait in the kernel, where a small message can't overtake.
 	maxUnsent = 128 << 10
-	// maxLinger can be long, because delivered usually ends it.
+	// maxLinger can be long, because Linger returns as soon as everything is delivered.
 	maxLinger = time.Minute
 )
 

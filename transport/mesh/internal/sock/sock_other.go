@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// maxLinger is short, because a peer that keeps writing learns of the close only then.
+// maxLinger is short, because a peer that keeps writing notices the close only when Linger ends.
 const maxLinger = 5 * time.Second
 
 func shortenPackets(string, string, syscall.RawConn) error { return nil }

@@ -55,7 +55,8 @@ func (v *View) update(p *peer, send Sender) {
 	v.sendDigest(p, send)
 	v.sendList(p, syncing, send)
 
-	// The peer's own list says which records it lacks. Only a sync doesn't wait for that.
+	// The peer's own list says which records it lacks. Relaying waits for that list, unless the
+	// peer has asked for a sync.
 	mustRelay := p.sentList && (p.current || p.owed != 0)
 	if mustRelay {
 		complete := v.relay(p, send)

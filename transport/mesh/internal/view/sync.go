@@ -38,8 +38,9 @@ func (v *View) Synced(round uint64) bool {
 	return true
 }
 
-// restartSyncs asks again after this node's links have changed. The answers so far have left out
-// the nodes that this one was linked with, including the one that it may just have lost.
+// restartSyncs asks again after this node's links have changed. Peers don't relay the records of
+// nodes that this one is linked with, so the earlier answers lack the record of a peer that it has
+// just lost.
 func (v *View) restartSyncs() {
 	if v.syncs.waiting > 0 {
 		v.syncs.latest++

@@ -25,8 +25,8 @@ const (
 	QuietTime = 50 * time.Millisecond
 	// MaxDelay is how long after the first change it is sent at the latest.
 	MaxDelay = time.Second
-	// ListTime is how long, per link, digests must differ before the list follows. While a
-	// mesh forms, most of them soon agree by themselves.
+	// ListTime, times the number of links, is how long digests must differ before the list is sent.
+	// While a mesh forms, most digests soon agree by themselves.
 	ListTime = 5 * time.Millisecond
 	// MaxApart is how many pairs an Agreement names: all pairs of 50 nodes.
 	MaxApart = 1225
@@ -71,8 +71,8 @@ type peer struct {
 	// The state that was last sent to the peer.
 	sentRevision uint64
 	sentDigest   wire.Digest
-	sentList     bool                           // the list that sentDigest stands for
-	relayed      map[wire.Instance]*wire.Record // since that list
+	sentList     bool                           // the list for sentDigest was sent, too
+	relayed      map[wire.Instance]*wire.Record // the records that were relayed since that list
 
 	asked, answered uint64 // rounds of this node's syncs
 	owed            uint64 // the round of its sync that waits for an answer; zero if none does

@@ -43,7 +43,7 @@ const (
 	TypeRequest   Type = 17 // a Message
 	TypeReply     Type = 18 // a Message
 	TypeLarge     Type = 19 // a Large
-	TypePart      Type = 20 // the number of a Large and its next bytes; none cancels it
+	TypePart      Type = 20 // the number of a Large and its next bytes; no bytes means cancel
 	TypeDigest    Type = 24 // a Digest and the number of links
 	TypeMeta      Type = 25 // a Record that has changed since the Hello
 	TypeAck       Type = 26 // empty: four more parts have arrived
