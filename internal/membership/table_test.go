@@ -49,8 +49,9 @@ func (r *rig) link(n Node, aliases ...Node) {
 func (r *rig) succeed(n Node) { r.Connects = append(r.Connects, Result{Node: n}) }
 func (r *rig) fail(n Node)    { r.Connects = append(r.Connects, Result{Node: n, Err: os.ErrClosed}) }
 
-// want steps whenever the table asks for it, and checks that its first calls come after so long.
-// "+a:1" is a Connect, "-a:1" a Disconnect, and "" means no call until then.
+// want runs each step that the table asks for. It checks the table's first calls, and that they
+// come after the given time. "+a:1" is a Connect, "-a:1" a Disconnect, and "" means no call until
+// then.
 func (r *rig) want(after, want string) {
 	r.Helper()
 	d, _ := time.ParseDuration(after)

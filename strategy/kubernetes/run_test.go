@@ -173,7 +173,7 @@ func TestEndedWatches(t *testing.T) {
 	}
 }
 
-// TestShortWatches simulates a proxy that ends all watches at once. The strategy then polls.
+// TestShortWatches simulates a proxy that ends every watch immediately. The strategy then polls.
 func TestShortWatches(t *testing.T) {
 	run(t, func(a *apiServer) cluster.Strategy {
 		a.broken = func(w http.ResponseWriter, r *http.Request) {

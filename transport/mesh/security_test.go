@@ -64,7 +64,8 @@ func TestDefaultLimitsOfHandshakes(t *testing.T) {
 	})
 }
 
-// A good node loses its place only once each of the other 511 belongs to a different address.
+// A good node loses its handshake slot only if the other 511 slots all belong to different
+// addresses.
 func TestFloodFromManyAddresses(t *testing.T) {
 	for addresses, wantBlocked := range map[int]bool{510: false, 511: true} {
 		t.Run(fmt.Sprint(addresses), func(t *testing.T) {
@@ -103,7 +104,8 @@ func TestSizeOfTheFirstFrame(t *testing.T) {
 	}
 }
 
-// A member gets the most time by delaying each step that the mesh takes for a round trip.
+// The mesh extends the timeout by the round trip that it measures. So a member gets the most time
+// by delaying each step that is measured.
 func TestLongestHandshakes(t *testing.T) {
 	const margin = 10 * time.Millisecond
 	t.Run("incoming", func(t *testing.T) {

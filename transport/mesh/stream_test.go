@@ -44,7 +44,8 @@ func openStream(t *testing.T, a, b *Mesh, l net.Listener) (dialled, accepted net
 }
 
 // TestStreamIsAConn runs nettest. Three of its subtests write after a write has timed out, which
-// no TLS connection allows. nettest can't leave them out, so they get an insecure stream twice.
+// no TLS connection allows. nettest can't leave them out, so they use an insecure stream in both
+// runs.
 func TestStreamIsAConn(t *testing.T) {
 	t.Parallel()
 	notWithTLS := map[int]bool{7: true, 9: true, 11: true} // PastTimeout, FutureTimeout, ConcurrentMethods

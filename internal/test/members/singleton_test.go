@@ -303,7 +303,7 @@ func TestMembersAcrossACutCountTowardsTheMinimum(t *testing.T) {
 }
 
 // A node that is left alone has to run all singletons, so the limit is on the calls.
-func TestTooManySingletonsFailAtOnce(t *testing.T) {
+func TestTooManySingletonsFailImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := meshtest.Start(t, 2, meshtest.Options{})
 		var running atomic.Int64

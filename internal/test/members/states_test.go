@@ -192,7 +192,7 @@ func TestIdentities(t *testing.T) {
 		network.Cut("g:1", "a:1")
 		add("db@g:1", "db")
 
-		// Only the two that became ready apart change their identities.
+		// Only the two that became ready without seeing each other change their identities.
 		network.Heal()
 		time.Sleep(time.Minute)
 		network.Transport("b:1").Crash()

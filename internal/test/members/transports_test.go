@@ -64,7 +64,7 @@ func TestApplyCannotMoveTheMembersToAnotherTransport(t *testing.T) {
 	})
 }
 
-func TestApplyCannotBringTheFirstTransportWithStates(t *testing.T) {
+func TestApplyCannotAddTheFirstTransportThatCarriesStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sup := start(t, listing(&plain{join(t, memory.New(), "a:1")}, "a:1"))
 		second := listing(join(t, memory.New(), "a:1"), "a:1")

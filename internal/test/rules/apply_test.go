@@ -268,7 +268,7 @@ func (slowEqual) Equal(cluster.Strategy) bool {
 	return true
 }
 
-func TestApplyThatAnotherOneOvertakes(t *testing.T) {
+func TestTheApplyThatEndsLastWins(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src := newSource()
 		web := []cluster.Topology{{Name: "web", Strategy: slowEqual{src}}}
@@ -284,7 +284,7 @@ func TestApplyThatAnotherOneOvertakes(t *testing.T) {
 	})
 }
 
-func TestApplyThatStopOvertakesChangesNothing(t *testing.T) {
+func TestApplyChangesNothingIfStopComesFirst(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		web := cluster.Topology{Name: "web", Strategy: slowEqual{newSource()}}
 		w.start([]cluster.Topology{web})
@@ -323,7 +323,7 @@ func TestNilSettingsOfAStrategyStayNil(t *testing.T) {
 	})
 }
 
-func TestFunctionsThatComeBackStartWithoutLinks(t *testing.T) {
+func TestAReaddedTopologyWithFunctionsStartsWithoutLinks(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		old := &functions{linked: map[cluster.Node]bool{"unlisted:1": true}}
 		w.start([]cluster.Topology{old.topology("web", hosts{})})

@@ -186,7 +186,7 @@ type unnoticed struct{ *memory.Transport }
 
 func (unnoticed) Changed(context.Context) <-chan struct{} { return make(chan struct{}) }
 
-func TestANodeThatRestartsBetweenTwoStepsHasLeft(t *testing.T) {
+func TestARestartBetweenTwoStepsIsReportedAsALeave(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne(cluster.WithTransport(unnoticed{w.me}))
 		src.report(list("a:1"))

@@ -170,7 +170,7 @@ func TestRule02_APeerThatIsKeptByAnAliasIsNotDialled(t *testing.T) {
 	})
 }
 
-func TestRule03_ABanLastsWhileThePeerIsInSight(t *testing.T) {
+func TestRule03_ABanLastsWhileThePeerIsReported(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.link("a:1", "b:1")
 		src := w.startOne()

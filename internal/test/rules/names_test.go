@@ -9,7 +9,7 @@ import (
 
 // The rules also hold for nodes that a strategy lists by a name other than their address.
 
-func TestRule02_GoneIsImmediateNextToAHostName(t *testing.T) {
+func TestRule02_GoneIsImmediateEvenIfAHostNameIsListed(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
 		src := w.startOne()

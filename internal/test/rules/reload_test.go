@@ -94,7 +94,7 @@ func TestFrequentReloadsNeitherDelayNorHurryTheConfirmationOfAnEmptyAnswer(t *te
 	})
 }
 
-func TestOldEmptyAnswersConfirmNoNewOne(t *testing.T) {
+func TestOldEmptyAnswersDoNotConfirmANewOne(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.start(nil)
 		w.reload(1, polls(list("a:1")))

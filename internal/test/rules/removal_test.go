@@ -83,7 +83,7 @@ func TestRule02_ARemovedNodeCannotDialItsWayBack(t *testing.T) {
 	})
 }
 
-func TestRule02_ANodeThatListsOnlySeedsFollowsThemBothWays(t *testing.T) {
+func TestRule02_ANodeThatListsOnlySeedsAdoptsAndUndoesTheirRemovals(t *testing.T) {
 	withMeshes(t, 4, func(m *meshes) {
 		m.tell(list(node1, node2, node3), 1, 2)
 		m.tell(list(node1), 3, 4)
@@ -118,7 +118,7 @@ func TestRule02_ARemovalDuringAPartitionIsAdoptedToo(t *testing.T) {
 	})
 }
 
-func TestRule02_AnyNameOfTheRemoverWillDo(t *testing.T) {
+func TestRule02_OneUnsharedNameOfTheRemoverIsEnough(t *testing.T) {
 	withMeshes(t, 3, func(m *meshes) {
 		m.net.SetName("all", "10.0.0.1", "10.0.0.2")
 		m.net.SetName("first", "10.0.0.1")
@@ -162,7 +162,7 @@ func TestRule02_AnAdoptedRemovalLastsWhileAListedPeerAnnouncesIt(t *testing.T) {
 	}
 }
 
-func TestRule03_APeerAloneRemovesNobody(t *testing.T) {
+func TestRule03_APeerCannotRemoveANodeByItself(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		answers []cluster.Answer // of the fourth node's source
@@ -214,7 +214,7 @@ func TestRule01_ANewStrategyMustAnswerBeforeARemovalIsAdopted(t *testing.T) {
 }
 
 // The other nodes list only the seed, so they would follow its removals.
-func TestRule03_ASeedThatTurnsAwayDoesNotSplitTheOthers(t *testing.T) {
+func TestRule03_ASeedThatDropsItsPeersDoesNotSplitThem(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		apply []cluster.Topology // nil leaves the topology, whose source lists nobody

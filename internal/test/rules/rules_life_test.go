@@ -197,7 +197,7 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 			}
 			called.Store(what, true)
 			if !busy.CompareAndSwap(false, true) {
-				return // the calls below may have come here
+				return // the calls below may call this function again
 			}
 			defer busy.Store(false)
 			_, _, _ = s.Status(), s.Nodes(), s.Mesh()

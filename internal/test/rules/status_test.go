@@ -126,7 +126,7 @@ func TestStatusAddsUpTheTrafficOfAllTransports(t *testing.T) {
 	})
 }
 
-func TestStatusAgreesNextToATransportThatDoesNotCompare(t *testing.T) {
+func TestStatusAgreesEvenIfOneTransportDoesNotCompare(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		agreeing := &fakeAgreement{Transport: w.me, agree: transport.Agreement{Agreed: true}}
 		w.start([]cluster.Topology{(&functions{}).topology("test", hosts{})}, cluster.WithTransport(agreeing))

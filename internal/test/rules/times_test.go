@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// These tests check times of DESIGN.md from both sides, with default settings.
+// These tests check lower and upper bounds for the times in DESIGN.md, with default settings.
 
 func TestRule04_ALinkMustLastASecondToBeDialledImmediately(t *testing.T) {
 	t.Parallel()

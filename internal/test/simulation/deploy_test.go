@@ -27,7 +27,7 @@ type deployment struct {
 }
 
 // deploy restarts some nodes one by one, under load. It first waits for the cluster to settle,
-// and does nothing if earlier faults have left it without a promise.
+// and does nothing if the cluster isn't whole after earlier faults; see isWhole.
 func (w *world) deploy() {
 	w.repair()
 	w.publish()

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	harmlessOutage = 5 * time.Second  // costs no link
+	harmlessOutage = 5 * time.Second  // ends no link
 	noticeTime     = 11 * time.Second // until a cut or a silent host is noticed
 )
 
@@ -69,8 +69,8 @@ func (c *meshChecker) hasReached(target cluster.Node, q *process) bool {
 	return !c.reached[target][q].IsZero()
 }
 
-// endedAround reports whether a link with n that came up at some time may be with a process that
-// has ended. Its last packets may have been under way.
+// endedAround reports whether a link with n that came up at the given time may lead to a process
+// that has ended. Its last packets may have been under way.
 func (w *world) endedAround(n cluster.Node, linked time.Time) bool {
 	return slices.ContainsFunc(w.processes, func(p *process) bool {
 		return p.node == n && !p.running() && linked.Before(p.ended.Add(harmlessOutage))

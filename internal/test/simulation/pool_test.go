@@ -39,7 +39,7 @@ type pool struct {
 	lastActive map[cluster.Node]time.Time // when a call last ended, or the node last counted as linked
 }
 
-// A conn is listed from opens until closes.
+// A conn is a connection. ListNodes returns it between the times opens and closes.
 type conn struct {
 	peer          *process
 	opens, closes time.Time
@@ -71,8 +71,8 @@ func (p *pool) attach(t *cluster.Topology) {
 	t.Transport = p.shared
 }
 
-// means reports whether a target means the connection with a name. A bare address means any
-// node there.
+// means reports whether a target refers to the connection named n. A bare address refers to any
+// node at that address.
 func means(target, n cluster.Node) bool { return target == n || string(target) == n.Addr() }
 
 func meansOneOf(target cluster.Node, nodes []cluster.Node) bool {

@@ -86,7 +86,7 @@ func (s *space) timeJoin(members []*member, name string) (linkedAfter, toldAfter
 }
 
 // testDeleted deletes two pods. One takes a long time to terminate, and must stay linked
-// until its process ends. The other is gone from the API at once while its process keeps
+// until its process ends. The other is gone from the API immediately while its process keeps
 // running, and must be disconnected after the grace.
 func testDeleted(s *space) {
 	s.grant(account, rule(slicesResource, "list", "watch"))

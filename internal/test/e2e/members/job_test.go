@@ -104,7 +104,7 @@ func (c *jobCluster) wantSmooth() {
 	}
 }
 
-// This test limits pauses, so it does not share the processors with the others.
+// This test measures pauses, so it doesn't run in parallel with the others.
 func TestJobInARollingRestart(t *testing.T) {
 	c := startJobs(t)
 	for i := range repeats(size, 40) {
@@ -131,7 +131,7 @@ func TestJobWithAHostDown(t *testing.T) {
 	c.wantNoOverlap()
 }
 
-// These two tests limit times, so they don't share the processors with the others either.
+// The next two tests measure times, so they don't run in parallel either.
 
 func TestJobAndKeysAfterACrash(t *testing.T) {
 	c := startJobs(t)

@@ -50,7 +50,8 @@ func (d doctor) run(t *testing.T, h *hosts.Host, script string, listed []string,
 	return string(out)
 }
 
-// One pair isn't linked. That is when people run the doctor, and when it stays connected longest.
+// One pair isn't linked. That is when people run the doctor, and when its connections stay open
+// longest.
 func (d doctor) testLoad(t *testing.T) {
 	t.Parallel()
 	net := hosts.New(t, 3)

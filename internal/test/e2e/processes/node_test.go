@@ -256,8 +256,9 @@ func (n *node) stream(ctx context.Context, to cluster.Node) error {
 	return err
 }
 
-// send sends the next message of a conversation, the messages to one node on one subject.
-// It consists of the conversation's ID, a sequence number, and bytes derived from that.
+// send sends the next message of a conversation. A conversation is all messages to one node on one
+// subject. Each message consists of the conversation's ID, a sequence number, and bytes derived
+// from that.
 func (n *node) send(ctx context.Context, to cluster.Node, subject string, size int) {
 	id := maphash.String(n.ids, string(to)+subject)
 	n.mu.Lock()

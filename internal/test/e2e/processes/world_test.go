@@ -99,7 +99,7 @@ func pairs(nodes int) (all []pair) {
 }
 
 // awaitLinks waits until all nodes are linked and have heard from each other since the given time.
-// It returns when the first and the last of the links made since then came up.
+// It returns the times at which the first and the last new link came up.
 func (w *world) awaitLinks(since time.Time) (first, last time.Time) {
 	w.t.Helper()
 	for _, p := range pairs(len(w.nodes)) {
