@@ -160,27 +160,30 @@ func TestTooLargeForTheOtherNode(t *testing.T) {
 
 // When a peer stops reading, the queue fills, and Send waits until its context ends.
 func TestQueueFull(t *testing.T) {
-	t.Parallel()
-	a, b := listen(t, nil), listen(t, nil)
-	var frozen sync.RWMutex
-	r := startRelay(t, b.Addr().String(), pauseWhileLocked(&frozen))
-	must(t, dialAt(t.Context(), a, r.addr()))
-	frozen.Lock()
-	defer frozen.Unlock()
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	var err error
-	for err == nil {
-		err = a.Send(ctx, b.Self(), "s", make([]byte, 64<<10))
-	}
-	if !errors.Is(err, ErrQueueFull) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Send: got %v, want ErrQueueFull and the context's cause", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 200 * time.Millisecond
+		net := newFakeNet()
+		a, b := net.listen(t, 0, withSecret), net.listen(t, 1, withSecret)
+		connect(t, a, b)
+		synctest.Wait()
+		cutOff(net, a, b)
 
-	var ne *NodeError
-	if !errors.As(err, &ne) || ne.Node != b.Self() || ne.Op != "send" {
-		t.Errorf("Send: got %#v, want a NodeError", err)
-	}
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		began := time.Now()
+		var err error
+		for err == nil {
+			err = a.Send(ctx, b.Self(), "s", make([]byte, 64<<10))
+		}
+		if took := time.Since(began); !errors.Is(err, ErrQueueFull) || !errors.Is(err, context.DeadlineExceeded) || took != timeout {
+			t.Errorf("Send: got %v after %s, want ErrQueueFull and the context's cause after %s", err, took, timeout)
+		}
+
+		var ne *NodeError
+		if !errors.As(err, &ne) || ne.Node != b.Self() || ne.Op != "send" {
+			t.Errorf("Send: got %#v, want a NodeError", err)
+		}
+	})
 }
 
 // A frozen peer delays the caller until the context or the link ends. It delays no other peer.
