@@ -86,6 +86,9 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 		t.Errorf("unexpected event: %+v", e)
 	default:
 	}
+
+	// A refusal is logged after its connection is closed, and not at all once Close is called.
+	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection") >= 2 })
 	must(t, a.Close())
 	for _, cause := range []string{ErrProof.Error(), ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
