@@ -90,25 +90,26 @@ func (n staticResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.
 	return n[host], nil
 }
 
-// freePort finds a port that is free at all of the addresses.
-func freePort(t *testing.T, ips []netip.Addr) string {
+// listenOnOnePort listens on the same port at all of the addresses, until the test ends.
+func listenOnOnePort(t *testing.T, ips []netip.Addr) (listeners []net.Listener, port string) {
 	t.Helper()
 	for range 100 {
-		port, free := "0", true
+		listeners, port = nil, "0"
 		for _, ip := range ips {
 			l, err := net.Listen("tcp", net.JoinHostPort(ip.String(), port))
-			if free = err == nil; !free {
+			if err != nil {
 				break
 			}
-			defer l.Close() // hold the port until all addresses have been tried
+			t.Cleanup(func() { _ = l.Close() })
+			listeners = append(listeners, l)
 			_, port, _ = net.SplitHostPort(l.Addr().String())
 		}
-		if free {
-			return port
+		if len(listeners) == len(ips) {
+			return listeners, port
 		}
 	}
 	t.Fatal("no port is free on all of these addresses:", ips)
-	return ""
+	return nil, ""
 }
 
 // A name such as localhost refers to this node even if the node listens on only one of its
@@ -203,13 +204,18 @@ func TestConnectDialsAllAddressesOfAName(t *testing.T) {
 	for i := range 5 {
 		web = append(web, netip.AddrFrom4([4]byte{127, 0, 0, byte(i + 1)}))
 	}
-	port := freePort(t, web)
+	listeners, port := listenOnOnePort(t, web)
 	var meshes []*Mesh
-	for _, ip := range web {
-		meshes = append(meshes, listen(t, func(c *Config) {
-			c.Bind = net.JoinHostPort(ip.String(), port)
-			c.Resolver = staticResolver{"web": web, "me": web[:1]}
+	for _, l := range listeners {
+		// The mesh takes over the listener, because another test could take a port that is released.
+		host := networkOf(nil)
+		host.listen = func(context.Context, string) (net.Listener, error) { return l, nil }
+		m, err := listenOn(host, quiet(Config{
+			Secrets: []string{testSecret}, Bind: l.Addr().String(), Resolver: staticResolver{"web": web, "me": web[:1]},
 		}))
+		must(t, err)
+		t.Cleanup(func() { closeAtEnd(t, m) })
+		meshes = append(meshes, m)
 	}
 
 	name := transport.Node("web:" + port)

@@ -257,18 +257,22 @@ func TestRestartAtTheSameAddress(t *testing.T) {
 
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			a, b := listen(t, nil), listen(t, nil)
-			events := a.Events(t.Context())
-			connect(t, a, b)
-			tt.end(b)
-			restarted := listen(t, func(c *Config) { c.Bind = b.Self().Addr() })
-			connect(t, restarted, a)
-			if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Instance != b.id().String() {
-				t.Errorf("got %+v, want reason %s", down, tt.want)
-			}
-			if p := a.Peers(); len(p) != 1 || p[0].Instance != restarted.id().String() || p[0].Instance != a.Links()[0].Instance {
-				t.Errorf("got peers %+v and links %+v, want only the new instance", p, a.Links())
-			}
+			synctest.Test(t, func(t *testing.T) {
+				net := newFakeNet() // another test could take a real port while it is free
+				a, b := net.listen(t, 0, withSecret), net.listen(t, 1, withSecret)
+				events := a.Events(t.Context())
+				connect(t, a, b)
+				tt.end(b)
+
+				restarted := net.listen(t, 1, withSecret)
+				connect(t, restarted, a)
+				if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Instance != b.id().String() {
+					t.Errorf("got %+v, want reason %s", down, tt.want)
+				}
+				if p := a.Peers(); len(p) != 1 || p[0].Instance != restarted.id().String() || p[0].Instance != a.Links()[0].Instance {
+					t.Errorf("got peers %+v and links %+v, want only the new instance", p, a.Links())
+				}
+			})
 		})
 	}
 }

@@ -339,7 +339,8 @@ func TestDataWrittenBeforeLeavingArrives(t *testing.T) {
 		{"insecure", withoutTLS, nothing},
 		{"restarted", nil, func(t *testing.T, a, b *Mesh) {
 			t.Helper()
-			connect(t, listen(t, func(c *Config) { c.Bind = b.Self().Addr() }), a)
+			// It only advertises b's address, because another test may have taken the port.
+			connect(t, listen(t, func(c *Config) { c.Advertise = b.Self().Addr() }), a)
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
