@@ -79,11 +79,7 @@ func TestDoctor(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
 	alone, foreign := start(t, mesh.Config{}), start(t, mesh.Config{Cluster: "db"})
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = closed.Close()
+	const closed = "127.0.0.1:1" // no test that listens on port 0 gets this one
 	for _, tt := range []struct {
 		name, secret, cluster, url string
 		status                     int
@@ -97,9 +93,9 @@ func TestDoctor(t *testing.T) {
 		{"a short secret", "abc", "web", url, exitProblem, []string{"PROBLEM  secret: a secret in CLUSTER_SECRET"}},
 		{"another secret", "another secret of the tests", "web", url, exitProblem, []string{"PROBLEM  secret " + first, "set CLUSTER_SECRET to the same value"}},
 		{"another cluster", testSecret, "billing", url, exitProblem, []string{"PROBLEM  cluster name " + first, `is "web", not "billing"`, "set CLUSTER_NAME"}},
-		{"closed port", testSecret, "web", url + "," + closed.Addr().String(), exitProblem, []string{"PROBLEM  port " + closed.Addr().String(), "nothing listens there"}},
+		{"closed port", testSecret, "web", url + "," + closed, exitProblem, []string{"PROBLEM  port " + closed, "nothing listens there"}},
 		{"the address of another node", testSecret, "web", "static://" + impostor, exitProblem, []string{"PROBLEM  address " + impostor, "another node answers there", "set CLUSTER_ADVERTISE=" + impostor + " "}},
-		{"each problem", testSecret, "web", url + "," + closed.Addr().String() + "," + impostor + "," + foreign, exitProblem, []string{
+		{"each problem", testSecret, "web", url + "," + closed + "," + impostor + "," + foreign, exitProblem, []string{
 			"PROBLEM  port ", "PROBLEM  address ", "PROBLEM  cluster name ", "ok       node " + second,
 		}},
 		{"another protocol", testSecret, "web", "static://" + other.Listener.Addr().String(), exitProblem, []string{"PROBLEM  handshake ", "memberlist"}},
