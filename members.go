@@ -182,11 +182,13 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 // 11 seconds. In 20 trials, the two copies overlapped by at most 0.8 seconds, including the 0.2
 // seconds that the old one took to return. The overlap can be longer by up to
 // mesh.Config.Heartbeat, and by the time for which a node is frozen. Copies can also overlap while
-// a partition is only partly healed.
+// a partition is incomplete, because its links fail or heal at different times.
 //
 // Call it on every node, with the same key and minMembers. The function runs while this node
 // is the key's [Supervisor.Owner] and sees at least minMembers members in any state, itself
 // included. Choose more than half of the cluster, so that only one side of a partition goes on.
+// If fewer than minMembers are linked with this node, each start waits up to 3 seconds for links
+// (mesh.Config.Heartbeat plus a second, if that is longer).
 //
 // The function should work until its context ends, and then return soon. The next owner starts
 // only after it has returned, or after its node has left the members. If it returns early or

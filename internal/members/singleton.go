@@ -125,7 +125,6 @@ func (s *singleton) serve(ctx context.Context) error {
 		cancel()
 	})
 
-	s.awaitLinks(ctx)
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		ok, err := s.awaitTurn(ctx)
 		if !ok {
@@ -146,27 +145,10 @@ func (s *singleton) serve(ctx context.Context) error {
 	}
 }
 
-// awaitLinks waits up to linkTime until minMembers members are linked, not just known. While a
-// partition begins or heals, this node may know enough members, but not the one that runs the
-// function on the other side. Two nodes that are each linked with a majority have a peer in common.
-func (s *singleton) awaitLinks(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, s.tracker.linkTime())
-	defer cancel()
-	s.tracker.await(ctx, func(now *snapshot) bool { return now.linked >= s.minMembers })
-}
-
-// linkTime returns how long the links take to follow a partition. When it heals, they have to be
-// dialled. When it begins, they end up to a heartbeat apart, and the news has to arrive.
-func (t *Tracker) linkTime() time.Duration {
-	if reporter, ok := t.announcer.(transport.HeartbeatReporter); ok {
-		return max(dialTime, reporter.Heartbeat()+time.Second)
-	}
-	return dialTime
-}
-
 // awaitTurn is steps 2 and 3. It reports whether the function may start.
 func (s *singleton) awaitTurn(ctx context.Context) (bool, error) {
 	t := s.tracker
+	minLinked := s.minMembers
 	for t.await(ctx, s.mayStart) != nil {
 		err := t.announcer.Sync(ctx)
 		if ctx.Err() != nil {
@@ -176,12 +158,37 @@ func (s *singleton) awaitTurn(ctx context.Context) (bool, error) {
 			return false, err
 		}
 
-		// The notification of a change that Sync has revealed may not have arrived yet.
-		if s.mayStart(t.refresh()) {
+		// The notification of a change that Sync has revealed may not have arrived yet. Links
+		// are counted only now, because Sync has outlasted those that were dead.
+		switch now := t.refresh(); {
+		case !s.mayStart(now):
+			minLinked = s.minMembers
+		case now.linked >= minLinked:
 			return true, nil
+		case s.staysShortOfLinks(ctx):
+			minLinked = now.linked // some links are cut for good, so these have to do
 		}
 	}
 	return false, nil
+}
+
+// staysShortOfLinks reports whether, for all of linkTime, the function might start although fewer
+// than minMembers members are linked. While a partition begins or heals, this node may know enough
+// members, but not the one that runs the function on the other side. Two nodes that are each linked
+// with a majority have a peer in common.
+func (s *singleton) staysShortOfLinks(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, s.tracker.linkTime())
+	defer cancel()
+	return s.tracker.await(ctx, func(now *snapshot) bool { return now.linked >= s.minMembers || !s.mayStart(now) }) == nil
+}
+
+// linkTime returns how long the links take to follow a partition. When it heals, they have to be
+// dialled. When it begins, they end up to a heartbeat apart, and the news has to arrive.
+func (t *Tracker) linkTime() time.Duration {
+	if reporter, ok := t.announcer.(transport.HeartbeatReporter); ok {
+		return max(dialTime, reporter.Heartbeat()+time.Second)
+	}
+	return dialTime
 }
 
 // call runs the function once, and survives its panic.

@@ -374,3 +374,34 @@ func TestSingletonStaysOffTheSmallerSide(t *testing.T) {
 		}
 	}
 }
+
+// The smaller side's owner begins with enough links, one of which is dead and ends while it syncs.
+func TestSingletonStaysOffTheSmallerSideAfterAnEarlierCut(t *testing.T) {
+	atEachPhase(t, func(t *testing.T, delay time.Duration) {
+		t.Helper()
+		j, r := &job{t: t, minMembers: 3}, rank(5)
+		c := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup})
+		send := func(from, to int) {
+			must(t, c.Node(r[from]).Mesh().Send(t.Context(), c.Node(r[to]).Host.Node(), "any", nil))
+		}
+		time.Sleep(delay)
+		c.Cut(r[0], r[2])
+		time.Sleep(time.Minute)
+
+		// The links end in the order of their last traffic.
+		for _, from := range []int{0, 2, 3} {
+			send(from, 1)
+			send(from, 4)
+		}
+		time.Sleep(600 * time.Millisecond)
+		send(2, 1)
+		time.Sleep(time.Second)
+		send(3, 4)
+		synctest.Wait()
+
+		c.Partition([]int{r[1], r[4]}, []int{r[0], r[2], r[3]})
+		time.Sleep(time.Minute)
+		j.wantOn(r[0])
+		j.wantSmooth(time.Second)
+	})
+}
