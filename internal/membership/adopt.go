@@ -17,7 +17,7 @@ import (
 // adoptRemovals rejects the unlisted peers that a trusted peer has removed. It takes back those
 // whose removal no listed peer announces any more.
 func (t *Table) adoptRemovals(removedBy map[string][]string) {
-	announced, removers := map[string]bool{}, map[string]*peer{} // by the removed instance
+	announcers, removers := map[string]*peer{}, map[string]*peer{} // by the removed instance
 	for _, p := range t.peers.values {
 		instances := removedBy[p.link.Instance]
 		if len(instances) == 0 || t.listedAs(p) == nil {
@@ -26,7 +26,7 @@ func (t *Table) adoptRemovals(removedBy map[string][]string) {
 
 		trusted := t.isTrusted(p)
 		for _, instance := range instances {
-			announced[instance] = true
+			announcers[instance] = p
 			if trusted {
 				removers[instance] = p
 			}
@@ -38,11 +38,16 @@ func (t *Table) adoptRemovals(removedBy map[string][]string) {
 	inDoubt := slices.ContainsFunc(t.sources, func(s *Source) bool { return !s.healthy || s.inherited })
 
 	for _, p := range t.peers.values {
-		remover := removers[p.link.Instance]
+		announcer, remover := announcers[p.link.Instance], removers[p.link.Instance]
+		adopted := p.removal.adoptedFrom != ""
 		mayAdopt := remover != nil && !inDoubt && p.isWelcome()
 
 		switch {
-		case p.removal.adoptedFrom != "" && !announced[p.link.Instance]:
+		case adopted && announcer != nil:
+			p.removal.adoptedFrom = announcer.link.Node // the first one may have stopped
+		case adopted && p.state == dropped && t.disconnecting[p.link.Node.Addr()]:
+			// It is too late to keep the link. The peer is taken back once that has ended.
+		case adopted:
 			p.takeBack(t.now)
 		case mayAdopt && t.listedAs(p) == nil:
 			grace := t.timingOf(t.listedAs(remover).need.topology).Grace

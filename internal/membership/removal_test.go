@@ -197,6 +197,36 @@ func TestAnAdoptedRemovalHasTheGraceOfTheRemoversTopology(t *testing.T) {
 	r.want("6.9s", "-a:1")
 }
 
+// The transport bans the peer all the same, and only a dial lifts that ban.
+func TestAnAdoptedRemovalThatEndsDuringDisconnectLeadsToADial(t *testing.T) {
+	r := newRig(t, "seed:1")
+	r.link("seed:1")
+	r.link("a:1")
+	r.announce("seed:1")
+	r.want("0s", "-a:1")
+
+	r.RemovedBy = nil
+	r.want("0s", "")
+
+	r.Disconnects, r.Links, r.Departed = []Result{{Node: "a:1"}}, r.Links[:1], map[Node]bool{"a:1": true}
+	r.want("0s", "+a:1")
+}
+
+func TestAnAdoptedRemovalNamesAPeerThatStillAnnouncesIt(t *testing.T) {
+	r := newRig(t, "first:1", "second:1")
+	r.link("first:1")
+	r.link("second:1")
+	r.link("a:1")
+	r.announce("first:1")
+	r.want("0s", "-a:1")
+
+	r.announce("second:1")
+	r.want("0s", "")
+	if got := r.table.peers.get("1a:1").removal.adoptedFrom; got != "second:1" {
+		t.Errorf("the removal is said to come from %s, want second:1", got)
+	}
+}
+
 func TestAnAdoptedRemovalDoesNotReplaceThisNodesOwn(t *testing.T) {
 	r := newRig(t, "seed:1", "a:1")
 	r.link("seed:1")
