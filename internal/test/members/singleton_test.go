@@ -352,8 +352,7 @@ func TestSingletonSaysThatItLacksMembers(t *testing.T) {
 func TestSingletonStaysOffTheSmallerSide(t *testing.T) {
 	const phases = 8
 	for _, heartbeat := range []time.Duration{2 * time.Second, 10 * time.Second} {
-		for phase := range time.Duration(phases) {
-			delay := 3*heartbeat + phase*heartbeat/phases
+		for delay := 3 * heartbeat; delay < 4*heartbeat; delay += heartbeat / phases {
 			t.Run(fmt.Sprintf("heartbeat %s, cut at %s", heartbeat, delay), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					j, r := &job{t: t, minMembers: 3}, rank(5)

@@ -25,7 +25,7 @@ const (
 	QuietTime = 50 * time.Millisecond
 	// MaxDelay is how long after the first change it is sent at the latest.
 	MaxDelay = time.Second
-	// ListTime, times the number of links, is how long digests must differ before the list is sent.
+	// ListTime times the number of links is how long digests must differ before the list is sent.
 	// While a mesh forms, most digests soon agree by themselves.
 	ListTime = 5 * time.Millisecond
 	// MaxApart is how many pairs an Agreement names: all pairs of 50 nodes.
