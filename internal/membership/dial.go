@@ -66,6 +66,16 @@ func (t *Table) stateBetweenDials(x *target) targetState {
 	return waiting
 }
 
+// cancelDial ends the dial of a dropped name. A dial of a dead host would hang for seconds, and
+// the drop that waits for it would hit a new node that takes the address in that time. The drop
+// of a shared name hits nobody, so its handshakes may finish.
+func (t *Table) cancelDial(x *target) {
+	if !x.cancelled && !x.shared {
+		x.cancelled = true
+		t.actions.Cancel = append(t.actions.Cancel, x.node)
+	}
+}
+
 // connectEnded takes the result of a Connect.
 func (t *Table) connectEnded(r Result) {
 	// This step has applied the drops that waited for the dial, so delete them. The next step may
@@ -73,6 +83,13 @@ func (t *Table) connectEnded(r Result) {
 	t.drops = slices.DeleteFunc(t.drops, func(d drop) bool { return d.node == r.Node })
 
 	x := t.targets.get(r.Node)
+	cancelled := x.cancelled
+	x.cancelled = false
+	if cancelled && r.Err != nil { // which says nothing about the node
+		move(&x.state, t.stateBetweenDials(x))
+		return
+	}
+
 	x.last, x.tried, x.took = r, true, t.now.Sub(x.began)
 	if !r.Unresolved {
 		x.resolved = x.began

@@ -114,6 +114,7 @@ func (t *Table) applyDrops() {
 		x := t.targets.get(d.node)
 		if x != nil && x.state == dialling {
 			pending = append(pending, d)
+			t.cancelDial(x)
 		}
 		if x != nil && !t.cfg.HasReports {
 			t.ensurePeer(transport.Link{Node: d.node})

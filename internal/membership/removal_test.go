@@ -2,6 +2,7 @@ package membership
 
 import (
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -15,6 +16,14 @@ func (r *rig) gone(nodes ...Node) { r.source.Update(r.now, strategy.Answer{Gone:
 // announce makes a peer report that it has removed a:1. It replaces all earlier reports.
 func (r *rig) announce(remover Node) {
 	r.RemovedBy = map[string][]string{"1" + remover.Addr(): {"1a:1"}}
+}
+
+// wantCancelled steps once, and checks which dials that cancels.
+func (r *rig) wantCancelled(want ...Node) {
+	r.Helper()
+	if got := r.table.Step(r.now, r.View).Cancel; !slices.Equal(got, want) {
+		r.Errorf("cancels the dials of %v, want %v", got, want)
+	}
 }
 
 // wantShared checks how many removals this node announces.
@@ -36,6 +45,34 @@ func TestAnAliasStandsForTheSuccessorOfItsPeer(t *testing.T) {
 	r.want("0s", "+a:1")
 	r.gone("web:1")
 	r.want("0s", "-b:1")
+}
+
+func TestADropCancelsADial(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.want("0s", "+a:1")
+	r.gone("a:1")
+	r.wantCancelled("a:1")
+	r.wantCancelled()
+
+	// That is no failure, so a name that is listed again has no backoff.
+	r.source.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
+	r.fail("a:1")
+	r.want("0s", "+a:1")
+	if len(r.events) > 0 {
+		t.Errorf("got the events %v, want none", r.events)
+	}
+
+	r.fail("a:1")
+	r.want("100ms", "+a:1")
+}
+
+func TestADropCancelsNoDialOfABalancer(t *testing.T) {
+	r := newRig(t, "web:1")
+	r.link("a:1", "web:1")
+	r.link("b:1", "web:1")
+	r.want("0s", "+web:1")
+	r.gone("web:1")
+	r.wantCancelled()
 }
 
 func TestADropSparesALaterNodeAtThatAddress(t *testing.T) {

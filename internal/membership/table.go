@@ -72,6 +72,7 @@ type Result struct {
 
 // Actions are what a step asks for. Each call counts as under way until a [View] has its result.
 type Actions struct {
+	Cancel      []Node // calls of Connect to cancel, before any new one begins
 	Connect     []Dial
 	Disconnect  []Node
 	Removed     []transport.Link // to be told to the peers, before any Disconnect

@@ -18,14 +18,15 @@ type target struct {
 	reportOf string    // the identities of the peers that are reported at its address
 
 	// Its dials.
-	began    time.Time     // when the latest one began
-	took     time.Duration // how long the last finished one took
-	last     Result        // the result of the last finished one
-	resolved time.Time     // when the last one that resolved the name began
-	tried    bool          // one has ended, or none was needed
-	failures int           // failed dials since it was last linked
-	warned   bool          // those failures were logged
-	flaps    int           // links in a row that didn't last for settleTime
+	began     time.Time     // when the latest one began
+	cancelled bool          // the one that is under way is being cancelled
+	took      time.Duration // how long the last finished one took
+	last      Result        // the result of the last finished one
+	resolved  time.Time     // when the last one that resolved the name began
+	tried     bool          // one has ended, or none was needed
+	failures  int           // failed dials since it was last linked
+	warned    bool          // those failures were logged
+	flaps     int           // links in a row that didn't last for settleTime
 }
 
 // A need says why a target exists. Each step derives it from the listings and the peers.

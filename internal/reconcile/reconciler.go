@@ -31,7 +31,8 @@ type reconciler struct {
 	// The set's mu guards these.
 	table                 *membership.Table
 	pooled                bool
-	connects, disconnects []membership.Result // for the next step
+	connects, disconnects []membership.Result                   // for the next step
+	dials                 map[transport.Node]context.CancelFunc // the calls of Connect that are under way
 }
 
 // change calls f under the lock, and asks for a step.
@@ -68,6 +69,9 @@ func (r *reconciler) run(ctx context.Context) {
 			return
 		}
 		r.setRemoved(actions.Removed)
+		for _, n := range actions.Cancel {
+			r.cancelConnect(n)
+		}
 		for _, d := range actions.Connect {
 			r.connect(ctx, d)
 		}
@@ -189,8 +193,14 @@ func (r *reconciler) step(ctx context.Context, v membership.View) (actions membe
 }
 
 func (r *reconciler) connect(ctx context.Context, d membership.Dial) {
+	ctx, cancel := context.WithCancel(ctx)
+	r.set.mu.Lock()
+	r.dials[d.Node] = cancel
+	r.set.mu.Unlock()
+
 	connect := func(ctx context.Context) error { return r.transport.Connect(ctx, d.Node) }
 	r.call(ctx, "Connect("+string(d.Node)+")", d.Timeout, connect, func(err error) {
+		cancel()
 		r.connectPanics.Log(r.set.cfg.Log, err)
 		result := membership.Result{
 			Node: d.Node, Err: err, Text: calls.Text(err), Advice: r.set.cfg.Advice(err),
@@ -200,8 +210,21 @@ func (r *reconciler) connect(ctx context.Context, d membership.Dial) {
 			Unwanted:   errors.Is(err, transport.ErrUnwanted),
 			Unresolved: errors.Is(err, transport.ErrUnresolved),
 		}
-		r.change(func() { r.connects = append(r.connects, result) })
+		r.change(func() {
+			delete(r.dials, d.Node)
+			r.connects = append(r.connects, result)
+		})
 	})
+}
+
+func (r *reconciler) cancelConnect(n transport.Node) {
+	r.set.mu.Lock()
+	cancel := r.dials[n]
+	r.set.mu.Unlock()
+
+	if cancel != nil { // otherwise the call has just returned
+		cancel()
+	}
 }
 
 func (r *reconciler) disconnect(ctx context.Context, n transport.Node) {

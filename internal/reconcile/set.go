@@ -90,7 +90,7 @@ func (s *Set) reconcilerOf(t transport.Transport) *reconciler {
 		}
 	}
 
-	r := &reconciler{set: s, transport: t}
+	r := &reconciler{set: s, transport: t, dials: map[transport.Node]context.CancelFunc{}}
 	_, hasReports := t.(transport.Reporter)
 	r.table = membership.New(membership.Config{
 		Transport: t, HasReports: hasReports, Timing: s.cfg.Timing, ConnectTimeout: s.cfg.ConnectTimeout,

@@ -232,7 +232,7 @@ func (b *buffer) String() string {
 type dialRecorder struct {
 	*memory.Transport
 
-	delay time.Duration // of each Connect
+	delay time.Duration // of each Connect, which then goes on even if its context has ended
 
 	mu sync.Mutex
 	at map[cluster.Node][]time.Time
@@ -245,7 +245,11 @@ func (d *dialRecorder) Connect(ctx context.Context, n cluster.Node) error {
 	}
 	d.at[n] = append(d.at[n], time.Now())
 	d.mu.Unlock()
-	time.Sleep(d.delay)
+
+	if d.delay > 0 {
+		time.Sleep(d.delay)
+		ctx = context.WithoutCancel(ctx)
+	}
 	return d.Transport.Connect(ctx, n)
 }
 

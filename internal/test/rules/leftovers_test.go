@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 func TestRule02_ADropDuringADialSparesALaterNodeAtThatAddress(t *testing.T) {
@@ -16,6 +17,38 @@ func TestRule02_ADropDuringADialSparesALaterNodeAtThatAddress(t *testing.T) {
 		time.Sleep(time.Minute)
 		src.report(list("a:1", "b:1"), gone("a:1"))
 		time.Sleep(time.Hour)
+
+		w.join("a:1")
+		w.link("a:1", "me:1")
+		time.Sleep(time.Minute)
+		w.wantLinked("a new node has the address", "a:1", "b:1")
+	})
+}
+
+// A deadHost is a transport whose dials of a:1 get no answer.
+type deadHost struct{ cluster.Transport }
+
+func (d deadHost) Connect(ctx context.Context, n cluster.Node) error {
+	if n == "a:1" {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return d.Transport.Connect(ctx, n)
+}
+
+// Reported makes it a transport.Reporter, like the mesh.
+func (deadHost) Reported() []transport.Link { return nil }
+
+// Kubernetes may give a dead pod's address to a new one before a dial of the old one times out.
+func TestRule02_ADropEndsADialThatHangs(t *testing.T) {
+	inWorld(t, nodes("b:1"), func(w *world) {
+		src := w.startOne(cluster.WithTransport(deadHost{w.me}))
+		src.report(list("a:1", "b:1"))
+		time.Sleep(time.Second)
+		events := w.sup.Events(w.Context())
+		src.report(gone("a:1"))
+		time.Sleep(time.Second)
+		w.wantEvents("the dial hasn't failed", events, cluster.Snapshot{Nodes: nodes("b:1")})
 
 		w.join("a:1")
 		w.link("a:1", "me:1")
