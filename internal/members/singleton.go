@@ -160,26 +160,30 @@ func (s *singleton) awaitTurn(ctx context.Context) (bool, error) {
 
 		// The notification of a change that Sync has revealed may not have arrived yet. Links
 		// are counted only now, because Sync has outlasted those that were dead.
-		switch now := t.refresh(); {
-		case !s.mayStart(now):
-			minLinked = s.minMembers
-		case now.linked >= minLinked:
+		now := t.refresh()
+		if s.mayStart(now) && now.linked >= minLinked {
 			return true, nil
-		case s.staysShortOfLinks(ctx):
-			minLinked = now.linked // some links are cut for good, so these have to do
+		}
+
+		minLinked = s.minMembers
+		if s.awaitLinks(ctx) {
+			minLinked = now.linked // a link may be cut for good, so wait again only if even fewer are left
 		}
 	}
 	return false, nil
 }
 
-// staysShortOfLinks reports whether, for all of linkTime, the function might start although fewer
-// than minMembers members are linked. While a partition begins or heals, this node may know enough
-// members, but not the one that runs the function on the other side. Two nodes that are each linked
-// with a majority have a peer in common.
-func (s *singleton) staysShortOfLinks(ctx context.Context) bool {
+// awaitLinks waits up to linkTime until minMembers members are linked, not just known. It reports
+// false as soon as the function may no longer start.
+//
+// While a partition begins or heals, this node may know enough members, but not the one that runs
+// the function on the other side. Two nodes that are each linked with a majority have a peer in
+// common.
+func (s *singleton) awaitLinks(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, s.tracker.linkTime())
 	defer cancel()
-	return s.tracker.await(ctx, func(now *snapshot) bool { return now.linked >= s.minMembers || !s.mayStart(now) }) == nil
+	now := s.tracker.await(ctx, func(now *snapshot) bool { return now.linked >= s.minMembers || !s.mayStart(now) })
+	return now == nil || s.mayStart(now)
 }
 
 // linkTime returns how long the links take to follow a partition. When it heals, they have to be

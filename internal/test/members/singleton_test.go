@@ -404,3 +404,28 @@ func TestSingletonStaysOffTheSmallerSideAfterAnEarlierCut(t *testing.T) {
 		j.wantSmooth(time.Second)
 	})
 }
+
+// The link that completes the minimum goes silent whenever it has come up.
+func TestSingletonStartsDespiteALinkThatKeepsFailing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{t: t, minMembers: 3}
+		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		awaitLinks := func(want int) {
+			for len(c.Node(r[1]).Mesh().Links()) != want {
+				time.Sleep(2 * time.Millisecond)
+			}
+		}
+		c.Delay(5 * time.Millisecond)
+		time.Sleep(noticed)
+		c.Cut(r[1], r[2])
+		must(t, c.Node(r[0]).Drain(t.Context()))
+
+		for range 3 {
+			awaitLinks(1)
+			c.Heal()
+			awaitLinks(2)
+			c.Cut(r[1], r[2])
+		}
+		j.wantOn(r[1])
+	})
+}
