@@ -23,6 +23,9 @@ const (
 	// A single failed dial is worth a warning if it has taken at least slowDial.
 	slowDial = 2 * time.Second
 
+	// hangTime is longer than most handshakes, and shorter than TCP's first retransmission.
+	hangTime = 500 * time.Millisecond
+
 	// maxTimeoutFactor limits how far slow dials stretch the connect timeout.
 	maxTimeoutFactor = 8
 )
@@ -66,14 +69,21 @@ func (t *Table) stateBetweenDials(x *target) targetState {
 	return waiting
 }
 
-// cancelDial ends the dial of a dropped name. A dial of a dead host would hang for seconds, and
-// the drop that waits for it would hit a new node that takes the address in that time. The drop
-// of a shared name hits nobody, so its handshakes may finish.
+// cancelDial ends the dial of a dropped IP address if it hangs. Otherwise the drop, which waits for
+// that dial, would hit a new node that takes the address in the next seconds.
+//
+// Other dials go on, because they show which peer the drop is meant for.
 func (t *Table) cancelDial(x *target) {
-	if !x.cancelled && !x.shared {
-		x.cancelled = true
-		t.actions.Cancel = append(t.actions.Cancel, x.node)
+	if _, isIP := x.node.IP(); !isIP || x.cancelled {
+		return
 	}
+	if due := x.began.Add(hangTime); due.After(t.now) {
+		t.stepAt(due)
+		return
+	}
+
+	x.cancelled = true
+	t.actions.Cancel = append(t.actions.Cancel, x.node)
 }
 
 // connectEnded takes the result of a Connect.
@@ -124,7 +134,7 @@ func (t *Table) reportFailure(x *target) {
 	e := status.ConnectFailed{Time: t.now, Node: x.node, Topology: x.need.topology, Attempt: x.failures, Left: x.left, Err: x.last.Err}
 	t.emit(e)
 
-	if !x.warned && x.deservesWarning() {
+	if !x.warned && x.needed() && x.deservesWarning() {
 		x.warned = true
 		t.actions.Unreachable = append(t.actions.Unreachable, e)
 	}

@@ -47,32 +47,53 @@ func TestAnAliasStandsForTheSuccessorOfItsPeer(t *testing.T) {
 	r.want("0s", "-b:1")
 }
 
-func TestADropCancelsADial(t *testing.T) {
-	r := newRig(t, "a:1")
-	r.want("0s", "+a:1")
-	r.gone("a:1")
-	r.wantCancelled("a:1")
+func TestADropCancelsADialThatHangs(t *testing.T) {
+	r := newRig(t, "10.0.0.1:1")
+	r.want("0s", "+10.0.0.1:1")
+	r.gone("10.0.0.1:1")
+	r.wantCancelled() // a handshake may be about to finish
+
+	if r.now = r.now.Add(500 * time.Millisecond); !r.table.actions.Next.Equal(r.now) {
+		t.Errorf("the next step is at %s, want %s", r.table.actions.Next, r.now)
+	}
+	r.wantCancelled("10.0.0.1:1")
 	r.wantCancelled()
 
-	// That is no failure, so a name that is listed again has no backoff.
-	r.source.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
-	r.fail("a:1")
-	r.want("0s", "+a:1")
+	// That is no failure, so an address that is listed again has no backoff.
+	r.source.Update(r.now, strategy.Answer{Nodes: []Node{"10.0.0.1:1"}})
+	r.fail("10.0.0.1:1")
+	r.want("0s", "+10.0.0.1:1")
 	if len(r.events) > 0 {
 		t.Errorf("got the events %v, want none", r.events)
 	}
 
-	r.fail("a:1")
-	r.want("100ms", "+a:1")
+	r.fail("10.0.0.1:1")
+	r.want("100ms", "+10.0.0.1:1")
 }
 
-func TestADropCancelsNoDialOfABalancer(t *testing.T) {
+func TestADropWaitsForTheLookupOfAHostName(t *testing.T) {
 	r := newRig(t, "web:1")
-	r.link("a:1", "web:1")
-	r.link("b:1", "web:1")
+	r.link("a:1")
 	r.want("0s", "+web:1")
 	r.gone("web:1")
+	r.now = r.now.Add(time.Second)
 	r.wantCancelled()
+
+	r.Links[0].Names = []Node{"web:1"}
+	r.succeed("web:1")
+	r.want("0s", "-a:1")
+}
+
+// The warning would say "will keep trying".
+func TestTheLastDialOfADroppedNameCausesNoWarning(t *testing.T) {
+	r := newRig(t, "web:1")
+	r.want("0s", "+web:1")
+	r.gone("web:1")
+	r.now = r.now.Add(5 * time.Second)
+	r.fail("web:1")
+	if got := r.table.Step(r.now, r.View).Unreachable; len(got) > 0 {
+		t.Errorf("warns of %v", got)
+	}
 }
 
 func TestADropSparesALaterNodeAtThatAddress(t *testing.T) {

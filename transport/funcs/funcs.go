@@ -24,7 +24,7 @@
 //   - After cluster.TransportReleased, nothing is called any more. Close the connections that are
 //     left then, including those that a Connect has only just finished in the background.
 //   - The context of a call ends soon after it returns. Don't tie a connection to it. That of
-//     Connect ends early if the node is dropped.
+//     Connect may end early if the node is dropped.
 //   - The supervisor treats a panic as an error, and logs its stack.
 package funcs
 

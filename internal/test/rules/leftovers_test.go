@@ -25,11 +25,11 @@ func TestRule02_ADropDuringADialSparesALaterNodeAtThatAddress(t *testing.T) {
 	})
 }
 
-// A deadHost is a transport whose dials of a:1 get no answer.
+// A deadHost is a transport whose dials of 10.0.0.1:1 get no answer.
 type deadHost struct{ cluster.Transport }
 
 func (d deadHost) Connect(ctx context.Context, n cluster.Node) error {
-	if n == "a:1" {
+	if n == "10.0.0.1:1" {
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -43,17 +43,17 @@ func (deadHost) Reported() []transport.Link { return nil }
 func TestRule02_ADropEndsADialThatHangs(t *testing.T) {
 	inWorld(t, nodes("b:1"), func(w *world) {
 		src := w.startOne(cluster.WithTransport(deadHost{w.me}))
-		src.report(list("a:1", "b:1"))
+		src.report(list("10.0.0.1:1", "b:1"))
 		time.Sleep(time.Second)
 		events := w.sup.Events(w.Context())
-		src.report(gone("a:1"))
+		src.report(gone("10.0.0.1:1"))
 		time.Sleep(time.Second)
 		w.wantEvents("the dial hasn't failed", events, cluster.Snapshot{Nodes: nodes("b:1")})
 
-		w.join("a:1")
-		w.link("a:1", "me:1")
+		w.join("10.0.0.1:1")
+		w.link("10.0.0.1:1", "me:1")
 		time.Sleep(time.Minute)
-		w.wantLinked("a new node has the address", "a:1", "b:1")
+		w.wantLinked("a new node has the address", "10.0.0.1:1", "b:1")
 	})
 }
 
