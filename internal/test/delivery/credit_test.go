@@ -76,6 +76,9 @@ func TestStuckHandlerDelaysNothingElse(t *testing.T) {
 func TestSendFailsWithoutProgress(t *testing.T) {
 	runBoth(t, mesh.Config{}, func(w *world) {
 		w.b.Handle("s", func(context.Context, mesh.Message) { time.Sleep(time.Minute - time.Since(w.began)) })
+
+		// If fill gave up exactly at a tick of the mesh, that tick might find no sender waiting.
+		time.Sleep(100 * time.Millisecond)
 		w.fill(w.a, "s", 16*kib)
 		for range 3 { // only the first waits
 			w.wantError(w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStalled)
