@@ -159,7 +159,7 @@ func (s *singleton) awaitTurn(ctx context.Context) (bool, error) {
 		}
 
 		// The notification of a change that Sync has revealed may not have arrived yet. Links
-		// are counted only now, because Sync has outlasted those that were dead.
+		// are counted only now, because Sync has waited for the dead ones to end.
 		now := t.refresh()
 		if s.mayStart(now) && now.linked >= minLinked {
 			return true, nil

@@ -23,8 +23,8 @@
 //     called again for the same node, and should then return nil.
 //   - After cluster.TransportReleased, nothing is called any more. Close the connections that are
 //     left then, including those that a Connect has only just finished in the background.
-//   - The context of a call ends soon after it returns. Don't tie a connection to it. That of
-//     Connect may end early if the node is dropped.
+//   - The context of a call ends soon after it returns. Don't tie a connection to it.
+//     Connect's context may also end early if the node is dropped.
 //   - The supervisor treats a panic as an error, and logs its stack.
 package funcs
 
