@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
 // joinWeb1 returns the transport of web1 on a network with web2.

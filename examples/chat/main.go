@@ -19,7 +19,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/local"
-	"github.com/libcluster-go/cluster/transport/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
 func main() {

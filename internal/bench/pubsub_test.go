@@ -9,7 +9,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/child"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 )

@@ -22,7 +22,7 @@
 // order for each pair and subject, or else the link is reported as down. The only
 // exception is a subject without a handler. A slow handler makes its senders wait, and
 // delays nothing else; [Mesh.TryBroadcast] skips it instead. [Mesh.Close] delivers what
-// was accepted, or returns an error. [Mesh.Stats] counts messages, waits and drops.
+// was accepted, or returns an error. [Mesh.Traffic] counts messages, waits and drops.
 //
 // [Mesh.Request] waits for the reply of a node's [Responder], whose context ends with the
 // caller's. [NotHandled] reports whether a failed request is safe to repeat. A node can

@@ -66,3 +66,7 @@ func (f FakeNet) BlackHoles(i, n int) []transport.Node { return f.net.blackHoles
 
 // Heal undoes all cuts.
 func (f FakeNet) Heal() { f.net.heal() }
+
+// Handshakes counts the connections that m has dialled for links and on which both sides
+// authenticated, including those that turned out to be duplicates.
+func (m *Mesh) Handshakes() int64 { return m.dialer.Handshakes.Load() }

@@ -81,19 +81,6 @@ func (m *Mesh) tickWhileDraining(interval time.Duration) {
 	}
 }
 
-// Stats holds counters that start at Listen.
-type Stats struct {
-	transport.Traffic
-	// Handshakes counts the connections that this node has dialled for links and on which both
-	// sides authenticated, including those that turned out to be duplicates.
-	Handshakes int64
-}
-
-// Stats returns the current counts. It may be called after Close, too.
-func (m *Mesh) Stats() Stats {
-	return Stats{Traffic: m.Traffic(), Handshakes: m.dialer.Handshakes.Load()}
-}
-
 // Traffic implements [transport.TrafficReporter]. The mesh counts a message as dropped only if its
 // link has ended, or in a [StopError].
 func (m *Mesh) Traffic() transport.Traffic {

@@ -92,7 +92,7 @@ func wantFull(t *testing.T, when string, all []*cluster.Supervisor) {
 
 func handshakes(all []*cluster.Supervisor) (n int64) {
 	for _, sup := range all {
-		n += sup.Mesh().Stats().Handshakes
+		n += sup.Mesh().Handshakes()
 	}
 	return n
 }

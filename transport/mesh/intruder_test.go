@@ -82,8 +82,8 @@ func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	for send() == nil { // until the connection is closed
 		time.Sleep(time.Millisecond)
 	}
-	if handled.Load() != 1 || m.Stats().Dropped == 0 {
-		t.Errorf("got %d handled and %d dropped messages, want 1 and at least 1", handled.Load(), m.Stats().Dropped)
+	if handled.Load() != 1 || m.Traffic().Dropped == 0 {
+		t.Errorf("got %d handled and %d dropped messages, want 1 and at least 1", handled.Load(), m.Traffic().Dropped)
 	}
 }
 

@@ -142,7 +142,7 @@ func TestTooLargeForTheOtherNode(t *testing.T) {
 			if _, err := b.Request(t.Context(), a.Self(), "large", nil); !errors.Is(err, ErrTooLarge) {
 				t.Errorf("a reply: got %v, want ErrTooLarge", err)
 			}
-			if n := b.Stats().Dropped; n != 0 {
+			if n := b.Traffic().Dropped; n != 0 {
 				t.Errorf("Dropped = %d, want 0", n)
 			}
 			if n := b.held(); n != 0 {

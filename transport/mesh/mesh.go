@@ -66,7 +66,7 @@ type Mesh struct {
 	changed  signal.Signal // rung when a peer comes or goes, or a slot becomes free
 	watchers signal.Tokens // the callers of Changed
 
-	unsent atomic.Int64 // see Stats
+	unsent atomic.Int64 // see Traffic
 
 	mu      sync.Mutex
 	self    atomic.Pointer[wire.Hello] // may be read without mu

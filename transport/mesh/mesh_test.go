@@ -372,7 +372,7 @@ func TestOneHandshakePerPair(t *testing.T) {
 
 	for _, m := range meshes {
 		waitUntil(t, m, "a full mesh", func() bool { return peerCount(m) == n-1 })
-		total += m.Stats().Handshakes
+		total += m.Handshakes()
 	}
 	pairs := int64(n * (n - 1) / 2)
 	t.Logf("%d handshakes for %d pairs", total, pairs)

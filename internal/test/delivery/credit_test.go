@@ -36,9 +36,9 @@ func TestFloodsLoseNothing(t *testing.T) {
 
 				time.Sleep(time.Duration(tt.n+1) * tt.work)
 				w.want("handled", handled.Load(), tt.n)
-				w.want("Sent", w.a.Stats().Sent, tt.n)
-				w.want("Received", w.b.Stats().Received, tt.n)
-				w.want("waits are counted", w.a.Stats().Waits > 0, true)
+				w.want("Sent", w.a.Traffic().Sent, tt.n)
+				w.want("Received", w.b.Traffic().Received, tt.n)
+				w.want("waits are counted", w.a.Traffic().Waits > 0, true)
 			})
 		})
 	}
@@ -84,7 +84,7 @@ func TestSendFailsWithoutProgress(t *testing.T) {
 			w.wantError(w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStalled)
 			w.wantElapsed(downAfter, downAfter+time.Second)
 		}
-		w.want("Unsent", w.a.Stats().Unsent, 4)
+		w.want("Unsent", w.a.Traffic().Unsent, 4)
 
 		time.Sleep(time.Minute)
 		w.send(w.a, w.b, 100, 16*kib)
@@ -175,7 +175,7 @@ func TestNoCreditLeaks(t *testing.T) {
 			w.must(w.a.Send(w.Context(), w.b.Self(), fmt.Sprint(i), nil))
 		}
 		synctest.Wait()
-		w.want("Unhandled", w.b.Stats().Unhandled, 3100)
+		w.want("Unhandled", w.b.Traffic().Unhandled, 3100)
 
 		w.b.Handle("s", func(context.Context, mesh.Message) { panic("test panic") })
 		w.send(w.a, w.b, 100, 32*kib)
@@ -199,8 +199,8 @@ func TestBroadcastWaitsAndNamesAStuckPeer(t *testing.T) {
 
 		synctest.Wait()
 		w.wantElapsed(downAfter, downAfter+time.Second)
-		w.want("at the other peer", other.Stats().Received, 100)
-		w.want("at the stuck peer", w.b.Stats().Received, 100-failed)
+		w.want("at the other peer", other.Traffic().Received, 100)
+		w.want("at the stuck peer", w.b.Traffic().Received, 100-failed)
 	})
 }
 
@@ -223,7 +223,7 @@ func TestTryBroadcastNamesSkippedPeers(t *testing.T) {
 
 		synctest.Wait()
 		w.wantElapsed(time.Second, time.Second)
-		w.want("at the other peer", other.Stats().Received, len(sizes))
+		w.want("at the other peer", other.Traffic().Received, len(sizes))
 	})
 }
 

@@ -99,7 +99,7 @@ func TestCloseCountsUnhandledMessages(t *testing.T) {
 		})
 
 		w.wantStopError(w.b.Close(), 110, w.a.Self())
-		w.want("Dropped", w.b.Stats().Dropped, 110)
+		w.want("Dropped", w.b.Traffic().Dropped, 110)
 		w.want("reason at the sender", nextDown(events), mesh.ReasonLost)
 		w.want("reason elsewhere", nextDown(bystander), mesh.ReasonLeft)
 	})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
 // burst is several times as many messages as fit into smallQueues.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
 func Example() {
