@@ -17,7 +17,7 @@ type Member = transport.Member
 
 // The states of a [Member].
 const (
-	Joining  = transport.Joining  // it takes no work yet; see [Supervisor.WaitReady]
+	NotReady = transport.NotReady // it takes no work yet; see [Supervisor.WaitReady]
 	Ready    = transport.Ready    // it owns keys
 	Stopping = transport.Stopping // it finishes its work; see [Supervisor.Drain]
 )

@@ -5,17 +5,26 @@ import (
 	"time"
 )
 
-// A State is a stage in a member's life cycle.
+// A State says whether a member takes work.
 type State string
 
-// The states, in the order in which a member goes through them. It may skip Ready.
+// A member starts as NotReady, and may go back and forth between NotReady and Ready. Stopping is
+// final.
 const (
-	// Joining means that the member has started, but takes no work yet.
-	Joining State = "joining"
-	// Ready means that the member takes work. Only ready members own keys.
-	Ready State = "ready"
-	// Stopping means that the member finishes its work and wants no more.
-	Stopping State = "stopping"
+	NotReady State = "not_ready" // it takes no work; its [Reason] says why
+	Ready    State = "ready"     // it owns keys
+	Stopping State = "stopping"  // it finishes its work and wants no more
+)
+
+// A Reason says why a member is not ready. Later releases may add reasons.
+type Reason string
+
+// The reasons.
+const (
+	Joining       Reason = "joining"        // it is still looking for the other nodes
+	HeldBack      Reason = "held_back"      // its program has called SetReady(false)
+	Removed       Reason = "removed"        // its own source has dropped it, and nobody lists it
+	HalfConnected Reason = "half_connected" // it is linked with fewer than half of the members
 )
 
 // A Member is one running instance in the cluster, as this node sees it.
@@ -27,10 +36,15 @@ type Member struct {
 	Instance string `json:"instance,omitempty"`
 	// State is the last state that the member is known to have announced.
 	State State `json:"state"`
+	// Reason says why the member is not ready. It is empty in the other states, and if the member
+	// has announced nothing.
+	Reason Reason `json:"reason,omitempty"`
 	// Identity decides which keys the member owns. It is the part of Node before
 	// the @, or the address if the member has no name or shares it. It is empty
-	// until the member becomes ready, and doesn't change afterwards.
+	// until the member first becomes ready, and doesn't change afterwards.
 	Identity string `json:"identity,omitempty"`
+	// Roles are the member's roles, sorted. Don't change them.
+	Roles []string `json:"roles,omitempty"`
 	// Meta is the member's metadata, such as mesh.Config.Meta. Don't change it.
 	Meta map[string]string `json:"meta,omitempty"`
 	// Self is true for this node.
@@ -40,24 +54,61 @@ type Member struct {
 	Linked bool `json:"linked"`
 }
 
+// A Stage says how close a node is to running a singleton. Each stage includes those before it.
+type Stage uint8
+
+// The stages.
+const (
+	Offering  Stage = iota // the node has called RunSingleton
+	Candidate              // it could run the singleton now
+	Claiming               // it is about to start the singleton
+	Running                // the singleton's function has not returned
+)
+
+// An Offer says that a node is willing to run a singleton.
+type Offer struct {
+	// Name is the singleton's name, 1 to 128 bytes.
+	Name  string
+	Stage Stage
+	// MinMembers is how many linked nodes must offer the singleton, from 1 to 65,535.
+	MinMembers int
+}
+
 // A Claim says that a node runs a singleton, or is about to. It is a hash of the
 // singleton's key.
 type Claim uint64
 
-// An Announcement is what a node tells the other members about itself.
+// An Announcement is what a node tells the other members about itself. The transport may keep its
+// slices, so the caller must not change them later.
 type Announcement struct {
-	// State and Identity become those of the node's [Member].
+	// These become the fields of the node's [Member]. There are at most 16 roles, of 1 to 64 bytes
+	// each.
 	State    State
+	Reason   Reason
 	Identity string
-	// Claims are sorted.
+	Roles    []string
+
+	// Claims are sorted. Offers replaces them.
 	Claims []Claim
+
+	// Offers are sorted by name. There are at most 1,024.
+	Offers []Offer
+
+	// Unlisted has the instances of the peers that none of this node's sources lists. Each peer
+	// learns only whether it is among them; see [Record.OmitsSelf].
+	Unlisted []string
+
+	// RefuseLinks makes the transport refuse new links, whichever side dials. Connect then fails
+	// with [ErrUnwanted], or with [ErrSelf] if the name leads to this node alone. Links that exist
+	// stay.
+	RefuseLinks bool
 }
 
 // An Announcer is a [Transport] that carries each node's [Announcement] and metadata
 // to the other members. The supervisor uses it for Members, Drain and RunSingleton;
 // programs don't call it themselves.
 type Announcer interface {
-	// Announce replaces this node's announcement, which is [Joining] until the first
+	// Announce replaces this node's announcement, which is [NotReady] until the first
 	// call. Calls don't overlap, so it must neither block nor wait for a method that
 	// announces something: the supervisor's Drain and RunSingleton, and, while the node is
 	// joining, MarkReady and the Wait methods. After an error, the previous

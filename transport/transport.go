@@ -47,6 +47,55 @@ type Transport interface {
 	Changed(ctx context.Context) <-chan struct{}
 }
 
+// Next is the contract that replaces Transport and its optional interfaces.
+type Next interface {
+	// Self returns this node as others reach it now. It can change while the
+	// transport runs, for example when a laptop joins another network. Empty
+	// means that the transport doesn't know its own name.
+	Self() Node
+
+	// Connect links this node with n. It returns nil once every node that n
+	// stands for is linked, including when they already were; a host name can
+	// stand for several nodes. Connect returns soon after ctx is done, and may be
+	// called again after any outcome. Its error may wrap [ErrSelf], [ErrPartial],
+	// [ErrUnresolved] or [ErrUnwanted], which the supervisor treats specially.
+	Connect(ctx context.Context, n Node) error
+
+	// Disconnect closes the link with n. It returns nil if there was none. Either
+	// side may link the two nodes again.
+	Disconnect(ctx context.Context, n Node) error
+
+	// Snapshot returns what the transport knows now. It must not block. The supervisor calls it
+	// after each change, so it should take no more than linear time.
+	Snapshot() Snapshot
+
+	// Monitor calls changed once at its start, and then after each change of the snapshot, until
+	// ctx is done. Traffic, round-trip times and the pairs that are apart don't count as changes.
+	// changed never blocks and calls no method of the transport, so it may be called from any
+	// goroutine, and under a lock.
+	//
+	// The supervisor runs Monitor on a goroutine of its own, from its start to its stop. So a
+	// transport that has to poll does it here, and a transport may accept no links before. Calls may
+	// overlap. Monitor returns when ctx is done, and doesn't call changed afterwards.
+	Monitor(ctx context.Context, changed func())
+
+	// Announce replaces this node's announcement, which is [NotReady] until the first call. The
+	// next snapshot has it. Announce must not block, and calls don't overlap. After an error, the
+	// previous announcement stays. A transport that carries no announcements, or no offers, refuses
+	// them with an error that wraps [errors.ErrUnsupported].
+	Announce(a Announcement) error
+
+	// Sync waits until each of the present peers has seen this node's announcement or has lost its
+	// link, and returns the instances of those that have seen it. The snapshot then has the offers
+	// that each of those peers knew from its own peers at that moment. So if two nodes that are
+	// linked, or have a peer in common, each announce a claim and then call Sync, at least one of
+	// them sees the other's claim.
+	//
+	// Sync fails if ctx is done or the transport is closed. A transport that refuses offers only has
+	// to send the announcement. One that carries no announcements returns [errors.ErrUnsupported].
+	Sync(ctx context.Context) (answered []string, err error)
+}
+
 // A Link is the connection with one node.
 type Link struct {
 	// Node is the name that the peer advertises.

@@ -35,13 +35,13 @@ func (t *Tracker) fulfil(condition *atomic.Bool) {
 
 	// A call that changes nothing doesn't take mu, because it may come from Announce.
 	view := t.View()
-	if !t.joined.Load() || !t.permitted.Load() || view.Self().State != transport.Joining {
+	if !t.joined.Load() || !t.permitted.Load() || view.Self().State != transport.NotReady {
 		return
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.announced.State == transport.Joining {
+	if t.announced.State == transport.NotReady {
 		t.announced.Identity = view.chooseIdentity()
 		t.setState(transport.Ready)
 	}
@@ -62,7 +62,7 @@ func (t *Tracker) setState(state transport.State) {
 // WaitReady waits until this node is ready. Its error is ErrStopping, or says what the node waits
 // for and wraps the cause of ctx.
 func (t *Tracker) WaitReady(ctx context.Context) error {
-	t.await(ctx, func(s *snapshot) bool { return s.Self().State != transport.Joining })
+	t.await(ctx, func(s *snapshot) bool { return s.Self().State != transport.NotReady })
 	state := t.View().Self().State
 
 	switch {

@@ -92,7 +92,7 @@ func New(ctx context.Context, c Config) *Tracker {
 		}
 	}
 
-	t.setState(transport.Joining) // an earlier supervisor may have used the transport
+	t.setState(transport.NotReady) // an earlier supervisor may have used the transport
 	return t
 }
 

@@ -273,7 +273,7 @@ function showSummary(rows) {
   else if (linked === total && problems.length) summary += `, but the cluster has ${problems.length === 1 ? "a problem" : "problems"}`;
   if (total === 0) summary = rows.length ? "No other node is ready" : "This node knows no others";
   const ownStage = stage(status.members.find(m => m.self));
-  if (ownStage) summary += ownStage === "joining" ? " (still joining)" : " (stopping)";
+  if (ownStage) summary += ownStage === "not_ready" ? " (still joining)" : " (stopping)";
   if (status.topologies.some(t => t.state === "stopped")) summary = "This node has stopped";
   if (lostAt) summary = `No answer from this node for ${span(lostAt, new Date())}`;
   byId("summary").className = lostAt || problems.length ? "bad" : total && linked === total ? "good" : "idle";

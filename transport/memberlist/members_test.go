@@ -21,7 +21,7 @@ func TestStatesAndOwners(t *testing.T) {
 		nodes := newNetwork(t).startCluster(t, 3, false)
 		sups := []*cluster.Supervisor{supervise(t, nodes[0]), supervise(t, nodes[1]), supervise(t, nodes[2], cluster.WithManualReady())}
 		time.Sleep(settle)
-		wantStates(t, sups, cluster.Ready, cluster.Ready, cluster.Joining)
+		wantStates(t, sups, cluster.Ready, cluster.Ready, cluster.NotReady)
 
 		sups[2].MarkReady()
 		must(t, sups[0].Drain(t.Context()))

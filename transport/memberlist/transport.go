@@ -77,7 +77,7 @@ func newTransport(c Config) *Transport {
 		instance:    fmt.Sprintf("%012x-%08x", time.Now().UnixMilli(), rand.Uint32()),
 		keys:        &swim.Keyring{},
 		updated:     make(chan struct{}, 1),
-		profile:     profile{state: transport.Joining},
+		profile:     profile{state: transport.NotReady},
 		table:       newTable(),
 		subscribers: map[chan struct{}]bool{},
 	}

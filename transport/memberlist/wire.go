@@ -60,7 +60,7 @@ func (p profile) encode() []byte {
 func decodeProfile(b []byte) profile {
 	f := decodeFields(b)
 	if len(f) < 4 {
-		return profile{state: transport.Joining}
+		return profile{state: transport.NotReady}
 	}
 
 	version, _ := strconv.ParseUint(f[0], 10, 64)

@@ -45,7 +45,7 @@ func (w *Network) Join(node transport.Node) (*Transport, error) {
 	t := &Transport{
 		net: w, instance: rand.Text(), links: map[*Transport]time.Time{},
 		names: map[transport.Node][]*Transport{}, unwanted: map[*Transport]bool{}, departed: map[string]bool{},
-		announced: transport.Announcement{State: transport.Joining},
+		announced: transport.Announcement{State: transport.NotReady},
 	}
 	if err := t.Move(node); err != nil {
 		return nil, err

@@ -37,7 +37,7 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 		return nil
 	}
 
-	becomesReady := record.CurrentState() == transport.Joining && a.State == transport.Ready
+	becomesReady := record.CurrentState() == transport.NotReady && a.State == transport.Ready
 	record.State, record.Identity, record.Claims = a.State, a.Identity, slices.Clone(a.Claims)
 	m.setRecord(record)
 

@@ -23,7 +23,7 @@ func TestOwnersNeverChange(t *testing.T) {
 		"日本語":    "[fd00::5]:4370 10.0.0.4:4370 größe web-0 web-1",
 		"a key that is longer than thirty-two bytes": "10.0.0.4:4370 größe [fd00::5]:4370 web-1 web-0",
 	}
-	all := []cluster.Member{{Node: "new:1", State: cluster.Joining}, {Node: "old:1", State: cluster.Stopping}}
+	all := []cluster.Member{{Node: "new:1", State: cluster.NotReady}, {Node: "old:1", State: cluster.Stopping}}
 	for _, n := range []cluster.Node{"web-1@b:1", "web-0@a:1", "größe@c:1", "10.0.0.4:4370", "[fd00::5]:4370"} {
 		all = append(all, cluster.Member{Node: n, State: cluster.Ready})
 	}
@@ -69,7 +69,7 @@ func TestKeysAreBalancedAndMoveOnlyToTheSecondOwner(t *testing.T) {
 }
 
 func TestOwnerErrors(t *testing.T) {
-	for _, members := range []cluster.Members{{}, cluster.NewMembers([]cluster.Member{{Node: "a:1", State: cluster.Joining}})} {
+	for _, members := range []cluster.Members{{}, cluster.NewMembers([]cluster.Member{{Node: "a:1", State: cluster.NotReady}})} {
 		_, one := members.Owner("key")
 		_, many := members.Owners("key", 2)
 		if !errors.Is(one, cluster.ErrNoOwner) || !errors.Is(many, cluster.ErrNoOwner) {

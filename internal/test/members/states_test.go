@@ -50,17 +50,17 @@ func TestLifeOfAMember(t *testing.T) {
 		must(t, b.Drain(t.Context()))
 		b.MarkReady() // too late
 		wantReadyz(t, b.Supervisor, http.StatusServiceUnavailable, "stopping")
-		wantStates(t, cluster.NewMembers(a.Status().Members), "joining stopping")
+		wantStates(t, cluster.NewMembers(a.Status().Members), "not_ready stopping")
 		time.Sleep(time.Minute)
 
 		must(t, c.Stop(1))
 		time.Sleep(time.Minute)
 		a.Stop()
-		want := []string{"joining joining", "joining ready", "joining stopping", "joining"}
+		want := []string{"not_ready not_ready", "not_ready ready", "not_ready stopping", "not_ready"}
 		if got := <-history; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		wantStates(t, first, "joining joining")
+		wantStates(t, first, "not_ready not_ready")
 		if err := b.Drain(t.Context()); !errors.Is(err, cluster.ErrStopped) {
 			t.Errorf("Drain after Stop: %v", err)
 		}

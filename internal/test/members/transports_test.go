@@ -25,11 +25,11 @@ func TestOnlyTheTransportOfTheMembersMakesANodeReady(t *testing.T) {
 
 		sup := start(t, broken, pool)
 		time.Sleep(time.Minute)
-		wantStates(t, sup.Members(), "joining")
+		wantStates(t, sup.Members(), "not_ready")
 
 		must(t, join(t, peers, "b:1").Connect(t.Context(), "a:1"))
 		time.Sleep(time.Second)
-		wantStates(t, sup.Members(), "ready joining")
+		wantStates(t, sup.Members(), "ready not_ready")
 	})
 }
 

@@ -78,7 +78,7 @@ func TestFrequentReloadsNeitherDelayNorHurryTheConfirmationOfAnEmptyAnswer(t *te
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.start(nil)
 		w.reload(9, polls(list("me:1")))
-		if state := w.sup.Members().Self().State; state != cluster.Joining {
+		if state := w.sup.Members().Self().State; state != cluster.NotReady {
 			w.Errorf("after 9 seconds, the first node is %s", state)
 		}
 		w.reload(2, polls(list("me:1")))

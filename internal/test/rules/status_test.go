@@ -28,10 +28,10 @@ func TestStatusAsJSON(t *testing.T) {
 			`{"node":"a:1","instance":"I","since":"2000-01-01T00:00:00Z"},`+
 			`{"node":"b:1","instance":"I","since":"2000-01-01T00:00:00Z"},`+
 			`{"node":"c:1","instance":"I","since":"2000-01-01T00:00:01Z"}],"members":[`+
-			`{"node":"a:1","instance":"I","state":"joining","linked":true},`+
-			`{"node":"b:1","instance":"I","state":"joining","linked":true},`+
-			`{"node":"c:1","instance":"I","state":"joining","linked":true},`+
-			`{"node":"me:1","instance":"I","state":"joining","self":true,"linked":true}],"topologies":[`+
+			`{"node":"a:1","instance":"I","state":"not_ready","linked":true},`+
+			`{"node":"b:1","instance":"I","state":"not_ready","linked":true},`+
+			`{"node":"c:1","instance":"I","state":"not_ready","linked":true},`+
+			`{"node":"me:1","instance":"I","state":"not_ready","self":true,"linked":true}],"topologies":[`+
 			`{"name":"x","strategy":"*rules_test.source","state":"ok","last_answer":"2000-01-01T00:00:01Z","last_complete":"2000-01-01T00:00:01Z","skipped":"a bad record","nodes":[`+
 			`{"node":"a:1","listing":"listed","listed_since":"2000-01-01T00:00:00Z","linked":true,"since":"2000-01-01T00:00:00Z"},`+
 			`{"node":"b:1","listing":"missing","linked":true,"since":"2000-01-01T00:00:00Z","remove_at":"2000-01-01T00:00:31Z"},`+

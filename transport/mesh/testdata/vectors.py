@@ -60,7 +60,7 @@ def credit(c):
 def record(r):
     if "revision" not in r:
         return meta(r["meta"])
-    state = ["joining", "ready", "stopping"].index(r["state"])
+    state = ["not_ready", "ready", "stopping"].index(r["state"])
     claims = u16(len(r["claims"])) + b"".join(u64(c) for c in r["claims"])
     return meta(r["meta"]) + u64(r["revision"]) + bytes([state]) + string(r["identity"]) + claims
 
@@ -207,7 +207,7 @@ def accepted():
         {"why": "a node twice", "hex": peers([{**NODES[0], "node": "other:1"}] + NODES[:1]).hex(), "nodes": NODES[:1]},
         {"why": "metadata of a newer version follow", "hex": (record(RECORD) + b"newer").hex(), "record": RECORD},
         {"why": "a state of a newer version", "hex": (meta({}) + u64(1) + b"\x09" + string("") + u16(0)).hex(),
-         "record": {"meta": {}, "revision": 1, "state": "joining"}},
+         "record": {"meta": {}, "revision": 1, "state": "not_ready"}},
         {"why": "a key of the metadata twice", "hex": (u16(2) + (string("a") + string("1")) + string("a") + string("2")).hex(),
          "meta": {"a": "2"}},
     ]

@@ -27,14 +27,14 @@ type Record struct {
 
 // states returns the states by their numbers.
 func states() []transport.State {
-	return []transport.State{transport.Joining, transport.Ready, transport.Stopping}
+	return []transport.State{transport.NotReady, transport.Ready, transport.Stopping}
 }
 
 // ValidState reports whether a state can be encoded.
 func ValidState(s transport.State) bool { return slices.Contains(states(), s) }
 
 // CurrentState returns State, or Joining if the node has announced none.
-func (r *Record) CurrentState() transport.State { return cmp.Or(r.State, transport.Joining) }
+func (r *Record) CurrentState() transport.State { return cmp.Or(r.State, transport.NotReady) }
 
 // Encode returns the payload of a meta frame.
 func (r *Record) Encode() []byte {
@@ -73,7 +73,7 @@ func DecodeRecord(payload []byte) (*Record, error) {
 	d.check(r.Revision > 0, "an announcement without a revision")
 
 	// An unknown state counts as joining, so the node gets no work.
-	r.State = transport.Joining
+	r.State = transport.NotReady
 	if number := int(d.bytes(1)[0]); number < len(states()) {
 		r.State = states()[number]
 	}
