@@ -11,15 +11,24 @@
 // A failed lookup never disconnects a node, and a node that is wanted is dialled forever.
 // DESIGN.md lists everything that always holds.
 //
-// [Supervisor.Members], [Supervisor.Owner] and [Supervisor.RunSingleton] divide work among the
-// nodes. [Watch] is discovery alone, for programs that only want the list of nodes.
+// A supervisor is one node of one cluster, however many topologies find its [Members].
+// [Supervisor.Owner] and [Supervisor.RunSingleton] divide work among them. [Watch] is discovery
+// alone, for programs that only want a list of nodes.
+//
+// # Environment
+//
+// In all packages, a setting that is empty is taken from its variable:
+//
+//	CLUSTER_SECRET     the secret that all nodes share; while it changes, "new,old"
+//	CLUSTER_NAME       the cluster's name; nodes with different names refuse each other
+//	CLUSTER_BIND       where to listen; ":4370" by default
+//	CLUSTER_ADVERTISE  where other nodes reach this one; detected by default
 //
 // # Concurrency
 //
-// All functions and methods may be called from any goroutine, including from strategies
-// and transports; only [Supervisor.Wait] would wait for itself there. User code is never
-// called while a lock is held. The Announce method of a [transport.Announcer] is the one exception
-// to both rules.
+// All functions and methods may be called from any goroutine, including from strategies and
+// transports. User code is never called while a lock is held. But [Supervisor.Wait] waits for user
+// code, and [Supervisor.Drain] for singletons, even if that is their caller.
 package cluster
 
 import (
@@ -28,12 +37,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/calls"
-	"github.com/libcluster-go/cluster/internal/env"
-	"github.com/libcluster-go/cluster/internal/membership"
-	"github.com/libcluster-go/cluster/internal/runner"
+	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/internal/supervise"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
@@ -65,8 +74,8 @@ type (
 type (
 	// Event is one of the types below.
 	Event = status.Event
-	// Snapshot has the linked nodes, and is the first event.
-	Snapshot = status.Snapshot
+	// CurrentLinks is the first event.
+	CurrentLinks = status.CurrentLinks
 	// NodeConnected reports a new link.
 	NodeConnected = status.NodeConnected
 	// NodeDisconnected reports the end of a link.
@@ -79,8 +88,6 @@ type (
 	StrategyFailed = status.StrategyFailed
 	// StrategyRecovered reports that a source answers again.
 	StrategyRecovered = status.StrategyRecovered
-	// TransportReleased reports that a transport is no longer used.
-	TransportReleased = status.TransportReleased
 	// Lagged reports that the reader has missed events.
 	Lagged = status.Lagged
 )
@@ -94,43 +101,54 @@ var (
 )
 
 // Poll makes a strategy from a function that returns all nodes. It is called immediately and
-// then once per interval. See [strategy.Poll] for timeouts, errors and empty answers.
+// then once per interval. See [strategy.Poll] for timeouts, errors and empty answers, and read its
+// warning if your source lists only healthy nodes.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	return strategy.Poll(interval, lookup)
 }
 
-// Start runs the topologies until ctx is done or [Supervisor.Stop] is called. If an
-// option or a topology is wrong, nothing runs, and the error names every mistake with
-// its value and what would be right. The list may be empty, because
-// [Supervisor.Apply] can add topologies later. If ctx is already done, the error wraps
-// [ErrStopped] and the context's cause.
-func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervisor, error) {
+// New builds a supervisor and binds its port, but links no node until [Supervisor.Start]. In between,
+// register handlers with [Supervisor.Mesh]; they may use the supervisor. If you don't start it, call
+// [Supervisor.Stop] to release it.
+//
+// The list may be empty, because [Supervisor.Set] can add topologies later. If an option or a topology
+// is wrong, the error names every mistake with its value and what would be right.
+func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 	o, err := newOptions(opts)
 	if err := errors.Join(err, validate(topologies)); err != nil {
 		return nil, err
 	}
-	if ctx.Err() != nil {
-		return nil, fmt.Errorf("%w before it started: %w", ErrStopped, context.Cause(ctx))
-	}
 
 	var own *mesh.Mesh
 	if needsMesh(topologies, o) {
-		own, err = listen(topologies, o)
+		own, err = newMesh(topologies, o)
 		if err != nil {
 			return nil, err
 		}
 		o.transport = own
 	}
 
-	s := newSupervisor(ctx, o, own)
-	err = s.Apply(topologies)
-	s.startMembers()
-	go s.end()
+	s, err := newSupervisor(o, own)
 	if err != nil {
-		s.Stop()
-		return nil, errors.Join(err, s.Wait())
+		return nil, errors.Join(err, own.Close())
 	}
+	for _, t := range topologies {
+		s.group.Set(t.withDefaults(o, s.log))
+	}
+	go s.run()
 	return s, nil
+}
+
+// Start is [New] followed by [Supervisor.Start]. After an error, nothing runs.
+func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervisor, error) {
+	sup, err := New(topologies, opts...)
+	if err != nil {
+		return nil, err
+	}
+	if err := sup.Start(ctx); err != nil {
+		return nil, errors.Join(err, sup.Wait())
+	}
+	return sup, nil
 }
 
 // Run is [Start] followed by [Supervisor.Wait]. It returns nil after ctx is done and
@@ -146,17 +164,18 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 	return sup.Wait()
 }
 
-// Watch runs a strategy without a transport, and calls update with the sorted list of nodes after
-// the first answer and after each change. The list includes this node if the source lists it.
-// Watch announces nothing, so gossip, local and sqltable find only nodes that run a supervisor.
-// update runs on the caller's goroutine and owns the slice; if it is slow, it skips lists.
+// Watch runs a strategy without a transport, for load balancers and peer pickers. It calls update with
+// the sorted nodes that can take requests, after the first answer and after each change. The list
+// includes this node if the source lists it. update runs on the caller's goroutine and owns the slice;
+// if it is slow, it skips lists. To follow the members of a cluster, use [Supervisor.WatchMembers].
 //
-// A failure removes no node. A node that is missing from complete answers leaves the list after the
-// remove grace. With partial answers, it leaves after the hint TTL, which is one minute by default
-// here. A node in an answer's Keep stays in the list, but doesn't enter it.
+// A node leaves the list as soon as an answer has it in Keep, or a complete answer lacks it. With
+// partial answers, it leaves after the hint TTL, which is one minute by default here. A failure
+// removes no node. Watch announces nothing, so gossip, local and sqltable find only nodes that run a
+// supervisor.
 //
-// The options may be [WithLogger], [WithRemoveGrace] and [WithHintTTL]. Watch returns nil after
-// ctx is done and the strategy has returned. It fails like [Start] and [Supervisor.Wait].
+// The options may be [WithLogger] and [WithHintTTL]. Watch returns nil after ctx is done and the
+// strategy has returned. It fails like [New] and [Supervisor.Wait].
 func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option) error {
 	const name = "watch"
 	o, err := newOptions(append([]Option{WithHintTTL(time.Minute)}, opts...))
@@ -164,16 +183,18 @@ func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option)
 	if update == nil {
 		errs = append(errs, errors.New("cluster: Watch got a nil function"))
 	}
-	if o != (options{log: o.log, timing: o.timing, connectTimeout: defaultConnectTimeout}) {
-		errs = append(errs, errors.New("cluster: Watch connects to no node; want only the options WithLogger, WithRemoveGrace and WithHintTTL"))
+	forSupervisors := o.transport != nil || o.mesh != nil || o.roles != nil ||
+		o.timing.Grace != defaultRemoveGrace || o.connectTimeout != defaultConnectTimeout
+	if forSupervisors {
+		errs = append(errs, errors.New("cluster: Watch connects to no node; want only the options WithLogger and WithHintTTL"))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 
 	var c calls.Calls
-	cfg := runner.Config{Name: name, Strategy: s, Discovery: Discovery{Logger: o.log}, Calls: &c, Log: queuedLogger(o.log, &c)}
-	runner.Watch(ctx, cfg, o.timing, update)
+	cfg := supervise.Config{Timing: o.timing, Calls: &c, Log: queuedLogger(o.log, &c), StrategyLog: o.log}
+	supervise.Watch(ctx, cfg, name, s, update)
 	return waitForCalls(&c)
 }
 
@@ -193,27 +214,31 @@ type options struct {
 	transport      Transport
 	mesh           *mesh.Config
 	log            *slog.Logger
-	timing         membership.Timing
+	timing         plan.Timing
 	connectTimeout time.Duration
-	manualReady    bool
+	roles []string
 }
 
-// WithTransport sets the transport of the topologies that don't set their own. The caller
-// closes it. Without it, Start makes a mesh, unless every topology has a transport.
+// WithTransport sets the supervisor's transport. The caller closes it. Without this option, New makes a
+// mesh, unless it gets topologies and all of them have the three functions.
 func WithTransport(t Transport) Option { return func(o *options) { o.transport = t } }
 
-// WithMesh sets up the mesh that Start makes. Secrets, Bind, Advertise and Cluster are
-// taken from the environment if they are empty. Handlers and responders in c are in
-// place before the first peer connects, so they may run before Start returns. If they need
-// the supervisor, let them wait for a channel that you close once you have stored it.
+// WithMesh sets up the mesh that New makes.
 func WithMesh(c mesh.Config) Option { return func(o *options) { o.mesh = &c } }
+
+// WithRoles gives this node roles, such as "worker", which the other members see; see
+// [Members.WithRole]. A node may have up to 16, of 1 to 64 bytes each. The transport must carry them,
+// which the three functions don't.
+func WithRoles(roles ...string) Option {
+	return func(o *options) { o.roles = append(o.roles, roles...) }
+}
 
 // WithLogger sets where the supervisor logs. Without it, or with nil, that is
 // slog.Default.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 
 // WithRemoveGrace sets how long a node must be missing from a source's complete answers
-// before it is disconnected. The default is 30 seconds; zero means immediately.
+// before the source drops it. The default is 30 seconds; zero means immediately.
 func WithRemoveGrace(d time.Duration) Option { return func(o *options) { o.timing.Grace = d } }
 
 // WithHintTTL sets how long to keep dialling an unreachable node that is known only from
@@ -228,21 +253,23 @@ func WithConnectTimeout(d time.Duration) Option { return func(o *options) { o.co
 
 func newOptions(opts []Option) (options, error) {
 	o := options{
-		timing:         membership.Timing{Grace: defaultRemoveGrace, HintTTL: defaultHintTTL},
+		timing:         plan.Timing{Grace: defaultRemoveGrace, HintTTL: defaultHintTTL},
 		connectTimeout: defaultConnectTimeout,
 	}
 	for _, set := range opts {
 		set(&o)
 	}
 	o.log = cmp.Or(o.log, slog.Default())
+	o.roles = slices.Compact(slices.Sorted(slices.Values(o.roles)))
 	o.connectTimeout = min(o.connectTimeout, maxConnectTimeout)
 
 	errs := []error{checkDuration("WithHintTTL", o.timing.HintTTL), checkDuration("WithConnectTimeout", o.connectTimeout)}
 	if o.timing.Grace != 0 {
 		errs = append(errs, checkDuration("WithRemoveGrace", o.timing.Grace))
 	}
-	if o.transport != nil {
-		errs = append(errs, checkTransport("cluster: the argument of WithTransport", o.transport))
+	if o.transport != nil && isNil(o.transport) {
+		errs = append(errs, fmt.Errorf("cluster: the argument of WithTransport is a nil %T; leave it out for the default",
+			o.transport))
 	}
 	if o.transport != nil && o.mesh != nil {
 		errs = append(errs, errors.New("cluster: both WithTransport and WithMesh are given; use one of them"))
@@ -258,20 +285,3 @@ func checkDuration(option string, d time.Duration) error {
 	return fmt.Errorf("cluster: %s(%s): want at least 1ms, such as 5*time.Second", option, d)
 }
 
-// Start reads these environment variables for the fields that [WithMesh] leaves empty.
-const (
-	// EnvSecret is the secret that all nodes share. While it is being changed, it holds
-	// several, separated by commas, with the new one first.
-	EnvSecret = "CLUSTER_SECRET"
-	// EnvName is the cluster's name, mesh.Config.Cluster. Nodes with different names
-	// refuse each other.
-	EnvName = "CLUSTER_NAME"
-	// EnvBind is where to listen, mesh.Config.Bind.
-	EnvBind = "CLUSTER_BIND"
-	// EnvAdvertise is where other nodes reach this one, mesh.Config.Advertise.
-	EnvAdvertise = "CLUSTER_ADVERTISE"
-)
-
-// SecretsFromEnvironment returns the secrets in [EnvSecret], for a mesh that you make
-// yourself. If there are none, the error says how to make one.
-func SecretsFromEnvironment() ([]string, error) { return env.Secrets() }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/libcluster-go/cluster/internal/members"
@@ -12,12 +13,12 @@ import (
 )
 
 // A Member is one running instance in the cluster. It has the fields Node, Instance,
-// State, Identity, Meta, Self and Linked; see [transport.Member].
+// State, Reason, Identity, Roles, Meta, Self and Linked; see [transport.Member].
 type Member = transport.Member
 
 // The states of a [Member].
 const (
-	NotReady = transport.NotReady // it takes no work yet; see [Supervisor.WaitReady]
+	NotReady = transport.NotReady // it takes no work; see [Supervisor.WaitReady]
 	Ready    = transport.Ready    // it owns keys
 	Stopping = transport.Stopping // it finishes its work; see [Supervisor.Drain]
 )
@@ -39,7 +40,7 @@ func NewMembers(all []Member) Members { return Members{members.NewView(slices.Cl
 
 func (m Members) get() *members.View {
 	if m.view == nil {
-		return members.NewView(nil)
+		return &members.View{}
 	}
 	return m.view
 }
@@ -53,7 +54,11 @@ func (m Members) Len() int { return len(m.get().All) }
 // Self returns this node. It is the zero Member if a filter has left this node out.
 func (m Members) Self() Member { return m.get().Self() }
 
-// Filter returns the members for which keep returns true, such as those with a role in their
+// WithRole returns the members that have a role; see [WithRoles]. Their owners are among the ready
+// members with that role. It is as cheap as [Supervisor.Members].
+func (m Members) WithRole(role string) Members { return Members{m.get().WithRole(role)} }
+
+// Filter returns the members for which keep returns true, such as those with a zone in their
 // metadata. It allocates, so keep the result for many keys. Nodes agree on owners only if
 // they keep the same members; don't filter by Linked or Self.
 func (m Members) Filter(keep func(Member) bool) Members { return Members{m.get().Filter(keep)} }
@@ -64,13 +69,15 @@ func (m Members) Filter(keep func(Member) bool) Members { return Members{m.get()
 // same in every release. Keys are spread evenly by rendezvous hashing. When a member comes or
 // goes, no key moves between the others. To keep a node's keys when its address changes, give
 // it a unique mesh.Config.Name. That works once its previous instance is stopping or gone, which
-// takes 11 seconds after a loss of power. A node that becomes ready sooner goes by its address.
+// takes 11 seconds after a loss of power. If the node becomes ready before that, its name is still
+// taken, so it uses its address as its identity.
 //
 // Owning a key is not exclusive. Nodes disagree for a moment after each change, and each side
-// of a partition has its own owners.
+// of a partition has its own owners. Ownership has no term either: after a cut, a node gets its key
+// back without ever having seen another owner. So discard cached state when a link is lost.
 //
 // The error is [ErrNoOwner] if no member is ready. It wraps [errors.ErrUnsupported] if the
-// transport doesn't know this node's name, or if Apply has replaced it; see [Supervisor.Members].
+// transport doesn't know this node's name.
 func (m Members) Owner(key string) (Member, error) {
 	owner, err := m.get().Owner(key)
 	if err != nil {
@@ -86,19 +93,29 @@ func (m Members) Owners(key string, n int) ([]Member, error) { return m.get().Ow
 
 // Members returns the current members. It is cheap enough to call for every request.
 //
-// If topologies have different transports, these are the members of the first one given to
-// Start that carries states, as the mesh does. If none does, every linked node counts as ready.
-// Apply can't change that choice. While it leaves only topologies on other transports, or adds the
-// first one that carries states, keys have no owners, and calls of RunSingleton return an error.
+// The nodes of a topology with the three functions are members only if the supervisor has no
+// transport. Every linked node then counts as ready.
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. A slow
 // loop skips to the latest. The sequence ends when ctx is done or the supervisor stops.
 func (s *Supervisor) WatchMembers(ctx context.Context) iter.Seq[Members] {
 	return func(yield func(Members) bool) {
-		view := s.members.Next(ctx, nil)
-		for view != nil && yield(Members{view}) {
-			view = s.members.Next(ctx, view)
+		var last *members.View
+		for ctx.Err() == nil && !s.stopped() {
+			stepped := s.members.Stepped()
+			if view := s.members.View(); !view.Equal(last) {
+				last = view
+				if !yield(Members{view}) {
+					return
+				}
+			}
+
+			select {
+			case <-stepped:
+			case <-ctx.Done():
+			case <-s.life.Done():
+			}
 		}
 	}
 }
@@ -109,38 +126,13 @@ func (s *Supervisor) Owner(key string) (Member, error) { return s.Members().Owne
 // Owners is [Members.Owners] of the current members.
 func (s *Supervisor) Owners(key string, n int) ([]Member, error) { return s.Members().Owners(key, n) }
 
-// WithManualReady keeps this node joining until the program calls [Supervisor.MarkReady], for
-// example after it has registered its handlers or loaded its data.
-func WithManualReady() Option { return func(o *options) { o.manualReady = true } }
-
-// MarkReady lets this node become ready as soon as it has joined. It has no effect without
-// [WithManualReady], or after Drain.
-func (s *Supervisor) MarkReady() { s.members.MarkReady() }
-
-// WaitReady waits until this node is ready. That is when it has joined, as in
-// [Supervisor.WaitJoined], and a source has answered or a peer is linked. So nodes whose source
-// fails don't each own all keys. [WithManualReady] delays it further.
+// SetReady(false) makes this node not ready, until SetReady(true). Its keys and singletons move to
+// other members, and /readyz fails. Call it between [New] and [Supervisor.Start] if the program has to
+// load its data first, or later to take a sick node out of service.
 //
-// A node whose source answers, but that can't link with anybody, becomes ready alone and owns all
-// keys. A wrong secret has that effect. Call [Supervisor.WaitNodes], too, if that would do harm.
-//
-// If ctx ends first, the error says what is missing. After Drain or Stop, it wraps [ErrStopped].
-func (s *Supervisor) WaitReady(ctx context.Context) error {
-	switch err := s.members.WaitReady(ctx); {
-	case err == nil:
-		return nil
-	case errors.Is(err, members.ErrStopping):
-		return stoppingError{}
-	default:
-		return fmt.Errorf("cluster: %w", err)
-	}
-}
-
-// A stoppingError wraps ErrStopped, with a message that also fits a draining node.
-type stoppingError struct{}
-
-func (stoppingError) Error() string { return "cluster: this node is stopping or has stopped" }
-func (stoppingError) Unwrap() error { return ErrStopped }
+// SetReady(true) only withdraws that; [Supervisor.WaitReady] lists what else a node needs. When
+// SetReady returns, Members has the new state, but the peers may not know it yet.
+func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain announces that this node is stopping, which can't be undone. Its keys and singletons
 // move to other members, and /readyz fails, but it can still send and answer. Drain returns
@@ -162,83 +154,78 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // than that: 20 seconds with the default.
 //
 // The node is stopping even after an error. The error wraps the cause of ctx, [ErrStopped], or
-// [errors.ErrUnsupported] if the transport can't tell the peers.
+// [errors.ErrUnsupported] if the transport can't tell the peers. It wraps [ErrLost] if a link was lost
+// while a singleton was still running here, because a second copy may then have started.
 func (s *Supervisor) Drain(ctx context.Context) error {
-	if s.ctx.Err() != nil {
+	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, see context.WithoutCancel", ErrStopped)
 	}
 
 	err := s.members.Drain(ctx)
-	if err != nil && s.ctx.Err() != nil {
+	if err != nil && s.stopped() {
 		return fmt.Errorf("%w during Drain: %w", ErrStopped, err)
 	}
 	return err
 }
 
-// RunSingleton runs a function on one node of the cluster. It is not a lock: a node that is
-// frozen or cut off overlaps with its successor until it notices, and every partition with
-// minMembers members runs its own copy. If two copies must never run, use Raft or a lease in
-// a database. When five processes were split into two and three, the function moved after 9 to
-// 11 seconds. In 20 trials, the two copies overlapped by at most 0.8 seconds, including the 0.2
-// seconds that the old one took to return. The overlap can be longer by up to
-// mesh.Config.Heartbeat, and by the time for which a node is frozen. Copies can also overlap while
-// a partition is incomplete, because its links fail or heal at different times.
+// A Singleton is a function that runs on one node of the cluster.
 //
-// Call it on every node, with the same key and minMembers. The function runs while this node
-// is the key's [Supervisor.Owner] and sees at least minMembers members in any state, itself
-// included. Choose more than half of the cluster, so that only one side of a partition goes on.
-// If fewer than minMembers are linked with this node, each start waits up to 3 seconds for links
-// (mesh.Config.Heartbeat plus a second, if that is longer).
+// It is not a lock. A node that is frozen or cut off overlaps with its successor until it notices: by
+// up to mesh.Config.Heartbeat, plus the time for which it is frozen, plus the time that Run takes to
+// return. If two copies must never run, take a lease inside Run, as examples/postgres does, or use Raft.
+type Singleton struct {
+	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
+	Name string
+
+	// MinMembers is how many nodes must offer the singleton and be linked with a node, itself
+	// included, for that node to run it. Every side of a partition with that many runs its own copy, so
+	// choose more than half of the most nodes that ever offer it, counting the surge of a rollout. Give
+	// all nodes the same value. Zero means 1; the maximum is 65,535.
+	MinMembers int
+
+	// Rebalance moves the singleton to a node with a better rank for its name, once that node has been
+	// able to run it for a minute. Use it to spread many singletons. By default, a singleton stays where
+	// it runs.
+	Rebalance bool
+
+	// Run should work until ctx ends, and then return soon. No other node starts it before it has
+	// returned, or its node has left the members.
+	//
+	// If Run returns earlier, with or without an error, or panics, that is logged, and this node steps
+	// back, so that another takes over. If none does, Run is called here again. The pause doubles from
+	// 100 ms to 30 seconds.
+	Run func(ctx context.Context) error
+}
+
+// RunSingleton offers to run a singleton on this node. Call it on each node that can; the singleton
+// runs only on those, and only while they are ready. [Supervisor.Status] shows where it runs, or why it
+// doesn't.
 //
-// The function should work until its context ends, and then return soon. The next owner starts
-// only after it has returned, or after its node has left the members. If it returns early or
-// panics, it is run again after a pause that doubles from 100 ms to 30 seconds.
+// RunSingleton blocks. It returns nil once ctx is done or this node drains or stops, and Run has
+// returned. Stop waits 5 seconds for Run, and Drain as long as its context allows. A node that drains
+// counts towards MinMembers until it stops.
 //
-// RunSingleton blocks. It returns nil once ctx is done or this node drains or stops, and the
-// function has returned. Ending ctx doesn't move the key to another node; Drain and Stop do.
-// Stop waits 5 seconds for the function, and Drain as long as its context allows.
-//
-// It fails if minMembers is less than 1, if this node already uses the key, or if 1,024 other calls
-// are running on it. The error wraps [errors.ErrUnsupported] if the transport carries no claims, as
-// with mesh.Config.NoPeerExchange, or if [Supervisor.Owner] fails that way.
-func (s *Supervisor) RunSingleton(ctx context.Context, key string, minMembers int, run func(ctx context.Context)) error {
+// It fails if a field is invalid, if this node already offers that name, or if it offers 1,024 others.
+// The error wraps [errors.ErrUnsupported] if the transport carries no singletons, as with the three
+// functions, memberlist and mesh.Config.NoPeerExchange.
+func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
+	const maxName = 128
+
 	var err error
 	switch {
-	case minMembers < 1:
-		err = fmt.Errorf("minMembers is %d; want at least 1, because this node counts", minMembers)
-	case run == nil:
-		err = errors.New("the function is nil")
+	case singleton.Name == "" || len(singleton.Name) > maxName:
+		err = fmt.Errorf("Name has %d bytes; want 1 to %d", len(singleton.Name), maxName)
+	case singleton.MinMembers < 0 || singleton.MinMembers > math.MaxUint16:
+		err = fmt.Errorf("MinMembers is %d; want 1 to %d, or 0 for 1", singleton.MinMembers, math.MaxUint16)
+	case singleton.Run == nil:
+		err = errors.New("Run is nil; want a function that works until its context ends")
 	default:
-		err = s.members.RunSingleton(ctx, key, minMembers, run)
+		singleton.MinMembers = max(singleton.MinMembers, 1)
+		err = s.members.RunSingleton(ctx, members.Singleton(singleton))
 	}
 
 	if err != nil {
-		return fmt.Errorf("cluster: RunSingleton(%q): %w", key, err)
+		return fmt.Errorf("cluster: singleton %.140q: %w", singleton.Name, err)
 	}
 	return nil
-}
-
-// startMembers makes the tracker, once the first topologies have been applied.
-func (s *Supervisor) startMembers() {
-	s.members = members.New(s.ctx, members.Config{
-		Transports: s.runners.Transports, Default: s.opts.transport,
-		LinksChanged: &s.changed, ManualReady: s.opts.manualReady, Log: s.log,
-	})
-
-	s.calls.Go(func() { s.join(s.ctx) })
-}
-
-// join tells the tracker that this node has joined, unless ctx ends before it has.
-func (s *Supervisor) join(ctx context.Context) {
-	if err := s.waitEstablished(ctx); err == nil {
-		s.members.Joined()
-	}
-}
-
-// updateState is join without waiting. Without it, a program could call Owner right after
-// WaitJoined, before the background goroutine has made the node ready.
-func (s *Supervisor) updateState() {
-	ctx, cancel := context.WithCancel(s.ctx)
-	cancel()
-	s.join(ctx)
 }

@@ -12,13 +12,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/calls"
-	"github.com/libcluster-go/cluster/internal/events"
 	"github.com/libcluster-go/cluster/internal/logqueue"
 	"github.com/libcluster-go/cluster/internal/members"
-	"github.com/libcluster-go/cluster/internal/reconcile"
-	"github.com/libcluster-go/cluster/internal/runner"
-	"github.com/libcluster-go/cluster/internal/signal"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/internal/supervise"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -32,41 +29,55 @@ const (
 // ErrStopped means that the supervisor has stopped.
 var ErrStopped = errors.New("cluster: the supervisor has stopped")
 
-// A Supervisor runs topologies. [Start] makes one.
+// A Supervisor is one node of one cluster, and runs its topologies. [New] and [Start] make one.
 type Supervisor struct {
-	opts   options
-	log    *slog.Logger    // queues lines, so it may be used anywhere
-	ctx    context.Context //nolint:containedctx // ends with the supervisor
-	cancel context.CancelFunc
-	calls  calls.Calls
+	opts  options
+	log   *slog.Logger // queues lines, so it may be used anywhere
+	calls calls.Calls
 
-	runners     *runner.Group
-	reconcilers *reconcile.Set
-	members     *members.Tracker
-	mesh        *mesh.Mesh // to close at the end; nil if Start made none
+	group     *supervise.Group
+	members   *members.Tracker
+	transport members.Transport // links the members
+	mesh      *mesh.Mesh        // nil if the transport is no mesh
+	ownsMesh  bool
 
-	events  *events.Bus
-	changed signal.Signal // rung when something changes that the Wait methods look at
-	joined  atomic.Bool
+	life    context.Context //nolint:containedctx // done once it stops
+	endLife context.CancelFunc
+	started atomic.Pointer[running] // nil until Start
 
 	done chan struct{}
 	err  error // set before done is closed
 }
 
-func newSupervisor(ctx context.Context, o options, own *mesh.Mesh) *Supervisor {
-	s := &Supervisor{opts: o, mesh: own, done: make(chan struct{})}
-	s.ctx, s.cancel = context.WithCancel(ctx)
-	s.log = queuedLogger(o.log, &s.calls)
-	s.events = events.New(s.log)
+// running holds the context of the strategies and calls, which is a child of Start's.
+type running struct {
+	ctx    context.Context //nolint:containedctx // see above
+	cancel context.CancelFunc
+}
 
-	s.reconcilers = reconcile.New(s.ctx, reconcile.Config{
-		Default: o.transport, Timing: o.timing, ConnectTimeout: o.connectTimeout, Advice: mesh.Advice,
-		Calls: &s.calls, Publish: s.publish, Log: s.log,
+func newSupervisor(o options, own *mesh.Mesh) (*Supervisor, error) {
+	s := &Supervisor{opts: o, ownsMesh: own != nil, done: make(chan struct{})}
+	s.log = queuedLogger(o.log, &s.calls)
+	s.group = supervise.NewGroup(supervise.Config{
+		Transport: o.transport, Timing: o.timing, ConnectTimeout: o.connectTimeout, Advice: mesh.Advice,
+		Calls: &s.calls, Log: s.log, StrategyLog: o.log,
+		TransportChanged: func() { s.members.TransportChanged() },
+		SetStanding:      func(standing plan.Standing) { s.members.SetStanding(standing) },
 	})
-	s.runners = runner.NewGroup(runner.Config{
-		Discovery: Discovery{Logger: o.log}, Calls: &s.calls, Publish: s.publish, Log: s.log,
-	}, s.reconcilers)
-	return s
+
+	s.transport = supervise.Pools{Group: s.group}
+	if o.transport != nil {
+		s.transport = o.transport
+		s.mesh, _ = o.transport.Snapshot().Origin.(*mesh.Mesh)
+	}
+
+	var err error
+	s.members, err = members.New(members.Config{Transport: s.transport, Roles: o.roles, Leave: s.group.Leave, Log: s.log})
+	if err != nil {
+		return nil, fmt.Errorf("cluster: WithRoles(%q): %w", o.roles, err)
+	}
+	s.life, s.endLife = context.WithCancel(context.Background())
+	return s, nil
 }
 
 // queuedLogger returns a logger that may be used under a lock.
@@ -76,55 +87,75 @@ func queuedLogger(log *slog.Logger, c *calls.Calls) *slog.Logger {
 	})
 }
 
-// publish sends events. It wakes the Wait methods even if there are none, because some changes
-// have no event.
-func (s *Supervisor) publish(all ...Event) {
-	for _, e := range all {
-		s.events.Publish(e)
+// Start runs the topologies until ctx is done or [Supervisor.Stop] is called, and returns immediately.
+// It fails if it was called before. If ctx is already done, the supervisor stops, and the error wraps
+// [ErrStopped] and the context's cause.
+func (s *Supervisor) Start(ctx context.Context) error {
+	run := &running{}
+	run.ctx, run.cancel = context.WithCancel(ctx)
+	if !s.started.CompareAndSwap(nil, run) {
+		run.cancel()
+		return errors.New("cluster: Start was called before; a supervisor runs only once")
 	}
-	s.changed.Ring()
+
+	context.AfterFunc(run.ctx, s.endLife)
+	if s.stopped() {
+		s.Stop()
+		return fmt.Errorf("%w before it started: %w", ErrStopped, context.Cause(run.ctx))
+	}
+	s.group.Start(run.ctx)
+	return nil
 }
 
-// Apply replaces the topologies. If it fails, nothing has changed.
+// Set adds a topology, or replaces the one of that name. If it fails, nothing has changed.
 //
-// The same name means the same topology, and one that hasn't changed keeps running; see
-// [strategy.Equaler]. A changed strategy keeps the old one's nodes until its own first answer.
-// It starts when the old one has returned, or after 5 seconds.
-//
-// The nodes of a topology that is gone are disconnected after the remove grace, unless another
-// topology wants them. With the last topology of a mesh, this node leaves that cluster and
-// disconnects the unlisted peers too. [TransportReleased] reports when a topology's own
-// transport may be closed.
-func (s *Supervisor) Apply(topologies []Topology) error {
-	if err := validate(topologies); err != nil {
+// Set always restarts the strategy, so don't call it for settings that haven't changed. The topology
+// keeps its nodes until the new strategy's first answer. That starts when the old one has returned, or
+// after 5 seconds.
+func (s *Supervisor) Set(t Topology) error {
+	if err := validate([]Topology{t}); err != nil {
 		return err
 	}
-
-	var resolved []runner.Topology
-	for _, t := range topologies {
-		if t.usesDefault() && s.opts.transport == nil {
-			return fmt.Errorf("cluster: topology %q has no Transport, and Start made no mesh because no topology needed one; give Start WithMesh or WithTransport", t.Name)
-		}
-		resolved = append(resolved, t.withDefaults(s.opts, s.log))
+	if t.usesTransport() && s.opts.transport == nil {
+		return fmt.Errorf("cluster: topology %q has no Connect, Disconnect and ListNodes, and New made no mesh because "+
+			"no topology needed one; give New WithMesh or WithTransport: %w", t.Name, errors.ErrUnsupported)
 	}
 
-	if s.ctx.Err() != nil {
+	if s.stopped() || !s.group.Set(t.withDefaults(s.opts, s.log)) {
 		return ErrStopped
-	}
-	applied := s.runners.Apply(s.ctx, resolved)
-	if !applied {
-		return ErrStopped
-	}
-	if s.members != nil { // nil during Start
-		s.members.TransportsChanged()
 	}
 	return nil
 }
 
-// Stop stops the supervisor and returns immediately. Strategies and calls of transports
-// are cancelled. No node is disconnected, except that a mesh that Start made is closed,
-// which tells the other nodes that this one leaves.
-func (s *Supervisor) Stop() { s.cancel() }
+// Remove stops a topology. It fails if there is none of that name, or with [ErrStopped].
+//
+// On a mesh, no link ends; to leave the cluster, stop. With the three functions, the topology's nodes
+// are disconnected after the remove grace, unless another topology lists them.
+func (s *Supervisor) Remove(name string) error {
+	if s.stopped() {
+		return ErrStopped
+	}
+	if !s.group.Remove(name) {
+		return fmt.Errorf("cluster: Remove(%q): there is no topology of that name; Status lists them", name)
+	}
+	return nil
+}
+
+// Stop stops the supervisor and returns immediately. Strategies and calls of the transport are
+// cancelled. No node is disconnected, except that a mesh that New made is closed, which tells the
+// other nodes that this one leaves.
+func (s *Supervisor) Stop() {
+	s.endLife()
+	if run := s.started.Load(); run != nil {
+		run.cancel()
+	}
+}
+
+// stopped also looks at Start's context, whose end takes a moment to reach life.
+func (s *Supervisor) stopped() bool {
+	run := s.started.Load()
+	return s.life.Err() != nil || run != nil && run.ctx.Err() != nil
+}
 
 // Wait returns once the supervisor has stopped and everything that it started has ended.
 // If calls of user code haven't returned within 10 seconds, the error names them. Singletons get
@@ -134,13 +165,13 @@ func (s *Supervisor) Wait() error {
 	return s.err
 }
 
-// end waits for the stop, and then for everything else.
-func (s *Supervisor) end() {
-	singletons := s.members.Run() // returns after the stop; the mesh must outlive the singletons
-	s.runners.Close()
+// run follows the members until the stop, and then waits for everything else.
+func (s *Supervisor) run() {
+	singletons := s.members.Run(s.life) // the mesh must outlive the singletons
+	s.group.Close()
 
 	closed := make(chan error, 1)
-	if s.mesh != nil {
+	if s.ownsMesh {
 		s.calls.Start("closing the mesh", s.mesh.Close, func(err error) { closed <- err })
 	}
 	s.err = errors.Join(singletons, waitForCalls(&s.calls))
@@ -148,7 +179,7 @@ func (s *Supervisor) end() {
 		s.err = errors.Join(s.err, <-closed)
 	}
 
-	s.events.Close()
+	s.group.EndEvents()
 	close(s.done)
 }
 
@@ -168,53 +199,24 @@ func waitForCalls(c *calls.Calls) error {
 	}
 }
 
-// Mesh returns the mesh that links the nodes, for its messages, requests and streams:
-// the one that Start made, or else the first that [WithTransport] or a topology names. It
-// is never nil: if there is no mesh, the methods of the result fail with [mesh.ErrNoMesh].
-func (s *Supervisor) Mesh() *mesh.Mesh {
-	if m, ok := s.opts.transport.(*mesh.Mesh); ok { // without a lock: senders call this often
-		return m
-	}
-	for _, t := range s.runners.Transports() {
-		if m, ok := t.(*mesh.Mesh); ok {
-			return m
-		}
-	}
-	return mesh.Absent()
-}
+// Mesh returns the mesh that links the members, for its messages, requests and streams. That is the one
+// that New made, or the one in [WithTransport], even inside a wrapper. If there is no mesh, the result is
+// nil, and its methods fail with [mesh.ErrNoMesh].
+func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh }
 
-// Nodes returns the other nodes that are linked, sorted, on whichever transport and
-// however they were found.
-func (s *Supervisor) Nodes() []Node {
-	if s.ctx.Err() == nil {
-		return s.events.Nodes()
-	}
-
-	// There are no more events, so only the transports know.
-	var nodes []Node
-	for _, l := range s.reconcilers.Links() {
-		nodes = append(nodes, l.Node)
-	}
-	return slices.Compact(nodes)
-}
-
-// Events returns a channel of everything that happens from now on, after a [Snapshot]. It
-// is closed when ctx is done or the supervisor has stopped. A reader that falls behind by
-// more than 1024 events gets [Lagged] and a new Snapshot.
-func (s *Supervisor) Events(ctx context.Context) <-chan Event { return s.events.Subscribe(ctx) }
+// Events returns a channel of everything that happens from now on, after [CurrentLinks]. It is closed
+// when ctx is done or the supervisor has stopped. A reader that falls behind by more than 1024 events
+// gets [Lagged], and CurrentLinks again.
+func (s *Supervisor) Events(ctx context.Context) <-chan Event { return s.group.Events(ctx) }
 
 // Status returns what is known now. The caller owns the result.
 func (s *Supervisor) Status() Status {
-	st := s.runners.Status()
+	st := s.group.Status(s.transport.Snapshot(), s.stopped())
+	st.NotReady, st.Singletons = s.members.Readiness().Text, s.members.Singletons()
+
 	st.Members = s.Members().All()
 	for i, m := range st.Members {
-		st.Members[i].Meta = maps.Clone(m.Meta)
-	}
-
-	if s.ctx.Err() != nil {
-		for i := range st.Topologies {
-			st.Topologies[i].State = status.SourceStopped
-		}
+		st.Members[i].Meta, st.Members[i].Roles = maps.Clone(m.Meta), slices.Clone(m.Roles)
 	}
 	return st
 }
@@ -222,96 +224,99 @@ func (s *Supervisor) Status() Status {
 // Explain says in a few lines why a node is or isn't linked; see [status.Status.Explain].
 func (s *Supervisor) Explain(n Node) string { return s.Status().Explain(n) }
 
-// WaitNodes waits until at least n other nodes are linked; this node doesn't count. Use it
-// to start with a quorum. If ctx ends or the supervisor stops first, the error says how
-// many nodes there are.
-func (s *Supervisor) WaitNodes(ctx context.Context, n int) error {
-	return s.wait(ctx, "cluster", func() []string {
-		if linked := len(s.Nodes()); linked < n {
-			return []string{fmt.Sprintf("%d other nodes are linked, want %d (this node doesn't count)", linked, n)}
-		}
-		return nil
-	})
-}
-
-// WaitJoined waits until this node has found the nodes that it can find: each source has given
-// a believed answer or failed, and each node that a source or a peer has named is linked or was
-// tried once. A dead host delays it by one attempt. The first node of a cluster joins alone,
-// which takes up to 10 seconds if its source has to confirm an empty answer. Once a node with
-// topologies has joined, it stays joined until it stops.
+// WaitReady waits until this node is ready. A node is not ready
 //
-// That doesn't prove that there are no other nodes; use [Supervisor.WaitNodes] for a quorum. If
-// ctx ends or the supervisor stops first, the error says what is missing.
-func (s *Supervisor) WaitJoined(ctx context.Context) error {
-	defer s.updateState()
-	return s.waitJoined(ctx)
-}
-
-func (s *Supervisor) waitJoined(ctx context.Context) error {
-	return s.wait(ctx, "cluster: not joined", func() []string {
-		if s.joined.Load() {
-			return nil
+//   - until it has joined,
+//   - after SetReady(false),
+//   - while it is removed, because its own source has dropped it and nobody lists it,
+//   - and while it is linked with fewer than half of the members, once that has lasted for
+//     mesh.Config.DownAfter.
+//
+// A node joins once each source has answered or failed, and it has dialled each node that a source or a
+// peer has named. It doesn't join while more listed nodes refuse its secret or certificate than are
+// linked with it. A node that reaches nobody joins alone, and owns all keys: after 35 seconds if the
+// answer lacks the node itself, after 10 seconds if it names others, and otherwise as soon as it is
+// believed. Call [Supervisor.WaitMembers], too, if that would do harm. DESIGN.md has the details.
+//
+// If ctx ends first, the error gives the reason. After Drain or Stop, it wraps [ErrStopped].
+func (s *Supervisor) WaitReady(ctx context.Context) error {
+	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
+		switch own := s.members.Readiness(); own.State {
+		case Ready:
+			return nil, nil
+		case Stopping:
+			return nil, stoppingError{}
+		default:
+			return []string{own.Text}, nil
 		}
-
-		hasTopologies := len(s.runners.Sources()) > 0
-		missing := s.runners.NotJoined()
-		if hasTopologies && len(missing) == 0 {
-			s.joined.Store(true)
-		}
-		return missing
 	})
 }
 
-// waitEstablished waits until this node has joined, and has a believed answer or a linked peer on
-// the transport that carries the members. If a source first answers after WaitJoined has returned,
-// it also waits until that answer's nodes have been tried.
-func (s *Supervisor) waitEstablished(ctx context.Context) error {
-	if err := s.waitJoined(ctx); err != nil {
-		return err
-	}
+// A stoppingError wraps ErrStopped, with a message that also fits a draining node.
+type stoppingError struct{}
 
-	return s.wait(ctx, "cluster", func() []string {
-		if !slices.ContainsFunc(s.runners.Answered(), s.members.IsRelevant) && !s.members.View().HasPeer() {
-			return []string{"no source has answered"}
+func (stoppingError) Error() string { return "cluster: this node is stopping or has stopped" }
+func (stoppingError) Unwrap() error { return ErrStopped }
+
+// WaitMembers waits until at least n members are ready. This node counts if it is ready itself. So don't
+// call WaitMembers between SetReady(false) and SetReady(true): all nodes would wait for each other.
+//
+// If ctx ends or the supervisor stops first, the error says how many are ready.
+func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
+	return s.wait(ctx, "too few members", func() ([]string, error) {
+		view := s.members.View()
+		if ready := view.Ready(); ready < n {
+			return []string{fmt.Sprintf("%d of %d are ready, want %d; this node counts", ready, len(view.All), n)}, nil
 		}
-		return s.runners.NotJoined()
+		return nil, nil
 	})
 }
 
-// WaitConverged waits for more than [Supervisor.WaitJoined]: no source is failing, every node of
-// each source's latest answer is linked, and all peers agree on who is linked, if the transport
-// compares that. So a listed host that is down keeps it waiting, and so does a listed name with
-// an address that can't be reached. That includes this node's public address behind a NAT
-// without hairpinning, unless the node advertises it; see [EnvAdvertise].
+// WaitConverged waits until no source is failing, every node of each source's latest answer is linked,
+// and all peers agree on who is linked, if the transport compares that. So a listed host that is down
+// keeps it waiting, and so does a listed name with an address that can't be reached. That includes this
+// node's public address behind a NAT without hairpinning, unless the node advertises it.
 //
 // That doesn't prove that there are no other nodes: a source may list too few. Use
-// [Supervisor.WaitNodes] for a quorum. If ctx ends or the supervisor stops first, the error says
+// [Supervisor.WaitMembers] for a quorum. If ctx ends or the supervisor stops first, the error says
 // what is missing and why; [Supervisor.Status] has the details.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
-	defer s.updateState()
-	return s.wait(ctx, "cluster: not complete", s.runners.NotConverged)
+	err := s.wait(ctx, "not converged", func() ([]string, error) { return s.group.NotConverged(), nil })
+	if err == nil {
+		s.members.CatchUp() // so that a node that has just joined owns its keys
+	}
+	return err
 }
 
-// wait calls check after each change, until check finds nothing missing.
-func (s *Supervisor) wait(ctx context.Context, prefix string, check func() []string) error {
+// wait calls check after each change, until check fails or finds nothing missing.
+func (s *Supervisor) wait(ctx context.Context, problem string, check func() (missing []string, err error)) error {
 	for {
-		changed := s.changed.Wait()
-		missing := check()
+		changed, stepped := s.group.Changed(), s.members.Stepped()
+		missing, err := check()
 		switch {
+		case err != nil:
+			return err
 		case len(missing) > maxMissing:
 			missing = append(missing[:maxMissing], fmt.Sprintf("and %d more", len(missing)-maxMissing))
-		case len(missing) == 0 && s.ctx.Err() != nil:
+		case len(missing) == 0 && s.stopped():
 			return ErrStopped
 		case len(missing) == 0:
 			return nil
 		}
 
 		select {
-		case <-s.ctx.Done():
-			return fmt.Errorf("%s: %s: %w", prefix, strings.Join(missing, "; "), ErrStopped)
-		case <-ctx.Done():
-			return fmt.Errorf("%s: %s: %w", prefix, strings.Join(missing, "; "), context.Cause(ctx))
 		case <-changed:
+			continue
+		case <-stepped:
+			continue
+		case <-s.life.Done():
+		case <-ctx.Done():
 		}
+
+		cause := context.Cause(ctx)
+		if s.stopped() {
+			cause = ErrStopped
+		}
+		return fmt.Errorf("cluster: %s: %s: %w", problem, strings.Join(missing, "; "), cause)
 	}
 }

@@ -6,43 +6,42 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"reflect"
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/runner"
+	"github.com/libcluster-go/cluster/internal/supervise"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/funcs"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// A Topology is a set of nodes that belong together: how to discover them and how to
-// link them. Start and Apply copy it.
+// A Topology is a way to discover nodes, and optionally to link them.
+//
+// Topologies aren't groups: all nodes that the supervisor's transport links are members of one
+// cluster, and share the keys. Use [WithRoles] for groups, or a second supervisor for a second cluster.
 type Topology struct {
-	// Name identifies the topology in logs, events and the status. To
-	// [Supervisor.Apply], the same name means the same topology.
+	// Name identifies the topology in logs, events and the status, and to [Supervisor.Set] and
+	// [Supervisor.Remove].
 	Name string
 
-	// Strategy discovers the nodes.
+	// Strategy discovers the nodes. It isn't copied, so don't change its slices or maps later.
 	Strategy Strategy
 
-	// Transport links the nodes. Nil means the three functions below if they are set,
-	// otherwise the supervisor's transport. If several topologies share a transport,
-	// a node is disconnected only when none of them wants it. The value must be
-	// comparable, such as a pointer.
-	Transport Transport
-
-	// Connect, Disconnect and ListNodes are shorthand for a transport of package
-	// transport/funcs, which documents how they are called. Set all three or none.
-	// Only ListNodes says what is linked, so it must leave out dead connections. If
-	// you hold no connections, use [Watch].
+	// Connect, Disconnect and ListNodes link this topology's nodes through your own connections. Set
+	// all three or none; package transport/funcs documents how they are called. Only ListNodes says
+	// what is linked, so it must leave out dead connections. Disconnect is called for each node that
+	// the source drops, even if that has died. If you hold no connections, use [Watch].
 	//
-	// Functions can't be compared, so topologies that set them are assumed to share
-	// their connections: a node that any of them lists is not disconnected, and the
-	// functions of a removed topology stay in use until such nodes are gone. For
-	// independent pools, give each topology its own funcs.Transport.
+	// If the supervisor also has a transport, these nodes are a pool of your program, such as its
+	// databases. They appear under this topology in the status and in events, but are no members.
+	// If it has none, they are the members.
+	//
+	// Functions can't be compared, so topologies that set them are assumed to share their
+	// connections: a node that any of them lists is not disconnected, and the functions of a removed
+	// topology stay in use until such nodes are gone. For independent pools of the same nodes, start
+	// a supervisor for each.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
@@ -62,11 +61,10 @@ func (t Topology) hasFuncs() bool {
 	return t.Connect != nil || t.Disconnect != nil || t.ListNodes != nil
 }
 
-// usesDefault reports whether the topology has no transport of its own.
-func (t Topology) usesDefault() bool { return t.Transport == nil && !t.hasFuncs() }
+func (t Topology) usesTransport() bool { return !t.hasFuncs() }
 
-func (t Topology) withDefaults(o options, log *slog.Logger) runner.Topology {
-	r := runner.Topology{Name: t.Name, Strategy: t.Strategy}
+func (t Topology) withDefaults(o options, log *slog.Logger) supervise.Topology {
+	r := supervise.Topology{Name: t.Name, Strategy: t.Strategy}
 	r.Timing.Grace = cmp.Or(t.RemoveGrace, o.timing.Grace)
 	r.Timing.HintTTL = cmp.Or(t.HintTTL, o.timing.HintTTL)
 
@@ -75,8 +73,6 @@ func (t Topology) withDefaults(o options, log *slog.Logger) runner.Topology {
 			Connect: t.Connect, Disconnect: t.Disconnect, ListNodes: t.ListNodes, Self: t.Self,
 			Logger: log.With("topology", t.Name),
 		}
-	} else {
-		r.Transport = cmp.Or(t.Transport, o.transport)
 	}
 	return r
 }
@@ -97,7 +93,7 @@ func validate(topologies []Topology) error {
 
 		errs = append(errs, t.validateStrategy())
 		for _, err := range []error{
-			t.validateTransport(), t.validateSelf(), checkOverride("RemoveGrace", t.RemoveGrace), checkOverride("HintTTL", t.HintTTL),
+			t.validateFuncs(), t.validateSelf(), checkOverride("RemoveGrace", t.RemoveGrace), checkOverride("HintTTL", t.HintTTL),
 		} {
 			if err != nil {
 				errs = append(errs, fmt.Errorf("cluster: topology %q: %w", t.Name, err))
@@ -121,21 +117,17 @@ func (t Topology) validateStrategy() error {
 	return nil
 }
 
-func (t Topology) validateTransport() error {
+func (t Topology) validateFuncs() error {
 	const lacks = "%s is nil; set all of Connect, Disconnect and ListNodes, or none"
 	switch {
-	case t.usesDefault():
+	case t.usesTransport():
 		return nil
-	case !t.hasFuncs():
-		return checkTransport("Transport", t.Transport)
 	case t.Connect == nil:
 		return fmt.Errorf(lacks, "Connect")
 	case t.Disconnect == nil:
 		return fmt.Errorf(lacks, "Disconnect")
 	case t.ListNodes == nil:
 		return fmt.Errorf(lacks, "ListNodes")
-	case t.Transport != nil:
-		return fmt.Errorf("both Transport (%T) and the three functions are set; set one of the two", t.Transport)
 	}
 	return nil
 }
@@ -160,16 +152,6 @@ func (t Topology) validateSelf() error {
 	return nil
 }
 
-// checkTransport refuses a transport that topologies can't use.
-func checkTransport(field string, t Transport) error {
-	switch {
-	case isNil(t):
-		return fmt.Errorf("%s is a nil %T; leave it out for the default", field, t)
-	case !reflect.ValueOf(t).Comparable():
-		return fmt.Errorf("%s is a %T, which can't be compared, so topologies could not share it; use a pointer", field, t)
-	}
-	return nil
-}
 
 // isNil reports whether v is nil, or an interface that holds a nil pointer.
 func isNil(v any) bool {
@@ -180,45 +162,35 @@ func isNil(v any) bool {
 	return v == nil
 }
 
-// needsMesh reports whether Start has to make a mesh. A supervisor that starts without
+// needsMesh reports whether New has to make a mesh. A supervisor that starts without
 // topologies may get some later.
 func needsMesh(topologies []Topology, o options) bool {
 	if o.transport != nil {
 		return false
 	}
-	return o.mesh != nil || len(topologies) == 0 || slices.ContainsFunc(topologies, Topology.usesDefault)
+	return o.mesh != nil || len(topologies) == 0 || slices.ContainsFunc(topologies, Topology.usesTransport)
 }
 
-// listen makes the mesh that the options and the environment describe. The nodes that
+// newMesh makes the mesh that the options describe. The nodes that
 // the topologies list help it to choose the address that it advertises.
-func listen(topologies []Topology, o options) (*mesh.Mesh, error) {
+func newMesh(topologies []Topology, o options) (*mesh.Mesh, error) {
 	var c mesh.Config
 	if o.mesh != nil {
 		c = *o.mesh
 	}
 
-	if len(c.Secrets) == 0 && c.TLS == nil && !c.Insecure {
-		secrets, err := SecretsFromEnvironment()
-		if err != nil {
-			return nil, fmt.Errorf("cluster: the mesh has no secret: %w", err)
-		}
-		c.Secrets = secrets
-	}
-	c.Cluster = cmp.Or(c.Cluster, os.Getenv(EnvName))
-	c.Bind = cmp.Or(c.Bind, os.Getenv(EnvBind))
-	c.Advertise = cmp.Or(c.Advertise, os.Getenv(EnvAdvertise))
-
 	for _, t := range topologies {
-		if lists, ok := t.Strategy.(strategy.Lister); ok && t.usesDefault() {
+		if lists, ok := t.Strategy.(strategy.Lister); ok && t.usesTransport() {
 			nodes, _ := lists.Nodes() // Validate reports the error
 			c.Toward = append(slices.Clip(c.Toward), nodes...)
 		}
 	}
 
 	c.Logger = cmp.Or(c.Logger, o.log)
-	m, err := mesh.Listen(c)
+	m, err := mesh.New(c)
 	if err != nil {
-		return nil, fmt.Errorf("cluster: making a mesh from WithMesh, %s, %s, %s and %s: %w", EnvSecret, EnvName, EnvBind, EnvAdvertise, err)
+		return nil, fmt.Errorf("cluster: making a mesh from WithMesh, CLUSTER_SECRET, CLUSTER_NAME, CLUSTER_BIND and "+
+"CLUSTER_ADVERTISE: %w", err)
 	}
 	return m, nil
 }

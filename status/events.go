@@ -11,14 +11,14 @@ import (
 var (
 	// ErrLost means that the link broke, or that the node died or was restarted.
 	ErrLost = errors.New("cluster: the link was lost")
-	// ErrLeft means that the node announced that it was stopping, or disconnected
-	// this one.
+	// ErrLeft means that the node announced that it was stopping, or was removed.
 	ErrLeft = errors.New("cluster: the node left")
 	// ErrMoved means that the node now has another address, under which it is
 	// linked.
 	ErrMoved = errors.New("cluster: the node's address changed")
-	// ErrRemoved means that no topology wants the node any more.
-	ErrRemoved = errors.New("cluster: no topology wants the node any more")
+	// ErrRemoved means that this node has called Disconnect: with the three functions because a
+	// source has dropped the other node, and on a mesh because this node is removed.
+	ErrRemoved = errors.New("cluster: this node has disconnected it")
 )
 
 // An Event is one of the types below. All subscribers get the same value, so they must
@@ -27,20 +27,19 @@ var (
 type Event interface{ event() }
 
 type (
-	// Snapshot has the nodes that are linked, sorted. It is the first event, and
-	// follows each Lagged.
-	Snapshot struct {
-		Nodes []transport.Node
+	// CurrentLinks is the first event, and follows each Lagged.
+	CurrentLinks struct {
 		Links []NodeConnected // the event of each current link, oldest first
 	}
 
-	// NodeConnected reports a new link. Node and Transport together identify it.
+	// NodeConnected reports a new link. Pool is true if the three functions of Topology hold the
+	// link. A node may have one link through the supervisor's transport, and one in each pool.
 	NodeConnected struct {
-		Time      time.Time
-		Node      transport.Node
-		Instance  string              // empty if the transport has none
-		Transport transport.Transport `json:"-"`
-		Topology  string
+		Time     time.Time
+		Node     transport.Node
+		Instance string // empty if the transport has none
+		Topology string
+		Pool     bool
 	}
 
 	// ConnectFailed reports a failed attempt to connect. Attempt counts the attempts since
@@ -59,13 +58,17 @@ type (
 	// [ErrMoved] or [ErrRemoved]. Duration is how long the link lived. A restarted node
 	// is reported as disconnected and then connected, even if its absence was never
 	// observed.
+	//
+	// Reason is the transport's word for what happened, or empty. The mesh has left, lost, silent,
+	// unwanted, replaced, closed, secret and expired.
 	NodeDisconnected struct {
 		Time      time.Time
 		Node      transport.Node
 		Instance  string              // empty if the transport has none
-		Transport transport.Transport `json:"-"`
 		Topology  string
+		Pool bool
 		Cause     error
+		Reason string
 		Duration  time.Duration
 	}
 
@@ -96,25 +99,16 @@ type (
 		Failures int
 	}
 
-	// TransportReleased reports that the last topology of a transport was removed and its
-	// nodes are disconnected, so the transport may be closed. The supervisor's default
-	// transport is never released.
-	TransportReleased struct {
-		Time      time.Time
-		Transport transport.Transport `json:"-"`
-	}
-
-	// Lagged reports that the reader was too slow and missed N events. A Snapshot
+	// Lagged reports that the reader was too slow and missed N events. CurrentLinks
 	// follows.
 	Lagged struct{ N int }
 )
 
-func (Snapshot) event()          {}
+func (CurrentLinks) event()          {}
 func (NodeConnected) event()     {}
 func (ConnectFailed) event()     {}
 func (NodeDisconnected) event()  {}
 func (DisconnectFailed) event()  {}
 func (StrategyFailed) event()    {}
 func (StrategyRecovered) event() {}
-func (TransportReleased) event() {}
 func (Lagged) event()            {}

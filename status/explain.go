@@ -11,7 +11,8 @@ import (
 
 // Explain says in a few lines what is known about a node: whether it is linked, which topologies
 // list it and since when, the last error and what it means, when the next attempt is due, why it
-// stays although it was dropped, and which peers see it. The text is for people, and may change.
+// isn't ready, why it stays although it was dropped, and which peers see it.
+// The text is for people, and may change.
 func (s Status) Explain(n transport.Node) string {
 	var lines []string
 	link := transport.Link{Node: n}
@@ -28,6 +29,15 @@ func (s Status) Explain(n transport.Node) string {
 			if link.HasName(x.Node) {
 				lines = append(lines, x.explain(t)...)
 			}
+		}
+	}
+	for _, m := range s.Members {
+		switch {
+		case m.Node != link.Node || m.State != transport.NotReady:
+		case m.Self:
+			lines = append(lines, "this node is not ready: "+s.NotReady)
+		case m.Reason != "":
+			lines = append(lines, fmt.Sprintf("%s is not ready: %s", m.Node, m.Reason))
 		}
 	}
 	for _, d := range s.Dropped {
@@ -75,18 +85,9 @@ func (n Node) explain(t Topology) []string {
 }
 
 func (d Dropped) explain() string {
-	what := fmt.Sprintf("a source has dropped %s", d.Node)
-	if d.RemovedBy != "" {
-		what = fmt.Sprintf("%s has removed %s and no topology here lists it", d.RemovedBy, d.Node)
-	}
-
-	if d.Protected != "" {
-		return what + ", but it stays linked: " + d.Protected
-	}
-	if d.RemovedBy != "" {
-		return what + ", so it is kept out until it is listed again, it restarts, or that node stops"
-	}
-	return what + ", so it is kept out until it is listed again or restarts"
+	return fmt.Sprintf("topology %s has dropped %s here, but a node leaves only when its own source drops it, and nobody "+
+		"lists it; take it out of every node's list, or stop it; if its source is DNS or never listed it, stop it",
+		d.Topology, d.Node)
 }
 
 // explainPeers names the peers that aren't linked with n.

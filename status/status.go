@@ -11,19 +11,25 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A Status is everything that a supervisor knows at one moment. It can be served as
-// JSON.
+// A Status is everything that a supervisor knows at one moment. It can be served as JSON.
+//
+// These parts of the JSON are stable: self, links, members, and the name and state of each
+// topology. The rest is for people, and may change in any release.
 type Status struct {
-	// Self is this node as others reach it now. It is empty if the transport doesn't
-	// know it. If there are several transports, it is that of the first topology.
+	// Self is this node as others reach it now. It is empty if the transport doesn't know it.
 	Self transport.Node `json:"self,omitempty"`
-	// Links are the current links, sorted by node, on whichever transport.
+	// NotReady says in a sentence why this node is not ready. It is empty in the other states.
+	NotReady string `json:"not_ready,omitempty"`
+	// Links are the links with members, sorted by node. Those of a pool that is next to a transport
+	// are in its topology.
 	Links []transport.Link `json:"links"`
 	// Members are those of Supervisor.Members, including this node, with their states.
 	Members []transport.Member `json:"members"`
-	// Topologies are in the order in which Start or Apply got them.
+	// Singletons are those that any member offers, sorted by name.
+	Singletons []Singleton `json:"singletons,omitempty"`
+	// Topologies are in the order in which they were added.
 	Topologies []Topology `json:"topologies"`
-	// Dropped are the nodes that a source has dropped, but that are still linked or reported.
+	// Dropped are the members that a source has dropped here, but that haven't left.
 	Dropped []Dropped `json:"dropped,omitempty"`
 	// Reported are the nodes that no topology lists, but that peers report or whose link was
 	// lost. This node links with them, too.
@@ -33,21 +39,35 @@ type Status struct {
 	Agreed   bool `json:"agreed,omitempty"`
 	Diverged bool `json:"diverged,omitempty"`
 	// Apart are the pairs of nodes that aren't linked with each other, as far as the
-	// transports know. It is empty while all nodes agree.
+	// transport knows. It is empty while all nodes agree.
 	Apart []transport.Pair `json:"apart,omitempty"`
-	// Traffic counts the messages of all transports together. It is nil if none counts them.
+	// Traffic counts the transport's messages. It is nil if the transport doesn't count them.
 	Traffic *transport.Traffic `json:"traffic,omitempty"`
 }
 
-// A Dropped is a running node that a source has dropped. It is kept out until it is listed
-// again or restarts.
+// A Dropped is a member that one of this node's sources has dropped. It stays until its own source
+// has dropped it too, and no node lists it.
 type Dropped struct {
-	Node transport.Node `json:"node"`
-	// RemovedBy is the peer whose source has dropped the node, if this node has adopted that
-	// removal. It is empty if this node's own source has dropped it.
-	RemovedBy transport.Node `json:"removed_by,omitempty"`
-	// Protected says why the node stays linked for now. It is empty if it doesn't.
-	Protected string `json:"protected,omitempty"`
+	Node     transport.Node `json:"node"`
+	Topology string         `json:"topology"`
+}
+
+// A Singleton says where a singleton runs, or why it doesn't, as far as this node knows.
+type Singleton struct {
+	Name string `json:"name"`
+	// RunsOn are the members on which its function hasn't returned, sorted. There is more than one
+	// only for a moment, after a partition.
+	RunsOn []transport.Node `json:"runs_on,omitempty"`
+	// Problem says in a sentence why it doesn't run, or why that is about to change. It is empty
+	// while the singleton runs on one ready member.
+	Problem string `json:"problem,omitempty"`
+	// Offers counts the members that offer it, and Candidates those of them that could run it.
+	Offers     int `json:"offers"`
+	Candidates int `json:"candidates"`
+	// MinMembers is the smallest that any of them has set.
+	MinMembers int `json:"min_members"`
+	// LastError is why the function last ended early on this node. It is empty if it never did.
+	LastError string `json:"last_error,omitempty"`
 }
 
 // A SourceState says how a topology's strategy is doing.
@@ -99,8 +119,8 @@ type Listing string
 const (
 	Listed     Listing = "listed"     // a complete answer has listed it, so it is dialled forever
 	Hinted     Listing = "hinted"     // only partial answers have listed it
-	Kept       Listing = "kept"       // it is neither dialled nor disconnected
-	Missing    Listing = "missing"    // it isn't listed any more, and is disconnected at RemoveAt
+	Kept       Listing = "kept"       // the source has it in Keep
+	Missing    Listing = "missing"    // it isn't listed any more, and is dropped at DropAt
 	Reported   Listing = "reported"   // no topology lists it, but peers are linked with it
 	Remembered Listing = "remembered" // no topology lists it, but its link was lost recently
 )
@@ -128,7 +148,7 @@ type Node struct {
 	// errors that mesh.Advice doesn't know, which includes most errors of other transports.
 	Advice string `json:"advice,omitempty"`
 
-	// RemoveAt is when a missing node is disconnected. It is zero while the source
+	// DropAt is when a missing node is dropped. It is zero while the source
 	// fails.
-	RemoveAt time.Time `json:"remove_at,omitzero"`
+	DropAt time.Time `json:"drop_at,omitzero"`
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/resume"
 	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -29,10 +28,13 @@ const (
 	confirmPause  = 5 * time.Second
 )
 
-// Poll makes a strategy from a function that returns all nodes: a node that it no longer
-// returns is disconnected after the remove grace. self is the node that asks, so lookup can
-// register it in the table that it reads. [Poller] describes when lookup is called; use it
-// directly if the list may be incomplete.
+// Poll makes a strategy from a function that returns all nodes: a node that it no longer returns is
+// dropped after the remove grace. self is the node that asks, so lookup can register it in the table
+// that it reads. [Poller] describes when lookup is called.
+//
+// Don't use Poll for a source that lists only healthy nodes. A node that is dropped becomes not
+// ready, fails its health check, and is never listed again. Use a Poller and set
+// [Answer.ReadyOnly]. Use a Poller, too, if the list may be incomplete.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := Poller{Interval: interval}
 	if lookup != nil {
@@ -55,9 +57,8 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 // only after two more lookups, at most 5 seconds apart, have confirmed it. Until then it is
 // reported as provisional.
 //
-// Each Apply restarts a Poller, because functions can't be compared. That cancels a lookup that is
-// under way and starts another, but resets neither the timeout nor the confirmation. A strategy that
-// wraps a Poller starts from the beginning, so it should implement [Equaler].
+// If answers lack this node, one lookup begins 35 seconds after the first, however long Interval
+// is. A node without peers waits for that lookup before it joins alone.
 type Poller struct {
 	// Interval is the pause between lookups, at least a millisecond. Each pause is up to a
 	// fifth shorter, so that the nodes don't all ask at the same moment.
@@ -65,6 +66,11 @@ type Poller struct {
 
 	// Wake triggers a lookup with each value. If it is nil or closed, only Interval does.
 	Wake <-chan struct{}
+
+	// Authoritative means that an answer that lists this node needs no confirmation, even if it
+	// lists no other. Set it if no cache stands before the source, and nodes don't register there
+	// themselves.
+	Authoritative bool
 
 	// Lookup asks the source, the first time immediately. Within one Run, calls never overlap.
 	Lookup func(ctx context.Context, d Discovery) Answer
@@ -89,19 +95,17 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 	}
 
 	usualTimeout := min(max(p.Interval, minTimeout), maxTimeout)
-	store, failures := resume.From(ctx), 0
-	progress := store.Load()
-	if time.Since(progress.ConfirmAt) > maxTimeout { // those empty answers are too old to count
-		progress.Empty = 0
-	}
+	cacheEnds := time.Now().Add(timing.CacheTime)
+	var took time.Duration
+	var failures, emptyAnswers int
 
-	for first := true; ctx.Err() == nil; first = false {
+	for ctx.Err() == nil {
 		began := time.Now()
-		answer := p.ask(ctx, d, timing.NextTimeout(progress.Took, usualTimeout, slowTimeout))
+		answer := p.ask(ctx, d, timing.NextTimeout(took, usualTimeout, slowTimeout))
 		if ctx.Err() != nil {
 			break
 		}
-		progress.Took = time.Since(began)
+		took, answer.Asked = time.Since(began), began
 
 		pause := p.Interval - rand.N(p.Interval/5+1)
 		if answer.Err != nil {
@@ -111,23 +115,22 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 			failures = 0
 		}
 
-		// A source that lists no nodes may be broken, so further lookups must confirm the answer.
-		switch {
-		case !answer.isEmpty(d.Self()):
-			progress.Empty, progress.ConfirmAt = 0, time.Time{}
-		case answer.Err != nil:
-		case first && began.Before(progress.ConfirmAt): // a restart has caused this lookup
-			answer.Complete, answer.Provisional = false, true
-			pause = min(pause, time.Until(progress.ConfirmAt))
-		case progress.Empty < confirmations:
-			answer.Complete, answer.Provisional = false, true
-			pause = min(pause, confirmPause)
-			progress.Empty, progress.ConfirmAt = progress.Empty+1, time.Now().Add(pause)
-		default:
-			progress.ConfirmAt = time.Now()
+		hasSelf, hasOthers := answer.names(d.Self())
+		if !hasSelf && !d.Observer && began.Before(cacheEnds) {
+			pause = min(pause, time.Until(cacheEnds))
 		}
 
-		store.Save(progress)
+		// A source that lists no nodes may be broken, so further lookups must confirm the answer.
+		selfSuffices := hasSelf && (p.Authoritative || !answer.Complete)
+		switch {
+		case hasOthers || selfSuffices:
+			emptyAnswers = 0
+		case answer.Err == nil && emptyAnswers < confirmations:
+			emptyAnswers++
+			answer.Complete, answer.Provisional = false, true
+			pause = min(pause, confirmPause)
+		}
+
 		d.Report(answer)
 		p.wait(ctx, pause)
 	}
@@ -160,14 +163,15 @@ func (p Poller) wait(ctx context.Context, pause time.Duration) {
 	}
 }
 
-// isEmpty reports whether the answer names no node, or says that there is none but self.
-func (a Answer) isEmpty(self Node) bool {
-	named := slices.Concat(a.Nodes, a.Keep, a.Gone)
-	if !a.Complete {
-		return len(named) == 0
-	}
-	return !slices.ContainsFunc(named, func(n Node) bool {
+// names reports whether the answer names this node, and whether it names others.
+func (a Answer) names(self Node) (hasSelf, hasOthers bool) {
+	for _, n := range slices.Concat(a.Nodes, a.Keep) {
 		canonical, err := transport.ParseNode(string(n))
-		return err != nil || canonical.Addr() != self.Addr()
-	})
+		if err == nil && canonical.Addr() == self.Addr() {
+			hasSelf = true
+		} else {
+			hasOthers = true
+		}
+	}
+	return hasSelf, hasOthers
 }

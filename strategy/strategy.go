@@ -3,7 +3,7 @@
 //
 // The packages below this one are the strategies that come with the library. To write your
 // own, pass a function to [Poll], or implement Strategy and run the suite of package
-// strategy/strategytest against it. [Validator], [Equaler] and [Lister] are optional; a line
+// strategy/strategytest against it. [Validator] and [Lister] are optional; a line
 // such as
 //
 //	var _ strategy.Validator = MyStrategy{}
@@ -14,6 +14,7 @@ package strategy
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -39,16 +40,6 @@ type Validator interface {
 	Validate() error
 }
 
-// An Equaler is a [Strategy] that can tell whether its settings have changed. Other
-// strategies are compared with ==, and count as changed if they can't be compared. A changed
-// strategy is restarted, which disconnects no node.
-//
-// The supervisor copies an Equaler, including its exported slices and maps, so the caller
-// may load a new configuration into the same variables.
-type Equaler interface {
-	// Equal reports whether next has the same settings as this running strategy.
-	Equal(next Strategy) bool
-}
 
 // A Lister is a [Strategy] that knows its nodes in advance. The mesh that cluster.Start makes
 // advertises the address from which this host reaches them.
@@ -76,26 +67,32 @@ type Discovery struct {
 	Report func(Answer)
 }
 
-// An Answer is everything that a source says at one moment. The zero value removes no node.
-// If a node is in several of its lists, Gone overrides Nodes, and Nodes overrides Keep. This
-// node may be listed like any other. A node that can't be parsed makes the answer a failure.
+// An Answer is everything that a source says at one moment. The zero value drops no node. If a node
+// is in both lists, Nodes overrides Keep. This node may be listed like any other. A node that can't
+// be parsed makes the answer a failure.
 type Answer struct {
 	// Nodes are to be linked.
 	Nodes []Node
 
-	// Keep are known nodes to leave alone, such as pods that are terminating:
-	// they are neither dialled nor disconnected.
+	// Keep are nodes that exist but take no requests, such as pods that are terminating. They count
+	// as listed, but a mesh dials them only while it joins, or if peers report them. The three
+	// functions neither dial nor disconnect them, and cluster.Watch leaves them out.
 	Keep []Node
 
-	// Gone are nodes that are known to have left. They are disconnected
-	// immediately.
-	Gone []Node
-
-	// Complete means that the answer lists every node, so nodes that it no longer
-	// lists are disconnected after the remove grace. Otherwise the answer is partial:
-	// its nodes are hints, and unlisted nodes are not removed. Complete is ignored if
-	// Provisional or Err is set.
+	// Complete means that the answer lists every node. A node that was listed earlier is then
+	// dropped after the remove grace; "Removal" in DESIGN.md says what follows. Otherwise the answer
+	// is partial: its nodes are hints, and no node is dropped. So a list of seeds should be partial.
+	// Complete is ignored if Provisional or Err is set.
 	Complete bool
+
+	// ReadyOnly means that the source may hide nodes that aren't ready, as DNS and most service
+	// catalogues do. Such an answer removes no node from a mesh: a removed node isn't ready, so it
+	// could never be listed again.
+	ReadyOnly bool
+
+	// Asked is when the lookup began. [Poller] sets it. Zero means that the strategy follows its
+	// source, so the answer is always current.
+	Asked time.Time
 
 	// Provisional means that the real answer is still to come, as with the first
 	// results of a slow lookup. Nodes are dialled, but the source doesn't count as

@@ -1,10 +1,5 @@
 package transport
 
-import (
-	"context"
-	"time"
-)
-
 // A State says whether a member takes work.
 type State string
 
@@ -74,10 +69,6 @@ type Offer struct {
 	MinMembers int
 }
 
-// A Claim says that a node runs a singleton, or is about to. It is a hash of the
-// singleton's key.
-type Claim uint64
-
 // An Announcement is what a node tells the other members about itself. The transport may keep its
 // slices, so the caller must not change them later.
 type Announcement struct {
@@ -88,9 +79,6 @@ type Announcement struct {
 	Identity string
 	Roles    []string
 
-	// Claims are sorted. Offers replaces them.
-	Claims []Claim
-
 	// Offers are sorted by name. There are at most 1,024.
 	Offers []Offer
 
@@ -99,39 +87,8 @@ type Announcement struct {
 	Unlisted []string
 
 	// RefuseLinks makes the transport refuse new links, whichever side dials. Connect then fails
-	// with [ErrUnwanted], or with [ErrSelf] if the name leads to this node alone. Links that exist
+	// with [ErrUnwanted], or with [ErrSelf] if any address of the name is this node. Links that exist
 	// stay.
 	RefuseLinks bool
 }
 
-// An Announcer is a [Transport] that carries each node's [Announcement] and metadata
-// to the other members. The supervisor uses it for Members, Drain and RunSingleton;
-// programs don't call it themselves.
-type Announcer interface {
-	// Announce replaces this node's announcement, which is [NotReady] until the first
-	// call. Calls don't overlap, so it must neither block nor wait for a method that
-	// announces something: the supervisor's Drain and RunSingleton, and, while the node is
-	// joining, MarkReady and the Wait methods. After an error, the previous
-	// announcement stays. A transport that can't carry claims refuses them with an
-	// error that wraps [errors.ErrUnsupported].
-	Announce(a Announcement) error
-
-	// Members returns this node, its peers and the nodes that those are linked with,
-	// each instance once and in any order. It also returns the claims of all members
-	// except this node. It must not block. The caller owns the slices.
-	Members() ([]Member, []Claim)
-
-	// Sync returns nil once every peer has seen this node's announcement, and Members
-	// shows what each peer knew at that moment. So if two nodes each announce a claim
-	// and then call Sync, at least one of them sees the other's claim. Sync doesn't
-	// wait for a peer whose link has ended. It fails if ctx is done or the transport
-	// is closed. A transport that refuses claims only has to send the announcement.
-	Sync(ctx context.Context) error
-}
-
-// A HeartbeatReporter is an [Announcer] that pings its idle links. The links of a partition then
-// end up to a heartbeat apart, and RunSingleton allows for that.
-type HeartbeatReporter interface {
-	// Heartbeat returns how long a link may be silent before it is pinged. It must not block.
-	Heartbeat() time.Duration
-}

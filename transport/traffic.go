@@ -1,11 +1,5 @@
 package transport
 
-// A TrafficReporter is a [Transport] that carries messages and counts them. The counts appear in
-// the status, on its page and in the metrics.
-type TrafficReporter interface {
-	// Traffic returns the current counts. It is called from any goroutine, and must not block.
-	Traffic() Traffic
-}
 
 // Traffic counts a transport's messages since it started. A count that doesn't apply stays zero.
 type Traffic struct {

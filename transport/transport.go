@@ -2,9 +2,11 @@
 // the [Node] that names an instance of a service, and the [Transport] that holds
 // the links to other nodes.
 //
-// Package transport/mesh is the default transport. Package transport/memory is
-// an in-process one for tests. To write your own, implement [Transport], and run
-// the suite of package transport/transporttest against it. The optional
+// Package transport/mesh is the default transport, and package transport/funcs makes one from three
+// functions. Those functions are the stable way to bring your own connections. The Transport
+// interface and its types may still change in v0.1. If you implement or wrap it, run the suite of
+// package transport/transporttest.
+package transport/transporttest against it. The optional
 // interfaces, such as [Reporter] and [Announcer], are for transports that know
 // more than their own links.
 package transport
@@ -16,8 +18,10 @@ import (
 	"time"
 )
 
-// A Transport holds the links to other nodes. The supervisor calls its methods
-// from several goroutines at once, never while it holds a lock.
+// A Transport holds the links to other nodes. The supervisor calls its methods from several
+// goroutines at once, never while it holds a lock. There are no optional interfaces, so a struct
+// that embeds a Transport loses nothing. What a transport can't do fails with an error that wraps
+// [errors.ErrUnsupported].
 type Transport interface {
 	// Self returns this node as others reach it now. It can change while the
 	// transport runs, for example when a laptop joins another network. Empty
@@ -28,41 +32,11 @@ type Transport interface {
 	// stands for is linked, including when they already were; a host name can
 	// stand for several nodes. Connect returns soon after ctx is done, and may be
 	// called again after any outcome. Its error may wrap [ErrSelf], [ErrPartial],
-	// [ErrUnresolved] or [ErrUnwanted], which the supervisor treats specially.
-	Connect(ctx context.Context, n Node) error
-
-	// Disconnect closes the link with n. It returns nil if there was none. The
-	// transport doesn't link n again, even if n dials, until Connect is called
-	// with any name that leads to it, or n restarts.
-	Disconnect(ctx context.Context, n Node) error
-
-	// Links returns the current links, one for each linked node, without this
-	// node. It must not block. The caller owns the slice.
-	Links() []Link
-
-	// Changed returns a new channel that receives a token after every change
-	// that Self, Links or one of the optional interfaces shows. Several changes
-	// may share one token. The transport serves the channel until ctx is done,
-	// and never closes it.
-	Changed(ctx context.Context) <-chan struct{}
-}
-
-// Next is the contract that replaces Transport and its optional interfaces.
-type Next interface {
-	// Self returns this node as others reach it now. It can change while the
-	// transport runs, for example when a laptop joins another network. Empty
-	// means that the transport doesn't know its own name.
-	Self() Node
-
-	// Connect links this node with n. It returns nil once every node that n
-	// stands for is linked, including when they already were; a host name can
-	// stand for several nodes. Connect returns soon after ctx is done, and may be
-	// called again after any outcome. Its error may wrap [ErrSelf], [ErrPartial],
-	// [ErrUnresolved] or [ErrUnwanted], which the supervisor treats specially.
+	// [ErrUnresolved], [ErrUnwanted] or [ErrAuthentication].
 	Connect(ctx context.Context, n Node) error
 
 	// Disconnect closes the link with n. It returns nil if there was none. Either
-	// side may link the two nodes again.
+	// side may link the two nodes again. Work in progress may finish until ctx is done.
 	Disconnect(ctx context.Context, n Node) error
 
 	// Snapshot returns what the transport knows now. It must not block. The supervisor calls it
@@ -117,56 +91,6 @@ func (l Link) HasName(n Node) bool {
 	return n == l.Node || string(n) == l.Node.Addr() || slices.Contains(l.Names, n)
 }
 
-// A Poller is a [Transport] that notices changes only by polling.
-type Poller interface {
-	// Poll looks for changes until ctx is done. The supervisor runs it on its own
-	// goroutine while it uses the transport.
-	Poll(ctx context.Context)
-
-	// PollError returns why Links may be out of date, or nil. It must not block.
-	PollError() error
-}
-
-// A Reporter is a [Transport] whose peers report the nodes that they are linked
-// with. The supervisor dials those nodes, so one common node is enough for a
-// full mesh.
-type Reporter interface {
-	// Reported returns the nodes that at least one linked peer reports as
-	// linked, each once, without this node. Of each [Link], only Node and
-	// Instance are set. Reported must not block. The caller owns the slice.
-	Reported() []Link
-}
-
-// A PendingReporter is a [Reporter] whose reports arrive later than its links.
-type PendingReporter interface {
-	// Pending returns the peers whose first report has not arrived. Joining waits for them for
-	// up to the connect timeout, since a peer may never report. Pending is called after every
-	// change while this node joins. It must not block. The caller owns the slice.
-	Pending() []Node
-}
-
-// A RemovalReporter is a [Reporter] whose nodes tell each other which running nodes their sources
-// have dropped. That keeps such a node from staying in the cluster through nodes that started too
-// late to see it listed. Neither method may block.
-type RemovalReporter interface {
-	// SetRemoved replaces the nodes that this one has removed, and takes over the slice. Of each
-	// [Link], only Node and Instance are set. All present and future peers are told, except
-	// those in the list.
-	SetRemoved(removed []Link)
-
-	// RemovedBy maps the instance of each linked peer to the instances that it has removed. It
-	// may leave out the peers that have removed none. The caller owns the result.
-	RemovedBy() map[string][]string
-}
-
-// An AgreementReporter is a [Transport] whose nodes compare which nodes they are linked
-// with, so that each knows whether all of them see the same cluster.
-type AgreementReporter interface {
-	// Agreement returns the current state of the comparison. It must not block. The caller
-	// owns the result.
-	Agreement() Agreement
-}
-
 // An Agreement reports how far this node and its peers see the same cluster. Peers
 // that can't compare are left out.
 type Agreement struct {
@@ -192,14 +116,6 @@ type Pair [2]Node
 
 func (p Pair) String() string { return string(p[0]) + " and " + string(p[1]) }
 
-// A DepartureReporter is a [Transport] that can distinguish a node that left from one
-// that was lost.
-type DepartureReporter interface {
-	// Departed reports whether the last link with n ended on purpose: n announced
-	// that it was stopping, or either side disconnected. It must not block.
-	Departed(n Node) bool
-}
-
 // Errors that Connect may wrap, in addition to the transport's own.
 var (
 	// ErrSelf means that the name leads back to this node.
@@ -209,12 +125,14 @@ var (
 	// are linked and some could not be reached.
 	ErrPartial = errors.New("transport: some addresses of the name are linked and some are not")
 
-	// ErrUnresolved means that the name could not be resolved. While a wanted
-	// name is unresolved, the supervisor doesn't disconnect a node that it
-	// once led to.
+	// ErrUnresolved means that the name could not be resolved.
 	ErrUnresolved = errors.New("transport: the name can't be resolved")
 
 	// ErrUnwanted means that the other node refuses the link, so dialling it
 	// again soon won't help.
 	ErrUnwanted = errors.New("transport: the other node doesn't want this link")
+
+	// ErrAuthentication means that one of the two nodes has refused the other's secret or
+	// certificate. If a name stands for several such nodes, the error joins one for each.
+	ErrAuthentication = errors.New("transport: the secret or certificate was refused")
 )

@@ -4,279 +4,282 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/calls"
-	"github.com/libcluster-go/cluster/internal/owner"
+	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// Owning a key isn't enough to run its singleton: nodes learn of a change at different times, and
-// the old function needs time to return. So the owner
-//
-//  1. announces a claim,
-//  2. waits until no other member has that claim,
-//  3. syncs with its peers, and goes back to 2 if that reveals another claim,
-//  4. runs the function,
-//  5. and withdraws the claim when it no longer owns the key and the function has returned.
-//
-// Of two nodes that claim at once, at least one sees the other in step 3. They can't wait for
-// each other forever: both compute the same ranking, so one of them finds that it isn't the
-// owner.
+// This file carries out what claim.go decides. The tracker's loop moves each singleton through its
+// stages, and the goroutine that has called RunSingleton calls the function when it is told to.
 
-// The pause before a function is run again doubles between these. A run that has lasted for
-// maxBackoff resets it.
 const (
-	minBackoff = 100 * time.Millisecond
-	maxBackoff = 30 * time.Second
+	// maxSingletons is how many offers an announcement carries.
+	maxSingletons = 1024
+
+	// settleTime is how long a node is eligible before it claims. Nodes that start together would
+	// otherwise each claim everything, and one of them would win it all.
+	settleTime = 200 * time.Millisecond
+
+	// rebalanceAfter is how long a better candidate must have been one.
+	rebalanceAfter = time.Minute
 )
 
-// maxSingletons is how many claims the mesh carries. It limits the calls of RunSingleton, because
-// any node may come to own all keys.
-const maxSingletons = 1024
+var errReturnedEarly = errors.New("the function has returned before its context ended")
 
-// dialTime is enough for a dial whose first packets are lost.
-const dialTime = 3 * time.Second
+// A Singleton is a valid cluster.Singleton.
+type Singleton struct {
+	Name       string
+	MinMembers int
+	Rebalance  bool
+	Run        func(context.Context) error
+}
 
-// A singleton is one call of RunSingleton.
+// A singleton is one call of RunSingleton. The tracker's mu guards the fields below the channels.
 type singleton struct {
-	tracker    *Tracker
-	key        string
-	claim      transport.Claim
-	minMembers int
-	run        func(context.Context)
+	Singleton
+
+	ctx   context.Context      //nolint:containedctx // the caller's
+	start chan context.Context // tells the caller to run the function
+	end   chan error           // tells the caller to return
+
+	returned  bool // RunSingleton has; the offer stays if the node is stopping
+	announced bool // the transport has accepted the offer
+	stage     transport.Stage
+	claims    int                // counts them, so that a sync confirms only the claim that it began with
+	cancel    context.CancelFunc // of the running function
+
+	eligible    timer
+	betterSince map[string]time.Time // since when each candidate that outranks this node has been one
+
+	failures    int // early returns in a row
+	lastError   string
+	backoffEnds time.Time
+
+	// These decide when to warn.
+	unattended, cancelled, minority timer
 }
 
-// RunSingleton runs a function whenever this node owns the key and sees at least minMembers
-// members. It returns nil once ctx is done or the node is stopping, and the function has returned.
-func (t *Tracker) RunSingleton(ctx context.Context, key string, minMembers int, run func(context.Context)) error {
-	if err := t.register(key); err != nil {
+// RunSingleton offers a singleton, and runs its function whenever this node's claim has won. It returns
+// nil once ctx is done or the node is stopping, and the function has returned.
+func (t *Tracker) RunSingleton(ctx context.Context, spec Singleton) error {
+	s := &singleton{Singleton: spec, ctx: ctx, start: make(chan context.Context, 1), end: make(chan error, 1)}
+	if ok, err := t.offer(s); !ok {
 		return err
 	}
-	defer t.unregister(key)
+	defer context.AfterFunc(ctx, t.wakeUp)()
 
-	s := &singleton{t, key, transport.Claim(owner.Hash(key)), minMembers, run}
-	err := t.checkClaims()
 	for {
-		// A call that has failed because of the stop is not an error.
-		if ctx.Err() != nil || received(t.stopped) || t.current().stopping() {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-
-		err = s.step(ctx)
-	}
-}
-
-// step runs the singleton if it belongs on this node, and otherwise waits. It returns when that
-// may have changed.
-func (s *singleton) step(ctx context.Context) error {
-	t := s.tracker
-	switch now := t.current(); {
-	case errors.Is(now.err, errors.ErrUnsupported):
-		return now.err
-	case s.belongsHere(now):
-		return s.serve(ctx)
-	case s.isOwner(now):
-		s.log().Info("singleton waits for more members", "members", len(now.All), "min_members", s.minMembers)
-		t.await(ctx, func(now *snapshot) bool { return !s.isOwner(now) || s.belongsHere(now) })
-	default:
-		t.await(ctx, func(now *snapshot) bool {
-			return s.isOwner(now) || now.stopping() || errors.Is(now.err, errors.ErrUnsupported)
-		})
-	}
-	return nil
-}
-
-func (s *snapshot) stopping() bool { return s.Self().State == transport.Stopping }
-
-func (s *singleton) isOwner(now *snapshot) bool {
-	m, err := now.Owner(s.key)
-	return err == nil && m.Self
-}
-
-func (s *singleton) belongsHere(now *snapshot) bool {
-	return s.isOwner(now) && len(now.All) >= s.minMembers
-}
-
-func (s *singleton) mayStart(now *snapshot) bool {
-	return s.belongsHere(now) && !slices.Contains(now.claims, s.claim)
-}
-
-// serve holds the claim for as long as the singleton belongs on this node.
-func (s *singleton) serve(ctx context.Context) error {
-	t := s.tracker
-	if err := t.addClaim(s.claim); err != nil {
-		return err
-	}
-	defer t.removeClaim(s.claim)
-
-	var watcher sync.WaitGroup
-	defer watcher.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watcher.Go(func() {
-		t.await(ctx, func(now *snapshot) bool { return !s.belongsHere(now) })
-		cancel()
-	})
-
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		ok, err := s.awaitTurn(ctx)
-		if !ok {
-			return err
-		}
-
-		began := time.Now()
-		s.call(ctx)
-		if time.Since(began) >= maxBackoff {
-			backoff = minBackoff
-		}
-
 		select {
-		case <-time.After(backoff):
-		case <-ctx.Done():
-			return nil
+		case runCtx := <-s.start:
+			t.call(runCtx, s)
+		case err := <-s.end:
+			return err
 		}
 	}
 }
 
-// awaitTurn is steps 2 and 3. It reports whether the function may start.
-func (s *singleton) awaitTurn(ctx context.Context) (bool, error) {
-	t := s.tracker
-	minLinked := s.minMembers
-	for t.await(ctx, s.mayStart) != nil {
-		err := t.announcer.Sync(ctx)
-		if ctx.Err() != nil {
-			break
-		}
-		if err != nil {
-			return false, err
-		}
+// offer adds a singleton. It reports false, without an error, if the node is stopping.
+func (t *Tracker) offer(s *singleton) (bool, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 
-		// The notification of a change that Sync has revealed may not have arrived yet. Links
-		// are counted only now, because Sync has waited for the dead ones to end.
-		now := t.refresh()
-		if s.mayStart(now) && now.linked >= minLinked {
-			return true, nil
-		}
-
-		minLinked = s.minMembers
-		if s.awaitLinks(ctx) {
-			minLinked = now.linked // a link may be cut for good, so wait again only if even fewer are left
-		}
+	switch {
+	case t.conditions.stopping:
+		return false, nil
+	case t.singletons[s.Name] != nil:
+		return false, errors.New("another call on this node has the same name; give each singleton its own")
+	case len(t.singletons) == maxSingletons:
+		return false, fmt.Errorf("this node has %d singletons, which is the maximum; let one of them do several jobs",
+			maxSingletons)
 	}
-	return false, nil
-}
 
-// awaitLinks waits up to linkTime until minMembers members are linked, not just known. It reports
-// false as soon as the function may no longer start.
-//
-// While a partition begins or heals, this node may know enough members, but not the one that runs
-// the function on the other side. Two nodes that are each linked with a majority have a peer in
-// common.
-func (s *singleton) awaitLinks(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, s.tracker.linkTime())
-	defer cancel()
-	now := s.tracker.await(ctx, func(now *snapshot) bool { return now.linked >= s.minMembers || !s.mayStart(now) })
-	return now == nil || s.mayStart(now)
-}
-
-// linkTime returns how long the links take to follow a partition. When it heals, they have to be
-// dialled. When it begins, they end up to a heartbeat apart, and the news has to arrive.
-func (t *Tracker) linkTime() time.Duration {
-	if reporter, ok := t.announcer.(transport.HeartbeatReporter); ok {
-		return max(dialTime, reporter.Heartbeat()+time.Second)
-	}
-	return dialTime
+	t.singletons[s.Name] = s
+	t.wakeUp()
+	return true, nil
 }
 
 // call runs the function once, and survives its panic.
-func (s *singleton) call(ctx context.Context) {
-	s.log().Info("singleton started")
+func (t *Tracker) call(ctx context.Context, s *singleton) {
+	began := time.Now()
+	t.logUnlessDone().Info("singleton started", "name", s.Name)
+	err := new(calls.Calls).Do("the function", func() error { return s.Run(ctx) })
 
-	var call calls.Calls
-	var err error
-	call.Start("the function", func() error { s.run(ctx); return nil }, func(result error) { err = result })
-	call.Wait()
+	early := ctx.Err() == nil
+	if early && err == nil {
+		err = errReturnedEarly
+	}
+	text := calls.Text(err)
+	panicked, _ := errors.AsType[*calls.PanicError](err)
+	failed := early || panicked != nil || err != nil && !errors.Is(err, ctx.Err())
 
-	var panicked *calls.PanicError
-	switch {
-	case errors.As(err, &panicked):
-		s.log().Error("singleton failed", "error", err, "stack", string(panicked.Stack))
-	case err != nil:
-		s.log().Error("singleton failed", "error", err)
-	case ctx.Err() == nil:
-		s.log().Warn("singleton returned before its context ended, and will be run again")
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer t.wakeUp()
+	s.cancel()
+	s.stage, s.cancel, s.cancelled = transport.Offering, nil, timer{}
+
+	if time.Since(began) >= timing.MaxBackoff {
+		s.failures = 0
+	}
+	repeated := s.failures > 0 && text == s.lastError
+	switch log := t.logUnlessDone(); {
+	case !failed:
+		log.Info("singleton stopped", "name", s.Name)
+	case repeated:
+	case panicked != nil:
+		log.Error("singleton failed", "name", s.Name, "error", text, "stack", string(panicked.Stack))
 	default:
-		s.log().Info("singleton stopped")
+		log.Error("singleton failed", "name", s.Name, "error", text)
+	}
+
+	if early {
+		s.failures++
+		s.lastError, s.backoffEnds = text, time.Now().Add(timing.Backoff(s.failures, 0))
 	}
 }
 
-// log logs a line unless the function has outlived the supervisor, whose log is then closed.
-func (s *singleton) log() *slog.Logger {
-	if s.tracker.left.Load() {
-		return slog.New(slog.DiscardHandler)
+// stepSingletons moves each singleton to its next stage, and returns the offers. The caller holds mu.
+func (t *Tracker) stepSingletons(c *clock, snapshot transport.Snapshot, ready bool) (offers []transport.Offer) {
+	if len(t.singletons) == 0 {
+		return nil
 	}
-	return s.tracker.log.With("key", s.key)
+
+	others, seed := contenders(snapshot.Records), seedOf(t.identity)
+	self := contender{}
+	if i := slices.IndexFunc(snapshot.Records, func(r transport.Record) bool { return r.Self }); i >= 0 {
+		self.instance = snapshot.Records[i].Instance
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(t.singletons)) {
+		s := t.singletons[name]
+		ended := s.ctx.Err() != nil
+		if s.stage != transport.Running && (ended || t.conditions.stopping) {
+			t.release(s)
+		}
+		if t.singletons[name] == nil {
+			continue
+		}
+
+		self.stage, self.score = s.stage, score(hashKey(name), seed, 0)
+		situation := contest{self: self, others: others[name], minMembers: s.MinMembers, ready: ready && !ended}
+		t.advance(c, s, situation)
+		t.warnAbout(c, s, situation, snapshot.Records)
+		offers = append(offers, transport.Offer{Name: name, Stage: s.stage, MinMembers: s.MinMembers})
+	}
+	return offers
 }
 
-func (t *Tracker) register(key string) error {
+// release lets a call of RunSingleton return. A node that is stopping keeps its offer, so that it still
+// counts towards the MinMembers of its successor.
+func (t *Tracker) release(s *singleton) {
+	if !s.returned {
+		s.returned = true
+		s.end <- nil
+	}
+	if !t.conditions.stopping {
+		delete(t.singletons, s.Name)
+	}
+}
+
+// advance moves one singleton to its next stage.
+func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
+	situation.steppedBack = c.await(s.backoffEnds)
+	situation.settled = s.eligible.lasts(c, situation.eligible(), settleTime)
+	if claims, ok := t.synced.claims[s]; ok && claims == s.claims {
+		situation.synced, situation.answered = true, t.synced.answered
+	}
+	next := situation.next()
+
+	switch {
+	case s.stage == transport.Running:
+		stop := next != transport.Running || s.Rebalance && s.shouldMove(c, situation)
+		if stop && s.cancelled.since.IsZero() {
+			s.cancelled.since = c.now
+			s.cancel()
+		}
+		return // it is running until the function has returned
+	case next == transport.Running:
+		var ctx context.Context
+		ctx, s.cancel = context.WithCancel(s.ctx)
+		s.betterSince = nil
+		s.start <- ctx
+	case next == transport.Claiming && s.stage != next:
+		s.claims++
+	}
+
+	s.stage = next
+	if next == transport.Claiming && !situation.contested() {
+		t.unconfirmed[s] = s.claims
+	}
+}
+
+// shouldMove reports whether a candidate that outranks this node has been one for rebalanceAfter.
+func (s *singleton) shouldMove(c *clock, situation contest) (move bool) {
+	before := s.betterSince
+	s.betterSince = map[string]time.Time{}
+
+	for _, o := range situation.others {
+		if o.stage != transport.Candidate || !o.outranks(situation.self) {
+			continue
+		}
+		better := timer{since: before[o.instance]}
+		if better.lasts(c, true, rebalanceAfter) {
+			move = true
+		}
+		s.betterSince[o.instance] = better.since
+	}
+	return move
+}
+
+// A confirmation is a sync for claims.
+type confirmation struct {
+	claims   map[*singleton]int
+	answered []string
+}
+
+// confirm starts a sync for the claims that have been announced, unless one is under way. The caller
+// holds mu.
+func (t *Tracker) confirm(ctx context.Context) {
+	if t.syncing || len(t.unconfirmed) == 0 {
+		return
+	}
+
+	t.syncing = true
+	claims := maps.Clone(t.unconfirmed)
+	t.helpers.Go(func() {
+		answered, err := t.cfg.Transport.Sync(ctx)
+		if err != nil { // the transport is closed, so trying again at once wouldn't help
+			claims = nil
+			timing.Sleep(ctx, time.Second)
+		}
+		t.change(func() { t.syncing, t.syncEnded = false, confirmation{claims, answered} })
+	})
+}
+
+// refuseNewOffers ends the calls whose offers the transport has refused. The caller holds mu.
+func (t *Tracker) refuseNewOffers(offers []transport.Offer, err error) {
+	for _, o := range offers {
+		if s := t.singletons[o.Name]; !s.announced && !s.returned {
+			delete(t.singletons, s.Name)
+			s.end <- err
+			t.wakeUp() // the rest of the announcement may work without it
+		}
+	}
+}
+
+// running returns the names of the singletons whose functions haven't returned, sorted.
+func (t *Tracker) running() (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.singletons[key] {
-		return errors.New("another call on this node has the same key; give each singleton its own")
+	for name, s := range t.singletons {
+		if s.stage == transport.Running {
+			names = append(names, name)
+		}
 	}
-	if len(t.singletons) == maxSingletons {
-		return fmt.Errorf("this node has %d singletons, which is the maximum; let one of them do several jobs", maxSingletons)
-	}
-	t.singletons[key] = true
-	return nil
-}
-
-func (t *Tracker) unregister(key string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	delete(t.singletons, key)
-	t.changed.Ring()
-}
-
-// probeClaims announces a dummy claim. If the transport doesn't support claims, every node
-// then fails at the start, instead of only the owner failing later.
-func (t *Tracker) probeClaims() error {
-	if err := t.addClaim(0); err != nil {
-		return err
-	}
-	t.removeClaim(0)
-	return nil
-}
-
-func (t *Tracker) addClaim(c transport.Claim) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.announced.State == transport.Stopping {
-		return ErrStopping
-	}
-
-	next := t.announced
-	next.Claims = append(slices.Clone(next.Claims), c)
-	slices.Sort(next.Claims)
-	if err := t.announcer.Announce(next); err != nil {
-		return fmt.Errorf("announcing the claim: %w", err)
-	}
-	t.announced = next
-	return nil
-}
-
-func (t *Tracker) removeClaim(c transport.Claim) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	i := slices.Index(t.announced.Claims, c)
-	t.announced.Claims = slices.Delete(slices.Clone(t.announced.Claims), i, i+1)
-	_ = t.announcer.Announce(t.announced) // a transport that is closed has no claims any more
+	slices.Sort(names)
+	return names
 }

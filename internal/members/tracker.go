@@ -1,202 +1,330 @@
-// Package members computes a cluster's members, which of them owns a key, and where a
-// singleton runs.
+// Package members computes a cluster's members and the owners of keys, and decides whether this node
+// is ready and which singletons it runs.
 //
-// A [View] is pure. A [Tracker] makes views from what a transport knows, but only on demand,
-// and announces this node's state and claims through that transport.
+// The decisions are pure: a [View] has the members and owners (view.go, owner.go), ready.go decides
+// this node's state, and claim.go who runs a singleton. A [Tracker] is the loop around them, and the
+// only caller of the transport's Announce.
 package members
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/transport"
 )
 
+// Transport is the part of a transport.Transport that a tracker uses.
+type Transport interface {
+	Snapshot() transport.Snapshot
+	Announce(transport.Announcement) error
+	Sync(context.Context) (answered []string, err error)
+}
+
 // Config connects a Tracker with its supervisor.
 type Config struct {
-	// Transports returns the transports in use. New chooses the first Announcer among them to carry
-	// the members. If there is none, the members are the linked nodes of all transports.
-	Transports func() []transport.Transport
-	// Default is used while no topology has a transport. It may be nil.
-	Default transport.Transport
-	// LinksChanged is rung when the links of those transports change.
-	LinksChanged *signal.Signal
-	// ManualReady keeps the node joining until MarkReady is called.
-	ManualReady bool
+	Transport Transport
+	// Roles are sorted.
+	Roles []string
+	// Leave ends the links of a removed node.
+	Leave func()
 	// Log must not block.
 	Log *slog.Logger
 }
 
-func (c Config) transportsOrDefault() []transport.Transport {
-	inUse := c.Transports()
-	if len(inUse) == 0 && c.Default != nil {
-		return []transport.Transport{c.Default}
-	}
-	return inUse
-}
-
 // A Tracker is one node's part in the membership. Its methods may be called from any goroutine.
 type Tracker struct {
-	transports func() []transport.Transport
-	carrier    transport.Transport // the transport that carries the members; nil if none does
-	announcer  transport.Announcer
-	log        *slog.Logger
+	cfg     Config
+	wake    chan struct{}  // asks for a step
+	stepped signal.Signal  // rung after each step
+	helpers sync.WaitGroup // the goroutines of the loop
+	done    atomic.Bool    // Run has returned
 
-	// Both channels get a token when the transport changes. Run waits for one, and readers
-	// poll the other, so that they never lag behind the transport.
-	wake, dirty <-chan struct{}
-	changed     *signal.Signal
-	latest      atomic.Pointer[snapshot]
-	stopped     <-chan struct{} // closed when the supervisor stops
-	left        atomic.Bool     // Run has returned
-	unsubscribe context.CancelFunc
+	changes atomic.Uint64 // counts what may have changed the members
+	cached  atomic.Pointer[cachedView]
 
-	checkClaims func() error // probeClaims, called once
+	mu              sync.Mutex
+	conditions      conditions
+	readiness       Readiness
+	refuseLinks     bool
+	singletons      map[string]*singleton
+	syncing         bool
+	syncEnded       confirmation // for the next step
+	lost            []transport.Node // peers that were lost while this node stopped its singletons
+	begun, finished uint64 // steps
 
-	joined    atomic.Bool
-	permitted atomic.Bool // the program lets the node become ready
+	// Only the loop uses these.
+	announced     transport.Announcement
+	announceErr   error
+	identity      string
+	peers []transport.Member // linked or being redialled
+	synced        confirmation       // for this step
+	unconfirmed   map[*singleton]int // the claims of this step that need a sync
+	cancelLeaving context.CancelFunc // nil unless this node is removed
 
-	mu         sync.Mutex // also keeps calls of Announce in order
-	announced  transport.Announcement
-	singletons map[string]bool // the keys of the calls of RunSingleton
+	halfConnected, slowJoin, stuckJoin timer
 }
 
-// A snapshot is the transport's membership at one moment.
-type snapshot struct {
+type cachedView struct {
 	*View
-	claims []transport.Claim // of the other members
-	stale  <-chan struct{}   // closed once something may have changed
+
+	changes uint64
 }
 
-// New returns the tracker of a node that is joining, and that stops when ctx is done. The caller
-// calls Run.
-func New(ctx context.Context, c Config) *Tracker {
-	t := &Tracker{
-		transports: c.Transports, announcer: &linksOnly{transports: c.transportsOrDefault}, changed: c.LinksChanged,
-		log: c.Log, stopped: ctx.Done(), singletons: map[string]bool{},
-	}
-	t.permitted.Store(!c.ManualReady)
-	t.checkClaims = sync.OnceValue(t.probeClaims)
+// New announces that this node is joining, and returns its tracker. The caller calls Run. The error
+// is that of a transport that refuses the roles.
+func New(c Config) (*Tracker, error) {
+	t := &Tracker{cfg: c, wake: make(chan struct{}, 1), singletons: map[string]*singleton{}}
+	t.conditions.Joining = "the supervisor has not started"
+	t.readiness = t.conditions.readiness()
+	t.announced = transport.Announcement{State: t.readiness.State, Reason: t.readiness.Reason, Roles: c.Roles}
 
-	// A singleton may still look at the members while it stops.
-	ctx, t.unsubscribe = context.WithCancel(context.WithoutCancel(ctx))
-	for _, candidate := range c.transportsOrDefault() {
-		if announcer, ok := candidate.(transport.Announcer); ok {
-			t.carrier, t.announcer, t.changed = candidate, announcer, new(signal.Signal)
-			t.wake, t.dirty = candidate.Changed(ctx), candidate.Changed(ctx)
-			break
-		}
+	if err := c.Transport.Announce(t.announced); err != nil && len(c.Roles) > 0 {
+		return nil, err
 	}
-
-	t.setState(transport.NotReady) // an earlier supervisor may have used the transport
-	return t
+	return t, nil
 }
 
-// Run follows the transport until the node stops. Then it announces that, and waits for the
-// singletons. Its error names those that haven't returned in time.
-func (t *Tracker) Run() error {
-	defer t.unsubscribe()
-	defer t.left.Store(true)
-
-	for {
-		select {
-		case <-t.wake:
-			t.changed.Ring()
-		case <-t.stopped:
-			return t.leave()
-		}
+func (t *Tracker) wakeUp() {
+	select {
+	case t.wake <- struct{}{}:
+	default:
 	}
 }
 
-// IsRelevant reports whether the sources of a transport can make this node ready. While the carrier
-// is in use, only the carrier's sources can.
-func (t *Tracker) IsRelevant(candidate transport.Transport) bool {
-	return t.carrier == nil || t.carrier == candidate || t.carrierReplaced()
+// change calls f under the lock, and asks for a step.
+func (t *Tracker) change(f func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f()
+	t.wakeUp()
 }
 
-// TransportsChanged notes that Apply may have changed the transports in use.
-func (t *Tracker) TransportsChanged() { t.changed.Ring() }
+// apply is like change, but waits until the result has been announced, or Run has returned.
+func (t *Tracker) apply(f func()) {
+	var before uint64
+	t.change(func() {
+		f()
+		before = t.begun
+	})
 
-// carrierReplaced reports whether the cluster has moved to a transport that New didn't choose.
-// This node's state and claims don't reach the other nodes then.
-func (t *Tracker) carrierReplaced() bool {
-	inUse := t.transports()
-	if t.carrier != nil {
-		return len(inUse) > 0 && !slices.Contains(inUse, t.carrier)
-	}
-	return slices.ContainsFunc(inUse, func(candidate transport.Transport) bool {
-		_, announces := candidate.(transport.Announcer)
-		return announces
+	t.await(context.Background(), func() bool {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		return t.finished > before
 	})
 }
 
-// View returns the current members. It allocates only if something has changed.
-func (t *Tracker) View() *View { return t.current().View }
-
-func (t *Tracker) current() *snapshot {
-	if received(t.dirty) {
-		t.changed.Ring()
-	}
-
-	// After Run, nothing marks a snapshot as stale.
-	if s := t.latest.Load(); s != nil && !received(s.stale) && !t.left.Load() {
-		return s
-	}
-	return t.refresh()
-}
-
-// refresh takes a new snapshot from the transport. Calls may overlap, so an older snapshot may
-// replace a newer one. It is then already marked as stale.
-func (t *Tracker) refresh() *snapshot {
-	stale := t.changed.Wait()
-	all, claims := t.announcer.Members()
-
-	s := &snapshot{NewView(all), claims, stale}
-	if t.carrierReplaced() {
-		s.err = errCarrierReplaced
-	}
-	t.latest.Store(s)
-	return s
-}
-
-// received does a non-blocking receive, and reports whether it succeeded.
-func received(ch <-chan struct{}) bool {
-	select {
-	case <-ch:
-		return true
-	default:
-		return false
-	}
-}
-
-// await returns the first snapshot for which done returns true. It returns nil if ctx is done or
-// the node stops first.
-func (t *Tracker) await(ctx context.Context, done func(*snapshot) bool) *snapshot {
-	for ctx.Err() == nil && !received(t.stopped) {
-		s := t.current()
-		if done(s) {
-			return s
+// await calls met after each step. It reports false if ctx is done or Run returns before met is true.
+func (t *Tracker) await(ctx context.Context, met func() bool) bool {
+	for {
+		stepped := t.stepped.Wait()
+		if met() {
+			return true
+		}
+		if t.done.Load() {
+			return false
 		}
 
 		select {
-		case <-s.stale:
+		case <-stepped:
 		case <-ctx.Done():
-		case <-t.stopped:
+			return false
 		}
 	}
-	return nil
 }
 
-// Next waits for a view that differs from last, which may be nil. It returns nil if ctx is done
-// or the node stops first.
-func (t *Tracker) Next(ctx context.Context, last *View) *View {
-	s := t.await(ctx, func(s *snapshot) bool { return !s.equal(last) })
-	if s == nil {
-		return nil
+// Stepped returns a channel that is closed when the members or this node's state may have changed.
+func (t *Tracker) Stepped() <-chan struct{} { return t.stepped.Wait() }
+
+// TransportChanged makes the next call of View ask the transport. It never blocks.
+func (t *Tracker) TransportChanged() { t.changes.Add(1) }
+
+// SetStanding takes the result of a step of the plan, which follows each change of the transport. When
+// a removal ends, it waits until the transport accepts links again.
+func (t *Tracker) SetStanding(s plan.Standing) {
+	var refusing bool
+	t.change(func() { t.conditions.Standing, refusing = s, t.refuseLinks })
+
+	if refusing && s.RemovedBy == "" {
+		t.apply(func() { t.refuseLinks = false })
 	}
-	return s.View
+}
+
+// CatchUp waits until what the tracker has been told has taken effect.
+func (t *Tracker) CatchUp() { t.apply(func() {}) }
+
+// SetReady notes whether the program wants work.
+func (t *Tracker) SetReady(ready bool) { t.apply(func() { t.conditions.heldBack = !ready }) }
+
+// Readiness returns this node's state.
+func (t *Tracker) Readiness() Readiness {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.readiness
+}
+
+// View returns the current members. It returns the same view, and allocates nothing, until they change.
+func (t *Tracker) View() *View {
+	changes, cached := t.changes.Load(), t.cached.Load()
+	if cached != nil && cached.changes == changes && !t.done.Load() {
+		return cached.View
+	}
+
+	// Calls may overlap, so an older view may replace a newer one. The next call then replaces that.
+	var previous *View
+	if cached != nil {
+		previous = cached.View
+	}
+	view := nextView(previous, t.membersOf(t.cfg.Transport.Snapshot()))
+	t.cached.Store(&cachedView{view, changes})
+	return view
+}
+
+// membersOf returns the members in a snapshot. If the transport carries no announcements, every linked
+// node counts as ready. The identities are then derived from the names, which all nodes know.
+func (t *Tracker) membersOf(s transport.Snapshot) []transport.Member {
+	all := make([]transport.Member, 0, max(len(s.Records), len(s.Links)+1))
+	for _, r := range s.Records {
+		all = append(all, r.Member)
+	}
+	if s.Records != nil {
+		return all
+	}
+
+	for _, l := range s.Links {
+		all = append(all, transport.Member{Node: l.Node, Instance: l.Instance, State: transport.Ready, Linked: true})
+	}
+	own := t.Readiness()
+	return append(all, transport.Member{Node: s.Self, State: own.State, Reason: own.Reason, Self: true, Linked: true})
+}
+
+// Run is the loop. When ctx is done, it announces that this node is stopping, and waits for the
+// singletons. Its error names those that haven't returned in time.
+func (t *Tracker) Run(ctx context.Context) error {
+	loopCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
+
+	var err error
+	t.helpers.Go(func() {
+		defer stop()
+		<-ctx.Done()
+		err = t.stop()
+	})
+
+	for loopCtx.Err() == nil {
+		var due <-chan time.Time
+		if next := t.step(loopCtx); !next.IsZero() {
+			due = timing.Due(time.Until(next))
+		}
+
+		select {
+		case <-t.wake:
+		case <-due:
+		case <-loopCtx.Done():
+		}
+	}
+
+	t.helpers.Wait()
+	t.change(t.abandon)
+	t.stepped.Ring()
+	return err
+}
+
+// abandon lets the calls of RunSingleton whose functions are still running return after them.
+func (t *Tracker) abandon() {
+	t.done.Store(true)
+	for _, s := range t.singletons {
+		t.release(s)
+	}
+}
+
+// step decides and announces. It returns when to step again; zero means when something happens.
+func (t *Tracker) step(ctx context.Context) time.Time {
+	// The result of a sync is taken first, so that the snapshot has what the sync has revealed.
+	t.mu.Lock()
+	t.begun++
+	t.synced, t.syncEnded = t.syncEnded, confirmation{}
+	t.mu.Unlock()
+
+	snapshot := t.cfg.Transport.Snapshot()
+	c := &clock{now: time.Now()}
+	next, readiness := t.decide(ctx, c, snapshot)
+
+	if !sameAnnouncement(next, t.announced) || t.announceErr != nil {
+		t.announce(next, snapshot.Records != nil)
+	}
+
+	t.mu.Lock()
+	t.logReadiness(c, t.readiness, readiness)
+	t.readiness, t.finished = readiness, t.begun
+	if t.announceErr == nil {
+		t.confirm(ctx)
+	}
+	t.mu.Unlock()
+
+	if snapshot.Records == nil {
+		t.changes.Add(1) // this node's state isn't in the snapshot
+	}
+	t.stepped.Ring()
+	return c.next
+}
+
+// decide returns what this node should announce.
+func (t *Tracker) decide(ctx context.Context, c *clock, s transport.Snapshot) (transport.Announcement, Readiness) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	t.conditions.reach, t.conditions.downAfter = reachOf(s), s.DownAfter
+	t.halfConnected.lasts(c, t.conditions.reach.lessThanHalf(), s.DownAfter)
+	t.conditions.halfConnected = c.now.Sub(t.halfConnected.since)
+	readiness := t.conditions.readiness()
+
+	ready := readiness.State == transport.Ready
+	if ready && t.identity == "" {
+		t.identity = chooseIdentity(s)
+	}
+
+	t.noteLostPeers(s)
+	t.followRemoval(ctx)
+	t.unconfirmed = map[*singleton]int{}
+	return transport.Announcement{
+		State: readiness.State, Reason: readiness.Reason, Identity: t.identity, Roles: t.cfg.Roles,
+		Offers:   t.stepSingletons(c, s, ready),
+		Unlisted: t.conditions.Unlisted, RefuseLinks: t.refuseLinks,
+	}, readiness
+}
+
+// announce calls the transport. carried says whether that carries announcements at all.
+func (t *Tracker) announce(a transport.Announcement, carried bool) {
+	err := t.cfg.Transport.Announce(a)
+	refusesOffers := len(a.Offers) > 0 && errors.Is(err, errors.ErrUnsupported)
+
+	// A program may close its transport before it stops the supervisor.
+	if err != nil && t.announceErr == nil && carried && !refusesOffers && a.State != transport.Stopping {
+		t.cfg.Log.Warn("can't announce this node's state", "state", a.State, "error", err)
+	}
+	t.announced, t.announceErr = a, err
+	t.changes.Add(1)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if err != nil {
+		t.refuseNewOffers(a.Offers, err)
+		return
+	}
+	for _, o := range a.Offers {
+		t.singletons[o.Name].announced = true
+	}
+}
+
+func sameAnnouncement(a, b transport.Announcement) bool {
+	return a.State == b.State && a.Reason == b.Reason && a.Identity == b.Identity && a.RefuseLinks == b.RefuseLinks &&
+		slices.Equal(a.Offers, b.Offers) && slices.Equal(a.Unlisted, b.Unlisted)
 }

@@ -4,10 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"reflect"
+	"maps"
 	"slices"
 
-	"github.com/libcluster-go/cluster/internal/owner"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -15,30 +14,34 @@ import (
 var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is ready")
 
 var errNoSelf = fmt.Errorf("cluster: keys have no owners, because the transport doesn't know this node's name; "+
-	"use package transport/funcs and set Config.Self: %w", errors.ErrUnsupported)
+	"set Self next to the three functions: %w", errors.ErrUnsupported)
 
-var errCarrierReplaced = fmt.Errorf("cluster: keys have no owners, because Apply has replaced the transport that carries "+
-	"the members; keep a topology on the transport that Start got, or start a new supervisor: %w", errors.ErrUnsupported)
-
-// A View is the members at one moment. It is never changed.
+// A View is the members at one moment. It is never changed. The zero value has no members.
 type View struct {
 	// All are the members, sorted by node and instance.
 	All []transport.Member
 
-	linked int                // how many members are linked, including this node
 	ready  []transport.Member // sorted by identity
-	table  owner.Table        // of ready
-	err    error              // why keys have no owners; nil if they do
+	table  seeds        // of ready
+	err    error              // set if keys have no owners although members are ready
+	roles map[string]*View // the members with each role; nil in the views that it holds
 }
 
 // NewView returns a view of the members, and takes ownership of the slice.
-func NewView(all []transport.Member) *View {
+func NewView(all []transport.Member) *View { return nextView(nil, all) }
+
+// nextView is like NewView, but returns the previous view, which may be nil, if that has the same members.
+func nextView(previous *View, all []transport.Member) *View {
 	slices.SortFunc(all, func(a, b transport.Member) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Instance, b.Instance))
 	})
 	all = withoutReplaced(all)
 	completeIdentities(all)
-	return index(all)
+
+	if previous != nil && previous.Equal(&View{All: all}) {
+		return previous
+	}
+	return index(all).withRoles()
 }
 
 // withoutReplaced removes the old instances of restarted nodes, which a peer may list a little
@@ -79,15 +82,9 @@ func index(all []transport.Member) *View {
 		if m.Node == "" { // the other nodes know its name, and would compute other owners
 			return &View{All: all, err: errNoSelf}
 		}
-		if m.Linked {
-			v.linked++
-		}
 		if m.State == transport.Ready {
 			v.ready = append(v.ready, m)
 		}
-	}
-	if len(v.ready) == 0 {
-		v.err = ErrNoOwner
 	}
 
 	slices.SortStableFunc(v.ready, func(a, b transport.Member) int { return cmp.Compare(a.Identity, b.Identity) })
@@ -95,22 +92,47 @@ func index(all []transport.Member) *View {
 	for i, m := range v.ready {
 		identities[i] = m.Identity
 	}
-	v.table = owner.New(identities)
+	v.table = newSeeds(identities)
 	return v
+}
+
+// withRoles adds the view of each role, so that WithRole is only a lookup.
+func (v *View) withRoles() *View {
+	byRole := map[string][]transport.Member{}
+	for _, m := range v.All {
+		for _, role := range m.Roles {
+			byRole[role] = append(byRole[role], m)
+		}
+	}
+
+	v.roles = make(map[string]*View, len(byRole))
+	for role, members := range byRole {
+		v.roles[role] = index(members)
+	}
+	return v
+}
+
+// WithRole returns the view of the members that have a role, or nil if none has it.
+func (v *View) WithRole(role string) *View {
+	if v.roles == nil && len(v.All) > 0 {
+		return v.Filter(func(m transport.Member) bool { return slices.Contains(m.Roles, role) })
+	}
+	return v.roles[role]
 }
 
 // Filter returns the view of the members for which keep returns true.
 func (v *View) Filter(keep func(transport.Member) bool) *View {
-	kept := index(slices.DeleteFunc(slices.Clone(v.All), func(m transport.Member) bool { return !keep(m) }))
-	if errors.Is(v.err, errCarrierReplaced) {
-		kept.err = v.err
-	}
-	return kept
+	return index(slices.DeleteFunc(slices.Clone(v.All), func(m transport.Member) bool { return !keep(m) })).withRoles()
 }
 
-// HasPeer reports whether this node is linked with another member.
-func (v *View) HasPeer() bool {
-	return slices.ContainsFunc(v.All, func(m transport.Member) bool { return m.Linked && !m.Self })
+// Ready returns the number of ready members.
+func (v *View) Ready() (n int) {
+	for _, m := range v.All {
+		if m.State == transport.Ready {
+			n++
+		}
+	}
+	return n
 }
 
 // Self returns this node, or the zero Member if it isn't in the view.
@@ -125,10 +147,10 @@ func (v *View) Self() transport.Member {
 
 // Owner returns the ready member that owns a key. The result points into the view.
 func (v *View) Owner(key string) (*transport.Member, error) {
-	if v.err != nil {
-		return nil, v.err
+	if len(v.ready) == 0 {
+		return nil, cmp.Or(v.err, ErrNoOwner)
 	}
-	return &v.ready[v.table.First(key)], nil
+	return &v.ready[v.table.first(key)], nil
 }
 
 // Owners returns up to n ready members, in the order in which they take a key over.
@@ -136,25 +158,33 @@ func (v *View) Owners(key string, n int) ([]transport.Member, error) {
 	if n < 1 {
 		return nil, fmt.Errorf("cluster: Owners(%q, %d): want at least 1 owner", key, n)
 	}
-	if v.err != nil {
-		return nil, v.err
+	if len(v.ready) == 0 {
+		return nil, cmp.Or(v.err, ErrNoOwner)
 	}
 
 	owners := make([]transport.Member, 0, min(n, len(v.ready)))
-	v.table.Rank(key, n, func(i int) { owners = append(owners, v.ready[i]) })
+	v.table.rank(key, n, func(i int) { owners = append(owners, v.ready[i]) })
 	return owners, nil
 }
 
-func (v *View) equal(other *View) bool {
-	return other != nil && errors.Is(v.err, other.err) && reflect.DeepEqual(v.All, other.All)
+// Equal reports whether another view, which may be nil, has the same members.
+func (v *View) Equal(other *View) bool {
+	return v == other || other != nil && slices.EqualFunc(v.All, other.All, sameMember)
+}
+
+func sameMember(a, b transport.Member) bool {
+	return a.Node == b.Node && a.Instance == b.Instance && a.State == b.State && a.Reason == b.Reason &&
+		a.Identity == b.Identity && a.Self == b.Self && a.Linked == b.Linked &&
+		slices.Equal(a.Roles, b.Roles) && maps.Equal(a.Meta, b.Meta)
 }
 
 // chooseIdentity returns this node's name, or its address if it has no name or shares it. A
 // member that is stopping doesn't count, so its replacement gets the same keys.
-func (v *View) chooseIdentity() string {
-	self := v.Self().Node
-	shared := slices.ContainsFunc(v.All, func(m transport.Member) bool {
-		return !m.Self && m.State != transport.Stopping && m.Node.Name() == self.Name()
+func chooseIdentity(s transport.Snapshot) string {
+	self := s.Self
+	shared := slices.ContainsFunc(s.Records, func(m transport.Record) bool {
+		isOther := m.Node.Addr() != self.Addr() // and not this node's previous instance
+		return isOther && m.State != transport.Stopping && m.Node.Name() == self.Name()
 	})
 	if shared || self.Name() == "" {
 		return self.Addr()

@@ -78,3 +78,36 @@ func (t *Tokens) Send() {
 		}
 	}
 }
+
+// Listeners are the callers of a transport's Monitor. The zero value works, and its methods may be
+// called from any goroutine.
+type Listeners struct {
+	mu  sync.Mutex
+	all map[*func()]bool
+}
+
+// Add calls f now and in each Notify, until remove has returned. f must not block.
+func (l *Listeners) Add(f func()) (remove func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.all == nil {
+		l.all = map[*func()]bool{}
+	}
+	l.all[&f] = true
+	f()
+
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.all, &f)
+	}
+}
+
+// Notify calls each listener.
+func (l *Listeners) Notify() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for f := range l.all {
+		(*f)()
+	}
+}

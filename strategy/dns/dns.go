@@ -104,9 +104,6 @@ func (s Strategy) run(ctx context.Context, d strategy.Discovery, dial dialer) er
 	return strategy.Poller{Interval: cmp.Or(s.Interval, defaultInterval), Lookup: l.next}.Run(ctx, d)
 }
 
-// Equal implements [strategy.Equaler]. Strategies with a
-// Resolver are never equal, since functions can't be compared.
-func (s Strategy) Equal(other strategy.Strategy) bool { return reflect.DeepEqual(s, other) }
 
 // Validate implements [strategy.Validator]. Its error names
 // every field that is wrong, its value, and what would be right.

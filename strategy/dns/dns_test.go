@@ -104,14 +104,3 @@ func TestKubernetesNotComplete(t *testing.T) {
 	}
 }
 
-func TestEqual(t *testing.T) {
-	s := Strategy{Queries: []string{"web"}, Port: 4370}
-	other := Strategy{Queries: []string{"web"}, Port: 4370}
-	if !s.Equal(other) {
-		t.Error("equal strategies aren't equal")
-	}
-	other.Queries = []string{"db"}
-	if s.Equal(other) || s.Equal(Kubernetes{}) {
-		t.Error("different strategies are equal")
-	}
-}

@@ -144,8 +144,6 @@ func (k Kubernetes) Run(ctx context.Context, d strategy.Discovery) error {
 	return s.Run(ctx, d)
 }
 
-// Equal implements [strategy.Equaler].
-func (k Kubernetes) Equal(other strategy.Strategy) bool { return reflect.DeepEqual(k, other) }
 
 // Validate implements [strategy.Validator]. Its error names
 // every field that is wrong, its value, and what would be right.

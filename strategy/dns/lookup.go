@@ -51,7 +51,7 @@ func (l *lookups) next(ctx context.Context, d strategy.Discovery) strategy.Answe
 // merge combines the answers to all queries. It warns once about a query that keeps
 // finding nothing, even if the others find nodes.
 func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy.Answer) strategy.Answer {
-	all := strategy.Answer{Complete: l.Complete}
+	all := strategy.Answer{Complete: l.Complete, ReadyOnly: true}
 	for i, a := range answers {
 		all.Nodes = append(all.Nodes, a.Nodes...)
 		all.Skipped = append(all.Skipped, a.Skipped...)

@@ -103,8 +103,6 @@ func (s Strategy) Validate() error {
 	return errors.Join(append(errs, s.checkSecrets(), groupErr, interfaceErr)...)
 }
 
-// Equal implements [strategy.Equaler].
-func (s Strategy) Equal(other strategy.Strategy) bool { return reflect.DeepEqual(s, other) }
 
 // Run implements [strategy.Strategy]. It reports the nodes that it hears, and any problem
 // with the network, until ctx is done. It returns an error only if Validate does.

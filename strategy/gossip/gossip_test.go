@@ -137,9 +137,3 @@ func freePort(t *testing.T) int {
 	return conn.LocalAddr().(*net.UDPAddr).Port
 }
 
-func TestEqual(t *testing.T) {
-	with := func(s string) gossip.Strategy { return gossip.Strategy{Secrets: []string{s}} }
-	if a := with("a"); !a.Equal(with("a")) || a.Equal(with("b")) {
-		t.Error("Equal doesn't compare Secrets")
-	}
-}

@@ -163,8 +163,6 @@ type Strategy struct {
 	ServiceAccountPath string `url:"serviceaccountpath"`
 }
 
-// Equal implements [strategy.Equaler].
-func (s Strategy) Equal(other strategy.Strategy) bool { return reflect.DeepEqual(s, other) }
 
 func sources() []Source  { return []Source{EndpointSlices, Pods, Endpoints} }
 func modes() []Mode      { return []Mode{IP, DNS, Hostname} }

@@ -54,7 +54,7 @@ func (s Strategy) run(ctx context.Context, d strategy.Discovery, dial dialFunc) 
 	for _, n := range namespaces {
 		r.views = append(r.views, &view{namespace: n, life: ended, end: end})
 	}
-	return strategy.Poller{Interval: s.Relist, Wake: r.wake, Lookup: r.lookup}.Run(ctx, d)
+	return strategy.Poller{Interval: s.Relist, Wake: r.wake, Authoritative: true, Lookup: r.lookup}.Run(ctx, d)
 }
 
 // A search is one run of a strategy: one view for each namespace, and a lookup that
@@ -69,7 +69,7 @@ type search struct {
 	wake    chan struct{} // receives a token at each change
 
 	last    time.Time // when the last answer was made
-	empty   bool      // the last answer named no other node
+	empty   bool      // the last answer named no node
 	waiting time.Time // when all pods became unready; zero if one is ready
 	warned  bool      // the warning about readiness has been logged
 }
@@ -110,8 +110,7 @@ func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answ
 	answer.Err = errors.Join(append(errs, answer.Err)...)
 	s.explainWaiting(d.Logger, waits)
 
-	hasOthers := slices.ContainsFunc(slices.Concat(answer.Nodes, answer.Keep), func(n strategy.Node) bool { return n != self })
-	s.empty = answer.Err == nil && !hasOthers
+	s.empty = answer.Err == nil && len(answer.Nodes)+len(answer.Keep) == 0
 	s.last = time.Now()
 	return answer
 }

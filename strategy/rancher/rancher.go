@@ -110,8 +110,6 @@ func isHTTP(rawURL string) bool {
 	return u.Scheme == "http" || u.Scheme == "https"
 }
 
-// Equal implements [strategy.Equaler].
-func (s Strategy) Equal(other strategy.Strategy) bool { return reflect.DeepEqual(s, other) }
 
 // Run implements [strategy.Strategy]. It reports the containers until ctx is done.
 func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {

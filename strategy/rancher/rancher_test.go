@@ -209,9 +209,3 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestEqual(t *testing.T) {
-	with := func(s string) Strategy { return Strategy{States: []string{s}} }
-	if a := with("a"); !a.Equal(with("a")) || a.Equal(with("b")) {
-		t.Error("Equal doesn't compare States")
-	}
-}

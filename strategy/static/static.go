@@ -71,11 +71,6 @@ func (s Strategy) Validate() error {
 	return err
 }
 
-// Equal implements [strategy.Equaler].
-func (s Strategy) Equal(other strategy.Strategy) bool {
-	o, ok := other.(Strategy)
-	return ok && s.Port == o.Port && slices.Equal(s.Hosts, o.Hosts)
-}
 
 // Run implements [strategy.Strategy]. It reports one complete answer and returns.
 func (s Strategy) Run(_ context.Context, d strategy.Discovery) error {

@@ -64,21 +64,3 @@ func TestNodes(t *testing.T) {
 	}
 }
 
-func TestEqual(t *testing.T) {
-	s := static.Strategy{Hosts: []string{"a", "b"}, Port: 1}
-	for name, tt := range map[string]struct {
-		other cluster.Strategy
-		want  bool
-	}{
-		"same":         {static.Strategy{Hosts: []string{"a", "b"}, Port: 1}, true},
-		"other host":   {static.Strategy{Hosts: []string{"a", "c"}, Port: 1}, false},
-		"other port":   {static.Strategy{Hosts: []string{"a", "b"}, Port: 2}, false},
-		"another kind": {cluster.Poll(1, nil), false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			if got := s.Equal(tt.other); got != tt.want {
-				t.Errorf("got %t", got)
-			}
-		})
-	}
-}

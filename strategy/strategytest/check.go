@@ -165,7 +165,7 @@ func (c *check) verify(r *run) {
 	answers, _ := r.since(r.verified)
 	r.verified += len(answers)
 	for i, a := range answers {
-		nodes, gone := canonical(c.self, a.Nodes), canonical(c.self, a.Gone)
+		nodes := canonical(c.self, a.Nodes)
 		problem := ""
 		for _, n := range nodes {
 			if !slices.Contains(c.now, n) && !slices.Contains(c.then, n) {
@@ -173,10 +173,7 @@ func (c *check) verify(r *run) {
 			}
 		}
 		for _, n := range c.now {
-			switch always := slices.Contains(c.then, n); {
-			case always && slices.Contains(gone, n):
-				problem = fmt.Sprintf("%s is in Gone, but the source lists it", n)
-			case always && c.complete(a) && !slices.Contains(nodes, n):
+			if slices.Contains(c.then, n) && c.complete(a) && !slices.Contains(nodes, n) {
 				problem = fmt.Sprintf("%s isn't in a complete answer, but the source lists it", n)
 			}
 		}

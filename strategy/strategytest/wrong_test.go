@@ -88,7 +88,6 @@ func wrongAnswers() []mistake {
 				}
 			})(s)
 		}, []string{"changes are reported"}, "no answer with exactly"},
-		{"nodes that stay are gone", reports(func(_ cluster.Discovery, a *cluster.Answer) { a.Gone = a.Nodes }), []string{"changes are reported"}, "is in Gone"},
 	}
 }
 

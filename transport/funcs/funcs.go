@@ -18,13 +18,11 @@
 //     All others are concurrent.
 //   - Connect may be called for a node that is linked or still connecting, and should then
 //     return nil.
-//   - Disconnect is called only for nodes that ListNodes has listed, so not for one that died
-//     before it was removed. Release a dead connection when you notice it. Disconnect may be
-//     called again for the same node, and should then return nil.
-//   - After cluster.TransportReleased, nothing is called any more. Close the connections that are
-//     left then, including those that a Connect has only just finished in the background.
+//   - Disconnect is called for each node that a source has dropped, or whose hint has expired, if
+//     Connect was given that node or ListNodes has shown it. That includes a node that has died, so
+//     Disconnect can release whatever Connect has made. It should return nil if there is nothing.
+//   - When the supervisor stops, it disconnects nobody. Close what is left after its Wait.
 //   - The context of a call ends soon after it returns. Don't tie a connection to it.
-//     Connect's context may also end early if the node is dropped.
 //   - The supervisor treats a panic as an error, and logs its stack.
 package funcs
 
@@ -54,6 +52,9 @@ const (
 	firstPause = 10 * time.Millisecond
 	lastPause  = 500 * time.Millisecond
 )
+
+var errNoAnnouncements = fmt.Errorf("funcs: the three functions carry no states, roles or singletons; "+
+	"use the mesh: %w", errors.ErrUnsupported)
 
 // Config sets up a [Transport]. The three functions are required.
 type Config struct {
@@ -91,7 +92,7 @@ type Config struct {
 type Transport struct {
 	cfg     atomic.Pointer[Config]
 	turns   calls.Turns // by address, and one for ListNodes
-	changed signal.Tokens
+	changed signal.Listeners
 	panics  calls.PanicLog
 	lists   atomic.Uint64 // how many calls of ListNodes have begun
 
@@ -142,7 +143,7 @@ func (t *Transport) Reconfigure(c Config) error {
 
 	before := t.cfg.Swap(&c)
 	if before != nil && before.Self != c.Self {
-		t.changed.Send()
+		t.changed.Notify()
 	}
 	return nil
 }
@@ -150,8 +151,11 @@ func (t *Transport) Reconfigure(c Config) error {
 // Self implements [transport.Transport].
 func (t *Transport) Self() transport.Node { return t.cfg.Load().Self }
 
-// Changed implements [transport.Transport].
-func (t *Transport) Changed(ctx context.Context) <-chan struct{} { return t.changed.Subscribe(ctx) }
+// Announce implements [transport.Transport]. It fails with [errors.ErrUnsupported].
+func (*Transport) Announce(transport.Announcement) error { return errNoAnnouncements }
+
+// Sync implements [transport.Transport]. It fails with [errors.ErrUnsupported].
+func (*Transport) Sync(context.Context) ([]string, error) { return nil, errNoAnnouncements }
 
 // Connect implements [transport.Transport]. It returns nil once ListNodes lists n.
 func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
@@ -167,7 +171,7 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 		return err
 	}
 	if !t.await(ctx, n, true) {
-		return errors.Join(fmt.Errorf("funcs: Connect returned nil, but ListNodes doesn't list %s", n), t.PollError())
+		return errors.Join(fmt.Errorf("funcs: Connect returned nil, but ListNodes doesn't list %s", n), t.Snapshot().Err)
 	}
 	return nil
 }
@@ -183,7 +187,7 @@ func (t *Transport) Disconnect(ctx context.Context, n transport.Node) error {
 		return err
 	}
 	if !t.await(ctx, n, false) {
-		return errors.Join(fmt.Errorf("funcs: Disconnect returned nil, but ListNodes still lists %s", n), t.PollError())
+		return errors.Join(fmt.Errorf("funcs: Disconnect returned nil, but ListNodes still lists %s", n), t.Snapshot().Err)
 	}
 	return nil
 }

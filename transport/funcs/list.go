@@ -21,15 +21,16 @@ const (
 	hangsAfter = 5 * time.Second
 )
 
-// Links implements [transport.Transport]. It returns the last list, sorted.
-func (t *Transport) Links() []transport.Link {
+// Snapshot implements [transport.Transport]. It has the last list, sorted, and what was wrong with it.
+func (t *Transport) Snapshot() transport.Snapshot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	links := make([]transport.Link, 0, len(t.linked))
+
+	s := transport.Snapshot{Self: t.Self(), Err: t.listErr, Origin: t}
 	for _, n := range slices.Sorted(maps.Keys(t.linked)) {
-		links = append(links, transport.Link{Node: n, Since: t.linked[n]})
+		s.Links = append(s.Links, transport.Link{Node: n, Since: t.linked[n]})
 	}
-	return links
+	return s
 }
 
 // isLinked reports whether the last list has n. A bare address matches any name before the @.
@@ -44,20 +45,16 @@ func (t *Transport) isLinked(n transport.Node) bool {
 	return false
 }
 
-// Poll implements [transport.Poller]. It calls ListNodes regularly until ctx is done.
-func (t *Transport) Poll(ctx context.Context) {
+// Monitor implements [transport.Transport]. It calls ListNodes regularly until ctx is done.
+func (t *Transport) Monitor(ctx context.Context, changed func()) {
+	defer t.changed.Add(changed)()
+
 	for ctx.Err() == nil {
 		t.refresh(ctx, t.lists.Load())
 		timing.Sleep(ctx, t.cfg.Load().Interval)
 	}
 }
 
-// PollError implements [transport.Poller]. It returns what was wrong with the last list.
-func (t *Transport) PollError() error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.listErr
-}
 
 // refresh returns once a call of ListNodes with a number above seen has ended, or ctx is done.
 // Concurrent callers share such a call.
@@ -122,7 +119,7 @@ func (t *Transport) setLinked(nodes []transport.Node) error {
 
 	if !maps.Equal(linked, t.linked) {
 		t.linked = linked
-		t.changed.Send()
+		t.changed.Notify()
 	}
 	return errors.Join(skipped...)
 }
@@ -133,6 +130,10 @@ func (t *Transport) setError(err error) {
 	before := t.listErr
 	t.listErr = err
 	t.mu.Unlock()
+
+	if calls.Text(err) != calls.Text(before) {
+		t.changed.Notify()
+	}
 
 	log := t.cfg.Load().Logger
 	if err != nil && before == nil {

@@ -1,0 +1,135 @@
+package members
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// This file decides which node runs a singleton. It is pure.
+//
+// Each node that offers a singleton announces its stage:
+//
+//	offering ◀──▶ candidate ◀──▶ claiming ──▶ running
+//	    ▲             ▲                          │
+//	    └─────────────┴──────────────────────────┘
+//	              the function has returned
+//
+// A node that is ready, and linked with MinMembers nodes that offer, is a candidate. If nobody
+// claims or runs the singleton, the best candidate
+//
+//  1. announces a claim,
+//  2. syncs with its peers,
+//  3. and starts if MinMembers offering nodes have answered, and it still sees no other claim.
+//
+// Of two nodes that claim at once, at least one sees the other in step 2, if they are linked or have
+// a peer in common. If MinMembers is a majority, they always do. They don't wait for each other
+// forever: running beats claiming, and then the smaller instance wins.
+//
+// Whoever runs the singleton keeps it for as long as it could be a candidate. So ranks matter only
+// while nobody runs it, and a node that joins or keeps crashing takes nothing away.
+
+// A contender is a member that offers a singleton.
+type contender struct {
+	instance   string
+	score      uint64 // of its identity for the singleton's name
+	stage      transport.Stage
+	linked     bool
+	redialling bool
+}
+
+// outranks orders the candidates. It uses only what they have announced, so all nodes agree.
+func (c contender) outranks(other contender) bool {
+	return cmp.Or(cmp.Compare(c.score, other.score), cmp.Compare(other.instance, c.instance)) > 0
+}
+
+// beats reports whether c keeps its claim when it meets another.
+func (c contender) beats(other contender) bool {
+	return cmp.Or(cmp.Compare(c.stage, other.stage), cmp.Compare(other.instance, c.instance)) > 0
+}
+
+// A contest is what one node knows about one singleton.
+type contest struct {
+	self       contender
+	others     []contender
+	minMembers int
+
+	ready       bool
+	steppedBack bool     // the function has ended early, and the backoff isn't over
+	settled     bool     // the other candidates have had time to say that they are
+	answered    []string // the instances that have answered a sync that has just ended
+	synced      bool     // there is such a sync, and it began after the claim
+}
+
+// eligible reports whether this node is ready and has enough links. A link that is being replaced is
+// enough to keep a singleton, but not to start one.
+func (c contest) eligible() bool {
+	running := c.self.stage == transport.Running
+	return c.ready && c.enough(func(o contender) bool { return o.linked || running && o.redialling })
+}
+
+// enough reports whether this node and the others that count make MinMembers.
+func (c contest) enough(counts func(contender) bool) bool {
+	n := 1
+	for _, o := range c.others {
+		if counts(o) {
+			n++
+		}
+	}
+	return n >= c.minMembers
+}
+
+// contested reports whether another node claims or runs the singleton.
+func (c contest) contested() bool {
+	return slices.ContainsFunc(c.others, func(o contender) bool { return o.stage >= transport.Claiming })
+}
+
+// next returns the stage that this node should have. If it runs the singleton, any other result
+// means that the function is to be cancelled.
+func (c contest) next() transport.Stage {
+	switch {
+	case !c.eligible() || c.steppedBack:
+		return transport.Offering
+
+	case c.self.stage < transport.Claiming:
+		outranked := slices.ContainsFunc(c.others, func(o contender) bool {
+			return o.stage == transport.Candidate && o.outranks(c.self)
+		})
+		if outranked || c.contested() || !c.settled {
+			return transport.Candidate
+		}
+		return transport.Claiming
+
+	case slices.ContainsFunc(c.others, func(o contender) bool { return o.beats(c.self) }):
+		return transport.Candidate
+
+	case c.self.stage == transport.Claiming && !c.confirmed():
+		return transport.Claiming
+	}
+	return transport.Running
+}
+
+// confirmed is step 3. Even a claim that loses has to be withdrawn first, because its node may have
+// started in the meantime.
+func (c contest) confirmed() bool {
+	hasAnswered := func(o contender) bool { return slices.Contains(c.answered, o.instance) }
+	return c.synced && !c.contested() && c.enough(hasAnswered)
+}
+
+// contenders returns the other members that offer each singleton.
+func contenders(records []transport.Record) map[string][]contender {
+	byName := map[string][]contender{}
+	for _, r := range records {
+		if r.Self || len(r.Offers) == 0 {
+			continue
+		}
+
+		seed := seedOf(r.Identity)
+		for _, o := range r.Offers {
+			c := contender{r.Instance, score(hashKey(o.Name), seed, 0), o.Stage, r.Linked, r.Redialling}
+			byName[o.Name] = append(byName[o.Name], c)
+		}
+	}
+	return byName
+}

@@ -1,0 +1,132 @@
+package members
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A node hands over its work when it drains, when it stops, and when it is removed. Each time, it keeps
+// its links until its singletons have returned, because their successors start when it is gone.
+
+const (
+	// stopTime is how long a stop without Drain waits for the singletons.
+	stopTime = 5 * time.Second
+
+	// lingerTime is how long a removed node stays after its peers know that it isn't ready. They may
+	// have chosen it as an owner just before.
+	lingerTime = time.Second
+)
+
+// Drain announces that this node is stopping. It waits until the singletons have returned and
+// the peers know.
+func (t *Tracker) Drain(ctx context.Context) error {
+	if err := t.stopSingletons(ctx); err != nil {
+		return err
+	}
+	if _, err := t.cfg.Transport.Sync(ctx); err != nil {
+		return fmt.Errorf("cluster: not every peer has confirmed that this node is stopping: %w", err)
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.lost) > 0 {
+		return fmt.Errorf("cluster: the links with %v were lost while this node's singletons were still running, "+
+			"so a second copy may have run: %w", t.lost, status.ErrLost)
+	}
+	return nil
+}
+
+func (t *Tracker) stop() error {
+	cause := fmt.Errorf("stopping waits only %s; call Drain first to wait longer", stopTime)
+	ctx, cancel := context.WithTimeoutCause(context.Background(), stopTime, cause)
+	defer cancel()
+	return t.stopSingletons(ctx)
+}
+
+func (t *Tracker) stopSingletons(ctx context.Context) error {
+	t.apply(func() { t.conditions.stopping = true })
+	if !t.awaitSingletons(ctx) {
+		return fmt.Errorf("cluster: the singletons %q have not returned: %w", t.running(), context.Cause(ctx))
+	}
+	return nil
+}
+
+// awaitSingletons waits until no function runs, and that has been announced.
+func (t *Tracker) awaitSingletons(ctx context.Context) bool {
+	if !t.await(ctx, func() bool { return len(t.running()) == 0 }) {
+		return false
+	}
+	t.CatchUp()
+	return true
+}
+
+// noteLostPeers records the links that break while a stopping node's singletons are still running. A
+// link that is being replaced doesn't count yet. The caller holds mu.
+func (t *Tracker) noteLostPeers(s transport.Snapshot) {
+	before := t.peers
+	t.peers = nil
+	for _, r := range s.Records {
+		if !r.Self && (r.Linked || r.Redialling) {
+			t.peers = append(t.peers, r.Member)
+		}
+	}
+
+	if !t.conditions.stopping || !t.anyRunning() {
+		return
+	}
+	for _, p := range before {
+		stays := slices.ContainsFunc(t.peers, func(m transport.Member) bool { return m.Instance == p.Instance })
+		if !stays && !s.Ended[p.Node.Addr()].OnPurpose && !slices.Contains(t.lost, p.Node) {
+			t.lost = append(t.lost, p.Node)
+		}
+	}
+}
+
+// anyRunning reports whether a singleton's function hasn't returned. The caller holds mu.
+func (t *Tracker) anyRunning() bool {
+	for _, s := range t.singletons {
+		if s.stage == transport.Running {
+			return true
+		}
+	}
+	return false
+}
+
+// followRemoval starts leaving when this node is removed, and gives that up when the node is listed
+// again or stops. The caller holds mu.
+func (t *Tracker) followRemoval(ctx context.Context) {
+	removed := t.conditions.RemovedBy != ""
+	if !removed {
+		t.refuseLinks = false
+	}
+
+	switch shouldLeave := removed && !t.conditions.stopping; {
+	case shouldLeave && t.cancelLeaving == nil:
+		ctx, t.cancelLeaving = context.WithCancel(ctx)
+		t.helpers.Go(func() { t.leave(ctx) })
+	case !shouldLeave && t.cancelLeaving != nil:
+		t.cancelLeaving()
+		t.cancelLeaving = nil
+	}
+}
+
+// leave hands over the work of a removed node, which is no longer ready, and then ends its links. There
+// is no time limit: a singleton that doesn't return keeps the node linked, so that no other starts it.
+func (t *Tracker) leave(ctx context.Context) {
+	if !t.awaitSingletons(ctx) {
+		return
+	}
+	_, _ = t.cfg.Transport.Sync(ctx) // fails only if ctx is done or the transport is closed
+	timing.Sleep(ctx, lingerTime)
+
+	t.apply(func() { t.refuseLinks = t.refuseLinks || ctx.Err() == nil })
+	if ctx.Err() == nil {
+		t.cfg.Leave()
+	}
+}

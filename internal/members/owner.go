@@ -1,0 +1,86 @@
+package members
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"math"
+)
+
+// This file maps keys to nodes by rendezvous hashing: each node has a score for a key, and
+// the highest wins (Thaler and Ravishankar, "Using name-based mappings to increase hit rates",
+// 1998). When a node comes or goes, only its own keys move.
+//
+// Nodes of different releases have to agree, so the results must never change:
+//
+//	seed  = the first 8 bytes of SHA-256(identity), big-endian
+//	hash  = the finalizer of SplitMix64, applied to the 64-bit FNV-1a of the key
+//	score = the upper 44 bits of (hash XOR seed) * 0x9e3779b97f4a7c15, modulo 2^64
+//
+// Of two equal scores, the greater identity wins.
+
+// indexMask covers the low bits of a score, which hold the node's index. So finding the best
+// node needs no branch.
+const indexMask = 1<<20 - 1
+
+// seeds are those of up to a million nodes.
+type seeds []uint64
+
+// newSeeds returns the table for sorted identities. Its methods return indexes into them.
+func newSeeds(identities []string) seeds {
+	t := make(seeds, len(identities))
+	for i, identity := range identities {
+		t[i] = seedOf(identity)
+	}
+	return t
+}
+
+func seedOf(identity string) uint64 {
+	sum := sha256.Sum256([]byte(identity))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// first returns the node that owns a key. The table must not be empty.
+func (t seeds) first(key string) int { return int(t.best(hashKey(key)) & indexMask) }
+
+// best returns the highest score. If it were inlined into code that indexes with the result, the
+// compiler would replace its conditional move by a branch, which is unpredictable here.
+//
+//go:noinline
+func (t seeds) best(hash uint64) (top uint64) {
+	for i, seed := range t {
+		top = max(top, score(hash, seed, i))
+	}
+	return top
+}
+
+// rank calls visit for up to n nodes, best first. Each owns the key if those before it leave.
+func (t seeds) rank(key string, n int, visit func(index int)) {
+	hash, limit := hashKey(key), uint64(math.MaxUint64)
+	for range min(n, len(t)) {
+		var top uint64
+		for i, seed := range t {
+			if s := score(hash, seed, i); s <= limit {
+				top = max(top, s)
+			}
+		}
+
+		visit(int(top & indexMask))
+		limit = top - 1
+	}
+}
+
+func score(hash, seed uint64, index int) uint64 {
+	return (hash^seed)*0x9e3779b97f4a7c15&^indexMask | uint64(index)
+}
+
+// hashKey returns the hash of a key.
+func hashKey(key string) uint64 {
+	h := uint64(14695981039346656037)
+	for i := range len(key) {
+		h = (h ^ uint64(key[i])) * 1099511628211
+	}
+
+	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
+	h = (h ^ h>>27) * 0x94d049bb133111eb
+	return h ^ h>>31
+}

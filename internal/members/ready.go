@@ -1,0 +1,71 @@
+package members
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// conditions are everything that decides this node's state.
+type conditions struct {
+	plan.Standing
+
+	stopping bool
+	heldBack bool // by SetReady(false)
+
+	reach         reach
+	halfConnected time.Duration // for how long reach has been less than half
+	downAfter     time.Duration
+}
+
+// Readiness is this node's state, and why it is not ready.
+type Readiness struct {
+	State  transport.State
+	Reason transport.Reason
+	Text   string // the reason as a sentence, with what to do
+}
+
+// readiness is the one place that decides this node's state.
+func (c conditions) readiness() Readiness {
+	notReady := func(reason transport.Reason, format string, args ...any) Readiness {
+		return Readiness{transport.NotReady, reason, fmt.Sprintf(format, args...)}
+	}
+
+	switch {
+	case c.stopping:
+		return Readiness{State: transport.Stopping}
+	case c.Joining != "":
+		return notReady(transport.Joining, "it hasn't joined: %s", c.Joining)
+	case c.heldBack:
+		return notReady(transport.HeldBack, "the program has called SetReady(false)")
+	case c.RemovedBy != "":
+		return notReady(transport.Removed, "it is removed: topology %q has dropped it, and no node lists it; "+
+			"stop it, or list it again in its own source", c.RemovedBy)
+	case c.reach.lessThanHalf() && c.halfConnected >= c.downAfter:
+		return notReady(transport.HalfConnected, "it is linked with only %d of the %d members that its peers report, "+
+			"counting itself; check the network and the firewalls between them", c.reach.linked, c.reach.members)
+	}
+	return Readiness{State: transport.Ready}
+}
+
+// A reach counts the members that most of this node's peers report, and how many of those it is linked
+// with. Both counts include this node.
+type reach struct{ linked, members int }
+
+func (r reach) lessThanHalf() bool { return 2*r.linked < r.members }
+
+func reachOf(s transport.Snapshot) (r reach) {
+	for _, m := range s.Records {
+		if !m.Self && 2*m.Reporters <= len(s.Links) {
+			continue
+		}
+
+		r.members++
+		if m.Linked {
+			r.linked++
+		}
+	}
+	return r
+}

@@ -1,0 +1,163 @@
+package members
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// This file tells operators about readiness and singletons.
+
+// How long each situation lasts before it is logged.
+const (
+	slowJoin     = 3 * time.Second
+	stuckJoin    = time.Minute
+	unattended   = 30 * time.Second
+	slowToReturn = 30 * time.Second
+	minority     = 5 * time.Minute // longer than the surge of a rollout
+)
+
+// logUnlessDone returns the log, unless a singleton has outlived the supervisor, whose log is then closed.
+func (t *Tracker) logUnlessDone() *slog.Logger {
+	if t.done.Load() {
+		return slog.New(slog.DiscardHandler)
+	}
+	return t.cfg.Log
+}
+
+// logReadiness logs a change of this node's state, and a join that takes long.
+func (t *Tracker) logReadiness(c *clock, before, now Readiness) {
+	log, joining := t.cfg.Log, now.Reason == transport.Joining
+	if t.slowJoin.fires(c, joining, slowJoin) {
+		log.Info("this node is not ready yet", "reason", now.Reason, "detail", now.Text)
+	}
+	if t.stuckJoin.fires(c, joining, stuckJoin) {
+		log.Warn("this node is still not ready", "reason", now.Reason, "detail", now.Text)
+	}
+
+	switch {
+	case now.State == before.State && now.Reason == before.Reason:
+	case now.State == transport.Ready:
+		log.Info("this node is ready")
+	case now.State == transport.Stopping:
+		log.Info("this node is stopping")
+	case joining || now.Reason == transport.HeldBack:
+		log.Info("this node is not ready", "reason", now.Reason, "detail", now.Text)
+	default:
+		log.Warn("this node is not ready", "reason", now.Reason, "detail", now.Text)
+	}
+}
+
+// warnAbout logs what has been wrong with a singleton for too long.
+func (t *Tracker) warnAbout(c *clock, s *singleton, situation contest, records []transport.Record) {
+	log := t.cfg.Log
+	runs := s.stage == transport.Running ||
+		slices.ContainsFunc(situation.others, func(o contender) bool { return o.stage == transport.Running })
+
+	if s.unattended.fires(c, !runs && !s.returned, unattended) {
+		log.Warn("no node runs a singleton", "name", s.Name, "for", unattended,
+			"detail", describe(s.Name, offersOf(s.Name, records)).Problem)
+	}
+	if s.cancelled.fires(c, !s.cancelled.since.IsZero(), slowToReturn) {
+		log.Warn("a singleton has not returned, though its context has ended; no other node can start it",
+			"name", s.Name, "after", slowToReturn)
+	}
+
+	offers := len(situation.others) + 1
+	if s.minority.fires(c, s.MinMembers > 1 && 2*s.MinMembers <= offers, minority) {
+		log.Warn("a singleton's MinMembers is no majority, so both sides of a partition could run it",
+			"name", s.Name, "min_members", s.MinMembers, "offers", offers)
+	}
+}
+
+// Singletons returns the status of all singletons that the members offer.
+func (t *Tracker) Singletons() []status.Singleton {
+	all := Singletons(t.cfg.Transport.Snapshot().Records)
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range all {
+		if s := t.singletons[all[i].Name]; s != nil {
+			all[i].LastError = s.lastError
+		}
+	}
+	return all
+}
+
+// A memberOffer is one member's offer of a singleton.
+type memberOffer struct {
+	transport.Offer
+
+	member *transport.Record
+}
+
+// Singletons says where each singleton in the records runs, or why it doesn't, sorted by name.
+func Singletons(records []transport.Record) (all []status.Singleton) {
+	byName := map[string][]memberOffer{}
+	for i, r := range records {
+		for _, o := range r.Offers {
+			byName[o.Name] = append(byName[o.Name], memberOffer{o, &records[i]})
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		all = append(all, describe(name, byName[name]))
+	}
+	return all
+}
+
+func offersOf(name string, records []transport.Record) (offers []memberOffer) {
+	for i, r := range records {
+		at, found := slices.BinarySearchFunc(r.Offers, name, func(o transport.Offer, name string) int {
+			return cmp.Compare(o.Name, name)
+		})
+		if found {
+			offers = append(offers, memberOffer{r.Offers[at], &records[i]})
+		}
+	}
+	return offers
+}
+
+func describe(name string, offers []memberOffer) status.Singleton {
+	s := status.Singleton{Name: name, Offers: len(offers)}
+	ready, ending := 0, false
+	for _, o := range offers {
+		isReady := o.member.State == transport.Ready
+		if isReady {
+			ready++
+		}
+		if isReady && o.Stage >= transport.Candidate {
+			s.Candidates++
+		}
+		if o.Stage == transport.Running {
+			s.RunsOn, ending = append(s.RunsOn, o.member.Node), !isReady
+		}
+		s.MinMembers = min(cmp.Or(s.MinMembers, o.MinMembers), o.MinMembers)
+	}
+	slices.Sort(s.RunsOn)
+
+	switch {
+	case len(s.RunsOn) > 1:
+		s.Problem = "several members run it; all but one have been told to return"
+	case ending:
+		s.Problem = "its member is no longer ready, and no other can start it before the function has returned"
+	case len(s.RunsOn) == 1:
+	case s.Offers < s.MinMembers:
+		s.Problem = fmt.Sprintf("MinMembers is %d, but it is offered by only %d; start more nodes that offer it",
+			s.MinMembers, s.Offers)
+	case ready == 0:
+		s.Problem = "no member that offers it is ready"
+	case s.Candidates == 0:
+		s.Problem = "each ready member that offers it lacks links, or has stepped back because the function " +
+			"ended early; see their logs"
+	default:
+		s.Problem = "it is about to start; a silent member delays that until its link has ended"
+	}
+	return s
+}

@@ -1,0 +1,138 @@
+package plan
+
+import (
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/status"
+)
+
+const (
+	// settleTime is how long a link must last for its target to be dialled immediately after
+	// the loss.
+	settleTime = time.Second
+
+	// reportedBackoff is the longest backoff for a node that peers report as alive.
+	reportedBackoff = 2 * time.Second
+
+	// recheckInterval is how often an alias that already leads to a peer is dialled again. At first
+	// that happens more often, so that nodes behind a load balancer soon find each other.
+	recheckInterval = 30 * time.Second
+
+	// A single failed dial is worth a warning if it has taken at least slowDial.
+	slowDial = 2 * time.Second
+
+	// maxTimeoutFactor limits how far slow dials stretch the connect timeout.
+	maxTimeoutFactor = 8
+)
+
+// dialTargets dials the targets that are due. There is no limit, so a node that doesn't answer
+// never delays another.
+func (t *Table) dialTargets() {
+	for _, x := range t.targets.values {
+		if x.dialling {
+			continue
+		}
+		if !t.wanted(x) {
+			x.idle = true
+			continue
+		}
+		if x.idle { // a node that becomes ready starts without a backoff
+			x.idle, x.failures, x.flaps, x.due = false, 0, 0, t.now
+		}
+
+		switch addr := x.node.Addr(); {
+		case x.route == direct || addr == t.self.Addr(): // a dial would show nothing new
+		case t.isDisconnecting(addr): // the result brings another step
+		case t.await(x.due):
+		default:
+			x.dialling, x.began = true, t.now
+			timeout := timing.NextTimeout(x.took, t.cfg.ConnectTimeout, maxTimeoutFactor*t.cfg.ConnectTimeout)
+			t.actions.Connect = append(t.actions.Connect, Dial{x.node, timeout})
+		}
+	}
+}
+
+// connectEnded takes the result of a Connect.
+func (t *Table) connectEnded(r Result) {
+	x := t.targets.get(r.Node)
+	x.dialling = false
+	if x.outdated {
+		x.outdated = false
+		return
+	}
+
+	x.last, x.tried, x.took = r, true, t.now.Sub(x.began)
+	x.toSelf = x.toSelf || r.Self
+	reached := x.route != noRoute || t.isSelf(x.node)
+
+	switch {
+	case r.Err != nil && !r.Self:
+		// The time of a slow attempt counts towards MaxBackoff.
+		x.failures++
+		if x.failures == 1 {
+			x.warned = false
+		}
+		x.due = earlier(t.now.Add(t.backoff(x)), x.began.Add(timing.MaxBackoff))
+		if !reached && !r.Partial && t.phase != left {
+			t.reportFailure(x)
+		}
+	case !reached: // the link has ended already
+		x.flaps++
+		x.due = t.now.Add(t.backoff(x))
+	default:
+		age := t.now.Sub(x.since)
+		x.failures, x.due = 0, t.now.Add(min(max(age, settleTime), recheckInterval))
+	}
+}
+
+// reportFailure emits the event of a failed dial, and asks for one warning per series of failures.
+func (t *Table) reportFailure(x *target) {
+	e := status.ConnectFailed{
+		Time: t.now, Node: x.node, Topology: x.need.topology, Attempt: x.failures, Left: x.left, Err: x.last.Err,
+	}
+	t.emit(e)
+
+	if !x.warned && x.needed() && x.deservesWarning() {
+		x.warned = true
+		t.actions.Unreachable = append(t.actions.Unreachable, e)
+	}
+}
+
+// deservesWarning reports whether a target has failed for longer than is normal while its node
+// starts, or during a planned restart.
+func (x *target) deservesWarning() bool {
+	if x.left {
+		return x.failures >= 10 // 25 to 50 seconds of refused dials
+	}
+	return x.failures >= 5 || x.took >= slowDial // about a second of refused dials, or one dial of a silent host
+}
+
+// backoff returns how long to wait after a failure.
+func (t *Table) backoff(x *target) time.Duration {
+	if x.last.Unwanted {
+		return timing.MaxBackoff
+	}
+	pause := timing.Backoff(x.failures+x.flaps, t.cfg.Random())
+	if x.need.reported {
+		return min(pause, reportedBackoff)
+	}
+	return pause
+}
+
+// identifyPeers redials the listed names that have failed when an unlisted link appears, since one
+// of them may lead to that peer. Each new link causes at most one dial of each name.
+func (t *Table) identifyPeers() {
+	var newest time.Time
+	for _, p := range t.peers.values {
+		if p.linked && t.listedAs(p) == nil {
+			newest = later(newest, p.linkedAt)
+		}
+	}
+
+	for _, x := range t.targets.values {
+		if x.need.requested && x.failures > 0 && x.began.Before(newest) {
+			x.due = t.now
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A disconnect is a call of Disconnect that has yet to succeed.
+type disconnect struct {
+	node     Node
+	topology string
+	calling  bool
+	attempts int
+	due      time.Time // of the next call
+}
+
+// disconnectName asks for a Disconnect of each link that a name leads to. If there is none, it asks
+// for one of the name itself, so that the transport can release what Connect has made.
+func (t *Table) disconnectName(topology string, n Node) {
+	hasLink := false
+	for _, p := range t.peers.values {
+		if p.linked && p.link.HasName(n) {
+			hasLink = true
+			t.addUnwanted(topology, p.link.Node)
+		}
+	}
+
+	x := t.targets.get(n)
+	wasUsed := x != nil && (x.tried || x.dialling)
+	if !hasLink && wasUsed && !t.isSelf(n) {
+		t.addUnwanted(topology, n)
+	}
+}
+
+func (t *Table) addUnwanted(topology string, n Node) {
+	if t.unwanted.get(n) == nil {
+		t.unwanted.add(n, &disconnect{node: n, topology: topology})
+	}
+}
+
+// disconnectUnwanted calls Disconnect where that is due.
+func (t *Table) disconnectUnwanted() {
+	if t.phase == left {
+		for _, p := range t.peers.values {
+			if p.linked {
+				t.addUnwanted(p.topology, p.link.Node)
+			}
+		}
+	}
+	t.unwanted.deleteFunc(func(d *disconnect) bool { return !d.calling && t.isWelcome(d.node) })
+
+	for _, d := range t.unwanted.values {
+		x := t.targets.get(d.node)
+		switch {
+		case t.isDisconnecting(d.node.Addr()):
+		case x != nil && x.dialling && t.phase != left: // that dial may yet make a link
+		case t.cfg.WantedElsewhere(d.node):
+			t.stepAt(t.now.Add(settleTime))
+		case t.await(d.due):
+		default:
+			d.calling = true
+			d.attempts++
+			t.actions.Disconnect = append(t.actions.Disconnect, d.node)
+		}
+	}
+}
+
+// isWelcome reports whether a node that was to be disconnected may stay after all.
+func (t *Table) isWelcome(n Node) bool {
+	if t.announces {
+		return t.phase != left
+	}
+
+	link := transport.Link{Node: n}
+	for _, p := range t.peers.values {
+		if p.linked && p.link.Node == n {
+			link = p.link
+		}
+	}
+	return t.listedAs(&peer{link: link}) != nil
+}
+
+func (t *Table) isDisconnecting(addr string) bool {
+	return slices.ContainsFunc(t.unwanted.values, func(d *disconnect) bool { return d.calling && d.node.Addr() == addr })
+}
+
+// disconnectEnded takes the result of a Disconnect.
+func (t *Table) disconnectEnded(r Result) {
+	d := t.unwanted.get(r.Node)
+	d.calling = false
+	stillLinked := slices.ContainsFunc(t.peers.values, func(p *peer) bool { return p.linked && p.link.Node == r.Node })
+
+	switch {
+	case r.Err != nil && !r.Unsupported:
+		d.due = t.now.Add(timing.Backoff(d.attempts, t.cfg.Random()))
+		t.emit(status.DisconnectFailed{Time: t.now, Node: r.Node, Topology: d.topology, Attempt: d.attempts, Err: r.Err})
+	case t.phase == left && stillLinked: // the transport can't leave, so the next step must not try again
+		d.due = t.now.Add(timing.MaxBackoff)
+	default:
+		t.unwanted.deleteFunc(func(other *disconnect) bool { return other == d })
+	}
+}

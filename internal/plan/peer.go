@@ -1,0 +1,232 @@
+package plan
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A peer is another running instance of the service. It is forgotten once it is neither linked,
+// reported nor remembered.
+type peer struct {
+	link      transport.Link // the current or last one; only Node and Instance if there was none
+	linked    bool
+	linkedAt  time.Time         // when a step first saw that link
+	announced bool              // NodeConnected was emitted for it
+	lostAt    time.Time         // when it broke; zero unless the peer is remembered, and so dialled
+	record    *transport.Record // nil unless it is a member
+	topology  string            // the first that lists it, or the last that did
+
+	// These are set from a drop until it is listed again.
+	droppedBy string
+	droppedAt time.Time
+	warned    bool
+}
+
+// key identifies the peer at the other end of a link.
+func key(l transport.Link) string { return cmp.Or(l.Instance, string(l.Node)) }
+
+func (p *peer) addr() Node { return Node(p.link.Node.Addr()) }
+
+// isAt reports whether n is the peer's own name or address. Without instances, the part before
+// the @ is all that distinguishes a node from its successor at the same address.
+func (p *peer) isAt(n Node) bool {
+	if p.link.Instance == "" {
+		return n == p.link.Node || n == p.addr()
+	}
+	return n.Addr() == p.link.Node.Addr()
+}
+
+// isReported reports whether peers are linked with it, or the transport expects it back.
+func (p *peer) isReported() bool {
+	return p.record != nil && (p.record.Reporters > 0 || p.record.Redialling)
+}
+
+func (p *peer) isRemembered() bool { return !p.lostAt.IsZero() }
+
+func (p *peer) isReady() bool {
+	return p.linked && p.record != nil && p.record.State == transport.Ready
+}
+
+// drop notes that a source has dropped the peer. If its link was lost, it is no longer dialled.
+func (p *peer) drop(now time.Time, topology string) {
+	p.droppedBy, p.droppedAt, p.lostAt = topology, now, time.Time{}
+}
+
+// ensurePeer returns the peer at the other end of a link, which it adds if necessary.
+func (t *Table) ensurePeer(l transport.Link) *peer {
+	p := t.peers.get(key(l))
+	if p == nil {
+		p = &peer{link: l, topology: t.cfg.Pool}
+		t.peers.add(key(l), p)
+	}
+	return p
+}
+
+// observeLinks compares the links with those of the last step.
+func (t *Table) observeLinks(links []transport.Link, ended map[string]transport.LinkEnd) {
+	current := make(map[*peer]*transport.Link, len(links))
+	for i, l := range links {
+		current[t.ensurePeer(l)] = &links[i]
+	}
+
+	for _, p := range t.peers.values {
+		l := current[p]
+		if p.linked && !p.continues(l) {
+			t.linkEnded(p, l, ended[p.link.Node.Addr()])
+		}
+		if l == nil {
+			continue
+		}
+
+		p.link = *l
+		if !p.linked {
+			p.linked, p.linkedAt, p.announced, p.lostAt = true, t.now, false, time.Time{}
+		}
+	}
+	t.noteAliases()
+}
+
+// continues reports whether l, which may be nil, is the link that the peer had at the last step.
+// A replaced link may have lost messages, so it counts as new even if no step saw the gap.
+func (p *peer) continues(l *transport.Link) bool {
+	if l == nil || l.Node != p.link.Node {
+		return false
+	}
+	return l.Instance == "" || l.Since.Equal(p.link.Since)
+}
+
+// linkEnded takes the end of a peer's link. next is the link that has replaced it, or nil.
+func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) {
+	d := t.unwanted.get(p.link.Node)
+	disconnected := d != nil && d.attempts > 0
+
+	cause := status.ErrLost
+	switch {
+	case disconnected:
+		cause = status.ErrRemoved
+	case next != nil && next.Node != p.link.Node:
+		cause = status.ErrMoved
+	case end.OnPurpose:
+		cause = status.ErrLeft
+	}
+	t.emit(t.disconnected(p, cause, end.Reason))
+
+	p.linked = false
+	if !disconnected && !end.OnPurpose && p.link.Instance != "" { // or else the link may be somebody else's
+		p.lostAt = t.now
+	}
+
+	for _, n := range append([]Node{p.link.Node, p.addr()}, p.link.Names...) {
+		x := t.targets.get(n)
+		if x == nil {
+			continue
+		}
+		x.left = end.OnPurpose
+
+		// An alias that still leads to other peers would otherwise not be dialled after this loss.
+		if t.now.Sub(p.linkedAt) >= settleTime {
+			x.due = t.now
+		}
+	}
+}
+
+func (t *Table) disconnected(p *peer, cause error, reason string) status.Event {
+	return status.NodeDisconnected{
+		Time: t.now, Node: p.link.Node, Instance: p.link.Instance, Topology: p.topology, Pool: t.cfg.Pool != "",
+		Cause: cause, Reason: reason, Duration: t.now.Sub(p.link.Since),
+	}
+}
+
+// observeRecords notes which peers are members, and what they have announced.
+func (t *Table) observeRecords(records []transport.Record) {
+	for _, p := range t.peers.values {
+		p.record = nil
+	}
+
+	for i, r := range records {
+		if r.Self {
+			t.ready = r.State == transport.Ready
+			continue
+		}
+
+		p := t.ensurePeer(transport.Link{Node: r.Node, Instance: r.Instance})
+		p.record = &records[i]
+		if !p.linked {
+			p.link.Node = r.Node
+		}
+	}
+}
+
+// listedAs returns a listed target that leads to the peer, or nil.
+func (t *Table) listedAs(p *peer) *target {
+	if x := t.listedTarget(p.link.Node); x != nil {
+		return x
+	}
+	if x := t.listedAt[p.link.Node.Addr()]; x != nil && p.isAt(x.node) {
+		return x
+	}
+	for _, n := range p.link.Names {
+		if x := t.listedTarget(n); x != nil {
+			return x
+		}
+	}
+	return nil
+}
+
+// listPeers notes which topology lists each peer. It also announces new links, now that their
+// topology is known.
+func (t *Table) listPeers() {
+	for _, p := range t.peers.values {
+		if x := t.listedAs(p); x != nil {
+			p.topology, p.droppedBy, p.warned = x.need.topology, "", false
+		}
+
+		if p.linked && !p.announced {
+			p.announced = true
+			t.emit(status.NodeConnected{
+				Time: t.now, Node: p.link.Node, Instance: p.link.Instance, Topology: p.topology, Pool: t.cfg.Pool != "",
+			})
+		}
+	}
+}
+
+// forgetPeers stops remembering a lost peer after the hint TTL, or when another instance has its
+// address. It deletes the peers that no longer matter.
+func (t *Table) forgetPeers() {
+	taken := make(map[Node]bool, len(t.peers.values))
+	for _, p := range t.peers.values {
+		if p.linked {
+			taken[p.addr()] = true
+		}
+	}
+
+	t.peers.deleteFunc(func(p *peer) bool {
+		if p.isRemembered() && (taken[p.addr()] || !t.await(p.lostAt.Add(t.hintTTL(p.topology)))) {
+			p.lostAt = time.Time{}
+		}
+		return !p.linked && p.record == nil && !p.isRemembered()
+	})
+}
+
+// hintTTL returns that of a topology, or the table's own if there is no such topology.
+func (t *Table) hintTTL(topology string) time.Duration {
+	for _, s := range t.sources {
+		if s.name == topology {
+			return s.timing.HintTTL
+		}
+	}
+	return t.cfg.Timing.HintTTL
+}
+
+// links returns the number of linked peers.
+func (t *Table) links() (n int) {
+	for _, p := range t.peers.values {
+		if p.linked {
+			n++
+		}
+	}
+	return n
+}

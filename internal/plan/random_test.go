@@ -1,0 +1,189 @@
+package plan
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"reflect"
+	"regexp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A driver plays the clock, the sources and a transport that may do anything.
+type driver struct {
+	*rand.Rand
+
+	t       *testing.T
+	table   *Table
+	now     time.Time
+	links   map[Node]transport.Link
+	dials   []Node
+	cuts    []Node
+	up      map[string]bool // according to the events
+	history []Actions
+}
+
+func (d *driver) pick(from ...Node) Node { return from[d.IntN(len(from))] }
+
+func (d *driver) name() Node {
+	return d.pick("me:1", "a:1", "b:1", "c:1", "x@a:1", "web:1", "10.0.0.9:1")
+}
+
+func (d *driver) link() transport.Link {
+	l := transport.Link{Node: d.pick("a:1", "b:1", "c:1"), Since: d.now}
+	if d.table.cfg.HasReports {
+		l.Instance = fmt.Sprint(l.Node, d.IntN(2))
+		l.Names = []Node{d.pick("web:1", "10.0.0.9:1")}[:d.IntN(2)]
+	}
+	return l
+}
+
+// act lets something happen, and returns the view after it.
+func (d *driver) act() View {
+	v := View{Self: "me:1", Departed: map[Node]bool{d.name(): true}}
+	failure := []error{nil, nil, context.Canceled}[d.IntN(3)]
+	switch s := d.table.sources[d.IntN(2)]; d.IntN(12) {
+	case 0, 1, 2:
+		s.Update(d.now, strategy.Answer{Nodes: []Node{d.name()}, Keep: []Node{d.name()}, Gone: []Node{d.name()}, Complete: d.IntN(3) > 0, Err: failure})
+	case 3:
+		s.Inherit(s.timing)
+	case 4:
+		s.Finish()
+	case 5, 6:
+		l := d.link()
+		d.links[l.Node] = l
+	case 7:
+		delete(d.links, d.link().Node)
+	case 8:
+		for _, n := range d.cuts {
+			v.Disconnects = append(v.Disconnects, Result{Node: n, Err: failure})
+		}
+		d.cuts = nil
+	default:
+		for _, n := range d.dials {
+			kind := d.IntN(6)
+			v.Connects = append(v.Connects, Result{Node: n, Err: failure, Self: kind == 0, Unwanted: kind == 1, Unresolved: kind == 2})
+		}
+		d.dials = nil
+	}
+
+	// The order is that of a map, and so differs between runs.
+	v.Links = slices.Collect(maps.Values(d.links))
+	v.Reported = slices.Collect(maps.Values(map[int]transport.Link{0: d.link(), 1: d.link()}))
+	for i := range v.Reported {
+		v.Reported[i].Names = nil
+	}
+	d.now = d.now.Add(time.Duration(d.IntN(10_000)) * time.Millisecond)
+	return v
+}
+
+func (d *driver) require(ok bool, invariant int, about any) {
+	if !ok {
+		d.t.Fatalf("step %d breaks invariant %d: %+v", len(d.history), invariant, about)
+	}
+}
+
+// check checks the invariants of the package's documentation.
+func (d *driver) check(a Actions) {
+	for _, e := range a.Events {
+		switch e := e.(type) {
+		case status.NodeConnected:
+			d.require(!d.up[string(e.Node)], 1, e)
+			d.up[string(e.Node)] = true
+		case status.NodeDisconnected:
+			d.require(d.up[string(e.Node)], 1, e)
+			delete(d.up, string(e.Node))
+		}
+	}
+	d.require(len(d.up) == len(d.links), 1, d.up)
+
+	for _, p := range d.table.peers.values {
+		d.require(p.hasLink() == (identity(d.links[p.link.Node]) == identity(p.link)), 1, p)
+		isListed := d.table.Lists(p.link.Node) || slices.ContainsFunc(p.link.Names, d.table.Lists)
+		if p.hasLink() && isListed {
+			d.require(p.state == linked, 2, p)
+		}
+	}
+	for _, n := range a.Disconnect {
+		d.require(d.table.peers.get(identity(d.links[n])).state == dropped && !slices.Contains(d.cuts, n), 3, n)
+		d.cuts = append(d.cuts, n)
+	}
+	for _, c := range a.Connect {
+		d.require(!slices.Contains(d.dials, c.Node), 5, c)
+		d.require(c.Node != "me:1" && !slices.Contains(d.cuts, Node(c.Node.Addr())), 6, c)
+		d.dials = append(d.dials, c.Node)
+	}
+	for _, x := range d.table.targets.values {
+		ofPeer := slices.ContainsFunc(d.table.peers.values, func(p *peer) bool { return p.addr() == x.node })
+		d.require(ofPeer || x.state == dialling || d.table.Lists(x.node), 4, x)
+		d.require((x.state == dialling) == slices.Contains(d.dials, x.node), 5, x)
+	}
+}
+
+func play(t *testing.T, seed uint64) []Actions {
+	t.Helper()
+	d := &driver{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, now: time.Unix(1e6, 0), links: map[Node]transport.Link{}, up: map[string]bool{}}
+	cfg := config()
+	cfg.HasReports, cfg.Random = seed%3 > 0, d.Float64
+	d.table = New(cfg)
+	d.table.Add(d.now, NewSource("x", cfg.Timing))
+	d.table.Add(d.now, NewSource("y", Timing{HintTTL: time.Second}))
+
+	for range 150 {
+		v := d.act()
+		a := d.table.Step(d.now, v)
+		d.history = append(d.history, a)
+		d.check(a)
+	}
+	return d.history
+}
+
+func TestInvariantsHoldAndSeedsReplay(t *testing.T) {
+	seeds := uint64(40)
+	if os.Getenv("CLUSTER_FULL") != "" {
+		seeds = 2000
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			first, second := play(t, seed), play(t, seed)
+			if !reflect.DeepEqual(first, second) { //nolint:govet // there is only one error
+				t.Error("two runs differ")
+			}
+		})
+	}
+}
+
+func TestAnInvalidTransitionPanics(t *testing.T) {
+	defer func() {
+		if recover() == nil {
+			t.Error("a banned peer became linked")
+		}
+	}()
+	s := banned
+	move(&s, linked)
+}
+
+// TestDesignHasAllTransitions compares the diagrams of DESIGN.md with the tables.
+func TestDesignHasAllTransitions(t *testing.T) {
+	design, err := os.ReadFile("../../DESIGN.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var drawn []string
+	for _, m := range regexp.MustCompile(`(\w+) --> (\w+)`).FindAllStringSubmatch(string(design), -1) {
+		drawn = append(drawn, m[1]+" "+m[2])
+	}
+	tables := fmt.Sprint(hinted.transitions(), idle.transitions(), known.transitions())
+	if want := regexp.MustCompile(`\w+ \w+`).FindAllString(tables, -1); !slices.Equal(drawn, want) {
+		t.Errorf("DESIGN.md has\n%q, want\n%q", drawn, want)
+	}
+}

@@ -1,0 +1,207 @@
+package plan
+
+import (
+	"time"
+
+	"github.com/libcluster-go/cluster/strategy"
+)
+
+// Timing says how long a source's nodes outlast their listing.
+type Timing struct {
+	Grace   time.Duration // for a node that complete answers lack
+	HintTTL time.Duration // for a hint that isn't repeated
+}
+
+// A Source is the combined result of one topology's answers.
+type Source struct {
+	name     string
+	timing   Timing
+	listings sortedMap[Node, listing]
+
+	heard     bool // the present strategy has answered or failed
+	believed  bool // some answer was neither provisional nor a failure
+	healthy   bool // the latest answer that wasn't provisional had no error
+	inherited bool // the listings are those of a previous strategy, so none expires
+	removed   bool // the topology is gone
+
+	// These are from the latest believed answer.
+	readyOnly bool
+	asked     time.Time
+
+	joinBegan   time.Time // since when this node has been joining through it
+	droppedSelf bool      // it has dropped this node, and no source has listed it since
+	aloneSince  time.Time // since when it has led to no other node; zero if it leads to one
+	alone       string    // the likely cause, set after aloneAfter
+}
+
+// A listing is what one source says about a name.
+type listing struct {
+	node    Node
+	state   listingState
+	keep    bool          // the node takes no requests, and isn't dialled after joining
+	current bool          // the latest believed answer has it
+	own     bool          // the present strategy has named it, not just a previous one
+	since   time.Time     // since when answers have named it; zero while it is missing
+	expires time.Time     // the end of the grace or hint TTL; zero if listed, or after a failure
+	ttlLeft time.Duration // of a hint whose clock a failure has stopped
+}
+
+// A listingState says how sure a source is of a name. A listing ends in one of two ways: a hint
+// expires after the hint TTL, or a missing name is dropped after the grace.
+type listingState int
+
+const (
+	hinted  listingState = iota // only partial answers have it
+	listed                      // the last complete answer has it
+	missing                     // the last complete answer lacks it
+)
+
+// NewSource returns a source that has not answered yet.
+func NewSource(name string, t Timing) *Source { return &Source{name: name, timing: t} }
+
+// Update takes an answer whose nodes are in canonical form.
+func (s *Source) Update(now time.Time, a strategy.Answer) {
+	named := map[Node]bool{}
+	for _, n := range a.Keep {
+		named[n] = true
+		s.mention(now, n).keep = true
+	}
+	for _, n := range a.Nodes {
+		named[n] = true
+		s.mention(now, n).keep = false
+	}
+
+	switch {
+	case a.Err != nil:
+		s.heard, s.healthy = true, false
+		s.stopClocks(now)
+	case !a.Provisional:
+		s.believe(now, named, a.Complete)
+		s.heard, s.believed, s.healthy, s.inherited = true, true, true, false
+		s.readyOnly, s.asked = a.ReadyOnly, a.Asked
+	}
+}
+
+// stopClocks keeps all listings until the next believed answer. A grace then starts from the
+// beginning. A hint continues with the time that it had left, so that it expires even if the
+// source fails now and then.
+func (s *Source) stopClocks(now time.Time) {
+	for _, l := range s.listings.values {
+		if !l.expires.IsZero() {
+			l.ttlLeft = l.expires.Sub(now)
+		}
+		l.expires = time.Time{}
+	}
+}
+
+// mention notes that an answer of any kind names a node, which makes it at least a hint.
+func (s *Source) mention(now time.Time, n Node) *listing {
+	l := s.listings.get(n)
+	if l == nil {
+		l = &listing{node: n}
+		s.listings.add(n, l)
+	}
+	l.own = true
+	if l.state != listed {
+		s.markHinted(now, l)
+	}
+	return l
+}
+
+// believe draws the conclusions that only a final answer without an error allows.
+func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
+	for _, l := range s.listings.values {
+		wasCurrent := l.current
+		l.current = named[l.node]
+
+		switch {
+		case complete && l.current:
+			l.markListed()
+		case complete:
+			s.markMissing(now, l)
+		case l.state == hinted && wasCurrent: // the TTL counts from the first answer that omits it
+			s.markHinted(now, l)
+		case l.state == hinted && l.expires.IsZero():
+			l.expires = now.Add(l.ttlLeft)
+		case l.state != hinted && s.inherited:
+			s.markHinted(now, l) // this strategy may never send the complete answer that ends it
+		}
+	}
+}
+
+func (l *listing) markListed() { l.state, l.expires = listed, time.Time{} }
+
+func (s *Source) markHinted(now time.Time, l *listing) {
+	l.state, l.expires = hinted, now.Add(s.timing.HintTTL)
+	if l.since.IsZero() {
+		l.since = now
+	}
+}
+
+// markMissing starts the grace period, unless it is running.
+func (s *Source) markMissing(now time.Time, l *listing) {
+	if l.state != missing || l.expires.IsZero() {
+		l.expires = now.Add(s.timing.Grace)
+	}
+	l.state, l.current, l.since = missing, false, time.Time{}
+}
+
+// Inherit hands the listings to another strategy. Their clocks keep running, but none expires
+// before the new strategy has answered.
+func (s *Source) Inherit(t Timing) {
+	s.timing, s.inherited, s.heard, s.healthy = t, true, false, false
+	for _, l := range s.listings.values {
+		l.own = false
+	}
+}
+
+// Finish makes the strategy's own hints permanent, because it has nothing more to say.
+func (s *Source) Finish() {
+	s.asked = time.Time{} // no later lookup will come
+	for _, l := range s.listings.values {
+		if l.state == hinted && l.own {
+			l.markListed()
+		}
+	}
+}
+
+// Remove starts the grace period of every node, because the topology is gone.
+func (s *Source) Remove(now time.Time) {
+	s.removed, s.heard, s.healthy, s.inherited = true, true, false, false
+	for _, l := range s.listings.values {
+		s.markMissing(now, l)
+	}
+}
+
+// expire ends the listings whose deadline has come, and returns them.
+func (s *Source) expire(now time.Time, deadline func(*Source, *listing) time.Time) (ended []*listing) {
+	s.listings.deleteFunc(func(l *listing) bool {
+		over := isDue(now, deadline(s, l))
+		if over {
+			ended = append(ended, l)
+		}
+		return over
+	})
+	return ended
+}
+
+// Serving is [Table.Step] for a source without a transport. It returns the nodes that can take
+// requests, sorted, and when to call it again; zero means after the next answer.
+func (s *Source) Serving(now time.Time) (nodes []Node, next time.Time) {
+	// Without links, only the latest answer shows that a hint is alive.
+	deadline := func(_ *Source, l *listing) time.Time {
+		if l.current {
+			return time.Time{}
+		}
+		return l.expires
+	}
+	s.expire(now, deadline)
+
+	for _, l := range s.listings.values {
+		next = earlier(next, deadline(s, l))
+		if !l.keep && l.state != missing {
+			nodes = append(nodes, l.node)
+		}
+	}
+	return nodes, next
+}

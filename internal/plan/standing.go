@@ -1,0 +1,231 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/timing"
+)
+
+// A phase is this node's place in the cluster:
+//
+//	joining ──▶ joined ──▶ removed ──Leave──▶ left
+//	   ▲                      │                 │
+//	   └──────────────────────┴─────────────────┘
+//	              one of its sources lists it
+type phase int
+
+const (
+	joining phase = iota
+	joined
+	removed // it hands over its work, and keeps its links
+	left    // it ends its links, and refuses new ones
+)
+
+// namedWait is how long a node without peers keeps dialling the nodes that its sources name before
+// it joins alone. They, or this node's proxy, may be about to start.
+const namedWait = 10 * time.Second
+
+// Standing is what the other members need to know from the table.
+type Standing struct {
+	// Joining says what this node waits for. It is empty once the node has joined.
+	Joining string
+	// RemovedBy is the topology that has removed this node, or empty.
+	RemovedBy string
+	// Unlisted has the instances of the linked peers that no source lists.
+	Unlisted []string
+}
+
+// Leave lets a removed node end its links. In any other phase, it does nothing.
+func (t *Table) Leave() {
+	if t.phase == removed {
+		t.phase = left
+	}
+}
+
+// updateStanding moves to the next phase if its time has come.
+func (t *Table) updateStanding() {
+	if slices.ContainsFunc(t.sources, t.listsSelf) {
+		for _, s := range t.sources {
+			s.droppedSelf = false
+		}
+		if t.phase >= removed {
+			t.joinAgain()
+		}
+	}
+
+	standing := &t.actions.Standing
+	switch t.phase {
+	case joining:
+		standing.Joining = t.joinObstacle()
+		if standing.Joining == "" {
+			t.phase = joined
+		}
+	case joined:
+		if s := t.removingSource(); s != nil {
+			t.phase, t.remover = removed, s.name
+		}
+	case removed, left:
+	}
+	standing.RemovedBy = t.remover
+
+	for _, p := range t.peers.values {
+		if t.announces && p.linked && t.listedAs(p) == nil {
+			standing.Unlisted = append(standing.Unlisted, p.link.Instance)
+		}
+	}
+}
+
+func (t *Table) listsSelf(s *Source) bool { return slices.ContainsFunc(s.listings.keys, t.isSelf) }
+
+// joinAgain makes a removed node look for the others as it did at its start.
+func (t *Table) joinAgain() {
+	t.phase, t.remover = joining, ""
+	for _, s := range t.sources {
+		s.joinBegan = time.Time{}
+	}
+	for _, x := range t.targets.values {
+		if x.route == noRoute {
+			x.tried, x.outdated, x.idle, x.last.Unwanted = false, x.dialling, true, false
+		}
+	}
+	t.stepAt(t.now.Add(time.Nanosecond)) // this step hasn't asked for the kept nodes
+}
+
+// removingSource returns the source that removes this node, or nil. A ready node is removed when
+//
+//  1. one of its own sources has dropped it,
+//  2. that source's answer lists a ready peer that it is linked with, and
+//  3. no node lists it.
+//
+// Because of 2, a source that is empty or names another cluster removes nobody. Because of 3, that
+// peer doesn't leave as well, since this node lists it.
+func (t *Table) removingSource() *Source {
+	if !t.announces || !t.ready {
+		return nil
+	}
+
+	for _, s := range t.sources {
+		if s.droppedSelf && s.healthy && !s.readyOnly && t.listsReadyPeer(s) && !t.mayBeListed() {
+			return s
+		}
+	}
+	return nil
+}
+
+// listsReadyPeer reports whether a source's latest answer has a ready peer that is linked.
+func (t *Table) listsReadyPeer(s *Source) bool {
+	return slices.ContainsFunc(s.listings.values, func(l *listing) bool {
+		return l.current && slices.ContainsFunc(t.peers.values, func(p *peer) bool {
+			return p.isReady() && (p.isAt(l.node) || p.link.HasName(l.node))
+		})
+	})
+}
+
+// mayBeListed reports whether any node may list this one. A member without a link can't say that it
+// doesn't, and a name that hasn't been tried may lead here.
+func (t *Table) mayBeListed() bool {
+	return slices.ContainsFunc(t.peers.values, func(p *peer) bool { return p.record != nil && !p.record.OmitsSelf }) ||
+		slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.need.requested && !x.tried })
+}
+
+// joinObstacle says why this node can't join yet, or returns "".
+func (t *Table) joinObstacle() string {
+	for _, s := range t.sources {
+		if s.joinBegan.IsZero() {
+			s.joinBegan = t.now
+		}
+	}
+	for _, s := range t.sources {
+		if !s.heard {
+			return fmt.Sprintf("topology %q has not answered yet", s.name)
+		}
+	}
+
+	if refusals, links := t.refusals(), t.links(); refusals > links {
+		return fmt.Sprintf("%d listed nodes refuse its secret or certificate, and %d are linked; "+
+			"give all nodes the same CLUSTER_SECRET, or certificates that they accept", refusals, links)
+	}
+	if n := t.untried(); n != "" {
+		return fmt.Sprintf("it is dialling %s", n)
+	}
+	for _, p := range t.peers.values {
+		pending := p.linked && p.record != nil && p.record.Pending
+		if pending && t.await(p.linkedAt.Add(t.cfg.ConnectTimeout)) { // a peer may never report
+			return fmt.Sprintf("%s has not reported its links yet", p.link.Node)
+		}
+	}
+
+	if t.links() == 0 {
+		return t.aloneObstacle()
+	}
+	return ""
+}
+
+// refusals counts the listed nodes with which authentication has failed.
+func (t *Table) refusals() (n int) {
+	for _, x := range t.targets.values {
+		if x.hasListing() {
+			n += x.last.Refusals
+		}
+	}
+	return n
+}
+
+// untried returns a named or reported node that has been neither linked nor tried, or "".
+func (t *Table) untried() Node {
+	for _, x := range t.targets.values {
+		if !x.tried && !t.isSelf(x.node) && (x.need.reported || t.isNamed(x.node)) {
+			return x.node
+		}
+	}
+	return ""
+}
+
+// isNamed reports whether a joining node has to try a name. It needn't if that is missing.
+func (t *Table) isNamed(n Node) bool {
+	return slices.ContainsFunc(t.sources, func(s *Source) bool {
+		l := s.listings.get(n)
+		return l != nil && l.state != missing && (!l.keep || t.announces)
+	})
+}
+
+// aloneObstacle says why this node, which has no peers, can't join alone yet, or returns "".
+func (t *Table) aloneObstacle() string {
+	if !slices.ContainsFunc(t.sources, func(s *Source) bool { return s.believed && !s.removed }) {
+		return "no source has answered, and no peer is linked"
+	}
+
+	for _, s := range t.sources {
+		namesSelf, namesOthers := t.names(s)
+		lacksSelf := s.believed && !namesSelf && t.self != ""
+
+		// The answer may be from a cache that is older than this node, and than others like it.
+		if lacksSelf && (namesOthers || s.readyOnly) {
+			fresh := s.joinBegan.Add(timing.CacheTime)
+			if t.await(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
+				return fmt.Sprintf("no peer is linked, and the answer of topology %q lacks this node, so it may be "+
+					"outdated; the node joins alone after %s and a new answer", s.name, timing.CacheTime)
+			}
+		}
+		if namesOthers && t.await(s.joinBegan.Add(namedWait)) {
+			return fmt.Sprintf("no node of topology %q can be reached; the node joins alone after %s", s.name, namedWait)
+		}
+	}
+	return ""
+}
+
+// names reports whether a source names this node, and others. Missing names don't count.
+func (t *Table) names(s *Source) (self, others bool) {
+	for _, l := range s.listings.values {
+		switch {
+		case l.state == missing:
+		case t.isSelf(l.node):
+			self = true
+		default:
+			others = true
+		}
+	}
+	return self, others
+}

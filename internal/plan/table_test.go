@@ -1,0 +1,405 @@
+package plan
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// These tests pin exact times. Package internal/test/rules checks the rules from outside.
+
+func config() Config {
+	return Config{
+		HasReports: true, Timing: Timing{30 * time.Second, 10 * time.Minute}, ConnectTimeout: 5 * time.Second,
+		Random: func() float64 { return 0 }, WantedElsewhere: func(Node) bool { return false },
+	}
+}
+
+// A rig is a table with one source, and a transport that the test sets by hand.
+type rig struct {
+	*testing.T
+	View
+
+	table  *Table
+	source *Source
+	now    time.Time
+	events []status.Event
+}
+
+func newRig(t *testing.T, nodes ...Node) *rig {
+	t.Helper()
+	r := &rig{T: t, View: View{Self: "me:1"}, table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0)}
+	r.table.Add(r.now, r.source)
+	r.source.Update(r.now, strategy.Answer{Nodes: nodes, Complete: true})
+	return r
+}
+
+func (r *rig) link(n Node, aliases ...Node) {
+	r.Links = append(r.Links, transport.Link{Node: n, Instance: "1" + n.Addr(), Since: r.now, Names: aliases})
+}
+
+func (r *rig) succeed(n Node) { r.Connects = append(r.Connects, Result{Node: n}) }
+func (r *rig) fail(n Node)    { r.Connects = append(r.Connects, Result{Node: n, Err: os.ErrClosed}) }
+
+// want runs each step that the table asks for. It checks the table's first calls, and that they
+// come after the given time. "+a:1" is a Connect, "-a:1" a Disconnect, and "" means no call until
+// then.
+func (r *rig) want(after, want string) {
+	r.Helper()
+	d, _ := time.ParseDuration(after)
+	for end := r.now.Add(d); ; {
+		a := r.table.Step(r.now, r.View)
+		r.Connects, r.Disconnects, r.events = nil, nil, append(r.events, a.Events...)
+
+		var got strings.Builder
+		for _, c := range a.Connect {
+			fmt.Fprint(&got, "+", c.Node)
+		}
+		for _, n := range a.Disconnect {
+			fmt.Fprint(&got, "-", n)
+		}
+		if got.Len() == 0 && isDue(end, a.Next) {
+			r.now = a.Next
+			continue
+		}
+
+		early := want != "" && r.now.Before(end)
+		if got.String() != want || early {
+			r.Fatalf("got %q after %s, want %q after %s", &got, d-end.Sub(r.now), want, d)
+		}
+		r.now = end
+		return
+	}
+}
+
+func (r *rig) wantEvents(want string) {
+	r.Helper()
+	var got []string
+	for _, e := range r.events {
+		got = append(got, reflect.TypeOf(e).Name())
+	}
+	if strings.Join(got, " ") != want {
+		r.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestBackoff(t *testing.T) {
+	r := newRig(t, "a:1")
+	for pause := range strings.FieldsSeq("0s 100ms 200ms 400ms 800ms 1.6s 3.2s 6.4s 12.8s 25.6s 30s") {
+		r.want(pause, "+a:1")
+		r.fail("a:1")
+	}
+	r.want("1s", "")
+
+	r.Reported = []transport.Link{{Node: "a:1", Instance: "2"}}
+	r.want("0s", "+a:1")
+	r.fail("a:1")
+	r.want("2s", "+a:1")
+	r.fail("a:1")
+	r.want("1s", "")
+	r.Reported = nil
+	r.want("1s", "+a:1")
+
+	// A link resets the failures, but one that doesn't last has a backoff of its own.
+	for _, tt := range [][2]string{{"999ms", "100ms"}, {"0s", "200ms"}, {"1s", "0s"}, {"0s", "100ms"}} {
+		r.link("a:1")
+		r.succeed("a:1")
+		r.want(tt[0], "")
+		r.Links = nil
+		r.want(tt[1], "+a:1")
+	}
+	r.succeed("a:1")
+	r.want("200ms", "+a:1")
+}
+
+func TestBackoffHasJitter(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.table.cfg.Random = func() float64 { return 1 }
+	r.want("0s", "+a:1")
+	r.fail("a:1")
+	r.want("50ms", "+a:1")
+}
+
+func TestAnAliasIsCheckedAgain(t *testing.T) {
+	r := newRig(t, "web:1")
+	r.want("0s", "+web:1")
+	r.link("a:1", "web:1")
+	r.link("b:1", "web:1")
+	r.want("0s", "")
+	if len(r.table.Awaited(false)) != 1 {
+		t.Error("the alias counts as tried before its dial has ended")
+	}
+	for pause := range strings.FieldsSeq("1s 1s 2s 4s 8s 16s 30s") {
+		r.succeed("web:1")
+		r.want(pause, "+web:1")
+	}
+	r.fail("web:1")
+	r.want("100ms", "+web:1")
+	r.succeed("web:1")
+	r.want("1s", "")
+
+	r.link("c:1") // an unlisted peer is no reason to dial a name that works
+	r.want("1s", "")
+	r.Links = r.Links[1:]
+	r.want("0s", "+a:1+web:1")
+	r.wantEvents("NodeConnected NodeConnected NodeConnected NodeDisconnected")
+}
+
+func TestOnlyAnUnlistedLinkEndsABackoff(t *testing.T) {
+	r := newRig(t, "a:1", "web:1")
+	r.Reported = []transport.Link{{Node: "far:1", Instance: "2"}}
+	r.want("0s", "+a:1+far:1+web:1")
+	r.fail("web:1")
+	r.fail("far:1")
+	r.want("1ms", "")
+	r.link("a:1")
+	r.want("1ms", "")
+	r.link("b:1")
+	r.want("0s", "+web:1")
+	r.fail("web:1")
+	r.want("50ms", "")
+}
+
+func TestDisconnectIsRepeated(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.link("a:1")
+	r.link("b:1")
+	r.want("1s", "")
+	r.source.Update(r.now, strategy.Answer{Complete: true})
+	r.want("30s", "-a:1")
+	for pause := range strings.FieldsSeq("100ms 200ms") {
+		r.Disconnects = []Result{{Node: "a:1", Err: os.ErrClosed}}
+		r.want(pause, "-a:1")
+	}
+
+	// The transport lets the peer in again.
+	r.Disconnects, r.Links = []Result{{Node: "a:1"}}, r.Links[1:]
+	r.want("0s", "")
+	r.link("a:1")
+	r.want("1s", "-a:1")
+	r.Disconnects = []Result{{Node: "a:1", Err: os.ErrClosed}}
+	r.want("100ms", "-a:1")
+
+	// It is listed again, but isn't dialled before Disconnect has returned.
+	r.source.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
+	r.Links, r.events = r.Links[:1], nil
+	r.want("1m", "")
+	r.Disconnects = []Result{{Node: "a:1", Err: os.ErrClosed}}
+	r.want("0s", "+a:1")
+	r.wantEvents("NodeDisconnected")
+}
+
+func TestAReplacedLinkIsReported(t *testing.T) {
+	for instance, want := range map[string]string{"1": "NodeConnected NodeDisconnected NodeConnected", "": "NodeConnected"} {
+		r := newRig(t)
+		for range 2 {
+			r.Links = []transport.Link{{Node: "a:1", Instance: instance, Since: r.now}}
+			r.want("1m", "")
+		}
+		r.wantEvents(want)
+		for _, e := range r.events {
+			if e, ok := e.(status.NodeDisconnected); ok && !errors.Is(e.Cause, status.ErrLost) {
+				t.Errorf("the cause is %q, want %q", e.Cause, status.ErrLost)
+			}
+		}
+	}
+}
+
+func TestAPeerThatIsReportedUnderTwoNames(t *testing.T) {
+	for _, names := range [][2]Node{{"a:1", "b:1"}, {"b:1", "a:1"}} {
+		r := newRig(t)
+		r.Reported = []transport.Link{{Node: names[0], Instance: "1"}, {Node: names[1], Instance: "1"}}
+		r.want("0s", "+b:1")
+		r.Reported = []transport.Link{{Node: "a:1", Instance: "1"}}
+		r.want("0s", "+a:1")
+	}
+}
+
+func TestPeersThatHaveLeftAreForgotten(t *testing.T) {
+	r := newRig(t, "web:1")
+	r.want("0s", "+web:1")
+	for i := range 50 {
+		n := Node(fmt.Sprintf("pod%d:1", i))
+		r.link(n, "web:1")
+		r.want("1m", "")
+		r.Links, r.Departed = nil, map[Node]bool{n: true}
+	}
+	if peers, targets := len(r.table.peers.byKey), len(r.table.targets.byKey); peers != 1 || targets != 2 {
+		t.Errorf("%d peers and %d targets, want 1 and 2", peers, targets)
+	}
+}
+
+func TestAPeerThatHasLeftIsForgottenAfterADayEvenIfItIsListed(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.link("a:1")
+	r.want("1m", "")
+	r.Links, r.Departed = nil, map[Node]bool{"a:1": true}
+	r.want("0s", "+a:1")
+	r.want("25h", "")
+	r.want("0s", "")
+	if peers := r.table.peers.keys; len(peers) > 0 {
+		t.Errorf("still knows %v", peers)
+	}
+}
+
+func TestALostPeerIsRememberedForAHintTTLOfMoreThanADay(t *testing.T) {
+	r := newRig(t)
+	r.table.cfg.Timing.HintTTL = 48 * time.Hour
+	r.link("a:1")
+	r.want("1m", "")
+	r.Links = nil
+	r.want("0s", "+a:1")
+	r.want("25h", "")
+	r.fail("a:1")
+	r.want("0s", "+a:1")
+}
+
+func TestAReportDoesNotRenameALinkedPeer(t *testing.T) {
+	r := newRig(t)
+	r.link("a:1")
+	r.Reported = []transport.Link{{Node: "old:1", Instance: r.Links[0].Instance}}
+	r.want("1m", "")
+	r.wantEvents("NodeConnected")
+}
+
+func TestAReportedPeerIsDialledOnlyByItsListedName(t *testing.T) {
+	r := newRig(t, "app@a:1")
+	r.Reported = []transport.Link{{Node: "a:1", Instance: "1"}}
+	r.want("0s", "+app@a:1")
+}
+
+func TestAShortLinkFromThePeerResetsTheFailures(t *testing.T) {
+	r := newRig(t, "a:1")
+	for pause := range strings.FieldsSeq("0s 100ms 200ms") {
+		r.want(pause, "+a:1")
+		r.Connects = []Result{{Node: "a:1", Err: os.ErrClosed, Text: "refused"}}
+	}
+	r.want("1ms", "")
+	r.link("a:1")
+	r.want("1ms", "")
+	r.Links = nil
+	r.want("0s", "")
+
+	if got, want := fmt.Sprint(r.table.Awaited(true)), "[a:1 is not linked: its link has ended]"; got != want {
+		t.Errorf("waits for %s, want %s", got, want)
+	}
+	r.want("100ms", "+a:1")
+}
+
+func TestAReportEndsTheBackoffAfterAShortLink(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.want("0s", "+a:1")
+	r.link("a:1")
+	r.succeed("a:1")
+	r.want("1ms", "")
+	r.Links = nil
+	r.want("1ms", "")
+	r.Reported = []transport.Link{{Node: "a:1", Instance: "2"}}
+	r.want("0s", "+a:1")
+}
+
+func TestANameThatLeadsToThisNodeIsCheckedLikeAnAlias(t *testing.T) {
+	r := newRig(t, "web:1")
+	for pause := range strings.FieldsSeq("0s 1s 1s 2s 4s") {
+		r.want(pause, "+web:1")
+		r.Connects = []Result{{Node: "web:1", Err: transport.ErrSelf, Self: true}}
+	}
+}
+
+func TestOnlyTheFifthRefusedDialIsLogged(t *testing.T) {
+	r := newRig(t, "a:1")
+	for i, pause := range strings.Fields("0s 100ms 200ms 400ms 800ms 1.6s") {
+		r.want(pause, "+a:1")
+		r.fail("a:1")
+		r.want("0s", "")
+		if logged := len(r.table.actions.Unreachable) > 0; logged != (i+1 == 5) {
+			t.Errorf("failure %d: logged is %t", i+1, logged)
+		}
+	}
+}
+
+func TestALinkedNodeShowsNoFailedAttempts(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.want("0s", "+a:1")
+	r.link("a:1") // the peer's own dial has won
+	r.fail("a:1")
+	r.want("1s", "")
+
+	var st status.Topology
+	r.table.Describe(r.source, &st)
+	if n := st.Nodes[0]; !n.Linked || n.Attempts > 0 {
+		t.Errorf("got %+v", n)
+	}
+}
+
+func TestAnAddressIsShownAsReportedRatherThanRemembered(t *testing.T) {
+	for _, successor := range []string{"0", "2"} { // sorted before and after the lost instance
+		r := newRig(t)
+		r.link("a:1")
+		r.want("1m", "")
+		r.Links, r.Reported = nil, []transport.Link{{Node: "a:1", Instance: successor}}
+		r.want("0s", "+a:1")
+		if got := r.table.Unlisted(); len(got) != 1 || got[0].Listing != status.Reported {
+			t.Errorf("instance %s: got %+v", successor, got)
+		}
+	}
+}
+
+func TestANodeThatListsOnlyItsOwnIPAddressIsAlone(t *testing.T) {
+	r := newRig(t, "10.0.0.1:1")
+	r.Self = "10.0.0.1:1"
+	r.want("1m", "")
+
+	var st status.Topology
+	r.table.Describe(r.source, &st)
+	if !strings.Contains(st.Alone, "check that the source lists them") {
+		t.Errorf("the status says %q", st.Alone)
+	}
+}
+
+func TestAListedNodeIsAwaitedEvenIfAnotherSourceHasAnOldHint(t *testing.T) {
+	r := newRig(t, "a:1")
+	other := NewSource("other", config().Timing)
+	r.table.Add(r.now, other)
+	other.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
+	other.Update(r.now, strategy.Answer{})
+	r.want("0s", "+a:1")
+	r.fail("a:1")
+	r.want("0s", "")
+	if got := r.table.Awaited(true); len(got) != 1 {
+		t.Errorf("waits for %q, want a:1", got)
+	}
+}
+
+func TestHasSeen(t *testing.T) {
+	r := newRig(t)
+	r.link("a:1")
+	r.link("lost:1")
+	a, away, far := r.Links[0], r.Links[1], transport.Link{Node: "far:1", Instance: "2"}
+	r.want("1m", "")
+	r.Links, r.Reported = []transport.Link{a}, []transport.Link{far}
+	r.want("0s", "+far:1+lost:1")
+
+	for name, tt := range map[string]struct {
+		link, reported transport.Link
+		want           bool
+	}{
+		"nothing has changed":           {a, far, true},
+		"a linked peer is reported":     {a, a, true},
+		"a lost peer is reported":       {a, away, false},
+		"one link has replaced another": {far, far, false},
+	} {
+		v := View{Links: []transport.Link{tt.link}, Reported: []transport.Link{tt.reported}}
+		if got := r.table.HasSeen(v); got != tt.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package plan
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/status"
+)
+
+// This file finds what deserves a warning once it has lasted.
+
+const (
+	// aloneAfter is how long a source may lead to no other node. For a moment that is normal,
+	// because some node has to start first.
+	aloneAfter = 15 * time.Second
+
+	// stayingAfter is how long a dropped node may stay. Its own source may just be slower.
+	stayingAfter = 30 * time.Second
+)
+
+// Alone reports that a topology leads to no other node, and the likely cause.
+type Alone struct{ Topology, Cause string }
+
+// checkAlone finds the sources that work, yet leave this node with nobody to dial.
+func (t *Table) checkAlone() {
+	for _, s := range t.sources {
+		cause := ""
+		if s.healthy && t.phase != left && t.links() == 0 {
+			cause = t.whyAlone(s)
+		}
+		if cause == "" {
+			s.aloneSince, s.alone = time.Time{}, ""
+			continue
+		}
+
+		if s.aloneSince.IsZero() {
+			s.aloneSince = t.now
+		}
+		if !t.await(s.aloneSince.Add(aloneAfter)) && s.alone != cause {
+			s.alone = cause
+			t.actions.Alone = append(t.actions.Alone, Alone{s.name, cause})
+		}
+	}
+}
+
+// whyAlone returns the likely reason why a source leads to no other node, or "" if it may.
+func (t *Table) whyAlone(s *Source) string {
+	names := s.listings.keys
+	switch {
+	case len(names) == 0:
+		return "the source lists no other node; if others are running, check the name or selector that it looks for"
+	case slices.ContainsFunc(names, func(n Node) bool { return !t.isSelf(n) }):
+		return ""
+	}
+
+	first := names[0]
+	_, isIP := first.IP()
+	advice := "check that the source lists them, and that this isn't an address that every host has, such as a load balancer's"
+	switch {
+	case len(names) > 1 && first.Addr() == names[1].Addr():
+		advice = "give each its own port: names before the @ don't distinguish nodes at one address"
+	case !isIP && first.Addr() == t.self.Addr():
+		advice = "don't advertise a name that they share: set CLUSTER_ADVERTISE to each node's own address, or leave it unset"
+	case !isIP:
+		advice = "check whether /etc/hosts has the name, as it does if that is this container's hostname: change the hostname, or use the dns strategy"
+	}
+	return fmt.Sprintf("the source lists only %s, which leads to this node itself; if others are running, %s", names, advice)
+}
+
+// checkStaying finds the ready peers that a source has dropped here, but that don't leave.
+func (t *Table) checkStaying() {
+	for _, p := range t.peers.values {
+		if p.droppedBy == "" || p.warned {
+			continue
+		}
+
+		if !p.isReady() {
+			p.droppedAt = time.Time{} // some sources hide it for that reason
+			continue
+		}
+		if p.droppedAt.IsZero() {
+			p.droppedAt = t.now
+		}
+		if !t.await(p.droppedAt.Add(stayingAfter)) {
+			p.warned = true
+			t.actions.Staying = append(t.actions.Staying, status.Dropped{Node: p.link.Node, Topology: p.droppedBy})
+		}
+	}
+}

@@ -1,0 +1,130 @@
+package supervise
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// check returns a copy of an answer with canonical nodes and errors that are safe to use.
+// Malformed data makes it a failure, because it may stand for any node.
+func check(a strategy.Answer, self transport.Node) strategy.Answer {
+	var malformed []error
+	canonical := func(nodes []transport.Node) (parsed []transport.Node) {
+		for _, entry := range nodes {
+			n, err := transport.ParseNode(string(entry))
+			if err != nil {
+				malformed = append(malformed, err)
+				continue
+			}
+			parsed = append(parsed, n)
+		}
+		return parsed
+	}
+	a.Nodes, a.Keep = canonical(a.Nodes), canonical(a.Keep)
+
+	a.Err = calls.Safe(a.Err)
+	if len(malformed) > 0 {
+		a.Err = errors.Join(append(malformed, a.Err)...)
+	}
+
+	// This node's own record proves nothing, since it may have written the record itself.
+	isOther := func(n transport.Node) bool { return n.Addr() != self.Addr() }
+	hasOthers := slices.ContainsFunc(a.Nodes, isOther) || slices.ContainsFunc(a.Keep, isOther)
+	if skipped := skippedError(a); skipped != nil && !hasOthers && a.Err == nil {
+		a.Err = fmt.Errorf("all records of other nodes were skipped: %w", skipped)
+	}
+	return a
+}
+
+func skippedError(a strategy.Answer) error { return calls.Safe(errors.Join(a.Skipped...)) }
+
+// update calls change under the lock, unless the Run to which ctx belongs is over.
+func (r *runner) update(ctx context.Context, change func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if ctx.Err() == nil {
+		change()
+		r.cfg.publish()
+	}
+}
+
+// report takes an answer.
+func (r *runner) report(ctx context.Context, a strategy.Answer) {
+	// The methods of errors are user code, so they run before the lock is taken.
+	a = check(a, r.cfg.discovery.Self())
+	failure, skipped := calls.Text(a.Err), calls.Text(skippedError(a))
+
+	r.update(ctx, func() {
+		r.cfg.sink.Update(a)
+		switch {
+		case a.Err != nil:
+			r.failed(a.Err, failure)
+		case a.Provisional:
+			return
+		default:
+			r.answered(a.Complete)
+		}
+
+		if skipped != "" && skipped != r.status.Skipped {
+			r.cfg.log.Warn("broken records were skipped", "topology", r.cfg.name, "error", skipped)
+		}
+		r.status.Skipped = skipped
+	})
+}
+
+// reportSilence reports a failure if the strategy has not answered yet.
+func (r *runner) reportSilence(ctx context.Context) {
+	r.update(ctx, func() {
+		if r.status.State == status.SourceStarting {
+			err := fmt.Errorf("the strategy has not answered for %s", silenceTimeout)
+			r.cfg.sink.Update(strategy.Answer{Err: err})
+			r.failed(err, err.Error())
+		}
+	})
+}
+
+// finish notes that Run has returned nil. If its last answer was a failure, the source
+// stays failing.
+func (r *runner) finish(ctx context.Context) {
+	r.update(ctx, func() {
+		r.cfg.sink.Finish()
+		if r.status.State == status.SourceStarting {
+			r.cfg.sink.Update(strategy.Answer{}) // lets the nodes of a previous strategy expire
+			r.answered(false)
+		}
+	})
+}
+
+func (r *runner) failed(err error, text string) {
+	s, now := &r.status, time.Now()
+	if s.Failures == 0 {
+		s.FailingSince = now
+		r.cfg.log.Warn("discovery failed, the last answer stays valid", "topology", s.Name, "error", err)
+	}
+
+	s.Failures++
+	s.State, s.LastError = status.SourceFailing, text
+	r.cfg.publish(status.StrategyFailed{Time: now, Topology: s.Name, Failures: s.Failures, Err: err})
+}
+
+func (r *runner) answered(complete bool) {
+	s, now := &r.status, time.Now()
+	if s.Failures > 0 {
+		r.cfg.log.Info("discovery works again", "topology", s.Name, "failures", s.Failures)
+		r.cfg.publish(status.StrategyRecovered{Time: now, Topology: s.Name, Failures: s.Failures})
+	}
+
+	s.State, s.LastAnswer = status.SourceOK, now
+	s.Failures, s.FailingSince = 0, time.Time{}
+	if complete {
+		s.LastComplete = now
+	}
+}

@@ -1,0 +1,145 @@
+package supervise
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/strategy"
+)
+
+const (
+	// takeoverTimeout is how long a changed strategy waits for the old one to return.
+	takeoverTimeout = 5 * time.Second
+	// silenceTimeout is how long a strategy may say nothing before that is reported.
+	silenceTimeout = 45 * time.Second
+	// healthyRun is how long Run must last for its backoff to start from the beginning.
+	healthyRun = timing.MaxBackoff
+)
+
+// A sink takes the answers of a runner, with their nodes in canonical form.
+type sink interface {
+	Update(strategy.Answer)
+	// Finish is called when the strategy has given its final answer.
+	Finish()
+}
+
+type runnerConfig struct {
+	name      string // of the topology
+	strategy  strategy.Strategy
+	discovery strategy.Discovery // the runner sets Report, and adds name to Logger
+	calls     *calls.Calls
+
+	// These are used under the runner's lock, so they must neither block nor run user code.
+	// publish is called after each change of the status, even one without an event.
+	sink    sink
+	publish func(...status.Event)
+	log     *slog.Logger
+}
+
+// A runner runs one strategy, and runs it again after a failure. Set replaces it with a new runner.
+type runner struct {
+	cfg    runnerConfig
+	done   chan struct{} // closed when the strategy has returned for the last time
+	panics calls.PanicLog
+
+	mu      sync.Mutex
+	stopped bool
+	cancel  context.CancelFunc // nil until it runs
+	status  status.Topology
+}
+
+func newRunner(cfg runnerConfig) *runner {
+	return &runner{
+		cfg: cfg, done: make(chan struct{}),
+		status: status.Topology{Name: cfg.name, Strategy: fmt.Sprintf("%T", cfg.strategy), State: status.SourceStarting},
+	}
+}
+
+// stop ends the runner. No answer counts after it has returned.
+func (r *runner) stop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stopped = true
+	if r.cancel != nil {
+		r.cancel()
+	}
+}
+
+// currentStatus returns the source's status, without its nodes.
+func (r *runner) currentStatus() status.Topology {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.status
+}
+
+// run runs the strategy until it finishes, ctx is done or stop is called. previous is the stopped
+// runner that this one replaces, or nil.
+func (r *runner) run(ctx context.Context, previous *runner) {
+	defer close(r.done)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	r.mu.Lock()
+	r.cancel = cancel
+	if r.stopped {
+		cancel()
+	}
+	r.mu.Unlock()
+
+	if previous != nil {
+		r.awaitReturn(ctx, previous)
+	}
+
+	d := r.cfg.discovery
+	d.Logger = d.Logger.With("topology", r.cfg.name)
+	for failures := 1; ctx.Err() == nil; failures++ {
+		began := time.Now()
+		if err := r.runOnce(ctx, d); err == nil {
+			return
+		}
+
+		if time.Since(began) >= healthyRun {
+			failures = 1
+		}
+		timing.Sleep(ctx, timing.Backoff(failures, rand.Float64()))
+	}
+}
+
+// awaitReturn gives the previous strategy time to release what this one may need, such as a port.
+func (r *runner) awaitReturn(ctx context.Context, previous *runner) {
+	select {
+	case <-previous.done:
+	case <-time.After(takeoverTimeout):
+		if ctx.Err() == nil {
+			r.cfg.log.Warn("the old strategy has not returned, so the new one starts next to it",
+				"topology", r.cfg.name, "strategy", previous.currentStatus().Strategy, "after", takeoverTimeout)
+		}
+	}
+}
+
+// runOnce calls Run, and reports how it ended.
+func (r *runner) runOnce(ctx context.Context, d strategy.Discovery) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // answers don't count once Run has returned
+	d.Report = func(a strategy.Answer) { r.report(ctx, a) }
+
+	stop := timing.After(silenceTimeout, func() { r.reportSilence(ctx) })
+	defer stop()
+
+	what := fmt.Sprintf("topology %q: %T.Run", r.cfg.name, r.cfg.strategy)
+	err := r.cfg.calls.Do(what, func() error { return r.cfg.strategy.Run(ctx, d) })
+	if err != nil {
+		r.panics.Log(r.cfg.log, err)
+		r.report(ctx, strategy.Answer{Err: err})
+		return err
+	}
+	r.finish(ctx)
+	return nil
+}

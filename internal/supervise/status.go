@@ -1,0 +1,110 @@
+package supervise
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// Status returns what is known about the topologies and their links. members is a snapshot of the transport
+// that links the members. stopped says that the tables no longer follow their transports.
+func (g *Group) Status(members transport.Snapshot, stopped bool) status.Status {
+	st := status.Status{Self: members.Self, Links: []transport.Link{}, Topologies: []status.Topology{}}
+	for _, l := range members.Links {
+		l.Names = slices.Clone(l.Names)
+		st.Links = append(st.Links, l)
+	}
+	slices.SortFunc(st.Links, byNode)
+
+	if members.Traffic != nil {
+		st.Traffic = new(*members.Traffic)
+	}
+	if a := members.Agreement; a != nil {
+		st.Agreed, st.Diverged, st.Apart = a.Agreed, a.Diverged, apart(a)
+	}
+
+	topologies, _ := g.current()
+	for _, r := range topologies {
+		st.Topologies = append(st.Topologies, g.describe(r, stopped))
+	}
+
+	if g.main != nil {
+		g.tables.Lock()
+		st.Reported, st.Dropped = g.main.table.Unlisted(), g.main.table.Dropped()
+		g.tables.Unlock()
+	}
+	if stopped {
+		correctLinked(st.Reported, members.Links)
+	}
+	return st
+}
+
+func (g *Group) describe(r *running, stopped bool) status.Topology {
+	t := r.runner.currentStatus()
+	g.tables.Lock()
+	r.source.reconciler.table.Describe(r.source.listings, &t)
+	g.tables.Unlock()
+
+	snapshot := r.source.reconciler.transport.Snapshot()
+	t.ListError = calls.Text(snapshot.Err)
+	if stopped {
+		t.State = status.SourceStopped
+		correctLinked(t.Nodes, snapshot.Links)
+	}
+	return t
+}
+
+func correctLinked(nodes []status.Node, links []transport.Link) {
+	for i, n := range nodes {
+		nodes[i].Linked = slices.ContainsFunc(links, func(l transport.Link) bool { return l.HasName(n.Node) })
+	}
+}
+
+func apart(a *transport.Agreement) []transport.Pair {
+	if a.Agreed || a.Apart == nil {
+		return nil
+	}
+	return a.Apart()
+}
+
+// NotConverged describes the sources that have no answer, the nodes that aren't linked, and what the peers
+// disagree about.
+func (g *Group) NotConverged() (missing []string) {
+	topologies, reconcilers := g.current()
+	for _, r := range topologies {
+		if t := r.runner.currentStatus(); t.State != status.SourceOK {
+			why := cmp.Or(t.LastError, "it is being asked")
+			missing = append(missing, fmt.Sprintf("topology %q has not answered: %s", t.Name, why))
+		}
+	}
+
+	for _, r := range reconcilers {
+		missing = append(missing, r.notConverged()...)
+	}
+	return missing
+}
+
+func (r *reconciler) notConverged() []string {
+	r.group.tables.Lock()
+	missing, agreement, seen := r.table.Unlinked(), r.agreement, r.seen
+	r.group.tables.Unlock()
+
+	if agreement != nil && !agreement.Agreed {
+		for _, p := range apart(agreement) {
+			missing = append(missing, p.String()+" are not linked with each other")
+		}
+		if len(missing) == 0 {
+			return []string{"the nodes have not agreed yet"}
+		}
+	}
+
+	// Monitor reports a change at its start, so even the first complete step has seen one.
+	if len(missing) == 0 && (seen == 0 || seen != r.changes.Load()) {
+		return []string{"the links have just changed"}
+	}
+	return missing
+}
