@@ -52,6 +52,22 @@ func TestFaults(t *testing.T) {
 	}
 }
 
+func TestResetBreaksOneLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 3, meshtest.Options{})
+		time.Sleep(time.Minute)
+		c.Network.Reset(c.Node(0).Host.IP(), c.Node(1).Host.IP())
+		time.Sleep(time.Second)
+
+		wantLinks(t, c, []int{2, 2, 2})
+		for _, p := range c.Node(0).Mesh().Peers() {
+			if isNew := time.Since(p.Since) < time.Minute; isNew != (p.Node == c.Node(1).Host.Node()) {
+				t.Errorf("the link with %s is %s old", p.Node, time.Since(p.Since))
+			}
+		}
+	})
+}
+
 func wantLinks(t *testing.T, c *meshtest.Cluster, want []int) {
 	t.Helper()
 	var got []int

@@ -36,6 +36,10 @@ func (n *Network) Restore(a, b string) { n.net.Restore(n.parse(a), n.parse(b)) }
 // Heal undoes every Cut.
 func (n *Network) Heal() { n.net.Heal() }
 
+// Reset breaks the connections between two addresses, as a proxy does when it is replaced. Both
+// ends notice, and can connect again immediately.
+func (n *Network) Reset(a, b string) { n.net.Reset(n.parse(a), n.parse(b)) }
+
 // Delay sets the one-way latency from now on. A round trip takes twice as long.
 func (n *Network) Delay(oneWay time.Duration) { n.net.SetDelay(oneWay) }
 

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/signal"
@@ -78,6 +79,20 @@ func (n *Network) Heal() {
 	defer n.mu.Unlock()
 	clear(n.cuts)
 	n.retransmit()
+}
+
+// Reset makes both ends of each connection between two addresses read a reset. What was sent
+// before still arrives.
+func (n *Network) Reset(a, b netip.Addr) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, h := range n.hosts {
+		for _, c := range h.conns {
+			if c.resetAt.IsZero() && slices.Contains(c.paths, between(a, b)) {
+				c.receive(segment{end: syscall.ECONNRESET}, n.delay)
+			}
+		}
+	}
 }
 
 // retransmit resends the segments that were held up. The caller holds mu.
