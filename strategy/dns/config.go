@@ -46,6 +46,7 @@ func (s Strategy) config() (config, error) {
 		return config{}, fmt.Errorf("dns: resolv.conf: %w", err)
 	}
 
+	c.tcpOnly = c.tcpOnly || s.TCP
 	if s.Timeout != 0 {
 		c.timeout = s.Timeout
 	}

@@ -66,6 +66,10 @@ type Strategy struct {
 	// Empty means /etc/resolv.conf. Windows has no such file; set Servers there.
 	ResolvConf string `url:"resolvconf"`
 
+	// TCP asks the servers over TCP. Set it for a server that shortens its answers over UDP without
+	// marking them as truncated, as Consul does. False means UDP, and TCP after a truncated answer.
+	TCP bool `url:"tcp"`
+
 	// Interval is the time between two lookups. Zero means 5 s; less than 10 ms is rejected.
 	// With Complete, use at most a third of the remove grace, so that a node is missing from
 	// several answers before it is disconnected.
@@ -154,6 +158,9 @@ func (s Strategy) checkServers(p *settings.Problems) {
 	}
 	if s.Resolver != nil && !s.usesSystemConfig() {
 		p.Add("Resolver is set, and so is Servers (%q) or ResolvConf (%q), which it doesn't use", s.Servers, s.ResolvConf)
+	}
+	if s.Resolver != nil && s.TCP {
+		p.Add("Resolver is set, and so is TCP, which it doesn't use")
 	}
 
 	if s.Interval != 0 && s.Interval < minDuration {

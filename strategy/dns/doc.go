@@ -82,13 +82,13 @@
 //
 // # Consul and Nomad
 //
-// Consul's agent listens on port 8600 and lists healthy instances with their ports. It
-// returns at most three of them unless its option enable_truncate is set, so its answers
-// aren't complete. Nomad registers services in Consul; a task with its own network
-// reaches the agent only if the agent listens on more than loopback.
+// Consul's agent listens on port 8600 and lists healthy instances with their ports. Set TCP:
+// over UDP, Consul returns three random instances and doesn't say that there are more, so
+// cluster.Watch would miss healthy nodes. Nomad registers services in Consul; a task with its
+// own network reaches the agent only if the agent listens on more than loopback.
 //
-//	dns.Strategy{Queries: []string{"web.service.consul."}, SRV: true, Servers: []string{"127.0.0.1:8600"}}
-//	dns.Strategy{Queries: []string{"_web._tcp.service.consul."}, SRV: true, Servers: []string{"172.17.0.1:8600"}}
+//	dns.Strategy{Queries: []string{"web.service.consul."}, SRV: true, TCP: true, Servers: []string{"127.0.0.1:8600"}}
+//	dns://web.service.consul.?srv=true&tcp=true&servers=172.17.0.1:8600
 //
 // In Nomad's bridge mode, a task can't see the address and dynamic port at which the others
 // reach it. For a port with the label cluster, set CLUSTER_ADVERTISE=${NOMAD_ADDR_cluster}.

@@ -129,6 +129,7 @@ type Kubernetes struct {
 	Network    string        `url:"network"`
 	Servers    []string      `url:"servers"`
 	ResolvConf string        `url:"resolvconf"`
+	TCP        bool          `url:"tcp"`
 	Interval   time.Duration `url:"interval"`
 	Timeout    time.Duration `url:"timeout"`
 	Attempts   int           `url:"attempts"`
@@ -173,7 +174,7 @@ func (k Kubernetes) strategy(namespaceFile string) (Strategy, error) {
 
 	s := Strategy{
 		Queries: []string{name}, SRV: k.SRV, Names: k.SRV, Port: k.Port, Complete: k.Complete == nil || *k.Complete,
-		Basename: k.Basename, Network: k.Network, Servers: k.Servers, ResolvConf: k.ResolvConf,
+		Basename: k.Basename, Network: k.Network, Servers: k.Servers, ResolvConf: k.ResolvConf, TCP: k.TCP,
 		Interval: k.Interval, Timeout: k.Timeout, Attempts: k.Attempts, Resolver: k.Resolver,
 	}
 	return s, s.Validate()

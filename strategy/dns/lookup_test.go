@@ -255,3 +255,18 @@ func TestMissingResolvConf(t *testing.T) {
 		}
 	})
 }
+
+// Over UDP, Consul leaves out records and doesn't mark the answer as truncated.
+func TestTCPGetsWhatUDPLeavesOut(t *testing.T) {
+	const a2, a3 = "|web. 5 A 10.0.0.2", "|web. 5 A 10.0.0.3"
+	for tcp, want := range map[bool]string{false: "[10.0.0.2]", true: "[10.0.0.2 10.0.0.3]"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := resolvConf(t, "nameserver 10.0.0.1")
+			s.TCP = tcp
+			reports, _ := watch(t, faked{s, &fake{says: map[string]string{"udp web. A": a2, "tcp web. A": a2 + a3}}}, time.Second)
+			if got := reports[len(reports)-1].String(); got != want {
+				t.Errorf("with TCP %t, the answer is %s; want %s", tcp, got, want)
+			}
+		})
+	}
+}

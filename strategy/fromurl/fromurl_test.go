@@ -72,14 +72,15 @@ func TestParse(t *testing.T) {
 		"kubernetes://prod/web-nodes":                               kubernetes.Strategy{Namespaces: []string{"prod"}, Service: "web-nodes", PortName: "cluster"},
 		"kubernetes://a,b?source=Pods&selector=app%3Dweb,tier!%3Dx": kubernetes.Strategy{Namespaces: []string{"a", "b"}, Source: kubernetes.Pods, Selector: "app=web,tier!=x", PortName: "cluster"},
 		"rancher://?service=web&states=running,none":                rancher.Strategy{Service: "web", States: []string{"running", "none"}},
-		"dns://a.b": dns.Strategy{Queries: []string{"a.b"}},
-		"DNS://a.b:4371?Complete=tRUE&interval=5S": dns.Strategy{Queries: []string{"a.b:4371"}, Complete: true, Interval: 5 * time.Second},
-		"static://a, b:1 ,?port=2":                 static.Strategy{Hosts: []string{"a", "b:1"}, Port: 2},
-		"kubernetes-dns://web?complete=false":      dns.Kubernetes{Service: "web", Complete: new(false)},
-		"kubernetes-dns:///web":                    dns.Kubernetes{Service: "web"},
-		"rancher://?base_url=http://meta/latest":   rancher.Strategy{BaseURL: "http://meta/latest"},
-		"func://a?b":                               own{Table: "func://a?b"},
-		"own://nodes?day=1&level=warn":             own{Table: "nodes", Weekday: time.Monday, Level: slog.LevelWarn, token: "t"},
+		"dns://a.b?tcp=true":                                        dns.Strategy{Queries: []string{"a.b"}, TCP: true},
+		"dns://a.b":                                                 dns.Strategy{Queries: []string{"a.b"}},
+		"DNS://a.b:4371?Complete=tRUE&interval=5S":                  dns.Strategy{Queries: []string{"a.b:4371"}, Complete: true, Interval: 5 * time.Second},
+		"static://a, b:1 ,?port=2":                                  static.Strategy{Hosts: []string{"a", "b:1"}, Port: 2},
+		"kubernetes-dns://web?complete=false":                       dns.Kubernetes{Service: "web", Complete: new(false)},
+		"kubernetes-dns:///web":                                     dns.Kubernetes{Service: "web"},
+		"rancher://?base_url=http://meta/latest":                    rancher.Strategy{BaseURL: "http://meta/latest"},
+		"func://a?b":                                                own{Table: "func://a?b"},
+		"own://nodes?day=1&level=warn":                              own{Table: "nodes", Weekday: time.Monday, Level: slog.LevelWarn, token: "t"},
 	} {
 		got, err := fromurl.Parse(url, parsers())
 		if err != nil || !reflect.DeepEqual(got, want) {
