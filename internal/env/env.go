@@ -1,4 +1,5 @@
-// Package env reads the environment variables that the mesh and gossip share.
+// Package env reads the CLUSTER_ variables. All packages follow one rule: a setting that is empty is
+// taken from its variable.
 package env
 
 import (
@@ -9,9 +10,19 @@ import (
 
 // The names of the variables. Package cluster documents them.
 const (
-	Secret = "CLUSTER_SECRET"
-	Name   = "CLUSTER_NAME"
+	Secret    = "CLUSTER_SECRET"
+	Name      = "CLUSTER_NAME"
+	Bind      = "CLUSTER_BIND"
+	Advertise = "CLUSTER_ADVERTISE"
 )
+
+// Or returns a setting, or the value of its variable if the setting is empty.
+func Or(setting, variable string) string {
+	if setting != "" {
+		return setting
+	}
+	return os.Getenv(variable)
+}
 
 // Secrets returns the comma-separated secrets in [Secret]. If there are none, the error says
 // how to make one.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"reflect"
 	"slices"
 	"time"
@@ -114,9 +113,7 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 
 // withDefaults returns a copy in which the zero fields are filled in.
 func (s Strategy) withDefaults() Strategy {
-	if s.Cluster == "" {
-		s.Cluster = os.Getenv(env.Name)
-	}
+	s.Cluster = env.Or(s.Cluster, env.Name)
 	if len(s.Secrets) == 0 && !s.Insecure {
 		s.Secrets, _ = env.Secrets() // Validate reports it if there are none
 	}

@@ -39,6 +39,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/env"
 	"github.com/libcluster-go/cluster/internal/settings"
 	"github.com/libcluster-go/cluster/strategy"
 )
@@ -51,8 +52,8 @@ const (
 // Strategy discovers the processes that use the same Cluster and Dir. Its zero
 // value works.
 type Strategy struct {
-	// Cluster keeps several clusters apart. It has at most 64 bytes. Empty means
-	// "default". On macOS and Windows, upper and lower case are the same.
+	// Cluster keeps several clusters apart. It has at most 64 bytes. Empty means the environment
+	// variable CLUSTER_NAME, or else "default". On macOS and Windows, upper and lower case are the same.
 	Cluster string `url:"cluster,host"`
 
 	// Dir is where the registry is created. Empty means $XDG_RUNTIME_DIR if it
@@ -73,8 +74,8 @@ type Strategy struct {
 // Validate implements [strategy.Validator].
 func (s Strategy) Validate() error {
 	problems := settings.Problems{Package: "local"}
-	if len(s.Cluster) > maxCluster {
-		problems.Add("Cluster is %q, which has %d bytes; want at most %d", s.Cluster, len(s.Cluster), maxCluster)
+	if name := env.Or(s.Cluster, env.Name); len(name) > maxCluster {
+		problems.Add("Cluster or %s is %q, which has %d bytes; want at most %d", env.Name, name, len(name), maxCluster)
 	}
 	problems.CheckInterval(s.Interval, defaultInterval)
 	return problems.Err()
@@ -86,6 +87,7 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 	if err := s.Validate(); err != nil {
 		return err
 	}
+	s.Cluster = env.Or(s.Cluster, env.Name)
 	path, err := s.registry()
 	if err != nil {
 		return err

@@ -177,3 +177,23 @@ func TestValidate(t *testing.T) {
 	must(t, longest.Validate())
 	newFakeProcesses(t, longest, "10.0.0.2:4370")
 }
+
+func TestNameFromTheEnvironment(t *testing.T) {
+	t.Setenv("CLUSTER_NAME", "web")
+	dir := t.TempDir()
+	newFakeProcesses(t, Strategy{Dir: dir, Cluster: "web"}, "10.0.0.2:4370")
+	newFakeProcesses(t, Strategy{Dir: dir, Cluster: "jobs"}, "10.0.0.3:4370")
+
+	for name, want := range map[string]cluster.Node{"": "10.0.0.2:4370", "jobs": "10.0.0.3:4370"} {
+		ctx, cancel := context.WithCancel(t.Context())
+		var got cluster.Answer
+		must(t, Strategy{Dir: dir, Cluster: name}.Run(ctx, cluster.Discovery{
+			Self: func() cluster.Node { return "" }, Observer: true, Logger: slog.New(slog.DiscardHandler),
+			Report: func(a cluster.Answer) { got = a; cancel() },
+		}))
+		cancel()
+		if !slices.Equal(got.Nodes, []cluster.Node{want}) {
+			t.Errorf("with Cluster %q, got %v; want %s", name, got.Nodes, want)
+		}
+	}
+}

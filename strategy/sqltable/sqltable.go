@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/env"
 	"github.com/libcluster-go/cluster/internal/settings"
 	"github.com/libcluster-go/cluster/strategy"
 )
@@ -31,7 +32,8 @@ type Strategy struct {
 	DB *sql.DB
 
 	// Cluster separates clusters that share a table. All nodes of a cluster need the
-	// same value, which may be empty. It is case-sensitive in every database.
+	// same value. It is case-sensitive in every database. Empty means the environment
+	// variable CLUSTER_NAME, which may be empty too.
 	Cluster string `url:"cluster,host"`
 
 	// Table is the name of the table, optionally after its schema and a dot. It may
@@ -74,6 +76,7 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 	if err := s.Validate(); err != nil {
 		return err
 	}
+	s.Cluster = env.Or(s.Cluster, env.Name)
 	s.Table = cmp.Or(s.Table, defaultTable)
 	s.Interval = cmp.Or(s.Interval, defaultInterval)
 

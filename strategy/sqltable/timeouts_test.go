@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -25,6 +26,7 @@ type fakeServer struct {
 	deadUpTo     atomic.Int32 // connections up to this number never answer
 
 	connections, writes atomic.Int32
+	arguments           sync.Map // has the arguments of all writes as keys
 }
 
 func (s *fakeServer) Connect(ctx context.Context) (driver.Conn, error) {
@@ -54,11 +56,14 @@ func (c fakeConn) Ping(ctx context.Context) error {
 	return nil
 }
 
-func (c fakeConn) ExecContext(ctx context.Context, _ string, _ []driver.NamedValue) (driver.Result, error) {
+func (c fakeConn) ExecContext(ctx context.Context, _ string, args []driver.NamedValue) (driver.Result, error) {
 	if err := c.Ping(ctx); err != nil {
 		return nil, err
 	}
 	c.server.writes.Add(1)
+	for _, a := range args {
+		c.server.arguments.Store(a.Value, true)
+	}
 	if c.server.locked.Load() {
 		<-ctx.Done()
 	}
@@ -151,6 +156,17 @@ func TestLaggingStandbyIsAFailure(t *testing.T) {
 		}
 		if err := runFor(t, &fakeServer{}, time.Minute); !strings.Contains(err, "standby that lags") {
 			t.Errorf("after a minute, the error is %q", err)
+		}
+	})
+}
+
+func TestNameFromTheEnvironment(t *testing.T) {
+	t.Setenv("CLUSTER_NAME", "web")
+	synctest.Test(t, func(t *testing.T) {
+		server := &fakeServer{}
+		runFor(t, server, time.Second)
+		if _, ok := server.arguments.Load("web"); !ok {
+			t.Error("the node hasn't registered in the cluster that CLUSTER_NAME names")
 		}
 	})
 }
