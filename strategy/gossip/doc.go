@@ -38,8 +38,7 @@
 //
 // An attacker on the network who doesn't know the secret can't read or forge heartbeats, but
 // can replay old ones. That only causes failed dials, because the mesh admits only peers
-// that know the secret. At most 100 new nodes a minute are reported, which bounds those
-// dials. A larger cluster takes a little longer to discover.
+// that know the secret. Those dials go only to addresses that nodes of this cluster once had.
 //
 // # Coming from libcluster
 //

@@ -18,6 +18,9 @@ const (
 	magic   = "clg2" // begins every packet, and is authenticated with it
 	keyInfo = "cluster gossip 2"
 	keySize = 32 // AES-256
+
+	// publicSecret is used with Insecure. It isn't empty, because FIPS 140 mode refuses short keys.
+	publicSecret = "cluster gossip insecure"
 )
 
 // errNoKey is returned by open for a packet that none of the keys decrypts.
@@ -49,7 +52,7 @@ type keys []cipher.AEAD
 
 func newKeys(secrets []string) (all keys, err error) {
 	if len(secrets) == 0 {
-		secrets = []string{""} // Insecure
+		secrets = []string{publicSecret}
 	}
 	for _, s := range secrets {
 		aead, err := newKey(s)

@@ -3,10 +3,12 @@ package gossip
 import (
 	"crypto/aes"
 	"crypto/cipher"
+	"crypto/fips140"
 	"crypto/hkdf"
 	"crypto/sha256"
 	"encoding/hex"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 )
@@ -66,4 +68,23 @@ func FuzzOpen(f *testing.F) {
 			t.Errorf("%+v became %+v, %v", m, again, err)
 		}
 	})
+}
+
+func TestInsecureInFIPSMode(t *testing.T) {
+	if !fips140.Enforced() {
+		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+		child.Env = append(os.Environ(), "GODEBUG=fips140=only")
+		if out, err := child.CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		return
+	}
+
+	keys, err := newKeys(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := keys.open(keys.seal(message{ID: "a", Node: "10.0.0.1:4370", Self: "10.0.0.1:4370"})); err != nil {
+		t.Error(err)
+	}
 }

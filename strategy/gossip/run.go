@@ -38,10 +38,6 @@ const (
 	answerDelay = 20 * time.Millisecond
 	answerPause = 100 * time.Millisecond
 
-	// maxNewNodes is how many new addresses are reported in a minute. An attacker who
-	// replays recorded packets can't cause more dials than that.
-	maxNewNodes = 100
-
 	// forgetAfter is the number of intervals after which a silent node is forgotten.
 	forgetAfter = 3
 
@@ -62,9 +58,7 @@ type gossiper struct {
 	pause               time.Duration // between next and the one after it
 	err                 error         // why heartbeats can't be sent
 
-	heard  map[string]peer // by ID
-	minute time.Time       // the start of the minute in which new nodes are counted
-	fresh  int             // new nodes in that minute
+	heard map[string]peer // by ID
 
 	alone  bool // no node was heard yet, and that hasn't been logged
 	warned bool // about another secret
@@ -200,7 +194,7 @@ func (g *gossiper) hear(now time.Time, batch []message) {
 		case m.rank() > 0 && now.Sub(g.started) < openFor: // a better one may have been missed
 		case known && p.node != m.Node && p.rank <= m.rank(): // the best one stays, unless it falls silent
 		case known && p.node == m.Node && now.Sub(p.at) < g.Interval/2: // the same heartbeat on another path
-		case known, g.countNew(now) <= maxNewNodes:
+		default:
 			g.heard[m.ID] = peer{m.Node, m.rank(), now}
 			g.d.Report(strategy.Answer{Nodes: []strategy.Node{m.Node}, Provisional: true, Err: g.err})
 		}
@@ -216,15 +210,6 @@ func (g *gossiper) answer(now time.Time) {
 	if at.Before(g.next) {
 		g.next = at
 	}
-}
-
-// countNew counts a new node, and returns how many there have been in this minute.
-func (g *gossiper) countNew(now time.Time) int {
-	if now.Sub(g.minute) >= time.Minute {
-		g.minute, g.fresh = now, 0
-	}
-	g.fresh++
-	return g.fresh
 }
 
 // reportRound reports the nodes that were heard in the last interval. Each was reported as

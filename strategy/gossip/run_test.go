@@ -207,25 +207,28 @@ func TestDifferentSettings(t *testing.T) {
 	}
 }
 
-// TestRecordedPackets replays old packets. Both the reports of each address and the
-// number of new addresses must be limited.
+// TestRecordedPackets replays the packets of many earlier starts. They must not hide a new node.
 func TestRecordedPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const starts = 300
 		old := &lan{}
-		for i := range 3 * maxNewNodes {
+		for i := range starts {
 			newHost(cluster.Node(fmt.Sprintf("10.1.%d.%d:4370", i/200, i%200+1)), old).start(t).stop()
 		}
 		l := &lan{}
 		a := newHost("10.0.0.1:4370", l).start(t)
-		for range 10 {
+		for i := range 10 {
 			time.Sleep(time.Second)
 			for _, packet := range old.recorded {
 				_ = l.send(netip.MustParseAddr(DefaultGroup), packet)
 			}
+			if i == 5 {
+				newHost("10.0.0.2:4370", l).start(t)
+			}
 		}
 		synctest.Wait()
-		if len(a.found) != maxNewNodes {
-			t.Errorf("%d nodes were found within 10 seconds; want %d", len(a.found), maxNewNodes)
+		if _, found := a.found["10.0.0.2:4370"]; !found {
+			t.Error("the new node wasn't reported")
 		}
 	})
 }
