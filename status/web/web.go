@@ -68,9 +68,9 @@ func Handler(sup *cluster.Supervisor) http.Handler {
 
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-cache")
+	w.Header().Set("Content-Security-Policy", "default-src 'self'; img-src data:; frame-ancestors 'none'")
 	switch name := path.Base(r.URL.Path); {
 	case r.URL.Path == "" || strings.HasSuffix(r.URL.Path, "/"): // empty behind http.StripPrefix
-		w.Header().Set("Content-Security-Policy", "default-src 'self'; img-src data:; frame-ancestors 'none'")
 		http.ServeFileFS(w, r, files, "page.html")
 	case name == "status.json":
 		w.Header().Set("Content-Type", "application/json")

@@ -127,3 +127,14 @@ func TestFiles(t *testing.T) {
 		sup.Stop()
 	})
 }
+
+func TestThePageHasAPolicyUnderBothNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, _, h := start(t)
+		for _, path := range []string{"/", "/page.html"} {
+			if r := get(h, path); r.Code != http.StatusOK || r.Header().Get("Content-Security-Policy") == "" {
+				t.Errorf("%s: status %d with the headers %v", path, r.Code, r.Header())
+			}
+		}
+	})
+}
