@@ -14,16 +14,16 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/env"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// Config sets up a [Transport]. Only Secrets is required.
+// Config sets up a [Transport]. The zero value works if CLUSTER_SECRET is set.
 type Config struct {
 	// Secrets encrypt everything that nodes send. The rules are the same as for a mesh: each
 	// has at least 16 bytes, of which 8 are different. A node encrypts with the first, and
-	// accepts all. See [Transport.SetSecrets] for how to change them.
+	// accepts all. See [Transport.SetSecrets] for how to change them. Empty means the
+	// environment variable CLUSTER_SECRET.
 	Secrets []string
 
 	// Settings may change the settings of memberlist, such as BindAddr, BindPort,
@@ -33,13 +33,10 @@ type Config struct {
 	// Name, Keyring, Delegate and Events are overwritten. Nil changes nothing.
 	Settings func(c *swim.Config)
 
-	// Handlers are in place before the first message arrives, by subject, as
-	// [Transport.Handle] would set them later.
-	Handlers map[string]mesh.Handler
-
 	// Meta is shown to all members in [transport.Member]; [Transport.SetMeta] changes it
 	// later. At most 400 bytes with the keys, counting 4 bytes more for each key, because
-	// memberlist gossips at most 512 bytes about a node.
+	// memberlist gossips at most 512 bytes about a node. The node's roles count toward that
+	// limit, with 1 byte more each.
 	Meta map[string]string
 
 	// LookUp resolves a host name; network is "ip". Nil means that of
@@ -52,15 +49,15 @@ type Config struct {
 
 func (c *Config) settings() (*swim.Config, error) {
 	s := swim.DefaultLANConfig()
-	s.BindPort, s.AdvertisePort, s.Label = 4370, 0, os.Getenv(cluster.EnvName) // the same port and name as a mesh
+	s.BindPort, s.AdvertisePort, s.Label = 4370, 0, os.Getenv(env.Name) // the same port and name as a mesh
 
 	s.TCPTimeout = 5 * time.Second // as long as the supervisor waits for a call
 	s.EnableCompression = false    // it allocates 64 KiB for each packet, however small
 	s.Logger = slog.NewLogLogger(c.Logger.Handler(), slog.LevelDebug)
 
 	err := errors.Join(
-		readAddress(cluster.EnvBind, &s.BindAddr, &s.BindPort),
-		readAddress(cluster.EnvAdvertise, &s.AdvertiseAddr, &s.AdvertisePort),
+		readAddress(env.Bind, &s.BindAddr, &s.BindPort),
+		readAddress(env.Advertise, &s.AdvertiseAddr, &s.AdvertisePort),
 	)
 	if err != nil {
 		return nil, err

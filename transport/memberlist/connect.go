@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // Concurrent joins start 200 ms apart, because the first usually makes the others unnecessary.
@@ -23,7 +22,7 @@ const joinInterval, joinSpread = 200 * time.Millisecond, time.Second
 // load balancer.
 func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	if t.ctx.Err() != nil {
-		return nodeError("connect", n, mesh.ErrClosed)
+		return errClosed
 	}
 
 	nodes, err := t.resolve(ctx, n)
@@ -84,7 +83,7 @@ func (t *Transport) join(ctx context.Context, to transport.Node) error {
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	changed := t.Changed(ctx)
+	changed := t.subscribe(ctx)
 
 	for !t.linked(to) {
 		select {
@@ -94,7 +93,7 @@ func (t *Transport) join(ctx context.Context, to transport.Node) error {
 			}
 		case <-changed:
 		case <-t.ctx.Done():
-			return nodeError("connect", to, mesh.ErrClosed)
+			return errClosed
 		case <-ctx.Done():
 			return fmt.Errorf("memberlist: %s isn't a member yet (if that persists, check its CLUSTER_ADVERTISE): %w", to, context.Cause(ctx))
 		}

@@ -7,7 +7,6 @@ import (
 
 	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // A delegate has the methods that memberlist calls. It may hold its own lock then, so they must
@@ -38,10 +37,7 @@ func (t delegate) NodeMeta(int) []byte {
 }
 
 func (t delegate) NotifyMsg(b []byte) {
-	switch f := decodeFields(b); {
-	case len(f) >= 4 && f[0] == kindMessage:
-		t.inbox.put(mesh.Message{From: transport.Node(f[1]), Subject: f[2], Data: []byte(f[3])})
-	case len(f) >= 3 && f[0] == kindProfile:
+	if f := decodeFields(b); len(f) >= 3 && f[0] == kindProfile {
 		t.change(func() { t.table.update(f[1], decodeProfile([]byte(f[2]))) })
 	}
 }
@@ -54,7 +50,7 @@ func (delegate) MergeRemoteState([]byte, bool)   {}
 // memberlist drops them. Instances are ordered by their own clocks, so the one that looks older
 // may be the one that runs.
 func (t *Transport) checkReplaced() {
-	changed := t.Changed(t.ctx)
+	changed := t.subscribe(t.ctx)
 	for t.ctx.Err() == nil {
 		t.mu.Lock()
 		replaced := t.table.replaced()

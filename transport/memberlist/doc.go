@@ -2,9 +2,7 @@
 // [transport.Transport] on github.com/hashicorp/memberlist, the engine of Consul and Nomad.
 // Any strategy works with it:
 //
-//	secrets, err := cluster.SecretsFromEnvironment()
-//	...
-//	node, err := memberlist.Listen(memberlist.Config{Secrets: secrets})
+//	node, err := memberlist.Listen(memberlist.Config{}) // reads CLUSTER_SECRET
 //	...
 //	defer node.Close()
 //	err = cluster.Run(ctx, topologies, cluster.WithTransport(node))
@@ -14,8 +12,8 @@
 // In a mesh, each node has a connection with every other one. Here, each node checks one
 // other node per second, and they pass on what they learn. So it takes longer until all know
 // of a change, but a node's CPU and traffic don't grow with the cluster. The mesh has been
-// measured with up to 100 nodes. Choose the mesh up to that size, or if you need requests or
-// streams. Consider memberlist beyond that.
+// measured with up to 100 nodes. Choose the mesh up to that size, or if you need messages or
+// singletons. Consider memberlist beyond that.
 //
 // internal/bench/README.md in the repository compares the two at 100 nodes.
 //
@@ -34,10 +32,11 @@
 //
 // # What is different from a mesh
 //
-// A node that is no longer listed stays a member until it stops, because memberlist can't
-// exclude a node. [Transport.Disconnect] returns an error then, and the supervisor repeats the
-// call at least every 30 seconds. It returns nil for nodes that are down, which memberlist
-// forgets by itself.
+// It carries no messages, requests, streams or topics. Talk to the members with your own protocol.
+//
+// A node that is removed only becomes not ready. It stays a member until it stops, because
+// memberlist can't exclude a node. Nodes don't tell each other whom they list, so a node's own
+// sources decide that alone.
 //
 // Don't count members to decide whether a node has a quorum. An isolated node hears no gossip, so
 // it drops members one by one as its own probes fail. Failures also slow its probes down (see
@@ -50,7 +49,7 @@
 // immediately only if another one starts at its address. Conversely, when a partition of about
 // 10 s heals, suspicions from the other side can briefly disconnect nodes that were never apart.
 //
-// Members, states, metadata, Drain and Owner work, but nodes agree on them only after the
+// Members, states, roles, metadata, Drain and Owner work, but nodes agree on them only after the
 // gossip has spread; Drain doesn't wait for that. RunSingleton fails with [errors.ErrUnsupported],
 // because gossip can't confirm that all members have seen a claim. Nodes have no names, so they own
 // keys by address.
@@ -61,19 +60,4 @@
 //
 // Changing the secret takes one more step; see [Transport.SetSecrets]. The command "cluster
 // doctor" speaks only the mesh's protocol, so it can't check these nodes.
-//
-// # Messages
-//
-// [Transport.Send], [Transport.Broadcast] and [Transport.Handle] have the signatures and errors
-// of the mesh, so one interface fits both. Call them on the Transport: the supervisor has no
-// mesh. They promise less than the mesh does:
-//
-//   - Messages arrive in any order, even those from one goroutine. Send opens a connection for
-//     each, and memberlist handles the newest packet first.
-//   - There is no backpressure. If 16 MiB wait for a handler, further messages of its subject
-//     are dropped, counted in [Transport.Traffic] and logged. The sender isn't told.
-//   - Broadcast uses UDP. Packets that are lost in the network, in the socket's buffer or in
-//     memberlist's own queue (HandoffQueueDepth) aren't counted. Use Send for bursts.
-//   - Send takes at most 1 MiB, and Broadcast 1,000 bytes.
-//   - There are no requests, streams or topics.
 package memberlist

@@ -83,8 +83,8 @@ func TestAllMembersSeeALeave(t *testing.T) {
 
 		must(t, nodes[0].Close())
 		for _, n := range nodes[1:] {
-			if !n.Departed(node(0)) || len(n.Links()) != 10 {
-				t.Errorf("%s: Departed is %t with %d links; want true and 10", n.Self(), n.Departed(node(0)), len(n.Links()))
+			if !n.Departed(node(0)) || len(n.Snapshot().Links) != 10 {
+				t.Errorf("%s: Departed is %t with %d links; want true and 10", n.Self(), n.Departed(node(0)), len(n.Snapshot().Links))
 			}
 		}
 	})
@@ -102,7 +102,7 @@ func TestRestartWithEarlierClock(t *testing.T) {
 
 		later := w.start(t, 1, nil)
 		connect(t, a, node(1))
-		killed := a.Links()[0].Instance
+		killed := a.Snapshot().Links[0].Instance
 		w.kill(later)
 
 		w.mu.Lock()
@@ -110,7 +110,7 @@ func TestRestartWithEarlierClock(t *testing.T) {
 		w.mu.Unlock()
 		connect(t, earlier, node(0))
 		time.Sleep(time.Second)
-		if links := a.Links(); len(links) != 1 || links[0].Instance == killed {
+		if links := a.Snapshot().Links; len(links) != 1 || links[0].Instance == killed {
 			t.Errorf("the links are %v; want the instance that runs", links)
 		}
 	})

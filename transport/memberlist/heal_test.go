@@ -72,7 +72,7 @@ func TestIsolatedNodeKeepsMembers(t *testing.T) {
 		awaitComplete(t, "forming", nodes, 5*time.Minute)
 		w.put(node(0), 1)
 		time.Sleep(100 * time.Second)
-		if sees, seenBy := len(nodes[0].Links()), linksTo(nodes[1:], nodes[:1]); sees <= 15 || seenBy > 0 {
+		if sees, seenBy := len(nodes[0].Snapshot().Links), linksTo(nodes[1:], nodes[:1]); sees <= 15 || seenBy > 0 {
 			t.Errorf("the isolated node sees %d members and is seen by %d; want most of 29, and 0", sees, seenBy)
 		}
 	})
@@ -116,7 +116,7 @@ func (w *network) startCluster(t *testing.T, size int, supervised bool) (nodes [
 func awaitComplete(t *testing.T, what string, nodes []*memberlist.Transport, limit time.Duration) {
 	t.Helper()
 	began := time.Now()
-	for slices.ContainsFunc(nodes, func(n *memberlist.Transport) bool { return len(n.Links()) != len(nodes)-1 }) {
+	for slices.ContainsFunc(nodes, func(n *memberlist.Transport) bool { return len(n.Snapshot().Links) != len(nodes)-1 }) {
 		if time.Since(began) >= limit {
 			t.Fatalf("%s takes longer than %s", what, limit)
 		}
@@ -140,7 +140,7 @@ func linksTo(from, to []*memberlist.Transport) (count int) {
 		return !slices.ContainsFunc(to, func(n *memberlist.Transport) bool { return n.Self() == l.Node })
 	}
 	for _, n := range from {
-		count += len(slices.DeleteFunc(n.Links(), outside))
+		count += len(slices.DeleteFunc(n.Snapshot().Links, outside))
 	}
 	return count
 }

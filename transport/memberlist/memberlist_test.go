@@ -2,9 +2,10 @@ package memberlist_test
 
 import (
 	"bytes"
-	"context"
+	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -14,43 +15,16 @@ import (
 
 	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
 )
 
-// settle is longer than a broadcast or a change of members takes in a small cluster.
+// settle is longer than a change of members takes in a small cluster.
 const settle = 5 * time.Second
 
 func connect(t *testing.T, from *memberlist.Transport, to transport.Node) {
 	t.Helper()
 	must(t, from.Connect(t.Context(), to))
-}
-
-func TestMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const size = 20
-		w, got := newNetwork(t), make(chan string, 2*size)
-		var nodes []*memberlist.Transport
-		for i := range size {
-			nodes = append(nodes, w.start(t, i, func(c *memberlist.Config) {
-				c.Handlers = handlers(func(m mesh.Message) { got <- fmt.Sprintf("%s to %d: %d bytes", m.From, i, len(m.Data)) })
-			}))
-			if i > 0 {
-				connect(t, nodes[i], node(0))
-			}
-		}
-		awaitComplete(t, "forming", nodes, 5*time.Minute) // gossip may miss a node
-		must(t, nodes[3].Send(t.Context(), node(5), subject, make([]byte, 1<<20)))
-		if s, want := <-got, string(node(3))+" to 5: 1048576 bytes"; s != want {
-			t.Errorf("Send: got %q; want %q", s, want)
-		}
-		must(t, nodes[3].Broadcast(t.Context(), subject, make([]byte, 1000)))
-		time.Sleep(settle)
-		if len(got) != size-1 {
-			t.Errorf("Broadcast: %d of %d nodes have called their handler", len(got), size-1)
-		}
-	})
 }
 
 // TestSecrets changes the secret of a running cluster. No node is lost, and the old secret
@@ -62,19 +36,17 @@ func TestSecrets(t *testing.T) {
 		nodes := []*memberlist.Transport{w.start(t, 0, nil), w.start(t, 1, nil), w.start(t, 2, nil)}
 		connect(t, nodes[1], node(0))
 		connect(t, nodes[2], node(0))
-		lost := nodes[0].Changed(t.Context())
 		time.Sleep(settle)
-		<-lost // both have joined
+		var changes atomic.Int64
+		go nodes[0].Monitor(t.Context(), func() { changes.Add(1) })
 		for _, step := range [][]string{{secret, next}, {next, secret}, {next}} {
 			for _, n := range nodes {
 				must(t, n.SetSecrets(step))
 				time.Sleep(20 * time.Second)
 			}
 		}
-		select {
-		case <-lost:
+		if changes.Load() != 1 { // the call at the start
 			t.Error("the change of the secret has changed the members")
-		default:
 		}
 		old := w.start(t, 3, nil)
 		if err := old.Connect(t.Context(), node(0)); err == nil {
@@ -90,37 +62,30 @@ func TestDisconnect(t *testing.T) {
 		a := w.start(t, 0, nil)
 		w.start(t, 1, nil)
 		connect(t, a, node(1))
-		if err := a.Disconnect(t.Context(), node(1)); err == nil || len(a.Links()) != 1 {
-			t.Errorf("a node that is alive: Disconnect returned %v, and Links %v; want an error and the node", err, a.Links())
+		if err := a.Disconnect(t.Context(), node(1)); !errors.Is(err, errors.ErrUnsupported) || len(a.Snapshot().Links) != 1 {
+			t.Errorf("a node that is alive: Disconnect returned %v, and Links %v; want an error and the node", err, a.Snapshot().Links)
 		}
 		w.put(node(1), 1)
 		time.Sleep(2 * settle)
-		if err := a.Disconnect(t.Context(), node(1)); err != nil || len(a.Links()) != 0 {
-			t.Errorf("a node that is down: Disconnect returned %v, and Links %v; want nil and no link", err, a.Links())
+		if err := a.Disconnect(t.Context(), node(1)); err != nil || len(a.Snapshot().Links) != 0 {
+			t.Errorf("a node that is down: Disconnect returned %v, and Links %v; want nil and no link", err, a.Snapshot().Links)
 		}
 	})
 }
 
 // TestSockets uses TCP and UDP of this machine, and takes its settings from the environment.
 func TestSockets(t *testing.T) {
-	got := make(chan string, 1)
+	t.Setenv("CLUSTER_SECRET", secret)
 	listen := func(name, bind string) *memberlist.Transport {
 		t.Setenv("CLUSTER_NAME", name)
 		t.Setenv("CLUSTER_BIND", bind)
-		m, err := memberlist.Listen(memberlist.Config{
-			Secrets: []string{secret}, Logger: slog.New(slog.DiscardHandler),
-			Handlers: handlers(func(m mesh.Message) { got <- string(m.From) + " says " + string(m.Data) }),
-		})
+		m, err := memberlist.Listen(memberlist.Config{Logger: slog.New(slog.DiscardHandler)})
 		must(t, err)
 		t.Cleanup(func() { _ = m.Close() })
 		return m
 	}
 	a, b := listen("web", "127.0.0.1:0"), listen("web", "127.0.0.1:0")
 	connect(t, a, transport.Node(fmt.Sprintf("localhost:%d", b.Self().Port())))
-	must(t, a.Broadcast(t.Context(), subject, []byte("hello")))
-	if s, want := <-got, string(a.Self())+" says hello"; s != want {
-		t.Errorf("got %q; want %q", s, want)
-	}
 	if listen("billing", "127.0.0.1:0").Connect(t.Context(), a.Self()) == nil {
 		t.Error("a node of another cluster has joined")
 	}
@@ -131,6 +96,7 @@ func TestSockets(t *testing.T) {
 }
 
 func TestConfig(t *testing.T) {
+	t.Setenv("CLUSTER_SECRET", "")
 	for _, tt := range []struct {
 		want, bind string
 		secrets    []string
@@ -177,42 +143,9 @@ func TestDisconnectByName(t *testing.T) {
 		must(t, a.Disconnect(t.Context(), name))
 		connect(t, w.start(t, 1, nil), node(0))
 		time.Sleep(settle)
-		if links := a.Links(); len(links) != 1 || len(links[0].Names) > 0 {
+		if links := a.Snapshot().Links; len(links) != 1 || len(links[0].Names) > 0 {
 			t.Errorf("another node has taken the address, and the links are %v; want one without the old name", links)
 		}
-	})
-}
-
-// A node that crashed and restarted is two members for a while, but gets each message once.
-func TestBroadcastAfterRestart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, got := newNetwork(t), make(chan struct{}, 2)
-		a := w.start(t, 0, nil)
-		w.start(t, 1, nil)
-		connect(t, a, node(1))
-		restarted := w.start(t, 1, func(c *memberlist.Config) { c.Handlers = handlers(func(mesh.Message) { got <- struct{}{} }) })
-		connect(t, restarted, node(0))
-		synctest.Wait()
-		must(t, a.Broadcast(t.Context(), subject, nil))
-		synctest.Wait()
-		if len(got) != 1 {
-			t.Errorf("the message has arrived %d times", len(got))
-		}
-	})
-}
-
-// The race detector fails this test if Send reads data after it has returned.
-func TestSendCancelled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newNetwork(t)
-		a := w.start(t, 0, nil)
-		w.start(t, 1, nil)
-		connect(t, a, node(1))
-		ctx, cancel := context.WithCancel(t.Context())
-		go cancel()
-		data := make([]byte, 100)
-		_ = a.Send(ctx, node(1), subject, data)
-		data[0]++
 	})
 }
 
@@ -238,6 +171,39 @@ func TestOnlyTheFirstSecretEncrypts(t *testing.T) {
 			if !bytes.Equal(settings.Keyring.GetPrimaryKey(), first) {
 				t.Fatal("the second secret encrypts")
 			}
+		}
+	})
+}
+
+// pair starts two linked nodes.
+func pair(t *testing.T) (a, b *memberlist.Transport) {
+	t.Helper()
+	w := newNetwork(t)
+	a, b = w.start(t, 0, nil), w.start(t, 1, nil)
+	connect(t, a, node(1))
+	time.Sleep(settle)
+	return a, b
+}
+
+func wantError(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Errorf("got %v; want %v", got, want)
+	}
+}
+
+func TestClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t)
+		must(t, a.Close())
+		wantError(t, a.Connect(t.Context(), node(1)), net.ErrClosed)
+		wantError(t, a.SetMeta(nil), net.ErrClosed)
+
+		if links := a.Snapshot().Links; len(links) > 0 {
+			t.Errorf("a closed node has the links %v", links)
+		}
+		if s := b.Snapshot(); len(s.Links) > 0 || !s.Ended[node(0).Addr()].OnPurpose {
+			t.Errorf("its peer has the snapshot %+v; want a link that has ended on purpose", s)
 		}
 	})
 }

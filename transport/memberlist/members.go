@@ -1,96 +1,101 @@
 package memberlist
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"net"
+	"slices"
 	"time"
 
+	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // With these limits in bytes, a profile fits into memberlist's MetaMaxSize of 512.
 const (
-	maxMeta     = 400
+	maxMeta     = 400 // with the roles
 	maxIdentity = 64
 )
 
-var _ transport.Announcer = (*Transport)(nil)
-
 // SetMeta replaces [Config.Meta] while the node runs. Each call sends a packet to every member,
 // so it suits data that rarely changes. The error says what is too large, or wraps
-// [mesh.ErrClosed]; nothing is changed then.
+// [net.ErrClosed]; nothing is changed then.
 func (t *Transport) SetMeta(meta map[string]string) error {
-	size := 0
-	for key, value := range meta {
-		size += len(key) + len(value) + 4
-	}
-	if size > maxMeta {
-		return fmt.Errorf("memberlist: Meta has %d bytes, counting 4 more for each key; want at most %d", size, maxMeta)
-	}
-
 	return t.updateProfile(func(p *profile) { p.meta = maps.Clone(meta) })
 }
 
-// Announce implements [transport.Announcer]. It refuses claims with [errors.ErrUnsupported].
+// Announce implements [transport.Transport]. It refuses offers with [errors.ErrUnsupported], and
+// ignores Unlisted and RefuseLinks.
 func (t *Transport) Announce(a transport.Announcement) error {
-	if len(a.Claims) > 0 {
-		return fmt.Errorf("memberlist: gossip can't confirm that all members have seen a singleton's claim; use a mesh, or a lease in a database: %w", errors.ErrUnsupported)
+	if len(a.Offers) > 0 || len(a.Claims) > 0 {
+		return fmt.Errorf("memberlist: gossip can't confirm that all members have seen a singleton's claim; "+
+			"use a mesh, or a lease in a database: %w", errors.ErrUnsupported)
 	}
-	if len(a.Identity) > maxIdentity {
-		return fmt.Errorf("memberlist: the identity %q has %d bytes; want at most %d", a.Identity, len(a.Identity), maxIdentity)
-	}
-
-	return t.updateProfile(func(p *profile) { p.state, p.identity = a.State, a.Identity })
+	return t.updateProfile(func(p *profile) {
+		p.state, p.reason, p.identity, p.roles = a.State, a.Reason, a.Identity, a.Roles
+	})
 }
 
-// Members implements [transport.Announcer]. All members count as linked, and there are no claims.
-func (t *Transport) Members() ([]transport.Member, []transport.Claim) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (p profile) record(n transport.Node, instance string) transport.Record {
+	return transport.Record{Member: transport.Member{
+		Node: n, Instance: instance, State: p.state, Reason: p.reason, Identity: p.identity,
+		Roles: p.roles, Meta: p.meta, Linked: true,
+	}}
+}
 
-	self := t.profile.member(t.self, t.instance)
-	self.Self = true
+// sync implements [transport.Transport]. It sends the announcement to each member, and returns them
+// all without waiting for a confirmation.
+func (t *Transport) sync(ctx context.Context) (answered []string, err error) {
 	if t.ctx.Err() != nil {
-		self.State = transport.Stopping
-		return []transport.Member{self}, nil
+		return nil, errClosed
 	}
-
-	members := []transport.Member{self}
-	for m := range t.table.peers(t.self) {
-		members = append(members, m.profile.member(m.Node, m.Instance))
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("memberlist: %w", context.Cause(ctx))
 	}
-	return members, nil
+	return t.sendProfile(), nil
 }
 
-func (p profile) member(n transport.Node, instance string) transport.Member {
-	return transport.Member{Node: n, Instance: instance, State: p.state, Identity: p.identity, Meta: maps.Clone(p.meta), Linked: true}
-}
-
-// Sync implements [transport.Announcer]. It sends the announcement to each member, but doesn't
-// wait for a confirmation.
-func (t *Transport) Sync(ctx context.Context) error {
-	if err := t.checkOpen(ctx); err != nil {
-		return fmt.Errorf("memberlist: %w", err)
-	}
-
-	t.sendProfile()
-	return nil
-}
-
+// updateProfile changes this node's profile, unless the result is too large.
 func (t *Transport) updateProfile(update func(*profile)) (err error) {
 	t.change(func() {
 		if t.ctx.Err() != nil {
-			err = fmt.Errorf("memberlist: %w", mesh.ErrClosed)
+			err = errClosed
 			return
 		}
-		update(&t.profile)
-		t.profile.version++
+
+		next := t.profile
+		update(&next)
+		if err = next.checkSize(); err != nil || bytes.Equal(next.encode(), t.profile.encode()) {
+			return // the supervisor also announces what memberlist doesn't carry
+		}
+		next.version++
+		t.profile = next
 		wake(t.updated)
 	})
 	return err
+}
+
+func (p profile) checkSize() error {
+	size := 0
+	for key, value := range p.meta {
+		size += len(key) + len(value) + 4
+	}
+	for _, role := range p.roles {
+		size += len(role) + 1
+	}
+
+	switch {
+	case size > maxMeta:
+		return fmt.Errorf("memberlist: Meta and the roles have %d bytes, counting 4 more for each key and 1 for each role; "+
+			"want at most %d", size, maxMeta)
+	case len(p.identity) > maxIdentity:
+		return fmt.Errorf("memberlist: the identity %q has %d bytes; want at most %d",
+			p.identity, len(p.identity), maxIdentity)
+	}
+	return nil
 }
 
 // publishProfile tells the members of each change of the profile, until the node is closed.
@@ -106,12 +111,24 @@ func (t *Transport) publishProfile() {
 	}
 }
 
-// sendProfile sends the profile straight to each member. Gossip alone takes several rounds, and
-// a member that it misses waits half a minute or more for the next exchange of whole lists.
-func (t *Transport) sendProfile() {
+// sendProfile sends the profile straight to each member, and returns their instances. Gossip alone
+// takes several rounds, and a member that it misses waits half a minute or more for the next exchange
+// of whole lists.
+func (t *Transport) sendProfile() (instances []string) {
 	t.mu.Lock()
 	packet := encodeFields(kindProfile, t.instance, string(t.profile.encode()))
+	peers := slices.Collect(t.table.peers(t.self))
 	t.mu.Unlock()
 
-	_, _ = t.sendToAll(packet) // gossip makes up for a lost packet
+	for _, m := range peers {
+		_ = t.list.SendBestEffort(recipient(m.Node), packet) // gossip makes up for a lost packet
+		instances = append(instances, m.Instance)
+	}
+	return instances
+}
+
+// recipient returns a member's address as memberlist wants it. The nodes that its Members
+// method returns aren't safe to read, because it keeps changing them.
+func recipient(n transport.Node) *swim.Node {
+	return &swim.Node{Name: string(n), Addr: net.ParseIP(n.Host()), Port: uint16(n.Port())} //nolint:gosec // a port
 }

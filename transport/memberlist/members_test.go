@@ -27,7 +27,6 @@ func TestStatesAndOwners(t *testing.T) {
 		must(t, sups[0].Drain(t.Context()))
 		time.Sleep(10 * time.Millisecond) // less than a round of gossip
 		wantStates(t, sups, cluster.Stopping, cluster.Ready, cluster.Ready)
-		must(t, nodes[0].Send(t.Context(), node(1), subject, nil))
 	})
 }
 
@@ -80,12 +79,32 @@ func TestMeta(t *testing.T) {
 
 func TestCallersCannotChangeMeta(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newNetwork(t).start(t, 0, func(c *memberlist.Config) { c.Meta = map[string]string{"zone": "east"} })
-		members, _ := a.Members()
-		members[0].Meta["zone"] = "west"
+		meta := map[string]string{"zone": "east"}
+		a := newNetwork(t).start(t, 0, func(c *memberlist.Config) { c.Meta = meta })
+		meta["zone"] = "west"
 
-		if members, _ = a.Members(); members[0].Meta["zone"] != "east" {
-			t.Errorf("got %v; want the zone east", members[0].Meta)
+		if got := a.Snapshot().Records[0].Meta; got["zone"] != "east" {
+			t.Errorf("got %v; want the zone east", got)
+		}
+	})
+}
+
+func TestAnnouncementReachesThePeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t)
+		want := transport.Announcement{State: transport.NotReady, Reason: transport.Removed, Roles: []string{"web", "worker"}}
+		must(t, a.Announce(want))
+
+		wantError(t, a.Announce(transport.Announcement{Offers: []transport.Offer{{Name: "job"}}}), errors.ErrUnsupported)
+		if err := a.SetMeta(map[string]string{"zone": strings.Repeat("x", 392)}); err == nil {
+			t.Error("the metadata and the roles together are too large, but SetMeta returned nil")
+		}
+		time.Sleep(settle)
+
+		records := b.Snapshot().Records
+		got := records[slices.IndexFunc(records, func(r transport.Record) bool { return r.Node == a.Self() })]
+		if got.State != want.State || got.Reason != want.Reason || !slices.Equal(got.Roles, want.Roles) || len(got.Meta) > 0 {
+			t.Errorf("got %+v; want %+v", got, want)
 		}
 	})
 }
@@ -93,7 +112,7 @@ func TestCallersCannotChangeMeta(t *testing.T) {
 // All nodes get the errors immediately, not only the owner of the singleton.
 func TestUnsupported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := pair(t, nil)
+		a, b := pair(t)
 		sups := []*cluster.Supervisor{supervise(t, a), supervise(t, b)}
 		time.Sleep(settle)
 
@@ -101,7 +120,7 @@ func TestUnsupported(t *testing.T) {
 		defer cancel()
 		for _, sup := range sups {
 			wantError(t, sup.RunSingleton(ctx, "job", 1, func(context.Context) { t.Error("the job runs") }), errors.ErrUnsupported)
-			wantError(t, sup.Mesh().Send(ctx, node(0), subject, nil), errors.ErrUnsupported)
+			wantError(t, sup.Mesh().Send(ctx, node(0), "subject", nil), errors.ErrUnsupported)
 		}
 	})
 }

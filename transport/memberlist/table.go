@@ -19,9 +19,9 @@ const maxEarly = 1024
 // A member is one instance of another node.
 type member struct {
 	transport.Link
-	profile         profile
-	ended           time.Time // when memberlist dropped it; zero until then
-	predecessorLeft bool      // the previous instance at this address called Close
+	profile     profile
+	ended       time.Time // when memberlist dropped it; zero until then
+	predecessor *member   // the previous instance at this address, if there was one
 }
 
 func (m *member) running() bool { return m.ended.IsZero() && m.profile.state != left }
@@ -50,8 +50,9 @@ func (t *table) add(m *member) {
 }
 
 func (t *table) setLatest(m *member) {
-	before := t.latest[m.Node]
-	m.predecessorLeft = before != nil && before.profile.state == left
+	if before := t.latest[m.Node]; before != nil && before != m {
+		m.predecessor, before.predecessor = before, nil
+	}
 	t.latest[m.Node] = m
 }
 
@@ -106,15 +107,24 @@ func (t *table) linked(addr transport.Node) bool {
 	return m != nil && m.running()
 }
 
-func (t *table) departed(addr transport.Node) bool {
-	switch m := t.latest[addr]; {
-	case m == nil:
-		return false
-	case m.running():
-		return m.predecessorLeft
-	default:
-		return m.profile.state == left
+// ended says how the last link with each address has ended.
+func (t *table) ended() map[string]transport.LinkEnd {
+	ended := map[string]transport.LinkEnd{}
+	for addr, m := range t.latest {
+		last := m
+		if m.running() {
+			last = m.predecessor
+		}
+
+		switch {
+		case last == nil:
+		case last.profile.state == left:
+			ended[string(addr)] = transport.LinkEnd{OnPurpose: true, Reason: "left"}
+		default:
+			ended[string(addr)] = transport.LinkEnd{Reason: "silent"}
+		}
 	}
+	return ended
 }
 
 // setName records that a name leads to the members at these addresses, and to no others.

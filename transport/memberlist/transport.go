@@ -12,12 +12,14 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
+	"github.com/libcluster-go/cluster/internal/env"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // leaveTimeout limits each of the two rounds of gossip with which a node leaves.
 const leaveTimeout = 1500 * time.Millisecond
+
+var errClosed = fmt.Errorf("memberlist: %w", net.ErrClosed)
 
 // A Transport is one node of a cluster. Its methods may be called from any goroutine.
 type Transport struct {
@@ -25,15 +27,13 @@ type Transport struct {
 	instance string // this node's name in memberlist; it begins with the time of the start
 	self     transport.Node
 	list     *swim.Memberlist
-	inbox    *inbox
 	keys     *swim.Keyring
 	rotation sync.Mutex   // one SetSecrets at a time
 	joining  atomic.Int64 // joins that are waiting or under way
-	sent     atomic.Int64 // messages
 
 	ctx     context.Context //nolint:containedctx // done once Close is called
-	cancel  context.CancelCauseFunc
-	close   func() error
+	cancel  context.CancelFunc
+	close   func()
 	loops   sync.WaitGroup
 	updated chan struct{} // wakes publishProfile
 
@@ -81,24 +81,25 @@ func newTransport(c Config) *Transport {
 		table:       newTable(),
 		subscribers: map[chan struct{}]bool{},
 	}
-	t.ctx, t.cancel = context.WithCancelCause(context.Background())
-	t.inbox = newInbox(t.ctx, c.Logger)
-	t.close = sync.OnceValue(t.leave)
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	t.close = sync.OnceFunc(t.leave)
 	return t
 }
 
 // configure applies the Config, and returns the settings for memberlist.
 func (t *Transport) configure() (*swim.Config, error) {
-	if err := t.SetSecrets(t.config.Secrets); err != nil {
+	secrets := t.config.Secrets
+	if len(secrets) == 0 {
+		var err error
+		if secrets, err = env.Secrets(); err != nil {
+			return nil, fmt.Errorf("memberlist: Secrets is empty, and %w", err)
+		}
+	}
+	if err := t.SetSecrets(secrets); err != nil {
 		return nil, err
 	}
 	if err := t.SetMeta(t.config.Meta); err != nil {
 		return nil, err
-	}
-	for subject, h := range t.config.Handlers {
-		if err := t.Handle(subject, h); err != nil {
-			return nil, err
-		}
 	}
 
 	s, err := t.config.settings()
@@ -110,12 +111,15 @@ func (t *Transport) configure() (*swim.Config, error) {
 }
 
 // Close tells the other members that this node leaves, which takes up to 3 seconds, and stops it.
-// Handlers get 5 more seconds for the messages that have arrived; after that, the error wraps
-// [mesh.ErrHandlerBusy]. memberlist may keep probing another node for a few seconds.
-func (t *Transport) Close() error { return t.close() }
+// memberlist may keep probing another node for a few seconds. Afterwards, the errors of the other
+// methods wrap [net.ErrClosed].
+func (t *Transport) Close() error {
+	t.close()
+	return nil
+}
 
-func (t *Transport) leave() error {
-	t.cancel(mesh.ErrClosed)
+func (t *Transport) leave() {
+	t.cancel()
 	t.loops.Wait()
 
 	// memberlist 0.7.0 doesn't tell its delegate whether a node left or died: Node.State is
@@ -129,37 +133,49 @@ func (t *Transport) leave() error {
 	_ = t.list.UpdateNode(leaveTimeout)
 	_ = t.list.Leave(leaveTimeout)
 	_ = t.list.Shutdown() // it only logs its errors
-
-	return t.inbox.close()
 }
 
 // Self implements [transport.Transport].
 func (t *Transport) Self() transport.Node { return t.self }
 
-// Links implements [transport.Transport]. It returns all other members, whether this node
+// Snapshot implements [transport.Transport]. All other members count as linked, whether this node
 // has ever talked with them or not. After Close, there are none.
-func (t *Transport) Links() []transport.Link {
-	if t.ctx.Err() != nil {
-		return nil
-	}
-
+func (t *Transport) Snapshot() transport.Snapshot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	links := make([]transport.Link, 0, len(t.table.latest))
-	for m := range t.table.peers(t.self) {
-		l := m.Link
-		l.Names = slices.Clone(l.Names)
-		links = append(links, l)
+	self := t.profile.record(t.self, t.instance)
+	self.Self = true
+	s := transport.Snapshot{Self: t.self, Origin: t}
+	if t.ctx.Err() != nil {
+		self.State, self.Reason = transport.Stopping, ""
+		s.Records = []transport.Record{self}
+		return s
 	}
-	return links
+
+	s.Records, s.Ended = []transport.Record{self}, t.table.ended()
+	for m := range t.table.peers(t.self) {
+		link := m.Link
+		link.Names = slices.Clone(link.Names)
+		s.Links = append(s.Links, link)
+
+		record := m.profile.record(m.Node, m.Instance)
+		record.OmitsSelf = true // peers can't say that they list this node, so none of them keeps it in
+		s.Records = append(s.Records, record)
+	}
+	return s
 }
 
-// Departed reports whether the last link with n ended because n called Close.
-func (t *Transport) Departed(n transport.Node) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.table.departed(transport.Node(n.Addr()))
+// Monitor implements [transport.Transport].
+func (t *Transport) Monitor(ctx context.Context, changed func()) {
+	tokens := t.subscribe(ctx)
+	for ctx.Err() == nil {
+		changed()
+		select {
+		case <-tokens:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // linked reports whether there is a member at an address.
@@ -176,8 +192,8 @@ func (t *Transport) route(n transport.Node) (addr transport.Node, ok bool) {
 	return t.table.route(n)
 }
 
-// Changed implements [transport.Transport].
-func (t *Transport) Changed(ctx context.Context) <-chan struct{} {
+// subscribe returns a channel that gets a token after each change, until ctx is done.
+func (t *Transport) subscribe(ctx context.Context) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

@@ -11,10 +11,7 @@ import (
 
 // Everything that this package sends is a list of fields, each preceded by its length as a varint.
 // The first field of a user message of memberlist is its kind. Unknown kinds are ignored.
-const (
-	kindMessage = "m" // followed by the sender's address, the subject and the data
-	kindProfile = "p" // followed by the sender's instance and its profile
-)
+const kindProfile = "p" // followed by the sender's instance and its profile
 
 func encodeFields(fields ...string) (b []byte) {
 	for _, f := range fields {
@@ -40,11 +37,16 @@ func decodeFields(b []byte) (fields []string) {
 // left is the last state of a node that called Close. Such a node is no longer a member.
 const left transport.State = "left"
 
+// versionBase keeps the version short, because a profile has little room.
+const versionBase = 36
+
 // A profile is what a node says about itself. It is the node's metadata in memberlist.
 type profile struct {
 	version  uint64 // grows with each change
 	state    transport.State
+	reason   transport.Reason
 	identity string
+	roles    []string          // replaced, never changed
 	meta     map[string]string // replaced, never changed
 }
 
@@ -53,19 +55,25 @@ func (p profile) encode() []byte {
 	for _, key := range slices.Sorted(maps.Keys(p.meta)) {
 		pairs = append(pairs, key, p.meta[key])
 	}
-	return encodeFields(strconv.FormatUint(p.version, 10), string(p.state), p.identity, string(encodeFields(pairs...)))
+	return encodeFields(
+		strconv.FormatUint(p.version, versionBase), string(p.state), string(p.reason), p.identity,
+		string(encodeFields(p.roles...)), string(encodeFields(pairs...)),
+	)
 }
 
-// decodeProfile treats a node whose profile is malformed as joining, so that it owns no keys.
+// decodeProfile treats a node whose profile is malformed as not ready, so that it owns no keys.
 func decodeProfile(b []byte) profile {
 	f := decodeFields(b)
-	if len(f) < 4 {
+	if len(f) < 6 {
 		return profile{state: transport.NotReady}
 	}
 
-	version, _ := strconv.ParseUint(f[0], 10, 64)
-	p := profile{version: version, state: transport.State(f[1]), identity: f[2]}
-	for pairs := decodeFields([]byte(f[3])); len(pairs) >= 2; pairs = pairs[2:] {
+	version, _ := strconv.ParseUint(f[0], versionBase, 64)
+	p := profile{
+		version: version, state: transport.State(f[1]), reason: transport.Reason(f[2]), identity: f[3],
+		roles: decodeFields([]byte(f[4])),
+	}
+	for pairs := decodeFields([]byte(f[5])); len(pairs) >= 2; pairs = pairs[2:] {
 		if p.meta == nil {
 			p.meta = map[string]string{}
 		}

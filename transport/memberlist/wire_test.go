@@ -11,7 +11,9 @@ import (
 )
 
 func FuzzProfile(f *testing.F) {
-	valid := profile{7, transport.Ready, "10.0.0.1:4370", map[string]string{"zone": "a", "": "\xff"}}.encode()
+	valid := profile{
+		7, transport.NotReady, transport.Joining, "10.0.0.1:4370", []string{"web"}, map[string]string{"zone": "a", "": "\xff"},
+	}.encode()
 	f.Add(valid)
 	f.Add(valid[:len(valid)-1])
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -24,7 +26,10 @@ func FuzzProfile(f *testing.F) {
 
 func TestLargestProfileFits(t *testing.T) {
 	half := strings.Repeat("x", (maxMeta-4)/2)
-	p := profile{math.MaxUint64, transport.Stopping, strings.Repeat("x", maxIdentity), map[string]string{half: half}}
+	p := profile{
+		version: math.MaxUint64, state: transport.NotReady, reason: transport.HalfConnected,
+		identity: strings.Repeat("x", maxIdentity), meta: map[string]string{half: half},
+	}
 	if size := len(p.encode()); size > swim.MetaMaxSize {
 		t.Errorf("the profile has %d bytes; want at most %d", size, swim.MetaMaxSize)
 	}
