@@ -178,13 +178,10 @@ type Agreement struct {
 	// reported, and until they match again.
 	Diverged bool
 
-	// Differ are the linked nodes that see a different set of nodes from this one, sorted.
-	Differ []Node
-
-	// Apart are the pairs of nodes that aren't linked with each other, sorted.
-	// Pairs with this node are included. The list is bounded and may be
-	// incomplete.
-	Apart []Pair
+	// Apart returns the pairs of nodes that aren't linked with each other, sorted. Pairs with this
+	// node are included. The list is bounded and may be incomplete. Apart is never nil, may be called
+	// from any goroutine, and may take more than linear time.
+	Apart func() []Pair
 }
 
 // A Pair is two different nodes, the smaller one first.

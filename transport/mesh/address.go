@@ -72,6 +72,12 @@ func (m *Mesh) hello(conn net.Conn, kind auth.Kind) *wire.Hello {
 		local, remote := sock.AddrPort(conn.LocalAddr()), sock.AddrPort(conn.RemoteAddr())
 		m.move(m.address.Connected(local.Addr(), remote.Addr(), len(m.peers.ByID) == 0))
 	}
+
+	if kind == auth.Stream { // the link has brought the record, which may be large
+		short := *m.self.Load()
+		short.Record = wire.Record{}
+		return &short
+	}
 	return m.self.Load()
 }
 

@@ -39,11 +39,7 @@ func (m *Mesh) approve(ctx context.Context, s *auth.Session, t dial.Target) erro
 			"node", h.Node, "its_cluster", theirs, "this_cluster", ours)
 		return refuse(CodeCluster, "the cluster of %s is %s", self.Node, ours)
 	}
-	m.mu.Lock()
-	m.peers.Identify(h, t)
-	err := m.checkWanted(h, t)
-	m.mu.Unlock()
-	if err != nil {
+	if err := locked(m, func() error { return m.checkWanted(h, t) }); err != nil {
 		return err
 	}
 	if err := m.checkAddrs(ctx, s, t); err != nil {
@@ -86,11 +82,18 @@ func (m *Mesh) checkWanted(h *wire.Hello, t dial.Target) error {
 	case m.ctx.Err() != nil:
 		return refuse(CodeLeft, "%s is leaving", m.Self())
 	case m.peers.Banned(h, t):
-		return refuse(CodeUnwanted, "%s has disconnected %s", m.Self(), h.Node)
+		return refuse(CodeUnwanted, "%s has banned %s", m.Self(), h.Node)
+	case m.refuseLinks && m.peers.ByID[h.Instance] == nil:
+		return m.refuseAll()
 	case m.peers.ByID[h.Instance] == nil && len(m.peers.ByID) >= m.cfg.MaxPeers:
 		return refuse(CodeFull, "%s has %d peers, as many as Config.MaxPeers allows", m.Self(), m.cfg.MaxPeers)
 	}
 	return nil
+}
+
+// refuseAll is the refusal of a node that has announced RefuseLinks.
+func (m *Mesh) refuseAll() error {
+	return refuse(CodeUnwanted, "%s was removed, and links with no node until its source lists it again", m.Self())
 }
 
 // checkAddrs refuses a node that advertises an address of this one, or of a peer that answers a
@@ -174,22 +177,20 @@ func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
 	s.Raw.HoldLink(m.longestOutage(), m.retransmitPause(s.RTT))
 
 	if old := m.peers.ByID[h.Instance]; old != nil {
-		m.drop(old, ReasonLost, refuse(CodeDuplicate, "another connection replaces this one"))
+		m.drop(old, reasonReset, refuse(CodeDuplicate, "another connection replaces this one"))
 	}
 	for _, addr := range h.Addrs {
 		if old := m.peers.ByAddr[addr]; old != nil {
-			m.drop(old, ReasonReplaced, refuse(CodeAddressConflict, "another instance has taken the address %s", addr))
+			m.drop(old, reasonReplaced, refuse(CodeAddressConflict, "another instance has taken the address %s", addr))
 		}
 		m.streams.CutUnlessLeft(ErrDown, func(old *wire.Hello) bool { return old.Instance != h.Instance && old.Has(addr) })
 	}
-	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t, Latest: &h.Record, Opening: make(chan struct{}, maxOpening)}
+	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t, Opening: make(chan struct{}, maxOpening)}
 	m.peers.Add(p)
-	m.view.AddPeer(h, s.Sent)
-	if len(m.removed) > 0 {
-		m.sendRemoved(p)
-	}
+	m.view.AddPeer(h, s.Sent, p.Link)
 	m.log.Debug("peer up", "node", h.Node, "dialled", s.Dialled)
-	m.publish(PeerUp{describe(p)})
+	m.changed.Ring()
+	m.notify()
 	m.tasks.Go(func() { m.read(p) })
 	return nil
 }

@@ -12,9 +12,11 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/env"
 	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
@@ -25,11 +27,13 @@ import (
 // Port is the port that a mesh listens on by default: 4370.
 const Port = address.DefaultPort
 
-const maxClusterName = 255
-
 // Config sets up a [Mesh]. Only Secrets or TLS (or an explicit Insecure) is required; every other
-// field has a default that suits a data centre. Listen copies what it needs, and doesn't modify the
+// field has a default that suits a data centre. New copies what it needs, and doesn't modify the
 // Config.
+//
+// If Secrets, Cluster, Bind or Advertise is empty, it is taken from the environment: CLUSTER_SECRET
+// (separated by commas, and only without TLS and Insecure), CLUSTER_NAME, CLUSTER_BIND and
+// CLUSTER_ADVERTISE.
 type Config struct {
 	// Cluster is the name of the cluster, at most 255 bytes. Nodes with different names refuse each
 	// other, which separates clusters that share a secret. An empty name matches only another empty
@@ -94,8 +98,8 @@ type Config struct {
 	// Name goes before the @ in this node's name. Empty means none.
 	Name string
 
-	// Meta is sent to every peer, which sees it in [Peer]; SetMeta changes it later. Keys and
-	// values may total 16 KiB, counting 4 extra bytes per pair.
+	// Meta is sent to every peer, which sees it in [transport.Member]; SetMeta changes it later.
+	// Keys and values may total 16 KiB, counting 4 extra bytes per pair.
 	Meta map[string]string
 
 	// Heartbeat is how long a link may be silent before it is pinged. With N idle peers,
@@ -118,18 +122,17 @@ type Config struct {
 	// oldest connection from the IPv4 address or IPv6 /64 that has the most. Zero means 512.
 	MaxHandshakes int
 
-	// MaxPeers limits the number of peers. Further nodes are refused with [CodeFull]. Zero means
-	// 4096.
+	// MaxPeers limits the number of peers. Further nodes are refused with [CodeFull]. It also limits
+	// how many members each peer can report, and the memory for their records. Zero means 4096.
 	MaxPeers int
 
 	// NoPeerExchange is for a mesh in which not all nodes are to be linked: this node
-	// doesn't tell its peers which nodes it is linked with or has removed, ignores their
-	// removals, and [Mesh.Reported] returns only nodes that are linked here, too. Nodes with
+	// doesn't tell its peers which nodes it is linked with, and ignores what they tell. Nodes with
 	// different links then have different members and owners of keys, and singletons fail.
 	NoPeerExchange bool
 
 	// DivergedAfter is how long nodes may disagree about which of them are linked before
-	// [Diverged] reports it. Zero means 30 seconds; the minimum is twice Heartbeat.
+	// the log and the status report it. Zero means 30 seconds; the minimum is twice Heartbeat.
 	// Negative means never, for a mesh that isn't meant to be full.
 	DivergedAfter time.Duration
 
@@ -157,17 +160,6 @@ type Config struct {
 	// MaxRequests is how many requests from one peer to one subject are handled at once, as long
 	// as their data fits in 64 MiB. Further callers wait. Zero means 4096; the maximum is 1<<20.
 	MaxRequests int
-
-	// Handlers maps subjects to handlers. They are registered as by [Mesh.Handle], before the first
-	// peer is accepted.
-	Handlers map[string]Handler
-
-	// Responders is like Handlers, for [Mesh.Respond].
-	Responders map[string]Responder
-
-	// Inline lists the subjects of Handlers and Responders that are set with the option
-	// [Inline].
-	Inline []string
 
 	// Resolver looks up host names at every attempt to connect. A slow lookup may outlast the
 	// attempt by up to two minutes; its answer then serves the next one. Nil means
@@ -203,7 +195,12 @@ func NewSecret() string {
 // each invalid field, its value, and the valid values.
 func (c *Config) complete() error {
 	const shortest = 10 * time.Millisecond
-	c.Bind = cmp.Or(c.Bind, fmt.Sprintf(":%d", Port))
+	if len(c.Secrets) == 0 && c.TLS == nil && !c.Insecure {
+		c.Secrets, _ = env.Secrets() // checkSecurity reports that there are none
+	}
+	c.Cluster = cmp.Or(c.Cluster, os.Getenv(env.Name))
+	c.Advertise = cmp.Or(c.Advertise, os.Getenv(env.Advertise))
+	c.Bind = cmp.Or(c.Bind, os.Getenv(env.Bind), fmt.Sprintf(":%d", Port))
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.Resolver = cmp.Or[Resolver](c.Resolver, net.DefaultResolver)
 	c.Meta, c.Toward = maps.Clone(c.Meta), slices.Clone(c.Toward)
@@ -240,7 +237,8 @@ func (c *Config) checkSecurity() (err error) {
 	case c.Insecure && c.TLS != nil:
 		return errors.New("mesh: Config.Insecure is true and Config.TLS is set: set one of the two")
 	case !c.Insecure && len(c.Secrets) == 0 && c.TLS == nil:
-		return errors.New("mesh: Config.Secrets is empty: give every node the same secret (mesh.NewSecret makes one), or set Config.TLS, or Config.Insecure for a mesh that anyone may join")
+		return errors.New("mesh: CLUSTER_SECRET is not set and Config.Secrets is empty: give every node the same secret, " +
+			"such as the output of `openssl rand -base64 32`, or set Config.TLS, or Config.Insecure for a mesh that anyone may join")
 	case c.VerifyPeer != nil && c.TLS == nil:
 		return errors.New("mesh: Config.VerifyPeer is set and Config.TLS is not, so there are no certificates to verify: set TLS, too")
 	case c.TLS != nil:
@@ -253,20 +251,17 @@ func (c *Config) checkSecurity() (err error) {
 }
 
 func (c *Config) checkRest() error {
-	unknown := slices.IndexFunc(c.Inline, func(subject string) bool { return c.Handlers[subject] == nil && c.Responders[subject] == nil })
 	switch _, err := transport.ParseNode(string(named(c.Name, "host:1"))); {
 	case err != nil:
 		return fmt.Errorf("mesh: Config.Name %q: %w", c.Name, err)
-	case len(c.Cluster) > maxClusterName:
-		return fmt.Errorf("mesh: Config.Cluster has %d bytes; want at most %d", len(c.Cluster), maxClusterName)
+	case len(c.Cluster) > wire.MaxCluster:
+		return fmt.Errorf("mesh: Config.Cluster has %d bytes; want at most %d", len(c.Cluster), wire.MaxCluster)
 	case c.MaxMessage > wire.MaxData:
 		return fmt.Errorf("mesh: Config.MaxMessage is %d; want at most %d", c.MaxMessage, wire.MaxData)
 	case c.ReceiveQueue > wire.MaxCredit:
 		return fmt.Errorf("mesh: Config.ReceiveQueue is %d; want at most %d", c.ReceiveQueue, wire.MaxCredit)
 	case c.MaxRequests > wire.MaxRequests:
 		return fmt.Errorf("mesh: Config.MaxRequests is %d; want at most %d", c.MaxRequests, wire.MaxRequests)
-	case unknown >= 0:
-		return fmt.Errorf("mesh: Config.Inline has %q; want only subjects of Config.Handlers and Config.Responders", c.Inline[unknown])
 	}
 	return checkMeta("Config.Meta", c.Meta)
 }

@@ -26,7 +26,7 @@ const balancerDials = 4
 
 // Connect links this node with n, and returns when messages can be sent. A host name is
 // resolved at every call and stands for all its addresses. Connect dials those that aren't
-// linked yet, except this node's own. It undoes [Mesh.Disconnect] for every node that n leads to.
+// linked yet, except this node's own. It calls [Mesh.Start].
 //
 // Its error is a [NodeError] with the cause: [ErrClosed], [ErrProof], [ErrProtocol],
 // [ErrHandshakeTime], [ErrHungUp], a [RefusedError], a network error,
@@ -38,32 +38,52 @@ func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
 		if err != nil {
 			return err
 		}
-		m.mu.Lock()
-		m.peers.Unban(n.Addr())
-		epoch := m.peers.Epoch()
-		m.mu.Unlock()
-		targets, err := dial.Resolve(ctx, n, m.names.LookUp)
-		if err != nil {
-			return err
-		}
-		if targets[0].Resolved() {
-			m.mu.Lock()
-			m.peers.Resolved(n, targets)
-			for _, t := range targets {
-				m.peers.Unban(t.Addr)
-			}
-			m.mu.Unlock()
-			m.watchers.Send()
-		}
-		return dial.All(targets, func(t dial.Target) error {
-			t.Epoch = epoch
-			return m.connectTo(ctx, t)
-		})
+
+		m.Start()
+		return m.connectFailed(ctx, n.Addr(), m.connectAll(ctx, n))
 	})
+}
+
+// connectAll links with the nodes at all addresses of a canonical name.
+func (m *Mesh) connectAll(ctx context.Context, n transport.Node) error {
+	targets, err := dial.Resolve(ctx, n, m.names.LookUp)
+	if err != nil {
+		return err
+	}
+	if targets[0].Resolved() {
+		m.mu.Lock()
+		m.peers.Resolved(n, targets)
+		m.notify()
+		m.mu.Unlock()
+	}
+
+	return dial.All(targets, func(t dial.Target) error { return m.connectFailed(ctx, t.Addr, m.connectTo(ctx, t)) })
+}
+
+// connectFailed notes that the node at an address can't be reached, unless err is nil. It returns
+// the error for the caller of Connect.
+func (m *Mesh) connectFailed(ctx context.Context, addr string, err error) error {
+	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
+		return err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.view.EndRedial(addr)
+	m.notifyOfView()
+
+	if m.refuseLinks && !errors.Is(err, transport.ErrSelf) && !errors.Is(err, transport.ErrUnwanted) {
+		return m.refuseAll()
+	}
+	return err
 }
 
 // whileOpen runs an operation that makes connections. Close cancels it and waits for it.
 func (m *Mesh) whileOpen(ctx context.Context, op string, n transport.Node, f func(context.Context) error) error {
+	if m == nil {
+		return nodeError(op, n, ErrNoMesh)
+	}
+
 	m.tasks.Add("", 1)
 	defer m.tasks.Add("", -1)
 	ctx, cancel := context.WithCancel(ctx)
@@ -119,7 +139,7 @@ func (m *Mesh) found(t dial.Target, p *peers.Peer) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.peers.Found(t, p)
-	m.watchers.Send()
+	m.notify()
 	return nil
 }
 

@@ -13,7 +13,7 @@
 // connection, so a man in the middle can't reuse it.
 //
 // Two nodes that dial each other end up with one link. The mesh dials a link only when Connect is
-// called. Nodes tell their peers which nodes they are linked with ([Mesh.Reported]), and the
+// called. Nodes tell their peers which nodes they are linked with, and the
 // supervisor of package cluster connects them, so one common node is enough for a full mesh.
 //
 // # Messages and requests
@@ -22,7 +22,7 @@
 // order for each pair and subject, or else the link is reported as down. The only
 // exception is a subject without a handler. A slow handler makes its senders wait, and
 // delays nothing else; [Mesh.TryBroadcast] skips it instead. [Mesh.Close] delivers what
-// was accepted, or returns an error. [Mesh.Traffic] counts messages, waits and drops.
+// was accepted, or returns an error. [Mesh.Snapshot] counts messages, waits and drops.
 //
 // [Mesh.Request] waits for the reply of a node's [Responder], whose context ends with the
 // caller's. [NotHandled] reports whether a failed request is safe to repeat. A node can
@@ -41,14 +41,13 @@
 // # Agreement
 //
 // Nodes also send their peers a digest of their links. So each knows whether all see
-// the same nodes ([Mesh.Agreement]), and which pairs can't reach each other ([Diverged]).
+// the same nodes, and which pairs can't reach each other. [Mesh.Snapshot] has both.
 //
 // # Concurrency
 //
 // All methods may be called from any goroutine, including from a [Handler]. A handler gets one
 // message at a time per peer and subject; a [Responder] gets several requests at once. Neither runs
-// under a lock, and neither blocks the link unless it was registered as [Inline]. Events are
-// delivered in order.
+// under a lock, and neither blocks the link unless it was registered as [Inline].
 //
 // # How a link is established
 //

@@ -16,6 +16,10 @@ import (
 
 // Errors that the mesh's methods return, usually wrapped in a [NodeError].
 var (
+	// ErrNoMesh is the error of a nil [Mesh], which a supervisor with another transport returns. It
+	// wraps [errors.ErrUnsupported].
+	ErrNoMesh = fmt.Errorf("mesh: this node's transport is not a mesh; send through that transport, "+
+		"or use package meshtest in tests: %w", errors.ErrUnsupported)
 	// ErrClosed means that the mesh was closed.
 	ErrClosed = errors.New("mesh: closed")
 	// ErrNoNode means that no link with that node is up.
@@ -97,7 +101,7 @@ const (
 	CodeCluster         Code = 2  // the cluster names differ
 	CodeSelf            Code = 3  // the node dialled itself
 	CodeAddressConflict Code = 4  // another live node has that address
-	CodeUnwanted        Code = 5  // disconnected on purpose
+	CodeUnwanted        Code = 5  // disconnected, banned or removed
 	CodeDuplicate       Code = 6  // already linked
 	CodeLeft            Code = 7  // the node is leaving
 	CodeMalformed       Code = 8  // an invalid frame (reserved)

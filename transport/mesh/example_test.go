@@ -165,5 +165,5 @@ func ExampleMesh_SetMeta() {
 func ExampleListen_noSecret() {
 	_, err := mesh.Listen(mesh.Config{})
 	fmt.Println(err)
-	// Output: mesh: Config.Secrets is empty: give every node the same secret (mesh.NewSecret makes one), or set Config.TLS, or Config.Insecure for a mesh that anyone may join
+	// Output: mesh: CLUSTER_SECRET is not set and Config.Secrets is empty: give every node the same secret, such as the output of `openssl rand -base64 32`, or set Config.TLS, or Config.Insecure for a mesh that anyone may join
 }

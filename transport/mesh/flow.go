@@ -81,9 +81,7 @@ func (m *Mesh) tickWhileDraining(interval time.Duration) {
 	}
 }
 
-// Traffic implements [transport.TrafficReporter]. The mesh counts a message as dropped only if its
-// link has ended, or in a [StopError].
-func (m *Mesh) Traffic() transport.Traffic {
+func (m *Mesh) traffic() transport.Traffic {
 	out, in := m.links, m.links.Inbox
 	late := in.Late.Load()
 	return transport.Traffic{

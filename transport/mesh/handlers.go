@@ -80,7 +80,7 @@ func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
 }
 
 func (m *Mesh) setHandler(key wire.Key, remove bool, options []Option, f func(context.Context, inbox.Message) ([]byte, error)) error {
-	if m.absent() {
+	if m == nil {
 		return ErrNoMesh
 	}
 	if err := checkSubject(key.Subject); err != nil {
@@ -101,22 +101,6 @@ func (m *Mesh) setHandler(key wire.Key, remove bool, options []Option, f func(co
 	}
 	if !m.links.Inbox.Handle(key, h) {
 		return fmt.Errorf("%w: %q", ErrSubjectTaken, key.Subject)
-	}
-	return nil
-}
-
-// register sets the handlers in a field of Config.
-func register[F Handler | Responder](field string, all map[string]F, inline []string, set func(string, F, ...Option) error) error {
-	for subject, f := range all {
-		var option Option
-		if slices.Contains(inline, subject) {
-			option = Inline
-		}
-		if err := set(subject, f, option); err != nil {
-			return fmt.Errorf("mesh: Config.%s: %w", field, err)
-		} else if f == nil {
-			return fmt.Errorf("mesh: Config.%s[%q] is nil; want a function", field, subject)
-		}
 	}
 	return nil
 }

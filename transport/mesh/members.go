@@ -4,26 +4,92 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Announce implements [transport.Announcer] for the supervisor. It accepts up to 1,024 claims,
-// and none with Config.NoPeerExchange. After Close, it returns [ErrClosed].
+// Snapshot returns this node's links, the members with their states and metadata, and the counts of
+// messages. Don't modify the result. With a supervisor, its Members and Status are easier to use.
+//
+// A link ends for one of these reasons:
+//
+//	left      the peer closed its mesh, and no message was lost
+//	lost      the connection broke, or the peer stopped before all messages were confirmed
+//	silent    nothing was received for Config.DownAfter, or a sync wasn't answered in that time
+//	unwanted  this node or the peer called Disconnect or Ban
+//	replaced  another node has taken the peer's address
+//	closed    this mesh was closed
+//	secret    after SetSecrets, the peer didn't prove a valid secret in time
+//	expired   the peer's certificate has expired, and it has shown no new one
+//
+// A message counts as dropped only if its link has ended, or in a [StopError].
+func (m *Mesh) Snapshot() transport.Snapshot {
+	if m == nil {
+		return transport.Snapshot{Err: ErrNoMesh}
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return transport.Snapshot{
+		Self: m.Self(), Links: m.peers.Links(), Ended: m.peers.Ended(), Records: m.view.Records(),
+		Agreement: m.view.Agreement(), Traffic: new(m.traffic()), DownAfter: m.cfg.DownAfter, Origin: m,
+	}
+}
+
+// Monitor calls [Mesh.Start]. Then it calls changed once, and again after each change of the
+// snapshot, until ctx is done. A change of Reporters alone may be reported half a second late.
+//
+// changed runs under the mesh's lock. It must not block or call the mesh, so it should only wake
+// another goroutine, which calls [Mesh.Snapshot].
+func (m *Mesh) Monitor(ctx context.Context, changed func()) {
+	if m == nil {
+		return
+	}
+
+	m.mu.Lock()
+	m.monitors[&changed] = true
+	changed()
+	m.mu.Unlock()
+
+	m.Start()
+	<-ctx.Done()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.monitors, &changed)
+}
+
+// notify tells the callers of Monitor that the snapshot has changed. The caller holds mu.
+func (m *Mesh) notify() {
+	m.view.News(true)
+	for changed := range m.monitors {
+		(*changed)()
+	}
+}
+
+// notifyOfView calls notify if the view has changed. The caller holds mu.
+func (m *Mesh) notifyOfView() {
+	if m.view.News(false) {
+		m.notify()
+	}
+}
+
+// Announce is for the supervisor; see [transport.Transport]. With Config.NoPeerExchange, it accepts
+// no offers. After Close, it returns [ErrClosed].
 func (m *Mesh) Announce(a transport.Announcement) error {
-	switch {
-	case !wire.ValidState(a.State):
-		return fmt.Errorf("mesh: can't announce the state %q; want joining, ready or stopping", a.State)
-	case len(a.Identity) > wire.MaxIdentity:
-		return fmt.Errorf("mesh: can't announce an identity of %d bytes; want at most %d", len(a.Identity), wire.MaxIdentity)
-	case len(a.Claims) > wire.MaxClaims:
-		return fmt.Errorf("mesh: can't announce %d singletons on one node; want at most %d", len(a.Claims), wire.MaxClaims)
-	case len(a.Claims) > 0 && m.cfg.NoPeerExchange:
-		return fmt.Errorf("mesh: with Config.NoPeerExchange, both ends of a cut link would run a singleton; leave it unset: %w", errors.ErrUnsupported)
+	if m == nil {
+		return ErrNoMesh
+	}
+
+	record := wire.Record{State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Offers: a.Offers}
+	if err := record.Check(); err != nil {
+		return fmt.Errorf("mesh: can't announce %w", err)
+	}
+	if len(a.Offers) > 0 && m.cfg.NoPeerExchange {
+		return fmt.Errorf("mesh: with Config.NoPeerExchange, both ends of a cut link would run a singleton; "+
+			"leave it unset: %w", errors.ErrUnsupported)
 	}
 
 	m.mu.Lock()
@@ -31,56 +97,58 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 	if m.ctx.Err() != nil {
 		return context.Cause(m.ctx)
 	}
+	m.refuseLinks = a.RefuseLinks
+	m.view.SetUnlisted(a.Unlisted)
 
-	record := m.self.Load().Record
-	if record.CurrentState() == a.State && record.Identity == a.Identity && slices.Equal(record.Claims, a.Claims) {
+	old := m.self.Load().Record
+	sameState := old.State == a.State && old.Reason == a.Reason && old.Identity == a.Identity
+	if sameState && slices.Equal(old.Roles, a.Roles) && slices.Equal(old.Offers, a.Offers) {
 		return nil
 	}
-
-	becomesReady := record.CurrentState() == transport.NotReady && a.State == transport.Ready
-	record.State, record.Identity, record.Claims = a.State, a.Identity, slices.Clone(a.Claims)
+	record.Meta = old.Meta
 	m.setRecord(record)
 
-	// If a digest is already scheduled, the change to ready is sent with it. Hurrying would send
+	// If a digest is already scheduled, the end of joining is sent with it. Hurrying would send
 	// that digest while links are still changing, and another would have to follow.
-	if !becomesReady || !m.view.Scheduled() {
+	joins := old.Identity == "" && old.State == transport.NotReady && a.State == transport.Ready
+	if !joins || !m.view.Scheduled() {
 		m.view.Hurry()
 	}
 	return nil
 }
 
-// Members implements [transport.Announcer] for the supervisor. Programs call
-// cluster.Supervisor.Members instead.
-func (m *Mesh) Members() ([]transport.Member, []transport.Claim) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.view.Members()
-}
+// Sync is for the supervisor; see [transport.Transport]. It takes one round trip. A peer that doesn't
+// answer within Config.DownAfter loses its link. The error is [ErrClosed] or the cause of ctx.
+func (m *Mesh) Sync(ctx context.Context) (answered []string, err error) {
+	if m == nil {
+		return nil, ErrNoMesh
+	}
 
-// Sync implements [transport.Announcer] for the supervisor. It takes one round trip, or
-// Config.DownAfter if a peer is silent. Its error is [ErrClosed] or the cause of ctx.
-func (m *Mesh) Sync(ctx context.Context) error {
-	round := locked(m, m.view.BeginSync)
-	defer func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.view.EndSync()
-	}()
-
+	s := locked(m, m.view.BeginSync)
 	for {
 		changed := m.changed.Wait()
-		if locked(m, func() bool { return m.view.Synced(round) }) {
-			return context.Cause(m.ctx) // a closed mesh has no peers to wait for
+		if err = context.Cause(m.ctx); err == nil {
+			err = context.Cause(ctx)
 		}
+
+		m.mu.Lock()
+		if err != nil || m.view.Synced(s) {
+			break
+		}
+		m.mu.Unlock()
 
 		select {
 		case <-changed:
 		case <-m.ctx.Done():
-			return context.Cause(m.ctx)
 		case <-ctx.Done():
-			return context.Cause(ctx)
 		}
 	}
+	defer m.mu.Unlock()
+
+	if answered = m.view.EndSync(s); err != nil {
+		return nil, err
+	}
+	return answered, context.Cause(m.ctx) // a closed mesh has no peers to wait for
 }
 
 // setRecord replaces this node's record. The caller holds mu, and schedules sending it.
@@ -90,8 +158,8 @@ func (m *Mesh) setRecord(record wire.Record) {
 	self.Record = record
 
 	m.self.Store(&self)
-	m.view.SetRecord(self.Instance, &self.Record)
-	m.watchers.Send()
+	m.view.SetRecord(&self.Record)
+	m.notify()
 }
 
 // announceStopping tells the peers immediately that this node is stopping.
@@ -100,29 +168,8 @@ func (m *Mesh) announceStopping() {
 	defer m.mu.Unlock()
 
 	if record := m.self.Load().Record; record.State != transport.Stopping {
-		record.State = transport.Stopping
+		record.State, record.Reason = transport.Stopping, ""
 		m.setRecord(record)
 	}
-	m.view.Flush(m.sendControl)
-}
-
-// takeRecord handles the payload of a peer's meta frame. The caller holds mu.
-func (m *Mesh) takeRecord(p *peers.Peer, payload []byte) error {
-	record, err := wire.DecodeRecord(payload)
-	if err != nil {
-		return err
-	}
-
-	before := p.Latest
-	p.Latest = record
-	m.view.SetRecord(p.Instance, record)
-	if record.CurrentState() != before.CurrentState() || !maps.Equal(record.Meta, before.Meta) {
-		m.publish(PeerChanged{describe(p)})
-	}
-	return nil
-}
-
-// sendControl is the mesh's view.Sender. The caller holds mu.
-func (m *Mesh) sendControl(to wire.Instance, t wire.Type, payload []byte) {
-	m.peers.ByID[to].Link.Control(t, payload)
+	m.view.Flush()
 }

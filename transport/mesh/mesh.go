@@ -15,7 +15,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/feed"
 	"github.com/libcluster-go/cluster/internal/logqueue"
 	"github.com/libcluster-go/cluster/internal/signal"
 	"github.com/libcluster-go/cluster/transport"
@@ -35,7 +34,6 @@ import (
 )
 
 const (
-	eventQueue = 256
 	// drainTime is how long Close waits for requests and handlers.
 	drainTime = 5 * time.Second
 	// maxTick is the longest pause between two checks of the links, however long a heartbeat is.
@@ -46,8 +44,9 @@ const (
 	lookUpTimeout = 2 * time.Second
 )
 
-// A Mesh holds this node's links with all other nodes. Create one with [Listen]. Its methods may be
-// called from any goroutine, including from handlers.
+// A Mesh holds this node's links with all other nodes. Create one with [New] or [Listen]. Its
+// methods may be called from any goroutine, including from handlers. Those of a nil Mesh fail with
+// [ErrNoMesh], or do nothing.
 type Mesh struct {
 	cfg   Config
 	log   *ratelog.Logger // queues lines, so it may be used under a lock
@@ -63,44 +62,56 @@ type Mesh struct {
 	links   *link.Options
 	streams *stream.Set
 
-	changed  signal.Signal // rung when a peer comes or goes, or a slot becomes free
-	watchers signal.Tokens // the callers of Changed
+	changed signal.Signal // rung when a peer comes, goes or answers a sync, or a slot becomes free
+	started sync.Once
 
-	unsent atomic.Int64 // see Traffic
+	unsent atomic.Int64 // see traffic
 
-	mu      sync.Mutex
-	self    atomic.Pointer[wire.Hello] // may be read without mu
-	peers   *peers.Table
-	slots   map[wire.Instance]slot
-	view    *view.View
-	events  *feed.Hub[Event]
-	removed wire.Nodes // from SetRemoved
+	mu          sync.Mutex
+	self        atomic.Pointer[wire.Hello] // may be read without mu
+	peers       *peers.Table
+	slots       map[wire.Instance]slot
+	view        *view.View
+	monitors    map[*func()]bool // of the calls of Monitor
+	refuseLinks bool             // from Announce
 
 	loopback   atomic.Pointer[link.Link] // to this node itself, from its first use; may be read without mu
 	noLoopback bool                      // it is too late to start one
 }
 
-// Listen starts a mesh, which accepts peers immediately. If cfg is invalid, the error names the
+// New returns a mesh that has bound its port, but accepts nothing until [Mesh.Start]. So you can
+// register handlers first; nodes that dial meanwhile wait. If cfg is invalid, the error names the
 // field, its value, and the valid values.
+func New(cfg Config) (*Mesh, error) { return newOn(networkOf(cfg.Network), cfg) }
+
+// Listen is [New] followed by [Mesh.Start].
 func Listen(cfg Config) (*Mesh, error) {
-	return listenOn(networkOf(cfg.Network), cfg)
+	m, err := New(cfg)
+	m.Start()
+	return m, err
 }
 
-func listenOn(network network, cfg Config) (m *Mesh, err error) {
+// Start makes the mesh accept peers. It may be called again. Connect and Monitor call it, and so does
+// a supervisor when it starts.
+func (m *Mesh) Start() {
+	if m != nil && m.ctx.Err() == nil {
+		m.started.Do(func() { m.tasks.Go(m.serve) })
+	}
+}
+
+func newOn(network network, cfg Config) (m *Mesh, err error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
 
 	m = newMesh(network, cfg)
 	m.auth, err = auth.New(cfg.Secrets, cfg.TLS)
-	err = errors.Join(err, register("Handlers", cfg.Handlers, cfg.Inline, m.Handle), register("Responders", cfg.Responders, cfg.Inline, m.Respond))
 	if err != nil {
 		return nil, err
 	}
 	if err := m.listen(network); err != nil {
 		return nil, err
 	}
-	m.tasks.Go(m.serve)
 	m.tasks.Go(m.watchLinks)
 	m.tasks.Go(m.watchAddress)
 	return m, nil
@@ -109,11 +120,11 @@ func listenOn(network network, cfg Config) (m *Mesh, err error) {
 // newMesh returns a mesh without a port, a name or goroutines.
 func newMesh(network network, cfg Config) *Mesh {
 	m := &Mesh{cfg: cfg, dialer: dial.New(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
+	m.monitors = map[*func()]bool{}
 	m.ctx, m.stop = context.WithCancelCause(context.Background())
 	m.tasks = tasks.New()
 	m.names = resolve.New(m.ctx, lookUpWith(cfg.Resolver), func(f func()) { m.tasks.GoNamed("Config.Resolver", f) })
 	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
-	m.events = feed.New(eventQueue, m.snapshot, func(n int) Event { return Lagged{N: n} })
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
 	m.links = m.linkOptions()
 	return m
@@ -145,11 +156,14 @@ func (m *Mesh) listen(network network) error {
 	if err != nil {
 		return errors.Join(err, listener.Close())
 	}
-	self := wire.Hello{Min: wire.Version, Max: wire.Version, Cluster: m.cfg.Cluster, Limits: m.links.Inbox.Limits, Record: wire.Record{Meta: m.cfg.Meta}}
+	self := wire.Hello{Min: wire.Version, Max: wire.Version, Cluster: m.cfg.Cluster, Limits: m.links.Inbox.Limits}
+	self.Record = wire.Record{State: transport.NotReady, Meta: m.cfg.Meta}
+	if len(self.Meta) > 0 {
+		self.Revision = 1
+	}
 	_, _ = rand.Read(self.Instance[:])
-	m.view = view.New(self.Instance, !m.cfg.NoPeerExchange)
-	m.view.SetRecord(self.Instance, &self.Record)
 	m.advertise(self, choice.Addrs)
+	m.view = view.New(m.self.Load(), view.Options{Exchange: !m.cfg.NoPeerExchange, MaxPeers: m.cfg.MaxPeers})
 	m.log.Info("mesh is listening", "listen", m.address.Listen.String(), "advertise", strings.Join(choice.Addrs, " "), "why", choice.Why,
 		"cluster", cmp.Or(m.cfg.Cluster, "not set; CLUSTER_NAME keeps clusters apart that share a secret"))
 	return nil
@@ -159,7 +173,6 @@ func (m *Mesh) listen(network network) error {
 func (m *Mesh) advertise(self wire.Hello, addrs []string) {
 	self.Node, self.Addrs = named(m.cfg.Name, addrs[0]), addrs
 	m.self.Store(&self)
-	m.view.Set(self.Instance, self.Node)
 }
 
 // named joins a name, which may be empty, and an address.
@@ -178,11 +191,12 @@ func (m *Mesh) move(to address.Choice) {
 		return
 	}
 	m.advertise(*m.self.Load(), to.Addrs)
+	m.view.Rename(m.Self())
 	m.log.Info("this node has another address", "before", before, "advertise", m.Self(), "why", to.Why)
 	for _, p := range m.peers.ByID {
-		m.drop(p, ReasonLost, refuse(CodeNone, "the address of %s has changed to %s", before, m.Self()))
+		m.drop(p, reasonLost, refuse(CodeNone, "the address of %s has changed to %s", before, m.Self()))
 	}
-	m.watchers.Send()
+	m.notify()
 }
 
 // watchLinks runs the timers of all links.
@@ -194,6 +208,8 @@ func (m *Mesh) watchLinks() {
 			m.checkLinks(interval)
 		case <-m.view.Timer.C:
 			m.updatePeers()
+		case <-m.view.RedialTimer.C:
+			m.changeView(m.view.ExpireRedials)
 		case <-m.ctx.Done():
 		}
 	}
@@ -210,17 +226,24 @@ func sleep(ctx context.Context, d time.Duration) error {
 }
 
 // Self returns this node's name, with the address that it currently advertises.
-func (m *Mesh) Self() transport.Node { return m.self.Load().Node }
+func (m *Mesh) Self() transport.Node {
+	if m == nil {
+		return ""
+	}
+	return m.self.Load().Node
+}
 
-// Cluster returns Config.Cluster.
-func (m *Mesh) Cluster() string { return m.cfg.Cluster }
-
-// Heartbeat returns Config.Heartbeat, or its default. It implements [transport.HeartbeatReporter].
-func (m *Mesh) Heartbeat() time.Duration { return m.cfg.Heartbeat }
+// Cluster returns Config.Cluster, or the name that was taken from the environment.
+func (m *Mesh) Cluster() string {
+	if m == nil {
+		return ""
+	}
+	return m.cfg.Cluster
+}
 
 // Addr returns the address that the mesh listens on.
 func (m *Mesh) Addr() net.Addr {
-	if m.absent() {
+	if m == nil {
 		return &net.TCPAddr{}
 	}
 	return m.gate.Addr()
@@ -231,7 +254,7 @@ func (m *Mesh) Addr() net.Addr {
 // streams are closed. To keep all links, set [new, old] on every node, and then [new] on every
 // node. SetSecrets fails on a mesh that has no secrets.
 func (m *Mesh) SetSecrets(secrets []string) error {
-	if m.absent() {
+	if m == nil {
 		return ErrNoMesh
 	}
 	if len(m.cfg.Secrets) == 0 {
@@ -243,10 +266,13 @@ func (m *Mesh) SetSecrets(secrets []string) error {
 	return m.auth.SetSecrets(secrets) // checkLinks does the rest
 }
 
-// SetMeta replaces Config.Meta while the mesh runs, under the same rules. Peers get a [PeerChanged]
-// within about a second; several calls in that time may be merged into one event. If meta is too
+// SetMeta replaces Config.Meta while the mesh runs, under the same rules. Peers see the change
+// within about a second; several calls in that time may be merged into one. If meta is too
 // large or the mesh is closed ([ErrClosed]), SetMeta fails and changes nothing.
 func (m *Mesh) SetMeta(meta map[string]string) error {
+	if m == nil {
+		return ErrNoMesh
+	}
 	if err := checkMeta("SetMeta", meta); err != nil {
 		return err
 	}

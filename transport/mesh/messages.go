@@ -16,7 +16,7 @@ import (
 
 // Send sends a message to a node, which may be this one. If Send returns nil, the message reaches
 // its [Handler] once, after the earlier ones of the same subject, or else the link goes down with
-// a reason other than [ReasonLeft]. Only a subject without a handler drops messages. If Send
+// a reason other than "left". Only a subject without a handler drops messages. If Send
 // fails, the message is never handled.
 //
 // Send returns once the message is queued; data may be used again then. If the handler is behind
@@ -26,7 +26,7 @@ import (
 // a cycle.
 //
 // A message of more than about 64 KiB is queued in parts, so its sender waits until most of it has
-// arrived. A name that stands for several linked nodes means the first of them in [Mesh.Peers].
+// arrived. A name that stands for several linked nodes means the one whose own name sorts first.
 //
 // The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx, together with [ErrQueueFull] if Send has waited.
@@ -169,6 +169,9 @@ func (m *Mesh) prepareAll(ctx context.Context, subject string, data []byte) ([]*
 }
 
 func (m *Mesh) checkMessage(ctx context.Context, subject string, data []byte) error {
+	if m == nil {
+		return ErrNoMesh
+	}
 	if len(data) > m.cfg.MaxMessage {
 		return fmt.Errorf("%w: %d bytes; Config.MaxMessage is %d", ErrTooLarge, len(data), m.cfg.MaxMessage)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"sync"
@@ -25,12 +26,9 @@ type Observation struct {
 	// fields below may be empty.
 	Err error
 
-	// Node is the node's own name, with the address that it advertises.
-	Node transport.Node
-	// Instance is new each time the node starts.
-	Instance string
-	// Meta is the node's metadata.
-	Meta map[string]string
+	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
+	// and offers. The fields that depend on who looks, such as Linked, are zero.
+	transport.Record
 	// Links are the node's links, sorted. Only Node and Instance are set.
 	Links []transport.Link
 	// ShortPackets means that the handshake timed out with packets of full size,
@@ -44,6 +42,7 @@ type Observation struct {
 // An observer proves the secret or its certificate like a node, but makes no link and listens on
 // no port. So it is in no list, event, digest or broadcast, and it can't introduce nodes to each
 // other. From cfg, it uses Cluster, Secrets, TLS, Insecure, HandshakeTimeout, Resolver and Network.
+// Empty Secrets and Cluster are taken from the environment, as by [New].
 // A node with Config.VerifyPeer refuses observers, because they have no address to verify.
 //
 // The error says that cfg or n is invalid, or wraps [transport.ErrUnresolved].
@@ -120,7 +119,7 @@ func (o observer) ask(ctx context.Context, t dial.Target, key []byte, short bool
 	}
 
 	h := s.Peer
-	found := Observation{Addr: t.Addr, Node: h.Node, Instance: h.Instance.String(), Meta: h.Meta, ShortPackets: short}
+	found := Observation{Addr: t.Addr, Record: h.Describe(h.Instance, h.Node), ShortPackets: short}
 	found.Links, err = readLinks(s)
 	switch {
 	case err != nil:
@@ -143,7 +142,7 @@ func readLinks(s *auth.Session) ([]transport.Link, error) {
 		return nil, wire.Malformed("type %d for an observer; want %d", t, wire.TypePeers)
 	}
 
-	nodes, err := wire.DecodeNodes(payload)
+	nodes, err := wire.DecodeNodes(payload, math.MaxInt)
 	var links []transport.Link
 	for id, n := range nodes {
 		links = append(links, transport.Link{Node: n, Instance: id.String()})

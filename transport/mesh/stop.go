@@ -49,7 +49,7 @@ func (e *StopError) Error() string {
 // is still running after 5 to 8 seconds, for example because it has called Close, the error
 // wraps [ErrHandlerBusy] and names it. Close may be called again.
 func (m *Mesh) Close() error {
-	if m.absent() {
+	if m == nil {
 		return nil
 	}
 
@@ -129,14 +129,13 @@ func (m *Mesh) closeLinks(all []*peers.Peer) (unconfirmed []transport.Node) {
 			unconfirmed = append(unconfirmed, p.Node)
 		}
 		if m.peers.ByID[p.Instance] == p {
-			m.drop(p, ReasonClosed, why)
+			m.drop(p, reasonClosed, why)
 		}
 	}
 
 	if l := m.loopback.Swap(nil); l != nil {
 		l.Close(ErrClosed, new(RefusedError).wire())
 	}
-	m.events.Close()
 	slices.Sort(unconfirmed)
 	return unconfirmed
 }

@@ -42,6 +42,10 @@ func (a NodeAddr) String() string { return string(a.Node) }
 // or the mesh is closed. At most 128 wait to be accepted. It fails with [ErrServiceTaken], with
 // [ErrSubject] unless the name has 1 to 255 bytes, and with [ErrClosed].
 func (m *Mesh) ListenService(service string) (net.Listener, error) {
+	if m == nil {
+		return nil, ErrNoMesh
+	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := checkSubject(service); err != nil {

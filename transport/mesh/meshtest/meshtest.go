@@ -245,7 +245,7 @@ func (c *Cluster) problems() (problems []string) {
 		switch linked := node.Nodes(); {
 		case !slices.Equal(linked, want):
 			problems = append(problems, fmt.Sprintf("node %d is linked with %v; want %v", node.Index, linked, want))
-		case !node.Mesh().Agreement().Agreed:
+		case !node.Mesh().Snapshot().Agreement.Agreed:
 			problems = append(problems, fmt.Sprintf("node %d doesn't agree with its peers on who is linked", node.Index))
 		}
 	}

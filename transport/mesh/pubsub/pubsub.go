@@ -147,7 +147,7 @@ func (p *PubSub) missedBy(err error) (nodes []transport.Node) {
 }
 
 func (p *PubSub) allNodes() (nodes []transport.Node) {
-	for _, peer := range p.mesh.Peers() {
+	for _, peer := range p.mesh.Snapshot().Links {
 		nodes = append(nodes, peer.Node)
 	}
 	return append(nodes, p.mesh.Self())

@@ -129,8 +129,6 @@ func (d *Dialer) Shorten(addr string) {
 type Target struct {
 	Name transport.Node // the name that led to Addr; a certificate must be valid for its host
 	Addr string
-	// Epoch is the peer table's epoch when Connect was called. Later bans stay in force.
-	Epoch uint64
 }
 
 // Resolved reports whether the address came from a host name.

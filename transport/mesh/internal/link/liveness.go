@@ -70,6 +70,9 @@ func (l *Link) takePong(payload []byte) {
 	l.changed.Ring()
 }
 
+// Congested reports whether control frames that can wait should do so.
+func (l *Link) Congested() bool { return l.out.ControlQueued() > 256<<10 }
+
 // Closed reports whether the link has ended.
 func (l *Link) Closed() bool { return l.ctx.Err() != nil }
 

@@ -169,6 +169,16 @@ func (o *Outbox) Control(frame []byte) {
 	}
 }
 
+// ControlQueued returns how many bytes of control frames wait for the writer.
+func (o *Outbox) ControlQueued() int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.control == nil {
+		return 0
+	}
+	return o.control.Len()
+}
+
 // Close queues a last frame, and fails waiting and future senders with err. It never waits.
 func (o *Outbox) Close(err error, last []byte) {
 	o.mu.Lock()

@@ -1,5 +1,5 @@
 // Package peers is a node's table of peers. It tracks the linked peers, their names, and the banned
-// instances. It does no I/O.
+// addresses. It does no I/O.
 //
 // A peer is known by the addresses that it advertises, and by aliases: the other names through which
 // it was dialled, such as a host name or a load balancer. Aliases outlive links, so a node that
@@ -23,7 +23,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// MaxRemembered limits the bans, the departures and the aliases.
+// MaxRemembered limits the ended links and the aliases.
 const MaxRemembered = 4096
 
 // A Peer is one instance of another node, for as long as its link lives.
@@ -35,30 +35,26 @@ type Peer struct {
 	Opening chan struct{} // a token for each stream that is being dialled
 
 	Reached atomic.Pointer[dial.Target] // where a stream was opened last
-
-	// The owner's lock guards these.
-	Latest  *wire.Record
-	Removed []string // the instances that it has removed
 }
 
 // A Table holds the peers. Its owner reads the exported maps, and changes them through methods.
 type Table struct {
-	ByID     map[wire.Instance]*Peer
-	ByAddr   map[string]*Peer // by each address that they advertise
-	Departed map[string]bool  // the addresses whose last link ended on purpose
+	ByID   map[wire.Instance]*Peer
+	ByAddr map[string]*Peer // by each address that they advertise
 
-	aliases map[string]*alias // by "host:port"
-	bans    map[string]ban    // by address
-	epoch   uint64            // counts the calls of Ban
-	all     []*Peer           // caches All until the next change
-	cache   sync.Map          // caches Route until the next change
+	aliases   map[string]*alias            // by "host:port"
+	bans      map[string][]string          // the addresses of each banned "host:port"
+	ended     map[string]transport.LinkEnd // by address
+	endedCopy map[string]transport.LinkEnd // caches Ended until the next change
+	all       []*Peer                      // caches All until the next change
+	cache     sync.Map                     // caches Route until the next change
 }
 
 // NewTable returns an empty table.
 func NewTable() *Table {
 	return &Table{
-		ByID: map[wire.Instance]*Peer{}, ByAddr: map[string]*Peer{}, Departed: map[string]bool{},
-		aliases: map[string]*alias{}, bans: map[string]ban{},
+		ByID: map[wire.Instance]*Peer{}, ByAddr: map[string]*Peer{}, ended: map[string]transport.LinkEnd{},
+		aliases: map[string]*alias{}, bans: map[string][]string{},
 	}
 }
 
@@ -68,24 +64,38 @@ func (t *Table) Add(p *Peer) {
 	t.all = nil
 	for _, a := range p.Addrs {
 		t.ByAddr[a] = p
-		delete(t.Departed, a)
-		t.Unban(a) // a new instance has replaced the banned one
 	}
 	t.Found(p.Target, p)
 	t.cache.Clear()
 }
 
 // Remove removes a peer.
-func (t *Table) Remove(p *Peer, onPurpose bool) {
+func (t *Table) Remove(p *Peer, end transport.LinkEnd) {
 	delete(t.ByID, p.Instance)
-	t.all = nil
+	t.all, t.endedCopy = nil, nil
 	for _, a := range p.Addrs {
 		delete(t.ByAddr, a)
-		if onPurpose {
-			remember(t.Departed, a, true)
-		}
+		remember(t.ended, a, end)
 	}
 	t.cache.Clear()
+}
+
+// Ended returns how the last link with each address has ended, in a map that never changes.
+func (t *Table) Ended() map[string]transport.LinkEnd {
+	if t.endedCopy == nil {
+		t.endedCopy = maps.Clone(t.ended)
+	}
+	return t.endedCopy
+}
+
+// Links describes the links, in no particular order.
+func (t *Table) Links() []transport.Link {
+	names := t.otherNames()
+	links := make([]transport.Link, 0, len(t.ByID))
+	for id, p := range t.ByID {
+		links = append(links, transport.Link{Node: p.Node, Names: names[p], Instance: id.String(), Since: p.Link.Since, RTT: p.Link.RTT()})
+	}
+	return links
 }
 
 // All returns the peers in a slice that never changes, so that broadcasts needn't make their own.
@@ -225,8 +235,8 @@ func (t *Table) behind(name string) (current, former []*Peer) {
 	return current, former
 }
 
-// Aliases returns the other names of each peer that has any.
-func (t *Table) Aliases() map[*Peer][]transport.Node {
+// otherNames returns the other names of each peer that has any.
+func (t *Table) otherNames() map[*Peer][]transport.Node {
 	names := map[*Peer][]transport.Node{}
 	for name, x := range t.aliases {
 		for _, p := range slices.Concat(t.behind(name)) {

@@ -1,119 +1,225 @@
 package view
 
 import (
-	"maps"
+	"errors"
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// maxRelayed is how many bytes of records one Flush relays to one peer. Control frames don't
-// wait, so the metadata of hundreds of nodes at once would overflow the link's queue.
-const maxRelayed = 64 << 10
+// The memory for one peer's relays is RelayBase, plus RelayPerPeer for each of Options.MaxPeers.
+const (
+	RelayBase    = 4 << 20
+	RelayPerPeer = 8 << 10
+)
 
-// AddPeer notes a new link. sent is the hello that the peer has got from this node.
-func (v *View) AddPeer(h, sent *wire.Hello) {
-	v.Set(h.Instance, h.Node)
-	v.peers[h.Instance].sentRevision = sent.Revision
-	v.SetRecord(h.Instance, &h.Record)
+// ErrRelayIgnored means that a peer's relays have used up their memory. The link is still good.
+var ErrRelayIgnored = errors.New("mesh: no room for a relayed record")
+
+// SetRecord replaces this node's record. The caller schedules sending it.
+func (v *View) SetRecord(r *wire.Record) {
+	v.record, v.encodedRecord = r, nil
+	v.noteNews()
 }
 
-// SetRecord notes the record of a member, unless a later one is known.
-func (v *View) SetRecord(id wire.Instance, r *wire.Record) {
-	if old := v.records[id]; old != nil && old.Revision > r.Revision {
-		return
+// SetUnlisted replaces the peers that this node's sources don't list.
+func (v *View) SetUnlisted(instances []string) {
+	v.unlisted = map[wire.Instance]bool{}
+	for _, s := range instances {
+		if id, ok := wire.ParseInstance(s); ok {
+			v.unlisted[id] = true
+		}
 	}
-	v.records[id] = r
+
+	for id, p := range v.peers {
+		if p.sentUnlisted != v.unlisted[id] && !v.Scheduled() {
+			v.Schedule()
+		}
+	}
+}
+
+func (v *View) takeListed(p *peer, payload []byte) {
+	if omits := payload[0] == 0; omits != p.omitsUs {
+		p.omitsUs = omits
+		v.noteNews()
+	}
+}
+
+func (v *View) takeRecord(p *peer, payload []byte) error {
+	record, err := wire.DecodeRecord(payload)
+	if err != nil || record.Revision <= p.record.Revision {
+		return err
+	}
+
+	p.record, v.encodedSync = record, nil
+	v.dropOldRelays(p)
+	v.noteNews()
 
 	// A peer that disagrees may not be linked with that member.
-	if !v.Scheduled() && len(v.differ()) > 0 {
+	if v.differ > 0 && !v.Scheduled() {
 		v.Schedule()
 	}
+	return nil
 }
 
-// TakeRelay handles the payload of a peer's relay frame.
-func (v *View) TakeRelay(from wire.Instance, payload []byte) error {
+func (v *View) takeRelay(p *peer, payload []byte) error {
 	relay, err := wire.DecodeRelay(payload)
 	if err != nil {
 		return err
 	}
 
-	if relay.Instance != v.self && v.peers[from].lists(relay.Instance) {
-		v.SetRecord(relay.Instance, relay.Record)
+	id, record := relay.Instance, relay.Record
+	if id == v.self || !v.options.Exchange || !p.lists(id) {
+		return nil
+	}
+	if own := v.ownWord(id); own != nil && own.Revision >= record.Revision {
+		return nil
+	}
+
+	size := p.relaySize + record.Size()
+	if old := p.relays[id]; old != nil {
+		size -= old.Size()
+	}
+	if (size-RelayBase)/RelayPerPeer >= v.options.MaxPeers {
+		return ErrRelayIgnored
+	}
+	v.setRelay(p, id, record)
+	return nil
+}
+
+// setRelay replaces what a peer has relayed about an instance. Nil deletes it.
+func (v *View) setRelay(p *peer, id wire.Instance, record *wire.Record) {
+	before := v.bestRecord(id)
+	if old := p.relays[id]; old != nil {
+		p.relaySize -= old.Size()
+		delete(p.relays, id)
+	}
+
+	if record != nil {
+		if p.relays == nil {
+			p.relays = map[wire.Instance]*wire.Record{}
+		}
+		p.relays[id] = record
+		p.relaySize += record.Size()
+	}
+
+	// Several peers relay the same revision, and only the first one is news.
+	if after := v.bestRecord(id); after.Revision != before.Revision || after != before && record == nil {
+		v.noteNews()
+	}
+}
+
+// dropOldRelays frees the relays about a peer that say no more than the peer itself has.
+func (v *View) dropOldRelays(about *peer) {
+	for _, p := range v.peers {
+		if r := p.relays[about.id]; r != nil && r.Revision <= about.record.Revision {
+			p.relaySize -= r.Size()
+			delete(p.relays, about.id)
+		}
+	}
+}
+
+// ownWord returns the latest record that an instance has sent to this node itself, or nil.
+func (v *View) ownWord(id wire.Instance) *wire.Record {
+	if p := v.peers[id]; p != nil {
+		return p.record
+	}
+	if f := v.former[id]; f != nil {
+		return f.record
 	}
 	return nil
 }
 
-// sendRecord sends this node's record, unless the peer has it.
-func (v *View) sendRecord(p *peer, send Sender) {
-	if own := v.records[v.self]; own != nil && own.Revision > p.sentRevision {
-		p.sentRevision = own.Revision
-		send(p.id, wire.TypeMeta, own.Encode())
-	}
+// speaksForItself reports whether relays about an instance don't count. The record in a hello may
+// be older than a relay, so that begins with the link's first digest, which follows any newer one.
+func (v *View) speaksForItself(id wire.Instance) bool {
+	p := v.peers[id]
+	return p != nil && p.links > 0
 }
 
-// relay sends the records of this node's peers that p may not be linked with. It reports whether
-// it has sent all of them; if not, it sets the timer for the rest.
-func (v *View) relay(p *peer, send Sender) (complete bool) {
-	size := 0
-	for id := range v.peers {
-		record := v.records[id]
-		if record.Revision == 0 && len(record.Meta) == 0 {
-			continue // the same as no record, and most are like that while a cluster forms
-		}
+// bestRecord returns the record that counts for another member.
+func (v *View) bestRecord(id wire.Instance) *wire.Record {
+	best := v.ownWord(id)
+	if best == nil { // a list has named the node, and its record is on the way
+		best = &wire.Record{State: transport.NotReady}
+	}
+	if v.speaksForItself(id) {
+		return best
+	}
 
-		linked := id == p.id || p.current && p.lists(id)
-		if linked || p.relayed[id] == record {
+	for _, p := range v.peers {
+		if r := p.relays[id]; r != nil && r.Revision > best.Revision {
+			best = r
+		}
+	}
+	return best
+}
+
+// Records returns the members. The result must not be modified.
+func (v *View) Records() []transport.Record {
+	if v.members != nil {
+		return v.members
+	}
+
+	members := v.gather()
+	for _, p := range v.peers {
+		for id, r := range p.relays {
+			if m, ok := members[id]; ok && r.Revision > m.record.Revision && !v.speaksForItself(id) {
+				m.record = r
+				members[id] = m
+			}
+		}
+	}
+
+	v.members = make([]transport.Record, 0, len(members))
+	for id, m := range members {
+		r := m.record.Describe(id, m.node)
+		r.Self, r.Linked, r.Reporters = id == v.self, v.own[id] != "", m.reporters
+		if p := v.peers[id]; p != nil {
+			r.Pending, r.OmitsSelf = v.options.Exchange && p.nodes == nil, p.omitsUs
+		} else if f := v.former[id]; f != nil {
+			r.Redialling = !f.redialUntil.IsZero()
+		}
+		v.members = append(v.members, r)
+	}
+	return v.members
+}
+
+type member struct {
+	node      transport.Node
+	record    *wire.Record
+	reporters int
+}
+
+// gather returns the members, each with the last record that it has sent to this node itself.
+func (v *View) gather() map[wire.Instance]member {
+	members := make(map[wire.Instance]member, len(v.own))
+	unknown := &wire.Record{State: transport.NotReady}
+	for r, lists := range v.reports {
+		m := members[r.id] // max picks one of a moved node's two names deterministically
+		members[r.id] = member{max(m.node, r.node), unknown, m.reporters + lists}
+	}
+	for list, holders := range v.holders {
+		if holders == 1 {
 			continue
 		}
-		if size >= maxRelayed {
-			v.Schedule()
-			return false
-		}
-
-		payload := wire.Relay{Instance: id, Record: record}.Encode()
-		send(p.id, wire.TypeRelay, payload)
-		p.relayed[id] = record
-		size += len(payload)
-	}
-	return true
-}
-
-// memberNodes returns this node, its peers, and the nodes in their lists.
-func (v *View) memberNodes() wire.Nodes {
-	nodes := make(wire.Nodes, len(v.own))
-	for r := range v.reported {
-		nodes[r.id] = max(nodes[r.id], r.node) // picks one of a moved node's two names deterministically
-	}
-	maps.Copy(nodes, v.own)
-	return nodes
-}
-
-// forgetRecords deletes the records of former members.
-func (v *View) forgetRecords() {
-	if len(v.records) <= len(v.own) {
-		return
-	}
-
-	members := v.memberNodes()
-	maps.DeleteFunc(v.records, func(id wire.Instance, _ *wire.Record) bool { return members[id] == "" })
-}
-
-// Members implements the method of transport.Announcer.
-func (v *View) Members() (members []transport.Member, claims []transport.Claim) {
-	for id, node := range v.memberNodes() {
-		record := v.records[id]
-		if record == nil { // a list has named the node, and its record is on the way
-			record = &wire.Record{}
-		}
-
-		members = append(members, transport.Member{
-			Node: node, Instance: id.String(), Self: id == v.self, Linked: v.own[id] != "",
-			State: record.CurrentState(), Identity: record.Identity, Meta: maps.Clone(record.Meta),
-		})
-		if id != v.self {
-			claims = append(claims, record.Claims...)
+		for id := range *list {
+			m := members[id]
+			m.reporters += holders - 1
+			members[id] = m
 		}
 	}
-	return members, claims
+
+	for id, f := range v.former {
+		if m, reported := members[id]; reported {
+			members[id] = member{m.node, f.record, m.reporters}
+		} else if !f.redialUntil.IsZero() {
+			members[id] = member{f.node, f.record, 0}
+		}
+	}
+	for id, p := range v.peers {
+		members[id] = member{v.own[id], p.record, members[id].reporters}
+	}
+	members[v.self] = member{v.own[v.self], v.record, members[v.self].reporters}
+	return members
 }

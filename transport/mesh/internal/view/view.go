@@ -1,17 +1,17 @@
 // Package view keeps track of the members, and of which nodes each peer is linked with. It does no I/O.
 //
 // A node sends its peers a digest of its links shortly after they have changed. Where two digests
-// differ, the nodes send each other their lists. From those, a [View] derives which nodes the peers
-// report, whether all agree, and which pairs aren't linked.
+// differ, the nodes send each other their lists (lists.go). The members are this node, its peers,
+// and the nodes in their lists.
 //
-// Each member also has a record with its state, metadata and claims. A node sends its own to its
-// peers, and relays those of its peers to the nodes that aren't linked with them.
+// Each member has a record with its state, metadata and offers. A node sends its own to its peers,
+// and relays those of its peers to the nodes that aren't linked with them (records.go). Whatever a
+// peer has said about others is kept with that peer, so it ends with the link.
 //
 // The owner guards a View with a lock, and calls [View.Flush] whenever its Timer fires.
 package view
 
 import (
-	"encoding/binary"
 	"maps"
 	"slices"
 	"time"
@@ -28,249 +28,223 @@ const (
 	// ListTime times the number of links is how long digests must differ before the list is sent.
 	// While a mesh forms, most digests soon agree by themselves.
 	ListTime = 5 * time.Millisecond
+	// RedialTime is how long a peer whose link was reset stays a member at most.
+	RedialTime = 2 * time.Second
 	// MaxApart is how many pairs an Agreement names: all pairs of 50 nodes.
 	MaxApart = 1225
 )
 
-// A View is what one node knows about the links of the cluster.
-type View struct {
-	Timer *time.Timer
-	// Diverged is the lasting disagreement that Check has found; nil if there is none.
-	Diverged *transport.Agreement
-
-	self     wire.Instance
-	exchange bool // whether lists are sent and taken
-	own      wire.Nodes
-	digest   wire.Digest // of own
-	shared   *wire.Nodes // a copy of own for the peers that agree; nil until one does
-	encoded  []byte      // own as a payload; nil until it is needed
-	peers    map[wire.Instance]*peer
-	holders  map[*wire.Nodes]int // how many peers have each list
-	reported map[report]int      // how many of those lists have each node
-
-	records map[wire.Instance]*wire.Record // the latest of each member; they are never changed
-	syncs   syncs
-
-	flushBy, agreedAt, checkedAt time.Time
+// A Link carries frames to a peer. Its methods must not wait.
+type Link interface {
+	// Control queues a frame.
+	Control(t wire.Type, payload []byte)
+	// Congested reports whether so many frames are queued that further ones should wait.
+	Congested() bool
 }
 
-// A report is a node in a list. A node whose address has changed may briefly have two reports.
-type report struct {
-	id   wire.Instance
-	node transport.Node
+// Options configure a [View].
+type Options struct {
+	// Exchange says whether lists and relays are sent and taken. Digests are always compared.
+	Exchange bool
+	// MaxPeers limits what a peer can make this node store.
+	MaxPeers int
+}
+
+// A View is what one node knows about the cluster.
+type View struct {
+	// Timer fires when Flush is due, and RedialTimer when ExpireRedials is.
+	Timer, RedialTimer *time.Timer
+
+	options Options
+	self    wire.Instance
+	record  *wire.Record // this node's; records are never changed
+	peers   map[wire.Instance]*peer
+	former  map[wire.Instance]*former
+
+	own     wire.Nodes  // this node and its peers
+	digest  wire.Digest // of own
+	shared  *wire.Nodes // a copy of own that never changes; nil until it is needed
+	differ  int         // how many peers have another digest
+	holders map[*wire.Nodes]int
+	reports map[report]int
+
+	unlisted map[wire.Instance]bool // the peers that this node's sources don't list
+	syncs    syncs
+
+	// Payloads that all peers get. They are nil until they are needed.
+	encodedList, encodedRecord, encodedSync []byte
+
+	news, newCounts bool               // see News
+	members         []transport.Record // caches Records until the next change
+
+	diverged          bool
+	flushBy, agreedAt time.Time
 }
 
 type peer struct {
 	id      wire.Instance
+	link    Link
+	record  *wire.Record // the latest that it has sent about itself
+	omitsUs bool         // its sources don't list this node
+
 	digest  wire.Digest
 	links   int         // zero until a digest arrives
 	nodes   *wire.Nodes // its latest known list, which is never changed; nil if there is none
 	current bool        // nodes is the list that digest stands for
 	changed time.Time   // when its digest or this node's last changed
+	doubted bool        // its list has a node that this one has lost since the last call of Doubts
+	silent  bool        // it hasn't answered a ping since then, so its list doesn't count
+
+	relays    map[wire.Instance]*wire.Record // what it has relayed
+	relaySize int                            // of relays, in bytes
 
 	// The state that was last sent to the peer.
 	sentRevision uint64
+	sentUnlisted bool
 	sentDigest   wire.Digest
-	sentList     bool                           // the list for sentDigest was sent, too
-	relayed      map[wire.Instance]*wire.Record // the records that were relayed since that list
+	sentList     bool                     // the list for sentDigest was sent, too
+	sentRelays   map[wire.Instance]uint64 // revisions
 
-	asked, answered uint64 // rounds of this node's syncs
-	owed            uint64 // the round of its sync that waits for an answer; zero if none does
+	asked, answered uint64        // rounds of this node's syncs
+	waited          time.Duration // for its answer
+	question        *wire.Sync    // its sync that waits for an answer
 }
 
-// lists reports whether a node is in the peer's latest known list.
-func (p *peer) lists(id wire.Instance) bool { return p.nodes != nil && (*p.nodes)[id] != "" }
-
-// New returns a view without nodes. Unless exchange is set, only digests are compared.
-func New(self wire.Instance, exchange bool) *View {
-	return &View{
-		Timer: time.NewTimer(MaxDelay), self: self, exchange: exchange, own: wire.Nodes{}, agreedAt: time.Now(),
-		peers: map[wire.Instance]*peer{}, holders: map[*wire.Nodes]int{}, reported: map[report]int{},
-		records: map[wire.Instance]*wire.Record{},
-	}
+// A former is a node whose link has ended. While it is still a member, its last record stays, so
+// that it doesn't vanish until a relay arrives.
+type former struct {
+	node        transport.Node
+	record      *wire.Record
+	redialUntil time.Time // zero unless it is being redialled
+	round       uint64    // the last round of a sync that may have named its record as known
 }
 
-// Set notes the name of this node or, for AddPeer, of a new peer. An empty name removes the peer.
-func (v *View) Set(id wire.Instance, n transport.Node) {
-	if old, ok := v.own[id]; ok {
-		v.digest.Toggle(id, old)
-		delete(v.own, id)
+// New returns the view of a node without links.
+func New(self *wire.Hello, o Options) *View {
+	v := &View{
+		Timer: time.NewTimer(MaxDelay), RedialTimer: time.NewTimer(RedialTime), options: o, agreedAt: time.Now(),
+		self: self.Instance, record: &self.Record, own: wire.Nodes{},
+		peers: map[wire.Instance]*peer{}, former: map[wire.Instance]*former{},
+		holders: map[*wire.Nodes]int{}, reports: map[report]int{},
 	}
-	if p := v.peers[id]; p != nil {
-		v.setList(p, nil)
-		delete(v.peers, id)
-	}
+	v.Rename(self.Node)
+	return v
+}
 
-	if n != "" {
-		v.digest.Toggle(id, n)
-		v.own[id] = n
-		if id != v.self {
-			v.peers[id] = &peer{id: id}
+// Rename sets this node's name.
+func (v *View) Rename(n transport.Node) { v.setOwn(v.self, n) }
+
+// AddPeer notes a new link. sent is the hello that the peer has got from this node.
+func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
+	p := &peer{id: h.Instance, link: l, record: &h.Record, sentRevision: sent.Revision}
+	if f := v.former[p.id]; f != nil && f.record.Revision > h.Revision {
+		p.record = f.record // the old link has overtaken the handshake
+	}
+	delete(v.former, p.id)
+	v.EndRedial(h.Addrs...) // of an instance that this one has replaced
+
+	v.peers[p.id] = p
+	v.setOwn(p.id, h.Node)
+	v.dropOldRelays(p)
+}
+
+// RemovePeer notes that a link has ended. If it was reset, the peer stays a member for RedialTime
+// or until EndRedial.
+func (v *View) RemovePeer(id wire.Instance, reset bool) {
+	p := v.peers[id]
+	if len(v.former) < v.options.MaxPeers {
+		f := &former{node: v.own[id], record: p.record, round: v.syncs.latest}
+		v.former[id] = f
+		if reset {
+			f.redialUntil = time.Now().Add(RedialTime)
+			v.ExpireRedials()
 		}
 	}
 
-	v.shared, v.encoded = nil, nil
-	now := time.Now()
-	for _, p := range v.peers {
-		v.compare(p, now)
+	v.setList(p, nil)
+	delete(v.peers, id)
+	for _, other := range v.peers {
+		delete(other.sentRelays, id)
+		other.doubted = other.doubted || other.lists(id)
 	}
-	v.Schedule()
-	v.restartSyncs()
+	v.setOwn(id, "")
 }
 
-// compare gives a peer that agrees with this node the same list.
-func (v *View) compare(p *peer, now time.Time) {
-	p.changed = now
-	if p.digest != v.digest {
-		if !v.exchange { // no list will come to correct the old one
-			v.setList(p, nil)
-		}
-		return
-	}
-
-	if v.shared == nil {
-		v.shared = new(maps.Clone(v.own))
-	}
-	v.setList(p, v.shared)
-}
-
-// setList replaces a peer's list. It keeps the counts, because the supervisor calls Reported far
-// more often than lists change.
-func (v *View) setList(p *peer, list *wire.Nodes) {
-	if list != nil && count(v.holders, list, 1) == 1 {
-		for id, n := range *list {
-			count(v.reported, report{id, n}, 1)
+// EndRedial notes that the former peers at some addresses can't be reached.
+func (v *View) EndRedial(addrs ...string) {
+	for _, f := range v.former {
+		if !f.redialUntil.IsZero() && slices.Contains(addrs, f.node.Addr()) {
+			f.redialUntil = time.Time{}
+			v.noteNews()
 		}
 	}
-	if p.nodes != nil && count(v.holders, p.nodes, -1) == 0 {
-		for id, n := range *p.nodes {
-			count(v.reported, report{id, n}, -1)
+}
+
+// ExpireRedials ends the redials whose time is up, and sets RedialTimer for the next one.
+func (v *View) ExpireRedials() {
+	next := RedialTime + 1
+	for _, f := range v.former {
+		switch left := time.Until(f.redialUntil); {
+		case f.redialUntil.IsZero():
+		case left > 0:
+			next = min(next, left)
+		default:
+			f.redialUntil = time.Time{}
+			v.noteNews()
 		}
 	}
-	p.nodes, p.current = list, list != nil
-}
 
-// count adds to a counter and returns the sum. It deletes a counter that reaches zero.
-func count[K comparable](counters map[K]int, key K, n int) int {
-	n += counters[key]
-	counters[key] = n
-	if n == 0 {
-		delete(counters, key)
-	}
-	return n
-}
-
-// TakeDigest handles the payload of a peer's digest frame.
-func (v *View) TakeDigest(from wire.Instance, payload []byte) {
-	p := v.peers[from]
-	p.digest, p.links = wire.Digest(payload), int(binary.BigEndian.Uint32(payload[len(p.digest):]))
-	p.current = false
-	v.compare(p, time.Now())
-
-	if p.digest != v.digest && !v.Scheduled() {
-		v.Schedule()
+	if next <= RedialTime {
+		v.RedialTimer.Reset(next)
 	}
 }
 
-// TakeList handles the payload of a peer's peers frame.
-func (v *View) TakeList(from wire.Instance, payload []byte) error {
-	nodes, err := wire.DecodeNodes(payload)
-	if err != nil {
-		return err
-	}
-
-	if p := v.peers[from]; v.exchange && p.digest != v.digest {
-		v.setList(p, &nodes)
-		if !v.Scheduled() {
-			v.Schedule() // now it is known which records the peer lacks
+// forget deletes the former peers that are no longer members, unless a sync may need their records.
+func (v *View) forget() {
+	maps.DeleteFunc(v.former, func(id wire.Instance, f *former) bool {
+		for _, p := range v.peers {
+			if p.lists(id) || p.answered < p.asked && p.asked <= f.round {
+				return false
+			}
 		}
+		return f.redialUntil.IsZero()
+	})
+}
+
+// Take handles a peer's frame. It ignores types that aren't about the view.
+func (v *View) Take(from wire.Instance, t wire.Type, payload []byte) error {
+	v.SetSilent(from, false)
+
+	switch p := v.peers[from]; t {
+	case wire.TypeDigest:
+		v.takeDigest(p, payload)
+	case wire.TypePeers:
+		return v.takeList(p, payload)
+	case wire.TypeRecord:
+		return v.takeRecord(p, payload)
+	case wire.TypeRelay:
+		return v.takeRelay(p, payload)
+	case wire.TypeListed:
+		v.takeListed(p, payload)
+	case wire.TypeSync:
+		return v.takeSync(p, payload)
+	case wire.TypeSynced:
+		v.takeSynced(p, payload)
+	default:
 	}
 	return nil
 }
 
-// lists returns the known lists, each with the peers that have it.
-func (v *View) lists() map[*wire.Nodes][]transport.Node {
-	lists := map[*wire.Nodes][]transport.Node{}
-	for id, p := range v.peers {
-		if p.nodes != nil {
-			lists[p.nodes] = append(lists[p.nodes], v.own[id])
-		}
-	}
-	return lists
-}
+// noteNews notes that Records or Agreement has changed.
+func (v *View) noteNews() { v.news, v.members = true, nil }
 
-// Reported implements transport.Reporter.
-func (v *View) Reported() (links []transport.Link) {
-	links = make([]transport.Link, 0, len(v.reported))
-	for r := range v.reported {
-		if r.id != v.self {
-			links = append(links, transport.Link{Node: r.node, Instance: r.id.String()})
-		}
+// News reports whether Records or Agreement has changed since it last returned true. After each new
+// link in the cluster, the number of a member's reporters changes once for every peer. So those
+// numbers count only if withCounts is set.
+func (v *View) News(withCounts bool) bool {
+	if !v.news && (!withCounts || !v.newCounts) {
+		return false
 	}
-	return links
-}
-
-// Agreement implements transport.AgreementReporter.
-func (v *View) Agreement() transport.Agreement {
-	differ := v.differ()
-	if len(differ) == 0 {
-		return transport.Agreement{Agreed: true}
-	}
-	return transport.Agreement{Diverged: v.Diverged != nil, Differ: differ, Apart: v.apart()}
-}
-
-// Pending returns the peers whose first list has not arrived.
-func (v *View) Pending() (nodes []transport.Node) {
-	for id, p := range v.peers {
-		if v.exchange && p.nodes == nil {
-			nodes = append(nodes, v.own[id])
-		}
-	}
-	slices.Sort(nodes)
-	return nodes
-}
-
-func (v *View) differ() (nodes []transport.Node) {
-	for id, p := range v.peers {
-		if p.digest != v.digest {
-			nodes = append(nodes, v.own[id])
-		}
-	}
-	slices.Sort(nodes)
-	return nodes
-}
-
-// apart returns the first pairs that aren't linked, according to the known lists.
-func (v *View) apart() (pairs []transport.Pair) {
-	lists, all := v.lists(), wire.Nodes{}
-	lists[&v.own] = []transport.Node{v.own[v.self]}
-	for list := range lists {
-		maps.Copy(all, *list)
-	}
-	for list, holders := range lists {
-		for id, b := range all {
-			if _, linked := (*list)[id]; !linked {
-				for _, a := range holders {
-					pairs = append(pairs, transport.Pair{min(a, b), max(a, b)})
-				}
-			}
-		}
-	}
-	pairs = slices.DeleteFunc(pairs, func(p transport.Pair) bool { return p[0] == p[1] }) // two instances of one node
-	slices.SortFunc(pairs, func(x, y transport.Pair) int { return slices.Compare(x[:], y[:]) })
-	pairs = slices.Compact(pairs)
-	return pairs[:min(len(pairs), MaxApart)]
-}
-
-// Check is called regularly. It sets Diverged once the nodes have disagreed for the given time,
-// and replaces it at most once in each interval.
-func (v *View) Check(after, interval time.Duration) {
-	if len(v.differ()) == 0 {
-		v.agreedAt, v.Diverged = time.Now(), nil
-	} else if time.Since(v.agreedAt) >= after && time.Since(v.checkedAt) >= interval {
-		v.checkedAt = time.Now()
-		if a, old := v.Agreement(), v.Diverged; old == nil || !slices.Equal(a.Apart, old.Apart) || !slices.Equal(a.Differ, old.Differ) {
-			v.Diverged = &a
-		}
-	}
+	v.news, v.newCounts = false, false
+	return true
 }

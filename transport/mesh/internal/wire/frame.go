@@ -45,7 +45,7 @@ const (
 	TypeLarge     Type = 19 // a Large
 	TypePart      Type = 20 // the number of a Large and its next bytes; no bytes means cancel
 	TypeDigest    Type = 24 // a Digest and the number of links
-	TypeMeta      Type = 25 // a Record that has changed since the Hello
+	TypeRecord    Type = 25 // a Record that has changed since the Hello
 	TypeAck       Type = 26 // empty: four more parts have arrived
 	TypeDrain     Type = 27 // empty: the sender is stopping, so send nothing new
 	TypeDrained   Type = 28 // empty: the sender waits for no more replies
@@ -56,10 +56,10 @@ const (
 	TypeNotice    Type = 36 // a Message without data, which needs no credit
 	TypeEnd       Type = 37 // empty: all of the sender's messages have reached their handlers
 
-	TypeRelay   Type = 40 // a Relay
-	TypeSync    Type = 41 // the number of a round: send what is due, and then synced
-	TypeSynced  Type = 42 // the number from the sync
-	TypeRemoved Type = 43 // the Nodes that the sender's sources have dropped
+	TypeRelay  Type = 40 // a Relay
+	TypeSync   Type = 41 // a Sync: send what is due, and then synced
+	TypeSynced Type = 42 // the number from the sync
+	TypeListed Type = 43 // a flag: whether the sender's sources list the receiver
 )
 
 // Sizes in bytes, and other limits.
@@ -71,7 +71,9 @@ const (
 	MaxSubject = 255
 	MaxText    = 1 << 10 // a Refusal, or the error in a reply
 	MaxMeta    = 16 << 10
-	MaxHello   = 32 << 10
+	MaxCluster = 255
+	MaxRecord  = 192 << 10
+	MaxHello   = MaxRecord + 16<<10
 	MaxWhole   = 65 << 10 // a Message in one frame; longer ones travel in parts
 	MaxFrame   = 512 << 10
 	MaxBurst   = 1 << 20                // the data of a Message in one frame, if its sender can't wait for parts
@@ -83,7 +85,7 @@ const (
 func (t Type) Known() bool {
 	between := func(first, last Type) bool { return t >= first && t <= last }
 	return between(TypeProof, TypeRefuse) || between(TypePing, TypeOpen) || between(TypeMessage, TypePart) ||
-		between(TypeDigest, TypeDrained) || between(TypeCredit, TypeEnd) || between(TypeRelay, TypeRemoved)
+		between(TypeDigest, TypeDrained) || between(TypeCredit, TypeEnd) || between(TypeRelay, TypeListed)
 }
 
 // sizes returns the minimum and maximum length of a payload.
@@ -103,11 +105,13 @@ func (t Type) sizes() (least, most int) {
 		return len(Digest{}) + 4, MaxFrame
 	case TypeAnswer:
 		return ProofSize, ProofSize + MaxHello
-	case TypeSync, TypeSynced:
-		return 8, 8
-	case TypeRelay:
-		return 0, len(Instance{}) + MaxHello
-	case TypeHello, TypeMeta:
+	case TypeSynced:
+		return 8, MaxFrame
+	case TypeListed:
+		return 1, MaxFrame
+	case TypeRecord:
+		return 0, MaxRecord
+	case TypeHello:
 		return 0, MaxHello
 	default:
 		return 0, MaxFrame

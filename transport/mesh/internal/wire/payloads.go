@@ -12,7 +12,7 @@ import (
 )
 
 // Version is the version of the protocol.
-const Version = 2
+const Version = 1
 
 // An Instance identifies one run of a node. It is random.
 type Instance [16]byte
@@ -34,7 +34,6 @@ func (id Instance) Less(other Instance) bool { return bytes.Compare(id[:], other
 // A Hello describes a node, which sends it after its proof. It is never modified.
 type Hello struct {
 	Min, Max uint16 // protocol versions
-	Features uint64 // reserved
 	Instance Instance
 	Cluster  string
 	Node     transport.Node
@@ -47,7 +46,6 @@ type Hello struct {
 func (h *Hello) Encode() []byte {
 	b := binary.BigEndian.AppendUint16(nil, h.Min)
 	b = binary.BigEndian.AppendUint16(b, h.Max)
-	b = binary.BigEndian.AppendUint64(b, h.Features)
 	b = append(b, h.Instance[:]...)
 	b = appendString(b, h.Cluster)
 	b = appendString(b, string(h.Node))
@@ -55,17 +53,14 @@ func (h *Hello) Encode() []byte {
 	for _, a := range h.Addrs {
 		b = appendString(b, a)
 	}
-	if h.Max > 1 {
-		b = appendLimits(b, h.Limits)
-	}
-	return append(b, h.Record.Encode()...)
+	return appendRecord(appendLimits(b, h.Limits), &h.Record)
 }
 
 // DecodeHello decodes a payload. It ignores fields that a later version appends.
 func DecodeHello(payload []byte) (*Hello, error) {
 	d := decoder{rest: payload}
-	h := &Hello{Min: d.uint16(), Max: d.uint16(), Features: d.uint64(), Instance: d.instance(), Cluster: d.string(), Node: d.node()}
-	for n := d.uint16(); n > 0 && d.err == nil; n-- {
+	h := &Hello{Min: d.uint16(), Max: d.uint16(), Instance: d.instance(), Cluster: d.string(), Node: d.node()}
+	for range d.count(MaxAddrs, "a hello with too many addresses") {
 		h.Addrs = append(h.Addrs, d.node().Addr())
 	}
 	if !h.Has(h.Node.Addr()) {
@@ -73,16 +68,13 @@ func DecodeHello(payload []byte) (*Hello, error) {
 	}
 	d.check(len(h.Addrs) <= MaxAddrs, "a hello with too many addresses")
 	d.check(h.Min <= h.Max && h.Instance != Instance{}, "a hello without a version or an instance")
-	if h.Max > 1 { // an older hello is read too, so that its refusal can name the versions
-		h.Limits = d.limits()
-	}
-	if d.err != nil {
-		return h, d.err
-	}
+	d.check(len(h.Cluster) <= MaxCluster, "a cluster name that is too long")
 
-	record, err := DecodeRecord(d.rest)
-	h.Record = *record
-	return h, err
+	h.Limits = d.limits()
+	if record := d.record(); record != nil {
+		h.Record = *record
+	}
+	return h, d.err
 }
 
 // CommonVersion returns the highest version that two nodes speak, or zero if there is none.
@@ -152,21 +144,28 @@ func DecodeOpen(payload []byte) (Open, error) {
 type Nodes map[Instance]transport.Node
 
 // Encode returns the payload. It leaves out the nodes that don't fit.
-func (ns Nodes) Encode() (b []byte) {
+func (ns Nodes) Encode() []byte {
+	b, count := make([]byte, 2), 0
 	for id, n := range ns {
-		if len(b)+len(id)+2+len(n) <= MaxFrame {
-			b = appendString(append(b, id[:]...), string(n))
+		if size := len(id) + 2 + len(n); len(b)+2+size <= MaxFrame {
+			b = append(binary.BigEndian.AppendUint16(b, uint16(size)), id[:]...)
+			b = appendString(b, string(n))
+			count++
 		}
 	}
+	binary.BigEndian.PutUint16(b, uint16(count))
 	return b
 }
 
-// DecodeNodes is the inverse of Encode.
-func DecodeNodes(payload []byte) (Nodes, error) {
+// DecodeNodes decodes the first nodes of a payload, up to most. It ignores fields that a later
+// version appends.
+func DecodeNodes(payload []byte, most int) (Nodes, error) {
 	d, nodes := decoder{rest: payload}, Nodes{}
-	for len(d.rest) > 0 && d.err == nil {
-		id := d.instance()
-		nodes[id] = d.node()
+	for n := min(int(d.uint16()), most); n > 0 && d.err == nil; n-- {
+		e := d.listEntry()
+		id := e.instance()
+		nodes[id] = e.node()
+		d.err = e.err
 	}
 	return nodes, d.err
 }
