@@ -188,7 +188,7 @@ func TestNonCanonicalNodeNames(t *testing.T) {
 			if err := a.Disconnect(ctx, n); err != nil || peerCount(a) != 0 {
 				t.Errorf("Disconnect: got %v and %d peers, want nil and 0", err, peerCount(a))
 			}
-			if _, ok := n.IP(); ok && !a.Departed(n) {
+			if _, ok := n.IP(); ok && !a.Snapshot().Ended[n.Addr()].OnPurpose {
 				t.Error("Departed = false, want true")
 			}
 		})
@@ -234,7 +234,7 @@ func TestConnectDialsAllAddressesOfAName(t *testing.T) {
 	for _, m := range meshes {
 		waitUntil(t, m, "four links", func() bool { return peerCount(m) == 4 })
 		var all []transport.Node
-		for _, l := range m.Links() {
+		for _, l := range m.Snapshot().Links {
 			all = append(all, l.Node)
 		}
 		slices.Sort(all)
@@ -299,10 +299,10 @@ func TestAddressChange(t *testing.T) {
 		peer := net.listen(t, 1, nil)
 		keepLinked(t, []*Mesh{m, peer})
 		time.Sleep(2 * time.Second)
-		before := peer.Links()
+		before := peer.Snapshot().Links
 		host.move(hostIP(4))
 		time.Sleep(addressCheck + 3*time.Second)
-		after := peer.Links()
+		after := peer.Snapshot().Links
 		if len(after) != 1 || after[0].Node != nodeAt(4) || after[0].Instance != before[0].Instance || m.Self() != nodeAt(4) {
 			t.Errorf("the peer's links changed from %+v to %+v, want the same instance at %s", before, after, nodeAt(4))
 		}

@@ -88,19 +88,6 @@ func TestCallbacksMayCallClose(t *testing.T) {
 	connecting.Wait()
 }
 
-// PeerDown describes the link as it was before it ended.
-func TestPeerDownDescribesTheLink(t *testing.T) {
-	t.Parallel()
-	a, b := listen(t, nil), listen(t, nil)
-	events := a.Events(t.Context())
-	connect(t, a, b)
-	up := a.Peers()[0]
-	breakLinks(b)
-	if down := nextDown(t, events).Peer; down.RemoteAddr != up.RemoteAddr || down.Dialled != up.Dialled || down.RemoteAddr == "" || !down.Dialled {
-		t.Errorf("PeerDown has %+v, want the address and direction of %+v", down, up)
-	}
-}
-
 // Close ends the Dial and Accept calls in progress.
 func TestCloseWhileStreaming(t *testing.T) {
 	t.Parallel()

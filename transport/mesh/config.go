@@ -12,7 +12,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"time"
 
@@ -198,9 +197,9 @@ func (c *Config) complete() error {
 	if len(c.Secrets) == 0 && c.TLS == nil && !c.Insecure {
 		c.Secrets, _ = env.Secrets() // checkSecurity reports that there are none
 	}
-	c.Cluster = cmp.Or(c.Cluster, os.Getenv(env.Name))
-	c.Advertise = cmp.Or(c.Advertise, os.Getenv(env.Advertise))
-	c.Bind = cmp.Or(c.Bind, os.Getenv(env.Bind), fmt.Sprintf(":%d", Port))
+	c.Cluster = env.Or(c.Cluster, env.Name)
+	c.Advertise = env.Or(c.Advertise, env.Advertise)
+	c.Bind = cmp.Or(env.Or(c.Bind, env.Bind), fmt.Sprintf(":%d", Port))
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.Resolver = cmp.Or[Resolver](c.Resolver, net.DefaultResolver)
 	c.Meta, c.Toward = maps.Clone(c.Meta), slices.Clone(c.Toward)

@@ -43,10 +43,3 @@ func (r resolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, 
 	}
 	return r[host], nil
 }
-
-var _ interface {
-	transport.HeartbeatReporter
-	transport.Reporter
-	transport.AgreementReporter
-	transport.DepartureReporter
-} = (*mesh.Mesh)(nil)

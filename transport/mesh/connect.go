@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -57,7 +58,20 @@ func (m *Mesh) connectAll(ctx context.Context, n transport.Node) error {
 		m.mu.Unlock()
 	}
 
-	return dial.All(targets, func(t dial.Target) error { return m.connectFailed(ctx, t.Addr, m.connectTo(ctx, t)) })
+	var foundSelf atomic.Bool
+	err = dial.All(targets, func(t dial.Target) error {
+		err := m.connectTo(ctx, t)
+		if errors.Is(err, transport.ErrSelf) {
+			foundSelf.Store(true)
+		}
+		return m.connectFailed(ctx, t.Addr, err)
+	})
+
+	// A removed node only wants to know whether the name lists it.
+	if foundSelf.Load() && locked(m, func() bool { return m.refuseLinks }) {
+		return transport.ErrSelf
+	}
+	return err
 }
 
 // connectFailed notes that the node at an address can't be reached, unless err is nil. It returns

@@ -21,11 +21,11 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 		net.SetDelay(100 * time.Microsecond)
 		serve := func(c *Config) {
 			c.MaxRequests = 2 // so that some requests wait
-			c.Responders = map[string]Responder{"s": func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }}
 		}
 
 		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
 		for _, m := range servers {
+			must(t, m.Respond("s", func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }))
 			connect(t, client, m)
 		}
 		var callers sync.WaitGroup
@@ -65,9 +65,8 @@ func TestCloseWaitsForRequests(t *testing.T) {
 		want        error
 	}{{0, 3 * time.Second, 3 * time.Second, nil}, {1, 3 * time.Second, 3 * time.Second, nil}, {0, time.Hour, drainTime, ErrClosed}, {1, time.Hour, drainTime, ErrDown}} {
 		synctest.Test(t, func(t *testing.T) {
-			ms := newFakeNet().listenAll(t, 2, func(c *Config) {
-				c.Responders = map[string]Responder{"s": func(ctx context.Context, _ Message) ([]byte, error) { return make([]byte, 1<<20), sleep(ctx, tt.takes) }}
-			})
+			ms := newFakeNet().listenAll(t, 2, nil)
+			must(t, ms[1].Respond("s", func(ctx context.Context, _ Message) ([]byte, error) { return make([]byte, 1<<20), sleep(ctx, tt.takes) }))
 			connect(t, ms[0], ms[1])
 			result := make(chan error)
 			go func() { _, err := ms[0].Request(t.Context(), ms[1].Self(), "s", nil); result <- err }()
@@ -86,11 +85,15 @@ func TestCloseWaitsForRequests(t *testing.T) {
 func TestInline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		onReader := func() bool { return bytes.Contains(debug.Stack(), []byte("link.(*Link).Read")) }
-		ms := newFakeNet().listenAll(t, 2, func(c *Config) {
-			c.Inline, c.SendQueue = []string{"echo", "where", "panics"}, 1
-			where := func(context.Context, Message) ([]byte, error) { return fmt.Append(nil, onReader()), nil }
-			c.Responders = map[string]Responder{"echo": echo, "where": where, "default": where, "panics": func(context.Context, Message) ([]byte, error) { panic("test panic") }}
-		})
+		ms := newFakeNet().listenAll(t, 2, func(c *Config) { c.SendQueue = 1 })
+		where := func(context.Context, Message) ([]byte, error) { return fmt.Append(nil, onReader()), nil }
+		panics := func(context.Context, Message) ([]byte, error) { panic("test panic") }
+		for _, m := range ms {
+			must(t, m.Respond("default", where))
+			for subject, r := range map[string]Responder{"echo": echo, "where": where, "panics": panics} {
+				must(t, m.Respond(subject, r, Inline))
+			}
+		}
 		connect(t, ms[0], ms[1])
 		got := make(chan bool, 1)
 		must(t, ms[1].Handle("s", func(context.Context, Message) { got <- onReader() }, Inline))

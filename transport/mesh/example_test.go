@@ -16,15 +16,18 @@ func Example() {
 	secret := mesh.NewSecret()
 	received := make(chan string)
 
-	a, err := mesh.Listen(mesh.Config{
-		Secrets: []string{secret}, Bind: "127.0.0.1:0",
-		Handlers: map[string]mesh.Handler{"greet": func(_ context.Context, msg mesh.Message) { received <- string(msg.Data) }},
-	})
+	a, err := mesh.New(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	defer a.Close()
+	if err := a.Handle("greet", func(_ context.Context, msg mesh.Message) { received <- string(msg.Data) }); err != nil {
+		fmt.Println(err)
+		return
+	}
+	a.Start() // only now, so that no message finds its handler missing
+
 	b, err := mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		fmt.Println(err)
@@ -50,21 +53,25 @@ func ExampleMesh_Request() {
 	secret := mesh.NewSecret()
 	stock := map[string]string{"apples": "12"}
 
-	shop, err := mesh.Listen(mesh.Config{
-		Secrets: []string{secret}, Bind: "127.0.0.1:0",
-		Responders: map[string]mesh.Responder{"stock": func(_ context.Context, msg mesh.Message) ([]byte, error) {
-			n, ok := stock[string(msg.Data)]
-			if !ok {
-				return nil, errors.New("no such thing")
-			}
-			return []byte(n), nil
-		}},
-	})
+	shop, err := mesh.New(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	defer shop.Close()
+	err = shop.Respond("stock", func(_ context.Context, msg mesh.Message) ([]byte, error) {
+		n, ok := stock[string(msg.Data)]
+		if !ok {
+			return nil, errors.New("no such thing")
+		}
+		return []byte(n), nil
+	})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	shop.Start()
+
 	m, err := mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		fmt.Println(err)
@@ -122,7 +129,7 @@ func ExampleMesh_Connect_wrongSecret() {
 	defer b.Close()
 
 	err = b.Connect(ctx, a.Self())
-	fmt.Println(errors.Is(err, mesh.ErrProof), len(a.Peers()))
+	fmt.Println(errors.Is(err, mesh.ErrProof), len(a.Snapshot().Links))
 	// Output: true 0
 }
 
@@ -143,7 +150,16 @@ func ExampleMesh_SetMeta() {
 	}
 	defer b.Close()
 
-	events := b.Events(ctx) // ends with the mesh
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	changed := make(chan struct{}, 1)
+	go b.Monitor(ctx, func() {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	})
+
 	if err := b.Connect(ctx, a.Self()); err != nil {
 		fmt.Println(err)
 		return
@@ -152,10 +168,12 @@ func ExampleMesh_SetMeta() {
 		fmt.Println(err)
 		return
 	}
-	for e := range events {
-		if e, ok := e.(mesh.PeerChanged); ok {
-			fmt.Println(e.Peer.Meta["state"])
-			break
+	for range changed {
+		for _, member := range b.Snapshot().Records {
+			if state := member.Meta["state"]; state != "" {
+				fmt.Println(state)
+				return
+			}
 		}
 	}
 	// Output: ready

@@ -116,7 +116,7 @@ func TestEvictingACertificate(t *testing.T) {
 		a, b, stream := certifiedPair(t, good, stolen)
 
 		revoked.Store(true)
-		must(t, a.Disconnect(t.Context(), b.Self()))
+		must(t, cutLink(a, b.Self()))
 		synctest.Wait()
 		wantEvicted(t, a, b, stream)
 	})

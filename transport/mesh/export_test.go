@@ -70,3 +70,26 @@ func (f FakeNet) Heal() { f.net.heal() }
 // Handshakes counts the connections that m has dialled for links and on which both sides
 // authenticated, including those that turned out to be duplicates.
 func (m *Mesh) Handshakes() int64 { return m.dialer.Handshakes.Load() }
+
+// listenOn is Listen on a given network.
+func listenOn(n network, cfg Config) (*Mesh, error) {
+	m, err := newOn(n, cfg)
+	m.Start()
+	return m, err
+}
+
+// HandleAll registers handlers.
+func HandleAll(t testing.TB, m *Mesh, handlers map[string]Handler) {
+	t.Helper()
+	for subject, h := range handlers {
+		must(t, m.Handle(subject, h))
+	}
+}
+
+// RespondAll registers responders.
+func RespondAll(t testing.TB, m *Mesh, responders map[string]Responder) {
+	t.Helper()
+	for subject, r := range responders {
+		must(t, m.Respond(subject, r))
+	}
+}

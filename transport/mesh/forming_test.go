@@ -217,7 +217,7 @@ func TestUnreachablePair(t *testing.T) {
 			if got := len(sup.Nodes()); got != want {
 				t.Errorf("node %d is linked with %d others, want %d", i, got, want)
 			}
-			if a := sup.Mesh().Agreement(); a.Agreed || !slices.Equal(a.Apart, []transport.Pair{{node(1), node(2)}}) {
+			if a := sup.Mesh().Snapshot().Agreement; a.Agreed || !slices.Equal(a.Apart(), []transport.Pair{{node(1), node(2)}}) {
 				t.Errorf("node %d: Agreement = %+v, want only nodes 1 and 2 apart", i, a)
 			}
 		}

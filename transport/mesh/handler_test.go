@@ -21,14 +21,13 @@ func TestPanicIsContained(t *testing.T) {
 	var calls atomic.Int32
 	done := make(chan struct{})
 	a := listen(t, nil)
-	b := listen(t, func(c *Config) {
-		c.Handlers = map[string]Handler{"s": func(context.Context, Message) {
-			if calls.Add(1) == 1 {
-				panic("test panic")
-			}
-			close(done)
-		}}
-	})
+	b := listen(t, nil)
+	HandleAll(t, b, map[string]Handler{"s": func(context.Context, Message) {
+		if calls.Add(1) == 1 {
+			panic("test panic")
+		}
+		close(done)
+	}})
 	connect(t, a, b)
 	for range 2 {
 		must(t, a.Send(t.Context(), b.Self(), "s", nil))
@@ -47,18 +46,18 @@ func TestGoexitIsContained(t *testing.T) {
 	a := listen(t, nil)
 	b := listen(t, func(c *Config) {
 		c.MaxRequests = 1
-		c.Handlers = map[string]Handler{"s": func(_ context.Context, m Message) {
-			if got <- string(m.Data); string(m.Data) == "exit" {
-				runtime.Goexit()
-			}
-		}}
-		c.Responders = map[string]Responder{"s": func(_ context.Context, m Message) ([]byte, error) {
-			if string(m.Data) == "exit" {
-				runtime.Goexit()
-			}
-			return m.Data, nil
-		}}
 	})
+	RespondAll(t, b, map[string]Responder{"s": func(_ context.Context, m Message) ([]byte, error) {
+		if string(m.Data) == "exit" {
+			runtime.Goexit()
+		}
+		return m.Data, nil
+	}})
+	HandleAll(t, b, map[string]Handler{"s": func(_ context.Context, m Message) {
+		if got <- string(m.Data); string(m.Data) == "exit" {
+			runtime.Goexit()
+		}
+	}})
 	connect(t, a, b)
 	for _, data := range []string{"exit", "exit", "stay"} {
 		must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
@@ -123,7 +122,8 @@ func TestNoNode(t *testing.T) {
 func TestOrderAcrossDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, calls := newFakeNet(), newCallRecorder()
-		b := net.listen(t, 0, func(c *Config) { c.Handlers = map[string]Handler{"s": calls.handle} })
+		b := net.listen(t, 0, nil)
+		must(t, b.Handle("s", calls.handle))
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
@@ -133,7 +133,7 @@ func TestOrderAcrossDisconnect(t *testing.T) {
 
 		send("1")
 		send("2")
-		_ = b.Disconnect(t.Context(), a.Self())
+		_ = cutLink(b, a.Self())
 		time.Sleep(2 * link.CloseTime)
 		connect(t, b, a)
 		send("3")
@@ -203,8 +203,8 @@ func TestOrderAfterSilence(t *testing.T) {
 		net, calls := newFakeNet(), newCallRecorder()
 		b := net.listen(t, 0, func(c *Config) {
 			c.Heartbeat, c.DownAfter = 100*time.Millisecond, 500*time.Millisecond
-			c.Handlers = map[string]Handler{"s": calls.handle}
 		})
+		HandleAll(t, b, map[string]Handler{"s": calls.handle})
 
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)

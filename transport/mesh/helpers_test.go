@@ -159,3 +159,6 @@ func echo(_ context.Context, m Message) ([]byte, error) { return m.Data, nil }
 
 // pacedNodes is a cluster size at which dials are paced.
 const pacedNodes = 30
+
+// cutLink ends m's link with n on purpose, without waiting for anything.
+func cutLink(m *Mesh, n transport.Node) error { return errors.Join(m.Ban(n), m.Unban(n)) }

@@ -69,21 +69,20 @@ func (i *intruder) link(m *Mesh) (net.Conn, error) {
 func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	t.Parallel()
 	var handled atomic.Int64
-	m := listen(t, func(c *Config) {
-		c.Handlers = map[string]Handler{"s": func(context.Context, Message) { handled.Add(1) }}
-	})
+	m := listen(t, nil)
+	HandleAll(t, m, map[string]Handler{"s": func(context.Context, Message) { handled.Add(1) }})
 	i := newIntruder(t)
 	conn, err := i.link(m)
 	must(t, err)
 	send := func() error { return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) }
 	must(t, send())
 	eventually(t, "the first message", func() bool { return handled.Load() == 1 })
-	must(t, m.Disconnect(t.Context(), i.Node))
+	must(t, cutLink(m, i.Node))
 	for send() == nil { // until the connection is closed
 		time.Sleep(time.Millisecond)
 	}
-	if handled.Load() != 1 || m.Traffic().Dropped == 0 {
-		t.Errorf("got %d handled and %d dropped messages, want 1 and at least 1", handled.Load(), m.Traffic().Dropped)
+	if handled.Load() != 1 || m.Snapshot().Traffic.Dropped == 0 {
+		t.Errorf("got %d handled and %d dropped messages, want 1 and at least 1", handled.Load(), m.Snapshot().Traffic.Dropped)
 	}
 }
 
@@ -94,7 +93,7 @@ func TestLateMessagesDoNotFailClose(t *testing.T) {
 	conn, err := i.link(m)
 	must(t, err)
 	eventually(t, "the link", func() bool { return peerCount(m) == 1 })
-	must(t, m.Disconnect(t.Context(), i.Node))
+	must(t, cutLink(m, i.Node))
 
 	closed := make(chan error)
 	go func() { closed <- m.Close() }()
@@ -186,8 +185,8 @@ func TestEvictionDeadline(t *testing.T) {
 				a := net.listen(t, 0, func(c *Config) {
 					withSecret(c)
 					c.Heartbeat = heartbeat
-					c.Handlers = map[string]Handler{"s": func(context.Context, Message) { last.Store(time.Now().UnixNano()) }}
 				})
+				HandleAll(t, a, map[string]Handler{"s": func(context.Context, Message) { last.Store(time.Now().UnixNano()) }})
 
 				thief := net.listen(t, 1, withSecret)
 				connect(t, thief, a)
@@ -241,7 +240,7 @@ func TestDisconnectDuringAHandshake(t *testing.T) {
 		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
 		a.dialer.Connect = network{dial: a.dialer.Connect}.withWriteHook(func(frame []byte) {
 			if wire.Type(frame[0]) == wire.TypeHello {
-				must(t, a.Disconnect(t.Context(), b.Self()))
+				must(t, cutLink(a, b.Self()))
 			}
 		}).dial
 		err := a.Connect(t.Context(), b.Self())
@@ -262,7 +261,8 @@ func FuzzLink(f *testing.F) {
 	large := wire.Append(nil, wire.TypeLarge, wire.Large{Type: wire.TypeMessage, Length: 70_000, NeedsRoom: true, Subject: "s"}.Encode())
 	f.Add(wire.Append(large, wire.TypePart, []byte("\x00\x00\x00\x00\x01sdata")))
 	net := newFakeNet()
-	m := net.listen(f, 1, func(c *Config) { c.Responders = map[string]Responder{"s": echo} })
+	m := net.listen(f, 1, nil)
+	must(f, m.Respond("s", echo))
 	hello := wire.Hello{Min: wire.Version, Max: wire.Version, Node: nodeAt(2)}
 	f.Fuzz(func(t *testing.T, frames []byte) {
 		conn, err := net.connect(t.Context(), hostIP(2), m.Self().Addr())

@@ -23,15 +23,15 @@ func TestLargeAndSmallStayInOrder(t *testing.T) {
 	b := listen(t, func(c *Config) {
 		withoutTLS(c)
 		c.ReceiveQueue = 100 << 20
-		c.Handlers = map[string]Handler{"n": func(_ context.Context, m Message) {
-			got := binary.BigEndian.Uint64(m.Data)
-			if want := 8 + sizes[got%uint64(len(sizes))]; got != next || len(m.Data) != want {
-				failed <- fmt.Sprintf("got message %d with %d bytes, want message %d with %d bytes", got, len(m.Data), next, want)
-			}
-			next = got + 1
-			<-window
-		}}
 	})
+	HandleAll(t, b, map[string]Handler{"n": func(_ context.Context, m Message) {
+		got := binary.BigEndian.Uint64(m.Data)
+		if want := 8 + sizes[got%uint64(len(sizes))]; got != next || len(m.Data) != want {
+			failed <- fmt.Sprintf("got message %d with %d bytes, want message %d with %d bytes", got, len(m.Data), next, want)
+		}
+		next = got + 1
+		<-window
+	}})
 	connect(t, a, b)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 	defer cancel()
@@ -70,12 +70,11 @@ func TestSmallMessagesOvertakeLargeOnes(t *testing.T) {
 		net.SetBandwidth(perSecond)
 		large, small := make(chan time.Time, 1), make(chan time.Time, 1)
 		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, func(c *Config) {
-			c.Handlers = map[string]Handler{
-				"large": func(context.Context, Message) { large <- time.Now() },
-				"small": func(context.Context, Message) { small <- time.Now() },
-			}
-			c.Responders = map[string]Responder{"echo": echo}
+		b := net.listen(t, 1, nil)
+		RespondAll(t, b, map[string]Responder{"echo": echo})
+		HandleAll(t, b, map[string]Handler{
+			"large": func(context.Context, Message) { large <- time.Now() },
+			"small": func(context.Context, Message) { small <- time.Now() },
 		})
 		connect(t, a, b)
 		events := a.Events(t.Context())
@@ -115,9 +114,8 @@ func TestLargeMessageIsCancelled(t *testing.T) {
 		net.SetBandwidth(1 << 20)
 		got := make(chan int, 1)
 		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, func(c *Config) {
-			c.Handlers = map[string]Handler{"s": func(_ context.Context, m Message) { got <- len(m.Data) }}
-		})
+		b := net.listen(t, 1, nil)
+		HandleAll(t, b, map[string]Handler{"s": func(_ context.Context, m Message) { got <- len(m.Data) }})
 		connect(t, a, b)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()

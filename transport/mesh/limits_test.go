@@ -115,14 +115,13 @@ func TestTooLargeForTheOtherNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			limit, size := tt.limit, tt.size
 			got := make(chan int, 9)
-			a := listen(t, func(c *Config) {
-				c.Responders = map[string]Responder{"large": func(context.Context, Message) ([]byte, error) { return make([]byte, size), nil }}
-			})
+			a := listen(t, nil)
+			RespondAll(t, a, map[string]Responder{"large": func(context.Context, Message) ([]byte, error) { return make([]byte, size), nil }})
 			b := listen(t, func(c *Config) {
 				c.MaxMessage = limit
-				c.Handlers = map[string]Handler{"s": func(_ context.Context, m Message) { got <- len(m.Data) }}
-				c.Responders = map[string]Responder{"echo": echo}
 			})
+			RespondAll(t, b, map[string]Responder{"echo": echo})
+			HandleAll(t, b, map[string]Handler{"s": func(_ context.Context, m Message) { got <- len(m.Data) }})
 			connect(t, a, b)
 			events := b.Events(t.Context())
 			<-events // the snapshot
@@ -142,7 +141,7 @@ func TestTooLargeForTheOtherNode(t *testing.T) {
 			if _, err := b.Request(t.Context(), a.Self(), "large", nil); !errors.Is(err, ErrTooLarge) {
 				t.Errorf("a reply: got %v, want ErrTooLarge", err)
 			}
-			if n := b.Traffic().Dropped; n != 0 {
+			if n := b.Snapshot().Traffic.Dropped; n != 0 {
 				t.Errorf("Dropped = %d, want 0", n)
 			}
 			if n := b.held(); n != 0 {
@@ -193,9 +192,8 @@ func TestBroadcastWaitsForTheSlowest(t *testing.T) {
 		net := newFakeNet()
 		a, stopped := net.listen(t, 0, nil), net.listen(t, 2, nil)
 		got := make(chan time.Time, 1)
-		b := net.listen(t, 1, func(c *Config) {
-			c.Handlers = map[string]Handler{"s": func(context.Context, Message) { got <- time.Now() }}
-		})
+		b := net.listen(t, 1, nil)
+		HandleAll(t, b, map[string]Handler{"s": func(context.Context, Message) { got <- time.Now() }})
 		connect(t, a, b)
 		connect(t, a, stopped)
 		time.Sleep(time.Second)

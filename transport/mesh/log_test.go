@@ -162,7 +162,7 @@ func TestLoggerMayCallTheMesh(t *testing.T) {
 	logs := newLogRecorder(func() {
 		<-ready
 		_ = m.Peers()
-		_ = m.Disconnect(context.Background(), "10.0.0.1:1")
+		_ = cutLink(m, "10.0.0.1:1")
 		_ = m.Handle("s", nil)
 	})
 

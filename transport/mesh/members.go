@@ -15,10 +15,10 @@ import (
 //
 // A link ends for one of these reasons:
 //
-//	left      the peer closed its mesh, and no message was lost
+//	left      the peer called Close or Disconnect, and no message was lost
 //	lost      the connection broke, or the peer stopped before all messages were confirmed
 //	silent    nothing was received for Config.DownAfter, or a sync wasn't answered in that time
-//	unwanted  this node or the peer called Disconnect or Ban
+//	unwanted  this node called Disconnect or Ban, or the peer cut the link on purpose
 //	replaced  another node has taken the peer's address
 //	closed    this mesh was closed
 //	secret    after SetSecrets, the peer didn't prove a valid secret in time

@@ -291,3 +291,5 @@ func (m *Mesh) SetMeta(meta map[string]string) error {
 	m.view.Schedule()
 	return nil
 }
+
+var _ transport.Next = (*Mesh)(nil)

@@ -112,8 +112,8 @@ func TestConnectAndSend(t *testing.T) {
 			b := listen(t, func(c *Config) {
 				tt.change(c)
 				c.Name, c.Meta = "bob", map[string]string{"zone": "z1"}
-				c.Handlers = map[string]Handler{"greet": func(_ context.Context, m Message) { got <- m }}
 			})
+			HandleAll(t, b, map[string]Handler{"greet": func(_ context.Context, m Message) { got <- m }})
 			connect(t, a, b)
 			must(t, a.Send(t.Context(), b.Self(), "greet", []byte("hello")))
 			m := <-got
@@ -123,7 +123,7 @@ func TestConnectAndSend(t *testing.T) {
 
 			waitUntil(t, a, "the peer to be listed", func() bool { return peerCount(a) == 1 })
 			p := a.Peers()[0]
-			if p.Node != b.Self() || p.Node.Name() != "bob" || p.Meta["zone"] != "z1" || !p.Dialled || p.Instance != b.id().String() {
+			if p.Node != b.Self() || p.Node.Name() != "bob" || p.Meta["zone"] != "z1" || !p.link.Session.Dialled || p.Instance != b.id().String() {
 				t.Errorf("got peer %+v, want b as a dialled peer with its name, metadata and instance", p)
 			}
 			if curve := curveOf(a, b); curve != tt.curve {
@@ -210,7 +210,8 @@ func TestPeerDownReasons(t *testing.T) {
 		departed bool
 	}{
 		{"closed", func(_, b *Mesh) { _ = b.Close() }, ReasonLeft, true},
-		{"disconnected by the peer", func(a, b *Mesh) { _ = b.Disconnect(context.Background(), a.Self()) }, ReasonUnwanted, true},
+		{"disconnected by the peer", func(a, b *Mesh) { _ = b.Disconnect(context.Background(), a.Self()) }, ReasonLeft, true},
+		{"banned by the peer", func(a, b *Mesh) { _ = b.Ban(a.Self()) }, ReasonUnwanted, true},
 		{"disconnected locally", func(a, b *Mesh) { _ = a.Disconnect(context.Background(), b.Self()) }, ReasonUnwanted, true},
 		{"broken", func(_, b *Mesh) { breakLinks(b) }, ReasonLost, false},
 	}
@@ -224,7 +225,7 @@ func TestPeerDownReasons(t *testing.T) {
 			if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Node != b.Self() {
 				t.Errorf("got %+v, want reason %s", down, tt.want)
 			}
-			if got := a.Departed(b.Self()); got != tt.departed {
+			if got := a.Snapshot().Ended[b.Self().Addr()].OnPurpose; got != tt.departed {
 				t.Errorf("Departed = %v, want %v", got, tt.departed)
 			}
 			if err := a.Send(t.Context(), b.Self(), "s", nil); !errors.Is(err, ErrNoNode) {
@@ -269,8 +270,8 @@ func TestRestartAtTheSameAddress(t *testing.T) {
 				if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Instance != b.id().String() {
 					t.Errorf("got %+v, want reason %s", down, tt.want)
 				}
-				if p := a.Peers(); len(p) != 1 || p[0].Instance != restarted.id().String() || p[0].Instance != a.Links()[0].Instance {
-					t.Errorf("got peers %+v and links %+v, want only the new instance", p, a.Links())
+				if p := a.Peers(); len(p) != 1 || p[0].Instance != restarted.id().String() || p[0].Instance != a.Snapshot().Links[0].Instance {
+					t.Errorf("got peers %+v and links %+v, want only the new instance", p, a.Snapshot().Links)
 				}
 			})
 		})

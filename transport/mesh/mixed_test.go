@@ -16,11 +16,13 @@ func TestRequestsDuringBulkTraffic(t *testing.T) {
 	var bytes atomic.Int64
 	configure := func(c *Config) {
 		c.Heartbeat, c.DownAfter = heartbeat, 10*heartbeat
-		c.Handlers = map[string]Handler{"bulk": func(_ context.Context, m Message) { bytes.Add(int64(len(m.Data))) }}
-		c.Responders = map[string]Responder{"echo": echo}
 	}
 
 	a, b := listen(t, configure), listen(t, configure)
+	for _, m := range []*Mesh{a, b} {
+		must(t, m.Handle("bulk", func(_ context.Context, m Message) { bytes.Add(int64(len(m.Data))) }))
+		must(t, m.Respond("echo", echo))
+	}
 	connect(t, a, b)
 	events := [...]<-chan Event{a.Events(t.Context()), b.Events(t.Context())}
 	const minDuration = 3 * time.Second / 2

@@ -48,7 +48,7 @@ func node(i int) cluster.Node { return cluster.Node(fmt.Sprintf("%s:%d", mesh.Ho
 
 // peersNamed returns the peers that m knows by a name.
 func peersNamed(m *mesh.Mesh, name cluster.Node) (nodes []cluster.Node) {
-	for _, l := range m.Links() {
+	for _, l := range m.Snapshot().Links {
 		if slices.Contains(l.Names, name) {
 			nodes = append(nodes, l.Node)
 		}
@@ -408,9 +408,7 @@ func TestNameMovesToAnotherHost(t *testing.T) {
 		m := net.Listen(t, 0, func(c *mesh.Config) { c.Resolver = z })
 		got := make(chan int, 1)
 		for i := 1; i < 3; i++ {
-			net.Listen(t, i, func(c *mesh.Config) {
-				c.Handlers = map[string]mesh.Handler{"s": func(context.Context, mesh.Message) { got <- i }}
-			})
+			mesh.HandleAll(t, net.Listen(t, i, nil), map[string]mesh.Handler{"s": func(context.Context, mesh.Message) { got <- i }})
 		}
 
 		superviseOn(t, m, topology("name", "web:4370"), topology("old", string(node(1))))

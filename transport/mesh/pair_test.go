@@ -21,9 +21,8 @@ func TestSimultaneousDials(t *testing.T) {
 			var got [2][]byte
 			var ms [2]*Mesh
 			for i := range ms {
-				ms[i] = net.listen(t, 2*round+i, func(c *Config) {
-					c.Handlers = map[string]Handler{"n": func(_ context.Context, m Message) { got[i] = append(got[i], m.Data[0]) }}
-				})
+				ms[i] = net.listen(t, 2*round+i, nil)
+				HandleAll(t, ms[i], map[string]Handler{"n": func(_ context.Context, m Message) { got[i] = append(got[i], m.Data[0]) }})
 			}
 
 			events := [2]<-chan Event{ms[0].Events(t.Context()), ms[1].Events(t.Context())}
@@ -174,41 +173,38 @@ func TestRestartAfterAPowerCut(t *testing.T) {
 		if err := restarted.Connect(t.Context(), a.Self()); err != nil || time.Since(began) > 1100*time.Millisecond {
 			t.Errorf("Connect: got %v after %s, want nil within 1.1s", err, time.Since(began))
 		}
-		if links := a.Links(); len(links) != 1 || links[0].Instance != restarted.id().String() {
+		if links := a.Snapshot().Links; len(links) != 1 || links[0].Instance != restarted.id().String() {
 			t.Errorf("got links %+v, want only the new instance", links)
 		}
 	})
 }
 
-// A second Disconnect bans the new instance.
-func TestDisconnectAfterARestart(t *testing.T) {
+func TestBanOutlastsARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		ms := n.listenAll(t, 2, nil)
 		connect(t, ms[0], ms[1])
-		ms[0].Disconnect(t.Context(), nodeAt(1))
+		must(t, ms[0].Ban(nodeAt(1)))
 		ms[1].Close()
-		b := n.listen(t, 1, nil)
-		ms[0].Disconnect(t.Context(), nodeAt(1))
-		if b.Connect(t.Context(), nodeAt(0)) == nil {
+		if n.listen(t, 1, nil).Connect(t.Context(), nodeAt(0)) == nil {
 			t.Error("Connect from the banned node succeeded, want an error")
 		}
 	})
 }
 
-// Disconnecting a name also bans those of its addresses that are still being dialled.
-func TestDisconnectAName(t *testing.T) {
+// Banning a name also bans those of its addresses that are still being dialled.
+func TestBanAName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		ms := n.listenAll(t, 3, func(c *Config) { c.Resolver = staticResolver{"db.test": {hostIP(1), hostIP(2)}} })
 		cutOff(n, ms[0], ms[2])
 		go ms[0].Connect(t.Context(), "db.test:4370")
 		time.Sleep(time.Second)
-		ms[0].Disconnect(t.Context(), "db.test:4370")
+		must(t, ms[0].Ban("db.test:4370"))
 		n.heal()
 		time.Sleep(time.Second)
 		if peerCount(ms[0]) != 0 {
-			t.Errorf("got links %+v after Disconnect, want none", ms[0].Links())
+			t.Errorf("got links %+v after Disconnect, want none", ms[0].Snapshot().Links)
 		}
 	})
 }
@@ -228,7 +224,7 @@ func TestNameSurvivesARestart(t *testing.T) {
 
 		ms[0].Disconnect(t.Context(), "db.test:4370")
 		if peerCount(ms[0]) != 0 {
-			t.Errorf("got links %+v after Disconnect, want none", ms[0].Links())
+			t.Errorf("got links %+v after Disconnect, want none", ms[0].Snapshot().Links)
 		}
 	})
 }

@@ -21,15 +21,15 @@ func TestRequest(t *testing.T) {
 	a, other := listen(t, nil), listen(t, nil)
 	b := listen(t, func(c *Config) {
 		c.Logger, c.MaxMessage = slog.New(logs), 100_000
-		c.Responders = map[string]Responder{
-			"echo":        echo,
-			"sender":      func(_ context.Context, m Message) ([]byte, error) { return []byte("from " + m.From), nil },
-			"panics":      func(context.Context, Message) ([]byte, error) { panic("test panic") },
-			"fails":       func(context.Context, Message) ([]byte, error) { return []byte("ignored"), errors.New("out of stock") },
-			"long error":  func(context.Context, Message) ([]byte, error) { return nil, errors.New(strings.Repeat("x", 5000)) },
-			"large reply": func(context.Context, Message) ([]byte, error) { return make([]byte, 100_001), nil },
-		}
-		c.Handlers = map[string]Handler{"messages": func(context.Context, Message) {}}
+	})
+	HandleAll(t, b, map[string]Handler{"messages": func(context.Context, Message) {}})
+	RespondAll(t, b, map[string]Responder{
+		"echo":        echo,
+		"sender":      func(_ context.Context, m Message) ([]byte, error) { return []byte("from " + m.From), nil },
+		"panics":      func(context.Context, Message) ([]byte, error) { panic("test panic") },
+		"fails":       func(context.Context, Message) ([]byte, error) { return []byte("ignored"), errors.New("out of stock") },
+		"long error":  func(context.Context, Message) ([]byte, error) { return nil, errors.New(strings.Repeat("x", 5000)) },
+		"large reply": func(context.Context, Message) ([]byte, error) { return make([]byte, 100_001), nil },
 	})
 	connect(t, a, b)
 	remote := func(text string) func(error) bool {
@@ -98,23 +98,22 @@ func TestRequestEndsWithContextOrLink(t *testing.T) {
 	}{
 		{"the context is cancelled", func(cancel func(), _, _ *Mesh) { cancel() }, context.Canceled},
 		{"the link breaks", func(_ func(), _, b *Mesh) { breakLinks(b) }, ErrDown},
-		{"disconnected", func(_ func(), a, b *Mesh) { _ = a.Disconnect(context.Background(), b.Self()) }, ErrDown},
+		{"disconnected", func(_ func(), a, b *Mesh) { _ = cutLink(a, b.Self()) }, ErrDown},
 	}
 
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			asked, release, replied := make(chan struct{}), make(chan struct{}), make(chan struct{})
 			a := listen(t, nil)
-			b := listen(t, func(c *Config) {
-				c.Responders = map[string]Responder{
-					"slow": func(context.Context, Message) ([]byte, error) {
-						close(asked)
-						<-release
-						defer close(replied)
-						return []byte("late"), nil
-					},
-					"quick": func(context.Context, Message) ([]byte, error) { return []byte("quick"), nil },
-				}
+			b := listen(t, nil)
+			RespondAll(t, b, map[string]Responder{
+				"slow": func(context.Context, Message) ([]byte, error) {
+					close(asked)
+					<-release
+					defer close(replied)
+					return []byte("late"), nil
+				},
+				"quick": func(context.Context, Message) ([]byte, error) { return []byte("quick"), nil },
 			})
 			connect(t, a, b)
 			ctx, cancel := context.WithCancel(t.Context())
@@ -144,12 +143,11 @@ func TestUnansweredRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, func(c *Config) {
-			c.Responders = map[string]Responder{"never": func(ctx context.Context, _ Message) ([]byte, error) {
-				<-ctx.Done()
-				return nil, context.Cause(ctx)
-			}}
-		})
+		b := net.listen(t, 1, nil)
+		RespondAll(t, b, map[string]Responder{"never": func(ctx context.Context, _ Message) ([]byte, error) {
+			<-ctx.Done()
+			return nil, context.Cause(ctx)
+		}})
 		connect(t, a, b)
 		const limit = 10 * time.Minute
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -173,7 +171,7 @@ func TestRequestsAcrossAReconnect(t *testing.T) {
 		end  func(a, b *Mesh)
 	}{
 		{"the link breaks", func(_, b *Mesh) { breakLinks(b) }},
-		{"disconnected", func(a, b *Mesh) { _ = b.Disconnect(context.Background(), a.Self()) }},
+		{"disconnected", func(a, b *Mesh) { _ = cutLink(b, a.Self()) }},
 	}
 
 	for _, tt := range tests {
@@ -182,10 +180,10 @@ func TestRequestsAcrossAReconnect(t *testing.T) {
 				net, calls := newFakeNet(), newCallRecorder()
 				b := net.listen(t, 0, func(c *Config) {
 					c.MaxRequests = 1
-					c.Responders = map[string]Responder{"s": func(_ context.Context, msg Message) ([]byte, error) {
-						return calls.respond(t.Context(), msg) // it ignores the end of the link
-					}}
 				})
+				RespondAll(t, b, map[string]Responder{"s": func(_ context.Context, msg Message) ([]byte, error) {
+					return calls.respond(t.Context(), msg) // it ignores the end of the link
+				}})
 
 				a := net.listen(t, 1, nil)
 				ask := func(data string) {

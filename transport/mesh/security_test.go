@@ -159,7 +159,7 @@ func (f *fakeNet) withStream(t *testing.T) (a, b *Mesh, stream net.Conn) {
 
 func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 	changeSecret := func(m, _ *Mesh) error { return m.SetSecrets([]string{nextSecret}) }
-	disconnect := func(m, peer *Mesh) error { return m.Disconnect(context.Background(), peer.Self()) }
+	disconnect := func(m, peer *Mesh) error { return cutLink(m, peer.Self()) }
 	stay := func(_, _ *Mesh) {}
 	dropLink := func(_, peer *Mesh) { breakLinks(peer) }
 	pretendToLeave := func(m, peer *Mesh) {

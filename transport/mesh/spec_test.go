@@ -153,7 +153,7 @@ func TestSpecStatuses(t *testing.T) {
 func TestSpecLimits(t *testing.T) {
 	c := listen(t, nil).cfg
 	code := map[string]int64{
-		"Cluster": maxClusterName, "Name": longestName(), "Advertise": wire.MaxAddrs, "Meta": wire.MaxMeta, "Secrets": wire.MaxSecrets,
+		"Cluster": wire.MaxCluster, "Name": longestName(), "Advertise": wire.MaxAddrs, "Meta": wire.MaxMeta, "Secrets": wire.MaxSecrets,
 		"secret": secret.MinBytes, "distinct": secret.MinDistinct,
 		"MaxHandshakes": int64(c.MaxHandshakes), "MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
 		"largest MaxMessage": wire.MaxData, "SendQueue": int64(c.SendQueue), "ReceiveQueue": defaultWindow,
@@ -337,10 +337,10 @@ func (s *specClient) prove() {
 func (s *specClient) link() {
 	s.t.Helper()
 	s.prove()
-	s.send(3, "\x00\x02"+"\x00\x09"+"\x00\x00\x00\x00\x00\x00\x00\x00"+ // versions, features
+	s.send(3, "\x00\x01"+"\x00\x09"+ // versions
 		strings.Repeat("\xff", 16)+ // the greatest instance, so the other side is the decider
 		"\x00\x00"+"\x00\x10stranger@h:65535"+"\x00\x01"+"\x00\x07h:65535"+
-		strings.Repeat("\x00\x10\x00\x00", 4)+"\x00\x00") // limits, metadata
+		strings.Repeat("\x00\x10\x00\x00", 4)+"\x00\x00\x00\x12"+strings.Repeat("\x00", 18)) // limits, an empty record
 	s.receive(4)
 	s.send(33, "\x00\x00") // no backlog
 }
@@ -349,10 +349,9 @@ func (s *specClient) link() {
 func TestIndependentImplementation(t *testing.T) {
 	t.Parallel()
 	got := make(chan Message, 1)
-	m := listen(t, func(c *Config) {
-		c.Handlers = map[string]Handler{"greet": func(_ context.Context, msg Message) { got <- msg }}
-		c.Responders = map[string]Responder{"echo": echo}
-	})
+	m := listen(t, nil)
+	RespondAll(t, m, map[string]Responder{"echo": echo})
+	HandleAll(t, m, map[string]Handler{"greet": func(_ context.Context, msg Message) { got <- msg }})
 	connect(t, listen(t, nil), m)
 	s := dialSpecClient(t, m)
 	s.link()
@@ -401,7 +400,7 @@ func TestIndependentImplementation(t *testing.T) {
 
 	s.send(10, "\x00\x07")
 	waitUntil(t, m, "the client to leave", func() bool { return peerCount(m) == 1 })
-	if !m.Departed("stranger@h:65535") {
+	if !m.Snapshot().Ended["h:65535"].OnPurpose {
 		t.Error("Departed = false, want true")
 	}
 }
@@ -414,12 +413,13 @@ func TestEavesdropperLearnsNothing(t *testing.T) {
 			received := make(chan struct{})
 			named := func(c *Config) {
 				c.Name, c.Insecure = name, insecure
-				if c.Handlers = map[string]Handler{subject: func(context.Context, Message) { close(received) }}; insecure {
+				if insecure {
 					c.Secrets = nil
 				}
 			}
 
 			a, b := listen(t, named), listen(t, named)
+			must(t, b.Handle(subject, func(context.Context, Message) { close(received) }))
 			var recorded lockedBytes
 			r := startRecorder(t, b.Addr().String(), nil, recorded.write)
 			must(t, dialAt(t.Context(), a, r.addr()))

@@ -205,8 +205,8 @@ func TestStreamsEndWithTheirInstance(t *testing.T) {
 		ends bool
 	}{
 		{"lost", func(_ *testing.T, _ *fakeNet, _, b *Mesh) { breakLinks(b) }, false},
-		{"disconnected locally", func(t *testing.T, _ *fakeNet, a, b *Mesh) { t.Helper(); _ = a.Disconnect(t.Context(), b.Self()) }, true},
-		{"disconnected by the peer", func(t *testing.T, _ *fakeNet, a, b *Mesh) { t.Helper(); _ = b.Disconnect(t.Context(), a.Self()) }, true},
+		{"disconnected locally", func(t *testing.T, _ *fakeNet, a, b *Mesh) { t.Helper(); _ = cutLink(a, b.Self()) }, true},
+		{"disconnected by the peer", func(t *testing.T, _ *fakeNet, a, b *Mesh) { t.Helper(); _ = cutLink(b, a.Self()) }, true},
 		{"left", func(_ *testing.T, _ *fakeNet, _, b *Mesh) { _ = b.Close() }, true},
 		{"evicted", func(_ *testing.T, _ *fakeNet, a, _ *Mesh) {
 			_ = a.SetSecrets([]string{nextSecret})
@@ -222,12 +222,12 @@ func TestStreamsEndWithTheirInstance(t *testing.T) {
 		{"lost, then disconnected locally", func(t *testing.T, _ *fakeNet, a, b *Mesh) {
 			t.Helper()
 			loseLink(a, b)
-			_ = a.Disconnect(t.Context(), b.Self())
+			_ = cutLink(a, b.Self())
 		}, true},
 		{"lost, then disconnected by the peer", func(t *testing.T, _ *fakeNet, a, b *Mesh) {
 			t.Helper()
 			loseLink(a, b)
-			_ = b.Disconnect(t.Context(), a.Self())
+			_ = cutLink(b, a.Self())
 		}, true},
 		{"lost, then evicted", func(_ *testing.T, _ *fakeNet, a, b *Mesh) {
 			loseLink(a, b)
@@ -394,11 +394,11 @@ func TestCutStreamErrors(t *testing.T) {
 		want error
 		node bool // whether the error is a NodeError
 	}{
-		{"the peer is disconnected", func(a, b *Mesh, _, _ net.Conn) { _ = a.Disconnect(context.Background(), b.Self()) }, ErrDown, true},
+		{"the peer is disconnected", func(a, b *Mesh, _, _ net.Conn) { _ = cutLink(a, b.Self()) }, ErrDown, true},
 		{"this mesh is closed", func(a, _ *Mesh, _, _ net.Conn) { _ = a.Close() }, ErrClosed, true},
 		{"closed locally", func(_, _ *Mesh, c1, _ net.Conn) { _ = c1.Close() }, net.ErrClosed, false},
 		{"closed after a cut", func(a, b *Mesh, c1, _ net.Conn) {
-			_ = a.Disconnect(context.Background(), b.Self())
+			_ = cutLink(a, b.Self())
 			_ = c1.Close()
 		}, net.ErrClosed, false},
 	}
@@ -431,7 +431,7 @@ func TestEOFSurvivesACut(t *testing.T) {
 		if _, err := c1.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 			t.Errorf("read %s the cut: got %v, want io.EOF", when, err)
 		}
-		_ = a.Disconnect(t.Context(), b.Self())
+		_ = cutLink(a, b.Self())
 	}
 }
 
@@ -496,7 +496,7 @@ func TestHalfOpenedStreamIsNotEOF(t *testing.T) {
 	t.Parallel()
 	a, b, l := servicePair(t, withoutTLS)
 	for i := range rounds(60) {
-		time.AfterFunc(time.Duration(i)*5*time.Microsecond, func() { _ = b.Disconnect(t.Context(), a.Self()) })
+		time.AfterFunc(time.Duration(i)*5*time.Microsecond, func() { _ = cutLink(b, a.Self()) })
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond) // b would wait a second for the link
 		c, err := a.Dial(ctx, b.Self(), "s")
 		if cancel(); err == nil {

@@ -71,13 +71,12 @@ func newTrafficTest(t *testing.T, r *rand.Rand, breaks bool) *trafficTest {
 	net.SetBandwidth(1 << (17 + r.IntN(4)))
 	net.SetDelay(time.Duration(r.IntN(20)) * time.Millisecond)
 	for i := range k.nodes {
-		k.nodes[i] = net.listen(t, i, func(c *Config) {
-			c.Handlers = map[string]Handler{"s": k.receive(i), "t": k.receive(i)}
-			c.Responders = map[string]Responder{"r": func(_ context.Context, m Message) ([]byte, error) {
-				time.Sleep(time.Duration(binary.BigEndian.Uint64(m.Data)))
-				return m.Data, nil
-			}}
-		})
+		k.nodes[i] = net.listen(t, i, nil)
+		RespondAll(t, k.nodes[i], map[string]Responder{"r": func(_ context.Context, m Message) ([]byte, error) {
+			time.Sleep(time.Duration(binary.BigEndian.Uint64(m.Data)))
+			return m.Data, nil
+		}})
+		HandleAll(t, k.nodes[i], map[string]Handler{"s": k.receive(i), "t": k.receive(i)})
 	}
 	connect(t, k.nodes[0], k.nodes[1])
 	if breaks {

@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,7 +19,7 @@ func TestVersionIsNegotiated(t *testing.T) {
 		{[2]uint16{v, v}, [2]uint16{v, v + 5}, v},
 		{[2]uint16{v, v + 2}, [2]uint16{v + 1, v + 5}, v + 2},
 		{[2]uint16{v, v}, [2]uint16{v + 1, v + 1}, 0},
-		{[2]uint16{v, v}, [2]uint16{1, 1}, 0},
+		{[2]uint16{v, v}, [2]uint16{0, 0}, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			meshes := newFakeNet().listenAll(t, 2, nil)
@@ -38,7 +39,7 @@ func TestVersionIsNegotiated(t *testing.T) {
 
 			must(t, err)
 			for _, m := range meshes {
-				if got := m.Peers()[0].Version; got != tt.want {
+				if got := m.Peers()[0].link.CommonVersion(m.self.Load()); got != tt.want {
 					t.Errorf("%v: got version %d, want %d", tt, got, tt.want)
 				}
 			}
@@ -52,11 +53,13 @@ func TestUnknownFramesChangeNothing(t *testing.T) {
 		connect(t, meshes[0], meshes[1])
 		time.Sleep(time.Minute)
 
-		changed := meshes[1].Changed(t.Context())
+		var calls atomic.Int32
+		go meshes[1].Monitor(t.Context(), func() { calls.Add(1) })
+		synctest.Wait()
 		meshes[0].peer(meshes[1].id()).Link.Control(200, []byte("from a later version"))
 		synctest.Wait()
-		if len(changed) > 0 {
-			t.Error("Changed fired after an unknown frame")
+		if calls.Load() != 1 {
+			t.Error("Monitor reported a change after an unknown frame")
 		}
 	})
 }
