@@ -23,9 +23,10 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 			c.MaxRequests = 2 // so that some requests wait
 		}
 
+		slow := func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }
 		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
 		for _, m := range servers {
-			must(t, m.Respond("s", func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }))
+			must(t, m.Respond("s", slow))
 			connect(t, client, m)
 		}
 		var callers sync.WaitGroup
@@ -49,6 +50,7 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 				t.Errorf("Close: got %v after %s, want nil within 200ms", err, time.Since(began))
 			}
 			servers[i%3] = net.listen(t, i%3, serve)
+			must(t, servers[i%3].Respond("s", slow))
 			connect(t, servers[i%3], client)
 		}
 		if callers.Wait(); refused.Load() == 0 {

@@ -46,23 +46,34 @@ def frame(kind, payload=b""):
 
 
 def hello(h):
-    b = u16(h["min"]) + u16(h["max"]) + bytes.fromhex(h["features"]) + bytes.fromhex(h["instance"])
+    b = u16(h["min"]) + u16(h["max"]) + bytes.fromhex(h["instance"])
     b += string(h["cluster"]) + string(h["node"]) + strings(h["addrs"])
-    if h["max"] > 1:
-        b += b"".join(u32(h["limits"][k]) for k in ("maxmessage", "window", "maxwindow", "maxrequests"))
-    return b + record(h)
+    b += b"".join(u32(h["limits"][k]) for k in ("maxmessage", "window", "maxwindow", "maxrequests"))
+    return b + sized(record(h))
 
 
 def credit(c):
     return u32(c["amount"]) + bytes([c["request"], len(c["subject"])]) + c["subject"].encode()
 
 
-def record(r):
-    if "revision" not in r:
-        return meta(r["meta"])
-    state = ["not_ready", "ready", "stopping"].index(r["state"])
-    claims = u16(len(r["claims"])) + b"".join(u64(c) for c in r["claims"])
-    return meta(r["meta"]) + u64(r["revision"]) + bytes([state]) + string(r["identity"]) + claims
+def sized(b):
+    return u32(len(b)) + b
+
+
+def listing(items):
+    return u16(len(items)) + b"".join(u16(len(b)) + b for b in items)
+
+
+def short(s):
+    return bytes([len(s.encode())]) + s.encode()
+
+
+def record(r, tail=b""):
+    """tail is appended to each offer."""
+    state = ["not_ready", "ready", "stopping", "of a newer version"].index(r["state"])
+    offers = [short(o["name"]) + bytes([o["stage"]]) + u16(o["minmembers"]) + tail for o in r.get("offers", [])]
+    b = u64(r.get("revision", 0)) + bytes([state]) + short(r.get("reason", "")) + string(r.get("identity", ""))
+    return b + strings(r.get("roles", [])) + meta(r.get("meta", {})) + listing(offers)
 
 
 def meta(m):
@@ -77,8 +88,8 @@ def digest(nodes):
     return d
 
 
-def peers(nodes):
-    return b"".join(bytes.fromhex(n["instance"]) + string(n["node"]) for n in nodes)
+def peers(nodes, tail=b""):
+    return listing([bytes.fromhex(n["instance"]) + string(n["node"]) + tail for n in nodes])
 
 
 def count(n, first=0):
@@ -101,17 +112,22 @@ A = mac(K, b"A", b"L", EKM, D)
 LIMITS = {"maxmessage": 16 << 20, "window": 1 << 20, "maxwindow": 8 << 20, "maxrequests": 4096}
 CREDITS = [{"amount": 1 << 18, "request": False, "subject": "greet"}, {"amount": 1 << 14, "request": True, "subject": "add"}]
 PLAIN = {
-    "min": 2, "max": 2, "limits": LIMITS, "features": u64(0).hex(), "instance": count(16, 0x10).hex(),
-    "cluster": "", "node": "10.0.0.1:4370", "addrs": ["10.0.0.1:4370"], "meta": {},
+    "min": 1, "max": 1, "limits": LIMITS, "instance": count(16, 0x10).hex(),
+    "cluster": "", "node": "10.0.0.1:4370", "addrs": ["10.0.0.1:4370"], "state": "not_ready",
 }
 RICH = {
-    "min": 2, "max": 3, "limits": LIMITS, "features": u64(1 << 63 | 1).hex(), "instance": count(16, 0xF0).hex(),
+    "min": 1, "max": 3, "limits": LIMITS, "instance": count(16, 0xF0).hex(),
     "cluster": "größe", "node": "web@[fd00::1]:4370",
     "addrs": ["[fd00::1]:4370", "10.0.0.1:4370", "web-1.example.org:65535"],
     "meta": {"zone": "b", "": "empty key", "version": ""},
-    "revision": 3, "state": "ready", "identity": "web", "claims": [7],
+    "revision": 3, "state": "ready", "identity": "web",
 }
-RECORD = {"meta": {"a": "b"}, "revision": 258, "state": "stopping", "identity": "10.0.0.2:4370", "claims": [1, 1 << 40]}
+RECORD = {
+    "revision": 258, "state": "not_ready", "reason": "held_back", "identity": "10.0.0.2:4370", "roles": ["web", "worker"],
+    "meta": {"a": "b"},
+    "offers": [{"name": "billing", "stage": 3, "minmembers": 2}, {"name": "cleanup", "stage": 0, "minmembers": 300}],
+}
+EMPTY = {"state": "not_ready"}
 NODES = [
     {"instance": count(16, 1).hex(), "node": "10.0.0.2:4370"},
     {"instance": count(16, 2).hex(), "node": "web@[fd00::3]:4370"},
@@ -135,7 +151,7 @@ def frames():
         f("pong", 9, count(8, 1), opaque=count(8, 1).hex()),
         f("close", 10, u16(7) + "geht weg – bye".encode(), code=7, reason="geht weg – bye"),
         f("peers", 11, peers(NODES[:1]), nodes=NODES[:1]),
-        f("peers", 11, nodes=[]),
+        f("peers", 11, peers([]), nodes=[]),
         f("challenge", 12, NONCE, nonce=NONCE.hex()),
         f("reproof", 13, mac(K, b"R", b"D", b"L", EKM, NONCE), proofs=[mac(K, b"R", b"D", b"L", EKM, NONCE).hex()]),
         f("open", 14, count(16, 1) + count(16, 2) + O + b"\x04chat",
@@ -150,13 +166,12 @@ def frames():
         f("part", 20, u32(7) + b"\x05greet" + b"hel", transfer=7, data=(b"\x05greet" + b"hel").hex()),
         f("part", 20, u32(7), transfer=7, data=""),
         f("digest", 24, digest(NODES) + u32(7), nodes=NODES, links=7),
-        f("relay", 40, count(16, 1) + record(RECORD), other=count(16, 1).hex(), record=RECORD),
-        f("sync", 41, u64(5)),
+        f("relay", 40, count(16, 1) + sized(record(RECORD)), other=count(16, 1).hex(), record=RECORD),
+        f("sync", 41, u64(5) + listing([count(16, 1) + u64(258)]), round=5, other=count(16, 1).hex(), revision=258),
         f("synced", 42, u64(5)),
-        f("removed", 43, peers(NODES[:1]), nodes=NODES[:1]),
-        f("meta", 25, record(RECORD), record=RECORD),
-        f("meta", 25, meta(RICH["meta"]), meta=RICH["meta"]),
-        f("meta", 25, meta({}), meta={}),
+        f("listed", 43, b"\x00"),
+        f("record", 25, record(RECORD), record=RECORD),
+        f("record", 25, record(EMPTY), record=EMPTY),
         f("ack", 26),
         f("drain", 27),
         f("drained", 28),
@@ -188,12 +203,12 @@ def dials_first():
 
 def accepted():
     """Payloads that this version never sends, and their decoded values."""
-    growing = [f for f in frames() if f["name"] in ("open", "large", "credit", "backlog", "grant", "cancel")]
+    growing = [f for f in frames() if f["name"] in ("relay", "sync", "peers", "open", "large", "credit", "backlog", "grant", "cancel")]
     return [
         *({**f, "why": "fields of a newer version follow", "hex": f["hex"][12:] + b"newer".hex()} for f in growing),
         {"why": "limits are out of range", "hex": hello({**PLAIN, "limits": {**LIMITS, "maxmessage": 2**32 - 1, "maxrequests": 0}}).hex(),
          "hello": {**PLAIN, "limits": {**LIMITS, "maxrequests": 1}}},
-        {"why": "fields of a newer version follow", "hex": (hello(RICH) + b"newer").hex(), "hello": RICH},
+        {"why": "fields of a newer version follow", "hex": (hello(PLAIN) + b"newer").hex(), "hello": PLAIN},
         {"why": "addresses aren't canonical",
          "hex": hello({**PLAIN, "node": "n@[::ffff:10.0.0.1]:04370", "addrs": ["10.0.0.1:4370", "Web.Example.:1"]}).hex(),
          "hello": {**PLAIN, "node": "n@10.0.0.1:4370", "addrs": ["10.0.0.1:4370", "web.example.:1"]}},
@@ -202,20 +217,23 @@ def accepted():
          "hello": {**PLAIN, "addrs": ["10.0.0.1:4370", "10.0.0.9:1"]}},
         {"why": "an address has a name", "hex": hello({**PLAIN, "addrs": ["n@10.0.0.1:4370"]}).hex(),
          "hello": {**PLAIN, "addrs": ["10.0.0.1:4370"]}},
-        {"why": "the cluster's name is too long", "hex": hello({**PLAIN, "cluster": "c" * 256}).hex(),
-         "hello": {**PLAIN, "cluster": "c" * 256}},
         {"why": "a node twice", "hex": peers([{**NODES[0], "node": "other:1"}] + NODES[:1]).hex(), "nodes": NODES[:1]},
-        {"why": "metadata of a newer version follow", "hex": (record(RECORD) + b"newer").hex(), "record": RECORD},
-        {"why": "a state of a newer version", "hex": (meta({}) + u64(1) + b"\x09" + string("") + u16(0)).hex(),
-         "record": {"meta": {}, "revision": 1, "state": "not_ready"}},
-        {"why": "a key of the metadata twice", "hex": (u16(2) + (string("a") + string("1")) + string("a") + string("2")).hex(),
-         "meta": {"a": "2"}},
+        {"why": "the entries have grown", "hex": peers(NODES, b"newer").hex(), "nodes": NODES},
+        {"why": "the record and its offers have grown", "hex": (record(RECORD, b"newer") + b"newer").hex(), "record": RECORD},
+        {"why": "a state of a newer version", "hex": record({"state": "of a newer version"}).hex(), "record": EMPTY},
+        {"why": "a stage of a newer version, and no minimum",
+         "hex": record({**EMPTY, "offers": [{"name": "a", "stage": 9, "minmembers": 0}]}).hex(),
+         "record": {**EMPTY, "offers": [{"name": "a", "stage": 3, "minmembers": 1}]}},
+        {"why": "a key of the metadata twice",
+         "hex": (bytes(14) + u16(2) + string("a") + string("1") + string("a") + string("2") + u16(0)).hex(),
+         "record": {**EMPTY, "meta": {"a": "2"}}},
     ]
 
 
 def refused():
     p = hello(PLAIN)
     return [
+        {"what": "hello", "why": "the cluster's name is too long", "hex": hello({**PLAIN, "cluster": "c" * 256}).hex()},
         {"what": "hello", "why": "empty", "hex": ""},
         {"what": "hello", "why": "ends in the middle", "hex": p[:-1].hex()},
         {"what": "hello", "why": "min is greater than max", "hex": hello({**PLAIN, "min": 3}).hex()},
@@ -226,11 +244,14 @@ def refused():
         {"what": "peers", "why": "ends in the middle", "hex": peers(NODES)[:-1].hex()},
         {"what": "peers", "why": "a bad node", "hex": peers([{**NODES[0], "node": "10.0.0.1:0"}]).hex()},
         {"what": "relay", "why": "no record", "hex": count(16, 1).hex()},
-        {"what": "meta", "why": "ends in a claim", "hex": record(RECORD)[:-1].hex()},
-        {"what": "meta", "why": "revision zero", "hex": record({**RECORD, "revision": 0}).hex()},
-        {"what": "meta", "why": "empty", "hex": ""},
-        {"what": "meta", "why": "ends in the middle", "hex": meta({"zone": "b"})[:-1].hex()},
-        {"what": "meta", "why": "more pairs than fit", "hex": (u16(4097) + bytes(4 * 4097)).hex()},
+        {"what": "record", "why": "empty", "hex": ""},
+        {"what": "record", "why": "ends in an offer", "hex": record(RECORD)[:-1].hex()},
+        {"what": "record", "why": "unsorted offers", "hex": record({**RECORD, "offers": RECORD["offers"][::-1]}).hex()},
+        {"what": "record", "why": "a role twice", "hex": record({**RECORD, "roles": ["a", "a"]}).hex()},
+        {"what": "record", "why": "a reason with a line break", "hex": record({**RECORD, "reason": "a\nb"}).hex()},
+        {"what": "record", "why": "more pairs than fit", "hex": (bytes(14) + u16(4097)).hex()},
+        {"what": "sync", "why": "round zero", "hex": (u64(0) + listing([])).hex()},
+        {"what": "sync", "why": "an entry without a revision", "hex": (u64(1) + listing([count(16)])).hex()},
         {"what": "message", "why": "empty", "hex": ""},
         {"what": "message", "why": "no subject", "hex": "0061"},
         {"what": "message", "why": "the subject ends in the middle", "hex": "0561"},

@@ -40,12 +40,9 @@ type vector struct {
 	Timeout                                   time.Duration
 	Credits                                   Backlog
 	Transfer, Length                          uint32
-	Meta                                      map[string]string
+	Round, Revision                           uint64
 	Record                                    *Record
-	Hello                                     *struct {
-		Hello
-		Features hexBytes
-	}
+	Hello                                     *Hello
 
 	Nodes []struct {
 		Instance Instance
@@ -57,14 +54,13 @@ type vector struct {
 func (v *vector) value() (string, any) {
 	switch {
 	case v.Hello != nil:
-		v.Hello.Hello.Features = binary.BigEndian.Uint64(v.Hello.Features)
-		return "hello", &v.Hello.Hello
-	case v.Meta != nil:
-		return "meta", &Record{Meta: v.Meta}
+		return "hello", v.Hello
+	case v.Type == TypeSync:
+		return "sync", Sync{v.Round, map[Instance]uint64{v.Other: v.Revision}}
 	case v.Type == TypeRelay:
 		return "relay", Relay{v.Other, v.Record}
 	case v.Record != nil:
-		return "meta", v.Record
+		return "record", v.Record
 	case v.Nodes != nil:
 		nodes, digest := Nodes{}, Digest{}
 		for _, n := range v.Nodes {
@@ -102,7 +98,7 @@ func decode(name string, b []byte) (value any, again []byte, err error) {
 	case "hello":
 		decoded, err = DecodeHello(b)
 	case "peers":
-		decoded, err = DecodeNodes(b)
+		decoded, err = DecodeNodes(b, MaxFrame)
 	case "open":
 		decoded, err = DecodeOpen(b)
 	case "large":
@@ -119,8 +115,10 @@ func decode(name string, b []byte) (value any, again []byte, err error) {
 		if err := DecodeRefusal(b); !errors.As(err, &decoded) {
 			return nil, nil, err
 		}
-	case "meta":
+	case "record":
 		decoded, err = DecodeRecord(b)
+	case "sync":
+		decoded, err = DecodeSync(b)
 	case "relay":
 		decoded, err = DecodeRelay(b)
 	case "message", "request", "reply", "notice":
@@ -134,6 +132,15 @@ func decode(name string, b []byte) (value any, again []byte, err error) {
 	}
 	if err != nil {
 		return nil, nil, err
+	}
+
+	switch v := decoded.(type) { // so that the values can be compared, and the encoder is tested
+	case *Hello:
+		v.raw = nil
+	case *Record:
+		v.raw = nil
+	case Relay:
+		v.Record.raw = nil
 	}
 	return decoded, decoded.Encode(), nil
 }
@@ -197,7 +204,7 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 
-		for _, name := range []string{"hello", "peers", "open", "large", "reason", "meta", "relay", "message", "request", "reply", "notice", "credit", "backlog", "grant", "cancel"} {
+		for _, name := range []string{"hello", "peers", "open", "large", "reason", "record", "relay", "sync", "message", "request", "reply", "notice", "credit", "backlog", "grant", "cancel"} {
 			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
 				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {
 					t.Fatalf("%s: after a round trip, got %+v, %v; want %+v", name, second, err, first)
