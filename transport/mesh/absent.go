@@ -24,6 +24,7 @@ func Absent() *Mesh {
 	m.stop(ErrNoMesh)
 	m.noLoopback = true
 	m.streams.Close(ErrNoMesh)
+	m.topics.Close(ErrNoMesh)
 	m.events.Close()
 	return m
 }

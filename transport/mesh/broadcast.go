@@ -3,28 +3,32 @@ package mesh
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // Broadcast sends a message to every peer, as [Mesh.Send] does. It leaves out this node, and peers
 // that are closing. A slow peer doesn't delay the others' copies, but it delays the caller:
-// Broadcast returns when the message is queued for all. Use ctx to limit that wait, or
-// [Mesh.TryBroadcast].
+// Broadcast returns when the message is queued for all. Use ctx to limit that wait. Package pubsub
+// skips a slow peer instead, and tells it so.
 //
 // The error joins a [NodeError] for each peer that misses the message, or is [ErrClosed],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx if ctx was already done.
-func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte) error {
-	return m.broadcast(ctx, subject, data, false)
+func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) error {
+	return m.withHeader(ctx, "send", "", subject, options, func(h wire.Header) error {
+		return m.broadcast(ctx, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data}, false)
+	})
 }
 
 // BroadcastAll is like [Mesh.Broadcast], but includes this node.
-func (m *Mesh) BroadcastAll(ctx context.Context, subject string, data []byte) error {
-	return m.broadcast(ctx, subject, data, true)
+func (m *Mesh) BroadcastAll(ctx context.Context, subject string, data []byte, options ...SendOption) error {
+	return m.withHeader(ctx, "send", "", subject, options, func(h wire.Header) error {
+		return m.broadcast(ctx, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data}, true)
+	})
 }
 
 // A recipient is a node that a broadcast has to wait for.
@@ -33,15 +37,15 @@ type recipient struct {
 	link *link.Link
 }
 
-func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withSelf bool) error {
-	all, err := m.prepareAll(ctx, subject, data)
+func (m *Mesh) broadcast(ctx context.Context, msg *wire.Message, withSelf bool) error {
+	all, err := m.prepareAll(ctx, msg.Subject, msg.Data)
 	if err != nil {
 		return err
 	}
 
 	var slow []recipient
 	try := func(n transport.Node, l *link.Link) {
-		if err := l.Send(ctx, outbox.NoWait, oneWay(subject, data)); err != nil {
+		if err := l.Send(ctx, outbox.NoWait, msg); err != nil {
 			slow = append(slow, recipient{n, l})
 		}
 	}
@@ -60,14 +64,14 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 	if len(slow) == 0 {
 		return nil
 	}
-	return m.sendToSlow(ctx, slow, subject, data)
+	return m.sendToSlow(ctx, slow, *msg)
 }
 
 // sendToSlow waits for all recipients at once.
-func (m *Mesh) sendToSlow(ctx context.Context, slow []recipient, subject string, data []byte) error {
+func (m *Mesh) sendToSlow(ctx context.Context, slow []recipient, msg wire.Message) error {
 	errs := make([]error, len(slow))
 	send := func(i int) {
-		err := slow[i].link.Send(ctx, outbox.Wait, oneWay(subject, data))
+		err := slow[i].link.Send(ctx, outbox.Wait, &msg)
 
 		// ErrQueueFull comes with the cause of ctx, which may be another call's ErrStopping.
 		closing := errors.Is(err, ErrStopping) && !errors.Is(err, ErrQueueFull)
@@ -83,28 +87,4 @@ func (m *Mesh) sendToSlow(ctx context.Context, slow []recipient, subject string,
 	send(0) // usually the only one
 	sends.Wait()
 	return errors.Join(errs...)
-}
-
-// TryBroadcast calls [Mesh.TrySend] for every peer, so it never waits. It returns the peers that
-// miss the message, sorted; [Mesh.Notify] can tell them so.
-//
-// The error is [ErrClosed], [ErrTooLarge] or [ErrSubject]. No peer gets the message then.
-func (m *Mesh) TryBroadcast(subject string, data []byte) (skipped []transport.Node, err error) {
-	ctx := context.Background()
-	all, err := m.prepareAll(ctx, subject, data)
-	if err == nil {
-		err = checkBurst(data)
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	for _, p := range all {
-		if err := p.Link.Send(ctx, outbox.Burst, oneWay(subject, data)); err != nil {
-			m.countUnsent(err)
-			skipped = append(skipped, p.Node)
-		}
-	}
-	slices.Sort(skipped)
-	return skipped, nil
 }

@@ -78,6 +78,30 @@ func withTLS(c *tls.Config) func(*Config) {
 	return func(cfg *Config) { cfg.Secrets, cfg.TLS = nil, c }
 }
 
+func TestHandlersSeeTheCertificate(t *testing.T) {
+	t.Parallel()
+	ours := newAuthority(t)
+	a, b := listen(t, withTLS(ours.config(t, "a"))), listen(t, withTLS(ours.config(t, "b")))
+	c, d := listen(t, nil), listen(t, nil) // their certificates prove nothing
+	connect(t, a, b)
+	connect(t, c, d)
+
+	for _, tt := range []struct {
+		from, to *Mesh
+		want     string
+	}{{a, b, "a"}, {b, a, "b"}, {a, a, ""}, {c, d, ""}, {d, c, ""}} {
+		must(t, tt.to.Respond("who", func(_ context.Context, msg Message) ([]byte, error) {
+			if msg.Certificate == nil {
+				return nil, nil
+			}
+			return []byte(msg.Certificate.DNSNames[0]), nil
+		}))
+		if got, err := tt.from.Request(t.Context(), tt.to.Self(), "who", nil); err != nil || string(got) != tt.want {
+			t.Errorf("got %q, %v; want %q", got, err, tt.want)
+		}
+	}
+}
+
 func TestObserverWithACertificate(t *testing.T) {
 	t.Parallel()
 	ours := newAuthority(t)

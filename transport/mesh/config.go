@@ -155,7 +155,8 @@ type Config struct {
 	ReceiveLarge int
 
 	// MaxRequests is how many requests from one peer to one subject are handled at once, as long
-	// as their data fits in 64 MiB. Further callers wait. Zero means 4096; the maximum is 1<<20.
+	// as their data fits in 64 MiB. Further callers wait. Requests that responders make with their
+	// context count separately, for each of three levels. Zero means 4096; the maximum is 1<<20.
 	MaxRequests int
 
 	// Handlers maps subjects to handlers. They are registered as by [Mesh.Handle], before the first

@@ -21,12 +21,15 @@
 // A message that [Mesh.Send] or [Mesh.Broadcast] has accepted reaches its [Handler], in
 // order for each pair and subject, or else the link is reported as down. The only
 // exception is a subject without a handler. A slow handler makes its senders wait, and
-// delays nothing else; [Mesh.TryBroadcast] skips it instead. [Mesh.Close] delivers what
+// delays nothing else; [Mesh.TrySend] fails instead. [Mesh.Close] delivers what
 // was accepted, or returns an error. [Mesh.Traffic] counts messages, waits and drops.
 //
 // [Mesh.Request] waits for the reply of a node's [Responder], whose context ends with the
 // caller's. [NotHandled] reports whether a failed request is safe to repeat. A node can
-// send to itself, too.
+// send to itself, too. Package rpc adds types to requests, and package pubsub has topics.
+//
+// Messages and requests may carry headers ([WithHeader]), and a responder's error an [ErrorCode].
+// A [Tracer] follows them from node to node.
 //
 // Messages, requests and replies may have up to Config.MaxMessage bytes. Large ones travel in
 // parts, so a small one waits behind about 256 KiB of them, plus 128 KiB for each millisecond of

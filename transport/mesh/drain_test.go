@@ -93,7 +93,7 @@ func TestInline(t *testing.T) {
 		})
 		connect(t, ms[0], ms[1])
 		got := make(chan bool, 1)
-		must(t, ms[1].Handle("s", func(context.Context, Message) { got <- onReader() }, Inline))
+		must(t, ms[1].Handle("s", func(context.Context, Message) { got <- onReader() }, Inline()))
 		must(t, ms[0].Send(t.Context(), ms[1].Self(), "s", nil))
 		_, err := ms[0].Request(t.Context(), ms[1].Self(), "panics", nil)
 		inline, _ := ms[0].Request(t.Context(), ms[1].Self(), "where", nil)

@@ -22,7 +22,7 @@ var (
 	ErrNoNode = errors.New("mesh: no link with that node")
 	// ErrDown means that the link went down during the call. A request may or may not have been
 	// handled.
-	ErrDown = errors.New("mesh: the link went down")
+	ErrDown = link.ErrDown
 	// ErrStopping means that the node is stopping. Nothing was sent, so it is safe
 	// to try another node.
 	ErrStopping = link.ErrStopping
@@ -32,14 +32,17 @@ var (
 	// ErrStalled means that the node's handler has taken no message for Config.DownAfter
 	// while senders waited. It wraps [ErrQueueFull].
 	ErrStalled = credit.ErrStalled
+	// ErrDeadlock means that a request waited for its turn while this node's own responders were
+	// full, and had answered nothing for 2 seconds. See [Responder]. It wraps [ErrQueueFull].
+	ErrDeadlock = credit.ErrDeadlock
 	// ErrNoHandler means that the node has no responder for a request's subject.
 	ErrNoHandler = errors.New("mesh: the node has no responder for that subject")
 	// ErrPanicked means that the responder panicked, which its node has logged.
-	ErrPanicked = errors.New("mesh: the responder panicked")
+	ErrPanicked = link.ErrPanicked
 	// ErrTooLarge means that a message, a request or a reply is larger than
-	// Config.MaxMessage of either node.
+	// Config.MaxMessage of either node, or that its headers break the limits of [WithHeader].
 	ErrTooLarge = link.ErrTooLarge
-	// ErrSubject means that a subject is empty or too long.
+	// ErrSubject means that a subject is empty, too long, or the one that carries topics.
 	ErrSubject = errors.New("mesh: bad subject")
 	// ErrProof means that the two nodes have no secret in common, or that one
 	// of them isn't a node at all.
@@ -52,8 +55,6 @@ var (
 	// ErrHungUp means that the other end closed the connection during the handshake. It may have
 	// reached its Config.MaxHandshakes, or may not be a node.
 	ErrHungUp = errors.New("mesh: the other end hung up during the handshake; it may be overloaded or another program, or only one of the two nodes is Insecure")
-	// ErrSubjectTaken means that an [Exclusive] handler or responder would replace another.
-	ErrSubjectTaken = errors.New("mesh: the subject already has a handler")
 	// ErrServiceTaken means that the service already has a listener.
 	ErrServiceTaken = stream.ErrTaken
 	// ErrHandlerBusy means that Close gave up waiting for a handler or a callback of Config.
@@ -62,7 +63,7 @@ var (
 
 // A NodeError reports which operation failed with which node.
 type NodeError struct {
-	// Op is "connect", "send", "request" or "dial". For a stream, it is "read" or "write".
+	// Op is "connect", "send", "request", "publish" or "dial". For a stream, it is "read" or "write".
 	Op string
 	// Node is the name that the caller used. For a stream, it is the peer's own name.
 	Node transport.Node
@@ -79,13 +80,39 @@ func (e *NodeError) Error() string {
 // Unwrap returns the cause.
 func (e *NodeError) Unwrap() error { return e.Err }
 
+// An ErrorCode is an error that keeps its identity from node to node. If a [Responder] returns one,
+// or an error that wraps one, [errors.Is] finds it in the caller's error:
+//
+//	const ErrSoldOut = mesh.ErrorCode("sold_out")
+//
+// A code has 1 to 255 bytes; any other arrives only as text.
+type ErrorCode string
+
+func (c ErrorCode) Error() string { return string(c) }
+
 // A RemoteError is an error that another node's responder returned.
 type RemoteError struct {
+	// Code is the first [ErrorCode] that the error wraps, or empty.
+	Code ErrorCode
 	// Text is the error's text, truncated to 1 KiB.
 	Text string
 }
 
 func (e *RemoteError) Error() string { return "mesh: the responder failed: " + e.Text }
+
+// Unwrap returns the code, or nil if there is none. So a responder that returns the error of its own
+// request passes the code on.
+func (e *RemoteError) Unwrap() error {
+	if e.Code == "" {
+		return nil
+	}
+	return e.Code
+}
+
+func errorCode(err error) string {
+	code, _ := errors.AsType[ErrorCode](err)
+	return string(code)
+}
 
 // A Code says why a node refused or closed a link, or refused a stream.
 type Code uint16
@@ -176,6 +203,9 @@ func nodeError(op string, n transport.Node, err error) error {
 func checkSubject(subject string) error {
 	if subject == "" || len(subject) > wire.MaxSubject {
 		return fmt.Errorf("%w: %q has %d bytes; want 1 to %d", ErrSubject, subject, len(subject), wire.MaxSubject)
+	}
+	if subject == wire.TopicSubject {
+		return fmt.Errorf("%w: %q is reserved for package pubsub", ErrSubject, subject)
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -33,10 +34,32 @@ func (m *Mesh) linkOptions() *link.Options {
 		Outbox: outbox.Options{Limit: cfg.SendQueue, Tasks: m.tasks},
 		Inbox: inbox.NewServer(inbox.Options{
 			Limits: limits, MaxLeftover: max(maxLeftover, limits.MaxWindow), Self: m.Self, Tasks: m.tasks, Log: m.log,
+			CodeOf: errorCode,
 		}),
 		Budget:    bulk.NewBudget(cfg.ReceiveLarge),
 		StallTime: cfg.DownAfter,
 	}
+}
+
+// topicsPort is embedded in Mesh under this name, which keeps the field unexported.
+type topicsPort = topics.Port
+
+func (m *Mesh) newTopics() *topics.Hub {
+	return topics.New(topics.Options{
+		Inbox: m.links.Inbox, Tracing: &m.tracing, Log: m.log, Unsent: &m.unsent, Loopback: m.openLoopback,
+		Failed: func(n transport.Node, cause error) error { return m.sendError("publish", n, cause) },
+	})
+}
+
+// tickTopics advances the timers of topics.
+func (m *Mesh) tickTopics() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var members []transport.Member
+	if m.topics.Attached() {
+		members, _ = m.view.Members()
+	}
+	m.topics.Tick(members)
 }
 
 // openLoopback returns the link to this node itself.

@@ -2,10 +2,12 @@ package mesh
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"slices"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -19,9 +21,11 @@ type Message struct {
 	// Data belongs to the handler. Up to 32 small messages that arrive together share their
 	// memory, so copy those that you keep for long.
 	Data []byte
-	// Notice is true if the sender has called [Mesh.Notify]; see also [LinkNotices]. Data is empty
-	// then.
-	Notice bool
+	// Header has the headers from [WithHeader] and the sender's [Tracer]. It is nil if there are none.
+	Header map[string]string
+	// Certificate is the sender's verified certificate. Don't change it. It is nil without Config.TLS,
+	// and if this node is the sender.
+	Certificate *x509.Certificate
 }
 
 // A Handler handles the messages of one subject. The mesh calls it on a separate goroutine.
@@ -34,85 +38,96 @@ type Handler func(ctx context.Context, msg Message)
 
 // A Responder answers the requests of one subject. The mesh calls it concurrently and in no
 // particular order, for up to Config.MaxRequests requests per peer and subject. Further callers
-// wait. A responder may call any method of the mesh.
+// wait.
 //
 // ctx has the caller's deadline. It is done when the caller gives up, the link ends, or the reply
 // has been sent. A request that is known to be abandoned doesn't start. The reply must not
-// change after the responder has returned. The text of an error, up to 1 KiB of it, reaches
-// the caller as a [RemoteError]. A panic is logged here, and the caller gets [ErrPanicked].
+// change after the responder has returned. An error reaches the caller as a [RemoteError], with its
+// [ErrorCode] and up to 1 KiB of its text. A panic is logged here, and the caller gets [ErrPanicked].
+//
+// A responder may call any method of the mesh. It should pass ctx, or a context derived from it, to
+// [Mesh.Request]. Such a request doesn't wait behind the ones that caused it, for chains of up to four
+// requests. With another context, a burst can make the responders wait for each other. The waiting
+// requests then fail with [ErrDeadlock].
 type Responder func(ctx context.Context, msg Message) (reply []byte, err error)
 
 // An Option changes how a [Handler] or a [Responder] is called.
-type Option int
+type Option func(*inbox.Handler)
 
 // Inline runs a handler or a responder on the goroutine that reads the peer's link, which saves
 // waking another one. It is for short functions that never block: while one runs, nothing else
 // from that peer is read, and after some seconds the link is lost. So an inline function must not
 // call Request, Connect, Dial or Close, nor Send or Broadcast unless their context limits the wait.
 // The option doesn't apply to what a node sends to itself.
-const Inline Option = 1
-
-// LinkNotices marks the places where a peer's messages may be missing. The [Handler] gets a notice,
-// as from [Mesh.Notify], after the last message of a link that has ended, and before the first
-// message of a new one. The peer sends the second notice, so set the option on all nodes. It isn't
-// for responders.
-const LinkNotices Option = 2
-
-// Exclusive fails with [ErrSubjectTaken] instead of replacing a handler or a responder.
-const Exclusive Option = 3
+func Inline() Option { return func(h *inbox.Handler) { h.Inline = true } }
 
 // Handle sets the handler of a subject's messages and replaces the previous one. Nil removes it.
 // Messages without a handler are dropped, counted and logged. An invalid subject fails with
 // [ErrSubject].
 func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
-	return m.setHandler(wire.Key{Subject: subject}, h == nil, options, func(ctx context.Context, msg inbox.Message) ([]byte, error) {
+	if h == nil {
+		return m.setHandler(wire.Key{Subject: subject}, nil, options)
+	}
+	return m.setHandler(wire.Key{Subject: subject}, func(ctx context.Context, msg inbox.Message) ([]byte, error) {
+		if t := m.tracing.Load(); t != nil {
+			return nil, t.Handle(ctx, operation("send", msg), func(ctx context.Context) error {
+				h(ctx, Message(msg))
+				return nil
+			})
+		}
 		h(ctx, Message(msg))
 		return nil, nil
-	})
+	}, options)
 }
 
 // Respond sets the responder of a subject's requests and replaces the previous one. Nil removes it.
 // It is independent of the subject's [Handler]. An invalid subject fails with [ErrSubject].
 func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
-	return m.setHandler(wire.Key{Subject: subject, Request: true}, r == nil, options, func(ctx context.Context, msg inbox.Message) ([]byte, error) {
-		return r(ctx, Message(msg))
-	})
+	key := wire.Key{Subject: subject, Request: true}
+	if r == nil {
+		return m.setHandler(key, nil, options)
+	}
+	return m.setHandler(key, func(ctx context.Context, msg inbox.Message) (reply []byte, err error) {
+		t := m.tracing.Load()
+		if t == nil {
+			return r(ctx, Message(msg))
+		}
+		err = t.Handle(ctx, operation("request", msg), func(ctx context.Context) (err error) {
+			reply, err = r(ctx, Message(msg))
+			return err
+		})
+		return reply, err
+	}, options)
 }
 
-func (m *Mesh) setHandler(key wire.Key, remove bool, options []Option, f func(context.Context, inbox.Message) ([]byte, error)) error {
+func operation(kind string, msg inbox.Message) header.Operation {
+	return header.Operation{Kind: kind, Node: msg.From, Subject: msg.Subject, Header: msg.Header}
+}
+
+func (m *Mesh) setHandler(key wire.Key, f func(context.Context, inbox.Message) ([]byte, error), options []Option) error {
 	if m.absent() {
 		return ErrNoMesh
 	}
 	if err := checkSubject(key.Subject); err != nil {
 		return err
 	}
-	if remove {
-		f = nil
-	}
 
-	h := inbox.Handler{
-		Func:        f,
-		Inline:      slices.Contains(options, Inline),
-		LinkNotices: slices.Contains(options, LinkNotices),
-		Exclusive:   slices.Contains(options, Exclusive),
+	h := inbox.Handler{Func: f}
+	for _, option := range options {
+		option(&h)
 	}
-	if h.LinkNotices && key.Request {
-		return fmt.Errorf("mesh: the responder of %q has the option LinkNotices, which is only for Handle", key.Subject)
-	}
-	if !m.links.Inbox.Handle(key, h) {
-		return fmt.Errorf("%w: %q", ErrSubjectTaken, key.Subject)
-	}
+	m.links.Inbox.Handle(key, h)
 	return nil
 }
 
 // register sets the handlers in a field of Config.
 func register[F Handler | Responder](field string, all map[string]F, inline []string, set func(string, F, ...Option) error) error {
 	for subject, f := range all {
-		var option Option
+		var options []Option
 		if slices.Contains(inline, subject) {
-			option = Inline
+			options = []Option{Inline()}
 		}
-		if err := set(subject, f, option); err != nil {
+		if err := set(subject, f, options...); err != nil {
 			return fmt.Errorf("mesh: Config.%s: %w", field, err)
 		} else if f == nil {
 			return fmt.Errorf("mesh: Config.%s[%q] is nil; want a function", field, subject)

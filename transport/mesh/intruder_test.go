@@ -75,7 +75,9 @@ func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	i := newIntruder(t)
 	conn, err := i.link(m)
 	must(t, err)
-	send := func() error { return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) }
+	send := func() error {
+		return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s\x00\x00"), []byte("data"))
+	}
 	must(t, send())
 	eventually(t, "the first message", func() bool { return handled.Load() == 1 })
 	must(t, m.Disconnect(t.Context(), i.Node))
@@ -98,7 +100,7 @@ func TestLateMessagesDoNotFailClose(t *testing.T) {
 
 	closed := make(chan error)
 	go func() { closed <- m.Close() }()
-	for writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) == nil {
+	for writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s\x00\x00"), []byte("data")) == nil {
 		time.Sleep(time.Millisecond)
 	}
 	must(t, <-closed)

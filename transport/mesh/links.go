@@ -93,6 +93,7 @@ func (m *Mesh) drop(p *peers.Peer, reason Reason, why *RefusedError) {
 		m.streams.Cut(cause, func(h *wire.Hello) bool { return h.Instance == p.Instance })
 	}
 	p.Link.Close(cause, why.wire())
+	m.topics.LinkDown(p.Hello, p.Link, reason == ReasonLeft || reason == ReasonClosed)
 	m.log.Debug("peer down", "node", p.Node, "reason", string(reason))
 	m.publish(PeerDown{describe(p), reason})
 }

@@ -32,6 +32,7 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 		return context.Cause(m.ctx)
 	}
 
+	m.topics.SetJoining(a.State == transport.NotReady && (a.Reason == "" || a.Reason == transport.Joining))
 	record := m.self.Load().Record
 	if record.CurrentState() == a.State && record.Identity == a.Identity && slices.Equal(record.Claims, a.Claims) {
 		return nil

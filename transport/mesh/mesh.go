@@ -23,6 +23,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
@@ -30,6 +31,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -49,6 +51,8 @@ const (
 // A Mesh holds this node's links with all other nodes. Create one with [Listen]. Its methods may be
 // called from any goroutine, including from handlers.
 type Mesh struct {
+	topicsPort
+
 	cfg   Config
 	log   *ratelog.Logger // queues lines, so it may be used under a lock
 	ctx   context.Context //nolint:containedctx // done once Close is called
@@ -62,6 +66,8 @@ type Mesh struct {
 	dialer  *dial.Dialer
 	links   *link.Options
 	streams *stream.Set
+	topics  *topics.Hub
+	tracing header.Tracing
 
 	changed  signal.Signal // rung when a peer comes or goes, or a slot becomes free
 	watchers signal.Tokens // the callers of Changed
@@ -116,6 +122,8 @@ func newMesh(network network, cfg Config) *Mesh {
 	m.events = feed.New(eventQueue, m.snapshot, func(n int) Event { return Lagged{N: n} })
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
 	m.links = m.linkOptions()
+	m.topics = m.newTopics()
+	m.topicsPort = topics.NewPort(m.topics)
 	return m
 }
 
@@ -192,6 +200,7 @@ func (m *Mesh) watchLinks() {
 		select {
 		case <-tick:
 			m.checkLinks(interval)
+			m.tickTopics()
 		case <-m.view.Timer.C:
 			m.updatePeers()
 		case <-m.ctx.Done():

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
@@ -30,39 +31,47 @@ import (
 //
 // The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx, together with [ErrQueueFull] if Send has waited.
-func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte) error {
-	l, err := m.prepare(ctx, n, subject, data)
-	if err == nil {
-		err = l.Send(ctx, outbox.Wait, oneWay(subject, data))
-	}
-	return m.sendError("send", n, err)
+func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error {
+	return m.withHeader(ctx, "send", n, subject, options, func(h wire.Header) error {
+		l, err := m.prepare(ctx, n, subject, data)
+		if err == nil {
+			err = l.Send(ctx, outbox.Wait, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data})
+		}
+		return m.sendError("send", n, err)
+	})
 }
 
 // TrySend is like [Mesh.Send], but fails with [ErrQueueFull] instead of waiting. It can't wait
 // for parts either, so data of more than 1 MiB fails with [ErrTooLarge].
-func (m *Mesh) TrySend(n transport.Node, subject string, data []byte) error {
+func (m *Mesh) TrySend(n transport.Node, subject string, data []byte, options ...SendOption) error {
 	ctx := context.Background()
-	l, err := m.prepare(ctx, n, subject, data)
-	if err == nil {
-		err = checkBurst(data)
-	}
-	if err == nil {
-		err = l.Send(ctx, outbox.Burst, oneWay(subject, data))
-	}
-	return m.sendError("send", n, err)
+	return m.withHeader(ctx, "send", n, subject, options, func(h wire.Header) error {
+		l, err := m.prepare(ctx, n, subject, data)
+		if err == nil {
+			err = checkBurst(data)
+		}
+		if err == nil {
+			err = l.Send(ctx, outbox.Burst, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data})
+		}
+		return m.sendError("send", n, err)
+	})
 }
 
-// Notify calls a node's [Handler] with a [Message] whose Notice is set, after the earlier messages
-// of the subject. It never waits, and works however far the handler is behind. Use it to tell a
-// node that it has missed messages. Notices with no message between them may arrive as one.
-//
-// The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown] or [ErrSubject].
-func (m *Mesh) Notify(n transport.Node, subject string) error {
-	l, err := m.prepare(context.Background(), n, subject, nil)
-	if err == nil {
-		err = l.Notify(subject)
+// withHeader calls send with the headers from the options and the tracer.
+func (m *Mesh) withHeader(
+	ctx context.Context, kind string, n transport.Node, subject string, options []SendOption, send func(wire.Header) error,
+) error {
+	t := m.tracing.Load()
+	if t == nil && len(options) == 0 {
+		return send("")
 	}
-	return m.sendError("send", n, err)
+
+	return header.Send(ctx, t, header.Operation{Kind: kind, Node: n, Subject: subject}, options, send, func(err error) error {
+		if n == "" {
+			return err
+		}
+		return m.sendError(kind, n, err)
+	})
 }
 
 // Request sends a request to a node, which may be this one, and waits for the reply of its
@@ -70,15 +79,26 @@ func (m *Mesh) Notify(n transport.Node, subject string) error {
 // Config.MaxRequests, Request waits for its turn. A request is handled at most once, and in no
 // particular order with others or with messages. Names and data are treated as by [Mesh.Send].
 //
-// The error is a [NodeError] with a cause that Send lists, [ErrNoHandler], [ErrPanicked] or a
-// [RemoteError]. [ErrTooLarge] may be about the reply. [NotHandled] reports whether a retry is safe.
-func (m *Mesh) Request(ctx context.Context, n transport.Node, subject string, data []byte) ([]byte, error) {
-	l, err := m.prepare(ctx, n, subject, data)
+// The error is a [NodeError] with a cause that Send lists, [ErrDeadlock], [ErrNoHandler],
+// [ErrPanicked] or a [RemoteError]. [ErrTooLarge] may be about the reply. [NotHandled] reports
+// whether a retry is safe.
+func (m *Mesh) Request(
+	ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption,
+) (reply []byte, err error) {
+	err = m.withHeader(ctx, "request", n, subject, options, func(h wire.Header) (err error) {
+		reply, err = m.request(ctx, n, &wire.Message{Type: wire.TypeRequest, Subject: subject, Header: h, Data: data})
+		return err
+	})
+	return reply, err
+}
+
+func (m *Mesh) request(ctx context.Context, n transport.Node, request *wire.Message) ([]byte, error) {
+	l, err := m.prepare(ctx, n, request.Subject, request.Data)
 	if err != nil {
 		return nil, m.sendError("request", n, err)
 	}
 
-	reply, sent, err := l.Request(ctx, subject, data)
+	reply, sent, err := l.Request(ctx, request)
 	switch {
 	case !sent:
 		return nil, m.sendError("request", n, err)
@@ -100,6 +120,8 @@ func NotHandled(err error) bool {
 	switch err := err.(type) { //nolint:errorlint // errors.As would find only the first
 	case *NodeError:
 		return err.notHandled
+	case interface{ NotHandled() bool }: // from package rpc
+		return err.NotHandled()
 	case interface{ Unwrap() error }:
 		return NotHandled(err.Unwrap())
 	case interface{ Unwrap() []error }:
@@ -114,14 +136,10 @@ func (m *Mesh) sendError(op string, n transport.Node, err error) error {
 	if err == nil {
 		return nil
 	}
-	m.countUnsent(err)
-	return &NodeError{Op: op, Node: n, Err: err, notHandled: true}
-}
-
-func (m *Mesh) countUnsent(err error) {
 	if errors.Is(err, ErrQueueFull) {
 		m.unsent.Add(1)
 	}
+	return &NodeError{Op: op, Node: n, Err: err, notHandled: true}
 }
 
 func replyError(reply wire.Message) error {
@@ -130,13 +148,15 @@ func replyError(reply wire.Message) error {
 		return ErrPanicked
 	case wire.StatusTooLarge:
 		return fmt.Errorf("%w: the reply exceeds Config.MaxMessage of one of the two nodes", ErrTooLarge)
+	case wire.StatusError:
+		f, err := wire.DecodeFailure(reply.Data)
+		if err != nil {
+			return err
+		}
+		return &RemoteError{Code: ErrorCode(f.Code), Text: strings.ToValidUTF8(f.Text, "?")}
 	default:
-		return &RemoteError{Text: strings.ToValidUTF8(string(reply.Data[:min(len(reply.Data), wire.MaxText)]), "?")}
+		return &RemoteError{Text: fmt.Sprintf("status %d, which this version doesn't know", reply.Status)}
 	}
-}
-
-func oneWay(subject string, data []byte) *wire.Message {
-	return &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
 }
 
 // prepare checks a message, and returns the link for it.
@@ -180,7 +200,7 @@ func (m *Mesh) checkMessage(ctx context.Context, subject string, data []byte) er
 
 func checkBurst(data []byte) error {
 	if len(data) > wire.MaxBurst {
-		return fmt.Errorf("%w: %d bytes; at most %d can be sent without waiting, so use Send or Broadcast", ErrTooLarge, len(data), wire.MaxBurst)
+		return fmt.Errorf("%w: %d bytes; at most %d can be sent without waiting, so use Send", ErrTooLarge, len(data), wire.MaxBurst)
 	}
 	return nil
 }

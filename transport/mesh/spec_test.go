@@ -26,10 +26,12 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -160,6 +162,7 @@ func TestSpecLimits(t *testing.T) {
 		"largest window": defaultMaxWindow, "leftover": maxLeftover, "announced": bulk.MaxAnnounced,
 		"ReceiveLarge": int64(c.ReceiveLarge), "MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
 		"hello": wire.MaxHello, "reason": wire.MaxText, "peers": wire.MaxFrame, "subject": wire.MaxSubject,
+		"headers": wire.MaxHeader, "depth": wire.MaxDepth,
 		"bans": peers.MaxRemembered, "apart": view.MaxApart, "streams": maxOpening, "many dials": dial.MaxUnpaced,
 	}
 	compareValues(t, "## Limits", code)
@@ -180,6 +183,7 @@ func TestSpecTimes(t *testing.T) {
 	for name, d := range map[string]time.Duration{
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter, "DivergedAfter": c.DivergedAfter,
 		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime, "keepalive": sock.KeepAliveIdle,
+		"jam": credit.JamTime, "unlinked": topics.UnlinkedTime,
 		"yield": dial.YieldTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
 	} {
 		code[name] = int64(d)
@@ -369,22 +373,22 @@ func TestIndependentImplementation(t *testing.T) {
 	if pong := s.receive(9); pong != "8 bytes." {
 		t.Errorf("got pong %q, want the ping's payload", pong)
 	}
-	s.send(16, "\x05greethello")
+	s.send(16, "\x05greet\x00\x00hello")
 	if msg := <-got; string(msg.Data) != "hello" || msg.From != "stranger@h:65535" {
 		t.Errorf("got message %+v, want hello from the client", msg)
 	}
-	if credit := s.receive(32); credit != "\x00\x00\x00\x45"+"\x00\x05greet" {
+	if credit := s.receive(32); credit != "\x00\x00\x00\x45"+"\x00\x00\x05greet" {
 		t.Errorf("got credit %q, want 69 bytes for greet", credit)
 	}
 
-	s.send(19, "\x00\x00\x00\x01"+"\x11"+"\x00\x01\x86\xa0"+"\x01\x04echo") // a request of 100,000 bytes
+	s.send(19, "\x00\x00\x00\x01"+"\x11"+"\x00\x01\x86\xa0"+"\x01\x00\x04echo") // a request of 100,000 bytes
 	if grant := s.receive(34); grant != "\x00\x00\x00\x01\x01" {
 		t.Errorf("got grant %q, want room for number 1", grant)
 	}
 	noTimeout := strings.Repeat("\x00", 8)
-	request := "8 bytes." + noTimeout + "\x04echo" + strings.Repeat("0123456789", 9999)[:100_000-21]
+	request := "8 bytes." + noTimeout + "\x00\x04echo\x00\x00" + strings.Repeat("0123456789", 9999)[:100_000-24]
 	s.send(20, "\x00\x00\x00\x01"+request[:60_000])
-	s.send(17, "the next"+noTimeout+"\x04echohello")
+	s.send(17, "the next"+noTimeout+"\x00\x04echo\x00\x00hello")
 	if reply := s.receive(18); reply != "the next"+"\x00hello" {
 		t.Errorf("small request: got reply %q, want the echo", reply)
 	}
@@ -395,7 +399,7 @@ func TestIndependentImplementation(t *testing.T) {
 	for len(reply) < int(binary.BigEndian.Uint32([]byte(large[5:]))) {
 		reply += s.receive(20)[4:]
 	}
-	if want := "8 bytes." + "\x00" + request[21:]; reply != want || large[4] != 18 {
+	if want := "8 bytes." + "\x00" + request[24:]; reply != want || large[4] != 18 {
 		t.Errorf("large request: got reply %.100q of type %d, want the echo of type 18", reply, large[4])
 	}
 

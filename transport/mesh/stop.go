@@ -62,6 +62,7 @@ func (m *Mesh) Close() error {
 
 	all := m.allPeers()
 	m.drain(all, deadline)
+	m.topics.Close(ErrClosed)
 	unconfirmed := m.closeLinks(all)
 	in.Close()
 	busy := m.tasks.Wait(max(time.Until(deadline), 2*link.CloseTime))

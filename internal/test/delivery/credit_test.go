@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -204,7 +203,7 @@ func TestBroadcastWaitsAndNamesAStuckPeer(t *testing.T) {
 	})
 }
 
-func TestTryBroadcastNamesSkippedPeers(t *testing.T) {
+func TestTrySendNeverWaits(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		other := w.join(w.a)
 		w.b.Handle("s", stuck)
@@ -212,35 +211,14 @@ func TestTryBroadcastNamesSkippedPeers(t *testing.T) {
 
 		sizes := append(slices.Repeat([]int{kib}, 500), mib) // a burst beyond SendQueue
 		for _, size := range sizes {
-			skipped, err := w.a.TryBroadcast("s", make([]byte, size))
-			w.must(err)
-			w.want("skipped", skipped, []any{w.b.Self()})
+			w.must(w.a.TrySend(other.Self(), "s", make([]byte, size)))
+			w.wantError(w.a.TrySend(w.b.Self(), "s", make([]byte, size)), mesh.ErrQueueFull)
 		}
-		_, err := w.a.TryBroadcast("s", make([]byte, mib+1))
-		w.wantError(err, mesh.ErrTooLarge)
 		w.wantError(w.a.TrySend(other.Self(), "s", make([]byte, mib+1)), mesh.ErrTooLarge)
-		w.wantError(w.a.TrySend(w.b.Self(), "s", nil), mesh.ErrQueueFull)
 
 		synctest.Wait()
 		w.wantElapsed(time.Second, time.Second)
 		w.want("at the other peer", other.Traffic().Received, len(sizes))
-	})
-}
-
-func TestNoticesNeedNoCreditAndKeepTheirPlace(t *testing.T) {
-	runBoth(t, mesh.Config{ReceiveQueue: 1}, func(w *world) {
-		notices := make(chan bool)
-		w.b.Handle("s", func(_ context.Context, msg mesh.Message) { notices <- msg.Notice })
-		w.fill(w.a, "s", 1)
-		for range 100 {
-			w.must(w.a.Notify(w.b.Self(), "s"))
-			synctest.Wait()
-		}
-
-		var sender sync.WaitGroup
-		sender.Go(func() { w.send(w.a, w.b, 1, 8) })
-		w.want("notices", []bool{<-notices, <-notices, <-notices, <-notices}, "[false false true false]")
-		sender.Wait()
 	})
 }
 

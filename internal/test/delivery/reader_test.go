@@ -18,7 +18,7 @@ func TestOnlyInlineHandlersRunOnTheReader(t *testing.T) {
 		w.b.Respond("echo", echo)
 		var later atomic.Int64
 		slow := func(context.Context, mesh.Message) { later.Add(1); time.Sleep(time.Second) }
-		w.b.Handle("s", func(context.Context, mesh.Message) { w.b.Handle("s", slow) }, mesh.Inline)
+		w.b.Handle("s", func(context.Context, mesh.Message) { w.b.Handle("s", slow) }, mesh.Inline())
 
 		w.send(w.a, w.b, 4, 8)
 		w.must(w.ask(w.within(time.Second/2), "echo", 0))

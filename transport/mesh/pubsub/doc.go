@@ -12,13 +12,21 @@
 // # What a subscriber can rely on
 //
 // A subscriber gets each node's messages at most once, in the order in which that node published
-// them. Wherever some may be missing, it gets a [Gap] in their place: after a send that failed or
-// was skipped, when the link with the publisher ends, and when a new link begins. A gap gets
-// through even if the queues are full. Nothing is stored or sent again.
+// them. Nothing is stored or sent again. Wherever some may be missing, it gets a [Gap] in their place:
+//
+//   - when the publisher has skipped this node, because it was too slow;
+//   - when the link with the publisher is lost, and when it returns if there may be more missing;
+//   - when a member hasn't been linked with this node for 2 seconds, and again when that ends.
+//
+// A gap gets through even if the queues are full. A node that leaves in good order is no gap, nor is
+// one that joins and has published nothing, nor a Publish that has failed and reached nobody. What
+// was published before this node joined, or after its mesh began to close, doesn't count. So a
+// rolling update causes no gap, as long as new nodes publish only once they are ready.
 //
 // A silent link ends after mesh.Config.DownAfter, so the first gap of a partition comes that late.
 // The second comes when the partition has healed; in between, a cache can become stale again.
-// Nodes don't forward messages, so nothing is heard of a node that is never linked with this one.
+// Nodes don't forward messages. So nothing is heard of a node that is never linked with this one,
+// unless it is a member for 2 seconds.
 //
 // # Costs
 //
@@ -26,11 +34,6 @@
 // takes effect immediately and causes no traffic, and a topic for each of 100,000 users is fine.
 //
 // All topics share one queue for each publishing node. A slow subscriber delays that node's
-// other topics here, and then makes its Publish wait. Hand slow work, such as writing to a
+// other topics here, and then makes it skip this node. Hand slow work, such as writing to a
 // client's connection, to a goroutine with a queue of its own.
-//
-// # On the wire
-//
-// A message is a mesh message to [Subject]: one byte with the topic's length, the topic, and the
-// data. A gap is a notice to that subject.
 package pubsub

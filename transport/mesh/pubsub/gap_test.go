@@ -1,16 +1,23 @@
 package pubsub_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
@@ -19,68 +26,267 @@ const burst = 500
 
 func smallQueues() mesh.Config { return mesh.Config{ReceiveQueue: 4 << 10} }
 
-func TestStuckSubscriberIsToldOfTheGap(t *testing.T) {
-	for name, send := range map[string]func(context.Context, *pubsub.PubSub, []byte) (ok bool){
-		"stall": func(ctx context.Context, ps *pubsub.PubSub, data []byte) bool {
-			return ps.Publish(ctx, "t", data) == nil
-		},
-		"deadline": func(ctx context.Context, ps *pubsub.PubSub, data []byte) bool {
-			ctx, cancel := context.WithTimeout(ctx, time.Millisecond)
-			defer cancel()
-			return ps.Publish(ctx, "t", data) == nil
-		},
-		"skip": func(_ context.Context, ps *pubsub.PubSub, data []byte) bool {
-			skipped, err := ps.TryPublish("t", data)
-			return err == nil && len(skipped) == 0
+const maxWait = 100 * time.Millisecond
+
+// publishSlowly publishes the texts, and returns how long that took in total.
+func publishSlowly(t *testing.T, ps *pubsub.PubSub, texts ...string) time.Duration {
+	t.Helper()
+	began := time.Now()
+	for _, text := range texts {
+		publish(t, ps, "t", text)
+		synctest.Wait()
+	}
+	return time.Since(began)
+}
+
+func TestStuckSubscriberIsSkippedAndToldOfTheGap(t *testing.T) {
+	for stuckNode, where := range []string{"local", "remote"} {
+		t.Run(where, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var log bytes.Buffer
+				config := smallQueues()
+				config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+				_, ps := start(t, 2, config)
+				log.Reset()
+				release := make(chan struct{})
+				stuck := record(t, ps[stuckNode], "t", func() { <-release })
+				healthy := record(t, ps[1-stuckNode], "t", nil)
+
+				if took := publishSlowly(t, ps[0], numbers(burst)...); took < maxWait || took > 2*maxWait {
+					t.Errorf("publishing took %s", took)
+				}
+				healthy.want(t, numbers(burst)...)
+				if n := strings.Count(log.String(), "level=WARN"); n != 1 {
+					t.Errorf("%d warnings, want 1:\n%s", n, &log)
+				}
+
+				close(release)
+				got := stuck.take()
+				if want := append(numbers(len(got)-1), gap); !slices.Equal(got, want) {
+					t.Errorf("got %v, want %v", got, want)
+				}
+
+				// The publisher doesn't know yet that the subscriber is back.
+				publish(t, ps[0], "t", "skipped")
+				time.Sleep(time.Second)
+				stuck.want(t, gap) // no later message is needed to show the gap
+				publish(t, ps[0], "t", "again")
+				stuck.want(t, "again")
+			})
+		})
+	}
+}
+
+func TestSickNodeDelaysPublishOnce(t *testing.T) {
+	for name, sicken := range map[string]func(*testing.T, *meshtest.Cluster, *pubsub.PubSub){
+		"dead host": func(_ *testing.T, c *meshtest.Cluster, _ *pubsub.PubSub) { c.PowerOff(2) },
+		"slow subscriber": func(t *testing.T, _ *meshtest.Cluster, ps *pubsub.PubSub) {
+			t.Helper()
+			record(t, ps, "t", func() {
+				select {
+				case <-time.After(time.Minute):
+				case <-t.Context().Done():
+				}
+			})
 		},
 	} {
-		for stuckNode, where := range []string{"local", "remote"} {
-			t.Run(name+" "+where, func(t *testing.T) {
+		for _, size := range []int{10_000, 200_000, 2_000_000} {
+			t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					_, ps := start(t, 2, smallQueues())
-					release := make(chan struct{})
-					stuck := record(t, ps[stuckNode], "t", func() { <-release })
-					healthy := record(t, ps[1-stuckNode], "t", nil)
+					c, ps := start(t, 3, mesh.Config{})
+					healthy := record(t, ps[1], "t", nil)
+					sicken(t, c, ps[2])
 
-					var want []string
-					for _, text := range numbers(burst) {
-						if !send(t.Context(), ps[0], []byte(text)) {
-							text = gap
-						}
-						want = append(want, text)
-						synctest.Wait()
+					texts := slices.Repeat([]string{strings.Repeat("x", size)}, 10_000_000/size)
+					if took := publishSlowly(t, ps[0], texts...); took == 0 || took > 2*maxWait {
+						t.Errorf("publishing took %s", took)
 					}
-					if want[burst-1] != gap {
-						t.Error("the queue has never filled")
-					}
-
-					close(release)
-					healthy.want(t, numbers(burst)...)
-					stuck.want(t, slices.Compact(want)...) // no later message is needed to show the gap
+					healthy.want(t, texts...)
 				})
 			})
 		}
 	}
 }
 
-func TestUndeliveredMessageIsAGap(t *testing.T) {
+func TestForeverSkipsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ps := start(t, 2, mesh.Config{})
-		local, remote := record(t, ps[0], "t", nil), record(t, ps[1], "t", nil)
-		cancelled, cancel := context.WithCancel(t.Context())
-		cancel()
+		_, ps := start(t, 2, smallQueues(), pubsub.MaxWait(pubsub.Forever))
+		wakes := time.Now().Add(time.Minute)
+		r := record(t, ps[1], "t", func() { time.Sleep(time.Until(wakes)) })
 
-		for _, fail := range []func(){
-			func() { _ = ps[0].Publish(cancelled, "t", nil) },
-			func() { _, _ = ps[0].TryPublish("t", make([]byte, 2<<20)) },
-			func() { _ = c.Node(0).Mesh().BroadcastAll(t.Context(), pubsub.Subject, nil) },
-			func() { _ = c.Node(0).Mesh().BroadcastAll(t.Context(), pubsub.Subject, []byte{2, 't'}) },
-		} {
-			fail()
-			local.want(t, gap)
-			remote.want(t, gap)
+		texts := append(numbers(burst), strings.Repeat("x", 2<<20))
+		publish(t, ps[0], "t", texts...)
+		r.want(t, texts...)
+	})
+}
+
+func TestSkippedNodeGetsItsGapBeforeALeave(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 2, smallQueues())
+		release := make(chan struct{})
+		r := record(t, ps[1], "t", func() { <-release })
+		publishSlowly(t, ps[0], numbers(burst)...)
+		close(release)
+		r.take()
+
+		publish(t, ps[0], "t", "skipped")
+		must(t, c.Node(0).Mesh().Close())
+		r.want(t, gap)
+	})
+}
+
+func TestFailedPublishIsAGapOnlyIfItReachedSomebody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 2, mesh.Config{ReceiveQueue: 1, MaxMessage: 100})
+		release := make(chan struct{})
+		remote := record(t, ps[1], "t", func() { <-release })
+		fail := func(within time.Duration, size int, want error) {
+			t.Helper()
+			ctx, cancel := context.WithTimeout(t.Context(), within)
+			defer cancel()
+			if err := ps[0].Publish(ctx, "t", make([]byte, size)); !errors.Is(err, want) {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+		publish(t, ps[0], "t", "a", "b") // b uses up the credit
+
+		fail(0, 0, context.DeadlineExceeded)
+		fail(time.Second, 100, mesh.ErrTooLarge)
+		fail(time.Millisecond, 0, context.DeadlineExceeded)
+		release <- struct{}{}
+		publish(t, ps[0], "t", "c")
+
+		local := record(t, ps[0], "t", nil)
+		fail(0, 0, context.DeadlineExceeded)
+		fail(time.Millisecond, 0, context.DeadlineExceeded)
+		close(release)
+		local.want(t, "")
+		remote.want(t, "a", "b", "c", gap)
+	})
+}
+
+func TestMemberWithoutALinkIsAGap(t *testing.T) {
+	for name, end := range map[string]func(*meshtest.Cluster){
+		"the link comes up": func(c *meshtest.Cluster) { c.Heal(); c.WaitConverged() },
+		"the member leaves": func(c *meshtest.Cluster) { _ = c.Stop(0); time.Sleep(5 * time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, ps := start(t, 3, mesh.Config{})
+				r := record(t, ps[1], "t", nil)
+				must(t, c.Stop(0))
+				c.Cut(0, 1)
+				c.Restart(0) // node 2 reports it, but node 1 never has a link that could end
+
+				time.Sleep(1900 * time.Millisecond)
+				r.want(t)
+				time.Sleep(2 * time.Second)
+				r.want(t, gap)
+
+				time.Sleep(time.Minute)
+				publish(t, ps[0], "t", "lost")
+				r.want(t)
+				end(c)
+				r.want(t, gap)
+			})
+		})
+	}
+}
+
+// Each node publishes from when it is ready until it stops.
+func TestRolloutHasNoGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const nodes = 10
+		var messages, gaps, losses atomic.Int64
+		var publishers sync.WaitGroup
+		t.Cleanup(publishers.Wait)
+
+		c := meshtest.Start(t, nodes, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+			ps, err := pubsub.New(n.Mesh())
+			must(t, err)
+			var last sync.Map
+			_, err = ps.Subscribe("t", pubsub.Subscriber{
+				Message: func(_ context.Context, m pubsub.Message) {
+					messages.Add(1)
+					number, _ := strconv.Atoi(string(m.Data))
+					if before, ok := last.Swap(m.Header["run"], number); ok && before != number-1 {
+						losses.Add(1)
+					}
+				},
+				Gap: func(pubsub.Gap) { gaps.Add(1) },
+			})
+			must(t, err)
+
+			run := mesh.WithHeader("run", fmt.Sprint(n.Index, time.Now()))
+			publishers.Go(func() {
+				_ = n.WaitReady(ctx)
+				for i := 0; ctx.Err() == nil; i++ {
+					_ = ps.Publish(ctx, "t", []byte(strconv.Itoa(i)), run) // fails only at the stop
+					time.Sleep(50 * time.Millisecond)
+				}
+			})
+		}})
+		c.Delay(time.Millisecond)
+		gaps.Store(0) // the first nodes may have been ready before the last had started
+
+		for i := range nodes {
+			c.Restart(i)
+			time.Sleep(3 * time.Second)
+		}
+		if messages.Load() < 10_000 || gaps.Load() != 0 || losses.Load() != 0 {
+			t.Errorf("%d messages, %d gaps, %d losses", messages.Load(), gaps.Load(), losses.Load())
 		}
 	})
+}
+
+// Links are cut, reset and healed, and the publisher and the subscriber's queue come and go. After
+// each lost message, the subscriber must get a gap, and before the next message that it gets.
+func TestEveryLossIsCoveredByAGap(t *testing.T) {
+	for seed := range uint64(10) {
+		synctest.Test(t, func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			c, ps := start(t, 3, smallQueues())
+			c.Delay(5 * time.Millisecond)
+			var work atomic.Int64
+			r := record(t, ps[1], "t", func() { time.Sleep(time.Duration(work.Swap(0))) })
+			faults := []func(){
+				func() { c.Cut(0, 1) }, func() { c.Cut(1, 2) }, c.Heal, c.Heal,
+				func() { c.Network.Reset("10.0.0.1", "10.0.0.2") },
+				func() { work.Store(int64(10 * time.Second)) },
+			}
+
+			next, sent, sentAtGap, inGap := 0, 0, 0, false
+			check := func() {
+				for _, text := range r.take() {
+					number, _ := strconv.Atoi(text)
+					switch {
+					case text == gap:
+						inGap, sentAtGap = true, sent
+					case number < next || number > next && !inGap:
+						t.Fatalf("seed %d: got %d instead of %d, without a gap", seed, number, next)
+					default:
+						next, inGap = number+1, false
+					}
+				}
+			}
+			for range 8 {
+				faults[random.IntN(len(faults))]()
+				for range random.IntN(200) {
+					publish(t, ps[0], "t", strconv.Itoa(sent))
+					sent++
+					time.Sleep(100 * time.Millisecond)
+					check()
+				}
+			}
+
+			c.Heal()
+			time.Sleep(time.Minute)
+			check()
+			if next < sent && sentAtGap < sent {
+				t.Errorf("seed %d: of %d messages, the last to arrive was %d, and the last gap covers %d", seed, sent, next-1, sentAtGap)
+			}
+		})
+	}
 }
 
 func TestGapAtBothEndsOfAPartition(t *testing.T) {
@@ -133,17 +339,4 @@ func TestNoLossAfterTheLastGap(t *testing.T) {
 			}
 		})
 	}
-}
-
-// In an errgroup, the cause of a context can be an earlier error of Publish, which names other nodes.
-func TestCancelledPublishIsAGapWhateverTheCause(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, ps := start(t, 2, mesh.Config{})
-		r := record(t, ps[1], "t", nil)
-		ctx, cancel := context.WithCancelCause(t.Context())
-		cancel(errors.Join(&mesh.NodeError{Op: "send", Node: c.Node(0).Mesh().Self(), Err: mesh.ErrStalled}))
-
-		_ = ps[0].Publish(ctx, "t", nil)
-		r.want(t, gap)
-	})
 }

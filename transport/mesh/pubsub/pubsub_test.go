@@ -30,12 +30,12 @@ func must(t testing.TB, err error) {
 }
 
 // start returns a cluster and the PubSub of each node.
-func start(t testing.TB, n int, config mesh.Config) (*meshtest.Cluster, []*pubsub.PubSub) {
+func start(t testing.TB, n int, config mesh.Config, options ...pubsub.Option) (*meshtest.Cluster, []*pubsub.PubSub) {
 	t.Helper()
 	all := make([]*pubsub.PubSub, n)
 	setup := func(_ context.Context, node *meshtest.Node) {
 		var err error
-		all[node.Index], err = pubsub.New(node.Mesh())
+		all[node.Index], err = pubsub.New(node.Mesh(), options...)
 		must(t, err)
 	}
 	return meshtest.Start(t, n, meshtest.Options{Mesh: config, Setup: setup}), all
@@ -131,6 +131,26 @@ func TestEverySubscriberGetsItsTopic(t *testing.T) {
 	})
 }
 
+func TestPublicationsCarryHeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 2, mesh.Config{})
+		tenants := make(chan string, 2)
+		for _, p := range ps {
+			_, err := p.Subscribe("t", pubsub.Subscriber{Message: func(_ context.Context, m pubsub.Message) {
+				tenants <- m.Header["tenant"]
+			}})
+			must(t, err)
+		}
+
+		for _, size := range []int{0, 2 << 20} {
+			must(t, ps[0].Publish(t.Context(), "t", make([]byte, size), mesh.WithHeader("tenant", "a")))
+			if got := <-tenants + <-tenants; got != "aa" {
+				t.Errorf("with %d bytes, the subscribers got the tenants %q", size, got)
+			}
+		}
+	})
+}
+
 func TestPublishWaitsForSlowSubscribers(t *testing.T) {
 	for slowNode := range 2 {
 		synctest.Test(t, func(t *testing.T) {
@@ -222,8 +242,7 @@ func TestErrors(t *testing.T) {
 		wantError := func(topic string, want error) {
 			t.Helper()
 			_, subscribing := ps.Subscribe(topic, pubsub.Subscriber{Message: func(context.Context, pubsub.Message) {}})
-			_, trying := ps.TryPublish(topic, nil)
-			for _, err := range []error{subscribing, trying, ps.Publish(t.Context(), topic, nil)} {
+			for _, err := range []error{subscribing, ps.Publish(t.Context(), topic, nil)} {
 				if !errors.Is(err, want) {
 					t.Errorf("got %v, want %v", err, want)
 				}
@@ -238,12 +257,18 @@ func TestErrors(t *testing.T) {
 		if _, err := pubsub.New(nil); err == nil {
 			t.Error("a nil mesh is accepted")
 		}
-		if _, err := pubsub.New(m); !errors.Is(err, mesh.ErrSubjectTaken) {
-			t.Errorf("a second PubSub: %v", err)
+		if _, err := pubsub.New(m); err == nil {
+			t.Error("a second PubSub is accepted")
+		}
+		if err := m.Handle("$pubsub", nil); !errors.Is(err, mesh.ErrSubject) {
+			t.Errorf("removing the handler of topics: %v", err)
 		}
 
 		ps.Close()
 		wantError("t", pubsub.ErrClosed)
+		if _, err := pubsub.New(m, pubsub.MaxWait(0)); err == nil {
+			t.Error("a MaxWait of zero is accepted")
+		}
 		next, err := pubsub.New(m)
 		must(t, err)
 
@@ -286,7 +311,7 @@ func allocated(f func()) uint64 {
 func TestManySubscribersAreCheapToCloseAndToSkip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const count = 20_000
-		c, all := start(t, 1, mesh.Config{})
+		_, all := start(t, 1, mesh.Config{})
 		var calls atomic.Int64
 		var subs []*pubsub.Subscription
 		for range count {
@@ -297,8 +322,7 @@ func TestManySubscribersAreCheapToCloseAndToSkip(t *testing.T) {
 
 		gaps := allocated(func() {
 			for range 100 {
-				must(t, c.Node(0).Mesh().Notify(c.Node(0).Mesh().Self(), pubsub.Subject))
-				synctest.Wait()
+				all[0].ReportGap()
 			}
 		})
 		closing := allocated(func() {

@@ -2,13 +2,14 @@ package pubsub
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"runtime/debug"
 	"slices"
 	"sync/atomic"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 )
 
 // A Message is what a node has published.
@@ -20,6 +21,9 @@ type Message struct {
 	// Data is shared by this node's subscribers, so don't change it. Copy it to keep it for long,
 	// because it may share its memory with other messages.
 	Data []byte
+	// Header and Certificate are as in [mesh.Message]. They are shared, too.
+	Header      map[string]string
+	Certificate *x509.Certificate
 }
 
 // A Gap reports that messages may be missing. It isn't known which topics they had, so all
@@ -115,24 +119,22 @@ func (p *PubSub) hasSubscribers(topic string) bool {
 	return len(p.topics[topic].subs) > 0
 }
 
-// receive is the mesh's handler for Subject.
-func (p *PubSub) receive(ctx context.Context, m mesh.Message) {
-	topic, data, ok := decode(m.Data)
-	if m.Notice || !ok { // a message that can't be read is missing, too
-		p.receiveGap(m.From)
-		return
-	}
+// A receiver is the topics.Receiver of a PubSub, which keeps these methods out of its API.
+type receiver struct{ *PubSub }
 
+func (p receiver) Receive(ctx context.Context, topic []byte, m inbox.Message) {
 	p.mu.RLock()
 	subs := p.topics[string(topic)].subs
 	p.mu.RUnlock()
 
 	callAll(subs, func(s *Subscription) {
-		s.subscriber.Message(ctx, Message{From: m.From, Topic: s.topic, Data: data})
+		s.subscriber.Message(ctx, Message{
+			From: m.From, Topic: s.topic, Data: m.Data, Header: m.Header, Certificate: m.Certificate,
+		})
 	})
 }
 
-func (p *PubSub) receiveGap(from transport.Node) {
+func (p receiver) Gap(from transport.Node) {
 	p.mu.RLock()
 	subs := p.wantGaps.subs
 	p.mu.RUnlock()

@@ -54,7 +54,11 @@ def hello(h):
 
 
 def credit(c):
-    return u32(c["amount"]) + bytes([c["request"], len(c["subject"])]) + c["subject"].encode()
+    return u32(c["amount"]) + bytes([c["request"], c.get("depth", 0), len(c["subject"])]) + c["subject"].encode()
+
+
+def headers(h):
+    return string(b"".join(bytes([len(k)]) + k.encode() + string(h[k]) for k in sorted(h)))
 
 
 def record(r):
@@ -99,7 +103,8 @@ D = mac(K, b"D", b"L", EKM)
 A = mac(K, b"A", b"L", EKM, D)
 
 LIMITS = {"maxmessage": 16 << 20, "window": 1 << 20, "maxwindow": 8 << 20, "maxrequests": 4096}
-CREDITS = [{"amount": 1 << 18, "request": False, "subject": "greet"}, {"amount": 1 << 14, "request": True, "subject": "add"}]
+CREDITS = [{"amount": 1 << 18, "request": False, "subject": "greet"}, {"amount": 1 << 14, "request": True, "depth": 1, "subject": "add"}]
+HEADERS = {"tenant": "größe", "empty": ""}
 PLAIN = {
     "min": 2, "max": 2, "limits": LIMITS, "features": u64(0).hex(), "instance": count(16, 0x10).hex(),
     "cluster": "", "node": "10.0.0.1:4370", "addrs": ["10.0.0.1:4370"], "meta": {},
@@ -140,14 +145,18 @@ def frames():
         f("reproof", 13, mac(K, b"R", b"D", b"L", EKM, NONCE), proofs=[mac(K, b"R", b"D", b"L", EKM, NONCE).hex()]),
         f("open", 14, count(16, 1) + count(16, 2) + O + b"\x04chat",
           own=count(16, 1).hex(), other=count(16, 2).hex(), proof=O.hex(), service="chat"),
-        f("message", 16, b"\x05greet" + b"hello", subject="greet", data=b"hello".hex()),
-        f("message", 16, b"\x01s", subject="s", data=""),
-        f("request", 17, u64(1) + u64(10**9) + b"\x03add" + b"1+1", timeout=10**9, id=u64(1).hex(), subject="add", data=b"1+1".hex()),
+        f("message", 16, b"\x05greet" + headers({}) + b"hello", subject="greet", data=b"hello".hex()),
+        f("message", 16, b"\x05greet" + headers(HEADERS) + b"hello", subject="greet", headers=HEADERS, data=b"hello".hex()),
+        f("message", 16, b"\x07$pubsub" + headers({}) + b"\x04newsrain", subject="$pubsub", topic="news", data=b"\x04newsrain".hex()),
+        f("message", 16, b"\x01s" + headers({}), subject="s", data=""),
+        f("request", 17, u64(1) + u64(10**9) + b"\x00\x03add" + headers({}) + b"1+1", timeout=10**9, id=u64(1).hex(), subject="add", data=b"1+1".hex()),
+        f("request", 17, u64(2) + u64(0) + b"\x03\x03add" + headers(HEADERS), id=u64(2).hex(), depth=3, subject="add", headers=HEADERS, data=""),
         f("reply", 18, u64(1) + b"\x00" + b"2", id=u64(1).hex(), status=0, data=b"2".hex()),
-        f("reply", 18, u64(2**64 - 1) + b"\x01" + b"no such sum", id=u64(2**64 - 1).hex(), status=1, data=b"no such sum".hex()),
+        f("reply", 18, u64(2**64 - 1) + b"\x01" + b"\x03nanno such sum", id=u64(2**64 - 1).hex(), status=1,
+          failure={"code": "nan", "text": "no such sum"}, data=b"\x03nanno such sum".hex()),
         f("reply", 18, u64(3) + b"\x02", id=u64(3).hex(), status=2, data=""),
-        f("large", 19, u32(7) + b"\x10" + u32(1 << 20) + b"\x01\x05greet", flag=True, subject="greet", transfer=7, of=16, length=1 << 20),
-        f("part", 20, u32(7) + b"\x05greet" + b"hel", transfer=7, data=(b"\x05greet" + b"hel").hex()),
+        f("large", 19, u32(7) + b"\x10" + u32(1 << 20) + b"\x01\x00\x05greet", flag=True, subject="greet", transfer=7, of=16, length=1 << 20),
+        f("part", 20, u32(7) + b"\x05greet\x00\x00hel", transfer=7, data=b"\x05greet\x00\x00hel".hex()),
         f("part", 20, u32(7), transfer=7, data=""),
         f("digest", 24, digest(NODES) + u32(7), nodes=NODES, links=7),
         f("relay", 40, count(16, 1) + record(RECORD), other=count(16, 1).hex(), record=RECORD),
@@ -162,10 +171,10 @@ def frames():
         f("drained", 28),
         f("credit", 32, credit(CREDITS[0]), credits=CREDITS[:1]),
         f("backlog", 33, u16(0)),
-        f("backlog", 33, u16(2) + credit(CREDITS[0]) + credit(CREDITS[1]), credits=CREDITS),
+        f("backlog", 33, u16(2) + string(credit(CREDITS[0])) + string(credit(CREDITS[1])), credits=CREDITS),
         f("grant", 34, u32(7) + b"\x01", transfer=7, flag=True),
         f("cancel", 35, u64(9) + b"\x01", id=u64(9).hex(), flag=True),
-        f("notice", 36, b"\x05greet", subject="greet", data=""),
+        f("gap", 36, u64(10**9), age=10**9),
         f("end", 37),
     ]
 
@@ -188,9 +197,11 @@ def dials_first():
 
 def accepted():
     """Payloads that this version never sends, and their decoded values."""
-    growing = [f for f in frames() if f["name"] in ("open", "large", "credit", "backlog", "grant", "cancel")]
+    growing = [f for f in frames() if f["name"] in ("open", "large", "credit", "backlog", "grant", "cancel", "gap")]
     return [
         *({**f, "why": "fields of a newer version follow", "hex": f["hex"][12:] + b"newer".hex()} for f in growing),
+        {"why": "an entry of a backlog has fields of a newer version", "name": "backlog", "type": 33, "credits": CREDITS,
+         "hex": (u16(2) + string(credit(CREDITS[0]) + b"newer") + string(credit(CREDITS[1]))).hex()},
         {"why": "limits are out of range", "hex": hello({**PLAIN, "limits": {**LIMITS, "maxmessage": 2**32 - 1, "maxrequests": 0}}).hex(),
          "hello": {**PLAIN, "limits": {**LIMITS, "maxrequests": 1}}},
         {"why": "fields of a newer version follow", "hex": (hello(RICH) + b"newer").hex(), "hello": RICH},
@@ -232,15 +243,22 @@ def refused():
         {"what": "meta", "why": "ends in the middle", "hex": meta({"zone": "b"})[:-1].hex()},
         {"what": "meta", "why": "more pairs than fit", "hex": (u16(4097) + bytes(4 * 4097)).hex()},
         {"what": "message", "why": "empty", "hex": ""},
-        {"what": "message", "why": "no subject", "hex": "0061"},
+        {"what": "message", "why": "no subject", "hex": "00000061"},
         {"what": "message", "why": "the subject ends in the middle", "hex": "0561"},
         {"what": "request", "why": "ends in the ID", "hex": "00" * 7},
-        {"what": "request", "why": "no subject", "hex": (u64(1) + u64(0)).hex() + "00"},
+        {"what": "request", "why": "no subject", "hex": (u64(1) + u64(0)).hex() + "00000000"},
+        {"what": "request", "why": "too deep", "hex": (u64(1) + u64(0) + b"\x04\x01s" + headers({})).hex()},
+        {"what": "message", "why": "no length of the headers", "hex": b"\x01s".hex()},
+        {"what": "message", "why": "a header without a key", "hex": (b"\x01s" + headers({"": "v"})).hex()},
+        {"what": "message", "why": "a header ends too early", "hex": (b"\x01s" + string(b"\x01k\x00\x02v") + b"data").hex()},
+        {"what": "message", "why": "more than 8 KiB of headers", "hex": (b"\x01s" + headers({"k": "v" * 8189})).hex()},
+        {"what": "credit", "why": "messages with a depth", "hex": credit({**CREDITS[0], "depth": 1}).hex()},
+        {"what": "gap", "why": "no age", "hex": ""},
         {"what": "reply", "why": "no status", "hex": u64(1).hex()},
         {"what": "large", "why": "ends in the middle", "hex": (u32(1) + b"\x10").hex()},
-        {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(64 << 10) + b"\x00\x01s").hex()},
-        {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x11" + u32(272 + (16 << 20) + 1) + b"\x01\x01s").hex()},
-        {"what": "large", "why": "announces a part frame", "hex": (u32(1) + b"\x14" + u32(1 << 20) + b"\x00\x01s").hex()},
+        {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(64 << 10) + b"\x00\x00\x01s").hex()},
+        {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x11" + u32(8467 + (16 << 20) + 1) + b"\x01\x00\x01s").hex()},
+        {"what": "large", "why": "announces a part frame", "hex": (u32(1) + b"\x14" + u32(1 << 20) + b"\x00\x00\x01s").hex()},
         {"what": "credit", "why": "ends in the subject", "hex": credit(CREDITS[0])[:-1].hex()},
         {"what": "backlog", "why": "an entry is missing", "hex": u16(1).hex()},
         {"what": "grant", "why": "no flag", "hex": u32(1).hex()},

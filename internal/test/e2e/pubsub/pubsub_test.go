@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -36,12 +37,14 @@ type report struct {
 	Linked    int
 	Published uint64
 	Received  uint64
-	Last      uint64 // the number of the latest message
-	InGap     bool   // a gap was reported after it
-	Wrong     int    // messages that were out of order, or followed a loss without a gap
+	Last      uint64        // the number of the latest message
+	InGap     bool          // a gap was reported after it
+	Wrong     int           // messages that were out of order, or followed a loss without a gap
+	Longest   time.Duration // of a call of Publish
 }
 
-// run is a node's process. It publishes a burst at SIGUSR1, and one without waiting at SIGUSR2.
+// run is a node's process. It publishes a burst at SIGUSR1. SIGUSR2 makes its subscriber hang, or
+// continue.
 func run(ctx context.Context, ips []string) error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR1, syscall.SIGUSR2)
@@ -60,22 +63,27 @@ func run(ctx context.Context, ips []string) error {
 	}
 
 	var published uint64
+	var longest time.Duration
 	data := make([]byte, messageSize)
 	for {
 		select {
 		case <-ctx.Done():
 			return sup.Wait()
 		case <-time.After(100 * time.Millisecond):
-			c.print(len(sup.Nodes()), published)
+			c.print(len(sup.Nodes()), published, longest)
 		case s := <-signals:
+			if s == syscall.SIGUSR2 {
+				c.stuck.Store(!c.stuck.Load())
+				continue
+			}
 			for range burst {
 				published++
 				binary.BigEndian.PutUint64(data, published)
-				if s == syscall.SIGUSR1 {
-					_ = ps.Publish(ctx, "numbers", data) // the subscribers' counts show failures
-				} else {
-					_, _ = ps.TryPublish("numbers", data)
+				began := time.Now()
+				if err := ps.Publish(ctx, "numbers", data); err != nil {
+					return err
 				}
+				longest = max(longest, time.Since(began))
 			}
 		}
 	}
@@ -83,6 +91,7 @@ func run(ctx context.Context, ips []string) error {
 
 type counter struct {
 	publisher string
+	stuck     atomic.Bool
 
 	mu sync.Mutex
 	report
@@ -90,8 +99,8 @@ type counter struct {
 
 func (c *counter) message(_ context.Context, m pubsub.Message) {
 	number := binary.BigEndian.Uint64(m.Data)
-	if number%100 == 0 {
-		time.Sleep(10 * time.Millisecond) // slower than the publisher
+	for pause := number%20 == 0; pause || c.stuck.Load(); pause = false {
+		time.Sleep(2 * time.Millisecond) // slower than the publisher
 	}
 
 	c.mu.Lock()
@@ -112,10 +121,10 @@ func (c *counter) gap(g pubsub.Gap) {
 	}
 }
 
-func (c *counter) print(linked int, published uint64) {
+func (c *counter) print(linked int, published uint64, longest time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.Linked, c.Published = linked, published
+	c.Linked, c.Published, c.Longest = linked, published, longest
 	_ = json.NewEncoder(os.Stdout).Encode(c.report)
 }
 
@@ -140,20 +149,43 @@ func TestEveryMessageOrAGap(t *testing.T) {
 	nodes[0].Signal(syscall.SIGUSR1)
 	await(nodes, "the whole burst", func(r report) bool { return r.Received == burst && !r.InGap })
 
-	// TryPublish skips a frozen node.
+	// A stuck subscriber, a frozen process and a dead host each cost only their own messages.
+	bursts := uint64(1)
+	publishBeside := func(healthy []*process.Process[report]) {
+		t.Helper()
+		bursts++
+		nodes[0].Signal(syscall.SIGUSR1)
+		await(healthy, "every message", func(r report) bool { return r.Received == bursts*burst && !r.InGap })
+		await(nodes[:1], "the end of the burst", func(r report) bool { return r.Published == bursts*burst })
+	}
+	nodes[4].Signal(syscall.SIGUSR2)
+	publishBeside(nodes[:4])
+	nodes[4].Signal(syscall.SIGUSR2)
+	await(nodes[4:], "a gap", func(r report) bool { return r.InGap })
+
+	time.Sleep(2 * time.Second) // it returns its credit, and is no longer skipped
+	publishBeside(nodes[:4])
+	await(nodes[4:], "the last message", func(r report) bool { return r.Last == bursts*burst && !r.InGap })
+
 	nodes[4].Signal(syscall.SIGSTOP)
-	nodes[0].Signal(syscall.SIGUSR2)
-	await(nodes[:1], "the end of the burst", func(r report) bool { return r.Published == 2*burst })
+	publishBeside(nodes[:4])
 	nodes[4].Signal(syscall.SIGCONT)
 	await(nodes[4:], "a gap", func(r report) bool { return r.InGap })
-	await(nodes, "the last message or a gap", func(r report) bool { return r.Last == 2*burst || r.InGap })
 
-	nodes[0].Signal(syscall.SIGUSR1)
-	await(nodes, "the last message", func(r report) bool { return r.Last == 3*burst && !r.InGap })
+	net.Isolate(net.Hosts[3])
+	publishBeside(nodes[:3])
+	await(nodes[3:4], "a gap", func(r report) bool { return r.InGap })
+
+	var longest time.Duration
+	await(nodes[:1], "a report", func(r report) bool { longest = r.Longest; return true })
+	t.Logf("the longest Publish took %s", longest)
+	if longest > 200*time.Millisecond {
+		t.Error("want at most 200 ms")
+	}
 
 	// The publisher dies in the middle of a burst.
 	nodes[0].Signal(syscall.SIGUSR1)
-	await(nodes[1:2], "a part of the burst", func(r report) bool { return r.Last > 3*burst })
+	await(nodes[1:2], "a part of the burst", func(r report) bool { return r.Last > bursts*burst })
 	nodes[0].Kill()
-	await(nodes[1:], "a gap", func(r report) bool { return r.InGap })
+	await(nodes[1:3], "a gap", func(r report) bool { return r.InGap })
 }

@@ -13,6 +13,10 @@ func (s *Session) Expired() bool {
 	return s.auth.certificates && time.Now().Add(s.clockOffset).After(s.NotAfter)
 }
 
+// Certificate returns the peer's certificate, or nil in a mesh without certificates. It may be
+// called from any goroutine.
+func (s *Session) Certificate() *x509.Certificate { return s.certificate.Load() }
+
 // noteExpiry prepares Expired. It reads tls.Config.Time only now, because Expired is called
 // under locks.
 func (s *Session) noteExpiry(config *tls.Config) {
@@ -21,6 +25,7 @@ func (s *Session) noteExpiry(config *tls.Config) {
 	}
 
 	s.NotAfter = notAfter(s.State())
+	s.certificate.Store(s.State().PeerCertificates[0])
 	if config.Time != nil {
 		s.clockOffset = time.Until(config.Time())
 	}

@@ -15,6 +15,7 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -71,6 +72,7 @@ type Session struct {
 	// NotAfter is when the peer's certificate expires, in a mesh with certificates.
 	NotAfter    time.Time
 	clockOffset time.Duration // of tls.Config.Time
+	certificate atomic.Pointer[x509.Certificate]
 
 	auth *Authenticator
 	ekm  []byte // the exported keying material, to which proofs are bound

@@ -41,6 +41,13 @@ func (b *Budget) Used() int {
 	return b.used
 }
 
+// Exhausted reports whether a message for a handler waits for room.
+func (b *Budget) Exhausted(key wire.Key) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.waiting, func(r *Room) bool { return r.key == key })
+}
+
 // reserve asks for room. It never waits; notify is called once there is some.
 func (b *Budget) reserve(key wire.Key, size int, notify func(granted bool)) *Room {
 	b.mu.Lock()

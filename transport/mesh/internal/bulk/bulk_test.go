@@ -21,7 +21,7 @@ func TestWindow(t *testing.T) {
 		ours, theirs := net.Pipe()
 		raw := sock.New(t.Context(), ours)
 		out := outbox.New(&outbox.Options{Limit: 1, Tasks: tasks.New()}, raw, raw, func() bool { return false })
-		s := NewSender(out, func() time.Duration { return 3 * partTime }, time.Hour)
+		s := NewSender(out, func() time.Duration { return 3 * partTime }, time.Hour, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		go s.Send(ctx, wire.Message{Type: wire.TypeMessage, Subject: "s", Data: make([]byte, 1<<20)}, true)

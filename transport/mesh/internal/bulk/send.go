@@ -40,6 +40,7 @@ type Sender struct {
 	out       *outbox.Outbox
 	rtt       func() time.Duration
 	stallTime time.Duration
+	jam       *signal.Signal
 	announced chan struct{} // a token for each unfinished message
 	open      chan struct{} // a token for each message that is sending parts
 	turn      chan struct{} // a token while one of them queues a part
@@ -53,16 +54,16 @@ type Sender struct {
 }
 
 // NewSender returns the sender of a link. A one-way message gives up waiting for room after
-// stallTime without progress.
-func NewSender(out *outbox.Outbox, rtt func() time.Duration, stallTime time.Duration) *Sender {
+// stallTime without progress, and a request when jam rings.
+func NewSender(out *outbox.Outbox, rtt func() time.Duration, stallTime time.Duration, jam *signal.Signal) *Sender {
 	return &Sender{
-		out: out, rtt: rtt, stallTime: stallTime, grants: map[uint32]chan struct{}{},
+		out: out, rtt: rtt, stallTime: stallTime, jam: jam, grants: map[uint32]chan struct{}{},
 		announced: make(chan struct{}, MaxAnnounced), open: make(chan struct{}, MaxOpen), turn: make(chan struct{}, 1),
 	}
 }
 
-// Send returns when the last part of m is queued. It fails with credit.ErrStalled or an error from
-// the outbox, and then tells the receiver to discard the message.
+// Send returns when the last part of m is queued. It fails with an error of package credit or
+// outbox, and then tells the receiver to discard the message.
 func (s *Sender) Send(ctx context.Context, m wire.Message, needsRoom bool) error {
 	if err := acquire(ctx, s.announced); err != nil {
 		return err
@@ -72,14 +73,17 @@ func (s *Sender) Send(ctx context.Context, m wire.Message, needsRoom bool) error
 	defer s.leave(number)
 
 	head := m.Head(nil)[wire.HeaderSize:]
-	large := wire.Large{Number: number, Type: m.Type, Length: uint32(len(head) + len(m.Data)), NeedsRoom: needsRoom, Subject: m.Subject}
+	large := wire.Large{
+		Number: number, Type: m.Type, Length: uint32(len(head) + len(m.Data)), NeedsRoom: needsRoom,
+		Depth: m.Depth, Subject: m.Subject,
+	}
 	err := s.out.Send(ctx, outbox.Wait, wire.Append(nil, wire.TypeLarge, large.Encode()), nil)
 	if err != nil {
 		return err
 	}
 
 	if needsRoom {
-		err = s.awaitRoom(ctx, m.Type, grant)
+		err = s.awaitRoom(ctx, &m, grant)
 	}
 	if err == nil {
 		err = acquire(ctx, s.open)
@@ -94,10 +98,13 @@ func (s *Sender) Send(ctx context.Context, m wire.Message, needsRoom bool) error
 	return err
 }
 
-func (s *Sender) awaitRoom(ctx context.Context, t wire.Type, grant <-chan struct{}) error {
-	for {
+func (s *Sender) awaitRoom(ctx context.Context, m *wire.Message, grant <-chan struct{}) error {
+	for began := time.Now(); ; {
 		var stalled <-chan time.Time
-		if t == wire.TypeMessage {
+		var jammed <-chan struct{}
+		if m.Type == wire.TypeRequest {
+			jammed = s.jam.Wait()
+		} else if m.Type == wire.TypeMessage && m.Subject != wire.TopicSubject {
 			stalled = time.After(s.stallTime)
 		}
 
@@ -108,6 +115,10 @@ func (s *Sender) awaitRoom(ctx context.Context, t wire.Type, grant <-chan struct
 			}
 		case <-stalled:
 			return credit.ErrStalled
+		case <-jammed:
+			if credit.Jammed(began) {
+				return credit.ErrDeadlock
+			}
 		case <-ctx.Done():
 			return outbox.GaveUp(ctx)
 		}

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/signal"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -35,7 +36,8 @@ var ErrStalled = fmt.Errorf("%w: its handler has taken nothing for Config.DownAf
 type Ledger struct {
 	Limits wire.Limits // of the peer
 	RTT    func() time.Duration
-	Waits  *atomic.Int64 // counts the senders that had to wait
+	Waits  *atomic.Int64  // counts the senders that had to wait
+	Jam    *signal.Signal // rung regularly while this node is jammed; see deadlock.go
 
 	mu       sync.Mutex
 	accounts map[wire.Key]*account
@@ -80,7 +82,7 @@ func (l *Ledger) window(key wire.Key, whole bool) (n int) {
 }
 
 // Spend takes credit, and waits for it if mayWait is set. Its error is the one given to Close,
-// ErrStalled, or outbox.ErrFull, with the cause of ctx if that ended the wait.
+// ErrStalled, ErrDeadlock, or outbox.ErrFull, with the cause of ctx if that ended the wait.
 func (l *Ledger) Spend(ctx context.Context, key wire.Key, cost int, mayWait bool) error {
 	a, place, err := l.spendOrQueue(key, cost, mayWait)
 	if place == nil {
@@ -89,10 +91,22 @@ func (l *Ledger) Spend(ctx context.Context, key wire.Key, cost int, mayWait bool
 
 	l.Waits.Add(1)
 	done := place.Value.(*waiter).done
-	select {
-	case err := <-done:
-		return err
-	case <-ctx.Done():
+	for began := time.Now(); err == nil; {
+		var jammed <-chan struct{}
+		if key.Request {
+			jammed = l.Jam.Wait()
+		}
+
+		select {
+		case err := <-done:
+			return err
+		case <-ctx.Done():
+			err = outbox.GaveUp(ctx)
+		case <-jammed:
+			if Jammed(began) {
+				err = ErrDeadlock
+			}
+		}
 	}
 
 	l.mu.Lock()
@@ -101,7 +115,7 @@ func (l *Ledger) Spend(ctx context.Context, key wire.Key, cost int, mayWait bool
 		return <-done
 	}
 	a.waiters.Remove(place)
-	return outbox.GaveUp(ctx)
+	return err
 }
 
 // spendOrQueue returns the sender's place among the waiters, if it has to wait.
@@ -176,7 +190,8 @@ func (l *Ledger) Open(backlog wire.Backlog) {
 // Tick advances the stall timers, and reports whether messages are waiting for credit. Messages
 // fail if they have waited for longer than limit without any credit coming back. Later ones fail
 // too, until credit arrives; otherwise a cycle of handlers would move by one message per limit.
-// Requests keep waiting, because their responders may take as long as their callers allow.
+// Requests keep waiting, because their responders may take as long as their callers allow. So do
+// publications, which have a limit of their own.
 func (l *Ledger) Tick(interval, limit time.Duration) (waiting bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -187,7 +202,7 @@ func (l *Ledger) Tick(interval, limit time.Duration) (waiting bool) {
 
 		waiting = true
 		a.waited += interval
-		if a.waited > limit {
+		if a.waited > limit && key.Subject != wire.TopicSubject {
 			a.stalled = true
 			a.fail(ErrStalled)
 		}
@@ -210,6 +225,13 @@ func (l *Ledger) Settled() bool {
 		}
 	}
 	return true
+}
+
+// InUse reports whether some credit of a handler hasn't come back.
+func (l *Ledger) InUse(key wire.Key) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.accounts[key] != nil && l.accounts[key].used > 0
 }
 
 // Close fails waiting and future senders with err. Credit may still come back.

@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"crypto/x509"
 	"log/slog"
 	"maps"
 	"sync/atomic"
@@ -12,12 +13,13 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// An Item is a request, a notice, or messages to one subject that have arrived together.
+// An Item is a request, a gap, or messages to one subject that have arrived together.
 type Item struct {
 	wire.Key
-	Notice  bool
+	Gap     bool          // some publications may be missing here
 	ID      uint64        // of a request
 	Timeout time.Duration // of a request; zero means none
+	Header  wire.Header
 	Data    []byte
 	More    wire.Run   // the messages after the first
 	Room    *bulk.Room // the inbox releases it
@@ -29,7 +31,7 @@ type Item struct {
 
 // messages returns how many one-way messages the item has.
 func (i *Item) messages() int64 {
-	if i.Request || i.Notice {
+	if i.Request || i.Gap {
 		return 0
 	}
 	return int64(1 + i.More.Count)
@@ -37,10 +39,10 @@ func (i *Item) messages() int64 {
 
 // cost returns the credit that the sender has spent on the item.
 func (i *Item) cost() int {
-	if i.Notice {
+	if i.Gap {
 		return 0
 	}
-	return i.in.server.Limits.Cost(i.Key, len(i.Data)) + i.More.Cost(i.Subject)
+	return i.in.server.Limits.Cost(i.Key, len(i.Header)+len(i.Data)) + i.More.Cost(i.Subject)
 }
 
 // A Link sends frames back to the peer.
@@ -50,6 +52,8 @@ type Link interface {
 	// Reply sends a reply, or gives up when ctx is done. If mayWait is false, it returns false
 	// instead of blocking.
 	Reply(ctx context.Context, reply wire.Message, mayWait bool) bool
+	// Certificate returns the peer's verified certificate, or nil.
+	Certificate() *x509.Certificate
 }
 
 // An Inbox receives the items of one link. Its methods may be called from any goroutine.
@@ -89,7 +93,6 @@ func (in *Inbox) Open() {
 	}
 	in.link.Control(wire.TypeBacklog, backlog.Encode())
 	in.current = in
-	in.noticeStart()
 }
 
 // Put passes an item to its handler or queues it. It waits only for an inline handler. It fails
@@ -137,7 +140,7 @@ func (in *Inbox) place(i Item) (*worker, error) {
 
 	q.held += i.cost()
 	if i.Request {
-		i.request = in.beginRequest(i.ID, i.Timeout)
+		i.request = in.beginRequest(i.ID, i.Depth, i.Timeout)
 	}
 	w := in.enqueue(q, i)
 	in.returnIfScarce(q)
@@ -189,7 +192,6 @@ func (in *Inbox) Close(cause error) {
 		in.trim(q)
 	}
 	in.current = nil
-	in.noticeEnd()
 }
 
 // trim drops what can't stay in a queue when the link ends. The caller holds mu.

@@ -2,6 +2,7 @@ package inbox
 
 import (
 	"context"
+	"crypto/x509"
 	"log/slog"
 	"runtime"
 	"strings"
@@ -24,7 +25,7 @@ func TestQueues(t *testing.T) {
 		dropped      int64
 		logged       string
 	}{
-		"credit is ignored":          {"1 a b c d e f g h ij", "abcdefgh", 2, ""},
+		"credit is ignored":          {"1 a b " + strings.Repeat("c", 131) + " d ij", "ab" + strings.Repeat("c", 131) + "d", 2, ""},
 		"handlers that don't return": {"1 apbxcp d", "apbxcpd", 0, "panicked"},
 		"reconnect":                  {"1 a b - c 1 d", "abd", 1, ""},
 		"many instances":             {"1 a b - 2 c d - 3 e f -", "abce", 2, "lost links"},
@@ -32,7 +33,7 @@ func TestQueues(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
 			s := NewServer(Options{Limits: wire.Limits{MaxMessage: 1, Window: 6 * 65, MaxWindow: 6 * 65}, MaxLeftover: 65, Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil)))})
-			calls, began := make(chan byte, 99), time.Now()
+			calls, began := make(chan byte, 999), time.Now()
 			s.Handle(wire.Key{Subject: "s"}, Handler{Func: func(_ context.Context, m Message) ([]byte, error) {
 				time.Sleep(time.Until(began.Add(time.Duration(m.From[0]))))
 				switch calls <- m.Data[0]; m.Data[0] {
@@ -54,7 +55,7 @@ func TestQueues(t *testing.T) {
 				default:
 					var frames []byte
 					for _, letter := range word[1:] {
-						frames = wire.Append(frames, wire.TypeMessage, []byte{1, 's', byte(letter)})
+						frames = wire.Append(frames, wire.TypeMessage, []byte{1, 's', 0, 0, byte(letter)})
 					}
 					in.Put(Item{Key: wire.Key{Subject: "s"}, Data: []byte(word[:1]), More: wire.CopyRun(frames, "s", 1)})
 				}
@@ -77,6 +78,7 @@ func TestQueues(t *testing.T) {
 // discardLink is a link that discards everything.
 type discardLink struct{}
 
+func (discardLink) Certificate() *x509.Certificate                 { return nil }
 func (discardLink) Control(wire.Type, []byte)                      {}
 func (discardLink) Reply(context.Context, wire.Message, bool) bool { return true }
 

@@ -3,6 +3,7 @@ package inbox
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -29,14 +30,15 @@ type queue struct {
 	wire.Key
 	workers   int
 	waiting   []Item
-	held      int          // credit that the peer has spent, and hasn't got back
-	due       atomic.Int64 // the part of held that can go back; workers add to it without mu
-	inherited int          // held when the current link began
+	held      int           // credit that the peer has spent, and hasn't got back
+	due       atomic.Int64  // the part of held that can go back; workers add to it without mu
+	inherited int           // held when the current link began
+	silent    time.Duration // of requests: since the last answer, or since the queue was made
 }
 
-// push merges consecutive notices, since no credit limits them.
+// push merges consecutive gaps, since no credit limits them.
 func (q *queue) push(i Item) {
-	repeated := i.Notice && len(q.waiting) > 0 && q.waiting[len(q.waiting)-1].Notice
+	repeated := i.Gap && len(q.waiting) > 0 && q.waiting[len(q.waiting)-1].Gap
 	if !repeated {
 		q.waiting = append(q.waiting, i)
 	}
@@ -80,7 +82,7 @@ func (o *sender) overdrawn(q *queue) bool {
 	if q.Request {
 		window = limits.RequestWindow()
 	}
-	return q.held-q.inherited > window+limits.Cost(q.Key, limits.MaxMessage)
+	return q.held-q.inherited > window+limits.Cost(q.Key, wire.MaxHeader+limits.MaxMessage)
 }
 
 // enqueue returns a new worker for an item. If no more may run, it queues the item.

@@ -13,6 +13,25 @@ type request struct {
 	context.Context //nolint:containedctx // it implements Context
 	cancel          context.CancelCauseFunc
 	stopTimer       context.CancelFunc // nil without a deadline
+	depth           uint8
+}
+
+type requestKey struct{}
+
+// Value lets NextDepth find the request.
+func (r *request) Value(key any) any {
+	if _, ok := key.(requestKey); ok {
+		return r
+	}
+	return r.Context.Value(key)
+}
+
+// NextDepth returns the depth of a request that is made with ctx; see [wire.Key].
+func NextDepth(ctx context.Context) uint8 {
+	if r, ok := ctx.Value(requestKey{}).(*request); ok {
+		return min(r.depth+1, wire.MaxDepth)
+	}
+	return 0
 }
 
 // Err returns the same error whether this node's timer or the caller's is the first to report
@@ -49,10 +68,28 @@ func (in *Inbox) Cancel(c wire.Cancel) {
 // Requests returns how many requests are unfinished. It takes no lock.
 func (in *Inbox) Requests() int64 { return in.running.Load() }
 
+// Jam records that interval has passed. It returns the longest time for which the responders of
+// a subject have answered nothing, among the subjects whose credit or room is used up.
+func (in *Inbox) Jam(interval time.Duration, outOfRoom func(wire.Key) bool) (longest time.Duration) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, q := range in.queues {
+		if !q.Request || q.workers == 0 {
+			continue
+		}
+
+		if q.held >= in.server.Limits.RequestWindow() || outOfRoom(q.Key) {
+			longest = max(longest, q.silent)
+		}
+		q.silent += interval
+	}
+	return longest
+}
+
 // The callers of beginRequest and endRequest hold mu.
 
-func (in *Inbox) beginRequest(id uint64, timeout time.Duration) *request {
-	r := new(request)
+func (in *Inbox) beginRequest(id uint64, depth uint8, timeout time.Duration) *request {
+	r := &request{depth: depth}
 	ctx := context.Background()
 	if timeout > 0 {
 		ctx, r.stopTimer = context.WithTimeout(ctx, timeout)

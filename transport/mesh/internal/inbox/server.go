@@ -13,6 +13,7 @@ package inbox
 
 import (
 	"context"
+	"crypto/x509"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -26,17 +27,18 @@ import (
 
 // A Message is what a handler is called with.
 type Message struct {
-	From    transport.Node
-	Subject string
-	Data    []byte
-	Notice  bool
+	From        transport.Node
+	Subject     string
+	Data        []byte
+	Header      map[string]string
+	Certificate *x509.Certificate
 }
 
 // A Handler handles messages or requests. What Func returns matters only for requests.
 type Handler struct {
-	Func func(context.Context, Message) ([]byte, error)
-
-	Inline, LinkNotices, Exclusive bool // see the options of package mesh
+	Func   func(context.Context, Message) ([]byte, error)
+	Gap    func(from transport.Node) // only for wire.TopicSubject
+	Inline bool                      // see the option of package mesh
 }
 
 // Options set up a Server. All fields are required.
@@ -44,6 +46,7 @@ type Options struct {
 	Limits      wire.Limits
 	MaxLeftover int // bytes from all ended links together that may still wait for their handlers
 	Self        func() transport.Node
+	CodeOf      func(error) string // returns the code of a responder's error
 	Tasks       *tasks.Group
 	Log         *ratelog.Logger
 }
@@ -66,10 +69,11 @@ type Server struct {
 	busy     atomic.Int64  // queues of messages that have a worker
 	idle     signal.Signal // rung when busy becomes zero
 
+	joined atomic.Pointer[time.Time] // see SetJoined
+
 	handlersMu sync.RWMutex
 	handlers   map[wire.Key]Handler
-	noticed    map[wire.Key]bool // the handlers with LinkNotices
-	changes    atomic.Uint64     // counts changes of handlers, so that workers can cache theirs
+	changes    atomic.Uint64 // counts changes of handlers, so that workers can cache theirs
 
 	mu   sync.Mutex
 	gone map[wire.Instance]*sender // peers without a link, for which handlers may still run
@@ -77,38 +81,28 @@ type Server struct {
 
 // NewServer returns a server without handlers.
 func NewServer(o Options) *Server {
-	s := &Server{Options: o, handlers: map[wire.Key]Handler{}, noticed: map[wire.Key]bool{}, gone: map[wire.Instance]*sender{}}
+	s := &Server{Options: o, handlers: map[wire.Key]Handler{}, gone: map[wire.Instance]*sender{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
-// Handle sets a handler. One without a Func removes it. It reports false if h is Exclusive and
-// there is another.
-func (s *Server) Handle(key wire.Key, h Handler) bool {
+// Handle sets a handler. One without a Func removes it.
+func (s *Server) Handle(key wire.Key, h Handler) {
 	s.handlersMu.Lock()
 	defer s.handlersMu.Unlock()
-	if h.Exclusive && s.handlers[key].Func != nil {
-		return false
-	}
-
 	s.changes.Add(1)
-	delete(s.handlers, key)
-	delete(s.noticed, key)
 	if h.Func == nil {
-		return true
+		delete(s.handlers, key)
+	} else {
+		s.handlers[key] = h
 	}
-
-	s.handlers[key] = h
-	if h.LinkNotices {
-		s.noticed[key] = true
-	}
-	return true
 }
 
 // handler returns a handler, and the value of changes for which it is valid.
 func (s *Server) handler(key wire.Key) (Handler, uint64) {
 	s.handlersMu.RLock()
 	defer s.handlersMu.RUnlock()
+	key.Depth = 0
 	return s.handlers[key], s.changes.Load()
 }
 

@@ -48,7 +48,7 @@ func (w *worker) handle(onReader bool) bool {
 		}
 
 		if w.taken {
-			w.Data = w.More.Next()
+			w.Header, w.Data = "", w.More.Next()
 		}
 		w.taken = true
 
@@ -62,9 +62,14 @@ func (w *worker) handle(onReader bool) bool {
 }
 
 func (w *worker) deliver() {
-	if !w.Notice {
-		w.count()
+	if w.Gap {
+		if w.handler.Gap != nil {
+			w.protect(func() { w.handler.Gap(w.in.node()) })
+		}
+		return
 	}
+
+	w.count()
 	if w.handler.Func != nil {
 		w.protect(func() { _, _ = w.handler.Func(w.in.server.ctx, w.message()) })
 	}
@@ -80,7 +85,7 @@ func (w *worker) count() {
 		in.log(slog.LevelWarn, "no handler for a message, dropping it", w.Key)
 	}
 
-	due := w.queue.due.Add(int64(s.Limits.Cost(w.Key, len(w.Data))))
+	due := w.queue.due.Add(int64(s.Limits.Cost(w.Key, len(w.Header)+len(w.Data))))
 	if int(due) >= s.Limits.Window/returnShare {
 		in.mu.Lock()
 		in.returnCredit(w.queue)
@@ -101,8 +106,7 @@ func (w *worker) respond() {
 	w.protect(func() {
 		data, err := w.handler.Func(w.request, w.message())
 		if err != nil {
-			text := err.Error()
-			w.status, w.result = wire.StatusError, []byte(text[:min(len(text), wire.MaxText)])
+			w.status, w.result = wire.StatusError, wire.Failure{Code: w.in.server.CodeOf(err), Text: err.Error()}.Encode()
 		} else {
 			w.status, w.result = wire.StatusOK, data
 		}
@@ -110,7 +114,10 @@ func (w *worker) respond() {
 }
 
 func (w *worker) message() Message {
-	return Message{From: w.in.node(), Subject: w.Subject, Data: w.Data, Notice: w.Notice}
+	return Message{
+		From: w.in.node(), Subject: w.Subject, Data: w.Data,
+		Header: w.Header.Decode(), Certificate: w.in.link.Certificate(),
+	}
 }
 
 // protect calls user code. It logs a panic. If the code ends the goroutine with runtime.Goexit,
@@ -150,6 +157,9 @@ func (w *worker) next() bool {
 	defer in.mu.Unlock()
 
 	if w.Request {
+		if q.silent > 0 && !w.request.abandoned() {
+			q.silent = 0
+		}
 		in.endRequest(w.ID)
 		q.due.Add(int64(w.cost()))
 		in.returnIfScarce(q)

@@ -13,6 +13,7 @@ package link
 
 import (
 	"context"
+	"crypto/x509"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,7 @@ type Options struct {
 	Inbox     *inbox.Server
 	Budget    *bulk.Budget
 	StallTime time.Duration // how long a message waits for a handler that takes nothing
+	Jam       signal.Signal // rung regularly while this node is jammed; see package credit
 
 	Messages, Requests atomic.Int64 // count what was sent
 
@@ -86,10 +88,10 @@ func newLink(o *Options, s *auth.Session, loopback bool) *Link {
 	l.accepting, l.stopAccepting = context.WithCancelCause(context.Background())
 	l.rtt.Store(int64(s.RTT))
 
-	l.credit = credit.Ledger{Limits: s.Peer.Limits, RTT: l.steadyRTT, Waits: &o.Outbox.Waits}
+	l.credit = credit.Ledger{Limits: s.Peer.Limits, RTT: l.steadyRTT, Waits: &o.Outbox.Waits, Jam: &o.Jam}
 	l.in = o.Inbox.NewInbox(s.Peer, l, loopback)
 	l.out = outbox.New(&o.Outbox, s.Conn, s.Raw, l.crowded)
-	l.large = bulk.NewSender(l.out, l.steadyRTT, o.StallTime)
+	l.large = bulk.NewSender(l.out, l.steadyRTT, o.StallTime, &o.Jam)
 
 	if !s.Dialled {
 		l.Control(wire.TypeWelcome, nil)
@@ -100,6 +102,9 @@ func newLink(o *Options, s *auth.Session, loopback bool) *Link {
 
 // Control sends a frame ahead of the queued messages. It never waits.
 func (l *Link) Control(t wire.Type, payload []byte) { l.out.Control(wire.Append(nil, t, payload)) }
+
+// Certificate implements inbox.Link.
+func (l *Link) Certificate() *x509.Certificate { return l.session.Certificate() }
 
 // await waits until ready, which is called with mu held, returns true or the link is closed.
 func (l *Link) await(ctx context.Context, timeout time.Duration, ready func() bool) {

@@ -93,7 +93,7 @@ func next(buf *bufio.Reader, n int) ([]byte, error) {
 
 func (r *reader) handle(t wire.Type, payload []byte) error {
 	switch l := r.link; t {
-	case wire.TypeMessage, wire.TypeRequest, wire.TypeReply, wire.TypeNotice:
+	case wire.TypeMessage, wire.TypeRequest, wire.TypeReply:
 		return r.deliver(t, payload, nil)
 	case wire.TypeLarge:
 		return r.parts.Begin(payload)
@@ -111,6 +111,8 @@ func (r *reader) handle(t wire.Type, payload []byte) error {
 		return apply(payload, wire.DecodeGrant, l.large.Granted)
 	case wire.TypeCancel:
 		return apply(payload, wire.DecodeCancel, l.in.Cancel)
+	case wire.TypeGap:
+		return apply(payload, wire.DecodeGap, l.in.TakeGap)
 	case wire.TypeAck:
 		l.large.Acked()
 	case wire.TypePing:
@@ -139,7 +141,7 @@ func apply[T any](payload []byte, decode func([]byte) (T, error), f func(T)) err
 	return err
 }
 
-// deliver passes on a message, a notice, a request or a reply. large is nil unless it came in parts.
+// deliver passes on a message, a request or a reply. large is nil unless it came in parts.
 func (r *reader) deliver(t wire.Type, payload []byte, large *bulk.Message) error {
 	item, err := r.decode(t, payload, large)
 	switch {
@@ -164,13 +166,13 @@ func (r *reader) deliver(t wire.Type, payload []byte, large *bulk.Message) error
 func (r *reader) decode(t wire.Type, payload []byte, large *bulk.Message) (inbox.Item, error) {
 	m := &r.last
 	err := m.Decode(t, payload)
-	item := inbox.Item{Key: m.Key(), Notice: t == wire.TypeNotice, ID: m.ID, Timeout: m.Timeout}
+	item := inbox.Item{Key: m.Key(), ID: m.ID, Timeout: m.Timeout, Header: m.Header}
 	if large != nil {
 		item.Data, item.Room = m.Data, large.Room
-	} else if !item.Notice {
+	} else {
 		item.Data = bytes.Clone(m.Data) // the payload is in the borrowed buffer
 	}
-	m.Data = nil
+	m.Header, m.Data = "", nil
 
 	errorText := t == wire.TypeReply && m.Status != wire.StatusOK
 	if limit := r.parts.Limits.MaxMessage; len(item.Data) > limit && !errorText {

@@ -6,22 +6,25 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// maxSmall is the largest data size that is sent in one frame if the sender can wait for parts.
-const maxSmall = wire.MaxWhole - wire.MaxHead
-
-// ErrTooLarge means that a message exceeds a node's limit.
-var ErrTooLarge = errors.New("mesh: message too large")
+// Errors that package mesh exports and describes.
+var (
+	ErrTooLarge = errors.New("mesh: message too large")
+	ErrDown     = errors.New("mesh: the link went down")
+	ErrPanicked = errors.New("mesh: the responder panicked")
+)
 
 // Send spends credit on a message or a request, and queues it. mode is outbox.Wait, NoWait or
 // Burst. The error wraps outbox.ErrFull or ErrTooLarge, or says why the link takes no more. The
 // peer never handles a message for which Send has failed.
 func (l *Link) Send(ctx context.Context, mode outbox.Mode, m *wire.Message) error {
 	limits := &l.credit.Limits
-	inParts := len(m.Data) > maxSmall && mode != outbox.Burst
+	inParts := m.Size() > wire.MaxSmall && mode != outbox.Burst
 	if len(m.Data) > limits.MaxMessage {
 		return fmt.Errorf("%w: %d bytes; that node's Config.MaxMessage is %d", ErrTooLarge, len(m.Data), limits.MaxMessage)
 	}
@@ -30,7 +33,7 @@ func (l *Link) Send(ctx context.Context, mode outbox.Mode, m *wire.Message) erro
 	}
 
 	key := m.Key()
-	cost := limits.Cost(key, len(m.Data))
+	cost := limits.Cost(key, m.Size())
 	err := l.credit.Spend(ctx, key, cost, mode == outbox.Wait)
 	if err != nil {
 		return err
@@ -83,23 +86,33 @@ func (l *Link) sendLarge(ctx context.Context, m *wire.Message) error {
 	return err
 }
 
-// Notify queues a notice behind the messages. It needs no credit and never waits.
-func (l *Link) Notify(subject string) error {
-	if err := context.Cause(l.accepting); err != nil {
-		return err
-	}
-	return l.sendWhole(l.ctx, outbox.Merge, &wire.Message{Type: wire.TypeNotice, Subject: subject})
+// SendGap queues a gap behind the messages. It needs no credit and never waits.
+func (l *Link) SendGap() {
+	frame := wire.Append(nil, wire.TypeGap, wire.Gap{}.Encode())
+	_ = l.out.Send(l.ctx, outbox.Merge, frame, nil) // fails only if the link has ended, which is a gap, too
+}
+
+// ReportGap tells this node's subscribers of a gap in the peer's publications.
+func (l *Link) ReportGap() { l.in.TakeGap(wire.Gap{}) }
+
+// CatchUp pings the peer. It returns a function that reports whether the peer has been heard from
+// since, and a handler of it has taken all that was sent.
+func (l *Link) CatchUp(key wire.Key) (done func() bool) {
+	before := l.reads.Load()
+	l.ping()
+	return func() bool { return l.reads.Load() > before && !l.credit.InUse(key) }
 }
 
 // Request sends a request and waits for its reply. If the request wasn't sent, it fails like Send.
 // Otherwise its error is the one given to Close, or the cause of ctx.
-func (l *Link) Request(ctx context.Context, subject string, data []byte) (reply wire.Message, sent bool, err error) {
+func (l *Link) Request(ctx context.Context, m *wire.Message) (reply wire.Message, sent bool, err error) {
 	l.callers.Add(1)
 	defer l.leave()
 	replies := make(chan wire.Message, 1)
 	id := l.register(replies)
 
-	err = l.Send(ctx, outbox.Wait, &wire.Message{Type: wire.TypeRequest, ID: id, Subject: subject, Data: data})
+	m.ID, m.Depth = id, inbox.NextDepth(ctx)
+	err = l.Send(ctx, outbox.Wait, m)
 	if err != nil {
 		l.unregister(id)
 		return reply, false, err
@@ -156,7 +169,7 @@ func (l *Link) Reply(ctx context.Context, m wire.Message, mayWait bool) bool {
 	}
 
 	switch {
-	case len(m.Data) > maxSmall:
+	case len(m.Data) > wire.MaxSmall:
 		return mayWait && l.sendLarge(ctx, &m) == nil
 	case m.Status == wire.StatusNoHandler: // never waits, or made-up subjects could tie up goroutines
 		l.out.Control(m.Head(nil))
@@ -177,6 +190,9 @@ func (l *Link) returnCredit(c wire.Credit) {
 // fails the senders that have waited too long for theirs.
 func (l *Link) TickCredit(interval time.Duration) {
 	l.in.Flush()
+	if l.in.Jam(interval, l.options.Budget.Exhausted) >= credit.JamTime {
+		l.options.Jam.Ring()
+	}
 
 	// The window depends on the round trip, which heartbeats don't measure on a busy link.
 	if waiting := l.credit.Tick(interval, l.options.StallTime); waiting && l.large.Idle() {

@@ -11,12 +11,23 @@ const (
 	MaxCredit = 512 << 20
 	// MaxRequests is the largest value of Limits.MaxRequests.
 	MaxRequests = RequestBytes / Overhead
+	// MaxDepth is the largest value of Key.Depth.
+	MaxDepth = 3
 )
 
 // A Key names a handler. Each has its own credit. The zero Key stands for replies.
 type Key struct {
 	Subject string
 	Request bool // rather than one-way messages
+	// Depth counts the responders that wait for a request: it is zero for a program's own request,
+	// one for a request by the responder of that, and so on. All depths share a responder.
+	Depth uint8
+}
+
+func (d *decoder) depth(request bool) uint8 {
+	depth := d.uint8()
+	d.check(depth == 0 || request && depth <= MaxDepth, "a bad depth")
+	return depth
 }
 
 // Limits say how much a node accepts from each peer. They are part of its Hello.
@@ -27,7 +38,7 @@ type Limits struct {
 	MaxRequests int // unfinished requests to one subject
 }
 
-// Cost returns the credit that a message or a request with size bytes of data needs.
+// Cost returns the credit that a message or a request of the given Message.Size needs.
 func (l Limits) Cost(key Key, size int) int {
 	if key.Request {
 		return max(size, RequestBytes/l.MaxRequests)
@@ -58,19 +69,18 @@ type Credit struct {
 
 // Encode returns the payload.
 func (c Credit) Encode() []byte {
-	b := binary.BigEndian.AppendUint32(make([]byte, 0, 6+len(c.Subject)), uint32(c.Amount))
-	return appendName(appendBool(b, c.Request), c.Subject)
+	b := binary.BigEndian.AppendUint32(make([]byte, 0, 7+len(c.Subject)), uint32(c.Amount))
+	return appendName(append(appendBool(b, c.Request), c.Depth), c.Subject)
 }
 
 // DecodeCredit decodes a payload. It ignores fields that a later version appends.
 func DecodeCredit(payload []byte) (Credit, error) {
 	d := decoder{rest: payload}
-	c := d.credit()
+	c := Credit{Amount: int(min(d.uint32(), 2*MaxCredit))}
+	c.Request = d.bool()
+	c.Depth = d.depth(c.Request)
+	c.Subject = string(d.name())
 	return c, d.err
-}
-
-func (d *decoder) credit() Credit {
-	return Credit{Amount: int(min(d.uint32(), 2*MaxCredit)), Key: Key{Request: d.bool(), Subject: string(d.name())}}
 }
 
 // A Backlog is the credit that is still in use from earlier links between two nodes.
@@ -78,10 +88,10 @@ type Backlog []Credit
 
 // Encode returns the payload. It leaves out the entries that might not fit.
 func (l Backlog) Encode() []byte {
-	l = l[:min(len(l), MaxFrame/(6+MaxSubject))]
+	l = l[:min(len(l), MaxFrame/(9+MaxSubject))]
 	b := binary.BigEndian.AppendUint16(nil, uint16(len(l)))
 	for _, c := range l {
-		b = append(b, c.Encode()...)
+		b = appendString(b, string(c.Encode()))
 	}
 	return b
 }
@@ -90,7 +100,11 @@ func (l Backlog) Encode() []byte {
 func DecodeBacklog(payload []byte) (l Backlog, err error) {
 	d := decoder{rest: payload}
 	for n := d.uint16(); n > 0 && d.err == nil; n-- {
-		l = append(l, d.credit())
+		c, err := DecodeCredit(d.bytes(int(d.uint16())))
+		if err != nil {
+			return nil, err
+		}
+		l = append(l, c)
 	}
 	return l, d.err
 }

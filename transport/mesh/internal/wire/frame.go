@@ -53,7 +53,7 @@ const (
 	TypeBacklog   Type = 33 // a Backlog: the first frame of a link
 	TypeGrant     Type = 34 // a Grant
 	TypeCancel    Type = 35 // a Cancel
-	TypeNotice    Type = 36 // a Message without data, which needs no credit
+	TypeGap       Type = 36 // a Gap
 	TypeEnd       Type = 37 // empty: all of the sender's messages have reached their handlers
 
 	TypeRelay   Type = 40 // a Relay
@@ -74,10 +74,17 @@ const (
 	MaxHello   = 32 << 10
 	MaxWhole   = 65 << 10 // a Message in one frame; longer ones travel in parts
 	MaxFrame   = 512 << 10
-	MaxBurst   = 1 << 20                // the data of a Message in one frame, if its sender can't wait for parts
-	MaxHead    = 8 + 8 + 1 + MaxSubject // what precedes the data of a Message
+	MaxBurst   = 1 << 20               // the data of a Message in one frame, if its sender can't wait for parts
+	MaxHeader  = 8 << 10               // the Header of a Message
+	MaxHead    = maxFields + MaxHeader // what precedes the data of a Message
 	MaxData    = 16 << 20
 )
+
+// MaxSmall is the largest Message.Size that always fits into one frame.
+const MaxSmall = MaxWhole - maxFields
+
+// maxFields is the size of a request with the longest subject, without headers and data.
+const maxFields = 8 + 8 + 1 + 1 + MaxSubject + 2
 
 // Known reports whether this version defines the type.
 func (t Type) Known() bool {

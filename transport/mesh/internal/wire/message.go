@@ -12,28 +12,33 @@ type Status byte
 // The statuses of replies.
 const (
 	StatusOK        Status = 0 // the data is the reply
-	StatusError     Status = 1 // the data is the error's text
+	StatusError     Status = 1 // the data is a Failure
 	StatusNoHandler Status = 2
 	StatusPanicked  Status = 4
 	StatusTooLarge  Status = 5 // the reply exceeds the limit of either node
 )
 
-// A Message is a one-way message, a notice, a request or a reply.
+// A Message is a one-way message, a request or a reply.
 type Message struct {
 	Type    Type
 	Status  Status        // only in replies
+	Depth   uint8         // only in requests; see Key
 	ID      uint64        // only in requests and replies
 	Timeout time.Duration // only in requests; zero means none
 	Subject string        // not in replies
+	Header  Header        // not in replies
 	Data    []byte
 }
+
+// Size returns the bytes that count toward credit.
+func (m *Message) Size() int { return len(m.Header) + len(m.Data) }
 
 // Key returns the handler that the message is for.
 func (m *Message) Key() Key {
 	if m.Type == TypeReply {
 		return Key{}
 	}
-	return Key{Subject: m.Subject, Request: m.Type == TypeRequest}
+	return Key{Subject: m.Subject, Request: m.Type == TypeRequest, Depth: m.Depth}
 }
 
 // SetDeadline sets Timeout to the time that remains, if there is a deadline.
@@ -50,12 +55,12 @@ func (m *Message) Head(buf []byte) []byte {
 	case TypeRequest:
 		b = binary.BigEndian.AppendUint64(b, m.ID)
 		b = binary.BigEndian.AppendUint64(b, uint64(m.Timeout))
-		b = appendName(b, m.Subject)
+		b = appendString(appendName(append(b, m.Depth), m.Subject), string(m.Header))
 	case TypeReply:
 		b = binary.BigEndian.AppendUint64(b, m.ID)
 		b = append(b, byte(m.Status))
 	default:
-		b = appendName(b, m.Subject)
+		b = appendString(appendName(b, m.Subject), string(m.Header))
 	}
 
 	binary.BigEndian.PutUint32(b[2:], uint32(len(b)-HeaderSize+len(m.Data)))
@@ -65,17 +70,20 @@ func (m *Message) Head(buf []byte) []byte {
 // Decode sets the fields that a message of type t has. Data points into the payload.
 func (m *Message) Decode(t Type, payload []byte) error {
 	d := decoder{rest: payload}
-	m.Type = t
+	m.Type, m.Depth = t, 0
 	switch t {
 	case TypeRequest:
 		m.ID = d.uint64()
 		m.Timeout = time.Duration(min(d.uint64(), math.MaxInt64))
+		m.Depth = d.depth(true)
 		m.decodeSubject(&d)
+		m.Header = d.header()
 	case TypeReply:
 		m.ID = d.uint64()
 		m.Status = Status(d.uint8())
 	default:
 		m.decodeSubject(&d)
+		m.Header = d.header()
 	}
 
 	m.Data = d.rest
@@ -88,6 +96,27 @@ func (m *Message) decodeSubject(d *decoder) {
 		m.Subject = string(subject)
 	}
 	d.check(m.Subject != "", "a message without a subject")
+}
+
+// A Failure is the data of a reply with StatusError.
+type Failure struct {
+	Code string // may be empty
+	Text string
+}
+
+// Encode returns the data. It truncates a long text, and leaves out a code that is too long.
+func (f Failure) Encode() []byte {
+	if len(f.Code) > MaxSubject {
+		f.Code = ""
+	}
+	return append(appendName(nil, f.Code), f.Text[:min(len(f.Text), MaxText)]...)
+}
+
+// DecodeFailure decodes the data of a reply, and truncates a long text.
+func DecodeFailure(data []byte) (Failure, error) {
+	d := decoder{rest: data}
+	code := string(d.name())
+	return Failure{Code: code, Text: string(d.rest[:min(len(d.rest), MaxText)])}, d.err
 }
 
 // A Cancel says that the caller of a request has stopped waiting.
@@ -114,23 +143,26 @@ type Large struct {
 	Type      Type
 	Length    uint32 // of the message's payload
 	NeedsRoom bool   // the parts wait for a Grant
+	Depth     uint8  // of a request
 	Subject   string // empty for a reply
 }
 
 // Key returns the handler that the message is for.
-func (l Large) Key() Key { return (&Message{Type: l.Type, Subject: l.Subject}).Key() }
+func (l Large) Key() Key { return (&Message{Type: l.Type, Depth: l.Depth, Subject: l.Subject}).Key() }
 
 // Encode returns the payload.
 func (l Large) Encode() []byte {
 	b := append(binary.BigEndian.AppendUint32(nil, l.Number), byte(l.Type))
 	b = binary.BigEndian.AppendUint32(b, l.Length)
-	return appendName(appendBool(b, l.NeedsRoom), l.Subject)
+	return appendName(append(appendBool(b, l.NeedsRoom), l.Depth), l.Subject)
 }
 
 // DecodeLarge decodes a payload. It ignores fields that a later version appends.
 func DecodeLarge(payload []byte) (Large, error) {
 	d := decoder{rest: payload}
-	l := Large{Number: d.uint32(), Type: Type(d.uint8()), Length: d.uint32(), NeedsRoom: d.bool(), Subject: string(d.name())}
+	l := Large{Number: d.uint32(), Type: Type(d.uint8()), Length: d.uint32(), NeedsRoom: d.bool()}
+	l.Depth = d.depth(l.Type == TypeRequest)
+	l.Subject = string(d.name())
 	d.check(l.Type >= TypeMessage && l.Type <= TypeReply, "a large frame that announces no message")
 	d.check(l.Type == TypeReply || l.Subject != "", "a large message without a subject")
 	d.check(l.Length > 64<<10 && l.Length <= MaxHead+MaxData, "a large message with a bad length")

@@ -12,12 +12,15 @@ import (
 // alive by keeping one message.
 const maxShared = 32
 
-// A Run is consecutive message frames with the same subject.
+// A Run is consecutive message frames with the same subject, and without headers.
 type Run struct {
 	Count  int      // of messages
 	Size   int      // of their frames, in bytes
 	chunks [][]byte // of whole frames
 }
+
+// headSize returns the size of a run's frame without its data.
+func headSize(subject int) int { return HeaderSize + 1 + subject + 2 }
 
 // CopyRun copies the complete messages to a subject from the front of b.
 func CopyRun(b []byte, subject string, maxData int) (r Run) {
@@ -33,11 +36,14 @@ func CopyRun(b []byte, subject string, maxData int) (r Run) {
 
 // measureChunk returns the number and the size of up to maxShared messages at the front of b.
 func measureChunk(b []byte, subject string, maxData int) (count, size int) {
-	rest, head := b, HeaderSize+1+len(subject)
+	rest, head := b, headSize(len(subject))
 	for ; count < maxShared && len(rest) >= head && Type(rest[0]) == TypeMessage; count++ {
 		frame := HeaderSize + int(min(binary.BigEndian.Uint32(rest[2:]), MaxFrame))
 		complete := frame >= head && frame <= min(len(rest), head+maxData)
-		if !complete || int(rest[HeaderSize]) != len(subject) || string(rest[HeaderSize+1:head]) != subject {
+		if !complete || int(rest[HeaderSize]) != len(subject) || string(rest[HeaderSize+1:head-2]) != subject {
+			break
+		}
+		if binary.BigEndian.Uint16(rest[head-2:]) != 0 { // it has headers
 			break
 		}
 		rest = rest[frame:]
@@ -47,7 +53,7 @@ func measureChunk(b []byte, subject string, maxData int) (count, size int) {
 
 // Cost returns the credit that the messages need together.
 func (r *Run) Cost(subject string) int {
-	data := r.Size - r.Count*(HeaderSize+1+len(subject))
+	data := r.Size - r.Count*headSize(len(subject))
 	return data + r.Count*Overhead
 }
 
@@ -60,5 +66,5 @@ func (r *Run) Next() []byte {
 	frames := r.chunks[0]
 	size := HeaderSize + int(binary.BigEndian.Uint32(frames[2:]))
 	r.chunks[0], r.Count, r.Size = frames[size:], r.Count-1, r.Size-size
-	return frames[HeaderSize+1+int(frames[HeaderSize]) : size : size]
+	return frames[headSize(int(frames[HeaderSize])):size:size]
 }

@@ -36,6 +36,11 @@ type vector struct {
 	Own, Other                                Instance
 	Code                                      uint16
 	Status                                    Status
+	Depth                                     uint8
+	Age                                       time.Duration
+	Topic                                     string
+	Headers                                   map[string]string
+	Failure                                   *Failure
 	Flag                                      bool
 	Timeout                                   time.Duration
 	Credits                                   Backlog
@@ -80,7 +85,7 @@ func (v *vector) value() (string, any) {
 	case v.Type == TypeOpen:
 		return "open", Open{v.Own, v.Other, v.Proof, v.Service}
 	case v.Type == TypeLarge:
-		return "large", Large{v.Transfer, v.Of, v.Length, v.Flag, v.Subject}
+		return "large", Large{v.Transfer, v.Of, v.Length, v.Flag, v.Depth, v.Subject}
 	case v.Type == TypeCredit:
 		return v.Name, v.Credits[0]
 	case v.Type == TypeBacklog:
@@ -89,8 +94,12 @@ func (v *vector) value() (string, any) {
 		return v.Name, Grant{v.Transfer, v.Flag}
 	case v.Type == TypeCancel:
 		return v.Name, Cancel{binary.BigEndian.Uint64(v.ID), v.Flag}
-	case v.Type >= TypeMessage && v.Type <= TypeReply, v.Type == TypeNotice:
-		return v.Name, Message{v.Type, v.Status, new(big.Int).SetBytes(v.ID).Uint64(), v.Timeout, v.Subject, v.Data}
+	case v.Type >= TypeMessage && v.Type <= TypeReply:
+		header, _ := EncodeHeader(v.Headers)
+		id := new(big.Int).SetBytes(v.ID).Uint64()
+		return v.Name, Message{v.Type, v.Status, v.Depth, id, v.Timeout, v.Subject, header, v.Data}
+	case v.Type == TypeGap:
+		return v.Name, Gap{v.Age}
 	}
 	return v.Name, nil
 }
@@ -115,6 +124,8 @@ func decode(name string, b []byte) (value any, again []byte, err error) {
 		decoded, err = DecodeGrant(b)
 	case "cancel":
 		decoded, err = DecodeCancel(b)
+	case "gap":
+		decoded, err = DecodeGap(b)
 	case "reason":
 		if err := DecodeRefusal(b); !errors.As(err, &decoded) {
 			return nil, nil, err
@@ -123,9 +134,9 @@ func decode(name string, b []byte) (value any, again []byte, err error) {
 		decoded, err = DecodeRecord(b)
 	case "relay":
 		decoded, err = DecodeRelay(b)
-	case "message", "request", "reply", "notice":
+	case "message", "request", "reply":
 		var m Message
-		err = m.Decode(map[string]Type{"message": TypeMessage, "request": TypeRequest, "reply": TypeReply, "notice": TypeNotice}[name], b)
+		err = m.Decode(map[string]Type{"message": TypeMessage, "request": TypeRequest, "reply": TypeReply}[name], b)
 		return m, append(m.Head(nil), m.Data...)[HeaderSize:], err
 	case "digest":
 		return Digest(slices.Concat(b, make([]byte, 16))), b, nil
@@ -163,6 +174,26 @@ func TestFrameVectors(t *testing.T) {
 	}
 }
 
+// The vectors also describe what is inside the headers and the data of a message.
+func TestMessageVectors(t *testing.T) {
+	for _, v := range readVectors(t).Frames {
+		var m Message
+		if v.Type < TypeMessage || v.Type > TypeReply || m.Decode(v.Type, v.Hex[HeaderSize:]) != nil {
+			continue
+		}
+
+		if got := m.Header.Decode(); !reflect.DeepEqual(got, v.Headers) {
+			t.Errorf("got the headers %q, want %q", got, v.Headers)
+		}
+		if got, err := DecodeFailure(m.Data); v.Failure != nil && (err != nil || got != *v.Failure) {
+			t.Errorf("got the failure %q, %v; want %q", got, err, *v.Failure)
+		}
+		if topic, _, _ := DecodePublication(m.Data); m.Subject == TopicSubject && string(topic) != v.Topic {
+			t.Errorf("got the topic %q, want %q", topic, v.Topic)
+		}
+	}
+}
+
 func TestUnusualPayloadVectors(t *testing.T) {
 	for _, v := range readVectors(t).Accepted {
 		name, want := v.value()
@@ -189,6 +220,9 @@ func FuzzDecode(f *testing.F) {
 		if _, payload, _ := Read(bytes.NewReader(b), 33); len(payload) > 33 {
 			t.Fatalf("Read returned %d bytes, want at most 33", len(payload))
 		}
+		_, _ = DecodeFailure(b)
+		_, _, _ = DecodePublication(b)
+		Header(b).Decode()
 		for run, r := CopyRun(b, "greet", 9), bytes.NewReader(b); run.Count > 0; {
 			var m Message
 			kind, payload, err := Read(r, MaxWhole)
@@ -197,7 +231,7 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 
-		for _, name := range []string{"hello", "peers", "open", "large", "reason", "meta", "relay", "message", "request", "reply", "notice", "credit", "backlog", "grant", "cancel"} {
+		for _, name := range []string{"hello", "peers", "open", "large", "reason", "meta", "relay", "message", "request", "reply", "gap", "credit", "backlog", "grant", "cancel"} {
 			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
 				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {
 					t.Fatalf("%s: after a round trip, got %+v, %v; want %+v", name, second, err, first)
@@ -211,7 +245,7 @@ func TestARunIsCopiedInChunks(t *testing.T) {
 	const count = 3*maxShared + 1
 	var frames []byte
 	for i := range count {
-		frames = Append(frames, TypeMessage, []byte{1, 's', byte(i)})
+		frames = Append(frames, TypeMessage, []byte{1, 's', 0, 0, byte(i)})
 	}
 	arrived := Append(slices.Clone(frames), TypePing, make([]byte, 8))
 

@@ -1,0 +1,61 @@
+// Package header collects the headers of what a node sends, from the caller's options and from the
+// tracer, and calls the tracer around handlers. Messages, requests and publications all use it.
+package header
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// An Operation has the fields of mesh.Operation. A send option is a function that changes one.
+type Operation struct {
+	Kind    string
+	Node    transport.Node
+	Subject string
+	Header  map[string]string
+}
+
+// A Tracer has the methods of a mesh.Tracer.
+type Tracer struct {
+	Sending  func(context.Context, Operation) func(error)
+	Handling func(context.Context, Operation) (context.Context, func(error))
+}
+
+// Tracing holds the tracer of a node, or nil.
+type Tracing = atomic.Pointer[Tracer]
+
+// Send calls send with the headers of an operation, and tells the tracer, which may be nil, the
+// result. wrap completes the error if the headers are invalid. Callers skip Send if there are no
+// options and no tracer.
+func Send[O ~func(*Operation)](
+	ctx context.Context, t *Tracer, op Operation, options []O, send func(wire.Header) error, wrap func(error) error,
+) (err error) {
+	op.Header = map[string]string{}
+	for _, option := range options {
+		option(&op)
+	}
+	if t != nil {
+		done := t.Sending(ctx, op)
+		defer func() { done(err) }()
+	}
+
+	encoded, ok := wire.EncodeHeader(op.Header)
+	if !ok {
+		return wrap(fmt.Errorf("%w: want headers of at most %d bytes, with keys of 1 to %d bytes",
+			link.ErrTooLarge, wire.MaxHeader, wire.MaxSubject))
+	}
+	return send(encoded)
+}
+
+// Handle calls a handler with the tracer's context, and tells the tracer the result.
+func (t *Tracer) Handle(ctx context.Context, op Operation, handle func(context.Context) error) (err error) {
+	ctx, done := t.Handling(ctx, op)
+	err = link.ErrPanicked // unless it returns
+	defer func() { done(err) }()
+	return handle(ctx)
+}

@@ -1,0 +1,4 @@
+package pubsub
+
+// ReportGap calls the subscribers as a gap from the mesh does.
+func (p *PubSub) ReportGap() { receiver{p}.Gap("") }
