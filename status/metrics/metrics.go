@@ -3,6 +3,8 @@
 //
 //	err := metrics.Start(sup, otel.GetMeterProvider())
 //
+// [Trace] adds spans for messages, requests and publications.
+//
 // Next to the code, dashboard.json is a dashboard for Grafana with a Prometheus data source.
 //
 //	cluster.link.count                  links of this node

@@ -1,0 +1,102 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+const (
+	// The header and the code are part of the protocol; see SPEC.md of package mesh.
+	ownerHeader  = "owner-of"
+	codeNotOwner = mesh.ErrorCode("not_owner")
+
+	// The pause between two attempts doubles. Nodes usually agree again within a round trip.
+	firstPause = 2 * time.Millisecond
+	maxPause   = 250 * time.Millisecond
+)
+
+// ErrNotOwner means that a node has refused a call of [Method.CallOwner], because by its own members
+// it doesn't own the key.
+var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's owner")
+
+// CallOwner calls the method on the owner of a key, which may be this node. The function runs at
+// most once, and only on a node that considers itself the owner when the request arrives. That is
+// still no lock; see [cluster.Members.Owner]. The key travels as a header, which limits its length.
+//
+// CallOwner tries again, with the current members, while the key has no owner, or the owner isn't
+// linked, is stopping, doesn't serve the method, or refuses with [ErrNotOwner]. Only ctx ends that,
+// so give it a deadline. The error then wraps its cause and the reason for the last attempt's failure.
+//
+// Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly
+// hasn't run.
+func (m Method[In, Out]) CallOwner(
+	ctx context.Context, c Cluster, key string, in In, options ...mesh.SendOption,
+) (Out, error) {
+	options = append(slices.Clip(options), mesh.WithHeader(ownerHeader, key))
+	return m.call(in, func(data []byte) ([]byte, error) {
+		for pause := firstPause; ; pause = min(2*pause, maxPause) {
+			reply, err := m.askOwner(ctx, c, key, data, options)
+			if !mayPass(err) {
+				return reply, err
+			}
+
+			if cause := sleep(ctx, pause/2+rand.N(pause/2)); cause != nil { //nolint:gosec // only spreads the attempts
+				return nil, unhandledError{fmt.Errorf("rpc: calling %s on the owner of %q: %w; last attempt: %w",
+					m.Name, key, cause, err)}
+			}
+		}
+	})
+}
+
+// askOwner makes one attempt.
+func (m Method[In, Out]) askOwner(
+	ctx context.Context, c Cluster, key string, data []byte, options []mesh.SendOption,
+) ([]byte, error) {
+	owner, err := m.owner(c, key)
+	if err != nil {
+		return nil, unhandledError{err}
+	}
+
+	// The code must not reach the caller. If that is a responder and returned it, its own caller would
+	// repeat a request that was handled.
+	reply, err := c.Mesh().Request(ctx, owner.Node, m.Name, data, options...)
+	if errors.Is(err, codeNotOwner) {
+		return nil, unhandledError{fmt.Errorf("%w: %s", ErrNotOwner, owner.Node)}
+	}
+	return reply, err
+}
+
+func (m Method[In, Out]) owner(c Cluster, key string) (cluster.Member, error) {
+	members := c.Members()
+	if m.Role != "" {
+		members = members.Filter(func(member cluster.Member) bool { return slices.Contains(member.Roles, m.Role) })
+	}
+	return members.Owner(key)
+}
+
+func (m Method[In, Out]) owns(c Cluster, key string) bool {
+	owner, err := m.owner(c, key)
+	return err == nil && owner.Self
+}
+
+// mayPass reports whether a request wasn't handled, for a reason that passes as members come and go.
+func mayPass(err error) bool {
+	passing := []error{cluster.ErrNoOwner, ErrNotOwner, mesh.ErrNoNode, mesh.ErrDown, mesh.ErrStopping, mesh.ErrNoHandler}
+	return mesh.NotHandled(err) && slices.ContainsFunc(passing, func(e error) bool { return errors.Is(err, e) })
+}
+
+// sleep waits for d. If ctx ends first, it returns the cause.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return context.Cause(ctx)
+}

@@ -1,0 +1,133 @@
+// Package rpc adds types to the requests of a mesh, and sends them to the owners of keys.
+//
+// A [Method] is declared once, where callers and servers can both import it:
+//
+//	const ErrIllegal = mesh.ErrorCode("illegal_move")
+//
+//	var Play = rpc.Method[Move, Board]{Name: "play"}
+//
+//	err := Play.Serve(sup, rooms.play)
+//	…
+//	board, err := Play.CallOwner(ctx, sup, move.Room, move)
+//	if errors.Is(err, ErrIllegal) { … }
+//
+// A call is one [mesh.Mesh.Request] whose subject is the method's name, and whose data is the encoded
+// value. So deadlines, headers, error codes and tracing work as they do there.
+package rpc
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// A Cluster is this node's part of a cluster, usually a [*cluster.Supervisor]. Its methods are
+// called for each request, from any goroutine, and must not block.
+type Cluster interface {
+	Mesh() *mesh.Mesh
+	Members() cluster.Members
+}
+
+// A Codec turns values into bytes and back. It is called from many goroutines at once. Both
+// functions get a pointer: to a Method's In or Out.
+type Codec interface {
+	Marshal(v any) ([]byte, error)
+	Unmarshal(data []byte, v any) error
+}
+
+type jsonCodec struct{}
+
+func (jsonCodec) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
+func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
+
+// A Method is a kind of request that takes an In and returns an Out. It must be the same on all
+// nodes. Its methods may be called from any goroutine.
+type Method[In, Out any] struct {
+	// Name is the subject of the requests, 1 to 255 bytes.
+	Name string
+	// Role limits the owners of CallOwner to the members with that role. Empty means all members.
+	Role string
+	// Codec encodes In and Out. Nil means JSON.
+	Codec Codec
+}
+
+func (m Method[In, Out]) codec() Codec {
+	if m.Codec == nil {
+		return jsonCodec{}
+	}
+	return m.Codec
+}
+
+// Serve makes f answer the method's calls on this node, and replaces the previous function. Nil
+// removes it. f is called like a [mesh.Responder]; [Request] tells it who is calling. A request that
+// can't be decoded fails without calling f. The error is that of [mesh.Mesh.Respond].
+func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, error), options ...mesh.Option) error {
+	if f == nil {
+		return c.Mesh().Respond(m.Name, nil)
+	}
+
+	return c.Mesh().Respond(m.Name, func(ctx context.Context, msg mesh.Message) ([]byte, error) {
+		if key, ok := msg.Header[ownerHeader]; ok && !m.owns(c, key) {
+			return nil, codeNotOwner
+		}
+
+		var in In
+		if err := m.codec().Unmarshal(msg.Data, &in); err != nil {
+			return nil, fmt.Errorf("rpc: decoding the request to %s: %w", m.Name, err)
+		}
+		out, err := f(context.WithValue(ctx, requestKey{}, msg), in)
+		if err != nil {
+			return nil, err
+		}
+
+		reply, err := m.codec().Marshal(&out)
+		if err != nil {
+			return nil, fmt.Errorf("rpc: encoding the reply of %s: %w", m.Name, err)
+		}
+		return reply, nil
+	}, options...)
+}
+
+type requestKey struct{}
+
+// Request returns the request that a function given to [Method.Serve] is answering, with its sender,
+// headers and certificate. For any other context, it returns the zero Message.
+func Request(ctx context.Context) mesh.Message {
+	msg, _ := ctx.Value(requestKey{}).(mesh.Message)
+	return msg
+}
+
+// Call calls the method once on a node, which may be this one. The error is that of
+// [mesh.Mesh.Request], or wraps the codec's.
+func (m Method[In, Out]) Call(
+	ctx context.Context, c Cluster, n cluster.Node, in In, options ...mesh.SendOption,
+) (Out, error) {
+	return m.call(in, func(data []byte) ([]byte, error) { return c.Mesh().Request(ctx, n, m.Name, data, options...) })
+}
+
+// call encodes in, passes it to request, and decodes the reply.
+func (m Method[In, Out]) call(in In, request func([]byte) ([]byte, error)) (Out, error) {
+	var none, out Out
+	data, err := m.codec().Marshal(&in)
+	if err != nil {
+		return none, unhandledError{fmt.Errorf("rpc: encoding the request to %s: %w", m.Name, err)}
+	}
+
+	reply, err := request(data)
+	if err != nil {
+		return none, err
+	}
+	if err := m.codec().Unmarshal(reply, &out); err != nil {
+		return none, fmt.Errorf("rpc: decoding the reply of %s: %w", m.Name, err)
+	}
+	return out, nil
+}
+
+// An unhandledError is an error for which [mesh.NotHandled] is true.
+type unhandledError struct{ error }
+
+func (e unhandledError) Unwrap() error  { return e.error }
+func (unhandledError) NotHandled() bool { return true }
