@@ -16,6 +16,7 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -188,8 +189,8 @@ func TestNonCanonicalNodeNames(t *testing.T) {
 			if err := a.Disconnect(ctx, n); err != nil || peerCount(a) != 0 {
 				t.Errorf("Disconnect: got %v and %d peers, want nil and 0", err, peerCount(a))
 			}
-			if _, ok := n.IP(); ok && !a.Snapshot().Ended[n.Addr()].OnPurpose {
-				t.Error("Departed = false, want true")
+			if _, ok := n.IP(); ok && !a.Snapshot().Ended[peers.Canonical(n).Addr()].OnPurpose {
+				t.Error("the link has not ended on purpose")
 			}
 		})
 	}

@@ -74,7 +74,9 @@ func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	i := newIntruder(t)
 	conn, err := i.link(m)
 	must(t, err)
-	send := func() error { return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) }
+	send := func() error {
+		return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s\x00\x00"), []byte("data"))
+	}
 	must(t, send())
 	eventually(t, "the first message", func() bool { return handled.Load() == 1 })
 	must(t, cutLink(m, i.Node))
@@ -97,7 +99,7 @@ func TestLateMessagesDoNotFailClose(t *testing.T) {
 
 	closed := make(chan error)
 	go func() { closed <- m.Close() }()
-	for writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s"), []byte("data")) == nil {
+	for writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s\x00\x00"), []byte("data")) == nil {
 		time.Sleep(time.Millisecond)
 	}
 	must(t, <-closed)
@@ -234,13 +236,13 @@ func TestNameIsVerifiedForAnIncomingLink(t *testing.T) {
 }
 
 // Disconnect also stops a handshake that has already been approved.
-func TestDisconnectDuringAHandshake(t *testing.T) {
+func TestBanDuringAHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
 		a.dialer.Connect = network{dial: a.dialer.Connect}.withWriteHook(func(frame []byte) {
 			if wire.Type(frame[0]) == wire.TypeHello {
-				must(t, cutLink(a, b.Self()))
+				must(t, a.Ban(b.Self()))
 			}
 		}).dial
 		err := a.Connect(t.Context(), b.Self())

@@ -22,6 +22,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
@@ -29,6 +30,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -48,6 +50,8 @@ const (
 // methods may be called from any goroutine, including from handlers. Those of a nil Mesh fail with
 // [ErrNoMesh], or do nothing.
 type Mesh struct {
+	topicsPort
+
 	cfg   Config
 	log   *ratelog.Logger // queues lines, so it may be used under a lock
 	ctx   context.Context //nolint:containedctx // done once Close is called
@@ -61,6 +65,8 @@ type Mesh struct {
 	dialer  *dial.Dialer
 	links   *link.Options
 	streams *stream.Set
+	topics  *topics.Hub
+	tracing header.Tracing
 
 	changed signal.Signal // rung when a peer comes, goes or answers a sync, or a slot becomes free
 	started sync.Once
@@ -127,6 +133,8 @@ func newMesh(network network, cfg Config) *Mesh {
 	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
 	m.links = m.linkOptions()
+	m.topics = m.newTopics()
+	m.topicsPort = topics.NewPort(m.topics)
 	return m
 }
 
@@ -206,6 +214,7 @@ func (m *Mesh) watchLinks() {
 		select {
 		case <-tick:
 			m.checkLinks(interval)
+			m.tickTopics()
 		case <-m.view.Timer.C:
 			m.updatePeers()
 		case <-m.view.RedialTimer.C:

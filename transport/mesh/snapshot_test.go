@@ -153,6 +153,7 @@ func TestEachPeerLearnsWhetherItIsListed(t *testing.T) {
 		must(t, ms[0].Announce(transport.Announcement{State: transport.Ready, Unlisted: []string{ms[1].id().String()}}))
 		check("unlisted", true)
 		must(t, ms[0].Disconnect(t.Context(), ms[1].Self()))
+		synctest.Wait()
 		connect(t, ms[1], ms[0])
 		check("on a new link", true)
 		must(t, ms[0].Announce(transport.Announcement{State: transport.Ready}))
@@ -234,6 +235,7 @@ func TestNilMesh(t *testing.T) {
 	}
 
 	m.Start()
+	m.SetTracer(nil)
 	m.Monitor(ctx, nil)
 	if m.Self() != "" || m.Cluster() != "" || m.Addr() == nil || m.Close() != nil {
 		t.Error("a nil mesh has a name, or fails to close")
