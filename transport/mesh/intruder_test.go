@@ -235,7 +235,7 @@ func TestNameIsVerifiedForAnIncomingLink(t *testing.T) {
 	}
 }
 
-// Disconnect also stops a handshake that has already been approved.
+// Ban also stops a handshake that has already been approved.
 func TestBanDuringAHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()

@@ -205,9 +205,9 @@ func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 }
 
 func TestMemberThatExceedsALimitLosesItsLink(t *testing.T) {
-	// Each entry of this report has 32 bytes.
-	report := bytes.Repeat(wire.Nodes{{9}: "10.0.0.99:4370"}.Encode(), 512<<10/32)
-	longer := slices.Concat(report[32:], wire.Nodes{{9}: "10.0.0.199:4370"}.Encode())
+	report := make([]byte, 512<<10) // padded with fields of a later version
+	copy(report, wire.Nodes{{9}: "10.0.0.99:4370"}.Encode())
+	longer := slices.Concat(report, []byte{0})
 	message := wire.Append(nil, wire.TypeMessage, append([]byte("\x01s\x00\x00"), make([]byte, 64<<10)...))
 
 	for _, tt := range []struct {
