@@ -36,7 +36,7 @@ func (m *Mesh) approve(ctx context.Context, s *auth.Session, t dial.Target) erro
 	case h.Cluster != self.Cluster:
 		ours, theirs := cmp.Or(self.Cluster, "(not set)"), cmp.Or(h.Cluster, "(not set)")
 		m.log.Once("refused a node of another cluster; nodes that belong together need the same CLUSTER_NAME", h.Cluster,
-			"node", h.Node, "its_cluster", theirs, "this_cluster", ours)
+			"node", h.Node, "its_cluster", wire.Printable(theirs), "this_cluster", ours)
 		return refuse(CodeCluster, "the cluster of %s is %s", self.Node, ours)
 	}
 	if err := locked(m, func() error { return m.checkWanted(h, t) }); err != nil {
@@ -73,7 +73,7 @@ func (m *Mesh) verifyPeer(ctx context.Context, s *auth.Session) error {
 }
 
 func refuseExpired(s *auth.Session) *RefusedError {
-	return refuse(CodeTLS, "the certificate of %s expired at %s", s.Peer.Node, s.NotAfter.Format(time.RFC3339))
+	return refuse(CodeTLS, "the certificate of %s expired at %s", s.Peer.Node, s.NotAfter().Format(time.RFC3339))
 }
 
 // checkWanted runs the checks whose result can change during a handshake. The caller holds mu.

@@ -48,13 +48,18 @@ type Config struct {
 	// TLS authenticates nodes by certificates, instead of Secrets or in addition. The mesh
 	// uses a copy that allows only TLS 1.3 and has both sides verify, so RootCAs and
 	// ClientCAs are required. A dialler verifies the host that it has dialled, or
-	// ServerName if that is set. InsecureSkipVerify requires VerifyConnection, which then
-	// replaces RootCAs, and ClientCAs if that is nil. To change certificates at run time,
-	// use GetCertificate, GetClientCertificate and GetConfigForClient. No callback replaces
-	// RootCAs; to change authorities at run time, verify in VerifyConnection instead.
+	// ServerName if that is set. InsecureSkipVerify requires VerifyConnection or
+	// VerifyPeerCertificate, which then replaces RootCAs, and ClientCAs if that is nil. To change
+	// certificates at run time, use GetCertificate, GetClientCertificate and GetConfigForClient. If
+	// GetClientCertificate is the only source, it serves both roles; so go-spiffe's
+	// tlsconfig.MTLSClientConfig works as it is. No callback replaces RootCAs; to change authorities
+	// at run time, verify in VerifyConnection instead.
 	//
-	// A link and its streams end when the peer's certificate from the handshake expires, even if
-	// the peer has a new one by then. A supervisor then links the two nodes again.
+	// Without VerifyPeer, every certificate of these authorities makes its holder a member. Don't
+	// name an authority that also signs for other services.
+	//
+	// Linked nodes check for renewed certificates, more often as the old ones near their end. A link
+	// and its streams end only if the peer's certificate expires without a successor.
 	TLS *tls.Config
 
 	// VerifyPeer ties a certificate to a node. Both sides call it for each address that

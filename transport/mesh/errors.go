@@ -131,7 +131,7 @@ const (
 	CodeUnwanted        Code = 5  // disconnected, banned or removed
 	CodeDuplicate       Code = 6  // already linked
 	CodeLeft            Code = 7  // the node is leaving
-	CodeMalformed       Code = 8  // an invalid frame (reserved)
+	CodeMalformed       Code = 8  // the receiver has broken the protocol
 	CodeSilent          Code = 9  // nothing was received for Config.DownAfter
 	CodeTLS             Code = 10 // the certificate was refused
 	CodeFull            Code = 11 // Config.MaxPeers is reached
@@ -185,7 +185,7 @@ func (e *RefusedError) wire() *wire.Refusal {
 
 // refuse returns a refusal by this node.
 func refuse(c Code, format string, args ...any) *RefusedError {
-	return &RefusedError{Code: c, Reason: fmt.Sprintf(format, args...)}
+	return &RefusedError{Code: c, Reason: wire.Printable(fmt.Sprintf(format, args...))}
 }
 
 // codeOf returns CodeNone unless err is a refusal.

@@ -1,13 +1,17 @@
 package mesh
 
 import (
+	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // certifiedPair links two nodes, and opens a stream from the first to the second.
@@ -78,27 +82,96 @@ func TestExpiredCertificateEndsLinkAndStreams(t *testing.T) {
 	}
 }
 
-func TestRenewedCertificateLinksAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ca := newAuthority(t)
-		var current atomic.Pointer[tls.Certificate]
-		current.Store(new(ca.certificate(t, "node")))
-		time.Sleep(59 * time.Minute)
+// renewing returns a configuration whose certificate the test can replace.
+func renewing(t *testing.T, ca *authority) (*tls.Config, *atomic.Pointer[tls.Certificate]) {
+	t.Helper()
+	var current atomic.Pointer[tls.Certificate]
+	current.Store(new(ca.certificate(t, "node")))
+	return &tls.Config{
+		RootCAs: ca.pool, ClientCAs: ca.pool,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return current.Load(), nil },
+	}, &current
+}
 
-		next := newAuthority(t)
-		next.pool.AddCert(ca.cert)
-		renewing := next.config(t, "node")
-		renewing.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return current.Load(), nil }
-		a, b, _ := certifiedPair(t, next.config(t, "node"), renewing)
-		events := a.Events(t.Context())
+func TestRenewedCertificatesKeepLinkAndStreams(t *testing.T) {
+	for _, margin := range []time.Duration{30 * time.Minute, 3 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			ca := newAuthority(t)
+			first, dialler := renewing(t, ca)
+			time.Sleep(10 * time.Minute)
+			later := newAuthority(t)
+			later.pool = ca.pool
+			ca.pool.AddCert(later.cert)
+			second, acceptor := renewing(t, later)
+			a, b, stream := certifiedPair(t, first, second)
+			must(t, stream.SetDeadline(time.Time{}))
+			events := a.Events(t.Context())
 
-		current.Store(new(next.certificate(t, "node")))
-		time.Sleep(61 * time.Second)
-		if down := nextDown(t, events); down.Reason != ReasonExpired {
-			t.Errorf("got reason %q, want %q", down.Reason, ReasonExpired)
+			// Each side gets its new certificate that long before its old one expires.
+			for range 2 {
+				for _, current := range []*atomic.Pointer[tls.Certificate]{dialler, acceptor} {
+					time.Sleep(time.Until(current.Load().Leaf.NotAfter) - margin)
+					next := newAuthority(t) // which expires like the certificate
+					ca.pool.AddCert(next.cert)
+					current.Store(new(next.certificate(t, "node")))
+				}
+			}
+			time.Sleep(margin + time.Second)
+
+			wantNoEvents(t, events)
+			if _, err := stream.Write([]byte{0}); err != nil {
+				t.Errorf("renewed %s before the expiry: %v", margin, err)
+			}
+			if !b.peer(a.id()).Link.Certificate().Equal(dialler.Load().Leaf) {
+				t.Error("handlers still see an old certificate")
+			}
+		})
+	}
+}
+
+func TestRenewedCertificateIsVerified(t *testing.T) {
+	for _, check := range []string{"authority", "VerifyConnection", "VerifyPeerCertificate", "VerifyPeer"} {
+		for dialler := range 2 {
+			synctest.Test(t, func(t *testing.T) {
+				old := newAuthority(t)
+				expiring, current := renewing(t, old)
+				accepted := current.Load().Leaf
+				time.Sleep(50 * time.Minute)
+
+				ca := newAuthority(t)
+				ca.pool.AddCert(old.cert)
+				old.pool.AddCert(ca.cert)
+				strict := Config{TLS: ca.config(t, "node")}
+				strict.TLS.ServerName, expiring.ServerName = "node", "node"
+				verify := func(raw []byte) error {
+					if !bytes.Equal(raw, accepted.Raw) {
+						return errors.New("not this one")
+					}
+					return nil
+				}
+				switch check {
+				case "authority":
+					ca = newAuthority(t)
+				case "VerifyConnection":
+					strict.TLS.VerifyConnection = func(s tls.ConnectionState) error { return verify(s.PeerCertificates[0].Raw) }
+				case "VerifyPeerCertificate": // like go-spiffe
+					strict.TLS.InsecureSkipVerify, strict.TLS.RootCAs, strict.TLS.ClientCAs = true, nil, nil
+					strict.TLS.VerifyPeerCertificate = func(raw [][]byte, _ [][]*x509.Certificate) error { return verify(raw[0]) }
+				default:
+					strict.VerifyPeer = func(s tls.ConnectionState, _ transport.Node) error { return verify(s.PeerCertificates[0].Raw) }
+				}
+
+				fake := newFakeNet()
+				ms := []*Mesh{fake.listen(t, 0, func(c *Config) { c.TLS, c.VerifyPeer = strict.TLS, strict.VerifyPeer }), fake.listen(t, 1, withTLS(expiring))}
+				connect(t, ms[dialler], ms[1-dialler])
+				current.Store(new(ca.certificate(t, "node")))
+				time.Sleep(10*time.Minute + time.Second)
+				if end := ms[0].Snapshot().Ended[nodeAt(1).Addr()]; end.Reason != "expired" {
+					t.Errorf("%s, dialled by node %d: the link's end is %+v, want expired", check, dialler, end)
+				}
+			})
 		}
-		connect(t, a, b)
-	})
+	}
 }
 
 // This test follows the procedure in SECURITY.md.

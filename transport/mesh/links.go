@@ -42,7 +42,7 @@ func (m *Mesh) read(p *peers.Peer) {
 
 func (m *Mesh) readEnded(p *peers.Peer, err error) {
 	defer p.Session.Raw.Close() // last, so the peer is down here when its own Close returns
-	why := reasonLost
+	why, answer := reasonLost, &RefusedError{}
 	switch refusal, told := errors.AsType[*wire.Refusal](err); {
 	case m.ctx.Err() != nil:
 		why = reasonClosed
@@ -52,6 +52,7 @@ func (m *Mesh) readEnded(p *peers.Peer, err error) {
 		why = reasonLeft
 	case errors.Is(err, ErrProtocol):
 		m.log.Limited(slog.LevelWarn, "a peer broke the protocol", string(p.Node), "node", p.Node, "error", err)
+		answer = refuse(CodeMalformed, "%v", err)
 	case p.Link.Stopping():
 	case !told || Code(refusal.Code) == CodeDuplicate:
 		why = reasonReset
@@ -60,7 +61,7 @@ func (m *Mesh) readEnded(p *peers.Peer, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.peers.ByID[p.Instance] == p {
-		m.drop(p, why, &RefusedError{})
+		m.drop(p, why, answer)
 	}
 }
 
@@ -77,6 +78,10 @@ func (m *Mesh) handleFrame(p *peers.Peer, t wire.Type, payload []byte) (err erro
 		p.Link.Control(wire.TypeReproof, p.Session.Prove(payload))
 	case wire.TypeReproof:
 		p.Session.Verify(payload)
+	case wire.TypeRenew:
+		if p.Session.Dialled {
+			m.renew(p)
+		}
 	default:
 		err = m.view.Take(p.Instance, t, payload)
 		m.notifyOfView()
@@ -122,6 +127,9 @@ func (m *Mesh) drop(p *peers.Peer, why reason, refusal *RefusedError) {
 
 // checkLink drops a peer that is silent or whose credentials have expired. The caller holds mu.
 func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
+	if p.Session.RenewalDue() {
+		m.renew(p)
+	}
 	proofOverdue := p.Session.Challenge(p.Link.Control)
 	unanswered := m.view.TickSync(p.Instance, interval)
 	silence := p.Link.Tick(interval, m.cfg.Heartbeat)
@@ -130,7 +138,7 @@ func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
 	case proofOverdue:
 		m.drop(p, reasonSecret, refuse(CodeSecret, "the secret that you have proved is no longer valid"))
 	case p.Session.Expired():
-		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired", string(p.Node), "node", p.Node, "not_after", p.Session.NotAfter)
+		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired", string(p.Node), "node", p.Node, "not_after", p.Session.NotAfter())
 		m.drop(p, reasonExpired, refuseExpired(p.Session))
 	case silence >= m.cfg.DownAfter:
 		m.drop(p, reasonSilent, refuse(CodeSilent, "nothing was heard from you"))

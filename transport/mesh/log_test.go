@@ -3,9 +3,12 @@ package mesh
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -189,6 +192,34 @@ func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 		time.Sleep(time.Minute)
 		if logs.lines("don't agree") != 1 || logs.lines("agree again") != 0 {
 			t.Errorf("want only the disagreement:\n%s", logs.out)
+		}
+	})
+}
+
+// TLS quotes the protocols that a client has offered, and the names in a server's certificate.
+func TestStrangersCannotFillTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		logs, fake, ca := newLogRecorder(nil), newFakeNet(), newAuthority(t)
+		ours := ca.config(t, "node")
+		ours.ServerName = "node"
+		m := fake.listen(t, 0, func(c *Config) { c.TLS, c.Logger = ours, slog.New(logs) })
+
+		protocols := slices.Repeat([]string{strings.Repeat("\x1b", 255)}, 200)
+		for i := range 300 {
+			conn := tls.Client(fake.rawConn(t, 1+i, m), &tls.Config{ServerName: "node", NextProtos: protocols})
+			if conn.Handshake() == nil {
+				t.Fatal("the handshake has worked")
+			}
+		}
+		synctest.Wait()
+		if lines := logs.lines("refused a connection"); lines != 256 || logs.out.Len() > lines*2<<10 {
+			t.Errorf("got %d lines with %d bytes; want 256 of at most 2 KiB", lines, logs.out.Len())
+		}
+
+		stranger := fake.listen(t, 999, withTLS(ca.config(t, strings.Repeat("\x1b", 50_000))))
+		err := m.Connect(t.Context(), stranger.Self())
+		if text := fmt.Sprint(err); codeOf(err) != CodeTLS || len(text) > 2<<10 || strings.Contains(text, "\x1b") {
+			t.Errorf("got %d bytes, %.200q; want a short, printable refusal", len(text), text)
 		}
 	})
 }

@@ -22,15 +22,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -155,15 +152,14 @@ func TestSpecStatuses(t *testing.T) {
 func TestSpecLimits(t *testing.T) {
 	c := listen(t, nil).cfg
 	code := map[string]int64{
-		"Cluster": wire.MaxCluster, "Name": longestName(), "Advertise": wire.MaxAddrs, "Meta": wire.MaxMeta, "Secrets": wire.MaxSecrets,
-		"secret": secret.MinBytes, "distinct": secret.MinDistinct,
-		"MaxHandshakes": int64(c.MaxHandshakes), "MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
-		"largest MaxMessage": wire.MaxData, "SendQueue": int64(c.SendQueue), "ReceiveQueue": defaultWindow,
-		"largest window": defaultMaxWindow, "leftover": maxLeftover, "announced": bulk.MaxAnnounced,
-		"ReceiveLarge": int64(c.ReceiveLarge), "MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
+		"cluster": wire.MaxCluster, "name": longestName(), "addresses": wire.MaxAddrs, "metadata": wire.MaxMeta, "secrets": wire.MaxSecrets,
+		"MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
+		"largest MaxMessage": wire.MaxData, "window": defaultWindow,
+		"largest window": defaultMaxWindow, "announced": bulk.MaxAnnounced,
+		"MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
+		"record": wire.MaxRecord, "roles": wire.MaxRoles, "offers": wire.MaxOffers,
 		"hello": wire.MaxHello, "reason": wire.MaxText, "peers": wire.MaxFrame, "subject": wire.MaxSubject,
 		"headers": wire.MaxHeader, "depth": wire.MaxDepth,
-		"bans": peers.MaxRemembered, "apart": view.MaxApart, "streams": maxOpening, "many dials": dial.MaxUnpaced,
 	}
 	compareValues(t, "## Limits", code)
 }
@@ -181,10 +177,10 @@ func TestSpecTimes(t *testing.T) {
 	c := listen(t, nil).cfg
 	code := map[string]int64{}
 	for name, d := range map[string]time.Duration{
-		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter, "DivergedAfter": c.DivergedAfter,
-		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime, "keepalive": sock.KeepAliveIdle,
+		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
+		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime,
 		"jam": credit.JamTime, "unlinked": topics.UnlinkedTime,
-		"yield": dial.YieldTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
+		"yield": dial.YieldTime, "redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
 	} {
 		code[name] = int64(d)
 	}
@@ -250,7 +246,7 @@ func TestSpecStrings(t *testing.T) {
 func TestNamedTestsExist(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	inside, err2 := filepath.Glob("internal/*/*_test.go")
-	rules, err3 := filepath.Glob("../../internal/test/rules/*_test.go")
+	rules, err3 := filepath.Glob("../../internal/test/*/*_test.go")
 	must(t, errors.Join(err, err2, err3))
 	var code strings.Builder
 	for _, f := range slices.Concat(files, inside, rules) {

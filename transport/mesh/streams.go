@@ -70,8 +70,9 @@ func (m *Mesh) ListenService(service string) (net.Listener, error) {
 // killed, Read returns [io.ErrUnexpectedEOF], unless Config.Insecure is set.
 //
 // A stream survives the loss of its link for two minutes. It is cut when the node is disconnected
-// or replaced, its secret is revoked, or its certificate expires. Read and Write then fail with a
-// [NodeError] with [ErrDown], or with [ErrClosed] if this mesh was closed.
+// or replaced, its secret is revoked, or its certificate expires and wasn't renewed on the link that
+// the stream began with. Read and Write then fail with a [NodeError]
+// with [ErrDown], or with [ErrClosed] if this mesh was closed.
 //
 // Dial's error is a [NodeError] with [ErrSubject], [ErrNoNode], [ErrDown], [ErrStopping], or a cause
 // that [Mesh.Connect] lists. A [RefusedError] has [CodeNoService] if there is no listener, and
@@ -102,7 +103,8 @@ func (m *Mesh) Dial(ctx context.Context, n transport.Node, service string) (conn
 	return conn, err
 }
 
-// retryStream dials again if the peer is too busy, or if its link has just been replaced.
+// retryStream dials again if the peer is too busy, or if its link has just been replaced. With an
+// empty service, it renews the link's certificates and returns no stream.
 func (m *Mesh) retryStream(ctx context.Context, id wire.Instance, service string) (net.Conn, error) {
 	deadline := time.Now().Add(m.cfg.HandshakeTimeout)
 	for backoff := openBackoff; ; backoff *= 2 {
@@ -211,14 +213,22 @@ func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer, known []dial.Ta
 
 // openStream is the dialler's second half of a stream's handshake.
 func (m *Mesh) openStream(ctx context.Context, s *auth.Session, p *peers.Peer, service string) (conn net.Conn, err error) {
-	if err := m.verifyPeer(ctx, s); err != nil {
-		return nil, err
-	}
 	if err := checkInstance(s.Peer, p.Instance); err != nil {
 		return nil, err
 	}
+	s.Peer = p.Hello
+	if err := m.verifyPeer(ctx, s); err != nil {
+		return nil, err
+	}
+
 	open := wire.Open{From: m.self.Load().Instance, To: p.Instance, Proof: s.OpenProof(p.Session), Service: service}
-	if err = s.Ask(wire.TypeOpen, open.Encode()); err == nil {
+	err = s.Ask(wire.TypeOpen, open.Encode())
+	s.Link = p.Session
+	switch {
+	case err != nil:
+	case service == "":
+		m.takeCertificate(s)
+	default:
 		conn, err = m.addStream(s, service)
 	}
 	if err != nil {
@@ -253,6 +263,13 @@ func (m *Mesh) acceptStream(ctx context.Context, c *gate.Conn, s *auth.Session) 
 	if err := m.verifyPeer(ctx, s); err != nil {
 		return err
 	}
+
+	s.Link = p.Session
+	if open.Service == "" {
+		defer m.takeCertificate(s)
+		return s.Send(wire.TypeWelcome, nil)
+	}
+
 	m.gate.Release(c)
 	switch conn, err := m.addStream(s, open.Service); {
 	case errors.Is(err, stream.ErrNoService):

@@ -178,6 +178,7 @@ def frames():
         f("relay", 40, count(16, 1) + sized(record(RECORD)), other=count(16, 1).hex(), record=RECORD),
         f("sync", 41, u64(5) + listing([count(16, 1) + u64(258)]), round=5, other=count(16, 1).hex(), revision=258),
         f("synced", 42, u64(5)),
+        f("renew", 44),
         f("listed", 43, b"\x00"),
         f("record", 25, record(RECORD), record=RECORD),
         f("record", 25, record(EMPTY), record=EMPTY),

@@ -15,7 +15,6 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -69,10 +68,11 @@ type Session struct {
 	Sent    *wire.Hello   // what the peer knows about this node; the dialler has it after AskForLink
 	RTT     time.Duration // how long the first Expect took
 
-	// NotAfter is when the peer's certificate expires, in a mesh with certificates.
-	NotAfter    time.Time
-	clockOffset time.Duration // of tls.Config.Time
-	certificate atomic.Pointer[x509.Certificate]
+	// Link is set on a stream, once the dialler has proved which link it belongs to.
+	Link *Session
+
+	credential atomic.Pointer[credential] // nil in a mesh without certificates
+	renewAt    time.Time
 
 	auth *Authenticator
 	ekm  []byte // the exported keying material, to which proofs are bound
@@ -144,14 +144,14 @@ func (s *Session) secure(ctx context.Context, side func(net.Conn, *tls.Config) *
 	s.Conn = conn
 	switch err := conn.HandshakeContext(ctx); {
 	case err != nil && (HungUp(err) || ctx.Err() != nil):
-		return fmt.Errorf("mesh: the connection ended during the TLS handshake: %w", err)
+		return fmt.Errorf("mesh: the connection ended during the TLS handshake: %w", wire.PrintableError(err))
 	case err != nil:
-		return s.auth.explain(fmt.Errorf("%w: TLS: %w", wire.ErrProtocol, err))
+		return s.auth.explain(fmt.Errorf("%w: TLS: %w", wire.ErrProtocol, wire.PrintableError(err)))
 	case s.State().NegotiatedProtocol != ALPN:
 		return fmt.Errorf("%w: TLS without the protocol %q", wire.ErrProtocol, ALPN)
 	}
 
-	s.noteExpiry(config)
+	s.noteCertificate(config)
 	return nil
 }
 
@@ -174,7 +174,7 @@ func (s *Session) Certifies(host string) bool {
 	if a := s.auth; !a.certificates || a.tls.InsecureSkipVerify || a.tls.ServerName != "" {
 		return true
 	}
-	return s.State().PeerCertificates[0].VerifyHostname(host) == nil
+	return s.Certificate().VerifyHostname(host) == nil
 }
 
 // Send writes a frame of the handshake.

@@ -9,6 +9,8 @@ import (
 	"math/big"
 	"net"
 	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // ALPN is the protocol's name in TLS.
@@ -28,7 +30,7 @@ func (e *CertificateError) Error() string { return e.Reason }
 // explain turns a TLS error into a CertificateError if it is about a certificate.
 func (a *Authenticator) explain(err error) error {
 	if own, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return &CertificateError{Reason: "the peer's certificate: " + own.Err.Error()}
+		return &CertificateError{Reason: wire.Printable("the peer's certificate: " + own.Err.Error())}
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == remoteAlert && a.certificates {
 		return &CertificateError{Reason: op.Err.Error(), ByPeer: true}
@@ -53,7 +55,7 @@ func CheckTLS(c *tls.Config) error {
 }
 
 func checkAccepting(name string, c *tls.Config) error {
-	if len(c.Certificates) == 0 && c.GetCertificate == nil {
+	if len(c.Certificates) == 0 && c.GetCertificate == nil && c.GetClientCertificate == nil {
 		return fmt.Errorf("mesh: %s has no certificate to accept peers with: set Certificates or GetCertificate", name)
 	}
 	return checkVerifying(name, c, "ClientCAs", c.ClientCAs)
@@ -61,8 +63,9 @@ func checkAccepting(name string, c *tls.Config) error {
 
 func checkVerifying(name string, c *tls.Config, field string, authorities *x509.CertPool) error {
 	switch {
-	case c.InsecureSkipVerify && c.VerifyConnection == nil:
-		return fmt.Errorf("mesh: %s.InsecureSkipVerify is true and VerifyConnection is nil, which would let everybody in: leave it false, or set VerifyConnection", name)
+	case c.InsecureSkipVerify && c.VerifyConnection == nil && c.VerifyPeerCertificate == nil:
+		return fmt.Errorf("mesh: %s.InsecureSkipVerify is true and VerifyConnection is nil, which would let everybody in: "+
+			"leave it false, or set VerifyConnection or VerifyPeerCertificate", name)
 	case !c.InsecureSkipVerify && authorities == nil:
 		return fmt.Errorf("mesh: %s.%s is nil, which would trust every public authority: set it to the authority of the cluster's certificates", name, field)
 	}
@@ -83,8 +86,14 @@ func restrict(c *tls.Config) *tls.Config {
 func harden(c *tls.Config) *tls.Config {
 	c = restrict(c.Clone())
 	c.ClientAuth = tls.RequireAndVerifyClientCert
-	if c.ClientCAs == nil { // allowed only if VerifyConnection decides
+	if c.ClientCAs == nil { // allowed only if a callback decides
 		c.ClientAuth = tls.RequireAnyClientCert
+	}
+	if get := c.GetClientCertificate; get != nil && len(c.Certificates) == 0 && c.GetCertificate == nil {
+		// This is a client's configuration, such as go-spiffe's. Its certificate serves both roles.
+		c.GetCertificate = func(info *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return get(&tls.CertificateRequestInfo{SignatureSchemes: info.SignatureSchemes, Version: tls.VersionTLS13})
+		}
 	}
 	if verify := c.VerifyConnection; verify != nil {
 		c.VerifyConnection = func(state tls.ConnectionState) error { return wrapVerifyError(verify(state)) }

@@ -34,7 +34,8 @@ type Peer struct {
 	Target  dial.Target   // where the link was dialled; zero if the peer dialled
 	Opening chan struct{} // a token for each stream that is being dialled
 
-	Reached atomic.Pointer[dial.Target] // where a stream was opened last
+	Reached  atomic.Pointer[dial.Target] // where a stream was opened last
+	Renewing atomic.Bool                 // the link's certificates are being renewed
 }
 
 // A Table holds the peers. Its owner reads the exported maps, and changes them through methods.

@@ -104,7 +104,7 @@ func (s *Set) Left(id wire.Instance) {
 }
 
 // CutOrphans is called regularly. It cuts the streams whose peer hasn't been linked for OrphanTime,
-// and those whose certificate has expired, which may be older than that of the current link.
+// and those whose certificate has expired. A later link doesn't vouch for them.
 func (s *Set) CutOrphans(cause error, linked func(wire.Instance) bool) {
 	now := time.Now()
 	s.each(func(c *Conn) {

@@ -19,7 +19,7 @@ var ErrProtocol = errors.New("mesh: the other end doesn't speak this protocol")
 
 // Malformed returns an error that wraps ErrProtocol.
 func Malformed(format string, args ...any) error {
-	return fmt.Errorf("%w: malformed frame: %s", ErrProtocol, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: malformed frame: %s", ErrProtocol, Printable(fmt.Sprintf(format, args...)))
 }
 
 // A Type says what a frame is for.
@@ -60,6 +60,7 @@ const (
 	TypeSync   Type = 41 // a Sync: send what is due, and then synced
 	TypeSynced Type = 42 // the number from the sync
 	TypeListed Type = 43 // a flag: whether the sender's sources list the receiver
+	TypeRenew  Type = 44 // empty: the dialler is to renew the certificates
 )
 
 // Sizes in bytes, and other limits.
@@ -92,7 +93,7 @@ const maxFields = 8 + 8 + 1 + 1 + MaxSubject + 2
 func (t Type) Known() bool {
 	between := func(first, last Type) bool { return t >= first && t <= last }
 	return between(TypeProof, TypeRefuse) || between(TypePing, TypeOpen) || between(TypeMessage, TypePart) ||
-		between(TypeDigest, TypeDrained) || between(TypeCredit, TypeEnd) || between(TypeRelay, TypeListed)
+		between(TypeDigest, TypeDrained) || between(TypeCredit, TypeEnd) || between(TypeRelay, TypeRenew)
 }
 
 // sizes returns the minimum and maximum length of a payload.

@@ -116,14 +116,14 @@ func DecodeRefusal(payload []byte) error {
 	if d.err != nil {
 		return d.err
 	}
-	return &Refusal{code, string(bytes.ToValidUTF8(d.rest, []byte("?")))}
+	return &Refusal{code, Printable(string(d.rest))}
 }
 
 // An Open asks for a stream to a service.
 type Open struct {
 	From, To Instance
 	Proof    []byte // that the dialler holds the link between the two
-	Service  string
+	Service  string // empty for a renewal of the link's certificates
 }
 
 // Encode returns the payload.
@@ -136,7 +136,6 @@ func DecodeOpen(payload []byte) (Open, error) {
 	d := decoder{rest: payload}
 	o := Open{From: d.instance(), To: d.instance(), Proof: d.bytes(ProofSize)}
 	o.Service = string(d.name())
-	d.check(o.Service != "", "a stream without a service")
 	return o, d.err
 }
 

@@ -1,0 +1,127 @@
+package specpeer
+
+import (
+	"encoding/binary"
+	"io"
+	"slices"
+)
+
+// The types of frames.
+const (
+	Proof     = 1
+	Answer    = 2
+	Hello     = 3
+	Welcome   = 4
+	Refuse    = 5
+	Ping      = 8
+	Pong      = 9
+	Close     = 10
+	Peers     = 11
+	Challenge = 12
+	Reproof   = 13
+	Message   = 16
+	Request   = 17
+	Reply     = 18
+	Digest    = 24
+	Record    = 25
+	Drain     = 27
+	Drained   = 28
+	Credit    = 32
+	Backlog   = 33
+	Gap       = 36
+	End       = 37
+	Relay     = 40
+	Sync      = 41
+	Synced    = 42
+	Listed    = 43
+)
+
+// Payloads are strings here, so that they can be joined with + and compared.
+
+// U8 encodes a u8.
+func U8(n int) string { return string([]byte{byte(n)}) }
+
+// U16 encodes a u16.
+func U16(n int) string { return string(binary.BigEndian.AppendUint16(nil, uint16(n))) }
+
+// U32 encodes a u32.
+func U32(n int) string { return string(binary.BigEndian.AppendUint32(nil, uint32(n))) }
+
+// U64 encodes a u64.
+func U64(n uint64) string { return string(binary.BigEndian.AppendUint64(nil, n)) }
+
+// Short encodes a short.
+func Short(s string) string { return U8(len(s)) + s }
+
+// String encodes a string.
+func String(s string) string { return U16(len(s)) + s }
+
+// Block encodes a block.
+func Block(s string) string { return U32(len(s)) + s }
+
+// List encodes a list.
+func List(entries ...string) string {
+	b := []byte(U16(len(entries)))
+	for _, e := range entries {
+		b = append(b, String(e)...)
+	}
+	return string(b)
+}
+
+// A reader takes fields off a payload. It panics if the payload ends too early, which fails the test.
+type reader struct{ rest string }
+
+func (r *reader) take(n int) (s string) {
+	s, r.rest = r.rest[:n], r.rest[n:]
+	return s
+}
+
+func (r *reader) number(size int) (n uint64) {
+	for _, b := range []byte(r.take(size)) {
+		n = n<<8 | uint64(b)
+	}
+	return n
+}
+
+func (r *reader) short() string  { return r.take(int(r.number(1))) }
+func (r *reader) string() string { return r.take(int(r.number(2))) }
+func (r *reader) block() string  { return r.take(int(r.number(4))) }
+
+func (r *reader) list() (entries []string) {
+	for range r.number(2) {
+		entries = append(entries, r.string())
+	}
+	return entries
+}
+
+func frame(kind int, payload string) []byte { return []byte(U8(kind) + U8(0) + Block(payload)) }
+
+func readFrame(from io.Reader) (kind int, payload string, err error) {
+	header := make([]byte, 6)
+	if _, err := io.ReadFull(from, header); err != nil {
+		return 0, "", err
+	}
+
+	b := make([]byte, binary.BigEndian.Uint32(header[2:]))
+	_, err = io.ReadFull(from, b)
+	return int(header[0]), string(b), err
+}
+
+// A Member is a node with its record.
+type Member struct {
+	Instance, Node string
+	// Record is the encoded record.
+	Record string
+}
+
+func revisionOf(record string) uint64 { return (&reader{record}).number(8) }
+
+// describe decodes what is needed to compute owners.
+func (m Member) describe(role string) (ready bool, identity string, hasRole bool) {
+	r := reader{m.Record}
+	r.number(8)
+	ready = r.number(1) == 1
+	r.short()
+	identity = r.string()
+	return ready, identity, role == "" || slices.Contains(r.list(), role)
+}

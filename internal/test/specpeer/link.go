@@ -1,0 +1,144 @@
+package specpeer
+
+import (
+	"context"
+	"crypto/tls"
+	"maps"
+	"time"
+)
+
+// A link is the connection with one peer. The peer's mutex guards its fields.
+type link struct {
+	instance, node string
+	role           string // "D" if this side has dialled, and "A" otherwise
+	conn           *tls.Conn
+	queue          chan []byte
+	end            context.CancelFunc
+
+	digest string
+	list   map[string]string // nodes by instance
+	relays map[string]string // records by instance
+
+	sentRecord, sentDigest string
+	sentList               bool
+	sentRelays             map[string]uint64
+}
+
+// send queues a frame. It ends the link if the peer doesn't read.
+func (l *link) send(kind int, payload string) {
+	select {
+	case l.queue <- frame(kind, payload):
+	default:
+		l.end()
+	}
+}
+
+func (p *Peer) addLink(conn *tls.Conn, other Member, role string) {
+	_ = conn.SetDeadline(time.Time{})
+	ctx, end := context.WithCancel(p.ctx)
+	l := &link{
+		instance: other.Instance, node: other.Node, role: role, conn: conn, queue: make(chan []byte, 4096), end: end,
+		relays: map[string]string{}, sentRelays: map[string]uint64{},
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if old := p.links[l.instance]; old != nil {
+		old.end()
+	}
+	p.links[l.instance] = l
+	p.takeRecord(l, other.Record)
+
+	if p.Growth == "" {
+		l.send(Backlog, List())
+	} else {
+		l.send(Backlog, List(U32(0)+U8(0)+U8(0)+Short("unused")+p.Growth)+p.Growth)
+		l.send(200, p.Growth)
+		l.send(Listed, U8(1)+p.Growth)
+	}
+
+	context.AfterFunc(ctx, func() { _ = conn.NetConn().Close() })
+	p.running.Go(func() { l.write(ctx) })
+	p.running.Go(func() { p.read(l) })
+}
+
+func (l *link) write(ctx context.Context) {
+	for {
+		select {
+		case b := <-l.queue:
+			_, _ = l.conn.Write(b) // if it fails, so does the read
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (p *Peer) read(l *link) {
+	for {
+		kind, payload, err := readFrame(l.conn)
+		if err != nil || kind == Close || kind == Refuse {
+			break
+		}
+		if kind != p.Ignore {
+			p.handle(l, kind, &reader{payload})
+		}
+	}
+
+	l.end()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.links, func(_ string, other *link) bool { return other == l })
+	for _, other := range p.links {
+		delete(other.sentRelays, l.instance)
+	}
+}
+
+func (p *Peer) handle(l *link, kind int, r *reader) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	switch kind {
+	case Ping:
+		l.send(Pong, r.rest)
+	case Challenge:
+		l.send(Reproof, p.prove(l.conn, "R"+l.role, r.rest))
+	case Drain: // this node has sent no messages, and waits for no replies
+		l.send(End, p.Growth)
+		l.send(Drained, p.Growth)
+	case Message:
+		p.takeMessage(l, r)
+	case Request:
+		p.takeRequest(l, r)
+	case Record:
+		p.takeRecord(l, r.rest)
+	case Digest, Peers, Relay, Sync:
+		p.takeNews(l, kind, r)
+	}
+}
+
+func (p *Peer) takeMessage(l *link, r *reader) {
+	subject, headers := r.short(), r.string()
+	l.send(Credit, U32(len(headers)+len(r.rest)+64)+U8(0)+U8(0)+Short(subject)+p.Growth)
+
+	if subject == "$pubsub" {
+		topic := r.short()
+		p.published = append(p.published, topic+": "+r.rest)
+	}
+}
+
+// takeRequest answers the subject "echo" with the request's data, and "fail" with that as a code.
+func (p *Peer) takeRequest(l *link, r *reader) {
+	const ok, failed, noHandler = 0, 1, 2
+	id, _, depth := r.take(8), r.take(8), r.take(1)
+	subject, headers := r.short(), r.string()
+
+	switch subject {
+	case "echo":
+		l.send(Reply, id+U8(ok)+r.rest)
+	case "fail":
+		l.send(Reply, id+U8(failed)+Short(r.rest)+"as requested")
+	default:
+		l.send(Reply, id+U8(noHandler))
+	}
+	l.send(Credit, U32(max(len(headers)+len(r.rest), 64<<20/maxRequests))+U8(1)+depth+Short(subject)+p.Growth)
+}

@@ -1,0 +1,188 @@
+package specpeer
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"crypto/subtle"
+	"hash/fnv"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// ownList returns this node's list and its digest.
+func (p *Peer) ownList() (list map[string]string, digest string) {
+	list = map[string]string{p.Instance: p.Node}
+	for instance, l := range p.links {
+		list[instance] = l.node
+	}
+
+	sum := make([]byte, 16)
+	for instance, node := range list {
+		hash := sha256.Sum256([]byte(instance + node))
+		subtle.XORBytes(sum, sum, hash[:16])
+	}
+	return list, string(sum)
+}
+
+func (p *Peer) takeRecord(l *link, record string) {
+	if old, ok := p.records[l.instance]; !ok || revisionOf(record) > revisionOf(old) {
+		p.records[l.instance] = record
+	}
+}
+
+// takeNews handles the frames that are about other nodes.
+func (p *Peer) takeNews(l *link, kind int, r *reader) {
+	switch kind {
+	case Digest:
+		l.digest = r.take(16)
+		if list, digest := p.ownList(); digest == l.digest {
+			l.setList(list)
+		}
+	case Peers:
+		list := map[string]string{}
+		for _, entry := range r.list() {
+			list[entry[:16]] = (&reader{entry[16:]}).string()
+		}
+		l.setList(list)
+	case Relay:
+		if instance := r.take(16); l.list[instance] != "" {
+			l.relays[instance] = r.block()
+		}
+	case Sync:
+		round, known := r.take(8), map[string]uint64{}
+		for _, entry := range r.list() {
+			known[entry[:16]] = revisionOf(entry[16:])
+		}
+		p.update(l, known)
+		l.send(Synced, round+p.Growth)
+	}
+}
+
+func (l *link) setList(list map[string]string) {
+	l.list = list
+	maps.DeleteFunc(l.relays, func(instance, _ string) bool { return list[instance] == "" })
+}
+
+// update sends the frames that are due. known has the revisions from a sync, or is nil without one.
+func (p *Peer) update(l *link, known map[string]uint64) {
+	if l.sentRecord != p.record {
+		l.sentRecord = p.record
+		l.send(Record, p.record)
+	}
+
+	list, digest := p.ownList()
+	if l.sentDigest != digest {
+		l.sentDigest, l.sentList = digest, false
+		l.send(Digest, digest+U32(len(p.links))+p.Growth)
+	}
+	if l.digest == digest {
+		l.setList(list)
+	}
+	if known == nil && (l.digest == digest || l.digest == "") {
+		return
+	}
+
+	if !l.sentList {
+		var entries []string
+		for instance, node := range list {
+			entries = append(entries, instance+String(node)+p.Growth)
+		}
+		l.sentList = true
+		l.send(Peers, List(entries...)+p.Growth)
+	}
+
+	for instance := range p.links {
+		record := p.records[instance]
+		missing := l.list != nil && l.list[instance] == ""
+		outdated := known != nil && known[instance] < revisionOf(record)
+		if instance != l.instance && (missing || outdated) && l.sentRelays[instance] < revisionOf(record) {
+			l.sentRelays[instance] = revisionOf(record)
+			l.send(Relay, instance+Block(record)+p.Growth)
+		}
+	}
+}
+
+// Members returns the members, sorted by node.
+func (p *Peer) Members() []Member {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.members()
+}
+
+func (p *Peer) members() (all []Member) {
+	nodes, _ := p.ownList()
+	taken := map[string]bool{}
+	for _, node := range nodes {
+		taken[address(node)] = true
+	}
+	for _, l := range p.links {
+		for instance, node := range l.list {
+			if !taken[address(node)] {
+				nodes[instance] = node
+			}
+		}
+	}
+
+	for instance, node := range nodes {
+		all = append(all, Member{instance, node, p.recordOf(instance)})
+	}
+	slices.SortFunc(all, func(a, b Member) int { return cmp.Compare(a.Node, b.Node) })
+	return all
+}
+
+func (p *Peer) recordOf(instance string) string {
+	if instance == p.Instance {
+		return p.record
+	}
+
+	record := cmp.Or(p.records[instance], strings.Repeat("\x00", 18))
+	if l := p.links[instance]; l != nil && l.digest != "" {
+		return record
+	}
+	for _, l := range p.links {
+		if relay, ok := l.relays[instance]; ok && revisionOf(relay) > revisionOf(record) {
+			record = relay
+		}
+	}
+	return record
+}
+
+// Owner returns the node that owns a key, among those with a role. The empty role stands for all.
+func (p *Peer) Owner(role, key string) (node string) {
+	identities, users := map[string]string{}, map[string]int{}
+	for _, m := range p.Members() {
+		if ready, identity, hasRole := m.describe(role); ready {
+			identity = cmp.Or(identity, name(m.Node), address(m.Node))
+			users[identity]++
+			if hasRole {
+				identities[m.Node] = identity
+			}
+		}
+	}
+
+	best := ""
+	for candidate, identity := range identities {
+		if users[identity] > 1 {
+			identity = address(candidate)
+		}
+		if rank := U64(Score(identity, key)) + identity; rank > best {
+			best, node = rank, candidate
+		}
+	}
+	return node
+}
+
+// Score returns the score of an identity for a key.
+func Score(identity, key string) uint64 {
+	hash := fnv.New64a()
+	hash.Write([]byte(key))
+	h := hash.Sum64()
+	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
+	h = (h ^ h>>27) * 0x94d049bb133111eb
+	h ^= h >> 31
+
+	sum := sha256.Sum256([]byte(identity))
+	seed := (&reader{string(sum[:])}).number(8)
+	return (h ^ seed) * 0x9e3779b97f4a7c15 >> 20
+}

@@ -1,0 +1,163 @@
+// Package specpeer is a second implementation of a member, written from transport/mesh/SPEC.md. It
+// imports only the standard library, so its tests show that the document is enough.
+//
+// A [Peer] links with a secret, finds the other members, computes owners, echoes requests and
+// receives publications. It can also act like a later release, or be made to misbehave. It trusts
+// the other nodes, and doesn't notice when they fall silent.
+package specpeer
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"net"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Config sets up a [Peer].
+type Config struct {
+	// Node is "name@host:port", where Listener accepts connections.
+	Node     string
+	Listener net.Listener
+	Dial     func(ctx context.Context, addr string) (net.Conn, error)
+	Secret   string
+
+	// Growth is appended to everything that may grow. If it isn't empty, each link also gets a frame
+	// of an unknown type.
+	Growth string
+	// Ignore is a type of frame that the peer skips, although it must not.
+	Ignore int
+}
+
+// A Peer is a member. Its methods may be called from any goroutine.
+type Peer struct {
+	Config
+	Instance string
+
+	ctx     context.Context //nolint:containedctx // ends with Close
+	cancel  context.CancelFunc
+	tls     *tls.Config
+	running sync.WaitGroup
+
+	mu        sync.Mutex
+	record    string
+	links     map[string]*link  // by instance
+	records   map[string]string // the last one from each instance itself
+	slots     map[string]bool
+	dialling  map[string]bool // by address
+	published []string
+}
+
+// Start starts a peer that is not ready. The caller must call Close.
+func Start(c Config) (*Peer, error) {
+	config, err := tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+
+	p := &Peer{
+		Config: c, Instance: rand.Text()[:16], tls: config, record: strings.Repeat("\x00", 18) + c.Growth,
+		links: map[string]*link{}, records: map[string]string{}, slots: map[string]bool{}, dialling: map[string]bool{},
+	}
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.running.Go(p.serve)
+	p.running.Go(p.tick)
+	return p, nil
+}
+
+// Close ends all connections without notice, and waits for the peer's goroutines.
+func (p *Peer) Close() {
+	p.cancel()
+	_ = p.Listener.Close()
+	p.running.Wait()
+}
+
+func (p *Peer) serve() {
+	for {
+		conn, err := p.Listener.Accept()
+		if err != nil {
+			return
+		}
+		p.running.Go(func() { _ = shake(tls.Server(conn, p.tls), p.accept) }) // the other side dials again
+	}
+}
+
+// Connect links with the node at an address.
+func (p *Peer) Connect(addr string) error {
+	ctx, cancel := context.WithTimeout(p.ctx, handshakeTimeout)
+	defer cancel()
+	conn, err := p.Dial(ctx, addr)
+	if err != nil {
+		return err
+	}
+	return shake(tls.Client(conn, p.tls), p.dial)
+}
+
+// tick sends what is due, and dials the members that aren't linked.
+func (p *Peer) tick() {
+	for tick := time.Tick(200 * time.Millisecond); ; {
+		select {
+		case <-tick:
+		case <-p.ctx.Done():
+			return
+		}
+
+		p.mu.Lock()
+		for _, l := range p.links {
+			p.update(l, nil)
+		}
+		for _, m := range p.members() {
+			if addr := address(m.Node); m.Instance != p.Instance && p.links[m.Instance] == nil && !p.dialling[addr] {
+				p.dialling[addr] = true
+				p.running.Go(func() { p.dialMember(addr) })
+			}
+		}
+		p.mu.Unlock()
+	}
+}
+
+func (p *Peer) dialMember(addr string) {
+	_ = p.Connect(addr) // the next tick tries again
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.dialling, addr)
+}
+
+// SetReady announces that the peer is ready, with its name as its identity and with one role. It
+// runs the singletons, whose names must be sorted.
+func (p *Peer) SetReady(role string, singletons ...string) {
+	const ready, running = 1, 3
+	var offers []string
+	for _, s := range singletons {
+		offers = append(offers, Short(s)+U8(running)+U16(1)+p.Growth)
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.record = U64(revisionOf(p.record)+1) + U8(ready) + Short("") + String(name(p.Node)) + List(role) +
+		U16(1) + String("language") + String("other") + List(offers...) + p.Growth
+}
+
+// Published returns the publications that have arrived, each as "topic: data".
+func (p *Peer) Published() []string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.published[:len(p.published):len(p.published)]
+}
+
+// SendAll sends any frame on all links, and returns how many there are.
+func (p *Peer) SendAll(kind int, payload string) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.links {
+		l.send(kind, payload)
+	}
+	return len(p.links)
+}
+
+func address(node string) string { return node[strings.LastIndex(node, "@")+1:] }
+
+func name(node string) string { return node[:max(strings.LastIndex(node, "@"), 0)] }
