@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -19,16 +20,12 @@ import (
 // The error joins a [NodeError] for each peer that misses the message, or is [ErrClosed],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx if ctx was already done.
 func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) error {
-	return m.withHeader(ctx, "send", "", subject, options, func(h wire.Header) error {
-		return m.broadcast(ctx, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data}, false)
-	})
+	return m.broadcast(ctx, subject, data, false, options)
 }
 
 // BroadcastAll is like [Mesh.Broadcast], but includes this node.
 func (m *Mesh) BroadcastAll(ctx context.Context, subject string, data []byte, options ...SendOption) error {
-	return m.withHeader(ctx, "send", "", subject, options, func(h wire.Header) error {
-		return m.broadcast(ctx, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data}, true)
-	})
+	return m.broadcast(ctx, subject, data, true, options)
 }
 
 // A recipient is a node that a broadcast has to wait for.
@@ -37,8 +34,18 @@ type recipient struct {
 	link *link.Link
 }
 
-func (m *Mesh) broadcast(ctx context.Context, msg *wire.Message, withSelf bool) error {
-	all, err := m.prepareAll(ctx, msg.Subject, msg.Data)
+func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withSelf bool, options []SendOption) (err error) {
+	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
+	if t := m.tracing.Load(); t != nil || len(options) > 0 {
+		var done func(error)
+		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "send", Subject: subject}, options)
+		defer func() { done(err) }()
+		if err != nil {
+			return err
+		}
+	}
+
+	all, err := m.prepareAll(ctx, subject, data)
 	if err != nil {
 		return err
 	}

@@ -68,14 +68,14 @@ func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
 	if h == nil {
 		return m.setHandler(wire.Key{Subject: subject}, nil, options)
 	}
-	return m.setHandler(wire.Key{Subject: subject}, func(ctx context.Context, msg inbox.Message) ([]byte, error) {
+	return m.setHandler(wire.Key{Subject: subject}, func(ctx context.Context, msg *inbox.Message) ([]byte, error) {
 		if t := m.tracing.Load(); t != nil {
 			return nil, t.Handle(ctx, operation("send", msg), func(ctx context.Context) error {
-				h(ctx, Message(msg))
+				h(ctx, Message(*msg))
 				return nil
 			})
 		}
-		h(ctx, Message(msg))
+		h(ctx, Message(*msg))
 		return nil, nil
 	}, options)
 }
@@ -87,24 +87,24 @@ func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
 	if r == nil {
 		return m.setHandler(key, nil, options)
 	}
-	return m.setHandler(key, func(ctx context.Context, msg inbox.Message) (reply []byte, err error) {
+	return m.setHandler(key, func(ctx context.Context, msg *inbox.Message) (reply []byte, err error) {
 		t := m.tracing.Load()
 		if t == nil {
-			return r(ctx, Message(msg))
+			return r(ctx, Message(*msg))
 		}
 		err = t.Handle(ctx, operation("request", msg), func(ctx context.Context) (err error) {
-			reply, err = r(ctx, Message(msg))
+			reply, err = r(ctx, Message(*msg))
 			return err
 		})
 		return reply, err
 	}, options)
 }
 
-func operation(kind string, msg inbox.Message) header.Operation {
+func operation(kind string, msg *inbox.Message) header.Operation {
 	return header.Operation{Kind: kind, Node: msg.From, Subject: msg.Subject, Header: msg.Header}
 }
 
-func (m *Mesh) setHandler(key wire.Key, f func(context.Context, inbox.Message) ([]byte, error), options []Option) error {
+func (m *Mesh) setHandler(key wire.Key, f func(context.Context, *inbox.Message) ([]byte, error), options []Option) error {
 	if m.absent() {
 		return ErrNoMesh
 	}

@@ -32,46 +32,36 @@ import (
 // The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx, together with [ErrQueueFull] if Send has waited.
 func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error {
-	return m.withHeader(ctx, "send", n, subject, options, func(h wire.Header) error {
-		l, err := m.prepare(ctx, n, subject, data)
-		if err == nil {
-			err = l.Send(ctx, outbox.Wait, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data})
-		}
-		return m.sendError("send", n, err)
-	})
+	return m.send(ctx, n, outbox.Wait, &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}, options)
 }
 
 // TrySend is like [Mesh.Send], but fails with [ErrQueueFull] instead of waiting. It can't wait
 // for parts either, so data of more than 1 MiB fails with [ErrTooLarge].
 func (m *Mesh) TrySend(n transport.Node, subject string, data []byte, options ...SendOption) error {
-	ctx := context.Background()
-	return m.withHeader(ctx, "send", n, subject, options, func(h wire.Header) error {
-		l, err := m.prepare(ctx, n, subject, data)
-		if err == nil {
-			err = checkBurst(data)
-		}
-		if err == nil {
-			err = l.Send(ctx, outbox.Burst, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: h, Data: data})
-		}
-		return m.sendError("send", n, err)
-	})
+	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
+	return m.send(context.Background(), n, outbox.Burst, msg, options)
 }
 
-// withHeader calls send with the headers from the options and the tracer.
-func (m *Mesh) withHeader(
-	ctx context.Context, kind string, n transport.Node, subject string, options []SendOption, send func(wire.Header) error,
-) error {
-	t := m.tracing.Load()
-	if t == nil && len(options) == 0 {
-		return send("")
+func (m *Mesh) send(
+	ctx context.Context, n transport.Node, mode outbox.Mode, msg *wire.Message, options []SendOption,
+) (err error) {
+	if t := m.tracing.Load(); t != nil || len(options) > 0 {
+		var done func(error)
+		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "send", Node: n, Subject: msg.Subject}, options)
+		defer func() { done(err) }()
 	}
 
-	return header.Send(ctx, t, header.Operation{Kind: kind, Node: n, Subject: subject}, options, send, func(err error) error {
-		if n == "" {
-			return err
-		}
-		return m.sendError(kind, n, err)
-	})
+	var l *link.Link
+	if err == nil {
+		l, err = m.prepare(ctx, n, msg.Subject, msg.Data)
+	}
+	if err == nil && mode == outbox.Burst {
+		err = checkBurst(msg.Data)
+	}
+	if err == nil {
+		err = l.Send(ctx, mode, msg)
+	}
+	return m.sendError("send", n, err)
 }
 
 // Request sends a request to a node, which may be this one, and waits for the reply of its
@@ -84,21 +74,23 @@ func (m *Mesh) withHeader(
 // whether a retry is safe.
 func (m *Mesh) Request(
 	ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption,
-) (reply []byte, err error) {
-	err = m.withHeader(ctx, "request", n, subject, options, func(h wire.Header) (err error) {
-		reply, err = m.request(ctx, n, &wire.Message{Type: wire.TypeRequest, Subject: subject, Header: h, Data: data})
-		return err
-	})
-	return reply, err
-}
+) (_ []byte, err error) {
+	msg := &wire.Message{Type: wire.TypeRequest, Subject: subject, Data: data}
+	if t := m.tracing.Load(); t != nil || len(options) > 0 {
+		var done func(error)
+		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "request", Node: n, Subject: subject}, options)
+		defer func() { done(err) }()
+	}
 
-func (m *Mesh) request(ctx context.Context, n transport.Node, request *wire.Message) ([]byte, error) {
-	l, err := m.prepare(ctx, n, request.Subject, request.Data)
+	var l *link.Link
+	if err == nil {
+		l, err = m.prepare(ctx, n, subject, data)
+	}
 	if err != nil {
 		return nil, m.sendError("request", n, err)
 	}
 
-	reply, sent, err := l.Request(ctx, request)
+	reply, sent, err := l.Request(ctx, msg)
 	switch {
 	case !sent:
 		return nil, m.sendError("request", n, err)

@@ -95,22 +95,21 @@ func (p *PubSub) Close() {
 // [ErrTopic] or [ErrClosed], or wraps [mesh.ErrClosed], [mesh.ErrTooLarge] or the cause of ctx. If
 // it joins [mesh.NodeError] values, it is only about those nodes. They get a Gap if another node
 // has got the message, and publishing again would repeat it there.
-func (p *PubSub) Publish(ctx context.Context, topic string, data []byte, options ...mesh.SendOption) error {
+func (p *PubSub) Publish(ctx context.Context, topic string, data []byte, options ...mesh.SendOption) (err error) {
 	if err := p.check(topic); err != nil {
 		return err
 	}
 
-	publish := func(h wire.Header) error {
-		return p.hub.Publish(ctx, &topics.Publication{
-			Topic: topic, Header: h, Data: data, Local: p.hasSubscribers(topic), MaxWait: p.maxWait,
-		})
+	pub := topics.Publication{Topic: topic, Data: data, Local: p.hasSubscribers(topic), MaxWait: p.maxWait}
+	if t := p.hub.Tracer(); t != nil || len(options) > 0 {
+		var done func(error)
+		pub.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "publish", Subject: topic}, options)
+		defer func() { done(err) }()
+		if err != nil {
+			return err
+		}
 	}
-	t := p.hub.Tracer()
-	if t == nil && len(options) == 0 {
-		return publish("")
-	}
-	op := header.Operation{Kind: "publish", Subject: topic}
-	return header.Send(ctx, t, op, options, publish, func(err error) error { return err })
+	return p.hub.Publish(ctx, &pub)
 }
 
 func (p *PubSub) check(topic string) error {

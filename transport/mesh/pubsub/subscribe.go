@@ -122,7 +122,7 @@ func (p *PubSub) hasSubscribers(topic string) bool {
 // A receiver is the topics.Receiver of a PubSub, which keeps these methods out of its API.
 type receiver struct{ *PubSub }
 
-func (p receiver) Receive(ctx context.Context, topic []byte, m inbox.Message) {
+func (p receiver) Receive(ctx context.Context, topic []byte, m *inbox.Message) {
 	p.mu.RLock()
 	subs := p.topics[string(topic)].subs
 	p.mu.RUnlock()

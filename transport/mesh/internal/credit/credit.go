@@ -127,9 +127,11 @@ func (l *Ledger) spendOrQueue(key wire.Key, cost int, mayWait bool) (*account, *
 	}
 
 	// A sender that can't wait gets the whole window, or bursts would fail on every new link.
-	a, window := l.account(key), l.window(key, l.opened || !mayWait)
+	a, whole := l.account(key), l.opened || !mayWait
+	fitsAnyWindow := whole && !key.Request && a.used < min(l.Limits.Window, l.Limits.MaxWindow) // the quick test
+	fits := fitsAnyWindow || a.used < l.window(key, whole)
 	switch {
-	case a.used < window && a.waiters.Len() == 0:
+	case fits && a.waiters.Len() == 0:
 		a.used += cost
 		return nil, nil, nil
 	case a.stalled:

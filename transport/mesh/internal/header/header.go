@@ -29,27 +29,27 @@ type Tracer struct {
 // Tracing holds the tracer of a node, or nil.
 type Tracing = atomic.Pointer[Tracer]
 
-// Send calls send with the headers of an operation, and tells the tracer, which may be nil, the
-// result. wrap completes the error if the headers are invalid. Callers skip Send if there are no
-// options and no tracer.
-func Send[O ~func(*Operation)](
-	ctx context.Context, t *Tracer, op Operation, options []O, send func(wire.Header) error, wrap func(error) error,
-) (err error) {
+// Begin returns the headers of an operation, from its options and the tracer, which may be nil. The
+// caller passes its result to done, also after an error. Callers skip Begin if there are no options
+// and no tracer.
+func Begin[O ~func(*Operation)](
+	ctx context.Context, t *Tracer, op Operation, options []O,
+) (h wire.Header, done func(error), err error) {
 	op.Header = map[string]string{}
 	for _, option := range options {
 		option(&op)
 	}
+	done = func(error) {}
 	if t != nil {
-		done := t.Sending(ctx, op)
-		defer func() { done(err) }()
+		done = t.Sending(ctx, op)
 	}
 
-	encoded, ok := wire.EncodeHeader(op.Header)
+	h, ok := wire.EncodeHeader(op.Header)
 	if !ok {
-		return wrap(fmt.Errorf("%w: want headers of at most %d bytes, with keys of 1 to %d bytes",
-			link.ErrTooLarge, wire.MaxHeader, wire.MaxSubject))
+		err = fmt.Errorf("%w: want headers of at most %d bytes, with keys of 1 to %d bytes",
+			link.ErrTooLarge, wire.MaxHeader, wire.MaxSubject)
 	}
-	return send(encoded)
+	return h, done, err
 }
 
 // Handle calls a handler with the tracer's context, and tells the tracer the result.

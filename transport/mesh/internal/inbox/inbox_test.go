@@ -34,7 +34,7 @@ func TestQueues(t *testing.T) {
 			var log strings.Builder
 			s := NewServer(Options{Limits: wire.Limits{MaxMessage: 1, Window: 6 * 65, MaxWindow: 6 * 65}, MaxLeftover: 65, Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil)))})
 			calls, began := make(chan byte, 999), time.Now()
-			s.Handle(wire.Key{Subject: "s"}, Handler{Func: func(_ context.Context, m Message) ([]byte, error) {
+			s.Handle(wire.Key{Subject: "s"}, Handler{Func: func(_ context.Context, m *Message) ([]byte, error) {
 				time.Sleep(time.Until(began.Add(time.Duration(m.From[0]))))
 				switch calls <- m.Data[0]; m.Data[0] {
 				case 'p':
@@ -86,7 +86,7 @@ func TestAbandonedRequestsDoNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(Options{Limits: wire.Limits{MaxRequests: 1}, Tasks: tasks.New()})
 		key, started := wire.Key{Subject: "s", Request: true}, 0
-		s.Handle(key, Handler{Func: func(context.Context, Message) ([]byte, error) {
+		s.Handle(key, Handler{Func: func(context.Context, *Message) ([]byte, error) {
 			started++
 			time.Sleep(time.Second)
 			return nil, nil

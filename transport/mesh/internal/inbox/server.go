@@ -34,9 +34,10 @@ type Message struct {
 	Certificate *x509.Certificate
 }
 
-// A Handler handles messages or requests. What Func returns matters only for requests.
+// A Handler handles messages or requests. What Func returns matters only for requests. It must not
+// keep the pointer.
 type Handler struct {
-	Func   func(context.Context, Message) ([]byte, error)
+	Func   func(context.Context, *Message) ([]byte, error)
 	Gap    func(from transport.Node) // only for wire.TopicSubject
 	Inline bool                      // see the option of package mesh
 }

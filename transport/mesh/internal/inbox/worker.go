@@ -13,6 +13,7 @@ type worker struct {
 	Item         // the current one
 	taken   bool // Data has been passed to the handler
 	queue   *queue
+	msg     Message // of the current item; only its data and headers change within the item
 	handler Handler
 	changes uint64 // the server's count when handler was looked up
 
@@ -49,6 +50,12 @@ func (w *worker) handle(onReader bool) bool {
 
 		if w.taken {
 			w.Header, w.Data = "", w.More.Next()
+			w.msg.Header, w.msg.Data = nil, w.Data
+		} else if !w.Gap {
+			w.msg = Message{
+				From: w.in.node(), Subject: w.Subject, Data: w.Data,
+				Header: w.Header.Decode(), Certificate: w.in.link.Certificate(),
+			}
 		}
 		w.taken = true
 
@@ -71,7 +78,7 @@ func (w *worker) deliver() {
 
 	w.count()
 	if w.handler.Func != nil {
-		w.protect(func() { _, _ = w.handler.Func(w.in.server.ctx, w.message()) })
+		w.protect(func() { _, _ = w.handler.Func(w.in.server.ctx, &w.msg) })
 	}
 }
 
@@ -104,20 +111,13 @@ func (w *worker) respond() {
 
 	w.status = wire.StatusPanicked // unless it returns
 	w.protect(func() {
-		data, err := w.handler.Func(w.request, w.message())
+		data, err := w.handler.Func(w.request, &w.msg)
 		if err != nil {
 			w.status, w.result = wire.StatusError, wire.Failure{Code: w.in.server.CodeOf(err), Text: err.Error()}.Encode()
 		} else {
 			w.status, w.result = wire.StatusOK, data
 		}
 	})
-}
-
-func (w *worker) message() Message {
-	return Message{
-		From: w.in.node(), Subject: w.Subject, Data: w.Data,
-		Header: w.Header.Decode(), Certificate: w.in.link.Certificate(),
-	}
 }
 
 // protect calls user code. It logs a panic. If the code ends the goroutine with runtime.Goexit,

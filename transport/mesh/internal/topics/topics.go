@@ -90,7 +90,7 @@ func New(o Options) *Hub {
 
 // A Receiver gets the publications and gaps of all nodes, like a handler.
 type Receiver interface {
-	Receive(ctx context.Context, topic []byte, m inbox.Message)
+	Receive(ctx context.Context, topic []byte, m *inbox.Message)
 	Gap(from transport.Node)
 }
 
@@ -103,7 +103,7 @@ func (h *Hub) Attach(r Receiver) error {
 		return ErrTaken
 	}
 
-	receive := func(ctx context.Context, m inbox.Message) ([]byte, error) {
+	receive := func(ctx context.Context, m *inbox.Message) ([]byte, error) {
 		topic, data, ok := wire.DecodePublication(m.Data)
 		m.Data = data
 		switch t := h.options.Tracing.Load(); {
