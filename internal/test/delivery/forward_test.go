@@ -107,8 +107,10 @@ func TestForwardingWithAnotherContextFailsQuickly(t *testing.T) {
 				answered, deadlocked := b.run(w, func(context.Context) context.Context { return w.Context() })
 				w.want("answered or failed with the cause", answered+deadlocked, b.total())
 
-				// Callers outside the ring aren't failed while they wait, and may jam it once more.
-				w.wantElapsed(2*time.Second, time.Duration(1+min(b.others, 1))*3*time.Second)
+				// A jammed node fails only its own requests. Those of other nodes can jam the ring again if
+				// they come from outside, or go round it more than once.
+				jams := time.Duration(min(b.hops+b.others, 3))
+				w.wantElapsed(2*time.Second, jams*3*time.Second)
 			})
 		})
 	}
