@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -384,4 +386,69 @@ func TestSyncIgnoresLaterPeers(t *testing.T) {
 			t.Error("the sync hasn't ended with the answer of its one peer")
 		}
 	})
+}
+
+// Links come and go, and nodes change their records. A sync must reveal what its peers knew when it
+// began, and in the end each node must know exactly the nodes within two hops, with their last records.
+func TestRandomLinksAndRecords(t *testing.T) {
+	const n = 6
+	for seed := range uint64(rounds(40)) {
+		synctest.Test(t, func(t *testing.T) {
+			r, net := rand.New(rand.NewPCG(seed, 0)), newFakeNet()
+			net.SetDelay(time.Duration(r.IntN(20)) * time.Millisecond)
+			ms := net.listenAll(t, n, nil)
+
+			var calls sync.WaitGroup
+			for step := range 150 {
+				a, b := ms[r.IntN(n)], ms[r.IntN(n)]
+				switch r.IntN(6) {
+				case 0, 1:
+					calls.Go(func() { _ = a.Connect(t.Context(), b.Self()) })
+				case 2:
+					must(t, cutLink(a, b.Self()))
+				case 3, 4:
+					must(t, a.Announce(transport.Announcement{State: transport.Ready, Identity: fmt.Sprintf("%03d", step)}))
+				default:
+					calls.Go(func() { checkSync(t, seed, a, ms) })
+				}
+				time.Sleep(time.Duration(r.ExpFloat64()*30) * time.Millisecond)
+			}
+			calls.Wait()
+			time.Sleep(5 * time.Second)
+
+			for _, a := range ms {
+				for _, b := range ms {
+					near := a == b || slices.ContainsFunc(ms, func(c *Mesh) bool { return a.linked(c.id()) && (c == b || c.linked(b.id())) })
+					if got := recordOf(a, b); (got.Node != "") != near || near && got.Identity != recordOf(b, b).Identity {
+						t.Errorf("seed %d: %s sees %s as %+v; want a member: %t, with the identity %q", seed, a.Self(), b.Self(), got, near, recordOf(b, b).Identity)
+					}
+				}
+			}
+		})
+	}
+}
+
+// checkSync checks that a learns what its peers knew about those of their peers that they still have.
+func checkSync(t *testing.T, seed uint64, a *Mesh, all []*Mesh) {
+	t.Helper()
+	knew := map[*Mesh][]Peer{}
+	for _, c := range all {
+		for _, p := range c.Peers() {
+			if time.Since(p.link.Link.Since) > view.MaxDelay+view.QuietTime { // until its first digest, a relay may count instead
+				knew[c] = append(knew[c], p)
+			}
+		}
+	}
+
+	answered, _ := a.Sync(t.Context())
+	records := a.Snapshot().Records
+	for c, peers := range knew {
+		for _, p := range peers {
+			i := slices.IndexFunc(records, func(r transport.Record) bool { return r.Instance == p.Instance })
+			applies := slices.Contains(answered, c.id().String()) && a.linked(c.id()) && c.peer(p.link.Instance) == p.link
+			if applies && (i < 0 || records[i].Identity < p.Identity) {
+				t.Errorf("seed %d: %s hasn't learned from %s that %s has the identity %q", seed, a.Self(), c.Self(), p.Node, p.Identity)
+			}
+		}
+	}
 }

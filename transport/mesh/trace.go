@@ -60,3 +60,11 @@ func (m *Mesh) SetTracer(t Tracer) {
 		},
 	})
 }
+
+// tracer returns nil if there is none.
+func (m *Mesh) tracer() *header.Tracer {
+	if m == nil {
+		return nil
+	}
+	return m.tracing.Load()
+}

@@ -152,6 +152,9 @@ func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 // or until EndRedial.
 func (v *View) RemovePeer(id wire.Instance, reset bool) {
 	p := v.peers[id]
+	if len(v.former) >= v.options.MaxPeers {
+		v.forget()
+	}
 	if len(v.former) < v.options.MaxPeers {
 		f := &former{node: v.own[id], record: p.record, round: v.syncs.latest}
 		v.former[id] = f
