@@ -21,11 +21,12 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 		net.SetDelay(100 * time.Microsecond)
 		serve := func(c *Config) {
 			c.MaxRequests = 2 // so that some requests wait
-			c.Responders = map[string]Responder{"s": func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }}
 		}
 
+		slow := func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }
 		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
 		for _, m := range servers {
+			must(t, m.Respond("s", slow))
 			connect(t, client, m)
 		}
 		var callers sync.WaitGroup
@@ -49,6 +50,7 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 				t.Errorf("Close: got %v after %s, want nil within 200ms", err, time.Since(began))
 			}
 			servers[i%3] = net.listen(t, i%3, serve)
+			must(t, servers[i%3].Respond("s", slow))
 			connect(t, servers[i%3], client)
 		}
 		if callers.Wait(); refused.Load() == 0 {
@@ -65,9 +67,8 @@ func TestCloseWaitsForRequests(t *testing.T) {
 		want        error
 	}{{0, 3 * time.Second, 3 * time.Second, nil}, {1, 3 * time.Second, 3 * time.Second, nil}, {0, time.Hour, drainTime, ErrClosed}, {1, time.Hour, drainTime, ErrDown}} {
 		synctest.Test(t, func(t *testing.T) {
-			ms := newFakeNet().listenAll(t, 2, func(c *Config) {
-				c.Responders = map[string]Responder{"s": func(ctx context.Context, _ Message) ([]byte, error) { return make([]byte, 1<<20), sleep(ctx, tt.takes) }}
-			})
+			ms := newFakeNet().listenAll(t, 2, nil)
+			must(t, ms[1].Respond("s", func(ctx context.Context, _ Message) ([]byte, error) { return make([]byte, 1<<20), sleep(ctx, tt.takes) }))
 			connect(t, ms[0], ms[1])
 			result := make(chan error)
 			go func() { _, err := ms[0].Request(t.Context(), ms[1].Self(), "s", nil); result <- err }()
@@ -86,14 +87,18 @@ func TestCloseWaitsForRequests(t *testing.T) {
 func TestInline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		onReader := func() bool { return bytes.Contains(debug.Stack(), []byte("link.(*Link).Read")) }
-		ms := newFakeNet().listenAll(t, 2, func(c *Config) {
-			c.Inline, c.SendQueue = []string{"echo", "where", "panics"}, 1
-			where := func(context.Context, Message) ([]byte, error) { return fmt.Append(nil, onReader()), nil }
-			c.Responders = map[string]Responder{"echo": echo, "where": where, "default": where, "panics": func(context.Context, Message) ([]byte, error) { panic("test panic") }}
-		})
+		ms := newFakeNet().listenAll(t, 2, func(c *Config) { c.SendQueue = 1 })
+		where := func(context.Context, Message) ([]byte, error) { return fmt.Append(nil, onReader()), nil }
+		panics := func(context.Context, Message) ([]byte, error) { panic("test panic") }
+		for _, m := range ms {
+			must(t, m.Respond("default", where))
+			for subject, r := range map[string]Responder{"echo": echo, "where": where, "panics": panics} {
+				must(t, m.Respond(subject, r, Inline()))
+			}
+		}
 		connect(t, ms[0], ms[1])
 		got := make(chan bool, 1)
-		must(t, ms[1].Handle("s", func(context.Context, Message) { got <- onReader() }, Inline))
+		must(t, ms[1].Handle("s", func(context.Context, Message) { got <- onReader() }, Inline()))
 		must(t, ms[0].Send(t.Context(), ms[1].Self(), "s", nil))
 		_, err := ms[0].Request(t.Context(), ms[1].Self(), "panics", nil)
 		inline, _ := ms[0].Request(t.Context(), ms[1].Self(), "where", nil)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
@@ -16,7 +17,7 @@ import (
 
 // Send sends a message to a node, which may be this one. If Send returns nil, the message reaches
 // its [Handler] once, after the earlier ones of the same subject, or else the link goes down with
-// a reason other than [ReasonLeft]. Only a subject without a handler drops messages. If Send
+// a reason other than "left". Only a subject without a handler drops messages. If Send
 // fails, the message is never handled.
 //
 // Send returns once the message is queued; data may be used again then. If the handler is behind
@@ -26,41 +27,39 @@ import (
 // a cycle.
 //
 // A message of more than about 64 KiB is queued in parts, so its sender waits until most of it has
-// arrived. A name that stands for several linked nodes means the first of them in [Mesh.Peers].
+// arrived. A name that stands for several linked nodes means the one whose own name sorts first.
 //
 // The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx, together with [ErrQueueFull] if Send has waited.
-func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte) error {
-	l, err := m.prepare(ctx, n, subject, data)
-	if err == nil {
-		err = l.Send(ctx, outbox.Wait, oneWay(subject, data))
-	}
-	return m.sendError("send", n, err)
+func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error {
+	return m.send(ctx, n, outbox.Wait, &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}, options)
 }
 
 // TrySend is like [Mesh.Send], but fails with [ErrQueueFull] instead of waiting. It can't wait
 // for parts either, so data of more than 1 MiB fails with [ErrTooLarge].
-func (m *Mesh) TrySend(n transport.Node, subject string, data []byte) error {
-	ctx := context.Background()
-	l, err := m.prepare(ctx, n, subject, data)
-	if err == nil {
-		err = checkBurst(data)
-	}
-	if err == nil {
-		err = l.Send(ctx, outbox.Burst, oneWay(subject, data))
-	}
-	return m.sendError("send", n, err)
+func (m *Mesh) TrySend(n transport.Node, subject string, data []byte, options ...SendOption) error {
+	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
+	return m.send(context.Background(), n, outbox.Burst, msg, options)
 }
 
-// Notify calls a node's [Handler] with a [Message] whose Notice is set, after the earlier messages
-// of the subject. It never waits, and works however far the handler is behind. Use it to tell a
-// node that it has missed messages. Notices with no message between them may arrive as one.
-//
-// The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown] or [ErrSubject].
-func (m *Mesh) Notify(n transport.Node, subject string) error {
-	l, err := m.prepare(context.Background(), n, subject, nil)
+func (m *Mesh) send(
+	ctx context.Context, n transport.Node, mode outbox.Mode, msg *wire.Message, options []SendOption,
+) (err error) {
+	if t := m.tracer(); t != nil || len(options) > 0 {
+		var done func(error)
+		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "send", Node: n, Subject: msg.Subject}, options)
+		defer func() { done(err) }()
+	}
+
+	var l *link.Link
 	if err == nil {
-		err = l.Notify(subject)
+		l, err = m.prepare(ctx, n, msg.Subject, msg.Data)
+	}
+	if err == nil && mode == outbox.Burst {
+		err = checkBurst(msg.Data)
+	}
+	if err == nil {
+		err = l.Send(ctx, mode, msg)
 	}
 	return m.sendError("send", n, err)
 }
@@ -70,15 +69,28 @@ func (m *Mesh) Notify(n transport.Node, subject string) error {
 // Config.MaxRequests, Request waits for its turn. A request is handled at most once, and in no
 // particular order with others or with messages. Names and data are treated as by [Mesh.Send].
 //
-// The error is a [NodeError] with a cause that Send lists, [ErrNoHandler], [ErrPanicked] or a
-// [RemoteError]. [ErrTooLarge] may be about the reply. [NotHandled] reports whether a retry is safe.
-func (m *Mesh) Request(ctx context.Context, n transport.Node, subject string, data []byte) ([]byte, error) {
-	l, err := m.prepare(ctx, n, subject, data)
+// The error is a [NodeError] with a cause that Send lists, [ErrDeadlock], [ErrNoHandler],
+// [ErrPanicked] or a [RemoteError]. [ErrTooLarge] may be about the reply. [NotHandled] reports
+// whether a retry is safe.
+func (m *Mesh) Request(
+	ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption,
+) (_ []byte, err error) {
+	msg := &wire.Message{Type: wire.TypeRequest, Subject: subject, Data: data}
+	if t := m.tracer(); t != nil || len(options) > 0 {
+		var done func(error)
+		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "request", Node: n, Subject: subject}, options)
+		defer func() { done(err) }()
+	}
+
+	var l *link.Link
+	if err == nil {
+		l, err = m.prepare(ctx, n, subject, data)
+	}
 	if err != nil {
 		return nil, m.sendError("request", n, err)
 	}
 
-	reply, sent, err := l.Request(ctx, subject, data)
+	reply, sent, err := l.Request(ctx, msg)
 	switch {
 	case !sent:
 		return nil, m.sendError("request", n, err)
@@ -100,6 +112,8 @@ func NotHandled(err error) bool {
 	switch err := err.(type) { //nolint:errorlint // errors.As would find only the first
 	case *NodeError:
 		return err.notHandled
+	case interface{ NotHandled() bool }: // from package rpc
+		return err.NotHandled()
 	case interface{ Unwrap() error }:
 		return NotHandled(err.Unwrap())
 	case interface{ Unwrap() []error }:
@@ -114,14 +128,10 @@ func (m *Mesh) sendError(op string, n transport.Node, err error) error {
 	if err == nil {
 		return nil
 	}
-	m.countUnsent(err)
-	return &NodeError{Op: op, Node: n, Err: err, notHandled: true}
-}
-
-func (m *Mesh) countUnsent(err error) {
 	if errors.Is(err, ErrQueueFull) {
 		m.unsent.Add(1)
 	}
+	return &NodeError{Op: op, Node: n, Err: err, notHandled: true}
 }
 
 func replyError(reply wire.Message) error {
@@ -130,13 +140,15 @@ func replyError(reply wire.Message) error {
 		return ErrPanicked
 	case wire.StatusTooLarge:
 		return fmt.Errorf("%w: the reply exceeds Config.MaxMessage of one of the two nodes", ErrTooLarge)
+	case wire.StatusError:
+		f, err := wire.DecodeFailure(reply.Data)
+		if err != nil {
+			return err
+		}
+		return &RemoteError{Code: ErrorCode(f.Code), Text: strings.ToValidUTF8(f.Text, "?")}
 	default:
-		return &RemoteError{Text: strings.ToValidUTF8(string(reply.Data[:min(len(reply.Data), wire.MaxText)]), "?")}
+		return &RemoteError{Text: fmt.Sprintf("status %d, which this version doesn't know", reply.Status)}
 	}
-}
-
-func oneWay(subject string, data []byte) *wire.Message {
-	return &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
 }
 
 // prepare checks a message, and returns the link for it.
@@ -169,6 +181,9 @@ func (m *Mesh) prepareAll(ctx context.Context, subject string, data []byte) ([]*
 }
 
 func (m *Mesh) checkMessage(ctx context.Context, subject string, data []byte) error {
+	if m == nil {
+		return ErrNoMesh
+	}
 	if len(data) > m.cfg.MaxMessage {
 		return fmt.Errorf("%w: %d bytes; Config.MaxMessage is %d", ErrTooLarge, len(data), m.cfg.MaxMessage)
 	}
@@ -180,7 +195,7 @@ func (m *Mesh) checkMessage(ctx context.Context, subject string, data []byte) er
 
 func checkBurst(data []byte) error {
 	if len(data) > wire.MaxBurst {
-		return fmt.Errorf("%w: %d bytes; at most %d can be sent without waiting, so use Send or Broadcast", ErrTooLarge, len(data), wire.MaxBurst)
+		return fmt.Errorf("%w: %d bytes; at most %d can be sent without waiting, so use Send", ErrTooLarge, len(data), wire.MaxBurst)
 	}
 	return nil
 }

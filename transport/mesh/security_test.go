@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -159,7 +158,7 @@ func (f *fakeNet) withStream(t *testing.T) (a, b *Mesh, stream net.Conn) {
 
 func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 	changeSecret := func(m, _ *Mesh) error { return m.SetSecrets([]string{nextSecret}) }
-	disconnect := func(m, peer *Mesh) error { return m.Disconnect(context.Background(), peer.Self()) }
+	disconnect := func(m, peer *Mesh) error { return cutLink(m, peer.Self()) }
 	stay := func(_, _ *Mesh) {}
 	dropLink := func(_, peer *Mesh) { breakLinks(peer) }
 	pretendToLeave := func(m, peer *Mesh) {
@@ -205,10 +204,10 @@ func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 }
 
 func TestMemberThatExceedsALimitLosesItsLink(t *testing.T) {
-	// Each entry of this report has 32 bytes.
-	report := bytes.Repeat(wire.Nodes{{9}: "10.0.0.99:4370"}.Encode(), 512<<10/32)
-	longer := slices.Concat(report[32:], wire.Nodes{{9}: "10.0.0.199:4370"}.Encode())
-	message := wire.Append(nil, wire.TypeMessage, append([]byte("\x01s"), make([]byte, 64<<10)...))
+	report := make([]byte, 512<<10) // padded with fields of a later version
+	copy(report, wire.Nodes{{9}: "10.0.0.99:4370"}.Encode())
+	longer := slices.Concat(report, []byte{0})
+	message := wire.Append(nil, wire.TypeMessage, append([]byte("\x01s\x00\x00"), make([]byte, 64<<10)...))
 
 	for _, tt := range []struct {
 		name   string

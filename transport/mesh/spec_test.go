@@ -22,14 +22,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -153,14 +152,14 @@ func TestSpecStatuses(t *testing.T) {
 func TestSpecLimits(t *testing.T) {
 	c := listen(t, nil).cfg
 	code := map[string]int64{
-		"Cluster": maxClusterName, "Name": longestName(), "Advertise": wire.MaxAddrs, "Meta": wire.MaxMeta, "Secrets": wire.MaxSecrets,
-		"secret": secret.MinBytes, "distinct": secret.MinDistinct,
-		"MaxHandshakes": int64(c.MaxHandshakes), "MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
-		"largest MaxMessage": wire.MaxData, "SendQueue": int64(c.SendQueue), "ReceiveQueue": defaultWindow,
-		"largest window": defaultMaxWindow, "leftover": maxLeftover, "announced": bulk.MaxAnnounced,
-		"ReceiveLarge": int64(c.ReceiveLarge), "MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
+		"cluster": wire.MaxCluster, "name": longestName(), "addresses": wire.MaxAddrs, "metadata": wire.MaxMeta, "secrets": wire.MaxSecrets,
+		"MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
+		"largest MaxMessage": wire.MaxData, "window": defaultWindow,
+		"largest window": defaultMaxWindow, "announced": bulk.MaxAnnounced,
+		"MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
+		"record": wire.MaxRecord, "roles": wire.MaxRoles, "offers": wire.MaxOffers,
 		"hello": wire.MaxHello, "reason": wire.MaxText, "peers": wire.MaxFrame, "subject": wire.MaxSubject,
-		"bans": peers.MaxRemembered, "apart": view.MaxApart, "streams": maxOpening, "many dials": dial.MaxUnpaced,
+		"headers": wire.MaxHeader, "depth": wire.MaxDepth,
 	}
 	compareValues(t, "## Limits", code)
 }
@@ -178,9 +177,10 @@ func TestSpecTimes(t *testing.T) {
 	c := listen(t, nil).cfg
 	code := map[string]int64{}
 	for name, d := range map[string]time.Duration{
-		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter, "DivergedAfter": c.DivergedAfter,
-		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime, "keepalive": sock.KeepAliveIdle,
-		"yield": dial.YieldTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
+		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
+		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime,
+		"jam": credit.JamTime, "unlinked": topics.UnlinkedTime,
+		"yield": dial.YieldTime, "redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
 	} {
 		code[name] = int64(d)
 	}
@@ -246,7 +246,7 @@ func TestSpecStrings(t *testing.T) {
 func TestNamedTestsExist(t *testing.T) {
 	files, err := filepath.Glob("*_test.go")
 	inside, err2 := filepath.Glob("internal/*/*_test.go")
-	rules, err3 := filepath.Glob("../../internal/test/rules/*_test.go")
+	rules, err3 := filepath.Glob("../../internal/test/*/*_test.go")
 	must(t, errors.Join(err, err2, err3))
 	var code strings.Builder
 	for _, f := range slices.Concat(files, inside, rules) {
@@ -337,10 +337,10 @@ func (s *specClient) prove() {
 func (s *specClient) link() {
 	s.t.Helper()
 	s.prove()
-	s.send(3, "\x00\x02"+"\x00\x09"+"\x00\x00\x00\x00\x00\x00\x00\x00"+ // versions, features
+	s.send(3, "\x00\x01"+"\x00\x09"+ // versions
 		strings.Repeat("\xff", 16)+ // the greatest instance, so the other side is the decider
 		"\x00\x00"+"\x00\x10stranger@h:65535"+"\x00\x01"+"\x00\x07h:65535"+
-		strings.Repeat("\x00\x10\x00\x00", 4)+"\x00\x00") // limits, metadata
+		strings.Repeat("\x00\x10\x00\x00", 4)+"\x00\x00\x00\x12"+strings.Repeat("\x00", 18)) // limits, an empty record
 	s.receive(4)
 	s.send(33, "\x00\x00") // no backlog
 }
@@ -349,10 +349,9 @@ func (s *specClient) link() {
 func TestIndependentImplementation(t *testing.T) {
 	t.Parallel()
 	got := make(chan Message, 1)
-	m := listen(t, func(c *Config) {
-		c.Handlers = map[string]Handler{"greet": func(_ context.Context, msg Message) { got <- msg }}
-		c.Responders = map[string]Responder{"echo": echo}
-	})
+	m := listen(t, nil)
+	RespondAll(t, m, map[string]Responder{"echo": echo})
+	HandleAll(t, m, map[string]Handler{"greet": func(_ context.Context, msg Message) { got <- msg }})
 	connect(t, listen(t, nil), m)
 	s := dialSpecClient(t, m)
 	s.link()
@@ -369,22 +368,22 @@ func TestIndependentImplementation(t *testing.T) {
 	if pong := s.receive(9); pong != "8 bytes." {
 		t.Errorf("got pong %q, want the ping's payload", pong)
 	}
-	s.send(16, "\x05greethello")
+	s.send(16, "\x05greet\x00\x00hello")
 	if msg := <-got; string(msg.Data) != "hello" || msg.From != "stranger@h:65535" {
 		t.Errorf("got message %+v, want hello from the client", msg)
 	}
-	if credit := s.receive(32); credit != "\x00\x00\x00\x45"+"\x00\x05greet" {
+	if credit := s.receive(32); credit != "\x00\x00\x00\x45"+"\x00\x00\x05greet" {
 		t.Errorf("got credit %q, want 69 bytes for greet", credit)
 	}
 
-	s.send(19, "\x00\x00\x00\x01"+"\x11"+"\x00\x01\x86\xa0"+"\x01\x04echo") // a request of 100,000 bytes
+	s.send(19, "\x00\x00\x00\x01"+"\x11"+"\x00\x01\x86\xa0"+"\x01\x00\x04echo") // a request of 100,000 bytes
 	if grant := s.receive(34); grant != "\x00\x00\x00\x01\x01" {
 		t.Errorf("got grant %q, want room for number 1", grant)
 	}
 	noTimeout := strings.Repeat("\x00", 8)
-	request := "8 bytes." + noTimeout + "\x04echo" + strings.Repeat("0123456789", 9999)[:100_000-21]
+	request := "8 bytes." + noTimeout + "\x00\x04echo\x00\x00" + strings.Repeat("0123456789", 9999)[:100_000-24]
 	s.send(20, "\x00\x00\x00\x01"+request[:60_000])
-	s.send(17, "the next"+noTimeout+"\x04echohello")
+	s.send(17, "the next"+noTimeout+"\x00\x04echo\x00\x00hello")
 	if reply := s.receive(18); reply != "the next"+"\x00hello" {
 		t.Errorf("small request: got reply %q, want the echo", reply)
 	}
@@ -395,13 +394,13 @@ func TestIndependentImplementation(t *testing.T) {
 	for len(reply) < int(binary.BigEndian.Uint32([]byte(large[5:]))) {
 		reply += s.receive(20)[4:]
 	}
-	if want := "8 bytes." + "\x00" + request[21:]; reply != want || large[4] != 18 {
+	if want := "8 bytes." + "\x00" + request[24:]; reply != want || large[4] != 18 {
 		t.Errorf("large request: got reply %.100q of type %d, want the echo of type 18", reply, large[4])
 	}
 
 	s.send(10, "\x00\x07")
 	waitUntil(t, m, "the client to leave", func() bool { return peerCount(m) == 1 })
-	if !m.Departed("stranger@h:65535") {
+	if !m.Snapshot().Ended["h:65535"].OnPurpose {
 		t.Error("Departed = false, want true")
 	}
 }
@@ -414,12 +413,13 @@ func TestEavesdropperLearnsNothing(t *testing.T) {
 			received := make(chan struct{})
 			named := func(c *Config) {
 				c.Name, c.Insecure = name, insecure
-				if c.Handlers = map[string]Handler{subject: func(context.Context, Message) { close(received) }}; insecure {
+				if insecure {
 					c.Secrets = nil
 				}
 			}
 
 			a, b := listen(t, named), listen(t, named)
+			must(t, b.Handle(subject, func(context.Context, Message) { close(received) }))
 			var recorded lockedBytes
 			r := startRecorder(t, b.Addr().String(), nil, recorded.write)
 			must(t, dialAt(t.Context(), a, r.addr()))

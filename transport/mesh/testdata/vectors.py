@@ -46,23 +46,38 @@ def frame(kind, payload=b""):
 
 
 def hello(h):
-    b = u16(h["min"]) + u16(h["max"]) + bytes.fromhex(h["features"]) + bytes.fromhex(h["instance"])
+    b = u16(h["min"]) + u16(h["max"]) + bytes.fromhex(h["instance"])
     b += string(h["cluster"]) + string(h["node"]) + strings(h["addrs"])
-    if h["max"] > 1:
-        b += b"".join(u32(h["limits"][k]) for k in ("maxmessage", "window", "maxwindow", "maxrequests"))
-    return b + record(h)
+    b += b"".join(u32(h["limits"][k]) for k in ("maxmessage", "window", "maxwindow", "maxrequests"))
+    return b + sized(record(h))
 
 
 def credit(c):
-    return u32(c["amount"]) + bytes([c["request"], len(c["subject"])]) + c["subject"].encode()
+    return u32(c["amount"]) + bytes([c["request"], c.get("depth", 0), len(c["subject"])]) + c["subject"].encode()
 
 
-def record(r):
-    if "revision" not in r:
-        return meta(r["meta"])
-    state = ["not_ready", "ready", "stopping"].index(r["state"])
-    claims = u16(len(r["claims"])) + b"".join(u64(c) for c in r["claims"])
-    return meta(r["meta"]) + u64(r["revision"]) + bytes([state]) + string(r["identity"]) + claims
+def headers(h):
+    return string(b"".join(bytes([len(k)]) + k.encode() + string(h[k]) for k in sorted(h)))
+
+
+def sized(b):
+    return u32(len(b)) + b
+
+
+def listing(items):
+    return u16(len(items)) + b"".join(u16(len(b)) + b for b in items)
+
+
+def short(s):
+    return bytes([len(s.encode())]) + s.encode()
+
+
+def record(r, tail=b""):
+    """tail is appended to each offer."""
+    state = ["not_ready", "ready", "stopping", "of a newer version"].index(r["state"])
+    offers = [short(o["name"]) + bytes([o["stage"]]) + u16(o["minmembers"]) + tail for o in r.get("offers", [])]
+    b = u64(r.get("revision", 0)) + bytes([state]) + short(r.get("reason", "")) + string(r.get("identity", ""))
+    return b + strings(r.get("roles", [])) + meta(r.get("meta", {})) + listing(offers)
 
 
 def meta(m):
@@ -77,8 +92,8 @@ def digest(nodes):
     return d
 
 
-def peers(nodes):
-    return b"".join(bytes.fromhex(n["instance"]) + string(n["node"]) for n in nodes)
+def peers(nodes, tail=b""):
+    return listing([bytes.fromhex(n["instance"]) + string(n["node"]) + tail for n in nodes])
 
 
 def count(n, first=0):
@@ -99,19 +114,25 @@ D = mac(K, b"D", b"L", EKM)
 A = mac(K, b"A", b"L", EKM, D)
 
 LIMITS = {"maxmessage": 16 << 20, "window": 1 << 20, "maxwindow": 8 << 20, "maxrequests": 4096}
-CREDITS = [{"amount": 1 << 18, "request": False, "subject": "greet"}, {"amount": 1 << 14, "request": True, "subject": "add"}]
+CREDITS = [{"amount": 1 << 18, "request": False, "subject": "greet"}, {"amount": 1 << 14, "request": True, "depth": 1, "subject": "add"}]
+HEADERS = {"tenant": "größe", "empty": ""}
 PLAIN = {
-    "min": 2, "max": 2, "limits": LIMITS, "features": u64(0).hex(), "instance": count(16, 0x10).hex(),
-    "cluster": "", "node": "10.0.0.1:4370", "addrs": ["10.0.0.1:4370"], "meta": {},
+    "min": 1, "max": 1, "limits": LIMITS, "instance": count(16, 0x10).hex(),
+    "cluster": "", "node": "10.0.0.1:4370", "addrs": ["10.0.0.1:4370"], "state": "not_ready",
 }
 RICH = {
-    "min": 2, "max": 3, "limits": LIMITS, "features": u64(1 << 63 | 1).hex(), "instance": count(16, 0xF0).hex(),
+    "min": 1, "max": 3, "limits": LIMITS, "instance": count(16, 0xF0).hex(),
     "cluster": "größe", "node": "web@[fd00::1]:4370",
     "addrs": ["[fd00::1]:4370", "10.0.0.1:4370", "web-1.example.org:65535"],
     "meta": {"zone": "b", "": "empty key", "version": ""},
-    "revision": 3, "state": "ready", "identity": "web", "claims": [7],
+    "revision": 3, "state": "ready", "identity": "web",
 }
-RECORD = {"meta": {"a": "b"}, "revision": 258, "state": "stopping", "identity": "10.0.0.2:4370", "claims": [1, 1 << 40]}
+RECORD = {
+    "revision": 258, "state": "not_ready", "reason": "held_back", "identity": "10.0.0.2:4370", "roles": ["web", "worker"],
+    "meta": {"a": "b"},
+    "offers": [{"name": "billing", "stage": 3, "minmembers": 2}, {"name": "cleanup", "stage": 0, "minmembers": 300}],
+}
+EMPTY = {"state": "not_ready"}
 NODES = [
     {"instance": count(16, 1).hex(), "node": "10.0.0.2:4370"},
     {"instance": count(16, 2).hex(), "node": "web@[fd00::3]:4370"},
@@ -135,37 +156,41 @@ def frames():
         f("pong", 9, count(8, 1), opaque=count(8, 1).hex()),
         f("close", 10, u16(7) + "geht weg – bye".encode(), code=7, reason="geht weg – bye"),
         f("peers", 11, peers(NODES[:1]), nodes=NODES[:1]),
-        f("peers", 11, nodes=[]),
+        f("peers", 11, peers([]), nodes=[]),
         f("challenge", 12, NONCE, nonce=NONCE.hex()),
         f("reproof", 13, mac(K, b"R", b"D", b"L", EKM, NONCE), proofs=[mac(K, b"R", b"D", b"L", EKM, NONCE).hex()]),
         f("open", 14, count(16, 1) + count(16, 2) + O + b"\x04chat",
           own=count(16, 1).hex(), other=count(16, 2).hex(), proof=O.hex(), service="chat"),
-        f("message", 16, b"\x05greet" + b"hello", subject="greet", data=b"hello".hex()),
-        f("message", 16, b"\x01s", subject="s", data=""),
-        f("request", 17, u64(1) + u64(10**9) + b"\x03add" + b"1+1", timeout=10**9, id=u64(1).hex(), subject="add", data=b"1+1".hex()),
+        f("message", 16, b"\x05greet" + headers({}) + b"hello", subject="greet", data=b"hello".hex()),
+        f("message", 16, b"\x05greet" + headers(HEADERS) + b"hello", subject="greet", headers=HEADERS, data=b"hello".hex()),
+        f("message", 16, b"\x07$pubsub" + headers({}) + b"\x04newsrain", subject="$pubsub", topic="news", data=b"\x04newsrain".hex()),
+        f("message", 16, b"\x01s" + headers({}), subject="s", data=""),
+        f("request", 17, u64(1) + u64(10**9) + b"\x00\x03add" + headers({}) + b"1+1", timeout=10**9, id=u64(1).hex(), subject="add", data=b"1+1".hex()),
+        f("request", 17, u64(2) + u64(0) + b"\x03\x03add" + headers(HEADERS), id=u64(2).hex(), depth=3, subject="add", headers=HEADERS, data=""),
         f("reply", 18, u64(1) + b"\x00" + b"2", id=u64(1).hex(), status=0, data=b"2".hex()),
-        f("reply", 18, u64(2**64 - 1) + b"\x01" + b"no such sum", id=u64(2**64 - 1).hex(), status=1, data=b"no such sum".hex()),
+        f("reply", 18, u64(2**64 - 1) + b"\x01" + b"\x03nanno such sum", id=u64(2**64 - 1).hex(), status=1,
+          failure={"code": "nan", "text": "no such sum"}, data=b"\x03nanno such sum".hex()),
         f("reply", 18, u64(3) + b"\x02", id=u64(3).hex(), status=2, data=""),
-        f("large", 19, u32(7) + b"\x10" + u32(1 << 20) + b"\x01\x05greet", flag=True, subject="greet", transfer=7, of=16, length=1 << 20),
-        f("part", 20, u32(7) + b"\x05greet" + b"hel", transfer=7, data=(b"\x05greet" + b"hel").hex()),
+        f("large", 19, u32(7) + b"\x10" + u32(1 << 20) + b"\x01\x00\x05greet", flag=True, subject="greet", transfer=7, of=16, length=1 << 20),
+        f("part", 20, u32(7) + b"\x05greet\x00\x00hel", transfer=7, data=b"\x05greet\x00\x00hel".hex()),
         f("part", 20, u32(7), transfer=7, data=""),
         f("digest", 24, digest(NODES) + u32(7), nodes=NODES, links=7),
-        f("relay", 40, count(16, 1) + record(RECORD), other=count(16, 1).hex(), record=RECORD),
-        f("sync", 41, u64(5)),
+        f("relay", 40, count(16, 1) + sized(record(RECORD)), other=count(16, 1).hex(), record=RECORD),
+        f("sync", 41, u64(5) + listing([count(16, 1) + u64(258)]), round=5, other=count(16, 1).hex(), revision=258),
         f("synced", 42, u64(5)),
-        f("removed", 43, peers(NODES[:1]), nodes=NODES[:1]),
-        f("meta", 25, record(RECORD), record=RECORD),
-        f("meta", 25, meta(RICH["meta"]), meta=RICH["meta"]),
-        f("meta", 25, meta({}), meta={}),
+        f("renew", 44),
+        f("listed", 43, b"\x00"),
+        f("record", 25, record(RECORD), record=RECORD),
+        f("record", 25, record(EMPTY), record=EMPTY),
         f("ack", 26),
         f("drain", 27),
         f("drained", 28),
         f("credit", 32, credit(CREDITS[0]), credits=CREDITS[:1]),
         f("backlog", 33, u16(0)),
-        f("backlog", 33, u16(2) + credit(CREDITS[0]) + credit(CREDITS[1]), credits=CREDITS),
+        f("backlog", 33, u16(2) + string(credit(CREDITS[0])) + string(credit(CREDITS[1])), credits=CREDITS),
         f("grant", 34, u32(7) + b"\x01", transfer=7, flag=True),
         f("cancel", 35, u64(9) + b"\x01", id=u64(9).hex(), flag=True),
-        f("notice", 36, b"\x05greet", subject="greet", data=""),
+        f("gap", 36, u64(10**9), age=10**9),
         f("end", 37),
     ]
 
@@ -188,12 +213,14 @@ def dials_first():
 
 def accepted():
     """Payloads that this version never sends, and their decoded values."""
-    growing = [f for f in frames() if f["name"] in ("open", "large", "credit", "backlog", "grant", "cancel")]
+    growing = [f for f in frames() if f["name"] in ("relay", "sync", "peers", "open", "large", "credit", "backlog", "grant", "cancel", "gap")]
     return [
         *({**f, "why": "fields of a newer version follow", "hex": f["hex"][12:] + b"newer".hex()} for f in growing),
+        {"why": "an entry of a backlog has fields of a newer version", "name": "backlog", "type": 33, "credits": CREDITS,
+         "hex": (u16(2) + string(credit(CREDITS[0]) + b"newer") + string(credit(CREDITS[1]))).hex()},
         {"why": "limits are out of range", "hex": hello({**PLAIN, "limits": {**LIMITS, "maxmessage": 2**32 - 1, "maxrequests": 0}}).hex(),
          "hello": {**PLAIN, "limits": {**LIMITS, "maxrequests": 1}}},
-        {"why": "fields of a newer version follow", "hex": (hello(RICH) + b"newer").hex(), "hello": RICH},
+        {"why": "fields of a newer version follow", "hex": (hello(PLAIN) + b"newer").hex(), "hello": PLAIN},
         {"why": "addresses aren't canonical",
          "hex": hello({**PLAIN, "node": "n@[::ffff:10.0.0.1]:04370", "addrs": ["10.0.0.1:4370", "Web.Example.:1"]}).hex(),
          "hello": {**PLAIN, "node": "n@10.0.0.1:4370", "addrs": ["10.0.0.1:4370", "web.example.:1"]}},
@@ -202,20 +229,23 @@ def accepted():
          "hello": {**PLAIN, "addrs": ["10.0.0.1:4370", "10.0.0.9:1"]}},
         {"why": "an address has a name", "hex": hello({**PLAIN, "addrs": ["n@10.0.0.1:4370"]}).hex(),
          "hello": {**PLAIN, "addrs": ["10.0.0.1:4370"]}},
-        {"why": "the cluster's name is too long", "hex": hello({**PLAIN, "cluster": "c" * 256}).hex(),
-         "hello": {**PLAIN, "cluster": "c" * 256}},
         {"why": "a node twice", "hex": peers([{**NODES[0], "node": "other:1"}] + NODES[:1]).hex(), "nodes": NODES[:1]},
-        {"why": "metadata of a newer version follow", "hex": (record(RECORD) + b"newer").hex(), "record": RECORD},
-        {"why": "a state of a newer version", "hex": (meta({}) + u64(1) + b"\x09" + string("") + u16(0)).hex(),
-         "record": {"meta": {}, "revision": 1, "state": "not_ready"}},
-        {"why": "a key of the metadata twice", "hex": (u16(2) + (string("a") + string("1")) + string("a") + string("2")).hex(),
-         "meta": {"a": "2"}},
+        {"why": "the entries have grown", "hex": peers(NODES, b"newer").hex(), "nodes": NODES},
+        {"why": "the record and its offers have grown", "hex": (record(RECORD, b"newer") + b"newer").hex(), "record": RECORD},
+        {"why": "a state of a newer version", "hex": record({"state": "of a newer version"}).hex(), "record": EMPTY},
+        {"why": "a stage of a newer version, and no minimum",
+         "hex": record({**EMPTY, "offers": [{"name": "a", "stage": 9, "minmembers": 0}]}).hex(),
+         "record": {**EMPTY, "offers": [{"name": "a", "stage": 3, "minmembers": 1}]}},
+        {"why": "a key of the metadata twice",
+         "hex": (bytes(14) + u16(2) + string("a") + string("1") + string("a") + string("2") + u16(0)).hex(),
+         "record": {**EMPTY, "meta": {"a": "2"}}},
     ]
 
 
 def refused():
     p = hello(PLAIN)
     return [
+        {"what": "hello", "why": "the cluster's name is too long", "hex": hello({**PLAIN, "cluster": "c" * 256}).hex()},
         {"what": "hello", "why": "empty", "hex": ""},
         {"what": "hello", "why": "ends in the middle", "hex": p[:-1].hex()},
         {"what": "hello", "why": "min is greater than max", "hex": hello({**PLAIN, "min": 3}).hex()},
@@ -226,21 +256,31 @@ def refused():
         {"what": "peers", "why": "ends in the middle", "hex": peers(NODES)[:-1].hex()},
         {"what": "peers", "why": "a bad node", "hex": peers([{**NODES[0], "node": "10.0.0.1:0"}]).hex()},
         {"what": "relay", "why": "no record", "hex": count(16, 1).hex()},
-        {"what": "meta", "why": "ends in a claim", "hex": record(RECORD)[:-1].hex()},
-        {"what": "meta", "why": "revision zero", "hex": record({**RECORD, "revision": 0}).hex()},
-        {"what": "meta", "why": "empty", "hex": ""},
-        {"what": "meta", "why": "ends in the middle", "hex": meta({"zone": "b"})[:-1].hex()},
-        {"what": "meta", "why": "more pairs than fit", "hex": (u16(4097) + bytes(4 * 4097)).hex()},
+        {"what": "record", "why": "empty", "hex": ""},
+        {"what": "record", "why": "ends in an offer", "hex": record(RECORD)[:-1].hex()},
+        {"what": "record", "why": "unsorted offers", "hex": record({**RECORD, "offers": RECORD["offers"][::-1]}).hex()},
+        {"what": "record", "why": "a role twice", "hex": record({**RECORD, "roles": ["a", "a"]}).hex()},
+        {"what": "record", "why": "a reason with a line break", "hex": record({**RECORD, "reason": "a\nb"}).hex()},
+        {"what": "record", "why": "more pairs than fit", "hex": (bytes(14) + u16(4097)).hex()},
+        {"what": "sync", "why": "round zero", "hex": (u64(0) + listing([])).hex()},
+        {"what": "sync", "why": "an entry without a revision", "hex": (u64(1) + listing([count(16)])).hex()},
         {"what": "message", "why": "empty", "hex": ""},
-        {"what": "message", "why": "no subject", "hex": "0061"},
+        {"what": "message", "why": "no subject", "hex": "00000061"},
         {"what": "message", "why": "the subject ends in the middle", "hex": "0561"},
         {"what": "request", "why": "ends in the ID", "hex": "00" * 7},
-        {"what": "request", "why": "no subject", "hex": (u64(1) + u64(0)).hex() + "00"},
+        {"what": "request", "why": "no subject", "hex": (u64(1) + u64(0)).hex() + "00000000"},
+        {"what": "request", "why": "too deep", "hex": (u64(1) + u64(0) + b"\x04\x01s" + headers({})).hex()},
+        {"what": "message", "why": "no length of the headers", "hex": b"\x01s".hex()},
+        {"what": "message", "why": "a header without a key", "hex": (b"\x01s" + headers({"": "v"})).hex()},
+        {"what": "message", "why": "a header ends too early", "hex": (b"\x01s" + string(b"\x01k\x00\x02v") + b"data").hex()},
+        {"what": "message", "why": "more than 8 KiB of headers", "hex": (b"\x01s" + headers({"k": "v" * 8189})).hex()},
+        {"what": "credit", "why": "messages with a depth", "hex": credit({**CREDITS[0], "depth": 1}).hex()},
+        {"what": "gap", "why": "no age", "hex": ""},
         {"what": "reply", "why": "no status", "hex": u64(1).hex()},
         {"what": "large", "why": "ends in the middle", "hex": (u32(1) + b"\x10").hex()},
-        {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(64 << 10) + b"\x00\x01s").hex()},
-        {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x11" + u32(272 + (16 << 20) + 1) + b"\x01\x01s").hex()},
-        {"what": "large", "why": "announces a part frame", "hex": (u32(1) + b"\x14" + u32(1 << 20) + b"\x00\x01s").hex()},
+        {"what": "large", "why": "short enough for one frame", "hex": (u32(1) + b"\x10" + u32(64 << 10) + b"\x00\x00\x01s").hex()},
+        {"what": "large", "why": "more than 16 MiB of data", "hex": (u32(1) + b"\x11" + u32(8467 + (16 << 20) + 1) + b"\x01\x00\x01s").hex()},
+        {"what": "large", "why": "announces a part frame", "hex": (u32(1) + b"\x14" + u32(1 << 20) + b"\x00\x00\x01s").hex()},
         {"what": "credit", "why": "ends in the subject", "hex": credit(CREDITS[0])[:-1].hex()},
         {"what": "backlog", "why": "an entry is missing", "hex": u16(1).hex()},
         {"what": "grant", "why": "no flag", "hex": u32(1).hex()},
