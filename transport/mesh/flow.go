@@ -46,7 +46,8 @@ type topicsPort = topics.Port
 
 func (m *Mesh) newTopics() *topics.Hub {
 	return topics.New(topics.Options{
-		Inbox: m.links.Inbox, Tracing: &m.tracing, Log: m.log, Unsent: &m.unsent, Loopback: m.openLoopback,
+		Inbox: m.links.Inbox, Tracing: &m.tracing, Log: m.log, Loopback: m.openLoopback,
+		Sent: &m.links.Messages, Unsent: &m.unsent,
 		Failed: func(n transport.Node, cause error) error { return m.sendError("publish", n, cause) },
 	})
 }

@@ -81,17 +81,17 @@ func (h *Hub) Publish(ctx context.Context, p *Publication) error {
 
 	buf := h.buffers.Get().(*[]byte)
 	defer h.recycle(buf)
-	*buf = wire.AppendPublication((*buf)[:0], p.Topic, p.Data)
-	m := wire.Message{Type: wire.TypeMessage, Subject: wire.TopicSubject, Header: p.Header, Data: *buf}
+	var m wire.Message
+	*buf = m.SetPublication(*buf, p.Topic, p.Header, p.Data)
 
 	var slow []*recipient
-	reached := false
+	var reached int64
 	try := func(r *recipient) {
 		switch {
 		case r.behind.Load() && r.skips():
 			h.options.Unsent.Add(1)
-		case r.link.Send(ctx, outbox.NoWait, &m) == nil:
-			reached = true
+		case r.link.Offer(&m, *buf):
+			reached++
 		default:
 			slow = append(slow, r)
 		}
@@ -103,10 +103,11 @@ func (h *Hub) Publish(ctx context.Context, p *Publication) error {
 		try(r)
 	}
 
+	h.options.Sent.Add(reached)
 	if len(slow) == 0 {
 		return nil
 	}
-	return h.finish(ctx, slow, h.await(ctx, slow, m, p.MaxWait), reached)
+	return h.finish(ctx, slow, h.await(ctx, slow, m, p.MaxWait), reached > 0)
 }
 
 // begin counts a publication as under way, and returns its recipients. A link that comes up later

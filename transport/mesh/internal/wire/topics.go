@@ -9,9 +9,14 @@ import (
 // TopicSubject is the subject of the messages that carry publications.
 const TopicSubject = "$pubsub"
 
-// AppendPublication appends the data of a message to TopicSubject.
-func AppendPublication(b []byte, topic string, data []byte) []byte {
-	return append(appendName(b, topic), data...)
+// SetPublication makes m a publication, and returns its whole frame, which it encodes into buf.
+func (m *Message) SetPublication(buf []byte, topic string, h Header, data []byte) (frame []byte) {
+	*m = Message{Type: TypeMessage, Subject: TopicSubject, Header: h}
+	head := m.Head(buf)
+	frame = append(appendName(head, topic), data...)
+	binary.BigEndian.PutUint32(frame[2:], uint32(len(frame)-HeaderSize))
+	m.Data = frame[len(head):]
+	return frame
 }
 
 // DecodePublication splits the data of a message to TopicSubject.
