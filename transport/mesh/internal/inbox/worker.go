@@ -113,7 +113,8 @@ func (w *worker) respond() {
 	w.protect(func() {
 		data, err := w.handler.Func(w.request, &w.msg)
 		if err != nil {
-			w.status, w.result = wire.StatusError, wire.Failure{Code: w.in.server.CodeOf(err), Text: err.Error()}.Encode()
+			failure := wire.Failure{Code: w.in.server.CodeOf(err), Text: err.Error()}
+			w.status, w.result = wire.StatusError, failure.Encode()
 		} else {
 			w.status, w.result = wire.StatusOK, data
 		}

@@ -141,8 +141,8 @@ func (h *Hub) recycle(buf *[]byte) {
 
 // await sends to all slow recipients at once, and returns the result for each.
 func (h *Hub) await(ctx context.Context, slow []*recipient, m wire.Message, maxWait time.Duration) []error {
-	waits := time.Duration(1 + len(m.Data)/bytesPerWait)
-	ctx, cancel := context.WithTimeout(ctx, min(maxWait, math.MaxInt64/waits)*waits)
+	waits := int64(1 + len(m.Data)/bytesPerWait)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(int64(maxWait), math.MaxInt64/waits)*waits))
 	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
 
@@ -171,7 +171,7 @@ func (h *Hub) finish(ctx context.Context, slow []*recipient, results []error, re
 		case gaveUp && ctx.Err() == nil:
 			r.fallBehind()
 			h.options.Unsent.Add(1)
-			h.options.Log.Limited(slog.LevelWarn, "a node is too slow for publications, skipping it until it has caught up",
+			h.options.Log.Limited(slog.LevelWarn, "skipping a slow node for publications until it has caught up",
 				string(r.node), "node", r.node)
 		case !gaveUp && (errors.Is(err, link.ErrStopping) || errors.Is(err, link.ErrDown)):
 		default:
