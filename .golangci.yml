@@ -54,7 +54,7 @@ linters:
           list-mode: strict
           allow: ["$gostd"]
         memory:
-          files: ["**/transport/memory/*.go", "!$test"]
+          files: ["**/internal/test/memory/*.go", "!$test"]
           list-mode: strict
           allow:
             - $gostd

@@ -216,7 +216,7 @@ type options struct {
 	log            *slog.Logger
 	timing         plan.Timing
 	connectTimeout time.Duration
-	roles []string
+	roles          []string
 }
 
 // WithTransport sets the supervisor's transport. The caller closes it. Without this option, New makes a
@@ -284,4 +284,3 @@ func checkDuration(option string, d time.Duration) error {
 	}
 	return fmt.Errorf("cluster: %s(%s): want at least 1ms, such as 5*time.Second", option, d)
 }
-

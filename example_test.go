@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
@@ -152,10 +152,10 @@ func greet(ctx context.Context, topologies []cluster.Topology) error {
 
 func ExampleSupervisor_Mesh() {
 	secret := mesh.NewSecret()
-	_ = os.Setenv(cluster.EnvSecret, secret) // usually part of the deployment
-	_ = os.Setenv(cluster.EnvBind, "127.0.0.1:0")
-	defer os.Unsetenv(cluster.EnvSecret)
-	defer os.Unsetenv(cluster.EnvBind)
+	_ = os.Setenv("CLUSTER_SECRET", secret) // usually part of the deployment
+	_ = os.Setenv("CLUSTER_BIND", "127.0.0.1:0")
+	defer os.Unsetenv("CLUSTER_SECRET")
+	defer os.Unsetenv("CLUSTER_BIND")
 
 	var others []string
 	heard := make(chan string)

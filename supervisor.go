@@ -283,7 +283,7 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
 	err := s.wait(ctx, "not converged", func() ([]string, error) { return s.group.NotConverged(), nil })
 	if err == nil {
-		s.members.CatchUp() // so that a node that has just joined owns its keys
+		s.members.CatchUp(ctx) // so that a node that has just joined owns its keys
 	}
 	return err
 }

@@ -152,7 +152,6 @@ func (t Topology) validateSelf() error {
 	return nil
 }
 
-
 // isNil reports whether v is nil, or an interface that holds a nil pointer.
 func isNil(v any) bool {
 	r := reflect.ValueOf(v)
@@ -190,7 +189,7 @@ func newMesh(topologies []Topology, o options) (*mesh.Mesh, error) {
 	m, err := mesh.New(c)
 	if err != nil {
 		return nil, fmt.Errorf("cluster: making a mesh from WithMesh, CLUSTER_SECRET, CLUSTER_NAME, CLUSTER_BIND and "+
-"CLUSTER_ADVERTISE: %w", err)
+			"CLUSTER_ADVERTISE: %w", err)
 	}
 	return m, nil
 }

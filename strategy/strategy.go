@@ -40,7 +40,6 @@ type Validator interface {
 	Validate() error
 }
 
-
 // A Lister is a [Strategy] that knows its nodes in advance. The mesh that cluster.Start makes
 // advertises the address from which this host reaches them.
 type Lister interface {

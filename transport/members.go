@@ -91,4 +91,3 @@ type Announcement struct {
 	// stay.
 	RefuseLinks bool
 }
-

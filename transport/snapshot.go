@@ -35,7 +35,7 @@ type Snapshot struct {
 
 	// Origin is the transport that made the snapshot. It lets a supervisor find a mesh inside
 	// a wrapper.
-	Origin Next
+	Origin Transport
 }
 
 // A LinkEnd says how a link has ended.

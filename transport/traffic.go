@@ -1,6 +1,5 @@
 package transport
 
-
 // Traffic counts a transport's messages since it started. A count that doesn't apply stays zero.
 type Traffic struct {
 	// Sent counts the one-way messages that were accepted, once for each receiver.

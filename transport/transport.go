@@ -6,9 +6,6 @@
 // functions. Those functions are the stable way to bring your own connections. The Transport
 // interface and its types may still change in v0.1. If you implement or wrap it, run the suite of
 // package transport/transporttest.
-package transport/transporttest against it. The optional
-// interfaces, such as [Reporter] and [Announcer], are for transports that know
-// more than their own links.
 package transport
 
 import (
@@ -22,6 +19,8 @@ import (
 // goroutines at once, never while it holds a lock. There are no optional interfaces, so a struct
 // that embeds a Transport loses nothing. What a transport can't do fails with an error that wraps
 // [errors.ErrUnsupported].
+//
+// Snapshot and Announce must not block, so they must not call the supervisor's SetReady or Drain.
 type Transport interface {
 	// Self returns this node as others reach it now. It can change while the
 	// transport runs, for example when a laptop joins another network. Empty

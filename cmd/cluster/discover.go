@@ -118,14 +118,13 @@ type answer struct {
 	Source   string         `json:"source,omitempty"`
 	Nodes    []cluster.Node `json:"nodes"`
 	Keep     []cluster.Node `json:"keep,omitempty"`
-	Gone     []cluster.Node `json:"gone,omitempty"`
 	Complete bool           `json:"complete,omitempty"`
 	Skipped  []string       `json:"skipped,omitempty"`
 	Error    string         `json:"error,omitempty"`
 }
 
 func newAnswer(s source, a cluster.Answer) answer {
-	r := answer{Source: s.name, Nodes: append([]cluster.Node{}, a.Nodes...), Keep: a.Keep, Gone: a.Gone, Complete: a.Complete}
+	r := answer{Source: s.name, Nodes: append([]cluster.Node{}, a.Nodes...), Keep: a.Keep, Complete: a.Complete}
 	for _, err := range a.Skipped {
 		r.Skipped = append(r.Skipped, err.Error())
 	}
@@ -149,9 +148,6 @@ func (a answer) print(p *printer) (ok bool) {
 		}
 		for _, n := range a.Keep {
 			fmt.Fprintln(p.notes, n, "isn't ready or is terminating, so it is neither dialled nor disconnected")
-		}
-		for _, n := range a.Gone {
-			fmt.Fprintln(p.notes, n, "has left")
 		}
 		for _, text := range a.Skipped {
 			fmt.Fprintln(p.notes, "skipped:", text)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/env"
 	"github.com/libcluster-go/cluster/internal/secret"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/gossip"
@@ -51,7 +52,7 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 		report(problem("secret", err, ""))
 		return false
 	}
-	s := survey{config: mesh.Config{Secrets: secrets, Cluster: os.Getenv(cluster.EnvName), HandshakeTimeout: handshakeFor}}
+	s := survey{config: mesh.Config{Secrets: secrets, Cluster: os.Getenv("CLUSTER_NAME"), HandshakeTimeout: handshakeFor}}
 	s.run(ctx, slices.Compact(listed))
 
 	for _, n := range s.nodes {
@@ -65,13 +66,13 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 
 // readSecrets returns the secrets in the environment, if a node would accept them.
 func readSecrets() ([]string, error) {
-	secrets, err := cluster.SecretsFromEnvironment()
+	secrets, err := env.Secrets()
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range secrets {
 		if err := secret.Check(s); err != nil {
-			return nil, fmt.Errorf("a secret in %s %w", cluster.EnvSecret, err)
+			return nil, fmt.Errorf("a secret in %s %w", "CLUSTER_SECRET", err)
 		}
 	}
 	return secrets, nil

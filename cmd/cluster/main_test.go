@@ -102,8 +102,8 @@ func TestDoctor(t *testing.T) {
 		{"two nodes with one address", testSecret, "web", "static://" + first + "," + impostor, exitProblem, []string{"PROBLEM  address " + impostor, "set CLUSTER_ADVERTISE"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Setenv(cluster.EnvSecret, tt.secret)
-			t.Setenv(cluster.EnvName, tt.cluster)
+			t.Setenv("CLUSTER_SECRET", tt.secret)
+			t.Setenv("CLUSTER_NAME", tt.cluster)
 			expect(t, tt.status, []string{"doctor", tt.url}, tt.want...)
 		})
 	}

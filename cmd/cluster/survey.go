@@ -136,7 +136,7 @@ func (s *survey) linkedAt(addr string) bool {
 
 // localNode returns where a node with this environment listens.
 func localNode() cluster.Node {
-	bind := os.Getenv(cluster.EnvBind)
+	bind := os.Getenv("CLUSTER_BIND")
 	if n, err := transport.ParseNodeWithPort(bind, mesh.Port); err == nil {
 		return n
 	}

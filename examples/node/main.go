@@ -39,7 +39,7 @@ func run(ctx context.Context, hosts []string) error {
 
 	for event := range sup.Events(ctx) {
 		switch event := event.(type) {
-		case cluster.Snapshot: // the first event, with the nodes that are linked already
+		case cluster.CurrentLinks: // the first event, with the nodes that are linked already
 			greet(ctx, sup.Mesh(), event.Nodes...)
 		case cluster.NodeConnected:
 			greet(ctx, sup.Mesh(), event.Node)

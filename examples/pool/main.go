@@ -77,7 +77,7 @@ func greet(ctx context.Context, sup *cluster.Supervisor, pool *Pool, line string
 	for event := range sup.Events(ctx) {
 		var nodes []cluster.Node
 		switch event := event.(type) {
-		case cluster.Snapshot:
+		case cluster.CurrentLinks:
 			nodes = event.Nodes
 		case cluster.NodeConnected:
 			nodes = []cluster.Node{event.Node}

@@ -51,7 +51,7 @@ func runNode(ctx context.Context, d demo.Node) error {
 		d.ShowLinks(sup.Nodes())
 
 		switch event := event.(type) {
-		case cluster.Snapshot: // the first event, with the nodes that are linked already
+		case cluster.CurrentLinks: // the first event, with the nodes that are linked already
 			greet(event.Nodes...)
 		case cluster.NodeConnected:
 			greet(event.Node)

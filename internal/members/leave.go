@@ -50,7 +50,7 @@ func (t *Tracker) stop() error {
 }
 
 func (t *Tracker) stopSingletons(ctx context.Context) error {
-	t.apply(func() { t.conditions.stopping = true })
+	t.apply(context.WithoutCancel(ctx), func() { t.conditions.stopping = true })
 	if !t.awaitSingletons(ctx) {
 		return fmt.Errorf("cluster: the singletons %q have not returned: %w", t.running(), context.Cause(ctx))
 	}
@@ -62,7 +62,7 @@ func (t *Tracker) awaitSingletons(ctx context.Context) bool {
 	if !t.await(ctx, func() bool { return len(t.running()) == 0 }) {
 		return false
 	}
-	t.CatchUp()
+	t.CatchUp(ctx)
 	return true
 }
 
@@ -125,7 +125,7 @@ func (t *Tracker) leave(ctx context.Context) {
 	_, _ = t.cfg.Transport.Sync(ctx) // fails only if ctx is done or the transport is closed
 	timing.Sleep(ctx, lingerTime)
 
-	t.apply(func() { t.refuseLinks = t.refuseLinks || ctx.Err() == nil })
+	t.apply(ctx, func() { t.refuseLinks = t.refuseLinks || ctx.Err() == nil })
 	if ctx.Err() == nil {
 		t.cfg.Leave()
 	}

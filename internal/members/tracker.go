@@ -56,15 +56,15 @@ type Tracker struct {
 	refuseLinks     bool
 	singletons      map[string]*singleton
 	syncing         bool
-	syncEnded       confirmation // for the next step
+	syncEnded       confirmation     // for the next step
 	lost            []transport.Node // peers that were lost while this node stopped its singletons
-	begun, finished uint64 // steps
+	begun, finished uint64           // steps
 
 	// Only the loop uses these.
 	announced     transport.Announcement
 	announceErr   error
 	identity      string
-	peers []transport.Member // linked or being redialled
+	peers         []transport.Member // linked or being redialled
 	synced        confirmation       // for this step
 	unconfirmed   map[*singleton]int // the claims of this step that need a sync
 	cancelLeaving context.CancelFunc // nil unless this node is removed
@@ -107,15 +107,15 @@ func (t *Tracker) change(f func()) {
 	t.wakeUp()
 }
 
-// apply is like change, but waits until the result has been announced, or Run has returned.
-func (t *Tracker) apply(f func()) {
+// apply is like change, but waits until the result has been announced, ctx is done or Run has returned.
+func (t *Tracker) apply(ctx context.Context, f func()) {
 	var before uint64
 	t.change(func() {
 		f()
 		before = t.begun
 	})
 
-	t.await(context.Background(), func() bool {
+	t.await(ctx, func() bool {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		return t.finished > before
@@ -154,15 +154,17 @@ func (t *Tracker) SetStanding(s plan.Standing) {
 	t.change(func() { t.conditions.Standing, refusing = s, t.refuseLinks })
 
 	if refusing && s.RemovedBy == "" {
-		t.apply(func() { t.refuseLinks = false })
+		t.apply(context.Background(), func() { t.refuseLinks = false })
 	}
 }
 
-// CatchUp waits until what the tracker has been told has taken effect.
-func (t *Tracker) CatchUp() { t.apply(func() {}) }
+// CatchUp waits until what the tracker has been told has taken effect, or ctx is done.
+func (t *Tracker) CatchUp(ctx context.Context) { t.apply(ctx, func() {}) }
 
 // SetReady notes whether the program wants work.
-func (t *Tracker) SetReady(ready bool) { t.apply(func() { t.conditions.heldBack = !ready }) }
+func (t *Tracker) SetReady(ready bool) {
+	t.apply(context.Background(), func() { t.conditions.heldBack = !ready })
+}
 
 // Readiness returns this node's state.
 func (t *Tracker) Readiness() Readiness {

@@ -21,10 +21,10 @@ type View struct {
 	// All are the members, sorted by node and instance.
 	All []transport.Member
 
-	ready  []transport.Member // sorted by identity
-	table  seeds        // of ready
-	err    error              // set if keys have no owners although members are ready
-	roles map[string]*View // the members with each role; nil in the views that it holds
+	ready []transport.Member // sorted by identity
+	table seeds              // of ready
+	err   error              // set if keys have no owners although members are ready
+	roles map[string]*View   // the members with each role; nil in the views that it holds
 }
 
 // NewView returns a view of the members, and takes ownership of the slice.

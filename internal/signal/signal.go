@@ -10,7 +10,6 @@
 package signal
 
 import (
-	"context"
 	"sync"
 )
 
@@ -39,43 +38,6 @@ func (s *Signal) Ring() {
 	if s.ch != nil {
 		close(s.ch)
 		s.ch = nil
-	}
-}
-
-// Tokens tells subscribers that something has changed, without saying what. Its zero
-// value works, and its methods may be called from any goroutine and never block.
-type Tokens struct {
-	mu          sync.Mutex
-	subscribers map[chan struct{}]bool
-}
-
-// Subscribe returns a channel that receives a token after each Send. Unread tokens
-// are merged. The channel receives them until ctx is done and is never closed.
-func (t *Tokens) Subscribe(ctx context.Context) <-chan struct{} {
-	ch := make(chan struct{}, 1)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.subscribers == nil {
-		t.subscribers = map[chan struct{}]bool{}
-	}
-	t.subscribers[ch] = true
-	context.AfterFunc(ctx, func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.subscribers, ch)
-	})
-	return ch
-}
-
-// Send gives a token to each subscriber that has none.
-func (t *Tokens) Send() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for ch := range t.subscribers {
-		select {
-		case ch <- struct{}{}:
-		default:
-		}
 	}
 }
 

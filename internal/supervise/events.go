@@ -29,8 +29,6 @@ func newBus(log *slog.Logger) *bus {
 	return b
 }
 
-
-
 // publish sends an event, and logs it if it is a transition of a link.
 func (b *bus) publish(e status.Event) {
 	b.hub.Publish(func() { b.apply(e) }, e)
@@ -40,7 +38,7 @@ func (b *bus) publish(e status.Event) {
 		b.log.Info("node connected", "node", e.Node, "topology", e.Topology)
 	case status.NodeDisconnected:
 		b.log.Info("node disconnected", "node", e.Node, "topology", e.Topology, "cause", e.Cause, "reason", e.Reason,
-"connected_for", e.Duration.Round(time.Millisecond))
+			"connected_for", e.Duration.Round(time.Millisecond))
 	case status.DisconnectFailed:
 		if e.Attempt == 1 {
 			b.log.Warn("can't disconnect, will keep trying", "node", e.Node, "topology", e.Topology, "error", e.Err)
@@ -61,8 +59,6 @@ func (b *bus) apply(e status.Event) {
 		})
 	}
 }
-
-
 
 func (b *bus) snapshot() status.Event {
 	b.mu.Lock()

@@ -68,14 +68,14 @@ type Group struct {
 
 	// mu is taken before a runner's lock, and that before tables.
 	mu         sync.Mutex
-	ctx        context.Context           //nolint:containedctx // ends everything; nil until Start
-	waiting    []func(context.Context)   // the goroutines that Start will run
+	ctx        context.Context         //nolint:containedctx // ends everything; nil until Start
+	waiting    []func(context.Context) // the goroutines that Start will run
 	closed     bool
 	topologies []*running // replaced, not changed
 
-	tables      sync.Mutex // also guards the reconcilers' tables and results
+	tables      sync.Mutex    // also guards the reconcilers' tables and results
 	reconcilers []*reconciler // replaced, not changed
-	poolJoined bool
+	poolJoined  bool
 
 	standing sync.Mutex // keeps calls of SetStanding in order
 }

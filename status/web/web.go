@@ -7,19 +7,22 @@
 //
 //   - /debug/cluster/ is a page that updates live.
 //   - /debug/cluster/status.json is a [Status] as JSON.
-//   - /debug/cluster/readyz answers 200 while this node is ready, and 503 while it is
-//     joining or stopping; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain].
-//     With ?nodes=2, it also answers 503 while fewer than two other nodes are linked.
+//   - /debug/cluster/readyz answers 200 while this node is ready. Otherwise it answers 503 with the
+//     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it
+//     also answers 503 while fewer than two members are ready, counting this node.
+//
+// A node that is not ready only because it lacks links still answers 200 while it is linked with all
+// ready members, because it can then pass each request to its owner.
 //
 // Anyone who can read the page learns the addresses and metadata of all nodes, so don't
 // expose it to the internet.
 //
 // # Readiness on Kubernetes and Docker Swarm
 //
-// With ?nodes, pods become ready only once they have found each other. But a headless
+// With ?members, pods become ready only once they have found each other. But a headless
 // service lists only pods that are ready, so they would wait for each other forever. Set
 // publishNotReadyAddresses: true on the service. Swarm lists only healthy tasks and has no
-// such setting, so don't use ?nodes in its health checks.
+// such setting, so don't use ?members in its health checks.
 package web
 
 import (
@@ -31,11 +34,13 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 //go:embed page.html page.css page.js
@@ -82,25 +87,36 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-var errNotReady = errors.New("not ready")
+var errNoWait = errors.New("ask again later")
 
 // ready checks readiness once. It doesn't wait, because probes are repeated.
 func (h *handler) ready(w http.ResponseWriter, r *http.Request) {
-	text := r.FormValue("nodes")
-	n, err := strconv.Atoi(cmp.Or(text, "0"))
-	if err != nil {
-		http.Error(w, fmt.Sprintf("nodes is %q; want how many other nodes must be linked, such as 2", text), http.StatusBadRequest)
+	query := r.URL.Query()
+	n, err := strconv.Atoi(cmp.Or(query.Get("members"), "0"))
+	query.Del("members")
+	if err != nil || n < 0 || query.Has("nodes") {
+		http.Error(w, fmt.Sprintf("the query is %.100q; want none, or how many members must be ready, counting this node, "+
+			"such as members=2", r.URL.RawQuery), http.StatusBadRequest)
 		return
 	}
+
 	ctx, cancel := context.WithCancelCause(r.Context())
-	cancel(errNotReady)
-	err = h.sup.WaitReady(ctx)
+	cancel(errNoWait)
+	if !canForward(h.sup.Members()) {
+		err = h.sup.WaitReady(ctx)
+	}
 	if err == nil {
-		err = h.sup.WaitNodes(ctx, n)
+		err = h.sup.WaitMembers(ctx, n)
 	}
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		http.Error(w, strings.TrimSuffix(err.Error(), ": "+errNoWait.Error()), http.StatusServiceUnavailable)
 		return
 	}
 	fmt.Fprintln(w, "ready")
+}
+
+// canForward reports whether this node lacks links, but none with a member that owns keys.
+func canForward(members cluster.Members) bool {
+	outOfReach := func(m cluster.Member) bool { return m.State == cluster.Ready && !m.Linked }
+	return members.Self().Reason == transport.HalfConnected && !slices.ContainsFunc(members.All(), outOfReach)
 }

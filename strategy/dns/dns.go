@@ -5,7 +5,6 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -107,7 +106,6 @@ func (s Strategy) run(ctx context.Context, d strategy.Discovery, dial dialer) er
 	l := &lookups{Strategy: s, dial: dial, empty: make([]int, len(s.Queries))}
 	return strategy.Poller{Interval: cmp.Or(s.Interval, defaultInterval), Lookup: l.next}.Run(ctx, d)
 }
-
 
 // Validate implements [strategy.Validator]. Its error names
 // every field that is wrong, its value, and what would be right.

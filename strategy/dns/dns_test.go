@@ -103,4 +103,3 @@ func TestKubernetesNotComplete(t *testing.T) {
 		t.Errorf("got %+v, %v; want answers that aren't complete", s, err)
 	}
 }
-

@@ -6,8 +6,8 @@ import (
 	"log"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/dns"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // Here, a function replaces the DNS servers, and an in-memory network replaces the mesh.

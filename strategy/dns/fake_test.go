@@ -11,7 +11,7 @@ import (
 	miekg "github.com/miekg/dns"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testmain"
 )
 
 func TestMain(m *testing.M) { testmain.Run(m, 8) }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"os"
-	"reflect"
 	"regexp"
 	"strings"
 	"time"
@@ -144,7 +143,6 @@ func (k Kubernetes) Run(ctx context.Context, d strategy.Discovery) error {
 	}
 	return s.Run(ctx, d)
 }
-
 
 // Validate implements [strategy.Validator]. Its error names
 // every field that is wrong, its value, and what would be right.

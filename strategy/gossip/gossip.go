@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"reflect"
 	"slices"
 	"time"
 
@@ -101,7 +100,6 @@ func (s Strategy) Validate() error {
 	_, interfaceErr := s.filter()
 	return errors.Join(append(errs, s.checkSecrets(), groupErr, interfaceErr)...)
 }
-
 
 // Run implements [strategy.Strategy]. It reports the nodes that it hears, and any problem
 // with the network, until ctx is done. It returns an error only if Validate does.

@@ -136,4 +136,3 @@ func freePort(t *testing.T) int {
 	defer conn.Close()
 	return conn.LocalAddr().(*net.UDPAddr).Port
 }
-

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testmain"
 )
 
 const testSecret = "a secret of these tests"

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // The memory transport stands in for the default, an encrypted mesh.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testmain"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 

@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // Two pods are behind the service web-nodes. In a pod, the strategy needs neither

@@ -1,11 +1,8 @@
 package kubernetes
 
 import (
-	"reflect"
 	"strings"
 	"time"
-
-	"github.com/libcluster-go/cluster/strategy"
 )
 
 // Defaults, and the environment variables that replace some of them.
@@ -162,7 +159,6 @@ type Strategy struct {
 	// ca.crt and namespace. Empty means DefaultServiceAccountPath.
 	ServiceAccountPath string `url:"serviceaccountpath"`
 }
-
 
 func sources() []Source  { return []Source{EndpointSlices, Pods, Endpoints} }
 func modes() []Mode      { return []Mode{IP, DNS, Hostname} }

@@ -7,8 +7,8 @@ import (
 	"os"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/local"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // Two nodes, which would normally be two processes, find each other. The memory

@@ -7,8 +7,8 @@ import (
 	"net/http/httptest"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/rancher"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // In Rancher, the zero Strategy is enough. The example has a metadata service of its

@@ -31,7 +31,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"reflect"
 	"sync"
 	"time"
 
@@ -109,7 +108,6 @@ func isHTTP(rawURL string) bool {
 	}
 	return u.Scheme == "http" || u.Scheme == "https"
 }
-
 
 // Run implements [strategy.Strategy]. It reports the containers until ctx is done.
 func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {

@@ -208,4 +208,3 @@ func TestValidate(t *testing.T) {
 		}
 	}
 }
-

@@ -6,8 +6,8 @@ import (
 	"log"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // Two nodes have the same list. The memory transport stands in for the default, an

@@ -10,7 +10,6 @@ package static
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/libcluster-go/cluster/internal/settings"
@@ -70,7 +69,6 @@ func (s Strategy) Validate() error {
 	_, err := s.Nodes()
 	return err
 }
-
 
 // Run implements [strategy.Strategy]. It reports one complete answer and returns.
 func (s Strategy) Run(_ context.Context, d strategy.Discovery) error {

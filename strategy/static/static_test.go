@@ -63,4 +63,3 @@ func TestNodes(t *testing.T) {
 		})
 	}
 }
-

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testmain"
 )
 
 func TestMain(m *testing.M) { testmain.Run(m, 8) }

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/funcs"
-	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/libcluster-go/cluster/transport/transporttest"
 )
 
@@ -16,7 +16,7 @@ func TestFuncsConformance(t *testing.T) {
 	no := "the three functions only list names"
 	transporttest.Test(t, transporttest.Harness{
 		Bubble: true,
-		Cannot: transporttest.Cannot{Alias: no, Instance: no, Report: no},
+		Cannot: transporttest.Cannot{Alias: no, Instance: no, Departure: no, Stranger: no, Announce: no},
 		New: func(t testing.TB) transporttest.Network {
 			t.Helper()
 			w := memory.New()
@@ -35,10 +35,7 @@ func TestFuncsConformance(t *testing.T) {
 						}
 						return nodes, nil
 					}})
-					ctx, cancel := context.WithCancel(context.Background())
-					done := make(chan struct{})
-					go func() { defer close(done); f.Poll(ctx) }()
-					return f, func() { cancel(); <-done; _ = n.Close() }
+					return f, func() { _ = n.Close() }
 				},
 				Crash: func() { w.Transport("node1:1").Crash() }, Partial: "partial:1", Unresolved: "unresolved:1", Silent: "silent:1",
 			}

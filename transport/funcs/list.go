@@ -55,7 +55,6 @@ func (t *Transport) Monitor(ctx context.Context, changed func()) {
 	}
 }
 
-
 // refresh returns once a call of ListNodes with a number above seen has ended, or ctx is done.
 // Concurrent callers share such a call.
 func (t *Transport) refresh(ctx context.Context, seen uint64) {

@@ -30,7 +30,7 @@ func (t *Transport) SetMeta(meta map[string]string) error {
 // Announce implements [transport.Transport]. It refuses offers with [errors.ErrUnsupported], and
 // ignores Unlisted and RefuseLinks.
 func (t *Transport) Announce(a transport.Announcement) error {
-	if len(a.Offers) > 0 || len(a.Claims) > 0 {
+	if len(a.Offers) > 0 {
 		return fmt.Errorf("memberlist: gossip can't confirm that all members have seen a singleton's claim; "+
 			"use a mesh, or a lease in a database: %w", errors.ErrUnsupported)
 	}
@@ -46,9 +46,9 @@ func (p profile) record(n transport.Node, instance string) transport.Record {
 	}}
 }
 
-// sync implements [transport.Transport]. It sends the announcement to each member, and returns them
+// Sync implements [transport.Transport]. It sends the announcement to each member, and returns them
 // all without waiting for a confirmation.
-func (t *Transport) sync(ctx context.Context) (answered []string, err error) {
+func (t *Transport) Sync(ctx context.Context) (answered []string, err error) {
 	if t.ctx.Err() != nil {
 		return nil, errClosed
 	}

@@ -29,6 +29,9 @@ func TestConformance(t *testing.T) {
 				return m, func() { _ = m.Close() }
 			},
 			Crash: func() { mesh.Crash(second) },
+			Stranger: func() transport.Node {
+				return fake.Listen(t, 5, func(c *mesh.Config) { c.Secrets = []string{mesh.NewSecret()} }).Self()
+			},
 			Alias: "b.test:4370", Partial: "partial.test:4370", Unresolved: "nobody.test:4370", Silent: holes[0],
 		}
 	}})

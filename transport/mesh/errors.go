@@ -49,7 +49,7 @@ var (
 	// ErrSubject means that a subject is empty, too long, or the one that carries topics.
 	ErrSubject = errors.New("mesh: bad subject")
 	// ErrProof means that the two nodes have no secret in common, or that one
-	// of them isn't a node at all.
+	// of them isn't a node at all. It wraps [transport.ErrAuthentication].
 	ErrProof = auth.ErrProof
 	// ErrProtocol means that the other end doesn't speak this protocol.
 	ErrProtocol = wire.ErrProtocol
@@ -173,10 +173,12 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("mesh: %s refused (%s): %s", by, e.Code, e.Reason)
 }
 
-// Is matches [transport.ErrUnwanted] for [CodeUnwanted], and [transport.ErrSelf] for [CodeSelf].
+// Is matches [transport.ErrUnwanted] for [CodeUnwanted], [transport.ErrSelf] for [CodeSelf], and
+// [transport.ErrAuthentication] for [CodeTLS].
 func (e *RefusedError) Is(target error) bool {
 	return e.Code == CodeUnwanted && target == transport.ErrUnwanted ||
-		e.Code == CodeSelf && target == transport.ErrSelf
+		e.Code == CodeSelf && target == transport.ErrSelf ||
+		e.Code == CodeTLS && target == transport.ErrAuthentication
 }
 
 func (e *RefusedError) wire() *wire.Refusal {

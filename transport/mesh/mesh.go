@@ -301,4 +301,4 @@ func (m *Mesh) SetMeta(meta map[string]string) error {
 	return nil
 }
 
-var _ transport.Next = (*Mesh)(nil)
+var _ transport.Transport = (*Mesh)(nil)

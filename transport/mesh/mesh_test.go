@@ -17,7 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testmain"
 	"github.com/libcluster-go/cluster/transport"
 )
 

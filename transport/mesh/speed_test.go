@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// BenchmarkSend has both ends in one process, for profiles. internal/bench has the real figures.
+// BenchmarkSend has both ends in one process, for profiles. internal/test/bench has the real figures.
 func BenchmarkSend(b *testing.B) {
 	cfg := quiet(Config{Secrets: []string{testSecret}, Bind: "127.0.0.1:0"})
 	from, err := Listen(cfg)

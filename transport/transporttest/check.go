@@ -1,12 +1,13 @@
 package transporttest
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/suite"
+	"github.com/libcluster-go/cluster/internal/test/suite"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -28,8 +29,9 @@ type check struct {
 type node struct {
 	transport.Transport
 
-	name transport.Node
-	stop func() // does nothing the second time
+	name    transport.Node
+	changed <-chan struct{}
+	stop    func() // does nothing the second time
 }
 
 // verify checks the rule, and that nodes that have stopped leave no goroutines.
@@ -47,9 +49,46 @@ func (r rule) verify(t testing.TB, h Harness) {
 func (c *check) start(i int) *node {
 	c.Helper()
 	t, stop := c.Start(i)
-	n := &node{t, t.Self(), sync.OnceFunc(stop)}
+	changed, endMonitor := c.monitor(t)
+	n := &node{t, t.Self(), changed, sync.OnceFunc(func() {
+		endMonitor()
+		stop()
+	})}
 	c.Cleanup(n.stop)
 	return n
+}
+
+// monitor runs Monitor, as a supervisor does, and waits for its first call. The channel gets a token
+// after each later one.
+func (c *check) monitor(t transport.Transport) (changed <-chan struct{}, end func()) {
+	c.Helper()
+	tokens, returned := make(chan struct{}, 1), make(chan struct{})
+	ctx, cancel := context.WithCancel(c.Context())
+	go func() {
+		defer close(returned)
+		t.Monitor(ctx, func() {
+			select {
+			case tokens <- struct{}{}:
+			default:
+			}
+		})
+	}()
+
+	end = func() {
+		cancel()
+		select {
+		case <-returned:
+		case <-time.After(within):
+			c.Error("Monitor has not returned, though its context is done")
+		}
+	}
+
+	select {
+	case <-tokens:
+	case <-time.After(within):
+		c.Error("Monitor didn't call changed at its start")
+	}
+	return tokens, end
 }
 
 // pair starts two nodes and links them.
@@ -63,7 +102,7 @@ func (c *check) pair() (a, b *node) {
 func (c *check) connect(a, b *node) {
 	c.Helper()
 	if err := a.Connect(c.Context(), b.name); err != nil || c.link(a, b).Node == "" {
-		c.Fatalf("Connect(%s) returned %v, and Links %+v; want nil and a link", b.name, err, a.Links())
+		c.Fatalf("Connect(%s) returned %v, and Links %+v; want nil and a link", b.name, err, a.Snapshot().Links)
 	}
 	c.linked(b, a, true)
 }
@@ -80,8 +119,12 @@ func (c *check) disconnect(a, b *node) {
 // link returns the link that n has with peer, if any, after a check of all its links.
 func (c *check) link(n, peer *node) (link transport.Link) {
 	c.Helper()
-	links := n.Links()
-	defer clear(links) // must not change what the transport returns next
+	snapshot := n.Snapshot()
+	if snapshot.Self != n.name || snapshot.Origin == nil {
+		c.Fatalf("%s: the snapshot has the Self %q and the Origin %v", n.name, snapshot.Self, snapshot.Origin)
+	}
+
+	links := snapshot.Links
 	seen := []transport.Node{n.name}
 	for _, l := range links {
 		if slices.Contains(seen, l.Node) || l.Since.IsZero() || l.Since.After(time.Now()) {
@@ -102,18 +145,18 @@ func (c *check) linked(n, peer *node, want bool) {
 	c.await(n, what, func() bool { return (c.link(n, peer).Node != "") == want })
 }
 
-// await waits until n meets a condition, which it checks whenever Changed sends a token.
+// await waits until n meets a condition, which it checks whenever Monitor reports a change.
 func (c *check) await(n *node, what string, met func() bool) {
 	c.Helper()
-	changed, deadline := n.Changed(c.Context()), time.After(within)
+	deadline := time.After(within)
 	for !met() {
 		select {
-		case <-changed:
+		case <-n.changed:
 		case <-deadline:
 			if met() {
-				c.Fatalf("%s: Changed sent no token for %s", n.name, what)
+				c.Fatalf("%s: Monitor reported no change for %s", n.name, what)
 			}
-			c.Fatalf("%s: want %s within %s; Links returns %+v", n.name, what, within, n.Links())
+			c.Fatalf("%s: want %s within %s; Links has %+v", n.name, what, within, n.Snapshot().Links)
 		}
 	}
 }

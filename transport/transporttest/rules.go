@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -27,15 +28,22 @@ func rules(cannot Cannot) []rule {
 		{"Connect to a name that is partly down wraps ErrPartial", cannot.Partial, partial},
 		{"Connect returns when its context is done", cannot.Silent, silent},
 		{"Connect adds another name to Names", cannot.Alias, alias},
+		{"Connect to a node with another secret wraps ErrAuthentication", cannot.Stranger, stranger},
 		{"Disconnect ends the link if there is one", cannot.Disconnect, disconnects},
-		{"Disconnect holds until Connect", cannot.Refuse, refuses},
-		{"Connect by another name undoes Disconnect", cmp.Or(cannot.Refuse, cannot.Alias), readmits},
-		{"Disconnect holds until the peer restarts", cannot.Refuse, forgets},
-		{"a peer that stops disappears", "", checkLoss(false)},
-		{"a peer that crashes disappears", cannot.Crash, checkLoss(true)},
+		{"Disconnect bans nobody", cannot.Disconnect, readmits},
+		{"a peer that stops disappears", "", checkLoss(false, cannot)},
+		{"a peer that crashes disappears", cannot.Crash, checkLoss(true, cannot)},
 		{"a peer that restarts has another Instance", cannot.Instance, restarts},
-		{"Changed serves several channels", "", changed},
-		{"Reported has the links of linked nodes", cannot.Report, reports},
+		{"Monitor serves several callers", "", changed},
+		{"a snapshot never changes", "", immutable},
+		{"what the transport can't do is ErrUnsupported", "", unsupported(cannot)},
+		{"an announcement reaches the peers", cannot.Announce, announces},
+		{"Sync fails when its context is done", cannot.Announce, syncEnds},
+		{"Sync reveals the offers of the peers' peers", cmp.Or(cannot.Announce, cannot.Offer), syncs},
+		{"Records has the links of linked nodes", cmp.Or(cannot.Announce, cannot.Report), reports},
+		{"a peer learns whether it is listed", cmp.Or(cannot.Announce, cannot.Omit), omits},
+		{"RefuseLinks refuses new links", cmp.Or(cannot.Announce, cannot.Refuse), refuses},
+		{"Agreement names the nodes that are apart", cmp.Or(cannot.Announce, cannot.Agree), agrees},
 	}
 }
 
@@ -99,36 +107,16 @@ func disconnects(c *check) {
 	c.disconnect(a, b)
 }
 
-func refuses(c *check) {
-	a, b := c.pair()
-	c.disconnect(a, b)
-	ctx, cancel := context.WithTimeout(c.Context(), quiet)
-	defer cancel()
-	err := b.Connect(ctx, a.name)
-	<-ctx.Done()
-	if err == nil || c.link(a, b).Node != "" {
-		c.Fatalf("after Disconnect, the other node's Connect returned %v, and Links %+v; want an error and no link", err, a.Links())
-	}
-	c.connect(a, b)
-}
+func stranger(c *check) { c.fails(c.start(0), c.Stranger(), transport.ErrAuthentication) }
 
 func readmits(c *check) {
 	a, b := c.pair()
 	c.disconnect(a, b)
-	c.fails(a, c.Alias, nil)
-	c.linked(a, b, true)
-	c.linked(b, a, true)
-}
-
-func forgets(c *check) {
-	a, b := c.pair()
-	c.disconnect(a, b)
-	b.stop()
-	c.connect(c.start(1), a)
+	c.connect(b, a)
 }
 
 // checkLoss stops node 1, or crashes it, and checks that node 0 can tell which it was.
-func checkLoss(crash bool) func(c *check) {
+func checkLoss(crash bool, cannot Cannot) func(c *check) {
 	return func(c *check) {
 		a, b := c.pair()
 		if crash {
@@ -137,8 +125,8 @@ func checkLoss(crash bool) func(c *check) {
 			b.stop()
 		}
 		c.linked(a, b, false)
-		if d, ok := a.Transport.(transport.DepartureReporter); ok && d.Departed(b.name) == crash {
-			c.Fatalf("Departed(%s) returned %t; want %t", b.name, crash, !crash)
+		if end := a.Snapshot().Ended[b.name.Addr()]; cannot.Departure == "" && end.OnPurpose == crash {
+			c.Fatalf("Ended has %+v for %s; want OnPurpose to be %t", end, b.name, !crash)
 		}
 	}
 }
@@ -157,29 +145,34 @@ func restarts(c *check) {
 
 func changed(c *check) {
 	a, b := c.start(0), c.start(1)
-	channels := []<-chan struct{}{a.Changed(c.Context()), a.Changed(c.Context())}
+	second, end := c.monitor(a)
+	defer end()
+	select {
+	case <-a.changed: // from before
+	default:
+	}
+
 	c.connect(a, b)
-	for _, ch := range channels {
+	for _, ch := range []<-chan struct{}{a.changed, second} {
 		select {
 		case <-ch:
 		case <-time.After(within):
-			c.Fatal("one of two channels got no token after Connect")
+			c.Fatal("one of two callers of Monitor wasn't told of a Connect")
 		}
 	}
 }
 
-func reports(c *check) {
+func immutable(c *check) {
 	a, b := c.pair()
-	third := c.start(2)
-	c.connect(b, third)
-	r, ok := a.Transport.(transport.Reporter)
-	if !ok {
-		c.Fatal("the transport is not a transport.Reporter; want a reason in Cannot.Report")
+	snapshot := a.Snapshot()
+	describe := func() string { return fmt.Sprint(snapshot.Links, snapshot.Ended, snapshot.Records) }
+	before := describe()
+
+	_ = a.Announce(transport.Announcement{State: transport.Ready}) // may be unsupported
+	c.connect(a, c.start(2))
+	b.stop()
+	c.linked(a, b, false)
+	if after := describe(); after != before {
+		c.Fatalf("a snapshot was %s, and is now %s", before, after)
 	}
-	has := func(n *node) bool {
-		return slices.ContainsFunc(r.Reported(), func(l transport.Link) bool { return l.Node == n.name })
-	}
-	c.await(a, "a report of node 2 and not of itself", func() bool { return has(third) && !has(a) })
-	third.stop()
-	c.await(a, "no report of node 2", func() bool { return !has(third) })
 }

@@ -38,11 +38,12 @@ type Network struct {
 	// stops it. A node that was stopped can be started again at the same address.
 	Start func(node int) (t transport.Transport, stop func())
 
-	Crash      func()         // ends node 1 without notifying the others
-	Alias      transport.Node // another name for node 1
-	Partial    transport.Node // a name that stands for node 1 and for a host that is down
-	Unresolved transport.Node // a name that can't be resolved
-	Silent     transport.Node // a host that never replies
+	Crash      func()                // ends node 1 without notifying the others
+	Stranger   func() transport.Node // starts a node with another secret, until the check ends
+	Alias      transport.Node        // another name for node 1
+	Partial    transport.Node        // a name that stands for node 1 and for a host that is down
+	Unresolved transport.Node        // a name that can't be resolved
+	Silent     transport.Node        // a host that never replies
 }
 
 // Cannot lists what a transport or its network can't do. Setting a field skips the rules
@@ -54,9 +55,15 @@ type Cannot struct {
 	Unresolved string // fail to resolve a name
 	Silent     string // dial a host that never replies
 	Disconnect string // end the link with a node that is alive
-	Refuse     string // refuse a node that was disconnected
 	Instance   string // distinguish a restarted node from the one before
-	Report     string // report the links of linked nodes: it is not a transport.Reporter
+	Departure  string // distinguish a node that has left from one that was lost
+	Stranger   string // authenticate nodes
+	Announce   string // carry announcements; this includes the five below
+	Offer      string // carry offers
+	Report     string // report the links of linked nodes
+	Omit       string // tell a peer whether it is listed
+	Refuse     string // refuse new links
+	Agree      string // compare the links of the nodes
 }
 
 // Test checks every rule of the contract in a sub-test.

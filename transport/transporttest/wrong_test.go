@@ -2,15 +2,16 @@ package transporttest
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/suite"
+	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/suite"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/memory"
 )
 
 // A wrong transport has replaceable methods, so that a test can inject a mistake.
@@ -19,18 +20,18 @@ type wrong struct {
 
 	connect    func(context.Context, transport.Node) error
 	disconnect func(context.Context, transport.Node) error
-	links      func() []transport.Link
-	changed    func(context.Context) <-chan struct{}
-	reported   func() []transport.Link
-	departed   func(transport.Node) bool
+	snapshot   func() transport.Snapshot
+	monitor    func(context.Context, func())
+	announce   func(transport.Announcement) error
+	sync       func(context.Context) ([]string, error)
 }
 
 func (w *wrong) Connect(ctx context.Context, n transport.Node) error    { return w.connect(ctx, n) }
 func (w *wrong) Disconnect(ctx context.Context, n transport.Node) error { return w.disconnect(ctx, n) }
-func (w *wrong) Links() []transport.Link                                { return w.links() }
-func (w *wrong) Changed(ctx context.Context) <-chan struct{}            { return w.changed(ctx) }
-func (w *wrong) Reported() []transport.Link                             { return w.reported() }
-func (w *wrong) Departed(n transport.Node) bool                         { return w.departed(n) }
+func (w *wrong) Snapshot() transport.Snapshot                           { return w.snapshot() }
+func (w *wrong) Monitor(ctx context.Context, changed func())            { w.monitor(ctx, changed) }
+func (w *wrong) Announce(a transport.Announcement) error                { return w.announce(a) }
+func (w *wrong) Sync(ctx context.Context) ([]string, error)             { return w.sync(ctx) }
 
 // faultyNetwork makes a network whose nodes all make the same mistake.
 func faultyNetwork(t testing.TB, mistake func(*wrong, *memory.Network)) Network {
@@ -45,16 +46,40 @@ func faultyNetwork(t testing.TB, mistake func(*wrong, *memory.Network)) Network 
 		if err != nil {
 			t.Fatal(err)
 		}
-		w := &wrong{n, n.Connect, n.Disconnect, n.Links, n.Changed, n.Reported, n.Departed}
+		w := &wrong{n, n.Connect, n.Disconnect, n.Snapshot, n.Monitor, n.Announce, n.Sync}
 		mistake(w, net)
 		return w, func() { _ = n.Close() }
 	}
-	return Network{start, func() { net.Transport("node1:1").Crash() }, "alias:1", "partial:1", "unresolved:1", "silent:1"}
+	stranger := func() transport.Node {
+		n, _ := net.Join("stranger:1")
+		n.SetSecret("another")
+		return n.Self()
+	}
+	return Network{start, func() { net.Transport("node1:1").Crash() }, stranger, "alias:1", "partial:1", "unresolved:1", "silent:1"}
 }
 
-// change makes Links return something else.
+// distort changes each snapshot.
+func distort(w *wrong, f func(*transport.Snapshot)) {
+	w.snapshot = func() transport.Snapshot {
+		s := w.Transport.Snapshot()
+		f(&s)
+		return s
+	}
+}
+
+// change makes each snapshot have other links.
 func change(w *wrong, f func(links []transport.Link) []transport.Link) {
-	w.links = func() []transport.Link { return f(w.Transport.Links()) }
+	distort(w, func(s *transport.Snapshot) { s.Links = f(s.Links) })
+}
+
+// forget makes Announce lose a part of its argument.
+func forget(f func(*transport.Announcement)) func(*wrong, *memory.Network) {
+	return func(w *wrong, _ *memory.Network) {
+		w.announce = func(a transport.Announcement) error {
+			f(&a)
+			return w.Transport.Announce(a)
+		}
+	}
 }
 
 // TestMistakes checks that each rule is broken by a transport that doesn't follow it.
@@ -83,7 +108,7 @@ func TestMistakes(t *testing.T) {
 		}},
 		{"errors are swallowed", []string{
 			"Connect to this node wraps ErrSelf", "Connect to an unresolvable name wraps ErrUnresolved",
-			"Connect to a name that is partly down wraps ErrPartial",
+			"Connect to a name that is partly down wraps ErrPartial", "Connect to a node with another secret wraps ErrAuthentication",
 		}, func(w *wrong, _ *memory.Network) {
 			w.connect = func(ctx context.Context, n transport.Node) error { _ = w.Transport.Connect(ctx, n); return nil }
 		}},
@@ -107,12 +132,7 @@ func TestMistakes(t *testing.T) {
 		{"Disconnect does nothing", []string{"Disconnect ends the link if there is one"}, func(w *wrong, _ *memory.Network) {
 			w.disconnect = func(context.Context, transport.Node) error { return nil }
 		}},
-		{"the peer may link again", []string{"Disconnect holds until Connect"}, func(w *wrong, net *memory.Network) {
-			w.disconnect = func(_ context.Context, n transport.Node) error { net.Break(w.Self(), n); return nil }
-		}},
-		{"the address stays refused", []string{
-			"Disconnect holds until the peer restarts", "Connect by another name undoes Disconnect",
-		}, func(w *wrong, net *memory.Network) {
+		{"the address stays refused", []string{"Disconnect bans nobody"}, func(w *wrong, net *memory.Network) {
 			w.disconnect = func(_ context.Context, n transport.Node) error { net.Cut(w.Self(), n); return nil }
 		}},
 		{"Links keeps lost links", []string{"a peer that stops disappears"}, func(w *wrong, _ *memory.Network) {
@@ -125,14 +145,41 @@ func TestMistakes(t *testing.T) {
 			})
 		}},
 		{"a crash counts as a departure", []string{"a peer that crashes disappears"}, func(w *wrong, _ *memory.Network) {
-			w.departed = func(transport.Node) bool { return true }
+			distort(w, func(s *transport.Snapshot) { s.Ended["node1:1"] = transport.LinkEnd{OnPurpose: true} })
 		}},
-		{"there is one channel for all", []string{"Changed serves several channels"}, func(w *wrong, _ *memory.Network) {
-			ch := w.Transport.Changed(context.Background())
-			w.changed = func(context.Context) <-chan struct{} { return ch }
+		{"only the first caller is served", []string{"Monitor serves several callers"}, func(w *wrong, _ *memory.Network) {
+			var taken atomic.Bool
+			w.monitor = func(ctx context.Context, changed func()) {
+				if taken.Swap(true) {
+					changed()
+					return
+				}
+				w.Transport.Monitor(ctx, changed)
+			}
 		}},
-		{"Reported is Links", []string{"Reported has the links of linked nodes"}, func(w *wrong, _ *memory.Network) {
-			w.reported = w.Transport.Links
+		{"snapshots share their links", []string{"a snapshot never changes"}, func(w *wrong, _ *memory.Network) {
+			shared := make([]transport.Link, 0, 3)
+			change(w, func(l []transport.Link) []transport.Link { return append(shared[:0], l...) })
+		}},
+		{"Sync is missing", []string{
+			"what the transport can't do is ErrUnsupported", "Sync fails when its context is done",
+		}, func(w *wrong, _ *memory.Network) {
+			w.sync = func(context.Context) ([]string, error) { return nil, errors.ErrUnsupported }
+		}},
+		{"roles are lost", []string{"an announcement reaches the peers"}, forget(func(a *transport.Announcement) { a.Roles = nil })},
+		{"Unlisted is lost", []string{"a peer learns whether it is listed"}, forget(func(a *transport.Announcement) { a.Unlisted = nil })},
+		{"RefuseLinks is lost", []string{"RefuseLinks refuses new links"}, forget(func(a *transport.Announcement) { a.RefuseLinks = false })},
+		{"only peers have records", []string{
+			"Records has the links of linked nodes", "Sync reveals the offers of the peers' peers",
+		}, func(w *wrong, _ *memory.Network) {
+			distort(w, func(s *transport.Snapshot) {
+				s.Records = slices.DeleteFunc(s.Records, func(r transport.Record) bool { return !r.Linked })
+			})
+		}},
+		{"the nodes always agree", []string{"Agreement names the nodes that are apart"}, func(w *wrong, _ *memory.Network) {
+			distort(w, func(s *transport.Snapshot) {
+				s.Agreement = &transport.Agreement{Agreed: true, Apart: func() []transport.Pair { return nil }}
+			})
 		}},
 	} {
 		for _, r := range rules(Cannot{}) {

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 )
 
 const maxNodes = 50

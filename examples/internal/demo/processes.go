@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 )
 
 const (
@@ -86,7 +86,7 @@ func (d *demo) start(i int) (*process, error) {
 	}
 
 	cmd := child.Command()
-	cmd.Env = append(cmd.Environ(), cluster.EnvSecret+"="+d.secret, cluster.EnvBind+"="+d.addrs[i], cluster.EnvAdvertise+"=")
+	cmd.Env = append(cmd.Environ(), "CLUSTER_SECRET"+"="+d.secret, "CLUSTER_BIND"+"="+d.addrs[i], "CLUSTER_ADVERTISE"+"=")
 	cmd.Stderr = &p.stderr
 	running, err := child.Start(cmd, "node", config)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 

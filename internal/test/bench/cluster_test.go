@@ -16,7 +16,7 @@ import (
 
 	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/memberlist"
 )

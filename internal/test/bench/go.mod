@@ -1,8 +1,8 @@
-module github.com/libcluster-go/cluster/internal/bench
+module github.com/libcluster-go/cluster/internal/test/bench
 
 go 1.26.0
 
-replace github.com/libcluster-go/cluster => ../..
+replace github.com/libcluster-go/cluster => ../../..
 
 require (
 	github.com/grafana/ckit v0.0.0-20260226120531-bbed30d6364e
@@ -56,4 +56,4 @@ require (
 	google.golang.org/genproto/googleapis/rpc v0.0.0-20260817212433-ac3dfec99bb1 // indirect
 )
 
-replace github.com/libcluster-go/cluster/transport/memberlist => ../../transport/memberlist
+replace github.com/libcluster-go/cluster/transport/memberlist => ../../../transport/memberlist

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 )
 
 // A counter counts the messages that reach a receiver's handler. An empty message marks

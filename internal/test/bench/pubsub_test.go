@@ -7,7 +7,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 	"github.com/nats-io/nats-server/v2/server"

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // A hookedTransport calls a function at the start of each Announce.

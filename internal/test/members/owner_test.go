@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // Never change these vectors: nodes of different releases must agree. They were computed in

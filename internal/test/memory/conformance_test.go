@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/memory"
 	"github.com/libcluster-go/cluster/transport/transporttest"
 )
 
 func TestConformance(t *testing.T) {
-	transporttest.Test(t, transporttest.Harness{Bubble: true, New: func(t testing.TB) transporttest.Network {
+	cannot := transporttest.Cannot{Agree: "most nodes of a test never link with each other"}
+	transporttest.Test(t, transporttest.Harness{Bubble: true, Cannot: cannot, New: func(t testing.TB) transporttest.Network {
 		t.Helper()
 		w := memory.New()
 		w.Name("alias:1", "node1:1")
@@ -26,6 +27,11 @@ func TestConformance(t *testing.T) {
 				return n, func() { _ = n.Close() }
 			},
 			Crash: func() { w.Transport("node1:1").Crash() },
+			Stranger: func() transport.Node {
+				n, _ := w.Join("stranger:1")
+				n.SetSecret("another")
+				return n.Self()
+			},
 			Alias: "alias:1", Partial: "partial:1", Unresolved: "unresolved:1", Silent: "silent:1",
 		}
 	}})

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // A test can cut and heal the network.

@@ -16,10 +16,17 @@ func (t *Transport) SetMeta(meta map[string]string) {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
 	t.meta = maps.Clone(meta)
-	t.net.changes.Send()
+	t.net.changes.Notify()
 }
 
-// Announce implements [transport.Announcer]. A node without a supervisor stays joining,
+// SetSecret makes this node and those with another secret refuse each other. Links that exist stay.
+func (t *Transport) SetSecret(secret string) {
+	t.net.mu.Lock()
+	defer t.net.mu.Unlock()
+	t.secret = secret
+}
+
+// Announce implements [transport.Transport]. A node without a supervisor stays not ready,
 // unless the test calls Announce for it.
 func (t *Transport) Announce(a transport.Announcement) error {
 	t.net.mu.Lock()
@@ -28,46 +35,47 @@ func (t *Transport) Announce(a transport.Announcement) error {
 		return errClosed
 	}
 
-	a.Claims = slices.Clone(a.Claims)
 	t.announced = a
-	t.net.changes.Send()
+	t.net.changes.Notify()
 	return nil
 }
 
-// Members implements [transport.Announcer].
-func (t *Transport) Members() (members []transport.Member, claims []transport.Claim) {
-	t.net.mu.Lock()
-	defer t.net.mu.Unlock()
-
-	nodes := map[*Transport]bool{t: true}
+// records describes this node, its peers and their peers. The caller holds the network's mu.
+func (t *Transport) records() (records []transport.Record) {
+	reporters := map[*Transport]int{t: 0}
 	for peer := range t.links {
-		nodes[peer] = true
+		reporters[peer]++
 		for other := range peer.links {
-			nodes[other] = true
+			reporters[other]++
 		}
 	}
 
-	for n := range nodes {
-		members = append(members, transport.Member{
-			Node: n.self, Instance: n.instance, Self: n == t, Linked: n == t || !t.links[n].IsZero(),
-			State: n.announced.State, Identity: n.announced.Identity, Meta: maps.Clone(n.meta),
+	for n, count := range reporters {
+		a, isPeer := n.announced, !t.links[n].IsZero()
+		records = append(records, transport.Record{
+			Member: transport.Member{
+				Node: n.self, Instance: n.instance, Self: n == t, Linked: n == t || isPeer,
+				State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Meta: n.meta,
+			},
+			Offers: a.Offers, Reporters: count, OmitsSelf: isPeer && slices.Contains(a.Unlisted, t.instance),
 		})
-		if n != t {
-			claims = append(claims, n.announced.Claims...)
-		}
 	}
-	return members, claims
+	return records
 }
 
-// Sync implements [transport.Announcer]. It never waits, because all nodes see an
+// Sync implements [transport.Transport]. It never waits, because all nodes see an
 // announcement immediately.
-func (t *Transport) Sync(ctx context.Context) error {
+func (t *Transport) Sync(ctx context.Context) (answered []string, err error) {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
 	if t.closed() {
-		return errClosed
+		return nil, errClosed
 	}
-	return context.Cause(ctx)
+
+	for peer := range t.links {
+		answered = append(answered, peer.instance)
+	}
+	return answered, context.Cause(ctx)
 }
 
 // closed reports whether the node has left the network. The caller holds the network's mu.

@@ -22,8 +22,8 @@ import (
 
 // A Network connects nodes. Use [New] to make one.
 type Network struct {
-	changes signal.Tokens // sent when any link changes, since nodes report their links to peers
-	healed  signal.Signal // rung by Heal
+	changes signal.Listeners // notified when any link changes, since nodes report their links to peers
+	healed  signal.Signal    // rung by Heal
 
 	mu    sync.Mutex
 	nodes map[string]*Transport       // by address
@@ -44,7 +44,7 @@ func New() *Network {
 func (w *Network) Join(node transport.Node) (*Transport, error) {
 	t := &Transport{
 		net: w, instance: rand.Text(), links: map[*Transport]time.Time{},
-		names: map[transport.Node][]*Transport{}, unwanted: map[*Transport]bool{}, departed: map[string]bool{},
+		names: map[transport.Node][]*Transport{}, ended: map[string]transport.LinkEnd{},
 		announced: transport.Announcement{State: transport.NotReady},
 	}
 	if err := t.Move(node); err != nil {
@@ -107,8 +107,9 @@ func (w *Network) unlink(a, b *Transport, onPurpose bool) {
 	}
 	delete(a.links, b)
 	delete(b.links, a)
-	a.departed[b.self.Addr()], b.departed[a.self.Addr()] = onPurpose, onPurpose
-	w.changes.Send()
+	end := transport.LinkEnd{OnPurpose: onPurpose}
+	a.ended[b.self.Addr()], b.ended[a.self.Addr()] = end, end
+	w.changes.Notify()
 }
 
 // canonical returns the canonical form of a node, or n itself if that isn't valid.

@@ -12,21 +12,21 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A Transport is one node of a [Network]. It isn't a [transport.AgreementReporter], because
+// A Transport is one node of a [Network]. Its snapshots have no Agreement, because
 // most nodes of a test don't run a supervisor and so never link with each other.
 type Transport struct {
 	net      *Network
 	instance string
 
 	// The network's mu guards these.
-	self     transport.Node
-	links    map[*Transport]time.Time        // when each link came up
-	names    map[transport.Node][]*Transport // the nodes that Connect reached through an alias
-	unwanted map[*Transport]bool             // disconnected, and refused until Connect
-	departed map[string]bool                 // by address: whether the last link ended on purpose
+	self  transport.Node
+	links map[*Transport]time.Time        // when each link came up
+	names map[transport.Node][]*Transport // the nodes that Connect reached through an alias
+	ended map[string]transport.LinkEnd    // by address
 
 	announced transport.Announcement
 	meta      map[string]string
+	secret    string
 }
 
 // Self implements [transport.Transport].
@@ -50,7 +50,7 @@ func (t *Transport) Move(to transport.Node) error {
 
 	delete(t.net.nodes, t.self.Addr())
 	t.self, t.net.nodes[n.Addr()] = n, t
-	t.net.changes.Send()
+	t.net.changes.Notify()
 	return nil
 }
 
@@ -73,7 +73,7 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 		switch peer, err := t.dial(ctx, addr(to)); {
 		case err == nil:
 			reached = append(reached, peer)
-		case !errors.Is(err, transport.ErrSelf):
+		case !errors.Is(err, transport.ErrSelf) || t.announced.RefuseLinks:
 			failed = append(failed, err)
 		}
 	}
@@ -81,7 +81,7 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	aliased := slices.DeleteFunc(slices.Clone(reached), func(peer *Transport) bool { return peer.self == n })
 	if !slices.Equal(t.names[n], aliased) {
 		t.names[n] = aliased
-		t.net.changes.Send()
+		t.net.changes.Notify()
 	}
 
 	switch {
@@ -111,7 +111,6 @@ func (t *Transport) dial(ctx context.Context, addr string) (*Transport, error) {
 	}
 
 	peer := w.nodes[addr]
-	delete(t.unwanted, peer)
 	switch {
 	case t.closed():
 		return nil, errClosed
@@ -121,11 +120,13 @@ func (t *Transport) dial(ctx context.Context, addr string) (*Transport, error) {
 		return nil, fmt.Errorf("memory: unreachable: %s", addr)
 	case peer == nil:
 		return nil, fmt.Errorf("memory: connection refused: %s", addr)
-	case peer.unwanted[t]:
+	case peer.secret != t.secret:
+		return nil, fmt.Errorf("%w: %s", transport.ErrAuthentication, addr)
+	case t.links[peer].IsZero() && (t.announced.RefuseLinks || peer.announced.RefuseLinks):
 		return nil, fmt.Errorf("%w: %s", transport.ErrUnwanted, addr)
 	case t.links[peer].IsZero():
 		t.links[peer], peer.links[t] = time.Now(), time.Now()
-		t.net.changes.Send()
+		t.net.changes.Notify()
 	}
 	return peer, nil
 }
@@ -135,17 +136,25 @@ func (t *Transport) Disconnect(_ context.Context, n transport.Node) error {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
 	for _, to := range append([]transport.Node{n}, t.net.names[addr(n)]...) {
-		peer := t.net.nodes[addr(to)]
-		t.unwanted[peer] = true
-		t.net.unlink(t, peer, true)
+		t.net.unlink(t, t.net.nodes[addr(to)], true)
 	}
 	return nil
 }
 
-// Links implements [transport.Transport]. They are sorted by node.
-func (t *Transport) Links() []transport.Link {
+// Snapshot implements [transport.Transport]. The links are sorted by node.
+func (t *Transport) Snapshot() transport.Snapshot {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
+	return transport.Snapshot{
+		Self: t.self, Links: t.sortedLinks(), Ended: maps.Clone(t.ended), Records: t.records(),
+		DownAfter: 10 * time.Second, Origin: t,
+	}
+}
+
+// Links returns those of a snapshot.
+func (t *Transport) Links() []transport.Link { return t.Snapshot().Links }
+
+func (t *Transport) sortedLinks() []transport.Link {
 	var links []transport.Link
 	for peer, since := range t.links {
 		l := transport.Link{Node: peer.self, Instance: peer.instance, Since: since}
@@ -160,29 +169,11 @@ func (t *Transport) Links() []transport.Link {
 	return links
 }
 
-// Reported implements [transport.Reporter].
-func (t *Transport) Reported() []transport.Link {
-	t.net.mu.Lock()
-	defer t.net.mu.Unlock()
-	reported := map[*Transport]transport.Link{}
-	for peer := range t.links {
-		for other := range peer.links {
-			reported[other] = transport.Link{Node: other.self, Instance: other.instance}
-		}
-	}
-	delete(reported, t)
-	return slices.Collect(maps.Values(reported))
+// Monitor implements [transport.Transport].
+func (t *Transport) Monitor(ctx context.Context, changed func()) {
+	defer t.net.changes.Add(changed)()
+	<-ctx.Done()
 }
-
-// Departed implements [transport.DepartureReporter].
-func (t *Transport) Departed(n transport.Node) bool {
-	t.net.mu.Lock()
-	defer t.net.mu.Unlock()
-	return t.departed[addr(n)]
-}
-
-// Changed implements [transport.Transport].
-func (t *Transport) Changed(ctx context.Context) <-chan struct{} { return t.net.changes.Subscribe(ctx) }
 
 // Close leaves the network: the other nodes see that this one departed. It returns nil,
 // and may be called again.
@@ -202,5 +193,5 @@ func (t *Transport) end(onPurpose bool) {
 	}
 	maps.DeleteFunc(t.net.nodes, func(_ string, node *Transport) bool { return node == t })
 	t.announced.State = transport.Stopping
-	t.net.changes.Send()
+	t.net.changes.Notify()
 }

@@ -24,9 +24,9 @@ func newMesh(t *testing.T) *mesh.Mesh {
 // TestWithMesh checks that the environment fills only the empty fields, and the handlers
 // get the first peer's first message.
 func TestWithMesh(t *testing.T) {
-	t.Setenv(cluster.EnvSecret, goodSecret)
-	t.Setenv(cluster.EnvName, "web")
-	t.Setenv(cluster.EnvBind, "nonsense")
+	t.Setenv("CLUSTER_SECRET", goodSecret)
+	t.Setenv("CLUSTER_NAME", "web")
+	t.Setenv("CLUSTER_BIND", "nonsense")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	handled := make(chan struct{})

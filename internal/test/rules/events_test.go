@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // wantEvents checks the events that are queued once all goroutines are idle.
@@ -54,7 +54,7 @@ func TestEventsIdentifyTheirLink(t *testing.T) {
 
 		events := w.sup.Events(w.Context())
 		src.report(gone("a:1"))
-		if s := (<-events).(cluster.Snapshot); len(s.Links) != 1 || s.Links[0] != up {
+		if s := (<-events).(cluster.CurrentLinks); len(s.Links) != 1 || s.Links[0] != up {
 			w.Errorf("got %+v, want %+v", s, up)
 		}
 		if e := (<-events).(cluster.NodeDisconnected); !e.Time.Equal(time.Now()) || e.Instance != up.Instance || e.Transport != up.Transport {
@@ -78,7 +78,7 @@ func TestEventsOfNodes(t *testing.T) {
 		events := w.sup.Events(w.Context())
 		src.report(list("a:1"))
 		failing.Store(false)
-		w.wantEvents("a failed attempt", events, cluster.Snapshot{},
+		w.wantEvents("a failed attempt", events, cluster.CurrentLinks{},
 			cluster.ConnectFailed{Node: "a:1", Topology: "test", Attempt: 1, Err: errSource})
 		time.Sleep(100 * time.Millisecond)
 		w.wantEvents("a link", events, cluster.NodeConnected{Node: "a:1", Topology: "test"})
@@ -134,7 +134,7 @@ func TestEventsOfStrategies(t *testing.T) {
 		src := w.startOne()
 		events := w.sup.Events(w.Context())
 		src.report(failure(), failure(), hint(), hint())
-		w.wantEvents("after two failures and two answers", events, cluster.Snapshot{},
+		w.wantEvents("after two failures and two answers", events, cluster.CurrentLinks{},
 			cluster.StrategyFailed{Topology: "test", Failures: 1, Err: errSource},
 			cluster.StrategyFailed{Topology: "test", Failures: 2, Err: errSource},
 			cluster.StrategyRecovered{Topology: "test", Failures: 2})
@@ -155,7 +155,7 @@ func TestEventsOfOneNodeOnTwoTransports(t *testing.T) {
 			t.Errorf("linked with %v, want a:1 on the other transport", got)
 		}
 		first, second := <-events, <-events
-		if s, ok := first.(cluster.Snapshot); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
+		if s, ok := first.(cluster.CurrentLinks); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
 			t.Errorf("the first event is %+v", first)
 		}
 		if e, ok := second.(cluster.NodeDisconnected); !ok || e.Topology != "one" {
@@ -175,7 +175,7 @@ func TestASlowReaderOfEvents(t *testing.T) {
 		if first, ok := (<-slow).(cluster.Lagged); !ok || first.N < 1000 {
 			w.Errorf("the first event is %+v, want Lagged with the number of events that were missed", first)
 		}
-		if s, ok := (<-slow).(cluster.Snapshot); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
+		if s, ok := (<-slow).(cluster.CurrentLinks); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
 			w.Errorf("the second event is %+v, want a snapshot with a:1", s)
 		}
 	})
@@ -197,7 +197,7 @@ func TestARestartBetweenTwoStepsIsReportedAsALeave(t *testing.T) {
 		w.join("a:1")
 		w.link("a:1", "me:1")
 		src.report(list("a:1"))
-		w.wantEvents("its link was replaced", events, cluster.Snapshot{Nodes: nodes("a:1")},
+		w.wantEvents("its link was replaced", events, cluster.CurrentLinks{Nodes: nodes("a:1")},
 			cluster.NodeDisconnected{Node: "a:1", Topology: "test", Cause: cluster.ErrLeft, Duration: time.Minute},
 			cluster.NodeConnected{Node: "a:1", Topology: "test"})
 	})
@@ -214,7 +214,7 @@ func TestAPartialConnectIsNoFailureEvenIfItsLinkHasEnded(t *testing.T) {
 
 		events := w.sup.Events(w.Context())
 		w.net.Heal()
-		w.wantEvents("the dial has ended", events, cluster.Snapshot{})
+		w.wantEvents("the dial has ended", events, cluster.CurrentLinks{})
 		if n := w.sup.Status().Topologies[0].Nodes[0]; n.Attempts != 1 {
 			w.Errorf("the status has %+v, want one attempt", n)
 		}

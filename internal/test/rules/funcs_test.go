@@ -105,7 +105,7 @@ func TestAnOldListChangesNothing(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		src.report(list("a:1")) // while the first list is under way
 		time.Sleep(time.Minute)
-		w.wantEvents("linked once", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("linked once", events, cluster.CurrentLinks{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
 		time.Sleep(4500 * time.Millisecond) // while another list is under way
 		src.report(gone("a:1"))
 		time.Sleep(time.Minute)

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

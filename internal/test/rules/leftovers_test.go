@@ -48,7 +48,7 @@ func TestRule02_ADropEndsADialThatHangs(t *testing.T) {
 		events := w.sup.Events(w.Context())
 		src.report(gone("10.0.0.1:1"))
 		time.Sleep(time.Second)
-		w.wantEvents("the dial hasn't failed", events, cluster.Snapshot{Nodes: nodes("b:1")})
+		w.wantEvents("the dial hasn't failed", events, cluster.CurrentLinks{Nodes: nodes("b:1")})
 
 		w.join("10.0.0.1:1")
 		w.link("10.0.0.1:1", "me:1")

@@ -226,7 +226,7 @@ func TestATransportIsReleased(t *testing.T) {
 		events := w.sup.Events(w.Context())
 		w.apply()
 		time.Sleep(removeGrace)
-		w.wantEvents("after the grace", events, cluster.Snapshot{Nodes: nodes("a:1", "foreign:1")},
+		w.wantEvents("after the grace", events, cluster.CurrentLinks{Nodes: nodes("a:1", "foreign:1")},
 			cluster.NodeDisconnected{Node: "a:1", Topology: "test", Cause: cluster.ErrRemoved, Duration: removeGrace + time.Second},
 			cluster.NodeDisconnected{Node: "foreign:1", Cause: cluster.ErrRemoved, Duration: removeGrace + time.Second},
 			cluster.TransportReleased{})

@@ -14,7 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // The rules about user code, stopping and logging.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/status"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // The rules about which nodes are dialled when, and which are disconnected.
@@ -218,7 +218,7 @@ func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
 		events := w.sup.Events(w.Context())
 		src.report(list("me:1", "other-name@me:1", "myself:1", "web:1"))
 		time.Sleep(time.Hour)
-		w.wantEvents("dialling itself is not a failure", events, cluster.Snapshot{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("dialling itself is not a failure", events, cluster.CurrentLinks{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
 		if n := len(tr.since(time.Time{}, "me:1")) + len(tr.since(time.Time{}, "other-name@me:1")); n > 0 {
 			w.Errorf("dialled itself %d times", n)
 		}

@@ -67,7 +67,7 @@ func TestRule02_WithoutAGrace(t *testing.T) {
 			src.report(list("web:1"))
 			src.report(list("a:1"))
 		}
-		w.wantEvents("a node that is listed by another name stays linked", events, cluster.Snapshot{Nodes: nodes("a:1")})
+		w.wantEvents("a node that is listed by another name stays linked", events, cluster.CurrentLinks{Nodes: nodes("a:1")})
 	})
 }
 

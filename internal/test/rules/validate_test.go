@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -148,9 +148,9 @@ func TestInvalidEnvironment(t *testing.T) {
 		{"advertise", goodSecret, "127.0.0.1:0", "a:b:c", []string{"CLUSTER_ADVERTISE", "a:b:c"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Setenv(cluster.EnvSecret, tt.secret)
-			t.Setenv(cluster.EnvBind, tt.bind)
-			t.Setenv(cluster.EnvAdvertise, tt.advertise)
+			t.Setenv("CLUSTER_SECRET", tt.secret)
+			t.Setenv("CLUSTER_BIND", tt.bind)
+			t.Setenv("CLUSTER_ADVERTISE", tt.advertise)
 			_, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: newSource()}})
 			if err == nil {
 				t.Fatal("got no error")
@@ -171,7 +171,7 @@ func TestSecretsFromEnvironment(t *testing.T) {
 	for value, want := range map[string]string{
 		"": "[]", " , ": "[]", "one with spaces\n": `["one with spaces"]`, " new, old,": `["new" "old"]`,
 	} {
-		t.Setenv(cluster.EnvSecret, value)
+		t.Setenv("CLUSTER_SECRET", value)
 		got, err := cluster.SecretsFromEnvironment()
 		if fmt.Sprintf("%q", got) != want || (err == nil) != (len(got) > 0) {
 			t.Errorf("%q: %q and %v, want %s", value, got, err, want)
@@ -181,8 +181,8 @@ func TestSecretsFromEnvironment(t *testing.T) {
 
 // TestAMeshFromTheEnvironment also checks that a node that stops is reported as having left.
 func TestAMeshFromTheEnvironment(t *testing.T) {
-	t.Setenv(cluster.EnvSecret, goodSecret+", another one of sixteen bytes")
-	t.Setenv(cluster.EnvBind, "127.0.0.1:0")
+	t.Setenv("CLUSTER_SECRET", goodSecret+", another one of sixteen bytes")
+	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	start := func(h hosts) *cluster.Supervisor {
@@ -208,7 +208,7 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 }
 
 func TestNoMeshWhereNoneIsNeeded(t *testing.T) {
-	t.Setenv(cluster.EnvSecret, "")
+	t.Setenv("CLUSTER_SECRET", "")
 	w := &world{T: t, log: &buffer{}}
 	w.start([]cluster.Topology{(&functions{}).topology("web", hosts{})}, cluster.WithTransport(nil))
 	if m := w.sup.Mesh(); m.Self() != "" {

@@ -146,7 +146,7 @@ func (p *process) observe(event cluster.Event) {
 	}
 
 	switch e := event.(type) {
-	case cluster.Snapshot:
+	case cluster.CurrentLinks:
 		for _, n := range e.Nodes {
 			p.connected(link{n, p.sup.Mesh()}) // the functions wait until start has subscribed
 		}

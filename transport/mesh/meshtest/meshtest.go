@@ -7,8 +7,8 @@
 //
 //			c.Partition([]int{0}, []int{1, 2})
 //			time.Sleep(time.Minute) // takes no real time
-//			if nodes := c.Node(0).Nodes(); len(nodes) > 0 {
-//				t.Errorf("still linked with %v", nodes)
+//			if links := c.Node(0).Status().Links; len(links) > 0 {
+//				t.Errorf("still linked with %v", links)
 //			}
 //
 //			c.Heal()
@@ -51,11 +51,11 @@ type Options struct {
 	// Logger too. Leave Bind and Advertise empty.
 	Mesh mesh.Config
 
-	// Supervisor holds extra options for [cluster.Start], other than WithMesh and WithTransport.
+	// Supervisor holds extra options for [cluster.New], other than WithMesh and WithTransport.
 	Supervisor []cluster.Option
 
-	// Setup starts your service on a node. Start and Restart call it right after the node's
-	// supervisor has started. ctx ends when the node stops or crashes. Nil means no service.
+	// Setup starts your service on a node. Start and Restart call it before the node's
+	// supervisor starts, so it can register handlers, but must not wait for peers. ctx ends when the node stops or crashes. Nil means no service.
 	Setup func(ctx context.Context, n *Node)
 }
 
@@ -111,13 +111,16 @@ func (c *Cluster) start(i int) *Node {
 	options := append([]cluster.Option{cluster.WithMesh(config), cluster.WithLogger(config.Logger)}, c.options.Supervisor...)
 	topology := cluster.Topology{Name: "meshtest", Strategy: static.Strategy{Hosts: c.ips}}
 
-	ctx, cancel := context.WithCancel(c.t.Context())
-	supervisor, err := cluster.Start(ctx, []cluster.Topology{topology}, options...)
+	supervisor, err := cluster.New([]cluster.Topology{topology}, options...)
 	if err != nil {
 		c.t.Fatalf("meshtest: starting node %d: %v", i, err)
 	}
-	c.t.Cleanup(func() { _ = supervisor.Wait() }) // a test that cares about the error calls Stop
+	c.t.Cleanup(func() {
+		supervisor.Stop()
+		_ = supervisor.Wait() // a test that cares about the error calls Stop
+	})
 
+	ctx, cancel := context.WithCancel(c.t.Context())
 	node := &Node{Supervisor: supervisor, Index: i, Host: host, cancel: cancel, stopped: ctx.Done()}
 	c.mu.Lock()
 	c.nodes[i] = node
@@ -126,6 +129,7 @@ func (c *Cluster) start(i int) *Node {
 	if c.options.Setup != nil {
 		c.options.Setup(ctx, node)
 	}
+	_ = supervisor.Start(ctx) // fails only if Setup has started or stopped the node
 	return node
 }
 
@@ -242,10 +246,16 @@ func (c *Cluster) problems() (problems []string) {
 		}
 		slices.Sort(want)
 
-		switch linked := node.Nodes(); {
+		var linked []cluster.Node
+		st := node.Status()
+		for _, l := range st.Links {
+			linked = append(linked, l.Node)
+		}
+
+		switch {
 		case !slices.Equal(linked, want):
 			problems = append(problems, fmt.Sprintf("node %d is linked with %v; want %v", node.Index, linked, want))
-		case !node.Mesh().Snapshot().Agreement.Agreed:
+		case !st.Agreed:
 			problems = append(problems, fmt.Sprintf("node %d doesn't agree with its peers on who is linked", node.Index))
 		}
 	}

@@ -1,5 +1,5 @@
 // Command report runs the benchmarks in alternating rounds and prints a table of the
-// medians. Run it in internal/bench:
+// medians. Run it in internal/test/bench:
 //
 //	go run ./report -update                   # rewrites README.md's table and plot
 //	go run ./report -rows requests -rounds 3  # only prints some rows

@@ -18,7 +18,7 @@ package process
 import (
 	"context"
 
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 )
 
 const role = "test process"

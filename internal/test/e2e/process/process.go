@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )

@@ -209,7 +209,7 @@ func (n *node) follow(ctx context.Context) {
 	}
 	for e := range n.sup.Events(ctx) {
 		switch e := e.(type) {
-		case cluster.Snapshot:
+		case cluster.CurrentLinks:
 			for _, to := range e.Nodes {
 				talk(to)
 			}

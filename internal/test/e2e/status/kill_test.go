@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/child"
+	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -42,7 +42,7 @@ func TestKilledNode(t *testing.T) {
 	var last *child.Process
 	for _, bind := range hosts[1:] {
 		cmd := child.Command()
-		cmd.Env = append(cmd.Environ(), cluster.EnvSecret+"="+secret, cluster.EnvBind+"="+bind)
+		cmd.Env = append(cmd.Environ(), "CLUSTER_SECRET"+"="+secret, "CLUSTER_BIND"+"="+bind)
 		last, err = child.Start(cmd, "node", hosts)
 		if err != nil {
 			t.Fatal(err)

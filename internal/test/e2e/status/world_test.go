@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/memory"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // A world is a cluster in this process. Its first node serves the page.

@@ -22,12 +22,18 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // ErrProof means that the two ends have no secret in common.
-var ErrProof = errors.New("mesh: the proofs of the secret don't match; both nodes need the same one")
+var ErrProof error = secretError{}
+
+type secretError struct{}
+
+func (secretError) Error() string { return "mesh: wrong secret; both nodes need the same one" }
+func (secretError) Unwrap() error { return transport.ErrAuthentication }
 
 // A Kind says what a connection is for. A proof for one kind is worthless for the others.
 type Kind byte
