@@ -24,6 +24,13 @@ func joinWeb1() *memory.Transport {
 	return web1
 }
 
+func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
+	for _, l := range sup.Status().Links {
+		nodes = append(nodes, l.Node)
+	}
+	return nodes
+}
+
 // run starts a topology, waits until the cluster is complete, and stops it.
 func run(topology cluster.Topology, opts ...cluster.Option) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -33,14 +40,14 @@ func run(topology cluster.Topology, opts ...cluster.Option) {
 		fmt.Println(err)
 		return
 	}
-	fmt.Println(sup.WaitConverged(ctx), sup.Nodes())
+	fmt.Println(sup.WaitConverged(ctx), linked(sup))
 	sup.Stop()
 	if err := sup.Wait(); err != nil {
 		fmt.Println(err)
 	}
 }
 
-// Tests can use a network in memory. Without WithTransport, Start makes a mesh.
+// These examples use a network in memory. Without WithTransport, Start makes a mesh.
 func ExampleStart() {
 	ctx := context.Background()
 	web1 := joinWeb1()
@@ -52,7 +59,7 @@ func ExampleStart() {
 		fmt.Println(err) // names each mistake
 		return
 	}
-	fmt.Println(sup.WaitNodes(ctx, 1), sup.Nodes())
+	fmt.Println(sup.WaitReady(ctx), linked(sup))
 	sup.Stop()
 	fmt.Println(sup.Wait())
 	// Output:
@@ -74,7 +81,7 @@ func ExampleSupervisor_WaitConverged() {
 	fmt.Println(sup.WaitConverged(ctx))
 	sup.Stop()
 	_ = sup.Wait()
-	// Output: cluster: not complete: web3:4370 is not linked: memory: connection refused: web3:4370: context deadline exceeded
+	// Output: cluster: not converged: web3:4370 is not linked: memory: connection refused: web3:4370: context deadline exceeded
 }
 
 // inventory stands for your own list of hosts.
@@ -108,6 +115,13 @@ func (w watch) Run(ctx context.Context, d cluster.Discovery) error {
 	}
 }
 
+// nobody returns a strategy that finds no other node.
+func nobody() cluster.Strategy {
+	w := make(watch, 1)
+	w <- nil
+	return w
+}
+
 func ExampleStrategy() {
 	web1 := joinWeb1()
 	changes := make(watch, 1)
@@ -134,54 +148,52 @@ func ExampleTopology() {
 
 // greet says hello to all other nodes, once there is a quorum.
 func greet(ctx context.Context, topologies []cluster.Topology) error {
-	sup, err := cluster.Start(ctx, topologies, cluster.WithMesh(mesh.Config{
-		Handlers: map[string]mesh.Handler{"greet": func(_ context.Context, msg mesh.Message) {
-			fmt.Printf("%s says %s\n", msg.From, msg.Data)
-		}},
-	}))
+	sup, err := cluster.New(topologies)
 	if err != nil {
 		return err
 	}
-	if err := sup.WaitNodes(ctx, 2); err != nil { // two besides this one
+	defer sup.Wait()
+	defer sup.Stop()
+
+	err = sup.Mesh().Handle("greet", func(_ context.Context, msg mesh.Message) {
+		fmt.Printf("%s says %s\n", msg.From, msg.Data)
+	})
+	if err := errors.Join(err, sup.Start(ctx)); err != nil {
 		return err
 	}
-	err = sup.Mesh().Broadcast(ctx, "greet", []byte("hello"))
-	sup.Stop()
-	return errors.Join(err, sup.Wait())
+	if err := sup.WaitMembers(ctx, 3); err != nil { // this node counts
+		return err
+	}
+	return sup.Mesh().Broadcast(ctx, "greet", []byte("hello"))
 }
 
-func ExampleSupervisor_Mesh() {
-	secret := mesh.NewSecret()
-	_ = os.Setenv("CLUSTER_SECRET", secret) // usually part of the deployment
+// Handlers are registered between New and Start, so they are there before the first peer.
+func ExampleNew() {
+	_ = os.Setenv("CLUSTER_SECRET", mesh.NewSecret()) // usually part of the deployment
 	_ = os.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 	defer os.Unsetenv("CLUSTER_SECRET")
 	defer os.Unsetenv("CLUSTER_BIND")
 
+	ctx := context.Background()
 	var others []string
-	heard := make(chan string)
+	heard := make(chan string, 2)
 	for range 2 {
-		m, err := mesh.Listen(mesh.Config{
-			Secrets: []string{secret}, Bind: "127.0.0.1:0",
-			Handlers: map[string]mesh.Handler{"greet": func(_ context.Context, msg mesh.Message) { heard <- string(msg.Data) }},
-		})
+		sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: nobody()}}, quiet())
 		if err != nil {
 			fmt.Println(err)
 			return
 		}
-		defer m.Close()
-		others = append(others, string(m.Self()))
+		defer sup.Wait()
+		defer sup.Stop()
+		_ = sup.Mesh().Handle("greet", func(_ context.Context, msg mesh.Message) { heard <- string(msg.Data) })
+		others = append(others, string(sup.Mesh().Self()))
 	}
-	go func() {
-		err := greet(context.Background(), []cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: others}}})
-		heard <- fmt.Sprint("stopped: ", err)
-	}()
-	for range 3 {
-		fmt.Println(<-heard)
-	}
-	// Unordered output:
-	// hello
-	// hello
-	// stopped: <nil>
+
+	fmt.Println(greet(ctx, []cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: others}}}))
+	fmt.Println(<-heard, <-heard)
+	// Output:
+	// <nil>
+	// hello hello
 }
 
 func quiet() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHandler)) }
@@ -197,39 +209,52 @@ func ExampleMembers_Owner() {
 	// Output: web1:4370 <nil>
 }
 
-// Every node makes the same call. The function runs on one, while there are two members or more.
+// Each node that can do the job makes the same call. The function runs on one of them.
 func ExampleSupervisor_RunSingleton() {
 	ctx := context.Background()
-	topology := cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{"web1", "web2"}}}
-	sup, err := cluster.Start(ctx, []cluster.Topology{topology}, cluster.WithTransport(joinWeb1()), quiet())
+	sup, err := startAlone(ctx)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 
-	bill := func(ctx context.Context) {
-		fmt.Println("billing runs on", sup.Members().Self().Node)
+	const majority = 1 // of the nodes that offer the job
+	bill := func(ctx context.Context) error {
+		fmt.Println("billing runs")
 		sup.Stop() // ends the example
 		<-ctx.Done()
+		return nil
 	}
-	err = sup.RunSingleton(ctx, "billing", 2, bill) // blocks; 2 is a majority of 3 nodes
+	err = sup.RunSingleton(ctx, cluster.Singleton{Name: "billing", MinMembers: majority, Run: bill}) // blocks
 	fmt.Println(err, sup.Wait())
 	// Output:
-	// billing runs on web1:4370
+	// billing runs
 	// <nil> <nil>
+}
+
+// A role limits the owners to some of the members.
+func ExampleMembers_WithRole() {
+	members := cluster.NewMembers([]cluster.Member{
+		{Node: "web1:4370", State: cluster.Ready},
+		{Node: "worker1:4370", State: cluster.Ready, Roles: []string{"worker"}}, // from cluster.WithRoles("worker")
+	})
+	owner, err := members.WithRole("worker").Owner("user:42")
+	fmt.Println(owner.Node, err)
+	// Output: worker1:4370 <nil>
 }
 
 // startAlone starts a cluster of one node, which answers requests to "get".
 func startAlone(ctx context.Context) (*cluster.Supervisor, error) {
-	nobody := make(watch, 1)
-	nobody <- nil
-	return cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: nobody}}, quiet(), cluster.WithMesh(mesh.Config{
-		Secrets: []string{mesh.NewSecret()},
-		Bind:    "127.0.0.1:0",
-		Responders: map[string]mesh.Responder{"get": func(_ context.Context, msg mesh.Message) ([]byte, error) {
-			return fmt.Appendf(nil, "the value of %s", msg.Data), nil
-		}},
-	}))
+	config := mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"}
+	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: nobody()}}, cluster.WithMesh(config), quiet())
+	if err != nil {
+		return nil, err
+	}
+
+	err = sup.Mesh().Respond("get", func(_ context.Context, msg mesh.Message) ([]byte, error) {
+		return fmt.Appendf(nil, "the value of %s", msg.Data), nil
+	})
+	return sup, errors.Join(err, sup.Start(ctx))
 }
 
 // A request to the owner needs no special case for this node's own keys.

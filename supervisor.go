@@ -16,6 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/supervise"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -282,7 +283,7 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 // what is missing and why; [Supervisor.Status] has the details.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
 	err := s.wait(ctx, "not converged", func() ([]string, error) { return s.group.NotConverged(), nil })
-	if err == nil {
+	if err == nil && s.members.Readiness().Reason == transport.Joining {
 		s.members.CatchUp(ctx) // so that a node that has just joined owns its keys
 	}
 	return err

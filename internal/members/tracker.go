@@ -259,8 +259,10 @@ func (t *Tracker) step(ctx context.Context) time.Time {
 	c := &clock{now: time.Now()}
 	next, readiness := t.decide(ctx, c, snapshot)
 
-	if !sameAnnouncement(next, t.announced) || t.announceErr != nil {
-		t.announce(next, snapshot.Records != nil)
+	// A transport that carries no announcements only has to refuse the offers.
+	needed := snapshot.Records != nil || len(next.Offers) > 0
+	if needed && (t.announceErr != nil || !sameAnnouncement(next, t.announced)) {
+		t.announce(next)
 	}
 
 	t.mu.Lock()
@@ -303,13 +305,13 @@ func (t *Tracker) decide(ctx context.Context, c *clock, s transport.Snapshot) (t
 	}, readiness
 }
 
-// announce calls the transport. carried says whether that carries announcements at all.
-func (t *Tracker) announce(a transport.Announcement, carried bool) {
+// announce calls the transport.
+func (t *Tracker) announce(a transport.Announcement) {
 	err := t.cfg.Transport.Announce(a)
 	refusesOffers := len(a.Offers) > 0 && errors.Is(err, errors.ErrUnsupported)
 
 	// A program may close its transport before it stops the supervisor.
-	if err != nil && t.announceErr == nil && carried && !refusesOffers && a.State != transport.Stopping {
+	if err != nil && t.announceErr == nil && !refusesOffers && a.State != transport.Stopping {
 		t.cfg.Log.Warn("can't announce this node's state", "state", a.State, "error", err)
 	}
 	t.announced, t.announceErr = a, err

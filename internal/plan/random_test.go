@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"reflect"
-	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -21,14 +20,15 @@ import (
 type driver struct {
 	*rand.Rand
 
-	t       *testing.T
-	table   *Table
-	now     time.Time
-	links   map[Node]transport.Link
-	dials   []Node
-	cuts    []Node
-	up      map[string]bool // according to the events
-	history []Actions
+	t         *testing.T
+	table     *Table
+	announces bool
+	now       time.Time
+	links     map[Node]transport.Link
+	dials     []Node
+	cuts      []Node
+	up        map[string]bool // according to the events
+	history   []Actions
 }
 
 func (d *driver) pick(from ...Node) Node { return from[d.IntN(len(from))] }
@@ -39,7 +39,7 @@ func (d *driver) name() Node {
 
 func (d *driver) link() transport.Link {
 	l := transport.Link{Node: d.pick("a:1", "b:1", "c:1"), Since: d.now}
-	if d.table.cfg.HasReports {
+	if d.announces {
 		l.Instance = fmt.Sprint(l.Node, d.IntN(2))
 		l.Names = []Node{d.pick("web:1", "10.0.0.9:1")}[:d.IntN(2)]
 	}
@@ -48,15 +48,16 @@ func (d *driver) link() transport.Link {
 
 // act lets something happen, and returns the view after it.
 func (d *driver) act() View {
-	v := View{Self: "me:1", Departed: map[Node]bool{d.name(): true}}
+	v := View{Snapshot: transport.Snapshot{Self: "me:1", Ended: map[string]transport.LinkEnd{d.name().Addr(): {OnPurpose: true}}}}
 	failure := []error{nil, nil, context.Canceled}[d.IntN(3)]
 	switch s := d.table.sources[d.IntN(2)]; d.IntN(12) {
 	case 0, 1, 2:
-		s.Update(d.now, strategy.Answer{Nodes: []Node{d.name()}, Keep: []Node{d.name()}, Gone: []Node{d.name()}, Complete: d.IntN(3) > 0, Err: failure})
+		s.Update(d.now, strategy.Answer{Nodes: []Node{d.name()}, Keep: []Node{d.name()}, Complete: d.IntN(3) > 0, Err: failure})
 	case 3:
 		s.Inherit(s.timing)
 	case 4:
 		s.Finish()
+		d.table.Leave()
 	case 5, 6:
 		l := d.link()
 		d.links[l.Node] = l
@@ -70,16 +71,23 @@ func (d *driver) act() View {
 	default:
 		for _, n := range d.dials {
 			kind := d.IntN(6)
-			v.Connects = append(v.Connects, Result{Node: n, Err: failure, Self: kind == 0, Unwanted: kind == 1, Unresolved: kind == 2})
+			v.Connects = append(v.Connects, Result{Node: n, Err: failure, Self: kind == 0, Unwanted: kind == 1, Refusals: kind / 5})
 		}
 		d.dials = nil
 	}
 
 	// The order is that of a map, and so differs between runs.
 	v.Links = slices.Collect(maps.Values(d.links))
-	v.Reported = slices.Collect(maps.Values(map[int]transport.Link{0: d.link(), 1: d.link()}))
-	for i := range v.Reported {
-		v.Reported[i].Names = nil
+	if d.announces {
+		members := map[string]transport.Link{"me": {Node: "me:1", Instance: "me"}}
+		for _, l := range append(v.Links, d.link()) {
+			members[l.Instance] = l
+		}
+		omits := d.IntN(4) > 0
+		for _, l := range members {
+			m := transport.Member{Node: l.Node, Instance: l.Instance, State: transport.Ready, Self: l.Instance == "me"}
+			v.Records = append(v.Records, transport.Record{Member: m, Reporters: 1, OmitsSelf: omits})
+		}
 	}
 	d.now = d.now.Add(time.Duration(d.IntN(10_000)) * time.Millisecond)
 	return v
@@ -106,14 +114,12 @@ func (d *driver) check(a Actions) {
 	d.require(len(d.up) == len(d.links), 1, d.up)
 
 	for _, p := range d.table.peers.values {
-		d.require(p.hasLink() == (identity(d.links[p.link.Node]) == identity(p.link)), 1, p)
-		isListed := d.table.Lists(p.link.Node) || slices.ContainsFunc(p.link.Names, d.table.Lists)
-		if p.hasLink() && isListed {
-			d.require(p.state == linked, 2, p)
-		}
+		d.require(p.linked == (key(d.links[p.link.Node]) == key(p.link)), 1, p)
 	}
 	for _, n := range a.Disconnect {
-		d.require(d.table.peers.get(identity(d.links[n])).state == dropped && !slices.Contains(d.cuts, n), 3, n)
+		leaves := d.table.phase == left
+		d.require(leaves || !d.table.Lists(n), 2, n)
+		d.require((leaves || !d.announces) && !slices.Contains(d.cuts, n), 3, n)
 		d.cuts = append(d.cuts, n)
 	}
 	for _, c := range a.Connect {
@@ -123,8 +129,8 @@ func (d *driver) check(a Actions) {
 	}
 	for _, x := range d.table.targets.values {
 		ofPeer := slices.ContainsFunc(d.table.peers.values, func(p *peer) bool { return p.addr() == x.node })
-		d.require(ofPeer || x.state == dialling || d.table.Lists(x.node), 4, x)
-		d.require((x.state == dialling) == slices.Contains(d.dials, x.node), 5, x)
+		d.require(ofPeer || x.dialling || d.table.Lists(x.node), 4, x)
+		d.require(x.dialling == slices.Contains(d.dials, x.node), 5, x)
 	}
 }
 
@@ -132,10 +138,10 @@ func play(t *testing.T, seed uint64) []Actions {
 	t.Helper()
 	d := &driver{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, now: time.Unix(1e6, 0), links: map[Node]transport.Link{}, up: map[string]bool{}}
 	cfg := config()
-	cfg.HasReports, cfg.Random = seed%3 > 0, d.Float64
+	d.announces, cfg.Random = seed%3 > 0, d.Float64
 	d.table = New(cfg)
-	d.table.Add(d.now, NewSource("x", cfg.Timing))
-	d.table.Add(d.now, NewSource("y", Timing{HintTTL: time.Second}))
+	d.table.Add(NewSource("x", cfg.Timing))
+	d.table.Add(NewSource("y", Timing{HintTTL: time.Second}))
 
 	for range 150 {
 		v := d.act()
@@ -158,32 +164,5 @@ func TestInvariantsHoldAndSeedsReplay(t *testing.T) {
 				t.Error("two runs differ")
 			}
 		})
-	}
-}
-
-func TestAnInvalidTransitionPanics(t *testing.T) {
-	defer func() {
-		if recover() == nil {
-			t.Error("a banned peer became linked")
-		}
-	}()
-	s := banned
-	move(&s, linked)
-}
-
-// TestDesignHasAllTransitions compares the diagrams of DESIGN.md with the tables.
-func TestDesignHasAllTransitions(t *testing.T) {
-	design, err := os.ReadFile("../../DESIGN.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	var drawn []string
-	for _, m := range regexp.MustCompile(`(\w+) --> (\w+)`).FindAllStringSubmatch(string(design), -1) {
-		drawn = append(drawn, m[1]+" "+m[2])
-	}
-	tables := fmt.Sprint(hinted.transitions(), idle.transitions(), known.transitions())
-	if want := regexp.MustCompile(`\w+ \w+`).FindAllString(tables, -1); !slices.Equal(drawn, want) {
-		t.Errorf("DESIGN.md has\n%q, want\n%q", drawn, want)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 func config() Config {
 	return Config{
-		HasReports: true, Timing: Timing{30 * time.Second, 10 * time.Minute}, ConnectTimeout: 5 * time.Second,
+		Timing: Timing{30 * time.Second, 10 * time.Minute}, ConnectTimeout: 5 * time.Second,
 		Random: func() float64 { return 0 }, WantedElsewhere: func(Node) bool { return false },
 	}
 }
@@ -36,14 +36,19 @@ type rig struct {
 
 func newRig(t *testing.T, nodes ...Node) *rig {
 	t.Helper()
-	r := &rig{T: t, View: View{Self: "me:1"}, table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0)}
-	r.table.Add(r.now, r.source)
+	r := &rig{T: t, View: View{Snapshot: transport.Snapshot{Self: "me:1", Records: []transport.Record{}}}, table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0)}
+	r.table.Add(r.source)
 	r.source.Update(r.now, strategy.Answer{Nodes: nodes, Complete: true})
 	return r
 }
 
 func (r *rig) link(n Node, aliases ...Node) {
 	r.Links = append(r.Links, transport.Link{Node: n, Instance: "1" + n.Addr(), Since: r.now, Names: aliases})
+}
+
+// report makes a node the only member that peers report.
+func (r *rig) report(n Node, instance string) {
+	r.Records = []transport.Record{{Member: transport.Member{Node: n, Instance: instance}, Reporters: 1}}
 }
 
 func (r *rig) succeed(n Node) { r.Connects = append(r.Connects, Result{Node: n}) }
@@ -99,13 +104,13 @@ func TestBackoff(t *testing.T) {
 	}
 	r.want("1s", "")
 
-	r.Reported = []transport.Link{{Node: "a:1", Instance: "2"}}
+	r.report("a:1", "2")
 	r.want("0s", "+a:1")
 	r.fail("a:1")
 	r.want("2s", "+a:1")
 	r.fail("a:1")
 	r.want("1s", "")
-	r.Reported = nil
+	r.Records = r.Records[:0]
 	r.want("1s", "+a:1")
 
 	// A link resets the failures, but one that doesn't last has a backoff of its own.
@@ -134,7 +139,7 @@ func TestAnAliasIsCheckedAgain(t *testing.T) {
 	r.link("a:1", "web:1")
 	r.link("b:1", "web:1")
 	r.want("0s", "")
-	if len(r.table.Awaited(false)) != 1 {
+	if len(r.table.Unlinked()) != 1 {
 		t.Error("the alias counts as tried before its dial has ended")
 	}
 	for pause := range strings.FieldsSeq("1s 1s 2s 4s 8s 16s 30s") {
@@ -155,7 +160,7 @@ func TestAnAliasIsCheckedAgain(t *testing.T) {
 
 func TestOnlyAnUnlistedLinkEndsABackoff(t *testing.T) {
 	r := newRig(t, "a:1", "web:1")
-	r.Reported = []transport.Link{{Node: "far:1", Instance: "2"}}
+	r.report("far:1", "2")
 	r.want("0s", "+a:1+far:1+web:1")
 	r.fail("web:1")
 	r.fail("far:1")
@@ -170,6 +175,7 @@ func TestOnlyAnUnlistedLinkEndsABackoff(t *testing.T) {
 
 func TestDisconnectIsRepeated(t *testing.T) {
 	r := newRig(t, "a:1")
+	r.Records = nil
 	r.link("a:1")
 	r.link("b:1")
 	r.want("1s", "")
@@ -180,21 +186,13 @@ func TestDisconnectIsRepeated(t *testing.T) {
 		r.want(pause, "-a:1")
 	}
 
-	// The transport lets the peer in again.
-	r.Disconnects, r.Links = []Result{{Node: "a:1"}}, r.Links[1:]
-	r.want("0s", "")
-	r.link("a:1")
-	r.want("1s", "-a:1")
-	r.Disconnects = []Result{{Node: "a:1", Err: os.ErrClosed}}
-	r.want("100ms", "-a:1")
-
 	// It is listed again, but isn't dialled before Disconnect has returned.
 	r.source.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
-	r.Links, r.events = r.Links[:1], nil
+	r.Links, r.events = r.Links[1:], nil
 	r.want("1m", "")
 	r.Disconnects = []Result{{Node: "a:1", Err: os.ErrClosed}}
 	r.want("0s", "+a:1")
-	r.wantEvents("NodeDisconnected")
+	r.wantEvents("NodeDisconnected DisconnectFailed")
 }
 
 func TestAReplacedLinkIsReported(t *testing.T) {
@@ -213,16 +211,6 @@ func TestAReplacedLinkIsReported(t *testing.T) {
 	}
 }
 
-func TestAPeerThatIsReportedUnderTwoNames(t *testing.T) {
-	for _, names := range [][2]Node{{"a:1", "b:1"}, {"b:1", "a:1"}} {
-		r := newRig(t)
-		r.Reported = []transport.Link{{Node: names[0], Instance: "1"}, {Node: names[1], Instance: "1"}}
-		r.want("0s", "+b:1")
-		r.Reported = []transport.Link{{Node: "a:1", Instance: "1"}}
-		r.want("0s", "+a:1")
-	}
-}
-
 func TestPeersThatHaveLeftAreForgotten(t *testing.T) {
 	r := newRig(t, "web:1")
 	r.want("0s", "+web:1")
@@ -230,23 +218,51 @@ func TestPeersThatHaveLeftAreForgotten(t *testing.T) {
 		n := Node(fmt.Sprintf("pod%d:1", i))
 		r.link(n, "web:1")
 		r.want("1m", "")
-		r.Links, r.Departed = nil, map[Node]bool{n: true}
+		r.Links, r.Ended = nil, map[string]transport.LinkEnd{string(n): {OnPurpose: true}}
 	}
 	if peers, targets := len(r.table.peers.byKey), len(r.table.targets.byKey); peers != 1 || targets != 2 {
 		t.Errorf("%d peers and %d targets, want 1 and 2", peers, targets)
 	}
 }
 
-func TestAPeerThatHasLeftIsForgottenAfterADayEvenIfItIsListed(t *testing.T) {
-	r := newRig(t, "a:1")
-	r.link("a:1")
+func TestAnAliasStandsForTheSuccessorOfItsPeer(t *testing.T) {
+	r := newRig(t, "web:1")
+	r.want("0s", "+web:1")
+	r.link("old:1", "web:1")
 	r.want("1m", "")
-	r.Links, r.Departed = nil, map[Node]bool{"a:1": true}
+	r.Links, r.Ended = nil, map[string]transport.LinkEnd{"old:1": {OnPurpose: true}}
+	r.link("new:1", "web:1")
+	r.report("new:1", "1new:1")
+	r.source.Update(r.now, strategy.Answer{Complete: true})
+	r.want("1m", "")
+	if got := r.table.Dropped(); len(got) != 1 || got[0].Node != "new:1" {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestTheLastDialOfADroppedNameCausesNoWarning(t *testing.T) {
+	r := newRig(t, "a:1")
 	r.want("0s", "+a:1")
-	r.want("25h", "")
+	r.source.Update(r.now, strategy.Answer{Complete: true})
+	r.want("1m", "")
+	r.fail("a:1")
 	r.want("0s", "")
-	if peers := r.table.peers.keys; len(peers) > 0 {
-		t.Errorf("still knows %v", peers)
+	if logged := r.table.actions.Unreachable; len(logged) > 0 {
+		t.Errorf("got %+v", logged)
+	}
+}
+
+func TestSetDoesNotProlongAHint(t *testing.T) {
+	r := newRig(t)
+	r.Records = nil
+	r.source.Update(r.now, strategy.Answer{Keep: []Node{"a:1"}})
+	r.source.Update(r.now, strategy.Answer{})
+	r.want("9m", "")
+	r.source.Inherit(r.source.timing)
+	r.source.Update(r.now, strategy.Answer{})
+	r.want("1m", "")
+	if r.table.Lists("a:1") {
+		t.Error("the hint has not expired")
 	}
 }
 
@@ -265,14 +281,14 @@ func TestALostPeerIsRememberedForAHintTTLOfMoreThanADay(t *testing.T) {
 func TestAReportDoesNotRenameALinkedPeer(t *testing.T) {
 	r := newRig(t)
 	r.link("a:1")
-	r.Reported = []transport.Link{{Node: "old:1", Instance: r.Links[0].Instance}}
+	r.report("old:1", r.Links[0].Instance)
 	r.want("1m", "")
 	r.wantEvents("NodeConnected")
 }
 
 func TestAReportedPeerIsDialledOnlyByItsListedName(t *testing.T) {
 	r := newRig(t, "app@a:1")
-	r.Reported = []transport.Link{{Node: "a:1", Instance: "1"}}
+	r.report("a:1", "1")
 	r.want("0s", "+app@a:1")
 }
 
@@ -288,8 +304,8 @@ func TestAShortLinkFromThePeerResetsTheFailures(t *testing.T) {
 	r.Links = nil
 	r.want("0s", "")
 
-	if got, want := fmt.Sprint(r.table.Awaited(true)), "[a:1 is not linked: its link has ended]"; got != want {
-		t.Errorf("waits for %s, want %s", got, want)
+	if got := r.table.Unlinked(); len(got) != 1 || strings.Contains(got[0], "refused") {
+		t.Errorf("waits for %q, want a:1 without the old error", got)
 	}
 	r.want("100ms", "+a:1")
 }
@@ -302,7 +318,7 @@ func TestAReportEndsTheBackoffAfterAShortLink(t *testing.T) {
 	r.want("1ms", "")
 	r.Links = nil
 	r.want("1ms", "")
-	r.Reported = []transport.Link{{Node: "a:1", Instance: "2"}}
+	r.report("a:1", "2")
 	r.want("0s", "+a:1")
 }
 
@@ -345,7 +361,8 @@ func TestAnAddressIsShownAsReportedRatherThanRemembered(t *testing.T) {
 		r := newRig(t)
 		r.link("a:1")
 		r.want("1m", "")
-		r.Links, r.Reported = nil, []transport.Link{{Node: "a:1", Instance: successor}}
+		r.Links = nil
+		r.report("a:1", successor)
 		r.want("0s", "+a:1")
 		if got := r.table.Unlisted(); len(got) != 1 || got[0].Listing != status.Reported {
 			t.Errorf("instance %s: got %+v", successor, got)
@@ -360,7 +377,7 @@ func TestANodeThatListsOnlyItsOwnIPAddressIsAlone(t *testing.T) {
 
 	var st status.Topology
 	r.table.Describe(r.source, &st)
-	if !strings.Contains(st.Alone, "check that the source lists them") {
+	if !strings.Contains(st.Alone, "10.0.0.1:1") {
 		t.Errorf("the status says %q", st.Alone)
 	}
 }
@@ -368,38 +385,13 @@ func TestANodeThatListsOnlyItsOwnIPAddressIsAlone(t *testing.T) {
 func TestAListedNodeIsAwaitedEvenIfAnotherSourceHasAnOldHint(t *testing.T) {
 	r := newRig(t, "a:1")
 	other := NewSource("other", config().Timing)
-	r.table.Add(r.now, other)
+	r.table.Add(other)
 	other.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
 	other.Update(r.now, strategy.Answer{})
 	r.want("0s", "+a:1")
 	r.fail("a:1")
 	r.want("0s", "")
-	if got := r.table.Awaited(true); len(got) != 1 {
+	if got := r.table.Unlinked(); len(got) != 1 {
 		t.Errorf("waits for %q, want a:1", got)
-	}
-}
-
-func TestHasSeen(t *testing.T) {
-	r := newRig(t)
-	r.link("a:1")
-	r.link("lost:1")
-	a, away, far := r.Links[0], r.Links[1], transport.Link{Node: "far:1", Instance: "2"}
-	r.want("1m", "")
-	r.Links, r.Reported = []transport.Link{a}, []transport.Link{far}
-	r.want("0s", "+far:1+lost:1")
-
-	for name, tt := range map[string]struct {
-		link, reported transport.Link
-		want           bool
-	}{
-		"nothing has changed":           {a, far, true},
-		"a linked peer is reported":     {a, a, true},
-		"a lost peer is reported":       {a, away, false},
-		"one link has replaced another": {far, far, false},
-	} {
-		v := View{Links: []transport.Link{tt.link}, Reported: []transport.Link{tt.reported}}
-		if got := r.table.HasSeen(v); got != tt.want {
-			t.Errorf("%s: got %t", name, got)
-		}
 	}
 }

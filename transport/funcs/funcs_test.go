@@ -40,7 +40,7 @@ func pollFor(t *testing.T, f *funcs.Transport, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
-	f.Poll(ctx)
+	f.Monitor(ctx, func() {})
 }
 
 func wantError(t *testing.T, err error, texts ...string) {
@@ -59,7 +59,9 @@ func TestConfig(t *testing.T) {
 	c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
 	c.Interval, c.ListTimeout = time.Millisecond, time.Millisecond
 	f := newTransport(t, c)
-	changed := f.Changed(t.Context())
+	changed := make(chan struct{}, 2)
+	go f.Monitor(t.Context(), func() { changed <- struct{}{} })
+	<-changed
 	c.Self = "ME:1"
 	wantError(t, f.Reconfigure(c), "<nil>")
 	c.Self = "other"
@@ -173,8 +175,8 @@ func TestPoll(t *testing.T) {
 			f := newTransport(t, c)
 			pollFor(t, f, time.Minute+1)
 
-			if l := f.Links(); len(l) != 1 || !l[0].Since.Equal(began) || lists != want || f.PollError() != nil {
-				t.Errorf("links %v and error %v after %d lists; want a:1 since the first of %d", l, f.PollError(), lists, want)
+			if l := f.Snapshot().Links; len(l) != 1 || !l[0].Since.Equal(began) || lists != want || f.Snapshot().Err != nil {
+				t.Errorf("links %v and error %v after %d lists; want a:1 since the first of %d", l, f.Snapshot().Err, lists, want)
 			}
 			for _, text := range []string{"ListNodes failed", "was skipped", "stack=", "works again"} {
 				if strings.Count(log.String(), text) != 1 {
@@ -195,10 +197,10 @@ func TestASlowListGetsMoreTime(t *testing.T) {
 			return nil, ctx.Err()
 		}))
 		pollFor(t, f, time.Second)
-		wantError(t, f.PollError(), "<nil>") // the caller gave up
+		wantError(t, f.Snapshot().Err, "<nil>") // the caller gave up
 
 		pollFor(t, f, 138*time.Second)
-		wantError(t, f.PollError(), "deadline exceeded")
+		wantError(t, f.Snapshot().Err, "deadline exceeded")
 		if got, want := fmt.Sprint(timeouts), "[1s 5s 10s 20s 40s 40s]"; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -210,10 +212,10 @@ func TestAListThatHangsIsReported(t *testing.T) {
 		release := make(chan struct{})
 		defer close(release)
 		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) { <-release; return nil, nil }))
-		go f.Poll(t.Context())
+		go f.Monitor(t.Context(), func() {})
 
 		time.Sleep(9 * time.Second)
-		wantError(t, f.PollError(), "<nil>")
+		wantError(t, f.Snapshot().Err, "<nil>")
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		wantError(t, f.Connect(ctx, "a:1"), "ListNodes has not returned")
@@ -230,7 +232,7 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 
 	f := newTransport(t, c)
 	wantError(t, f.Connect(t.Context(), "a:1"), "no greeting")
-	if links := f.Links(); len(links) != 1 {
+	if links := f.Snapshot().Links; len(links) != 1 {
 		t.Errorf("got the links %v, want a:1", links)
 	}
 }
@@ -250,7 +252,7 @@ func TestTheLoggerIsOptional(t *testing.T) {
 		c.Logger = nil
 		f := newTransport(t, c)
 		pollFor(t, f, time.Second)
-		wantError(t, f.PollError(), "can't list")
+		wantError(t, f.Snapshot().Err, "can't list")
 	})
 }
 

@@ -6,8 +6,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // A hookedTransport calls a function at the start of each Announce.
@@ -26,24 +27,23 @@ func (h *hookedTransport) Announce(a transport.Announcement) error {
 func TestAnnounceMayCallMethodsThatAnnounceNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := &hookedTransport{Transport: join(t, memory.New(), "a:1")}
-		sup := start(t, listing(tr, "a:1"))
+		sup := start(t, tr, listing("a:1"))
 		must(t, sup.WaitReady(t.Context()))
 
 		var calls atomic.Int32
 		tr.hook.Store(new(func() {
 			// Only a deadlock matters here, so the results are ignored.
 			_ = sup.WaitReady(t.Context())
-			_ = sup.WaitJoined(t.Context())
+			_ = sup.WaitMembers(t.Context(), 0)
 			_ = sup.WaitConverged(t.Context())
 			_, _ = sup.Owner("key")
-			sup.MarkReady()
 			sup.Status()
 			calls.Add(1)
 		}))
 
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		must(t, sup.RunSingleton(ctx, "job", 1, func(context.Context) { cancel() }))
+		must(t, sup.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error { cancel(); return nil }}))
 		must(t, sup.Drain(t.Context()))
 		if calls.Load() == 0 {
 			t.Error("Announce was never called")

@@ -3,6 +3,7 @@ package members_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -12,8 +13,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
@@ -28,11 +29,10 @@ func must(t *testing.T, err error) {
 }
 
 // start runs a supervisor until the test ends.
-func start(t *testing.T, topology cluster.Topology, more ...cluster.Topology) *cluster.Supervisor {
+func start(t *testing.T, tr cluster.Transport, s cluster.Strategy, more ...cluster.Topology) *cluster.Supervisor {
 	t.Helper()
-	topology.Name = "test"
-	quiet := cluster.WithLogger(slog.New(slog.DiscardHandler))
-	sup, err := cluster.Start(t.Context(), append([]cluster.Topology{topology}, more...), quiet)
+	topologies := append([]cluster.Topology{{Name: "test", Strategy: s}}, more...)
+	sup, err := cluster.Start(t.Context(), topologies, cluster.WithTransport(tr), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	must(t, err)
 	t.Cleanup(func() { _ = sup.Wait() })
 	return sup
@@ -45,8 +45,42 @@ func join(t *testing.T, network *memory.Network, node cluster.Node) *memory.Tran
 	return tr
 }
 
-func listing(tr cluster.Transport, hosts ...string) cluster.Topology {
-	return cluster.Topology{Strategy: static.Strategy{Hosts: hosts}, Transport: tr}
+func listing(hosts ...string) cluster.Strategy { return static.Strategy{Hosts: hosts} }
+
+// holdBack is a Setup that keeps a node from becoming ready.
+func holdBack(_ context.Context, n *meshtest.Node) { n.SetReady(false) }
+
+// A buffer is a log that may be read while it is written.
+type buffer struct {
+	mu sync.Mutex
+	b  strings.Builder
+}
+
+func (b *buffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.b.Write(p)
+}
+
+func (b *buffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.b.String()
+}
+
+// options makes all supervisors log into the buffer.
+func (b *buffer) options() []cluster.Option {
+	return []cluster.Option{cluster.WithLogger(slog.New(slog.NewTextHandler(b, nil)))}
+}
+
+// warnings counts those that have an attribute.
+func (b *buffer) warnings(attribute string) (n int) {
+	for line := range strings.Lines(b.String()) {
+		if strings.Contains(line, "level=WARN") && strings.Contains(line, attribute) {
+			n++
+		}
+	}
+	return n
 }
 
 // states returns the members' states, such as "ready (stopping)". Those that aren't linked are
@@ -88,6 +122,8 @@ type job struct {
 	t          *testing.T
 	minMembers int
 	cleanup    time.Duration // how long it takes to return
+	rebalance  bool
+	failsOn    []int
 
 	mu           sync.Mutex
 	running      []int
@@ -103,13 +139,18 @@ func (j *job) runOn(ctx context.Context, sup *cluster.Supervisor, index int) {
 	var call sync.WaitGroup
 	j.t.Cleanup(call.Wait)
 	call.Go(func() {
-		if err := sup.RunSingleton(ctx, "job", j.minMembers, func(ctx context.Context) { j.run(ctx, index) }); err != nil {
+		run := func(ctx context.Context) error { return j.run(ctx, index) }
+		if err := sup.RunSingleton(ctx, cluster.Singleton{Name: "job", MinMembers: j.minMembers, Rebalance: j.rebalance, Run: run}); err != nil {
 			j.t.Error(err)
 		}
 	})
 }
 
-func (j *job) run(ctx context.Context, index int) {
+func (j *job) run(ctx context.Context, index int) error {
+	if slices.Contains(j.failsOn, index) {
+		return errors.ErrUnsupported
+	}
+
 	j.mu.Lock()
 	if len(j.running) > 0 {
 		j.overlapped = true
@@ -127,6 +168,7 @@ func (j *job) run(ctx context.Context, index int) {
 	defer j.mu.Unlock()
 	j.running = slices.DeleteFunc(j.running, func(i int) bool { return i == index })
 	j.ended = time.Now()
+	return nil
 }
 
 func (j *job) wantOn(nodes ...int) {
@@ -135,6 +177,26 @@ func (j *job) wantOn(nodes ...int) {
 	defer j.mu.Unlock()
 	if !slices.Equal(j.running, nodes) {
 		j.t.Fatalf("the job runs on %v, want %v", j.running, nodes)
+	}
+}
+
+// holder returns the one node on which the job runs.
+func (j *job) holder() int {
+	j.t.Helper()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if len(j.running) != 1 {
+		j.t.Fatalf("the job runs on %v, want one node", j.running)
+	}
+	return j.running[0]
+}
+
+func (j *job) wantStarts(want int) {
+	j.t.Helper()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.starts != want {
+		j.t.Errorf("the job has started %d times, want %d", j.starts, want)
 	}
 }
 

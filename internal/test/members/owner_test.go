@@ -83,7 +83,7 @@ func TestOwnerErrors(t *testing.T) {
 
 func TestOwnerDoesNotAllocate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sup := start(t, listing(join(t, memory.New(), "a:1"), "a:1"))
+		sup := start(t, join(t, memory.New(), "a:1"), listing("a:1"))
 		must(t, sup.WaitReady(t.Context()))
 		synctest.Wait()
 

@@ -1,10 +1,9 @@
 package members_test
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -23,20 +22,17 @@ import (
 func TestSingletonInARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 1, cleanup: 2 * time.Second}
-		c := meshtest.Start(t, 5, meshtest.Options{Supervisor: []cluster.Option{cluster.WithManualReady()}, Setup: j.setup})
+		c := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup})
 		c.Delay(5 * time.Millisecond)
-		for _, n := range c.Running() {
-			n.MarkReady()
-		}
 
 		for i := range 10 {
 			time.Sleep(3 * time.Second)
-			j.wantOn(rank(5)[0])
+			j.holder()
 			if i < 5 { // the second round stops without draining
 				must(t, c.Node(i).Drain(t.Context()))
 			}
 			must(t, c.Stop(i%5))
-			c.Restart(i % 5).MarkReady()
+			c.Restart(i % 5)
 		}
 		j.wantSmooth(100 * time.Millisecond)
 	})
@@ -57,28 +53,31 @@ func TestSingletonIsHandedOverAcrossACut(t *testing.T) {
 
 		c.Restart(r[0])
 		time.Sleep(noticed)
-		j.wantOn(r[0])
+		j.wantOn(r[1])
 		j.wantSmooth(time.Second)
 	})
 }
 
-// Two nodes become ready at the same moment, so each believes that it is the owner.
+// Two nodes become ready at the same moment, and claim before they hear of each other.
 func TestSimultaneousClaims(t *testing.T) {
 	for _, cut := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			j := &job{t: t, minMembers: 1, cleanup: time.Second}
-			c := meshtest.Start(t, 3, meshtest.Options{Supervisor: []cluster.Option{cluster.WithManualReady()}, Setup: j.setup})
+			c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+				n.SetReady(false)
+				j.setup(ctx, n)
+			}})
 			r := rank(3)
 			if cut {
 				c.Cut(r[0], r[1])
 			}
-			c.Delay(5 * time.Millisecond)
+			c.Delay(300 * time.Millisecond)
 			time.Sleep(noticed)
 
-			c.Node(r[0]).MarkReady()
-			c.Node(r[1]).MarkReady()
-			time.Sleep(3 * time.Second)
-			j.wantOn(r[0])
+			c.Node(r[0]).SetReady(true)
+			c.Node(r[1]).SetReady(true)
+			time.Sleep(10 * time.Second)
+			j.holder()
 			j.wantSmooth(time.Second)
 		})
 	}
@@ -122,7 +121,7 @@ func randomFaults(t *testing.T, random *rand.Rand) {
 
 	c.Restart(r[0])
 	time.Sleep(2 * noticed)
-	j.wantOn(r[0])
+	j.holder()
 	j.wantSmooth(time.Minute) // each cut delays a start until it is noticed
 }
 
@@ -140,7 +139,7 @@ func TestSingletonInAPartition(t *testing.T) {
 
 			c.Heal()
 			time.Sleep(time.Minute)
-			j.wantOn(r[0])
+			j.holder()
 		})
 	}
 }
@@ -161,20 +160,20 @@ func TestSingletonAfterACrashAndWithAHostDown(t *testing.T) {
 
 		c.Restart(r[0])
 		time.Sleep(noticed)
-		j.wantOn(r[0])
+		j.wantOn(r[2])
 	})
 }
 
 func TestSingletonOnTheMemoryTransport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := &job{t: t, minMembers: 1, cleanup: time.Second}
+		j := &job{t: t, minMembers: 1, cleanup: time.Second, rebalance: true}
 		network, r := memory.New(), rank(3)
 		nodes := numbered(3).All()
 		network.Cut(nodes[r[0]].Node, nodes[r[1]].Node)
 
 		for _, i := range []int{r[2], r[1], r[0]} {
-			j.runOn(t.Context(), start(t, listing(join(t, network, nodes[i].Node), string(nodes[r[2]].Node))), i)
-			time.Sleep(2 * time.Second)
+			j.runOn(t.Context(), start(t, join(t, network, nodes[i].Node), listing(string(nodes[r[2]].Node))), i)
+			time.Sleep(time.Minute + 2*time.Second)
 			j.wantOn(i)
 		}
 		j.wantSmooth(time.Millisecond)
@@ -190,11 +189,12 @@ func TestSingletonIsRestartedWithBackoff(t *testing.T) {
 		node := meshtest.Start(t, 1, meshtest.Options{}).Node(0)
 		var pauses []time.Duration
 		var ended time.Time
-		must(t, node.RunSingleton(ctx, "job", 1, func(context.Context) {
+		must(t, node.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error {
 			defer func() { ended = time.Now() }()
 			pauses = append(pauses, time.Since(ended))
 			runs[len(pauses)-1]()
-		}))
+			return nil
+		}}))
 
 		if got, want := fmt.Sprint(pauses[1:]), "[100ms 200ms 400ms 100ms]"; got != want {
 			t.Errorf("pauses: got %s, want %s", got, want)
@@ -213,7 +213,7 @@ func TestSlowSingleton(t *testing.T) {
 		j.wantOn(r[1])
 		j.wantSmooth(time.Second)
 
-		if err := c.Stop(r[1]); err == nil || !strings.Contains(err.Error(), `["job"] have not returned`) {
+		if err := c.Stop(r[1]); err == nil || !strings.Contains(err.Error(), `"job"`) {
 			t.Errorf("Wait: got %v, want the singleton's key", err)
 		}
 	})
@@ -224,17 +224,26 @@ func TestManySingletons(t *testing.T) {
 		var running [200]atomic.Int32
 		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
 			for key := range running {
-				go n.RunSingleton(ctx, fmt.Sprint(key), 2, func(ctx context.Context) {
+				go n.RunSingleton(ctx, cluster.Singleton{Name: fmt.Sprint(key), MinMembers: 2, Run: func(ctx context.Context) error {
 					if running[key].Add(1) > 1 {
 						t.Errorf("%d runs twice", key)
 					}
 					<-ctx.Done()
 					time.Sleep(100 * time.Millisecond)
 					running[key].Add(-1)
-				})
+					return nil
+				}})
 			}
 		}})
 		time.Sleep(time.Second)
+		perNode := map[cluster.Node]int{}
+		for _, s := range c.Node(0).Status().Singletons {
+			perNode[s.RunsOn[0]]++
+		}
+		if n := perNode[c.Node(0).Host.Node()]; n < 40 || n > 100 {
+			t.Errorf("nodes that start together share the singletons as %v", perNode)
+		}
+
 		c.Restart(0)
 		time.Sleep(time.Second)
 
@@ -250,12 +259,15 @@ func TestRunSingletonErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 1}
 		node := meshtest.Start(t, 1, meshtest.Options{Setup: j.setup}).Node(0)
-		run := func(context.Context) { t.Error("the function was called") }
+		synctest.Wait()
+		run := func(context.Context) error { t.Error("the function was called"); return nil }
 
 		for want, err := range map[string]error{
-			"the same key":    node.RunSingleton(t.Context(), "job", 1, run),
-			"minMembers is 0": node.RunSingleton(t.Context(), "other", 0, run),
-			"is nil":          node.RunSingleton(t.Context(), "other", 1, nil),
+			`"job"`:      node.RunSingleton(t.Context(), cluster.Singleton{Name: "job", Run: run}),
+			"Name":       node.RunSingleton(t.Context(), cluster.Singleton{Run: run}),
+			"129":        node.RunSingleton(t.Context(), cluster.Singleton{Name: strings.Repeat("x", 129), Run: run}),
+			"MinMembers": node.RunSingleton(t.Context(), cluster.Singleton{Name: "other", MinMembers: -1, Run: run}),
+			"Run":        node.RunSingleton(t.Context(), cluster.Singleton{Name: "other"}),
 		} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
@@ -284,21 +296,26 @@ func TestSingletonWhileAPartitionHeals(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		time.Sleep(time.Second)
-		j.wantOn(r[0])
+		j.wantOn(r[2])
 		j.wantSmooth(time.Second)
 	})
 }
 
-func TestMembersAcrossACutCountTowardsTheMinimum(t *testing.T) {
+func TestOnlyLinkedNodesThatOfferCountTowardsTheMinimum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3}
-		c, r := meshtest.Start(t, 3, meshtest.Options{}), rank(3)
+		c, r := meshtest.Start(t, 4, meshtest.Options{}), rank(4)
 		c.Cut(r[0], r[1])
 		time.Sleep(noticed)
 
 		j.setup(t.Context(), c.Node(r[0]))
-		time.Sleep(4 * time.Second)
-		j.wantOn(r[0])
+		j.setup(t.Context(), c.Node(r[1]))
+		time.Sleep(time.Minute)
+		j.wantOn()
+
+		j.setup(t.Context(), c.Node(r[3])) // the only one that is linked with both
+		time.Sleep(time.Second)
+		j.wantOn(r[3])
 	})
 }
 
@@ -308,10 +325,11 @@ func TestTooManySingletonsFailImmediately(t *testing.T) {
 		c := meshtest.Start(t, 2, meshtest.Options{})
 		var running atomic.Int64
 		run := func(ctx context.Context, key int) error {
-			return c.Node(0).RunSingleton(ctx, fmt.Sprint(key), 1, func(ctx context.Context) {
+			return c.Node(0).RunSingleton(ctx, cluster.Singleton{Name: fmt.Sprintf("%0128d", key), Run: func(ctx context.Context) error {
 				running.Add(1)
 				<-ctx.Done()
-			})
+				return nil
+			}})
 		}
 		for key := range 1024 {
 			go run(t.Context(), key)
@@ -332,17 +350,22 @@ func TestTooManySingletonsFailImmediately(t *testing.T) {
 	})
 }
 
-func TestSingletonSaysThatItLacksMembers(t *testing.T) {
+func TestSingletonThatCannotRunIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		logger := cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
-		j := &job{t: t, minMembers: 3}
-		c := meshtest.Start(t, 1, meshtest.Options{Setup: j.setup, Supervisor: []cluster.Option{logger}})
+		log, j := &buffer{}, &job{t: t, minMembers: 3}
+		c := meshtest.Start(t, 2, meshtest.Options{Supervisor: log.options()})
+		j.setup(t.Context(), c.Node(0))
+		time.Sleep(29 * time.Second)
+		early := log.warnings("name=job")
 		time.Sleep(time.Hour)
-		c.Stop(0)
+		if early != 0 || log.warnings("name=job") != 1 {
+			t.Errorf("want one warning, after 30 seconds:\n%s", log)
+		}
 
-		if n := strings.Count(log.String(), `"singleton waits for more members" key=job members=1 min_members=3`); n != 1 {
-			t.Errorf("the reason is logged %d times, want once:\n%s", n, &log)
+		// A node that doesn't offer it knows, too.
+		all := c.Node(1).Status().Singletons
+		if len(all) != 1 || all[0].Name != "job" || all[0].Problem == "" || all[0].Offers != 1 || all[0].MinMembers != 3 {
+			t.Errorf("the status has %+v", all)
 		}
 	})
 }
@@ -400,18 +423,18 @@ func TestSingletonStaysOffTheSmallerSideAfterAnEarlierCut(t *testing.T) {
 
 		c.Partition([]int{r[1], r[4]}, []int{r[0], r[2], r[3]})
 		time.Sleep(time.Minute)
-		j.wantOn(r[0])
+		j.wantOn(r[3]) // the only node that is linked with a majority
 		j.wantSmooth(time.Second)
 	})
 }
 
 // The link that completes the minimum goes silent whenever it has come up.
-func TestSingletonStartsDespiteALinkThatKeepsFailing(t *testing.T) {
+func TestSingletonWaitsForALinkThatKeepsFailing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3}
 		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
 		awaitLinks := func(want int) {
-			for len(c.Node(r[1]).Mesh().Links()) != want {
+			for len(c.Node(r[1]).Status().Links) != want {
 				time.Sleep(2 * time.Millisecond)
 			}
 		}
@@ -426,6 +449,136 @@ func TestSingletonStartsDespiteALinkThatKeepsFailing(t *testing.T) {
 			awaitLinks(2)
 			c.Cut(r[1], r[2])
 		}
+		c.Heal()
+		time.Sleep(noticed)
 		j.wantOn(r[1])
+		j.wantSmooth(time.Hour)
 	})
+}
+
+func TestSingletonRunsOnlyWhereItIsOffered(t *testing.T) {
+	for worker := range 4 {
+		synctest.Test(t, func(t *testing.T) {
+			j := &job{t: t}
+			c := meshtest.Start(t, 4, meshtest.Options{})
+			j.setup(t.Context(), c.Node(worker))
+			time.Sleep(time.Second)
+			j.wantOn(worker)
+
+			s := c.Node((worker + 1) % 4).Status().Singletons[0]
+			if len(s.RunsOn) != 1 || s.RunsOn[0] != c.Node(worker).Host.Node() || s.Problem != "" {
+				t.Errorf("the status has %+v", s)
+			}
+		})
+	}
+}
+
+func TestSingletonStaysWhileABetterNodeCrashLoops(t *testing.T) {
+	for _, rebalance := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			j := &job{t: t, minMembers: 2, rebalance: rebalance}
+			c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+			time.Sleep(time.Second)
+			for range 10 {
+				c.Crash(r[0])
+				time.Sleep(10 * time.Second)
+				c.Restart(r[0])
+				time.Sleep(59 * time.Second)
+				j.wantOn(r[1])
+			}
+			j.wantStarts(2)
+
+			time.Sleep(2 * time.Second)
+			j.wantOn(map[bool]int{false: r[1], true: r[0]}[rebalance])
+		})
+	}
+}
+
+func TestSingletonThatFailsOnOneNodeRunsOnAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rank(3)
+		j := &job{t: t, minMembers: 2, failsOn: r[:1]}
+		c := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup})
+		time.Sleep(time.Second)
+		j.wantOn(r[1])
+		time.Sleep(time.Hour)
+		j.wantStarts(1)
+
+		if s := c.Node(r[0]).Status().Singletons[0]; s.LastError != errors.ErrUnsupported.Error() {
+			t.Errorf("the status has %+v", s)
+		}
+	})
+}
+
+func TestSingletonMovesWhenItsCallEndsOrItsNodeIsNotReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{t: t, cleanup: time.Second}
+		c, r := meshtest.Start(t, 3, meshtest.Options{}), rank(3)
+		ctx, cancel := context.WithCancel(t.Context())
+		j.setup(ctx, c.Node(r[0]))
+		j.setup(t.Context(), c.Node(r[1]))
+		j.setup(t.Context(), c.Node(r[2]))
+		time.Sleep(time.Second)
+
+		cancel()
+		time.Sleep(2 * time.Second)
+		j.wantOn(r[1])
+		c.Node(r[1]).SetReady(false)
+		time.Sleep(2 * time.Second)
+		j.wantOn(r[2])
+		j.wantSmooth(100 * time.Millisecond)
+	})
+}
+
+func TestSingletonSurvivesAReplacedProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{t: t, minMembers: 2, cleanup: 2 * time.Second}
+		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		c.Delay(20 * time.Millisecond)
+		for range 5 {
+			time.Sleep(5 * time.Second)
+			for _, i := range r[1:] {
+				c.Network.Reset(c.Node(r[0]).Host.IP(), c.Node(i).Host.IP())
+			}
+		}
+		time.Sleep(5 * time.Second)
+		j.wantOn(r[0])
+		j.wantStarts(1)
+	})
+}
+
+func TestDrainFailsIfAPeerIsLostWhileASingletonRuns(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			log, j := &buffer{}, &job{t: t, cleanup: time.Minute}
+			c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup, Supervisor: log.options()}), rank(3)
+			time.Sleep(time.Second)
+
+			time.AfterFunc(time.Second, c.Node(r[2]).Stop) // leaving in good order is no loss
+			if lost {
+				c.Cut(r[0], r[1])
+			}
+			if err := c.Node(r[0]).Drain(t.Context()); errors.Is(err, cluster.ErrLost) != lost || (err == nil) == lost {
+				t.Errorf("with a loss: %t; Drain returns %v", lost, err)
+			}
+			if n := log.warnings("name=job"); n != 1 {
+				t.Errorf("the slow function causes %d warnings, want 1:\n%s", n, log)
+			}
+		})
+	}
+}
+
+func TestMinMembersThatIsNoMajorityIsLogged(t *testing.T) {
+	for minMembers, want := range map[int]int{1: 0, 2: 4, 3: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			log, j := &buffer{}, &job{t: t, minMembers: minMembers}
+			meshtest.Start(t, 4, meshtest.Options{Setup: j.setup, Supervisor: log.options()})
+			time.Sleep(299 * time.Second)
+			early := log.warnings("name=job")
+			time.Sleep(10 * time.Minute)
+			if early != 0 || log.warnings("name=job") != want {
+				t.Errorf("MinMembers %d: want %d warnings, after five minutes:\n%s", minMembers, want, log)
+			}
+		})
+	}
 }

@@ -3,6 +3,8 @@ package members_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -12,24 +14,25 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/status/web"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
-func wantReadyz(t *testing.T, sup *cluster.Supervisor, code int, text string) {
+func wantReadyz(t *testing.T, sup *cluster.Supervisor, code int) {
 	t.Helper()
 	w := httptest.NewRecorder()
 	web.Handler(sup).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/readyz", nil))
-	if w.Code != code || !strings.Contains(w.Body.String(), text) {
-		t.Errorf("/readyz answers %d %q, want %d with %q", w.Code, w.Body, code, text)
+	if w.Code != code || code != http.StatusOK && !strings.Contains(w.Body.String(), sup.Status().NotReady) {
+		t.Errorf("/readyz answers %d %q, want %d, and the status's reason", w.Code, w.Body, code)
 	}
 }
 
 func TestLifeOfAMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 2, meshtest.Options{Supervisor: []cluster.Option{cluster.WithManualReady()}})
+		c := meshtest.Start(t, 2, meshtest.Options{Setup: holdBack})
 		a, b := c.Node(0), c.Node(1)
 		first := a.Members()
 		history := make(chan []string)
@@ -41,22 +44,28 @@ func TestLifeOfAMember(t *testing.T) {
 			history <- seen
 		}()
 		time.Sleep(time.Minute)
-		wantReadyz(t, b.Supervisor, http.StatusServiceUnavailable, "MarkReady")
+		wantReadyz(t, b.Supervisor, http.StatusServiceUnavailable)
 
-		b.MarkReady()
-		wantReadyz(t, b.Supervisor, http.StatusOK, "ready")
+		b.SetReady(true)
+		wantReadyz(t, b.Supervisor, http.StatusOK)
 		time.Sleep(time.Minute)
+		b.SetReady(false)
+		wantReadyz(t, b.Supervisor, http.StatusServiceUnavailable)
+		time.Sleep(time.Minute)
+		if reason := a.Members().All()[1].Reason; reason != transport.HeldBack {
+			t.Errorf("the peer's reason is %q", reason)
+		}
 
 		must(t, b.Drain(t.Context()))
-		b.MarkReady() // too late
-		wantReadyz(t, b.Supervisor, http.StatusServiceUnavailable, "stopping")
+		b.SetReady(true) // too late
+		wantReadyz(t, b.Supervisor, http.StatusServiceUnavailable)
 		wantStates(t, cluster.NewMembers(a.Status().Members), "not_ready stopping")
 		time.Sleep(time.Minute)
 
 		must(t, c.Stop(1))
 		time.Sleep(time.Minute)
 		a.Stop()
-		want := []string{"not_ready not_ready", "not_ready ready", "not_ready stopping", "not_ready"}
+		want := []string{"not_ready not_ready", "not_ready ready", "not_ready not_ready", "not_ready stopping", "not_ready"}
 		if got := <-history; !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -70,7 +79,9 @@ func TestLifeOfAMember(t *testing.T) {
 func TestDrainedNodeStillSendsAndAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		echo := func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }
-		c := meshtest.Start(t, 2, meshtest.Options{Mesh: mesh.Config{Responders: map[string]mesh.Responder{"echo": echo}}})
+		c := meshtest.Start(t, 2, meshtest.Options{Setup: func(_ context.Context, n *meshtest.Node) {
+			must(t, n.Mesh().Respond("echo", echo))
+		}})
 		c.Delay(100 * time.Millisecond)
 
 		must(t, c.Node(1).Drain(t.Context()))
@@ -104,18 +115,18 @@ func TestClosingMeshIsSeenAsStopping(t *testing.T) {
 		slow := func(context.Context, mesh.Message) ([]byte, error) { time.Sleep(3 * time.Second); return nil, nil }
 		network := meshtest.NewNetwork(t)
 		a := network.Boot("10.0.0.1").Listen(mesh.Config{})
-		b := network.Boot("10.0.0.2").Listen(mesh.Config{Responders: map[string]mesh.Responder{"slow": slow}})
+		b := network.Boot("10.0.0.2").Listen(mesh.Config{})
+		must(t, b.Respond("slow", slow))
 		must(t, a.Connect(t.Context(), b.Self()))
-		events := a.Events(t.Context())
-		<-events
 
 		go func() { _, _ = a.Request(t.Context(), b.Self(), "slow", nil) }()
 		time.Sleep(time.Second)
 		go func() { _ = b.Close() }()
 
-		began := time.Now()
-		if e, _ := (<-events).(mesh.PeerChanged); e.Peer.State != cluster.Stopping || time.Since(began) > time.Millisecond {
-			t.Errorf("after %s: %+v", time.Since(began), e)
+		time.Sleep(time.Millisecond)
+		stopping := func(r transport.Record) bool { return r.Linked && r.State == cluster.Stopping }
+		if records := a.Snapshot().Records; !slices.ContainsFunc(records, stopping) {
+			t.Errorf("got %+v", records)
 		}
 	})
 }
@@ -162,11 +173,11 @@ func TestFailedSourceKeepsANodeJoiningUntilAPeerLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memory.New()
 		failing := cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nil, errors.New("down") })
-		sup := start(t, cluster.Topology{Strategy: failing, Transport: join(t, network, "a:1")})
+		sup := start(t, join(t, network, "a:1"), failing)
 		time.Sleep(time.Minute)
-		wantReadyz(t, sup, http.StatusServiceUnavailable, "joining")
+		wantReadyz(t, sup, http.StatusServiceUnavailable)
 
-		start(t, listing(join(t, network, "b:1"), "a:1"))
+		start(t, join(t, network, "b:1"), listing("a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, sup.Members(), "ready ready")
 	})
@@ -176,7 +187,8 @@ func TestIdentities(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memory.New()
 		add := func(node cluster.Node, want string) *cluster.Supervisor {
-			sup := start(t, listing(join(t, network, node), "a:1"))
+			sup := start(t, join(t, network, node), listing("a:1"))
+			must(t, sup.WaitReady(t.Context()))
 			time.Sleep(time.Second)
 			if got := sup.Members().Self().Identity; got != want {
 				t.Errorf("%s has the identity %q, want %q", node, got, want)
@@ -210,8 +222,8 @@ func TestIdentities(t *testing.T) {
 func TestFilterByMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memory.New()
-		start(t, listing(join(t, network, "a:1"), "a:1"))
-		sup := start(t, listing(join(t, network, "b:1"), "a:1"))
+		start(t, join(t, network, "a:1"), listing("a:1"))
+		sup := start(t, join(t, network, "b:1"), listing("a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, sup.Members(), "ready ready")
 
@@ -223,11 +235,11 @@ func TestFilterByMetadata(t *testing.T) {
 	})
 }
 
-func TestKeysHaveOwnersRightAfterWaitJoined(t *testing.T) {
+func TestKeysHaveOwnersRightAfterWaitConverged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for range 50 {
-			sup := start(t, listing(join(t, memory.New(), "a:1"), "a:1", "down:1"))
-			must(t, sup.WaitJoined(t.Context()))
+			sup := start(t, join(t, memory.New(), "a:1"), listing("a:1"))
+			must(t, sup.WaitConverged(t.Context()))
 			_, err := sup.Owner("key")
 			must(t, err)
 		}
@@ -253,5 +265,75 @@ func TestChangingAStatusDoesNotChangeTheMembers(t *testing.T) {
 		if meta := node.Members().Self().Meta; meta["role"] != "worker" {
 			t.Errorf("the metadata is now %v", meta)
 		}
+	})
+}
+
+func TestRoles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := meshtest.NewNetwork(t)
+		var all []*cluster.Supervisor
+		for i, roles := range [][]string{{"web"}, {"worker", "web", "worker"}, {"worker"}, {"worker"}} {
+			sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "test", Strategy: listing("10.0.0.1")}}, cluster.WithRoles(roles...),
+				cluster.WithMesh(network.Boot(fmt.Sprint("10.0.0.", i+1)).Config(mesh.Config{})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+			must(t, err)
+			t.Cleanup(func() { _ = sup.Wait() })
+			all = append(all, sup)
+		}
+		all[3].SetReady(false)
+		time.Sleep(time.Second)
+
+		workers := all[0].Members().WithRole("worker")
+		wantStates(t, workers, "ready ready not_ready")
+		wantStates(t, workers.WithRole("web"), "ready")
+		wantSameOwners(t, cluster.NewMembers(numbered(3).All()[1:]), workers, all[2].Members().WithRole("worker"))
+		if _, err := workers.WithRole("db").WithRole("web").Owner("key"); !errors.Is(err, cluster.ErrNoOwner) {
+			t.Errorf("a role that nobody has: %v", err)
+		}
+
+		lookUp := func() {
+			_, _ = all[0].Members().WithRole("worker").Owner("key")
+			_, _ = all[0].Members().WithRole("db").Owner("key")
+		}
+		if n := testing.AllocsPerRun(100, lookUp); n > 0 {
+			t.Errorf("WithRole allocates %g times", n)
+		}
+	})
+}
+
+func TestHalfConnectedNodeIsNotReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 5, meshtest.Options{})
+		c.Partition([]int{0}, []int{2, 3, 4})
+		time.Sleep(17 * time.Second) // the links have been down for less than DownAfter
+		wantStates(t, c.Node(2).Members(), "(ready) ready ready ready ready")
+
+		time.Sleep(4 * time.Second)
+		wantStates(t, c.Node(2).Members(), "(not_ready) ready ready ready ready")
+		wantSameOwners(t, c.Node(0).Members(), c.Node(1).Members(), c.Node(2).Members())
+		wantReadyz(t, c.Node(0).Supervisor, http.StatusServiceUnavailable)
+
+		for i := 2; i < 5; i++ {
+			c.Node(i).SetReady(false)
+		}
+		time.Sleep(time.Second)
+		wantReadyz(t, c.Node(0).Supervisor, http.StatusOK) // it reaches the only owner
+		if reason := c.Node(0).Members().Self().Reason; reason != transport.HalfConnected {
+			t.Errorf("the reason is %q", reason)
+		}
+
+		c.Network.Restore("10.0.0.1", "10.0.0.3")
+		time.Sleep(noticed)
+		must(t, c.Node(0).WaitMembers(t.Context(), 2))
+	})
+}
+
+func TestSilentPeerDoesNotKeepACrashedNodeAMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 4, meshtest.Options{})
+		time.Sleep(time.Minute)
+		c.PowerOff(2)
+		c.Crash(3)
+		time.Sleep(time.Second)
+		wantStates(t, c.Node(0).Members(), "ready ready ready")
 	})
 }

@@ -9,26 +9,42 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
-// The third node's first answer leaves the claim out, because a and b still seem to be linked.
+func offers(m *mesh.Mesh) (all []transport.Offer) {
+	for _, r := range m.Snapshot().Records {
+		all = append(all, r.Offers...)
+	}
+	return all
+}
+
+// a still believes that it is linked with b, so only the third node's answer can bring the claim.
 func TestSyncRevealsAClaimThatWasLostWithItsLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 3, meshtest.Options{})
-		a, b := c.Node(0).Mesh(), c.Node(1).Mesh()
+		network := meshtest.NewNetwork(t)
+		var all []*mesh.Mesh
+		for i := range 3 {
+			m := network.Boot(fmt.Sprint("10.0.0.", i+1)).Listen(mesh.Config{})
+			for _, other := range all {
+				must(t, m.Connect(t.Context(), other.Self()))
+			}
+			all = append(all, m)
+		}
+		a, b := all[0], all[1]
 		time.Sleep(time.Second)
 
-		c.Cut(0, 1)
-		must(t, b.Announce(transport.Announcement{State: transport.Ready, Claims: []transport.Claim{7}}))
+		network.Cut("10.0.0.1", "10.0.0.2")
+		claim := transport.Offer{Name: "job", Stage: transport.Claiming, MinMembers: 1}
+		must(t, b.Announce(transport.Announcement{State: transport.Ready, Offers: []transport.Offer{claim}}))
 		time.Sleep(time.Second)
 
-		must(t, a.Sync(t.Context()))
-		if _, claims := a.Members(); !slices.Contains(claims, 7) {
-			t.Errorf("got the claims %v, want 7", claims)
+		answered, err := a.Sync(t.Context())
+		must(t, err)
+		if !slices.Contains(offers(a), claim) || len(answered) != 1 {
+			t.Errorf("got the offers %v and %d answers, want the claim and one answer", offers(a), len(answered))
 		}
 	})
 }
@@ -39,12 +55,16 @@ func TestLimitsOfAnAnnouncement(t *testing.T) {
 		a := network.Boot("10.0.0.1").Listen(mesh.Config{Meta: map[string]string{"k": strings.Repeat("x", 16<<10-5)}})
 		b := network.Boot("10.0.0.2").Listen(mesh.Config{})
 
-		largest := transport.Announcement{State: transport.Ready, Identity: strings.Repeat("x", 512), Claims: make([]transport.Claim, 1024)}
+		var many []transport.Offer
+		for i := range 1025 {
+			many = append(many, transport.Offer{Name: fmt.Sprintf("%0128d", i), MinMembers: 1})
+		}
+		largest := transport.Announcement{State: transport.Ready, Identity: strings.Repeat("x", 512), Offers: many[:1024]}
 		must(t, a.Announce(largest))
 		for name, wrong := range map[string]transport.Announcement{
 			"state":    {State: "resting"},
 			"identity": {State: transport.Ready, Identity: largest.Identity + "x"},
-			"claims":   {State: transport.Ready, Claims: make([]transport.Claim, 1025)},
+			"offers":   {State: transport.Ready, Offers: many},
 		} {
 			if a.Announce(wrong) == nil {
 				t.Errorf("wrong %s: no error", name)
@@ -52,12 +72,12 @@ func TestLimitsOfAnAnnouncement(t *testing.T) {
 		}
 
 		must(t, b.Connect(t.Context(), a.Self()))
-		if _, claims := b.Members(); len(claims) != 1024 {
-			t.Errorf("the hello has brought %d claims, want 1024", len(claims))
+		if n := len(offers(b)); n != 1024 {
+			t.Errorf("the new link has brought %d offers, want 1024", n)
 		}
 
 		must(t, a.Close())
-		if !errors.Is(a.Announce(largest), mesh.ErrClosed) || !errors.Is(a.Sync(t.Context()), mesh.ErrClosed) {
+		if _, err := a.Sync(t.Context()); !errors.Is(a.Announce(largest), mesh.ErrClosed) || !errors.Is(err, mesh.ErrClosed) {
 			t.Error("after Close: want ErrClosed")
 		}
 	})
@@ -74,9 +94,10 @@ func TestSyncRelaysAllRecordsHoweverLarge(t *testing.T) {
 			must(t, last.Connect(t.Context(), hub.Self()))
 		}
 
-		must(t, last.Sync(t.Context()))
-		members, _ := last.Members()
-		if n := cluster.NewMembers(members).Filter(func(m cluster.Member) bool { return len(m.Meta) == 1 }).Len(); n != 13 {
+		_, err := last.Sync(t.Context())
+		must(t, err)
+		lacksMeta := func(r transport.Record) bool { return len(r.Meta) == 0 }
+		if n := len(slices.DeleteFunc(slices.Clone(last.Snapshot().Records), lacksMeta)); n != 13 {
 			t.Errorf("%d members have their metadata, want 13", n)
 		}
 	})

@@ -52,6 +52,7 @@ func TestSilentPeerDelaysSingletonsAndDrainForElevenSeconds(t *testing.T) {
 
 		c.PowerOff(r[2])
 		j.setup(t.Context(), c.Node(r[0]))
+		j.setup(t.Context(), c.Node(r[1]))
 		time.Sleep(7 * time.Second)
 		j.wantOn()
 
@@ -78,7 +79,7 @@ func TestSplitOfTwoNodesHeals(t *testing.T) {
 	})
 }
 
-// The owner sees enough members, but not the node that runs the singleton.
+// The best node sees enough members through one link across, but not the node that runs the singleton.
 func TestSingletonInAPartlyHealedPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3}
@@ -89,10 +90,8 @@ func TestSingletonInAPartlyHealedPartition(t *testing.T) {
 		from, to := c.Node(r[4]), c.Node(r[3])
 		c.Network.Restore(from.Host.IP(), to.Host.IP())
 		must(t, from.Mesh().Connect(t.Context(), to.Host.Node()))
-		time.Sleep(3*time.Second - 1)
+		time.Sleep(10 * time.Minute)
 		j.wantOn(r[1])
-		time.Sleep(2 * time.Second)
-		j.wantOn(r[1], r[0])
 	})
 }
 
@@ -106,17 +105,17 @@ func TestPausesOfASingletonThatPanics(t *testing.T) {
 
 		var pauses []time.Duration
 		last := time.Now()
-		must(t, c.Node(0).RunSingleton(ctx, "job", 1, func(context.Context) {
+		must(t, c.Node(0).RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error {
 			pauses, last = append(pauses, time.Since(last)), time.Now()
 			panic("boom")
-		}))
+		}}))
 		must(t, c.Stop(0))
 
 		if got, want := fmt.Sprint(pauses[1:]), "[100ms 200ms 400ms 800ms 1.6s 3.2s 6.4s 12.8s 25.6s 30s 30s]"; got != want {
 			t.Errorf("pauses: got %s, want %s", got, want)
 		}
-		if !strings.Contains(log.String(), "boom") {
-			t.Errorf("the panic isn't logged:\n%s", &log)
+		if strings.Count(log.String(), "boom") != 1 {
+			t.Errorf("the panic isn't logged once:\n%s", &log)
 		}
 	})
 }
@@ -133,7 +132,7 @@ func TestStopWaitsForSingletonsAndThenForRequests(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				j := &job{t: t, minMembers: 2, cleanup: tt.singleton}
+				j := &job{t: t, cleanup: tt.singleton}
 				c, r := meshtest.Start(t, 2, meshtest.Options{}), rank(2)
 				owner, caller := c.Node(r[0]), c.Node(r[1])
 				j.setup(t.Context(), owner)

@@ -10,17 +10,30 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/transport/funcs"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
-// A plain transport has none of the optional interfaces.
-type plain struct{ cluster.Transport }
+// plain returns a transport with only the three functions of another. self may be empty.
+func plain(t *testing.T, tr *memory.Transport, self cluster.Node) cluster.Transport {
+	t.Helper()
+	f, err := funcs.New(funcs.Config{
+		Self: self, Connect: tr.Connect, Disconnect: tr.Disconnect, Interval: 100 * time.Millisecond,
+		ListNodes: func(context.Context) (nodes []cluster.Node, _ error) {
+			for _, l := range tr.Links() {
+				nodes = append(nodes, l.Node)
+			}
+			return nodes, nil
+		},
+	})
+	must(t, err)
+	return f
+}
 
-// A nameless transport doesn't know this node's name either.
-type nameless struct{ cluster.Transport }
-
-func (nameless) Self() cluster.Node { return "" }
+func idle() cluster.Singleton {
+	return cluster.Singleton{Name: "job", Run: func(context.Context) error { return nil }}
+}
 
 func wantUnsupported(t *testing.T, what string, err error) {
 	t.Helper()
@@ -32,17 +45,17 @@ func wantUnsupported(t *testing.T, what string, err error) {
 func TestTransportWithoutStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memory.New()
-		a := start(t, listing(&plain{join(t, network, "app@a:1")}, "a:1"))
+		a := start(t, plain(t, join(t, network, "app@a:1"), "app@a:1"), listing("a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, a.Members(), "ready")
 
-		b := start(t, listing(&plain{join(t, network, "app@b:1")}, "a:1"))
+		b := start(t, plain(t, join(t, network, "app@b:1"), "app@b:1"), listing("a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, a.Members(), "ready ready")
 		wantSameOwners(t, a.Members(), b.Members())
 
 		for _, sup := range []*cluster.Supervisor{a, b} {
-			wantUnsupported(t, "RunSingleton", sup.RunSingleton(t.Context(), "job", 1, func(context.Context) {}))
+			wantUnsupported(t, "RunSingleton", sup.RunSingleton(t.Context(), idle()))
 		}
 		wantUnsupported(t, "Drain", a.Drain(t.Context()))
 		wantStates(t, a.Members(), "stopping ready")
@@ -51,7 +64,7 @@ func TestTransportWithoutStates(t *testing.T) {
 
 func TestTransportWithoutANameHasNoOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sup := start(t, listing(&nameless{join(t, memory.New(), "a:1")}, "a:1"))
+		sup := start(t, plain(t, join(t, memory.New(), "a:1"), ""), listing("a:1"))
 		must(t, sup.WaitReady(t.Context()))
 
 		_, err := sup.Owner("key")
@@ -62,7 +75,7 @@ func TestTransportWithoutANameHasNoOwners(t *testing.T) {
 // This calls every method, so that it also covers those that are added later.
 func TestMeshOfASupervisorWithoutOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := start(t, listing(join(t, memory.New(), "a:1"), "a:1")).Mesh()
+		m := start(t, join(t, memory.New(), "a:1"), listing("a:1")).Mesh()
 		arguments := map[reflect.Type]any{
 			reflect.TypeFor[context.Context](): t.Context(),
 			reflect.TypeFor[cluster.Node]():    cluster.Node("b:1"),
@@ -99,6 +112,6 @@ func TestSingletonsNeedPeerExchange(t *testing.T) {
 		node := meshtest.Start(t, 1, meshtest.Options{Mesh: mesh.Config{NoPeerExchange: true}}).Node(0)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		wantUnsupported(t, "RunSingleton", node.RunSingleton(ctx, "job", 1, func(context.Context) {}))
+		wantUnsupported(t, "RunSingleton", node.RunSingleton(ctx, idle()))
 	})
 }

@@ -63,14 +63,13 @@ func TestMove(t *testing.T) {
 	w := memory.New()
 	a, b := join(t, w, "a:1"), join(t, w, "b:1")
 	connect(t, a, b)
-	before, changed := a.Links()[0], a.Changed(t.Context())
+	before := a.Links()[0]
 	if err := b.Move("a:1"); err == nil {
 		t.Error("b has moved to the address of a")
 	}
 	if err := b.Move("c:1"); err != nil {
 		t.Fatal(err)
 	}
-	<-changed
 	if after := a.Links()[0]; after.Node != "c:1" || after.Instance != before.Instance || after.Since != before.Since {
 		t.Errorf("the link is %+v, and was %+v", after, before)
 	}

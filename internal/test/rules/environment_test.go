@@ -30,13 +30,14 @@ func TestWithMesh(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	handled := make(chan struct{})
-	w := &world{T: t, log: &buffer{}}
-	w.start(nil, cluster.WithTransport(nil), cluster.WithMesh(mesh.Config{
-		Bind:     "127.0.0.1:0",
-		Handlers: map[string]mesh.Handler{"greet": func(context.Context, mesh.Message) { close(handled) }},
-	}))
+	sup, err := cluster.New(nil, cluster.WithMesh(mesh.Config{Bind: "127.0.0.1:0"}), quiet())
+	must(t, err)
+	t.Cleanup(func() { must(t, sup.Wait()) })
+	must(t, sup.Mesh().Handle("greet", func(context.Context, mesh.Message) { close(handled) }))
+	must(t, sup.Start(t.Context()))
+
 	peer := newMesh(t)
-	must(t, peer.Connect(ctx, w.sup.Mesh().Self()))
+	must(t, peer.Connect(ctx, sup.Mesh().Self()))
 	must(t, peer.Broadcast(ctx, "greet", nil))
 	select {
 	case <-handled:
@@ -52,8 +53,8 @@ func TestMeshReturnsTheCallersMesh(t *testing.T) {
 	if w.sup.Mesh() != m {
 		t.Error("Mesh doesn't return the argument of WithTransport")
 	}
-	w.start([]cluster.Topology{{Name: "web", Strategy: hosts{}, Transport: m}})
+	w.start(nil, cluster.WithTransport(struct{ cluster.Transport }{m}))
 	if w.sup.Mesh() != m {
-		t.Error("Mesh doesn't return the topology's Transport")
+		t.Error("Mesh doesn't look into a wrapper")
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"reflect"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,7 +36,7 @@ func (w *world) wantEvents(when string, events <-chan cluster.Event, want ...clu
 func essentials(e cluster.Event) cluster.Event {
 	v := reflect.New(reflect.TypeOf(e)).Elem()
 	v.Set(reflect.ValueOf(e))
-	for _, name := range []string{"Time", "Instance", "Transport", "Links"} {
+	for _, name := range []string{"Time", "Instance", "Links"} {
 		if field := v.FieldByName(name); field.IsValid() {
 			field.SetZero()
 		}
@@ -49,15 +48,15 @@ func TestEventsIdentifyTheirLink(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1"))
-		up := cluster.NodeConnected{Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance, Transport: w.me, Topology: "test"}
+		up := cluster.NodeConnected{Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance, Topology: "test"}
 		time.Sleep(time.Minute)
 
 		events := w.sup.Events(w.Context())
-		src.report(gone("a:1"))
+		w.net.Transport("a:1").Crash()
 		if s := (<-events).(cluster.CurrentLinks); len(s.Links) != 1 || s.Links[0] != up {
 			w.Errorf("got %+v, want %+v", s, up)
 		}
-		if e := (<-events).(cluster.NodeDisconnected); !e.Time.Equal(time.Now()) || e.Instance != up.Instance || e.Transport != up.Transport {
+		if e := (<-events).(cluster.NodeDisconnected); !e.Time.Equal(time.Now()) || e.Instance != up.Instance {
 			w.Errorf("got %+v after %+v", e, up)
 		}
 	})
@@ -74,18 +73,18 @@ func TestEventsOfNodes(t *testing.T) {
 			return nil
 		}}
 		src := newSource()
-		w.start([]cluster.Topology{f.topology("test", src)})
+		w.start([]cluster.Topology{f.topology("test", src)}, cluster.WithRemoveGrace(0))
 		events := w.sup.Events(w.Context())
 		src.report(list("a:1"))
 		failing.Store(false)
 		w.wantEvents("a failed attempt", events, cluster.CurrentLinks{},
 			cluster.ConnectFailed{Node: "a:1", Topology: "test", Attempt: 1, Err: errSource})
 		time.Sleep(100 * time.Millisecond)
-		w.wantEvents("a link", events, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("a link", events, cluster.NodeConnected{Node: "a:1", Topology: "test", Pool: true})
 		time.Sleep(time.Minute)
 		failing.Store(true)
 		linked := w.sup.Status().Topologies[0].Nodes[0].Since
-		src.report(gone("a:1"))
+		src.report(list())
 		failing.Store(false)
 		w.wantEvents("a failed Disconnect", events,
 			cluster.DisconnectFailed{Node: "a:1", Topology: "test", Attempt: 1, Err: errSource})
@@ -109,10 +108,10 @@ func TestCausesOfADisconnect(t *testing.T) {
 		{"closed", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, cluster.ErrLeft, ""},
 		{"restarted", func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, cluster.ErrLost, "a:1"},
 		{"moved", func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, cluster.ErrMoved, "b:1"},
-		{"removed", func(_ *world, src *source) { src.report(gone("a:1")) }, cluster.ErrRemoved, ""},
+		{"removed", func(_ *world, src *source) { src.report(list()) }, cluster.ErrRemoved, ""},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
-			src := w.startOne()
+			src := w.startPlain(cluster.WithRemoveGrace(0))
 			src.report(list("a:1"))
 			time.Sleep(time.Minute)
 			events := w.sup.Events(w.Context())
@@ -141,25 +140,18 @@ func TestEventsOfStrategies(t *testing.T) {
 	})
 }
 
-// Each transport's link has its own events, but Nodes lists the node only once.
-func TestEventsOfOneNodeOnTwoTransports(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w, other := newWorld(t, "a:1"), newWorld(t, "a:1")
-		w.start([]cluster.Topology{{Name: "one", Strategy: hosts{"a:1"}}, {Name: "two", Strategy: hosts{"a:1"}, Transport: other.me}})
+func TestEventsOfANodeThatIsAMemberAndInAPool(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start([]cluster.Topology{{Name: "one", Strategy: hosts{"a:1"}}, (&functions{}).topology("two", hosts{"a:1"})})
 		synctest.Wait()
-		events := w.sup.Events(t.Context())
+		events := w.sup.Events(w.Context())
 		w.net.Transport("a:1").Crash()
 		synctest.Wait()
-		if got := w.sup.Nodes(); !slices.Equal(got, nodes("a:1")) {
-			t.Errorf("linked with %v, want a:1 on the other transport", got)
-		}
-		first, second := <-events, <-events
-		if s, ok := first.(cluster.CurrentLinks); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
-			t.Errorf("the first event is %+v", first)
-		}
-		if e, ok := second.(cluster.NodeDisconnected); !ok || e.Topology != "one" {
-			t.Errorf("the second event is %+v", second)
+
+		before, e := (<-events).(cluster.CurrentLinks), (<-events).(cluster.NodeDisconnected)
+		after := (<-w.sup.Events(w.Context())).(cluster.CurrentLinks)
+		if len(before.Links) != 2 || e.Topology != "one" || e.Pool || len(after.Links) != 1 || !after.Links[0].Pool {
+			w.Errorf("got %+v, then %+v, and then %+v", before, e, after)
 		}
 	})
 }
@@ -175,7 +167,7 @@ func TestASlowReaderOfEvents(t *testing.T) {
 		if first, ok := (<-slow).(cluster.Lagged); !ok || first.N < 1000 {
 			w.Errorf("the first event is %+v, want Lagged with the number of events that were missed", first)
 		}
-		if s, ok := (<-slow).(cluster.CurrentLinks); !ok || !slices.Equal(s.Nodes, nodes("a:1")) {
+		if s, ok := (<-slow).(cluster.CurrentLinks); !ok || len(s.Links) != 1 || s.Links[0].Node != "a:1" {
 			w.Errorf("the second event is %+v, want a snapshot with a:1", s)
 		}
 	})
@@ -184,7 +176,7 @@ func TestASlowReaderOfEvents(t *testing.T) {
 // unnoticed is a transport whose changes show only when something else causes a step.
 type unnoticed struct{ *memory.Transport }
 
-func (unnoticed) Changed(context.Context) <-chan struct{} { return make(chan struct{}) }
+func (unnoticed) Monitor(context.Context, func()) {}
 
 func TestARestartBetweenTwoStepsIsReportedAsALeave(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
@@ -197,7 +189,7 @@ func TestARestartBetweenTwoStepsIsReportedAsALeave(t *testing.T) {
 		w.join("a:1")
 		w.link("a:1", "me:1")
 		src.report(list("a:1"))
-		w.wantEvents("its link was replaced", events, cluster.CurrentLinks{Nodes: nodes("a:1")},
+		w.wantEvents("its link was replaced", events, cluster.CurrentLinks{},
 			cluster.NodeDisconnected{Node: "a:1", Topology: "test", Cause: cluster.ErrLeft, Duration: time.Minute},
 			cluster.NodeConnected{Node: "a:1", Topology: "test"})
 	})

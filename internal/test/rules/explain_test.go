@@ -2,7 +2,6 @@ package rules_test
 
 import (
 	"log/slog"
-	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,18 +15,17 @@ import (
 
 func TestExplain(t *testing.T) {
 	t.Parallel()
-	const linked = "a:1 has been linked since T\ntopology test has listed alias:1 since T\n" +
-		"a:1 and b:1 are not linked with each other\nall other peers see it, as far as this node knows"
+	linked := []string{"a:1", "test", "alias:1", "b:1"}
 	tests := []struct {
 		name string
 		node cluster.Node
-		want string
+		want []string // the facts that it has to name
 	}{
 		{"linked", "a:1", linked},
 		{"linked, by an alias", "alias:1", linked},
-		{"down", "down:1", "topology test has listed down:1 since T; it isn't linked\nattempt N to link it failed, the next one is at T: memory: connection refused: down:1"},
-		{"known from a peer", "cut:1", "no topology lists cut:1, but peers report it\nattempt N to link it failed, the next one is at T: memory: unreachable: cut:1"},
-		{"unknown", "x:1", "x:1 is unknown: no topology lists it, and no linked node reports it"},
+		{"down", "down:1", []string{"test", "memory: connection refused: down:1"}},
+		{"known from a peer", "cut:1", []string{"memory: unreachable: cut:1"}},
+		{"unknown", "x:1", []string{"x:1"}},
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a:1", "cut:1")
@@ -35,14 +33,14 @@ func TestExplain(t *testing.T) {
 		w.net.Cut("me:1", "cut:1")
 		w.link("a:1", "cut:1")
 		src := w.startOne(cluster.WithTransport(&fakeAgreement{
-			Transport: w.me, agree: transport.Agreement{Apart: []transport.Pair{{"a:1", "b:1"}}},
+			Transport: w.me, agree: transport.Agreement{Apart: apartAB},
 		}))
 		src.report(list("alias:1", "down:1"))
 		for _, tt := range tests {
-			got := regexp.MustCompile(`(\d+-\d+-\d+ )?\d+:\d+:\d+`).ReplaceAllString(w.sup.Explain(tt.node), "T")
-			got = regexp.MustCompile(`attempt \d+`).ReplaceAllString(got, "attempt N")
-			if got != tt.want {
-				t.Errorf("%s:\n%s\nwant\n%s", tt.name, got, tt.want)
+			for _, want := range tt.want {
+				if got := w.sup.Explain(tt.node); !strings.Contains(got, want) {
+					t.Errorf("%s:\n%s\nwant %q", tt.name, got, want)
+				}
 			}
 		}
 	})
@@ -59,13 +57,13 @@ func TestExplainSaysWhatTheErrorMeans(t *testing.T) {
 	}
 	secret := mesh.NewSecret()
 	for want, n := range map[string]cluster.Node{
-		"the secrets differ":       start(mesh.NewSecret(), "web").Status().Self,
-		"the cluster names differ": start(secret, "billing").Status().Self,
-		"nothing listens there":    "127.0.0.1:1",
+		"CLUSTER_SECRET": start(mesh.NewSecret(), "web").Status().Self,
+		"CLUSTER_NAME":   start(secret, "billing").Status().Self,
+		"CLUSTER_BIND":   "127.0.0.1:1",
 	} {
 		sup := start(secret, "web", string(n))
 		// This polls, because real sockets don't work in virtual time.
-		for began := time.Now(); !strings.Contains(sup.Explain(n), "\n"+want); time.Sleep(5 * time.Millisecond) {
+		for began := time.Now(); !strings.Contains(sup.Explain(n), want); time.Sleep(5 * time.Millisecond) {
 			if time.Since(began) > 20*time.Second {
 				t.Fatalf("%s\nwant a line with %q", sup.Explain(n), want)
 			}

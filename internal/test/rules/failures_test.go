@@ -13,6 +13,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/status/web"
 )
 
@@ -25,10 +26,12 @@ func TestRule01_SkippedRecords(t *testing.T) {
 		"one, and one kept": {nil, nodes("a:1"), nodes("a:1")},
 	} {
 		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
-			w.startOne().report(list("a:1", "b:1"), cluster.Answer{Nodes: tt.nodes, Keep: tt.keep, Skipped: []error{errSource}, Complete: true})
+			w.startPlain().report(list("a:1", "b:1"), cluster.Answer{Nodes: tt.nodes, Keep: tt.keep, Skipped: []error{errSource}, Complete: true})
 			time.Sleep(time.Minute)
 			w.wantLinked("after the grace", tt.want...)
-			w.wantLogged("after the grace", map[string]int{"discovery failed": len(tt.want) - 1})
+			if failing := w.sup.Status().Topologies[0].State == status.SourceFailing; failing != (len(tt.want) == 2) {
+				w.Errorf("the source is failing: %t", failing)
+			}
 		})
 	}
 }
@@ -48,7 +51,7 @@ func TestASlowSourceGetsMoreTime(t *testing.T) {
 		w.ask(time.Second, 5*time.Minute, func(ctx context.Context, _ int) ([]cluster.Node, error) {
 			return nodes("a:1"), slowCall(ctx, 11*time.Second)
 		})
-		w.wantLogged("the timeout stays long enough", map[string]int{"discovery failed": 1, "failures=2": 1})
+		w.wantLogged("the timeout stays long enough", map[string]int{warning: 1, "failures=2": 1})
 	})
 }
 
@@ -80,7 +83,7 @@ func TestPollWithAClosedWake(t *testing.T) {
 		close(wake)
 		w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poller{Interval: time.Minute, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 			lookups <- time.Now()
-			return list("a:1")
+			return list("me:1", "a:1")
 		}}}})
 		if first, second := <-lookups, <-lookups; second.Sub(first) < 48*time.Second {
 			w.Errorf("asked again after %s", second.Sub(first))
@@ -140,12 +143,12 @@ func TestRule11_APanicIsLoggedOnceWithItsStack(t *testing.T) {
 			return nil
 		}}
 		src := newSource()
-		w.start([]cluster.Topology{f.topology("test", src)})
-		src.report(list("a:1", "b:1"), gone("b:1"), failure())
+		w.start([]cluster.Topology{f.topology("test", src)}, cluster.WithRemoveGrace(0))
+		src.report(list("a:1", "b:1"), list("a:1"), failure())
 		for range 7 {
 			src.end <- errPanic
 		}
-		w.wantLogged("Run, Connect and Disconnect", map[string]int{`stack="goroutine`: 3, "can't disconnect": 1})
+		w.wantLogged("Run, Connect and Disconnect", map[string]int{`stack="goroutine`: 3, "node=b:1 topology=test error=": 1})
 	})
 }
 
@@ -158,10 +161,10 @@ func TestRule11_CodeThatDoesNotReturn(t *testing.T) {
 			return nil
 		})}}, cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Minute}))
 		synctest.Wait()
-		w.apply(cluster.Topology{Name: "test", Strategy: hosts{"a:1"}})
+		w.set(cluster.Topology{Name: "test", Strategy: hosts{"a:1"}})
 
 		time.Sleep(34 * time.Second)
-		w.wantLogged("at first", map[string]int{"hello topology=test": 1, "the old strategy has not returned": 1, "Connect(a:1)": 0})
+		w.wantLogged("at first", map[string]int{"hello topology=test": 1, "strategy=rules_test.runFunc": 1, "Connect(a:1)": 0})
 		time.Sleep(time.Minute)
 		w.wantLogged("later", map[string]int{"Connect(a:1)": 1})
 	})
@@ -182,7 +185,7 @@ func TestRule08_WaitNamesAStuckLoggerAndList(t *testing.T) {
 		synctest.Wait()
 
 		sup.Stop()
-		wantLines(w.T, sup.Wait(), []string{"the logger's handler has not returned"})
+		wantLines(w.T, sup.Wait(), []string{"logger"})
 		wantLines(w.T, sup.Wait(), []string{"ListNodes"})
 	})
 }
@@ -190,7 +193,7 @@ func TestRule08_WaitNamesAStuckLoggerAndList(t *testing.T) {
 func TestRule08_StopFromAStrategy(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.start(nil)
-		w.apply(cluster.Topology{Name: "test", Strategy: runFunc(func(context.Context, cluster.Discovery) error {
+		w.set(cluster.Topology{Name: "test", Strategy: runFunc(func(context.Context, cluster.Discovery) error {
 			w.sup.Stop()
 			return nil
 		})})
@@ -205,9 +208,9 @@ func TestRule11_APlannedRestartLogsNoWarning(t *testing.T) {
 		must(w, w.net.Transport("a:1").Close())
 		w.net.Transport("b:1").Crash()
 		time.Sleep(25 * time.Second)
-		w.wantLogged("at first", map[string]int{`trying" node=a:1`: 0, `trying" node=b:1`: 1})
+		w.wantLogged("at first", map[string]int{"node=a:1 topology=test error=": 0, "node=b:1 topology=test error=": 1})
 		time.Sleep(time.Minute)
-		w.wantLogged("it isn't back", map[string]int{`trying" node=a:1`: 1})
+		w.wantLogged("it isn't back", map[string]int{"node=a:1 topology=test error=": 1})
 	})
 }
 
@@ -215,7 +218,7 @@ func TestRule11_EachOutageOfANodeIsLoggedOnce(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.startOne().report(list("a:1"))
 		time.Sleep(time.Minute)
-		w.wantLogged("the first outage", map[string]int{"can't connect": 1})
+		w.wantLogged("the first outage", map[string]int{warning: 1})
 
 		a := w.join("a:1")
 		time.Sleep(time.Minute)
@@ -223,15 +226,15 @@ func TestRule11_EachOutageOfANodeIsLoggedOnce(t *testing.T) {
 
 		a.Crash()
 		time.Sleep(time.Minute)
-		w.wantLogged("the second outage", map[string]int{"can't connect": 2})
+		w.wantLogged("the second outage", map[string]int{warning: 2})
 	})
 }
 
 func TestRule02_ASilentStrategyStartsTheGraceAgain(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		w.startOne().report(list("a:1", "b:1"), list("a:1"))
+		w.startPlain().report(list("a:1", "b:1"), list("a:1"))
 		src := newSource()
-		w.apply(cluster.Topology{Name: "test", Strategy: src})
+		w.set(cluster.Topology{Name: "test", Strategy: src})
 		time.Sleep(time.Minute) // so long that it counts as a failure
 
 		src.report(list("a:1"))
@@ -255,6 +258,6 @@ func TestRule11_ARepairedRecordLogsNoWarning(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		broken := cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errSource}, Complete: true}
 		w.startOne().report(broken, list("a:1"))
-		w.wantLogged("after the repair", map[string]int{"records were skipped": 1})
+		w.wantLogged("after the repair", map[string]int{warning: 1})
 	})
 }

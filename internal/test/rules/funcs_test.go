@@ -72,16 +72,16 @@ func TestFunctionsAreATransport(t *testing.T) {
 		src := newSource()
 		top := x.topology("x", src)
 		top.Self = "ME:1"
-		w.start([]cluster.Topology{top, y.topology("y", hosts{"a:1"})})
+		w.start([]cluster.Topology{top, y.topology("y", hosts{"a:1"})}, cluster.WithTransport(nil))
 		src.report(list("a:1", "b:1", "me:1"))
-		if got := w.sup.Nodes(); !slices.Equal(x.nodes(), nodes("a:1", "b:1")) || !slices.Equal(got, x.nodes()) {
-			w.Errorf("linked with %v, and Nodes returns %v; want a:1 and b:1", x.nodes(), got)
+		if got := linked(w.sup); !slices.Equal(x.nodes(), nodes("a:1", "b:1")) || !slices.Equal(got, x.nodes()) {
+			w.Errorf("linked with %v, and the status has %v; want a:1 and b:1", x.nodes(), got)
 		}
-		src.report(gone("a:1"))
+		src.drop("b:1")
 		if len(x.nodes()) != 2 {
 			w.Errorf("linked with %v, though y, which may have the same functions, lists a:1", x.nodes())
 		}
-		w.apply(top, y.topology("y", hosts{"c:1"}))
+		w.set(y.topology("y", hosts{"c:1"}))
 		time.Sleep(removeGrace + 2*time.Second)
 		if !slices.Equal(x.nodes(), nodes("b:1")) || !slices.Equal(y.nodes(), nodes("c:1")) {
 			w.Errorf("linked with %v and %v, want b:1 and c:1", x.nodes(), y.nodes())
@@ -100,16 +100,16 @@ func TestAnOldListChangesNothing(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		f := &functions{slow: time.Second}
 		src := newSource()
-		w.start([]cluster.Topology{f.topology("test", src)})
+		w.start([]cluster.Topology{f.topology("test", src)}, cluster.WithTransport(nil), cluster.WithRemoveGrace(0))
 		events := w.sup.Events(w.Context())
 		time.Sleep(100 * time.Millisecond)
 		src.report(list("a:1")) // while the first list is under way
 		time.Sleep(time.Minute)
-		w.wantEvents("linked once", events, cluster.CurrentLinks{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("linked once", events, cluster.CurrentLinks{}, cluster.NodeConnected{Node: "a:1", Topology: "test", Pool: true})
 		time.Sleep(4500 * time.Millisecond) // while another list is under way
-		src.report(gone("a:1"))
+		src.report(list())
 		time.Sleep(time.Minute)
-		if got := w.sup.Nodes(); len(got) > 0 {
+		if got := linked(w.sup); len(got) > 0 {
 			w.Errorf("linked with %v after Disconnect", got)
 		}
 	})
@@ -124,14 +124,14 @@ func TestAListThatFails(t *testing.T) {
 			}
 			return nil
 		}}
-		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})})
+		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})}, cluster.WithTransport(nil))
 		time.Sleep(time.Minute)
 		failing.Store(true)
 		time.Sleep(time.Minute)
 		if st := w.sup.Status().Topologies[0]; st.ListError != "can't list" || !st.Nodes[0].Linked {
 			w.Errorf("the links stay as they were, and the status says why: %+v", st)
 		}
-		w.wantLogged("while it fails", map[string]int{"ListNodes failed": 1})
+		w.wantLogged("while it fails", map[string]int{warning: 1})
 		failing.Store(false)
 		time.Sleep(time.Minute)
 		if st := w.sup.Status().Topologies[0]; st.ListError != "" {
@@ -155,12 +155,12 @@ func TestFunctionsThatPanicOrExit(t *testing.T) {
 					return nil
 				}}
 				src := newSource()
-				w.start([]cluster.Topology{f.topology("test", src)})
+				w.start([]cluster.Topology{f.topology("test", src)}, cluster.WithTransport(nil))
 				src.report(list("a:1", "b:1"))
 				time.Sleep(time.Minute)
-				src.report(gone("a:1"))
+				src.drop("b:1")
 				time.Sleep(time.Minute)
-				if got := w.sup.Nodes(); !slices.Equal(got, nodes("b:1")) || left.Load() >= 0 {
+				if got := linked(w.sup); !slices.Equal(got, nodes("b:1")) || left.Load() >= 0 {
 					w.Errorf("linked with %v, want b:1", got)
 				}
 			})
@@ -186,14 +186,14 @@ func TestAListWithOtherNames(t *testing.T) {
 	})
 }
 
-func TestApplyOfOtherFunctions(t *testing.T) {
+func TestSetOfOtherFunctions(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		old, latest := &functions{}, &functions{linked: map[cluster.Node]bool{"a:1": true}}
 		src := newSource()
 		w.start([]cluster.Topology{old.topology("web", src)})
 		src.report(list("a:1"))
-		w.apply(latest.topology("web", src))
-		src.report(gone("a:1"))
+		w.set(latest.topology("web", src))
+		src.drop()
 		if len(old.nodes()) != 1 || len(latest.nodes()) != 0 {
 			w.Errorf("the old functions list %v and the latest %v; want the latest Disconnect called", old.nodes(), latest.nodes())
 		}
@@ -210,6 +210,6 @@ func TestAListCancelledByStopIsNotAFailure(t *testing.T) {
 		w.start([]cluster.Topology{top})
 		synctest.Wait()
 		w.sup.Stop()
-		w.wantLogged("after the stop", map[string]int{"ListNodes failed": 0})
+		w.wantLogged("after the stop", map[string]int{warning: 0})
 	})
 }

@@ -16,6 +16,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -46,7 +48,6 @@ func nodes(n ...cluster.Node) []cluster.Node { return n }
 // list is a complete answer, and hint a partial one.
 func list(n ...cluster.Node) cluster.Answer { return cluster.Answer{Nodes: n, Complete: true} }
 func hint(n ...cluster.Node) cluster.Answer { return cluster.Answer{Nodes: n} }
-func gone(n ...cluster.Node) cluster.Answer { return cluster.Answer{Gone: n} }
 
 func failure() cluster.Answer { return cluster.Answer{Err: errSource} }
 
@@ -87,6 +88,13 @@ func (s *source) report(answers ...cluster.Answer) {
 		d.Report(a)
 		synctest.Wait()
 	}
+}
+
+// drop lists only the nodes that stay, and waits until the others are dropped.
+func (s *source) drop(stay ...cluster.Node) {
+	s.report(list(stay...))
+	time.Sleep(removeGrace)
+	synctest.Wait()
 }
 
 func (s *source) ran() int {
@@ -171,10 +179,63 @@ func (w *world) startOne(opts ...cluster.Option) *source {
 	return src
 }
 
-func (w *world) apply(topologies ...cluster.Topology) {
+// A plain transport carries no announcements, like the three functions. So this node disconnects the
+// nodes that it drops, which shows when it does.
+type plain struct{ cluster.Transport }
+
+func (p plain) Snapshot() transport.Snapshot {
+	s := p.Transport.Snapshot()
+	s.Records = nil
+	return s
+}
+
+func (plain) Announce(transport.Announcement) error { return errors.ErrUnsupported }
+
+// startPlain is startOne on a plain transport.
+func (w *world) startPlain(opts ...cluster.Option) *source {
 	w.Helper()
-	must(w, w.sup.Apply(topologies))
+	return w.startOne(append([]cluster.Option{cluster.WithTransport(plain{w.me})}, opts...)...)
+}
+
+func (w *world) set(topologies ...cluster.Topology) {
+	w.Helper()
+	for _, t := range topologies {
+		must(w, w.sup.Set(t))
+	}
 	synctest.Wait()
+}
+
+func (w *world) remove(name string) {
+	w.Helper()
+	must(w, w.sup.Remove(name))
+	synctest.Wait()
+}
+
+// linked returns the members that a supervisor is linked with.
+func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
+	for _, l := range sup.Status().Links {
+		nodes = append(nodes, l.Node)
+	}
+	return nodes
+}
+
+// wantListing checks why the status knows a node. Empty means that it doesn't.
+func (w *world) wantListing(n cluster.Node, want status.Listing) {
+	w.Helper()
+	synctest.Wait()
+	st := w.sup.Status()
+	known := st.Reported
+	for _, t := range st.Topologies {
+		known = append(known, t.Nodes...)
+	}
+
+	var got status.Listing
+	if i := slices.IndexFunc(known, func(x status.Node) bool { return x.Node == n }); i >= 0 {
+		got = known[i].Listing
+	}
+	if got != want {
+		w.Errorf("%s is %q, want %q", n, got, want)
+	}
 }
 
 // wantLinked checks which nodes are linked once all goroutines are idle.
@@ -188,12 +249,16 @@ func (w *world) wantLinked(when string, want ...cluster.Node) {
 	if !slices.Equal(got, want) {
 		w.Errorf("%s: linked with %v, want %v", when, got, want)
 	}
-	if told := w.sup.Nodes(); !slices.Equal(told, want) {
-		w.Errorf("%s: Nodes returns %v, want %v", when, told, want)
+	if told := linked(w.sup); !slices.Equal(told, want) {
+		w.Errorf("%s: the status has %v, want %v", when, told, want)
 	}
 }
 
-// wantLogged checks how many lines contain each text.
+// warning is in each line of that level.
+const warning = "level=WARN"
+
+// wantLogged checks how many lines contain each text: a level, an attribute, or a value that the test has
+// supplied. Messages may change.
 func (w *world) wantLogged(when string, want map[string]int) {
 	w.Helper()
 	synctest.Wait()

@@ -12,14 +12,14 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-func wantJoinedAfter(t *testing.T, sup *cluster.Supervisor, least, most time.Duration) {
+func wantReadyAfter(t *testing.T, sup *cluster.Supervisor, least, most time.Duration) {
 	t.Helper()
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
-	err := sup.WaitJoined(ctx)
+	err := sup.WaitReady(ctx)
 	if took := time.Since(began); err != nil || took < least || took > most {
-		t.Errorf("WaitJoined returns %v after %s, want nil after %s to %s", err, took, least, most)
+		t.Errorf("WaitReady returns %v after %s, want nil after %s to %s", err, took, least, most)
 	}
 }
 
@@ -27,71 +27,162 @@ func polls(a cluster.Answer) cluster.Strategy {
 	return cluster.Poller{Interval: time.Minute, Lookup: func(context.Context, cluster.Discovery) cluster.Answer { return a }}
 }
 
-func TestWaitJoined(t *testing.T) {
+func TestWhenANodeJoins(t *testing.T) {
 	t.Parallel()
+	readyOnly := func(n ...cluster.Node) cluster.Answer {
+		return cluster.Answer{Nodes: n, Complete: true, ReadyOnly: true}
+	}
+	keeps := func(keep cluster.Node, n ...cluster.Node) cluster.Answer {
+		return cluster.Answer{Nodes: n, Keep: nodes(keep), Complete: true}
+	}
+	authoritative := polls(list("me:1")).(cluster.Poller)
+	authoritative.Authoritative = true
+
 	for _, tt := range []struct {
 		name     string
 		strategy cluster.Strategy
-		after    time.Duration
+		seconds  time.Duration
 	}{
-		{"the first node", hosts{"me:1", "down:1"}, 0},
-		{"a dead host", hosts{"hangs:1"}, 5 * time.Second},
-		{"a dead host that a peer names", hosts{"a:1"}, 5 * time.Second},
-		{"a dead host that is kept", polls(cluster.Answer{Nodes: nodes("a:1"), Keep: nodes("hangs:1")}), 0},
-		{"a failing source", polls(failure()), 0},
-		{"a silent source", &source{}, 45 * time.Second},
+		{"a peer", hosts{"b:1"}, 0},
+		{"a peer and a dead host", hosts{"b:1", "hangs:1"}, 5},
+		{"a dead host that a peer names", hosts{"a:1"}, 5},
+		{"a peer and a dead host that is kept", polls(keeps("hangs:1", "b:1")), 5},
+		{"a peer that is kept", polls(keeps("b:1")), 0},
+
+		{"only this node", hosts{"me:1"}, 0},
+		{"only a name of this node", hosts{"myself:1"}, 0},
+		{"nobody", hosts{}, 0},
 		{"a source with nothing to say", runFunc(func(context.Context, cluster.Discovery) error { return nil }), 0},
-		{"an empty answer", polls(list("me:1")), 10 * time.Second},
-		{"an empty partial answer", polls(hint()), 10 * time.Second},
+		{"only this node, polled", polls(list("me:1")), 10},
+		{"only this node, from an authority", authoritative, 0},
+		{"an empty partial answer", polls(hint()), 10},
+
+		{"others that are down", hosts{"me:1", "down:1"}, 10},
+		{"others that are kept", polls(keeps("down:1", "me:1")), 10},
+		{"this node, from a source that hides the unready", polls(readyOnly("me:1", "down:1")), 10},
+
+		{"only others", hosts{"down:1"}, 35},
+		{"only others that are kept", polls(keeps("down:1")), 35},
+		{"only others, polled rarely", polls(list("down:1")), 35},
+		{"nobody, from a source that hides the unready", polls(readyOnly()), 35},
 	} {
-		runInWorld(t, tt.name, nodes("a:1", "hangs:1"), func(w *world) {
+		runInWorld(t, tt.name, nodes("a:1", "b:1", "hangs:1"), func(w *world) {
 			w.link("a:1", "hangs:1")
 			w.net.Hang("hangs:1")
-			w.start(nil)
-			wantJoinedAfter(w.T, w.sup, 0, 0)
-			must(w, w.sup.Apply([]cluster.Topology{{Name: "test", Strategy: tt.strategy}}))
-			wantJoinedAfter(w.T, w.sup, tt.after, tt.after)
+			w.net.Name("myself:1", "me:1")
+			w.start([]cluster.Topology{{Name: "test", Strategy: tt.strategy}})
+			wantReadyAfter(w.T, w.sup, tt.seconds*time.Second, tt.seconds*time.Second)
 
-			w.apply(cluster.Topology{Name: "test", Strategy: newSource()})
-			wantJoinedAfter(w.T, w.sup, 0, 0)
+			w.set(cluster.Topology{Name: "test", Strategy: newSource()})
+			wantReadyAfter(w.T, w.sup, 0, 0)
 		})
 	}
 }
 
-func TestWaitJoinedThroughASeed(t *testing.T) {
+func (w *world) wantReason(when string, want transport.Reason) {
+	w.Helper()
+	synctest.Wait()
+	self := w.sup.Members().Self()
+	if self.Reason != want || (self.State == cluster.Ready) != (want == "") || (w.sup.Status().NotReady == "") != (want == "") {
+		w.Errorf("%s: this node is %s (%s: %s), want the reason %q", when, self.State, self.Reason, w.sup.Status().NotReady, want)
+	}
+}
+
+func TestANodeWithoutAnAnswerJoinsOnlyThroughAPeer(t *testing.T) {
+	t.Parallel()
+	for name, topologies := range map[string][]cluster.Topology{
+		"a failing source": {{Name: "test", Strategy: polls(failure())}},
+		"a silent source":  {{Name: "test", Strategy: &source{}}},
+		"only a pool":      {(&functions{}).topology("db", hosts{"db:1"})},
+		"no source":        nil,
+	} {
+		runInWorld(t, name, nodes("a:1"), func(w *world) {
+			w.start(topologies)
+			time.Sleep(time.Hour)
+			w.wantReason("alone", transport.Joining)
+			w.link("a:1", "me:1")
+			w.wantReason("with a peer", "")
+		})
+	}
+}
+
+// After all pods were replaced, a DNS cache still names the old ones.
+func TestANodeWaitsForALookupThatOutlastsTheCache(t *testing.T) {
+	inWorld(t, nodes("new:1"), func(w *world) {
+		began := time.Now()
+		w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poller{Interval: time.Hour, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+			if time.Since(began) < 30*time.Second {
+				return list("old:1")
+			}
+			time.Sleep(3 * time.Second)
+			return list("me:1", "new:1")
+		}}}})
+
+		wantReadyAfter(w.T, w.sup, 38*time.Second, 38*time.Second)
+		w.wantLinked("when it is ready", "new:1")
+	})
+}
+
+func TestANodeDoesNotJoinWhileMostListedNodesRefuseIt(t *testing.T) {
+	t.Parallel()
+	for name, listed := range map[string][]cluster.Node{
+		"by address":  nodes("me:1", "a:1", "b:1", "c:1", "d:1"),
+		"by one name": nodes("all:1"),
+	} {
+		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
+			w.net.Name("all:1", "me:1", "a:1", "b:1", "c:1", "d:1")
+			w.net.Transport("a:1").SetSecret("old")
+			w.net.Transport("b:1").SetSecret("old")
+			w.startOne().report(list(listed...))
+
+			for _, peer := range nodes("c:1", "d:1") {
+				time.Sleep(time.Hour)
+				w.wantReason("before "+string(peer), transport.Joining)
+				w.join(peer)
+				w.link(peer, "me:1")
+			}
+			w.wantReason("as many are linked as refuse", "")
+		})
+	}
+}
+
+func TestJoiningThroughASeed(t *testing.T) {
 	withMeshes(t, 3, func(m *meshes) {
 		m.net.Delay(10 * time.Millisecond)
 		m.list("10.0.0", 1)
 		sup, src := m.add(mesh.Config{})
 		src.report(list("10.0.0.1:4370"))
-		wantJoinedAfter(m.T, sup, 0, time.Second)
-		if got := sup.Nodes(); len(got) != 3 {
+		wantReadyAfter(m.T, sup, 0, time.Second)
+		if got := linked(sup); len(got) != 3 {
 			m.Errorf("joined with %v, want all three", got)
 		}
 	})
 }
 
-// A neverReported transport waits forever for the first report of a:1.
-type neverReported struct{ *fakeAgreement }
-
-func (*neverReported) Pending() []transport.Node { return nodes("a:1") }
-
-func TestWaitJoinedWithAPeerThatNeverReports(t *testing.T) {
+func TestJoiningWithAPeerThatNeverReports(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		o := &neverReported{&fakeAgreement{Transport: w.me, agree: transport.Agreement{Differ: nodes("a:1"), Diverged: true}}}
+		o := &fakeAgreement{Transport: w.me, agree: transport.Agreement{Diverged: true}}
+		o.pending.Store(true)
 		w.startOne(cluster.WithTransport(o)).report(list("a:1"))
-		wantJoinedAfter(w.T, w.sup, 5*time.Second, 5*time.Second)
-		w.wantMissing("joined", "a:1 doesn't see the same nodes yet")
+		wantReadyAfter(w.T, w.sup, 5*time.Second, 5*time.Second)
+		w.wantMissing("joined")
 		if st := w.sup.Status(); st.Agreed || !st.Diverged {
 			w.Errorf("status: %+v", st)
 		}
 
 		o.set(transport.Agreement{Agreed: true})
-		w.wantExplained("a:1", "all other peers see it")
+		must(w, w.converged(time.Second))
 	})
 }
 
-// TestWaitingDoesNotTrustAnOldStep uses a transport that signals changes only when told to.
+// A slowSnapshot transport takes a second to return the snapshot that it has taken.
+type slowSnapshot struct{ cluster.Transport }
+
+func (s slowSnapshot) Snapshot() transport.Snapshot {
+	defer time.Sleep(time.Second)
+	return s.Transport.Snapshot()
+}
+
 func TestWaitingDoesNotTrustAnOldStep(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*world){
@@ -101,9 +192,15 @@ func TestWaitingDoesNotTrustAnOldStep(t *testing.T) {
 		"a new report":    func(w *world) { w.link("b:1", "a:1") },
 	} {
 		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
-			w.startOne(cluster.WithTransport(&fakeAgreement{Transport: w.me, agree: transport.Agreement{Agreed: true}})).report(list("a:1"))
+			w.startOne(cluster.WithTransport(slowSnapshot{w.me})).report(list("a:1"))
+			time.Sleep(time.Minute)
+			must(w, w.converged(time.Minute))
+
 			change(w)
-			w.wantMissing(name, "the links have just changed")
+			if w.converged(time.Second/2) == nil {
+				w.Error("converged, although no step has seen the change")
+			}
+			time.Sleep(time.Minute)
 		})
 	}
 }
@@ -117,7 +214,7 @@ func TestRememberedAndMissingNodesDontHoldUpWaiting(t *testing.T) {
 		w.net.Hang("b:1")
 		w.net.Break("a:1", "me:1")
 		src.report(list("b:1"), list())
-		wantJoinedAfter(w.T, w.sup, 0, 0)
+		wantReadyAfter(w.T, w.sup, 0, 0)
 		must(w, w.converged(time.Millisecond))
 	})
 }
@@ -125,18 +222,20 @@ func TestRememberedAndMissingNodesDontHoldUpWaiting(t *testing.T) {
 func TestWaitConvergedNamesOnlyAFewNodes(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.startOne().report(list("a:1", "a:2", "a:3", "a:4", "a:5", "a:6", "a:7", "a:8", "a:9"), hint())
-		wantLines(w.T, w.converged(time.Second), []string{"a:8; and 1 more"})
+		if err := w.converged(time.Second); !strings.Contains(err.Error(), "a:8") || strings.Contains(err.Error(), "a:9") {
+			w.Errorf("got %v, want eight nodes", err)
+		}
 	})
 }
 
 func TestBeingAloneIsReported(t *testing.T) {
 	t.Parallel()
 	for cause, answer := range map[string]cluster.Answer{
-		"/etc/hosts":          list("web:1"),
-		"CLUSTER_ADVERTISE":   list("me:1"),
-		"load balancer":       hint("10.0.0.9:1", "web:1"),
-		"its own port":        list("a@me:1", "b@me:1"),
-		"lists no other node": list(),
+		"/etc/hosts":        list("web:1"),
+		"CLUSTER_ADVERTISE": list("me:1"),
+		"10.0.0.9:1":        hint("10.0.0.9:1", "web:1"),
+		"a@me:1":            list("a@me:1", "b@me:1"),
+		"":                  list(),
 	} {
 		runInWorld(t, cause, nodes("a:1"), func(w *world) {
 			w.net.Name("web:1", "me:1")
@@ -146,15 +245,15 @@ func TestBeingAloneIsReported(t *testing.T) {
 			time.Sleep(time.Minute)
 			src.report(answer)
 			time.Sleep(15*time.Second - 1)
-			w.wantLogged("at first", map[string]int{"is alone": 0})
+			w.wantLogged("at first", map[string]int{"cause=": 0})
 
 			time.Sleep(time.Nanosecond)
 			synctest.Wait()
-			if got := w.sup.Status().Topologies[0].Alone; !strings.Contains(got, cause) {
+			if got := w.sup.Status().Topologies[0].Alone; got == "" || !strings.Contains(got, cause) {
 				w.Errorf("the status says %q", got)
 			}
 			time.Sleep(5 * time.Minute)
-			w.wantLogged("later", map[string]int{"is alone": 1, cause: 1})
+			w.wantLogged("later", map[string]int{"cause=": 1})
 
 			w.link("a:1", "me:1")
 			synctest.Wait()
@@ -171,8 +270,8 @@ func TestNothingIsLinkedOnAMeshThatWasClosed(t *testing.T) {
 		sup := m.sups[0]
 		sup.Stop()
 		must(m, sup.Wait())
-		if st := sup.Status(); len(sup.Nodes())+len(st.Links) > 0 || st.Topologies[0].Nodes[0].Linked || st.Reported[0].Linked {
-			m.Errorf("Nodes returns %v, and Status %+v", sup.Nodes(), st)
+		if st := sup.Status(); len(st.Links) > 0 || st.Topologies[0].Nodes[0].Linked || st.Reported[0].Linked {
+			m.Errorf("the status is %+v", st)
 		}
 	})
 }

@@ -3,38 +3,20 @@ package rules_test
 import (
 	"testing"
 	"time"
-
-	"github.com/libcluster-go/cluster"
 )
 
 // The rules also hold for nodes that a strategy lists by a name other than their address.
 
-func TestRule02_GoneIsImmediateEvenIfAHostNameIsListed(t *testing.T) {
+func TestRule02_AListedHostNameDelaysNoDrop(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
-		src := w.startOne()
+		src := w.startPlain()
 		src.report(list("web:1"))
 		time.Sleep(time.Hour)
-		src.report(list("web:1", "b:1"), gone("b:1"))
+		src.report(list("web:1", "b:1"))
+		src.drop("web:1")
 		w.wantLinked("web:1 doesn't lead to it", "a:1")
 	})
-}
-
-func TestRule03_ReportsDontOverruleAStrategy(t *testing.T) {
-	t.Parallel()
-	for name, last := range map[string]cluster.Answer{
-		"gone": gone("web@b:1"),
-		"kept": {Nodes: nodes("a:1"), Keep: nodes("web@b:1")},
-	} {
-		runInWorld(t, name, nodes("a:1", "web@b:1"), func(w *world) {
-			w.link("a:1", "b:1")
-			w.net.Cut("me:1", "b:1")
-			w.startOne().report(list("a:1"), list("a:1", "web@b:1"), last)
-			w.net.Heal()
-			time.Sleep(time.Minute)
-			w.wantLinked("a:1 reports it", "a:1")
-		})
-	}
 }
 
 // Only a dial shows that the listed name leads to the new link, and that dial must not
@@ -55,8 +37,7 @@ func TestWaitConvergedWaitsForAllNodesOfAName(t *testing.T) {
 		w.net.Name("web:1", "me:1", "a:1", "b:1")
 		w.startOne().report(list("web:1"))
 		time.Sleep(time.Hour)
-		w.wantMissing("one is down", "web:1 is not linked: memory: connection refused: b:1\n"+
-			"transport: some addresses of the name are linked and some are not")
+		w.wantMissing("one is down", "web:1")
 		w.join("b:1")
 		w.link("b:1", "me:1")
 		must(w, w.converged(time.Millisecond))

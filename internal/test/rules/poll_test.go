@@ -19,7 +19,7 @@ func (w *world) ask(interval, during time.Duration, lookup func(ctx context.Cont
 		}
 		at = append(at, time.Now())
 		return lookup(ctx, len(at))
-	})}})
+	})}}, cluster.WithTransport(plain{w.me}))
 	time.Sleep(during)
 	w.sup.Stop()
 	must(w, w.sup.Wait())
@@ -29,7 +29,7 @@ func (w *world) ask(interval, during time.Duration, lookup func(ctx context.Cont
 func TestPollAsksAtEachInterval(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		began := time.Now()
-		at := w.ask(time.Minute, time.Hour, func(context.Context, int) ([]cluster.Node, error) { return nodes("a:1"), nil })
+		at := w.ask(time.Minute, time.Hour, func(context.Context, int) ([]cluster.Node, error) { return nodes("me:1", "a:1"), nil })
 		if len(at) < 60 || !at[0].Equal(began) {
 			w.Fatalf("asked %d times in an hour, first after %s", len(at), at[0].Sub(began))
 		}
@@ -101,13 +101,13 @@ func TestPollConfirmsAnEmptyAnswer(t *testing.T) {
 			calls := 0
 			w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poll(5*time.Minute, func(context.Context, cluster.Node) ([]cluster.Node, error) {
 				if calls++; calls == 1 {
-					return nodes("a:1"), nil
+					return nodes("me:1", "a:1"), nil
 				}
 				if answer := tt.answers[min(calls-2, len(tt.answers)-1)]; answer != nil {
 					return answer, nil
 				}
 				return nil, errSource
-			})}})
+			})}}, cluster.WithTransport(plain{w.me}))
 			events := w.sup.Events(w.Context())
 			began := time.Now()
 			time.Sleep(time.Hour)
@@ -117,8 +117,8 @@ func TestPollConfirmsAnEmptyAnswer(t *testing.T) {
 					w.Errorf("disconnected after %s, want %s or a little less", e.Duration, tt.removed)
 				}
 			}
-			if linked := slices.Contains(w.sup.Nodes(), "a:1"); linked != (tt.removed == 0) {
-				w.Errorf("linked after %s: %v", time.Since(began), linked)
+			if stays := slices.Contains(linked(w.sup), "a:1"); stays != (tt.removed == 0) {
+				w.Errorf("linked after %s: %v", time.Since(began), stays)
 			}
 		})
 	}
@@ -160,6 +160,6 @@ func TestPollConfirmsAgainAfterAFailureWithNodes(t *testing.T) {
 			}
 			return nil, nil
 		})
-		w.wantLogged("never empty twice in a row", map[string]int{"node connected": 1, "node disconnected": 0})
+		w.wantLogged("never empty twice in a row", map[string]int{"node=a:1": 1})
 	})
 }

@@ -48,32 +48,33 @@ func TestRule06_TopologiesWithTheSameFunctions(t *testing.T) {
 		}}
 		w.start([]cluster.Topology{f.topology("x", hosts{"a:1"}), f.topology("y", hosts{"a:1"})})
 		time.Sleep(time.Minute)
-		w.apply(f.topology("x", hosts{}), f.topology("renamed", hosts{"a:1"}))
+		w.set(f.topology("x", hosts{}), f.topology("renamed", hosts{"a:1"}))
+		w.remove("y")
 		time.Sleep(2 * time.Minute)
 		if n := disconnects.Load(); n > 0 {
 			w.Errorf("a wanted node was disconnected %d times", n)
 		}
 
-		w.apply(f.topology("x", hosts{}), f.topology("renamed", hosts{}), f.topology("bystander", hosts{}))
+		w.set(f.topology("x", hosts{}), f.topology("renamed", hosts{}), f.topology("bystander", hosts{}))
 		time.Sleep(time.Minute)
 		w.wantPool(f)
 	})
 }
 
-func TestRule06_SeparateTransportsAreIndependent(t *testing.T) {
+func TestRule06_TheTransportAndAPoolAreIndependent(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		own, shorthand, x, y := &functions{}, &functions{}, newSource(), newSource()
 		tr := w.transportOf(own)
 		w.start([]cluster.Topology{
-			{Name: "x", Strategy: x, Transport: tr}, {Name: "shares", Strategy: hosts{"c:1"}, Transport: tr}, shorthand.topology("y", y),
-		})
+			{Name: "x", Strategy: x}, {Name: "shares", Strategy: hosts{"c:1"}}, shorthand.topology("y", y),
+		}, cluster.WithTransport(tr), cluster.WithRemoveGrace(0))
 		y.report(list("a:1", "b:1"))
-		x.report(list("a:1", "b:1", "c:1"), gone("a:1", "c:1"))
-		y.report(gone("b:1"))
+		x.report(list("a:1", "b:1", "c:1"), list("b:1"))
+		y.report(list("a:1"))
 		w.wantPool(own, "b:1", "c:1")
 		w.wantPool(shorthand, "a:1")
-		if links := w.sup.Status().Links; links[0].Node != "a:1" {
-			w.Errorf("the links aren't sorted: %v", links)
+		if got := linked(w.sup); !slices.Equal(got, nodes("b:1", "c:1")) {
+			w.Errorf("the members' links are %v", got)
 		}
 	})
 }
@@ -89,19 +90,80 @@ func TestFunctionsThatReturnEarly(t *testing.T) {
 			time.AfterFunc(2*time.Second, func() { _ = f.set("", n, false) })
 			return nil
 		}
-		w.start([]cluster.Topology{top})
+		w.start([]cluster.Topology{top}, cluster.WithTransport(nil))
 		src.report(list("a:1"))
 		time.Sleep(time.Minute)
-		w.wantLogged("never listed", map[string]int{"node connected": 0, "ListNodes doesn't list a:1": 1})
+		w.wantLogged("never listed", map[string]int{warning: 1, "node=a:1": 1})
 
-		src.report(gone("a:1"))
-		time.Sleep(time.Minute)
 		must(w, f.set("", "a:1", true)) // at last
-		time.Sleep(time.Minute)
+		src.drop()
+		time.Sleep(10 * time.Second)
 		w.wantPool(f)
-		w.wantLogged("closed gracefully", map[string]int{"node connected": 1, "node disconnected": 1, "can't disconnect": 0})
+		w.wantLogged("closed gracefully", map[string]int{warning: 1, "node=a:1": 3})
 		if n := disconnects.Load(); n != 1 {
 			w.Errorf("%d calls of Disconnect, want 1", n)
+		}
+	})
+}
+
+// A client that reconnects by itself has to be released, although ListNodes no longer has it.
+func TestRule02_DisconnectIsCalledForEveryDroppedNode(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		first, then cluster.Answer
+		down, shown bool // Connect fails; ListNodes has the node from the start
+		calls       int32
+	}{
+		"it has died":                  {list("a:1"), list(), false, false, 1},
+		"it was never reached":         {list("a:1"), list(), true, false, 1},
+		"its hint has expired":         {hint("a:1"), hint(), false, false, 1},
+		"only ListNodes has shown it":  {cluster.Answer{Keep: nodes("a:1")}, list(), false, true, 1},
+		"it was only kept":             {cluster.Answer{Keep: nodes("a:1")}, list(), false, false, 0},
+		"the source hides the unready": {list("a:1"), cluster.Answer{Complete: true, ReadyOnly: true}, false, false, 1},
+		"the source fails":             {list("a:1"), failure(), false, false, 0},
+	} {
+		runInWorld(t, name, nil, func(w *world) {
+			var dead atomic.Bool
+			var calls atomic.Int32
+			dead.Store(tt.down)
+			f, src := &functions{before: func(op string) error {
+				if op == "Disconnect" {
+					calls.Add(1)
+				}
+				if op == "Connect" && dead.Load() {
+					return errSource
+				}
+				return nil
+			}}, newSource()
+			must(w, f.set("", "a:1", tt.shown))
+			w.start([]cluster.Topology{f.topology("test", src)})
+			src.report(tt.first)
+
+			dead.Store(true)
+			must(w, f.set("", "a:1", false))
+			src.report(tt.then)
+			time.Sleep(time.Hour)
+			if got := calls.Load(); got != tt.calls {
+				w.Errorf("%d calls of Disconnect, want %d", got, tt.calls)
+			}
+		})
+	}
+}
+
+func TestAPoolNextToATransportHasNoMembers(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"me:1"}}, (&functions{}).topology("db", hosts{"db:1", "db:2"})})
+		must(w, w.converged(time.Second))
+		must(w, w.sup.WaitMembers(w.Context(), 1))
+
+		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+		defer cancel()
+		st := w.sup.Status()
+		if err := w.sup.WaitMembers(ctx, 2); err == nil || len(st.Members) != 1 || len(st.Links) != 0 {
+			w.Errorf("WaitMembers(2) returns %v, and the status is %+v", err, st)
+		}
+		if pool := st.Topologies[1].Nodes; len(pool) != 2 || !pool[0].Linked || !pool[1].Linked {
+			w.Errorf("the pool's topology has %+v", pool)
 		}
 	})
 }
@@ -113,7 +175,7 @@ func TestANamedNodeIsReplacedAtItsAddress(t *testing.T) {
 		src.report(list("old@a:1"), list("new@a:1"))
 		time.Sleep(time.Minute)
 		w.wantPool(f, "new@a:1")
-		w.wantLogged("replaced", map[string]int{"node disconnected": 1})
+		w.wantLogged("replaced", map[string]int{"cause=": 1})
 	})
 }
 
@@ -132,9 +194,9 @@ func TestRule09_ASelfThatIsGivenLater(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		f, src := &functions{}, newSource()
 		top := f.topology("test", src)
-		w.start([]cluster.Topology{top})
+		w.start([]cluster.Topology{top}, cluster.WithTransport(nil))
 		top.Self = "own:1"
-		w.apply(top)
+		w.set(top)
 		src.report(list("own:1", "a:1"))
 		w.wantPool(f, "a:1")
 		if self := w.sup.Status().Self; self != "own:1" {
@@ -151,7 +213,7 @@ func TestRule06_ANodeIsListedAgainWhileItsDisconnectWaits(t *testing.T) {
 			w.Error("a wanted node is disconnected")
 			return nil
 		}
-		w.start([]cluster.Topology{top})
+		w.start([]cluster.Topology{top}, cluster.WithRemoveGrace(0))
 		src.report(list("old@a:1"))
 
 		slow := f.topology("y", hosts{"new@a:1"})
@@ -159,9 +221,9 @@ func TestRule06_ANodeIsListedAgainWhileItsDisconnectWaits(t *testing.T) {
 			time.Sleep(3 * time.Second) // calls for one address take turns
 			return f.set("", n, true)
 		}
-		w.apply(top, slow)
+		w.set(slow)
 		time.Sleep(time.Second)
-		src.report(gone("old@a:1"))
+		src.report(list())
 		time.Sleep(time.Second)
 		src.report(list("old@a:1"))
 		time.Sleep(time.Minute)

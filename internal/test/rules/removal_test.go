@@ -1,21 +1,23 @@
 package rules_test
 
 import (
+	"context"
+	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// These tests check that a removed node that keeps running stays out of the whole cluster,
-// including the nodes that never listed it. Node 3 is the one that is removed.
+// These tests check that a node leaves a mesh only when its own source has dropped it, and nobody lists
+// it. Node 3 is the one that is removed.
 
 const node1, node2, node3, node4 cluster.Node = "10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370", "10.0.0.4:4370"
 
@@ -26,332 +28,237 @@ func (m *meshes) tell(a cluster.Answer, nodes ...int) {
 	}
 }
 
-// wantConverged checks that some nodes are complete, and have no member besides each other.
-func (m *meshes) wantConverged(nodes ...int) {
+// wantCluster checks that some nodes are ready, agree, and have no member besides each other.
+func (m *meshes) wantCluster(when string, nodes ...int) {
 	m.Helper()
 	for _, i := range nodes {
-		sup := m.sups[i-1]
-		if st := sup.Status(); !st.Agreed || len(st.Members) != len(nodes) {
-			m.Errorf("node %d has %d members, want %d; apart: %v", i, len(st.Members), len(nodes), st.Apart)
+		st := m.sups[i-1].Status()
+		notReady := slices.ContainsFunc(st.Members, func(m cluster.Member) bool { return m.State != cluster.Ready })
+		if !st.Agreed || len(st.Members) != len(nodes) || notReady {
+			m.Errorf("%s: node %d has the members %+v, want the nodes %v", when, i, st.Members, nodes)
 		}
 	}
 }
 
-// removeThird makes the first two nodes remove the third, whose own source then lists a fourth.
-func (m *meshes) removeThird(fourth mesh.Config) {
-	m.list("10.0.0", 1, 2, 3)
-	m.tell(list(node1, node2), 1, 2)
-	time.Sleep(removeGrace + time.Second)
-
-	m.add(fourth)
-	m.tell(list(node1, node2, node3, node4), 3)
+// wantRemoved checks that a node has left.
+func (m *meshes) wantRemoved(when string, i int) {
+	m.Helper()
+	sup := m.sups[i-1]
+	_, err := sup.Owner("key")
+	if self := sup.Members().Self(); self.Reason != transport.Removed || len(linked(sup)) > 0 || err == nil {
+		m.Errorf("%s: node %d is %+v, and is linked with %v", when, i, self, linked(sup))
+	}
 }
 
-func TestRule02_ANodeThatStartsDuringTheGraceRemovesTheSamePeer(t *testing.T) {
+// wantOldLinks checks that no link is newer than a time.
+func (m *meshes) wantOldLinks(since time.Time) {
+	m.Helper()
+	for i, sup := range m.sups {
+		for _, l := range sup.Status().Links {
+			if l.Since.After(since) {
+				m.Errorf("the link of node %d with %s was replaced", i+1, l.Node)
+			}
+		}
+	}
+}
+
+func TestRule02_ARemovedNodeLeavesUntilItIsListedAgain(t *testing.T) {
 	t.Parallel()
-	for _, network := range []string{"10.0.0", "10.1.0"} {
+	for _, network := range []string{"10.0.0", "10.1.0"} { // by the nodes' own addresses, and by aliases
 		t.Run(network, func(t *testing.T) {
 			withMeshes(t, 3, func(m *meshes) {
 				m.list(network, 1, 2, 3)
-				m.add(mesh.Config{})
-				m.add(mesh.Config{})
-				m.list(network, 1, 2, 4, 5)
-				m.wantLinks("after the grace", 3, 3, 0, 3, 3)
-				m.wantConverged(1, 2, 4, 5)
+				began := time.Now()
+				m.list(network, 1, 2)
+				m.wantCluster("removed", 1, 2)
+				m.wantRemoved("removed", 3)
+				m.wantOldLinks(began)
 
-				m.list(network, 1, 2, 3, 4, 5)
-				m.wantConverged(1, 2, 3, 4, 5)
+				m.add(mesh.Config{})
+				m.list(network, 1, 2, 4)
+				m.tell(list(node1, node2, node3, node4), 1, 2, 4)
+				time.Sleep(time.Hour)
+				m.wantCluster("only the others list it", 1, 2, 4)
+				m.wantRemoved("only the others list it", 3)
+
+				m.tell(list(node1, cluster.Node(network+".3:4370")), 3)
+				time.Sleep(time.Second)
+				m.wantCluster("its own source lists it", 1, 2, 3, 4)
 			})
 		})
 	}
 }
 
-func TestRule02_ARemovedNodeCannotDialItsWayBack(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.removeThird(mesh.Config{})
-		m.tell(list(node1, node2, node4), 4)
-		time.Sleep(time.Second)
-		m.wantLinks("it has dialled a new node", 2, 2, 0, 2)
-
-		events := m.sups[3].Events(m.Context())
-		<-events // the snapshot
-		time.Sleep(time.Hour)
-		if len(events) > 0 {
-			m.Errorf("the new node reports %#v", <-events)
-		}
-		m.wantConverged(1, 2, 4)
-	})
-}
-
-func TestRule02_ANodeThatListsOnlySeedsAdoptsAndUndoesTheirRemovals(t *testing.T) {
-	withMeshes(t, 4, func(m *meshes) {
-		m.tell(list(node1, node2, node3), 1, 2)
-		m.tell(list(node1), 3, 4)
-		time.Sleep(time.Minute)
-
-		m.tell(gone(node3), 1)
-		time.Sleep(time.Second)
-		m.wantLinks("one seed has removed it", 2, 3, 1, 2)
-		if got := m.sups[3].Explain(node3); !strings.Contains(got, string(node1)+" has removed "+string(node3)) {
-			m.Errorf("Explain returns:\n%s", got)
-		}
-
-		m.tell(list(node1, node2, node3), 1)
-		time.Sleep(time.Second)
-		m.wantConverged(1, 2, 3, 4)
-	})
-}
-
-func TestRule02_ARemovalDuringAPartitionIsAdoptedToo(t *testing.T) {
+func TestRule02_ARemovedNodeFindsItselfBehindASharedName(t *testing.T) {
 	withMeshes(t, 3, func(m *meshes) {
 		m.list("10.0.0", 1, 2, 3)
-		m.net.Cut("10.0.0.3", "10.0.0.1")
-		m.net.Cut("10.0.0.3", "10.0.0.2")
-		time.Sleep(time.Minute)
-
-		m.tell(gone(node3), 1, 2)
-		m.add(mesh.Config{})
-		m.tell(list(node1, node2), 4)
-		m.tell(list(node4), 3)
-		time.Sleep(time.Second)
-		m.wantConverged(1, 2, 4)
+		m.list("10.0.0", 1, 2)
+		m.net.SetName("web", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+		m.tell(list("web:4370"), 1, 2, 3)
+		time.Sleep(time.Hour)
+		m.wantCluster("the name leads to it, too", 1, 2, 3)
 	})
 }
 
-func TestRule02_OneUnsharedNameOfTheRemoverIsEnough(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.net.SetName("all", "10.0.0.1", "10.0.0.2")
-		m.net.SetName("first", "10.0.0.1")
-		m.removeThird(mesh.Config{})
-		m.tell(list("all:4370", "first:4370"), 4)
-		time.Sleep(time.Minute)
-		m.wantLinks("one name is shared", 2, 2, 0, 2)
-	})
-}
-
-func TestRule02_AnAdoptedRemovalLastsWhileAListedPeerAnnouncesIt(t *testing.T) {
+func TestRule02_WhatRemovesNobody(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(*meshes){
-		"the remover stops": func(m *meshes) { m.sups[0].Stop() },
-		"the remover lists it again, but can't reach it": func(m *meshes) {
-			m.net.Cut("10.0.0.1", "10.0.0.3")
-			m.tell(list(node2, node3), 1)
+	without := list(node1, node2)
+	for name, change := range map[string]func(m *meshes){
+		"only a peer drops it":          func(m *meshes) { m.tell(without, 1) },
+		"only the peers drop it":        func(m *meshes) { m.tell(without, 1, 2) },
+		"one peer still lists it":       func(m *meshes) { m.tell(without, 2, 3) },
+		"all lists are emptied":         func(m *meshes) { m.tell(list(), 1, 2, 3) },
+		"all lists name another set":    func(m *meshes) { m.tell(list("10.0.0.8:4370", "10.0.0.9:4370"), 1, 2, 3) },
+		"each lists only the next":      func(m *meshes) { m.tell(list(node2), 1); m.tell(list(node3), 2); m.tell(list(node1), 3) },
+		"the lists switch to aliases":   func(m *meshes) { m.list("10.1.0", 1, 2, 3) },
+		"the answers are partial":       func(m *meshes) { m.tell(hint(node1, node2), 1, 2, 3) },
+		"its source fails in the grace": func(m *meshes) { m.tell(without, 1, 2, 3); m.tell(failure(), 3) },
+		"the answers hide the unready": func(m *meshes) {
+			m.tell(cluster.Answer{Nodes: without.Nodes, Complete: true, ReadyOnly: true}, 1, 2, 3)
 		},
-		"the remover removes this node, too": func(m *meshes) { m.tell(gone(node2), 1) },
+		"a peer keeps it": func(m *meshes) {
+			m.tell(without, 2, 3)
+			m.tell(cluster.Answer{Nodes: without.Nodes, Keep: nodes(node3), Complete: true}, 1)
+		},
+		"another topology of its own lists it": func(m *meshes) {
+			must(m, m.sups[2].Set(cluster.Topology{Name: "other", Strategy: hosts{node3}}))
+			m.tell(without, 1, 2, 3)
+		},
+		"all remove their topology": func(m *meshes) {
+			for _, sup := range m.sups {
+				must(m, sup.Remove("web"))
+			}
+		},
+		"it removes the topology that lists it": func(m *meshes) {
+			must(m, m.sups[2].Set(cluster.Topology{Name: "other", Strategy: hosts{node1}}))
+			must(m, m.sups[2].Remove("web"))
+			m.tell(without, 1, 2)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withMeshes(t, 3, func(m *meshes) {
-				m.tell(list(node2, node3), 1)
-				m.tell(list(node1), 2, 3)
-				time.Sleep(time.Minute)
-				m.tell(gone(node3), 1)
-
-				for _, a := range []cluster.Answer{list(), failure(), list(node1)} {
-					m.tell(a, 2)
-					time.Sleep(5 * time.Second)
-					m.wantLinks("the remover is listed or within its grace", 1, 1, 0)
-				}
-
-				end(m)
-				time.Sleep(time.Second)
-				if linked := m.sups[1].Nodes(); !slices.Contains(linked, node3) {
-					m.Errorf("the second node is linked only with %v", linked)
-				}
-			})
-		})
-	}
-}
-
-func TestRule03_APeerCannotRemoveANodeByItself(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		answers []cluster.Answer // of the fourth node's source
-		config  mesh.Config
-	}{
-		"this node lists it":               {answers: []cluster.Answer{list(node1, node3)}},
-		"this node keeps it":               {answers: []cluster.Answer{{Nodes: nodes(node1), Keep: nodes(node3), Complete: true}}},
-		"the answers are partial":          {answers: []cluster.Answer{hint(node1, node2)}},
-		"the source fails":                 {answers: []cluster.Answer{list(node1), failure()}},
-		"the remover isn't listed":         {answers: []cluster.Answer{list(node4)}},
-		"the remover is behind a balancer": {answers: []cluster.Answer{list("10.2.0.1:4370")}},
-		"peers exchange nothing":           {answers: []cluster.Answer{list(node1)}, config: mesh.Config{NoPeerExchange: true}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withMeshes(t, 3, func(m *meshes) {
-				m.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2")
-				fourth, _ := m.add(tt.config)
-				m.tell(list(node1, node2, node3, node4), 1, 2, 3)
-				for _, a := range tt.answers {
-					m.tell(a, 4)
-				}
-				time.Sleep(time.Minute)
-
-				m.tell(gone(node3), 1, 2)
-				time.Sleep(time.Minute)
-				if !slices.Contains(fourth.Nodes(), node3) {
-					m.Errorf("the fourth node is linked only with %v", fourth.Nodes())
-				}
-			})
-		})
-	}
-}
-
-func TestRule01_ANewStrategyMustAnswerBeforeARemovalIsAdopted(t *testing.T) {
-	withMeshes(t, 4, func(m *meshes) {
-		m.tell(list(node1, node2, node3), 1, 2, 3)
-		m.tell(list(node1), 4)
-		time.Sleep(time.Minute)
-
-		m.sources[3] = newSource()
-		must(m, m.sups[3].Apply([]cluster.Topology{{Name: "web", Strategy: m.sources[3]}}))
-		m.tell(gone(node3), 1, 2)
-		time.Sleep(time.Second)
-		m.wantLinks("it may list the node", 2, 2, 1, 3)
-
-		m.tell(list(node1), 4)
-		m.wantLinks("it doesn't", 2, 2, 0, 2)
-	})
-}
-
-// The other nodes list only the seed, so they would follow its removals.
-func TestRule03_ASeedThatDropsItsPeersDoesNotSplitThem(t *testing.T) {
-	t.Parallel()
-	for name, tt := range map[string]struct {
-		apply []cluster.Topology // nil leaves the topology, whose source lists nobody
-		links []int
-	}{
-		"its source drops all":  {nil, []int{0, 2, 2, 2}},
-		"it leaves":             {[]cluster.Topology{}, []int{0, 2, 2, 2}},
-		"it removes a topology": {[]cluster.Topology{{Name: "other", Strategy: hosts{node4}}}, []int{1, 2, 2, 3}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withMeshes(t, 4, func(m *meshes) {
-				m.tell(list(node2, node3, node4), 1)
-				m.tell(list(node1), 2, 3, 4)
-				time.Sleep(time.Minute)
-
+				m.list("10.0.0", 1, 2, 3)
 				began := time.Now()
-				if tt.apply == nil {
-					m.tell(list(), 1)
-				} else {
-					must(m, m.sups[0].Apply(tt.apply))
-				}
-				time.Sleep(2 * removeGrace)
-
-				m.wantLinks("after the grace", tt.links...)
-				for _, l := range m.sups[3].Status().Links {
-					if l.Since.After(began) {
-						m.Errorf("the link with %s was replaced", l.Node)
-					}
-				}
+				change(m)
+				time.Sleep(5 * time.Minute)
+				m.wantCluster("later", 1, 2, 3)
+				m.wantOldLinks(began)
 			})
 		})
 	}
 }
 
-func TestRule02_AnAdoptedRemovalEndsEvenWhileTheSourceFails(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.tell(list(node1, node3), 1)
-		m.tell(list(node1), 2, 3)
-		time.Sleep(time.Minute)
+func TestRule02_OnlyAReadyNodeWithAReadyPeerIsRemoved(t *testing.T) {
+	t.Parallel()
+	for name, heldBack := range map[string]int{"it is not ready": 2, "its peer is not ready": 1} {
+		t.Run(name, func(t *testing.T) {
+			withMeshes(t, 2, func(m *meshes) {
+				m.list("10.0.0", 1, 2)
+				m.sups[heldBack-1].SetReady(false)
+				m.list("10.0.0", 1)
+				m.wantLinks("dropped", 1, 1)
 
-		m.tell(gone(node3), 1)
-		time.Sleep(time.Second)
-		m.wantLinks("the seed has removed it", 1, 1, 0)
-
-		m.tell(failure(), 2)
-		m.tell(list(node1, node3), 1)
-		time.Sleep(time.Second)
-		m.wantLinks("the seed lists it again", 2, 2, 2)
-	})
-}
-
-// A removalRecorder is a transport that records which removals its peers are to be told of.
-type removalRecorder struct {
-	*memory.Transport
-
-	mu      sync.Mutex
-	removed []transport.Link
-}
-
-func (r *removalRecorder) RemovedBy() map[string][]string { return nil }
-
-func (r *removalRecorder) SetRemoved(removed []transport.Link) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.removed = removed
-}
-
-// wantShared checks which removals are shared once all goroutines are idle.
-func (w *world) wantShared(when string, r *removalRecorder, want ...cluster.Node) {
-	w.Helper()
-	synctest.Wait()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	var got []cluster.Node
-	for _, l := range r.removed {
-		got = append(got, l.Node)
-	}
-	if !slices.Equal(got, want) {
-		w.Errorf("%s: shares the removals of %v, want %v", when, got, want)
+				m.sups[heldBack-1].SetReady(true)
+				time.Sleep(2 * time.Second)
+				m.wantRemoved("both are ready", 2)
+			})
+		})
 	}
 }
 
-func TestRule02_OnlyTheRemovalsOfRunningNodesAreShared(t *testing.T) {
-	inWorld(t, nodes("dead:1", "running:1"), func(w *world) {
-		r := &removalRecorder{Transport: w.me}
-		src := w.startOne(cluster.WithTransport(r))
-		src.report(list("dead:1", "running:1"))
-		w.net.Transport("dead:1").Crash()
-
-		src.report(list())
-		time.Sleep(removeGrace + time.Second)
-		w.wantShared("both were dropped", r, "running:1")
-	})
-}
-
-func TestRule08_StoppingWithdrawsTheRemovals(t *testing.T) {
-	inWorld(t, nodes("a:1"), func(w *world) {
-		r := &removalRecorder{Transport: w.me}
-		w.startOne(cluster.WithTransport(r)).report(list("a:1"), gone("a:1"))
-		w.wantShared("it was dropped", r, "a:1")
-
-		w.sup.Stop()
-		must(w, w.sup.Wait())
-		w.wantShared("the transport outlives the supervisor", r)
-	})
-}
-
-// The name might be that of the removed node, and no peer may remove a node that is listed here.
-func TestRule03_ANameThatWasNeverResolvedDelaysAnAdoptedRemoval(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.tell(list(node1, node3), 1)
-		m.tell(list(node1, "retired:4370"), 2)
-		m.tell(list(node1), 3)
+// A balancer leads to one node after the other, so its address stands for none of them.
+func TestRule02_ABalancersOldAddressRemovesNobody(t *testing.T) {
+	withMeshes(t, 2, func(m *meshes) {
+		m.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2")
+		m.tell(list(node1), 1)
+		m.tell(list("10.2.0.1:4370"), 2)
 		time.Sleep(time.Minute)
 
-		m.tell(gone(node3), 1)
-		time.Sleep(removeGrace - time.Second)
-		m.wantLinks("during the grace", 1, 2, 1)
-		want := string(node1) + " has removed " + string(node3) + " and no topology here lists it, but it stays linked"
-		if got := m.sups[1].Explain(node3); !strings.Contains(got, want) {
-			m.Errorf("Explain returns:\n%s\nwant %q", got, want)
+		m.list("10.0.0", 1)
+		m.wantCluster("the balancer was dropped", 1, 2)
+	})
+}
+
+func TestRule02_ARemovedNodeThatRestartsJoinsAgain(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.list("10.0.0", 1, 2, 3)
+		m.list("10.0.0", 1, 2)
+		m.sups[2].Stop()
+		must(m, m.sups[2].Wait())
+
+		m.sups, m.sources = m.sups[:2], m.sources[:2]
+		m.add(mesh.Config{})
+		m.list("10.0.0", 1, 2)
+		m.wantCluster("its new source has never listed it", 1, 2, 3)
+	})
+}
+
+func TestRule02_ARemovedNodeFinishesItsWork(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.net.Delay(5 * time.Millisecond)
+		m.list("10.0.0", 1, 2, 3)
+		ctx, cancel := context.WithCancel(m.Context())
+		var wait sync.WaitGroup
+		defer wait.Wait()
+		defer cancel()
+
+		// The singleton starts on node 3, and takes longer to return than Stop would wait.
+		var copies, starts, returns atomic.Int32
+		for _, sup := range slices.Backward(m.sups) {
+			must(m, sup.Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
+				time.Sleep(3 * time.Second)
+				return nil, nil
+			}))
+			wait.Go(func() {
+				defer returns.Add(1)
+				_ = sup.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(ctx context.Context) error {
+					defer copies.Add(-1)
+					if starts.Add(1); copies.Add(1) > 1 {
+						m.Error("the singleton runs twice")
+					}
+					<-ctx.Done()
+					time.Sleep(time.Minute)
+					return nil
+				}})
+			})
+			time.Sleep(time.Second)
 		}
 
-		time.Sleep(2 * time.Second)
-		m.wantLinks("after the grace", 1, 1, 0)
+		m.tell(list(node1, node2), 1, 2, 3)
+		for key := range 1000 {
+			time.Sleep(100 * time.Millisecond)
+			owner, _ := m.sups[0].Owner(fmt.Sprint(key))
+			wait.Go(func() {
+				if _, err := m.sups[0].Mesh().Request(m.Context(), owner.Node, "slow", nil); err != nil {
+					m.Errorf("request %d: %v", key, err)
+				}
+			})
+		}
+
+		m.wantRemoved("at the end", 3)
+		if copies.Load() != 1 || starts.Load() != 2 || returns.Load() != 0 {
+			m.Errorf("%d copies run after %d starts, and RunSingleton has returned %d times", copies.Load(), starts.Load(), returns.Load())
+		}
 	})
 }
 
-func TestRule02_ARemovalThatReplacesAnotherIsShared(t *testing.T) {
-	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		r := &removalRecorder{Transport: w.me}
-		src := w.startOne(cluster.WithTransport(r))
-		src.report(list("a:1", "b:1"), gone("a:1"))
-		w.wantShared("one was dropped", r, "a:1")
+func TestRule11_ADroppedNodeThatStaysIsLoggedOnce(t *testing.T) {
+	withMeshes(t, 2, func(m *meshes) {
+		log, src := &buffer{}, newSource()
+		sup, err := cluster.Start(m.Context(), []cluster.Topology{{Name: "web", Strategy: src}},
+			cluster.WithMesh(m.net.Boot("10.0.0.3").Config(mesh.Config{})), cluster.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+		must(m, err)
+		m.Cleanup(func() { _ = sup.Wait() })
 
-		// A kept node isn't dialled, so both changes happen in the same step.
-		src.report(cluster.Answer{Keep: nodes("a:1"), Gone: nodes("b:1")})
-		w.wantShared("it is back, and the other was dropped", r, "b:1")
+		src.report(list(node1, node2, node3))
+		m.list("10.0.0", 1, 2, 3)
+		before := sup.Explain(node2)
+		src.report(list(node1, node3))
+		time.Sleep(time.Hour)
+
+		dropped := sup.Status().Dropped
+		if strings.Count(log.String(), warning) != 1 || len(dropped) != 1 || dropped[0].Node != node2 || sup.Explain(node2) == before {
+			m.Errorf("the status has %+v, and the log:\n%s", dropped, log)
+		}
 	})
 }

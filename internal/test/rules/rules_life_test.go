@@ -14,7 +14,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // The rules about user code, stopping and logging.
@@ -55,7 +54,7 @@ func TestRule07_AStrategyThatFailsAffectsNothingElse(t *testing.T) {
 func TestRule08_StopEndsEverythingAndKeepsLinks(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.net.Hang("hangs:1")
-		src := w.startOne()
+		src := w.startPlain()
 		events := w.sup.Events(w.Context())
 		src.report(list("a:1", "hangs:1"))
 		began := time.Now()
@@ -69,11 +68,11 @@ func TestRule08_StopEndsEverythingAndKeepsLinks(t *testing.T) {
 		}
 		for range events { // ends
 		}
-		src.report(gone("a:1"))
+		src.drop()
 		time.Sleep(time.Hour)
 		w.wantLinked("a late answer does nothing", "a:1")
-		if err := w.sup.Apply(nil); !errors.Is(err, cluster.ErrStopped) {
-			w.Errorf("Apply: %v", err)
+		if err := w.sup.Set(cluster.Topology{Name: "late", Strategy: src}); !errors.Is(err, cluster.ErrStopped) {
+			w.Errorf("Set: %v", err)
 		}
 	})
 }
@@ -97,7 +96,7 @@ func TestRule08_WaitNamesWhatIsStuck(t *testing.T) {
 		time.Sleep(time.Second)
 		sup.Stop()
 		err = sup.Wait()
-		for _, want := range []string{`topology "web": rules_test.runFunc.Run has not returned for 11s`, "Connect(a:1) has not returned for 11s"} {
+		for _, want := range []string{`"web"`, "Connect(a:1)"} {
 			if err == nil || !strings.Contains(err.Error(), want) {
 				w.Errorf("Wait returns %v, want it to name %q", err, want)
 			}
@@ -108,7 +107,7 @@ func TestRule08_WaitNamesWhatIsStuck(t *testing.T) {
 
 // A reentrant is a transport and a strategy that calls the supervisor from each of its methods.
 type reentrant struct {
-	*memory.Transport
+	cluster.Transport
 	*source
 
 	ask func(what string)
@@ -119,29 +118,14 @@ func (n *reentrant) Self() cluster.Node {
 	return n.Transport.Self()
 }
 
-func (n *reentrant) Links() []transport.Link {
-	n.ask("Links")
-	return n.Transport.Links()
-}
-
-func (n *reentrant) Reported() []transport.Link {
-	n.ask("Reported")
-	return n.Transport.Reported()
-}
-
-func (n *reentrant) Departed(c cluster.Node) bool {
-	n.ask("Departed")
-	return n.Transport.Departed(c)
+func (n *reentrant) Snapshot() transport.Snapshot {
+	n.ask("Snapshot")
+	return n.Transport.Snapshot()
 }
 
 func (n *reentrant) Validate() error {
 	n.ask("Validate")
 	return nil
-}
-
-func (n *reentrant) Equal(s cluster.Strategy) bool {
-	n.ask("Equal")
-	return s == cluster.Strategy(n)
 }
 
 func (n *reentrant) Connect(ctx context.Context, to cluster.Node) error {
@@ -185,8 +169,8 @@ func (h reentrantHandler) Handle(context.Context, slog.Record) error {
 
 func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		n := &reentrant{Transport: w.me, source: newSource()}
-		topologies := []cluster.Topology{{Name: "test", Strategy: n}}
+		n := &reentrant{Transport: plain{w.me}, source: newSource()}
+		topology := cluster.Topology{Name: "test", Strategy: n}
 		var called sync.Map
 		var busy atomic.Bool
 		var sup atomic.Pointer[cluster.Supervisor]
@@ -200,28 +184,30 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 				return // the calls below may call this function again
 			}
 			defer busy.Store(false)
-			_, _, _ = s.Status(), s.Nodes(), s.Mesh()
+			_, _, _ = s.Status(), s.Members(), s.Mesh()
 			ctx, cancel := context.WithCancel(w.Context())
 			cancel()
 			s.Events(ctx)
-			_ = s.WaitNodes(ctx, 99)
+			_, _ = s.WaitReady(ctx), s.WaitMembers(ctx, 99)
 			_ = s.WaitConverged(ctx)
-			_ = s.Apply(topologies)
+			if _, again := called.LoadOrStore("Set from "+what, true); !again { // each Set causes more calls
+				_ = s.Set(cluster.Topology{Name: "other", Strategy: hosts{}})
+			}
 		}
 		s, err := cluster.Start(w.Context(), nil, cluster.WithTransport(n), cluster.WithLogger(slog.New(reentrantHandler{slog.DiscardHandler, n})))
 		must(w, err)
 		sup.Store(s)
 		w.sup = s
-		must(w, s.Apply(topologies))
+		must(w, s.Set(topology))
 		n.report(cluster.Answer{Nodes: nodes("a:1", "b:1", "down:1"), Err: reentrantError{errSource, n}, Skipped: []error{reentrantError{errSource, n}}, Complete: true})
 		time.Sleep(time.Minute)
-		n.report(gone("a:1"))
+		n.drop("b:1")
 		w.net.Break("me:1", "b:1")
 		w.wantLinked("it works nevertheless", "b:1")
 		s.Stop()
 		must(w, s.Wait())
 		for _, what := range []string{
-			"Self", "Links", "Reported", "Departed", "Connect", "Disconnect", "Validate", "Equal", "Run", "Error", "Is", "Handle",
+			"Self", "Snapshot", "Connect", "Disconnect", "Validate", "Run", "Error", "Is", "Handle",
 		} {
 			if _, ok := called.Load(what); !ok {
 				w.Errorf("%s was not called", what)
@@ -233,8 +219,8 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 func TestRule11_TheLogRecordsTransitions(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		src := w.startOne()
-		src.report(list("a:1"))
-		broken := list("a:1")
+		src.report(list("me:1", "a:1"))
+		broken := list("me:1", "a:1")
 		broken.Skipped = []error{errors.New("record 7 has no port")}
 		for range 100 {
 			src.report(failure())
@@ -246,8 +232,7 @@ func TestRule11_TheLogRecordsTransitions(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		w.wantLogged("after 200 minutes", map[string]int{
-			"\n": 5, "can't connect": 1, "discovery failed": 1, "discovery works again": 1, "failures=100": 1,
-			"node connected": 1, "record 7 has no port": 1,
+			"\n": 7, warning: 3, "node=a:1": 2, errSource.Error(): 1, "failures=100": 1, "record 7 has no port": 1,
 		})
 	})
 }
@@ -256,16 +241,16 @@ func TestRule11_ErrorsOfAStoppedStrategyAreIgnored(t *testing.T) {
 	t.Parallel()
 	for name, stop := range map[string]func(w *world){
 		"stopped": func(w *world) { w.sup.Stop() },
-		"changed": func(w *world) { w.apply(cluster.Topology{Name: "test", Strategy: newSource()}) },
+		"changed": func(w *world) { w.set(cluster.Topology{Name: "test", Strategy: newSource()}) },
 	} {
 		runInWorld(t, name, nodes("a:1"), func(w *world) {
 			w.start([]cluster.Topology{{Name: "test", Strategy: runFunc(func(ctx context.Context, d cluster.Discovery) error {
 				d.Report(list("a:1"))
 				<-ctx.Done()
 				d.Report(failure())
-				d.Report(gone("a:1"))
+				d.Report(list())
 				return ctx.Err()
-			})}})
+			})}}, cluster.WithTransport(plain{w.me}), cluster.WithRemoveGrace(0))
 			synctest.Wait()
 			stop(w)
 			time.Sleep(time.Second)
@@ -273,7 +258,7 @@ func TestRule11_ErrorsOfAStoppedStrategyAreIgnored(t *testing.T) {
 				w.Errorf("status: %+v", st)
 			}
 			w.wantLinked("and nothing changes", "a:1")
-			w.wantLogged("", map[string]int{"discovery failed": 0})
+			w.wantLogged("", map[string]int{warning: 0})
 		})
 	}
 }

@@ -3,14 +3,14 @@ package rules_test
 import (
 	"context"
 	"fmt"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // The rules about which nodes are dialled when, and which are disconnected.
@@ -124,7 +124,8 @@ func TestRule04_ANodeThatPeersReport(t *testing.T) {
 		time.Sleep(4 * time.Second) // an attempt every 2 s, and time for its link to settle
 		w.wantLinked("healed", "a:1", "b:1")
 		time.Sleep(time.Minute)
-		must(w, w.net.Transport("b:1").Disconnect(w.Context(), "me:1"))
+		must(w, w.net.Transport("b:1").Announce(transport.Announcement{RefuseLinks: true}))
+		w.net.Break("b:1", "me:1")
 		refused := time.Now()
 		time.Sleep(10*maxBackoff - time.Second)
 		if n := len(tr.since(refused, "b:1")); n != 10 {
@@ -166,19 +167,19 @@ func TestRule05_ASourceThatHangs(t *testing.T) {
 		},
 	} {
 		runInWorld(t, name, nodes("a:1"), func(w *world) {
-			w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}})
+			w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, cluster.WithTransport(plain{w.me}))
 			synctest.Wait()
 			release := make(chan struct{})
 			defer close(release)
-			w.apply(cluster.Topology{Name: "web", Strategy: strategy(release)})
+			w.set(cluster.Topology{Name: "web", Strategy: strategy(release)})
 			time.Sleep(time.Minute)
 			st := w.sup.Status().Topologies[0]
-			if st.State != status.SourceFailing || st.FailingSince.IsZero() || !strings.Contains(st.LastError, "not") {
+			if st.State != status.SourceFailing || st.FailingSince.IsZero() || st.LastError == "" {
 				w.Errorf("after a minute: %+v", st)
 			}
 			time.Sleep(time.Hour)
 			w.wantLinked("after an hour", "a:1")
-			w.wantLogged("after an hour", map[string]int{"discovery failed": 1})
+			w.wantLogged("after an hour", map[string]int{warning: 1})
 		})
 	}
 }
@@ -187,14 +188,14 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1", "in:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
 		x, y := newSource(), newSource()
-		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}})
+		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}}, cluster.WithTransport(plain{w.me}))
 		x.report(list("a:1", "b:1", "c:1"))
 		y.report(cluster.Answer{Nodes: nodes("web:1"), Keep: nodes("c:1"), Complete: true}) // web:1 is a:1
 		w.link("in:1", "me:1")
 		w.wantLinked("both want a:1", "a:1", "b:1", "c:1", "in:1")
-		x.report(gone("a:1", "b:1", "c:1"))
+		x.drop()
 		w.wantLinked("y wants a:1 and keeps c:1", "a:1", "c:1", "in:1")
-		y.report(gone("web:1", "c:1"))
+		y.drop()
 		w.wantLinked("in:1 has dialled, and no topology has ever listed it", "in:1")
 	})
 }
@@ -202,8 +203,8 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 // A dial may succeed after the last topology has dropped the node.
 func TestRule06_DroppedWhileItIsDialled(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		src := w.startOne(cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Second}))
-		src.report(list("a:1"), gone("a:1"))
+		src := w.startOne(cluster.WithTransport(plain{&dialRecorder{Transport: w.me, delay: time.Second}}), cluster.WithRemoveGrace(0))
+		src.report(list("a:1"), list())
 		time.Sleep(time.Minute)
 		w.wantLinked("after the attempt")
 	})

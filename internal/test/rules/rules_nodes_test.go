@@ -20,7 +20,7 @@ func TestRule01_AFailureNeverRemovesANode(t *testing.T) {
 		"a malformed node":        func(s *source) { s.report(list("not a node")) },
 	} {
 		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
-			src := w.startOne()
+			src := w.startPlain()
 			src.report(list("a:1", "b:1"))
 			w.wantLinked("at first", "a:1", "b:1")
 			for range 100 {
@@ -35,11 +35,9 @@ func TestRule01_AFailureNeverRemovesANode(t *testing.T) {
 }
 
 func TestRule02_MissingIsNotGone(t *testing.T) {
-	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
-		src := w.startOne()
-		src.report(list("a:1", "b:1", "c:1"), gone("c:1"))
-		w.wantLinked("gone takes effect immediately", "a:1", "b:1")
-		src.report(list("a:1"))
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		src := w.startPlain()
+		src.report(list("a:1", "b:1"), list("a:1"))
 		time.Sleep(removeGrace - time.Second)
 		w.wantLinked("during the grace", "a:1", "b:1")
 		src.report(list("a:1", "b:1"), list("a:1"))
@@ -59,21 +57,20 @@ func TestRule02_MissingIsNotGone(t *testing.T) {
 func TestRule02_WithoutAGrace(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
-		src := w.startOne(cluster.WithRemoveGrace(0))
+		src := w.startPlain(cluster.WithRemoveGrace(0))
 		src.report(list("a:1", "b:1"), list("a:1"))
 		w.wantLinked("missing nodes are disconnected immediately", "a:1")
 		events := w.sup.Events(w.Context())
 		for range 3 {
-			src.report(list("web:1"))
-			src.report(list("a:1"))
+			src.report(list("web:1", "a:1"), list("web:1"), list("a:1"))
 		}
-		w.wantEvents("a node that is listed by another name stays linked", events, cluster.CurrentLinks{Nodes: nodes("a:1")})
+		w.wantEvents("a node that is listed by another name stays linked", events, cluster.CurrentLinks{})
 	})
 }
 
 func TestRule02_KeptNodesAreLeftAlone(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
-		src := w.startOne()
+		src := w.startPlain()
 		src.report(list("a:1", "b:1"), cluster.Answer{Nodes: nodes("a:1"), Keep: nodes("b:1", "c:1"), Complete: true})
 		time.Sleep(time.Hour)
 		w.wantLinked("neither disconnected nor dialled", "a:1", "b:1")
@@ -93,27 +90,14 @@ func TestRule02_ANameMayLeadToOthers(t *testing.T) {
 		w.net.Name("web:1", "b:1")
 		time.Sleep(maxBackoff)
 		w.wantLinked("the name is dialled again", "a:1", "b:1")
-		src.report(gone("web:1"))
-		w.wantLinked("the name has led to both, so neither is removed", "a:1", "b:1")
-	})
-}
-
-func TestRule02_ANameThatResolvesLateKeepsItsNode(t *testing.T) {
-	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		w.net.Name("web:1")
-		src := w.startOne()
-		src.report(list("a:1", "b:1"), list("web:1"))
-		time.Sleep(removeGrace)
-		w.wantLinked("any link may belong to it", "a:1", "b:1")
-		w.net.Name("web:1", "a:1")
-		time.Sleep(maxBackoff)
-		w.wantLinked("resolved", "a:1")
+		src.drop()
+		w.wantLinked("a drop ends no link", "a:1", "b:1")
 	})
 }
 
 func TestRule03_APartialAnswerRemovesNoNode(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
-		src := w.startOne()
+		src := w.startPlain()
 		src.report(list("a:1"), hint("b:1", "c:1"), hint())
 		time.Sleep(10 * hintTTL)
 		w.wantLinked("while they are linked", "a:1", "b:1", "c:1")
@@ -133,39 +117,32 @@ func TestRule03_APartialAnswerRemovesNoNode(t *testing.T) {
 	})
 }
 
-// Peers' reports add nodes, but never bring back one that a strategy has dropped.
-func TestRule03_ReportsOfPeers(t *testing.T) {
-	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
-		w.link("a:1", "b:1")
-		w.link("a:1", "c:1")
-		src := w.startOne()
-		src.report(list("a:1"))
-		w.wantLinked("all nodes that a:1 reports", "a:1", "b:1", "c:1")
-		src.report(list("a:1", "b:1"), gone("b:1"))
-		time.Sleep(time.Hour)
-		w.wantLinked("dropped, though a:1 and c:1 report it", "a:1", "c:1")
-		w.net.Transport("b:1").Crash()
-		w.join("b:1")
-		w.link("a:1", "b:1")
-		w.wantLinked("a new instance", "a:1", "b:1", "c:1")
-	})
-}
+func TestRule03_AMemberThatPeersReportIsAlwaysDialled(t *testing.T) {
+	t.Parallel()
+	for name, last := range map[string]cluster.Answer{
+		"never listed": {},
+		"dropped":      list("a:1"),
+		"kept":         {Nodes: nodes("a:1"), Keep: nodes("web@b:1")},
+	} {
+		runInWorld(t, name, nodes("a:1", "web@b:1"), func(w *world) {
+			w.link("a:1", "b:1")
+			w.net.Cut("me:1", "b:1")
+			src := w.startOne()
+			src.report(list("a:1"))
+			if last.Nodes != nil {
+				src.report(list("a:1", "web@b:1"), last)
+			}
 
-// A node that was dropped while it was cut off is disconnected when it comes back.
-func TestRule03_ANodeThatWasDroppedWhileItWasCutOff(t *testing.T) {
-	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		src := w.startOne()
-		src.report(list("a:1", "b:1"))
-		w.net.Cut("me:1", "b:1")
-		src.report(gone("b:1"))
-		w.net.Heal()
-		w.link("b:1", "me:1")
-		w.wantLinked("it has dialled", "a:1")
-	})
+			time.Sleep(time.Hour)
+			w.net.Heal()
+			time.Sleep(2 * time.Second)
+			w.wantLinked("a:1 reports it", "a:1", "web@b:1")
+		})
+	}
 }
 
 // TestRule03_TenNodes runs ten supervisors. One common seed is enough for a full mesh. A
-// node that the others no longer list stays out, even though it still lists them.
+// node leaves only once its own source has dropped it, too.
 func TestRule03_TenNodes(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		sources := []*source{w.startOne()}
@@ -177,19 +154,19 @@ func TestRule03_TenNodes(t *testing.T) {
 			sources, all = append(sources, other.startOne()), append(all, n)
 			sups = append(sups, other.sup)
 		}
-		linked := func(when string, want func(i int) int) {
+		want := func(when string, links func(i int) int) {
 			w.Helper()
 			synctest.Wait()
 			for i, sup := range sups {
-				if n := len(sup.Nodes()); n != want(i) {
-					w.Errorf("%s: %s is linked with %d nodes, want %d", when, all[i], n, want(i))
+				if n := len(linked(sup)); n != links(i) {
+					w.Errorf("%s: %s is linked with %d nodes, want %d", when, all[i], n, links(i))
 				}
 			}
 		}
 		for _, src := range sources {
 			src.report(list("me:1"))
 		}
-		linked("one seed", func(int) int { return 9 })
+		want("one seed", func(int) int { return 9 })
 		for _, src := range sources {
 			src.report(list(all...))
 		}
@@ -197,7 +174,10 @@ func TestRule03_TenNodes(t *testing.T) {
 			src.report(list(all[:9]...))
 		}
 		time.Sleep(removeGrace + time.Hour)
-		linked("one is no longer listed", func(i int) int {
+		want("it still lists itself", func(int) int { return 9 })
+		sources[9].drop(all[:9]...)
+		time.Sleep(time.Hour)
+		want("one is no longer listed", func(i int) int {
 			if i == 9 {
 				return 0
 			}
@@ -221,7 +201,7 @@ func TestReadyNodeHasNoBackoff(t *testing.T) {
 
 func TestRule02_AMissingNodeIsDroppedEvenIfTheStrategyFinishes(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		src := w.startOne()
+		src := w.startPlain()
 		src.report(list("a:1", "b:1"), list("a:1"))
 		src.end <- nil
 		time.Sleep(removeGrace + time.Second)

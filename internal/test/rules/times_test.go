@@ -62,9 +62,9 @@ func TestRule05_ALookupIsReportedFiveSecondsAfterItsTimeout(t *testing.T) {
 
 		<-timedOut
 		time.Sleep(5*time.Second - 1)
-		w.wantLogged("just before", map[string]int{"discovery failed": 0})
+		w.wantLogged("just before", map[string]int{warning: 0})
 		time.Sleep(time.Nanosecond)
-		w.wantLogged("after 5 seconds", map[string]int{"discovery failed": 1})
+		w.wantLogged("after 5 seconds", map[string]int{warning: 1})
 	})
 }
 
@@ -74,13 +74,13 @@ func TestPollConfirmsAnEmptyAnswerInTenSeconds(t *testing.T) {
 		source := cluster.Poll(time.Hour, func(context.Context, cluster.Node) ([]cluster.Node, error) {
 			switch lookups++; lookups {
 			case 1:
-				return nodes("a:1"), nil
+				return nodes("me:1", "a:1"), nil
 			case 2:
 				close(firstEmpty)
 			}
 			return nil, nil
 		})
-		w.start([]cluster.Topology{{Name: "test", Strategy: source}})
+		w.start([]cluster.Topology{{Name: "test", Strategy: source}}, cluster.WithTransport(plain{w.me}))
 
 		<-firstEmpty
 		time.Sleep(10*time.Second + removeGrace - 1)
@@ -102,10 +102,10 @@ func TestTheLongestDurationMeansNever(t *testing.T) {
 		w.join("b:1")
 		time.Sleep(maxBackoff)
 		w.wantLinked("a day later", "a:1", "b:1")
-		w.wantLogged("a day later", map[string]int{"has not returned": 0})
+		w.wantLogged("a day later", map[string]int{"call=": 0})
 
-		w.apply(cluster.Topology{Name: "test", Strategy: cluster.Poll(never, func(context.Context, cluster.Node) ([]cluster.Node, error) {
-			return nodes("a:1"), nil
+		w.set(cluster.Topology{Name: "test", Strategy: cluster.Poll(never, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+			return nodes("me:1", "a:1"), nil
 		})})
 		answered := time.Now()
 		time.Sleep(24 * time.Hour)

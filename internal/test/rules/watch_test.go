@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -20,20 +21,19 @@ func TestWatch(t *testing.T) {
 	}{
 		{"sorted and canonical", answers{list("B:1", "a:1"), list("a:1", "b:1")}, "0s[a:1 b:1]"},
 		{"nobody", answers{failure(), {Provisional: true}, list(), list()}, "20s[]"},
-		{"a failure", answers{list("a:1"), list(), failure()}, "0s[a:1]"},
-		{"the grace", answers{list("a:1"), list(), list()}, "0s[a:1]40s[]"},
-		{"the grace after a failure", answers{list("a:1"), list(), failure(), list()}, "0s[a:1]1m0s[]"},
-		{"gone", answers{list("a:1"), gone("a:1")}, "0s[a:1]10s[]"},
+		{"a failure", answers{list("a:1"), failure()}, "0s[a:1]"},
+		{"missing", answers{list("a:1"), list(), list()}, "0s[a:1]10s[]"},
+		{"missing from DNS", answers{list("a:1"), {Complete: true, ReadyOnly: true}}, "0s[a:1]10s[]"},
 		{"hints expire", answers{hint("a:1", "b:1"), hint("b:1"), hint("b:1")}, "0s[a:1 b:1]1m10s[b:1]"},
 		{"hints outlast a failure", answers{hint("a:1"), hint(), failure()}, "0s[a:1]"},
 		{"hints expire after a failure", answers{hint("a:1"), hint(), failure(), hint()}, "0s[a:1]1m20s[]"},
 		{"hints expire between failures", answers{hint("a:1"), hint(), failure(), hint(), failure(), hint()}, "0s[a:1]1m30s[]"},
 		{"a hint of a listed node", answers{list("a:1"), hint("a:1"), hint()}, "0s[a:1]"},
-		{"a hint of a missing node", answers{list("a:1"), list(), hint("a:1")}, "0s[a:1]"},
+		{"a hint of a missing node", answers{list("a:1"), list(), hint("a:1")}, "0s[a:1]10s[]20s[a:1]"},
 		{"the zero answer", answers{list("a:1"), {}}, "0s[a:1]"},
 		{"a provisional answer", answers{list("a:1"), {Complete: true, Provisional: true}}, "0s[a:1]"},
-		{"kept", answers{list("a:1"), {Keep: nodes("a:1", "b:1"), Complete: true}}, "0s[a:1]"},
-		{"Gone beats Nodes, which beats Keep", answers{{Nodes: nodes("a:1", "b:1"), Keep: nodes("a:1"), Gone: nodes("b:1")}}, "0s[a:1]"},
+		{"kept", answers{list("a:1"), {Keep: nodes("a:1", "b:1"), Complete: true}, list("a:1")}, "0s[a:1]10s[]20s[a:1]"},
+		{"Nodes beats Keep", answers{{Nodes: nodes("a:1"), Keep: nodes("a:1")}}, "0s[a:1]"},
 	} {
 		runInWorld(t, tt.name, nil, func(w *world) {
 			ctx, cancel := context.WithTimeout(w.Context(), time.Hour)
@@ -64,7 +64,7 @@ func TestWatch(t *testing.T) {
 
 func TestInvalidWatchArguments(t *testing.T) {
 	err := cluster.Watch(t.Context(), nil, nil, cluster.WithHintTTL(0), cluster.WithMesh(mesh.Config{}))
-	wantLines(t, err, []string{"WithHintTTL(0s)", "no Strategy", "nil function", "want only the options"})
+	wantLines(t, err, []string{"WithHintTTL(0s)", "Strategy", "nil", "WithLogger"})
 }
 
 func TestTheHintsOfAFinishedStrategyStay(t *testing.T) {
@@ -83,6 +83,6 @@ func TestTheHintsOfAFinishedStrategyStay(t *testing.T) {
 				w.Error("the hint has expired")
 			}
 		}))
-		w.wantExplained("a:1", "has listed a:1")
+		w.wantListing("a:1", status.Listed)
 	})
 }

@@ -1,4 +1,7 @@
-package rules_test
+//go:build docs
+
+// Package docs_test compares the documents with the code. .ci/lint runs it.
+package docs_test
 
 import (
 	"io/fs"
@@ -9,9 +12,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 )
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 func repository() fs.FS { return os.DirFS("../../..") }
 

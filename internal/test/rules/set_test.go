@@ -1,0 +1,391 @@
+package rules_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func TestInvalidSetChangesNothing(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src, added := newSource(), newSource()
+		w.start([]cluster.Topology{{Name: "web", Strategy: src}})
+		src.report(list("a:1"))
+		if err := w.sup.Set(cluster.Topology{Name: "web", Strategy: added, HintTTL: -1}); err == nil {
+			w.Fatal("Set accepted an invalid topology")
+		}
+		time.Sleep(time.Hour)
+		w.wantLinked("the old topologies keep running", "a:1")
+		if st := w.sup.Status().Topologies; len(st) != 1 || st[0].Name != "web" || src.ran() != 1 || added.ran() != 0 {
+			w.Errorf("%+v; run %d and %d times", st, src.ran(), added.ran())
+		}
+	})
+}
+
+func TestSetOfAnotherStrategyKeepsTheNodes(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		old, src := newSource(), newSource()
+		w.start([]cluster.Topology{{Name: "web", Strategy: old}}, cluster.WithTransport(plain{w.me}))
+		old.report(list("a:1", "b:1"))
+		w.set(cluster.Topology{Name: "web", Strategy: src})
+		old.drop()
+		w.wantLinked("a late answer of the old strategy is ignored", "a:1", "b:1")
+		time.Sleep(time.Hour)
+		src.report(failure())
+		time.Sleep(time.Hour)
+		w.net.Break("me:1", "a:1")
+		w.wantLinked("until the new one answers", "a:1", "b:1")
+		src.report(list("a:1"))
+		time.Sleep(removeGrace - time.Nanosecond)
+		w.wantLinked("during the grace", "a:1", "b:1")
+		time.Sleep(time.Nanosecond)
+		w.wantLinked("after the grace", "a:1")
+	})
+}
+
+func TestSetStartsAStrategyAfterTheOldOne(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ returns, starts time.Duration }{
+		{time.Second, time.Second},
+		{time.Minute, 5 * time.Second},
+	} {
+		runInWorld(t, tt.returns.String(), nil, func(w *world) {
+			old := runFunc(func(ctx context.Context, _ cluster.Discovery) error {
+				<-ctx.Done()
+				time.Sleep(tt.returns)
+				return nil
+			})
+			w.start([]cluster.Topology{{Name: "web", Strategy: old}})
+			synctest.Wait()
+			src := newSource()
+			w.set(cluster.Topology{Name: "web", Strategy: src})
+			time.Sleep(tt.starts - time.Nanosecond)
+			synctest.Wait()
+			early := src.ran()
+			time.Sleep(time.Nanosecond)
+			synctest.Wait()
+			if early != 0 || src.ran() != 1 {
+				w.Errorf("the old one returns after %s: run %d times before %s and %d after it, want 0 and 1", tt.returns, early, tt.starts, src.ran())
+			}
+			time.Sleep(tt.returns)
+		})
+	}
+}
+
+func TestRemoveDisconnectsOnAPlainTransport(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
+		web, db := newSource(), newSource()
+		w.start([]cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: db}}, cluster.WithTransport(plain{w.me}))
+		web.report(list("a:1", "b:1"), hint("c:1"))
+		db.report(list("b:1"))
+		w.remove("web")
+		time.Sleep(removeGrace - time.Nanosecond)
+		w.wantLinked("during the grace", "a:1", "b:1", "c:1")
+		time.Sleep(time.Nanosecond)
+		w.wantLinked("after it", "b:1")
+		if st := w.sup.Status(); len(st.Topologies) != 1 || db.ran() != 1 {
+			w.Errorf("status: %+v; the other was run %d times", st, db.ran())
+		}
+		w.set(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}})
+		w.wantLinked("a topology may come back", "a:1", "b:1")
+	})
+}
+
+func TestSetFromManyGoroutines(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start(nil)
+		done := make(chan error)
+		for range 20 {
+			go func() { done <- w.sup.Set(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}}) }()
+		}
+		for range 20 {
+			if err := <-done; err != nil {
+				w.Error(err)
+			}
+		}
+		w.wantLinked("at the end", "a:1")
+		if st := w.sup.Status(); len(st.Topologies) != 1 {
+			w.Errorf("%+v", st)
+		}
+	})
+}
+
+func TestStartWithADoneContext(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		why := errors.New("why")
+		ctx, cancel := context.WithCancelCause(w.Context())
+		cancel(why)
+		src := newSource()
+		topologies := []cluster.Topology{{Name: "test", Strategy: src}}
+		if err := cluster.Run(ctx, topologies, cluster.WithTransport(w.me)); err != nil {
+			w.Errorf("Run: %v", err)
+		}
+		if _, err := cluster.Start(ctx, topologies, cluster.WithTransport(w.me)); !errors.Is(err, why) || !errors.Is(err, cluster.ErrStopped) {
+			w.Errorf("Start: %v", err)
+		}
+		if err := cluster.Run(ctx, []cluster.Topology{{}}); err == nil {
+			w.Error("Run accepts a wrong configuration")
+		}
+		if src.ran() > 0 {
+			w.Error("the strategy was run")
+		}
+	})
+}
+
+// Run returns nil after its context has ended, so that a program can exit with status 0.
+func TestRunReturnsNil(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+		defer cancel()
+		began := time.Now()
+		if err := cluster.Run(ctx, []cluster.Topology{{Name: "test", Strategy: hosts{"a:1"}}}, cluster.WithTransport(w.me), quiet()); err != nil || time.Since(began) != time.Minute {
+			w.Errorf("%v after %s", err, time.Since(began))
+		}
+	})
+}
+
+// A dial that succeeds after its topology was removed must not leave a link.
+func TestRemoveWhileItDials(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		own := &dialRecorder{Transport: w.join("own:1"), delay: time.Second}
+		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, cluster.WithTransport(plain{own}), cluster.WithRemoveGrace(0))
+		synctest.Wait()
+		w.remove("web")
+		time.Sleep(time.Minute)
+		if links := own.Links(); len(links) > 0 {
+			w.Errorf("still linked: %v", links)
+		}
+	})
+}
+
+func TestRemoveStopsTheStrategy(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		var stopped atomic.Bool
+		w.start([]cluster.Topology{{Name: "web", Strategy: runFunc(func(ctx context.Context, _ cluster.Discovery) error {
+			<-ctx.Done()
+			stopped.Store(true)
+			return nil
+		})}})
+		synctest.Wait()
+
+		w.remove("web")
+		if !stopped.Load() {
+			w.Error("the strategy is still running")
+		}
+	})
+}
+
+func TestAReaddedTopologyWithFunctionsStartsWithoutLinks(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		old := &functions{linked: map[cluster.Node]bool{"unlisted:1": true}}
+		w.start([]cluster.Topology{old.topology("web", hosts{})}, cluster.WithTransport(nil))
+		synctest.Wait()
+		w.remove("web")
+		time.Sleep(time.Minute)
+
+		w.set((&functions{slow: time.Second}).topology("web", hosts{}))
+		if got := linked(w.sup); len(got) > 0 {
+			w.Errorf("linked with %v before ListNodes has returned", got)
+		}
+	})
+}
+
+func TestNewLinksNothingUntilStart(t *testing.T) {
+	withMeshes(t, 1, func(m *meshes) {
+		host, src := m.net.Boot("10.0.0.2"), newSource()
+		sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: src}}, cluster.WithMesh(host.Config(mesh.Config{})), quiet())
+		must(m, err)
+		m.Cleanup(func() { _ = sup.Wait() })
+
+		m.tell(list(node2), 1)
+		time.Sleep(time.Second)
+		if len(linked(sup))+len(linked(m.sups[0]))+src.ran() > 0 {
+			m.Errorf("before Start, it is linked with %v, and the strategy has run %d times", linked(sup), src.ran())
+		}
+
+		must(m, sup.Mesh().Respond("members", func(context.Context, mesh.Message) ([]byte, error) {
+			return fmt.Append(nil, sup.Members().Len()), nil
+		}))
+		must(m, sup.Start(m.Context()))
+		if sup.Start(m.Context()) == nil {
+			m.Error("a second Start succeeds")
+		}
+
+		time.Sleep(time.Second)
+		if reply, err := m.sups[0].Mesh().Request(m.Context(), node2, "members", nil); string(reply) != "2" {
+			m.Errorf("got %q and %v, want 2 members", reply, err)
+		}
+	})
+}
+
+func TestStopReleasesASupervisorThatNeverStarted(t *testing.T) {
+	withMeshes(t, 0, func(m *meshes) {
+		config := cluster.WithMesh(m.net.Boot("10.0.0.1").Config(mesh.Config{}))
+		for range 2 { // the second one needs the port
+			sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: hosts{}}}, config, quiet())
+			must(m, err)
+			sup.Stop()
+			must(m, sup.Wait())
+			if err := sup.Start(m.Context()); !errors.Is(err, cluster.ErrStopped) {
+				m.Errorf("Start after Stop: %v", err)
+			}
+		}
+	})
+}
+
+func TestStrategiesGetTheValuesOfStartsContext(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		type key struct{}
+		ctx, cancel := context.WithCancel(context.WithValue(w.Context(), key{}, 1))
+		defer cancel()
+		must(w, cluster.Run(ctx, []cluster.Topology{{Name: "web", Strategy: runFunc(func(ctx context.Context, _ cluster.Discovery) error {
+			if ctx.Value(key{}) != 1 {
+				w.Error("the value is missing")
+			}
+			cancel()
+			return nil
+		})}}, cluster.WithTransport(w.me), quiet()))
+	})
+}
+
+func TestSetAlwaysRestartsOnlyItsStrategy(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		web, db := newSource(), newSource()
+		w.start([]cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: db}})
+		synctest.Wait()
+		w.set(cluster.Topology{Name: "web", Strategy: web})
+		if web.ran() != 2 || db.ran() != 1 {
+			w.Errorf("run %d and %d times, want 2 and 1", web.ran(), db.ran())
+		}
+		if w.sup.Remove("other") == nil {
+			w.Error("Remove accepts an unknown name")
+		}
+	})
+}
+
+func TestSetMovesATopologyFromTheFunctionsToTheTransport(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		f := &functions{}
+		w.start([]cluster.Topology{f.topology("web", hosts{"a:1"})})
+		w.wantLinked("in the pool")
+		w.set(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}})
+		w.wantPool(f, "a:1")
+		time.Sleep(removeGrace)
+		w.wantPool(f)
+		w.wantLinked("moved", "a:1")
+	})
+}
+
+func TestFrequentSetsPostponeNoDrop(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		w.startPlain().report(list("a:1", "b:1"))
+		for range 3 {
+			w.wantLinked("during the grace", "a:1", "b:1")
+			w.set(cluster.Topology{Name: "test", Strategy: polls(list("a:1"))})
+			time.Sleep(removeGrace / 3)
+		}
+		w.wantLinked("after it", "a:1")
+	})
+}
+
+func TestSetInheritsUntilTheFirstGoodAnswer(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.startPlain().report(list("a:1", "down:1"), list("down:1"))
+		src := newSource()
+		w.set(cluster.Topology{Name: "test", Strategy: src})
+		time.Sleep(removeGrace + time.Second)
+		w.wantLinked("the new strategy may list it", "a:1")
+
+		src.report(hint())
+		time.Sleep(hintTTL - 1)
+		w.wantListing("down:1", status.Hinted)
+		time.Sleep(time.Nanosecond)
+		w.wantListing("down:1", "")
+		w.wantLinked("both became hints", "a:1")
+	})
+}
+
+func TestAFinishedStrategyDoesNotAdoptTheNodesOfTheOldOne(t *testing.T) {
+	t.Parallel()
+	for name, seeds := range map[string][]cluster.Node{"with hints": nodes("seed:1"), "without an answer": nil} {
+		runInWorld(t, name, nodes("a:1"), func(w *world) {
+			w.startPlain().report(list("a:1", "down:1", "seed:1"))
+			w.set(cluster.Topology{Name: "test", Strategy: runFunc(func(_ context.Context, d cluster.Discovery) error {
+				if seeds != nil {
+					d.Report(hint(seeds...))
+				}
+				return nil
+			})})
+
+			time.Sleep(2 * hintTTL)
+			w.wantLinked("a hint lasts while it is linked", "a:1")
+			w.wantListing("down:1", "")
+			for _, n := range seeds {
+				w.wantListing(n, status.Listed)
+			}
+
+			w.join("seed:1")
+			must(w, w.converged(time.Minute))
+		})
+	}
+}
+
+func TestATopologyHasItsOwnTimes(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		src := w.startPlain()
+		w.set(cluster.Topology{Name: "test", Strategy: src, RemoveGrace: time.Second, HintTTL: time.Minute})
+		src.report(list("a:1"), list(), hint("b:1"))
+		time.Sleep(time.Second)
+		w.wantLinked("after its grace", "b:1")
+
+		w.net.Transport("b:1").Crash()
+		time.Sleep(time.Minute - 1)
+		w.wantListing("b:1", status.Hinted)
+		time.Sleep(time.Nanosecond)
+		w.wantListing("b:1", "")
+	})
+}
+
+func TestTheFunctionsOfARemovedTopologyAreReleased(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		var released atomic.Bool
+		f := &functions{linked: map[cluster.Node]bool{"foreign:1": true}, before: func(op string) error {
+			if released.Load() {
+				w.Errorf("%s is called after the last event", op)
+			}
+			return nil
+		}}
+		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})}, cluster.WithTransport(nil))
+		time.Sleep(time.Second)
+		events := w.sup.Events(w.Context())
+		w.remove("test")
+		time.Sleep(removeGrace)
+		const lived = removeGrace + time.Second
+		w.wantEvents("after the grace", events, cluster.CurrentLinks{},
+			cluster.NodeDisconnected{Node: "a:1", Topology: "test", Pool: true, Cause: cluster.ErrRemoved, Duration: lived},
+			cluster.NodeDisconnected{Node: "foreign:1", Topology: "test", Pool: true, Cause: cluster.ErrRemoved, Duration: lived})
+
+		released.Store(true)
+		time.Sleep(time.Minute)
+		w.wantPool(f, "foreign:1")
+		if n := w.sup.Members().Len(); n != 1 {
+			w.Errorf("there are %d members, want 1", n)
+		}
+	})
+}
+
+func TestRemovingASilentTopologyEndsTheWait(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.start([]cluster.Topology{{Name: "silent", Strategy: newSource()}, {Name: "web", Strategy: hosts{}}})
+		time.AfterFunc(time.Second, func() { _ = w.sup.Remove("silent") })
+		wantReadyAfter(w.T, w.sup, time.Second, time.Second)
+	})
+}
