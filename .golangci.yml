@@ -61,7 +61,7 @@ linters:
             - github.com/libcluster-go/cluster/internal
             - github.com/libcluster-go/cluster/transport$
         mesh:
-          files: ["**/transport/mesh/**", "!**/meshtest/**", "!**/pubsub/**", "!**/rpc/**", "!$test"]
+          files: ["**/transport/mesh/**", "!**/meshtest/**", "!$test"]
           list-mode: strict
           allow:
             - $gostd

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/libcluster-go/cluster/status/metrics"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
@@ -16,8 +17,6 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
-
-	"github.com/libcluster-go/cluster/status/metrics"
 )
 
 // Node 0 calls node 1, which calls node 2. That one sends to node 0 and publishes, and then fails.
@@ -47,11 +46,10 @@ func TestTraceOverThreeNodes(t *testing.T) {
 		errs[5] = m2.Respond("store", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
 			return nil, errors.Join(m2.Send(ctx, m0.Self(), "note", nil), topics[2].Publish(ctx, "stock", nil), errFull)
 		})
-		own := func(ctx context.Context, _ pubsub.Message) {
+		_, errs[6] = topics[1].Subscribe("stock", pubsub.Subscriber{Message: func(ctx context.Context, _ pubsub.Message) {
 			_, span := tracers[1].Start(ctx, "own")
 			span.End()
-		}
-		_, errs[6] = topics[1].Subscribe("stock", pubsub.Subscriber{Message: own})
+		}})
 		if err := errors.Join(errs[:]...); err != nil {
 			t.Fatal(err)
 		}

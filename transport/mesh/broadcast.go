@@ -34,9 +34,7 @@ type recipient struct {
 	link *link.Link
 }
 
-func (m *Mesh) broadcast(
-	ctx context.Context, subject string, data []byte, withSelf bool, options []SendOption,
-) (err error) {
+func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withSelf bool, options []SendOption) (err error) {
 	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)

@@ -90,7 +90,7 @@ func (e *NodeError) Unwrap() error { return e.Err }
 //	const ErrSoldOut = mesh.ErrorCode("sold_out")
 //
 // A code has 1 to 255 bytes; any other arrives only as text.
-type ErrorCode string //nolint:errname // it is a code first, as syscall.Errno is
+type ErrorCode string
 
 func (c ErrorCode) Error() string { return string(c) }
 

@@ -46,8 +46,7 @@ type topicsPort = topics.Port
 
 func (m *Mesh) newTopics() *topics.Hub {
 	return topics.New(topics.Options{
-		Inbox: m.links.Inbox, Tracing: &m.tracing, Log: m.log, Loopback: m.openLoopback,
-		Sent: &m.links.Messages, Unsent: &m.unsent,
+		Inbox: m.links.Inbox, Tracing: &m.tracing, Log: m.log, Unsent: &m.unsent, Loopback: m.openLoopback,
 		Failed: func(n transport.Node, cause error) error { return m.sendError("publish", n, cause) },
 	})
 }

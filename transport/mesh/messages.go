@@ -47,8 +47,7 @@ func (m *Mesh) send(
 ) (err error) {
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		op := header.Operation{Kind: "send", Node: n, Subject: msg.Subject}
-		msg.Header, done, err = header.Begin(ctx, t, op, options)
+		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "send", Node: n, Subject: msg.Subject}, options)
 		defer func() { done(err) }()
 	}
 
@@ -79,8 +78,7 @@ func (m *Mesh) Request(
 	msg := &wire.Message{Type: wire.TypeRequest, Subject: subject, Data: data}
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		op := header.Operation{Kind: "request", Node: n, Subject: subject}
-		msg.Header, done, err = header.Begin(ctx, t, op, options)
+		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "request", Node: n, Subject: subject}, options)
 		defer func() { done(err) }()
 	}
 
@@ -197,8 +195,7 @@ func (m *Mesh) checkMessage(ctx context.Context, subject string, data []byte) er
 
 func checkBurst(data []byte) error {
 	if len(data) > wire.MaxBurst {
-		return fmt.Errorf("%w: %d bytes; at most %d can be sent without waiting, so use Send",
-			ErrTooLarge, len(data), wire.MaxBurst)
+		return fmt.Errorf("%w: %d bytes; at most %d can be sent without waiting, so use Send", ErrTooLarge, len(data), wire.MaxBurst)
 	}
 	return nil
 }

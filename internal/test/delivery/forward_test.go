@@ -22,8 +22,7 @@ type burst struct {
 }
 
 func (b burst) String() string {
-	return fmt.Sprintf("%d of %d bytes, %d hops, %d others, %d at once",
-		b.n, b.size, b.hops, b.others, b.config.MaxRequests)
+	return fmt.Sprintf("%d of %d bytes, %d hops, %d others, %d at once", b.n, b.size, b.hops, b.others, b.config.MaxRequests)
 }
 
 func bursts() []burst {
@@ -110,8 +109,8 @@ func TestForwardingWithAnotherContextFailsQuickly(t *testing.T) {
 
 				// A jammed node fails only its own requests. Those of other nodes can jam the ring again if
 				// they come from outside, or go round it more than once.
-				jams := min(b.hops+b.others, 3)
-				w.wantElapsed(2*time.Second, time.Duration(jams)*3*time.Second)
+				jams := time.Duration(min(b.hops+b.others, 3))
+				w.wantElapsed(2*time.Second, jams*3*time.Second)
 			})
 		})
 	}

@@ -39,8 +39,7 @@ func TestHeadersArrive(t *testing.T) {
 				w.want("no headers", (<-got).Header == nil, true)
 			}
 
-			invalid := map[string]string{"": "", strings.Repeat("k", 256): "", "k": strings.Repeat("v", maxHeader-3)}
-			for key, value := range invalid {
+			for key, value := range map[string]string{"": "", strings.Repeat("k", 256): "", "k": strings.Repeat("v", maxHeader-3)} {
 				w.wantError(send(nil, mesh.WithHeader(key, value)), mesh.ErrTooLarge)
 			}
 		}
@@ -105,8 +104,7 @@ func TestErrorCodes(t *testing.T) {
 			for _, subject := range []string{"s", "forward"} {
 				err := w.ask(w.Context(), subject, 0)
 				remote, ok := errors.AsType[*mesh.RemoteError](err)
-				matches := errors.Is(err, soldOut) == (tt.want == soldOut) && !errors.Is(err, other)
-				if !ok || remote.Code != tt.want || !matches {
+				if !ok || remote.Code != tt.want || errors.Is(err, soldOut) != (tt.want == soldOut) || errors.Is(err, other) {
 					w.Errorf("%s: %.30v arrives as %.200v, want the code %q", subject, tt.err, err, tt.want)
 				}
 			}

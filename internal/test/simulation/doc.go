@@ -1,17 +1,24 @@
-// Package simulation runs whole clusters through random faults in virtual time, and checks the
-// rules of DESIGN.md. It has only tests, and they use only the public API.
+// Package simulation runs whole clusters through random steps in virtual time, and checks what their
+// programs see. It has only tests, and they use only the public API.
 //
-// A seed chooses the size of the cluster, its transport, its sources and about ten steps
-// (steps_test.go). Each process has a model of what its sources have told it (model_test.go).
-// Every event and every call of the three functions is compared with that model when it happens.
-// What must be linked and what must be gone is checked 40 seconds after the last change. Some
-// clusters also run a singleton and a topic, and check members and owners (service_test.go).
-// One of their steps is a rolling restart under load (deploy_test.go).
+// A seed chooses the size of the cluster, its sources and about ten steps (steps_test.go). Each process
+// has a model of what its sources have told it (model_test.go).
 //
-// A failure prints its seed and its steps. The seed fixes the steps, but not the order of
-// goroutines or the library's random backoffs, so a rare failure may need repeating:
+// In TestCluster, the nodes of a mesh send requests to the owners of keys, offer singletons and publish
+// to a topic. The cluster is calm from its start until the first fault; starts, drains and whatever
+// the sources say are no faults. While it is calm, no request may fail, all ready nodes must agree on
+// the owners, and no singleton may run twice. It must be calm again 45 seconds after the last repair.
+// A third of the seeds have no faults at all. There is a file for each group of checks: who is in the
+// cluster, links, requests, singletons and the topic.
 //
-//	go test ./internal/test/simulation -seed 1234 -count 100
+// In TestPool, the nodes are linked by the three functions, and each call is compared with the model.
 //
-// With -v, -seed prints the nodes' logs, too. CLUSTER_FULL=1 runs 10,000 seeds; -seeds sets any number.
+// A failure prints its seed, what went wrong and the steps. The seed fixes the steps, but not the order
+// of goroutines or the library's random backoffs, so a rare failure may need repeating:
+//
+//	go test ./internal/test/simulation -run TestCluster -seed 1234 -count 100
+//
+// With -v, -seed prints the nodes' logs between the steps. CLUSTER_FULL=1 runs 10,000 seeds; -seeds
+// sets any number. A third of the processes hide their transport in a wrapper, which must change
+// nothing; with CLUSTER_WRAP=1, all do.
 package simulation

@@ -3,30 +3,33 @@ package simulation_test
 import (
 	"iter"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 )
 
-// A model says which targets one process wants and which it has dropped, according to rules 1, 2,
-// 3 and 6. It shares no code with the library.
+// A model says which targets the sources of one process list, and which they have dropped. It shares
+// no code with the library.
 type model struct {
-	world      *world
-	topologies []*topology                // including those that Apply has removed
-	dropped    map[cluster.Node]time.Time // when a topology last dropped each target
-	hadSince   map[cluster.Node]time.Time // since when that topology had listed it
+	world       *world
+	topologies  []*topology // including the removed ones
+	everDropped map[cluster.Node]bool
 }
 
 type topology struct {
-	name       string
-	source     *source
-	revision   int
-	removed    bool
-	lastAnswer cluster.Answer
-	entries    map[cluster.Node]*entry
+	name    string
+	source  *source
+	removed bool
+
+	hasAnswered bool
+	lastAnswer  cluster.Answer
+	lastList    []cluster.Node // all that the last answer names, of those that named somebody or were complete
+	entries     map[cluster.Node]*entry
+	dropped     map[cluster.Node]*entry // until they are listed again
 }
 
-// An entry is a target that a topology wants.
+// An entry is a target that counts as listed.
 type entry struct {
 	since   time.Time
 	keep    bool      // it is neither dialled nor disconnected
@@ -38,7 +41,7 @@ func (m *model) answered(t *topology, a cluster.Answer) {
 	if !reflect.DeepEqual(a, t.lastAnswer) { //nolint:govet // there is only one error
 		m.world.changedAt(time.Now())
 	}
-	t.lastAnswer = a
+	t.lastAnswer, t.hasAnswered = a, true
 
 	if a.Err != nil || len(a.Skipped) > 0 {
 		for _, e := range t.entries {
@@ -50,12 +53,11 @@ func (m *model) answered(t *topology, a cluster.Answer) {
 	if a.Complete {
 		t.startGrace()
 	}
+	if named := slices.Concat(a.Nodes, a.Keep); a.Complete || len(named) > 0 {
+		t.lastList = named
+	}
 	t.list(a.Nodes, false)
 	t.list(a.Keep, true)
-	for _, target := range a.Gone {
-		delete(t.entries, target)
-		m.dropped[target] = time.Now()
-	}
 }
 
 func (t *topology) list(targets []cluster.Node, keep bool) {
@@ -65,6 +67,7 @@ func (t *topology) list(targets []cluster.Node, keep bool) {
 			e.since = old.since
 		}
 		t.entries[target] = e
+		delete(t.dropped, target)
 	}
 }
 
@@ -76,7 +79,7 @@ func (t *topology) startGrace() {
 	}
 }
 
-// expire drops the targets whose grace has ended. Call it before asking the model.
+// expire drops the targets whose grace has ended.
 func (m *model) expire() {
 	for _, t := range m.topologies {
 		for target, e := range t.entries {
@@ -85,10 +88,8 @@ func (m *model) expire() {
 			}
 
 			delete(t.entries, target)
+			t.dropped[target], m.everDropped[target] = e, true
 			m.world.changedAt(e.expires)
-			if e.expires.After(m.dropped[target]) {
-				m.dropped[target], m.hadSince[target] = e.expires, e.since
-			}
 		}
 	}
 }
@@ -110,6 +111,28 @@ func (m *model) wanted() iter.Seq2[cluster.Node, *entry] {
 func (m *model) wants(match func(cluster.Node, *entry) bool) bool {
 	for target, e := range m.wanted() {
 		if match(target, e) {
+			return true
+		}
+	}
+	return false
+}
+
+// lists is like wants, but leaves out the removed topologies, whose entries only wait for their end.
+func (m *model) lists(match func(cluster.Node, *entry) bool) bool {
+	for _, t := range m.topologies {
+		for target, e := range t.entries {
+			if !t.removed && match(target, e) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// hasEverDropped reports whether a source has dropped a target that may lead to q.
+func (m *model) hasEverDropped(q *process) bool {
+	for target := range m.everDropped {
+		if leadsTo(target, q) {
 			return true
 		}
 	}

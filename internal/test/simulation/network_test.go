@@ -38,17 +38,14 @@ func (w *world) cutCount() (count int) {
 	return count
 }
 
-// recentlySilent reports whether the last dial of some machine may have timed out.
-func (w *world) recentlySilent() bool {
+// stableFor reports whether no path and no host has fallen silent or come back for some time.
+func (w *world) stableFor(d time.Duration) bool {
 	for _, o := range w.outages {
-		if o.active || time.Since(o.ended) < settleTime {
-			return true
+		if time.Since(o.began) < d || time.Since(o.ended) < d {
+			return false
 		}
 	}
-	return slices.ContainsFunc(w.processes, func(p *process) bool {
-		latest := p.machine.process
-		return p.killed && min(time.Since(p.ended), time.Since(latest.started)) < settleTime
-	})
+	return !slices.ContainsFunc(w.processes, func(p *process) bool { return p.silent && time.Since(p.ended) < d })
 }
 
 func (w *world) cut(a, b *machine) {
@@ -62,6 +59,10 @@ func (w *world) cut(a, b *machine) {
 }
 
 func (w *world) heal() {
+	if w.cutCount() == 0 {
+		return
+	}
+
 	w.notef("the network heals")
 	w.network.Heal()
 	for pair, o := range w.outages {
@@ -74,7 +75,7 @@ func (w *world) heal() {
 // move gives a machine another address. Its cuts move with it.
 func (w *world) move(m *machine) {
 	old := m.ip
-	m.ip, m.hasMoved = w.freeIP(), true
+	m.ip = w.freeIP()
 	for _, other := range w.machines {
 		if w.isCut(m, other) {
 			w.network.Restore(old, other.ip)
@@ -113,6 +114,9 @@ func (w *world) updateNetwork() {
 func isBalancer(target cluster.Node) bool { return strings.HasPrefix(string(target), balancerPrefix) }
 
 func isShared(target cluster.Node) bool { return isBalancer(target) || target == nodeAt(serviceName) }
+
+// standsFor reports whether a target leads to a process, and to no other.
+func standsFor(target cluster.Node, p *process) bool { return !isShared(target) && leadsTo(target, p) }
 
 // leadsTo reports whether dialling a target can reach a process.
 func leadsTo(target cluster.Node, p *process) bool {

@@ -3,7 +3,6 @@ package simulation_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"maps"
 	"slices"
 	"time"
@@ -11,7 +10,6 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/funcs"
 )
 
 const (
@@ -28,12 +26,12 @@ var errRefused = errors.New("connection refused")
 // share it. The functions check each call.
 type pool struct {
 	*process
-	shared cluster.Transport // nil unless the world has sharesFuncs
 
 	broken string // the name of the function that fails, if one does
 	panics bool   // it panics instead of returning an error
 
 	conns      map[cluster.Node]*conn
+	given      map[cluster.Node]bool // Connect was called, and Disconnect hasn't succeeded since
 	everListed map[cluster.Node]bool
 	busy       map[cluster.Node]bool      // a call is under way
 	lastActive map[cluster.Node]time.Time // when a call last ended, or the node last counted as linked
@@ -48,27 +46,10 @@ type conn struct {
 
 func newPool(p *process) *pool {
 	return &pool{
-		process: p, conns: map[cluster.Node]*conn{}, everListed: map[cluster.Node]bool{},
+		process: p, conns: map[cluster.Node]*conn{},
+		given: map[cluster.Node]bool{}, everListed: map[cluster.Node]bool{},
 		busy: map[cluster.Node]bool{}, lastActive: map[cluster.Node]time.Time{},
 	}
-}
-
-func (p *pool) attach(t *cluster.Topology) {
-	if !p.world.sharesFuncs {
-		t.Self, t.Connect, t.Disconnect, t.ListNodes = p.node, p.connect, p.disconnect, p.list
-		return
-	}
-
-	if p.shared == nil {
-		shared, err := funcs.New(funcs.Config{
-			Self: p.node, Connect: p.connect, Disconnect: p.disconnect, ListNodes: p.list, Logger: slog.New(logChecker{process: p.process}),
-		})
-		if err != nil {
-			p.world.t.Fatal(err)
-		}
-		p.shared = shared
-	}
-	t.Transport = p.shared
 }
 
 // means reports whether a target refers to the connection named n. A bare address refers to any
@@ -142,12 +123,14 @@ func (p *pool) connect(ctx context.Context, n cluster.Node) error {
 	if n.Addr() == p.node.Addr() {
 		p.world.failf("rule 9: %s calls Connect for itself as %s", p, n)
 	}
+	p.given[n] = true
 	if err := p.injectFailure("Connect"); err != nil {
 		return err
 	}
 
 	switch q := p.peerAt(n); {
 	case q == p.process:
+		delete(p.given, n)
 		return transport.ErrSelf
 	case p.conns[n] != nil:
 		return nil
@@ -166,16 +149,21 @@ func (p *pool) connect(ctx context.Context, n cluster.Node) error {
 func (p *pool) disconnect(ctx context.Context, n cluster.Node) error {
 	defer p.enter(n)()
 	w := p.world
-	if p.model.dropped[n].IsZero() {
+	if !p.model.everDropped[n] {
 		w.failf("rules 1 to 3: %s calls Disconnect for %s, which no source has dropped", p, n)
 	}
-	if p.model.wants(func(target cluster.Node, e *entry) bool { return means(target, n) && time.Since(e.since) > reaction }) {
+	protects := func(target cluster.Node, e *entry) bool { return means(target, n) && time.Since(e.since) > reaction }
+	if p.model.wants(protects) {
 		w.failf("rule 6: %s calls Disconnect for %s, which a topology wants", p, n)
 	}
 
 	c, err := p.conns[n], p.injectFailure("Disconnect")
-	if c == nil || err != nil {
+	if err != nil {
 		return err
+	}
+	delete(p.given, n)
+	if c == nil {
+		return nil
 	}
 
 	if c.disconnects == 0 {
@@ -210,7 +198,8 @@ func (p *pool) list(ctx context.Context) ([]cluster.Node, error) {
 // open returns the nodes with an open connection, sorted.
 func (p *pool) open() []cluster.Node {
 	p.prune()
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.conns)), func(n cluster.Node) bool { return p.conns[n].opens.After(time.Now()) })
+	isOpening := func(n cluster.Node) bool { return p.conns[n].opens.After(time.Now()) }
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(p.conns)), isOpening)
 }
 
 // prune removes the connections that are closed or broken.
@@ -223,8 +212,9 @@ func (p *pool) prune() {
 
 // checkRedials checks that every wanted node is linked or has been dialled recently.
 func (p *pool) checkRedials() {
+	linked := p.linkedNodes()
 	for target, e := range p.model.wanted() {
-		if e.keep || meansOneOf(target, p.sup.Nodes()) || p.busy[target] || leadsTo(target, p.process) {
+		if e.keep || meansOneOf(target, linked) || p.busy[target] || leadsTo(target, p.process) {
 			continue
 		}
 		if idle := min(time.Since(e.since), time.Since(p.lastActive[target])); idle > redialInterval+reaction {
@@ -239,17 +229,25 @@ func (p *pool) checkSettled() {
 	}
 
 	w, open := p.world, p.open()
-	if nodes := p.sup.Nodes(); !slices.Equal(nodes, open) {
-		w.failf("functions: Nodes of %s returns %v, but ListNodes returns %v", p, nodes, open)
+	if nodes := p.linkedNodes(); !slices.Equal(nodes, open) {
+		w.failf("functions: %s is linked with %v, but ListNodes returns %v", p, nodes, open)
 	}
 	for target, e := range p.model.wanted() {
 		if !e.keep && p.canReach(p.peerAt(target)) && !meansOneOf(target, open) {
 			w.failf("rule 4: %s has no connection to %s\n%s", p, target, p.sup.Explain(target))
 		}
 	}
+	isWanted := func(n cluster.Node) bool {
+		return p.model.wants(func(target cluster.Node, _ *entry) bool { return means(target, n) })
+	}
 	for _, n := range open {
-		if !p.model.wants(func(target cluster.Node, _ *entry) bool { return means(target, n) }) {
+		if !isWanted(n) {
 			w.failf("rule 2: %s still has a connection to %s, which it has dropped\n%s", p, n, p.sup.Explain(n))
+		}
+	}
+	for n := range p.given {
+		if !isWanted(n) {
+			w.failf("functions: %s has dropped %s, but not called Disconnect after the last Connect", p, n)
 		}
 	}
 }

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"os"
 	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
@@ -20,71 +20,62 @@ const stopTime = 7 * time.Second
 type process struct {
 	world          *world
 	machine        *machine
+	index          int // in world.processes
 	host           *meshtest.Host
 	node           cluster.Node
 	addrs          []cluster.Node // node and its aliases
 	started, ended time.Time
-	killed         bool
+	killed, silent bool
+	wrapped        bool
+	ctx            context.Context // ends with the process
 	cancel         context.CancelFunc
 	sup            *cluster.Supervisor
 	model          model
 
-	links  map[link]bool         // according to the events
-	linked map[cluster.Node]bool // the nodes of those links
-	logged map[string]int        // how often each line was logged since the last step
+	links  map[link]bool              // according to the events
+	linked map[cluster.Node]time.Time // the nodes of those links, and since when
+	logged map[string]int             // how often each line was logged since the last step
 
-	pool    *pool        // only with the three functions
-	peers   *meshChecker // only with the mesh
-	service *service     // only in some worlds with the mesh
-}
-
-// A link is what events are about. Each topology with the three functions is a transport of its own.
-type link struct {
-	node      cluster.Node
-	transport cluster.Transport
+	pool    *pool // only with the three functions
+	service       // only with the mesh
 }
 
 func (p *process) String() string { return fmt.Sprintf("%s (%s)", p.machine, p.host.IP()) }
 func (p *process) running() bool  { return p.ended.IsZero() }
 
+func (p *process) describe() string {
+	return fmt.Sprintf("%s: ready %t, may be removed %t, linked with %v",
+		p, p.ready, p.mayBeRemoved, slices.Sorted(maps.Keys(p.linked)))
+}
+
 func (w *world) start(m *machine) {
 	p := &process{
-		world: w, machine: m, host: w.network.Boot(m.ip, m.publicIP()), started: time.Now(),
+		world: w, machine: m, index: len(w.processes), host: w.network.Boot(m.ip, m.publicIP()), started: time.Now(),
 		node: nodeAt(m.ip), addrs: []cluster.Node{nodeAt(m.ip), nodeAt(m.publicIP()), nodeAt(m.hostName())},
-		model: model{world: w, dropped: map[cluster.Node]time.Time{}, hadSince: map[cluster.Node]time.Time{}},
-		links: map[link]bool{}, linked: map[cluster.Node]bool{}, logged: map[string]int{},
+		model: model{world: w, everDropped: map[cluster.Node]bool{}},
+		links: map[link]bool{}, linked: map[cluster.Node]time.Time{}, logged: map[string]int{},
 	}
+	p.ctx, p.cancel = context.WithCancel(w.t.Context())
+	p.wrapped = (w.oneIn(3) || os.Getenv("CLUSTER_WRAP") != "") && wrapTransports
 	m.process = p
 	w.updateNetwork()
-	w.notef("%s starts", p)
+	w.notef("%s starts (wrapped: %t)", p, p.wrapped)
 
-	// The model never forgets a hint, so the TTL has to outlast the longest seed.
-	options := []cluster.Option{cluster.WithLogger(slog.New(logChecker{process: p})), cluster.WithHintTTL(time.Hour)}
-	if w.kind == overMesh {
-		p.peers = newMeshChecker(p)
-		options = append(options, cluster.WithMesh(p.host.Config(mesh.Config{
-			Advertise: m.ip, Responders: map[string]mesh.Responder{"get": lookUp},
-		})))
-	} else {
+	if w.kind != overMesh {
 		p.pool = newPool(p)
 	}
 	for _, s := range w.sources {
+		s.distribute(w.machines)
 		p.addTopology(s)
 	}
 
 	// The lock stays held, so that no strategy or function runs before p is complete.
-	ctx, cancel := context.WithCancel(w.t.Context())
-	sup, err := cluster.Start(ctx, p.topologies(), options...)
-	if err != nil {
+	if err := p.startSupervisor(); err != nil {
 		w.t.Fatal(err)
 	}
-	p.sup, p.cancel = sup, cancel
 	w.processes = append(w.processes, p)
-	if w.hasService {
-		p.service = startService(ctx, p)
-	}
 
-	events := sup.Events(w.t.Context())
+	events := p.sup.Events(w.t.Context())
 	w.tasks.Go(func() {
 		for e := range events {
 			p.observe(e)
@@ -100,7 +91,7 @@ func (p *process) stop() <-chan struct{} {
 
 	w.tasks.Go(func() {
 		defer close(stopped)
-		err := p.sup.Wait() // a cut may keep peers from confirming the end
+		err := p.waitStopped() // a cut may keep peers from confirming the end
 
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -112,7 +103,10 @@ func (p *process) stop() <-chan struct{} {
 }
 
 func (p *process) addTopology(s *source) *topology {
-	t := &topology{name: fmt.Sprint(s.name, len(p.model.topologies)), source: s, entries: map[cluster.Node]*entry{}}
+	t := &topology{
+		name: fmt.Sprint(s.name, len(p.model.topologies)), source: s,
+		entries: map[cluster.Node]*entry{}, dropped: map[cluster.Node]*entry{},
+	}
 	p.model.topologies = append(p.model.topologies, t)
 	return t
 }
@@ -126,39 +120,8 @@ func (p *process) applied() []*topology {
 	return slices.DeleteFunc(slices.Clone(p.model.topologies), func(t *topology) bool { return t.removed })
 }
 
-func (p *process) topologies() (topologies []cluster.Topology) {
-	for _, t := range p.applied() {
-		next := cluster.Topology{Name: t.name, Strategy: watcher{p, t, t.revision}}
-		if p.pool != nil {
-			p.pool.attach(&next)
-		}
-		topologies = append(topologies, next)
-	}
-	return topologies
-}
-
-// observe checks an event.
-func (p *process) observe(event cluster.Event) {
-	p.world.mu.Lock()
-	defer p.world.mu.Unlock()
-	if !p.running() {
-		return
-	}
-
-	switch e := event.(type) {
-	case cluster.CurrentLinks:
-		for _, n := range e.Nodes {
-			p.connected(link{n, p.sup.Mesh()}) // the functions wait until start has subscribed
-		}
-	case cluster.NodeConnected:
-		p.connected(link{e.Node, e.Transport})
-	case cluster.NodeDisconnected:
-		p.disconnected(link{e.Node, e.Transport})
-		if p.peers != nil {
-			p.peers.checkDisconnect(e)
-		}
-	}
-}
+// told returns what the source of a topology says on this machine.
+func (p *process) told(t *topology) sourceCopy { return t.source.copies[p.machine.index] }
 
 func (p *process) connected(l link) {
 	switch n := l.node; {
@@ -169,66 +132,71 @@ func (p *process) connected(l link) {
 	case p.pool != nil && !p.pool.everListed[n]:
 		p.world.failf("functions: %s reports a link with %s, which ListNodes never listed", p, n)
 	}
-	p.links[l], p.linked[l.node] = true, true
+	p.links[l], p.linked[l.node] = true, time.Now()
+	p.hasFoundOthers = p.ready
 }
 
-func (p *process) disconnected(l link) {
+func (p *process) disconnected(l link, cause error) {
 	if !p.links[l] {
 		p.world.failf("events: %s lost %s, which wasn't connected", p, l.node)
 	}
-	delete(p.links, l)
-	p.world.lastDisconnect = time.Now()
+	if p.pool == nil {
+		p.checkDisconnect(l.node, cause)
+	}
 
-	clear(p.linked)
-	for l := range p.links {
-		p.linked[l.node] = true
+	delete(p.links, l)
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(p.links)), func(other link) bool { return other.node == l.node }) {
+		delete(p.linked, l.node)
 	}
 }
 
-// inspect runs between the steps, while all goroutines are blocked.
+// inspect runs regularly, while all goroutines are blocked.
 func (p *process) inspect() {
-	p.model.expire()
-	if got, want := p.sup.Nodes(), slices.Sorted(maps.Keys(p.linked)); !slices.Equal(got, want) {
-		p.world.failf("events: Nodes of %s returns %v, but its events add up to %v", p, got, want)
+	if p.pool != nil {
+		p.pool.checkRedials()
+	}
+	if time.Since(p.world.lastEvent) > 2*reaction {
+		return // the last inspection has seen the same
 	}
 
-	if p.peers != nil {
-		p.peers.inspect()
-	} else {
-		p.pool.checkRedials()
+	if got, want := p.linkedNodes(), slices.Sorted(maps.Keys(p.linked)); !slices.Equal(got, want) {
+		p.world.failf("events: %s is linked with %v, but its events add up to %v", p, got, want)
+	}
+	if p.pool == nil {
+		p.inspectOwners()
 	}
 }
 
 func (p *process) checkSettled() {
 	for _, t := range p.applied() {
-		if t.source.condition == working && t.lastAnswer.Err != nil {
+		if p.told(t).condition == working && t.lastAnswer.Err != nil {
 			p.world.failf("rule 7: %s hasn't run the strategy of %s again", p, t.name)
 		}
 	}
 
-	if p.peers != nil {
-		p.peers.checkSettled()
-	} else {
+	if p.pool != nil {
 		p.pool.checkSettled()
+		return
 	}
-
-	// A removal that was held back may have just happened.
-	if p.service != nil && time.Since(p.world.lastDisconnect) > reaction {
-		p.service.checkSettled()
-	}
+	p.checkLinks()
+	p.checkMembers()
+	p.checkOutcomes()
+	p.checkReadiness()
+	p.checkFeeds()
 }
 
 // A logChecker is the log handler of a process. It checks rule 11.
 type logChecker struct {
-	process *process
-	attrs   string
+	process   *process
+	attrs     string
+	unchecked bool // it only passes the lines on
 }
 
 func (logChecker) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
 func (l logChecker) WithGroup(string) slog.Handler                  { return l }
 
 func (l logChecker) WithAttrs(attrs []slog.Attr) slog.Handler {
-	return logChecker{l.process, l.attrs + fmt.Sprint(attrs)}
+	return logChecker{l.process, l.attrs + fmt.Sprint(attrs), l.unchecked}
 }
 
 func (l logChecker) Handle(_ context.Context, r slog.Record) error {
@@ -248,6 +216,9 @@ func (l logChecker) Handle(_ context.Context, r slog.Record) error {
 	defer w.mu.Unlock()
 	if w.verbose {
 		w.notef("    %s: %s%s", p, line, details)
+	}
+	if l.unchecked {
+		return nil
 	}
 	p.logged[line]++
 	if p.running() && p.logged[line] > maxRepeats {

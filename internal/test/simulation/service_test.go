@@ -3,258 +3,234 @@ package simulation_test
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
+
+// This file has what a node does with its mesh, and checks requests and owners.
 
 const (
-	jobKey      = "job"
-	jobStopTime = 300 * time.Millisecond // how long the job runs on after its context has ended
-	topic       = "news"
-	burstSize   = 3 // messages that each node publishes after each step
+	// A client is busiest just after a change, when most can go wrong.
+	firstClientPause = 20 * time.Millisecond
+	lastClientPause  = 5 * time.Second
+
+	lookUpTime     = 10 * time.Millisecond
+	slowLookUpTime = 2 * time.Second // so that whatever ends a link is likely to meet a request
 )
 
-// A service is what a process does with its cluster: it runs a singleton, and publishes and
-// receives numbered messages.
+// A service is the part of a process that only exists on a mesh.
 type service struct {
-	*process
+	mesh   *mesh.Mesh
+	secret string
 
-	runsJob   bool
-	published int
+	ready          bool // according to its own members
+	hasJoined      bool // it has been ready
+	hasFoundOthers bool // it is ready, and has had a link since
+	draining       bool
+
+	mayBeRemoved  bool
+	lastRemovable time.Time // when mayBeRemoved was last true
+
+	hadLink     map[*process]bool      // it has had a steady link with that process
+	lostToReset map[*process]time.Time // when a reset last broke such a link
+
+	clients   sync.WaitGroup
+	requests  int
+	published []time.Time        // when each message was published
 	feeds     map[*process]*feed // by publisher
 }
 
-// A feed is what a subscriber has got from one publisher.
-type feed struct {
-	before int  // the number of the last message published before the subscription
-	last   int  // the number of the last one received
-	gap    bool // a gap was reported since
-}
-
-func (w *world) majority() int { return len(w.machines)/2 + 1 }
-
-func startService(ctx context.Context, p *process) *service {
-	w, s := p.world, &service{process: p, feeds: map[*process]*feed{}}
-	for _, q := range w.processes {
-		if q == p {
-			s.feeds[p] = &feed{}
-			continue
+func (p *process) startService() {
+	w := p.world
+	p.hadLink, p.lostToReset = map[*process]bool{}, map[*process]time.Time{}
+	if err := p.mesh.Respond("get", lookUp); err != nil {
+		w.t.Fatal(err)
+	}
+	for _, j := range w.jobs {
+		if j.offeredOn[p.machine] {
+			j.offer(p)
 		}
-		s.feeds[q] = &feed{before: q.service.published}
-		q.service.feeds[p] = &feed{}
 	}
 
-	topics, err := pubsub.New(p.sup.Mesh())
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	if _, err := topics.Subscribe(topic, pubsub.Subscriber{Message: s.receive, Gap: s.noteGap}); err != nil {
-		w.t.Fatal(err)
-	}
-
-	w.tasks.Go(func() { s.publishBursts(ctx, topics) })
+	publish, changed := p.subscribe(), make(chan struct{}, 1)
 	w.tasks.Go(func() {
-		if err := p.sup.RunSingleton(ctx, jobKey, w.majority(), s.job); err != nil {
-			w.t.Error(err)
-		}
-	})
-	return s
-}
-
-func (s *service) drain() {
-	w := s.world
-	w.notef("%s drains", s)
-	ctx, cancel := context.WithTimeout(w.t.Context(), noticeTime+reaction)
-	defer cancel()
-
-	var err error
-	w.unlocked(func() { err = s.sup.Drain(ctx) })
-	if err != nil || s.runsJob {
-		w.failf("members: Drain of %s returned %v; its job runs: %t", s, err, s.runsJob)
-	}
-	w.sleep(0)
-}
-
-func (s *service) job(ctx context.Context) {
-	w := s.world
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	w.notef("    the job starts on %s", s)
-	w.checkJobPause()
-	for _, q := range w.processes {
-		if q.service.runsJob && !q.killed && !s.killed && !w.maySplit() {
-			w.failf("singleton: the job starts on %s while it runs on %s", s, q)
-		}
-	}
-
-	s.runsJob = true
-	w.unlocked(func() {
-		<-ctx.Done()
-		time.Sleep(jobStopTime)
-	})
-	s.runsJob, w.jobEnded = false, time.Now()
-	w.notef("    the job ends on %s", s)
-}
-
-// maySplit reports whether some nodes may not know of each other, because of a cut, a crash or a
-// removal. Only then may the job run twice.
-func (w *world) maySplit() bool {
-	if w.deployment != nil {
-		return false
-	}
-	return w.recentlySilent() || slices.ContainsFunc(w.processes, func(p *process) bool { return p.peers.hasRemoved })
-}
-
-// checkMinority checks that the job has left a node that the network has cut off from a majority.
-// The nodes have had time to notice all faults.
-func (s *service) checkMinority() {
-	w := s.world
-	reaches := func(a, b *process) bool { return a == b || !w.isCut(a.machine, b.machine) }
-
-	members := 0
-	for _, q := range w.running() {
-		if slices.ContainsFunc(w.running(), func(r *process) bool { return reaches(s.process, r) && reaches(r, q) }) {
-			members++
-		}
-	}
-	if s.runsJob && members < w.majority() {
-		w.failf("singleton: %s runs the job, but can know of only %d members", s, members)
-	}
-}
-
-func (s *service) publishBursts(ctx context.Context, topics *pubsub.PubSub) {
-	defer topics.Close()
-
-	w := s.world
-	w.mu.Lock()
-	defer w.mu.Unlock()
-
-	for ctx.Err() == nil {
-		stepped := w.stepped
-		for range burstSize {
-			s.published++
-			data := fmt.Append(nil, slices.Index(w.processes, s.process), s.published)
-			w.unlocked(func() { _ = topics.Publish(ctx, topic, data) }) // after an error, subscribers must see a gap
-		}
-
-		w.unlocked(func() {
+		defer close(changed)
+		for members := range p.sup.WatchMembers(p.ctx) {
+			p.observeMembers(members)
 			select {
-			case <-stepped:
-			case <-ctx.Done():
+			case changed <- struct{}{}:
+			default:
 			}
-		})
-	}
+			if members.Self().State == cluster.Stopping {
+				return
+			}
+		}
+	})
+
+	p.clients.Go(func() {
+		for pause := firstClientPause; ; {
+			select {
+			case _, open := <-changed:
+				if !open {
+					return
+				}
+				pause = firstClientPause
+			case <-time.After(pause):
+				pause = min(4*pause, lastClientPause)
+			}
+			p.work(publish, pause == lastClientPause)
+		}
+	})
+	w.tasks.Go(p.clients.Wait)
 }
 
-func (s *service) receive(_ context.Context, msg pubsub.Message) {
-	w := s.world
+func (p *process) observeMembers(members cluster.Members) {
+	w := p.world
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	var publisher, number int
-	if _, err := fmt.Sscan(string(msg.Data), &publisher, &number); err != nil {
-		w.failf("topics: %s got %q: %v", s, msg.Data, err)
+	w.lastEvent = time.Now()
+	if ready := members.Self().State == cluster.Ready; ready != p.ready && p.running() {
+		p.setReady(ready)
+		p.beginFeeds()
 	}
-
-	q := w.processes[publisher]
-	f := s.feeds[q]
-	if number <= f.last {
-		w.failf("topics: %s got message %d of %s after message %d", s, number, q, f.last)
-	}
-	if f.lacks(number - 1) {
-		w.failf("topics: %s got message %d of %s after message %d, and no notice of the gap", s, number, q, f.last)
-	}
-	f.last, f.gap = number, false
 }
 
-// lacks reports whether a message has neither arrived nor been covered by a notice.
-func (f *feed) lacks(number int) bool { return number > max(f.last, f.before) && !f.gap }
+// work does what a node does for a client, if the node is ready: it publishes, and asks a key's owner.
+func (p *process) work(publish func(), slow bool) {
+	w := p.world
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !p.ready || p.draining || !p.running() {
+		return
+	}
+	publish()
 
-func (s *service) noteGap(gap pubsub.Gap) {
-	s.world.mu.Lock()
-	defer s.world.mu.Unlock()
+	p.requests++
+	key, began := fmt.Sprint(p.machine, "/", p.requests), time.Now()
+	if slow {
+		key = "slow/" + key
+	}
 
-	for q, f := range s.feeds {
-		if q.node == gap.From {
-			f.gap = true
+	p.clients.Go(func() {
+		err := p.get(key)
+
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if err != nil && p.running() {
+			if w.update(); w.calm() && !w.calmSince.After(began) {
+				w.failf("requests: %s can't get %q: %v", p, key, err)
+			}
+		}
+	})
+}
+
+// get asks the owner of a key. Nodes disagree for a moment after each change, so it repeats a request
+// that certainly wasn't handled for up to a second. It returns nil if this node is not ready. The
+// caller doesn't hold mu.
+func (p *process) get(key string) error {
+	for began := time.Now(); ; time.Sleep(reaction / 10) {
+		members := p.sup.Members()
+		if members.Self().State != cluster.Ready {
+			return nil
+		}
+		owner, err := members.Owner(key)
+		if err != nil {
+			return err
+		}
+
+		ctx, cancel := context.WithTimeout(p.ctx, slowLookUpTime+reaction)
+		value, err := p.mesh.Request(ctx, owner.Node, "get", []byte(key))
+		cancel()
+
+		switch {
+		case err == nil && string(value) != key:
+			return fmt.Errorf("%s answers %q", owner.Node, value)
+		case err == nil || !mesh.NotHandled(err) || time.Since(began) >= reaction:
+			return err
 		}
 	}
 }
 
-// neighbourhood returns this node, its peers and their peers, sorted.
-func (p *process) neighbourhood() []cluster.Node {
-	nodes := map[cluster.Node]bool{p.node: true}
-	for n := range p.linked {
-		nodes[n] = true
-		maps.Copy(nodes, p.world.processAt(n).linked)
+func lookUp(_ context.Context, request mesh.Message) ([]byte, error) {
+	if request.Data[0] == 's' {
+		time.Sleep(slowLookUpTime)
+	} else {
+		time.Sleep(lookUpTime)
 	}
-	return slices.Sorted(maps.Keys(nodes))
+	return request.Data, nil
 }
 
-func (s *service) checkSettled() {
-	s.checkMembers()
-	s.checkOwners()
+// owners returns the owners of some keys.
+func (p *process) owners() (owners []cluster.Node) {
+	members := p.sup.Members()
+	for _, key := range []string{"a", "b", "c", "d", "e", "f", "g", "h"} {
+		owner, _ := members.Owner(key) // there may be no ready member
+		owners = append(owners, owner.Node)
+	}
+	return owners
+}
 
-	for q, f := range s.feeds {
-		hasListened := q == s.process || s.linked[q.node] || f.last > 0
-		if q.running() && hasListened && f.lacks(q.service.published) {
-			s.world.failf("topics: %s got the messages of %s up to %d of %d, and no notice of the gap", s, q, f.last, q.service.published)
+// inspectOwners checks that the ready nodes of a calm cluster agree a moment after each change.
+func (p *process) inspectOwners() {
+	w := p.world
+	if time.Since(w.lastEvent) < reaction {
+		return
+	}
+
+	for _, q := range w.running() {
+		if q != p && p.hasSteadyLink(q) {
+			p.hadLink[q] = true
+		}
+		if w.calm() && p.ready && q.ready && q.index < p.index {
+			p.checkSameOwners(q)
 		}
 	}
 }
 
-func (s *service) checkMembers() {
-	var nodes []cluster.Node
-	for _, m := range s.sup.Members().All() {
-		nodes = append(nodes, m.Node)
-		if m.State != cluster.Ready && len(s.linked) > 0 {
-			s.world.failf("members: %s sees %s as %s", s, m.Node, m.State)
-		}
-		if m.Linked != (m.Self || s.linked[m.Node]) {
-			s.world.failf("members: %s has Linked wrong in %+v", s, m)
-		}
-	}
-
-	if want := s.neighbourhood(); !slices.Equal(nodes, want) {
-		s.world.failf("members: %s sees %v; want %v", s, nodes, want)
+func (p *process) checkSameOwners(q *process) {
+	if here, there := p.owners(), q.owners(); !slices.Equal(here, there) {
+		p.world.failf("owners: %s has %v, but %s has %v", p, here, q, there)
 	}
 }
 
-// checkOwners checks the owners and the job among the nodes that this one sees.
-func (s *service) checkOwners() {
-	w, nodes := s.world, s.neighbourhood()
-	if s.runsJob && len(nodes) < w.majority() {
-		w.failf("singleton: %s runs the job with %d members", s, len(nodes))
-	}
-
-	copies := 0
+// checkOutcomes checks owners, singletons and requests among the nodes that this one sees, once the
+// cluster has settled. That includes each side of a partition.
+func (p *process) checkOutcomes() {
+	w, nodes := p.world, p.neighbourhood()
+	var members []*process
 	for _, n := range nodes {
 		q := w.processAt(n)
 		if !slices.Equal(q.neighbourhood(), nodes) {
 			return // that takes several missing links, and then nothing is promised
 		}
-		if here, there := s.owners(), q.service.owners(); !slices.Equal(here, there) {
-			w.failf("owners: %s has %v, but %s has %v", s, here, q, there)
-		}
-		if q.service.runsJob {
-			copies++
-		}
+		p.checkSameOwners(q)
+		members = append(members, q)
 	}
 
-	if len(nodes) >= w.majority() && copies != 1 {
-		w.failf("singleton: the job runs %d times among %v", copies, nodes)
+	for _, j := range w.jobs {
+		j.checkSettled(members)
+	}
+	if len(p.linked) < len(nodes)-1 {
+		return // nothing is forwarded
+	}
+	for _, key := range []string{"a", "b", "c"} {
+		p.clients.Go(func() { p.mustGet(key) })
 	}
 }
 
-func (s *service) owners() (owners []cluster.Node) {
-	for _, key := range []string{jobKey, "a", "b", "c", "d", "e"} {
-		owner, _ := s.sup.Owner(key) // a node that is alone may not be ready
-		owners = append(owners, owner.Node)
+// mustGet fails unless the request succeeds, or a step gets in its way.
+func (p *process) mustGet(key string) {
+	w, began := p.world, time.Now()
+	err := p.get(key)
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if err != nil && p.running() && w.lastChange.Before(began) {
+		w.failf("requests: %s can't get %q after the cluster has settled: %v", p, key, err)
 	}
-	return owners
 }

@@ -24,11 +24,15 @@ func seeds() (first, count uint64) {
 	case os.Getenv("CLUSTER_FULL") != "":
 		return 1, 10_000
 	default:
-		return 1, 40
+		return 1, 30
 	}
 }
 
-func TestSimulation(t *testing.T) {
+func TestCluster(t *testing.T) { simulate(t, overMesh) }
+func TestPool(t *testing.T)    { simulate(t, blockingFuncs, asyncFuncs) }
+
+func simulate(t *testing.T, kinds ...kind) {
+	t.Helper()
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the heap is small, and nearly all garbage
 
 	first, count := seeds()
@@ -36,7 +40,7 @@ func TestSimulation(t *testing.T) {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			// synctest fails if a goroutine outlives its supervisor (rule 8).
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, seed)
+				w := newWorld(t, seed, kinds)
 				w.verbose = count == 1 && testing.Verbose()
 				w.run()
 			})

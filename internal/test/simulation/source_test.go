@@ -29,7 +29,6 @@ const (
 	listed   listing = "listed"
 	unlisted listing = "unlisted"
 	kept     listing = "kept"
-	gone     listing = "gone"
 )
 
 // A condition is how a source is doing.
@@ -41,6 +40,7 @@ const (
 	malformed condition = "has only malformed records"
 	partial   condition = "gives empty partial answers"
 	empty     condition = "lists nobody"
+	elsewhere condition = "lists only another set of machines, which are down"
 	returning condition = "makes Run return an error"
 	panicking condition = "makes Run panic"
 )
@@ -50,26 +50,48 @@ const answerInterval = 23 * time.Second
 
 var errInjected = errors.New("an injected failure")
 
-// A source is a registry that all nodes ask.
+// A source is a registry. Each machine has its own copy of the answer, as of a hosts file.
 type source struct {
-	name      string
-	complete  bool
-	naming    naming
-	listings  []listing // by machine
-	deadSeed  string
-	balancer  int // the last byte of its address
+	name         string
+	complete     bool
+	hidesUnready bool
+	naming       naming
+	listings     []listing // by machine
+	deadSeed     string
+	balancer     int // the last byte of its address
+	condition    condition
+
+	copies []sourceCopy // by machine
+}
+
+// A sourceCopy is what a source tells one machine.
+type sourceCopy struct {
+	answer    cluster.Answer
 	condition condition
+	outdated  bool // it doesn't follow the source
 }
 
 func (w *world) newSource(i int) *source {
 	s := &source{
-		name: "ab"[i : i+1], complete: !w.oneIn(5), naming: w.pickNaming(), balancer: 1 + 100*i, condition: working,
+		name: "ab"[i : i+1], complete: !w.oneIn(6), hidesUnready: w.oneIn(8), condition: working,
+		naming: w.pickNaming(), listings: w.usualListings(), balancer: 1 + 100*i,
 		deadSeed: pick(w, "", "", "", "", silentIP, refusingIP, retiredName),
+		copies:   make([]sourceCopy, len(w.machines)),
 	}
-	s.listings = w.usualListings()
+	s.distribute(w.machines)
 
-	w.notef("source %s lists %v (complete: %t)", s.name, s.answer(w.machines).Nodes, s.complete)
+	w.notef("source %s lists %v (complete: %t, may hide unready nodes: %t)",
+		s.name, s.answer(w.machines).Nodes, s.complete, s.hidesUnready)
 	return s
+}
+
+// distribute updates the copies that follow the source.
+func (s *source) distribute(machines []*machine) {
+	for i, c := range s.copies {
+		if !c.outdated {
+			s.copies[i] = sourceCopy{answer: s.answer(machines), condition: s.condition}
+		}
+	}
 }
 
 func (w *world) usualListings() []listing {
@@ -83,6 +105,9 @@ func (w *world) usualListings() []listing {
 func (w *world) pickNaming() naming {
 	if w.kind != overMesh { // a pool has one connection for each name
 		return pick(w, byAddress, byAddress, byAddress, byNodeName, byHostName)
+	}
+	if w.orderly { // a balancer needn't lead a starting node to a running one
+		return pick(w, byAddress, byAddress, byAddress, byNodeName, byPublicIP, byHostName, byService)
 	}
 	return pick(w, byAddress, byAddress, byAddress, byNodeName, byPublicIP, byHostName, byService, byBalancer)
 }
@@ -107,7 +132,7 @@ func (s *source) target(m *machine) cluster.Node {
 }
 
 func (s *source) answer(machines []*machine) cluster.Answer {
-	a := cluster.Answer{Complete: s.complete}
+	a := cluster.Answer{Complete: s.complete, ReadyOnly: s.hidesUnready}
 	switch s.condition {
 	case working:
 		s.list(machines, &a)
@@ -117,6 +142,8 @@ func (s *source) answer(machines []*machine) cluster.Answer {
 		a.Skipped = []error{errInjected}
 	case partial:
 		a.Complete = false
+	case elsewhere:
+		a.Nodes = []cluster.Node{nodeAt(silentIP), nodeAt(refusingIP)}
 	case empty:
 	}
 	return a
@@ -137,8 +164,6 @@ func (s *source) list(machines []*machine, a *cluster.Answer) {
 			a.Nodes = append(a.Nodes, s.target(m))
 		case kept:
 			a.Keep = append(a.Keep, s.target(m))
-		case gone:
-			a.Gone = append(a.Gone, s.target(m))
 		case unlisted:
 		}
 	}
@@ -148,7 +173,6 @@ func (s *source) list(machines []*machine, a *cluster.Answer) {
 type watcher struct {
 	process  *process
 	topology *topology
-	revision int // makes Apply see a changed strategy
 }
 
 func (s watcher) Run(ctx context.Context, d cluster.Discovery) error {
@@ -159,17 +183,19 @@ func (s watcher) Run(ctx context.Context, d cluster.Discovery) error {
 			w.mu.Unlock()
 			return nil
 		}
-		answer, condition, stepped := source.answer(w.machines), source.condition, w.stepped
-		s.process.model.answered(s.topology, answer)
+		told, stepped := source.copies[s.process.machine.index], w.stepped
+		w.update()
+		s.process.model.answered(s.topology, told.answer)
+		w.update()
 		w.mu.Unlock()
 
-		switch condition {
+		switch told.condition {
 		case returning:
 			return errInjected
 		case panicking:
 			panic(errInjected)
 		default:
-			d.Report(answer)
+			d.Report(told.answer)
 		}
 
 		select {

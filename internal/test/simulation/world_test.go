@@ -18,13 +18,15 @@ const (
 	removeGrace    = 30 * time.Second // rule 2
 	redialInterval = 30 * time.Second // rule 4
 
-	// settleTime is how long after the last change everything wanted and reachable must be
-	// linked: one redialInterval, and a few seconds for peers to report each other. A fault, a
-	// repair, a source's new answer and the end of a grace are changes.
-	settleTime = 40 * time.Second
+	// settleTime is how long the cluster may take to recover from the last change: one redialInterval
+	// or the wait before a node joins alone, and some seconds for the peers to report each other. A
+	// step, a source's new answer and the end of a grace are changes.
+	settleTime = 45 * time.Second
 
 	// reaction is how long a supervisor may take to act on what it was told.
 	reaction = time.Second
+
+	inspectInterval = reaction / 2
 )
 
 // A kind is how the nodes of a world are linked.
@@ -48,32 +50,34 @@ type world struct {
 	tasks   sync.WaitGroup
 
 	usuallyListed int  // how many machines the sources list at first: one, or all
-	hasService    bool // the nodes run a singleton and use a topic
+	orderly       bool // no step is a fault
+	hasSecrets    bool // otherwise the meshes are insecure, which is much faster
 	sharesFuncs   bool // the topologies of a node share a funcs.Transport instead of setting their fields
 
 	// mu guards the fields below and all that they point to. The test's goroutine holds it
 	// except while it waits or calls a supervisor.
-	mu             sync.Mutex
-	machines       []*machine
-	processes      []*process // all that ever ran
-	sources        []*source
-	outages        map[[2]int]outage // the latest between two machines
-	stepped        chan struct{}     // closed and replaced after each step
-	lastChange     time.Time
-	lastDisconnect time.Time
-	deployment     *deployment // nil unless one is under way
-	jobEnded       time.Time
-	history        []string
-	failure        string // the first
+	mu         sync.Mutex
+	machines   []*machine
+	processes  []*process // all that ever ran
+	sources    []*source
+	jobs       []*job
+	outages    map[[2]int]outage    // the latest between two machines
+	resets     map[[2]int]time.Time // the same
+	stepped    chan struct{}        // closed and replaced after each step
+	lastChange time.Time
+	lastEvent  time.Time // when a link or a member last changed anywhere
+	calmSince  time.Time // zero from a fault until the cluster has recovered
+	history    []string
+	failure    string // the first
 }
 
 // A machine is one replica of the service. It keeps its name and its public address when it
 // restarts at a new address.
 type machine struct {
-	index    int
-	ip       string
-	hasMoved bool
-	process  *process // the latest
+	index       int
+	ip          string
+	wrongSecret bool
+	process     *process // the latest
 }
 
 func (m *machine) String() string   { return fmt.Sprint("n", m.index) }
@@ -87,14 +91,15 @@ func pick[T any](w *world, choices ...T) T { return choices[w.rand.IntN(len(choi
 
 func (w *world) oneIn(n int) bool { return w.rand.IntN(n) == 0 }
 
-func newWorld(t *testing.T, seed uint64) *world {
+func newWorld(t *testing.T, seed uint64, kinds []kind) *world {
 	t.Helper()
 	w := &world{
-		t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), network: meshtest.NewNetwork(t),
-		began: time.Now(), outages: map[[2]int]outage{}, stepped: make(chan struct{}),
+		t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), network: meshtest.NewNetwork(t), began: time.Now(),
+		outages: map[[2]int]outage{}, resets: map[[2]int]time.Time{}, stepped: make(chan struct{}),
 	}
-	w.kind = pick(w, overMesh, overMesh, overMesh, blockingFuncs, asyncFuncs)
-	w.hasService = w.kind == overMesh && w.oneIn(2)
+	w.kind = pick(w, kinds...)
+	w.orderly = w.kind == overMesh && w.oneIn(3)
+	w.hasSecrets = w.kind == overMesh && !w.orderly && w.oneIn(6)
 	w.sharesFuncs = w.kind != overMesh && w.oneIn(2)
 
 	delay := pick(w, 0, time.Millisecond, 20*time.Millisecond)
@@ -103,11 +108,16 @@ func newWorld(t *testing.T, seed uint64) *world {
 	for i := range pick(w, 3, 3, 3, 4, 4, 5) {
 		w.machines = append(w.machines, &machine{index: i, ip: w.freeIP()})
 	}
-	w.notef("%d nodes over %s, delay %s, service %t, funcs.Transport %t", len(w.machines), w.kind, delay, w.hasService, w.sharesFuncs)
+	w.notef("%d nodes over %s, delay %s, orderly %t, funcs.Transport %t",
+		len(w.machines), w.kind, delay, w.orderly, w.sharesFuncs)
 
 	w.usuallyListed = pick(w, 1, len(w.machines), len(w.machines))
-	for i := range pick(w, 1, 2) {
+	for i := range pick(w, 1, 1, 2) {
 		w.sources = append(w.sources, w.newSource(i))
+	}
+	if w.kind == overMesh {
+		w.calmSince = time.Now()
+		w.jobs = w.newJobs()
 	}
 	return w
 }
@@ -123,18 +133,27 @@ func (w *world) run() {
 	w.publish()
 
 	steps := w.chooseSteps()
-	for range 4 + w.rand.IntN(10) {
+	for range 4 + w.rand.IntN(8) {
 		w.pause()
 		pick(w, steps...)()
 		w.publish()
 	}
 
-	if !w.oneIn(4) {
-		w.pause()
-		w.repair()
-		w.publish()
+	w.pause()
+	if w.oneIn(4) {
+		w.settle()
 	}
+	w.repair()
 	w.settle()
+
+	// Nodes that have no way to find each other are separate clusters, until their lists meet.
+	if w.kind == overMesh && !w.calm() {
+		w.listEverywhere(pick(w, w.running()...).machine)
+		w.settle()
+		if !w.calm() {
+			w.failf("recovery: the ready nodes aren't one cluster")
+		}
+	}
 }
 
 // pause lets time pass between two steps. The choices lie on both sides of the library's timeouts.
@@ -146,17 +165,10 @@ func (w *world) pause() {
 
 	millis := pick(w, 0, 0, 30, 300, 1500, 1500, 4500, 4500, 13_000, 13_000, 33_000)
 	jitter := 1 + w.rand.IntN(1e7) // keeps a step from coinciding with the end of a grace
-	pause := time.Duration(millis)*time.Millisecond + time.Duration(jitter)
-	w.sleep(pause)
-
-	if w.hasService && pause > noticeTime+reaction {
-		for _, p := range w.running() {
-			p.service.checkMinority()
-		}
-	}
+	w.sleep(time.Duration(millis)*time.Millisecond + time.Duration(jitter))
 }
 
-// settle waits until nothing has changed for settleTime, and checks the links.
+// settle waits until nothing has changed for settleTime, and checks the result.
 func (w *world) settle() {
 	for time.Since(w.lastChange) < settleTime {
 		w.sleep(settleTime - time.Since(w.lastChange))
@@ -166,24 +178,82 @@ func (w *world) settle() {
 	for _, p := range w.running() {
 		p.checkSettled()
 	}
-	w.sleep(time.Microsecond)
+	if w.kind == overMesh && !w.calm() && w.isWhole() {
+		w.notef("the cluster is calm again")
+		w.calmSince = time.Now()
+	}
+	w.sleep(reaction + inspectInterval) // for the requests that the checks have made
 }
 
-// sleep lets the cluster run. It ends the test if a rule was broken.
+// calm reports whether all that has happened since the cluster was last whole was orderly.
+func (w *world) calm() bool { return !w.calmSince.IsZero() }
+
+// faultf notes a step that ends the calm.
+func (w *world) faultf(format string, args ...any) {
+	w.notef("fault: "+format, args...)
+	w.calmSince = time.Time{}
+}
+
+// sleep lets the cluster run, and inspects it regularly. It ends the test if a check has failed.
 func (w *world) sleep(d time.Duration) {
-	w.unlocked(func() {
-		time.Sleep(d)
-		synctest.Wait()
+	for end := time.Now().Add(d); ; {
+		w.unlocked(func() {
+			time.Sleep(min(time.Until(end), inspectInterval))
+			synctest.Wait()
+		})
+
+		w.update()
+		for _, p := range w.running() {
+			p.inspect()
+		}
+		for _, j := range w.jobs {
+			j.inspect()
+		}
+
+		if w.failure != "" {
+			w.t.FailNow()
+		}
+		if !time.Now().Before(end) {
+			return
+		}
+	}
+}
+
+// await lets the cluster run until f returns.
+func (w *world) await(f func()) {
+	done := make(chan struct{})
+	w.tasks.Go(func() {
+		defer close(done)
+		f()
 	})
 
-	for _, p := range w.running() {
-		p.inspect()
+	for pause := time.Duration(0); ; pause = min(2*pause+time.Millisecond, inspectInterval) {
+		w.sleep(pause)
+		select {
+		case <-done:
+			return
+		default:
+		}
 	}
-	if w.hasService {
-		w.checkJobPause()
+}
+
+// update brings the models up to date. Call it before asking them.
+func (w *world) update() {
+	running := w.running()
+	for _, p := range running {
+		p.model.expire()
 	}
-	if w.failure != "" {
-		w.t.FailNow()
+	if w.kind != overMesh {
+		return
+	}
+
+	for _, p := range running {
+		p.updateRemoval()
+	}
+	for _, p := range running {
+		if w.calm() && p.mayJoinAlone() {
+			w.faultf("%s has no link, and lists no member", p)
+		}
 	}
 }
 
@@ -196,6 +266,9 @@ func (w *world) unlocked(f func()) {
 // publish makes the network, the pools and the strategies follow a step.
 func (w *world) publish() {
 	w.updateNetwork()
+	for _, s := range w.sources {
+		s.distribute(w.machines)
+	}
 	for _, p := range w.running() {
 		clear(p.logged)
 		if p.pool != nil {
@@ -227,7 +300,9 @@ func (w *world) finish() {
 
 	history := strings.Join(w.history, "\n")
 	if w.failure != "" {
-		w.t.Errorf("seed %d: %s\n%s\nrepeat with: go test ./internal/test/simulation -v -seed %[1]d", w.seed, w.failure, history)
+		test, _, _ := strings.Cut(w.t.Name(), "/")
+		w.t.Errorf("seed %d: %s\n%s\nfor the logs: go test ./internal/test/simulation -run %s -v -seed %[1]d",
+			w.seed, w.failure, history, test)
 	} else if w.verbose {
 		w.t.Log("\n" + history)
 	}
@@ -236,13 +311,19 @@ func (w *world) finish() {
 // notef adds a line to the history, which ends with the first failure.
 func (w *world) notef(format string, args ...any) {
 	if w.failure == "" {
-		w.history = append(w.history, fmt.Sprintf("%8.3fs  ", time.Since(w.began).Seconds())+fmt.Sprintf(format, args...))
+		line := fmt.Sprintf(format, args...)
+		w.history = append(w.history, fmt.Sprintf("%8.3fs  %s", time.Since(w.began).Seconds(), line))
 	}
 }
 
 func (w *world) failf(format string, args ...any) {
-	if w.failure == "" {
-		w.notef("FAILED")
-		w.failure = fmt.Sprintf(format, args...)
+	if w.failure != "" {
+		return
 	}
+
+	w.notef("FAILED")
+	for _, p := range w.running() {
+		w.notef("    %s", p.describe())
+	}
+	w.failure = fmt.Sprintf(format, args...)
 }

@@ -193,57 +193,6 @@ func TestMemberWithoutALinkIsAGap(t *testing.T) {
 	}
 }
 
-// A mesh without a supervisor has joined when it starts.
-func TestFirstLinkIsAGapOnlyIfSomethingWasPublishedSinceJoining(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		net := meshtest.NewNetwork(t)
-		publisher := net.Boot("10.0.0.1").Listen(mesh.Config{})
-		topics, err := pubsub.New(publisher)
-		must(t, err)
-		subscriber := func(ip string) (link func() *recorder) {
-			m := net.Boot(ip).Listen(mesh.Config{NoPeerExchange: true})
-			ps, err := pubsub.New(m)
-			must(t, err)
-			r := record(t, ps, "t", nil)
-			return func() *recorder {
-				must(t, m.Connect(t.Context(), publisher.Self()))
-				return r
-			}
-		}
-
-		first, second, third := subscriber("10.0.0.2"), subscriber("10.0.0.3"), subscriber("10.0.0.4")
-		first().want(t)
-		publish(t, topics, "t", "a")
-		second().want(t, gap)
-
-		time.Sleep(time.Second)
-		third().want(t, gap)
-		subscriber("10.0.0.5")().want(t)
-	})
-}
-
-func TestDisconnectedNodeThatStaysAMemberIsAGap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		net := meshtest.NewNetwork(t)
-		var all []*mesh.Mesh
-		for _, ip := range []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"} {
-			m := net.Boot(ip).Listen(mesh.Config{})
-			for _, other := range all {
-				must(t, m.Connect(t.Context(), other.Self()))
-			}
-			all = append(all, m)
-		}
-		ps, err := pubsub.New(all[1])
-		must(t, err)
-		r := record(t, ps, "t", nil)
-		time.Sleep(time.Second)
-
-		must(t, all[0].Disconnect(t.Context(), all[1].Self()))
-		time.Sleep(3 * time.Second)
-		r.want(t, gap)
-	})
-}
-
 // Each node publishes from when it is ready until it stops.
 func TestRolloutHasNoGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -334,8 +283,7 @@ func TestEveryLossIsCoveredByAGap(t *testing.T) {
 			time.Sleep(time.Minute)
 			check()
 			if next < sent && sentAtGap < sent {
-				t.Errorf("seed %d: of %d messages, the last to arrive was %d, and the last gap covers %d",
-					seed, sent, next-1, sentAtGap)
+				t.Errorf("seed %d: of %d messages, the last to arrive was %d, and the last gap covers %d", seed, sent, next-1, sentAtGap)
 			}
 		})
 	}

@@ -20,8 +20,7 @@ func Example() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	config := mesh.Config{Bind: "127.0.0.1:0", Secrets: []string{mesh.NewSecret()}}
-	topologies := []cluster.Topology{{Name: "app", Strategy: static.Strategy{}}}
-	sup, err := cluster.Start(ctx, topologies, cluster.WithMesh(config))
+	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "app", Strategy: static.Strategy{}}}, cluster.WithMesh(config))
 	if err != nil {
 		panic(err)
 	}

@@ -14,8 +14,8 @@ import (
 
 const (
 	// The header and the code are part of the protocol; see SPEC.md of package mesh.
-	ownerHeader     = "owner-of"
-	errCodeNotOwner = mesh.ErrorCode("not_owner")
+	ownerHeader  = "owner-of"
+	codeNotOwner = mesh.ErrorCode("not_owner")
 
 	// The pause between two attempts doubles. Nodes usually agree again within a round trip.
 	firstPause = 2 * time.Millisecond
@@ -67,7 +67,7 @@ func (m Method[In, Out]) askOwner(
 	// The code must not reach the caller. If that is a responder and returned it, its own caller would
 	// repeat a request that was handled.
 	reply, err := c.Mesh().Request(ctx, owner.Node, m.Name, data, options...)
-	if errors.Is(err, errCodeNotOwner) {
+	if errors.Is(err, codeNotOwner) {
 		return nil, unhandledError{fmt.Errorf("%w: %s", ErrNotOwner, owner.Node)}
 	}
 	return reply, err
@@ -88,9 +88,7 @@ func (m Method[In, Out]) owns(c Cluster, key string) bool {
 
 // mayPass reports whether a request wasn't handled, for a reason that passes as members come and go.
 func mayPass(err error) bool {
-	passing := []error{
-		cluster.ErrNoOwner, ErrNotOwner, mesh.ErrNoNode, mesh.ErrDown, mesh.ErrStopping, mesh.ErrNoHandler,
-	}
+	passing := []error{cluster.ErrNoOwner, ErrNotOwner, mesh.ErrNoNode, mesh.ErrDown, mesh.ErrStopping, mesh.ErrNoHandler}
 	return mesh.NotHandled(err) && slices.ContainsFunc(passing, func(e error) bool { return errors.Is(err, e) })
 }
 

@@ -71,7 +71,7 @@ func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, erro
 
 	return c.Mesh().Respond(m.Name, func(ctx context.Context, msg mesh.Message) ([]byte, error) {
 		if key, ok := msg.Header[ownerHeader]; ok && !m.owns(c, key) {
-			return nil, errCodeNotOwner
+			return nil, codeNotOwner
 		}
 
 		var in In

@@ -162,12 +162,9 @@ func TestCallOwnerNeverRunsTwice(t *testing.T) {
 		do   func(ctx context.Context, a, b *node) error
 		want error
 	}{
-		"it fails":  {func(context.Context, *node, *node) error { return errOwn }, errOwn},
-		"it panics": {func(context.Context, *node, *node) error { panic("test panic") }, mesh.ErrPanicked},
-		"its link ends": {func(ctx context.Context, _, b *node) error {
-			b.host.Crash()
-			return ctx.Err()
-		}, mesh.ErrDown},
+		"it fails":      {func(context.Context, *node, *node) error { return errOwn }, errOwn},
+		"it panics":     {func(context.Context, *node, *node) error { panic("test panic") }, mesh.ErrPanicked},
+		"its link ends": {func(ctx context.Context, _, b *node) error { b.host.Crash(); return ctx.Err() }, mesh.ErrDown},
 		"its own call is refused": {func(ctx context.Context, a, b *node) error {
 			b.sees(a)
 			defer b.sees(b)
@@ -257,8 +254,7 @@ func TestForwardingUnderABurst(t *testing.T) {
 			}
 
 			callers.Wait()
-			took := time.Since(began)
-			if (deadlocks.Load() == 0) != passContext || failures.Load() > 0 || took > 3*time.Second {
+			if took := time.Since(began); (deadlocks.Load() == 0) != passContext || failures.Load() > 0 || took > 3*time.Second {
 				t.Errorf("passing the context: %v; %d deadlocks and %d other failures in %s",
 					passContext, deadlocks.Load(), failures.Load(), took)
 			}

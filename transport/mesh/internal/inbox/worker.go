@@ -113,8 +113,7 @@ func (w *worker) respond() {
 	w.protect(func() {
 		data, err := w.handler.Func(w.request, &w.msg)
 		if err != nil {
-			failure := wire.Failure{Code: w.in.server.CodeOf(err), Text: err.Error()}
-			w.status, w.result = wire.StatusError, failure.Encode()
+			w.status, w.result = wire.StatusError, wire.Failure{Code: w.in.server.CodeOf(err), Text: err.Error()}.Encode()
 		} else {
 			w.status, w.result = wire.StatusOK, data
 		}

@@ -59,22 +59,6 @@ func (l *Link) Send(ctx context.Context, mode outbox.Mode, m *wire.Message) erro
 	return err
 }
 
-// Offer is a quicker Send with outbox.NoWait, for a one-way message that goes to many links. frame is
-// its whole frame. The caller counts the message, and tries Send if Offer reports false.
-func (l *Link) Offer(m *wire.Message, frame []byte) bool {
-	limits, key := &l.credit.Limits, wire.Key{Subject: m.Subject}
-	cost := limits.Cost(key, m.Size())
-	if m.Size() > wire.MaxSmall || len(m.Data) > limits.MaxMessage || l.credit.Spend(l.ctx, key, cost, false) != nil {
-		return false
-	}
-
-	if l.out.Send(l.ctx, outbox.NoWait, frame, nil) != nil {
-		l.returnCredit(wire.Credit{Key: key, Amount: cost})
-		return false
-	}
-	return true
-}
-
 func (l *Link) sendWhole(ctx context.Context, mode outbox.Mode, m *wire.Message) error {
 	return l.out.Send(ctx, mode, m.Head(make([]byte, 0, 64)), m.Data)
 }

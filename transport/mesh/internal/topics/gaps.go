@@ -18,6 +18,7 @@ const UnlinkedTime = 2 * time.Second
 type absence struct {
 	from     *wire.Hello // has at least the instance and the node
 	since    time.Time
+	left     bool // in good order, so it publishes no more; peers may list it a little longer
 	reported bool
 }
 
@@ -51,14 +52,14 @@ func (h *Hub) LinkUp(peer *wire.Hello, l *link.Link) {
 	h.peers = append(slices.Clip(h.peers), &recipient{node: peer.Node, link: l})
 }
 
-// LinkDown removes a link that has been closed. left is true if the link has ended in good order, or
-// if this node is leaving. A peer that stays a member still becomes a gap, because it may publish on.
+// LinkDown removes a link that has been closed. left is true if the peer has left in good order, or
+// if this node is leaving.
 func (h *Hub) LinkDown(peer *wire.Hello, l *link.Link, left bool) {
 	h.mu.Lock()
 	h.peers = slices.DeleteFunc(slices.Clone(h.peers), func(r *recipient) bool { return r.link == l })
 	h.mu.Unlock()
 
-	h.absent[peer.Instance] = &absence{from: peer, since: time.Now()}
+	h.absent[peer.Instance] = &absence{from: peer, since: time.Now(), left: left}
 	if !left {
 		h.options.Inbox.Gap(peer)
 	}
@@ -110,7 +111,7 @@ func (h *Hub) checkAbsent(members []transport.Record) {
 			if a.reported { // it may have published since
 				in.Gap(a.from)
 			}
-		case !a.reported && time.Since(a.since) >= UnlinkedTime:
+		case !a.left && !a.reported && time.Since(a.since) >= UnlinkedTime:
 			a.reported = true
 			in.Gap(a.from)
 		}

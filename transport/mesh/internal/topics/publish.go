@@ -81,17 +81,17 @@ func (h *Hub) Publish(ctx context.Context, p *Publication) error {
 
 	buf := h.buffers.Get().(*[]byte)
 	defer h.recycle(buf)
-	var m wire.Message
-	*buf = m.SetPublication(*buf, p.Topic, p.Header, p.Data)
+	*buf = wire.AppendPublication((*buf)[:0], p.Topic, p.Data)
+	m := wire.Message{Type: wire.TypeMessage, Subject: wire.TopicSubject, Header: p.Header, Data: *buf}
 
 	var slow []*recipient
-	var reached int64
+	reached := false
 	try := func(r *recipient) {
 		switch {
 		case r.behind.Load() && r.skips():
 			h.options.Unsent.Add(1)
-		case r.link.Offer(&m, *buf):
-			reached++
+		case r.link.Send(ctx, outbox.NoWait, &m) == nil:
+			reached = true
 		default:
 			slow = append(slow, r)
 		}
@@ -103,11 +103,10 @@ func (h *Hub) Publish(ctx context.Context, p *Publication) error {
 		try(r)
 	}
 
-	h.options.Sent.Add(reached)
 	if len(slow) == 0 {
 		return nil
 	}
-	return h.finish(ctx, slow, h.await(ctx, slow, m, p.MaxWait), reached > 0)
+	return h.finish(ctx, slow, h.await(ctx, slow, m, p.MaxWait), reached)
 }
 
 // begin counts a publication as under way, and returns its recipients. A link that comes up later
@@ -141,8 +140,8 @@ func (h *Hub) recycle(buf *[]byte) {
 
 // await sends to all slow recipients at once, and returns the result for each.
 func (h *Hub) await(ctx context.Context, slow []*recipient, m wire.Message, maxWait time.Duration) []error {
-	waits := int64(1 + len(m.Data)/bytesPerWait)
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(int64(maxWait), math.MaxInt64/waits)*waits))
+	waits := time.Duration(1 + len(m.Data)/bytesPerWait)
+	ctx, cancel := context.WithTimeout(ctx, min(maxWait, math.MaxInt64/waits)*waits)
 	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
 
@@ -171,7 +170,7 @@ func (h *Hub) finish(ctx context.Context, slow []*recipient, results []error, re
 		case gaveUp && ctx.Err() == nil:
 			r.fallBehind()
 			h.options.Unsent.Add(1)
-			h.options.Log.Limited(slog.LevelWarn, "skipping a slow node for publications until it has caught up",
+			h.options.Log.Limited(slog.LevelWarn, "a node is too slow for publications, skipping it until it has caught up",
 				string(r.node), "node", r.node)
 		case !gaveUp && (errors.Is(err, link.ErrStopping) || errors.Is(err, link.ErrDown)):
 		default:

@@ -50,7 +50,6 @@ type Options struct {
 	Inbox    *inbox.Server
 	Tracing  *header.Tracing
 	Log      *ratelog.Logger
-	Sent     *atomic.Int64 // counts the publications, once for each node
 	Unsent   *atomic.Int64 // counts the publications that a node is skipped for
 	Loopback func() (*link.Link, error)
 	// Failed returns the error for a node that a publication hasn't reached.

@@ -9,14 +9,9 @@ import (
 // TopicSubject is the subject of the messages that carry publications.
 const TopicSubject = "$pubsub"
 
-// SetPublication makes m a publication, and returns its whole frame, which it encodes into buf.
-func (m *Message) SetPublication(buf []byte, topic string, h Header, data []byte) (frame []byte) {
-	*m = Message{Type: TypeMessage, Subject: TopicSubject, Header: h}
-	head := m.Head(buf)
-	frame = append(appendName(head, topic), data...)
-	binary.BigEndian.PutUint32(frame[2:], uint32(len(frame)-HeaderSize))
-	m.Data = frame[len(head):]
-	return frame
+// AppendPublication appends the data of a message to TopicSubject.
+func AppendPublication(b []byte, topic string, data []byte) []byte {
+	return append(appendName(b, topic), data...)
 }
 
 // DecodePublication splits the data of a message to TopicSubject.

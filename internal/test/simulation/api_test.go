@@ -1,0 +1,159 @@
+package simulation_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/funcs"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// This file starts and configures a supervisor, and reads its events.
+
+// A link is what events are about. Each topology with the three functions has its own.
+type link struct {
+	node cluster.Node
+	pool string // its topology; empty for the supervisor's transport
+}
+
+func newLink(n cluster.Node, topology string, pool bool) link {
+	if !pool {
+		topology = ""
+	}
+	return link{n, topology}
+}
+
+func (p *process) meshConfig() mesh.Config {
+	c := mesh.Config{Advertise: p.machine.ip}
+	if p.world.hasSecrets {
+		p.secret = "the secret of the cluster"
+		if p.machine.wrongSecret {
+			p.secret = "the wrong secret of " + p.machine.String()
+		}
+		c.Secrets = []string{p.secret}
+	}
+	if p.world.verbose {
+		c.Logger = slog.New(logChecker{process: p, unchecked: true})
+	}
+	return p.host.Config(c)
+}
+
+func (p *process) startSupervisor() (err error) {
+	log := slog.New(logChecker{process: p})
+
+	// The model never forgets a hint, so the TTL has to outlast the longest seed.
+	options := []cluster.Option{cluster.WithLogger(log), cluster.WithHintTTL(time.Hour)}
+
+	var own cluster.Transport
+	switch pool := p.pool; {
+	case pool == nil && p.wrapped:
+		own, err = mesh.Listen(p.meshConfig())
+	case pool == nil:
+		options = append(options, cluster.WithMesh(p.meshConfig()))
+	case p.world.sharesFuncs:
+		own, err = funcs.New(funcs.Config{
+			Self: p.node, Connect: pool.connect, Disconnect: pool.disconnect, ListNodes: pool.list, Logger: log,
+		})
+	}
+	if err != nil {
+		return err
+	}
+	if own != nil && p.wrapped {
+		own = struct{ cluster.Transport }{own}
+	}
+	if own != nil {
+		options = append(options, cluster.WithTransport(own))
+	}
+
+	var topologies []cluster.Topology
+	for _, t := range p.applied() {
+		topologies = append(topologies, p.configure(t))
+	}
+	if p.sup, err = cluster.New(topologies, options...); err != nil {
+		return err
+	}
+
+	if p.pool == nil {
+		p.mesh = p.sup.Mesh() // which finds it inside a wrapper, too
+		p.startService()
+	}
+	return p.sup.Start(p.ctx)
+}
+
+// waitStopped waits for the supervisor, and closes a mesh that it doesn't own.
+func (p *process) waitStopped() error {
+	err := p.sup.Wait()
+	if p.pool == nil && p.wrapped {
+		err = errors.Join(err, p.mesh.Close())
+	}
+	return err
+}
+
+func (p *process) configure(t *topology) cluster.Topology {
+	c := cluster.Topology{Name: t.name, Strategy: watcher{p, t}}
+	if p.pool != nil && !p.world.sharesFuncs {
+		c.Self, c.Connect, c.Disconnect, c.ListNodes = p.node, p.pool.connect, p.pool.disconnect, p.pool.list
+	}
+	return c
+}
+
+func (p *process) set(t *topology) {
+	p.call("Set", func() error { return p.sup.Set(p.configure(t)) })
+}
+
+func (p *process) remove(t *topology) {
+	p.removeTopology(t)
+	p.call("Remove", func() error { return p.sup.Remove(t.name) })
+}
+
+func (p *process) call(name string, f func() error) {
+	var err error
+	p.world.unlocked(func() { err = f() })
+	if err != nil {
+		p.world.failf("%s: %s: %v", p, name, err)
+	}
+}
+
+func (p *process) runSingleton(ctx context.Context, j *job, run func(context.Context) error) error {
+	return p.sup.RunSingleton(ctx, cluster.Singleton{
+		Name: j.name, MinMembers: j.minMembers, Rebalance: j.rebalance, Run: run,
+	})
+}
+
+// linkedNodes returns the nodes that the supervisor shows as linked, sorted.
+func (p *process) linkedNodes() (nodes []cluster.Node) {
+	for _, m := range p.sup.Members().All() {
+		if m.Linked && !m.Self {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return slices.Compact(nodes)
+}
+
+// observe checks an event.
+func (p *process) observe(event cluster.Event) {
+	w := p.world
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !p.running() {
+		return
+	}
+
+	switch e := event.(type) {
+	case cluster.CurrentLinks:
+		for _, l := range e.Links {
+			p.connected(newLink(l.Node, l.Topology, l.Pool))
+		}
+	case cluster.NodeConnected:
+		p.connected(newLink(e.Node, e.Topology, e.Pool))
+	case cluster.NodeDisconnected:
+		p.disconnected(newLink(e.Node, e.Topology, e.Pool), e.Cause)
+	default:
+		return
+	}
+	w.lastEvent = time.Now()
+}

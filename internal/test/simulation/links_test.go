@@ -1,0 +1,159 @@
+package simulation_test
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+)
+
+// This file checks the links of a mesh: that none ends without a reason, and that those come up that
+// have to.
+
+const (
+	harmlessOutage = 5 * time.Second  // ends no link
+	noticeTime     = 11 * time.Second // until a cut or a silent host is noticed
+	resetTime      = 2 * time.Second  // how long a peer whose link was reset may stay a member
+)
+
+// processAt returns the latest process with an address.
+func (w *world) processAt(n cluster.Node) *process {
+	for _, p := range slices.Backward(w.processes) {
+		if p.node == n {
+			return p
+		}
+	}
+	return nil
+}
+
+func (p *process) isLinked(q *process) bool { return !p.linked[q.node].IsZero() }
+
+// canLink reports whether the network and the secrets allow a link.
+func (p *process) canLink(q *process) bool {
+	return q.running() && !p.world.isCut(p.machine, q.machine) && p.secret == q.secret
+}
+
+// mayBreak reports whether the outage can explain that a link ends now.
+func (o outage) mayBreak(linked time.Time) bool {
+	if o.active {
+		o.ended = time.Now()
+	}
+	hitHandshake := linked.After(o.began.Add(-reaction))
+	harmful := o.ended.Sub(o.began) > harmlessOutage || hitHandshake
+	return harmful && time.Since(o.ended) < noticeTime
+}
+
+// mayLose reports whether anything but a reset can end the link with q now.
+func (p *process) mayLose(q *process) bool {
+	w, since := p.world, p.linked[q.node]
+
+	// The link may lead to an earlier process at that address, whose last packets were under way.
+	hasEnded := slices.ContainsFunc(w.processes, func(r *process) bool {
+		return r.node == q.node && !r.running() && since.Before(r.ended.Add(harmlessOutage))
+	})
+	return hasEnded || w.outages[pairOf(p.machine, q.machine)].mayBreak(since) || p.mayLeave() || q.mayLeave()
+}
+
+// hasSteadyLink reports whether both ends have known of their link for a while, and nothing threatens it.
+func (p *process) hasSteadyLink(q *process) bool {
+	w, pair := p.world, pairOf(p.machine, q.machine)
+	if !q.running() || w.outages[pair].active || time.Since(w.outages[pair].ended) < noticeTime {
+		return false
+	}
+	if time.Since(p.lostToReset[q]) < resetTime {
+		return !p.mayLeave() && !q.mayLeave()
+	}
+	return p.isLinked(q) && time.Since(p.linked[q.node]) > reaction && !p.mayLose(q)
+}
+
+func (p *process) checkDisconnect(n cluster.Node, cause error) {
+	w, q := p.world, p.world.processAt(n)
+	w.update()
+
+	switch {
+	case p.mayLose(q):
+	case time.Since(w.resets[pairOf(p.machine, q.machine)]) < reaction:
+		if p.hasSteadyLink(q) {
+			p.lostToReset[q] = time.Now()
+		}
+	default:
+		w.failf("healthy links stay: %s lost %s: %v", p, q, cause)
+	}
+}
+
+func (p *process) checkLinks() {
+	w := p.world
+	for n := range p.linked {
+		if q := w.processAt(n); !p.canLink(q) {
+			w.failf("dead links end: %s is still linked with %s", p, q)
+		}
+	}
+
+	for _, q := range w.running() {
+		if q == p || p.isLinked(q) || !p.canLink(q) || p.isOut() || q.isOut() {
+			continue
+		}
+		if reason := p.reasonToLink(q); reason != "" {
+			w.failf("rule 4: %s isn't linked with %s, although %s\n%s", p, q, reason, p.sup.Explain(q.node))
+		}
+	}
+}
+
+// dials reports whether a listed target is certain to lead this process to q.
+func (p *process) dials(q *process) bool {
+	return p.model.lists(func(target cluster.Node, e *entry) bool {
+		return leadsTo(target, q) && !e.keep && !isBalancer(target)
+	})
+}
+
+// reasonToLink says why this process has to link with q, if it has to.
+func (p *process) reasonToLink(q *process) string {
+	w := p.world
+	isCommonPeer := func(r *process) bool { return r.isLinked(p) && r.isLinked(q) }
+	isOwnBalancer := func(target cluster.Node, _ *entry) bool {
+		return slices.ContainsFunc(w.sources, func(s *source) bool { return target == nodeAt(s.balancerIP()) })
+	}
+	allAccept := !w.hasFaults() && !slices.ContainsFunc(w.running(), (*process).isOut)
+
+	switch {
+	case p.dials(q):
+		return "a source lists it"
+	case slices.ContainsFunc(w.running(), isCommonPeer):
+		return "they have a common peer"
+	case p.hadLink[q] && !p.model.hasEverDropped(q) && !p.wasRemovable() && !q.wasRemovable():
+		return "it is a lost peer"
+	case len(p.linked) == 0 && allAccept && p.model.lists(isOwnBalancer):
+		return "a listed balancer leads to it"
+	}
+	return ""
+}
+
+// neighbourhood returns this node, its peers and their peers, sorted.
+func (p *process) neighbourhood() []cluster.Node {
+	nodes := map[cluster.Node]time.Time{p.node: {}}
+	for n := range p.linked {
+		nodes[n] = time.Time{}
+		maps.Copy(nodes, p.world.processAt(n).linked)
+	}
+	return slices.Sorted(maps.Keys(nodes))
+}
+
+func (p *process) checkMembers() {
+	w := p.world
+	var nodes []cluster.Node
+	for _, m := range p.sup.Members().All() {
+		nodes = append(nodes, m.Node)
+		q := w.processAt(m.Node)
+		if (m.State == cluster.Ready) != q.ready {
+			w.failf("members: %s sees %s as %s", p, q, m.State)
+		}
+		if m.Linked != (m.Self || p.isLinked(q)) {
+			w.failf("members: %s has Linked wrong in %+v", p, m)
+		}
+	}
+
+	if want := p.neighbourhood(); !slices.Equal(nodes, want) {
+		w.failf("members: %s sees %v; want %v", p, nodes, want)
+	}
+}

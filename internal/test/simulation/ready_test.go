@@ -1,0 +1,203 @@
+package simulation_test
+
+import (
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+)
+
+// This file says who is in the cluster, after "Removal" and "Ready" in DESIGN.md:
+//
+// A ready node is removed when one of its own sources has dropped it, that source's answer lists a
+// ready peer that it is linked with, and no node lists it. It links with no node until one of its own
+// sources lists it.
+//
+// The model doesn't know the order of what happens within a moment, or what a dial has shown. So it
+// has the rule twice: when a node may be removed, and when it must be.
+
+// leaveTime is how long a removed node may wait for its singletons, a sync and requests.
+const leaveTime = 2*stopTime + noticeTime
+
+// updateRemoval follows the rule for when a node may be removed.
+func (p *process) updateRemoval() {
+	switch {
+	case p.listsForCertain(p):
+		p.mayBeRemoved = false
+	case !p.mayBeRemoved && slices.ContainsFunc(p.model.topologies, p.mayRemove) && !p.isListedByPeer():
+		p.world.notef("    %s may be removed", p)
+		p.mayBeRemoved = true
+	}
+
+	if p.mayBeRemoved {
+		p.lastRemovable = time.Now()
+	}
+}
+
+// mayRemove reports whether a source has dropped this node, and lists another that may be its peer.
+func (p *process) mayRemove(t *topology) bool {
+	if t.removed || t.source.hidesUnready {
+		return false
+	}
+
+	isPeer := func(target cluster.Node) bool {
+		for n := range p.linked {
+			if leadsTo(target, p.world.processAt(n)) {
+				return true
+			}
+		}
+		return false
+	}
+	for target := range t.dropped {
+		if standsFor(target, p) {
+			return slices.ContainsFunc(t.lastList, isPeer)
+		}
+	}
+	return false
+}
+
+// listsForCertain reports whether this process has had time to learn that its sources list q. No dial
+// shows where a kept alias leads, and a balancer may always choose another node.
+func (p *process) listsForCertain(q *process) bool {
+	return p.model.lists(func(target cluster.Node, e *entry) bool {
+		isAddress := target.Addr() == q.node.Addr()
+		isDialled := leadsTo(target, q) && !e.keep && !isBalancer(target)
+		return (isAddress || isDialled) && time.Since(e.since) > reaction
+	})
+}
+
+func (p *process) isListedByPeer() bool {
+	return slices.ContainsFunc(p.world.running(), func(q *process) bool {
+		return q != p && q.listsForCertain(p) && q.hasSteadyLink(p)
+	})
+}
+
+// mustBeRemoved follows the rule for when a ready node must be removed.
+func (p *process) mustBeRemoved() bool {
+	w := p.world
+	peers := slices.DeleteFunc(w.running(), func(q *process) bool { return !p.isLinked(q) })
+	if p.mayList(p) || slices.ContainsFunc(peers, func(q *process) bool { return q.mayList(p) }) {
+		return false
+	}
+
+	isReadyPeer := func(target cluster.Node) bool {
+		return slices.ContainsFunc(peers, func(q *process) bool { return q.ready && standsFor(target, q) })
+	}
+	return slices.ContainsFunc(p.applied(), func(t *topology) bool {
+		a := t.lastAnswer
+		return a.Complete && !t.source.hidesUnready && slices.ContainsFunc(a.Nodes, isReadyPeer) && p.knowsOfDrop(t)
+	})
+}
+
+// knowsOfDrop reports whether a source has dropped a name that this node knew as its own.
+func (p *process) knowsOfDrop(t *topology) bool {
+	for target, e := range t.dropped {
+		if standsFor(target, p) && (target.Addr() == p.node.Addr() || !e.keep) {
+			return true
+		}
+	}
+	return false
+}
+
+func (p *process) mayList(q *process) bool {
+	return p.model.wants(func(target cluster.Node, _ *entry) bool { return leadsTo(target, q) })
+}
+
+func (p *process) wasRemovable() bool { return !p.lastRemovable.IsZero() }
+
+// mayLeave reports whether a removal may be under way.
+func (p *process) mayLeave() bool { return time.Since(p.lastRemovable) < leaveTime }
+
+// isOut reports whether the node is not ready, and the rule allows that it was removed.
+func (p *process) isOut() bool { return p.mayBeRemoved && !p.ready }
+
+// isMember reports whether the node is ready, and is going to stay.
+func (p *process) isMember() bool { return p.ready && !p.draining && !p.mayBeRemoved }
+
+// isToldOf reports whether the latest answers have a target that is certain to lead this node to q.
+func (p *process) isToldOf(q *process) bool {
+	leadsThere := func(target cluster.Node) bool { return leadsTo(target, q) && !isBalancer(target) }
+	return slices.ContainsFunc(p.applied(), func(t *topology) bool {
+		return slices.ContainsFunc(t.lastAnswer.Nodes, leadsThere)
+	})
+}
+
+func (p *process) isToldOfMember() bool {
+	return slices.ContainsFunc(p.world.running(), func(q *process) bool {
+		return q != p && q.isMember() && p.isToldOf(q)
+	})
+}
+
+// mayJoinAlone reports whether a node that starts or returns has no sure way to find the others. It
+// may then become a second cluster, so its start isn't orderly.
+func (p *process) mayJoinAlone() bool {
+	isWaiting := slices.ContainsFunc(p.applied(), func(t *topology) bool { return !t.hasAnswered })
+	staysOut := p.isOut() && !p.mayList(p)
+	if p.hasFoundOthers || len(p.linked) > 0 || p.draining || isWaiting || staysOut || p.isToldOfMember() {
+		return false
+	}
+
+	// While nobody else is ready, it is enough that all find the oldest process.
+	running := p.world.running()
+	if slices.ContainsFunc(running, func(q *process) bool { return q != p && q.ready }) {
+		return true
+	}
+	oldest := running[0]
+	return !p.ready && (oldest.mayBeRemoved || p != oldest && !p.isToldOf(oldest))
+}
+
+// hasFaults reports whether the network or a secret keeps some nodes apart.
+func (w *world) hasFaults() bool {
+	return w.cutCount() > 0 || slices.ContainsFunc(w.machines, func(m *machine) bool { return m.wrongSecret })
+}
+
+// isWhole reports whether all nodes that aren't removed are ready and linked with each other.
+func (w *world) isWhole() bool {
+	in := slices.DeleteFunc(w.running(), (*process).isOut)
+	isApart := func(p *process) bool { return !p.ready || len(p.linked) != len(in)-1 }
+	return !w.hasFaults() && len(in) > 0 && !slices.ContainsFunc(in, isApart)
+}
+
+// setReady checks a change of this node's own state.
+func (p *process) setReady(ready bool) {
+	w := p.world
+	w.update()
+	w.notef("    %s is ready: %t", p, ready)
+	if !ready && w.calm() && !p.draining && !p.mayLeave() {
+		w.failf("ready: %s is no longer ready, although it isn't removed", p)
+	}
+
+	p.ready = ready
+	p.hasFoundOthers = ready && len(p.linked) > 0
+	w.update()
+}
+
+// checkReadiness runs once the cluster has settled.
+func (p *process) checkReadiness() {
+	w := p.world
+	works := func(t *topology) bool { return p.told(t).condition == working }
+	hasAnswer := !slices.ContainsFunc(p.applied(), func(t *topology) bool { return !works(t) })
+
+	switch {
+	case p.ready && p.mustBeRemoved():
+		w.failf("removal: %s is ready, although its source has dropped it and nobody lists it", p)
+	case p.ready && p.isHalfConnected():
+		w.failf("ready: %s is ready, although it is linked with fewer than half of the members", p)
+	case p.ready || w.hasFaults():
+	case p.mayBeRemoved && len(p.linked) > 0:
+		w.failf("removal: %s is not ready, but still has links", p)
+	case !p.mayBeRemoved && hasAnswer:
+		w.failf("ready: %s is not ready, although it isn't removed", p)
+	}
+}
+
+// isHalfConnected reports whether each peer is linked with more than twice as many nodes as this one,
+// whether or not they count themselves.
+func (p *process) isHalfConnected() bool {
+	for n := range p.linked {
+		if 2*(len(p.linked)+1) >= len(p.world.processAt(n).linked)+1 {
+			return false
+		}
+	}
+	return len(p.linked) > 0
+}

@@ -1,0 +1,205 @@
+package simulation_test
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+const (
+	jobStopTime = 300 * time.Millisecond // how long a job runs on after its context has ended
+	jobFailTime = 50 * time.Millisecond  // how long it runs on a machine where it fails
+
+	failoverTime = 3 * time.Second  // from a failure until a healthy node runs the job
+	stableTime   = 25 * time.Second // after which a majority allows only one copy
+)
+
+// A job is a singleton.
+type job struct {
+	world      *world
+	name       string
+	minMembers int
+	rebalance  bool
+	failsOn    *machine // nil if it works everywhere
+	offeredOn  map[*machine]bool
+
+	offers      map[*process]*offer
+	copies      map[*process]bool // where the function hasn't returned
+	lastOverlap time.Time
+	wantedSince time.Time // since when it could run, but doesn't; otherwise zero
+}
+
+// An offer is a call of RunSingleton.
+type offer struct {
+	since    time.Time
+	cancel   context.CancelFunc
+	returned chan struct{}
+}
+
+func (w *world) majority() int { return len(w.machines)/2 + 1 }
+
+func (w *world) newJobs() []*job {
+	jobs := []*job{
+		{name: "the majority's job", minMembers: w.majority()},
+		{name: "the small job", minMembers: 1, rebalance: w.oneIn(4)},
+	}
+	if m := pick(w, w.machines...); w.oneIn(3) && checkFailover {
+		jobs = append(jobs, &job{name: "the failing job", minMembers: 1, failsOn: m})
+	}
+
+	for _, j := range jobs {
+		j.world, j.offeredOn, j.offers, j.copies = w, map[*machine]bool{}, map[*process]*offer{}, map[*process]bool{}
+		var offering []*machine
+		share := pick(w, 0, 2, 3, 4, 4) // in quarters
+		for _, m := range w.machines {
+			if w.rand.IntN(4) < share || !someDontOffer {
+				j.offeredOn[m], offering = true, append(offering, m)
+			}
+		}
+		w.notef("%s is offered on %s (rebalance: %t, fails on: %v)", j.name, offering, j.rebalance, j.failsOn)
+	}
+	return jobs
+}
+
+func (j *job) offer(p *process) {
+	ctx, cancel := context.WithCancel(p.ctx)
+	o := &offer{since: time.Now(), cancel: cancel, returned: make(chan struct{})}
+	j.offers[p] = o
+
+	j.world.tasks.Go(func() {
+		defer close(o.returned)
+		err := p.runSingleton(ctx, j, func(ctx context.Context) error { return j.run(ctx, p) })
+
+		j.world.mu.Lock()
+		defer j.world.mu.Unlock()
+		if ctx.Err() == nil && (err != nil || !p.draining) {
+			j.world.failf("singleton: RunSingleton of %s has returned on %s: %v", j.name, p, err)
+		}
+	})
+}
+
+func (j *job) withdraw(p *process) {
+	o := j.offers[p]
+	delete(j.offers, p)
+	o.cancel()
+	j.world.await(func() { <-o.returned })
+}
+
+// run is the singleton's function.
+func (j *job) run(ctx context.Context, p *process) error {
+	w := j.world
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	j.copies[p] = true
+	defer delete(j.copies, p)
+	w.update()
+	j.checkOverlap()
+
+	if p.machine == j.failsOn {
+		w.unlocked(func() { time.Sleep(jobFailTime) })
+		return errInjected
+	}
+
+	w.notef("    %s starts on %s", j.name, p)
+	j.wantedSince = time.Time{}
+	w.unlocked(func() { <-ctx.Done() })
+
+	w.update()
+	j.checkOverlap()
+	mustStay := !j.rebalance && j.isCandidate(p) && time.Since(j.lastOverlap) > reaction
+	if mustStay && checkSingletonStays {
+		w.failf("singleton: %s is cancelled on %s, which is linked with enough nodes", j.name, p)
+	}
+
+	w.unlocked(func() { time.Sleep(jobStopTime) })
+	j.checkOverlap()
+	w.notef("    %s ends on %s", j.name, p)
+	return nil
+}
+
+// runsOn returns the processes with a copy. The goroutines of a killed process don't count.
+func (j *job) runsOn() []*process {
+	return slices.DeleteFunc(slices.Clone(j.world.processes), func(p *process) bool { return !j.copies[p] || p.killed })
+}
+
+func (j *job) checkOverlap() {
+	w := j.world
+	if len(j.copies) < 2 {
+		return
+	}
+	j.lastOverlap = time.Now()
+
+	switch copies := j.runsOn(); {
+	case len(copies) < 2:
+	case w.calm():
+		w.failf("singleton: %s runs on %s", j.name, copies)
+	case j.minMembers == w.majority() && w.stableFor(stableTime) && checkMajority:
+		w.failf("singleton: %s runs on %s, although the network has been stable for %s", j.name, copies, stableTime)
+	}
+}
+
+// isCandidate reports whether a node is certain to be ready, and linked with enough nodes that offer.
+func (j *job) isCandidate(p *process) bool {
+	w := j.world
+	offers := func(q *process) bool {
+		return q.running() && j.offers[q] != nil && (q == p || time.Since(j.offers[q].since) > reaction)
+	}
+	if !offers(p) || !p.ready || p.draining || p.mayLeave() || p.machine == j.failsOn {
+		return false
+	}
+
+	steady, offering := 0, 1
+	for _, q := range w.running() {
+		if q != p && p.hasSteadyLink(q) {
+			steady++
+			if offers(q) {
+				offering++
+			}
+		}
+	}
+
+	// A node that has lost half of its links may stop being ready at any moment.
+	allCanLink := w.cutCount() == 0 && w.stableFor(settleTime)
+	return offering >= j.minMembers && (allCanLink || 2*steady >= len(w.machines))
+}
+
+func (j *job) inspect() {
+	w := j.world
+	j.checkOverlap()
+
+	// A crashed node may have been the best candidate, and is a member for a moment longer.
+	justEnded := func(p *process) bool { return p.killed && time.Since(p.ended) < inspectInterval }
+	works := func(p *process) bool { return p.machine != j.failsOn }
+	allAnswer := w.cutCount() == 0 && w.stableFor(noticeTime) && !slices.ContainsFunc(w.processes, justEnded)
+	if slices.ContainsFunc(j.runsOn(), works) || !allAnswer || !slices.ContainsFunc(w.running(), j.isCandidate) {
+		j.wantedSince = time.Time{}
+		return
+	}
+
+	if j.wantedSince.IsZero() {
+		j.wantedSince = time.Now()
+	}
+	switch waited := time.Since(j.wantedSince); {
+	case j.failsOn == nil && waited >= reaction && checkPromptStart:
+		w.failf("singleton: %s has had a candidate for %s, but doesn't run", j.name, waited)
+	case j.failsOn != nil && waited >= failoverTime:
+		w.failf("singleton: %s fails on %s, but hasn't run on another node for %s", j.name, j.failsOn, waited)
+	}
+}
+
+// checkSettled checks the copies among nodes that all see each other as members.
+func (j *job) checkSettled(members []*process) {
+	w := j.world
+	copies := slices.DeleteFunc(j.runsOn(), func(p *process) bool { return !slices.Contains(members, p) })
+	offering := slices.DeleteFunc(slices.Clone(members), func(p *process) bool { return j.offers[p] == nil })
+
+	switch {
+	case len(copies) > 1:
+		w.failf("singleton: %s runs on %s after the cluster has settled", j.name, copies)
+	case len(copies) == 0 && slices.ContainsFunc(members, j.isCandidate):
+		w.failf("singleton: %s doesn't run among %s after the cluster has settled", j.name, members)
+	case len(copies) == 1 && (len(offering) < j.minMembers || !copies[0].ready):
+		w.failf("singleton: %s runs on %s, which is not ready or sees too few members", j.name, copies[0])
+	}
+}

@@ -1,0 +1,148 @@
+package simulation_test
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+)
+
+// Each node publishes numbered messages to one topic, and subscribes to it.
+
+const topic = "news"
+
+// A feed is what a subscriber has got from one publisher.
+type feed struct {
+	before int  // the number of the last message that doesn't count, because the subscriber hadn't joined
+	owed   int  // the number of the last one that was published while the two were linked
+	last   int  // the number of the last one received
+	gap    bool // a gap was reported since
+	gaps   int  // how many were reported
+	lost   bool // a message that counts was skipped
+}
+
+// lacks reports whether a message counts, and hasn't arrived.
+func (f *feed) lacks(number int) bool { return number > max(f.last, f.before) }
+
+func (p *process) feed(q *process) *feed {
+	if p.feeds[q] == nil {
+		p.feeds[q] = &feed{}
+	}
+	return p.feeds[q]
+}
+
+// beginFeeds is called when the node's state changes. Messages count from when it is first ready.
+func (p *process) beginFeeds() {
+	if p.hasJoined {
+		return
+	}
+
+	p.hasJoined = true
+	for _, q := range p.world.processes {
+		p.feed(q).before = len(q.published)
+	}
+}
+
+// subscribe returns a function that publishes the next message. Its caller holds mu.
+func (p *process) subscribe() (publish func()) {
+	w := p.world
+	p.feeds = map[*process]*feed{}
+	topics, err := pubsub.New(p.mesh)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	if _, err := topics.Subscribe(topic, pubsub.Subscriber{Message: p.receive, Gap: p.noteGap}); err != nil {
+		w.t.Fatal(err)
+	}
+
+	return func() {
+		p.published = append(p.published, time.Now())
+		for _, q := range w.running() {
+			if q == p || q.hasSteadyLink(p) {
+				q.feed(p).owed = len(p.published)
+			}
+		}
+
+		data := binary.BigEndian.AppendUint32([]byte{byte(p.index)}, uint32(len(p.published)))
+		w.unlocked(func() { _ = topics.Publish(w.t.Context(), topic, data) }) // subscribers must see an error as a gap
+	}
+}
+
+func (p *process) receive(_ context.Context, msg pubsub.Message) {
+	w := p.world
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	q, number := w.processes[msg.Data[0]], int(binary.BigEndian.Uint32(msg.Data[1:]))
+	f := p.feed(q)
+	if number <= f.last {
+		w.failf("topics: %s got message %d of %s after message %d", p, number, q, f.last)
+	}
+	if p.hasJoined && f.lacks(number-1) {
+		f.lost = true
+		if !f.gap {
+			w.failf("topics: %s got message %d of %s after message %d, and no gap", p, number, q, f.last)
+		}
+	}
+	f.last, f.gap = number, false
+}
+
+func (p *process) noteGap(gap pubsub.Gap) {
+	w := p.world
+	w.mu.Lock()
+	defer w.mu.Unlock()
+
+	// A gap names only the address, which several processes may have had.
+	for _, q := range w.processes {
+		if q.node == gap.From {
+			p.feed(q).gap = true
+		}
+	}
+	if q := w.processAt(gap.From); q != nil && p.running() {
+		w.notef("    %s gets a gap from %s", p, q)
+		p.feed(q).gaps++
+	}
+}
+
+// checkFeeds runs once the cluster has settled.
+func (p *process) checkFeeds() {
+	w := p.world
+	if !p.hasJoined {
+		return
+	}
+
+	members := p.neighbourhood()
+	for _, q := range w.processes {
+		f, due := p.feed(q), q.publishedBefore(time.Now().Add(-reaction))
+		owed := min(f.owed, due)
+		if checkGapWithoutLink && q.running() && slices.Contains(members, q.node) {
+			owed = due
+		}
+		if f.lacks(owed) && !f.gap {
+			w.failf("topics: %s got the messages of %s up to %d of %d, and no gap", p, q, f.last, owed)
+		}
+
+		alwaysCalm := w.calmSince.Equal(w.began)
+		if alwaysCalm && f.gaps > 0 && !p.hasLostFrom(q.node) && checkNoNeedlessGap {
+			w.failf("topics: %s got a gap from %s, but has lost no message", p, q)
+		}
+	}
+}
+
+// hasLostFrom reports whether this node has missed a message from an address, or was apart from it
+// because of a removal, and so can't know.
+func (p *process) hasLostFrom(n cluster.Node) bool {
+	return p.wasRemovable() || slices.ContainsFunc(p.world.processes, func(q *process) bool {
+		f := p.feed(q)
+		return q.node == n && (q.wasRemovable() || f.lost || f.lacks(q.publishedBefore(time.Now().Add(-reaction))))
+	})
+}
+
+// publishedBefore returns the number of the last message published before t.
+func (p *process) publishedBefore(t time.Time) int {
+	number, _ := slices.BinarySearchFunc(p.published, t, time.Time.Compare)
+	return number
+}
