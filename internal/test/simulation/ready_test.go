@@ -80,6 +80,10 @@ func (p *process) mustBeRemoved() bool {
 		return false
 	}
 
+	if len(p.neighbourhood()) > len(peers)+1 {
+		return false // a member without a link can't say that it doesn't list this node
+	}
+
 	isReadyPeer := func(target cluster.Node) bool {
 		return slices.ContainsFunc(peers, func(q *process) bool { return q.ready && standsFor(target, q) })
 	}
