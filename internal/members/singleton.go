@@ -105,7 +105,9 @@ func (t *Tracker) offer(s *singleton) (bool, error) {
 // call runs the function once, and survives its panic.
 func (t *Tracker) call(ctx context.Context, s *singleton) {
 	began := time.Now()
-	t.logUnlessDone().Info("singleton started", "name", s.Name)
+	if s.failures < 2 { // only this goroutine changes it
+		t.logUnlessDone().Info("singleton started", "name", s.Name)
+	}
 	err := new(calls.Calls).Do("the function", func() error { return s.Run(ctx) })
 
 	early := ctx.Err() == nil
