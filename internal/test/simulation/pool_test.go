@@ -246,7 +246,9 @@ func (p *pool) checkSettled() {
 		}
 	}
 	for n := range p.given {
-		if !isWanted(n) {
+		// A bare address also means the listed node at that address.
+		meansListed := p.model.wants(func(target cluster.Node, _ *entry) bool { return means(n, target) })
+		if !isWanted(n) && !meansListed {
 			w.failf("functions: %s has dropped %s, but not called Disconnect after the last Connect", p, n)
 		}
 	}
