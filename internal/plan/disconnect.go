@@ -51,12 +51,15 @@ func (t *Table) disconnectUnwanted() {
 			}
 		}
 	}
-	t.unwanted.deleteFunc(func(d *disconnect) bool { return !d.calling && t.isWelcome(d.node) })
+	t.unwanted.deleteFunc(func(d *disconnect) bool {
+		// A name that is only covered by another one has to be released when that is dropped, too.
+		return !d.calling && t.isWelcome(d.node) && (t.announces || t.listedTarget(d.node) != nil)
+	})
 
 	for _, d := range t.unwanted.values {
 		x := t.targets.get(d.node)
 		switch {
-		case t.isDisconnecting(d.node.Addr()):
+		case t.isDisconnecting(d.node.Addr()) || t.isWelcome(d.node):
 		case x != nil && x.dialling && t.phase != left: // that dial may yet make a link
 		case t.cfg.WantedElsewhere(d.node):
 			t.stepAt(t.now.Add(settleTime))
