@@ -29,7 +29,7 @@ type Source struct {
 	asked     time.Time
 
 	joinBegan   time.Time // since when this node has been joining through it
-	droppedSelf bool      // it has dropped this node, and no source has listed it since
+	droppedSelf Node      // the name by which it has dropped this node, unless a source has listed the node since
 	aloneSince  time.Time // since when it has led to no other node; zero if it leads to one
 	alone       string    // the likely cause, set after aloneAfter
 }

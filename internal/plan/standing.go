@@ -48,7 +48,7 @@ func (t *Table) Leave() {
 func (t *Table) updateStanding() {
 	if slices.ContainsFunc(t.sources, t.listsSelf) {
 		for _, s := range t.sources {
-			s.droppedSelf = false
+			s.droppedSelf = ""
 		}
 		if t.phase >= removed {
 			t.joinAgain()
@@ -107,7 +107,9 @@ func (t *Table) removingSource() *Source {
 	}
 
 	for _, s := range t.sources {
-		if s.droppedSelf && s.healthy && !s.readyOnly && t.listsReadyPeer(s) && !t.mayBeListed() {
+		// If the name has come back in Keep, no dial has shown that it still leads here.
+		dropped := s.droppedSelf != "" && s.listings.get(s.droppedSelf) == nil
+		if dropped && s.healthy && !s.readyOnly && t.listsReadyPeer(s) && !t.mayBeListed() {
 			return s
 		}
 	}

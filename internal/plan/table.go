@@ -154,7 +154,7 @@ func (t *Table) listingEnded(s *Source, l *listing) {
 	}
 
 	if t.standsForSelf(l.node) && !s.readyOnly {
-		s.droppedSelf = true
+		s.droppedSelf = l.node
 	}
 	for _, p := range t.peers.values {
 		if t.standsFor(l.node, p) {
