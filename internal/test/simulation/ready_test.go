@@ -57,11 +57,15 @@ func (p *process) mayRemove(t *topology) bool {
 }
 
 // listsForCertain reports whether this process has had time to learn that its sources list q. No dial
-// shows where a kept alias leads, and a balancer may always choose another node.
+// shows where a kept alias leads, and a balancer may always choose another node. That a name for
+// several nodes also leads to itself, a node only learns once it has left.
 func (p *process) listsForCertain(q *process) bool {
 	return p.model.lists(func(target cluster.Node, e *entry) bool {
 		isAddress := target.Addr() == q.node.Addr()
 		isDialled := leadsTo(target, q) && !e.keep && !isBalancer(target)
+		if p == q && p.ready && isShared(target) {
+			return false
+		}
 		return (isAddress || isDialled) && time.Since(e.since) > reaction
 	})
 }
