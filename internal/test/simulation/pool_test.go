@@ -162,6 +162,7 @@ func (p *pool) disconnect(ctx context.Context, n cluster.Node) error {
 		return err
 	}
 	delete(p.given, n)
+	delete(p.given, cluster.Node(n.Addr())) // which has meant that node
 	if c == nil {
 		return nil
 	}
