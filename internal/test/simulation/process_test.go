@@ -56,7 +56,7 @@ func (w *world) start(m *machine) {
 		links: map[link]bool{}, linked: map[cluster.Node]time.Time{}, logged: map[string]int{},
 	}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
-	p.wrapped = (w.oneIn(3) || os.Getenv("CLUSTER_WRAP") != "") && wrapTransports
+	p.wrapped = w.oneIn(3) || os.Getenv("CLUSTER_WRAP") != ""
 	m.process = p
 	w.updateNetwork()
 	w.notef("%s starts (wrapped: %t)", p, p.wrapped)

@@ -97,10 +97,21 @@ func (p *process) mustBeRemoved() bool {
 	})
 }
 
-// knowsOfDrop reports whether a source has dropped a name that this node knew as its own.
+// knowsOfDrop reports whether a source has dropped a name that this node knew as its own, and no other
+// source has listed the node since.
 func (p *process) knowsOfDrop(t *topology) bool {
+	var lastListed time.Time
+	for _, other := range p.model.topologies {
+		for target, e := range other.dropped {
+			if leadsTo(target, p) && e.expires.After(lastListed) {
+				lastListed = e.expires
+			}
+		}
+	}
+
 	for target, e := range t.dropped {
-		if standsFor(target, p) && (target.Addr() == p.node.Addr() || !e.keep) {
+		isKnown := target.Addr() == p.node.Addr() || !e.keep
+		if standsFor(target, p) && isKnown && e.expires.Equal(lastListed) {
 			return true
 		}
 	}

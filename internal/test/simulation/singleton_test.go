@@ -43,7 +43,7 @@ func (w *world) newJobs() []*job {
 		{name: "the majority's job", minMembers: w.majority()},
 		{name: "the small job", minMembers: 1, rebalance: w.oneIn(4)},
 	}
-	if m := pick(w, w.machines...); w.oneIn(3) && checkFailover {
+	if m := pick(w, w.machines...); w.oneIn(3) {
 		jobs = append(jobs, &job{name: "the failing job", minMembers: 1, failsOn: m})
 	}
 
@@ -52,7 +52,7 @@ func (w *world) newJobs() []*job {
 		var offering []*machine
 		share := pick(w, 0, 2, 3, 4, 4) // in quarters
 		for _, m := range w.machines {
-			if w.rand.IntN(4) < share || !someDontOffer {
+			if w.rand.IntN(4) < share {
 				j.offeredOn[m], offering = true, append(offering, m)
 			}
 		}
@@ -108,7 +108,7 @@ func (j *job) run(ctx context.Context, p *process) error {
 	w.update()
 	j.checkOverlap()
 	mustStay := !j.rebalance && j.isCandidate(p) && time.Since(j.lastOverlap) > reaction
-	if mustStay && checkSingletonStays {
+	if mustStay {
 		w.failf("singleton: %s is cancelled on %s, which is linked with enough nodes", j.name, p)
 	}
 
@@ -134,7 +134,7 @@ func (j *job) checkOverlap() {
 	case len(copies) < 2:
 	case w.calm():
 		w.failf("singleton: %s runs on %s", j.name, copies)
-	case j.minMembers == w.majority() && w.stableFor(stableTime) && checkMajority:
+	case j.minMembers == w.majority() && w.stableFor(stableTime):
 		w.failf("singleton: %s runs on %s, although the network has been stable for %s", j.name, copies, stableTime)
 	}
 }
@@ -181,7 +181,7 @@ func (j *job) inspect() {
 		j.wantedSince = time.Now()
 	}
 	switch waited := time.Since(j.wantedSince); {
-	case j.failsOn == nil && waited >= reaction && checkPromptStart:
+	case j.failsOn == nil && waited >= reaction:
 		w.failf("singleton: %s has had a candidate for %s, but doesn't run", j.name, waited)
 	case j.failsOn != nil && waited >= failoverTime:
 		w.failf("singleton: %s fails on %s, but hasn't run on another node for %s", j.name, j.failsOn, waited)

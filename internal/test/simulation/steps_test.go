@@ -249,10 +249,6 @@ func (w *world) changeSecret() {
 // changeOffer makes a running process call RunSingleton, or end that call.
 func (w *world) changeOffer() {
 	p, j := pick(w, w.running()...), pick(w, w.jobs...)
-	if !someDontOffer {
-		return
-	}
-
 	j.offeredOn[p.machine] = j.offers[p] == nil
 	w.notef("%s offers %s: %t", p, j.name, j.offeredOn[p.machine])
 	if j.offeredOn[p.machine] {

@@ -118,7 +118,7 @@ func (p *process) checkFeeds() {
 	for _, q := range w.processes {
 		f, due := p.feed(q), q.publishedBefore(time.Now().Add(-reaction))
 		owed := min(f.owed, due)
-		if checkGapWithoutLink && q.running() && slices.Contains(members, q.node) {
+		if q.running() && slices.Contains(members, q.node) {
 			owed = due
 		}
 		if f.lacks(owed) && !f.gap {
@@ -126,18 +126,19 @@ func (p *process) checkFeeds() {
 		}
 
 		alwaysCalm := w.calmSince.Equal(w.began)
-		if alwaysCalm && f.gaps > 0 && !p.hasLostFrom(q.node) && checkNoNeedlessGap {
+		if alwaysCalm && f.gaps > 0 && !p.mayHaveLost(q.node) {
 			w.failf("topics: %s got a gap from %s, but has lost no message", p, q)
 		}
 	}
 }
 
-// hasLostFrom reports whether this node has missed a message from an address, or was apart from it
-// because of a removal, and so can't know.
-func (p *process) hasLostFrom(n cluster.Node) bool {
+// mayHaveLost reports whether this node has missed a message from an address, or can't know. That is so
+// after a removal, and if the other node has stopped while joining, perhaps during the handshake.
+func (p *process) mayHaveLost(n cluster.Node) bool {
 	return p.wasRemovable() || slices.ContainsFunc(p.world.processes, func(q *process) bool {
 		f := p.feed(q)
-		return q.node == n && (q.wasRemovable() || f.lost || f.lacks(q.publishedBefore(time.Now().Add(-reaction))))
+		hasLost := f.lost || f.lacks(q.publishedBefore(time.Now().Add(-reaction)))
+		return q.node == n && (hasLost || q.wasRemovable() || !q.hasJoined)
 	})
 }
 
