@@ -185,7 +185,8 @@ func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
 		}
 		m.streams.CutUnlessLeft(ErrDown, func(old *wire.Hello) bool { return old.Instance != h.Instance && old.Has(addr) })
 	}
-	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t, Opening: make(chan struct{}, maxOpening)}
+	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t}
+	p.Opening = make(chan struct{}, maxOpening)
 	m.topics.LinkUp(h, p.Link)
 	m.peers.Add(p)
 	m.view.AddPeer(h, s.Sent, p.Link)

@@ -26,7 +26,8 @@ func Advice(err error) string {
 	case errors.Is(err, ErrProof):
 		return "the secrets differ: set CLUSTER_SECRET to the same value on all nodes"
 	case errors.Is(err, transport.ErrUnwanted):
-		return "one of the two nodes was removed, or has banned the other: check that each node's source lists that node itself"
+		return "one of the two nodes was removed, or has banned the other: " +
+			"check that each node's source lists that node itself"
 	case code == CodeCluster:
 		return "the cluster names differ: if the node belongs to this cluster, set CLUSTER_NAME to the same value on all nodes; if not, remove the node from the source"
 	case code == CodeAddressConflict:

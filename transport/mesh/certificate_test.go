@@ -27,11 +27,18 @@ type authority struct {
 	cert *x509.Certificate
 	key  ed25519.PrivateKey
 	pool *x509.CertPool
+
+	longer time.Duration // how much longer than an hour its own certificate is valid
 }
 
 func newAuthority(t *testing.T) *authority {
 	t.Helper()
-	a := &authority{pool: x509.NewCertPool()}
+	return newLastingAuthority(t, 0)
+}
+
+func newLastingAuthority(t *testing.T, longer time.Duration) *authority {
+	t.Helper()
+	a := &authority{pool: x509.NewCertPool(), longer: longer}
 	a.cert, a.key = a.issue(t, "authority")
 	a.pool.AddCert(a.cert)
 	return a
@@ -52,6 +59,7 @@ func (a *authority) issue(t *testing.T, name string) (*x509.Certificate, ed25519
 	parent, signer := a.cert, a.key
 	if parent == nil {
 		template.IsCA, template.BasicConstraintsValid, template.ExtKeyUsage = true, true, nil
+		template.NotAfter = template.NotAfter.Add(a.longer)
 		parent, signer = template, key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)

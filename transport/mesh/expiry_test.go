@@ -88,7 +88,8 @@ func renewing(t *testing.T, ca *authority) (*tls.Config, *atomic.Pointer[tls.Cer
 	var current atomic.Pointer[tls.Certificate]
 	current.Store(new(ca.certificate(t, "node")))
 	return &tls.Config{
-		RootCAs: ca.pool, ClientCAs: ca.pool,
+		RootCAs:              ca.pool,
+		ClientCAs:            ca.pool,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return current.Load(), nil },
 	}, &current
 }
@@ -96,13 +97,10 @@ func renewing(t *testing.T, ca *authority) (*tls.Config, *atomic.Pointer[tls.Cer
 func TestRenewedCertificatesKeepLinkAndStreams(t *testing.T) {
 	for _, margin := range []time.Duration{30 * time.Minute, 3 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			ca := newAuthority(t)
+			ca := newLastingAuthority(t, 24*time.Hour)
 			first, dialler := renewing(t, ca)
 			time.Sleep(10 * time.Minute)
-			later := newAuthority(t)
-			later.pool = ca.pool
-			ca.pool.AddCert(later.cert)
-			second, acceptor := renewing(t, later)
+			second, acceptor := renewing(t, ca)
 			a, b, stream := certifiedPair(t, first, second)
 			must(t, stream.SetDeadline(time.Time{}))
 			events := a.Events(t.Context())
@@ -111,9 +109,7 @@ func TestRenewedCertificatesKeepLinkAndStreams(t *testing.T) {
 			for range 2 {
 				for _, current := range []*atomic.Pointer[tls.Certificate]{dialler, acceptor} {
 					time.Sleep(time.Until(current.Load().Leaf.NotAfter) - margin)
-					next := newAuthority(t) // which expires like the certificate
-					ca.pool.AddCert(next.cert)
-					current.Store(new(next.certificate(t, "node")))
+					current.Store(new(ca.certificate(t, "node")))
 				}
 			}
 			time.Sleep(margin + time.Second)
@@ -133,14 +129,11 @@ func TestRenewedCertificateIsVerified(t *testing.T) {
 	for _, check := range []string{"authority", "VerifyConnection", "VerifyPeerCertificate", "VerifyPeer"} {
 		for dialler := range 2 {
 			synctest.Test(t, func(t *testing.T) {
-				old := newAuthority(t)
-				expiring, current := renewing(t, old)
+				ca := newLastingAuthority(t, time.Hour)
+				expiring, current := renewing(t, ca)
 				accepted := current.Load().Leaf
 				time.Sleep(50 * time.Minute)
 
-				ca := newAuthority(t)
-				ca.pool.AddCert(old.cert)
-				old.pool.AddCert(ca.cert)
 				strict := Config{TLS: ca.config(t, "node")}
 				strict.TLS.ServerName, expiring.ServerName = "node", "node"
 				verify := func(raw []byte) error {
@@ -162,7 +155,10 @@ func TestRenewedCertificateIsVerified(t *testing.T) {
 				}
 
 				fake := newFakeNet()
-				ms := []*Mesh{fake.listen(t, 0, func(c *Config) { c.TLS, c.VerifyPeer = strict.TLS, strict.VerifyPeer }), fake.listen(t, 1, withTLS(expiring))}
+				ms := []*Mesh{
+					fake.listen(t, 0, func(c *Config) { c.TLS, c.VerifyPeer = strict.TLS, strict.VerifyPeer }),
+					fake.listen(t, 1, withTLS(expiring)),
+				}
 				connect(t, ms[dialler], ms[1-dialler])
 				current.Store(new(ca.certificate(t, "node")))
 				time.Sleep(10*time.Minute + time.Second)

@@ -138,7 +138,8 @@ func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
 	case proofOverdue:
 		m.drop(p, reasonSecret, refuse(CodeSecret, "the secret that you have proved is no longer valid"))
 	case p.Session.Expired():
-		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired", string(p.Node), "node", p.Node, "not_after", p.Session.NotAfter())
+		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired", string(p.Node),
+			"node", p.Node, "not_after", p.Session.NotAfter())
 		m.drop(p, reasonExpired, refuseExpired(p.Session))
 	case silence >= m.cfg.DownAfter:
 		m.drop(p, reasonSilent, refuse(CodeSilent, "nothing was heard from you"))
@@ -289,7 +290,9 @@ func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
 
 // cutStreams cuts the streams that have outlived their links with some addresses. The caller holds mu.
 func (m *Mesh) cutStreams(addrs []string) {
-	m.streams.Cut(ErrDown, func(h *wire.Hello) bool { return m.peers.ByID[h.Instance] == nil && slices.ContainsFunc(addrs, h.Has) })
+	m.streams.Cut(ErrDown, func(h *wire.Hello) bool {
+		return m.peers.ByID[h.Instance] == nil && slices.ContainsFunc(addrs, h.Has)
+	})
 }
 
 // Ban cuts the link and the streams with n immediately. It refuses new links, whichever side dials,

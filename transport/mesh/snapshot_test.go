@@ -46,7 +46,10 @@ func fullMesh(t *testing.T, net *fakeNet, n int) []*Mesh {
 
 // claim is the announcement of a node that is about to start the singleton "job".
 func claim() transport.Announcement {
-	return transport.Announcement{State: transport.Ready, Offers: []transport.Offer{{Name: "job", Stage: transport.Claiming, MinMembers: 1}}}
+	return transport.Announcement{
+		State:  transport.Ready,
+		Offers: []transport.Offer{{Name: "job", Stage: transport.Claiming, MinMembers: 1}},
+	}
 }
 
 // watchRecord calls check with each state of what m knows about another mesh.
@@ -61,7 +64,12 @@ func watchRecord(t *testing.T, m, other *Mesh, check func(transport.Record)) (st
 func TestChainReportsItsEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ms := newFakeNet().listenAll(t, 3, nil)
-		must(t, ms[2].Announce(transport.Announcement{State: transport.NotReady, Reason: transport.HeldBack, Roles: []string{"web"}}))
+		must(
+			t,
+			ms[2].Announce(
+				transport.Announcement{State: transport.NotReady, Reason: transport.HeldBack, Roles: []string{"web"}},
+			),
+		)
 		connect(t, ms[0], ms[1])
 		if !recordOf(ms[0], ms[1]).Pending {
 			t.Error("a peer whose list hasn't arrived isn't pending")
@@ -71,17 +79,32 @@ func TestChainReportsItsEnds(t *testing.T) {
 
 		for _, m := range ms {
 			s := m.Snapshot()
-			if a := s.Agreement; len(s.Records) != 3 || a.Agreed || !a.Diverged || !slices.Equal(a.Apart(), []transport.Pair{{nodeAt(0), nodeAt(2)}}) {
-				t.Errorf("%s: got %d members, %+v and %v apart; want 3, and the two ends apart", m.Self(), len(s.Records), a, a.Apart())
+			if a := s.Agreement; len(s.Records) != 3 || a.Agreed || !a.Diverged ||
+				!slices.Equal(a.Apart(), []transport.Pair{{nodeAt(0), nodeAt(2)}}) {
+				t.Errorf(
+					"%s: got %d members, %+v and %v apart; want 3, and the two ends apart",
+					m.Self(),
+					len(s.Records),
+					a,
+					a.Apart(),
+				)
 			}
 		}
-		if r := recordOf(ms[0], ms[2]); r.Linked || r.Reporters != 1 || r.Reason != transport.HeldBack || !slices.Equal(r.Roles, []string{"web"}) {
+		if r := recordOf(
+			ms[0],
+			ms[2],
+		); r.Linked || r.Reporters != 1 || r.Reason != transport.HeldBack ||
+			!slices.Equal(r.Roles, []string{"web"}) {
 			t.Errorf("the far end is %+v; want it unlinked, with one reporter, its reason and its role", r)
 		}
 
 		connect(t, ms[0], ms[2])
 		time.Sleep(time.Second)
-		if r, a := recordOf(ms[0], ms[2]), ms[0].Snapshot().Agreement; !r.Linked || r.Pending || r.Reporters != 2 || !a.Agreed || a.Diverged {
+		if r, a := recordOf(
+			ms[0],
+			ms[2],
+		), ms[0].Snapshot().Agreement; !r.Linked || r.Pending || r.Reporters != 2 || !a.Agreed ||
+			a.Diverged {
 			t.Errorf("in a full mesh, got %+v and %+v; want two reporters and agreement", r, a)
 		}
 	})
@@ -136,7 +159,11 @@ func TestAnnouncementsShareFrames(t *testing.T) {
 		must(t, err)
 		time.Sleep(time.Minute)
 		if stop(); calls != 2 || recordOf(ms[1], ms[0]).Identity != "99" {
-			t.Errorf("got %d calls and %+v; want the first call, and one for the last identity", calls, recordOf(ms[1], ms[0]))
+			t.Errorf(
+				"got %d calls and %+v; want the first call, and one for the last identity",
+				calls,
+				recordOf(ms[1], ms[0]),
+			)
 		}
 	})
 }
@@ -174,7 +201,11 @@ func TestRefuseLinks(t *testing.T) {
 				t.Errorf("Connect(%s) = %v, want %v", n, err, want)
 			}
 		}
-		if err := ms[2].Connect(t.Context(), nodeAt(0)); !errors.Is(err, transport.ErrUnwanted) || peerCount(ms[0]) != 1 {
+		if err := ms[2].Connect(
+			t.Context(),
+			nodeAt(0),
+		); !errors.Is(err, transport.ErrUnwanted) ||
+			peerCount(ms[0]) != 1 {
 			t.Errorf("from outside: got %v and %d peers; want ErrUnwanted, and the old link", err, peerCount(ms[0]))
 		}
 
@@ -214,7 +245,8 @@ func TestConfigFromTheEnvironment(t *testing.T) {
 
 	all, err := Observe(t.Context(), Config{}, transport.Node(m.Addr().String()))
 	must(t, err)
-	if o := all[0]; o.Err != nil || o.Node.Host() != "localhost" || o.State != transport.Ready || !slices.Equal(o.Offers, claim().Offers) {
+	if o := all[0]; o.Err != nil || o.Node.Host() != "localhost" || o.State != transport.Ready ||
+		!slices.Equal(o.Offers, claim().Offers) {
 		t.Errorf("got %+v; want the node with its announcement", o)
 	}
 	if m.Cluster() != "shop" || !m.Addr().(*net.TCPAddr).IP.IsLoopback() {
@@ -252,7 +284,13 @@ func TestDisconnectFinishesRequests(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ms, results := fullMesh(t, newFakeNet(), 2), make(chan error, 2)
 			for _, m := range ms {
-				must(t, m.Respond("s", func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 2*time.Second) }))
+				must(
+					t,
+					m.Respond(
+						"s",
+						func(ctx context.Context, _ Message) ([]byte, error) { return nil, sleep(ctx, 2*time.Second) },
+					),
+				)
 			}
 			for i, m := range ms {
 				go func() { _, err := m.Request(t.Context(), nodeAt(1-i), "s", nil); results <- err }()
@@ -264,7 +302,8 @@ func TestDisconnectFinishesRequests(t *testing.T) {
 			must(t, ms[0].Disconnect(ctx, nodeAt(1)))
 			synctest.Wait()
 			for i, m := range ms {
-				if err, end := <-results, m.Snapshot().Ended[nodeAt(1-i).Addr()]; !errors.Is(err, tt.want) || !end.OnPurpose {
+				if err, end := <-results, m.Snapshot().Ended[nodeAt(1-i).Addr()]; !errors.Is(err, tt.want) ||
+					!end.OnPurpose {
 					t.Errorf("within %s: got %v and %+v; want %v, and an end on purpose", tt.limit, err, end, tt.want)
 				}
 			}
@@ -363,7 +402,11 @@ func TestSyncCarriesTheClaimsOfAllPeers(t *testing.T) {
 
 		answered, err := ms[0].Sync(t.Context())
 		must(t, err)
-		if r := recordOf(ms[0], ms[1]); !slices.Equal(r.Offers, claim().Offers) || !slices.Equal(answered, []string{ms[2].id().String()}) {
+		if r := recordOf(
+			ms[0],
+			ms[1],
+		); !slices.Equal(r.Offers, claim().Offers) ||
+			!slices.Equal(answered, []string{ms[2].id().String()}) {
 			t.Errorf("got %+v and answers from %v; want the claim, and only the third node", r, answered)
 		}
 	})
@@ -407,7 +450,10 @@ func TestRandomLinksAndRecords(t *testing.T) {
 				case 2:
 					must(t, cutLink(a, b.Self()))
 				case 3, 4:
-					must(t, a.Announce(transport.Announcement{State: transport.Ready, Identity: fmt.Sprintf("%03d", step)}))
+					must(
+						t,
+						a.Announce(transport.Announcement{State: transport.Ready, Identity: fmt.Sprintf("%03d", step)}),
+					)
 				default:
 					calls.Go(func() { checkSync(t, seed, a, ms) })
 				}
@@ -418,9 +464,25 @@ func TestRandomLinksAndRecords(t *testing.T) {
 
 			for _, a := range ms {
 				for _, b := range ms {
-					near := a == b || slices.ContainsFunc(ms, func(c *Mesh) bool { return a.linked(c.id()) && (c == b || c.linked(b.id())) })
-					if got := recordOf(a, b); (got.Node != "") != near || near && got.Identity != recordOf(b, b).Identity {
-						t.Errorf("seed %d: %s sees %s as %+v; want a member: %t, with the identity %q", seed, a.Self(), b.Self(), got, near, recordOf(b, b).Identity)
+					near := a == b ||
+						slices.ContainsFunc(
+							ms,
+							func(c *Mesh) bool { return a.linked(c.id()) && (c == b || c.linked(b.id())) },
+						)
+					if got := recordOf(
+						a,
+						b,
+					); (got.Node != "") != near ||
+						near && got.Identity != recordOf(b, b).Identity {
+						t.Errorf(
+							"seed %d: %s sees %s as %+v; want a member: %t, with the identity %q",
+							seed,
+							a.Self(),
+							b.Self(),
+							got,
+							near,
+							recordOf(b, b).Identity,
+						)
 					}
 				}
 			}
@@ -434,7 +496,9 @@ func checkSync(t *testing.T, seed uint64, a *Mesh, all []*Mesh) {
 	knew := map[*Mesh][]Peer{}
 	for _, c := range all {
 		for _, p := range c.Peers() {
-			if time.Since(p.link.Link.Since) > view.MaxDelay+view.QuietTime { // until its first digest, a relay may count instead
+			if time.Since(
+				p.link.Link.Since,
+			) > view.MaxDelay+view.QuietTime { // until its first digest, a relay may count instead
 				knew[c] = append(knew[c], p)
 			}
 		}
@@ -445,9 +509,17 @@ func checkSync(t *testing.T, seed uint64, a *Mesh, all []*Mesh) {
 	for c, peers := range knew {
 		for _, p := range peers {
 			i := slices.IndexFunc(records, func(r transport.Record) bool { return r.Instance == p.Instance })
-			applies := slices.Contains(answered, c.id().String()) && a.linked(c.id()) && c.peer(p.link.Instance) == p.link
+			applies := slices.Contains(answered, c.id().String()) && a.linked(c.id()) &&
+				c.peer(p.link.Instance) == p.link
 			if applies && (i < 0 || records[i].Identity < p.Identity) {
-				t.Errorf("seed %d: %s hasn't learned from %s that %s has the identity %q", seed, a.Self(), c.Self(), p.Node, p.Identity)
+				t.Errorf(
+					"seed %d: %s hasn't learned from %s that %s has the identity %q",
+					seed,
+					a.Self(),
+					c.Self(),
+					p.Node,
+					p.Identity,
+				)
 			}
 		}
 	}

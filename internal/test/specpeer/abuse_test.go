@@ -50,7 +50,11 @@ func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *meshtest.Cl
 		var log logMeter
 		c := startCluster(t, mesh.Config{MaxPeers: maxPeers, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		for _, n := range c.Running() {
-			must(t, n.Mesh().Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }))
+			must(
+				t,
+				n.Mesh().
+					Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }),
+			)
 		}
 		before := heap()
 
@@ -105,7 +109,12 @@ func checkGone(t *testing.T, c *meshtest.Cluster) {
 	t.Helper()
 	for _, n := range c.Running() {
 		if s := n.Mesh().Snapshot(); len(s.Records) != 3 || !s.Agreement.Agreed {
-			t.Errorf("node %d has %d members, and agreed is %t; want 3 that agree", n.Index, len(s.Records), s.Agreement.Agreed)
+			t.Errorf(
+				"node %d has %d members, and agreed is %t; want 3 that agree",
+				n.Index,
+				len(s.Records),
+				s.Agreement.Agreed,
+			)
 		}
 		for i := range 100 {
 			got, _ := n.Members().Owner(fmt.Sprint(i))
@@ -118,7 +127,21 @@ func checkGone(t *testing.T, c *meshtest.Cluster) {
 
 // forge returns a record that no later one can replace.
 func forge(state int, value string) string {
-	return U64(math.MaxUint64) + U8(state) + Short("") + String("") + List() + U16(1) + String("forged") + String(value) + List()
+	return U64(
+		math.MaxUint64,
+	) + U8(
+		state,
+	) + Short(
+		"",
+	) + String(
+		"",
+	) + List() + U16(
+		1,
+	) + String(
+		"forged",
+	) + String(
+		value,
+	) + List()
 }
 
 func TestForgedRecord(t *testing.T) {
@@ -165,7 +188,10 @@ func TestInventedMembers(t *testing.T) {
 		t.Helper()
 		var entries []string
 		for i := range 10_000 {
-			entries = append(entries, fmt.Sprintf("%16d", i)+String(fmt.Sprintf("ghost@10.9.%d.%d:4370", i/250, 1+i%250)))
+			entries = append(
+				entries,
+				fmt.Sprintf("%16d", i)+String(fmt.Sprintf("ghost@10.9.%d.%d:4370", i/250, 1+i%250)),
+			)
 		}
 		p.SendAll(Digest, strings.Repeat("x", 16)+U32(len(entries)))
 		p.SendAll(Peers, List(entries...))

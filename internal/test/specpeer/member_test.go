@@ -99,7 +99,8 @@ func TestBecomesAReadyMember(t *testing.T) {
 		time.Sleep(time.Minute)
 		for _, n := range c.Running() {
 			r, s := recordOf(n, p), n.Mesh().Snapshot()
-			if !r.Linked || r.State != transport.Ready || r.Meta["language"] != "other" || !slices.Equal(r.Roles, []string{"worker"}) {
+			if !r.Linked || r.State != transport.Ready || r.Meta["language"] != "other" ||
+				!slices.Equal(r.Roles, []string{"worker"}) {
 				t.Errorf("node %d sees %+v; want a ready peer with its role and metadata", n.Index, r)
 			}
 			if !s.Agreement.Agreed || len(s.Ended) > 0 {
@@ -128,7 +129,15 @@ func TestComputesTheSameOwners(t *testing.T) {
 					key := fmt.Sprint("key ", i)
 					want, err := members.Owner(key)
 					if got := p.Owner(role, key); err != nil || got != string(want.Node) {
-						t.Fatalf("%s identities, role %q: the peer gives %q to %s; want %s, %v", identities, role, key, got, want.Node, err)
+						t.Fatalf(
+							"%s identities, role %q: the peer gives %q to %s; want %s, %v",
+							identities,
+							role,
+							key,
+							got,
+							want.Node,
+							err,
+						)
 					}
 					if string(want.Node) == p.Node {
 						owned++

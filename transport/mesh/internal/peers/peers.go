@@ -94,7 +94,9 @@ func (t *Table) Links() []transport.Link {
 	names := t.otherNames()
 	links := make([]transport.Link, 0, len(t.ByID))
 	for id, p := range t.ByID {
-		links = append(links, transport.Link{Node: p.Node, Names: names[p], Instance: id.String(), Since: p.Link.Since, RTT: p.Link.RTT()})
+		links = append(links, transport.Link{
+			Node: p.Node, Names: names[p], Instance: id.String(), Since: p.Link.Since, RTT: p.Link.RTT(),
+		})
 	}
 	return links
 }

@@ -76,7 +76,9 @@ func (r *Record) Check() error {
 
 // Describe returns the record of a node as users see it. The two share their memory.
 func (r *Record) Describe(id Instance, n transport.Node) transport.Record {
-	m := transport.Member{Node: n, Instance: id.String(), State: r.State, Identity: r.Identity, Roles: r.Roles, Meta: r.Meta}
+	m := transport.Member{
+		Node: n, Instance: id.String(), State: r.State, Identity: r.Identity, Roles: r.Roles, Meta: r.Meta,
+	}
 	if r.State == transport.NotReady {
 		m.Reason = r.Reason
 	}
@@ -145,7 +147,9 @@ func DecodeRecord(payload []byte) (*Record, error) {
 	for range offers {
 		e := d.listEntry()
 		name, stage, minMembers := e.name(), transport.Stage(e.uint8()), int(e.uint16())
-		r.Offers = append(r.Offers, transport.Offer{Name: string(name), Stage: min(stage, transport.Running), MinMembers: max(minMembers, 1)})
+		r.Offers = append(r.Offers, transport.Offer{
+			Name: string(name), Stage: min(stage, transport.Running), MinMembers: max(minMembers, 1),
+		})
 		d.check(e.err == nil, "an offer that ends too early")
 	}
 
