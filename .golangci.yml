@@ -54,14 +54,14 @@ linters:
           list-mode: strict
           allow: ["$gostd"]
         memory:
-          files: ["**/transport/memory/*.go", "!$test"]
+          files: ["**/internal/test/memory/*.go", "!$test"]
           list-mode: strict
           allow:
             - $gostd
             - github.com/libcluster-go/cluster/internal
             - github.com/libcluster-go/cluster/transport$
         mesh:
-          files: ["**/transport/mesh/**", "!**/meshtest/**", "!$test"]
+          files: ["**/transport/mesh/**", "!**/meshtest/**", "!**/pubsub/**", "!**/rpc/**", "!$test"]
           list-mode: strict
           allow:
             - $gostd

@@ -10,7 +10,6 @@
 package signal
 
 import (
-	"context"
 	"sync"
 )
 
@@ -42,39 +41,35 @@ func (s *Signal) Ring() {
 	}
 }
 
-// Tokens tells subscribers that something has changed, without saying what. Its zero
-// value works, and its methods may be called from any goroutine and never block.
-type Tokens struct {
-	mu          sync.Mutex
-	subscribers map[chan struct{}]bool
+// Listeners are the callers of a transport's Monitor. The zero value works, and its methods may be
+// called from any goroutine.
+type Listeners struct {
+	mu  sync.Mutex
+	all map[*func()]bool
 }
 
-// Subscribe returns a channel that receives a token after each Send. Unread tokens
-// are merged. The channel receives them until ctx is done and is never closed.
-func (t *Tokens) Subscribe(ctx context.Context) <-chan struct{} {
-	ch := make(chan struct{}, 1)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.subscribers == nil {
-		t.subscribers = map[chan struct{}]bool{}
+// Add calls f now and in each Notify, until remove has returned. f must not block.
+func (l *Listeners) Add(f func()) (remove func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.all == nil {
+		l.all = map[*func()]bool{}
 	}
-	t.subscribers[ch] = true
-	context.AfterFunc(ctx, func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		delete(t.subscribers, ch)
-	})
-	return ch
+	l.all[&f] = true
+	f()
+
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.all, &f)
+	}
 }
 
-// Send gives a token to each subscriber that has none.
-func (t *Tokens) Send() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for ch := range t.subscribers {
-		select {
-		case ch <- struct{}{}:
-		default:
-		}
+// Notify calls each listener.
+func (l *Listeners) Notify() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for f := range l.all {
+		(*f)()
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"reflect"
 	"slices"
 	"time"
 
@@ -101,9 +100,6 @@ func (s Strategy) Validate() error {
 	_, interfaceErr := s.filter()
 	return errors.Join(append(errs, s.checkSecrets(), groupErr, interfaceErr)...)
 }
-
-// Equal implements [strategy.Equaler].
-func (s Strategy) Equal(other strategy.Strategy) bool { return reflect.DeepEqual(s, other) }
 
 // Run implements [strategy.Strategy]. It reports the nodes that it hears, and any problem
 // with the network, until ctx is done. It returns an error only if Validate does.

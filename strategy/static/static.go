@@ -10,7 +10,6 @@ package static
 
 import (
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/libcluster-go/cluster/internal/settings"
@@ -69,12 +68,6 @@ func (s Strategy) Nodes() ([]strategy.Node, error) {
 func (s Strategy) Validate() error {
 	_, err := s.Nodes()
 	return err
-}
-
-// Equal implements [strategy.Equaler].
-func (s Strategy) Equal(other strategy.Strategy) bool {
-	o, ok := other.(Strategy)
-	return ok && s.Port == o.Port && slices.Equal(s.Hosts, o.Hosts)
 }
 
 // Run implements [strategy.Strategy]. It reports one complete answer and returns.

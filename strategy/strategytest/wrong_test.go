@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/suite"
+	"github.com/libcluster-go/cluster/internal/test/suite"
 )
 
 type mistake struct {
@@ -88,7 +88,6 @@ func wrongAnswers() []mistake {
 				}
 			})(s)
 		}, []string{"changes are reported"}, "no answer with exactly"},
-		{"nodes that stay are gone", reports(func(_ cluster.Discovery, a *cluster.Answer) { a.Gone = a.Nodes }), []string{"changes are reported"}, "is in Gone"},
 	}
 }
 

@@ -81,17 +81,17 @@ func (h *Hub) Publish(ctx context.Context, p *Publication) error {
 
 	buf := h.buffers.Get().(*[]byte)
 	defer h.recycle(buf)
-	*buf = wire.AppendPublication((*buf)[:0], p.Topic, p.Data)
-	m := wire.Message{Type: wire.TypeMessage, Subject: wire.TopicSubject, Header: p.Header, Data: *buf}
+	var m wire.Message
+	*buf = m.SetPublication(*buf, p.Topic, p.Header, p.Data)
 
 	var slow []*recipient
-	reached := false
+	var reached int64
 	try := func(r *recipient) {
 		switch {
 		case r.behind.Load() && r.skips():
 			h.options.Unsent.Add(1)
-		case r.link.Send(ctx, outbox.NoWait, &m) == nil:
-			reached = true
+		case r.link.Offer(&m, *buf):
+			reached++
 		default:
 			slow = append(slow, r)
 		}
@@ -103,10 +103,11 @@ func (h *Hub) Publish(ctx context.Context, p *Publication) error {
 		try(r)
 	}
 
+	h.options.Sent.Add(reached)
 	if len(slow) == 0 {
 		return nil
 	}
-	return h.finish(ctx, slow, h.await(ctx, slow, m, p.MaxWait), reached)
+	return h.finish(ctx, slow, h.await(ctx, slow, m, p.MaxWait), reached > 0)
 }
 
 // begin counts a publication as under way, and returns its recipients. A link that comes up later
@@ -140,8 +141,8 @@ func (h *Hub) recycle(buf *[]byte) {
 
 // await sends to all slow recipients at once, and returns the result for each.
 func (h *Hub) await(ctx context.Context, slow []*recipient, m wire.Message, maxWait time.Duration) []error {
-	waits := time.Duration(1 + len(m.Data)/bytesPerWait)
-	ctx, cancel := context.WithTimeout(ctx, min(maxWait, math.MaxInt64/waits)*waits)
+	waits := int64(1 + len(m.Data)/bytesPerWait)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(int64(maxWait), math.MaxInt64/waits)*waits))
 	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
 
@@ -170,7 +171,7 @@ func (h *Hub) finish(ctx context.Context, slow []*recipient, results []error, re
 		case gaveUp && ctx.Err() == nil:
 			r.fallBehind()
 			h.options.Unsent.Add(1)
-			h.options.Log.Limited(slog.LevelWarn, "a node is too slow for publications, skipping it until it has caught up",
+			h.options.Log.Limited(slog.LevelWarn, "skipping a slow node for publications until it has caught up",
 				string(r.node), "node", r.node)
 		case !gaveUp && (errors.Is(err, link.ErrStopping) || errors.Is(err, link.ErrDown)):
 		default:

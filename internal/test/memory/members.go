@@ -1,0 +1,82 @@
+package memory
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+var errClosed = errors.New("memory: this node is closed")
+
+// SetMeta replaces the metadata that the other members see.
+func (t *Transport) SetMeta(meta map[string]string) {
+	t.net.mu.Lock()
+	defer t.net.mu.Unlock()
+	t.meta = maps.Clone(meta)
+	t.net.changes.Notify()
+}
+
+// SetSecret makes this node and those with another secret refuse each other. Links that exist stay.
+func (t *Transport) SetSecret(secret string) {
+	t.net.mu.Lock()
+	defer t.net.mu.Unlock()
+	t.secret = secret
+}
+
+// Announce implements [transport.Transport]. A node without a supervisor stays not ready,
+// unless the test calls Announce for it.
+func (t *Transport) Announce(a transport.Announcement) error {
+	t.net.mu.Lock()
+	defer t.net.mu.Unlock()
+	if t.closed() {
+		return errClosed
+	}
+
+	t.announced = a
+	t.net.changes.Notify()
+	return nil
+}
+
+// records describes this node, its peers and their peers. The caller holds the network's mu.
+func (t *Transport) records() (records []transport.Record) {
+	reporters := map[*Transport]int{t: 0}
+	for peer := range t.links {
+		reporters[peer]++
+		for other := range peer.links {
+			reporters[other]++
+		}
+	}
+
+	for n, count := range reporters {
+		a, isPeer := n.announced, !t.links[n].IsZero()
+		records = append(records, transport.Record{
+			Member: transport.Member{
+				Node: n.self, Instance: n.instance, Self: n == t, Linked: n == t || isPeer,
+				State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Meta: n.meta,
+			},
+			Offers: a.Offers, Reporters: count, OmitsSelf: isPeer && slices.Contains(a.Unlisted, t.instance),
+		})
+	}
+	return records
+}
+
+// Sync implements [transport.Transport]. It never waits, because all nodes see an
+// announcement immediately.
+func (t *Transport) Sync(ctx context.Context) (answered []string, err error) {
+	t.net.mu.Lock()
+	defer t.net.mu.Unlock()
+	if t.closed() {
+		return nil, errClosed
+	}
+
+	for peer := range t.links {
+		answered = append(answered, peer.instance)
+	}
+	return answered, context.Cause(ctx)
+}
+
+// closed reports whether the node has left the network. The caller holds the network's mu.
+func (t *Transport) closed() bool { return t.net.nodes[t.self.Addr()] != t }
