@@ -350,6 +350,12 @@ func TestLocalVerificationFailureIsARefusal(t *testing.T) {
 	if err := a.Connect(t.Context(), b.Self()); !refusedWith(CodeTLS)(err) || errors.Is(err, ErrProtocol) || !strings.Contains(err.Error(), "revoked") {
 		t.Errorf("got %v, want code %s and the callback's error", err, CodeTLS)
 	}
+
+	for _, err := range []error{a.Connect(t.Context(), b.Self()), b.Connect(t.Context(), a.Self())} {
+		if !errors.Is(err, transport.ErrAuthentication) {
+			t.Errorf("got %v, want ErrAuthentication whichever side refuses", err)
+		}
+	}
 }
 
 // A member that claims the instance of a lost peer doesn't inherit that peer's host name.

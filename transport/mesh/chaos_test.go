@@ -71,7 +71,7 @@ func (c *chaosCluster) run() {
 	}
 	time.Sleep(2 * time.Minute)
 	for i := range c.hosts {
-		if n := c.hosts[i].sup.Nodes(); len(n) != chaosHosts-1 {
+		if n := linked(c.hosts[i].sup); len(n) != chaosHosts-1 {
 			c.t.Errorf("in the end, host %d is linked with %v, want all other hosts", i, n)
 		}
 	}
@@ -107,10 +107,8 @@ func (c *chaosCluster) injectFault(i int) {
 		c.note("the network heals")
 		c.net.Heal()
 	case 4:
-		c.note("Apply on host %d", i)
-		if err := h.sup.Apply(h.topologies); err != nil {
-			c.t.Error(err)
-		}
+		c.note("Set on host %d", i)
+		set(c.t, h.sup, h.topologies...)
 	}
 }
 

@@ -17,12 +17,13 @@ func TestConformance(t *testing.T) {
 		fake := mesh.NewFakeNet()
 		var second *mesh.Mesh
 		const down = 9
+		secret := mesh.NewSecret()
 		hosts := map[string][]netip.Addr{"b.test": {mesh.HostIP(1)}, "partial.test": {mesh.HostIP(1), mesh.HostIP(down)}}
 		holes := fake.BlackHoles(0, 1)
 		t.Cleanup(fake.Heal)
 		return transporttest.Network{
 			Start: func(i int) (transport.Transport, func()) {
-				m := fake.Listen(t, i, func(c *mesh.Config) { c.Resolver = resolver(hosts) })
+				m := fake.Listen(t, i, func(c *mesh.Config) { c.Resolver, c.Secrets = resolver(hosts), []string{secret} })
 				if i == 1 {
 					second = m
 				}

@@ -170,7 +170,7 @@ func ExampleMesh_SetMeta() {
 	}
 	for range changed {
 		for _, member := range b.Snapshot().Records {
-			if state := member.Meta["state"]; state != "" {
+			if state := member.Meta["state"]; state == "ready" {
 				fmt.Println(state)
 				return
 			}

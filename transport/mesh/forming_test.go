@@ -83,7 +83,7 @@ func wantFull(t *testing.T, when string, all []*cluster.Supervisor) {
 	t.Helper()
 	synctest.Wait()
 	for i, sup := range all {
-		if n := len(sup.Nodes()); n != len(all)-1 {
+		if n := len(linked(sup)); n != len(all)-1 {
 			t.Errorf("%s: node %d is linked with %d others, want %d", when, i, n, len(all)-1)
 			return
 		}
@@ -156,9 +156,8 @@ func TestSplitHeals(t *testing.T) {
 	})
 }
 
-// A node that the only strategy has dropped stays disconnected, although all other peers still
-// report it.
-func TestDroppedNodeStaysDisconnected(t *testing.T) {
+// A node that only one source has dropped stays linked with all.
+func TestNodeDroppedByOneSourceStaysLinked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, source := mesh.NewFakeNet(), make(manualStrategy)
@@ -170,7 +169,7 @@ func TestDroppedNodeStaysDisconnected(t *testing.T) {
 		source <- cluster.Answer{Nodes: []cluster.Node{node(0), node(1)}, Complete: true}
 		time.Sleep(time.Minute)
 		for range 10 {
-			wantNodes(t, "dropped", dropping, 0, 1)
+			wantNodes(t, "dropped", dropping, 0, 1, 2)
 			time.Sleep(time.Minute)
 		}
 	})
@@ -214,7 +213,7 @@ func TestUnreachablePair(t *testing.T) {
 			if i == 1 || i == 2 {
 				want--
 			}
-			if got := len(sup.Nodes()); got != want {
+			if got := len(linked(sup)); got != want {
 				t.Errorf("node %d is linked with %d others, want %d", i, got, want)
 			}
 			if a := sup.Mesh().Snapshot().Agreement; a.Agreed || !slices.Equal(a.Apart(), []transport.Pair{{node(1), node(2)}}) {

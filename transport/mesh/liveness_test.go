@@ -38,7 +38,7 @@ func TestOnlyDownAfterEndsASilentLink(t *testing.T) {
 
 		c.Cut(0, 1)
 		time.Sleep(11 * time.Second)
-		if nodes := c.Node(0).Nodes(); len(nodes) > 0 {
+		if nodes := linked(c.Node(0).Supervisor); len(nodes) > 0 {
 			t.Errorf("still linked with %v, 11 s after a cut", nodes)
 		}
 	})

@@ -81,6 +81,25 @@ func superviseOn(t *testing.T, on cluster.Transport, topologies ...cluster.Topol
 	return sup
 }
 
+// linked returns a supervisor's peers, sorted.
+func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
+	for _, m := range sup.Members().All() {
+		if m.Linked && !m.Self {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
+}
+
+func set(t *testing.T, sup *cluster.Supervisor, topologies ...cluster.Topology) {
+	t.Helper()
+	for _, topology := range topologies {
+		if err := sup.Set(topology); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func wantNodes(t *testing.T, when string, sup *cluster.Supervisor, hosts ...int) {
 	t.Helper()
 	synctest.Wait()
@@ -89,7 +108,7 @@ func wantNodes(t *testing.T, when string, sup *cluster.Supervisor, hosts ...int)
 		want = append(want, node(i))
 	}
 	slices.Sort(want)
-	if got := sup.Nodes(); !slices.Equal(got, want) {
+	if got := linked(sup); !slices.Equal(got, want) {
 		t.Errorf("%s: linked with %v, want %v", when, got, want)
 	}
 }
@@ -178,8 +197,8 @@ func TestRestartWhileAnotherHostIsCutOff(t *testing.T) {
 	}
 }
 
-// While DNS fails, a name replaces a topology's addresses. It protects the links for one more grace
-// period, and restores them once it resolves.
+// While DNS fails, a name replaces a topology's addresses. That removes nobody until the name
+// resolves.
 func TestUnresolvableNameProtectsLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -190,15 +209,13 @@ func TestUnresolvableNameProtectsLinks(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		for _, sup := range sups {
-			if err := sup.Apply([]cluster.Topology{topology("web", "web:4370")}); err != nil {
-				t.Fatal(err)
-			}
+			set(t, sup, topology("web", "web:4370"))
 		}
 
 		time.Sleep(59 * time.Second)
 		wantNodes(t, "the DNS fails", sups[0], 1, 2)
 		time.Sleep(10 * time.Minute)
-		wantNodes(t, "the name has never resolved", sups[0])
+		wantNodes(t, "the name has never resolved", sups[0], 1, 2)
 		z.set(0, 1)
 		time.Sleep(2 * time.Minute)
 		wantNodes(t, "the name resolves to two hosts", sups[0], 1)
@@ -265,22 +282,22 @@ func TestTwoNamesOfOneNode(t *testing.T) {
 		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
 		byAddr, byName := topology("by-address", string(node(1))), topology("by-name", "web:4370")
 		sup := supervise(t, net, 0, z, byAddr, byName)
-		supervise(t, net, 1, z)
+		other := supervise(t, net, 1, z, topology("own", string(node(0)), string(node(1))))
 		time.Sleep(time.Minute)
-		wantNodes(t, "listed by both", sup, 1)
-		apply := func(topologies ...cluster.Topology) {
-			if err := sup.Apply(topologies); err != nil {
+		set(t, other, topology("own", string(node(0)))) // now it stays only while the first node lists it
+		remove := func(topology cluster.Topology) {
+			if err := sup.Remove(topology.Name); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(time.Minute)
+			time.Sleep(2 * time.Minute)
 		}
 
-		apply(byName)
+		remove(byAddr)
 		wantNodes(t, "listed by name", sup, 1)
-		apply(byAddr, byName)
-		apply(byAddr)
+		set(t, sup, byAddr)
+		remove(byName)
 		wantNodes(t, "listed by address", sup, 1)
-		apply()
+		remove(byAddr)
 		wantNodes(t, "not listed", sup)
 	})
 }
@@ -300,9 +317,12 @@ func TestBlackHolesInATopology(t *testing.T) {
 				net.Listen(t, good, nil)
 				began := time.Now()
 				sup := supervise(t, net, 0, &zone{}, topology("all", hosts...))
-				if err := sup.WaitNodes(t.Context(), 1); err != nil {
-					t.Error(err)
+				for e := range sup.Events(t.Context()) {
+					if _, failed := e.(cluster.ConnectFailed); failed || len(linked(sup)) > 0 {
+						break
+					}
 				}
+				wantNodes(t, "before any dial has failed", sup, good)
 				if took := time.Since(began); took >= time.Second {
 					t.Errorf("linked after %s, want less than 1s", took)
 				}
@@ -311,8 +331,8 @@ func TestBlackHolesInATopology(t *testing.T) {
 	}
 }
 
-// Node a lists b, but b has dropped a. From the first refusal on, a dials with the longest backoff,
-// and the link doesn't flap. When b lists a again, they link immediately.
+// Node a lists b, but b has banned a. From the first refusal on, a dials with the longest backoff,
+// and the link doesn't flap. When b lifts the ban, they link again.
 func TestUnwantedNodeBacksOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -323,7 +343,7 @@ func TestUnwantedNodeBacksOff(t *testing.T) {
 		wantNodes(t, "both list each other", a, 1)
 		const backoff, period = 30 * time.Second, 50 * time.Minute
 		events := a.Events(t.Context())
-		if err := b.Apply(nil); err != nil {
+		if err := b.Mesh().Ban(node(0)); err != nil {
 			t.Fatal(err)
 		}
 		last := nextRefusal(t, events)
@@ -334,7 +354,7 @@ func TestUnwantedNodeBacksOff(t *testing.T) {
 			}
 			last = at
 		}
-		wantNodes(t, "b has dropped a", a)
+		wantNodes(t, "b has banned a", a)
 		since := time.Now()
 		time.Sleep(period)
 		if n, limit := net.Dials(1, since), int(period/(backoff/2)); n > limit || n < int(period/backoff)/2 {
@@ -346,11 +366,11 @@ func TestUnwantedNodeBacksOff(t *testing.T) {
 				t.Errorf("unexpected event: %+v", e)
 			}
 		}
-		if err := b.Apply([]cluster.Topology{topology("a", string(node(0)))}); err != nil {
+		if err := b.Mesh().Unban(node(0)); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(time.Second)
-		wantNodes(t, "b lists a again", a, 1)
+		time.Sleep(backoff + time.Second)
+		wantNodes(t, "b has lifted the ban", a, 1)
 	})
 }
 

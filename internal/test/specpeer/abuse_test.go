@@ -72,7 +72,7 @@ func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *meshtest.Cl
 		time.Sleep(3 * time.Second)
 		checkOthers(t, c)
 		checkGone(t, c)
-		if grown := heap() - before; grown > 2<<20 {
+		if grown := heap() - before; grown > 4<<20 { // the runtime keeps a little for each goroutine that has run
 			t.Errorf("%d KiB remain", grown>>10)
 		}
 		if log.bytes.Load() > 512<<10 || log.longest.Load() > maxLine {
@@ -257,15 +257,17 @@ func TestIgnoredCredit(t *testing.T) {
 	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
 		t.Helper()
 		for _, n := range c.Running() {
-			must(t, n.Mesh().Respond("forward", func(ctx context.Context, m mesh.Message) ([]byte, error) {
+			must(t, n.Mesh().Respond("slow", func(ctx context.Context, m mesh.Message) ([]byte, error) {
 				<-ctx.Done()
 				return nil, nil
 			}))
 		}
 
-		for i := uint64(0); p.SendAll(Request, U64(i)+U64(0)+U8(0)+Short("forward")+String("")+strings.Repeat("x", 60_000)) > 0; i++ {
-			if synctest.Wait(); i > 2000 {
-				t.Fatal("the member still has links after 120 MB of requests without credit")
+		request := U64(0) + U8(0) + Short("slow") + String("") + strings.Repeat("x", 60_000)
+		for id := uint64(0); len(c.Node(0).Mesh().Snapshot().Ended) == 0; id++ {
+			p.SendAll(Request, U64(id)+request)
+			if synctest.Wait(); id*60_000 > 81<<20 {
+				t.Fatal("the member still has its link after 81 MiB of requests")
 			}
 		}
 	})
