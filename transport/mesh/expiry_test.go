@@ -116,7 +116,7 @@ func TestRenewedCertificatesKeepLinkAndStreams(t *testing.T) {
 
 			wantNoEvents(t, events)
 			if _, err := stream.Write([]byte{0}); err != nil {
-				t.Errorf("renewed %s before the expiry: %v", margin, err)
+				t.Fatalf("renewed %s before the expiry: %v", margin, err)
 			}
 			if !b.peer(a.id()).Link.Certificate().Equal(dialler.Load().Leaf) {
 				t.Error("handlers still see an old certificate")

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive,staticcheck // the frames read like SPEC.md
+	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive // the frames read like SPEC.md
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
@@ -257,7 +257,7 @@ func TestIgnoredCredit(t *testing.T) {
 	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
 		t.Helper()
 		for _, n := range c.Running() {
-			must(t, n.Mesh().Respond("slow", func(ctx context.Context, m mesh.Message) ([]byte, error) {
+			must(t, n.Mesh().Respond("slow", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
 				<-ctx.Done()
 				return nil, nil
 			}))

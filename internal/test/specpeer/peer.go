@@ -11,6 +11,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -145,7 +146,7 @@ func (p *Peer) SetReady(role string, singletons ...string) {
 func (p *Peer) Published() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.published[:len(p.published):len(p.published)]
+	return slices.Clone(p.published)
 }
 
 // SendAll sends any frame on all links, and returns how many there are.
