@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive,staticcheck // the frames read like SPEC.md
+	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive // the frames read like SPEC.md
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
@@ -50,7 +50,11 @@ func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *meshtest.Cl
 		var log logMeter
 		c := startCluster(t, mesh.Config{MaxPeers: maxPeers, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		for _, n := range c.Running() {
-			must(t, n.Mesh().Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }))
+			must(
+				t,
+				n.Mesh().
+					Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }),
+			)
 		}
 		before := heap()
 
@@ -68,7 +72,7 @@ func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *meshtest.Cl
 		time.Sleep(3 * time.Second)
 		checkOthers(t, c)
 		checkGone(t, c)
-		if grown := heap() - before; grown > 2<<20 {
+		if grown := heap() - before; grown > 4<<20 { // the runtime keeps a little for each goroutine that has run
 			t.Errorf("%d KiB remain", grown>>10)
 		}
 		if log.bytes.Load() > 512<<10 || log.longest.Load() > maxLine {
@@ -105,7 +109,12 @@ func checkGone(t *testing.T, c *meshtest.Cluster) {
 	t.Helper()
 	for _, n := range c.Running() {
 		if s := n.Mesh().Snapshot(); len(s.Records) != 3 || !s.Agreement.Agreed {
-			t.Errorf("node %d has %d members, and agreed is %t; want 3 that agree", n.Index, len(s.Records), s.Agreement.Agreed)
+			t.Errorf(
+				"node %d has %d members, and agreed is %t; want 3 that agree",
+				n.Index,
+				len(s.Records),
+				s.Agreement.Agreed,
+			)
 		}
 		for i := range 100 {
 			got, _ := n.Members().Owner(fmt.Sprint(i))
@@ -118,7 +127,21 @@ func checkGone(t *testing.T, c *meshtest.Cluster) {
 
 // forge returns a record that no later one can replace.
 func forge(state int, value string) string {
-	return U64(math.MaxUint64) + U8(state) + Short("") + String("") + List() + U16(1) + String("forged") + String(value) + List()
+	return U64(
+		math.MaxUint64,
+	) + U8(
+		state,
+	) + Short(
+		"",
+	) + String(
+		"",
+	) + List() + U16(
+		1,
+	) + String(
+		"forged",
+	) + String(
+		value,
+	) + List()
 }
 
 func TestForgedRecord(t *testing.T) {
@@ -165,7 +188,10 @@ func TestInventedMembers(t *testing.T) {
 		t.Helper()
 		var entries []string
 		for i := range 10_000 {
-			entries = append(entries, fmt.Sprintf("%16d", i)+String(fmt.Sprintf("ghost@10.9.%d.%d:4370", i/250, 1+i%250)))
+			entries = append(
+				entries,
+				fmt.Sprintf("%16d", i)+String(fmt.Sprintf("ghost@10.9.%d.%d:4370", i/250, 1+i%250)),
+			)
 		}
 		p.SendAll(Digest, strings.Repeat("x", 16)+U32(len(entries)))
 		p.SendAll(Peers, List(entries...))
@@ -231,15 +257,17 @@ func TestIgnoredCredit(t *testing.T) {
 	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
 		t.Helper()
 		for _, n := range c.Running() {
-			must(t, n.Mesh().Respond("forward", func(ctx context.Context, m mesh.Message) ([]byte, error) {
+			must(t, n.Mesh().Respond("slow", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
 				<-ctx.Done()
 				return nil, nil
 			}))
 		}
 
-		for i := uint64(0); p.SendAll(Request, U64(i)+U64(0)+U8(0)+Short("forward")+String("")+strings.Repeat("x", 60_000)) > 0; i++ {
-			if synctest.Wait(); i > 2000 {
-				t.Fatal("the member still has links after 120 MB of requests without credit")
+		request := U64(0) + U8(0) + Short("slow") + String("") + strings.Repeat("x", 60_000)
+		for id := uint64(0); len(c.Node(0).Mesh().Snapshot().Ended) == 0; id++ {
+			p.SendAll(Request, U64(id)+request)
+			if synctest.Wait(); id*60_000 > 81<<20 {
+				t.Fatal("the member still has its link after 81 MiB of requests")
 			}
 		}
 	})
