@@ -62,14 +62,14 @@ type (
 	// Reason is the transport's word for what happened, or empty. The mesh has left, lost, silent,
 	// unwanted, replaced, closed, secret and expired.
 	NodeDisconnected struct {
-		Time      time.Time
-		Node      transport.Node
-		Instance  string              // empty if the transport has none
-		Topology  string
-		Pool bool
-		Cause     error
-		Reason string
-		Duration  time.Duration
+		Time     time.Time
+		Node     transport.Node
+		Instance string // empty if the transport has none
+		Topology string
+		Pool     bool
+		Cause    error
+		Reason   string
+		Duration time.Duration
 	}
 
 	// DisconnectFailed reports a failed attempt to disconnect an unwanted node. Another
@@ -104,7 +104,7 @@ type (
 	Lagged struct{ N int }
 )
 
-func (CurrentLinks) event()          {}
+func (CurrentLinks) event()      {}
 func (NodeConnected) event()     {}
 func (ConnectFailed) event()     {}
 func (NodeDisconnected) event()  {}

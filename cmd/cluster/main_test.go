@@ -51,7 +51,7 @@ func start(t *testing.T, config mesh.Config, others ...string) string {
 		}
 		m.Close()
 	})
-	if err := sup.WaitNodes(t.Context(), len(others)); err != nil {
+	if err := sup.WaitMembers(t.Context(), 1+len(others)); err != nil {
 		t.Fatal(err)
 	}
 	return m.Addr().String()

@@ -25,7 +25,6 @@ func newCache(sup *cluster.Supervisor) (http.Handler, error) {
 	if err := sup.Mesh().Respond("get", c.lookUp); err != nil {
 		return nil, err
 	}
-	sup.MarkReady() // the node gets keys only now that it can answer
 
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /cache/{key}", c.get)

@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
@@ -18,7 +17,6 @@ func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var nodes [3]http.Handler
 		c := meshtest.Start(t, len(nodes), meshtest.Options{
-			Supervisor: []cluster.Option{cluster.WithManualReady()},
 			Setup: func(_ context.Context, n *meshtest.Node) {
 				handler, err := newCache(n.Supervisor)
 				if err != nil {

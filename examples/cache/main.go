@@ -40,9 +40,8 @@ func run(addr string, hosts []string) error {
 	signalled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	// The signal must not stop the cluster, because the last HTTP requests still need it.
 	topologies := []cluster.Topology{{Name: "cache", Strategy: static.Strategy{Hosts: hosts}}}
-	sup, err := cluster.Start(context.Background(), topologies, cluster.WithManualReady())
+	sup, err := cluster.New(topologies)
 	if err != nil {
 		return err
 	}
@@ -50,6 +49,12 @@ func run(addr string, hosts []string) error {
 
 	handler, err := newCache(sup)
 	if err != nil {
+		return err
+	}
+
+	// The node gets keys only now that it can answer. The signal must not stop the cluster, because
+	// the last HTTP requests still need it.
+	if err := sup.Start(context.Background()); err != nil {
 		return err
 	}
 	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second}

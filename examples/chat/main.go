@@ -61,7 +61,7 @@ func chat(ctx context.Context, sup *cluster.Supervisor, name, room string, in io
 	}
 
 	// Messages reach only linked nodes, so wait for those that are there already.
-	if err := sup.WaitJoined(ctx); err != nil {
+	if err := sup.WaitReady(ctx); err != nil {
 		return err
 	}
 

@@ -59,18 +59,19 @@ func TestShortListDisconnectsNoNode(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: poller, Transport: transports[0]}}, cluster.WithRemoveGrace(0))
+	topologies := []cluster.Topology{{Name: "web", Strategy: poller}}
+	sup, err := cluster.Start(ctx, topologies, cluster.WithTransport(transports[0]), cluster.WithRemoveGrace(0))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = sup.Wait() })
-	if err := sup.WaitNodes(ctx, size-1); err != nil {
+	if err := sup.WaitConverged(ctx); err != nil {
 		t.Fatal(err)
 	}
 
 	listed.Store(size - 1)
 	time.Sleep(100 * poller.Interval)
-	if linked := sup.Nodes(); len(linked) != size-1 {
-		t.Errorf("after a short list, the node is linked with %q; want both others", linked)
+	if linked := sup.Status().Links; len(linked) != size-1 {
+		t.Errorf("after a short list, the node is linked with %v; want both others", linked)
 	}
 }

@@ -55,14 +55,25 @@ func (b resolverBuilder) Build(_ resolver.Target, client resolver.ClientConn, _ 
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &peerResolver{cancel: cancel}
 
+	changed := make(chan struct{}, 1)
 	r.running.Go(func() {
-		for range b.mesh.Events(ctx) {
+		defer close(changed)
+		b.mesh.Monitor(ctx, func() { // must not block
+			select {
+			case changed <- struct{}{}:
+			default:
+			}
+		})
+	})
+
+	r.running.Go(func() {
+		for range changed {
 			var endpoints []resolver.Endpoint
-			for _, peer := range b.mesh.Peers() {
-				endpoints = append(endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: string(peer.Node)}}})
+			for _, link := range b.mesh.Snapshot().Links {
+				endpoints = append(endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: string(link.Node)}}})
 			}
 
-			// An error asks for a newer list, which the next event brings.
+			// An error asks for a newer list, which the next change brings.
 			_ = client.UpdateState(resolver.State{Endpoints: endpoints})
 		}
 	})

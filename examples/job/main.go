@@ -54,7 +54,7 @@ func run(hosts []string) error {
 func schedule(ctx context.Context, sup *cluster.Supervisor, nodes int, work func(ctx context.Context, due time.Time)) error {
 	majority := nodes/2 + 1 // only one side of a partition can have it
 
-	return sup.RunSingleton(ctx, "report", majority, func(ctx context.Context) {
+	report := func(ctx context.Context) error {
 		for ctx.Err() == nil {
 			// The times come from the clock, so the next owner keeps the same schedule.
 			due := time.Now().Truncate(interval).Add(interval)
@@ -64,5 +64,7 @@ func schedule(ctx context.Context, sup *cluster.Supervisor, nodes int, work func
 			case <-ctx.Done():
 			}
 		}
-	})
+		return nil
+	}
+	return sup.RunSingleton(ctx, cluster.Singleton{Name: "report", MinMembers: majority, Run: report})
 }

@@ -37,28 +37,32 @@ func main() {
 
 // run runs a node until ctx is done. The mesh takes its secret from CLUSTER_SECRET.
 func run(ctx context.Context, topologies []cluster.Topology) error {
-	sup, err := cluster.Start(ctx, topologies,
-		cluster.WithMesh(mesh.Config{Handlers: map[string]mesh.Handler{"hello": onHello}}))
+	sup, err := cluster.New(topologies)
 	if err != nil {
 		return err
 	}
+	defer sup.Stop()
 
-	for event := range sup.Events(ctx) {
-		switch event := event.(type) {
-		case cluster.CurrentLinks: // the first event, with the nodes that are linked already
-			greet(ctx, sup.Mesh(), event.Nodes...)
-		case cluster.NodeConnected:
-			greet(ctx, sup.Mesh(), event.Node)
+	// The handler is in place before the first peer connects.
+	if err := sup.Mesh().Handle("hello", onHello); err != nil {
+		return err
+	}
+	events := sup.Events(ctx)
+	if err := sup.Start(ctx); err != nil {
+		return err
+	}
+
+	for event := range events {
+		if connected, ok := event.(cluster.NodeConnected); ok {
+			greet(ctx, sup.Mesh(), connected.Node)
 		}
 	}
 	return sup.Wait()
 }
 
-func greet(ctx context.Context, m *mesh.Mesh, nodes ...cluster.Node) {
-	for _, node := range nodes {
-		if err := m.Send(ctx, node, "hello", []byte("hello")); err != nil {
-			log.Print(err) // the node may have left again
-		}
+func greet(ctx context.Context, m *mesh.Mesh, node cluster.Node) {
+	if err := m.Send(ctx, node, "hello", []byte("hello")); err != nil {
+		log.Print(err) // the node may have left again
 	}
 }
 

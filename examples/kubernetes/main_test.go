@@ -18,14 +18,15 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestGreetsOtherNodes(t *testing.T) {
 	secret, greetings := mesh.NewSecret(), make(chan string, 1)
-	other, err := mesh.Listen(mesh.Config{
-		Secrets: []string{secret}, Bind: "127.0.0.1:0",
-		Handlers: map[string]mesh.Handler{"hello": func(_ context.Context, m mesh.Message) { greetings <- string(m.Data) }},
-	})
+	other, err := mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
+	onHello := func(_ context.Context, m mesh.Message) { greetings <- string(m.Data) }
+	if err := other.Handle("hello", onHello); err != nil {
+		t.Fatal(err)
+	}
 	t.Setenv("CLUSTER_SECRET", secret)
 	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 	ctx, cancel := context.WithCancel(t.Context())

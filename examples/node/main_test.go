@@ -18,14 +18,15 @@ func TestGreetsNodes(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", secret)
 	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 	greetings := make(chan string, 10)
-	other, err := mesh.Listen(mesh.Config{
-		Secrets: []string{secret}, Bind: "127.0.0.1:0",
-		Handlers: map[string]mesh.Handler{"hello": func(_ context.Context, msg mesh.Message) { greetings <- string(msg.Data) }},
-	})
+	other, err := mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
+	onHello := func(_ context.Context, msg mesh.Message) { greetings <- string(msg.Data) }
+	if err := other.Handle("hello", onHello); err != nil {
+		t.Fatal(err)
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	ended := make(chan error, 1)

@@ -75,16 +75,16 @@ func run(hosts, self string) error {
 // greet sends a line to each node that connects.
 func greet(ctx context.Context, sup *cluster.Supervisor, pool *Pool, line string) {
 	for event := range sup.Events(ctx) {
-		var nodes []cluster.Node
+		var links []cluster.NodeConnected
 		switch event := event.(type) {
 		case cluster.CurrentLinks:
-			nodes = event.Nodes
+			links = event.Links
 		case cluster.NodeConnected:
-			nodes = []cluster.Node{event.Node}
+			links = append(links, event)
 		}
 
-		for _, node := range nodes {
-			if err := pool.Send(node, line); err != nil {
+		for _, link := range links {
+			if err := pool.Send(link.Node, line); err != nil {
 				log.Print(err)
 			}
 		}

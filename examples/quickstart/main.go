@@ -24,37 +24,37 @@ func main() { demo.Main(runNode) }
 // runNode runs one node until ctx is done. The mesh takes its secret and its address from
 // CLUSTER_SECRET and CLUSTER_BIND.
 func runNode(ctx context.Context, d demo.Node) error {
-	onHello := func(_ context.Context, msg mesh.Message) { d.ShowGreeting(msg.From) }
-
 	// The local strategy finds the other processes on this machine.
-	sup, err := cluster.Start(ctx,
-		[]cluster.Topology{{Name: "quickstart", Strategy: local.Strategy{Dir: d.Dir}}},
-		cluster.WithMesh(mesh.Config{Handlers: map[string]mesh.Handler{"hello": onHello}}))
+	sup, err := cluster.New([]cluster.Topology{{Name: "quickstart", Strategy: local.Strategy{Dir: d.Dir}}})
 	if err != nil {
 		return err
 	}
 	defer sup.Stop()
 
+	onHello := func(_ context.Context, msg mesh.Message) { d.ShowGreeting(msg.From) }
+	if err := sup.Mesh().Handle("hello", onHello); err != nil {
+		return err
+	}
 	if err := d.ServeStatus(web.Handler(sup)); err != nil {
 		return err
 	}
 
-	greet := func(nodes ...cluster.Node) {
-		for _, node := range nodes {
-			if err := sup.Mesh().Send(ctx, node, "hello", nil); err != nil {
-				slog.Warn("greeting failed", "error", err) // the node may have left again
-			}
-		}
+	events := sup.Events(ctx)
+	if err := sup.Start(ctx); err != nil {
+		return err
 	}
 
-	for event := range sup.Events(ctx) {
-		d.ShowLinks(sup.Nodes())
+	for event := range events {
+		var linked []cluster.Node
+		for _, link := range sup.Status().Links {
+			linked = append(linked, link.Node)
+		}
+		d.ShowLinks(linked)
 
-		switch event := event.(type) {
-		case cluster.CurrentLinks: // the first event, with the nodes that are linked already
-			greet(event.Nodes...)
-		case cluster.NodeConnected:
-			greet(event.Node)
+		if connected, ok := event.(cluster.NodeConnected); ok {
+			if err := sup.Mesh().Send(ctx, connected.Node, "hello", nil); err != nil {
+				slog.Warn("greeting failed", "error", err) // the node may have left again
+			}
 		}
 	}
 	return sup.Wait()

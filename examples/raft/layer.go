@@ -37,7 +37,7 @@ func (l streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.C
 
 func findPeer(m *mesh.Mesh, name string) (cluster.Node, error) {
 	var found []cluster.Node
-	for _, peer := range m.Peers() {
+	for _, peer := range m.Snapshot().Links {
 		if peer.Node.Name() == name {
 			found = append(found, peer.Node)
 		}

@@ -82,8 +82,8 @@ func TestOwnStart(t *testing.T) {
 			t.Cleanup(func() { _ = sup.Wait() })
 
 			time.Sleep(time.Second)
-			if nodes := sup.Nodes(); len(nodes) != i {
-				t.Errorf("%s is linked with %v, want the %d before it", ip, nodes, i)
+			if links := sup.Status().Links; len(links) != i {
+				t.Errorf("%s is linked with %v, want the %d before it", ip, links, i)
 			}
 		}
 	})

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
@@ -135,7 +135,7 @@ func TestPrometheus(t *testing.T) {
 	checkDashboard(t, text)
 
 	// After scaling down, down:1 doesn't count, although its grace isn't over.
-	if err := sup.Apply([]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: []string{"a:1"}}}}); err != nil {
+	if err := sup.Set(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{"a:1"}}}); err != nil {
 		t.Fatal(err)
 	}
 	scrape(t, url, []string{`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`})

@@ -119,7 +119,7 @@ function describe(row, n) {
   if (n.listing === "missing") {
     row.state = row.linked ? "linked" : "gone";
     row.detail = "It isn’t listed any more" +
-      (n.remove_at && row.linked ? `, so it will be disconnected in ${span(status.time, n.remove_at)}.` : ".");
+      (n.drop_at && row.linked ? `, so it will be dropped in ${span(status.time, n.drop_at)}.` : ".");
   } else if (row.linked) {
     delete row.detail; // another topology lists it
   } else if (n.listing === "remembered") {

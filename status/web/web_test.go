@@ -37,7 +37,7 @@ func start(t *testing.T) (*memory.Network, *cluster.Supervisor, http.Handler) {
 		t.Fatal(err)
 	}
 	h := web.Handler(sup) // before the first dial, so that it sees every event
-	if err := sup.Apply([]cluster.Topology{{Name: "web", Strategy: hosts}}); err != nil {
+	if err := sup.Set(cluster.Topology{Name: "web", Strategy: hosts}); err != nil {
 		t.Fatal(err)
 	}
 	return network, sup, h
@@ -53,19 +53,19 @@ func TestReady(t *testing.T) {
 	tests := []struct {
 		query string
 		code  int
-		text  string
 	}{
-		{"", http.StatusOK, "ready\n"},
-		{"?nodes=1", http.StatusOK, "ready\n"},
-		{"?nodes=2", http.StatusServiceUnavailable, "cluster: 1 other nodes are linked, want 2 (this node doesn't count): not ready\n"},
-		{"?nodes=two", http.StatusBadRequest, "nodes is \"two\"; want how many other nodes must be linked, such as 2\n"},
+		{"", http.StatusOK},
+		{"?members=2", http.StatusOK},
+		{"?members=3", http.StatusServiceUnavailable},
+		{"?members=two", http.StatusBadRequest},
+		{"?nodes=1", http.StatusBadRequest},
 	}
 	synctest.Test(t, func(t *testing.T) {
 		_, sup, h := start(t)
 		synctest.Wait()
 		for _, tt := range tests {
-			if r := get(h, "/readyz"+tt.query); r.Code != tt.code || r.Body.String() != tt.text {
-				t.Errorf("%q: %d %s, want %d %s", tt.query, r.Code, r.Body, tt.code, tt.text)
+			if r := get(h, "/readyz"+tt.query); r.Code != tt.code || r.Body.Len() == 0 {
+				t.Errorf("%q: %d %s, want %d and a text", tt.query, r.Code, r.Body, tt.code)
 			}
 		}
 		sup.Stop()

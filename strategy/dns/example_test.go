@@ -31,9 +31,9 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(supervisor.WaitNodes(ctx, 1), supervisor.Nodes())
+	fmt.Println(supervisor.WaitConverged(ctx), supervisor.Status().Links[0].Node)
 	supervisor.Stop()
-	// Output: <nil> [10.0.0.2:4370]
+	// Output: <nil> 10.0.0.2:4370
 }
 
 // The pods of a StatefulSet are found by their stable names.

@@ -55,7 +55,7 @@ func TestStaysLinked(t *testing.T) {
 					f.set(key, text)
 				}
 				time.Sleep(10 * time.Minute)
-				if n := len(sup.Nodes()); n != 2 {
+				if n := len(sup.Status().Links); n != 2 {
 					t.Errorf("%d nodes are linked, want 2", n)
 				}
 				sup.Stop()

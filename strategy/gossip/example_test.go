@@ -26,7 +26,7 @@ func Example() {
 		return node
 	}
 	one, two := start(), start()
-	fmt.Println(one.WaitNodes(ctx, 1), two.WaitNodes(ctx, 1))
+	fmt.Println(one.WaitMembers(ctx, 2), two.WaitMembers(ctx, 2))
 	cancel()
 	fmt.Println(one.Wait(), two.Wait())
 	// Output:

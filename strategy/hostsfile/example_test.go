@@ -22,17 +22,16 @@ func Example() {
 	self, _ := network.Join("10.0.0.1:4370")
 	_, _ = network.Join("10.0.0.2:4370")
 	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
-		Name:      "web",
-		Strategy:  hostsfile.Strategy{Path: path},
-		Transport: self,
-	}})
+		Name:     "web",
+		Strategy: hostsfile.Strategy{Path: path},
+	}}, cluster.WithTransport(self))
 	if err != nil {
 		log.Panic(err)
 	}
 	defer supervisor.Stop()
-	if err := supervisor.WaitNodes(ctx, 1); err != nil {
+	if err := supervisor.WaitConverged(ctx); err != nil {
 		fmt.Println(err)
 	}
-	fmt.Println(supervisor.Nodes())
-	// Output: [10.0.0.2:4370]
+	fmt.Println(supervisor.Status().Links[0].Node)
+	// Output: 10.0.0.2:4370
 }

@@ -26,19 +26,18 @@ func Example() {
 	defer api.Close()
 	defer os.RemoveAll(account)
 	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
-		Name:      "web",
-		Strategy:  kubernetes.Strategy{Service: "web-nodes", APIServer: api.URL, ServiceAccountPath: account},
-		Transport: self,
-	}})
+		Name:     "web",
+		Strategy: kubernetes.Strategy{Service: "web-nodes", APIServer: api.URL, ServiceAccountPath: account},
+	}}, cluster.WithTransport(self))
 	if err != nil {
 		log.Panic(err)
 	}
 	defer supervisor.Stop()
-	if err := supervisor.WaitNodes(ctx, 1); err != nil {
+	if err := supervisor.WaitConverged(ctx); err != nil {
 		fmt.Println(err)
 	}
-	fmt.Println(supervisor.Nodes())
-	// Output: [10.244.2.7:4370]
+	fmt.Println(supervisor.Status().Links[0].Node)
+	// Output: 10.244.2.7:4370
 }
 
 // startAPIServer starts a server that lists one EndpointSlice with two pods, and

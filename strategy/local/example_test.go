@@ -19,14 +19,15 @@ func Example() {
 	defer os.RemoveAll(dir)
 	for _, n := range []cluster.Node{"127.0.0.1:4370", "127.0.0.1:4371"} {
 		self, _ := network.Join(n)
-		supervisor, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: local.Strategy{Dir: dir}, Transport: self}})
+		topologies := []cluster.Topology{{Name: "web", Strategy: local.Strategy{Dir: dir}}}
+		supervisor, err := cluster.Start(ctx, topologies, cluster.WithTransport(self))
 		if err != nil {
 			log.Panic(err)
 		}
 		defer supervisor.Stop()
 		if n == "127.0.0.1:4371" {
-			fmt.Println(supervisor.WaitNodes(ctx, 1), supervisor.Nodes())
+			fmt.Println(supervisor.WaitMembers(ctx, 2), supervisor.Status().Links[0].Node)
 		}
 	}
-	// Output: <nil> [127.0.0.1:4370]
+	// Output: <nil> 127.0.0.1:4370
 }

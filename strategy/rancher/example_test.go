@@ -22,18 +22,17 @@ func Example() {
 	self, _ := network.Join("10.42.1.5:4370")
 	_, _ = network.Join("10.42.1.6:4370")
 	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
-		Name:      "web",
-		Strategy:  rancher.Strategy{BaseURL: metadata.URL + "/latest"},
-		Transport: self,
-	}})
+		Name:     "web",
+		Strategy: rancher.Strategy{BaseURL: metadata.URL + "/latest"},
+	}}, cluster.WithTransport(self))
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	defer supervisor.Stop()
-	if err := supervisor.WaitNodes(ctx, 1); err != nil {
+	if err := supervisor.WaitConverged(ctx); err != nil {
 		fmt.Println(err)
 	}
-	fmt.Println(supervisor.Nodes())
-	// Output: [10.42.1.6:4370]
+	fmt.Println(supervisor.Status().Links[0].Node)
+	// Output: 10.42.1.6:4370
 }

@@ -109,7 +109,7 @@ func form(ctx context.Context, config clusterConfig) error {
 	forming, cancel := context.WithTimeout(ctx, timeout/2)
 	defer cancel()
 	for _, sup := range supervisors {
-		if err := sup.WaitNodes(forming, config.Nodes-1); err != nil {
+		if err := sup.WaitMembers(forming, config.Nodes); err != nil {
 			return fmt.Errorf("after %s of CPU time: %w", cpuTime(), err)
 		}
 	}

@@ -118,7 +118,7 @@ func dialMesh(tb testing.TB, addr string) client {
 	tb.Cleanup(func() { m.Close() })
 
 	must(tb, m.Connect(ctx, transport.Node(addr)))
-	peer := m.Peers()[0].Node // addr may be a proxy
+	peer := m.Snapshot().Links[0].Node // addr may be a proxy
 
 	return client{
 		send: func(data []byte) error { return m.Send(ctx, peer, subject, data) },

@@ -109,7 +109,7 @@ func runNode(ctx context.Context, config nodeConfig) error {
 
 	reported := 0
 	for range sup.Events(ctx) {
-		if links := len(sup.Nodes()); links != reported {
+		if links := len(sup.Status().Links); links != reported {
 			child.Report(linkCount{Links: links, Time: time.Now()})
 			reported = links
 		}

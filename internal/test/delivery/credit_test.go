@@ -35,9 +35,9 @@ func TestFloodsLoseNothing(t *testing.T) {
 
 				time.Sleep(time.Duration(tt.n+1) * tt.work)
 				w.want("handled", handled.Load(), tt.n)
-				w.want("Sent", w.a.Traffic().Sent, tt.n)
-				w.want("Received", w.b.Traffic().Received, tt.n)
-				w.want("waits are counted", w.a.Traffic().Waits > 0, true)
+				w.want("Sent", w.a.Snapshot().Traffic.Sent, tt.n)
+				w.want("Received", w.b.Snapshot().Traffic.Received, tt.n)
+				w.want("waits are counted", w.a.Snapshot().Traffic.Waits > 0, true)
 			})
 		})
 	}
@@ -68,7 +68,7 @@ func TestStuckHandlerDelaysNothingElse(t *testing.T) {
 		w.wantElapsed(time.Second, time.Second)
 
 		time.Sleep(time.Minute)
-		w.want("peers", len(w.b.Peers()), 1)
+		w.want("peers", len(w.b.Snapshot().Links), 1)
 	})
 }
 
@@ -83,7 +83,7 @@ func TestSendFailsWithoutProgress(t *testing.T) {
 			w.wantError(w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStalled)
 			w.wantElapsed(downAfter, downAfter+time.Second)
 		}
-		w.want("Unsent", w.a.Traffic().Unsent, 4)
+		w.want("Unsent", w.a.Snapshot().Traffic.Unsent, 4)
 
 		time.Sleep(time.Minute)
 		w.send(w.a, w.b, 100, 16*kib)
@@ -94,7 +94,7 @@ func TestCycleOfHandlersEnds(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		var done, failed atomic.Int64
 		forward := func(m *mesh.Mesh, data []byte) {
-			if err := m.Send(w.Context(), m.Peers()[0].Node, "s", data); err != nil {
+			if err := m.Send(w.Context(), m.Snapshot().Links[0].Node, "s", data); err != nil {
 				w.wantError(err, mesh.ErrStalled)
 				failed.Add(1)
 			}
@@ -174,7 +174,7 @@ func TestNoCreditLeaks(t *testing.T) {
 			w.must(w.a.Send(w.Context(), w.b.Self(), fmt.Sprint(i), nil))
 		}
 		synctest.Wait()
-		w.want("Unhandled", w.b.Traffic().Unhandled, 3100)
+		w.want("Unhandled", w.b.Snapshot().Traffic.Unhandled, 3100)
 
 		w.b.Handle("s", func(context.Context, mesh.Message) { panic("test panic") })
 		w.send(w.a, w.b, 100, 32*kib)
@@ -198,8 +198,8 @@ func TestBroadcastWaitsAndNamesAStuckPeer(t *testing.T) {
 
 		synctest.Wait()
 		w.wantElapsed(downAfter, downAfter+time.Second)
-		w.want("at the other peer", other.Traffic().Received, 100)
-		w.want("at the stuck peer", w.b.Traffic().Received, 100-failed)
+		w.want("at the other peer", other.Snapshot().Traffic.Received, 100)
+		w.want("at the stuck peer", w.b.Snapshot().Traffic.Received, 100-failed)
 	})
 }
 
@@ -218,7 +218,7 @@ func TestTrySendNeverWaits(t *testing.T) {
 
 		synctest.Wait()
 		w.wantElapsed(time.Second, time.Second)
-		w.want("at the other peer", other.Traffic().Received, len(sizes))
+		w.want("at the other peer", other.Snapshot().Traffic.Received, len(sizes))
 	})
 }
 

@@ -7,11 +7,13 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
@@ -143,13 +145,16 @@ func (w *world) ask(ctx context.Context, subject string, size int) error {
 	return err
 }
 
-func nextDown(events <-chan mesh.Event) mesh.Reason {
-	for e := range events {
-		if down, ok := e.(mesh.PeerDown); ok {
-			return down.Reason
+// linkEnd waits until m has no link with peer, and returns the reason.
+func linkEnd(m, peer *mesh.Mesh) string {
+	for {
+		synctest.Wait()
+		s := m.Snapshot()
+		if !slices.ContainsFunc(s.Links, func(l transport.Link) bool { return l.Node == peer.Self() }) {
+			return s.Ended[peer.Self().Addr()].Reason
 		}
+		time.Sleep(time.Millisecond)
 	}
-	return ""
 }
 
 func stuck(ctx context.Context, _ mesh.Message) { <-ctx.Done() }

@@ -52,7 +52,7 @@ func TestReaderDoesNotYieldToASlowHandler(t *testing.T) {
 		// A yield counts only if the reader has made progress, so the machine's load doesn't matter.
 		seen := map[int64]bool{}
 		for !arrived.Load() && !w.Failed() {
-			seen[w.b.Traffic().Received] = true
+			seen[w.b.Snapshot().Traffic.Received] = true
 			runtime.Gosched()
 		}
 		if len(seen) > messages/10 {

@@ -33,8 +33,8 @@ func TestCallersWaitBeyondTheLimit(t *testing.T) {
 			}
 			synctest.Wait()
 			w.want("started", started.Load(), tt.atOnce)
-			w.want("RequestsSent", w.a.Traffic().RequestsSent, tt.atOnce)
-			w.want("RequestsReceived", w.b.Traffic().RequestsReceived, tt.atOnce)
+			w.want("RequestsSent", w.a.Snapshot().Traffic.RequestsSent, tt.atOnce)
+			w.want("RequestsReceived", w.b.Snapshot().Traffic.RequestsReceived, tt.atOnce)
 			w.must(w.ask(w.Context(), "other", 0))
 
 			callers.Wait()
@@ -54,7 +54,7 @@ func TestAnsweredRequestsFreeTheirSlots(t *testing.T) {
 			go w.ask(w.Context(), "s", 0)
 		}
 		synctest.Wait()
-		w.want("RequestsReceived", w.b.Traffic().RequestsReceived, 11)
+		w.want("RequestsReceived", w.b.Snapshot().Traffic.RequestsReceived, 11)
 	})
 }
 

@@ -21,14 +21,13 @@ func TestCloseDeliversInBothDirections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			run(t, mesh.Config{}, func(w *world) {
 				atA, atB := w.count(w.a, time.Millisecond), w.count(w.b, 3*time.Millisecond)
-				events := w.b.Events(w.Context())
 				obstacle(w)
 				w.send(w.a, w.b, 200, 250)
 				w.send(w.b, w.a, 200, 250)
 
 				w.must(w.a.Close())
 				w.want("handled here", atA.Load(), 200)
-				w.want("reason", nextDown(events), mesh.ReasonLeft)
+				w.want("reason", linkEnd(w.b, w.a), "left")
 				time.Sleep(4 * time.Millisecond) // the last one has at least reached the handler
 				w.want("handled by the peer", atB.Load(), 200)
 			})
@@ -89,7 +88,7 @@ func (w *world) wantStopError(err error, unhandled int, unconfirmed ...any) {
 
 func TestCloseCountsUnhandledMessages(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
-		events, bystander := w.a.Events(w.Context()), w.join(w.b).Events(w.Context())
+		bystander := w.join(w.b)
 		w.b.Handle("s", stuck)
 		w.send(w.a, w.b, 101, 8)
 		w.send(w.b, w.b, 11, 8)
@@ -99,9 +98,9 @@ func TestCloseCountsUnhandledMessages(t *testing.T) {
 		})
 
 		w.wantStopError(w.b.Close(), 110, w.a.Self())
-		w.want("Dropped", w.b.Traffic().Dropped, 110)
-		w.want("reason at the sender", nextDown(events), mesh.ReasonLost)
-		w.want("reason elsewhere", nextDown(bystander), mesh.ReasonLeft)
+		w.want("Dropped", w.b.Snapshot().Traffic.Dropped, 110)
+		w.want("reason at the sender", linkEnd(w.a, w.b), "lost")
+		w.want("reason elsewhere", linkEnd(bystander, w.b), "left")
 	})
 }
 
@@ -113,11 +112,10 @@ func TestCloseNamesUnconfirmedPeers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			run(t, mesh.Config{}, func(w *world) {
-				events := w.b.Events(w.Context())
 				fault(w)
 				w.wantStopError(w.a.Close(), 0, w.b.Self())
 				w.net.Heal()
-				w.want("reason", nextDown(events), mesh.ReasonLost)
+				w.want("reason", linkEnd(w.b, w.a), "lost")
 			})
 		})
 	}

@@ -60,7 +60,7 @@ func runGossiper(ctx context.Context, cfg gossiper) error {
 	out := json.NewEncoder(os.Stdout)
 	var last gossipReport
 	for ctx.Err() == nil {
-		now := gossipReport{true, node.Nodes(), log.String()}
+		now := gossipReport{true, linkedNodes(node), log.String()}
 		if !last.Up || !slices.Equal(now.Linked, last.Linked) || now.Warnings != last.Warnings {
 			if err := out.Encode(now); err != nil {
 				return err
@@ -195,4 +195,12 @@ func TestGossipAfterAnInterfaceIsReplaced(t *testing.T) {
 	time.Sleep(time.Second) // without a network, there is no link to wait for
 	net.Plug(net.Hosts[0])
 	all.await(t, 10*time.Second)
+}
+
+// linkedNodes returns the nodes that a supervisor is linked with, sorted.
+func linkedNodes(sup *cluster.Supervisor) (nodes []cluster.Node) {
+	for _, link := range sup.Status().Links {
+		nodes = append(nodes, link.Node)
+	}
+	return nodes
 }

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
@@ -60,7 +61,7 @@ func TestResetBreaksOneLink(t *testing.T) {
 		time.Sleep(time.Second)
 
 		wantLinks(t, c, []int{2, 2, 2})
-		for _, p := range c.Node(0).Mesh().Peers() {
+		for _, p := range c.Node(0).Mesh().Snapshot().Links {
 			if isNew := time.Since(p.Since) < time.Minute; isNew != (p.Node == c.Node(1).Host.Node()) {
 				t.Errorf("the link with %s is %s old", p.Node, time.Since(p.Since))
 			}
@@ -72,7 +73,7 @@ func wantLinks(t *testing.T, c *meshtest.Cluster, want []int) {
 	t.Helper()
 	var got []int
 	for _, n := range c.Running() {
-		got = append(got, len(n.Nodes()))
+		got = append(got, len(n.Status().Links))
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the nodes have %v links, want %v", got, want)
@@ -84,12 +85,12 @@ func TestCrashIsNotALeave(t *testing.T) {
 		var runs []context.Context
 		setup := func(ctx context.Context, _ *meshtest.Node) { runs = append(runs, ctx) }
 		c := meshtest.Start(t, 2, meshtest.Options{Setup: setup})
-		events := c.Node(0).Mesh().Events(t.Context())
-		<-events // the snapshot
+		events := c.Node(0).Events(t.Context())
+		<-events // the current links
 
 		c.Crash(1)
-		if down, _ := (<-events).(mesh.PeerDown); down.Reason != mesh.ReasonLost {
-			t.Errorf("the reason is %q, want %q", down.Reason, mesh.ReasonLost)
+		if down, _ := (<-events).(cluster.NodeDisconnected); !errors.Is(down.Cause, cluster.ErrLost) {
+			t.Errorf("the cause is %v, want %v", down.Cause, cluster.ErrLost)
 		}
 
 		c.Restart(1)
@@ -102,7 +103,10 @@ func TestCrashIsNotALeave(t *testing.T) {
 func TestRequestTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		echo := func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }
-		c := meshtest.Start(t, 2, meshtest.Options{Mesh: mesh.Config{Responders: map[string]mesh.Responder{"echo": echo}}})
+		c := meshtest.Start(t, 2, meshtest.Options{})
+		if err := c.Node(1).Mesh().Respond("echo", echo); err != nil {
+			t.Fatal(err)
+		}
 		wantTime := func(want time.Duration) {
 			t.Helper()
 			began := time.Now()
@@ -147,8 +151,8 @@ func TestAddresses(t *testing.T) {
 			n.Cut("10.0.0.1", "10.0.0.4")
 
 			err := errors.Join(m.Connect(t.Context(), target), m.Connect(t.Context(), target))
-			if !errors.Is(err, want.err) || len(m.Peers()) != want.peers {
-				t.Errorf("%s: %d peers and %v, want %d and %v", target, len(m.Peers()), err, want.peers, want.err)
+			if !errors.Is(err, want.err) || len(m.Snapshot().Links) != want.peers {
+				t.Errorf("%s: %d peers and %v, want %d and %v", target, len(m.Snapshot().Links), err, want.peers, want.err)
 			}
 		})
 	}

@@ -76,7 +76,7 @@ func (m Method[In, Out]) askOwner(
 func (m Method[In, Out]) owner(c Cluster, key string) (cluster.Member, error) {
 	members := c.Members()
 	if m.Role != "" {
-		members = members.Filter(func(member cluster.Member) bool { return slices.Contains(member.Roles, m.Role) })
+		members = members.WithRole(m.Role)
 	}
 	return members.Owner(key)
 }

@@ -73,12 +73,14 @@ func run(ctx context.Context, cfg config) error {
 	checkNow := make(chan os.Signal, 1)
 	signal.Notify(checkNow, syscall.SIGUSR1)
 
-	m, err := mesh.Listen(mesh.Config{
+	m, err := mesh.New(mesh.Config{
 		Secrets:   []string{"the secret of these tests"},
 		DownAfter: cfg.DownAfter,
-		Handlers:  map[string]mesh.Handler{"load": func(context.Context, mesh.Message) {}},
 	})
 	if err != nil {
+		return err
+	}
+	if err := m.Handle("load", func(context.Context, mesh.Message) {}); err != nil {
 		return err
 	}
 	listener, err := m.ListenService("echo")
@@ -88,14 +90,15 @@ func run(ctx context.Context, cfg config) error {
 	n := &node{mesh: m}
 	go n.serve(listener)
 
-	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "all", Strategy: static.Strategy{Hosts: cfg.Hosts}, Transport: m}})
+	topologies := []cluster.Topology{{Name: "all", Strategy: static.Strategy{Hosts: cfg.Hosts}}}
+	sup, err := cluster.Start(ctx, topologies, cluster.WithTransport(m))
 	if err != nil {
 		return err
 	}
-	if err := sup.WaitNodes(ctx, len(cfg.Hosts)-1); err != nil {
+	if err := sup.WaitMembers(ctx, len(cfg.Hosts)); err != nil {
 		return err
 	}
-	go n.watch(m.Events(ctx))
+	go n.watch(sup.Events(ctx))
 	idle := n.startTraffic(ctx, cfg.SendTo)
 	n.update(func(r *report) { r.Ready = true })
 
@@ -111,9 +114,9 @@ func run(ctx context.Context, cfg config) error {
 	return nil
 }
 
-func (n *node) watch(events <-chan mesh.Event) {
+func (n *node) watch(events <-chan cluster.Event) {
 	for e := range events {
-		if _, down := e.(mesh.PeerDown); down {
+		if _, down := e.(cluster.NodeDisconnected); down {
 			n.update(func(r *report) { r.Lost = append(r.Lost, time.Now()) })
 		}
 	}
@@ -135,7 +138,7 @@ func (n *node) serve(listener net.Listener) {
 // startTraffic keeps some peers busy, and returns idle streams to all.
 func (n *node) startTraffic(ctx context.Context, busy []string) (idle []net.Conn) {
 	chunk := make([]byte, chunkSize)
-	for _, peer := range n.mesh.Peers() {
+	for _, peer := range n.mesh.Snapshot().Links {
 		for range idleStreams {
 			idle = append(idle, n.dial(ctx, peer.Node))
 		}

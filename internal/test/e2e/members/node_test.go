@@ -92,12 +92,14 @@ func runNode(ctx context.Context, hosts []string) error {
 		}
 	}()
 
-	err = sup.RunSingleton(ctx, "job", majority, func(ctx context.Context) {
+	job := func(ctx context.Context) error {
 		update(func() { r.Runs = append(r.Runs, run{Began: time.Now()}) })
 		<-ctx.Done()
 		time.Sleep(cleanupTime)
 		update(func() { r.Runs[len(r.Runs)-1].Ended = time.Now() })
-	})
+		return nil
+	}
+	err = sup.RunSingleton(ctx, cluster.Singleton{Name: "job", MinMembers: majority, Run: job})
 	sup.Stop()
 	return errors.Join(err, sup.Wait())
 }

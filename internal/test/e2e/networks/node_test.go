@@ -5,6 +5,7 @@ package networks_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"log/slog"
 	"os"
@@ -95,11 +96,13 @@ func run(ctx context.Context, cfg config) error {
 
 	var rec recorder
 	ping := func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }
-	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: cfg.strategy()}},
+	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: cfg.strategy()}},
 		cluster.WithLogger(slog.New(slog.NewTextHandler(io.MultiWriter(os.Stderr, &rec), nil))),
-		cluster.WithRemoveGrace(grace),
-		cluster.WithMesh(mesh.Config{Responders: map[string]mesh.Responder{"ping": ping}}))
+		cluster.WithRemoveGrace(grace))
 	if err != nil {
+		return err
+	}
+	if err := errors.Join(sup.Mesh().Respond("ping", ping), sup.Start(ctx)); err != nil {
 		return err
 	}
 	if _, err := sup.Mesh().ListenService("s"); err != nil { // its backlog is enough
@@ -110,14 +113,14 @@ func run(ctx context.Context, cfg config) error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR1)
 	go rec.openStreams(ctx, sup, signals)
-	go rec.countEvents(ctx, sup.Mesh())
+	go rec.countEvents(ctx, sup)
 	go rec.awaitConvergence(ctx, sup)
 	if cfg.Load {
 		go rec.sendRequests(ctx, sup)
 	}
 	for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
-		self, linked := sup.Mesh().Self(), sup.Nodes()
-		aliased := slices.DeleteFunc(sup.Mesh().Links(), func(l transport.Link) bool { return len(l.Names) == 0 })
+		self, linked := sup.Mesh().Self(), linkedNodes(sup)
+		aliased := slices.DeleteFunc(sup.Status().Links, func(l transport.Link) bool { return len(l.Names) == 0 })
 		rec.update(func(r *report) {
 			r.Self, r.Linked, r.Aliased = self, linked, len(aliased)
 			_ = json.NewEncoder(os.Stdout).Encode(r)
@@ -153,19 +156,19 @@ func (rec *recorder) awaitConvergence(ctx context.Context, sup *cluster.Supervis
 	if sup.WaitConverged(ctx) != nil {
 		return
 	}
-	links := len(sup.Nodes())
+	links := len(linkedNodes(sup))
 	rec.update(func(r *report) { r.Converged, r.ConvergedWith = true, links })
 }
 
-func (rec *recorder) countEvents(ctx context.Context, m *mesh.Mesh) {
-	for e := range m.Events(ctx) {
+func (rec *recorder) countEvents(ctx context.Context, sup *cluster.Supervisor) {
+	for e := range sup.Events(ctx) {
 		rec.update(func(r *report) {
 			switch e := e.(type) {
-			case mesh.Snapshot:
-				r.Ups += len(e.Peers)
-			case mesh.PeerUp:
+			case cluster.CurrentLinks:
+				r.Ups += len(e.Links)
+			case cluster.NodeConnected:
 				r.Ups++
-			case mesh.PeerDown:
+			case cluster.NodeDisconnected:
 				r.Downs++
 			}
 		})
@@ -174,7 +177,7 @@ func (rec *recorder) countEvents(ctx context.Context, m *mesh.Mesh) {
 
 func (rec *recorder) openStreams(ctx context.Context, sup *cluster.Supervisor, signals <-chan os.Signal) {
 	<-signals
-	for _, n := range sup.Nodes() {
+	for _, n := range linkedNodes(sup) {
 		_, err := sup.Mesh().Dial(ctx, n, "s")
 		rec.check(err)
 		rec.update(func(r *report) { r.Streams++ })
@@ -183,10 +186,18 @@ func (rec *recorder) openStreams(ctx context.Context, sup *cluster.Supervisor, s
 
 func (rec *recorder) sendRequests(ctx context.Context, sup *cluster.Supervisor) {
 	for range time.Tick(10 * time.Millisecond) {
-		for _, n := range sup.Nodes() {
+		for _, n := range linkedNodes(sup) {
 			_, err := sup.Mesh().Request(ctx, n, "ping", nil)
 			rec.check(err)
 			rec.update(func(r *report) { r.Requests++ })
 		}
 	}
+}
+
+// linkedNodes returns the nodes that a supervisor is linked with, sorted.
+func linkedNodes(sup *cluster.Supervisor) (nodes []cluster.Node) {
+	for _, link := range sup.Status().Links {
+		nodes = append(nodes, link.Node)
+	}
+	return nodes
 }

@@ -89,14 +89,15 @@ func run(ctx context.Context, cfg config) error {
 		return err
 	}
 	n.report.Secrets = string(secrets)
-	n.sup, err = cluster.Start(ctx, []cluster.Topology{{Name: "e2e", Strategy: static.Strategy{Hosts: cfg.Hosts}}},
-		cluster.WithMesh(mesh.Config{
-			Secrets:  strings.Fields(n.report.Secrets),
-			Handlers: map[string]mesh.Handler{"talk": n.hear, "bulk": n.hear},
-			Responders: map[string]mesh.Responder{
-				"echo": func(_ context.Context, msg mesh.Message) ([]byte, error) { return msg.Data, nil },
-			},
-		}))
+	n.sup, err = cluster.New([]cluster.Topology{{Name: "e2e", Strategy: static.Strategy{Hosts: cfg.Hosts}}},
+		cluster.WithMesh(mesh.Config{Secrets: strings.Fields(n.report.Secrets)}))
+	if err != nil {
+		return err
+	}
+
+	m := n.sup.Mesh()
+	answer := func(_ context.Context, msg mesh.Message) ([]byte, error) { return msg.Data, nil }
+	err = errors.Join(m.Handle("talk", n.hear), m.Handle("bulk", n.hear), m.Respond("echo", answer), n.sup.Start(ctx))
 	if ctx.Err() != nil {
 		return nil // it was stopped while it started
 	}
@@ -210,8 +211,8 @@ func (n *node) follow(ctx context.Context) {
 	for e := range n.sup.Events(ctx) {
 		switch e := e.(type) {
 		case cluster.CurrentLinks:
-			for _, to := range e.Nodes {
-				talk(to)
+			for _, link := range e.Links {
+				talk(link.Node)
 			}
 		case cluster.NodeConnected:
 			talk(e.Node)

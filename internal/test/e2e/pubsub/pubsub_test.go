@@ -70,7 +70,7 @@ func run(ctx context.Context, ips []string) error {
 		case <-ctx.Done():
 			return sup.Wait()
 		case <-time.After(100 * time.Millisecond):
-			c.print(len(sup.Nodes()), published, longest)
+			c.print(len(sup.Status().Links), published, longest)
 		case s := <-signals:
 			if s == syscall.SIGUSR2 {
 				c.stuck.Store(!c.stuck.Load())

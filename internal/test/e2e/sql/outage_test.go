@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // nodes find each other in one table. Their remove grace is zero, so a node would be
@@ -38,10 +38,9 @@ func (n *nodes) add() {
 	db := n.open(n.t)
 	db.SetMaxOpenConns(1)
 	sup, err := cluster.Start(context.Background(), []cluster.Topology{{
-		Name:      "web",
-		Strategy:  sqltable.Strategy{DB: db, CreateTable: true, Interval: n.interval},
-		Transport: transport,
-	}}, cluster.WithRemoveGrace(0))
+		Name:     "web",
+		Strategy: sqltable.Strategy{DB: db, CreateTable: true, Interval: n.interval},
+	}}, cluster.WithTransport(transport), cluster.WithRemoveGrace(0))
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -61,7 +60,7 @@ func (n *nodes) add() {
 	ctx, cancel := context.WithTimeout(n.t.Context(), timeout)
 	defer cancel()
 	for _, sup := range n.sups {
-		if err := sup.WaitNodes(ctx, len(n.sups)-1); err != nil {
+		if err := sup.WaitMembers(ctx, len(n.sups)); err != nil {
 			n.t.Fatal(err)
 		}
 	}

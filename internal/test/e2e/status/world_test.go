@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
 // A world is a cluster in this process. Its first node serves the page.
@@ -74,16 +74,17 @@ func (w world) serve(t *testing.T) string {
 		}
 		return last
 	}}
-	sup, err := cluster.Start(context.Background(), []cluster.Topology{{Name: "web", Strategy: source}}, cluster.WithManualReady(),
+	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: source}},
 		cluster.WithTransport(&observed{network.Transport(node(1)), w.apart}), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}
+	sup.SetReady(w.state == "")
+	if err := sup.Start(context.Background()); err != nil {
+		t.Fatal(err)
+	}
 	if w.state == cluster.Stopping {
 		_ = sup.Drain(t.Context()) // can't fail in memory
-	}
-	if w.state == "" {
-		sup.MarkReady()
 	}
 	server := httptest.NewServer(web.Handler(sup))
 	t.Cleanup(func() {
@@ -103,23 +104,23 @@ type observed struct {
 	apart [][2]int
 }
 
-func (o *observed) Links() []transport.Link {
-	links := o.Transport.Links()
-	for i := range links {
-		links[i].RTT = time.Duration(1+i%7) * 300 * time.Microsecond
+func (o *observed) Snapshot() transport.Snapshot {
+	s := o.Transport.Snapshot()
+	s.Links = slices.Clone(s.Links)
+	for i := range s.Links {
+		s.Links[i].RTT = time.Duration(1+i%7) * 300 * time.Microsecond
 	}
-	return links
+	s.Agreement = &transport.Agreement{Apart: o.pairs}
+	s.Traffic = &transport.Traffic{
+		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
+	}
+	return s
 }
 
-func (o *observed) Agreement() transport.Agreement {
-	var a transport.Agreement
+func (o *observed) pairs() (apart []transport.Pair) {
 	for _, p := range o.apart {
-		a.Apart = append(a.Apart, transport.Pair{node(p[0]), node(p[1])})
+		apart = append(apart, transport.Pair{node(p[0]), node(p[1])})
 	}
-	slices.SortFunc(a.Apart, func(x, y transport.Pair) int { return cmp.Or(cmp.Compare(x[0], y[0]), cmp.Compare(x[1], y[1])) })
-	return a
-}
-
-func (*observed) Traffic() transport.Traffic {
-	return transport.Traffic{Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8}
+	slices.SortFunc(apart, func(x, y transport.Pair) int { return slices.Compare(x[:], y[:]) })
+	return apart
 }

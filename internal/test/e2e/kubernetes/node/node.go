@@ -136,7 +136,7 @@ func report(ctx context.Context, sup *cluster.Supervisor) error {
 			now.State, changed = state, true
 		}
 		if changed {
-			now.Linked = sup.Nodes()
+			now.Linked = linkedNodes(sup)
 			if err := out.Encode(now); err != nil {
 				return err
 			}
@@ -169,4 +169,12 @@ func (r *Report) add(e cluster.Event) bool {
 		return false
 	}
 	return true
+}
+
+// linkedNodes returns the nodes that a supervisor is linked with, sorted.
+func linkedNodes(sup *cluster.Supervisor) (nodes []cluster.Node) {
+	for _, link := range sup.Status().Links {
+		nodes = append(nodes, link.Node)
+	}
+	return nodes
 }
