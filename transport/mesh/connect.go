@@ -152,8 +152,9 @@ func (m *Mesh) found(t dial.Target, p *peers.Peer) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.peers.Found(t, p)
-	m.notify()
+	if m.peers.Found(t, p) {
+		m.notify()
+	}
 	return nil
 }
 

@@ -162,6 +162,7 @@ func (m *Mesh) checkLinks(interval time.Duration) {
 		p := m.peers.ByID[id]
 		m.tasks.Go(func() { m.probe(p) })
 	}
+	m.peers.RefreshLinks()
 	m.tickCredit(interval)
 	m.streams.CutOrphans(ErrDown, func(id wire.Instance) bool { return m.peers.ByID[id] != nil })
 

@@ -48,6 +48,7 @@ type Table struct {
 	ended     map[string]transport.LinkEnd // by address
 	endedCopy map[string]transport.LinkEnd // caches Ended until the next change
 	all       []*Peer                      // caches All until the next change
+	links     []transport.Link             // caches Links
 	cache     sync.Map                     // caches Route until the next change
 }
 
@@ -67,7 +68,7 @@ func (t *Table) Add(p *Peer) {
 		t.ByAddr[a] = p
 	}
 	t.Found(p.Target, p)
-	t.cache.Clear()
+	t.changed()
 }
 
 // Remove removes a peer.
@@ -78,7 +79,7 @@ func (t *Table) Remove(p *Peer, end transport.LinkEnd) {
 		delete(t.ByAddr, a)
 		remember(t.ended, a, end)
 	}
-	t.cache.Clear()
+	t.changed()
 }
 
 // Ended returns how the last link with each address has ended, in a map that never changes.
@@ -89,17 +90,31 @@ func (t *Table) Ended() map[string]transport.LinkEnd {
 	return t.endedCopy
 }
 
-// Links describes the links, in no particular order.
+// changed empties the caches that depend on the peers and their names.
+func (t *Table) changed() {
+	t.links = nil
+	t.cache.Clear()
+}
+
+// Links describes the links, in no particular order. The result must not be modified. Its round-trip
+// times stay the same until the table changes or RefreshLinks is called.
 func (t *Table) Links() []transport.Link {
+	if t.links != nil {
+		return t.links
+	}
+
 	names := t.otherNames()
-	links := make([]transport.Link, 0, len(t.ByID))
+	t.links = make([]transport.Link, 0, len(t.ByID))
 	for id, p := range t.ByID {
-		links = append(links, transport.Link{
+		t.links = append(t.links, transport.Link{
 			Node: p.Node, Names: names[p], Instance: id.String(), Since: p.Link.Since, RTT: p.Link.RTT(),
 		})
 	}
-	return links
+	return t.links
 }
+
+// RefreshLinks makes the next call of Links read the round-trip times again.
+func (t *Table) RefreshLinks() { t.links = nil }
 
 // All returns the peers in a slice that never changes, so that broadcasts needn't make their own.
 func (t *Table) All() []*Peer {
@@ -183,13 +198,13 @@ func (t *Table) Resolved(n transport.Node, targets []dial.Target) {
 		x.addrs[at.Addr] = x.latest
 	}
 	maps.DeleteFunc(x.addrs, func(_ string, seen time.Time) bool { return time.Since(seen) >= aliasTime })
-	t.cache.Clear()
+	t.changed()
 }
 
-// Found notes that a target leads to a peer.
-func (t *Table) Found(at dial.Target, p *Peer) {
+// Found notes that a target leads to a peer. It reports whether the target's name is an alias.
+func (t *Table) Found(at dial.Target, p *Peer) bool {
 	if at.Name == "" || at.Name == p.Node || string(at.Name) == p.Node.Addr() {
-		return
+		return false
 	}
 	x := t.aliases[at.Name.Addr()]
 	if x == nil {
@@ -207,7 +222,8 @@ func (t *Table) Found(at dial.Target, p *Peer) {
 		x.names = append(x.names, at.Name)
 	}
 	x.addrs[at.Addr], x.found[p.Instance] = x.latest, at.Addr
-	t.cache.Clear()
+	t.changed()
+	return true
 }
 
 // behind returns the peers that an alias refers to. The current ones were reached at an address in
