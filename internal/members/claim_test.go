@@ -1,0 +1,252 @@
+package members
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+const maxNodes = 5
+
+type stages [maxNodes]transport.Stage
+
+// A network is a set of ready nodes that all offer one singleton. Some of its links are cut.
+type network struct {
+	n, minMembers int
+	links         [maxNodes]uint // the peers of each node, as bits
+	scores        [maxNodes]uint64
+	others        []contender // reused
+}
+
+// eachNetwork calls f for every set of links. The best rank goes to the smallest instance, or to the largest.
+func eachNetwork(n, minMembers int, f func(*network)) {
+	for cuts := range 1 << (n * (n - 1) / 2) {
+		for _, scores := range [][maxNodes]uint64{{5, 4, 3, 2, 1}, {1, 2, 3, 4, 5}} {
+			w, pair := &network{n: n, minMembers: minMembers, scores: scores}, 0
+			for i := range n {
+				for j := range i {
+					if cuts>>pair&1 == 0 {
+						w.links[i] |= 1 << j
+						w.links[j] |= 1 << i
+					}
+					pair++
+				}
+			}
+			f(w)
+		}
+	}
+}
+
+func (w *network) String() string {
+	return fmt.Sprintf("links %05b, scores %v, MinMembers %d", w.links[:w.n], w.scores[:w.n], w.minMembers)
+}
+
+func (w *network) linked(i, j int) bool { return w.links[i]>>j&1 == 1 }
+
+// sees reports whether two nodes are members for each other.
+func (w *network) sees(i, j int) bool {
+	return i != j && (w.linked(i, j) || w.links[i]&w.links[j] != 0)
+}
+
+// contest returns what node i knows, if it believes that the nodes have these stages.
+func (w *network) contest(i int, seen stages, synced bool) contest {
+	const instances = "01234"
+	node := func(j int) contender {
+		return contender{instance: instances[j : j+1], score: w.scores[j], stage: seen[j], linked: w.linked(i, j)}
+	}
+
+	c := contest{self: node(i), others: w.others[:0], minMembers: w.minMembers, ready: true, settled: true, synced: synced}
+	for j := range w.n {
+		if w.sees(i, j) {
+			c.others = append(c.others, node(j))
+		}
+	}
+	c.answered, w.others = peersOf[w.links[i]], c.others
+	return c
+}
+
+// peersOf has the instances for each set of bits.
+var peersOf = func() (all [1 << maxNodes][]string) {
+	for bits := range all {
+		for j := range maxNodes {
+			if bits>>j&1 == 1 {
+				all[bits] = append(all[bits], fmt.Sprint(j))
+			}
+		}
+	}
+	return all
+}()
+
+func (s stages) running() (nodes []int) {
+	for i, stage := range s {
+		if stage == transport.Running {
+			nodes = append(nodes, i)
+		}
+	}
+	return nodes
+}
+
+// A partition may leave the nodes in any stages. From all of them, and in any order of steps, a network
+// that stays as it is has to come to rest in a good state.
+func TestClaimsComeToRestInEveryNetwork(t *testing.T) {
+	for n := 1; n <= maxNodes; n++ {
+		for minMembers := 1; minMembers <= n; minMembers++ {
+			t.Run(fmt.Sprintf("%d of %d", minMembers, n), func(t *testing.T) {
+				if n == maxNodes && raceDetector {
+					t.Skip("there is no goroutine to watch, and the race detector makes this take minutes")
+				}
+				t.Parallel()
+				eachNetwork(n, minMembers, func(w *network) {
+					var visits [1 << (2 * maxNodes)]visit
+					for code := range 1 << (2 * n) {
+						w.explore(t, code, &visits)
+					}
+				})
+			})
+		}
+	}
+}
+
+type visit uint8
+
+const (
+	onPath visit = iota + 1
+	explored
+)
+
+// explore follows all steps from a state, which has two bits for each node's stage.
+func (w *network) explore(t *testing.T, code int, visits *[1 << (2 * maxNodes)]visit) {
+	var now stages
+	for i := range now {
+		now[i] = transport.Stage(code >> (2 * i) & 3)
+	}
+	if visits[code] == onPath {
+		t.Fatalf("%s: the steps from %v go round in a circle", w, now[:w.n])
+	}
+	if visits[code] == explored {
+		return
+	}
+
+	visits[code] = onPath
+	atRest := true
+	for i := range w.n {
+		c := w.contest(i, now, true)
+		next := c.next()
+		if next == now[i] {
+			continue
+		}
+
+		if now[i] == transport.Running && c.eligible() && len(now.running()) == 1 {
+			t.Fatalf("%s: in %v, node %d gives up the only copy", w, now[:w.n], i)
+		}
+		if next == transport.Running && slices.ContainsFunc(now.running(), func(j int) bool { return w.sees(i, j) }) {
+			t.Fatalf("%s: in %v, node %d starts a second copy", w, now[:w.n], i)
+		}
+		atRest = false
+		w.explore(t, code&^(3<<(2*i))|int(next)<<(2*i), visits)
+	}
+	visits[code] = explored
+
+	if atRest {
+		w.checkRest(t, now)
+	}
+}
+
+func (w *network) checkRest(t *testing.T, now stages) {
+	t.Helper()
+	running, anyEligible := now.running(), false
+	for i := range w.n {
+		eligible := len(peersOf[w.links[i]])+1 >= w.minMembers
+		anyEligible = anyEligible || eligible
+
+		if now[i] == transport.Claiming || now[i] == transport.Running && !eligible {
+			t.Fatalf("%s: at rest in %v, node %d has the wrong stage", w, now[:w.n], i)
+		}
+	}
+
+	if anyEligible && len(running) == 0 {
+		t.Fatalf("%s: at rest in %v, nobody runs it", w, now[:w.n])
+	}
+	if 2*w.minMembers > w.n && len(running) > 1 {
+		t.Fatalf("%s: at rest in %v, it runs twice despite a majority", w, now[:w.n])
+	}
+}
+
+// A race is three nodes whose announcements may take any time to arrive.
+type race struct {
+	seen   [3]stages // seen[i][i] is the true stage of node i
+	synced [3]bool   // since its claim
+}
+
+// next returns all states that can follow: a node steps, syncs, hears of another, or its function returns.
+func (r race) next(w *network) (all []race) {
+	for i := range r.seen {
+		stepped := r
+		stepped.seen[i][i] = w.contest(i, r.seen[i], r.synced[i]).next()
+		stepped.synced[i] = r.synced[i] && stepped.seen[i][i] >= transport.Claiming
+
+		returned := r
+		returned.seen[i][i], returned.synced[i] = transport.Offering, false
+
+		// A sync is only sure to reveal the claims whose own sync has come first.
+		synced := r
+		synced.synced[i] = r.seen[i][i] >= transport.Claiming
+		for j := range r.seen {
+			if w.sees(i, j) {
+				heard := r
+				heard.seen[i][j] = r.seen[j][j]
+				all = append(all, heard)
+			}
+			if w.sees(i, j) && r.synced[j] {
+				synced.seen[i][j] = r.seen[j][j]
+			}
+		}
+		all = append(all, stepped, returned, synced)
+	}
+	return all
+}
+
+func TestLateAnnouncementsStartNoSecondCopy(t *testing.T) {
+	eachNetwork(3, 2, func(w *network) {
+		visited, todo := map[race]bool{{}: true}, []race{{}}
+		for len(todo) > 0 {
+			r := todo[len(todo)-1]
+			todo = todo[:len(todo)-1]
+			if running := (stages{r.seen[0][0], r.seen[1][1], r.seen[2][2]}).running(); len(running) > 1 {
+				t.Fatalf("%s: the nodes %v run it: %+v", w, running, r)
+			}
+
+			for _, next := range r.next(w) {
+				if !visited[next] {
+					visited[next], todo = true, append(todo, next)
+				}
+			}
+		}
+	})
+}
+
+func TestWhatCountsTowardsMinMembers(t *testing.T) {
+	redialling := []contender{{instance: "b", redialling: true}}
+	linked := []contender{{instance: "b", linked: true}}
+	for name, tt := range map[string]struct {
+		stage    transport.Stage
+		others   []contender
+		answered []string
+		want     transport.Stage
+	}{
+		"a link that is being replaced keeps it": {transport.Running, redialling, nil, transport.Running},
+		"but doesn't start it":                   {transport.Claiming, redialling, []string{"b"}, transport.Offering},
+		"an answer starts it":                    {transport.Claiming, linked, []string{"b"}, transport.Running},
+		"unless that node doesn't offer":         {transport.Claiming, linked, []string{"c"}, transport.Claiming},
+	} {
+		c := contest{
+			self: contender{instance: "a", stage: tt.stage}, others: tt.others, minMembers: 2,
+			ready: true, synced: true, answered: tt.answered,
+		}
+		if got := c.next(); got != tt.want {
+			t.Errorf("%s: got the stage %d, want %d", name, got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,49 @@
+package members
+
+import (
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+func TestReadiness(t *testing.T) {
+	const downAfter = 10 * time.Second
+	joining, removed := plan.Standing{Joining: "no answer"}, plan.Standing{RemovedBy: "web"}
+
+	for name, tt := range map[string]struct {
+		conditions
+
+		state  transport.State
+		reason transport.Reason
+	}{
+		"joined":                   {conditions{}, transport.Ready, ""},
+		"stopping beats all":       {conditions{Standing: joining, stopping: true, heldBack: true}, transport.Stopping, ""},
+		"joining":                  {conditions{Standing: joining, heldBack: true}, transport.NotReady, transport.Joining},
+		"held back":                {conditions{heldBack: true}, transport.NotReady, transport.HeldBack},
+		"removed":                  {conditions{Standing: removed}, transport.NotReady, transport.Removed},
+		"2 of 5":                   {conditions{reach: reach{2, 5}, halfConnected: downAfter}, transport.NotReady, transport.HalfConnected},
+		"2 of 5, but only briefly": {conditions{reach: reach{2, 5}, halfConnected: downAfter - 1}, transport.Ready, ""},
+		"2 of 4":                   {conditions{reach: reach{2, 4}, halfConnected: downAfter}, transport.Ready, ""},
+	} {
+		tt.downAfter = downAfter
+		if got := tt.readiness(); got.State != tt.state || got.Reason != tt.reason || (got.Text == "") != (tt.reason == "") {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+}
+
+// One peer that reports many members must not make this node look half-connected.
+func TestReachCountsWhatMostPeersReport(t *testing.T) {
+	member := func(linked bool, reporters int) transport.Record {
+		return transport.Record{Member: transport.Member{Linked: linked}, Reporters: reporters}
+	}
+	s := transport.Snapshot{Links: make([]transport.Link, 2), Records: []transport.Record{
+		{Member: transport.Member{Self: true, Linked: true}},
+		member(true, 2), member(true, 2), member(false, 2), member(false, 1), member(false, 1), member(false, 1),
+	}}
+	if got := reachOf(s); got != (reach{linked: 3, members: 4}) {
+		t.Errorf("got %+v, want 3 of 4", got)
+	}
+}
