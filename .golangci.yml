@@ -2,7 +2,7 @@
 version: "2"
 
 run:
-  build-tags: [processes]
+  build-tags: [processes, docs]
   relative-path-mode: gomod
 
 linters:
@@ -75,17 +75,16 @@ linters:
           list-mode: strict
           allow:
             - $gostd
-            - github.com/libcluster-go/cluster/internal/calls$
-            - github.com/libcluster-go/cluster/internal/signal$
-            - github.com/libcluster-go/cluster/internal/timing$
+            - github.com/libcluster-go/cluster/internal/async/calls$
+            - github.com/libcluster-go/cluster/internal/async/signal$
+            - github.com/libcluster-go/cluster/internal/async/timing$
             - github.com/libcluster-go/cluster/transport$
         contracts:
           files: ["**/status/*.go", "**/strategy/*.go", "!$test", "!**/examples/**"]
           list-mode: strict
           allow:
             - $gostd
-            - github.com/libcluster-go/cluster/internal/timing$
-            - github.com/libcluster-go/cluster/internal/resume$
+            - github.com/libcluster-go/cluster/internal/async/timing$
             - github.com/libcluster-go/cluster/transport$
         web:
           files: ["**/status/web/*.go", "!$test"]
@@ -94,39 +93,33 @@ linters:
             - $gostd
             - github.com/libcluster-go/cluster$
             - github.com/libcluster-go/cluster/status$
-        membership:
-          files: ["**/internal/membership/*.go", "!$test"]
+            - github.com/libcluster-go/cluster/transport$
+        plan:
+          files: ["**/internal/plan/*.go", "!$test"]
           list-mode: strict
           allow:
             - $gostd
-            - github.com/libcluster-go/cluster/internal/timing$
+            - github.com/libcluster-go/cluster/internal/async/timing$
             - github.com/libcluster-go/cluster/status$
             - github.com/libcluster-go/cluster/strategy$
             - github.com/libcluster-go/cluster/transport$
-        reconcile:
-          files: ["**/internal/reconcile/*.go", "!$test"]
+        members:
+          files: ["**/internal/members/*.go", "!$test"]
           list-mode: strict
           allow:
             - $gostd
-            - github.com/libcluster-go/cluster/internal/calls$
-            - github.com/libcluster-go/cluster/internal/membership$
-            - github.com/libcluster-go/cluster/internal/signal$
-            - github.com/libcluster-go/cluster/internal/timing$
+            - github.com/libcluster-go/cluster/internal/async
+            - github.com/libcluster-go/cluster/internal/plan$
             - github.com/libcluster-go/cluster/status$
-            - github.com/libcluster-go/cluster/strategy$
             - github.com/libcluster-go/cluster/transport$
-        runner:
-          files: ["**/internal/runner/*.go", "!$test"]
+        supervise:
+          files: ["**/internal/supervise/*.go", "!$test"]
           list-mode: strict
           allow:
             - $gostd
-            - github.com/libcluster-go/cluster/internal/calls$
-            - github.com/libcluster-go/cluster/internal/membership$
-            - github.com/libcluster-go/cluster/internal/reconcile$
-            - github.com/libcluster-go/cluster/internal/signal$
+            - github.com/libcluster-go/cluster/internal/async
+            - github.com/libcluster-go/cluster/internal/plan$
             - github.com/libcluster-go/cluster/transport/funcs$
-            - github.com/libcluster-go/cluster/internal/timing$
-            - github.com/libcluster-go/cluster/internal/resume$
             - github.com/libcluster-go/cluster/status$
             - github.com/libcluster-go/cluster/strategy$
             - github.com/libcluster-go/cluster/transport$

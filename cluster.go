@@ -40,7 +40,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/supervise"
 	"github.com/libcluster-go/cluster/status"

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/calls"
-	"github.com/libcluster-go/cluster/internal/logqueue"
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/async/logqueue"
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/supervise"

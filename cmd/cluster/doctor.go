@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/env"
-	"github.com/libcluster-go/cluster/internal/secret"
+	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/config/secret"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 	"github.com/libcluster-go/cluster/strategy/local"

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -71,15 +71,19 @@ func (t *Tracker) awaitSingletons(ctx context.Context) bool {
 func (t *Tracker) noteLostPeers(s transport.Snapshot) {
 	before := t.peers
 	t.peers = nil
+	if !t.anyRunning() {
+		return
+	}
+
 	for _, r := range s.Records {
 		if !r.Self && (r.Linked || r.Redialling) {
 			t.peers = append(t.peers, r.Member)
 		}
 	}
-
-	if !t.conditions.stopping || !t.anyRunning() {
+	if !t.conditions.stopping {
 		return
 	}
+
 	for _, p := range before {
 		stays := slices.ContainsFunc(t.peers, func(m transport.Member) bool { return m.Instance == p.Instance })
 		if !stays && !s.Ended[p.Node.Addr()].OnPurpose && !slices.Contains(t.lost, p.Node) {

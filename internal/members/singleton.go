@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/calls"
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/transport"
 )
 

@@ -15,9 +15,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/plan"
-	"github.com/libcluster-go/cluster/internal/signal"
-	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/transport"
 )
 

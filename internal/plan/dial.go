@@ -3,7 +3,7 @@ package plan
 import (
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/status"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )

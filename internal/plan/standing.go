@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 )
 
 // A phase is this node's place in the cluster:

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"

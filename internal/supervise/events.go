@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/feed"
 	"github.com/libcluster-go/cluster/status"
 )
 
@@ -15,7 +14,7 @@ const queueSize = 1024
 
 // A bus passes events to subscribers and to the log. Its methods never block or run user code.
 type bus struct {
-	hub *feed.Hub[status.Event]
+	hub *hub[status.Event]
 	log *slog.Logger
 
 	mu    sync.Mutex
@@ -25,7 +24,7 @@ type bus struct {
 // newBus returns a bus. The handler of log must only queue its lines.
 func newBus(log *slog.Logger) *bus {
 	b := &bus{log: log}
-	b.hub = feed.New(queueSize, b.snapshot, func(n int) status.Event { return status.Lagged{N: n} })
+	b.hub = newHub(queueSize, b.snapshot, func(n int) status.Event { return status.Lagged{N: n} })
 	return b
 }
 

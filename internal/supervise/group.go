@@ -19,9 +19,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/internal/plan"
-	"github.com/libcluster-go/cluster/internal/signal"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"

@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/plan"
-	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/calls"
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/plan"
-	"github.com/libcluster-go/cluster/internal/signal"
-	"github.com/libcluster-go/cluster/internal/timing"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"

@@ -8,7 +8,7 @@ import (
 
 	miekg "github.com/miekg/dns"
 
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/strategy"
 )
 

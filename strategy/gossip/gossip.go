@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/env"
-	"github.com/libcluster-go/cluster/internal/secret"
+	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/config/secret"
 	"github.com/libcluster-go/cluster/strategy"
 )
 

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/strategy"
 )
 

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/libcluster-go/cluster/internal/settings"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )

@@ -39,8 +39,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/env"
-	"github.com/libcluster-go/cluster/internal/settings"
+	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
 )
 

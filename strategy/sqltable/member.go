@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/settings"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
 )
 

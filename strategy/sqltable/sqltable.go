@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/env"
-	"github.com/libcluster-go/cluster/internal/settings"
+	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
 )
 

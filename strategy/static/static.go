@@ -12,7 +12,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/libcluster-go/cluster/internal/settings"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )

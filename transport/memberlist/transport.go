@@ -12,7 +12,7 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-	"github.com/libcluster-go/cluster/internal/env"
+	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/transport"
 )
 

@@ -15,8 +15,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/env"
-	"github.com/libcluster-go/cluster/internal/secret"
+	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/config/secret"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"

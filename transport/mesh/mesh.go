@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/logqueue"
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/logqueue"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"

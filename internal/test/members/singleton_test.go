@@ -423,8 +423,8 @@ func TestSingletonStaysOffTheSmallerSideAfterAnEarlierCut(t *testing.T) {
 
 		c.Partition([]int{r[1], r[4]}, []int{r[0], r[2], r[3]})
 		time.Sleep(time.Minute)
-		j.wantOn(r[3]) // the only node that is linked with a majority
-		j.wantSmooth(time.Second)
+		j.wantOn(r[3])                // the only node that is linked with a majority
+		j.wantSmooth(2 * time.Second) // the links end up to a heartbeat apart
 	})
 }
 

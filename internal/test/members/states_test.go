@@ -333,7 +333,7 @@ func TestSilentPeerDoesNotKeepACrashedNodeAMember(t *testing.T) {
 		time.Sleep(time.Minute)
 		c.PowerOff(2)
 		c.Crash(3)
-		time.Sleep(time.Second)
+		time.Sleep(1500 * time.Millisecond) // until the silent peer has missed a ping
 		wantStates(t, c.Node(0).Members(), "ready ready ready")
 	})
 }

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/transport"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/status/web"
 )

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport"
 )

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/libcluster-go/cluster/internal/hostaddr"
+	"github.com/libcluster-go/cluster/internal/config/hostaddr"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )

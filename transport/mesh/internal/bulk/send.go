@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )

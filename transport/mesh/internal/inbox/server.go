@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 )
 
 // maxSegment makes a long write arrive in pieces when the bandwidth is limited.

@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 )
 
 const firstFreePort = 30000

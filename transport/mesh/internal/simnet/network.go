@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
-	"github.com/libcluster-go/cluster/internal/timing"
+	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 )
 
 // A Network connects hosts. Its methods may be called from any goroutine.

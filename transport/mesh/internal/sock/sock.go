@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/hostaddr"
+	"github.com/libcluster-go/cluster/internal/config/hostaddr"
 )
 
 // noKeepAlive turns off Go's default. Only streams get a keepalive, from HoldStream.

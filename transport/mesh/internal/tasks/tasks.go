@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/signal"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 )
 
 // A Group counts what is running. Its methods may be called from any goroutine.

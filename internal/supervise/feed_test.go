@@ -1,25 +1,23 @@
-package feed_test
+package supervise
 
 import (
 	"context"
 	"fmt"
 	"slices"
 	"testing"
-
-	"github.com/libcluster-go/cluster/internal/feed"
 )
 
-// newHub returns a hub of strings whose snapshot is the number of updates.
-func newHub(size int) (hub *feed.Hub[string], publish func()) {
+// stringHub returns a hub of strings whose snapshot is the number of updates.
+func stringHub(size int) (h *hub[string], publish func()) {
 	n := 0
-	hub = feed.New(size,
+	h = newHub(size,
 		func() string { return fmt.Sprint("at ", n) },
 		func(dropped int) string { return fmt.Sprint("dropped ", dropped) })
-	return hub, func() { hub.Publish(func() { n++ }, fmt.Sprint("event ", n+1)) }
+	return h, func() { h.Publish(func() { n++ }, fmt.Sprint("event ", n+1)) }
 }
 
 func TestSnapshotThenEvents(t *testing.T) {
-	hub, publish := newHub(8)
+	hub, publish := stringHub(8)
 	publish()
 	events := hub.Subscribe(t.Context())
 	publish()
@@ -36,7 +34,7 @@ func TestSnapshotThenEvents(t *testing.T) {
 }
 
 func TestSlowSubscriberLags(t *testing.T) {
-	hub, publish := newHub(2)
+	hub, publish := stringHub(2)
 	slow, fast := hub.Subscribe(t.Context()), hub.Subscribe(t.Context())
 	seen := []string{<-fast}
 	for range 6 {
@@ -69,7 +67,7 @@ func TestDroppedCountsEachEventOnce(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			hub, publish := newHub(2)
+			hub, publish := stringHub(2)
 			events := hub.Subscribe(t.Context())
 			for range 5 { // the first four are dropped
 				publish()
@@ -89,7 +87,7 @@ func TestDroppedCountsEachEventOnce(t *testing.T) {
 }
 
 func TestDoneContextUnsubscribes(t *testing.T) {
-	hub, publish := newHub(1)
+	hub, publish := stringHub(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	events := hub.Subscribe(ctx)
 	cancel()

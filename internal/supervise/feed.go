@@ -1,24 +1,16 @@
-// Package feed hands a stream of events to several subscribers, each of which
-// reads at its own pace from a bounded queue.
-//
-//	hub := feed.New(64, snapshot, lagged)
-//	for e := range hub.Subscribe(ctx) { … }
-//
-// # Concurrency
-//
-// All methods may be called from any goroutine and none waits for a reader. A
-// subscriber sees a snapshot first and then every event in order. A subscriber
-// that is too slow loses its queued events. It receives their number instead,
-// followed by a new snapshot.
-package feed
+package supervise
 
 import (
 	"context"
 	"sync"
 )
 
-// A Hub distributes events to subscribers. Make one with [New].
-type Hub[E any] struct {
+// A hub hands events to several subscribers, each of which reads at its own pace from a bounded queue.
+// Its methods may be called from any goroutine, and none waits for a reader.
+//
+// A subscriber sees a snapshot first, and then every event in order. One that is too slow loses its
+// queued events. It receives their number instead, followed by a new snapshot.
+type hub[E any] struct {
 	size     int
 	snapshot func() E
 	lagged   func(dropped int) E
@@ -35,17 +27,17 @@ type subscriber[E any] struct {
 	lost   int         // the count in the lagged event before that snapshot
 }
 
-// New returns a hub whose subscribers' queues hold size events in addition to the
+// newHub returns a hub whose subscribers' queues hold size events in addition to the
 // snapshot. snapshot returns a subscriber's first event. lagged returns the event
 // that reports dropped events. Both are called under the hub's lock,
 // so they must be short and must not call the hub.
-func New[E any](size int, snapshot func() E, lagged func(dropped int) E) *Hub[E] {
-	return &Hub[E]{size: size, snapshot: snapshot, lagged: lagged, subs: map[*subscriber[E]]struct{}{}}
+func newHub[E any](size int, snapshot func() E, lagged func(dropped int) E) *hub[E] {
+	return &hub[E]{size: size, snapshot: snapshot, lagged: lagged, subs: map[*subscriber[E]]struct{}{}}
 }
 
 // Publish atomically calls update and queues the events for every subscriber. update changes the
 // state that snapshot reads, and may be nil. After Close, Publish only calls update.
-func (h *Hub[E]) Publish(update func(), events ...E) {
+func (h *hub[E]) Publish(update func(), events ...E) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if update != nil {
@@ -58,7 +50,7 @@ func (h *Hub[E]) Publish(update func(), events ...E) {
 
 // push queues events, or a lagged event and a snapshot if they don't fit. Only the
 // hub sends, under its lock, so the sends below never block.
-func (h *Hub[E]) push(s *subscriber[E], events []E) {
+func (h *hub[E]) push(s *subscriber[E], events []E) {
 	if cap(s.queue)-len(s.queue) >= len(events) {
 		for _, e := range events {
 			s.queue <- e
@@ -94,7 +86,7 @@ func (s *subscriber[E]) drain() (unread int) {
 // Subscribe returns a channel with a snapshot and all later events. It is
 // closed when ctx is done or the hub is closed; queued events can still be
 // read then.
-func (h *Hub[E]) Subscribe(ctx context.Context) <-chan E {
+func (h *hub[E]) Subscribe(ctx context.Context) <-chan E {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s := &subscriber[E]{queue: make(chan E, h.size+2)} // room for a lagged event and a snapshot
@@ -109,7 +101,7 @@ func (h *Hub[E]) Subscribe(ctx context.Context) <-chan E {
 	return s.queue
 }
 
-func (h *Hub[E]) drop(s *subscriber[E]) {
+func (h *hub[E]) drop(s *subscriber[E]) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, ok := h.subs[s]; ok {
@@ -119,7 +111,7 @@ func (h *Hub[E]) drop(s *subscriber[E]) {
 }
 
 // Close ends every subscription. It may be called again.
-func (h *Hub[E]) Close() {
+func (h *hub[E]) Close() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.closed = true

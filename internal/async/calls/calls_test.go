@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/calls"
+	"github.com/libcluster-go/cluster/internal/async/calls"
 )
 
 func TestStartReportsTheOutcome(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/libcluster-go/cluster/internal/logqueue"
+	"github.com/libcluster-go/cluster/internal/async/logqueue"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/secret"
+	"github.com/libcluster-go/cluster/internal/config/secret"
 )
 
 func TestCheck(t *testing.T) {
