@@ -51,7 +51,7 @@ type Strategy struct {
 	Network string `url:"network"`
 
 	// Complete means that a successful answer lists every node, so nodes that
-	// are missing from it are disconnected after the remove grace. Set it only for
+	// are missing from it are dropped after the remove grace. Set it only for
 	// sources that always list all nodes, such as a headless service of Kubernetes
 	// or a zone file. False means that answers only ever add nodes.
 	Complete bool `url:"complete"`
@@ -71,7 +71,7 @@ type Strategy struct {
 
 	// Interval is the time between two lookups. Zero means 5 s; less than 10 ms is rejected.
 	// With Complete, use at most a third of the remove grace, so that a node is missing from
-	// several answers before it is disconnected.
+	// several answers before it is dropped.
 	Interval time.Duration `url:"interval"`
 
 	// Timeout is how long a server may take to answer one question. Zero means the

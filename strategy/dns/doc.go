@@ -12,8 +12,9 @@
 //
 // By default, answers only add nodes: many DNS servers return a subset, such as 8 of 50
 // nodes. If the source always lists all nodes, as a headless service or a zone file does,
-// set Strategy.Complete. Nodes that are missing from its answers are then disconnected
-// after the remove grace.
+// set Strategy.Complete. Nodes that are missing from its answers are then dropped after the
+// remove grace: they are no longer dialled, and the three functions disconnect them. A running node
+// never leaves a mesh because of DNS, which may hide a node just because that isn't ready.
 //
 //	                                         default      Complete
 //	records                                  adds nodes   lists all nodes
@@ -60,7 +61,7 @@
 //
 //   - A zone file must be replaced by renaming a complete new file over it, and its
 //     serial must be increased. CoreDNS, for example, may otherwise load a file that
-//     is half written, and the nodes in the other half are disconnected.
+//     is half written, and the nodes in the other half are dropped.
 //   - BIND 9.18.49 refuses more than 100 records of one type and name. It doesn't
 //     load such a zone, and as a resolver it answers SERVFAIL. Set
 //     max-records-per-type to 0 for larger clusters.

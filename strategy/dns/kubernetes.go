@@ -48,8 +48,8 @@ const (
 //
 // With publishNotReadyAddresses, a pod is listed from the moment it has an address
 // until it is gone. Without it, only ready pods are listed. Pods that become ready
-// once they have found each other would then wait forever, and a pod that is too
-// busy to answer its readiness probe would be disconnected.
+// once they have found each other would then wait forever, and pods that start together
+// would each become ready alone after 35 seconds.
 //
 // # Stable names
 //
@@ -119,8 +119,8 @@ type Kubernetes struct {
 	// of the service, which is right if it has only one.
 	PortName string `url:"portname"`
 
-	// Complete works as in [Strategy], except that nil means true. With new(false), a pod
-	// that is no longer listed stays connected.
+	// Complete works as in [Strategy], except that nil means true. With new(false), no pod
+	// is ever dropped.
 	Complete *bool `url:"complete"`
 
 	// The other fields work as in [Strategy]. With SRV, Network must be empty.

@@ -22,14 +22,17 @@
 // Strategy.Port. For several nodes on one machine, list each with its port, or use
 // strategy/local. Two names at one address are an error.
 //
+// A running node leaves a mesh 30 seconds after its line is gone from every node's file, including
+// its own. It returns when its own file has the line again. An emptied file removes nobody.
+//
 // # What can go wrong
 //
 // While the file is missing, unreadable or has a line that isn't a node, no node is
-// disconnected; the nodes on the other lines are linked. The log says what is wrong.
+// dropped; the nodes on the other lines are linked. The log says what is wrong.
 //
 // Replace the file with a rename, as most editors do and Kubernetes does with a
 // ConfigMap. A file that is written in place may be read when only half of it is
-// there. That disconnects no node as long as the rest follows within the remove
+// there. That drops no node as long as the rest follows within the remove
 // grace.
 //
 // In a container, mount the directory that holds the file, not the file itself. A mounted file

@@ -27,11 +27,11 @@
 // # Readiness
 //
 // Ready pods are connected. Pods that are not ready or are terminating keep their
-// links, but aren't dialled. So a failing readiness probe disconnects no node, not even
-// if it fails in all pods at once.
+// links. A mesh dials them only while it joins, or if its peers report them. So a failing readiness
+// probe disconnects no node, not even if it fails in all pods at once.
 //
-// If readiness waits for the cluster, the pods wait for each other forever: none is
-// ready, so none dials another. A warning says so after 30 seconds. Set
+// If readiness waits for the cluster, the pods may wait for each other forever: none is
+// ready, so a pod that has joined alone dials no other. A warning says so after 30 seconds. Set
 // publishNotReadyAddresses: true on the headless service, which marks all its pods as
 // ready, or set Strategy.IncludeNotReady.
 //
@@ -39,8 +39,8 @@
 //
 // The strategy lists the objects of each namespace, in pages of 500, and then watches them.
 // A list with a failed page is a failure. Each change results in a new answer, which is
-// complete: a pod that is missing from it is disconnected after the remove grace. An answer
-// without any other pod is confirmed by two more lists first. Kubernetes itself has two
+// complete: a pod that is missing from it is dropped after the remove grace. An answer
+// without any pod, not even this one, is confirmed by two more lists first. Kubernetes itself has two
 // limitations:
 //
 //   - It keeps listing the deleted pods of a service that has lost its selector.

@@ -34,7 +34,7 @@ const (
 	Pods Source = "Pods"
 	// Endpoints are the older API that EndpointSlices replaced in Kubernetes 1.21. They hold
 	// at most 1,000 addresses; the other pods of a larger service aren't found. They don't
-	// state which pods are terminating: such a pod counts as missing, and is disconnected if
+	// state which pods are terminating: such a pod counts as missing, and is dropped if
 	// its shutdown takes longer than the remove grace.
 	Endpoints Source = "Endpoints"
 )
@@ -102,7 +102,7 @@ type Strategy struct {
 	Source Source `url:"source"`
 
 	// IncludeNotReady also connects pods that aren't ready. By default, such pods
-	// are neither dialled nor disconnected. See "Readiness" in the package
+	// are in Answer.Keep. See "Readiness" in the package
 	// documentation.
 	IncludeNotReady bool `url:"includenotready"`
 
