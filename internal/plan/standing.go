@@ -50,7 +50,10 @@ func (t *Table) updateStanding() {
 		for _, s := range t.sources {
 			s.droppedSelf = ""
 		}
-		if t.phase >= removed {
+
+		// A link that is about to end must not count towards joining.
+		leaving := slices.ContainsFunc(t.unwanted.values, func(d *disconnect) bool { return d.calling })
+		if t.phase >= removed && !leaving {
 			t.joinAgain()
 		}
 	}

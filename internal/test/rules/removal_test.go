@@ -100,6 +100,32 @@ func TestRule02_ARemovedNodeFindsItselfBehindASharedName(t *testing.T) {
 	})
 }
 
+func TestRule02_ANodeThatIsListedAgainWhileItLeavesGetsNewLinksFirst(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.net.Delay(50 * time.Millisecond)
+		m.list("10.0.0", 1, 2, 3)
+		sup, echo := m.sups[2], func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }
+		must(m, m.sups[0].Mesh().Respond("echo", echo))
+
+		// A request in progress keeps the links from ending at once.
+		must(m, sup.Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
+			time.Sleep(4 * time.Second)
+			return nil, nil
+		}))
+		m.tell(list(node1, node2), 1, 2, 3)
+		time.Sleep(removeGrace)
+		go func() { _, _ = m.sups[0].Mesh().Request(m.Context(), node3, "slow", nil) }()
+		time.Sleep(2 * time.Second)
+		m.tell(list(node1, node2, node3), 3)
+
+		must(m, sup.WaitReady(m.Context()))
+		for range 50 {
+			_, err := sup.Mesh().Request(m.Context(), node1, "echo", nil)
+			must(m, err)
+		}
+	})
+}
+
 func TestRule02_WhatRemovesNobody(t *testing.T) {
 	t.Parallel()
 	without := list(node1, node2)

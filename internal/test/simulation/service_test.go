@@ -129,31 +129,24 @@ func (p *process) work(publish func(), slow bool) {
 	})
 }
 
-// get asks the owner of a key. Nodes disagree for a moment after each change, so it repeats a request
-// that certainly wasn't handled for up to a second. It returns nil if this node is not ready. The
-// caller doesn't hold mu.
+// get asks the owner of a key, once. It returns nil if this node is not ready. The caller doesn't hold mu.
 func (p *process) get(key string) error {
-	for began := time.Now(); ; time.Sleep(reaction / 10) {
-		members := p.sup.Members()
-		if members.Self().State != cluster.Ready {
-			return nil
-		}
-		owner, err := members.Owner(key)
-		if err != nil {
-			return err
-		}
-
-		ctx, cancel := context.WithTimeout(p.ctx, slowLookUpTime+reaction)
-		value, err := p.mesh.Request(ctx, owner.Node, "get", []byte(key))
-		cancel()
-
-		switch {
-		case err == nil && string(value) != key:
-			return fmt.Errorf("%s answers %q", owner.Node, value)
-		case err == nil || !mesh.NotHandled(err) || time.Since(began) >= reaction:
-			return err
-		}
+	members := p.sup.Members()
+	if members.Self().State != cluster.Ready {
+		return nil
 	}
+	owner, err := members.Owner(key)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(p.ctx, slowLookUpTime+reaction)
+	defer cancel()
+	value, err := p.mesh.Request(ctx, owner.Node, "get", []byte(key))
+	if err == nil && string(value) != key {
+		return fmt.Errorf("%s answers %q", owner.Node, value)
+	}
+	return err
 }
 
 func lookUp(_ context.Context, request mesh.Message) ([]byte, error) {
