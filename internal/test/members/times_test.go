@@ -114,7 +114,7 @@ func TestPausesOfASingletonThatPanics(t *testing.T) {
 		if got, want := fmt.Sprint(pauses[1:]), "[100ms 200ms 400ms 800ms 1.6s 3.2s 6.4s 12.8s 25.6s 30s 30s]"; got != want {
 			t.Errorf("pauses: got %s, want %s", got, want)
 		}
-		if strings.Count(log.String(), "boom") != 1 {
+		if strings.Count(log.String(), "boom") != 1 || strings.Count(log.String(), "name=job") > 4 {
 			t.Errorf("the panic isn't logged once:\n%s", &log)
 		}
 	})

@@ -3,6 +3,7 @@ package rules_test
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -148,6 +149,29 @@ func TestRule02_DisconnectIsCalledForEveryDroppedNode(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestRule06_ANameIsReleasedWhenTheAddressThatCoveredItIs(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		var released sync.Map
+		f, src := &functions{}, newSource()
+		top := f.topology("test", src)
+		top.Disconnect = func(_ context.Context, n cluster.Node) error {
+			released.Store(n, true)
+			return f.set("", n, false)
+		}
+		w.start([]cluster.Topology{top})
+		src.report(list("db@a:1"))
+
+		src.drop("a:1")
+		must(w, f.set("", "db@a:1", false))
+		time.Sleep(time.Minute)
+		src.drop()
+		time.Sleep(time.Second)
+		if _, ok := released.Load(cluster.Node("db@a:1")); !ok {
+			w.Error("Disconnect wasn't called for the name")
+		}
+	})
 }
 
 func TestAPoolNextToATransportHasNoMembers(t *testing.T) {

@@ -192,6 +192,17 @@ func TestRule02_OnlyAReadyNodeWithAReadyPeerIsRemoved(t *testing.T) {
 	}
 }
 
+// A kept name isn't dialled, so no dial shows that it leads to this node.
+func TestRule02_ANameThatComesBackInKeepCountsAsListed(t *testing.T) {
+	withMeshes(t, 2, func(m *meshes) {
+		m.list("10.1.0", 1, 2)
+		m.list("10.1.0")
+		m.tell(cluster.Answer{Nodes: nodes(node1), Keep: nodes("10.1.0.2:4370"), Complete: true}, 2)
+		time.Sleep(time.Minute)
+		m.wantCluster("it is kept", 1, 2)
+	})
+}
+
 // A balancer leads to one node after the other, so its address stands for none of them.
 func TestRule02_ABalancersOldAddressRemovesNobody(t *testing.T) {
 	withMeshes(t, 2, func(m *meshes) {

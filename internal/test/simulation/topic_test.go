@@ -42,7 +42,11 @@ func (p *process) beginFeeds() {
 
 	p.hasJoined = true
 	for _, q := range p.world.processes {
-		p.feed(q).before = len(q.published)
+		f := p.feed(q)
+		f.before = len(q.published)
+
+		// A message from this very moment may count or not, so a gap for it is neither required nor wrong.
+		f.lost = f.last < f.before && q.publishedBefore(time.Now()) < f.before && !p.hasSteadyLink(q) && q != p
 	}
 }
 
