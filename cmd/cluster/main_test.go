@@ -115,7 +115,7 @@ func TestDoctorExplains(t *testing.T) {
 		"make this host's DNS servers know it": explain(&net.DNSError{Err: "no such host", Name: "web", IsNotFound: true}),
 		"a firewall drops the packets":         explain(&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}),
 		"the name may be right":                explain(&net.DNSError{Err: "server misbehaving", Name: "web"}),
-		"on purpose":                           explain(&mesh.RefusedError{Code: mesh.CodeUnwanted}),
+		"was removed":                          explain(&mesh.RefusedError{Code: mesh.CodeUnwanted}),
 		"check its authority":                  explain(&mesh.RefusedError{Code: mesh.CodeTLS}),
 		"refuses the link":                     explain(&mesh.RefusedError{Code: mesh.CodeFull}),
 		"set the MTU":                          explain(errLongPackets),

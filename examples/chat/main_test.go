@@ -75,6 +75,6 @@ func TestPartition(t *testing.T) {
 		c.Heal()
 		c.WaitConverged()
 		alice.says("welcome back")
-		carol.sees(t, missed(0), missed(1), "alice: welcome back")
+		carol.sees(t, missed(0), "alice: welcome back") // bob has said nothing
 	})
 }

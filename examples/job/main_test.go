@@ -27,14 +27,15 @@ func TestPartition(t *testing.T) {
 		smaller := []int{first, (first + 1) % 5}
 		larger := []int{(first + 2) % 5, (first + 3) % 5, (first + 4) % 5}
 		c.Partition(smaller, larger)
-		if node := log.worker(t); !slices.Contains(larger, node) {
-			t.Errorf("in the partition, node %d runs the job; want one of %v", node, larger)
+		second := log.worker(t)
+		if !slices.Contains(larger, second) {
+			t.Errorf("in the partition, node %d runs the job; want one of %v", second, larger)
 		}
 
 		c.Heal()
 		c.WaitConverged()
-		if node := log.worker(t); node != first {
-			t.Errorf("after the partition, node %d runs the job; want %d", node, first)
+		if node := log.worker(t); node != second {
+			t.Errorf("after the partition, node %d runs the job; want it to stay on %d", node, second)
 		}
 	})
 }

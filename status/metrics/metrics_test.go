@@ -73,8 +73,12 @@ func start(t *testing.T) (*memory.Network, *cluster.Supervisor) {
 
 type counting struct{ *memory.Transport }
 
-func (counting) Traffic() transport.Traffic {
-	return transport.Traffic{Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8}
+func (c counting) Snapshot() transport.Snapshot {
+	s := c.Transport.Snapshot()
+	s.Traffic = &transport.Traffic{
+		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
+	}
+	return s
 }
 
 // scrape returns the endpoint's text once it matches all patterns.

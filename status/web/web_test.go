@@ -17,6 +17,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -61,8 +62,11 @@ func TestReady(t *testing.T) {
 		{"?nodes=1", http.StatusBadRequest},
 	}
 	synctest.Test(t, func(t *testing.T) {
-		_, sup, h := start(t)
-		synctest.Wait()
+		network, sup, h := start(t)
+		if err := network.Transport("a:1").Announce(transport.Announcement{State: cluster.Ready}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
 		for _, tt := range tests {
 			if r := get(h, "/readyz"+tt.query); r.Code != tt.code || r.Body.Len() == 0 {
 				t.Errorf("%q: %d %s, want %d and a text", tt.query, r.Code, r.Body, tt.code)

@@ -93,6 +93,7 @@ func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answ
 		var err error
 		if s.empty || v.life.Err() != nil {
 			v.end()
+			v.replaced.Store(true)
 			v, err = s.open(ctx, v.namespace)
 			s.views[i] = v
 		}

@@ -122,10 +122,14 @@ func (r *running) expectLast(when, want string) (before []string) {
 	return before
 }
 
+// An answer that lacks this pod is repeated once, so that the pod can join alone.
+const repeated = "35 seconds after the start"
+
 func TestChangesAreReportedWithin20ms(t *testing.T) {
 	run(t, nil, func(r *running, a *apiServer) {
 		r.expect("at the start", "[10.0.0.2:4370]")
 		time.Sleep(time.Minute)
+		r.expect(repeated, "[10.0.0.2:4370]")
 		a.set(sliceOf("10.0.0.2:1", "10.0.0.3:1"))
 		r.expect("at a change", "[10.0.0.2:4370 10.0.0.3:4370]")
 		a.set(sliceOf("10.0.0.3:1"))
@@ -165,6 +169,9 @@ func TestEndedWatches(t *testing.T) {
 					time.Sleep(relistMin + spacing)
 					r.expectLast("soon after", "[10.0.0.3:4370]")
 					time.Sleep(time.Minute)
+					if after == 0 {
+						r.expect(repeated, "[10.0.0.3:4370]")
+					}
 					a.set(sliceOf("10.0.0.4:1"))
 					r.expect("at the next change", "[10.0.0.4:4370]")
 				})
@@ -199,7 +206,9 @@ func TestMissedEvents(t *testing.T) {
 	run(t, nil, func(r *running, a *apiServer) {
 		r.expect("at the start", "[10.0.0.2:4370]")
 		a.change(func() { a.slices["web-nodes-1"] = sliceOf("10.0.0.3:1") })
-		time.Sleep(DefaultRelist * 4 / 5)
+		time.Sleep(time.Minute)
+		r.expect(repeated, "[10.0.0.2:4370]")
+		time.Sleep(DefaultRelist*4/5 - time.Minute)
 		r.expect("before the next list")
 		time.Sleep(DefaultRelist/5 + relistMin)
 		r.expectLast("after the next list", "[10.0.0.3:4370]")

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -33,6 +34,7 @@ type view struct {
 	namespace string
 	life      context.Context    //nolint:containedctx // done when the watch has ended
 	end       context.CancelFunc // ends the watch and closes its connection
+	replaced  atomic.Bool        // a newer view has taken its place
 
 	mu      sync.Mutex
 	objects map[string][]pod // the pods that each object names, by its name
@@ -131,7 +133,12 @@ func (s *search) follow(v *view, events watch.Interface) {
 		return // the view isn't needed any more
 	}
 	v.end()
-	time.AfterFunc(max(rand.N(relistMax), relistMin-time.Since(began)), s.notify)
+	time.AfterFunc(max(rand.N(relistMax), relistMin-time.Since(began)), func() {
+		// If a lookup for another reason came first, one more would add a second series of lists for good.
+		if !v.replaced.Load() {
+			s.notify()
+		}
+	})
 }
 
 // apply updates the view with an event, and reports whether the view has changed.
