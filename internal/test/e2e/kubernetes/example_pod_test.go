@@ -17,11 +17,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
 )
 

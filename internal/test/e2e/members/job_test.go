@@ -8,14 +8,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 )
 
-// A jobCluster has a process on each host. The hosts are in the order in which they own the job.
+// A jobCluster has a process on each host. After awaitHealthy, the first host runs the job, and the
+// others follow in the order in which they would take it over.
 type jobCluster struct {
 	t     *testing.T
 	net   *hosts.Net
+	rank  []*hosts.Host // for the job
 	hosts []*hosts.Host
 	nodes map[*hosts.Host]*process.Process[report]
 	all   []*process.Process[report] // including those that have ended
@@ -37,7 +41,7 @@ func startJobs(t *testing.T) *jobCluster {
 
 	for _, node := range c.awaitMembers(c.net.Hosts[0], size, size).Rank {
 		i := slices.IndexFunc(addresses(c.net), func(ip string) bool { return ip+":4370" == node.Addr() })
-		c.hosts = append(c.hosts, c.net.Hosts[i])
+		c.rank = append(c.rank, c.net.Hosts[i])
 	}
 	c.awaitHealthy()
 	return c
@@ -68,12 +72,38 @@ func (c *jobCluster) awaitJob(on *hosts.Host) {
 	}
 }
 
+// wantJobToStay checks that the job runs on one host, and doesn't move for a while.
+func (c *jobCluster) wantJobToStay(on *hosts.Host) {
+	c.t.Helper()
+	time.Sleep(time.Second) // long enough for a wrong reaction to show
+	if got := c.runningOn(); !slices.Equal(got, []*hosts.Host{on}) {
+		c.t.Errorf("the job runs on %d hosts; want it to stay on %s alone", len(got), on.IPv4)
+	}
+}
+
+func (c *jobCluster) runningOn() []*hosts.Host {
+	return slices.DeleteFunc(slices.Clone(c.rank), func(h *hosts.Host) bool {
+		r, _ := c.nodes[h].Report()
+		return !r.running()
+	})
+}
+
+// awaitHealthy waits until all nodes are linked and one runs the job, and sorts the hosts.
 func (c *jobCluster) awaitHealthy() {
 	c.t.Helper()
-	for _, h := range c.hosts {
+	for _, h := range c.rank {
 		c.awaitMembers(h, size, size)
 	}
-	c.awaitJob(c.hosts[0])
+
+	on := c.runningOn()
+	for deadline := time.Now().Add(patience); len(on) != 1; on = c.runningOn() {
+		if time.Now().After(deadline) {
+			c.t.Fatalf("the job runs on %d hosts, want 1", len(on))
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	others := slices.DeleteFunc(slices.Clone(c.rank), func(h *hosts.Host) bool { return h == on[0] })
+	c.hosts = slices.Concat(on, others)
 }
 
 // pauses returns the time between each run and the next. An overlap is negative.
@@ -108,10 +138,14 @@ func (c *jobCluster) wantSmooth() {
 func TestJobInARollingRestart(t *testing.T) {
 	c := startJobs(t)
 	for i := range repeats(size, 40) {
-		h := c.hosts[i%size]
+		before := c.hosts[0]
+		h := c.hosts[i%2] // the one that runs the job, and another
 		c.nodes[h].Stop()
 		c.start(h)
 		c.awaitHealthy()
+		if h != before && c.hosts[0] != before {
+			t.Errorf("the restart of %s has moved the job", h.IPv4)
+		}
 	}
 	c.wantSmooth()
 }
@@ -127,7 +161,8 @@ func TestJobWithAHostDown(t *testing.T) {
 	c.nodes[c.hosts[0]].Stop()
 	c.awaitJob(c.hosts[2])
 	c.start(c.hosts[0])
-	c.awaitJob(c.hosts[0])
+	c.awaitMembers(c.hosts[0], size-1, size-1)
+	c.wantJobToStay(c.hosts[2])
 	c.wantNoOverlap()
 }
 
@@ -135,7 +170,7 @@ func TestJobWithAHostDown(t *testing.T) {
 
 func TestJobAndKeysAfterACrash(t *testing.T) {
 	c := startJobs(t)
-	crashed := c.awaitMembers(c.hosts[0], size, size).Rank[0]
+	crashed := cluster.Node(c.hosts[0].IPv4.String() + ":4370")
 	killed := time.Now()
 	c.nodes[c.hosts[0]].Kill()
 
@@ -164,12 +199,12 @@ func TestJobOnAFrozenNode(t *testing.T) {
 	resumed := time.Now()
 	c.nodes[frozen].Signal(syscall.SIGCONT)
 
-	// One of the two copies has to end, and the job returns to its first owner.
-	r := c.await(successor, "the end of the job", func(r report) bool { return !r.running() })
+	// One of the two copies has to end.
 	c.awaitHealthy()
+	r, _ := c.nodes[successor].Report()
 	after, _ := c.nodes[frozen].Report()
 	ended := r.Runs[len(r.Runs)-1].Ended
-	if old := after.Runs[len(before.Runs)-1].Ended; !old.IsZero() && old.Before(ended) {
+	if old := after.Runs[len(before.Runs)-1].Ended; ended.IsZero() || !old.IsZero() && old.Before(ended) {
 		ended = old
 	}
 
@@ -204,11 +239,12 @@ func TestJobWithOneLinkCut(t *testing.T) {
 		}
 	}
 
-	// The job moves across the cut, and back.
+	// The job moves across the cut, and stays there.
 	c.nodes[first].Stop()
 	c.awaitJob(second)
 	c.start(first)
-	c.awaitJob(first)
+	c.awaitMembers(first, size, size-1)
+	c.wantJobToStay(second)
 	c.wantNoOverlap()
 }
 
@@ -232,8 +268,9 @@ func TestJobInASplit(t *testing.T) {
 		c.awaitMembers(c.hosts[3], 3, 3)
 		c.awaitJob(c.hosts[2])
 
+		successor := c.hosts[2]
 		c.net.Heal(c.hosts...)
 		c.awaitHealthy()
-		t.Log("pauses while healing:", c.pauses()[len(pauses):])
+		c.wantJobToStay(successor)
 	}
 }

@@ -37,8 +37,9 @@ func wantNoLoss(t *testing.T, nodes []*node, change func()) {
 	}
 }
 
-// The nodes advertise host names, and DNS lists their addresses.
-func TestNodeIsListedAgain(t *testing.T) {
+// The nodes advertise host names, and DNS lists their addresses. DNS may hide nodes that aren't ready, so
+// a node that it drops stays a member.
+func TestDNSRemovesNobody(t *testing.T) {
 	t.Parallel()
 	all := hosts.New(t, 3).Hosts
 	list := startDNS(t, all[0], "10.77.0.1 10.77.0.2 10.77.0.3")
@@ -53,11 +54,10 @@ func TestNodeIsListedAgain(t *testing.T) {
 	}
 	awaitMesh(nodes, "web-")
 
-	list("10.77.0.1 10.77.0.2")
-	awaitAlone(nodes[2])
-	awaitMesh(nodes[:2], "web-")
-
-	list("10.77.0.1 10.77.0.2 10.77.0.3")
+	wantNoLoss(t, nodes, func() {
+		list("10.77.0.1 10.77.0.2")
+		nodes[0].Await(soon(), "a warning about web-c", func(r report) bool { return strings.Contains(r.Warnings, "web-c") })
+	})
 	awaitMesh(nodes, "web-")
 }
 
