@@ -126,9 +126,9 @@ func (s *Supervisor) Owner(key string) (Member, error) { return s.Members().Owne
 // Owners is [Members.Owners] of the current members.
 func (s *Supervisor) Owners(key string, n int) ([]Member, error) { return s.Members().Owners(key, n) }
 
-// SetReady(false) makes this node not ready, until SetReady(true). Its keys and singletons move to
-// other members, and /readyz fails. Call it between [New] and [Supervisor.Start] if the program has to
-// load its data first, or later to take a sick node out of service.
+// SetReady lets the program hold this node back. After SetReady(false), the node is not ready: its keys
+// and singletons move to other members, and /readyz fails. Call it between [New] and [Supervisor.Start]
+// if the program has to load its data first, or later to take a sick node out of service.
 //
 // SetReady(true) only withdraws that; [Supervisor.WaitReady] lists what else a node needs. When
 // SetReady returns, Members has the new state, but the peers may not know it yet.
@@ -218,7 +218,7 @@ func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) erro
 	case singleton.MinMembers < 0 || singleton.MinMembers > math.MaxUint16:
 		err = fmt.Errorf("MinMembers is %d; want 1 to %d, or 0 for 1", singleton.MinMembers, math.MaxUint16)
 	case singleton.Run == nil:
-		err = errors.New("Run is nil; want a function that works until its context ends")
+		err = errors.New("the field Run is nil; want a function that works until its context ends")
 	default:
 		singleton.MinMembers = max(singleton.MinMembers, 1)
 		err = s.members.RunSingleton(ctx, members.Singleton(singleton))

@@ -18,13 +18,15 @@ type network struct {
 	links         [maxNodes]uint // the peers of each node, as bits
 	scores        [maxNodes]uint64
 	others        []contender // reused
+	peers         *[1 << maxNodes][]string
 }
 
 // eachNetwork calls f for every set of links. The best rank goes to the smallest instance, or to the largest.
 func eachNetwork(n, minMembers int, f func(*network)) {
+	peers := peerLists()
 	for cuts := range 1 << (n * (n - 1) / 2) {
 		for _, scores := range [][maxNodes]uint64{{5, 4, 3, 2, 1}, {1, 2, 3, 4, 5}} {
-			w, pair := &network{n: n, minMembers: minMembers, scores: scores}, 0
+			w, pair := &network{n: n, minMembers: minMembers, scores: scores, peers: &peers}, 0
 			for i := range n {
 				for j := range i {
 					if cuts>>pair&1 == 0 {
@@ -63,12 +65,12 @@ func (w *network) contest(i int, seen stages, synced bool) contest {
 			c.others = append(c.others, node(j))
 		}
 	}
-	c.answered, w.others = peersOf[w.links[i]], c.others
+	c.answered, w.others = w.peers[w.links[i]], c.others
 	return c
 }
 
-// peersOf has the instances for each set of bits.
-var peersOf = func() (all [1 << maxNodes][]string) {
+// peerLists returns the instances for each set of bits.
+func peerLists() (all [1 << maxNodes][]string) {
 	for bits := range all {
 		for j := range maxNodes {
 			if bits>>j&1 == 1 {
@@ -77,7 +79,7 @@ var peersOf = func() (all [1 << maxNodes][]string) {
 		}
 	}
 	return all
-}()
+}
 
 func (s stages) running() (nodes []int) {
 	for i, stage := range s {
@@ -117,6 +119,8 @@ const (
 )
 
 // explore follows all steps from a state, which has two bits for each node's stage.
+//
+//nolint:thelper // it is the test itself, and is called millions of times
 func (w *network) explore(t *testing.T, code int, visits *[1 << (2 * maxNodes)]visit) {
 	var now stages
 	for i := range now {
@@ -158,7 +162,7 @@ func (w *network) checkRest(t *testing.T, now stages) {
 	t.Helper()
 	running, anyEligible := now.running(), false
 	for i := range w.n {
-		eligible := len(peersOf[w.links[i]])+1 >= w.minMembers
+		eligible := len(w.peers[w.links[i]])+1 >= w.minMembers
 		anyEligible = anyEligible || eligible
 
 		if now[i] == transport.Claiming || now[i] == transport.Running && !eligible {

@@ -59,10 +59,11 @@ func (t *Tracker) warnAbout(c *clock, s *singleton, situation contest, records [
 	log := t.cfg.Log
 	runs := s.stage == transport.Running ||
 		slices.ContainsFunc(situation.others, func(o contender) bool { return o.stage == transport.Running })
+	attended := s.attended.lasts(c, runs, time.Second) // a run that fails at once doesn't count
 
-	if s.unattended.fires(c, !runs && !s.returned, unattended) {
-		log.Warn("no node runs a singleton", "name", s.Name, "for", unattended,
-			"detail", describe(s.Name, offersOf(s.Name, records)).Problem)
+	if s.unattended.fires(c, !attended && !s.returned, unattended) {
+		problem := cmp.Or(describe(s.Name, offersOf(s.Name, records)).Problem, "its function keeps ending early")
+		log.Warn("no node runs a singleton", "name", s.Name, "for", unattended, "detail", problem)
 	}
 	if s.cancelled.fires(c, !s.cancelled.since.IsZero(), slowToReturn) {
 		log.Warn("a singleton has not returned, though its context has ended; no other node can start it",

@@ -60,7 +60,7 @@ type singleton struct {
 	backoffEnds time.Time
 
 	// These decide when to warn.
-	unattended, cancelled, minority timer
+	attended, unattended, cancelled, minority timer
 }
 
 // RunSingleton offers a singleton, and runs its function whenever this node's claim has won. It returns

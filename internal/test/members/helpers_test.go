@@ -73,10 +73,10 @@ func (b *buffer) options() []cluster.Option {
 	return []cluster.Option{cluster.WithLogger(slog.New(slog.NewTextHandler(b, nil)))}
 }
 
-// warnings counts those that have an attribute.
-func (b *buffer) warnings(attribute string) (n int) {
+// warnings counts those about the job.
+func (b *buffer) warnings() (n int) {
 	for line := range strings.Lines(b.String()) {
-		if strings.Contains(line, "level=WARN") && strings.Contains(line, attribute) {
+		if strings.Contains(line, "level=WARN") && strings.Contains(line, "name=job") {
 			n++
 		}
 	}
@@ -180,15 +180,13 @@ func (j *job) wantOn(nodes ...int) {
 	}
 }
 
-// holder returns the one node on which the job runs.
-func (j *job) holder() int {
+func (j *job) wantOnOne() {
 	j.t.Helper()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if len(j.running) != 1 {
 		j.t.Fatalf("the job runs on %v, want one node", j.running)
 	}
-	return j.running[0]
 }
 
 func (j *job) wantStarts(want int) {

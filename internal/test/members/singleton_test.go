@@ -27,7 +27,7 @@ func TestSingletonInARollingRestart(t *testing.T) {
 
 		for i := range 10 {
 			time.Sleep(3 * time.Second)
-			j.holder()
+			j.wantOnOne()
 			if i < 5 { // the second round stops without draining
 				must(t, c.Node(i).Drain(t.Context()))
 			}
@@ -77,7 +77,7 @@ func TestSimultaneousClaims(t *testing.T) {
 			c.Node(r[0]).SetReady(true)
 			c.Node(r[1]).SetReady(true)
 			time.Sleep(10 * time.Second)
-			j.holder()
+			j.wantOnOne()
 			j.wantSmooth(time.Second)
 		})
 	}
@@ -121,7 +121,7 @@ func randomFaults(t *testing.T, random *rand.Rand) {
 
 	c.Restart(r[0])
 	time.Sleep(2 * noticed)
-	j.holder()
+	j.wantOnOne()
 	j.wantSmooth(time.Minute) // each cut delays a start until it is noticed
 }
 
@@ -139,7 +139,7 @@ func TestSingletonInAPartition(t *testing.T) {
 
 			c.Heal()
 			time.Sleep(time.Minute)
-			j.holder()
+			j.wantOnOne()
 		})
 	}
 }
@@ -356,9 +356,9 @@ func TestSingletonThatCannotRunIsReported(t *testing.T) {
 		c := meshtest.Start(t, 2, meshtest.Options{Supervisor: log.options()})
 		j.setup(t.Context(), c.Node(0))
 		time.Sleep(29 * time.Second)
-		early := log.warnings("name=job")
+		early := log.warnings()
 		time.Sleep(time.Hour)
-		if early != 0 || log.warnings("name=job") != 1 {
+		if early != 0 || log.warnings() != 1 {
 			t.Errorf("want one warning, after 30 seconds:\n%s", log)
 		}
 
@@ -561,7 +561,7 @@ func TestDrainFailsIfAPeerIsLostWhileASingletonRuns(t *testing.T) {
 			if err := c.Node(r[0]).Drain(t.Context()); errors.Is(err, cluster.ErrLost) != lost || (err == nil) == lost {
 				t.Errorf("with a loss: %t; Drain returns %v", lost, err)
 			}
-			if n := log.warnings("name=job"); n != 1 {
+			if n := log.warnings(); n != 1 {
 				t.Errorf("the slow function causes %d warnings, want 1:\n%s", n, log)
 			}
 		})
@@ -574,9 +574,9 @@ func TestMinMembersThatIsNoMajorityIsLogged(t *testing.T) {
 			log, j := &buffer{}, &job{t: t, minMembers: minMembers}
 			meshtest.Start(t, 4, meshtest.Options{Setup: j.setup, Supervisor: log.options()})
 			time.Sleep(299 * time.Second)
-			early := log.warnings("name=job")
+			early := log.warnings()
 			time.Sleep(10 * time.Minute)
-			if early != 0 || log.warnings("name=job") != want {
+			if early != 0 || log.warnings() != want {
 				t.Errorf("MinMembers %d: want %d warnings, after five minutes:\n%s", minMembers, want, log)
 			}
 		})

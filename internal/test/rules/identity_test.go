@@ -80,16 +80,16 @@ func withMeshes(t *testing.T, n int, test func(m *meshes)) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &meshes{T: t, net: meshtest.NewNetwork(t)}
 		for range n {
-			m.add(mesh.Config{})
+			m.add()
 		}
 		test(m)
 	})
 }
 
-func (m *meshes) add(c mesh.Config) (*cluster.Supervisor, *source) {
+func (m *meshes) add() (*cluster.Supervisor, *source) {
 	i, src := len(m.sups)+1, newSource()
 	host := m.net.Boot(fmt.Sprint("10.0.0.", i), fmt.Sprint("10.1.0.", i))
-	sup, err := cluster.Start(m.Context(), []cluster.Topology{{Name: "web", Strategy: src}}, cluster.WithMesh(host.Config(c)), quiet())
+	sup, err := cluster.Start(m.Context(), []cluster.Topology{{Name: "web", Strategy: src}}, cluster.WithMesh(host.Config(mesh.Config{})), quiet())
 	must(m, err)
 	m.Cleanup(func() { _ = sup.Wait() })
 	m.sups, m.sources = append(m.sups, sup), append(m.sources, src)

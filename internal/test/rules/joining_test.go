@@ -9,7 +9,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 func wantReadyAfter(t *testing.T, sup *cluster.Supervisor, least, most time.Duration) {
@@ -41,7 +40,7 @@ func TestWhenANodeJoins(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		strategy cluster.Strategy
-		seconds  time.Duration
+		seconds  int
 	}{
 		{"a peer", hosts{"b:1"}, 0},
 		{"a peer and a dead host", hosts{"b:1", "hangs:1"}, 5},
@@ -71,7 +70,8 @@ func TestWhenANodeJoins(t *testing.T) {
 			w.net.Hang("hangs:1")
 			w.net.Name("myself:1", "me:1")
 			w.start([]cluster.Topology{{Name: "test", Strategy: tt.strategy}})
-			wantReadyAfter(w.T, w.sup, tt.seconds*time.Second, tt.seconds*time.Second)
+			after := time.Duration(tt.seconds) * time.Second
+			wantReadyAfter(w.T, w.sup, after, after)
 
 			w.set(cluster.Topology{Name: "test", Strategy: newSource()})
 			wantReadyAfter(w.T, w.sup, 0, 0)
@@ -150,7 +150,7 @@ func TestJoiningThroughASeed(t *testing.T) {
 	withMeshes(t, 3, func(m *meshes) {
 		m.net.Delay(10 * time.Millisecond)
 		m.list("10.0.0", 1)
-		sup, src := m.add(mesh.Config{})
+		sup, src := m.add()
 		src.report(list("10.0.0.1:4370"))
 		wantReadyAfter(m.T, sup, 0, time.Second)
 		if got := linked(sup); len(got) != 3 {

@@ -74,7 +74,7 @@ func TestRule02_ARemovedNodeLeavesUntilItIsListedAgain(t *testing.T) {
 				m.wantRemoved("removed", 3)
 				m.wantOldLinks(began)
 
-				m.add(mesh.Config{})
+				m.add()
 				m.list(network, 1, 2, 4)
 				m.tell(list(node1, node2, node3, node4), 1, 2, 4)
 				time.Sleep(time.Hour)
@@ -224,7 +224,7 @@ func TestRule02_ARemovedNodeThatRestartsJoinsAgain(t *testing.T) {
 		must(m, m.sups[2].Wait())
 
 		m.sups, m.sources = m.sups[:2], m.sources[:2]
-		m.add(mesh.Config{})
+		m.add()
 		m.list("10.0.0", 1, 2)
 		m.wantCluster("its new source has never listed it", 1, 2, 3)
 	})
