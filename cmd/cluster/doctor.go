@@ -15,6 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 	"github.com/libcluster-go/cluster/strategy/local"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -26,7 +27,7 @@ const (
 	fixReadiness = "if pods become ready once they are linked, they wait for each other forever: set publishNotReadyAddresses: true on the headless service"
 )
 
-// doctor checks the sources, the nodes and their links. It reports whether all is well.
+// doctor checks the sources, the nodes, their links and their singletons. It reports whether all is well.
 func doctor(ctx context.Context, sources []source, p *printer) bool {
 	ok := true
 	report := func(c check) {
@@ -54,11 +55,12 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 	}
 	s := survey{config: mesh.Config{Secrets: secrets, Cluster: os.Getenv("CLUSTER_NAME"), HandshakeTimeout: handshakeFor}}
 	s.run(ctx, slices.Compact(listed))
+	s.settle(ctx)
 
 	for _, n := range s.nodes {
 		report(s.checkNode(n))
 	}
-	for _, c := range s.checkLinks(ctx, sources[0]) {
+	for _, c := range slices.Concat(s.checkLinks(sources[0]), s.checkSingletons()) {
 		report(c)
 	}
 	return ok
@@ -80,16 +82,24 @@ func readSecrets() ([]string, error) {
 
 // A check is the result of one diagnostic step.
 type check struct {
-	// Check is "source", "node" or "links" on success. For a problem with a node, it is
-	// "name", "port", "handshake", "secret", "cluster name" or "address".
+	// Check is "source", "node", "links" or "singleton". For a problem with a node, it is
+	// "name", "port", "handshake", "secret", "cluster name", "address" or "readiness".
 	Check  string       `json:"check"`
 	Source string       `json:"source,omitempty"` // if there are several
 	Node   cluster.Node `json:"node,omitempty"`
-	Name   cluster.Node `json:"name,omitempty"`  // the host name that has led to Node
-	Found  string       `json:"found,omitempty"` // empty if there is a problem
-	Error  string       `json:"error,omitempty"`
-	Fix    string       `json:"fix,omitempty"`
-	Note   string       `json:"note,omitempty"` // additional information
+	Name   cluster.Node `json:"name,omitempty"` // the host name that has led to Node
+
+	// State, Reason and Roles are what the node announces, if it has answered.
+	State  transport.State  `json:"state,omitempty"`
+	Reason transport.Reason `json:"reason,omitempty"`
+	Roles  []string         `json:"roles,omitempty"`
+
+	Singleton string `json:"singleton,omitempty"`
+
+	Found string `json:"found,omitempty"` // empty if there is a problem
+	Error string `json:"error,omitempty"`
+	Fix   string `json:"fix,omitempty"`
+	Note  string `json:"note,omitempty"` // additional information
 }
 
 func problem(what string, err error, fix string) check {
@@ -98,7 +108,7 @@ func problem(what string, err error, fix string) check {
 
 func (c check) print(p *printer) {
 	p.print(c, func() {
-		what := strings.TrimSpace(c.Check + " " + c.Source + string(c.Node))
+		what := strings.TrimSpace(c.Check + " " + c.Source + c.Singleton + string(c.Node))
 		if c.Name != "" {
 			what += " (" + c.Name.Host() + ")"
 		}

@@ -1,28 +1,19 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-const (
-	// linkWithin is how long nodes that have just started may take to link with each other.
-	linkWithin = 5 * time.Second
-	// askAgain is the pause between two checks of their links.
-	askAgain = time.Second
-)
-
 // checkLinks checks that the nodes without a problem are linked with each other.
-func (s *survey) checkLinks(ctx context.Context, src source) []check {
-	members := slices.DeleteFunc(s.members(), func(n node) bool { return n.addrErr != nil })
-	if problems := s.awaitLinks(ctx, members); len(problems) > 0 {
+func (s *survey) checkLinks(src source) []check {
+	members := s.linkable()
+	if problems := missingLinks(members); len(problems) > 0 {
 		return problems
 	}
 
@@ -32,7 +23,7 @@ func (s *survey) checkLinks(ctx context.Context, src source) []check {
 			unlisted = append(unlisted, n.Node)
 		}
 	}
-	someFailed := slices.ContainsFunc(s.nodes, func(n node) bool { return n.Err != nil || n.addrErr != nil })
+	someFailed := slices.ContainsFunc(s.nodes, func(n node) bool { return n.Err != nil || !n.canLink() })
 
 	c := check{Check: "links", Found: "all nodes are linked with each other"}
 	switch {
@@ -50,29 +41,13 @@ func (s *survey) checkLinks(ctx context.Context, src source) []check {
 	return []check{c}
 }
 
-// awaitLinks returns the links that are still missing after linkWithin.
-func (s *survey) awaitLinks(ctx context.Context, members []node) []check {
-	deadline := time.Now().Add(linkWithin)
-	for {
-		problems := missingLinks(members)
-		if len(problems) == 0 || time.Now().After(deadline) {
-			return problems
-		}
-
-		select {
-		case <-time.After(askAgain):
-		case <-ctx.Done():
-			return problems
-		}
-		inParallel(len(members), func(i int) {
-			for _, now := range s.observe(ctx, members[i].Node) {
-				if now.Err == nil && now.Instance == members[i].Instance {
-					members[i].Links = now.Links
-				}
-			}
-		})
-	}
+// linkable returns the members that should be linked with each other.
+func (s *survey) linkable() []node {
+	return slices.DeleteFunc(s.members(), func(n node) bool { return !n.canLink() })
 }
+
+// canLink is false if the node's own check explains why it lacks links.
+func (n node) canLink() bool { return n.addrErr == nil && n.Reason != transport.Removed }
 
 // missingLinks returns a problem for each node that lacks links. A pair appears once, under the
 // node with fewer links, so a node that is cut off from all others takes a single line.

@@ -19,11 +19,13 @@
 //
 // cluster doctor checks each step from the source to each node: the source's answer, the node's
 // name, its port, the handshake, the secret, the cluster's name, and the address that the node
-// advertises. Finally it checks that all nodes are linked with each other. It reports the problem
-// of each node and says how to fix it. With -json, each check is a JSON object on a line.
+// advertises. It shows each node's roles, and whether it is ready. Finally it checks that all nodes
+// are linked with each other, and that each singleton runs once. It reports the problem of each
+// node and says how to fix it. With -json, each check is a JSON object on a line.
 //
 // Run it where a node runs, with the environment of that node. It is safe in production:
-// it only observes (see mesh.Observe), so your program sees no node come or go.
+// it only observes (see mesh.Observe), so your program sees no node come or go. A removed
+// node is in no list, so the doctor finds it only on that node's host, or if static:// names it.
 //
 // It can check the default transport, the mesh, if the mesh uses CLUSTER_SECRET. With
 // certificates, without security, with memberlist or with your own connections, only the

@@ -11,7 +11,12 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-var errLongPackets = errors.New("it times out with packets of full size, but works with short ones")
+var (
+	errLongPackets = errors.New("it times out with packets of full size, but works with short ones")
+	errRemoved     = errors.New("it is removed, so it takes no work and refuses links: its own source has dropped it, " +
+		"and no node lists it")
+	errHalfConnected = errors.New("it takes no work, because it is linked with fewer than half of the members")
+)
 
 // checkNode evaluates the observation of one address.
 func (s *survey) checkNode(n node) check {
@@ -21,15 +26,20 @@ func (s *survey) checkNode(n node) check {
 		c = s.checkUnreachable(n)
 	case n.Err != nil:
 		c = explain(n.Err)
+	case n.Reason == transport.Removed:
+		c = problem("readiness", errRemoved, "stop it; to bring it back, list it again in its own source")
 	case n.addrErr != nil:
 		err := fmt.Errorf("the node tells others that it is at %s: %w", n.Node.Addr(), n.addrErr)
 		c = problem("address", err, fmt.Sprintf("set CLUSTER_ADVERTISE=%s on the node at that address, unless it is a load balancer", n.Addr))
 	case n.ShortPackets:
 		c = explain(errLongPackets)
 	default:
-		c = check{Check: "node", Found: "it is reachable and belongs to this cluster"}
+		c = s.checkReadiness(n)
 	}
 
+	if n.Err == nil {
+		c.State, c.Reason, c.Roles = n.State, n.Reason, n.Roles
+	}
 	c.Node = cluster.Node(n.Addr)
 	if n.name.Addr() != n.Addr {
 		c.Name = n.name
@@ -69,7 +79,9 @@ func explain(err error) check {
 	case isDialError(err):
 		return problem("port", err, advice)
 	case errors.Is(err, mesh.ErrProof):
-		return problem("secret", err, advice)
+		c := problem("secret", err, advice)
+		c.Note = "a node doesn't join, and isn't ready, while more listed nodes refuse its secret than are linked with it"
+		return c
 	case errors.As(err, &refusal) && refusal.Code == mesh.CodeCluster:
 		return problem("cluster name", errors.New(refusal.Reason), advice)
 	case refusal != nil:

@@ -20,13 +20,17 @@ const (
 	maxParallel = 32
 	// observeFor limits the lookup and the handshakes for one name.
 	observeFor = time.Minute
+	// settleWithin is how long nodes that have just started may take to link, and to start their singletons.
+	settleWithin = 5 * time.Second
+	// askAgain is the pause between two observations of such nodes.
+	askAgain = time.Second
 )
 
 // A survey collects what the nodes say about themselves.
 type survey struct {
 	config mesh.Config
 	nodes  []node // the listed ones first
-	local  node   // the node on this host; asked only if an address is unreachable
+	local  node   // the node on this host
 }
 
 // A node is the observation of one address.
@@ -48,8 +52,38 @@ func (s *survey) run(ctx context.Context, listed []cluster.Node) {
 
 	inParallel(len(s.nodes), func(i int) { s.nodes[i].addrErr = s.tryAdvertised(ctx, s.nodes[i]) })
 
-	if slices.ContainsFunc(s.nodes, func(n node) bool { return isDialError(n.Err) }) {
-		s.local = s.observe(ctx, localNode())[0]
+	// Neither a source nor a peer leads to a removed node.
+	s.local = s.observe(ctx, localNode())[0]
+	seen := slices.ContainsFunc(s.nodes, func(n node) bool { return n.Instance == s.local.Instance })
+	if s.local.Err == nil && s.local.Reason == transport.Removed && !seen {
+		s.nodes = append(s.nodes, s.local)
+	}
+}
+
+// settle observes the nodes again while links are missing or a singleton doesn't run, up to settleWithin.
+func (s *survey) settle(ctx context.Context) {
+	for deadline := time.Now().Add(settleWithin); time.Now().Before(deadline); {
+		stuck := slices.ContainsFunc(s.checkSingletons(), func(c check) bool { return c.Error != "" })
+		if !stuck && len(missingLinks(s.linkable())) == 0 {
+			return
+		}
+
+		select {
+		case <-time.After(askAgain):
+		case <-ctx.Done():
+			return
+		}
+		inParallel(len(s.nodes), func(i int) {
+			n := &s.nodes[i]
+			if n.Err != nil || n.addrErr != nil {
+				return
+			}
+			for _, now := range s.observe(ctx, n.Node) {
+				if now.Err == nil && now.Instance == n.Instance {
+					n.Record, n.Links = now.Record, now.Links
+				}
+			}
+		})
 	}
 }
 

@@ -7,6 +7,13 @@
 //
 // Next to the code, dashboard.json is a dashboard for Grafana with a Prometheus data source.
 //
+//	cluster.self.state                  1 for this node's state, else 0: ready, stopping, or why it is not ready
+//	cluster.member.count                members, including this node, by that state
+//	cluster.role.ready.count            ready members with each role
+//	cluster.singleton.running           for each singleton, 1 if it runs on this node, else 0
+//	cluster.singleton.copies            members that run it; should be 1
+//	cluster.singleton.candidates        members that could run it
+//	cluster.singleton.missing_offers    how many more members must offer it to reach MinMembers
 //	cluster.link.count                  links of this node
 //	cluster.node.count                  other nodes that a topology knows, by state: linked or unlinked
 //	cluster.unlinked_pair.count         pairs of nodes that aren't linked with each other
@@ -44,6 +51,7 @@ type instruments struct {
 	disconnects, connectErrors, discoveryErrors metric.Int64Counter
 
 	traffic traffic
+	work    work
 }
 
 // Start begins to report. It uses a goroutine that ends when sup has stopped.
@@ -56,7 +64,8 @@ func Start(sup *cluster.Supervisor, provider metric.MeterProvider) error {
 	registration, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
 		i.observe(o, sup.Status())
 		return nil
-	}, i.links, i.nodes, i.pairs, i.failing, i.traffic.messages, i.traffic.requests, i.traffic.waits, i.traffic.drops)
+	}, i.links, i.nodes, i.pairs, i.failing, i.traffic.messages, i.traffic.requests, i.traffic.waits, i.traffic.drops,
+		i.work.state, i.work.members, i.work.roles, i.work.running, i.work.copies, i.work.candidates, i.work.missing)
 	if err != nil {
 		return err
 	}
@@ -73,7 +82,7 @@ func Start(sup *cluster.Supervisor, provider metric.MeterProvider) error {
 
 func newInstruments(m metric.Meter) (*instruments, error) {
 	var i instruments
-	errs := make([]error, 8)
+	errs := make([]error, 9)
 	i.links, errs[0] = m.Int64ObservableUpDownCounter("cluster.link.count", metric.WithUnit("{link}"),
 		metric.WithDescription("Links of this node."))
 	i.nodes, errs[1] = m.Int64ObservableUpDownCounter("cluster.node.count", metric.WithUnit("{node}"),
@@ -89,6 +98,7 @@ func newInstruments(m metric.Meter) (*instruments, error) {
 	i.disconnects, errs[6] = m.Int64Counter("cluster.disconnects", metric.WithUnit("{link}"),
 		metric.WithDescription("Links that ended."))
 	i.traffic, errs[7] = newTraffic(m)
+	i.work, errs[8] = newWork(m)
 	return &i, errors.Join(errs...)
 }
 
@@ -109,6 +119,9 @@ func (i *instruments) observe(o metric.Observer, s cluster.Status) {
 	if s.Traffic != nil {
 		i.traffic.observe(o, *s.Traffic)
 	}
+
+	i.work.observeMembers(o, s.Members)
+	i.work.observeSingletons(o, s)
 
 	o.ObserveInt64(i.links, int64(len(s.Links)))
 	o.ObserveInt64(i.pairs, int64(len(s.Apart)))

@@ -18,6 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
@@ -131,18 +132,54 @@ func TestPrometheus(t *testing.T) {
 		`cluster_connect_errors_total\{cluster_topology="web"\} [1-9]\d*`,
 	})
 	network.Cut("me:1", "a:1")
-	text := scrape(t, url, []string{
+	scrape(t, url, []string{
 		`cluster_link_count 0`,
 		`cluster_disconnects_total\{cluster_disconnect_cause="left"\} 0`,
 		`cluster_disconnects_total\{cluster_disconnect_cause="lost"\} 1`,
 	})
-	checkDashboard(t, text)
 
 	// After scaling down, down:1 doesn't count, although its grace isn't over.
 	if err := sup.Set(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{"a:1"}}}); err != nil {
 		t.Fatal(err)
 	}
 	scrape(t, url, []string{`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`})
+}
+
+func TestRolesReadinessAndSingletons(t *testing.T) {
+	c := meshtest.Start(t, 2, meshtest.Options{Supervisor: []cluster.Option{cluster.WithRoles("worker")}})
+	for name, minMembers := range map[string]int{"report": 1, "billing": 3} {
+		go func() {
+			run := func(ctx context.Context) error { <-ctx.Done(); return nil }
+			singleton := cluster.Singleton{Name: name, MinMembers: minMembers, Run: run}
+			if err := c.Node(0).RunSingleton(t.Context(), singleton); err != nil {
+				t.Error(err)
+			}
+		}()
+	}
+	c.Node(1).SetReady(false)
+
+	text := scrape(t, serve(t, c.Node(0).Supervisor), []string{
+		`cluster_self_state\{cluster_member_state="ready"\} 1`,
+		`cluster_self_state\{cluster_member_state="held_back"\} 0`,
+		`cluster_member_count\{cluster_member_state="ready"\} 1`,
+		`cluster_member_count\{cluster_member_state="held_back"\} 1`,
+		`cluster_member_count\{cluster_member_state="removed"\} 0`,
+		`cluster_role_ready_count\{cluster_role="worker"\} 1`,
+		`cluster_singleton_running\{cluster_singleton="report"\} 1`,
+		`cluster_singleton_candidates\{cluster_singleton="report"\} 1`,
+		`cluster_singleton_missing_offers\{cluster_singleton="report"\} 0`,
+		`cluster_singleton_copies\{cluster_singleton="billing"\} 0`,
+		`cluster_singleton_candidates\{cluster_singleton="billing"\} 0`,
+		`cluster_singleton_missing_offers\{cluster_singleton="billing"\} 2`,
+	})
+	checkDashboard(t, text)
+
+	scrape(t, serve(t, c.Node(1).Supervisor), []string{
+		`cluster_self_state\{cluster_member_state="ready"\} 0`,
+		`cluster_self_state\{cluster_member_state="held_back"\} 1`,
+		`cluster_singleton_running\{cluster_singleton="report"\} 0`,
+		`cluster_singleton_copies\{cluster_singleton="report"\} 1`,
+	})
 }
 
 // checkDashboard checks that every metric of the dashboard exists.

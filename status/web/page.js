@@ -10,6 +10,7 @@ const byId = id => document.getElementById(id);
 const compareNodes = new Intl.Collator("en", { numeric: true }).compare;
 const count = (n, one, many = one + "s") => `${n} ${n === 1 ? one : many}`;
 const addr = node => node.slice(node.lastIndexOf("@") + 1);
+const sentence = text => `${text[0].toUpperCase()}${text.slice(1)}.`;
 // plain strips the parts of an error that the page already shows next to it.
 const plain = (error, node) => error.replaceAll(/\b(cluster|mesh): /g, "").replace(`connect ${node}: `, "");
 
@@ -89,17 +90,49 @@ function listNodes() {
   const listed = new Set(status.topologies.flatMap(t => t.nodes).map(n => n.node));
   for (const r of rows.filter(r => r.linked && !r.names.some(n => listed.has(n)))) r.state = "linked, not listed";
   for (const r of rows) {
-    const member = status.members.find(m => m.node === r.node);
-    r.stage = stage(member);
-    r.meta = metaPairs(member);
+    r.member = status.members.find(m => m.node === r.node);
+    const dropped = status.dropped?.find(d => d.node === r.node);
+    if (dropped) {
+      r.detail = `Topology ${dropped.topology} has dropped it here. It stays until its own source has dropped it too, ` +
+        "and no node lists it. Take it out of every node’s list, or stop it.";
+    }
+    if (r.member?.reason) r.detail = reasons[r.member.reason]?.detail ?? r.detail;
   }
-  const rank = r => r.problem ? 0 : r.linked ? 2 : 1;
+  const rank = r => r.problem || isSick(r.member) ? 0 : r.linked ? 2 : 1;
   return rows.sort((a, b) => rank(a) - rank(b) || compareNodes(a.node, b.node));
 }
 
-// stage returns "joining" or "stopping" for a member that isn't ready.
-function stage(member) {
-  return member?.state === "ready" ? undefined : member?.state;
+// reasons has, for each reason why a member is not ready, its name, the headline for this node, and
+// what another node's row says.
+const reasons = {
+  joining: { name: "joining", headline: "This node hasn’t joined the cluster" },
+  held_back: {
+    name: "held back",
+    headline: "This node is held back by its program",
+    detail: "It takes no work, because its program has called SetReady(false).",
+  },
+  removed: {
+    name: "removed",
+    headline: "This node was removed from the cluster",
+    detail: "Its own source has dropped it, and no node lists it. It hands over its work, and then disconnects.",
+  },
+  half_connected: {
+    name: "half-connected",
+    headline: "This node reaches too few of the others",
+    detail: "It takes no work, because it is linked with fewer than half of the members. Check its network.",
+  },
+};
+
+const ownMember = () => status.members.find(m => m.self);
+const isSick = member => member?.reason === "half_connected";
+
+// stateName returns a member's state, or the reason why it is not ready.
+function stateName(member) {
+  return member?.state === "not_ready" ? reasons[member.reason]?.name ?? "not ready" : member?.state;
+}
+
+function roles(member) {
+  return (member?.roles ?? []).flatMap(role => [" ", h("small", { class: "role", title: "role" }, role)]);
 }
 
 // metaPairs returns a member's metadata as "key=value".
@@ -122,6 +155,8 @@ function describe(row, n) {
       (n.drop_at && row.linked ? `, so it will be dropped in ${span(status.time, n.drop_at)}.` : ".");
   } else if (row.linked) {
     delete row.detail; // another topology lists it
+  } else if (ownMember()?.reason === "removed") {
+    row.state = "not linked"; // on purpose, so the errors say nothing about that node
   } else if (n.listing === "remembered") {
     row.state = "lost";
     row.detail = "No topology lists it, but this node keeps dialling it for a while.";
@@ -132,7 +167,7 @@ function describe(row, n) {
     row.state = n.linked ? "partly linked" : "not linked";
     row.problem = true;
     row.detail = plain(n.last_error ?? "the link didn’t last", n.node);
-    row.advice = n.advice && n.advice[0].toUpperCase() + n.advice.slice(1) + ".";
+    row.advice = n.advice && sentence(n.advice);
     row.next = `${count(n.attempts ?? 1, "attempt")}, the next one in ${span(status.time, n.next_attempt)}`;
   } else {
     row.state = "connecting";
@@ -141,9 +176,9 @@ function describe(row, n) {
 
 function nodeRow(r) {
   return [
-    h("tr", { class: r.problem ? "bad" : r.linked ? "good" : "idle" },
-      h("th", { scope: "row" }, r.node, metadata(r.meta)),
-      h("td", {}, r.state, r.stage && `, ${r.stage}`),
+    h("tr", { class: r.problem || isSick(r.member) ? "bad" : r.linked && r.member?.state === "ready" ? "good" : "idle" },
+      h("th", { scope: "row" }, r.node, roles(r.member), metadata(metaPairs(r.member))),
+      h("td", {}, r.state, r.member && (r.linked || r.member.state !== "ready") && `, ${stateName(r.member)}`),
       h("td", {}, roundTrip(r.rtt)),
       h("td", {}, r.since && span(r.since))),
     r.detail && h("tr", { class: "detail" }, h("td", { colspan: 4 },
@@ -153,13 +188,40 @@ function nodeRow(r) {
 
 function showNodes(rows) {
   const filter = byId("filter");
-  const found = rows.filter(r => r.names.some(n => n.includes(filter.value.trim())));
+  const found = rows.filter(r => r.names.concat(r.member?.roles ?? []).some(n => n.includes(filter.value.trim())));
   const shown = showAll || filter.value ? found : found.slice(0, maxRows);
   filter.hidden = rows.length <= maxRows;
   byId("more").hidden = filter.hidden || Boolean(filter.value);
   byId("more").textContent = showAll ? `Show only ${maxRows}` : `Show all ${rows.length}`;
   show("nodes", shown.flatMap(nodeRow), shown.length === 0 &&
-    h("tr", {}, h("td", { colspan: 4 }, rows.length ? "No node has this name." : "None is known yet.")));
+    h("tr", {}, h("td", { colspan: 4 }, rows.length ? "No node has this name or role." : "None is known yet.")));
+}
+
+// isStuck reports whether a singleton runs nowhere, or more than once.
+const isStuck = s => s.runs_on?.length !== 1;
+
+function singletonRow(s) {
+  const where = (s.runs_on ?? []).map(n => n === status.self ? "this node" : n).join(", ");
+  const detail = [
+    s.problem && h("div", {}, sentence(s.problem)),
+    s.last_error && h("div", {}, h("small", {}, `It last ended early on this node: ${s.last_error}`)),
+  ].filter(Boolean);
+  return [
+    h("tr", { class: isStuck(s) ? "bad" : s.problem ? "idle" : "good" },
+      h("th", { scope: "row" }, s.name),
+      h("td", {}, where || "no node"),
+      h("td", {}, count(s.offers, "node")),
+      h("td", {}, s.min_members)),
+    detail.length > 0 && h("tr", { class: "detail" }, h("td", { colspan: 4 }, detail)),
+  ];
+}
+
+// showSingletons shows those with a problem first, because there may be too many to show all.
+function showSingletons() {
+  const all = (status.singletons ?? []).toSorted((a, b) => Boolean(b.problem) - Boolean(a.problem));
+  byId("singletons-section").hidden = all.length === 0 || ownMember()?.reason === "removed"; // it sees only itself
+  show("singletons", all.slice(0, maxRows).flatMap(singletonRow), all.length > maxRows &&
+    h("tr", {}, h("td", { colspan: 4 }, h("a", { href: "status.json" }, `${all.length - maxRows} more are in the JSON`))));
 }
 
 // whyAlone has the usual reason why a strategy finds no other node.
@@ -180,7 +242,7 @@ function topology(t) {
   return h("article", { class: failing || t.list_error ? "bad" : t.state === "ok" && !alone ? "good" : "idle" },
     h("h3", {}, t.name, " ", h("small", {}, t.strategy.replace("*", ""))),
     failing && h("p", {}, `Discovery has failed for ${span(t.failing_since)}: ${t.last_error}`),
-    failing && h("p", {}, "Until it works again, no node is disconnected."),
+    failing && h("p", {}, "Until it works again, its last answer stays valid."),
     t.state === "starting" && h("p", {}, "Waiting for the first answer."),
     t.list_error && h("p", {}, `ListNodes fails: ${t.list_error}`),
     answered && h("p", {}, answered),
@@ -255,11 +317,26 @@ function showEvents() {
 function findProblems(rows) {
   const unlinked = rows.filter(r => r.problem);
   const apart = (status.apart ?? []).filter(pair => !pair.some(n => n === status.self));
+  const sick = rows.filter(r => isSick(r.member));
+  // A node that hasn't joined, or was removed, doesn't know what the cluster runs.
+  const outside = ["joining", "removed"].includes(ownMember()?.reason);
+  const stuck = outside ? [] : (status.singletons ?? []).filter(isStuck);
   return [
     ...status.topologies.filter(t => t.state === "failing" || t.list_error).map(t => `Topology ${t.name}: discovery fails`),
     unlinked.length > 3 ? `${unlinked.length} nodes aren’t linked` : unlinked.map(r => `${r.node} ${r.partly ? "is only partly" : "isn’t"} linked`),
     apart.length > 3 ? `${apart.length} pairs of other nodes aren’t linked` : apart.map(([a, b]) => `${a} and ${b} aren’t linked with each other`),
+    sick.length > 3 ? `${sick.length} nodes reach too few of the others` : sick.map(r => `${r.node} reaches too few of the others`),
+    stuck.length > 3 ? `${stuck.length} singletons don’t run exactly once` :
+      stuck.map(s => `Singleton ${s.name} ${s.runs_on ? "runs more than once" : "doesn’t run"}`),
   ].flat();
+}
+
+// countReady says how many members are ready, in all and with each role.
+function countReady() {
+  const ready = members => `${members.filter(m => m.state === "ready").length} of ${members.length}`;
+  const names = [...new Set(status.members.flatMap(m => m.roles ?? []))].sort();
+  const byRole = names.map(role => `${role}: ${ready(status.members.filter(m => m.roles?.includes(role)))}`);
+  return `Ready members, counting this node: ${ready(status.members)}${byRole.length ? ` (${byRole.join(", ")})` : ""}`;
 }
 
 function showSummary(rows) {
@@ -272,15 +349,18 @@ function showSummary(rows) {
   if (rows.some(r => r.partly)) summary = `This node is linked with ${count(linked, "other")}, but not with all`;
   else if (linked === total && problems.length) summary += `, but the cluster has ${problems.length === 1 ? "a problem" : "problems"}`;
   if (total === 0) summary = rows.length ? "No other node is ready" : "This node knows no others";
-  const ownStage = stage(status.members.find(m => m.self));
-  if (ownStage) summary += ownStage === "not_ready" ? " (still joining)" : " (stopping)";
+  const me = ownMember();
+  if (me?.state === "not_ready") summary = reasons[me.reason]?.headline ?? "This node is not ready";
+  if (me?.state === "stopping") summary = "This node is stopping";
   if (status.topologies.some(t => t.state === "stopped")) summary = "This node has stopped";
   if (lostAt) summary = `No answer from this node for ${span(lostAt, new Date())}`;
-  byId("summary").className = lostAt || problems.length ? "bad" : total && linked === total ? "good" : "idle";
+  const bad = lostAt || problems.length || isSick(me) || me?.reason === "removed";
+  byId("summary").className = bad ? "bad" : total && linked === total && me?.state === "ready" ? "good" : "idle";
   document.body.classList.toggle("stale", Boolean(lostAt));
   show("summary", summary);
+  show("readiness", !lostAt && (status.not_ready ? `${sentence(status.not_ready)} Meanwhile, this node gets no work.` : countReady()));
   show("problems", lostAt ? h("li", {}, "What follows is the last that was known.") : problems.map(p => h("li", {}, p)));
-  document.title = `${problems.length || lostAt ? "⚠ " : ""}${linked}/${total} · ${[status.cluster, status.self].filter(Boolean).join(" · ") || "cluster"}`;
+  document.title = `${bad ? "⚠ " : ""}${linked}/${total} · ${[status.cluster, status.self].filter(Boolean).join(" · ") || "cluster"}`;
 }
 
 function render() {
@@ -291,9 +371,10 @@ function render() {
   const rows = listNodes();
   if (status.self) show("self", status.self);
   if (status.cluster) show("cluster", h("b", {}, status.cluster));
-  show("own-meta", metadata(metaPairs(status.members.find(m => m.self))));
+  show("own-meta", roles(ownMember()), metadata(metaPairs(ownMember())));
   showSummary(rows);
   showNodes(rows);
+  showSingletons();
   show("topologies", status.topologies.map(topology));
   showPairs();
   showTraffic();

@@ -5,7 +5,8 @@
 //
 // The last part of a request's path selects the response:
 //
-//   - /debug/cluster/ is a page that updates live.
+//   - /debug/cluster/ is a page that updates live. It shows the nodes with their roles, why any of
+//     them isn't ready or linked, and where each singleton runs.
 //   - /debug/cluster/status.json is a [Status] as JSON.
 //   - /debug/cluster/readyz answers 200 while this node is ready. Otherwise it answers 503 with the
 //     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it

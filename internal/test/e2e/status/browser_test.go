@@ -40,7 +40,8 @@ type screen struct {
 type page struct {
 	*testing.T
 
-	ctx context.Context
+	ctx   context.Context
+	close context.CancelFunc
 
 	mu     sync.Mutex
 	faults []string
@@ -50,8 +51,7 @@ type page struct {
 func open(t *testing.T, browser context.Context, url string, s screen) *page {
 	t.Helper()
 	p := &page{T: t}
-	var cancel context.CancelFunc
-	p.ctx, cancel = chromedp.NewContext(browser, chromedp.WithListener(func(event any) {
+	p.ctx, p.close = chromedp.NewContext(browser, chromedp.WithListener(func(event any) {
 		switch e := event.(type) {
 		case *runtime.EventExceptionThrown:
 			p.fault((&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error())
@@ -61,7 +61,7 @@ func open(t *testing.T, browser context.Context, url string, s screen) *page {
 			}
 		}
 	}))
-	t.Cleanup(cancel)
+	t.Cleanup(p.close)
 	scheme := &emulation.MediaFeature{Name: "prefers-color-scheme", Value: s.scheme}
 	p.do(
 		chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {

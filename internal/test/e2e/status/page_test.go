@@ -26,8 +26,8 @@ func TestPage(t *testing.T) {
 		{"two halves of 50", world{nodes: 50, apart: halves(50)}, "600 pairs of other nodes aren’t linked", 20},
 		{"discovery fails", world{nodes: 3, failing: true}, "Topology web: discovery fails", 2},
 		{"not ready", world{nodes: 3, unready: true}, "No other node is ready", 4},
-		{"not_ready", world{nodes: 3, state: "not_ready"}, "both others (still joining)", 2},
-		{"stopping", world{nodes: 3, state: "stopping"}, "both others (stopping)", 2},
+		{"not_ready", world{nodes: 3, state: "not_ready"}, "This node is held back by its program", 2},
+		{"stopping", world{nodes: 3, state: "stopping"}, "This node is stopping", 2},
 		{"alone", world{nodes: 1}, "This node knows no others", 1},
 	}
 	browser := launch(t)

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// checkReadiness describes a node of this cluster that can be reached. A state that passes, or that the
+// program has chosen, is no problem.
+func (s *survey) checkReadiness(n node) check {
+	var state string
+	switch refusals := s.refusals(); {
+	case n.Reason == transport.HalfConnected:
+		return problem("readiness", errHalfConnected, "check the network and the firewalls between it and the others")
+	case n.Reason == transport.Joining && refusals > len(n.Links):
+		err := fmt.Errorf("it doesn't join, because %d listed nodes refuse its secret, and %d are linked with it",
+			refusals, len(n.Links))
+		return problem("readiness", err, mesh.Advice(mesh.ErrProof))
+	case n.Reason == transport.Joining:
+		state = "is still joining; its /readyz says what it waits for"
+	case n.Reason == transport.HeldBack:
+		state = "is not ready, because its program has called SetReady(false)"
+	case n.State == transport.NotReady:
+		state = "is not ready"
+	default:
+		state = "is " + string(n.State)
+	}
+
+	c := check{Check: "node", Found: "it is reachable and belongs to this cluster; it " + state}
+	if len(n.Roles) > 0 {
+		c.Found += "; roles: " + strings.Join(n.Roles, ", ")
+	}
+	return c
+}
+
+// refusals counts the listed nodes that refuse the doctor's secret, and so that of each node that has answered.
+func (s *survey) refusals() (count int) {
+	for _, n := range s.nodes {
+		if !n.unlisted && errors.Is(n.Err, mesh.ErrProof) {
+			count++
+		}
+	}
+	return count
+}
+
+// checkSingletons says where each singleton runs, or why it doesn't.
+func (s *survey) checkSingletons() (checks []check) {
+	nodes := s.members()
+	isLocal := func(n node) bool { return n.Instance == s.local.Instance }
+	if s.local.Err == nil && !slices.ContainsFunc(nodes, isLocal) && s.linkedAt(s.local.Node.Addr()) {
+		nodes = append(nodes, s.local) // its outside address can't be reached from here
+	}
+
+	var records []transport.Record
+	for _, n := range nodes {
+		if hasLeft := n.Reason == transport.Removed && len(n.Links) == 0; !hasLeft {
+			records = append(records, n.Record)
+		}
+	}
+
+	for _, singleton := range members.Singletons(records) {
+		c := check{Check: "singleton", Singleton: singleton.Name}
+		switch len(singleton.RunsOn) {
+		case 0:
+			c.Error = "it doesn't run: " + singleton.Problem
+			if slices.ContainsFunc(s.nodes, func(n node) bool { return n.Err != nil }) {
+				c.Note = "it may run on one of the nodes that haven't answered"
+			}
+		case 1:
+			c.Found, c.Note = "it runs on "+list(singleton.RunsOn), singleton.Problem
+		default: // the doctor may see both sides of a partition
+			c.Error = "it runs more than once, on " + list(singleton.RunsOn)
+			c.Fix = fmt.Sprintf("link these nodes, and set MinMembers to more than half of the %d that offer it",
+				singleton.Offers)
+		}
+		checks = append(checks, c)
+	}
+	return checks
+}

@@ -1,0 +1,204 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// A group is a number of nodes on this host.
+type group []*cluster.Supervisor
+
+// startGroup starts a node with the role worker for each secret. They all list each other. An empty secret
+// means the doctor's.
+func startGroup(t *testing.T, config mesh.Config, secrets ...string) (g group) {
+	t.Helper()
+	t.Setenv("CLUSTER_SECRET", testSecret)
+	for _, secret := range secrets {
+		config.Secrets, config.Bind = []string{cmp.Or(secret, testSecret)}, "127.0.0.1:0"
+		sup, err := cluster.New(nil, cluster.WithMesh(config), cluster.WithRoles("worker"), cluster.WithRemoveGrace(0),
+			cluster.WithLogger(slog.New(slog.DiscardHandler)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() {
+			sup.Stop()
+			if err := sup.Wait(); err != nil {
+				t.Error(err)
+			}
+		})
+		g = append(g, sup)
+	}
+
+	g.list(t, g)
+	for _, sup := range g {
+		if err := sup.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return g
+}
+
+func (g group) addrs() (addrs []string) {
+	for _, sup := range g {
+		addrs = append(addrs, sup.Mesh().Self().Addr())
+	}
+	return addrs
+}
+
+// list sets what the sources of all nodes list.
+func (g group) list(t *testing.T, listed group) {
+	t.Helper()
+	for _, sup := range g {
+		if err := sup.Set(cluster.Topology{Name: "test", Strategy: static.Strategy{Hosts: listed.addrs()}}); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// awaitReady waits until each node sees all of them ready.
+func (g group) awaitReady(t *testing.T) {
+	t.Helper()
+	for _, sup := range g {
+		await(t, sup, func(m cluster.Members) bool {
+			return m.Filter(func(m cluster.Member) bool { return m.Linked && m.State == cluster.Ready }).Len() == len(g)
+		})
+	}
+}
+
+func await(t *testing.T, sup *cluster.Supervisor, met func(cluster.Members) bool) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	for members := range sup.WatchMembers(ctx) {
+		if met(members) {
+			return
+		}
+	}
+	t.Fatalf("timed out; the members are %+v", sup.Members().All())
+}
+
+func offer(t *testing.T, sup *cluster.Supervisor, name string, minMembers int) {
+	t.Helper()
+	run := func(ctx context.Context) error { <-ctx.Done(); return nil }
+	go func() {
+		if err := sup.RunSingleton(t.Context(), cluster.Singleton{Name: name, MinMembers: minMembers, Run: run}); err != nil {
+			t.Error(err)
+		}
+	}()
+	for !slices.ContainsFunc(sup.Status().Singletons, func(s status.Singleton) bool { return s.Name == name }) {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// examine runs the doctor with a source that lists the group. It checks which problems the doctor has found, each
+// as its kind and subject, and returns all checks under such names.
+func (g group) examine(t *testing.T, want ...string) map[string]check {
+	t.Helper()
+	var out bytes.Buffer
+	exit := run(t.Context(), []string{"doctor", "-json", "static://" + strings.Join(g.addrs(), ",")}, &out, &out)
+
+	checks := map[string]check{}
+	var problems []string
+	for line := range strings.Lines(out.String()) {
+		var c check
+		if err := json.Unmarshal([]byte(line), &c); err != nil {
+			t.Fatal(err, line)
+		}
+		name := c.Check + " " + c.Singleton + string(c.Node)
+		checks[name] = c
+		if c.Error != "" {
+			problems = append(problems, name)
+		}
+	}
+
+	slices.Sort(problems)
+	if slices.Sort(want); !slices.Equal(problems, want) || (exit == exitOK) != (len(want) == 0) {
+		t.Errorf("exit status %d with the problems %q; want %q\n%s", exit, problems, want, &out)
+	}
+	return checks
+}
+
+func TestDoctorShowsRolesReadinessAndSingletons(t *testing.T) {
+	g := startGroup(t, mesh.Config{}, "", "")
+	g.awaitReady(t)
+	a := g.addrs()
+	g[1].SetReady(false)
+	offer(t, g[0], "report", 1) // the doctor waits for it to start
+
+	expect(t, exitOK, []string{"doctor", "static://" + a[0] + "," + a[1]},
+		"it is ready; roles: worker", "SetReady(false)", "ok       singleton report: it runs on "+a[0])
+
+	offer(t, g[0], "billing", 2)
+	checks := g.examine(t, "singleton billing")
+	if c := checks["node "+a[1]]; c.Reason != transport.HeldBack || !slices.Equal(c.Roles, []string{"worker"}) {
+		t.Errorf("got %+v; want a worker that is held back", c)
+	}
+}
+
+func TestDoctorFindsTwoCopiesOfASingleton(t *testing.T) {
+	left, right := startGroup(t, mesh.Config{}, ""), startGroup(t, mesh.Config{}, "")
+	offer(t, left[0], "report", 1)
+	offer(t, right[0], "report", 1)
+
+	both := slices.Concat(left, right)
+	both.examine(t, "links "+slices.Min(both.addrs()), "singleton report")
+}
+
+func TestDoctorDoesNotBlameTheNetworkForARemovedNode(t *testing.T) {
+	g := startGroup(t, mesh.Config{}, "", "", "")
+	g.awaitReady(t)
+	g.list(t, g[:2])
+	await(t, g[2], func(m cluster.Members) bool { return m.Self().Reason == transport.Removed && m.Len() == 1 })
+	for _, sup := range g[:2] {
+		await(t, sup, func(m cluster.Members) bool { return m.Len() == 2 })
+	}
+	removed := g.addrs()[2]
+
+	g[:2].examine(t)
+	if c := g.examine(t, "readiness "+removed)["readiness "+removed]; c.Reason != transport.Removed {
+		t.Errorf("got %+v; want a removed node", c)
+	}
+
+	t.Setenv("CLUSTER_BIND", removed) // as on its own host
+	g[:2].examine(t, "readiness "+removed)
+}
+
+func TestDoctorFindsAHalfConnectedNode(t *testing.T) {
+	g := startGroup(t, mesh.Config{Heartbeat: 500 * time.Millisecond, DownAfter: 2 * time.Second}, "", "", "", "", "")
+	g.awaitReady(t)
+	for _, other := range g[2:] {
+		if err := g[0].Mesh().Ban(other.Mesh().Self()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	await(t, g[0], func(m cluster.Members) bool { return m.Self().Reason == transport.HalfConnected })
+
+	sick := g.addrs()[0]
+	if c := g.examine(t, "links "+sick, "readiness "+sick)["readiness "+sick]; c.Reason != transport.HalfConnected {
+		t.Errorf("got %+v; want a half-connected node", c)
+	}
+}
+
+func TestDoctorFindsANodeWhoseSecretIsRefused(t *testing.T) {
+	const other = "the secret of the other nodes"
+	g := startGroup(t, mesh.Config{}, "", other, other)
+	g[1:].awaitReady(t)
+	a := g.addrs()
+	g.examine(t, "readiness "+a[0], "secret "+a[1], "secret "+a[2])
+
+	t.Setenv("CLUSTER_SECRET", other)
+	g.examine(t, "secret "+a[0])
+}

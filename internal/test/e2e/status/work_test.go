@@ -1,0 +1,157 @@
+package status_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status/web"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+)
+
+// A shop is a cluster of real meshes on a network in memory. Nodes 1 and 2 have the role web, and 3 to 5
+// the role worker.
+type shop struct {
+	t       *testing.T
+	network *meshtest.Network
+	browser context.Context
+	nodes   map[int]*cluster.Supervisor
+	urls    map[int]string
+}
+
+func ip(i int) string { return node(i).Host() }
+
+// startShop gives the node wrong, if there is one, another secret.
+func startShop(t *testing.T, wrong int) *shop {
+	t.Helper()
+	s := &shop{t, meshtest.NewNetwork(t), launch(t), map[int]*cluster.Supervisor{}, map[int]string{}}
+	secret := mesh.NewSecret()
+	for i := 1; i <= 5; i++ {
+		config := mesh.Config{Cluster: "shop", Secrets: []string{secret}, Heartbeat: time.Second, DownAfter: 3 * time.Second}
+		if i == wrong {
+			config.Secrets = []string{mesh.NewSecret()}
+		}
+		role := "worker"
+		if i <= 2 {
+			role = "web"
+		}
+
+		sup, err := cluster.New(nil, cluster.WithMesh(s.network.Boot(ip(i)).Config(config)), cluster.WithRoles(role),
+			cluster.WithRemoveGrace(0), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := httptest.NewServer(web.Handler(sup))
+		t.Cleanup(func() {
+			server.Close()
+			sup.Stop()
+			if err := sup.Wait(); err != nil {
+				t.Error(err)
+			}
+		})
+		s.nodes[i], s.urls[i] = sup, server.URL+"/"
+		s.list(i, 5)
+	}
+
+	for _, sup := range s.nodes {
+		if err := sup.Start(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return s
+}
+
+// list makes the source of node i list the first n nodes.
+func (s *shop) list(i, n int) {
+	s.t.Helper()
+	var hosts []string
+	for j := range n {
+		hosts = append(hosts, ip(j+1))
+	}
+	topology := topologies(hosts)[0]
+	topology.Name = "shop"
+	if err := s.nodes[i].Set(topology); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *shop) offer(singleton cluster.Singleton, nodes ...int) {
+	if singleton.Run == nil {
+		singleton.Run = func(ctx context.Context) error { <-ctx.Done(); return nil }
+	}
+	for _, i := range nodes {
+		go func() {
+			if err := s.nodes[i].RunSingleton(s.t.Context(), singleton); err != nil {
+				s.t.Error(err)
+			}
+		}()
+	}
+}
+
+// expect waits until the page of node i has a headline of that colour, and the texts.
+func (s *shop) expect(name string, i int, colour string, texts ...string) {
+	s.t.Helper()
+	for _, width := range []int64{1000, 375} {
+		p := open(s.t, s.browser, s.urls[i], screen{"light", width})
+		for _, want := range texts {
+			p.await(want, fmt.Sprintf("document.body.innerText.includes(%q)", want))
+		}
+		p.await("a "+colour+" headline", fmt.Sprintf("document.querySelector('h1').className === %q", colour))
+		p.check(fmt.Sprintf("%s-%d", name, width))
+		p.close()
+	}
+}
+
+func TestRolesAndSingletons(t *testing.T) {
+	s := startShop(t, 0)
+	s.offer(cluster.Singleton{Name: "nightly-report", MinMembers: 2}, 3, 4, 5)
+	s.offer(cluster.Singleton{Name: "sitemap"}, 1)
+	s.expect("healthy", 1, "good", "5 of 5 (web: 2 of 2, worker: 3 of 3)", "10.0.0.3:4370 worker\tlinked, ready",
+		"nightly-report\t10.0.0.", "3 nodes\t2", "sitemap\tthis node")
+
+	s.nodes[4].SetReady(false)
+	s.offer(cluster.Singleton{Name: "billing", MinMembers: 3}, 3, 5)
+	s.offer(cluster.Singleton{Name: "import", Run: func(context.Context) error { return errors.New("the disk is full") }}, 1)
+	s.expect("stuck", 1, "bad", "Singleton billing doesn’t run", "billing\tno node\t2 nodes\t3",
+		"MinMembers is 3", "the disk is full", "worker: 2 of 3", "linked, held back")
+}
+
+func TestRemovedNode(t *testing.T) {
+	s := startShop(t, 0)
+	s.expect("before", 1, "good", "5 of 5")
+	s.list(1, 4)
+	s.expect("dropped", 1, "good", "Topology shop has dropped it here")
+
+	for i := range s.nodes {
+		s.list(i, 4)
+	}
+	s.expect("removed", 5, "bad", "This node was removed", `topology "shop" has dropped it`, "10.0.0.1:4370\tnot linked")
+	s.expect("without-the-removed", 1, "good", "all 3 others")
+
+	p := open(t, s.browser, s.urls[5], screen{"light", 1000})
+	p.await("no other problem", "document.querySelector('h1.bad') && !document.querySelector('#problems li, tr.bad')")
+}
+
+func TestHalfConnectedNode(t *testing.T) {
+	s := startShop(t, 0)
+	s.expect("before", 5, "good", "5 of 5")
+	for i := 2; i <= 4; i++ {
+		s.network.Cut(ip(5), ip(i))
+	}
+	defer s.network.Heal()
+
+	s.expect("half-connected", 5, "bad", "This node reaches too few of the others", "only 2 of the 5 members")
+	s.expect("half-connected-peer", 1, "bad", "10.0.0.5:4370 reaches too few of the others", "linked, half-connected")
+}
+
+func TestRefusedSecret(t *testing.T) {
+	s := startShop(t, 5)
+	s.expect("refused", 5, "bad", "This node hasn’t joined", "4 listed nodes refuse its secret")
+	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", "The secrets differ")
+}
