@@ -12,7 +12,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"log"
 	"net/http"
@@ -22,6 +21,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
@@ -37,11 +37,10 @@ func main() {
 }
 
 func run(addr string, hosts []string) error {
-	signalled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	topologies := []cluster.Topology{{Name: "cache", Strategy: static.Strategy{Hosts: hosts}}}
-	sup, err := cluster.New(topologies)
+	sup, err := cluster.New([]cluster.Topology{{Name: "cache", Strategy: static.Strategy{Hosts: hosts}}})
 	if err != nil {
 		return err
 	}
@@ -52,31 +51,8 @@ func run(addr string, hosts []string) error {
 		return err
 	}
 
-	// The node gets keys only now that it can answer. The signal must not stop the cluster, because
-	// the last HTTP requests still need it.
-	if err := sup.Start(context.Background()); err != nil {
-		return err
-	}
+	// Serve starts the node, so it gets keys only now that it can answer. After the signal, its keys move to
+	// other nodes, and the last requests finish, before it leaves.
 	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second}
-	failed := make(chan error, 1)
-	go func() { failed <- server.ListenAndServe() }()
-
-	select {
-	case err := <-failed:
-		return err
-	case <-signalled.Done():
-		return shutDown(sup, server)
-	}
-}
-
-// shutDown stops in the order that fails no request.
-func shutDown(sup *cluster.Supervisor, server *http.Server) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-
-	drainErr := sup.Drain(ctx)        // 1. The keys move to other nodes, and /readyz fails.
-	time.Sleep(balancerDelay)         // 2. The balancer stops sending requests.
-	serverErr := server.Shutdown(ctx) // 3. The last requests finish.
-	sup.Stop()                        // 4. The node leaves the cluster.
-	return errors.Join(drainErr, serverErr, sup.Wait())
+	return web.Serve(ctx, sup, server, balancerDelay)
 }

@@ -15,6 +15,8 @@
 // A node that is not ready only because it lacks links still answers 200 while it is linked with all
 // ready members, because it can then pass each request to its owner.
 //
+// [Serve] runs a node with its HTTP server, and stops them in the order that fails no request.
+//
 // Anyone who can read the page learns the addresses and metadata of all nodes, so don't
 // expose it to the internet.
 //
