@@ -1,19 +1,41 @@
-// Command job runs a scheduled job on one node of a cluster. Stop the node that runs it, and
-// another takes over. Give one argument for each node, because their number sets the majority:
+// Command job runs a scheduled job on one of a cluster's workers. Stop the worker that runs it, and
+// another takes over. The arguments are the hosts of all nodes, here a web node and three workers:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)
+//	CLUSTER_BIND=127.0.0.1:4370 go run ./examples/job -role web 127.0.0.1:437{0,1,2,3} &
 //	for port in 4371 4372 4373; do
-//		CLUSTER_BIND=127.0.0.1:$port go run ./examples/job 127.0.0.1:437{1,2,3} &
+//		CLUSTER_BIND=127.0.0.1:$port go run ./examples/job -role worker -min 2 127.0.0.1:437{0,1,2,3} &
 //	done
 //
 // A singleton is not a lock. A run is skipped if it is due while the job moves, and may happen
 // twice if a node freezes or is cut off. If that matters, record the time at which each run was
-// due under a unique key in your database.
+// due under a unique key in your database, or take a lease as examples/postgres does.
+//
+// # Choosing MinMembers
+//
+// Only the nodes that offer the job count, so web nodes don't. The job runs while MinMembers workers are
+// linked, and a partition runs it twice if both sides have that many. So choose
+//
+//   - more than half of the most workers that ever run at once, and
+//   - at most the fewest workers with which the job must still run.
+//
+// A rollout adds its surge to the first number. A worker that is stopping counts until it has stopped.
+//
+//	workers            MinMembers  the job survives  a partition runs it twice
+//	3, no surge        2           1 crash           never
+//	3, surge of 1      2           1 crash           only during a rollout
+//	3, surge of 1      3           no crash          never
+//	4, surge of 1      3           1 crash           never
+//	2 to 10, scaling   2           down to 2         from 4 workers on
+//
+// With autoscaling, no number may meet both rules. Then offer the job only on a group of fixed size,
+// or set MinMembers to 1 and take a lease.
 package main
 
 import (
 	"context"
 	"errors"
+	"flag"
 	"log"
 	"os"
 	"os/signal"
@@ -26,45 +48,62 @@ import (
 
 const interval = time.Second
 
+// settings are those of one node.
+type settings struct {
+	hosts      []string
+	role       string
+	minMembers int
+	work       func(ctx context.Context, members cluster.Members, due time.Time)
+}
+
 func main() {
-	if err := run(os.Args[1:]); err != nil {
+	role := flag.String("role", "worker", "web or worker")
+	minMembers := flag.Int("min", 2, "how many workers must be linked; the same on all of them")
+	flag.Parse()
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx, settings{hosts: flag.Args(), role: *role, minMembers: *minMembers, work: report})
+	stop()
+	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(hosts []string) error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+// report is the job. Roles let it tell the members apart.
+func report(_ context.Context, members cluster.Members, due time.Time) {
+	log.Printf("%s writes the report for %s: %d web nodes, %d workers", members.Self().Node, due.Format(time.TimeOnly),
+		members.WithRole("web").Len(), members.WithRole("worker").Len())
+}
 
-	// After the signal, the node waits up to 5 seconds for the job before it leaves. If yours
-	// needs longer, call Drain first, as the cache example does.
-	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "job", Strategy: static.Strategy{Hosts: hosts}}})
+// run runs a node until ctx is done. The node then waits up to 5 seconds for the job before it leaves. If
+// yours needs longer, see Supervisor.Drain.
+func run(ctx context.Context, s settings, options ...cluster.Option) error {
+	topologies := []cluster.Topology{{Name: "job", Strategy: static.Strategy{Hosts: s.hosts}}}
+	sup, err := cluster.Start(ctx, topologies, append(options, cluster.WithRoles(s.role))...)
 	if err != nil {
 		return err
 	}
+	if s.role != "worker" {
+		return sup.Wait()
+	}
 
-	err = schedule(ctx, sup, len(hosts), func(_ context.Context, due time.Time) {
-		log.Printf("%s writes the report for %s", sup.Members().Self().Node, due.Format(time.TimeOnly))
+	// A singleton runs only on the nodes that call RunSingleton.
+	err = sup.RunSingleton(ctx, cluster.Singleton{
+		Name:       "report",
+		MinMembers: s.minMembers,
+		Run: func(ctx context.Context) error {
+			for {
+				// The times come from the clock, so the next worker keeps the same schedule.
+				due := time.Now().Truncate(interval).Add(interval)
+				select {
+				case <-time.After(time.Until(due)):
+					s.work(ctx, sup.Members(), due)
+				case <-ctx.Done():
+					return nil
+				}
+			}
+		},
 	})
 	sup.Stop()
 	return errors.Join(err, sup.Wait())
-}
-
-// schedule calls work once in each interval, on one of the nodes that call schedule.
-func schedule(ctx context.Context, sup *cluster.Supervisor, nodes int, work func(ctx context.Context, due time.Time)) error {
-	majority := nodes/2 + 1 // only one side of a partition can have it
-
-	report := func(ctx context.Context) error {
-		for ctx.Err() == nil {
-			// The times come from the clock, so the next owner keeps the same schedule.
-			due := time.Now().Truncate(interval).Add(interval)
-			select {
-			case <-time.After(time.Until(due)):
-				work(ctx, due)
-			case <-ctx.Done():
-			}
-		}
-		return nil
-	}
-	return sup.RunSingleton(ctx, cluster.Singleton{Name: "report", MinMembers: majority, Run: report})
 }

@@ -8,32 +8,54 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
+// Nodes 0 to 2 are workers, and the other four are web nodes.
 func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log := &runs{nodes: map[int64][]int{}}
-		c := meshtest.Start(t, 5, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
-			go func() {
-				work := func(_ context.Context, due time.Time) { log.add(due, n.Index) }
-				if err := schedule(ctx, n.Supervisor, 5, work); err != nil {
+		const workers = 3
+		hosts := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.7"}
+		network, log := meshtest.NewNetwork(t), &runs{nodes: map[int64][]int{}}
+		var nodes sync.WaitGroup
+		t.Cleanup(nodes.Wait)
+		for i, host := range hosts {
+			s := settings{hosts: hosts, role: "web", minMembers: 2}
+			if i < workers {
+				s.role = "worker"
+			}
+			s.work = func(_ context.Context, members cluster.Members, due time.Time) {
+				if n := members.WithRole("worker").Len(); n < 2 || n > workers {
+					t.Errorf("the job runs with %d workers", n)
+				}
+				log.add(due, i)
+			}
+
+			config := network.Boot(host).Config(mesh.Config{})
+			nodes.Go(func() {
+				if err := run(t.Context(), s, cluster.WithMesh(config), cluster.WithLogger(config.Logger)); err != nil {
 					t.Error(err)
 				}
-			}()
-		}})
+			})
+		}
 		first := log.worker(t)
-
-		smaller := []int{first, (first + 1) % 5}
-		larger := []int{(first + 2) % 5, (first + 3) % 5, (first + 4) % 5}
-		c.Partition(smaller, larger)
-		second := log.worker(t)
-		if !slices.Contains(larger, second) {
-			t.Errorf("in the partition, node %d runs the job; want one of %v", second, larger)
+		if first >= workers {
+			t.Fatalf("node %d runs the job; want a worker", first)
 		}
 
-		c.Heal()
-		c.WaitConverged()
+		// The first worker keeps most of the nodes on its side, but no other worker.
+		for _, host := range append([]string{hosts[first]}, hosts[workers:]...) {
+			network.Cut(host, hosts[(first+1)%workers])
+			network.Cut(host, hosts[(first+2)%workers])
+		}
+		second := log.worker(t)
+		if second == first || second >= workers {
+			t.Errorf("in the partition, node %d runs the job; want one of the other workers", second)
+		}
+
+		network.Heal()
 		if node := log.worker(t); node != second {
 			t.Errorf("after the partition, node %d runs the job; want it to stay on %d", node, second)
 		}

@@ -1,6 +1,7 @@
 // Command postgres is a node that finds the others in a table of a PostgreSQL database,
-// which reports a new node to all others immediately. Create the table, and start several
-// nodes with the same secret, here two:
+// which reports a new node to all others immediately. One of the nodes writes reports, under a
+// lease that keeps a frozen predecessor from writing; see lease.go. Create the tables, and start
+// several nodes with the same secret, here two:
 //
 //	export DATABASE_URL=postgres:///postgres CLUSTER_NAME=web CLUSTER_SECRET=$(openssl rand -base64 32)
 //	psql $DATABASE_URL -f schema.sql
@@ -15,6 +16,9 @@ package main
 import (
 	"cmp"
 	"context"
+	"database/sql"
+	"errors"
+	"fmt"
 	"log"
 	"os"
 	"os/signal"
@@ -67,7 +71,43 @@ func run(ctx context.Context, url string) error {
 	})
 
 	nodes := sqltable.Strategy{DB: db, Interval: time.Minute, Wake: wake}
-	return cluster.Run(ctx, []cluster.Topology{{Name: "web", Strategy: nodes}})
+	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: nodes}})
+	if err != nil {
+		return err
+	}
+
+	// The lease decides who may write, so the singleton needs no majority.
+	err = sup.RunSingleton(ctx, cluster.Singleton{
+		Name: "reports",
+		Run:  func(ctx context.Context) error { return writeReports(ctx, db, sup.Members().Self().Node) },
+	})
+	sup.Stop()
+	return errors.Join(err, sup.Wait())
+}
+
+// writeReports writes a report each second, until ctx is done or a write fails.
+func writeReports(ctx context.Context, db *sql.DB, self cluster.Node) error {
+	l, err := acquire(ctx, db, "reports")
+	if err != nil {
+		return err
+	}
+	defer l.release(ctx)
+
+	for {
+		err := l.write(ctx, func(tx *sql.Tx) error {
+			_, err := tx.ExecContext(ctx, "INSERT INTO reports (node, token) VALUES ($1, $2)", string(self), l.token)
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("writing a report: %w", err)
+		}
+
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return nil
+		}
+	}
 }
 
 func parse(url string) (*pgx.ConnConfig, error) {

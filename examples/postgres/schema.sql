@@ -14,3 +14,16 @@ END $$;
 -- It doesn't fire when a node renews its row.
 CREATE TRIGGER notify_cluster_nodes AFTER INSERT ON cluster_nodes
 	FOR EACH ROW EXECUTE FUNCTION notify_cluster_nodes();
+
+-- The token grows each time that a lease is taken, so never delete a row.
+CREATE TABLE leases (
+	name    TEXT        PRIMARY KEY,
+	token   BIGINT      NOT NULL,
+	expires TIMESTAMPTZ NOT NULL
+);
+
+CREATE TABLE reports (
+	id    BIGINT GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+	node  TEXT   NOT NULL,
+	token BIGINT NOT NULL
+);

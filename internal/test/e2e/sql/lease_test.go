@@ -1,0 +1,165 @@
+package sql_test
+
+import (
+	"database/sql"
+	"os"
+	"os/exec"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/child"
+)
+
+// A leaseTest has two linked processes of examples/postgres. The holder runs the singleton.
+type leaseTest struct {
+	*testing.T
+
+	db                *sql.DB
+	holder, successor *leaseNode
+}
+
+type leaseNode struct {
+	addr, log string
+	cmd       *exec.Cmd
+}
+
+func TestLease(t *testing.T) {
+	t.Parallel()
+	const example = "../../../../examples/postgres"
+	program := t.TempDir() + "/node"
+	if out, err := exec.Command("go", "build", "-C", example, "-o", program).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	schema, err := os.ReadFile(example + "/schema.sql")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, test := range map[string]func(*leaseTest){
+		"frozen between two transactions": testFrozenBetweenTransactions,
+		"frozen inside a transaction":     testFrozenInsideATransaction,
+		"stopped":                         testStoppedHolder,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := startPostgres(t)
+			l := &leaseTest{T: t, db: open(t, "pgx", s.dsn+" default_query_exec_mode=simple_protocol")}
+			execute(t, l.db, string(schema))
+
+			l.holder = l.start(program, s.dsn)
+			l.awaitReport(l.holder)
+			l.successor = l.start(program, s.dsn)
+			awaitLog(t, l.successor.log, "this node is ready")
+			awaitLog(t, l.holder.log, "node connected")
+
+			test(l)
+			if n := l.count("reports a, reports b WHERE a.id < b.id AND a.token > b.token"); n > 0 {
+				t.Errorf("a report with an old token follows one with a newer token, in %d pairs", n)
+			}
+		})
+	}
+}
+
+func testFrozenBetweenTransactions(l *leaseTest) {
+	await(l, "the holder is frozen outside of a transaction", func() bool {
+		l.signal(l.holder, syscall.SIGSTOP)
+		time.Sleep(200 * time.Millisecond) // until the server has done what it was sent
+		if l.count("pg_stat_activity WHERE application_name = $1 AND xact_start IS NOT NULL", l.holder.addr) == 0 {
+			return true
+		}
+		l.signal(l.holder, syscall.SIGCONT)
+		return false
+	})
+	l.resumeAfterTakeover("the write was refused")
+}
+
+func testFrozenInsideATransaction(l *leaseTest) {
+	// A lock holds the transaction up after it has checked the token.
+	tx, err := l.db.Begin()
+	l.must(err)
+	_, err = tx.Exec("LOCK TABLE reports")
+	l.must(err)
+	await(l, "the holder waits for the lock", func() bool {
+		return l.count("pg_locks WHERE NOT granted AND relation = 'reports'::regclass") > 0
+	})
+	l.signal(l.holder, syscall.SIGSTOP)
+	l.must(tx.Rollback())
+
+	l.resumeAfterTakeover("writing a report")
+}
+
+func testStoppedHolder(l *leaseTest) {
+	stopped := time.Now()
+	l.signal(l.holder, syscall.SIGTERM)
+	l.must(l.holder.cmd.Wait())
+	l.awaitReport(l.successor)
+	if took := time.Since(stopped); took > 8*time.Second {
+		l.Errorf("the successor has taken %s, as if it had waited for the lease to expire", took)
+	}
+}
+
+// resumeAfterTakeover lets the frozen holder resume once the successor writes, and waits until it logs a failure.
+func (l *leaseTest) resumeAfterTakeover(failure string) {
+	l.Helper()
+	l.awaitReport(l.successor)
+	const old = "reports WHERE token = 1"
+	before := l.count(old)
+
+	// The old holder must not hear of its successor, or it might end before it has tried to write.
+	l.signal(l.successor, syscall.SIGSTOP)
+	l.signal(l.holder, syscall.SIGCONT)
+	awaitLog(l.T, l.holder.log, failure)
+	l.signal(l.successor, syscall.SIGCONT)
+
+	all := l.count("reports")
+	await(l, "the reports go on", func() bool { return l.count("reports") >= all+3 })
+	if after := l.count(old); after != before {
+		l.Errorf("the old holder has written %d reports with its old token", after-before)
+	}
+}
+
+func (l *leaseTest) must(err error) {
+	l.Helper()
+	if err != nil {
+		l.Fatal(err)
+	}
+}
+
+func (l *leaseTest) count(rows string, args ...any) (n int) {
+	l.Helper()
+	l.must(l.db.QueryRow("SELECT count(*) FROM "+rows, args...).Scan(&n))
+	return n
+}
+
+func (l *leaseTest) awaitReport(n *leaseNode) {
+	l.Helper()
+	await(l, n.addr+" writes a report", func() bool { return l.count("reports WHERE node = $1", n.addr) > 0 })
+}
+
+func (l *leaseTest) signal(n *leaseNode, signal syscall.Signal) {
+	l.Helper()
+	l.must(n.cmd.Process.Signal(signal))
+}
+
+func (l *leaseTest) start(program, dsn string) *leaseNode {
+	l.Helper()
+	addrs, err := child.FreeAddrs(1)
+	l.must(err)
+	file, err := os.CreateTemp(l.TempDir(), "log")
+	l.must(err)
+	defer file.Close()
+
+	n := &leaseNode{addr: addrs[0], log: file.Name(), cmd: exec.CommandContext(l.Context(), program)}
+	n.cmd.Env = append(os.Environ(), "DATABASE_URL="+dsn+" application_name="+n.addr,
+		"CLUSTER_SECRET=only-for-this-test", "CLUSTER_BIND="+n.addr)
+	n.cmd.Stderr, n.cmd.SysProcAttr = file, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	l.must(n.cmd.Start())
+	l.Cleanup(func() {
+		_ = n.cmd.Wait() // the test's context has killed it
+		if text, _ := os.ReadFile(n.log); l.Failed() {
+			l.Logf("%s has logged:\n%s", n.addr, text)
+		}
+	})
+	return n
+}
