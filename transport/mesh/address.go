@@ -12,9 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/resolve"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -25,7 +23,7 @@ import (
 const probeTime = time.Second
 
 // lookUpWith adapts Config.Resolver.
-func lookUpWith(r Resolver) resolve.Func {
+func lookUpWith(r Resolver) socket.LookupFunc {
 	return func(ctx context.Context, network, host string) ([]netip.Addr, error) {
 		system, ok := r.(*net.Resolver)
 		if !ok || network != "ip" {
@@ -49,13 +47,16 @@ func (m *Mesh) watchAddress() {
 		return
 	}
 
+	watcher := m.address.Watch()
+	defer watcher.Close()
+
 	for sleep(m.ctx, addressCheck) == nil {
-		survey := m.address.Survey()
+		survey := m.address.Check(watcher)
 
 		m.mu.Lock()
 		var inUse []netip.Addr
 		for _, p := range m.peers.ByID {
-			inUse = append(inUse, sock.AddrPort(p.Session.Raw.LocalAddr()).Addr())
+			inUse = append(inUse, socket.AddrPort(p.Session.Raw.LocalAddr()).Addr())
 		}
 		m.move(m.address.Renew(survey, inUse))
 		m.mu.Unlock()
@@ -69,7 +70,7 @@ func (m *Mesh) hello(conn net.Conn, kind auth.Kind) *wire.Hello {
 	defer m.mu.Unlock()
 
 	if kind == auth.Link && !m.address.Fixed() {
-		local, remote := sock.AddrPort(conn.LocalAddr()), sock.AddrPort(conn.RemoteAddr())
+		local, remote := socket.AddrPort(conn.LocalAddr()), socket.AddrPort(conn.RemoteAddr())
 		m.move(m.address.Connected(local.Addr(), remote.Addr(), len(m.peers.ByID) == 0))
 	}
 
@@ -101,7 +102,7 @@ func (m *Mesh) warnOfGuess(addr string, err error) {
 // conflictAdvice says what the peer of a session should advertise instead of an address that
 // another node has. It names only an address at which that peer has answered. The ends of the
 // connection prove nothing, because a gateway may translate both address and port.
-func (m *Mesh) conflictAdvice(ctx context.Context, s *auth.Session, dialled dial.Target, claimed string) string {
+func (m *Mesh) conflictAdvice(ctx context.Context, s *auth.Session, dialled socket.Target, claimed string) string {
 	const general = "each node needs its own host:port in CLUSTER_ADVERTISE, with the published port if ports are mapped"
 
 	works := dialled.Addr
@@ -115,13 +116,13 @@ func (m *Mesh) conflictAdvice(ctx context.Context, s *auth.Session, dialled dial
 }
 
 // origin returns the host from which a peer has dialled, with the port that it advertises.
-func origin(s *auth.Session) dial.Target {
-	addr := netip.AddrPortFrom(sock.AddrPort(s.Raw.RemoteAddr()).Addr(), uint16(s.Peer.Node.Port())).String()
-	return dial.Target{Name: transport.Node(addr), Addr: addr}
+func origin(s *auth.Session) socket.Target {
+	addr := netip.AddrPortFrom(socket.AddrPort(s.Raw.RemoteAddr()).Addr(), uint16(s.Peer.Node.Port())).String()
+	return socket.Target{Name: transport.Node(addr), Addr: addr}
 }
 
 // answersAt reports whether a dial of a target reaches an instance.
-func (m *Mesh) answersAt(ctx context.Context, id wire.Instance, t dial.Target) bool {
+func (m *Mesh) answersAt(ctx context.Context, id wire.Instance, t socket.Target) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 

@@ -6,11 +6,11 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -20,7 +20,7 @@ import (
 
 // approve returns a refusal unless the session may become a link. It may take the pair's slot, so
 // the caller must call releaseSlot. t is zero for an incoming connection.
-func (m *Mesh) approve(ctx context.Context, s *auth.Session, t dial.Target) error {
+func (m *Mesh) approve(ctx context.Context, s *auth.Session, t socket.Target) error {
 	if err := m.verifyPeer(ctx, s); err != nil { // first, because a hello may cost another node its link
 		return err
 	}
@@ -77,7 +77,7 @@ func refuseExpired(s *auth.Session) *RefusedError {
 }
 
 // checkWanted runs the checks whose result can change during a handshake. The caller holds mu.
-func (m *Mesh) checkWanted(h *wire.Hello, t dial.Target) error {
+func (m *Mesh) checkWanted(h *wire.Hello, t socket.Target) error {
 	switch {
 	case m.ctx.Err() != nil:
 		return refuse(CodeLeft, "%s is leaving", m.Self())
@@ -98,7 +98,7 @@ func (m *Mesh) refuseAll() error {
 
 // checkAddrs refuses a node that advertises an address of this one, or of a peer that answers a
 // ping. A peer that doesn't answer has restarted, and admit replaces it.
-func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session, t dial.Target) error {
+func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session, t socket.Target) error {
 	conflict := func(holder *wire.Hello, addr string) error {
 		return refuse(CodeAddressConflict, "%s (instance %s) and %s (instance %s) both advertise %s; %s",
 			holder.Node, holder.Instance, s.Peer.Node, s.Peer.Instance, addr, m.conflictAdvice(ctx, s, t, addr))
@@ -159,7 +159,7 @@ func (m *Mesh) logCopies(a, b *wire.Hello) {
 
 // admit turns an approved session into a link, unless something has changed since the approval. The
 // acceptor's welcome is the link's first frame.
-func (m *Mesh) admit(s *auth.Session, t dial.Target) error {
+func (m *Mesh) admit(s *auth.Session, t socket.Target) error {
 	h := s.Peer
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -6,9 +6,8 @@ import (
 	"sync"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -38,7 +37,7 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "send", Subject: subject}, options)
+		msg.Header, done, err = link.BeginOperation(ctx, t, link.Operation{Kind: "send", Subject: subject}, options)
 		defer func() { done(err) }()
 		if err != nil {
 			return err
@@ -52,7 +51,7 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 
 	var slow []recipient
 	try := func(n transport.Node, l *link.Link) {
-		if err := l.Send(ctx, outbox.NoWait, msg); err != nil {
+		if err := l.Send(ctx, flow.NoWait, msg); err != nil {
 			slow = append(slow, recipient{n, l})
 		}
 	}
@@ -78,7 +77,7 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 func (m *Mesh) sendToSlow(ctx context.Context, slow []recipient, msg wire.Message) error {
 	errs := make([]error, len(slow))
 	send := func(i int) {
-		err := slow[i].link.Send(ctx, outbox.Wait, &msg)
+		err := slow[i].link.Send(ctx, flow.Wait, &msg)
 
 		// ErrQueueFull comes with the cause of ctx, which may be another call's ErrStopping.
 		closing := errors.Is(err, ErrStopping) && !errors.Is(err, ErrQueueFull)

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 )
 
 // An authority issues the certificates of one cluster.
@@ -444,7 +444,7 @@ func TestCertificateVisibility(t *testing.T) {
 	var recorded lockedBytes
 	r := startRecorder(t, cert.Addr().String(), nil, recorded.write)
 	dialler := listen(t, func(c *Config) { c.TLS = ours.config(t, "a") })
-	if _, err := dialler.dialLink(t.Context(), dial.Target{Addr: r.addr(), Name: name + ":1"}); err != nil {
+	if _, err := dialler.dialLink(t.Context(), socket.Target{Addr: r.addr(), Name: name + ":1"}); err != nil {
 		t.Fatal(err)
 	}
 	if !bytes.Contains(recorded.bytes(), []byte(name)) {

@@ -13,11 +13,9 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -47,7 +45,7 @@ func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
 
 // connectAll links with the nodes at all addresses of a canonical name.
 func (m *Mesh) connectAll(ctx context.Context, n transport.Node) error {
-	targets, err := dial.Resolve(ctx, n, m.names.LookUp)
+	targets, err := socket.Targets(ctx, n, m.names.LookUp)
 	if err != nil {
 		return err
 	}
@@ -59,7 +57,7 @@ func (m *Mesh) connectAll(ctx context.Context, n transport.Node) error {
 	}
 
 	var foundSelf atomic.Bool
-	err = dial.All(targets, func(t dial.Target) error {
+	err = socket.DialAll(targets, func(t socket.Target) error {
 		err := m.connectTo(ctx, t)
 		if errors.Is(err, transport.ErrSelf) {
 			foundSelf.Store(true)
@@ -115,12 +113,12 @@ func (m *Mesh) whileOpen(ctx context.Context, op string, n transport.Node, f fun
 }
 
 // connectTo links with the node at one address.
-func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
+func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
 		return transport.ErrSelf
 	}
 	if m.peerAt(t.Addr) == nil {
-		defer m.dialer.Wait(ctx, t.Addr, dial.First(m.Self().Addr(), t.Addr))()
+		defer m.dialer.Wait(ctx, t.Addr, socket.DialsFirst(m.Self().Addr(), t.Addr))()
 	}
 	// The loop ends once a peer advertises the address. A dial that reaches a known node that
 	// doesn't advertise it may have gone through a load balancer, so it is repeated.
@@ -146,7 +144,7 @@ func (m *Mesh) connectTo(ctx context.Context, t dial.Target) error {
 
 // found records that a target leads to an existing peer. Like a dial, it refuses a certificate that
 // isn't valid for the host name.
-func (m *Mesh) found(t dial.Target, p *peers.Peer) error {
+func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
 	if t.Resolved() && !p.Session.Certifies(t.Name.Host()) {
 		return refuse(CodeTLS, "the certificate of %s isn't valid for %q", t.Addr, t.Name.Host())
 	}
@@ -159,7 +157,7 @@ func (m *Mesh) found(t dial.Target, p *peers.Peer) error {
 }
 
 // dialLink tries once to make a link. It returns the session if a member has answered.
-func (m *Mesh) dialLink(ctx context.Context, t dial.Target) (answered *auth.Session, err error) {
+func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (answered *auth.Session, err error) {
 	err = m.dial(ctx, t, auth.Link, func(ctx context.Context, s *auth.Session) error {
 		answered = s
 		m.dialer.Handshakes.Add(1)
@@ -193,7 +191,7 @@ func (m *Mesh) dialLink(ctx context.Context, t dial.Target) (answered *auth.Sess
 
 // dial connects and authenticates, trying each secret in turn. Then finish does the rest of the
 // handshake. If anything fails, the connection is closed.
-func (m *Mesh) dial(ctx context.Context, t dial.Target, kind auth.Kind, finish func(context.Context, *auth.Session) error) (err error) {
+func (m *Mesh) dial(ctx context.Context, t socket.Target, kind auth.Kind, finish func(context.Context, *auth.Session) error) (err error) {
 	for _, key := range m.auth.Keys() {
 		if err = m.dialWith(ctx, t, kind, key, finish); !errors.Is(err, ErrProof) {
 			break
@@ -202,7 +200,7 @@ func (m *Mesh) dial(ctx context.Context, t dial.Target, kind auth.Kind, finish f
 	return err
 }
 
-func (m *Mesh) dialWith(ctx context.Context, t dial.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error) error {
+func (m *Mesh) dialWith(ctx context.Context, t socket.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error) error {
 	// The dial has a real deadline, so that package net reports a timeout and not a cancellation.
 	dialCtx, cancel := context.WithTimeoutCause(ctx, m.cfg.HandshakeTimeout, ErrHandshakeTime)
 	defer cancel()
@@ -217,7 +215,7 @@ func (m *Mesh) dialWith(ctx context.Context, t dial.Target, kind auth.Kind, key 
 	timer.allowFor(timer.elapsed())
 
 	began := time.Now()
-	s, err := m.auth.Client(ctx, sock.New(ctx, conn), kind, t.Name.Host(), key)
+	s, err := m.auth.Client(ctx, socket.NewConn(ctx, conn), kind, t.Name.Host(), key)
 	if err == nil {
 		timer.allowFor(s.RTT) // a proxy nearby may have answered the dial
 		err = finish(ctx, s)
@@ -257,19 +255,19 @@ func abort(ctx context.Context, conn net.Conn, s *auth.Session, err error) error
 
 // serve accepts connections until the mesh is closed.
 func (m *Mesh) serve() {
-	start := func(c *gate.Conn) { m.tasks.Go(func() { m.accept(c) }) }
+	start := func(c *socket.Accepted) { m.tasks.Go(func() { m.accept(c) }) }
 	m.gate.Serve(start, func(err error) {
 		m.log.Limited(slog.LevelWarn, "accepting failed, trying again", err.Error(), "error", err)
 	})
 }
 
 // accept does the handshake of a connection that another node has dialled.
-func (m *Mesh) accept(c *gate.Conn) {
+func (m *Mesh) accept(c *socket.Accepted) {
 	defer m.gate.Release(c)
 	ctx, timer := m.timeHandshake(m.ctx)
 	defer timer.stop()
 
-	s, err := m.auth.Server(ctx, sock.New(ctx, c.Conn), func(kind auth.Kind) *wire.Hello { return m.hello(c, kind) })
+	s, err := m.auth.Server(ctx, socket.NewConn(ctx, c.Conn), func(kind auth.Kind) *wire.Hello { return m.hello(c, kind) })
 	if err == nil {
 		c.Proved.Store(true)
 		timer.allowFor(timer.elapsed()) // TLS took a round trip; only members get extra time
@@ -289,20 +287,20 @@ func (m *Mesh) accept(c *gate.Conn) {
 	}
 }
 
-func (m *Mesh) acceptLink(ctx context.Context, c *gate.Conn, s *auth.Session) error {
+func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Session) error {
 	if err := s.ReadHello(); err != nil {
 		return err
 	}
 	defer m.releaseSlot(s)
-	if err := m.approve(ctx, s, dial.Target{}); err != nil {
+	if err := m.approve(ctx, s, socket.Target{}); err != nil {
 		return err
 	}
 	m.gate.Release(c)
-	return m.admit(s, dial.Target{})
+	return m.admit(s, socket.Target{})
 }
 
 // logRefusal logs a failed handshake, with a limit for each kind of failure and each source.
-func (m *Mesh) logRefusal(c *gate.Conn, err error) {
+func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
 	msg := "refused a connection"
 	switch code := codeOf(err); {
 	case m.ctx.Err() != nil || code == CodeDuplicate || code == CodeSelf || code == CodeCluster:
@@ -318,5 +316,5 @@ func (m *Mesh) logRefusal(c *gate.Conn, err error) {
 	case errors.Is(err, ErrProtocol):
 		msg += ": another protocol"
 	}
-	m.log.Limited(slog.LevelWarn, msg, c.Source.String(), "remote", sock.AddrPort(c.RemoteAddr()).Addr(), "error", err)
+	m.log.Limited(slog.LevelWarn, msg, c.Source.String(), "remote", socket.AddrPort(c.RemoteAddr()).Addr(), "error", err)
 }

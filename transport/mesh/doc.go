@@ -54,8 +54,8 @@
 //
 // # How a link is established
 //
-//  1. Connect resolves the name and dials each address (connect.go, internal/resolve,
-//     internal/dial). On the other side, internal/gate accepts the connection.
+//  1. Connect resolves the name and dials each address (connect.go, internal/socket).
+//     The other side accepts the connection.
 //  2. internal/auth does TLS and the proofs, and returns a session.
 //  3. The dialler, and then the acceptor, approve the other's hello (admit.go). A hello has a
 //     node's addresses and its instance, an ID that is random for each run. The side with the
@@ -67,9 +67,8 @@
 // # How a message reaches its handler
 //
 //  1. Send finds the peer (messages.go) and gives the message to its link.
-//  2. The link waits for credit (internal/credit), and queues it in internal/outbox;
-//     internal/bulk splits a large one first. A goroutine writes the queue for as long
-//     as there is something in it.
+//  2. internal/flow waits for credit, and queues the message. A goroutine writes the queue for as
+//     long as there is something in it, and sends a large message in parts.
 //  3. The reader of the other side's link decodes it (internal/wire).
 //  4. internal/inbox calls the handler on another goroutine, or on the reader if it is
 //     inline. While the handler is busy, the message waits in a queue.

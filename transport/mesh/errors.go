@@ -7,9 +7,8 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -32,13 +31,13 @@ var (
 	ErrStopping = link.ErrStopping
 	// ErrQueueFull means that nothing was sent, because the node's handler or the network
 	// was too slow for as long as the call could wait.
-	ErrQueueFull = outbox.ErrFull
+	ErrQueueFull = flow.ErrFull
 	// ErrStalled means that the node's handler has taken no message for Config.DownAfter
 	// while senders waited. It wraps [ErrQueueFull].
-	ErrStalled = credit.ErrStalled
+	ErrStalled = flow.ErrStalled
 	// ErrDeadlock means that a request waited for its turn while this node's own responders were
 	// full, and had answered nothing for 2 seconds. See [Responder]. It wraps [ErrQueueFull].
-	ErrDeadlock = credit.ErrDeadlock
+	ErrDeadlock = flow.ErrDeadlock
 	// ErrNoHandler means that the node has no responder for a request's subject.
 	ErrNoHandler = errors.New("mesh: the node has no responder for that subject")
 	// ErrPanicked means that the responder panicked, which its node has logged.

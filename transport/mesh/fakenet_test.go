@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/simnet"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/simnet"
 )
 
 // A fakeNet is the network of package meshtest, which tests inside this package can't import.

@@ -5,10 +5,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -31,12 +30,12 @@ func (m *Mesh) linkOptions() *link.Options {
 	}
 
 	return &link.Options{
-		Outbox: outbox.Options{Limit: cfg.SendQueue, Tasks: m.tasks},
+		Outbox: flow.Options{Limit: cfg.SendQueue, Tasks: m.tasks},
 		Inbox: inbox.NewServer(inbox.Options{
 			Limits: limits, MaxLeftover: max(maxLeftover, limits.MaxWindow), Self: m.Self, Tasks: m.tasks, Log: m.log,
 			CodeOf: errorCode,
 		}),
-		Budget:    bulk.NewBudget(cfg.ReceiveLarge),
+		Budget:    flow.NewBudget(cfg.ReceiveLarge),
 		StallTime: cfg.DownAfter,
 	}
 }

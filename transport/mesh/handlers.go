@@ -5,8 +5,8 @@ import (
 	"crypto/x509"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -98,8 +98,8 @@ func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
 	}, options)
 }
 
-func operation(kind string, msg *inbox.Message) header.Operation {
-	return header.Operation{Kind: kind, Node: msg.From, Subject: msg.Subject, Header: msg.Header}
+func operation(kind string, msg *inbox.Message) link.Operation {
+	return link.Operation{Kind: kind, Node: msg.From, Subject: msg.Subject, Header: msg.Header}
 }
 
 func (m *Mesh) setHandler(key wire.Key, f func(context.Context, *inbox.Message) ([]byte, error), options []Option) error {

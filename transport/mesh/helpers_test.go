@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -113,7 +113,7 @@ func (m *Mesh) held() int64 { return int64(m.links.Budget.Used()) }
 
 // dialAt dials an address once. An existing link is not an error.
 func dialAt(ctx context.Context, m *Mesh, addr string) error {
-	_, err := m.dialLink(ctx, dial.Target{Name: transport.Node(addr), Addr: addr})
+	_, err := m.dialLink(ctx, socket.Target{Name: transport.Node(addr), Addr: addr})
 	if codeOf(err) == CodeDuplicate {
 		return nil
 	}

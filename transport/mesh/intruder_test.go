@@ -14,7 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -44,7 +44,7 @@ func (i *intruder) prove(m *Mesh) (net.Conn, error) {
 	raw, err := net.Dial("tcp", m.Addr().String())
 	must(i.t, err)
 	i.t.Cleanup(func() { _ = raw.Close() })
-	s, err := i.mesh.auth.Client(i.t.Context(), sock.New(i.t.Context(), raw), auth.Link, "", i.mesh.auth.Keys()[0])
+	s, err := i.mesh.auth.Client(i.t.Context(), socket.NewConn(i.t.Context(), raw), auth.Link, "", i.mesh.auth.Keys()[0])
 	if err != nil {
 		return nil, err
 	}
@@ -269,7 +269,7 @@ func FuzzLink(f *testing.F) {
 	f.Fuzz(func(t *testing.T, frames []byte) {
 		conn, err := net.connect(t.Context(), hostIP(2), m.Self().Addr())
 		must(t, err)
-		s, err := m.auth.Client(t.Context(), sock.New(t.Context(), conn), auth.Link, "", nil)
+		s, err := m.auth.Client(t.Context(), socket.NewConn(t.Context(), conn), auth.Link, "", nil)
 		must(t, err)
 		rand.Read(hello.Instance[:])
 		must(t, s.AskForLink(&hello))

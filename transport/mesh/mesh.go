@@ -16,20 +16,16 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/logqueue"
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/resolve"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -59,14 +55,14 @@ type Mesh struct {
 	tasks *tasks.Group
 
 	address *address.Advertiser
-	names   *resolve.Resolver
+	names   *socket.Resolver
 	auth    *auth.Authenticator
-	gate    *gate.Gate
-	dialer  *dial.Dialer
+	gate    *socket.Gate
+	dialer  *socket.Dialer
 	links   *link.Options
 	streams *stream.Set
 	topics  *topics.Hub
-	tracing header.Tracing
+	tracing link.Tracing
 
 	changed signal.Signal // rung when a peer comes, goes or answers a sync, or a slot becomes free
 	started sync.Once
@@ -125,11 +121,11 @@ func newOn(network network, cfg Config) (m *Mesh, err error) {
 
 // newMesh returns a mesh without a port, a name or goroutines.
 func newMesh(network network, cfg Config) *Mesh {
-	m := &Mesh{cfg: cfg, dialer: dial.New(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
+	m := &Mesh{cfg: cfg, dialer: socket.NewDialer(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
 	m.monitors = map[*func()]bool{}
 	m.ctx, m.stop = context.WithCancelCause(context.Background())
 	m.tasks = tasks.New()
-	m.names = resolve.New(m.ctx, lookUpWith(cfg.Resolver), func(f func()) { m.tasks.GoNamed("Config.Resolver", f) })
+	m.names = socket.NewResolver(m.ctx, lookUpWith(cfg.Resolver), func(f func()) { m.tasks.GoNamed("Config.Resolver", f) })
 	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
 	m.links = m.linkOptions()
@@ -152,8 +148,11 @@ func (m *Mesh) listen(network network) error {
 		}
 		return fmt.Errorf("mesh: Config.Bind %q can't be listened on; %s: %w", m.cfg.Bind, advice, err)
 	}
-	m.gate = &gate.Gate{Listener: listener, Limit: m.cfg.MaxHandshakes}
-	m.address = &address.Advertiser{Configured: m.cfg.Advertise, Listen: sock.AddrPort(listener.Addr()), Toward: m.cfg.Toward, Machine: network.machine}
+	m.gate = &socket.Gate{Listener: listener, Limit: m.cfg.MaxHandshakes}
+	m.address = &address.Advertiser{
+		Configured: m.cfg.Advertise, Listen: socket.AddrPort(listener.Addr()), Toward: m.cfg.Toward,
+		Machine: network.machine, Watch: network.watch,
+	}
 	m.address.LookUp = func(host string) []netip.Addr {
 		ctx, cancel := context.WithTimeout(m.ctx, lookUpTimeout)
 		defer cancel()

@@ -8,9 +8,8 @@ import (
 	"strings"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -32,22 +31,22 @@ import (
 // The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx, together with [ErrQueueFull] if Send has waited.
 func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error {
-	return m.send(ctx, n, outbox.Wait, &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}, options)
+	return m.send(ctx, n, flow.Wait, &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}, options)
 }
 
 // TrySend is like [Mesh.Send], but fails with [ErrQueueFull] instead of waiting. It can't wait
 // for parts either, so data of more than 1 MiB fails with [ErrTooLarge].
 func (m *Mesh) TrySend(n transport.Node, subject string, data []byte, options ...SendOption) error {
 	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
-	return m.send(context.Background(), n, outbox.Burst, msg, options)
+	return m.send(context.Background(), n, flow.Burst, msg, options)
 }
 
 func (m *Mesh) send(
-	ctx context.Context, n transport.Node, mode outbox.Mode, msg *wire.Message, options []SendOption,
+	ctx context.Context, n transport.Node, mode flow.Mode, msg *wire.Message, options []SendOption,
 ) (err error) {
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "send", Node: n, Subject: msg.Subject}, options)
+		msg.Header, done, err = link.BeginOperation(ctx, t, link.Operation{Kind: "send", Node: n, Subject: msg.Subject}, options)
 		defer func() { done(err) }()
 	}
 
@@ -55,7 +54,7 @@ func (m *Mesh) send(
 	if err == nil {
 		l, err = m.prepare(ctx, n, msg.Subject, msg.Data)
 	}
-	if err == nil && mode == outbox.Burst {
+	if err == nil && mode == flow.Burst {
 		err = checkBurst(msg.Data)
 	}
 	if err == nil {
@@ -78,7 +77,7 @@ func (m *Mesh) Request(
 	msg := &wire.Message{Type: wire.TypeRequest, Subject: subject, Data: data}
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		msg.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "request", Node: n, Subject: subject}, options)
+		msg.Header, done, err = link.BeginOperation(ctx, t, link.Operation{Kind: "request", Node: n, Subject: subject}, options)
 		defer func() { done(err) }()
 	}
 

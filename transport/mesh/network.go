@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 )
 
 // A Network replaces this machine's TCP; package meshtest provides one. The mesh calls its
@@ -26,6 +26,7 @@ type Network interface {
 // A network is what the mesh needs from the machine that it runs on.
 type network struct {
 	machine func() *address.Machine
+	watch   func() *address.Watcher
 	listen  func(ctx context.Context, addr string) (net.Listener, error)
 	dial    func(ctx context.Context, addr string, short bool) (net.Conn, error)
 }
@@ -33,10 +34,11 @@ type network struct {
 // networkOf adapts Config.Network.
 func networkOf(n Network) network {
 	if n == nil {
-		return network{machine: address.ThisMachine, listen: sock.Listen, dial: sock.Dial}
+		return network{machine: address.ThisMachine, watch: address.Watch, listen: socket.Listen, dial: socket.Dial}
 	}
 	return network{
 		machine: func() *address.Machine { return machineWith(n.Addrs()) },
+		watch:   func() *address.Watcher { return nil },
 		listen:  n.Listen,
 		dial:    func(ctx context.Context, addr string, _ bool) (net.Conn, error) { return n.Dial(ctx, addr) },
 	}

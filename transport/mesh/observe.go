@@ -12,9 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/resolve"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -66,7 +64,7 @@ func Observe(ctx context.Context, cfg Config, n transport.Node) ([]Observation, 
 	defer lookups.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	targets, err := dial.Resolve(ctx, n, resolve.New(ctx, lookUpWith(cfg.Resolver), lookups.Go).LookUp)
+	targets, err := socket.Targets(ctx, n, socket.NewResolver(ctx, lookUpWith(cfg.Resolver), lookups.Go).LookUp)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +88,7 @@ type observer struct {
 }
 
 // observe tries each secret, and short packets after a timeout, as a node would.
-func (o observer) observe(ctx context.Context, t dial.Target) (found Observation) {
+func (o observer) observe(ctx context.Context, t socket.Target) (found Observation) {
 	for _, key := range o.auth.Keys() {
 		found = o.ask(ctx, t, key, false)
 		if errors.Is(found.Err, ErrHandshakeTime) {
@@ -104,7 +102,7 @@ func (o observer) observe(ctx context.Context, t dial.Target) (found Observation
 }
 
 // ask makes one connection.
-func (o observer) ask(ctx context.Context, t dial.Target, key []byte, short bool) Observation {
+func (o observer) ask(ctx context.Context, t socket.Target, key []byte, short bool) Observation {
 	ctx, cancel := context.WithTimeoutCause(ctx, o.cfg.HandshakeTimeout, ErrHandshakeTime)
 	defer cancel()
 	conn, err := o.connect(ctx, t.Addr, short)
@@ -113,7 +111,7 @@ func (o observer) ask(ctx context.Context, t dial.Target, key []byte, short bool
 	}
 	defer conn.Close()
 
-	s, err := o.auth.Client(ctx, sock.New(ctx, conn), auth.Observer, t.Name.Host(), key)
+	s, err := o.auth.Client(ctx, socket.NewConn(ctx, conn), auth.Observer, t.Name.Host(), key)
 	if err != nil {
 		return Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err)}
 	}

@@ -15,8 +15,8 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -238,7 +238,7 @@ func TestStreamsCannotBeImpersonated(t *testing.T) {
 		t.Fatal(err)
 	}
 	open := func(from *Mesh, link *auth.Session) error {
-		return thief.dial(t.Context(), dial.Target{Addr: a.Self().Addr()}, auth.Stream, func(_ context.Context, s *auth.Session) error {
+		return thief.dial(t.Context(), socket.Target{Addr: a.Self().Addr()}, auth.Stream, func(_ context.Context, s *auth.Session) error {
 			defer s.Raw.Close()
 			return s.Ask(wire.TypeOpen, wire.Open{From: from.id(), To: a.id(), Proof: s.OpenProof(link), Service: "db"}.Encode())
 		})

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -34,7 +34,7 @@ func (f *fakeNet) rawConn(t *testing.T, host int, to *Mesh) net.Conn {
 // authenticate does the first half of a dialler's handshake, with the credentials of m.
 func authenticate(t *testing.T, m *Mesh, conn net.Conn) (*auth.Session, error) {
 	t.Helper()
-	return m.auth.Client(t.Context(), sock.New(t.Context(), conn), auth.Link, "", m.auth.Keys()[0])
+	return m.auth.Client(t.Context(), socket.NewConn(t.Context(), conn), auth.Link, "", m.auth.Keys()[0])
 }
 
 // wantEndAfter reads until the connection ends, and checks how long that takes.
@@ -131,7 +131,7 @@ func TestLongestHandshakes(t *testing.T) {
 
 			conn, err := l.Accept()
 			must(t, err)
-			_, err = m.auth.Server(t.Context(), sock.New(t.Context(), conn), func(auth.Kind) *wire.Hello {
+			_, err = m.auth.Server(t.Context(), socket.NewConn(t.Context(), conn), func(auth.Kind) *wire.Hello {
 				time.Sleep(20*time.Second - 4*margin)
 				return helloOfHost(1)
 			})

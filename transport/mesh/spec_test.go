@@ -24,10 +24,9 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -155,8 +154,8 @@ func TestSpecLimits(t *testing.T) {
 		"cluster": wire.MaxCluster, "name": longestName(), "addresses": wire.MaxAddrs, "metadata": wire.MaxMeta, "secrets": wire.MaxSecrets,
 		"MaxPeers": int64(c.MaxPeers), "MaxMessage": int64(c.MaxMessage),
 		"largest MaxMessage": wire.MaxData, "window": defaultWindow,
-		"largest window": defaultMaxWindow, "announced": bulk.MaxAnnounced,
-		"MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": bulk.MaxOpen, "error": wire.MaxText,
+		"largest window": defaultMaxWindow, "announced": flow.MaxAnnounced,
+		"MaxRequests": int64(c.MaxRequests), "whole": wire.MaxWhole, "open": flow.MaxOpen, "error": wire.MaxText,
 		"record": wire.MaxRecord, "roles": wire.MaxRoles, "offers": wire.MaxOffers,
 		"hello": wire.MaxHello, "reason": wire.MaxText, "peers": wire.MaxFrame, "subject": wire.MaxSubject,
 		"headers": wire.MaxHeader, "depth": wire.MaxDepth,
@@ -179,8 +178,8 @@ func TestSpecTimes(t *testing.T) {
 	for name, d := range map[string]time.Duration{
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
 		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime,
-		"jam": credit.JamTime, "unlinked": topics.UnlinkedTime,
-		"yield": dial.YieldTime, "redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
+		"jam": flow.JamTime, "unlinked": topics.UnlinkedTime,
+		"yield": socket.YieldTime, "redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
 	} {
 		code[name] = int64(d)
 	}

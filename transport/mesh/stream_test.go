@@ -17,7 +17,7 @@ import (
 	"golang.org/x/net/nettest"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -312,7 +312,7 @@ func TestTruncatedStreamIsNotEOF(t *testing.T) {
 	a, b, l := servicePair(t, nil)
 	var raw net.Conn
 	a.dialer.Connect = func(ctx context.Context, addr string, _ bool) (_ net.Conn, err error) {
-		raw, err = sock.Dial(ctx, addr, false)
+		raw, err = socket.Dial(ctx, addr, false)
 		return raw, err
 	}
 

@@ -10,14 +10,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/gate"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -146,7 +145,7 @@ func isUnreachable(err error) bool {
 
 // dialStream tries the addresses at which a peer may be, until one answers.
 func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (conn net.Conn, errs error) {
-	known := locked(m, func() []dial.Target { return m.peers.Targets(p) })
+	known := locked(m, func() []socket.Target { return m.peers.Targets(p) })
 	targets := m.streamTargets(ctx, p, known)
 	for _, t := range targets {
 		if p.Session.Raw.ShortPackets() {
@@ -180,12 +179,12 @@ func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (c
 
 // streamTargets returns the addresses at which a peer may be. First come the known
 // ones, then those that it advertises, and then the one that it has dialled from.
-func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer, known []dial.Target) []dial.Target {
+func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer, known []socket.Target) []socket.Target {
 	if t := p.Reached.Load(); t != nil {
-		return []dial.Target{*t}
+		return []socket.Target{*t}
 	}
 	if p.Has(p.Target.Addr) {
-		return []dial.Target{p.Target}
+		return []socket.Target{p.Target}
 	}
 
 	all := slices.Clone(known)
@@ -195,16 +194,16 @@ func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer, known []dial.Ta
 		defer cancel()
 	}
 	for _, addr := range p.Addrs {
-		found, _ := dial.Resolve(ctx, transport.Node(addr), m.names.LookUp) // another address may work
+		found, _ := socket.Targets(ctx, transport.Node(addr), m.names.LookUp) // another address may work
 		all = append(all, found...)
 	}
 	if !p.Session.Dialled {
 		all = append(all, origin(p.Session))
 	}
 
-	var distinct []dial.Target
+	var distinct []socket.Target
 	for _, t := range all {
-		if !slices.ContainsFunc(distinct, func(earlier dial.Target) bool { return earlier.Addr == t.Addr }) {
+		if !slices.ContainsFunc(distinct, func(earlier socket.Target) bool { return earlier.Addr == t.Addr }) {
 			distinct = append(distinct, t)
 		}
 	}
@@ -238,7 +237,7 @@ func (m *Mesh) openStream(ctx context.Context, s *auth.Session, p *peers.Peer, s
 }
 
 // acceptStream is the acceptor's second half of a stream's handshake.
-func (m *Mesh) acceptStream(ctx context.Context, c *gate.Conn, s *auth.Session) error {
+func (m *Mesh) acceptStream(ctx context.Context, c *socket.Accepted, s *auth.Session) error {
 	payload, err := s.Expect(wire.TypeOpen)
 	if err != nil {
 		return err

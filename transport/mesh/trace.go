@@ -4,17 +4,17 @@ import (
 	"context"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 
 // A SendOption changes one message, request or publication.
-type SendOption func(*header.Operation)
+type SendOption func(*link.Operation)
 
 // WithHeader adds a header, which the receiver finds in [Message.Header]. A key has 1 to 255 bytes,
 // and case matters. All headers together may have 8 KiB, counting 3 extra bytes for each; they
 // don't count toward Config.MaxMessage. Other headers fail with [ErrTooLarge].
 func WithHeader(key, value string) SendOption {
-	return func(op *header.Operation) { op.Header[key] = value }
+	return func(op *link.Operation) { op.Header[key] = value }
 }
 
 // A Tracer follows messages, requests and publications from node to node. Package status/metrics
@@ -51,18 +51,18 @@ func (m *Mesh) SetTracer(t Tracer) {
 		return
 	}
 
-	m.tracing.Store(&header.Tracer{
-		Sending: func(ctx context.Context, op header.Operation) func(error) {
+	m.tracing.Store(&link.Tracer{
+		Sending: func(ctx context.Context, op link.Operation) func(error) {
 			return t.Sending(ctx, Operation(op))
 		},
-		Handling: func(ctx context.Context, op header.Operation) (context.Context, func(error)) {
+		Handling: func(ctx context.Context, op link.Operation) (context.Context, func(error)) {
 			return t.Handling(ctx, Operation(op))
 		},
 	})
 }
 
 // tracer returns nil if there is none.
-func (m *Mesh) tracer() *header.Tracer {
+func (m *Mesh) tracer() *link.Tracer {
 	if m == nil {
 		return nil
 	}

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/simnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/simnet"
 )
 
 // A Network is a network in memory, for tests that start their nodes themselves. Addresses are

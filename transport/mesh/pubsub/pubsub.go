@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -103,7 +103,7 @@ func (p *PubSub) Publish(ctx context.Context, topic string, data []byte, options
 	pub := topics.Publication{Topic: topic, Data: data, Local: p.hasSubscribers(topic), MaxWait: p.maxWait}
 	if t := p.hub.Tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		pub.Header, done, err = header.Begin(ctx, t, header.Operation{Kind: "publish", Subject: topic}, options)
+		pub.Header, done, err = link.BeginOperation(ctx, t, link.Operation{Kind: "publish", Subject: topic}, options)
 		defer func() { done(err) }()
 		if err != nil {
 			return err

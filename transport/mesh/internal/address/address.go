@@ -26,12 +26,13 @@ import (
 const holdTime = 5 * time.Second
 
 // An Advertiser chooses a node's addresses. Call Choose first. After that, one goroutine calls
-// Survey, any may call ListensAt, and the other methods need the owner's lock.
+// Survey or Check, any may call ListensAt, and the other methods need the owner's lock.
 type Advertiser struct {
 	Configured string // Config.Advertise
 	Listen     netip.AddrPort
 	Toward     []transport.Node
 	Machine    func() *Machine
+	Watch      func() *Watcher // for the caller of Check
 	// LookUp returns the addresses of a host, or gives up soon.
 	LookUp func(host string) []netip.Addr
 
@@ -91,6 +92,17 @@ func (a *Advertiser) Survey() *Survey {
 		s.err = errors.New("mesh: this machine has no address to advertise: set Config.Advertise (CLUSTER_ADVERTISE), or Config.Bind (CLUSTER_BIND) to 127.0.0.1 for nodes on this machine only")
 	}
 	return s
+}
+
+// Check is Survey for regular calls. It doesn't look at the machine unless w reports a change.
+func (a *Advertiser) Check(w *Watcher) *Survey {
+	if w.changed() {
+		return a.Survey()
+	}
+
+	s := *a.latest.Load()
+	s.began = time.Now()
+	return &s
 }
 
 // listedNodes returns the addresses of Toward. It looks up host names only if the IP addresses

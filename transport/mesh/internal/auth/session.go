@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -67,7 +67,7 @@ func New(secrets []string, certificates *tls.Config) (a *Authenticator, err erro
 // A Session is a connection on which both ends have authenticated.
 type Session struct {
 	Conn    net.Conn // TLS on top of Raw, or Raw itself in an insecure mesh
-	Raw     *sock.Conn
+	Raw     *socket.Conn
 	Kind    Kind
 	Dialled bool
 	Peer    *wire.Hello   // the acceptor has it after ReadHello
@@ -91,7 +91,7 @@ type Session struct {
 
 // Client runs the dialler's side of the handshake with one of Keys. The acceptor's certificate must
 // be valid for host.
-func (a *Authenticator) Client(ctx context.Context, raw *sock.Conn, kind Kind, host string, key []byte) (*Session, error) {
+func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind, host string, key []byte) (*Session, error) {
 	s := &Session{Conn: raw, Raw: raw, Dialled: true, auth: a, key: key}
 	config := a.tls
 	if a.certificates && config.ServerName == "" {
@@ -120,7 +120,7 @@ func (a *Authenticator) Client(ctx context.Context, raw *sock.Conn, kind Kind, h
 
 // Server runs the acceptor's side of the handshake. It calls hello once the dialler has
 // authenticated.
-func (a *Authenticator) Server(ctx context.Context, raw *sock.Conn, hello func(Kind) *wire.Hello) (*Session, error) {
+func (a *Authenticator) Server(ctx context.Context, raw *socket.Conn, hello func(Kind) *wire.Hello) (*Session, error) {
 	s := &Session{Conn: raw, Raw: raw, auth: a}
 	if err := s.secure(ctx, tls.Server, a.tls); err != nil {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -22,7 +22,7 @@ type Item struct {
 	Header  wire.Header
 	Data    []byte
 	More    wire.Run   // the messages after the first
-	Room    *bulk.Room // the inbox releases it
+	Room    *flow.Room // the inbox releases it
 
 	in       *Inbox
 	request  *request

@@ -18,10 +18,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 

@@ -19,12 +19,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -35,9 +33,9 @@ const (
 
 // Options are shared by the links of a node.
 type Options struct {
-	Outbox    outbox.Options
+	Outbox    flow.Options
 	Inbox     *inbox.Server
-	Budget    *bulk.Budget
+	Budget    *flow.Budget
 	StallTime time.Duration // how long a message waits for a handler that takes nothing
 	Jam       signal.Signal // rung regularly while this node is jammed; see package credit
 
@@ -54,13 +52,13 @@ type Link struct {
 	options *Options
 	session *auth.Session
 	in      *inbox.Inbox
-	out     *outbox.Outbox
-	large   *bulk.Sender
+	out     *flow.Outbox
+	large   *flow.Sender
 	ctx     context.Context //nolint:containedctx // ends with Close
 	cancel  context.CancelCauseFunc
 	changed signal.Signal // rung at a pong, at each step of draining, and by Close
 
-	credit        credit.Ledger
+	credit        flow.Ledger
 	accepting     context.Context //nolint:containedctx // ends when the link takes no new messages or requests
 	stopAccepting context.CancelCauseFunc
 	callers       atomic.Int64 // running calls of Request
@@ -88,10 +86,10 @@ func newLink(o *Options, s *auth.Session, loopback bool) *Link {
 	l.accepting, l.stopAccepting = context.WithCancelCause(context.Background())
 	l.rtt.Store(int64(s.RTT))
 
-	l.credit = credit.Ledger{Limits: s.Peer.Limits, RTT: l.steadyRTT, Waits: &o.Outbox.Waits, Jam: &o.Jam}
+	l.credit = flow.Ledger{Limits: s.Peer.Limits, RTT: l.steadyRTT, Waits: &o.Outbox.Waits, Jam: &o.Jam}
 	l.in = o.Inbox.NewInbox(s.Peer, l, loopback)
-	l.out = outbox.New(&o.Outbox, s.Conn, s.Raw, l.crowded)
-	l.large = bulk.NewSender(l.out, l.steadyRTT, o.StallTime, &o.Jam)
+	l.out = flow.NewOutbox(&o.Outbox, s.Conn, s.Raw, l.crowded)
+	l.large = flow.NewSender(l.out, l.steadyRTT, o.StallTime, &o.Jam)
 
 	if !s.Dialled {
 		l.Control(wire.TypeWelcome, nil)

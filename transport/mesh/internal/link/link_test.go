@@ -6,11 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -18,8 +18,8 @@ import (
 func TestSuspensionIsNotSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
-		raw := sock.New(t.Context(), ours)
-		o := &Options{Outbox: outbox.Options{Tasks: tasks.New()}, Inbox: inbox.NewServer(inbox.Options{})}
+		raw := socket.NewConn(t.Context(), ours)
+		o := &Options{Outbox: flow.Options{Tasks: tasks.New()}, Inbox: inbox.NewServer(inbox.Options{})}
 		l := New(o, &auth.Session{Conn: raw, Raw: raw, Dialled: true, Peer: &wire.Hello{}})
 		wire.Read(theirs, 8) // the backlog
 		go l.Read(nil)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -15,7 +15,7 @@ import (
 // sends to itself gets the same order, limits and cancellation as what it sends to a peer.
 func Loopback(o *Options, self *wire.Hello) *Link {
 	in, out := net.Pipe()
-	raw := sock.New(context.Background(), loop{in, out})
+	raw := socket.NewConn(context.Background(), loop{in, out})
 	l := newLink(o, &auth.Session{Conn: raw, Raw: raw, Dialled: true, Peer: self, Sent: self}, true)
 
 	o.Outbox.Tasks.Go(func() {

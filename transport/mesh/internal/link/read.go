@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh/internal/bulk"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -15,7 +15,7 @@ import (
 type reader struct {
 	link  *Link
 	other func(wire.Type, []byte) error
-	parts bulk.Receiver
+	parts flow.Receiver
 	last  wire.Message  // the one that was decoded last
 	buf   *bufio.Reader // borrowed during readBurst
 
@@ -28,7 +28,7 @@ type reader struct {
 func (l *Link) Read(other func(t wire.Type, payload []byte) error) error {
 	l.session.Raw.TuneLink()
 	r := &reader{link: l, other: other}
-	r.parts = bulk.Receiver{Budget: l.options.Budget, Limits: l.options.Inbox.Limits, Control: l.Control}
+	r.parts = flow.Receiver{Budget: l.options.Budget, Limits: l.options.Inbox.Limits, Control: l.Control}
 	defer r.parts.Close()
 	for header := make([]byte, wire.HeaderSize); ; {
 		if _, err := io.ReadFull(r, header); err != nil {
@@ -142,7 +142,7 @@ func apply[T any](payload []byte, decode func([]byte) (T, error), f func(T)) err
 }
 
 // deliver passes on a message, a request or a reply. large is nil unless it came in parts.
-func (r *reader) deliver(t wire.Type, payload []byte, large *bulk.Message) error {
+func (r *reader) deliver(t wire.Type, payload []byte, large *flow.Message) error {
 	item, err := r.decode(t, payload, large)
 	switch {
 	case err != nil:
@@ -163,7 +163,7 @@ func (r *reader) deliver(t wire.Type, payload []byte, large *bulk.Message) error
 }
 
 // decode returns an item that owns its data. It has the message's room even if there is an error.
-func (r *reader) decode(t wire.Type, payload []byte, large *bulk.Message) (inbox.Item, error) {
+func (r *reader) decode(t wire.Type, payload []byte, large *flow.Message) (inbox.Item, error) {
 	m := &r.last
 	err := m.Decode(t, payload)
 	item := inbox.Item{Key: m.Key(), ID: m.ID, Timeout: m.Timeout, Header: m.Header}

@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -19,22 +18,22 @@ var (
 	ErrPanicked = errors.New("mesh: the responder panicked")
 )
 
-// Send spends credit on a message or a request, and queues it. mode is outbox.Wait, NoWait or
-// Burst. The error wraps outbox.ErrFull or ErrTooLarge, or says why the link takes no more. The
+// Send spends credit on a message or a request, and queues it. mode is flow.Wait, NoWait or
+// Burst. The error wraps flow.ErrFull or ErrTooLarge, or says why the link takes no more. The
 // peer never handles a message for which Send has failed.
-func (l *Link) Send(ctx context.Context, mode outbox.Mode, m *wire.Message) error {
+func (l *Link) Send(ctx context.Context, mode flow.Mode, m *wire.Message) error {
 	limits := &l.credit.Limits
-	inParts := m.Size() > wire.MaxSmall && mode != outbox.Burst
+	inParts := m.Size() > wire.MaxSmall && mode != flow.Burst
 	if len(m.Data) > limits.MaxMessage {
 		return fmt.Errorf("%w: %d bytes; that node's Config.MaxMessage is %d", ErrTooLarge, len(m.Data), limits.MaxMessage)
 	}
-	if inParts && mode == outbox.NoWait {
-		return outbox.ErrFull
+	if inParts && mode == flow.NoWait {
+		return flow.ErrFull
 	}
 
 	key := m.Key()
 	cost := limits.Cost(key, m.Size())
-	err := l.credit.Spend(ctx, key, cost, mode == outbox.Wait)
+	err := l.credit.Spend(ctx, key, cost, mode == flow.Wait)
 	if err != nil {
 		return err
 	}
@@ -59,7 +58,7 @@ func (l *Link) Send(ctx context.Context, mode outbox.Mode, m *wire.Message) erro
 	return err
 }
 
-func (l *Link) sendWhole(ctx context.Context, mode outbox.Mode, m *wire.Message) error {
+func (l *Link) sendWhole(ctx context.Context, mode flow.Mode, m *wire.Message) error {
 	return l.out.Send(ctx, mode, m.Head(make([]byte, 0, 64)), m.Data)
 }
 
@@ -89,7 +88,7 @@ func (l *Link) sendLarge(ctx context.Context, m *wire.Message) error {
 // SendGap queues a gap behind the messages. It needs no credit and never waits.
 func (l *Link) SendGap() {
 	frame := wire.Append(nil, wire.TypeGap, wire.Gap{}.Encode())
-	_ = l.out.Send(l.ctx, outbox.Merge, frame, nil) // fails only if the link has ended, which is a gap, too
+	_ = l.out.Send(l.ctx, flow.Merge, frame, nil) // fails only if the link has ended, which is a gap, too
 }
 
 // ReportGap tells this node's subscribers of a gap in the peer's publications.
@@ -112,7 +111,7 @@ func (l *Link) Request(ctx context.Context, m *wire.Message) (reply wire.Message
 	id := l.register(replies)
 
 	m.ID, m.Depth = id, inbox.NextDepth(ctx)
-	err = l.Send(ctx, outbox.Wait, m)
+	err = l.Send(ctx, flow.Wait, m)
 	if err != nil {
 		l.unregister(id)
 		return reply, false, err
@@ -134,7 +133,7 @@ func (l *Link) Request(ctx context.Context, m *wire.Message) (reply wire.Message
 func (l *Link) abandon(ctx context.Context, id uint64) {
 	l.unregister(id)
 	cancel := wire.Cancel{ID: id, Expired: errors.Is(ctx.Err(), context.DeadlineExceeded)}
-	_ = l.out.Send(ctx, outbox.Force, wire.Append(nil, wire.TypeCancel, cancel.Encode()), nil) // the link's end cancels, too
+	_ = l.out.Send(ctx, flow.Force, wire.Append(nil, wire.TypeCancel, cancel.Encode()), nil) // the link's end cancels, too
 }
 
 // leave ends a call of Request.
@@ -175,9 +174,9 @@ func (l *Link) Reply(ctx context.Context, m wire.Message, mayWait bool) bool {
 		l.out.Control(m.Head(nil))
 		return true
 	case mayWait:
-		return l.sendWhole(ctx, outbox.Wait, &m) == nil
+		return l.sendWhole(ctx, flow.Wait, &m) == nil
 	default:
-		return l.sendWhole(ctx, outbox.NoWait, &m) == nil
+		return l.sendWhole(ctx, flow.NoWait, &m) == nil
 	}
 }
 
@@ -190,7 +189,7 @@ func (l *Link) returnCredit(c wire.Credit) {
 // fails the senders that have waited too long for theirs.
 func (l *Link) TickCredit(interval time.Duration) {
 	l.in.Flush()
-	if l.in.Jam(interval, l.options.Budget.Exhausted) >= credit.JamTime {
+	if l.in.Jam(interval, l.options.Budget.Exhausted) >= flow.JamTime {
 		l.options.Jam.Ring()
 	}
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -34,7 +34,7 @@ func (t *Table) Unban(n transport.Node) { delete(t.bans, n.Addr()) }
 
 // Banned reports whether a node advertises a banned address, or was dialled at one. The target is
 // zero if that node has dialled.
-func (t *Table) Banned(h *wire.Hello, at dial.Target) bool {
+func (t *Table) Banned(h *wire.Hello, at socket.Target) bool {
 	matches := func(addr string) bool { return h.Has(addr) || addr == at.Addr || addr == at.Name.Addr() }
 	for _, addrs := range t.bans {
 		if slices.ContainsFunc(addrs, matches) {

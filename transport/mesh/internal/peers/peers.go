@@ -18,8 +18,8 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/dial"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -31,11 +31,11 @@ type Peer struct {
 	*wire.Hello
 	Session *auth.Session
 	Link    *link.Link
-	Target  dial.Target   // where the link was dialled; zero if the peer dialled
+	Target  socket.Target // where the link was dialled; zero if the peer dialled
 	Opening chan struct{} // a token for each stream that is being dialled
 
-	Reached  atomic.Pointer[dial.Target] // where a stream was opened last
-	Renewing atomic.Bool                 // the link's certificates are being renewed
+	Reached  atomic.Pointer[socket.Target] // where a stream was opened last
+	Renewing atomic.Bool                   // the link's certificates are being renewed
 }
 
 // A Table holds the peers. Its owner reads the exported maps, and changes them through methods.
@@ -185,12 +185,12 @@ type alias struct {
 }
 
 // Resolved notes the addresses that a name has now.
-func (t *Table) Resolved(n transport.Node, targets []dial.Target) {
+func (t *Table) Resolved(n transport.Node, targets []socket.Target) {
 	x := t.aliases[n.Addr()]
 	if x == nil {
 		return
 	}
-	if !slices.ContainsFunc(targets, func(at dial.Target) bool { return x.addrs[at.Addr].Equal(x.latest) }) {
+	if !slices.ContainsFunc(targets, func(at socket.Target) bool { return x.addrs[at.Addr].Equal(x.latest) }) {
 		clear(x.addrs) // the name has moved to other hosts altogether
 	}
 	x.latest = time.Now()
@@ -202,7 +202,7 @@ func (t *Table) Resolved(n transport.Node, targets []dial.Target) {
 }
 
 // Found notes that a target leads to a peer. It reports whether the target's name is an alias.
-func (t *Table) Found(at dial.Target, p *Peer) bool {
+func (t *Table) Found(at socket.Target, p *Peer) bool {
 	if at.Name == "" || at.Name == p.Node || string(at.Name) == p.Node.Addr() {
 		return false
 	}
@@ -267,13 +267,13 @@ func (t *Table) otherNames() map[*Peer][]transport.Node {
 }
 
 // Targets returns the addresses at which dials have reached a peer.
-func (t *Table) Targets(p *Peer) (targets []dial.Target) {
+func (t *Table) Targets(p *Peer) (targets []socket.Target) {
 	if p.Target.Addr != "" {
 		targets = append(targets, p.Target)
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.aliases)) {
 		if addr, ok := t.aliases[name].found[p.Instance]; ok {
-			targets = append(targets, dial.Target{Name: transport.Node(name), Addr: addr})
+			targets = append(targets, socket.Target{Name: transport.Node(name), Addr: addr})
 		}
 	}
 	return targets

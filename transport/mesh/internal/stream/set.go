@@ -14,9 +14,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 

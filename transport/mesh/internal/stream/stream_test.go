@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 )
 
 // eofConn reports io.EOF when it is interrupted, as if the other end had closed at that moment.
@@ -21,7 +21,7 @@ func (c eofConn) Read(b []byte) (int, error) { n, _ := c.Conn.Read(b); return n,
 func TestCloseBeatsEOF(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, _ := net.Pipe()
-		raw := sock.New(t.Context(), eofConn{ours})
+		raw := socket.NewConn(t.Context(), eofConn{ours})
 		c, _ := NewSet(t.Context(), Options{Tasks: tasks.New()}).Add(&auth.Session{Conn: raw, Raw: raw, Dialled: true}, ours.RemoteAddr(), "")
 		time.AfterFunc(time.Second, func() { c.Close() })
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -90,7 +90,7 @@ func (h *Hub) Publish(ctx context.Context, p *Publication) error {
 		switch {
 		case r.behind.Load() && r.skips():
 			h.options.Unsent.Add(1)
-		case r.link.Send(ctx, outbox.NoWait, &m) == nil:
+		case r.link.Send(ctx, flow.NoWait, &m) == nil:
 			reached = true
 		default:
 			slow = append(slow, r)
@@ -148,9 +148,9 @@ func (h *Hub) await(ctx context.Context, slow []*recipient, m wire.Message, maxW
 	errs := make([]error, len(slow))
 	var sends sync.WaitGroup
 	for i := 1; i < len(slow); i++ {
-		sends.Go(func() { errs[i] = slow[i].link.Send(ctx, outbox.Wait, &m) })
+		sends.Go(func() { errs[i] = slow[i].link.Send(ctx, flow.Wait, &m) })
 	}
-	errs[0] = slow[0].link.Send(ctx, outbox.Wait, &m) // usually the only one
+	errs[0] = slow[0].link.Send(ctx, flow.Wait, &m) // usually the only one
 	sends.Wait()
 	return errs
 }
@@ -161,7 +161,7 @@ func (h *Hub) finish(ctx context.Context, slow []*recipient, results []error, re
 	var errs []error
 	for i, r := range slow {
 		err := results[i]
-		gaveUp := errors.Is(err, outbox.ErrFull)
+		gaveUp := errors.Is(err, flow.ErrFull)
 		switch {
 		case err == nil:
 			reached = true

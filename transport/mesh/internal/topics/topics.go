@@ -22,11 +22,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/header"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/ratelog"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -48,7 +47,7 @@ func Of(mesh interface{ hub() *Hub }) *Hub { return mesh.hub() }
 // Options set up a Hub. All fields are required.
 type Options struct {
 	Inbox    *inbox.Server
-	Tracing  *header.Tracing
+	Tracing  *link.Tracing
 	Log      *ratelog.Logger
 	Unsent   *atomic.Int64 // counts the publications that a node is skipped for
 	Loopback func() (*link.Link, error)
@@ -112,7 +111,7 @@ func (h *Hub) Attach(r Receiver) error {
 		case t == nil:
 			r.Receive(ctx, topic, m)
 		default:
-			op := header.Operation{Kind: "publish", Node: m.From, Subject: string(topic), Header: m.Header}
+			op := link.Operation{Kind: "publish", Node: m.From, Subject: string(topic), Header: m.Header}
 			_ = t.Handle(ctx, op, func(ctx context.Context) error { r.Receive(ctx, topic, m); return nil })
 		}
 		return nil, nil
@@ -131,7 +130,7 @@ func (h *Hub) Detach() {
 func (h *Hub) Attached() bool { return h.attached.Load() }
 
 // Tracer returns the node's tracer, or nil.
-func (h *Hub) Tracer() *header.Tracer { return h.options.Tracing.Load() }
+func (h *Hub) Tracer() *link.Tracer { return h.options.Tracing.Load() }
 
 // Close fails publications with err. When it returns, all gaps that are due to peers have been
 // queued, so the links may end with a leave.

@@ -1,4 +1,4 @@
-package bulk
+package flow
 
 import (
 	"context"
@@ -9,9 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -19,8 +18,8 @@ import (
 func TestWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
-		raw := sock.New(t.Context(), ours)
-		out := outbox.New(&outbox.Options{Limit: 1, Tasks: tasks.New()}, raw, raw, func() bool { return false })
+		raw := socket.NewConn(t.Context(), ours)
+		out := NewOutbox(&Options{Limit: 1, Tasks: tasks.New()}, raw, raw, func() bool { return false })
 		s := NewSender(out, func() time.Duration { return 3 * partTime }, time.Hour, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()

@@ -1,10 +1,8 @@
-package credit
+package flow
 
 import (
 	"fmt"
 	"time"
-
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 )
 
 // A request holds its credit until it is answered. If responders send requests themselves, the
@@ -25,7 +23,7 @@ const JamTime = 2 * time.Second
 
 // ErrDeadlock means that a request was failed by the second rule.
 var ErrDeadlock = fmt.Errorf("%w, and this node's own responders are full and answer nothing, "+
-	"so they may be waiting for each other; a responder should pass its context to Request", outbox.ErrFull)
+	"so they may be waiting for each other; a responder should pass its context to Request", ErrFull)
 
 // Jammed reports whether a request that has waited since the given time fails when its node is
 // jammed. A short wait is normal, and no part of a cycle.

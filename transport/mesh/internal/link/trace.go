@@ -1,6 +1,4 @@
-// Package header collects the headers of what a node sends, from the caller's options and from the
-// tracer, and calls the tracer around handlers. Messages, requests and publications all use it.
-package header
+package link
 
 import (
 	"context"
@@ -8,9 +6,11 @@ import (
 	"sync/atomic"
 
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
+
+// This file collects the headers of what a node sends, from the caller's options and from the
+// tracer, and calls the tracer around handlers. Messages, requests and publications all use it.
 
 // An Operation has the fields of mesh.Operation. A send option is a function that changes one.
 type Operation struct {
@@ -29,10 +29,10 @@ type Tracer struct {
 // Tracing holds the tracer of a node, or nil.
 type Tracing = atomic.Pointer[Tracer]
 
-// Begin returns the headers of an operation, from its options and the tracer, which may be nil. The
-// caller passes its result to done, also after an error. Callers skip Begin if there are no options
+// BeginOperation returns the headers of an operation, from its options and the tracer, which may be nil. The
+// caller passes its result to done, also after an error. Callers skip BeginOperation if there are no options
 // and no tracer.
-func Begin[O ~func(*Operation)](
+func BeginOperation[O ~func(*Operation)](
 	ctx context.Context, t *Tracer, op Operation, options []O,
 ) (h wire.Header, done func(error), err error) {
 	op.Header = map[string]string{}
@@ -47,7 +47,7 @@ func Begin[O ~func(*Operation)](
 	h, ok := wire.EncodeHeader(op.Header)
 	if !ok {
 		err = fmt.Errorf("%w: want headers of at most %d bytes, with keys of 1 to %d bytes",
-			link.ErrTooLarge, wire.MaxHeader, wire.MaxSubject)
+			ErrTooLarge, wire.MaxHeader, wire.MaxSubject)
 	}
 	return h, done, err
 }
@@ -55,7 +55,7 @@ func Begin[O ~func(*Operation)](
 // Handle calls a handler with the tracer's context, and tells the tracer the result.
 func (t *Tracer) Handle(ctx context.Context, op Operation, handle func(context.Context) error) (err error) {
 	ctx, done := t.Handling(ctx, op)
-	err = link.ErrPanicked // unless it returns
+	err = ErrPanicked // unless it returns
 	defer func() { done(err) }()
 	return handle(ctx)
 }

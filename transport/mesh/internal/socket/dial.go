@@ -1,14 +1,4 @@
-// Package dial finds the addresses behind a node's name, connects to them, and paces many dials.
-//
-// A node with a few dials does them all immediately. When a large mesh forms, each node dials
-// all others, which would take two handshakes for each pair and make them all time out together.
-// So with more than [MaxUnpaced] dials, one side of each pair gives the other time to dial, and only
-// a few dials run at a time ([Dialer.Wait]).
-//
-// Some paths silently lose long packets, such as tunnels behind a firewall that drops ICMP. TCP
-// connects there, but TLS times out. So after such a timeout, the next connection to that
-// address has short packets.
-package dial
+package socket
 
 import (
 	"bytes"
@@ -28,10 +18,21 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
 )
 
+// This file finds the addresses behind a node's name, connects to them, and paces many dials.
+//
+// A node with a few dials does them all immediately. When a large mesh forms, each node dials
+// all others, which would take two handshakes for each pair and make them all time out together.
+// So with more than [MaxUnpaced] dials, one side of each pair gives the other time to dial, and only
+// a few dials run at a time ([Dialer.Wait]).
+//
+// Some paths silently lose long packets, such as tunnels behind a firewall that drops ICMP. TCP
+// connects there, but TLS times out. So after such a timeout, the next connection to that
+// address has short packets.
+
 const (
 	// MaxUnpaced is how many dials go ahead without pacing.
 	MaxUnpaced = 20
-	// YieldTime is how long the side that isn't First waits.
+	// YieldTime is how long the side that isn't DialsFirst waits.
 	YieldTime = 100 * time.Millisecond
 
 	gatherTime = time.Millisecond // lets simultaneous dials be counted together
@@ -53,20 +54,20 @@ type Dialer struct {
 	short map[string]bool // has the addresses at which a handshake has timed out
 }
 
-// New returns a dialer.
-func New(connect func(ctx context.Context, addr string, short bool) (net.Conn, error)) *Dialer {
+// NewDialer returns a dialer.
+func NewDialer(connect func(ctx context.Context, addr string, short bool) (net.Conn, error)) *Dialer {
 	return &Dialer{Connect: connect, short: map[string]bool{}}
 }
 
-// First reports which of two addresses dials first. Both sides get the same answer, and each node
+// DialsFirst reports which of two addresses dials first. Both sides get the same answer, and each node
 // is first for about half of its peers.
-func First(self, other string) bool {
+func DialsFirst(self, other string) bool {
 	a, b := sha256.Sum256([]byte(self+"\x00"+other)), sha256.Sum256([]byte(other+"\x00"+self))
 	return bytes.Compare(a[:], b[:]) < 0
 }
 
 // Wait returns when a dial of addr may begin, or soon after ctx is done. first is the result of
-// First. The caller calls done when the dial is over.
+// DialsFirst. The caller calls done when the dial is over.
 func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func()) {
 	d.paced.Store(d.active.Add(1) > MaxUnpaced)
 
@@ -134,8 +135,8 @@ type Target struct {
 // Resolved reports whether the address came from a host name.
 func (t Target) Resolved() bool { return t.Name.Addr() != t.Addr }
 
-// Resolve returns the addresses that a node stands for. The error wraps transport.ErrUnresolved.
-func Resolve(ctx context.Context, n transport.Node, lookUp func(context.Context, string) ([]netip.Addr, error)) (all []Target, err error) {
+// Targets returns the addresses that a node stands for. The error wraps transport.ErrUnresolved.
+func Targets(ctx context.Context, n transport.Node, lookUp func(context.Context, string) ([]netip.Addr, error)) (all []Target, err error) {
 	if _, ok := n.IP(); ok {
 		return []Target{{Name: n, Addr: n.Addr()}}, nil
 	}
@@ -156,9 +157,9 @@ func Resolve(ctx context.Context, n transport.Node, lookUp func(context.Context,
 	return all, nil
 }
 
-// All calls connect for the targets of a name at the same time, and combines the errors as
+// DialAll calls connect for the targets of a name at the same time, and combines the errors as
 // transport.Transport.Connect requires.
-func All(targets []Target, connect func(Target) error) error {
+func DialAll(targets []Target, connect func(Target) error) error {
 	if len(targets) == 1 {
 		return connect(targets[0])
 	}

@@ -1,6 +1,6 @@
 //go:build !linux && !windows
 
-package sock
+package socket
 
 import (
 	"syscall"

@@ -1,10 +1,4 @@
-// Package credit is the sender's half of flow control. Package inbox is the receiver's half.
-//
-// A [Ledger] counts, for each handler of one peer, the credit that was spent and hasn't come
-// back. While that is below the window, a message of any size may go. Otherwise senders wait,
-// and are served in the order in which they came. A handler whose credit has all come back takes
-// no memory here.
-package credit
+package flow
 
 import (
 	"container/list"
@@ -15,9 +9,15 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
+
+// This file is the sender's half of flow control. Package inbox is the receiver's half.
+//
+// A [Ledger] counts, for each handler of one peer, the credit that was spent and hasn't come
+// back. While that is below the window, a message of any size may go. Otherwise senders wait,
+// and are served in the order in which they came. A handler whose credit has all come back takes
+// no memory here.
 
 const (
 	// The window grows by bytesPerMillisecond for each millisecond of the round trip. That allows
@@ -29,7 +29,7 @@ const (
 )
 
 // ErrStalled means that a handler has stopped taking messages.
-var ErrStalled = fmt.Errorf("%w: its handler has taken nothing for Config.DownAfter", outbox.ErrFull)
+var ErrStalled = fmt.Errorf("%w: its handler has taken nothing for Config.DownAfter", ErrFull)
 
 // A Ledger has the credit of one link. Set its exported fields before use. Its methods may be
 // called from any goroutine.
@@ -82,7 +82,7 @@ func (l *Ledger) window(key wire.Key, whole bool) (n int) {
 }
 
 // Spend takes credit, and waits for it if mayWait is set. Its error is the one given to Close,
-// ErrStalled, ErrDeadlock, or outbox.ErrFull, with the cause of ctx if that ended the wait.
+// ErrStalled, ErrDeadlock, or ErrFull, with the cause of ctx if that ended the wait.
 func (l *Ledger) Spend(ctx context.Context, key wire.Key, cost int, mayWait bool) error {
 	a, place, err := l.spendOrQueue(key, cost, mayWait)
 	if place == nil {
@@ -101,7 +101,7 @@ func (l *Ledger) Spend(ctx context.Context, key wire.Key, cost int, mayWait bool
 		case err := <-done:
 			return err
 		case <-ctx.Done():
-			err = outbox.GaveUp(ctx)
+			err = GaveUp(ctx)
 		case <-jammed:
 			if Jammed(began) {
 				err = ErrDeadlock
@@ -137,7 +137,7 @@ func (l *Ledger) spendOrQueue(key wire.Key, cost int, mayWait bool) (*account, *
 	case a.stalled:
 		return nil, nil, ErrStalled
 	case !mayWait:
-		return nil, nil, outbox.ErrFull
+		return nil, nil, ErrFull
 	}
 	return a, a.waiters.PushBack(&waiter{cost, make(chan error, 1)}), nil
 }

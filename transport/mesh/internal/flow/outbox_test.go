@@ -1,4 +1,4 @@
-package outbox
+package flow
 
 import (
 	"bufio"
@@ -10,14 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 )
 
 func newOutbox(t *testing.T, conn net.Conn, limit int) *Outbox {
 	t.Helper()
-	raw := sock.New(t.Context(), conn)
-	return New(&Options{Limit: limit, Tasks: tasks.New()}, raw, raw, func() bool { return false })
+	raw := socket.NewConn(t.Context(), conn)
+	return NewOutbox(&Options{Limit: limit, Tasks: tasks.New()}, raw, raw, func() bool { return false })
 }
 
 func TestOrder(t *testing.T) {

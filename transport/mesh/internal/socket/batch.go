@@ -1,4 +1,4 @@
-package sock
+package socket
 
 import "bytes"
 

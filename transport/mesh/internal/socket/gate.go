@@ -1,9 +1,4 @@
-// Package gate accepts connections, and limits how many of them may be in their handshake.
-//
-// At the limit, a [Gate] closes the oldest connection of the source that has the most. So a flood
-// from one source doesn't block other sources, and a fast node can connect even from the same
-// source. A source is an IPv4 address or an IPv6 /64.
-package gate
+package socket
 
 import (
 	"errors"
@@ -13,9 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
 )
+
+// This file accepts connections, and limits how many of them may be in their handshake.
+//
+// At the limit, a [Gate] closes the oldest connection of the source that has the most. So a flood
+// from one source doesn't block other sources, and a fast node can connect even from the same
+// source. A source is an IPv4 address or an IPv6 /64.
 
 // A Gate guards a listener. Its methods may be called from any goroutine.
 type Gate struct {
@@ -23,11 +22,11 @@ type Gate struct {
 	Limit int
 
 	mu      sync.Mutex
-	pending []*Conn // oldest first
+	pending []*Accepted // oldest first
 }
 
-// A Conn is an accepted connection.
-type Conn struct {
+// Accepted is a connection that a Gate has accepted.
+type Accepted struct {
 	net.Conn
 	Source netip.Prefix
 	// Proved is set by the caller once the other end has proved that it is a member.
@@ -37,7 +36,7 @@ type Conn struct {
 // Serve calls start for each connection, until the listener is closed. start must not block, and
 // must arrange for Release to be called. Serve reports errors, such as too many open files, and
 // continues.
-func (g *Gate) Serve(start func(*Conn), report func(error)) {
+func (g *Gate) Serve(start func(*Accepted), report func(error)) {
 	for {
 		switch conn, err := g.Accept(); {
 		case err == nil:
@@ -51,8 +50,8 @@ func (g *Gate) Serve(start func(*Conn), report func(error)) {
 	}
 }
 
-func (g *Gate) add(conn net.Conn) *Conn {
-	c, ip := &Conn{Conn: conn}, sock.AddrPort(conn.RemoteAddr()).Addr()
+func (g *Gate) add(conn net.Conn) *Accepted {
+	c, ip := &Accepted{Conn: conn}, AddrPort(conn.RemoteAddr()).Addr()
 	c.Source, _ = ip.Prefix(min(ip.BitLen(), 64))
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -67,7 +66,7 @@ func (g *Gate) add(conn net.Conn) *Conn {
 
 // victim returns the index of the connection to close. Authenticated connections have nearly
 // finished and are spared, unless they hold more than half of the slots.
-func victim(pending []*Conn) (index int) {
+func victim(pending []*Accepted) (index int) {
 	members := 0
 	for _, c := range pending {
 		if c.Proved.Load() {
@@ -86,8 +85,8 @@ func victim(pending []*Conn) (index int) {
 }
 
 // Release notes that a handshake is over, so the gate won't close its connection.
-func (g *Gate) Release(c *Conn) {
+func (g *Gate) Release(c *Accepted) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.pending = slices.DeleteFunc(g.pending, func(other *Conn) bool { return other == c })
+	g.pending = slices.DeleteFunc(g.pending, func(other *Accepted) bool { return other == c })
 }

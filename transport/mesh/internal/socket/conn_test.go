@@ -1,4 +1,4 @@
-package sock
+package socket
 
 import (
 	"context"
@@ -16,7 +16,7 @@ func TestContextEndsOnlyTheHandshake(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		a, b := net.Pipe()
-		attached, detached := New(ctx, a), New(ctx, b)
+		attached, detached := NewConn(ctx, a), NewConn(ctx, b)
 		detached.Strict = detached.Detach() == nil
 		if _, err := attached.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || attached.Detach() == nil {
 			t.Errorf("after the context ended: Read returned %v, want a timeout and Detach to fail", err)

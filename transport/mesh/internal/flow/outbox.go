@@ -1,13 +1,4 @@
-// Package outbox is the send queue of one connection. It knows frames only as bytes.
-//
-// Senders append frames to a buffer. One goroutine takes the whole buffer and writes
-// it. An idle outbox has neither a buffer nor a goroutine.
-//
-// Data frames keep their order. When their queue is full, senders wait, and get room in the
-// order in which they came. Control frames never wait, and overtake the queued data.
-//
-// If a write fails, the outbox interrupts the connection, so that its reader notices.
-package outbox
+package flow
 
 import (
 	"bytes"
@@ -20,9 +11,19 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/libcluster-go/cluster/transport/mesh/internal/sock"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 )
+
+// This file is the send queue of one connection. It knows frames only as bytes.
+//
+// Senders append frames to a buffer. One goroutine takes the whole buffer and writes
+// it. An idle outbox has neither a buffer nor a goroutine.
+//
+// Data frames keep their order. When their queue is full, senders wait, and get room in the
+// order in which they came. Control frames never wait, and overtake the queued data.
+//
+// If a write fails, the outbox interrupts the connection, so that its reader notices.
 
 const (
 	// maxControl is how many bytes of control frames may wait before the peer counts as dead.
@@ -82,26 +83,26 @@ func (o *Options) write(buf *bytes.Buffer, b []byte) *bytes.Buffer {
 type Outbox struct {
 	options *Options
 	conn    io.Writer
-	raw     *sock.Conn
+	raw     *socket.Conn
 	crowded func() bool
 
 	mu            sync.Mutex
 	control, data *bytes.Buffer // nil if empty
-	waiting       []*waiter
+	waiting       []*queuedFrame
 	merged        map[string]bool // the frames at the end of data that were sent with Merge
 	writing       bool            // writeAll is running
 	err           error           // given to Close
 }
 
-// A waiter is a frame whose sender waits for room.
-type waiter struct {
+// A queuedFrame is a frame whose sender waits for room.
+type queuedFrame struct {
 	head, data []byte
 	done       chan error
 }
 
-// New takes over the writing side of conn, which is either raw or TLS on top of it.
+// NewOutbox takes over the writing side of conn, which is either raw or TLS on top of it.
 // crowded reports whether several goroutines are about to send.
-func New(options *Options, conn io.Writer, raw *sock.Conn, crowded func() bool) *Outbox {
+func NewOutbox(options *Options, conn io.Writer, raw *socket.Conn, crowded func() bool) *Outbox {
 	return &Outbox{options: options, conn: conn, raw: raw, crowded: crowded}
 }
 
@@ -119,8 +120,8 @@ func (o *Outbox) Send(ctx context.Context, mode Mode, head, data []byte) error {
 	return o.wait(ctx, w)
 }
 
-// add queues a frame. It returns a waiter instead if the sender has to wait.
-func (o *Outbox) add(mode Mode, head, data []byte) (*waiter, error) {
+// add queues a frame. It returns a queuedFrame instead if the sender has to wait.
+func (o *Outbox) add(mode Mode, head, data []byte) (*queuedFrame, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	switch {
@@ -133,7 +134,7 @@ func (o *Outbox) add(mode Mode, head, data []byte) (*waiter, error) {
 	case mode == NoWait || mode == Burst:
 		return nil, ErrFull
 	default:
-		w := &waiter{append([]byte(nil), head...), data, make(chan error, 1)}
+		w := &queuedFrame{append([]byte(nil), head...), data, make(chan error, 1)}
 		o.waiting = append(o.waiting, w)
 		return w, nil
 	}
@@ -142,7 +143,7 @@ func (o *Outbox) add(mode Mode, head, data []byte) (*waiter, error) {
 	return nil, nil
 }
 
-func (o *Outbox) wait(ctx context.Context, w *waiter) error {
+func (o *Outbox) wait(ctx context.Context, w *queuedFrame) error {
 	select {
 	case err := <-w.done:
 		return err

@@ -1,4 +1,4 @@
-package dial
+package socket
 
 import (
 	"cmp"
@@ -27,8 +27,8 @@ func TestDialOrderVectors(t *testing.T) {
 		t.Fatal("no vectors:", err)
 	}
 	for _, p := range all.Pairs {
-		if First(p.Self, p.Other) != p.First || First(p.Other, p.Self) == p.First {
-			t.Errorf("First(%q, %q): want %t, and the opposite in reverse", p.Self, p.Other, p.First)
+		if DialsFirst(p.Self, p.Other) != p.First || DialsFirst(p.Other, p.Self) == p.First {
+			t.Errorf("DialsFirst(%q, %q): want %t, and the opposite in reverse", p.Self, p.Other, p.First)
 		}
 	}
 }
@@ -48,7 +48,7 @@ func TestWaits(t *testing.T) {
 		{hanging: 120 * Permits, first: true, want: 898 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			d := New(func(context.Context, string, bool) (net.Conn, error) { return &net.TCPConn{}, nil })
+			d := NewDialer(func(context.Context, string, bool) (net.Conn, error) { return &net.TCPConn{}, nil })
 			if tt.hanging > 1 {
 				done := d.Wait(t.Context(), "early", true) // so that the first hanging dial waits for the rest
 				time.AfterFunc(time.Nanosecond, done)
@@ -79,7 +79,7 @@ func TestWaits(t *testing.T) {
 func TestSlowConnectsKeepTheirPermits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var connecting atomic.Int32
-		d := New(func(context.Context, string, bool) (net.Conn, error) {
+		d := NewDialer(func(context.Context, string, bool) (net.Conn, error) {
 			if n := connecting.Add(1); n > Permits {
 				t.Errorf("%d dials at a time, want at most %d", n, Permits)
 			}

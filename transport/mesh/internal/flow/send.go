@@ -1,12 +1,4 @@
-// Package bulk splits large messages into parts, and joins them again, so that small messages
-// can travel between the parts.
-//
-// A [Sender] announces a message. If that is too large for its subject's credit to cover, it
-// waits until the [Receiver] grants room from its node's [Budget]. Then it queues the parts one by
-// one; up to [MaxOpen] messages take turns. The receiver acknowledges every fourth part, and the
-// sender keeps only a window of parts unacknowledged. Without the window, small messages would
-// wait behind megabytes in the buffers of both kernels.
-package bulk
+package flow
 
 import (
 	"context"
@@ -16,10 +8,17 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/credit"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/outbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
+
+// This file splits large messages into parts, and joins them again, so that small messages
+// can travel between the parts.
+//
+// A [Sender] announces a message. If that is too large for its subject's credit to cover, it
+// waits until the [Receiver] grants room from its node's [Budget]. Then it queues the parts one by
+// one; up to [MaxOpen] messages take turns. The receiver acknowledges every fourth part, and the
+// sender keeps only a window of parts unacknowledged. Without the window, small messages would
+// wait behind megabytes in the buffers of both kernels.
 
 const (
 	// MaxAnnounced is how many messages may be unfinished on a link in one direction.
@@ -37,7 +36,7 @@ const (
 
 // A Sender sends the large messages of one link. Its methods may be called from any goroutine.
 type Sender struct {
-	out       *outbox.Outbox
+	out       *Outbox
 	rtt       func() time.Duration
 	stallTime time.Duration
 	jam       *signal.Signal
@@ -55,7 +54,7 @@ type Sender struct {
 
 // NewSender returns the sender of a link. A one-way message gives up waiting for room after
 // stallTime without progress, and a request when jam rings.
-func NewSender(out *outbox.Outbox, rtt func() time.Duration, stallTime time.Duration, jam *signal.Signal) *Sender {
+func NewSender(out *Outbox, rtt func() time.Duration, stallTime time.Duration, jam *signal.Signal) *Sender {
 	return &Sender{
 		out: out, rtt: rtt, stallTime: stallTime, jam: jam, grants: map[uint32]chan struct{}{},
 		announced: make(chan struct{}, MaxAnnounced), open: make(chan struct{}, MaxOpen), turn: make(chan struct{}, 1),
@@ -77,7 +76,7 @@ func (s *Sender) Send(ctx context.Context, m wire.Message, needsRoom bool) error
 		Number: number, Type: m.Type, Length: uint32(len(head) + len(m.Data)), NeedsRoom: needsRoom,
 		Depth: m.Depth, Subject: m.Subject,
 	}
-	err := s.out.Send(ctx, outbox.Wait, wire.Append(nil, wire.TypeLarge, large.Encode()), nil)
+	err := s.out.Send(ctx, Wait, wire.Append(nil, wire.TypeLarge, large.Encode()), nil)
 	if err != nil {
 		return err
 	}
@@ -93,7 +92,7 @@ func (s *Sender) Send(ctx context.Context, m wire.Message, needsRoom bool) error
 		err = s.sendParts(ctx, number, m)
 	}
 	if err != nil {
-		_ = s.out.Send(ctx, outbox.Force, partHead(number, 0), nil) // fails only if the link has ended
+		_ = s.out.Send(ctx, Force, partHead(number, 0), nil) // fails only if the link has ended
 	}
 	return err
 }
@@ -114,13 +113,13 @@ func (s *Sender) awaitRoom(ctx context.Context, m *wire.Message, grant <-chan st
 				return nil
 			}
 		case <-stalled:
-			return credit.ErrStalled
+			return ErrStalled
 		case <-jammed:
-			if credit.Jammed(began) {
-				return credit.ErrDeadlock
+			if Jammed(began) {
+				return ErrDeadlock
 			}
 		case <-ctx.Done():
-			return outbox.GaveUp(ctx)
+			return GaveUp(ctx)
 		}
 	}
 }
@@ -147,11 +146,11 @@ func (s *Sender) sendPart(ctx context.Context, head, data []byte) error {
 		select {
 		case <-acked:
 		case <-ctx.Done():
-			return outbox.GaveUp(ctx)
+			return GaveUp(ctx)
 		}
 	}
 
-	if err := s.out.Send(ctx, outbox.Bulk, head, data); err != nil {
+	if err := s.out.Send(ctx, Bulk, head, data); err != nil {
 		return err
 	}
 	s.mu.Lock()
@@ -225,7 +224,7 @@ func acquire(ctx context.Context, tokens chan struct{}) error {
 	case tokens <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return outbox.GaveUp(ctx)
+		return GaveUp(ctx)
 	}
 }
 

@@ -1,8 +1,4 @@
-// Package sock is the TCP connection below TLS, and everything that depends on the operating
-// system.
-//
-// All socket options are best effort. Connections that aren't TCP, as in tests, work without them.
-package sock
+package socket
 
 import (
 	"bytes"
@@ -59,8 +55,8 @@ type Conn struct {
 	batch   *bytes.Buffer // nil outside Batch
 }
 
-// New wraps a connection for a handshake: until Detach, reads and writes fail when ctx is done.
-func New(ctx context.Context, conn net.Conn) *Conn {
+// NewConn wraps a connection for a handshake: until Detach, reads and writes fail when ctx is done.
+func NewConn(ctx context.Context, conn net.Conn) *Conn {
 	c := &Conn{Conn: conn}
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		c.raw, _ = tcp.SyscallConn()
@@ -69,7 +65,7 @@ func New(ctx context.Context, conn net.Conn) *Conn {
 	return c
 }
 
-// Detach lets the connection outlive the context of New. It may be called once, and fails if
+// Detach lets the connection outlive the context of NewConn. It may be called once, and fails if
 // the context is done or the connection is closed.
 func (c *Conn) Detach() error {
 	if !c.detach() || c.SetDeadline(time.Time{}) != nil {

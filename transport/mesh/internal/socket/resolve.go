@@ -1,12 +1,4 @@
-// Package resolve looks up host names, and copes with name servers that are slow.
-//
-// The system's resolver takes 5 seconds to give up on a dead server, and 10 for each search domain
-// if AAAA queries are dropped. That is longer than an attempt to connect may take. So a lookup
-// goes on when its caller gives up, and its late answer serves the next caller whose lookup is
-// slow (compare RFC 8767). Meanwhile, each address family is also asked for separately.
-//
-// While the servers answer promptly, each call is one lookup, and nothing is cached.
-package resolve
+package socket
 
 import (
 	"context"
@@ -18,6 +10,15 @@ import (
 	"time"
 )
 
+// This file looks up host names, and copes with name servers that are slow.
+//
+// The system's resolver takes 5 seconds to give up on a dead server, and 10 for each search domain
+// if AAAA queries are dropped. That is longer than an attempt to connect may take. So a lookup
+// goes on when its caller gives up, and its late answer serves the next caller whose lookup is
+// slow (compare RFC 8767). Meanwhile, each address family is also asked for separately.
+//
+// While the servers answer promptly, each call is one lookup, and nothing is cached.
+
 const (
 	splitAfter  = 500 * time.Millisecond // until the families are asked for separately
 	familyDelay = 50 * time.Millisecond  // for the other family, as in RFC 8305, section 3
@@ -26,13 +27,13 @@ const (
 	maxLookup   = 2 * time.Minute
 )
 
-// A Func looks up a host. The network is "ip", "ip4" or "ip6".
-type Func func(ctx context.Context, network, host string) ([]netip.Addr, error)
+// A LookupFunc looks up a host. The network is "ip", "ip4" or "ip6".
+type LookupFunc func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 // A Resolver looks up names. It may be used from any goroutine.
 type Resolver struct {
 	ctx    context.Context //nolint:containedctx // lookups outlive their callers
-	lookUp Func
+	lookUp LookupFunc
 	spawn  func(func())
 
 	mu      sync.Mutex
@@ -48,8 +49,8 @@ type lookup struct {
 	ended time.Time
 }
 
-// New returns a resolver whose lookups end with ctx. They run on goroutines that spawn starts.
-func New(ctx context.Context, lookUp Func, spawn func(func())) *Resolver {
+// NewResolver returns a resolver whose lookups end with ctx. They run on goroutines that spawn starts.
+func NewResolver(ctx context.Context, lookUp LookupFunc, spawn func(func())) *Resolver {
 	return &Resolver{ctx: ctx, lookUp: lookUp, spawn: spawn, running: map[string]*lookup{}, late: map[string]*lookup{}}
 }
 

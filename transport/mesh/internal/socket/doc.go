@@ -1,0 +1,9 @@
+// Package socket is everything below TLS: it finds, makes, accepts and tunes TCP connections.
+//
+//   - A [Resolver] looks up host names, also if name servers are slow (resolve.go).
+//   - A [Dialer] connects to the addresses behind a name (dial.go), and paces many dials (pace.go).
+//   - A [Gate] accepts connections, and limits those that are in their handshake (gate.go).
+//   - A [Conn] wraps either kind of connection, and hides the operating system (conn.go).
+//
+// All socket options are best effort. Connections that aren't TCP, as in tests, work without them.
+package socket
