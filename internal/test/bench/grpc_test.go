@@ -4,6 +4,9 @@ package bench
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"net"
 	"testing"
 	"time"
@@ -11,40 +14,68 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/protobuf/types/known/wrapperspb"
+	"google.golang.org/grpc/mem"
 )
 
-// grpcService has a unary method that echoes bytes, and a stream that receives them.
+// plainBytes is a codec for *[]byte, so that gRPC doesn't pay for Protocol Buffers. As with the mesh,
+// a receiver gets bytes that it may keep. Unlike with the mesh, a sender must not change its bytes.
+type plainBytes struct{}
+
+func (plainBytes) Name() string { return "bytes" }
+
+func (plainBytes) Marshal(v any) (mem.BufferSlice, error) {
+	return mem.BufferSlice{mem.SliceBuffer(*v.(*[]byte))}, nil
+}
+
+func (plainBytes) Unmarshal(data mem.BufferSlice, v any) error {
+	*v.(*[]byte) = data.Materialize()
+	return nil
+}
+
+// grpcService has a unary method that echoes bytes, a stream that receives them, and a stream that
+// echoes one message.
 func grpcService(config serverConfig) *grpc.ServiceDesc {
 	var count counter
 
 	request := func(_ any, _ context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-		var msg wrapperspb.BytesValue
-		if err := decode(&msg); err != nil {
+		var data []byte
+		if err := decode(&data); err != nil {
 			return nil, err
 		}
 
-		count.handle(msg.GetValue())
-		if len(msg.GetValue()) > 0 {
+		count.handle(data)
+		if len(data) > 0 {
 			time.Sleep(config.Work)
 		}
-		return &msg, nil
+		return &data, nil
 	}
 
 	send := func(_ any, stream grpc.ServerStream) error {
-		var msg wrapperspb.BytesValue
+		var data []byte
 		for {
-			if err := stream.RecvMsg(&msg); err != nil {
+			if err := stream.RecvMsg(&data); err != nil {
 				return err
 			}
-			count.handle(msg.GetValue())
+			count.handle(data)
 		}
+	}
+
+	open := func(_ any, stream grpc.ServerStream) error {
+		var data []byte
+		if err := stream.RecvMsg(&data); err != nil {
+			return err
+		}
+		count.handle(data)
+		return stream.SendMsg(&data)
 	}
 
 	return &grpc.ServiceDesc{
 		ServiceName: "bench",
 		Methods:     []grpc.MethodDesc{{MethodName: "Request", Handler: request}},
-		Streams:     []grpc.StreamDesc{{StreamName: "Send", Handler: send, ClientStreams: true}},
+		Streams: []grpc.StreamDesc{
+			{StreamName: "Send", Handler: send, ClientStreams: true},
+			{StreamName: "Open", Handler: open, ClientStreams: true, ServerStreams: true},
+		},
 	}
 }
 
@@ -58,7 +89,7 @@ func serveGRPC(ctx context.Context, config serverConfig) error {
 		return err
 	}
 
-	server := grpc.NewServer(grpc.Creds(credentials.NewTLS(tlsConfig)))
+	server := grpc.NewServer(grpc.Creds(credentials.NewTLS(tlsConfig)), grpc.ForceServerCodecV2(plainBytes{}))
 	server.RegisterService(grpcService(config), nil)
 	context.AfterFunc(ctx, server.Stop)
 
@@ -70,7 +101,9 @@ func dialGRPC(tb testing.TB, addr string) client {
 	tb.Helper()
 	ctx := tb.Context()
 
-	conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithTransportCredentials(credentials.NewTLS(clientTLS())))
+	conn, err := grpc.NewClient("passthrough:///"+addr,
+		grpc.WithTransportCredentials(credentials.NewTLS(clientTLS())),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(plainBytes{})))
 	must(tb, err)
 	tb.Cleanup(func() { conn.Close() })
 
@@ -78,9 +111,22 @@ func dialGRPC(tb testing.TB, addr string) client {
 	must(tb, err)
 
 	return client{
-		send: func(data []byte) error { return stream.SendMsg(wrapperspb.Bytes(data)) },
-		request: func(data []byte) error {
-			return conn.Invoke(ctx, "/bench/Request", wrapperspb.Bytes(data), new(wrapperspb.BytesValue))
-		},
+		send:    func(data []byte) error { return stream.SendMsg(&data) },
+		request: func(data []byte) error { return conn.Invoke(ctx, "/bench/Request", &data, new([]byte)) },
+		open:    func(data []byte) error { return openGRPC(ctx, conn, data) },
 	}
+}
+
+func openGRPC(ctx context.Context, conn *grpc.ClientConn, data []byte) error {
+	stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/bench/Open")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(stream.SendMsg(&data), stream.CloseSend(), stream.RecvMsg(new([]byte))); err != nil {
+		return err
+	}
+	if err := stream.RecvMsg(new([]byte)); !errors.Is(err, io.EOF) {
+		return fmt.Errorf("got %w after the echo, want the stream's end", err)
+	}
+	return nil
 }

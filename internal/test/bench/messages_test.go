@@ -4,7 +4,11 @@ package bench
 
 import (
 	"context"
+	"errors"
+	"io"
+	"net"
 	"runtime"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,19 +17,20 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// BenchmarkRequests compares Mesh.Request with unary gRPC calls. Requests and replies
-// have 64 bytes.
+// BenchmarkRequests compares Mesh.Request with unary gRPC calls. A reply echoes its request.
 func BenchmarkRequests(b *testing.B) {
 	for _, tt := range []struct {
 		name    string
 		callers int
+		size    int
 		procs   int // zero keeps GOMAXPROCS
 		work    time.Duration
 	}{
-		{name: "1-caller", callers: 1},
-		{name: "64-callers", callers: 64},
-		{name: "64-callers-1-proc", callers: 64, procs: 1},
-		{name: "1000-callers-50ms", callers: 1000, work: 50 * time.Millisecond},
+		{name: "1-caller", callers: 1, size: 64},
+		{name: "64-callers", callers: 64, size: 64},
+		{name: "64-callers-1-proc", callers: 64, size: 64, procs: 1},
+		{name: "1000-callers-50ms", callers: 1000, size: 64, work: 50 * time.Millisecond},
+		{name: "256KiB", callers: 1, size: 256 << 10},
 	} {
 		for _, s := range systems() {
 			b.Run(tt.name+"/system="+s.name, func(b *testing.B) {
@@ -35,7 +40,7 @@ func BenchmarkRequests(b *testing.B) {
 				server := start(b, s.name, serverConfig{Work: tt.work})
 				c := s.dial(b, receive[string](b, server))
 
-				load{send: c.request, senders: tt.callers, size: 64, receivers: []*child.Process{server}}.measure(b)
+				load{send: c.request, senders: tt.callers, size: tt.size, receivers: []*child.Process{server}}.measure(b)
 			})
 		}
 	}
@@ -51,6 +56,8 @@ func BenchmarkOneWay(b *testing.B) {
 		{name: "64B", size: 64},
 		{name: "1KiB", size: 1024},
 		{name: "1KiB-100ms", size: 1024, roundTrip: 100 * time.Millisecond},
+		{name: "256KiB", size: 256 << 10},
+		{name: "4MiB", size: 4 << 20},
 	} {
 		for _, s := range systems() {
 			b.Run(tt.name+"/system="+s.name, func(b *testing.B) {
@@ -68,6 +75,60 @@ func BenchmarkOneWay(b *testing.B) {
 	}
 }
 
+// BenchmarkBeside measures the latency of small requests while messages of 4 MiB share their connection.
+func BenchmarkBeside(b *testing.B) {
+	for _, s := range systems() {
+		b.Run("system="+s.name, func(b *testing.B) {
+			c := s.dial(b, receive[string](b, start(b, s.name, serverConfig{})))
+
+			var latencies []time.Duration
+			for b.Loop() {
+				latencies = append(latencies, timeRequestsBeside(b, c, 4<<20)...)
+			}
+
+			slices.Sort(latencies)
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(milliseconds(latencies[len(latencies)*99/100]), "p99-ms")
+		})
+	}
+}
+
+// timeRequestsBeside sends messages of the given size, and meanwhile one small request after the other.
+func timeRequestsBeside(b *testing.B, c client, size int) (latencies []time.Duration) {
+	b.Helper()
+
+	warmUp, duration := *loadTime/5, 3**loadTime
+	done := make(chan error, 1)
+	go func() {
+		_, err := load{send: c.send, senders: 1, size: size}.sendFor(warmUp + duration)
+		done <- err
+	}()
+	time.Sleep(warmUp)
+
+	for data := make([]byte, 64); len(done) == 0 || len(latencies) == 0; {
+		began := time.Now()
+		must(b, c.request(data))
+		latencies = append(latencies, time.Since(began))
+
+		// Without a pause, a moment between two messages would yield most of the samples.
+		time.Sleep(time.Millisecond)
+	}
+	must(b, <-done)
+	return latencies
+}
+
+// BenchmarkOpenStream opens a stream, has 64 bytes echoed, and closes it.
+func BenchmarkOpenStream(b *testing.B) {
+	for _, s := range systems() {
+		b.Run("system="+s.name, func(b *testing.B) {
+			server := start(b, s.name, serverConfig{})
+			c := s.dial(b, receive[string](b, server))
+
+			load{send: c.open, senders: 1, size: 64, receivers: []*child.Process{server}}.measure(b)
+		})
+	}
+}
+
 // A system carries messages and requests. Its server is the child process whose role is
 // the system's name, and whose first report is its address.
 type system struct {
@@ -77,7 +138,7 @@ type system struct {
 
 func systems() []system { return []system{{"mesh", dialMesh}, {"gRPC", dialGRPC}} }
 
-type client struct{ send, request func(data []byte) error }
+type client struct{ send, request, open func(data []byte) error }
 
 type serverConfig struct {
 	Work time.Duration // how long the server sleeps before it replies
@@ -104,9 +165,31 @@ func serveMesh(ctx context.Context, config serverConfig) error {
 		return msg.Data, nil
 	})
 
+	streams, err := m.ListenService(subject)
+	if err != nil {
+		return err
+	}
+	go echoStreams(streams, &count)
+
 	child.Report(m.Self())
 	<-ctx.Done()
 	return m.Close()
+}
+
+// echoStreams echoes what arrives on each stream, until the listener is closed.
+func echoStreams(streams net.Listener, count *counter) {
+	for {
+		conn, err := streams.Accept()
+		if err != nil {
+			return
+		}
+		go func() {
+			defer conn.Close()
+			data, _ := io.ReadAll(conn)
+			count.handle(data)
+			conn.Write(data)
+		}()
+	}
 }
 
 func dialMesh(tb testing.TB, addr string) client {
@@ -125,6 +208,18 @@ func dialMesh(tb testing.TB, addr string) client {
 		request: func(data []byte) error {
 			_, err := m.Request(ctx, peer, subject, data)
 			return err
+		},
+		open: func(data []byte) error {
+			conn, err := m.Dial(ctx, peer, subject)
+			if err != nil {
+				return err
+			}
+			defer conn.Close()
+
+			_, writeErr := conn.Write(data)
+			closeErr := conn.(interface{ CloseWrite() error }).CloseWrite()
+			_, readErr := io.ReadAll(conn)
+			return errors.Join(writeErr, closeErr, readErr)
 		},
 	}
 }
