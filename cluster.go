@@ -220,7 +220,8 @@ type options struct {
 }
 
 // WithTransport sets the supervisor's transport. The caller closes it. Without this option, New makes a
-// mesh, unless it gets topologies and all of them have the three functions.
+// mesh, unless it gets topologies and all of them have the three functions. A mesh from mesh.New accepts
+// no peer before the supervisor starts, whereas one from mesh.Listen does.
 func WithTransport(t Transport) Option { return func(o *options) { o.transport = t } }
 
 // WithMesh sets up the mesh that New makes.

@@ -22,6 +22,10 @@ const (
 	// A single failed dial is worth a warning if it has taken at least slowDial.
 	slowDial = 2 * time.Second
 
+	// At most maxWarnings nodes are logged as unreachable in each warningPeriod.
+	maxWarnings   = 10
+	warningPeriod = 10 * time.Minute
+
 	// maxTimeoutFactor limits how far slow dials stretch the connect timeout.
 	maxTimeoutFactor = 8
 )
@@ -95,7 +99,22 @@ func (t *Table) reportFailure(x *target) {
 
 	if !x.warned && x.needed() && x.deservesWarning() {
 		x.warned = true
+		t.warnUnreachable(e)
+	}
+}
+
+// warnUnreachable asks for a warning, unless there have been many. A source with hundreds of dead
+// addresses, or a peer that invents members, would otherwise fill the log.
+func (t *Table) warnUnreachable(e status.ConnectFailed) {
+	if t.now.Sub(t.warningsSince) >= warningPeriod {
+		t.warningsSince, t.warnings = t.now, 0
+	}
+
+	t.warnings++
+	if t.warnings <= maxWarnings {
 		t.actions.Unreachable = append(t.actions.Unreachable, e)
+	} else if t.warnings == maxWarnings+1 {
+		t.actions.MoreUnreachable = true
 	}
 }
 

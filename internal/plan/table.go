@@ -37,6 +37,9 @@ type Table struct {
 	phase    phase
 	remover  string // the topology that has removed this node
 
+	warnings      int // of unreachable nodes
+	warningsSince time.Time
+
 	// These belong to the latest step.
 	now       time.Time
 	self      Node
@@ -77,9 +80,10 @@ type Actions struct {
 	Next       time.Time // when to step again; zero means when something happens
 
 	// These are to be logged.
-	Alone       []Alone
-	Unreachable []status.ConnectFailed
-	Staying     []status.Dropped
+	Alone           []Alone
+	Unreachable     []status.ConnectFailed
+	MoreUnreachable bool // further ones aren't logged for a while
+	Staying         []status.Dropped
 }
 
 // A Dial is a call of Connect.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
@@ -44,7 +45,15 @@ func check(a strategy.Answer, self transport.Node) strategy.Answer {
 	return a
 }
 
-func skippedError(a strategy.Answer) error { return calls.Safe(errors.Join(a.Skipped...)) }
+// skippedError sorts the errors, so that records in another order don't look like a new problem.
+func skippedError(a strategy.Answer) error {
+	var all []error
+	for _, err := range a.Skipped {
+		all = append(all, calls.Safe(err))
+	}
+	slices.SortFunc(all, func(a, b error) int { return strings.Compare(calls.Text(a), calls.Text(b)) })
+	return errors.Join(all...)
+}
 
 // update calls change under the lock, unless the Run to which ctx belongs is over.
 func (r *runner) update(ctx context.Context, change func()) {

@@ -149,6 +149,9 @@ func (r *reconciler) step(ctx context.Context, v plan.View) (actions plan.Action
 	for _, e := range actions.Unreachable {
 		log.Warn("can't connect, will keep trying", "node", e.Node, "topology", e.Topology, "error", e.Err)
 	}
+	if actions.MoreUnreachable {
+		log.Warn("can't connect to many nodes; the status lists them, but the log won't for up to ten minutes")
+	}
 	for _, d := range actions.Staying {
 		log.Warn("a dropped node stays a member, because its own source hasn't dropped it or another node lists it",
 			"node", d.Node, "topology", d.Topology)

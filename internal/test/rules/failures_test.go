@@ -261,3 +261,26 @@ func TestRule11_ARepairedRecordLogsNoWarning(t *testing.T) {
 		w.wantLogged("after the repair", map[string]int{warning: 1})
 	})
 }
+
+func TestRule11_RecordsInAnotherOrderAreNoNews(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src := w.startOne()
+		for range 10 {
+			src.report(cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errSource, errPanic}})
+			src.report(cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errPanic, errSource}})
+		}
+		w.wantLogged("after 20 answers", map[string]int{warning: 1})
+	})
+}
+
+func TestRule11_ManyDeadAddressesDoNotFillTheLog(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		all := nodes("me:1")
+		for i := range 600 {
+			all = append(all, cluster.Node(fmt.Sprintf("down%d:1", i)))
+		}
+		w.startOne().report(list(all...))
+		time.Sleep(5 * time.Second)
+		w.wantLogged("after five dials of each", map[string]int{warning: 11})
+	})
+}
