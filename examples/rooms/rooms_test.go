@@ -1,0 +1,118 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+)
+
+const nodes = 4
+
+// startGames starts a cluster in memory. The array has the latest game of each node.
+func startGames(t *testing.T) (*meshtest.Cluster, *[nodes]atomic.Pointer[game]) {
+	t.Helper()
+	games := new([nodes]atomic.Pointer[game])
+	c := meshtest.Start(t, nodes, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+		g, err := newGame(n.Supervisor)
+		if err != nil {
+			t.Fatal(err)
+		}
+		games[n.Index].Store(g)
+		go g.rooms.run(ctx)
+	}})
+	c.Delay(2 * time.Millisecond)
+	return c, games
+}
+
+// play makes the given move of a room, and checks that the room remembers all earlier ones.
+func play(t *testing.T, g *game, name string, number int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	after, err := callOwner(ctx, g.sup, g.play, name, move{name, fmt.Sprint(number % 2)})
+	if err != nil || after.Moves != number {
+		t.Errorf("move %d in %s: got %+v and %v", number, name, after, err)
+	}
+}
+
+func TestRoomsSurviveRestartsAndScaling(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, games := startGames(t)
+		client := games[0].Load() // node 0 stays
+		const idleRooms = 500
+		for i := range idleRooms {
+			play(t, client, fmt.Sprint("idle ", i), 1)
+		}
+
+		var players sync.WaitGroup
+		var done atomic.Bool
+		for i := range 10 {
+			players.Go(func() {
+				for number := 1; !done.Load() && !t.Failed(); number++ {
+					play(t, client, fmt.Sprint("busy ", i), number)
+					time.Sleep(20 * time.Millisecond)
+				}
+			})
+		}
+
+		leave := func(i int) {
+			if err := errors.Join(c.Node(i).Drain(t.Context()), games[i].Load().rooms.waitEmpty(t.Context()), c.Stop(i)); err != nil {
+				t.Error(err)
+			}
+		}
+		for round := range 12 {
+			leave(1 + round%3)
+			c.Restart(1 + round%3)
+			time.Sleep(time.Duration(round) * 15 * time.Millisecond) // so that some restarts overlap
+		}
+
+		var together sync.WaitGroup
+		for i := 1; i < nodes; i++ {
+			together.Go(func() { leave(i) })
+		}
+		together.Wait()
+		for i := 1; i < nodes; i++ {
+			c.Restart(i)
+		}
+		c.WaitConverged()
+
+		done.Store(true)
+		players.Wait()
+		for i := range idleRooms {
+			play(t, client, fmt.Sprint("idle ", i), 2)
+		}
+	})
+}
+
+func TestANewRoomCostsOneRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, games := startGames(t)
+		time.Sleep(time.Second)
+		requests := func() (n int64) {
+			for _, node := range c.Running() {
+				n += node.Status().Traffic.RequestsSent
+			}
+			return n
+		}
+
+		before := requests()
+		for i := range 100 {
+			play(t, games[0].Load(), fmt.Sprint(i), 1)
+		}
+		if n := requests() - before; n > 100 {
+			t.Errorf("100 new rooms cost %d requests", n)
+		}
+
+		g := games[1].Load()
+		if _, err := callOwner(t.Context(), g.sup, g.play, "7", move{"7", "1"}); !errors.Is(err, errNotYourTurn) {
+			t.Errorf("a second move of the same player: %v", err)
+		}
+	})
+}

@@ -1,0 +1,107 @@
+//go:build linux
+
+package members_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
+)
+
+// A roomsCluster runs examples/rooms on each host, and is its load balancer. It never retries.
+type roomsCluster struct {
+	cacheCluster
+
+	binary string
+	moves  atomic.Int64
+}
+
+func (c *roomsCluster) start(i int) {
+	c.t.Helper()
+	host := c.net.Hosts[i]
+	args := append([]string{"-http", ":8080", "-delay", (2 * balancerLag).String()}, addresses(c.net)...)
+	cmd := host.Command(context.Background(), c.binary, args...)
+	cmd.Env = append(os.Environ(), secret)
+	c.nodes[i] = program.Start(c.t, host.IPv4.String(), cmd)
+
+	c.eventually(func() error {
+		_, err := c.get(i, "/readyz")
+		return err
+	})
+	c.serving[i].Store(true)
+}
+
+// play makes the given move of a room through any node, and checks that the room remembers all earlier ones.
+func (c *roomsCluster) play(room string, number int) {
+	i := rand.IntN(size)
+	for !c.serving[i].Load() {
+		i = rand.IntN(size)
+	}
+
+	c.moves.Add(1)
+	response, err := c.client.Post(fmt.Sprintf("http://%s:8080/rooms/%s/%d", c.net.Hosts[i].IPv4, room, number%2), "", nil)
+	if err != nil {
+		c.t.Errorf("move %d in %s: %v", number, room, err)
+		return
+	}
+	defer response.Body.Close()
+
+	var after struct{ Moves int }
+	if err := json.NewDecoder(response.Body).Decode(&after); err != nil || after.Moves != number {
+		c.t.Errorf("move %d in %s: %s, with %d moves", number, room, response.Status, after.Moves)
+	}
+}
+
+func TestRoomsInARollingRestart(t *testing.T) {
+	t.Parallel()
+	c := &roomsCluster{cacheCluster: cacheCluster{t: t, net: hosts.New(t, size)}, binary: filepath.Join(t.TempDir(), "rooms")}
+	c.client = &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: c.net.Hosts[0].Dial}}
+	t.Cleanup(c.client.CloseIdleConnections)
+	command(t, repository, "go", "build", "-buildvcs=false", "-o", c.binary, "./examples/rooms")
+	for i := range size {
+		c.start(i)
+	}
+
+	const idleRooms, busyRooms = 200, 20
+	for room := range idleRooms {
+		c.play(fmt.Sprint("idle", room), 1)
+	}
+
+	var players sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	defer players.Wait()
+	defer cancel()
+	for room := range busyRooms {
+		players.Go(func() {
+			for number := 1; ctx.Err() == nil && !t.Failed(); number++ {
+				c.play(fmt.Sprint("busy", room), number)
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+	}
+
+	restarts := repeats(3, 40)
+	for n := range restarts {
+		i := n % size
+		c.serving[i].Store(false)
+		c.nodes[i].Stop(syscall.SIGTERM)
+		c.start(i)
+	}
+
+	for room := range idleRooms {
+		c.play(fmt.Sprint("idle", room), 2)
+	}
+	t.Logf("%d moves in %d restarts", c.moves.Load(), restarts)
+}
