@@ -66,6 +66,7 @@ func TestKubernetes(t *testing.T) {
 		{"deleted", testDeleted},
 		{"failing probes", testFailingProbes},
 		{"rolling restart", testRollingRestart},
+		{"a balancer in a rollout", testBalancer},
 		{"API server stopped", testStopped},
 		{"API server cut off", testCutOff},
 		{"compaction", testCompaction},
