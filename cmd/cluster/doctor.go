@@ -35,18 +35,20 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 		ok = ok && c.Error == ""
 	}
 
-	var listed []cluster.Node
+	var listed, kept []cluster.Node
 	for _, s := range sources {
 		answer := s.ask(ctx)
 		c := checkSource(s, answer)
 		c.Source = s.name
 		report(c)
-		listed = append(listed, answer.Nodes...)
+		listed, kept = append(listed, answer.Nodes...), append(kept, answer.Keep...)
 	}
-	if len(listed) == 0 {
+	if len(listed)+len(kept) == 0 {
 		return false
 	}
 	slices.Sort(listed)
+	slices.Sort(kept)
+	kept = slices.DeleteFunc(kept, func(n cluster.Node) bool { return slices.Contains(listed, n) })
 
 	secrets, err := readSecrets()
 	if err != nil {
@@ -54,7 +56,7 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 		return false
 	}
 	s := survey{config: mesh.Config{Secrets: secrets, Cluster: os.Getenv("CLUSTER_NAME"), HandshakeTimeout: handshakeFor}}
-	s.run(ctx, slices.Compact(listed))
+	s.run(ctx, slices.Compact(listed), slices.Compact(kept))
 	s.settle(ctx)
 
 	for _, n := range s.nodes {
@@ -133,7 +135,7 @@ func checkSource(s source, a cluster.Answer) check {
 	case a.Err != nil:
 		return problem("source", a.Err, "")
 	case len(a.Nodes) == 0 && len(a.Keep) > 0:
-		return problem("source", fmt.Errorf("it lists %s, but none is ready, and nodes that aren't ready aren't dialled", count(a.Keep)), fixReadiness)
+		return problem("source", fmt.Errorf("it lists %s, but none is ready", count(a.Keep)), "ask their /readyz why")
 	case len(a.Nodes) == 0:
 		err := errors.Join(errors.New("it lists no nodes"), errors.Join(a.Skipped...))
 		return problem("source", err, "start a node; if one is running, "+fixUnlisted(s))

@@ -27,7 +27,7 @@ func (s *survey) checkLinks(src source) []check {
 
 	c := check{Check: "links", Found: "all nodes are linked with each other"}
 	switch {
-	case someFailed && len(members) < 2:
+	case len(members) == 0, someFailed && len(members) < 2:
 		return nil
 	case someFailed:
 		c.Found = fmt.Sprintf("the other %d nodes are linked with each other", len(members))

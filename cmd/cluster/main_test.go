@@ -132,10 +132,10 @@ func TestDoctorExplains(t *testing.T) {
 func TestDoctorAsksTheSource(t *testing.T) {
 	forbidden := `{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"Forbidden","code":403,"message":"no"}`
 	unready := `{"kind":"EndpointSliceList","apiVersion":"discovery.k8s.io/v1","metadata":{"resourceVersion":"1"},"items":[
-		{"metadata":{"name":"web-1"},"endpoints":[{"addresses":["10.0.0.1"],"conditions":{"ready":false}}]}]}`
+		{"metadata":{"name":"web-1"},"endpoints":[{"addresses":["127.0.0.1"],"conditions":{"ready":false}}]}]}`
 	for _, tt := range []struct{ name, url, want string }{
 		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `needs the rule {apiGroups: ["discovery.k8s.io"]`},
-		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready), "set publishNotReadyAddresses: true"},
+		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready) + "&port=1", "none is ready"},
 		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "check the spelling of the names"},
 		{"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "name=wbe.internal. server=127.0.0.1:"},
 		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "set publishNotReadyAddresses: true"},

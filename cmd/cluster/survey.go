@@ -42,9 +42,11 @@ type node struct {
 	addrErr  error        // why the address that it advertises doesn't lead to it
 }
 
-// run observes the listed nodes, and the nodes that those are linked with.
-func (s *survey) run(ctx context.Context, listed []cluster.Node) {
-	s.nodes = s.observeAll(ctx, listed)
+// run observes the listed nodes, those in Keep, and the nodes that any of them is linked with.
+func (s *survey) run(ctx context.Context, listed, kept []cluster.Node) {
+	// A node in Keep may be about to start or have stopped. But if it runs, it can say why it isn't ready.
+	running := slices.DeleteFunc(s.observeAll(ctx, kept), func(n node) bool { return isDialError(n.Err) })
+	s.nodes = append(s.observeAll(ctx, listed), running...)
 	for _, n := range s.observeAll(ctx, s.unlistedPeers()) {
 		n.unlisted = true
 		s.nodes = append(s.nodes, n)

@@ -202,3 +202,20 @@ func TestDoctorFindsANodeWhoseSecretIsRefused(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", other)
 	g.examine(t, "secret "+a[0])
 }
+
+// On Kubernetes, a pod that doesn't join is in Keep. So is one that hasn't started yet, which is no problem.
+func TestDoctorLooksAtNodesInKeep(t *testing.T) {
+	a := startGroup(t, mesh.Config{}, "", "", "the secret of another node").addrs()
+	pods := cluster.Poller{Interval: time.Minute, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+		return cluster.Answer{
+			Nodes: []cluster.Node{cluster.Node(a[0]), cluster.Node(a[1])}, Complete: true,
+			Keep: []cluster.Node{cluster.Node(a[2]), "127.0.0.1:1"},
+		}
+	}}
+
+	var out bytes.Buffer
+	ok := doctor(t.Context(), []source{{strategy: pods}}, &printer{out: &out})
+	if text := out.String(); ok || strings.Count(text, "PROBLEM") != 1 || !strings.Contains(text, "PROBLEM  secret "+a[2]) {
+		t.Errorf("the doctor printed\n%swant only the secret of %s as a problem", text, a[2])
+	}
+}

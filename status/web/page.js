@@ -162,7 +162,7 @@ function describe(row, n) {
     row.detail = "No topology lists it, but this node keeps dialling it for a while.";
   } else if (n.listing === "kept") {
     row.state ??= "not ready";
-    row.detail ??= "It isn’t ready, or it is stopping, so this node doesn’t connect to it.";
+    row.detail ??= "The source says that it isn’t ready, or is stopping. Only a node that is joining dials it.";
   } else if (n.attempts || row.partly) {
     row.state = n.linked ? "partly linked" : "not linked";
     row.problem = true;
@@ -248,7 +248,7 @@ function topology(t) {
     answered && h("p", {}, answered),
     others > 0 && h("details", {}, h("summary", {}, "Listed nodes"), h("code", {}, listed.join(", "))),
     alone && h("p", {}, t.alone && `Alone: ${t.alone}. `, whyAlone[t.strategy.replace("*", "")], " If there should be other nodes, run ", h("code", {}, "cluster doctor"), "."),
-    unready && h("p", {}, "None of them is ready. If pods wait for each other, set publishNotReadyAddresses: true on the headless service."),
+    unready && h("p", {}, "The source says that none of them is ready."),
     t.skipped && h("p", {}, `Skipped: ${t.skipped}`));
 }
 

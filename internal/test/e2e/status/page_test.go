@@ -25,7 +25,7 @@ func TestPage(t *testing.T) {
 		{"a pair is apart", world{nodes: 5, apart: [][2]int{{2, 4}}}, "all 4 others, but the cluster has a problem\n10.0.0.2:4370 and 10.0.0.4:4370 aren’t linked with each other", 4},
 		{"two halves of 50", world{nodes: 50, apart: halves(50)}, "600 pairs of other nodes aren’t linked", 20},
 		{"discovery fails", world{nodes: 3, failing: true}, "Topology web: discovery fails", 2},
-		{"not ready", world{nodes: 3, unready: true}, "No other node is ready", 4},
+		{"not ready", world{nodes: 3, down: 2, unready: true}, "No other node is ready", 4},
 		{"not_ready", world{nodes: 3, state: "not_ready"}, "This node is held back by its program", 2},
 		{"stopping", world{nodes: 3, state: "stopping"}, "This node is stopping", 2},
 		{"alone", world{nodes: 1}, "This node knows no others", 1},

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -97,15 +98,15 @@ func (s *shop) offer(singleton cluster.Singleton, nodes ...int) {
 // expect waits until the page of node i has a headline of that colour, and the texts.
 func (s *shop) expect(name string, i int, colour string, texts ...string) {
 	s.t.Helper()
-	for _, width := range []int64{1000, 375} {
-		p := open(s.t, s.browser, s.urls[i], screen{"light", width})
-		for _, want := range texts {
-			p.await(want, fmt.Sprintf("document.body.innerText.includes(%q)", want))
-		}
-		p.await("a "+colour+" headline", fmt.Sprintf("document.querySelector('h1').className === %q", colour))
-		p.check(fmt.Sprintf("%s-%d", name, width))
-		p.close()
+	p := open(s.t, s.browser, s.urls[i], screen{"light", 1000})
+	defer p.close()
+	for _, want := range texts {
+		p.await(want, fmt.Sprintf("document.body.innerText.includes(%q)", want))
 	}
+	p.await("a "+colour+" headline", fmt.Sprintf("document.querySelector('h1').className === %q", colour))
+	p.check(name + "-1000")
+	p.do(chromedp.EmulateViewport(375, 800))
+	p.check(name + "-375")
 }
 
 func TestRolesAndSingletons(t *testing.T) {
