@@ -6,8 +6,8 @@ replace github.com/libcluster-go/cluster => ../..
 
 require (
 	github.com/hashicorp/go-hclog v1.6.3 // indirect
-	github.com/hashicorp/raft v1.8.0
-	github.com/hashicorp/raft-boltdb/v2 v2.3.0 // v2.3.1 is incompatible with go-metrics v0.7.0, which raft v1.8.0 needs
+	github.com/hashicorp/raft v1.7.3
+	github.com/hashicorp/raft-boltdb/v2 v2.3.0
 	github.com/libcluster-go/cluster v0.1.0
 	go.etcd.io/bbolt v1.5.0
 )
@@ -18,7 +18,7 @@ require (
 	github.com/fatih/color v1.13.0 // indirect
 	github.com/hashicorp/errwrap v1.1.0 // indirect
 	github.com/hashicorp/go-immutable-radix v1.3.1 // indirect
-	github.com/hashicorp/go-metrics v0.7.0 // indirect
+	github.com/hashicorp/go-metrics v0.5.4 // indirect
 	github.com/hashicorp/go-msgpack/v2 v2.1.5 // indirect
 	github.com/hashicorp/go-sockaddr v1.0.7 // indirect
 	github.com/hashicorp/golang-lru v1.0.2 // indirect

@@ -7,7 +7,9 @@
 //	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:0 go run . -name c
 //
 // The first start needs all three. After that, stop any node, and the other two continue. The
-// leader logs errors until it is back.
+// leader logs errors until it is back. Wait 11 seconds after its return before you stop the next,
+// because Raft takes that long to resume sending it entries. A real program should wait until
+// the node has caught up.
 //
 // Configuration says who the voters are; discovery only says where they are. Give all
 // nodes the same -voters, such as the pod names of a StatefulSet. Use each name for only
