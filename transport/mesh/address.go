@@ -87,7 +87,7 @@ func (m *Mesh) hello(conn net.Conn, kind auth.Kind) *wire.Hello {
 func (m *Mesh) warnOfGuess(addr string, err error) {
 	var netErr net.Error
 	timedOut := errors.As(err, &netErr) && netErr.Timeout()
-	noRoute := errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH)
+	noRoute := socket.Is(err, syscall.EHOSTUNREACH) || socket.Is(err, syscall.ENETUNREACH)
 	if !timedOut && !noRoute {
 		return
 	}

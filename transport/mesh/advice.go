@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 )
 
 // Advice explains what an error from [Mesh.Connect] usually means, and what to do about it. It also
@@ -38,9 +39,9 @@ func Advice(err error) string {
 		return "the network and the secret are fine, but one of the two nodes refuses the link: the error has its reason"
 	case dialing && op.Timeout():
 		return "the host is down, or a firewall drops the packets: allow TCP to that port from every node"
-	case errors.Is(err, syscall.EHOSTUNREACH) || errors.Is(err, syscall.ENETUNREACH):
+	case socket.Is(err, syscall.EHOSTUNREACH) || socket.Is(err, syscall.ENETUNREACH):
 		return "the host is down or on another network, or a firewall rejects the packets: check the address, and allow TCP to that port from every node"
-	case errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.Errno(10061)): // WSAECONNREFUSED on Windows
+	case socket.Is(err, syscall.ECONNREFUSED):
 		return "nothing listens there, or a firewall rejects the connection: start the node; if it is running, check where it listens (for a mesh, CLUSTER_BIND), and that the source gives that port"
 	case errors.Is(err, ErrHandshakeTime) || own && errors.Is(err, context.DeadlineExceeded):
 		return "the program doesn't answer in time: check that it is a node, and isn't stopped or overloaded; otherwise try a lower MTU"

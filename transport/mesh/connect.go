@@ -305,7 +305,7 @@ func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
 	switch code := codeOf(err); {
 	case m.ctx.Err() != nil || code == CodeDuplicate || code == CodeSelf || code == CodeCluster:
 		return // harmless, or logged elsewhere
-	case errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET):
+	case errors.Is(err, io.EOF) || socket.Is(err, syscall.ECONNRESET):
 		return // a health check
 	case code != CodeNone:
 		msg += ": " + code.String()

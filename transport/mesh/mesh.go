@@ -143,7 +143,7 @@ func (m *Mesh) listen(network network) error {
 	listener, err := network.listen(m.ctx, bind)
 	if err != nil {
 		advice := "want an address of this machine"
-		if errors.Is(err, syscall.EADDRINUSE) {
+		if socket.Is(err, syscall.EADDRINUSE) {
 			advice = "choose another port, or 0 for a free one"
 		}
 		return fmt.Errorf("mesh: Config.Bind %q can't be listened on; %s: %w", m.cfg.Bind, advice, err)

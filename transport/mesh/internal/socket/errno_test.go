@@ -1,0 +1,23 @@
+package socket
+
+import (
+	"net"
+	"os"
+	"syscall"
+	"testing"
+)
+
+func TestIsKnowsTheNumbersOfWindows(t *testing.T) {
+	wrap := func(errno syscall.Errno) error { return &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", errno)} }
+	numbers := map[syscall.Errno]syscall.Errno{ // from winerror.h
+		10048: syscall.EADDRINUSE, 10051: syscall.ENETUNREACH, 10054: syscall.ECONNRESET,
+		10061: syscall.ECONNREFUSED, 10065: syscall.EHOSTUNREACH,
+	}
+	for winsock, errno := range numbers {
+		for _, target := range numbers {
+			if want := errno == target; Is(wrap(winsock), target) != want || Is(wrap(errno), target) != want {
+				t.Errorf("%d and %d: want a match with %d to be %t", winsock, errno, target, want)
+			}
+		}
+	}
+}
