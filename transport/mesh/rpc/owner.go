@@ -15,7 +15,7 @@ import (
 const (
 	// The header and the code are part of the protocol; see SPEC.md of package mesh.
 	ownerHeader  = "owner-of"
-	codeNotOwner = mesh.ErrorCode("not_owner")
+	codeNotOwner = mesh.ErrorCode("$not_owner")
 
 	// The pause between two attempts doubles. Nodes usually agree again within a round trip.
 	firstPause = 2 * time.Millisecond
@@ -60,12 +60,13 @@ func (m Method[In, Out]) askOwner(
 	ctx context.Context, c Cluster, key string, data []byte, options []mesh.SendOption,
 ) ([]byte, error) {
 	owner, err := m.owner(c, key)
+	if err != nil && m.Role != "" {
+		err = fmt.Errorf("among the members with the role %q: %w", m.Role, err)
+	}
 	if err != nil {
 		return nil, unhandledError{err}
 	}
 
-	// The code must not reach the caller. If that is a responder and returned it, its own caller would
-	// repeat a request that was handled.
 	reply, err := c.Mesh().Request(ctx, owner.Node, m.Name, data, options...)
 	if errors.Is(err, codeNotOwner) {
 		return nil, unhandledError{fmt.Errorf("%w: %s", ErrNotOwner, owner.Node)}

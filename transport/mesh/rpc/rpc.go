@@ -18,6 +18,7 @@ package rpc
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 
 	"github.com/libcluster-go/cluster"
@@ -62,8 +63,11 @@ func (m Method[In, Out]) codec() Codec {
 }
 
 // Serve makes f answer the method's calls on this node, and replaces the previous function. Nil
-// removes it. f is called like a [mesh.Responder]; [Request] tells it who is calling. A request that
+// removes it. f is called like a [mesh.Responder]; [Incoming] tells it who is calling. A request that
 // can't be decoded fails without calling f. The error is that of [mesh.Mesh.Respond].
+//
+// The error code "$not_owner" is reserved for refusing a call of [Method.CallOwner]. If f returns it,
+// the caller gets only the error's text.
 func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, error), options ...mesh.Option) error {
 	if f == nil {
 		return c.Mesh().Respond(m.Name, nil)
@@ -74,28 +78,39 @@ func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, erro
 			return nil, codeNotOwner
 		}
 
-		var in In
-		if err := m.codec().Unmarshal(msg.Data, &in); err != nil {
-			return nil, fmt.Errorf("rpc: decoding the request to %s: %w", m.Name, err)
+		reply, err := m.answer(context.WithValue(ctx, requestKey{}, msg), msg.Data, f)
+		if errors.Is(err, codeNotOwner) { // the caller would repeat a request that was handled
+			err = errors.New(err.Error())
 		}
-		out, err := f(context.WithValue(ctx, requestKey{}, msg), in)
-		if err != nil {
-			return nil, err
-		}
-
-		reply, err := m.codec().Marshal(&out)
-		if err != nil {
-			return nil, fmt.Errorf("rpc: encoding the reply of %s: %w", m.Name, err)
-		}
-		return reply, nil
+		return reply, err
 	}, options...)
+}
+
+// answer decodes a request, passes it to f, and encodes the reply.
+func (m Method[In, Out]) answer(
+	ctx context.Context, data []byte, f func(context.Context, In) (Out, error),
+) ([]byte, error) {
+	var in In
+	if err := m.codec().Unmarshal(data, &in); err != nil {
+		return nil, fmt.Errorf("rpc: decoding the request to %s: %w", m.Name, err)
+	}
+	out, err := f(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+
+	reply, err := m.codec().Marshal(&out)
+	if err != nil {
+		return nil, fmt.Errorf("rpc: encoding the reply of %s: %w", m.Name, err)
+	}
+	return reply, nil
 }
 
 type requestKey struct{}
 
-// Request returns the request that a function given to [Method.Serve] is answering, with its sender,
+// Incoming returns the request that a function given to [Method.Serve] is answering, with its sender,
 // headers and certificate. For any other context, it returns the zero Message.
-func Request(ctx context.Context) mesh.Message {
+func Incoming(ctx context.Context) mesh.Message {
 	msg, _ := ctx.Value(requestKey{}).(mesh.Message)
 	return msg
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -83,7 +84,7 @@ func TestCall(t *testing.T) {
 			a, b := pair(t, mesh.Config{})
 			method := rpc.Method[string, string]{Name: "m", Codec: codec}
 			must(t, method.Serve(b, func(ctx context.Context, in string) (string, error) {
-				r := rpc.Request(ctx)
+				r := rpc.Incoming(ctx)
 				return fmt.Sprintln(in, r.From, r.Header["k"], string(r.Data)), nil
 			}))
 
@@ -156,7 +157,7 @@ func TestCallOwnerRepeatsUntilTheOwnerTakesIt(t *testing.T) {
 }
 
 func TestCallOwnerNeverRunsTwice(t *testing.T) {
-	const errOwn = mesh.ErrorCode("own")
+	const errOwn = mesh.ErrorCode("not_owner")
 	method, inner := rpc.Method[int, string]{Name: "m"}, rpc.Method[int, string]{Name: "inner"}
 	for name, tt := range map[string]struct {
 		do   func(ctx context.Context, a, b *node) error
@@ -165,6 +166,9 @@ func TestCallOwnerNeverRunsTwice(t *testing.T) {
 		"it fails":      {func(context.Context, *node, *node) error { return errOwn }, errOwn},
 		"it panics":     {func(context.Context, *node, *node) error { panic("test panic") }, mesh.ErrPanicked},
 		"its link ends": {func(ctx context.Context, _, b *node) error { b.host.Crash(); return ctx.Err() }, mesh.ErrDown},
+		"it returns the reserved code": {func(context.Context, *node, *node) error {
+			return fmt.Errorf("wrapped: %w", mesh.ErrorCode("$not_owner"))
+		}, nil},
 		"its own call is refused": {func(ctx context.Context, a, b *node) error {
 			b.sees(a)
 			defer b.sees(b)
@@ -209,6 +213,11 @@ func TestOwnerAmongARole(t *testing.T) {
 			if fmt.Sprint(owners) != want {
 				t.Errorf("role %q: got the owners %v, want %s", role, owners, want)
 			}
+		}
+
+		_, err := rpc.Method[int, string]{Name: "m", Role: "wroker"}.CallOwner(within(t, time.Second), a, "key", 0)
+		if !errors.Is(err, cluster.ErrNoOwner) || !strings.Contains(err.Error(), "wroker") {
+			t.Errorf("got %v, want ErrNoOwner with the role", err)
 		}
 	})
 }
