@@ -183,6 +183,60 @@ func TestForgeryEndsWithItsLink(t *testing.T) {
 	})
 }
 
+// While two nodes are apart, a member links with one of them under the other's instance.
+func TestBorrowedInstance(t *testing.T) {
+	for _, name := range []string{"bad@10.0.1.2:4370", "10.0.0.2:4370"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, mesh.Config{})
+			c.Network.Cut("10.0.1.1", "10.0.0.2")
+			far := join(t, c, Config{Node: "far@10.0.1.1:4370"}) // knows the victim only from relays
+			victim := far.Members()[1]
+			c.Cut(0, 1)
+			time.Sleep(15 * time.Second)
+
+			bad := start(t, c, "10.0.1.2", Config{Node: name, Instance: victim.Instance})
+			must(t, bad.Connect("10.0.0.1:4370"))
+			bad.SendAll(Record, forge(2, "yes"))
+			if synctest.Wait(); recordOf(c.Node(0), bad).State != transport.Stopping {
+				t.Fatalf("%s: setup: got %+v, want the forgery", name, recordOf(c.Node(0), bad))
+			}
+			bad.Close()
+
+			c.Network.Restore("10.0.0.1", "10.0.0.2")
+			time.Sleep(time.Minute)
+			must(t, c.Node(1).Mesh().SetMeta(map[string]string{"own": "word"}))
+			time.Sleep(time.Second)
+			if got := recordOf(c.Node(0), bad); got.State != transport.Ready || got.Meta["own"] != "word" {
+				t.Errorf("%s: got %+v, want the victim's own record", name, got)
+			}
+			if got := far.Members()[1].Record; !strings.Contains(got, "word") {
+				t.Errorf("%s: the relayed record is %q, want the victim's own", name, got)
+			}
+		})
+	}
+}
+
+// A node that has moved is in some lists under its old name. Nodes must not waver between the two.
+func TestMemberWithTwoNames(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, mesh.Config{})
+		moved := &Peer{Config: Config{Instance: strings.Repeat("m", 16)}}
+		peers := []*Peer{join(t, c, Config{Node: "a@10.0.1.1:4370"}), join(t, c, Config{Node: "b@10.0.1.2:4370"})}
+		for i, p := range peers {
+			p.SendAll(Digest, strings.Repeat("x", 16)+U32(1))
+			p.SendAll(Peers, List(moved.Instance+String(fmt.Sprintf("10.9.0.%d:4370", 1+i))))
+		}
+		synctest.Wait()
+
+		for i := range 100 {
+			must(t, c.Node(0).Mesh().SetMeta(map[string]string{"change": fmt.Sprint(i)}))
+			if got := recordOf(c.Node(0), moved); got.Node != "10.9.0.2:4370" || got.Reporters != 2 {
+				t.Fatalf("got %+v, want the greater name and both reporters", got)
+			}
+		}
+	})
+}
+
 func TestInventedMembers(t *testing.T) {
 	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
 		t.Helper()

@@ -15,6 +15,7 @@ type link struct {
 	queue          chan []byte
 	end            context.CancelFunc
 
+	record string // the last one on this link
 	digest string
 	list   map[string]string // nodes by instance
 	relays map[string]string // records by instance

@@ -33,19 +33,24 @@ func startCluster(t *testing.T, config mesh.Config) *meshtest.Cluster {
 	return meshtest.Start(t, 3, meshtest.Options{Mesh: config})
 }
 
-// join starts a peer that knows only the cluster's first node.
-func join(t *testing.T, c *meshtest.Cluster, config specpeer.Config) *specpeer.Peer {
+// start starts a peer without links on a new host.
+func start(t *testing.T, c *meshtest.Cluster, ip string, config specpeer.Config) *specpeer.Peer {
 	t.Helper()
-	node := transport.Node(config.Node)
-	network := c.Network.Boot(node.Host()).Config(mesh.Config{}).Network
-	listener, err := network.Listen(t.Context(), node.Addr())
+	network := c.Network.Boot(ip).Config(mesh.Config{}).Network
+	listener, err := network.Listen(t.Context(), ip+":4370")
 	must(t, err)
 
 	config.Listener, config.Dial, config.Secret = listener, network.Dial, secret
 	p, err := specpeer.Start(config)
 	must(t, err)
 	t.Cleanup(p.Close)
+	return p
+}
 
+// join starts a peer that knows only the cluster's first node.
+func join(t *testing.T, c *meshtest.Cluster, config specpeer.Config) *specpeer.Peer {
+	t.Helper()
+	p := start(t, c, transport.Node(config.Node).Host(), config)
 	must(t, p.Connect(c.Node(0).Mesh().Self().Addr()))
 	time.Sleep(3 * time.Second)
 	return p

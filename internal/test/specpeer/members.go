@@ -26,8 +26,11 @@ func (p *Peer) ownList() (list map[string]string, digest string) {
 }
 
 func (p *Peer) takeRecord(l *link, record string) {
-	if old, ok := p.records[l.instance]; !ok || revisionOf(record) > revisionOf(old) {
-		p.records[l.instance] = record
+	if l.record == "" || revisionOf(record) > revisionOf(l.record) {
+		l.record = record
+	}
+	if old, ok := p.records[l.instance]; !ok || l.digest != "" || revisionOf(l.record) > revisionOf(old) {
+		p.records[l.instance] = l.record
 	}
 }
 
@@ -35,7 +38,7 @@ func (p *Peer) takeRecord(l *link, record string) {
 func (p *Peer) takeNews(l *link, kind int, r *reader) {
 	switch kind {
 	case Digest:
-		l.digest = r.take(16)
+		l.digest, p.records[l.instance] = r.take(16), l.record
 		if list, digest := p.ownList(); digest == l.digest {
 			l.setList(list)
 		}
@@ -96,7 +99,7 @@ func (p *Peer) update(l *link, known map[string]uint64) {
 		record := p.records[instance]
 		missing := l.list != nil && l.list[instance] == ""
 		outdated := known != nil && known[instance] < revisionOf(record)
-		if instance != l.instance && (missing || outdated) && l.sentRelays[instance] < revisionOf(record) {
+		if instance != l.instance && (missing || outdated) && l.sentRelays[instance] != revisionOf(record) {
 			l.sentRelays[instance] = revisionOf(record)
 			l.send(Relay, instance+Block(record)+p.Growth)
 		}

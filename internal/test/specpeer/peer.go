@@ -7,6 +7,7 @@
 package specpeer
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -24,6 +25,8 @@ type Config struct {
 	Listener net.Listener
 	Dial     func(ctx context.Context, addr string) (net.Conn, error)
 	Secret   string
+	// Instance has 16 bytes. Empty means a random one.
+	Instance string
 
 	// Growth is appended to everything that may grow. If it isn't empty, each link also gets a frame
 	// of an unknown type.
@@ -35,7 +38,6 @@ type Config struct {
 // A Peer is a member. Its methods may be called from any goroutine.
 type Peer struct {
 	Config
-	Instance string
 
 	ctx     context.Context //nolint:containedctx // ends with Close
 	cancel  context.CancelFunc
@@ -45,7 +47,7 @@ type Peer struct {
 	mu        sync.Mutex
 	record    string
 	links     map[string]*link  // by instance
-	records   map[string]string // the last one from each instance itself
+	records   map[string]string // the one that counts of those from each instance itself
 	slots     map[string]bool
 	dialling  map[string]bool // by address
 	published []string
@@ -58,8 +60,9 @@ func Start(c Config) (*Peer, error) {
 		return nil, err
 	}
 
+	c.Instance = cmp.Or(c.Instance, rand.Text()[:16])
 	p := &Peer{
-		Config: c, Instance: rand.Text()[:16], tls: config, record: strings.Repeat("\x00", 18) + c.Growth,
+		Config: c, tls: config, record: strings.Repeat("\x00", 18) + c.Growth,
 		links: map[string]*link{}, records: map[string]string{}, slots: map[string]bool{}, dialling: map[string]bool{},
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())

@@ -117,8 +117,8 @@ func count[K comparable](counters map[K]int, key K, n int) bool {
 
 func (v *View) takeDigest(p *peer, payload []byte) {
 	digest, agreed := wire.Digest(payload), v.differ == 0
-	if p.links == 0 && v.bestRecord(p.id) != p.record {
-		v.noteNews() // its own record counts from now on
+	if p.links == 0 {
+		v.takeOwnWord(p)
 	}
 	p.links = int(min(max(binary.BigEndian.Uint32(payload[len(digest):]), 1), wire.MaxFrame))
 	if digest == p.digest {

@@ -47,11 +47,34 @@ func (v *View) takeListed(p *peer, payload []byte) {
 
 func (v *View) takeRecord(p *peer, payload []byte) error {
 	record, err := wire.DecodeRecord(payload)
-	if err != nil || record.Revision <= p.record.Revision {
+	if err != nil || record.Revision <= p.latest.Revision {
 		return err
 	}
 
-	p.record, v.encodedSync = record, nil
+	p.latest = record
+	if record.Revision >= p.record.Revision {
+		v.setPeerRecord(p)
+	}
+	return nil
+}
+
+// takeOwnWord is called at a link's first digest. From then on, only this link's records count. An
+// earlier link proves nothing, because any member may have used that instance for it.
+func (v *View) takeOwnWord(p *peer) {
+	if v.bestRecord(p.id) != p.latest {
+		v.setPeerRecord(p)
+	}
+}
+
+// setPeerRecord makes the latest record of a peer's link the one that counts.
+func (v *View) setPeerRecord(p *peer) {
+	if p.latest != p.record && p.latest.Revision <= p.record.Revision {
+		for _, other := range v.peers {
+			delete(other.sentRelays, p.id) // the revision doesn't show that they need another relay
+		}
+	}
+
+	p.record, v.encodedSync = p.latest, nil
 	v.dropOldRelays(p)
 	v.noteNews()
 
@@ -59,7 +82,6 @@ func (v *View) takeRecord(p *peer, payload []byte) error {
 	if v.differ > 0 && !v.Scheduled() {
 		v.Schedule()
 	}
-	return nil
 }
 
 func (v *View) takeRelay(p *peer, payload []byte) error {
@@ -73,6 +95,9 @@ func (v *View) takeRelay(p *peer, payload []byte) error {
 		return nil
 	}
 	if own := v.ownWord(id); own != nil && own.Revision >= record.Revision {
+		if p.relays[id] != nil { // a sender's new relay always ends its old one
+			v.setRelay(p, id, nil)
+		}
 		return nil
 	}
 
@@ -89,8 +114,8 @@ func (v *View) takeRelay(p *peer, payload []byte) error {
 
 // setRelay replaces what a peer has relayed about an instance. Nil deletes it.
 func (v *View) setRelay(p *peer, id wire.Instance, record *wire.Record) {
-	before := v.bestRecord(id)
-	if old := p.relays[id]; old != nil {
+	before, old := v.bestRecord(id), p.relays[id]
+	if old != nil {
 		p.relaySize -= old.Size()
 		delete(p.relays, id)
 	}
@@ -104,7 +129,7 @@ func (v *View) setRelay(p *peer, id wire.Instance, record *wire.Record) {
 	}
 
 	// Several peers relay the same revision, and only the first one is news.
-	if after := v.bestRecord(id); after.Revision != before.Revision || after != before && record == nil {
+	if after := v.bestRecord(id); after.Revision != before.Revision || after != before && before == old {
 		v.noteNews()
 	}
 }

@@ -84,7 +84,8 @@ type View struct {
 type peer struct {
 	id      wire.Instance
 	link    Link
-	record  *wire.Record // the latest that it has sent about itself
+	latest  *wire.Record // the latest that it has sent about itself on this link
+	record  *wire.Record // the same, or until the first digest a higher revision from its former link
 	omitsUs bool         // its sources don't list this node
 
 	digest  wire.Digest
@@ -136,7 +137,7 @@ func (v *View) Rename(n transport.Node) { v.setOwn(v.self, n) }
 
 // AddPeer notes a new link. sent is the hello that the peer has got from this node.
 func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
-	p := &peer{id: h.Instance, link: l, record: &h.Record, sentRevision: sent.Revision}
+	p := &peer{id: h.Instance, link: l, latest: &h.Record, record: &h.Record, sentRevision: sent.Revision}
 	if f := v.former[p.id]; f != nil && f.record.Revision > h.Revision {
 		p.record = f.record // the old link has overtaken the handshake
 	}
