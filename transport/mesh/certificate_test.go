@@ -340,6 +340,34 @@ func TestGetConfigForClient(t *testing.T) {
 	}
 }
 
+// go-spiffe's MTLSServerConfig sets just these three fields.
+func TestServerConfigServesBothRoles(t *testing.T) {
+	t.Parallel()
+	ca := newAuthority(t)
+	server := func(name string) *Mesh {
+		cert := ca.certificate(t, name)
+		return listen(t, withTLS(&tls.Config{
+			ClientAuth:     tls.RequireAnyClientCert,
+			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &cert, nil },
+			VerifyPeerCertificate: func(raw [][]byte, _ [][]*x509.Certificate) error {
+				leaf, err := x509.ParseCertificate(raw[0])
+				if err == nil && leaf.VerifyHostname("stranger") == nil {
+					err = errors.New("not authorized")
+				}
+				return err
+			},
+		}))
+	}
+
+	a, stranger := server("a"), server("stranger")
+	connect(t, a, server("b"))
+	for from, to := range map[*Mesh]*Mesh{a: stranger, stranger: a} {
+		if err := from.Connect(t.Context(), to.Self()); !refusedWith(CodeTLS)(err) {
+			t.Errorf("got %v, want a refused certificate", err)
+		}
+	}
+}
+
 // An error from a callback of Config.TLS is a refusal, too.
 func TestLocalVerificationFailureIsARefusal(t *testing.T) {
 	ours := newAuthority(t)

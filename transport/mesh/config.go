@@ -52,8 +52,9 @@ type Config struct {
 	// VerifyPeerCertificate, which then replaces RootCAs, and ClientCAs if that is nil. To change
 	// certificates at run time, use GetCertificate, GetClientCertificate and GetConfigForClient. If
 	// GetClientCertificate is the only source, it serves both roles; so go-spiffe's
-	// tlsconfig.MTLSClientConfig works as it is. No callback replaces RootCAs; to change authorities
-	// at run time, verify in VerifyConnection instead.
+	// tlsconfig.MTLSClientConfig works as it is. So does its MTLSServerConfig: with RequireAnyClientCert
+	// and neither RootCAs nor ClientCAs, the callback verifies in both roles. No callback returns
+	// RootCAs; to change authorities at run time, verify in VerifyConnection instead.
 	//
 	// Without VerifyPeer, every certificate of these authorities makes its holder a member. Don't
 	// name an authority that also signs for other services.

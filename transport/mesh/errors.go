@@ -88,20 +88,21 @@ func (e *NodeError) Unwrap() error { return e.Err }
 //
 //	const ErrSoldOut = mesh.ErrorCode("sold_out")
 //
-// A code has 1 to 255 bytes; any other arrives only as text.
+// A code has 1 to 255 bytes; any other arrives only as text. Codes that begin with "$" are reserved
+// for this library.
 type ErrorCode string
 
-func (c ErrorCode) Error() string { return string(c) }
+func (c ErrorCode) Error() string { return wire.Printable(string(c)) }
 
 // A RemoteError is an error that another node's responder returned.
 type RemoteError struct {
 	// Code is the first [ErrorCode] that the error wraps, or empty.
 	Code ErrorCode
-	// Text is the error's text, truncated to 1 KiB.
+	// Text is the error's text, truncated to 1 KiB. It may have control characters, which Error replaces.
 	Text string
 }
 
-func (e *RemoteError) Error() string { return "mesh: the responder failed: " + e.Text }
+func (e *RemoteError) Error() string { return "mesh: the responder failed: " + wire.Printable(e.Text) }
 
 // Unwrap returns the code, or nil if there is none. So a responder that returns the error of its own
 // request passes the code on.

@@ -217,3 +217,20 @@ func TestRequestsAcrossAReconnect(t *testing.T) {
 		})
 	}
 }
+
+func TestRemoteErrorIsPrintable(t *testing.T) {
+	const text = "a\nb\x1b[2J"
+	a, b := listen(t, nil), listen(t, nil)
+	connect(t, a, b)
+	must(t, b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, errors.New(text) }))
+
+	_, err := a.Request(t.Context(), b.Self(), "s", nil)
+	if remote, ok := errors.AsType[*RemoteError](err); !ok || remote.Text != text {
+		t.Fatalf("got %#v, want a RemoteError with the responder's text", err)
+	}
+	for _, err := range []error{err, ErrorCode(text)} {
+		if strings.ContainsAny(err.Error(), "\n\x1b") {
+			t.Errorf("%q has control characters", err)
+		}
+	}
+}

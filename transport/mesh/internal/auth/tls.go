@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
@@ -40,6 +41,7 @@ func (a *Authenticator) explain(err error) error {
 
 // CheckTLS rejects a configuration that can't work or would accept unverified peers.
 func CheckTLS(c *tls.Config) error {
+	c = forBothRoles(c)
 	if c.GetConfigForClient == nil { // otherwise its results are checked
 		if err := checkAccepting("Config.TLS", c); err != nil {
 			return err
@@ -72,6 +74,27 @@ func checkVerifying(name string, c *tls.Config, field string, authorities *x509.
 	return nil
 }
 
+// forBothRoles returns a copy of a configuration. If that is a server's in which only a callback
+// verifies, such as go-spiffe's, the copy dials with the same callback and certificate.
+func forBothRoles(c *tls.Config) *tls.Config {
+	c = c.Clone()
+	hasCallback := c.VerifyPeerCertificate != nil || c.VerifyConnection != nil
+	if c.ClientAuth != tls.RequireAnyClientCert || !hasCallback || c.RootCAs != nil || c.ClientCAs != nil {
+		return c
+	}
+
+	c.InsecureSkipVerify = true
+	if get := c.GetCertificate; get != nil && len(c.Certificates) == 0 && c.GetClientCertificate == nil {
+		c.GetClientCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			cert, err := get(&tls.ClientHelloInfo{
+				SignatureSchemes: info.SignatureSchemes, SupportedVersions: []uint16{tls.VersionTLS13},
+			})
+			return cmp.Or(cert, &tls.Certificate{}), err // a server's callback may return nil
+		}
+	}
+	return c
+}
+
 // restrict applies the settings that all connections of a mesh share.
 func restrict(c *tls.Config) *tls.Config {
 	c.MinVersion, c.MaxVersion = tls.VersionTLS13, tls.VersionTLS13
@@ -84,7 +107,7 @@ func restrict(c *tls.Config) *tls.Config {
 // harden returns a copy of the user's configuration in which both sides verify certificates,
 // whatever its callbacks return later.
 func harden(c *tls.Config) *tls.Config {
-	c = restrict(c.Clone())
+	c = restrict(forBothRoles(c))
 	c.ClientAuth = tls.RequireAndVerifyClientCert
 	if c.ClientCAs == nil { // allowed only if a callback decides
 		c.ClientAuth = tls.RequireAnyClientCert

@@ -8,7 +8,9 @@ import (
 )
 
 func TestIsKnowsTheNumbersOfWindows(t *testing.T) {
-	wrap := func(errno syscall.Errno) error { return &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", errno)} }
+	wrap := func(errno syscall.Errno) error {
+		return &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", errno)}
+	}
 	numbers := map[syscall.Errno]syscall.Errno{ // from winerror.h
 		10048: syscall.EADDRINUSE, 10051: syscall.ENETUNREACH, 10054: syscall.ECONNRESET,
 		10061: syscall.ECONNREFUSED, 10065: syscall.EHOSTUNREACH,
