@@ -121,7 +121,7 @@ func TestDoctorExplains(t *testing.T) {
 		"set the MTU":                          explain(errLongPackets),
 		"stopped or overloaded":                explain(&mesh.NodeError{Op: "connect", Err: mesh.ErrHandshakeTime}),
 		"a firewall rejects the packets":       explain(&net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}),
-		"read its log":                         explain(mesh.ErrHungUp),
+		"read its log":                         explain(os.ErrClosed),
 	} {
 		if !strings.Contains(c.Fix, want) || c.Error == "" {
 			t.Errorf("%+v; want a fix with %q", c, want)

@@ -11,32 +11,32 @@ import (
 // maxEvents is how many events are remembered.
 const maxEvents = 200
 
-// An Event is an entry in the page's history. Only the first of repeated failures is recorded.
-type Event struct {
+// An event is an entry in the page's history. Only the first of repeated failures is recorded.
+type event struct {
 	Time     time.Time    `json:"time"`
-	Type     EventType    `json:"type"`
+	Type     eventType    `json:"type"`
 	Node     cluster.Node `json:"node,omitempty"`
 	Topology string       `json:"topology,omitempty"` // empty if no topology lists the node
 	Error    string       `json:"error,omitempty"`    // the error, or why a node was disconnected
 }
 
-// An EventType is the kind of an [Event].
-type EventType string
+// An eventType is the kind of an event.
+type eventType string
 
 // The types of events.
 const (
-	Connected        EventType = "connected"
-	Disconnected     EventType = "disconnected"
-	ConnectFailed    EventType = "connect_failed"
-	DisconnectFailed EventType = "disconnect_failed"
-	DiscoveryFailed  EventType = "discovery_failed" // the topology's source can't be asked
-	Missed           EventType = "missed"           // some events were lost, because there were too many
+	connected        eventType = "connected"
+	disconnected     eventType = "disconnected"
+	connectFailed    eventType = "connect_failed"
+	disconnectFailed eventType = "disconnect_failed"
+	discoveryFailed  eventType = "discovery_failed" // the topology's source can't be asked
+	missed           eventType = "missed"           // some events were lost, because there were too many
 )
 
 // recent is a list of the latest events.
 type recent struct {
 	mu     sync.Mutex
-	events []Event
+	events []event
 }
 
 func (r *recent) follow(events <-chan cluster.Event) {
@@ -50,33 +50,33 @@ func (r *recent) follow(events <-chan cluster.Event) {
 	}
 }
 
-func (r *recent) list() []Event {
+func (r *recent) list() []event {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return append([]Event{}, r.events...)
+	return append([]event{}, r.events...)
 }
 
 // describe returns the event without its time, or nothing if it isn't worth showing.
-func describe(e cluster.Event) Event {
+func describe(e cluster.Event) event {
 	switch e := e.(type) {
 	case cluster.NodeConnected:
-		return Event{Type: Connected, Node: e.Node, Topology: e.Topology}
+		return event{Type: connected, Node: e.Node, Topology: e.Topology}
 	case cluster.NodeDisconnected:
-		return Event{Type: Disconnected, Node: e.Node, Topology: e.Topology, Error: e.Cause.Error()}
+		return event{Type: disconnected, Node: e.Node, Topology: e.Topology, Error: e.Cause.Error()}
 	case cluster.ConnectFailed:
 		if e.Attempt == 1 {
-			return Event{Type: ConnectFailed, Node: e.Node, Topology: e.Topology, Error: e.Err.Error()}
+			return event{Type: connectFailed, Node: e.Node, Topology: e.Topology, Error: e.Err.Error()}
 		}
 	case cluster.DisconnectFailed:
 		if e.Attempt == 1 {
-			return Event{Type: DisconnectFailed, Node: e.Node, Topology: e.Topology, Error: e.Err.Error()}
+			return event{Type: disconnectFailed, Node: e.Node, Topology: e.Topology, Error: e.Err.Error()}
 		}
 	case cluster.StrategyFailed:
 		if e.Failures == 1 {
-			return Event{Type: DiscoveryFailed, Topology: e.Topology, Error: e.Err.Error()}
+			return event{Type: discoveryFailed, Topology: e.Topology, Error: e.Err.Error()}
 		}
 	case cluster.Lagged:
-		return Event{Type: Missed, Error: fmt.Sprintf("%d events were missed", e.N)}
+		return event{Type: missed, Error: fmt.Sprintf("%d events were missed", e.N)}
 	}
-	return Event{}
+	return event{}
 }

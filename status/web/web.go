@@ -7,7 +7,8 @@
 //
 //   - /debug/cluster/ is a page that updates live. It shows the nodes with their roles, why any of
 //     them isn't ready or linked, and where each singleton runs.
-//   - /debug/cluster/status.json is a [Status] as JSON.
+//   - /debug/cluster/status.json is a [cluster.Status] as JSON. Its additional keys "cluster", "time" and
+//     "events" are for the page, and may change.
 //   - /debug/cluster/readyz answers 200 while this node is ready. Otherwise it answers 503 with the
 //     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it
 //     also answers 503 while fewer than two members are ready, counting this node.
@@ -49,8 +50,8 @@ import (
 //go:embed page.html page.css page.js
 var files embed.FS
 
-// A Status is the content of status.json: the fields of [cluster.Status], and three more.
-type Status struct {
+// A report is the content of status.json: the fields of [cluster.Status], and three more.
+type report struct {
 	cluster.Status
 
 	// Cluster is the name of the mesh's cluster. It is empty without a name or a mesh.
@@ -58,7 +59,7 @@ type Status struct {
 	// Time is the clock of this node.
 	Time time.Time `json:"time"`
 	// Events are the latest 200, oldest first.
-	Events []Event `json:"events"`
+	Events []event `json:"events"`
 }
 
 type handler struct {
@@ -82,7 +83,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.ServeFileFS(w, r, files, "page.html")
 	case name == "status.json":
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(Status{h.sup.Status(), h.sup.Mesh().Cluster(), time.Now(), h.recent.list()}) // fails if the client has gone
+		current := report{h.sup.Status(), h.sup.Mesh().Cluster(), time.Now(), h.recent.list()}
+		_ = json.NewEncoder(w).Encode(current) // fails if the client has gone
 	case name == "readyz":
 		h.ready(w, r)
 	default:

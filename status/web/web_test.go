@@ -89,7 +89,12 @@ func TestJSON(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		r := get(h, "/debug/cluster/status.json")
-		var s web.Status
+		var s struct {
+			cluster.Status
+
+			Time   time.Time
+			Events []struct{ Type, Node, Topology, Error string }
+		}
 		if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
 			t.Fatal(err)
 		}

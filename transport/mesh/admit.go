@@ -30,7 +30,7 @@ func (m *Mesh) approve(ctx context.Context, s *auth.Session, t socket.Target) er
 		if !h.SameNode(self) {
 			m.logCopies(self, h)
 		}
-		return refuse(CodeSelf, "%s has this node's own instance", h.Node)
+		return refuse(codeSelf, "%s has this node's own instance", h.Node)
 	case self.CommonVersion(h) == 0:
 		return refuse(CodeProtocol, "%s speaks protocol versions %d to %d, %s %d to %d", h.Node, h.Min, h.Max, self.Node, self.Min, self.Max)
 	case h.Cluster != self.Cluster:
@@ -80,7 +80,7 @@ func refuseExpired(s *auth.Session) *RefusedError {
 func (m *Mesh) checkWanted(h *wire.Hello, t socket.Target) error {
 	switch {
 	case m.ctx.Err() != nil:
-		return refuse(CodeLeft, "%s is leaving", m.Self())
+		return refuse(codeLeft, "%s is leaving", m.Self())
 	case m.peers.Banned(h, t):
 		return refuse(CodeUnwanted, "%s has banned %s", m.Self(), h.Node)
 	case m.refuseLinks && m.peers.ByID[h.Instance] == nil:
@@ -146,7 +146,7 @@ func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Pee
 	case !alive && !mayRecover:
 		return nil
 	case old.SameNode(s.Peer):
-		return refuse(CodeDuplicate, "already linked")
+		return refuse(codeDuplicate, "already linked")
 	}
 	m.logCopies(old.Hello, s.Peer)
 	return refuse(CodeAddressConflict, "%s claims instance %s, which belongs to %s", s.Peer.Node, old.Instance, old.Node)
@@ -167,9 +167,9 @@ func (m *Mesh) admit(s *auth.Session, t socket.Target) error {
 	case err != nil:
 		return err
 	case m.lostSlot(s):
-		return refuse(CodeDuplicate, "another connection between the two was faster")
+		return refuse(codeDuplicate, "another connection between the two was faster")
 	case s.Sent.Node != m.Self():
-		return refuse(CodeNone, "the address of %s has changed to %s", s.Sent.Node, m.Self())
+		return refuse(codeNone, "the address of %s has changed to %s", s.Sent.Node, m.Self())
 	}
 	if err := s.Raw.Detach(); err != nil {
 		return err
@@ -177,7 +177,7 @@ func (m *Mesh) admit(s *auth.Session, t socket.Target) error {
 	s.Raw.HoldLink(m.longestOutage(), m.retransmitPause(s.RTT))
 
 	if old := m.peers.ByID[h.Instance]; old != nil {
-		m.drop(old, reasonReset, refuse(CodeDuplicate, "another connection replaces this one"))
+		m.drop(old, reasonReset, refuse(codeDuplicate, "another connection replaces this one"))
 	}
 	for _, addr := range h.Addrs {
 		if old := m.peers.ByAddr[addr]; old != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // Advice explains what an error from [Mesh.Connect] usually means, and what to do about it. It also
@@ -35,7 +36,7 @@ func Advice(err error) string {
 		return "two nodes advertise the same address: set CLUSTER_ADVERTISE on each to where the others reach it"
 	case code == CodeTLS:
 		return "a certificate was refused: check its authority, its names and its dates"
-	case code != CodeNone:
+	case code != codeNone:
 		return "the network and the secret are fine, but one of the two nodes refuses the link: the error has its reason"
 	case dialing && op.Timeout():
 		return "the host is down, or a firewall drops the packets: allow TCP to that port from every node"
@@ -45,7 +46,7 @@ func Advice(err error) string {
 		return "nothing listens there, or a firewall rejects the connection: start the node; if it is running, check where it listens (for a mesh, CLUSTER_BIND), and that the source gives that port"
 	case errors.Is(err, ErrHandshakeTime) || own && errors.Is(err, context.DeadlineExceeded):
 		return "the program doesn't answer in time: check that it is a node, and isn't stopped or overloaded; otherwise try a lower MTU"
-	case errors.Is(err, ErrProtocol) || errors.Is(err, ErrHungUp):
+	case errors.Is(err, wire.ErrProtocol) || errors.Is(err, errHungUp):
 		return "the port is open, but the handshake fails: check that the program there is a node of this cluster, and read its log; if that shows a timeout, try a lower MTU"
 	}
 	return ""

@@ -20,6 +20,7 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // An authority issues the certificates of one cluster.
@@ -146,7 +147,7 @@ func TestCertificates(t *testing.T) {
 		name string
 		a, b func(*Config)
 		ok   bool
-		code Code // the refusal's code; zero accepts any error
+		code RefusalCode // the refusal's code; zero accepts any error
 	}{
 		{"one authority", withTLS(ours.config(t, "a")), withTLS(ours.config(t, "b")), true, 0},
 		{"same ServerName", withTLS(named), withTLS(named), true, 0},
@@ -173,7 +174,7 @@ func TestCertificates(t *testing.T) {
 				switch refusal, typed := errors.AsType[*RefusedError](err); {
 				case (err == nil) != tt.ok:
 					t.Errorf("got %v, want success: %v", err, tt.ok)
-				case tt.code != CodeNone && (!typed || refusal.Code != tt.code):
+				case tt.code != codeNone && (!typed || refusal.Code != tt.code):
 					t.Errorf("got %v, want code %s", err, tt.code)
 				}
 			}
@@ -375,7 +376,7 @@ func TestLocalVerificationFailureIsARefusal(t *testing.T) {
 	strict := ours.config(t, "a")
 	strict.VerifyConnection = func(tls.ConnectionState) error { return revoked }
 	a, b := listen(t, withTLS(strict)), listen(t, withTLS(ours.config(t, "b")))
-	if err := a.Connect(t.Context(), b.Self()); !refusedWith(CodeTLS)(err) || errors.Is(err, ErrProtocol) || !strings.Contains(err.Error(), "revoked") {
+	if err := a.Connect(t.Context(), b.Self()); !refusedWith(CodeTLS)(err) || errors.Is(err, wire.ErrProtocol) || !strings.Contains(err.Error(), "revoked") {
 		t.Errorf("got %v, want code %s and the callback's error", err, CodeTLS)
 	}
 

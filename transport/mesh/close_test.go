@@ -81,8 +81,8 @@ func TestCallbacksMayCallClose(t *testing.T) {
 	}
 
 	for i, tt := range tests { // the cases run concurrently, because each Close waits for its timeout
-		if err := <-closed[i]; !errors.Is(err, ErrHandlerBusy) || !strings.Contains(err.Error(), tt.name) {
-			t.Errorf("Close: got %v, want ErrHandlerBusy and %s", err, tt.name)
+		if err := <-closed[i]; !errors.Is(err, errHandlerBusy) || !strings.Contains(err.Error(), tt.name) {
+			t.Errorf("Close: got %v, want errHandlerBusy and %s", err, tt.name)
 		}
 	}
 	connecting.Wait()

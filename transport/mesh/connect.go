@@ -27,8 +27,8 @@ const balancerDials = 4
 // resolved at every call and stands for all its addresses. Connect dials those that aren't
 // linked yet, except this node's own. It calls [Mesh.Start].
 //
-// Its error is a [NodeError] with the cause: [ErrClosed], [ErrProof], [ErrProtocol],
-// [ErrHandshakeTime], [ErrHungUp], a [RefusedError], a network error,
+// Its error is a [NodeError] with the cause: [ErrClosed], [ErrProof], [ErrHandshakeTime], a
+// [RefusedError], a network error or another failure of the handshake (see [Advice]),
 // [transport.ErrSelf] if n leads back here, or [transport.ErrPartial] if only some of a
 // name's addresses are linked. For localhost, one of the two addresses is enough.
 func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
@@ -130,7 +130,7 @@ func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 		switch s, err := m.dialLink(ctx, t); {
 		case errors.Is(err, transport.ErrSelf):
 			known++
-		case codeOf(err) == CodeDuplicate:
+		case codeOf(err) == codeDuplicate:
 			if p := m.awaitWinner(ctx, s); p != nil {
 				known++
 				result = m.found(t, p)
@@ -239,7 +239,7 @@ func abort(ctx context.Context, conn net.Conn, s *auth.Session, err error) error
 		return err
 	}
 	if r, ok := errors.AsType[*wire.Refusal](err); ok {
-		return &RefusedError{Code: Code(r.Code), Reason: r.Reason, ByPeer: true}
+		return &RefusedError{Code: RefusalCode(r.Code), Reason: r.Reason, ByPeer: true}
 	}
 	if c, ok := errors.AsType[*auth.CertificateError](err); ok {
 		return &RefusedError{Code: CodeTLS, Reason: c.Reason, ByPeer: c.ByPeer}
@@ -248,7 +248,7 @@ func abort(ctx context.Context, conn net.Conn, s *auth.Session, err error) error
 		return fmt.Errorf("mesh: handshake with %s: %w", conn.RemoteAddr(), context.Cause(ctx))
 	}
 	if auth.HungUp(err) {
-		return fmt.Errorf("%w: %w", ErrHungUp, err)
+		return fmt.Errorf("%w: %w", errHungUp, err)
 	}
 	return err
 }
@@ -303,17 +303,17 @@ func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Sessi
 func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
 	msg := "refused a connection"
 	switch code := codeOf(err); {
-	case m.ctx.Err() != nil || code == CodeDuplicate || code == CodeSelf || code == CodeCluster:
+	case m.ctx.Err() != nil || code == codeDuplicate || code == codeSelf || code == CodeCluster:
 		return // harmless, or logged elsewhere
 	case errors.Is(err, io.EOF) || socket.Is(err, syscall.ECONNRESET):
 		return // a health check
-	case code != CodeNone:
+	case code != codeNone:
 		msg += ": " + code.String()
 	case errors.Is(err, ErrProof):
 		msg += ": wrong secret"
 	case errors.Is(err, ErrHandshakeTime):
 		msg += ": timeout"
-	case errors.Is(err, ErrProtocol):
+	case errors.Is(err, wire.ErrProtocol):
 		msg += ": another protocol"
 	}
 	m.log.Limited(slog.LevelWarn, msg, c.Source.String(), "remote", socket.AddrPort(c.RemoteAddr()).Addr(), "error", err)

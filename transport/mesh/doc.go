@@ -22,7 +22,7 @@
 // order for each pair and subject, or else the link is reported as down. The only
 // exception is a subject without a handler. A slow handler makes its senders wait, and
 // delays nothing else; [Mesh.TrySend] fails instead. [Mesh.Close] delivers what
-// was accepted, or returns an error. [Mesh.Snapshot] counts messages, waits and drops.
+// was accepted, or returns an error. Supervisor.Status counts messages, waits and drops.
 //
 // [Mesh.Request] waits for the reply of a node's [Responder], whose context ends with the
 // caller's. [NotHandled] reports whether a failed request is safe to repeat. A node can
@@ -44,7 +44,13 @@
 // # Agreement
 //
 // Nodes also send their peers a digest of their links. So each knows whether all see
-// the same nodes, and which pairs can't reach each other. [Mesh.Snapshot] has both.
+// the same nodes, and which pairs can't reach each other. Supervisor.Status has both.
+//
+// # With a supervisor
+//
+// Most programs get their mesh from Supervisor.Mesh of package cluster. The supervisor connects and
+// closes it, and its Members, Status and Events say what the mesh sees. [Mesh.Snapshot], [Mesh.Monitor],
+// [Mesh.Announce] and [Mesh.Sync] are there for the supervisor; like [transport.Transport], they may change.
 //
 // # Concurrency
 //
@@ -52,7 +58,10 @@
 // message at a time per peer and subject; a [Responder] gets several requests at once. Neither runs
 // under a lock, and neither blocks the link unless it was registered as [Inline].
 //
-// # How a link is established
+// SPEC.md describes the protocol.
+package mesh
+
+// How a link is established:
 //
 //  1. Connect resolves the name and dials each address (connect.go, internal/socket).
 //     The other side accepts the connection.
@@ -64,7 +73,7 @@
 //     (internal/link) in the table of peers (internal/peers), with a goroutine that reads it.
 //  5. internal/view tells the other peers. Whatever ends the link calls drop (links.go).
 //
-// # How a message reaches its handler
+// How a message reaches its handler:
 //
 //  1. Send finds the peer (messages.go) and gives the message to its link.
 //  2. internal/flow waits for credit, and queues the message. A goroutine writes the queue for as
@@ -74,5 +83,4 @@
 //     inline. While the handler is busy, the message waits in a queue.
 //  5. The inbox returns the credit, which also confirms the message when a node stops.
 //
-// None of the internal packages knows the Mesh. SPEC.md describes the protocol.
-package mesh
+// None of the internal packages knows the Mesh.

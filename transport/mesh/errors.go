@@ -9,7 +9,6 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -50,18 +49,18 @@ var (
 	// ErrProof means that the two nodes have no secret in common, or that one
 	// of them isn't a node at all. It wraps [transport.ErrAuthentication].
 	ErrProof = auth.ErrProof
-	// ErrProtocol means that the other end doesn't speak this protocol.
-	ErrProtocol = wire.ErrProtocol
 	// ErrHandshakeTime means that a handshake took longer than
 	// Config.HandshakeTimeout.
 	ErrHandshakeTime = errors.New("mesh: the handshake took too long")
-	// ErrHungUp means that the other end closed the connection during the handshake. It may have
+)
+
+// Errors that only a person can act on.
+var (
+	// errHungUp means that the other end closed the connection during the handshake. It may have
 	// reached its Config.MaxHandshakes, or may not be a node.
-	ErrHungUp = errors.New("mesh: the other end hung up during the handshake; it may be overloaded or another program, or only one of the two nodes is Insecure")
-	// ErrServiceTaken means that the service already has a listener.
-	ErrServiceTaken = stream.ErrTaken
-	// ErrHandlerBusy means that Close gave up waiting for a handler or a callback of Config.
-	ErrHandlerBusy = errors.New("mesh: a handler has not returned")
+	errHungUp = errors.New("mesh: the other end hung up during the handshake; it may be overloaded or another program, or only one of the two nodes is Insecure")
+	// errHandlerBusy means that Close gave up waiting for a handler or a callback of Config.
+	errHandlerBusy = errors.New("mesh: a handler has not returned")
 )
 
 // A NodeError reports which operation failed with which node.
@@ -118,31 +117,35 @@ func errorCode(err error) string {
 	return string(code)
 }
 
-// A Code says why a node refused or closed a link, or refused a stream.
-type Code uint16
+// A RefusalCode says why a node refused a link or a stream.
+type RefusalCode uint16
 
-// The codes that the protocol defines. Newer nodes may send others.
+// The codes that a program can act on. SPEC.md has all, and newer nodes may send others.
 const (
-	CodeNone            Code = 0  // no reason is given: the proof failed
-	CodeProtocol        Code = 1  // no protocol version in common
-	CodeCluster         Code = 2  // the cluster names differ
-	CodeSelf            Code = 3  // the node dialled itself
-	CodeAddressConflict Code = 4  // another live node has that address
-	CodeUnwanted        Code = 5  // disconnected, banned or removed
-	CodeDuplicate       Code = 6  // already linked
-	CodeLeft            Code = 7  // the node is leaving
-	CodeMalformed       Code = 8  // the receiver has broken the protocol
-	CodeSilent          Code = 9  // nothing was received for Config.DownAfter
-	CodeTLS             Code = 10 // the certificate was refused
-	CodeFull            Code = 11 // Config.MaxPeers is reached
-	CodeSecret          Code = 12 // no valid proof after SetSecrets
-	CodeNoService       Code = 13 // the service has no listener
-	CodeNoLink          Code = 14 // a stream without a link
-	CodeOtherInstance   Code = 15 // a stream to an instance that is no longer at that address
-	CodeOverloaded      Code = 16 // too many streams wait to be accepted
+	CodeProtocol        RefusalCode = 1  // no protocol version in common
+	CodeCluster         RefusalCode = 2  // the cluster names differ
+	CodeAddressConflict RefusalCode = 4  // another live node has that address
+	CodeUnwanted        RefusalCode = 5  // disconnected, banned or removed
+	CodeTLS             RefusalCode = 10 // the certificate was refused
+	CodeFull            RefusalCode = 11 // Config.MaxPeers is reached
+	CodeNoService       RefusalCode = 13 // the service has no listener
+	CodeOverloaded      RefusalCode = 16 // too many streams wait to be accepted
 )
 
-func (c Code) String() string {
+// The other codes only close links, last for a moment, or have an error in package transport.
+const (
+	codeNone          RefusalCode = 0  // no reason is given: the proof failed
+	codeSelf          RefusalCode = 3  // the node dialled itself
+	codeDuplicate     RefusalCode = 6  // already linked
+	codeLeft          RefusalCode = 7  // the node is leaving
+	codeMalformed     RefusalCode = 8  // the receiver has broken the protocol
+	codeSilent        RefusalCode = 9  // nothing was received for Config.DownAfter
+	codeSecret        RefusalCode = 12 // no valid proof after SetSecrets
+	codeNoLink        RefusalCode = 14 // a stream without a link
+	codeOtherInstance RefusalCode = 15 // a stream to an instance that is no longer at that address
+)
+
+func (c RefusalCode) String() string {
 	names := [...]string{
 		"none", "protocol", "cluster", "self", "address_conflict", "unwanted",
 		"duplicate", "left", "malformed", "silent", "tls", "full", "secret",
@@ -158,7 +161,7 @@ func (c Code) String() string {
 // both had already authenticated.
 type RefusedError struct {
 	// Code is the machine-readable reason.
-	Code Code
+	Code RefusalCode
 	// Reason is the human-readable explanation.
 	Reason string
 	// ByPeer is true when the other node refused, false when this one did.
@@ -173,11 +176,11 @@ func (e *RefusedError) Error() string {
 	return fmt.Sprintf("mesh: %s refused (%s): %s", by, e.Code, e.Reason)
 }
 
-// Is matches [transport.ErrUnwanted] for [CodeUnwanted], [transport.ErrSelf] for [CodeSelf], and
-// [transport.ErrAuthentication] for [CodeTLS].
+// Is matches [transport.ErrUnwanted] for [CodeUnwanted], [transport.ErrSelf] if a node has
+// dialled itself, and [transport.ErrAuthentication] for [CodeTLS].
 func (e *RefusedError) Is(target error) bool {
 	return e.Code == CodeUnwanted && target == transport.ErrUnwanted ||
-		e.Code == CodeSelf && target == transport.ErrSelf ||
+		e.Code == codeSelf && target == transport.ErrSelf ||
 		e.Code == CodeTLS && target == transport.ErrAuthentication
 }
 
@@ -186,16 +189,16 @@ func (e *RefusedError) wire() *wire.Refusal {
 }
 
 // refuse returns a refusal by this node.
-func refuse(c Code, format string, args ...any) *RefusedError {
+func refuse(c RefusalCode, format string, args ...any) *RefusedError {
 	return &RefusedError{Code: c, Reason: wire.Printable(fmt.Sprintf(format, args...))}
 }
 
-// codeOf returns CodeNone unless err is a refusal.
-func codeOf(err error) Code {
+// codeOf returns codeNone unless err is a refusal.
+func codeOf(err error) RefusalCode {
 	if refusal, ok := errors.AsType[*RefusedError](err); ok {
 		return refusal.Code
 	}
-	return CodeNone
+	return codeNone
 }
 
 // nodeError returns nil if err is nil.

@@ -50,14 +50,16 @@ type Handler func(ctx context.Context, msg Message)
 type Responder func(ctx context.Context, msg Message) (reply []byte, err error)
 
 // An Option changes how a [Handler] or a [Responder] is called.
-type Option func(*inbox.Handler)
+type Option func(*handlerOptions)
+
+type handlerOptions struct{ inline bool }
 
 // Inline runs a handler or a responder on the goroutine that reads the peer's link, which saves
 // waking another one. It is for short functions that never block: while one runs, nothing else
 // from that peer is read, and after some seconds the link is lost. So an inline function must not
 // call Request, Connect, Dial or Close, nor Send or Broadcast unless their context limits the wait.
 // The option doesn't apply to what a node sends to itself.
-func Inline() Option { return func(h *inbox.Handler) { h.Inline = true } }
+func Inline() Option { return func(o *handlerOptions) { o.inline = true } }
 
 // Handle sets the handler of a subject's messages and replaces the previous one. Nil removes it.
 // Messages without a handler are dropped, counted and logged. An invalid subject fails with
@@ -110,10 +112,10 @@ func (m *Mesh) setHandler(key wire.Key, f func(context.Context, *inbox.Message) 
 		return err
 	}
 
-	h := inbox.Handler{Func: f}
+	var o handlerOptions
 	for _, option := range options {
-		option(&h)
+		option(&o)
 	}
-	m.links.Inbox.Handle(key, h)
+	m.links.Inbox.Handle(key, inbox.Handler{Func: f, Inline: o.inline})
 	return nil
 }

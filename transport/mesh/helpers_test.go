@@ -92,7 +92,7 @@ func peersNamed(m *Mesh, n transport.Node) (nodes []transport.Node) {
 // StopError call Close themselves.
 func closeAtEnd(t testing.TB, m *Mesh) {
 	t.Helper()
-	if err := m.Close(); errors.Is(err, ErrHandlerBusy) {
+	if err := m.Close(); errors.Is(err, errHandlerBusy) {
 		t.Error(err)
 	}
 }
@@ -114,7 +114,7 @@ func (m *Mesh) held() int64 { return int64(m.links.Budget.Used()) }
 // dialAt dials an address once. An existing link is not an error.
 func dialAt(ctx context.Context, m *Mesh, addr string) error {
 	_, err := m.dialLink(ctx, socket.Target{Name: transport.Node(addr), Addr: addr})
-	if codeOf(err) == CodeDuplicate {
+	if codeOf(err) == codeDuplicate {
 		return nil
 	}
 	return err

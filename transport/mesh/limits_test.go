@@ -83,8 +83,11 @@ func TestHungUp(t *testing.T) {
 	}()
 	n := transport.Node(full.Addr().String())
 	err = listen(t, nil).Connect(t.Context(), n)
-	if refused, ok := errors.AsType[*NodeError](err); !errors.Is(err, ErrHungUp) || !ok || refused.Node != n {
-		t.Errorf("got %v, want ErrHungUp for %s", err, n)
+	if refused, ok := errors.AsType[*NodeError](err); !errors.Is(err, errHungUp) || !ok || refused.Node != n {
+		t.Errorf("got %v, want errHungUp for %s", err, n)
+	}
+	if Advice(err) == "" {
+		t.Errorf("there is no advice for %v", err)
 	}
 }
 

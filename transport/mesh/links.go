@@ -46,15 +46,15 @@ func (m *Mesh) readEnded(p *peers.Peer, err error) {
 	switch refusal, told := errors.AsType[*wire.Refusal](err); {
 	case m.ctx.Err() != nil:
 		why = reasonClosed
-	case told && Code(refusal.Code) == CodeUnwanted:
+	case told && RefusalCode(refusal.Code) == CodeUnwanted:
 		why = reasonUnwanted
-	case told && Code(refusal.Code) == CodeLeft && p.Link.Settled():
+	case told && RefusalCode(refusal.Code) == codeLeft && p.Link.Settled():
 		why = reasonLeft
-	case errors.Is(err, ErrProtocol):
+	case errors.Is(err, wire.ErrProtocol):
 		m.log.Limited(slog.LevelWarn, "a peer broke the protocol", string(p.Node), "node", p.Node, "error", err)
-		answer = refuse(CodeMalformed, "%v", err)
+		answer = refuse(codeMalformed, "%v", err)
 	case p.Link.Stopping():
-	case !told || Code(refusal.Code) == CodeDuplicate:
+	case !told || RefusalCode(refusal.Code) == codeDuplicate:
 		why = reasonReset
 	}
 
@@ -119,7 +119,7 @@ func (m *Mesh) drop(p *peers.Peer, why reason, refusal *RefusedError) {
 		m.streams.Cut(cause, func(h *wire.Hello) bool { return h.Instance == p.Instance })
 	}
 	p.Link.Close(cause, refusal.wire())
-	m.topics.LinkDown(p.Hello, p.Link, why == reasonLeft || why == reasonClosed || refusal.Code == CodeLeft)
+	m.topics.LinkDown(p.Hello, p.Link, why == reasonLeft || why == reasonClosed || refusal.Code == codeLeft)
 	m.log.Debug("peer down", "node", p.Node, "reason", string(why))
 	m.changed.Ring()
 	m.notify()
@@ -136,16 +136,16 @@ func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
 
 	switch {
 	case proofOverdue:
-		m.drop(p, reasonSecret, refuse(CodeSecret, "the secret that you have proved is no longer valid"))
+		m.drop(p, reasonSecret, refuse(codeSecret, "the secret that you have proved is no longer valid"))
 	case p.Session.Expired():
 		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired", string(p.Node),
 			"node", p.Node, "not_after", p.Session.NotAfter())
 		m.drop(p, reasonExpired, refuseExpired(p.Session))
 	case silence >= m.cfg.DownAfter:
-		m.drop(p, reasonSilent, refuse(CodeSilent, "nothing was heard from you"))
+		m.drop(p, reasonSilent, refuse(codeSilent, "nothing was heard from you"))
 	case unanswered >= m.cfg.DownAfter:
 		m.log.Limited(slog.LevelWarn, "ending a link whose peer doesn't answer a sync", string(p.Node), "node", p.Node)
-		m.drop(p, reasonSilent, refuse(CodeSilent, "you haven't answered a sync"))
+		m.drop(p, reasonSilent, refuse(codeSilent, "you haven't answered a sync"))
 	case silence == 0:
 		m.view.SetSilent(p.Instance, false)
 	}
@@ -275,7 +275,7 @@ func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
 		defer m.mu.Unlock()
 		code := CodeUnwanted
 		if p.Link.Confirmed() {
-			code = CodeLeft
+			code = codeLeft
 		}
 		if m.peers.ByID[p.Instance] == p {
 			m.drop(p, reasonUnwanted, refuse(code, "disconnected by %s", m.Self()))

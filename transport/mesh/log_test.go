@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // A logRecorder records log lines. If each isn't nil, it is called before every line.
@@ -93,7 +94,7 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	// A refusal is logged after its connection is closed, and not at all once Close is called.
 	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection") >= 2 })
 	must(t, a.Close())
-	for _, cause := range []string{ErrProof.Error(), ErrProtocol.Error()} {
+	for _, cause := range []string{ErrProof.Error(), wire.ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
 			t.Errorf("%q was logged %d times, want once:\n%s", cause, n, logs.out)
 		}
@@ -135,7 +136,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	sendAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	eventually(t, "two warnings", func() bool { return logs.lines("level=WARN") >= 2 })
 	must(t, a.Close())
-	for _, cause := range []string{ErrHandshakeTime.Error(), ErrProtocol.Error()} {
+	for _, cause := range []string{ErrHandshakeTime.Error(), wire.ErrProtocol.Error()} {
 		if n := logs.lines("refused a connection", cause); n != 1 {
 			t.Errorf("%q was logged %d times, want once", cause, n)
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // Snapshot returns this node's links, the members with their states and metadata, and the counts of
-// messages. Don't modify the result. With a supervisor, its Members and Status are easier to use.
+// messages. Don't modify the result. It is for the supervisor; programs use Supervisor.Status.
 //
 // A link ends for one of these reasons:
 //

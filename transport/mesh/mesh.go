@@ -201,7 +201,7 @@ func (m *Mesh) move(to address.Choice) {
 	m.view.Rename(m.Self())
 	m.log.Info("this node has another address", "before", before, "advertise", m.Self(), "why", to.Why)
 	for _, p := range m.peers.ByID {
-		m.drop(p, reasonLost, refuse(CodeNone, "the address of %s has changed to %s", before, m.Self()))
+		m.drop(p, reasonLost, refuse(codeNone, "the address of %s has changed to %s", before, m.Self()))
 	}
 	m.notify()
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/test/testmain"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 func TestMain(m *testing.M) { testmain.Run(m, 6) }
@@ -171,7 +172,7 @@ func is(target error) func(error) bool {
 	return func(err error) bool { return errors.Is(err, target) }
 }
 
-func refusedWith(code Code) func(error) bool {
+func refusedWith(code RefusalCode) func(error) bool {
 	return func(err error) bool {
 		var re *RefusedError
 		return errors.As(err, &re) && re.Code == code
@@ -399,7 +400,7 @@ func TestSilentPeerGoesDown(t *testing.T) {
 	}
 }
 
-// Close can't wait for the handler that calls it. It returns ErrHandlerBusy, and the mesh is
+// Close can't wait for the handler that calls it. It returns errHandlerBusy, and the mesh is
 // closed.
 func TestCloseFromAHandler(t *testing.T) {
 	t.Parallel()
@@ -408,8 +409,8 @@ func TestCloseFromAHandler(t *testing.T) {
 	must(t, b.Handle("close", func(context.Context, Message) { closed <- b.Close() }))
 	connect(t, a, b)
 	must(t, a.Send(t.Context(), b.Self(), "close", nil))
-	if err := <-closed; !errors.Is(err, ErrHandlerBusy) || !strings.Contains(err.Error(), `"close"`) {
-		t.Errorf("Close: got %v, want ErrHandlerBusy and the subject", err)
+	if err := <-closed; !errors.Is(err, errHandlerBusy) || !strings.Contains(err.Error(), `"close"`) {
+		t.Errorf("Close: got %v, want errHandlerBusy and the subject", err)
 	}
 	if err := b.Connect(t.Context(), a.Self()); !errors.Is(err, ErrClosed) {
 		t.Errorf("Connect after Close: got %v, want ErrClosed", err)
@@ -433,7 +434,7 @@ func TestOnlyOneSideIsInsecure(t *testing.T) {
 	}
 }
 
-// A connection reset during the handshake may come from a killed node, so it isn't ErrProtocol.
+// A connection reset during the handshake may come from a killed node, so it isn't wire.ErrProtocol.
 func TestResetIsNotAProtocolError(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -449,8 +450,8 @@ func TestResetIsNotAProtocolError(t *testing.T) {
 		_ = c.Close()
 	}()
 	err = listen(t, nil).Connect(t.Context(), transport.Node(l.Addr().String()))
-	if err == nil || errors.Is(err, ErrProtocol) {
-		t.Errorf("got %v, want an error that isn't ErrProtocol", err)
+	if err == nil || errors.Is(err, wire.ErrProtocol) {
+		t.Errorf("got %v, want an error that isn't wire.ErrProtocol", err)
 	}
 	_ = l.Close()
 	<-reset

@@ -35,7 +35,7 @@ func TestDialRefusals(t *testing.T) {
 		{"no link", unlinked.Self(), "s", nil, is(ErrNoNode)},
 		{"itself", a.Self(), "s", nil, is(transport.ErrSelf)},
 		{"empty service name", b.Self(), "", nil, is(ErrSubject)},
-		{"another instance", b.Self(), "s", func() { impersonate(b, wire.Instance{1}) }, refusedWith(CodeOtherInstance)},
+		{"another instance", b.Self(), "s", func() { impersonate(b, wire.Instance{1}) }, refusedWith(codeOtherInstance)},
 	}
 
 	for _, tt := range tests {
@@ -61,8 +61,8 @@ func TestDialNoLink(t *testing.T) {
 		connect(t, a, b)
 		impersonate(a, wire.Instance{1})
 		began := time.Now()
-		if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(CodeNoLink)(err) || time.Since(began) > link.ProbeTime {
-			t.Errorf("got %v after %s, want code %s within a second", err, time.Since(began), CodeNoLink)
+		if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(codeNoLink)(err) || time.Since(began) > link.ProbeTime {
+			t.Errorf("got %v after %s, want code %s within a second", err, time.Since(began), codeNoLink)
 		}
 	})
 }
@@ -98,7 +98,7 @@ func TestDialRetriesABusyNode(t *testing.T) {
 		name  string
 		times int32
 		want  error
-	}{{"a few times", 3, nil}, {"always", math.MaxInt32, ErrHungUp}} {
+	}{{"a few times", 3, nil}, {"always", math.MaxInt32, errHungUp}} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				fake := newFakeNet()
@@ -255,8 +255,8 @@ func TestStreamsCannotBeImpersonated(t *testing.T) {
 		{"another member's instance", b, link, false},
 		{"no proof", b, &auth.Session{}, false},
 	} {
-		if err := open(tt.from, tt.link); tt.ok && err != nil || !tt.ok && !refusedWith(CodeNoLink)(err) {
-			t.Errorf("%s: got %v, want success: %t (or else code %s)", tt.name, err, tt.ok, CodeNoLink)
+		if err := open(tt.from, tt.link); tt.ok && err != nil || !tt.ok && !refusedWith(codeNoLink)(err) {
+			t.Errorf("%s: got %v, want success: %t (or else code %s)", tt.name, err, tt.ok, codeNoLink)
 		}
 	}
 }

@@ -166,7 +166,7 @@ func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 		l.Control(wire.TypeDrain, nil)
 		synctest.Wait()
 		l.Control(wire.TypeEnd, nil)
-		l.Control(wire.TypeClose, refuse(CodeLeft, "").wire().Encode())
+		l.Control(wire.TypeClose, refuse(codeLeft, "").wire().Encode())
 	}
 
 	for _, tt := range []struct {

@@ -48,7 +48,7 @@ func (m *Mesh) takeSlot(s *auth.Session, dead *peers.Peer) error {
 	taken := time.Now().Before(m.slots[id].expires)
 	linkedMeanwhile := m.peers.ByID[id] != nil && m.peers.ByID[id] != dead
 	if taken || linkedMeanwhile {
-		return refuse(CodeDuplicate, "another connection between the two was faster")
+		return refuse(codeDuplicate, "another connection between the two was faster")
 	}
 
 	m.slots[id] = slot{owner: s, expires: time.Now().Add(link.ExtendTimeout(slotTime, s.RTT))}

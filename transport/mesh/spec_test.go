@@ -127,7 +127,7 @@ func TestSpecFrames(t *testing.T) {
 func TestSpecCodes(t *testing.T) {
 	code := map[string]int{}
 	for _, n := range constants(t, "errors.go", "Code", "Code") {
-		code[Code(n).String()] = n
+		code[RefusalCode(n).String()] = n
 	}
 	if spec := numbered(t, "## Codes"); !reflect.DeepEqual(spec, code) {
 		t.Errorf("SPEC.md has %v, the code has %v", spec, code)

@@ -47,7 +47,7 @@ func (e *StopError) Error() string {
 //
 // When Close returns, all goroutines of the mesh have ended. If a handler or a function of Config
 // is still running after 5 to 8 seconds, for example because it has called Close, the error
-// wraps [ErrHandlerBusy] and names it. Close may be called again.
+// names it. Close may be called again.
 func (m *Mesh) Close() error {
 	if m == nil {
 		return nil
@@ -73,7 +73,7 @@ func (m *Mesh) Close() error {
 		err = &StopError{Unhandled: unhandled, Unconfirmed: unconfirmed}
 	}
 	if len(busy) > 0 {
-		err = errors.Join(err, fmt.Errorf("%w: %q", ErrHandlerBusy, busy))
+		err = errors.Join(err, fmt.Errorf("%w: %q", errHandlerBusy, busy))
 	}
 	return err
 }
@@ -124,9 +124,9 @@ func (m *Mesh) closeLinks(all []*peers.Peer) (unconfirmed []transport.Node) {
 	defer m.mu.Unlock()
 	m.streams.Close(ErrClosed)
 	for _, p := range all {
-		why := refuse(CodeLeft, "the node is leaving")
+		why := refuse(codeLeft, "the node is leaving")
 		if !p.Link.Confirmed() {
-			why = refuse(CodeNone, "the node is leaving, and messages may have been lost")
+			why = refuse(codeNone, "the node is leaving, and messages may have been lost")
 			unconfirmed = append(unconfirmed, p.Node)
 		}
 		if m.peers.ByID[p.Instance] == p {

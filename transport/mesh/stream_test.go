@@ -144,8 +144,8 @@ func TestStreamHalfCloseAndAddresses(t *testing.T) {
 func TestServices(t *testing.T) {
 	t.Parallel()
 	a, b, l := servicePair(t, nil)
-	if _, err := b.ListenService("s"); !errors.Is(err, ErrServiceTaken) {
-		t.Errorf("second ListenService: got %v, want ErrServiceTaken", err)
+	if _, err := b.ListenService("s"); !errors.Is(err, stream.ErrTaken) {
+		t.Errorf("second ListenService: got %v, want stream.ErrTaken", err)
 	}
 
 	var waiting []net.Conn

@@ -38,8 +38,8 @@ func (NodeAddr) Network() string { return "mesh" }
 func (a NodeAddr) String() string { return string(a.Node) }
 
 // ListenService accepts the streams that other nodes [Mesh.Dial] to a service, until the listener
-// or the mesh is closed. At most 128 wait to be accepted. It fails with [ErrServiceTaken], with
-// [ErrSubject] unless the name has 1 to 255 bytes, and with [ErrClosed].
+// or the mesh is closed. At most 128 wait to be accepted. It fails if the service has a listener,
+// with [ErrSubject] unless the name has 1 to 255 bytes, and with [ErrClosed].
 func (m *Mesh) ListenService(service string) (net.Listener, error) {
 	if m == nil {
 		return nil, ErrNoMesh
@@ -117,8 +117,8 @@ func (m *Mesh) retryStream(ctx context.Context, id wire.Instance, service string
 
 		remembered := p.Reached.Load()
 		conn, err := m.dialStream(ctx, p, service)
-		replaced := codeOf(err) == CodeNoLink && m.peer(id) != p
-		retry := replaced || errors.Is(err, ErrHungUp)
+		replaced := codeOf(err) == codeNoLink && m.peer(id) != p
+		retry := replaced || errors.Is(err, errHungUp)
 		if remembered != nil && leadsElsewhere(err) {
 			p.Reached.CompareAndSwap(remembered, nil)
 			retry = true
@@ -134,7 +134,7 @@ func (m *Mesh) retryStream(ctx context.Context, id wire.Instance, service string
 // leadsElsewhere reports whether an address has led to another node or to none. A load balancer's
 // address can do that even if it worked before.
 func leadsElsewhere(err error) bool {
-	return isUnreachable(err) || codeOf(err) == CodeOtherInstance
+	return isUnreachable(err) || codeOf(err) == codeOtherInstance
 }
 
 // isUnreachable reports whether TCP has failed to connect.
@@ -169,7 +169,7 @@ func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (c
 		}
 
 		errs = errors.Join(err, errs)
-		refused := codeOf(err) != CodeNone && codeOf(err) != CodeOtherInstance
+		refused := codeOf(err) != codeNone && codeOf(err) != codeOtherInstance
 		if refused || ctx.Err() != nil {
 			break
 		}
@@ -256,7 +256,7 @@ func (m *Mesh) acceptStream(ctx context.Context, c *socket.Accepted, s *auth.Ses
 		return p != nil && hmac.Equal(open.Proof, s.OpenProof(p.Session))
 	}
 	if !tasks.Await(ctx, &m.changed, link.ExtendTimeout(slotTime, s.RTT), linked) { // the link may come up here a moment later
-		return refuse(CodeNoLink, "%s has no such link with instance %s", m.Self(), open.From)
+		return refuse(codeNoLink, "%s has no such link with instance %s", m.Self(), open.From)
 	}
 	s.Peer = p.Hello
 	if err := m.verifyPeer(ctx, s); err != nil {
@@ -284,7 +284,7 @@ func (m *Mesh) acceptStream(ctx context.Context, c *socket.Accepted, s *auth.Ses
 
 func checkInstance(h *wire.Hello, want wire.Instance) error {
 	if h.Instance != want {
-		return refuse(CodeOtherInstance, "%s is instance %s, not %s", h.Node, h.Instance, want)
+		return refuse(codeOtherInstance, "%s is instance %s, not %s", h.Node, h.Instance, want)
 	}
 	return nil
 }

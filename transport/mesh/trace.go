@@ -8,13 +8,13 @@ import (
 )
 
 // A SendOption changes one message, request or publication.
-type SendOption func(*link.Operation)
+type SendOption func(*Operation)
 
 // WithHeader adds a header, which the receiver finds in [Message.Header]. A key has 1 to 255 bytes,
 // and case matters. All headers together may have 8 KiB, counting 3 extra bytes for each; they
 // don't count toward Config.MaxMessage. Other headers fail with [ErrTooLarge].
 func WithHeader(key, value string) SendOption {
-	return func(op *link.Operation) { op.Header[key] = value }
+	return func(op *Operation) { op.Header[key] = value }
 }
 
 // A Tracer follows messages, requests and publications from node to node. Package status/metrics

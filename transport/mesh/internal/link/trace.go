@@ -29,16 +29,29 @@ type Tracer struct {
 // Tracing holds the tracer of a node, or nil.
 type Tracing = atomic.Pointer[Tracer]
 
+// A publicOperation is mesh.Operation, which this package can't import.
+type publicOperation interface {
+	~struct {
+		Kind    string
+		Node    transport.Node
+		Subject string
+		Header  map[string]string
+	}
+}
+
 // BeginOperation returns the headers of an operation, from its options and the tracer, which may be nil. The
 // caller passes its result to done, also after an error. Callers skip BeginOperation if there are no options
 // and no tracer.
-func BeginOperation[O ~func(*Operation)](
+func BeginOperation[O ~func(*P), P publicOperation](
 	ctx context.Context, t *Tracer, op Operation, options []O,
 ) (h wire.Header, done func(error), err error) {
 	op.Header = map[string]string{}
+	public := P(op)
 	for _, option := range options {
-		option(&op)
+		option(&public)
 	}
+	op = Operation(public)
+
 	done = func(error) {}
 	if t != nil {
 		done = t.Sending(ctx, op)
