@@ -8,7 +8,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/libcluster-go/cluster/status/metrics"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
@@ -17,6 +16,8 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/libcluster-go/cluster/status/metrics"
 )
 
 // Node 0 calls node 1, which calls node 2. That one sends to node 0 and publishes, and then fails.

@@ -64,7 +64,8 @@ func serve(ctx context.Context, sup *cluster.Supervisor, server *http.Server, de
 		served <- run(listener)
 	}()
 
-	for range sup.WatchMembers(ending) { //nolint:revive // it ends with ending, or when the supervisor stops
+	// Unlike the context, this sequence also ends when the supervisor stops.
+	for range sup.WatchMembers(ending) {
 	}
 	if ctx.Err() == nil {
 		delay = 0 // one of the two has already stopped

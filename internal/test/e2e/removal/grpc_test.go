@@ -10,15 +10,14 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/strategy/hostsfile"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
-
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/strategy/hostsfile"
 )
 
 func runGRPCServer(ctx context.Context, addr string) error {

@@ -73,8 +73,8 @@ func runNode(ctx context.Context, c nodeConfig) error {
 		fmt.Fprintln(journal, "start", c.Mesh)
 		<-ctx.Done()
 		time.Sleep(500 * time.Millisecond) // a successor that didn't wait would overlap
-		fmt.Fprintln(journal, "end", c.Mesh)
-		return nil
+		_, err := fmt.Fprintln(journal, "end", c.Mesh)
+		return err
 	}
 	offered := make(chan error, 1)
 	go func() { offered <- sup.RunSingleton(ctx, cluster.Singleton{Name: "job", MinMembers: 2, Run: job}) }()
