@@ -30,13 +30,12 @@ func (m *Mesh) linkOptions() *link.Options {
 	}
 
 	return &link.Options{
-		Outbox: flow.Options{Limit: cfg.SendQueue, Tasks: m.tasks},
+		Flow: flow.Options{Limit: cfg.SendQueue, StallTime: cfg.DownAfter, Tasks: m.tasks},
 		Inbox: inbox.NewServer(inbox.Options{
 			Limits: limits, MaxLeftover: max(maxLeftover, limits.MaxWindow), Self: m.Self, Tasks: m.tasks, Log: m.log,
 			CodeOf: errorCode,
 		}),
-		Budget:    flow.NewBudget(cfg.ReceiveLarge),
-		StallTime: cfg.DownAfter,
+		Budget: flow.NewBudget(cfg.ReceiveLarge),
 	}
 }
 
@@ -109,7 +108,7 @@ func (m *Mesh) traffic() transport.Traffic {
 	return transport.Traffic{
 		Sent: out.Messages.Load(), Received: in.Received.Load() + late,
 		RequestsSent: out.Requests.Load(), RequestsReceived: in.Requests.Load(),
-		Waits: out.Outbox.Waits.Load(), Unsent: m.unsent.Load(),
+		Waits: out.Flow.Waits.Load(), Unsent: m.unsent.Load(),
 		Unhandled: in.Unhandled.Load(), Dropped: in.Dropped.Load() + late,
 	}
 }

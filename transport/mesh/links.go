@@ -132,6 +132,7 @@ func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
 	}
 	proofOverdue := p.Session.Challenge(p.Link.Control)
 	unanswered := m.view.TickSync(p.Instance, interval)
+	unusedRoom := p.Link.TickRoom(interval)
 	silence := p.Link.Tick(interval, m.cfg.Heartbeat)
 
 	switch {
@@ -146,6 +147,10 @@ func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
 	case unanswered >= m.cfg.DownAfter:
 		m.log.Limited(slog.LevelWarn, "ending a link whose peer doesn't answer a sync", string(p.Node), "node", p.Node)
 		m.drop(p, reasonSilent, refuse(codeSilent, "you haven't answered a sync"))
+	case unusedRoom >= m.cfg.DownAfter:
+		const msg = "ending a link whose peer doesn't send the large messages that it has room for, while others wait"
+		m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node)
+		m.drop(p, reasonSilent, refuse(codeSilent, "you haven't sent the large messages that you have room for"))
 	case silence == 0:
 		m.view.SetSilent(p.Instance, false)
 	}

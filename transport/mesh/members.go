@@ -17,7 +17,8 @@ import (
 //
 //	left      the peer called Close or Disconnect, and no message was lost
 //	lost      the connection broke, or the peer stopped before all messages were confirmed
-//	silent    nothing was received for Config.DownAfter, or a sync wasn't answered in that time
+//	silent    nothing was received for Config.DownAfter, or in that time a sync wasn't answered
+//	          or an announced large message didn't move while other peers waited for its memory
 //	unwanted  this node called Disconnect or Ban, or the peer cut the link on purpose
 //	replaced  another node has taken the peer's address
 //	closed    this mesh was closed

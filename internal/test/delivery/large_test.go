@@ -2,6 +2,8 @@ package delivery_test
 
 import (
 	"context"
+	"fmt"
+	"net"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -84,5 +86,97 @@ func TestSlowTransferIsProgress(t *testing.T) {
 		}
 		senders.Wait()
 		w.wantElapsed(2*downAfter, 4*downAfter)
+	})
+}
+
+// A slowNetwork dials connections that send 2 MB/s.
+type slowNetwork struct{ mesh.Network }
+
+func (n slowNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := n.Network.Dial(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return slowConn{conn.(halfCloser)}, nil
+}
+
+type halfCloser interface {
+	net.Conn
+	CloseWrite() error
+}
+
+type slowConn struct{ halfCloser }
+
+func (c slowConn) Write(b []byte) (int, error) {
+	time.Sleep(time.Duration(len(b)) * time.Second / 2e6)
+	return c.halfCloser.Write(b)
+}
+
+// Each slow peer has more replies to send than the caller has room for.
+func TestSlowPeersDoNotHoldUpLargeReplies(t *testing.T) {
+	data := make([]byte, 8*mib)
+	replyWith := func(size int) mesh.Responder {
+		return func(context.Context, mesh.Message) ([]byte, error) { return data[:size], nil }
+	}
+
+	for _, slowPeers := range []int{1, 6} {
+		t.Run(fmt.Sprint(slowPeers), func(t *testing.T) {
+			run(t, mesh.Config{}, func(w *world) {
+				w.net.Bandwidth(100 * mib)
+				w.b.Respond("get", replyWith(2*mib))
+				timeReply := func() time.Duration {
+					began := time.Now()
+					w.must(w.ask(w.Context(), "get", 0))
+					return time.Since(began)
+				}
+				alone := timeReply()
+
+				ctx, cancel := context.WithCancel(w.Context())
+				var callers sync.WaitGroup
+				for i := range slowPeers {
+					host := w.net.Boot(fmt.Sprint("10.0.1.", i+1))
+					cfg := host.Config(mesh.Config{})
+					cfg.Network = slowNetwork{cfg.Network}
+					slow, err := mesh.Listen(cfg)
+					w.must(err)
+					defer slow.Close()
+					slow.Respond("get", replyWith(8*mib))
+					w.must(slow.Connect(ctx, w.a.Self()))
+
+					for range 20 {
+						callers.Go(func() {
+							_, err := w.a.Request(ctx, slow.Self(), "get", nil)
+							w.wantError(err, context.Canceled)
+						})
+					}
+					time.Sleep(100 * time.Millisecond)
+				}
+
+				if beside := timeReply(); beside > 2*alone {
+					w.Errorf("the reply took %s, and %s without the slow peers", beside, alone)
+				}
+				cancel()
+				callers.Wait()
+			})
+		})
+	}
+}
+
+// A peer whose messages move keeps its link and its room, however long others wait.
+func TestSlowPeerKeepsItsRoom(t *testing.T) {
+	run(t, mesh.Config{MaxMessage: 100 * kib, ReceiveQueue: kib, ReceiveLarge: 200 * kib}, func(w *world) {
+		var handled atomic.Int64
+		w.b.Handle("s", func(context.Context, mesh.Message) { handled.Add(1) })
+		nodes := []*mesh.Mesh{w.a, w.join(w.b)}
+		w.net.Bandwidth(4 * kib)
+
+		var senders sync.WaitGroup
+		for _, m := range nodes {
+			senders.Go(func() { w.send(m, w.b, 1, 100*kib) })
+		}
+		senders.Wait()
+		time.Sleep(3 * downAfter)
+		w.want("handled", handled.Load(), 2)
+		w.want("ended links", len(w.b.Snapshot().Ended), 0)
 	})
 }

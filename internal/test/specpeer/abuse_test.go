@@ -326,3 +326,55 @@ func TestIgnoredCredit(t *testing.T) {
 		}
 	})
 }
+
+// announce asks for room for a large message of a type, and never sends it.
+func announce(p *Peer, number, kind int, subject string) {
+	const large, needsRoom = 19, 1
+	p.SendAll(large, U32(number)+U8(kind)+U32(16<<20-1<<16)+U8(needsRoom)+U8(0)+Short(subject))
+}
+
+// timeEcho returns how long a request and a reply of 2 MiB take between two good nodes.
+func timeEcho(t *testing.T, c *meshtest.Cluster) time.Duration {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	began := time.Now()
+	_, err := c.Node(1).Mesh().Request(ctx, c.Node(0).Mesh().Self(), "echo", make([]byte, 2<<20))
+	must(t, err)
+	return time.Since(began)
+}
+
+func TestAnnouncedMessagesThatNeverCome(t *testing.T) {
+	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
+		t.Helper()
+		announce(p, 0, Reply, "")
+		for i := 1; i < 100; i++ {
+			announce(p, i, Message, fmt.Sprint("subject ", i))
+		}
+		time.Sleep(time.Second)
+
+		if took := timeEcho(t, c); took > 0 {
+			t.Errorf("an echo of 2 MiB took %s, want no wait", took)
+		}
+	})
+}
+
+// The nodes have so little room that a single message takes all that its subject can get.
+func TestUnusedRoomCostsTheLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, mesh.Config{ReceiveLarge: 32 << 20})
+		m := c.Node(0).Mesh()
+		must(t, m.Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }))
+		p := join(t, c, Config{Node: "bad@10.0.1.1:4370"})
+		announce(p, 0, Request, "echo")
+		time.Sleep(time.Second)
+
+		if took := timeEcho(t, c); took < 8*time.Second || took > 10*time.Second {
+			t.Errorf("an echo of 2 MiB took %s, want the rest of DownAfter", took)
+		}
+		if end := m.Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
+			t.Errorf("the link's end is %+v, want silent", end)
+		}
+	})
+}

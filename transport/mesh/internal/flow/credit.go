@@ -5,45 +5,35 @@ import (
 	"context"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// This file is the sender's half of flow control. Package inbox is the receiver's half.
+// This file is the sender's half of credit. Package inbox is the receiver's half.
 //
 // A [Ledger] counts, for each handler of one peer, the credit that was spent and hasn't come
 // back. While that is below the window, a message of any size may go. Otherwise senders wait,
 // and are served in the order in which they came. A handler whose credit has all come back takes
 // no memory here.
 
-const (
-	// The window grows by bytesPerMillisecond for each millisecond of the round trip. That allows
-	// about a gigabit per second at any distance.
-	bytesPerMillisecond = 128 << 10
-	// Senders that can wait get 1/openingShare of the window until the peer has reported its
-	// backlog.
-	openingShare = 16
-)
+// Senders that can wait get 1/openingShare of the window until the peer has reported its backlog.
+const openingShare = 16
 
 // ErrStalled means that a handler has stopped taking messages.
 var ErrStalled = fmt.Errorf("%w: its handler has taken nothing for Config.DownAfter", ErrFull)
 
-// A Ledger has the credit of one link. Set its exported fields before use. Its methods may be
-// called from any goroutine.
+// A Ledger has the credit of one link. Its methods may be called from any goroutine.
 type Ledger struct {
-	Limits wire.Limits // of the peer
-	RTT    func() time.Duration
-	Waits  *atomic.Int64  // counts the senders that had to wait
-	Jam    *signal.Signal // rung regularly while this node is jammed; see deadlock.go
+	options *Options
+	limits  wire.Limits // of the peer
+	rtt     func() time.Duration
 
 	mu       sync.Mutex
 	accounts map[wire.Key]*account
 	last     *account // the one that was used last, which saves a lookup
 	opened   bool     // the peer has reported its backlog
-	err      error    // given to Close
+	err      error    // given to close
 }
 
 type account struct {
@@ -60,8 +50,8 @@ type waiter struct {
 	done chan error
 }
 
-// Window returns how much credit the messages to one subject may use now.
-func (l *Ledger) Window() int {
+// messageWindow returns how much credit the messages to one subject may use now.
+func (l *Ledger) messageWindow() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.window(wire.Key{}, l.opened)
@@ -69,10 +59,9 @@ func (l *Ledger) Window() int {
 
 func (l *Ledger) window(key wire.Key, whole bool) (n int) {
 	if key.Request {
-		n = l.Limits.RequestWindow()
+		n = l.limits.RequestWindow()
 	} else {
-		inFlight := int(min(l.RTT(), time.Second).Milliseconds()) * bytesPerMillisecond
-		n = min(l.Limits.Window+inFlight, l.Limits.MaxWindow)
+		n = min(l.limits.Window+inFlightAt(l.rtt()), l.limits.MaxWindow)
 	}
 
 	if !whole {
@@ -81,29 +70,29 @@ func (l *Ledger) window(key wire.Key, whole bool) (n int) {
 	return n
 }
 
-// Spend takes credit, and waits for it if mayWait is set. Its error is the one given to Close,
+// spend takes credit, and waits for it if mayWait is set. Its error is the one given to close,
 // ErrStalled, ErrDeadlock, or ErrFull, with the cause of ctx if that ended the wait.
-func (l *Ledger) Spend(ctx context.Context, key wire.Key, cost int, mayWait bool) error {
+func (l *Ledger) spend(ctx context.Context, key wire.Key, cost int, mayWait bool) error {
 	a, place, err := l.spendOrQueue(key, cost, mayWait)
 	if place == nil {
 		return err
 	}
 
-	l.Waits.Add(1)
+	l.options.Waits.Add(1)
 	done := place.Value.(*waiter).done
 	for began := time.Now(); err == nil; {
-		var jammed <-chan struct{}
+		var jam <-chan struct{}
 		if key.Request {
-			jammed = l.Jam.Wait()
+			jam = l.options.Jam.Wait()
 		}
 
 		select {
 		case err := <-done:
 			return err
 		case <-ctx.Done():
-			err = GaveUp(ctx)
-		case <-jammed:
-			if Jammed(began) {
+			err = gaveUp(ctx)
+		case <-jam:
+			if jammed(began) {
 				err = ErrDeadlock
 			}
 		}
@@ -128,7 +117,7 @@ func (l *Ledger) spendOrQueue(key wire.Key, cost int, mayWait bool) (*account, *
 
 	// A sender that can't wait gets the whole window, or bursts would fail on every new link.
 	a, whole := l.account(key), l.opened || !mayWait
-	fitsAnyWindow := whole && !key.Request && a.used < min(l.Limits.Window, l.Limits.MaxWindow) // the quick test
+	fitsAnyWindow := whole && !key.Request && a.used < min(l.limits.Window, l.limits.MaxWindow) // the quick test
 	fits := fitsAnyWindow || a.used < l.window(key, whole)
 	switch {
 	case fits && a.waiters.Len() == 0:
@@ -142,9 +131,9 @@ func (l *Ledger) spendOrQueue(key wire.Key, cost int, mayWait bool) (*account, *
 	return a, a.waiters.PushBack(&waiter{cost, make(chan error, 1)}), nil
 }
 
-// Transfer calls send, which sends a large message whose credit was spent. The senders behind it
+// transfer calls send, which sends a large message whose credit was spent. The senders behind it
 // don't count as stalled however long that takes, unless send itself returns ErrStalled.
-func (l *Ledger) Transfer(key wire.Key, send func() error) error {
+func (l *Ledger) transfer(key wire.Key, send func() error) error {
 	l.mu.Lock()
 	a := l.account(key)
 	a.transfers++
@@ -190,11 +179,11 @@ func (l *Ledger) Open(backlog wire.Backlog) {
 }
 
 // Tick advances the stall timers, and reports whether messages are waiting for credit. Messages
-// fail if they have waited for longer than limit without any credit coming back. Later ones fail
-// too, until credit arrives; otherwise a cycle of handlers would move by one message per limit.
+// fail if they have waited for longer than StallTime without any credit coming back. Later ones fail
+// too, until credit arrives; otherwise a cycle of handlers would move by one message per StallTime.
 // Requests keep waiting, because their responders may take as long as their callers allow. So do
 // publications, which have a limit of their own.
-func (l *Ledger) Tick(interval, limit time.Duration) (waiting bool) {
+func (l *Ledger) Tick(interval time.Duration) (waiting bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for key, a := range l.accounts {
@@ -204,7 +193,7 @@ func (l *Ledger) Tick(interval, limit time.Duration) (waiting bool) {
 
 		waiting = true
 		a.waited += interval
-		if a.waited > limit && key.Subject != wire.TopicSubject {
+		if a.waited > l.options.StallTime && key.Subject != wire.TopicSubject {
 			a.stalled = true
 			a.fail(ErrStalled)
 		}
@@ -236,8 +225,8 @@ func (l *Ledger) InUse(key wire.Key) bool {
 	return l.accounts[key] != nil && l.accounts[key].used > 0
 }
 
-// Close fails waiting and future senders with err. Credit may still come back.
-func (l *Ledger) Close(err error) {
+// close fails waiting and future senders with err. Credit may still come back.
+func (l *Ledger) close(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.err = err

@@ -25,6 +25,6 @@ const JamTime = 2 * time.Second
 var ErrDeadlock = fmt.Errorf("%w, and this node's own responders are full and answer nothing, "+
 	"so they may be waiting for each other; a responder should pass its context to Request", ErrFull)
 
-// Jammed reports whether a request that has waited since the given time fails when its node is
+// jammed reports whether a request that has waited since the given time fails when its node is
 // jammed. A short wait is normal, and no part of a cycle.
-func Jammed(since time.Time) bool { return time.Since(since) >= JamTime/2 }
+func jammed(since time.Time) bool { return time.Since(since) >= JamTime/2 }

@@ -14,10 +14,13 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 )
 
-func newOutbox(t *testing.T, conn net.Conn, limit int) *Outbox {
+func newOutbox(t *testing.T, conn net.Conn, limit int) *outbox {
 	t.Helper()
 	raw := socket.NewConn(t.Context(), conn)
-	return NewOutbox(&Options{Limit: limit, Tasks: tasks.New()}, raw, raw, func() bool { return false })
+	return &outbox{
+		options: &Options{Limit: limit, Tasks: tasks.New()},
+		path:    Path{Conn: raw, Raw: raw, Crowded: func() bool { return false }},
+	}
 }
 
 func TestOrder(t *testing.T) {
@@ -25,21 +28,21 @@ func TestOrder(t *testing.T) {
 		ours, theirs := net.Pipe()
 		o := newOutbox(t, ours, 2)
 		for _, frame := range "abcdefg" { // a is being written, b and c are queued, the others wait
-			go o.Send(t.Context(), Wait, []byte{byte(frame)}, nil)
+			go o.queueFrame(t.Context(), Wait, []byte{byte(frame)}, nil)
 			synctest.Wait()
 		}
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		for mode, want := range map[Mode]error{Wait: ErrFull, Bulk: ErrFull, NoWait: ErrFull, Force: nil} {
-			if err := o.Send(ctx, mode, []byte("F"), nil); !errors.Is(err, want) {
+		for mode, want := range map[Mode]error{Wait: ErrFull, NoWait: ErrFull, Force: nil} {
+			if err := o.queueFrame(ctx, mode, []byte("F"), nil); !errors.Is(err, want) {
 				t.Errorf("mode %d: got %v, want %v", mode, err, want)
 			}
 		}
 
 		o.Control([]byte("!"))
-		time.AfterFunc(time.Second, func() { o.Close(io.EOF, []byte(".")) })
-		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "a!bcFdefg." || !errors.Is(o.Send(ctx, Wait, nil, nil), io.EOF) {
+		time.AfterFunc(time.Second, func() { o.end(io.EOF, []byte(".")) })
+		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "a!bcFdefg." || !errors.Is(o.queueFrame(ctx, Wait, nil, nil), io.EOF) {
 			t.Errorf("wrote %q, want a!bcFdefg. and then EOF from Send", got)
 		}
 	})
@@ -68,7 +71,7 @@ func TestMergedFramesAreBounded(t *testing.T) {
 			if frame >= 'a' {
 				mode = Merge
 			}
-			o.Send(t.Context(), mode, []byte{frame}, nil)
+			o.queueFrame(t.Context(), mode, []byte{frame}, nil)
 			synctest.Wait()
 		}
 		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "-ab-a." {

@@ -1,5 +1,5 @@
 // Package inbox passes the messages and requests of peers to the program's handlers. It is the
-// receiver's half of flow control; package credit is the sender's half.
+// receiver's half of credit; package flow has the sender's half.
 //
 // A node has one [Server] with its handlers, and opens an [Inbox] for each link. The link's
 // reader calls [Inbox.Put], which waits only for an inline handler. If the handler is free for that

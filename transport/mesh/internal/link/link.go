@@ -1,7 +1,6 @@
 // Package link is the connection with one peer after the handshake.
 //
-// [Link.Send] and [Link.Request] spend credit, and then put frames into the link's outbox or pass
-// large messages to package bulk.
+// [Link.Send] and [Link.Request] pass messages to package flow, which decides when they may go.
 //
 // [Link.Read] runs on its own goroutine. It puts messages and requests
 // into the link's inbox, hands replies to the callers that wait for them, answers pings, and
@@ -33,11 +32,9 @@ const (
 
 // Options are shared by the links of a node.
 type Options struct {
-	Outbox    flow.Options
-	Inbox     *inbox.Server
-	Budget    *flow.Budget
-	StallTime time.Duration // how long a message waits for a handler that takes nothing
-	Jam       signal.Signal // rung regularly while this node is jammed; see package credit
+	Flow   flow.Options
+	Inbox  *inbox.Server
+	Budget *flow.Budget
 
 	Messages, Requests atomic.Int64 // count what was sent
 
@@ -49,21 +46,19 @@ type Link struct {
 	// Since is when the link was made.
 	Since time.Time
 
-	options *Options
-	session *auth.Session
-	in      *inbox.Inbox
-	out     *flow.Outbox
-	large   *flow.Sender
-	ctx     context.Context //nolint:containedctx // ends with Close
-	cancel  context.CancelCauseFunc
-	changed signal.Signal // rung at a pong, at each step of draining, and by Close
+	options    *Options
+	session    *auth.Session
+	maxMessage int // of the peer
+	in         *inbox.Inbox
+	out        *flow.Sender
+	parts      flow.Receiver
+	ctx        context.Context //nolint:containedctx // ends with Close
+	cancel     context.CancelCauseFunc
+	changed    signal.Signal // rung at a pong, at each step of draining, and by Close
 
-	credit        flow.Ledger
-	accepting     context.Context //nolint:containedctx // ends when the link takes no new messages or requests
-	stopAccepting context.CancelCauseFunc
-	callers       atomic.Int64 // running calls of Request
-	ending        atomic.Bool  // one of the two nodes is stopping
-	unresponsive  atomic.Bool  // Drain has given up on the peer
+	callers      atomic.Int64 // running calls of Request
+	ending       atomic.Bool  // one of the two nodes is stopping
+	unresponsive atomic.Bool  // Drain has given up on the peer
 
 	reads       atomic.Int64 // counts the reads that have returned bytes
 	rtt         atomic.Int64
@@ -83,13 +78,14 @@ func New(o *Options, s *auth.Session) *Link { return newLink(o, s, false) }
 func newLink(o *Options, s *auth.Session, loopback bool) *Link {
 	l := &Link{Since: time.Now(), options: o, session: s, pending: map[uint64]chan wire.Message{}}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
-	l.accepting, l.stopAccepting = context.WithCancelCause(context.Background())
+	l.maxMessage = s.Peer.Limits.MaxMessage
 	l.rtt.Store(int64(s.RTT))
 
-	l.credit = flow.Ledger{Limits: s.Peer.Limits, RTT: l.steadyRTT, Waits: &o.Outbox.Waits, Jam: &o.Jam}
 	l.in = o.Inbox.NewInbox(s.Peer, l, loopback)
-	l.out = flow.NewOutbox(&o.Outbox, s.Conn, s.Raw, l.crowded)
-	l.large = flow.NewSender(l.out, l.steadyRTT, o.StallTime, &o.Jam)
+	l.out = flow.NewSender(&o.Flow, flow.Path{
+		Conn: s.Conn, Raw: s.Raw, Limits: s.Peer.Limits, RTT: l.steadyRTT, Crowded: l.crowded,
+	})
+	l.parts = flow.Receiver{Budget: o.Budget, Limits: o.Inbox.Limits, Control: l.Control}
 
 	if !s.Dialled {
 		l.Control(wire.TypeWelcome, nil)

@@ -19,7 +19,7 @@ func TestSuspensionIsNotSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, theirs := net.Pipe()
 		raw := socket.NewConn(t.Context(), ours)
-		o := &Options{Outbox: flow.Options{Tasks: tasks.New()}, Inbox: inbox.NewServer(inbox.Options{})}
+		o := &Options{Flow: flow.Options{Tasks: tasks.New()}, Inbox: inbox.NewServer(inbox.Options{})}
 		l := New(o, &auth.Session{Conn: raw, Raw: raw, Dialled: true, Peer: &wire.Hello{}})
 		wire.Read(theirs, 8) // the backlog
 		go l.Read(nil)

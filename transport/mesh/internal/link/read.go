@@ -15,7 +15,6 @@ import (
 type reader struct {
 	link  *Link
 	other func(wire.Type, []byte) error
-	parts flow.Receiver
 	last  wire.Message  // the one that was decoded last
 	buf   *bufio.Reader // borrowed during readBurst
 
@@ -28,13 +27,14 @@ type reader struct {
 func (l *Link) Read(other func(t wire.Type, payload []byte) error) error {
 	l.session.Raw.TuneLink()
 	r := &reader{link: l, other: other}
-	r.parts = flow.Receiver{Budget: l.options.Budget, Limits: l.options.Inbox.Limits, Control: l.Control}
-	defer r.parts.Close()
+	defer l.parts.Close()
 	for header := make([]byte, wire.HeaderSize); ; {
 		if _, err := io.ReadFull(r, header); err != nil {
 			return err
 		}
-		r.yield()
+		if wire.Type(header[0]) != wire.TypePart { // most parts wake nobody
+			r.yield()
+		}
 		if err := r.readBurst(header); err != nil {
 			return err
 		}
@@ -65,11 +65,7 @@ func (r *reader) readBurst(header []byte) error {
 		if err != nil {
 			return err
 		}
-		payload, err := next(buf, length)
-		if err != nil {
-			return err
-		}
-		err = r.handle(t, payload)
+		err = r.readFrame(t, length)
 		if err != nil || buf.Buffered() == 0 {
 			return err
 		}
@@ -77,6 +73,33 @@ func (r *reader) readBurst(header []byte) error {
 			return err
 		}
 	}
+}
+
+// readFrame reads and handles the payload of a frame.
+func (r *reader) readFrame(t wire.Type, length int) error {
+	if t == wire.TypePart {
+		m, err := r.link.parts.Part(unbuffered{r}, length)
+		if m == nil {
+			return err
+		}
+		return r.deliver(m.Type, m.Payload, m)
+	}
+
+	payload, err := next(r.buf, length)
+	if err != nil {
+		return err
+	}
+	return r.handle(t, payload)
+}
+
+// unbuffered reads what is in the reader's buffer, and then from the connection. That saves a copy.
+type unbuffered struct{ *reader }
+
+func (u unbuffered) Read(b []byte) (int, error) {
+	if u.buf.Buffered() > 0 {
+		return u.buf.Read(b)
+	}
+	return u.reader.Read(b)
 }
 
 // next reads n bytes, which are valid until the next read.
@@ -96,25 +119,19 @@ func (r *reader) handle(t wire.Type, payload []byte) error {
 	case wire.TypeMessage, wire.TypeRequest, wire.TypeReply:
 		return r.deliver(t, payload, nil)
 	case wire.TypeLarge:
-		return r.parts.Begin(payload)
-	case wire.TypePart:
-		m, err := r.parts.Part(payload)
-		if m == nil {
-			return err
-		}
-		return r.deliver(m.Type, m.Payload, m)
+		return l.parts.Begin(payload)
 	case wire.TypeCredit:
 		return apply(payload, wire.DecodeCredit, l.returnCredit)
 	case wire.TypeBacklog:
-		return apply(payload, wire.DecodeBacklog, l.credit.Open)
+		return apply(payload, wire.DecodeBacklog, l.out.Credit.Open)
 	case wire.TypeGrant:
-		return apply(payload, wire.DecodeGrant, l.large.Granted)
+		return apply(payload, wire.DecodeGrant, l.out.Granted)
 	case wire.TypeCancel:
 		return apply(payload, wire.DecodeCancel, l.in.Cancel)
 	case wire.TypeGap:
 		return apply(payload, wire.DecodeGap, l.in.TakeGap)
 	case wire.TypeAck:
-		l.large.Acked()
+		l.out.Acked()
 	case wire.TypePing:
 		l.Control(wire.TypePong, payload)
 	case wire.TypePong:
@@ -156,7 +173,7 @@ func (r *reader) deliver(t wire.Type, payload []byte, large *flow.Message) error
 		return nil
 	case t == wire.TypeMessage && large == nil:
 		ahead, _ := r.buf.Peek(r.buf.Buffered())
-		item.More = wire.CopyRun(ahead, item.Subject, r.parts.Limits.MaxMessage)
+		item.More = wire.CopyRun(ahead, item.Subject, r.link.parts.Limits.MaxMessage)
 		_, _ = r.buf.Discard(item.More.Size)
 	}
 	return r.link.in.Put(item)
@@ -175,7 +192,7 @@ func (r *reader) decode(t wire.Type, payload []byte, large *flow.Message) (inbox
 	m.Header, m.Data = "", nil
 
 	errorText := t == wire.TypeReply && m.Status != wire.StatusOK
-	if limit := r.parts.Limits.MaxMessage; len(item.Data) > limit && !errorText {
+	if limit := r.link.parts.Limits.MaxMessage; len(item.Data) > limit && !errorText {
 		return item, wire.Malformed("a message of %d bytes; want at most %d", len(item.Data), limit)
 	}
 	return item, err

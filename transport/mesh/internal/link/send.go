@@ -18,39 +18,19 @@ var (
 	ErrPanicked = errors.New("mesh: the responder panicked")
 )
 
-// Send spends credit on a message or a request, and queues it. mode is flow.Wait, NoWait or
-// Burst. The error wraps flow.ErrFull or ErrTooLarge, or says why the link takes no more. The
-// peer never handles a message for which Send has failed.
+// Send sends a message or a request. mode is flow.Wait, NoWait or Burst. The error wraps flow.ErrFull
+// or ErrTooLarge, or says why the link takes no more. The peer never handles a message for which Send
+// has failed.
 func (l *Link) Send(ctx context.Context, mode flow.Mode, m *wire.Message) error {
-	limits := &l.credit.Limits
-	inParts := m.Size() > wire.MaxSmall && mode != flow.Burst
-	if len(m.Data) > limits.MaxMessage {
-		return fmt.Errorf("%w: %d bytes; that node's Config.MaxMessage is %d", ErrTooLarge, len(m.Data), limits.MaxMessage)
-	}
-	if inParts && mode == flow.NoWait {
-		return flow.ErrFull
+	if len(m.Data) > l.maxMessage {
+		return fmt.Errorf("%w: %d bytes; that node's Config.MaxMessage is %d", ErrTooLarge, len(m.Data), l.maxMessage)
 	}
 
-	key := m.Key()
-	cost := limits.Cost(key, m.Size())
-	err := l.credit.Spend(ctx, key, cost, mode == flow.Wait)
-	if err != nil {
-		return err
-	}
-
-	if key.Request {
-		m.SetDeadline(ctx.Deadline()) // only now, after the wait for credit
-	}
-	if inParts {
-		err = l.credit.Transfer(key, func() error { return l.sendLarge(ctx, m) })
-	} else {
-		err = l.sendWhole(ctx, mode, m)
-	}
-
+	err := l.out.Send(ctx, mode, m)
 	switch {
 	case err != nil:
-		l.returnCredit(wire.Credit{Key: key, Amount: cost})
-	case key.Request:
+		l.reportProgress() // the message's credit is back
+	case m.Type == wire.TypeRequest:
 		l.options.Requests.Add(1)
 	default:
 		l.options.Messages.Add(1)
@@ -58,37 +38,9 @@ func (l *Link) Send(ctx context.Context, mode flow.Mode, m *wire.Message) error 
 	return err
 }
 
-func (l *Link) sendWhole(ctx context.Context, mode flow.Mode, m *wire.Message) error {
-	return l.out.Send(ctx, mode, m.Head(make([]byte, 0, 64)), m.Data)
-}
-
-func (l *Link) sendLarge(ctx context.Context, m *wire.Message) error {
-	// An unfinished message hasn't been accepted, so a stop doesn't wait for it.
-	until := l.ctx
-	if m.Type == wire.TypeMessage {
-		until = l.accepting
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(until, cancel)()
-
-	// Asking for room takes a round trip, which a message that fits the window can save.
-	needsRoom := wire.MaxHead+len(m.Data) > l.credit.Window()
-	if needsRoom {
-		l.options.Outbox.Waits.Add(1)
-	}
-
-	err := l.large.Send(ctx, *m, needsRoom)
-	if err != nil && until.Err() != nil {
-		return context.Cause(until)
-	}
-	return err
-}
-
 // SendGap queues a gap behind the messages. It needs no credit and never waits.
 func (l *Link) SendGap() {
-	frame := wire.Append(nil, wire.TypeGap, wire.Gap{}.Encode())
-	_ = l.out.Send(l.ctx, flow.Merge, frame, nil) // fails only if the link has ended, which is a gap, too
+	l.out.Queue(flow.Merge, wire.Append(nil, wire.TypeGap, wire.Gap{}.Encode()))
 }
 
 // ReportGap tells this node's subscribers of a gap in the peer's publications.
@@ -99,7 +51,7 @@ func (l *Link) ReportGap() { l.in.TakeGap(wire.Gap{}) }
 func (l *Link) CatchUp(key wire.Key) (done func() bool) {
 	before := l.reads.Load()
 	l.ping()
-	return func() bool { return l.reads.Load() > before && !l.credit.InUse(key) }
+	return func() bool { return l.reads.Load() > before && !l.out.Credit.InUse(key) }
 }
 
 // Request sends a request and waits for its reply. If the request wasn't sent, it fails like Send.
@@ -133,7 +85,7 @@ func (l *Link) Request(ctx context.Context, m *wire.Message) (reply wire.Message
 func (l *Link) abandon(ctx context.Context, id uint64) {
 	l.unregister(id)
 	cancel := wire.Cancel{ID: id, Expired: errors.Is(ctx.Err(), context.DeadlineExceeded)}
-	_ = l.out.Send(ctx, flow.Force, wire.Append(nil, wire.TypeCancel, cancel.Encode()), nil) // the link's end cancels, too
+	l.out.Queue(flow.Force, wire.Append(nil, wire.TypeCancel, cancel.Encode()))
 }
 
 // leave ends a call of Request.
@@ -162,26 +114,24 @@ func (l *Link) unregister(id uint64) chan wire.Message {
 
 // Reply implements inbox.Link. With mayWait set, it fails only if the caller has gone.
 func (l *Link) Reply(ctx context.Context, m wire.Message, mayWait bool) bool {
-	limit := min(l.options.Inbox.Limits.MaxMessage, l.credit.Limits.MaxMessage)
+	limit := min(l.options.Inbox.Limits.MaxMessage, l.maxMessage)
 	if m.Status == wire.StatusOK && len(m.Data) > limit {
 		m.Status, m.Data = wire.StatusTooLarge, nil
 	}
 
 	switch {
-	case len(m.Data) > wire.MaxSmall:
-		return mayWait && l.sendLarge(ctx, &m) == nil
 	case m.Status == wire.StatusNoHandler: // never waits, or made-up subjects could tie up goroutines
 		l.out.Control(m.Head(nil))
 		return true
 	case mayWait:
-		return l.sendWhole(ctx, flow.Wait, &m) == nil
+		return l.out.Send(ctx, flow.Wait, &m) == nil
 	default:
-		return l.sendWhole(ctx, flow.NoWait, &m) == nil
+		return l.out.Send(ctx, flow.NoWait, &m) == nil
 	}
 }
 
 func (l *Link) returnCredit(c wire.Credit) {
-	l.credit.Return(c)
+	l.out.Credit.Return(c)
 	l.reportProgress()
 }
 
@@ -190,14 +140,18 @@ func (l *Link) returnCredit(c wire.Credit) {
 func (l *Link) TickCredit(interval time.Duration) {
 	l.in.Flush()
 	if l.in.Jam(interval, l.options.Budget.Exhausted) >= flow.JamTime {
-		l.options.Jam.Ring()
+		l.options.Flow.Jam.Ring()
 	}
 
 	// The window depends on the round trip, which heartbeats don't measure on a busy link.
-	if waiting := l.credit.Tick(interval, l.options.StallTime); waiting && l.large.Idle() {
+	if waiting := l.out.Credit.Tick(interval); waiting && l.out.Idle() {
 		l.ping()
 	}
 }
+
+// TickRoom records that interval has passed. It returns for how long the peer has held room for large
+// messages without sending them, or zero if no other peer waits for room. Only one goroutine may call it.
+func (l *Link) TickRoom(interval time.Duration) time.Duration { return l.parts.Tick(interval) }
 
 // crowded reports whether several requests are under way, so that more frames will follow soon.
 func (l *Link) crowded() bool { return l.callers.Load() > 1 || l.in.Requests() > 1 }

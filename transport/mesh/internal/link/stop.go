@@ -44,13 +44,13 @@ func (l *Link) Drain(deadline time.Time) {
 }
 
 func (l *Link) nothingAtStake() bool {
-	return l.callers.Load() == 0 && l.in.Requests() == 0 && l.credit.Settled() && !l.options.Inbox.HandlesMessages()
+	return l.callers.Load() == 0 && l.in.Requests() == 0 && l.out.Credit.Settled() && !l.options.Inbox.HandlesMessages()
 }
 
 // Finish fails this node's new messages and requests with err. It waits until the deadline for
 // pending replies, and for the confirmation of sent messages.
 func (l *Link) Finish(deadline time.Time, err error) {
-	l.refuse(err)
+	l.out.Refuse(err)
 
 	// Other links may have used up the time while this one still accepted messages. So it gets a
 	// minimum time for their confirmation.
@@ -63,7 +63,7 @@ func (l *Link) Finish(deadline time.Time, err error) {
 // Settle waits until Settled is true, or until the deadline. It is only for a node that stops.
 func (l *Link) Settle(deadline time.Time) {
 	l.beginStop()
-	l.await(l.ctx, time.Until(deadline), l.credit.Settled)
+	l.await(l.ctx, time.Until(deadline), l.out.Credit.Settled)
 }
 
 func (l *Link) beginStop() {
@@ -79,11 +79,11 @@ func (l *Link) Confirmed() bool {
 	// A dialler that stops before our welcome arrives hangs up without ever having had a link.
 	neverUp := l.Closed() && l.reads.Load() == 0
 	allReceived := l.received.end || l.received.close || neverUp || !l.options.Inbox.HandlesMessages()
-	return allReceived && l.credit.Settled()
+	return allReceived && l.out.Credit.Settled()
 }
 
 // Settled reports whether the peer has confirmed all messages that this node has sent.
-func (l *Link) Settled() bool { return l.credit.Settled() }
+func (l *Link) Settled() bool { return l.out.Credit.Settled() }
 
 // Stopping reports whether the peer has said that it is stopping.
 func (l *Link) Stopping() bool {
@@ -92,16 +92,10 @@ func (l *Link) Stopping() bool {
 	return l.received.drain
 }
 
-// refuse fails new messages and requests. The first error stays.
-func (l *Link) refuse(err error) {
-	l.stopAccepting(err)
-	l.credit.Close(context.Cause(l.accepting))
-}
-
 // takeMarker handles a frame of a stop.
 func (l *Link) takeMarker(t wire.Type) {
 	if t == wire.TypeDrain {
-		l.refuse(ErrStopping)
+		l.out.Refuse(ErrStopping)
 		l.beginStop()
 	}
 
@@ -131,7 +125,7 @@ func (l *Link) reportProgress() {
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.received.drain && !l.sent.end && l.credit.Settled() {
+	if l.received.drain && !l.sent.end && l.out.Credit.Settled() {
 		l.sent.end = true
 		l.Control(wire.TypeEnd, nil)
 	}
@@ -146,7 +140,7 @@ func (l *Link) reportProgress() {
 // be called once. Read returns when the peer hangs up, or after CloseTime.
 func (l *Link) Close(err error, why *wire.Refusal) {
 	l.cancel(err)
-	l.refuse(err)
+	l.out.Refuse(err)
 	l.in.Close(err)
 
 	linger := CloseTime

@@ -46,7 +46,7 @@ const (
 	TypePart      Type = 20 // the number of a Large and its next bytes; no bytes means cancel
 	TypeDigest    Type = 24 // a Digest and the number of links
 	TypeRecord    Type = 25 // a Record that has changed since the Hello
-	TypeAck       Type = 26 // empty: four more parts have arrived
+	TypeAck       Type = 26 // empty: one more part has arrived
 	TypeDrain     Type = 27 // empty: the sender is stopping, so send nothing new
 	TypeDrained   Type = 28 // empty: the sender waits for no more replies
 	TypeCredit    Type = 32 // a Credit that goes back to the sender of messages or requests
@@ -104,7 +104,7 @@ func (t Type) sizes() (least, most int) {
 	case TypeRequest, TypeReply:
 		return 0, MaxWhole
 	case TypePart:
-		return 4, MaxWhole
+		return 4, MaxFrame
 	case TypePing, TypePong:
 		return 8, 8
 	case TypeChallenge:

@@ -1,0 +1,81 @@
+package flow
+
+import "time"
+
+const (
+	// bytesPerMillisecond is about a gigabit per second. That is what a path is expected to carry as
+	// long as nothing else is known.
+	bytesPerMillisecond = 128 << 10
+	// slack is how long parts may queue on a path without any distance. It keeps the receiver busy
+	// while the sender waits for a processor.
+	slack = time.Millisecond
+
+	minPart, maxPart     = 64 << 10, 256 << 10
+	minWindow, maxWindow = 4 * minPart, 64 << 20
+)
+
+// A window limits the parts that are unacknowledged on a link. Without it, small messages would wait
+// behind megabytes in the buffers of both kernels.
+//
+// Each ack measures the speed of the path: the bytes that were in flight with its part, divided by the
+// time that the part took. The window is what the path carries in two round trips and the slack. So it
+// doubles with each round trip until parts begin to queue, and shrinks when they queue for longer. A
+// small message can't overtake within a part, so a part is what the path carries in half the slack.
+type window struct {
+	size      int // zero until the first part
+	partSize  int
+	inFlight  int
+	unacked   []sentPart    // oldest first
+	roundTrip time.Duration // the shortest since the window was last empty
+}
+
+type sentPart struct {
+	at       time.Time
+	size     int
+	inFlight int // including this part
+}
+
+func (w *window) full() bool { return w.inFlight > 0 && w.inFlight >= w.size }
+
+// send records a part, and returns its size. rest is what remains of the message, and rtt the link's
+// own measurement of the round trip.
+func (w *window) send(rest int, now time.Time, rtt time.Duration) (size int) {
+	if w.size == 0 {
+		w.size, w.partSize = min(minWindow+inFlightAt(rtt), maxWindow), minPart
+	}
+	if w.inFlight == 0 { // otherwise parts may have lengthened rtt, and a large window would feed itself
+		w.roundTrip = rtt
+	}
+
+	parts := (rest + w.partSize - 1) / w.partSize
+	size = (rest + parts - 1) / parts // equal parts, so that the last one isn't tiny
+	w.inFlight += size
+	w.unacked = append(w.unacked, sentPart{now, size, w.inFlight})
+	return size
+}
+
+// ack records that the oldest part has arrived.
+func (w *window) ack(now time.Time) {
+	if len(w.unacked) == 0 {
+		return
+	}
+	p := w.unacked[0]
+	w.unacked, w.inFlight = w.unacked[1:], w.inFlight-p.size
+
+	took := max(now.Sub(p.at), time.Microsecond)
+	w.roundTrip = min(w.roundTrip, took)
+	carriedIn := func(d time.Duration) int { return int(min(float64(p.inFlight)*float64(d)/float64(took), maxWindow)) }
+	w.partSize = min(max(carriedIn(slack/2), minPart), maxPart)
+
+	// A prompt ack never shrinks the window, because the sender may just have had little to send.
+	if allowed := 2*w.roundTrip + slack; took > allowed {
+		w.size = max(carriedIn(allowed), minWindow)
+	} else {
+		w.size = max(w.size, min(carriedIn(allowed), 2*p.inFlight))
+	}
+}
+
+// inFlightAt returns the bytes that a path with the given round trip is expected to hold.
+func inFlightAt(rtt time.Duration) int {
+	return int(min(rtt, time.Second).Milliseconds()) * bytesPerMillisecond
+}
