@@ -37,7 +37,8 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		msg.Header, done, err = link.BeginOperation(ctx, t, link.Operation{Kind: "send", Subject: subject}, options)
+		op := link.Operation{Kind: "send", Subject: subject}
+		msg.Header, done, err = link.BeginOperation(ctx, t, op, options)
 		defer func() { done(err) }()
 		if err != nil {
 			return err

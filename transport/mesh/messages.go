@@ -46,7 +46,8 @@ func (m *Mesh) send(
 ) (err error) {
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		msg.Header, done, err = link.BeginOperation(ctx, t, link.Operation{Kind: "send", Node: n, Subject: msg.Subject}, options)
+		op := link.Operation{Kind: "send", Node: n, Subject: msg.Subject}
+		msg.Header, done, err = link.BeginOperation(ctx, t, op, options)
 		defer func() { done(err) }()
 	}
 
@@ -77,7 +78,8 @@ func (m *Mesh) Request(
 	msg := &wire.Message{Type: wire.TypeRequest, Subject: subject, Data: data}
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
-		msg.Header, done, err = link.BeginOperation(ctx, t, link.Operation{Kind: "request", Node: n, Subject: subject}, options)
+		op := link.Operation{Kind: "request", Node: n, Subject: subject}
+		msg.Header, done, err = link.BeginOperation(ctx, t, op, options)
 		defer func() { done(err) }()
 	}
 

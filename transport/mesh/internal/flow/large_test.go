@@ -33,7 +33,8 @@ func newRig(t *testing.T, acks int) *rig {
 
 	r := &rig{pipe: theirs, acks: acks}
 	r.Sender = NewSender(&Options{Limit: 1, Tasks: tasks.New()}, Path{
-		Conn: raw, Raw: raw, Limits: limits, RTT: func() time.Duration { return 0 }, Crowded: func() bool { return false },
+		Conn: raw, Raw: raw, Limits: limits, RTT: func() time.Duration { return 0 },
+		Crowded: func() bool { return false },
 	})
 	r.receiver = Receiver{Budget: NewBudget(16 << 20), Limits: limits, Control: func(t wire.Type, payload []byte) {
 		if grant, _ := wire.DecodeGrant(payload); t == wire.TypeGrant {
@@ -168,13 +169,17 @@ func TestWindowFollowsThePath(t *testing.T) {
 		"100 megabits between cities": {12.5e6, 20 * time.Millisecond, 30 * time.Millisecond},
 	} {
 		if used, queued := simulate(tt.perSecond, tt.rtt); used < 0.95 || queued > tt.queued {
-			t.Errorf("%s: %.2f of the path is used, and parts queue for %s; want all, and at most %s", name, used, queued, tt.queued)
+			t.Errorf("%s: %.2f of the path is used, and parts queue for %s; want all, and at most %s",
+				name, used, queued, tt.queued)
 		}
 	}
 }
 
 func TestBrokenParts(t *testing.T) {
-	r := Receiver{Budget: NewBudget(200_000), Limits: wire.Limits{MaxMessage: 100_000, MaxWindow: 70_000}, Control: func(wire.Type, []byte) {}}
+	r := Receiver{
+		Budget: NewBudget(200_000), Limits: wire.Limits{MaxMessage: 100_000, MaxWindow: 70_000},
+		Control: func(wire.Type, []byte) {},
+	}
 	announce := func(n, length uint32, needsRoom bool) error {
 		return r.Begin(wire.Large{Number: n, Type: wire.TypeReply, Length: length, NeedsRoom: needsRoom}.Encode())
 	}

@@ -13,8 +13,8 @@ import (
 // Senders append frames to a buffer. One goroutine takes the whole buffer, and writes it together
 // with one part of a large message. An idle outbox has neither a buffer nor a goroutine.
 //
-// Data frames keep their order. When their queue is full, senders wait, and get in in the order in
-// which they came. Control frames never wait, and overtake the queued data.
+// Data frames keep their order. When their queue is full, senders wait, and are served in the order
+// in which they came. Control frames never wait, and overtake the queued data.
 //
 // If a write fails, the outbox interrupts the connection, so that its reader notices.
 
@@ -44,6 +44,7 @@ func (o *Options) write(buf *bytes.Buffer, b []byte) *bytes.Buffer {
 	return buf
 }
 
+// An outbox queues and writes frames. Its methods may be called from any goroutine.
 type outbox struct {
 	options *Options
 	path    Path
@@ -58,7 +59,7 @@ type outbox struct {
 	err           error // given to end
 }
 
-// A waitingFrame is a frame whose sender waits for room.
+// A waitingFrame is a frame whose sender waits for the queue.
 type waitingFrame struct {
 	head, data []byte
 	done       chan error

@@ -42,7 +42,8 @@ func TestOrder(t *testing.T) {
 
 		o.Control([]byte("!"))
 		time.AfterFunc(time.Second, func() { o.end(io.EOF, []byte(".")) })
-		if got, _ := bufio.NewReader(theirs).ReadString('.'); got != "a!bcFdefg." || !errors.Is(o.queueFrame(ctx, Wait, nil, nil), io.EOF) {
+		got, _ := bufio.NewReader(theirs).ReadString('.')
+		if got != "a!bcFdefg." || !errors.Is(o.queueFrame(ctx, Wait, nil, nil), io.EOF) {
 			t.Errorf("wrote %q, want a!bcFdefg. and then EOF from Send", got)
 		}
 	})

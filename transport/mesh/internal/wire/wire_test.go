@@ -210,7 +210,7 @@ func TestUnusualPayloadVectors(t *testing.T) {
 	}
 
 	for _, v := range readVectors(t).Refused {
-		if _, _, err := decode(v.What, v.Hex); !errors.Is(err, ErrProtocol) && v.What != "part" { // see package bulk
+		if _, _, err := decode(v.What, v.Hex); !errors.Is(err, ErrProtocol) && v.What != "part" { // see package flow
 			t.Errorf("%s, %s: got %v, want ErrProtocol", v.What, v.Why, err)
 		}
 	}
