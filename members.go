@@ -136,8 +136,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain announces that this node is stopping, which can't be undone. Its keys and singletons
 // move to other members, and /readyz fails, but it can still send and answer. Drain returns
-// once its singletons have returned and, on a mesh, its peers have confirmed that they know. To
-// stop without failing a request:
+// once its singletons have returned and, on a mesh, its peers have confirmed that they know.
+// Serve in package status/web stops an HTTP server without failing a request, in this order:
 //
 //	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // outlives the signal
 //	…

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,22 +90,22 @@ func queuedLogger(log *slog.Logger, c *calls.Calls) *slog.Logger {
 }
 
 // Start runs the topologies until ctx is done or [Supervisor.Stop] is called, and returns immediately.
-// It fails if it was called before. If ctx is already done, the supervisor stops, and the error wraps
-// [ErrStopped] and the context's cause.
+// A second call starts nothing, but its ctx stops the supervisor, too. If ctx is already done or the
+// supervisor has stopped, the error wraps [ErrStopped] and the context's cause.
 func (s *Supervisor) Start(ctx context.Context) error {
 	run := &running{}
 	run.ctx, run.cancel = context.WithCancel(ctx)
-	if !s.started.CompareAndSwap(nil, run) {
-		run.cancel()
-		return errors.New("cluster: Start was called before; a supervisor runs only once")
-	}
+	first := s.started.CompareAndSwap(nil, run)
+	context.AfterFunc(run.ctx, s.Stop)
+	context.AfterFunc(s.life, run.cancel)
 
-	context.AfterFunc(run.ctx, s.endLife)
-	if s.stopped() {
+	if ctx.Err() != nil || s.stopped() {
 		s.Stop()
-		return fmt.Errorf("%w before it started: %w", ErrStopped, context.Cause(run.ctx))
+		return fmt.Errorf("%w before it started: %w", ErrStopped, cmp.Or(context.Cause(ctx), context.Canceled))
 	}
-	s.group.Start(run.ctx)
+	if first {
+		s.group.Start(run.ctx)
+	}
 	return nil
 }
 

@@ -27,6 +27,9 @@ import (
 // a peer in common. If MinMembers is a majority, they always do. They don't wait for each other
 // forever: running beats claiming, and then the smaller instance wins.
 //
+// If the best candidate doesn't claim within twice DownAfter, the others stop waiting for it. It is broken,
+// because a silent one would have lost its links by then.
+//
 // Whoever runs the singleton keeps it for as long as it could be a candidate. So ranks matter only
 // while nobody runs it, and a node that joins or keeps crashing takes nothing away.
 
@@ -58,6 +61,7 @@ type contest struct {
 	ready       bool
 	steppedBack bool     // the function has ended early, and the backoff isn't over
 	settled     bool     // the other candidates have had time to say that they are
+	overdue     bool     // a better candidate has had time to claim, and hasn't
 	answered    []string // the instances that have answered a sync that has just ended
 	synced      bool     // there is such a sync, and it began after the claim
 }
@@ -96,7 +100,7 @@ func (c contest) next() transport.Stage {
 		outranked := slices.ContainsFunc(c.others, func(o contender) bool {
 			return o.stage == transport.Candidate && o.outranks(c.self)
 		})
-		if outranked || c.contested() || !c.settled {
+		if outranked && !c.overdue || c.contested() || !c.settled {
 			return transport.Candidate
 		}
 		return transport.Claiming
@@ -128,6 +132,9 @@ func contenders(records []transport.Record) map[string][]contender {
 		seed := seedOf(r.Identity)
 		for _, o := range r.Offers {
 			c := contender{r.Instance, score(hashKey(o.Name), seed, 0), o.Stage, r.Linked, r.Redialling}
+			if c.stage == transport.Candidate && r.State != transport.Ready {
+				c.stage = transport.Offering
+			}
 			byName[o.Name] = append(byName[o.Name], c)
 		}
 	}

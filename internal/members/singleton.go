@@ -52,8 +52,8 @@ type singleton struct {
 	claims    int                // counts them, so that a sync confirms only the claim that it began with
 	cancel    context.CancelFunc // of the running function
 
-	eligible    timer
-	betterSince map[string]time.Time // since when each candidate that outranks this node has been one
+	eligible, waiting timer
+	betterSince       map[string]time.Time // since when each candidate that outranks this node has been one
 
 	failures    int // early returns in a row
 	lastError   string
@@ -191,6 +191,8 @@ func (t *Tracker) release(s *singleton) {
 func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
 	situation.steppedBack = c.await(s.backoffEnds)
 	situation.settled = s.eligible.lasts(c, situation.eligible(), settleTime)
+	waits := s.stage < transport.Claiming && situation.settled && !situation.steppedBack && !situation.contested()
+	situation.overdue = s.waiting.lasts(c, waits, 2*t.conditions.downAfter) && t.conditions.downAfter > 0
 	if claims, ok := t.synced.claims[s]; ok && claims == s.claims {
 		situation.synced, situation.answered = true, t.synced.answered
 	}

@@ -23,9 +23,14 @@ const (
 	left    // it ends its links, and refuses new ones
 )
 
-// namedWait is how long a node without peers keeps dialling the nodes that its sources name before
-// it joins alone. They, or this node's proxy, may be about to start.
-const namedWait = 10 * time.Second
+const (
+	// namedWait is how long a node without peers keeps dialling the nodes that its sources name before
+	// it joins alone. They, or this node's proxy, may be about to start.
+	namedWait = 10 * time.Second
+
+	// reportRounds is for how many connect timeouts a joining node waits for the nodes that peers report.
+	reportRounds = 4
+)
 
 // Standing is what the other members need to know from the table.
 type Standing struct {
@@ -152,20 +157,16 @@ func (t *Table) joinObstacle() string {
 		return fmt.Sprintf("%d listed nodes refuse its secret or certificate, and %d are linked; "+
 			"give all nodes the same CLUSTER_SECRET, or certificates that they accept", refusals, links)
 	}
-	if n := t.untried(); n != "" {
-		return fmt.Sprintf("it is dialling %s", n)
-	}
-	for _, p := range t.peers.values {
-		pending := p.linked && p.record != nil && p.record.Pending
-		if pending && t.await(p.linkedAt.Add(t.cfg.ConnectTimeout)) { // a peer may never report
-			return fmt.Sprintf("%s has not reported its links yet", p.link.Node)
+	for _, x := range t.targets.values {
+		if !x.tried && !t.isSelf(x.node) && t.isNamed(x.node) {
+			return fmt.Sprintf("it is dialling %s", x.node)
 		}
 	}
 
 	if t.links() == 0 {
 		return t.aloneObstacle()
 	}
-	return ""
+	return t.reportObstacle()
 }
 
 // refusals counts the listed nodes with which authentication has failed.
@@ -178,11 +179,28 @@ func (t *Table) refusals() (n int) {
 	return n
 }
 
-// untried returns a named or reported node that has been neither linked nor tried, or "".
-func (t *Table) untried() Node {
+// reportObstacle says which report of a peer this node has yet to get or to follow, or returns "". The
+// wait is limited, because a broken peer may never report, or keep reporting other nodes.
+func (t *Table) reportObstacle() string {
+	var firstLink time.Time
+	for _, p := range t.peers.values {
+		if p.linked {
+			firstLink = earlier(firstLink, p.linkedAt)
+		}
+	}
+	if !t.await(firstLink.Add(reportRounds * t.cfg.ConnectTimeout)) {
+		return ""
+	}
+
 	for _, x := range t.targets.values {
-		if !x.tried && !t.isSelf(x.node) && (x.need.reported || t.isNamed(x.node)) {
-			return x.node
+		if !x.tried && !t.isSelf(x.node) && x.need.reported {
+			return fmt.Sprintf("it is dialling %s", x.node)
+		}
+	}
+	for _, p := range t.peers.values {
+		pending := p.linked && p.record != nil && p.record.Pending
+		if pending && t.await(p.linkedAt.Add(t.cfg.ConnectTimeout)) {
+			return fmt.Sprintf("%s has not reported its links yet", p.link.Node)
 		}
 	}
 	return ""

@@ -395,3 +395,17 @@ func TestAListedNodeIsAwaitedEvenIfAnotherSourceHasAnOldHint(t *testing.T) {
 		t.Errorf("waits for %q, want a:1", got)
 	}
 }
+
+func TestADisconnectThatTakesEffectLateHasNotFailed(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.Records = nil
+	r.link("a:1")
+	r.want("1s", "")
+	r.source.Update(r.now, strategy.Answer{Complete: true})
+	r.want("30s", "-a:1")
+	r.Disconnects = []Result{{Node: "a:1"}}
+	r.want("500ms", "")
+	r.Links, r.Ended = nil, map[string]transport.LinkEnd{"a:1": {OnPurpose: true}}
+	r.want("1m", "")
+	r.wantEvents("NodeConnected NodeDisconnected")
+}

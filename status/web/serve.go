@@ -15,8 +15,8 @@ import (
 // stopTime limits Drain, and then the last HTTP requests. It is longer than a silent peer can delay Drain.
 const stopTime = 20 * time.Second
 
-// Serve starts a supervisor from [cluster.New], and runs an HTTP server next to it. When ctx is done, it
-// stops both in the order that fails no request:
+// Serve runs an HTTP server next to a supervisor, which it starts unless that is running. When ctx is done,
+// it stops both in the order that fails no request, so don't give ctx to [cluster.Start]:
 //
 //  1. The node drains. Its keys and singletons move to other members, and /readyz fails.
 //  2. The server keeps serving until delay has passed, and asks its clients to close their connections.

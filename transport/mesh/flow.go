@@ -94,8 +94,13 @@ func (m *Mesh) tickWhileDraining(interval time.Duration) {
 		select {
 		case <-tick:
 			m.mu.Lock()
+			for _, p := range m.peers.ByID {
+				m.checkLink(p, interval) // or else this node would keep a dead peer a member for the others
+			}
 			m.tickCredit(interval)
 			m.mu.Unlock()
+		case <-m.view.Timer.C:
+			m.updatePeers()
 		case <-m.links.Inbox.Done():
 			return
 		}

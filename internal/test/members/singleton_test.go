@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
@@ -581,4 +582,38 @@ func TestMinMembersThatIsNoMajorityIsLogged(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSingletonDoesNotWaitForeverForACandidateThatNeverClaims(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, r, nodes := memory.New(), rank(2), numbered(2).All()
+		best, j := nodes[r[0]].Node, &job{t: t}
+		must(t, join(t, network, best).Announce(transport.Announcement{
+			State: cluster.Ready, Identity: string(best), Offers: []transport.Offer{{Name: "job", Stage: transport.Candidate, MinMembers: 1}},
+		}))
+
+		j.runOn(t.Context(), start(t, join(t, network, nodes[r[1]].Node), listing(string(best))), r[1])
+		time.Sleep(20 * time.Second)
+		j.wantOn()
+		time.Sleep(time.Second)
+		j.wantOn(r[1])
+	})
+}
+
+// A node that closes its mesh waits up to 5 seconds for a dead peer, but must not keep reporting it.
+func TestStoppingNodeDoesNotKeepADeadOneAMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j, r := &job{t: t}, rank(3)
+		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+			must(t, n.Mesh().Handle("any", func(context.Context, mesh.Message) {}))
+			j.setup(ctx, n)
+		}})
+		time.Sleep(time.Minute)
+
+		c.PowerOff(r[0])
+		time.Sleep(7500 * time.Millisecond)
+		c.Node(r[2]).Stop()
+		time.Sleep(3500 * time.Millisecond)
+		j.wantOn(r[1])
+	})
 }

@@ -282,6 +282,10 @@ func TestRoles(t *testing.T) {
 		all[3].SetReady(false)
 		time.Sleep(time.Second)
 
+		if owners, err := all[0].Owners("key", 9); len(owners) != 3 {
+			t.Errorf("without a role, the owners are %v, %v; want all three ready members", owners, err)
+		}
+
 		workers := all[0].Members().WithRole("worker")
 		wantStates(t, workers, "ready ready not_ready")
 		wantStates(t, workers.WithRole("web"), "ready")

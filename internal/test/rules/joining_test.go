@@ -2,6 +2,7 @@ package rules_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -273,5 +274,36 @@ func TestNothingIsLinkedOnAMeshThatWasClosed(t *testing.T) {
 		if st := sup.Status(); len(st.Links) > 0 || st.Topologies[0].Nodes[0].Linked || st.Reported[0].Linked {
 			m.Errorf("the status is %+v", st)
 		}
+	})
+}
+
+func TestAPeerThatKeepsReportingDeadNodesDelaysJoiningOnlyForAWhile(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src := w.startOne()
+		for i := range 21 {
+			ghost := cluster.Node(fmt.Sprintf("ghost%d:1", i))
+			w.join(ghost)
+			w.link("a:1", ghost)
+			w.net.Hang(ghost)
+			src.report(list("a:1"))
+			if i < 20 {
+				w.wantReason("at first", transport.Joining)
+				time.Sleep(time.Second)
+			}
+		}
+		w.wantReason("after 20 seconds, it has joined", transport.HalfConnected)
+	})
+}
+
+func TestTheSuccessorOfASilentSourceHasTimeToAnswer(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.startOne()
+		time.Sleep(44 * time.Second)
+		w.set(cluster.Topology{Name: "test", Strategy: cluster.Poll(time.Minute, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+			time.Sleep(3 * time.Second)
+			return nodes("me:1", "a:1"), nil
+		})})
+		wantReadyAfter(w.T, w.sup, 3*time.Second, 3*time.Second)
+		w.wantLogged("it has answered", map[string]int{warning: 0})
 	})
 }

@@ -74,6 +74,9 @@ func TestRule08_StopEndsEverythingAndKeepsLinks(t *testing.T) {
 		if err := w.sup.Set(cluster.Topology{Name: "late", Strategy: src}); !errors.Is(err, cluster.ErrStopped) {
 			w.Errorf("Set: %v", err)
 		}
+		if err := w.sup.Remove("test"); !errors.Is(err, cluster.ErrStopped) {
+			w.Errorf("Remove: %v", err)
+		}
 	})
 }
 

@@ -215,13 +215,19 @@ func TestNewLinksNothingUntilStart(t *testing.T) {
 			return fmt.Append(nil, sup.Members().Len()), nil
 		}))
 		must(m, sup.Start(m.Context()))
-		if sup.Start(m.Context()) == nil {
-			m.Error("a second Start succeeds")
-		}
+		second, cancel := context.WithCancel(m.Context())
+		defer cancel()
+		must(m, sup.Start(second))
 
 		time.Sleep(time.Second)
 		if reply, err := m.sups[0].Mesh().Request(m.Context(), node2, "members", nil); string(reply) != "2" {
 			m.Errorf("got %q and %v, want 2 members", reply, err)
+		}
+
+		cancel()
+		must(m, sup.Wait())
+		if src.ran() != 1 {
+			m.Errorf("after two calls of Start, the strategy has run %d times", src.ran())
 		}
 	})
 }
