@@ -150,6 +150,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	sup.Stop()
 //	sup.Wait()
 //
+// Don't call Drain from a singleton's function, because it would wait for itself.
+//
 // A peer that has just gone silent delays Drain by up to mesh.Config.DownAfter, so allow more
 // than that: 20 seconds with the default.
 //
@@ -192,8 +194,8 @@ type Singleton struct {
 	// returned, or its node has left the members.
 	//
 	// If Run returns earlier, with or without an error, or panics, that is logged, and this node steps
-	// back, so that another takes over. If none does, Run is called here again. The pause doubles from
-	// 100 ms to 30 seconds.
+	// back for a pause, which doubles from 100 ms to 30 seconds. If another node takes over meanwhile, that
+	// one keeps the singleton, even with Rebalance. Otherwise Run is called here again.
 	Run func(ctx context.Context) error
 }
 
@@ -203,7 +205,8 @@ type Singleton struct {
 //
 // RunSingleton blocks. It returns nil once ctx is done or this node drains or stops, and Run has
 // returned. Stop waits 5 seconds for Run, and Drain as long as its context allows. A node that drains
-// counts towards MinMembers until it stops.
+// counts towards MinMembers until it stops, but one whose ctx is done no longer does. So if you drain on a
+// signal, don't pass the signal's context here.
 //
 // It fails if a field is invalid, if this node already offers that name, or if it offers 1,024 others.
 // The error wraps [errors.ErrUnsupported] if the transport carries no singletons, as with the three

@@ -86,7 +86,8 @@ func (n Node) explain(t Topology) []string {
 
 func (d Dropped) explain() string {
 	return fmt.Sprintf("topology %s has dropped %s here, but a node leaves only when its own source drops it, and nobody "+
-		"lists it; take it out of every node's list, or stop it; if its source is DNS or never listed it, stop it",
+		"lists it; take it out of every node's list, and repair its links, because a member without a link counts "+
+		"as listing it; if its source is DNS or never listed it, stop it",
 		d.Topology, d.Node)
 }
 

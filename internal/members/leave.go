@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -52,7 +53,8 @@ func (t *Tracker) stop() error {
 func (t *Tracker) stopSingletons(ctx context.Context) error {
 	t.apply(context.WithoutCancel(ctx), func() { t.conditions.stopping = true })
 	if !t.awaitSingletons(ctx) {
-		return fmt.Errorf("cluster: the singletons %q have not returned: %w", t.running(), context.Cause(ctx))
+		cause := cmp.Or(context.Cause(ctx), context.Canceled) // or else Run has returned
+		return fmt.Errorf("cluster: the singletons %q have not returned: %w", t.running(), cause)
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ type conditions struct {
 	stopping bool
 	heldBack bool // by SetReady(false)
 
+	wasReady      bool // until now; only then does it get time to repair its links
 	reach         reach
 	halfConnected time.Duration // for how long reach has been less than half
 	downAfter     time.Duration
@@ -43,22 +44,22 @@ func (c conditions) readiness() Readiness {
 	case c.RemovedBy != "":
 		return notReady(transport.Removed, "it is removed: topology %q has dropped it, and no node lists it; "+
 			"stop it, or list it again in its own source", c.RemovedBy)
-	case c.reach.lessThanHalf() && c.halfConnected >= c.downAfter:
-		return notReady(transport.HalfConnected, "it is linked with only %d of the %d members that its peers report, "+
+	case c.reach.lessThanHalf() && (!c.wasReady || c.halfConnected >= c.downAfter):
+		return notReady(transport.HalfConnected, "it is linked with only %d of the %d members that it knows of, "+
 			"counting itself; check the network and the firewalls between them", c.reach.linked, c.reach.members)
 	}
 	return Readiness{State: transport.Ready}
 }
 
-// A reach counts the members that most of this node's peers report, and how many of those it is linked
-// with. Both counts include this node.
+// A reach counts this node, its peers, and the other members that most of its peers report. linked is
+// without those others.
 type reach struct{ linked, members int }
 
 func (r reach) lessThanHalf() bool { return 2*r.linked < r.members }
 
 func reachOf(s transport.Snapshot) (r reach) {
 	for _, m := range s.Records {
-		if !m.Self && 2*m.Reporters <= len(s.Links) {
+		if !m.Linked && 2*m.Reporters <= len(s.Links) {
 			continue
 		}
 

@@ -23,8 +23,9 @@ func TestReadiness(t *testing.T) {
 		"joining":                  {conditions{Standing: joining, heldBack: true}, transport.NotReady, transport.Joining},
 		"held back":                {conditions{heldBack: true}, transport.NotReady, transport.HeldBack},
 		"removed":                  {conditions{Standing: removed}, transport.NotReady, transport.Removed},
-		"2 of 5":                   {conditions{reach: reach{2, 5}, halfConnected: downAfter}, transport.NotReady, transport.HalfConnected},
-		"2 of 5, but only briefly": {conditions{reach: reach{2, 5}, halfConnected: downAfter - 1}, transport.Ready, ""},
+		"2 of 5":                   {conditions{wasReady: true, reach: reach{2, 5}, halfConnected: downAfter}, transport.NotReady, transport.HalfConnected},
+		"2 of 5, but only briefly": {conditions{wasReady: true, reach: reach{2, 5}, halfConnected: downAfter - 1}, transport.Ready, ""},
+		"2 of 5 when it joins":     {conditions{reach: reach{2, 5}}, transport.NotReady, transport.HalfConnected},
 		"2 of 4":                   {conditions{reach: reach{2, 4}, halfConnected: downAfter}, transport.Ready, ""},
 	} {
 		tt.downAfter = downAfter
@@ -41,7 +42,7 @@ func TestReachCountsWhatMostPeersReport(t *testing.T) {
 	}
 	s := transport.Snapshot{Links: make([]transport.Link, 2), Records: []transport.Record{
 		{Member: transport.Member{Self: true, Linked: true}},
-		member(true, 2), member(true, 2), member(false, 2), member(false, 1), member(false, 1), member(false, 1),
+		member(true, 2), member(true, 1), member(false, 2), member(false, 1), member(false, 1), member(false, 1),
 	}}
 	if got := reachOf(s); got != (reach{linked: 3, members: 4}) {
 		t.Errorf("got %+v, want 3 of 4", got)

@@ -58,6 +58,7 @@ type singleton struct {
 	failures    int // early returns in a row
 	lastError   string
 	backoffEnds time.Time
+	replaced    bool // another node has taken over during the backoff, and still has the singleton
 
 	// These decide when to warn.
 	attended, unattended, cancelled, minority timer
@@ -189,7 +190,7 @@ func (t *Tracker) release(s *singleton) {
 
 // advance moves one singleton to its next stage.
 func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
-	situation.steppedBack = c.await(s.backoffEnds)
+	situation.steppedBack = s.staysBack(c, situation.contested())
 	situation.settled = s.eligible.lasts(c, situation.eligible(), settleTime)
 	waits := s.stage < transport.Claiming && situation.settled && !situation.steppedBack && !situation.contested()
 	situation.overdue = s.waiting.lasts(c, waits, 2*t.conditions.downAfter) && t.conditions.downAfter > 0
@@ -219,6 +220,19 @@ func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
 	if next == transport.Claiming && !situation.contested() {
 		t.unconfirmed[s] = s.claims
 	}
+}
+
+// staysBack reports whether this node has stepped back. If another node takes over during the backoff, that
+// lasts until the other has stopped, and a moment longer. Otherwise two sick nodes would pass the singleton
+// back and forth, and Rebalance would keep taking it from a healthy one.
+func (s *singleton) staysBack(c *clock, contested bool) bool {
+	if s.replaced && !contested {
+		s.backoffEnds = c.now.Add(timing.MinBackoff)
+	}
+
+	back := c.await(s.backoffEnds) || s.replaced
+	s.replaced = back && contested
+	return back
 }
 
 // shouldMove reports whether a candidate that outranks this node has been one for rebalanceAfter.

@@ -285,6 +285,12 @@ func (t *Tracker) decide(ctx context.Context, c *clock, s transport.Snapshot) (t
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	// A transport that is closed says so in this node's record. Its peers then take over the singletons.
+	if slices.ContainsFunc(s.Records, func(r transport.Record) bool { return r.Self && r.State == transport.Stopping }) {
+		t.conditions.stopping = true
+	}
+
+	t.conditions.wasReady = t.readiness.State == transport.Ready
 	t.conditions.reach, t.conditions.downAfter = reachOf(s), s.DownAfter
 	t.halfConnected.lasts(c, t.conditions.reach.lessThanHalf(), s.DownAfter)
 	t.conditions.halfConnected = c.now.Sub(t.halfConnected.since)

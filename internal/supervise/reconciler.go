@@ -153,7 +153,7 @@ func (r *reconciler) step(ctx context.Context, v plan.View) (actions plan.Action
 		log.Warn("can't connect to many nodes; the status lists them, but the log won't for up to ten minutes")
 	}
 	for _, d := range actions.Staying {
-		log.Warn("a dropped node stays a member, because its own source hasn't dropped it or another node lists it",
+		log.Warn("a dropped node stays a member; its own source or a peer may still list it, or one of its links is cut",
 			"node", d.Node, "topology", d.Topology)
 	}
 

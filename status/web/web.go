@@ -120,8 +120,10 @@ func (h *handler) ready(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprintln(w, "ready")
 }
 
-// canForward reports whether this node lacks links, but none with a member that owns keys.
+// canForward reports whether this node lacks links, but keys have owners, and it is linked with all of them.
 func canForward(members cluster.Members) bool {
+	_, err := members.Owner("")
 	outOfReach := func(m cluster.Member) bool { return m.State == cluster.Ready && !m.Linked }
-	return members.Self().Reason == transport.HalfConnected && !slices.ContainsFunc(members.All(), outOfReach)
+	return members.Self().Reason == transport.HalfConnected && err == nil &&
+		!slices.ContainsFunc(members.All(), outOfReach)
 }

@@ -124,6 +124,7 @@ type job struct {
 	cleanup    time.Duration // how long it takes to return
 	rebalance  bool
 	failsOn    []int
+	failsAfter time.Duration
 
 	mu           sync.Mutex
 	running      []int
@@ -147,7 +148,11 @@ func (j *job) runOn(ctx context.Context, sup *cluster.Supervisor, index int) {
 }
 
 func (j *job) run(ctx context.Context, index int) error {
-	if slices.Contains(j.failsOn, index) {
+	j.mu.Lock()
+	fails := slices.Contains(j.failsOn, index)
+	j.mu.Unlock()
+	if fails {
+		time.Sleep(j.failsAfter)
 		return errors.ErrUnsupported
 	}
 

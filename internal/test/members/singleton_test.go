@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"runtime"
 	"strings"
@@ -615,5 +616,84 @@ func TestStoppingNodeDoesNotKeepADeadOneAMember(t *testing.T) {
 		c.Node(r[2]).Stop()
 		time.Sleep(3500 * time.Millisecond)
 		j.wantOn(r[1])
+	})
+}
+
+func TestTwoSickNodesDoNotPassASingletonBackAndForth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rank(3)
+		j := &job{t: t, failsOn: r[:2], failsAfter: 30 * time.Second}
+		meshtest.Start(t, 3, meshtest.Options{Setup: j.setup})
+		time.Sleep(62 * time.Second)
+		j.wantOn(r[2])
+	})
+}
+
+func TestRebalanceDoesNotReturnASingletonToASickNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rank(2)
+		j := &job{t: t, failsOn: r[:1], rebalance: true}
+		c := meshtest.Start(t, 2, meshtest.Options{Setup: j.setup})
+		time.Sleep(time.Hour)
+		j.wantOn(r[1])
+		j.wantStarts(1)
+
+		j.mu.Lock()
+		j.failsOn = nil
+		j.mu.Unlock()
+		must(t, c.Stop(r[1]))
+		time.Sleep(time.Second)
+		j.wantOn(r[0])
+	})
+}
+
+func TestClosingTheMeshEndsTheSingletons(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j, r := &job{t: t}, rank(2)
+		c := meshtest.Start(t, 2, meshtest.Options{Setup: j.setup})
+		time.Sleep(time.Second)
+		must(t, c.Node(r[0]).Mesh().Close())
+		time.Sleep(time.Second)
+		j.wantOn(r[1])
+		wantReadyz(t, c.Node(r[0]).Supervisor, http.StatusServiceUnavailable)
+	})
+}
+
+// A slowSync transport returns from Sync ten seconds after its peers have answered.
+type slowSync struct{ cluster.Transport }
+
+func (s slowSync) Sync(ctx context.Context) ([]string, error) {
+	defer time.Sleep(10 * time.Second)
+	return s.Transport.Sync(ctx)
+}
+
+// Another node may have started the singleton between the two claims.
+func TestAnOldSyncDoesNotConfirmANewClaim(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j, sup := &job{t: t}, start(t, slowSync{join(t, memory.New(), "a:1")}, listing("a:1"))
+		j.runOn(t.Context(), sup, 0)
+		time.Sleep(time.Second)
+		sup.SetReady(false)
+		sup.SetReady(true)
+
+		time.Sleep(15 * time.Second)
+		j.wantOn()
+		time.Sleep(5 * time.Second)
+		j.wantOn(0)
+	})
+}
+
+func TestRemovedNodeSyncsAndLingersBeforeItLeaves(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := memory.New()
+		start(t, join(t, network, "a:1"), listing("a:1"))
+		sup := start(t, slowSync{join(t, network, "b:1")}, listing("a:1", "b:1"))
+		time.Sleep(time.Second)
+		must(t, sup.Set(cluster.Topology{Name: "test", Strategy: listing("a:1")}))
+
+		time.Sleep(30*time.Second + 10*time.Second + 900*time.Millisecond) // the grace, the sync, and most of a second
+		wantStates(t, sup.Members(), "ready not_ready")
+		time.Sleep(200 * time.Millisecond)
+		wantStates(t, sup.Members(), "not_ready")
 	})
 }

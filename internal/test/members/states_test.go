@@ -248,11 +248,16 @@ func TestKeysHaveOwnersRightAfterWaitConverged(t *testing.T) {
 
 func TestStopDuringDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 2, meshtest.Options{})
-		c.PowerOff(1)
-		time.AfterFunc(time.Second, c.Node(0).Stop)
-		if err := c.Node(0).Drain(t.Context()); !errors.Is(err, cluster.ErrStopped) {
-			t.Errorf("got %v, want ErrStopped", err)
+		c := meshtest.Start(t, 3, meshtest.Options{})
+		(&job{t: t, cleanup: time.Minute}).setup(t.Context(), c.Node(1))
+		time.Sleep(time.Second)
+		c.PowerOff(2)
+
+		for i := range 2 { // the first waits for a peer, and the second for its singleton
+			time.AfterFunc(time.Second, c.Node(i).Stop)
+			if err := c.Node(i).Drain(t.Context()); !errors.Is(err, cluster.ErrStopped) || strings.Contains(err.Error(), "%!") {
+				t.Errorf("got %v, want ErrStopped", err)
+			}
 		}
 	})
 }
@@ -339,5 +344,26 @@ func TestSilentPeerDoesNotKeepACrashedNodeAMember(t *testing.T) {
 		c.Crash(3)
 		time.Sleep(1500 * time.Millisecond) // until the silent peer has missed a ping
 		wantStates(t, c.Node(0).Members(), "ready ready ready")
+	})
+}
+
+// Containers on two hosts without hairpinning reach only those on the other host.
+func TestNodesThatReachMostOthersStayReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 6, meshtest.Options{})
+		c.Partition([]int{0}, []int{1}, []int{2})
+		c.Partition([]int{3}, []int{4}, []int{5})
+		time.Sleep(time.Minute)
+		wantStates(t, c.Node(0).Members(), "ready (ready) (ready) ready ready ready")
+	})
+}
+
+func TestHalfConnectedNodeFailsReadyzIfNoMemberIsReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 5, meshtest.Options{Setup: holdBack})
+		c.Partition([]int{0}, []int{2, 3, 4})
+		time.Sleep(time.Minute)
+		c.Node(0).SetReady(true)
+		wantReadyz(t, c.Node(0).Supervisor, http.StatusServiceUnavailable)
 	})
 }

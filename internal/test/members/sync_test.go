@@ -102,3 +102,21 @@ func TestSyncRelaysAllRecordsHoweverLarge(t *testing.T) {
 		}
 	})
 }
+
+// What a peer has relayed ends with its link, so its answer no longer vouches for anything.
+func TestSyncLeavesOutAPeerThatIsLostAfterItsAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := meshtest.NewNetwork(t)
+		a, crashes, silent := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2"), network.Boot("10.0.0.3")
+		for _, h := range []*meshtest.Host{crashes, silent} {
+			must(t, a.Connect(t.Context(), h.Listen(mesh.Config{}).Self()))
+		}
+		time.Sleep(time.Second)
+
+		silent.PowerOff()
+		time.AfterFunc(time.Second, crashes.Crash)
+		if answered, err := a.Sync(t.Context()); err != nil || len(answered) > 0 {
+			t.Errorf("got %v and %v, want nobody", answered, err)
+		}
+	})
+}

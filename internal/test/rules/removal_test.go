@@ -139,6 +139,12 @@ func TestRule02_WhatRemovesNobody(t *testing.T) {
 		"the lists switch to aliases":   func(m *meshes) { m.list("10.1.0", 1, 2, 3) },
 		"the answers are partial":       func(m *meshes) { m.tell(hint(node1, node2), 1, 2, 3) },
 		"its source fails in the grace": func(m *meshes) { m.tell(without, 1, 2, 3); m.tell(failure(), 3) },
+		"its source fails before the last peer drops it": func(m *meshes) {
+			m.tell(without, 2, 3)
+			time.Sleep(time.Minute)
+			m.tell(failure(), 3)
+			m.tell(without, 1)
+		},
 		"the answers hide the unready": func(m *meshes) {
 			m.tell(cluster.Answer{Nodes: without.Nodes, Complete: true, ReadyOnly: true}, 1, 2, 3)
 		},
@@ -200,6 +206,23 @@ func TestRule02_ANameThatComesBackInKeepCountsAsListed(t *testing.T) {
 		m.tell(cluster.Answer{Nodes: nodes(node1), Keep: nodes("10.1.0.2:4370"), Complete: true}, 2)
 		time.Sleep(time.Minute)
 		m.wantCluster("it is kept", 1, 2)
+	})
+}
+
+func TestRule02_ANewNameIsTriedBeforeThisNodeLeaves(t *testing.T) {
+	withMeshes(t, 2, func(m *meshes) {
+		m.net.Delay(50 * time.Millisecond)
+		m.list("10.0.0", 1, 2)
+		m.tell(list(node1), 1)
+		time.Sleep(time.Minute)
+		m.tell(list(node1), 2)
+		time.Sleep(removeGrace - time.Millisecond)
+		m.tell(list(node1, "10.1.0.2:4370"), 2)
+
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			m.wantCluster("its alias is being dialled", 1, 2)
+		}
 	})
 }
 

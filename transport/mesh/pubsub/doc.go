@@ -16,7 +16,8 @@
 //
 //   - when the publisher has skipped this node, because it was too slow;
 //   - when the link with the publisher is lost, and when it returns if there may be more missing;
-//   - when a member hasn't been linked with this node for 2 seconds, and again when that ends.
+//   - when a member hasn't been linked with this node for 2 seconds, and again when that ends;
+//   - when a ready member is gone without ever having been linked with this node.
 //
 // A gap gets through even if the queues are full. A node that leaves in good order is no gap, nor is
 // one that joins and has published nothing, nor a Publish that has failed and reached nobody. What
@@ -26,9 +27,12 @@
 // A silent link ends after mesh.Config.DownAfter, so the first gap of a partition comes that late.
 // The second comes when the partition has healed; in between, a cache can become stale again.
 // Nodes don't forward messages. So nothing is heard of a node that is never linked with this one,
-// unless it is a member for 2 seconds.
+// unless it is a member for about a second.
 //
 // # Costs
+//
+// A slow subscriber that takes each message within [MaxWait] isn't skipped, so it sets the pace of
+// the publishing goroutine. The publisher's log names such a node.
 //
 // Every message goes to every linked node, which looks up its own subscribers. So subscribing
 // takes effect immediately and causes no traffic, and a topic for each of 100,000 users is fine.

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
@@ -339,4 +340,53 @@ func TestNoLossAfterTheLastGap(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestNodeThatSetsThePaceIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		config := smallQueues()
+		config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		_, ps := start(t, 2, config)
+		log.Reset()
+		slow := record(t, ps[1], "t", func() { time.Sleep(time.Millisecond) })
+
+		for began := time.Now(); time.Since(began) < 25*time.Second; {
+			publish(t, ps[0], "t", strings.Repeat("x", 1000))
+		}
+		time.Sleep(time.Second)
+		synctest.Wait()
+		if slices.Contains(slow.take(), gap) || strings.Count(log.String(), "level=WARN") != 1 {
+			t.Errorf("want no gap and one warning:\n%s", &log)
+		}
+	})
+}
+
+func TestMemberThatComesAndGoesWithoutALinkIsAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 3, mesh.Config{})
+		_ = c.Stop(2)
+		c.Cut(1, 2)
+		time.Sleep(time.Minute)
+		var gaps atomic.Int32
+		_, err := ps[1].Subscribe("t", pubsub.Subscriber{
+			Message: func(context.Context, pubsub.Message) {}, Gap: func(pubsub.Gap) { gaps.Add(1) },
+		})
+		must(t, err)
+
+		// It needs no link with node 1 to be ready, because it has no supervisor.
+		brief := c.Network.Boot("10.0.0.3").Listen(mesh.Config{})
+		if err := errors.Join(
+			brief.Announce(transport.Announcement{State: transport.Ready, Identity: "brief"}),
+			brief.Connect(t.Context(), c.Node(0).Host.Node()),
+		); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(1500 * time.Millisecond)
+		_ = brief.Close()
+		time.Sleep(time.Second)
+		if gaps.Load() == 0 {
+			t.Error("there is no gap")
+		}
+	})
 }

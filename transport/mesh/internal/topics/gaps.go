@@ -2,6 +2,7 @@ package topics
 
 import (
 	"encoding/hex"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -14,12 +15,17 @@ import (
 // node is a member for a moment before it is linked.
 const UnlinkedTime = 2 * time.Second
 
+// pacePeriod is the time over which the waits for a recipient are added up.
+const pacePeriod = 10 * time.Second
+
 // An absence is a member without a link.
 type absence struct {
 	from     *wire.Hello // has at least the instance and the node
 	since    time.Time
 	left     bool // in good order, so it publishes no more; peers may list it a little longer
 	reported bool
+
+	neverLinked, wasReady bool
 }
 
 // SetJoining says whether the supervisor is still looking for the other nodes. Only a node's first
@@ -75,12 +81,28 @@ func (h *Hub) Tick(members []transport.Record) {
 	h.mu.Unlock()
 
 	for _, r := range peers {
-		r.skips() // one that has caught up gets its gap, even if nothing more is published
+		h.check(r)
 	}
 	if self != nil {
-		self.skips()
+		h.check(self)
 	}
 	h.checkAbsent(members)
+}
+
+// check gives a recipient that has caught up its gap, even if nothing more is published. It also warns of
+// one that is never skipped, because it takes each publication just in time, but sets the pace for all.
+func (h *Hub) check(r *recipient) {
+	r.skips()
+
+	elapsed := time.Since(r.periodBegan)
+	if elapsed < pacePeriod {
+		return
+	}
+	if waited := time.Duration(r.waited.Swap(0)); waited > elapsed/2 {
+		h.options.Log.Limited(slog.LevelWarn, "a slow node sets the pace of publications; make its subscribers faster, "+
+			"or lower pubsub.MaxWait so that it is skipped", string(r.node), "node", r.node, "waited", waited, "of", elapsed)
+	}
+	r.periodBegan = time.Now()
 }
 
 // checkAbsent reports the gaps of members that have no link.
@@ -100,15 +122,16 @@ func (h *Hub) checkAbsent(members []transport.Record) {
 		_, _ = hex.Decode(id[:], []byte(m.Instance)) // the mesh has encoded it
 		unlinked[id] = true
 		if h.absent[id] == nil {
-			h.absent[id] = &absence{from: &wire.Hello{Instance: id, Node: m.Node}, since: time.Now()}
+			h.absent[id] = &absence{from: &wire.Hello{Instance: id, Node: m.Node}, since: time.Now(), neverLinked: true}
 		}
+		h.absent[id].wasReady = m.Identity != ""
 	}
 
 	for id, a := range h.absent {
 		switch {
 		case !unlinked[id]:
 			delete(h.absent, id)
-			if a.reported { // it may have published since
+			if a.reported || a.neverLinked && a.wasReady { // it may have published in the meantime
 				in.Gap(a.from)
 			}
 		case !a.left && !a.reported && time.Since(a.since) >= UnlinkedTime:

@@ -38,6 +38,9 @@ type recipient struct {
 	link   *link.Link
 	behind atomic.Bool // it is skipped; changed only under mu
 
+	waited      atomic.Int64 // for it since periodBegan, in nanoseconds
+	periodBegan time.Time    // only Tick uses it
+
 	mu       sync.Mutex
 	caughtUp func() bool // set while it is behind
 }
@@ -148,11 +151,18 @@ func (h *Hub) await(ctx context.Context, slow []*recipient, m wire.Message, maxW
 	errs := make([]error, len(slow))
 	var sends sync.WaitGroup
 	for i := 1; i < len(slow); i++ {
-		sends.Go(func() { errs[i] = slow[i].link.Send(ctx, flow.Wait, &m) })
+		sends.Go(func() { errs[i] = slow[i].await(ctx, &m) })
 	}
-	errs[0] = slow[0].link.Send(ctx, flow.Wait, &m) // usually the only one
+	errs[0] = slow[0].await(ctx, &m) // usually the only one
 	sends.Wait()
 	return errs
+}
+
+func (r *recipient) await(ctx context.Context, m *wire.Message) error {
+	began := time.Now()
+	err := r.link.Send(ctx, flow.Wait, m)
+	r.waited.Add(int64(time.Since(began)))
+	return err
 }
 
 // finish acts on the results of await. reached says whether another node has got the publication.

@@ -10,7 +10,8 @@
 // The subscriber's node reports a gap by itself
 //
 //   - when a link ends without a confirmed leave;
-//   - when a member hasn't been linked for UnlinkedTime, and again when it is linked or gone.
+//   - when a member hasn't been linked for UnlinkedTime, and again when it is linked or gone;
+//   - when a member that has been ready is gone without ever having been linked.
 //
 // It ignores all gaps from before it joined.
 package topics
