@@ -55,11 +55,11 @@ func TestReadmeCode(t *testing.T) {
 
 func TestReadmeIsShort(t *testing.T) {
 	t.Parallel()
-	if n := len(strings.Fields(matches(t, "README.md", `(?s)(.+)`)[0])); n > 1200 {
-		t.Errorf("the README has %d words, want at most 1200", n)
+	if n := len(strings.Fields(matches(t, "README.md", `(?s)(.+)`)[0])); n > 1400 {
+		t.Errorf("the README has %d words, want at most 1400", n)
 	}
-	if n := strings.Count(matches(t, "README.md", "(?s)```go\n(package main.*?)```")[0], "\n"); n > 25 {
-		t.Errorf("its program has %d lines, want at most 25", n)
+	if n := strings.Count(matches(t, "README.md", "(?s)```go\npackage main.*?(func main.*?)```")[0], "\n"); n > 35 {
+		t.Errorf("its program has %d lines after the imports, want at most 35", n)
 	}
 }
 

@@ -5,6 +5,8 @@ package e2e_test
 import (
 	"context"
 	"fmt"
+	"io"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -88,12 +90,30 @@ func TestLaptop(t *testing.T) {
 	path := readme.Build(t, readme.Program(t))
 	var nodes []*program.Program
 	for _, port := range []string{"4371", "4372", "4373"} {
-		line := readme.Find(t, `(?m)^    (CLUSTER_SECRET=\S+ CLUSTER_NAME=\S+ CLUSTER_BIND=127.0.0.1:`+port+` \./node .*)$`)
+		line := readme.Find(t, `(?m)^    (CLUSTER_SECRET=\S+ CLUSTER_NAME=\S+ CLUSTER_BIND=127.0.0.1:`+port+` PORT=\d+ \./node .*)$`)
 		nodes = append(nodes, run(t, host, port, "/usr/bin/env", nil, strings.Fields(strings.Replace(line, "./node", path, 1))...))
 	}
 	for _, n := range nodes {
 		n.Await(time.Now().Add(15*time.Second), `(?s)node connected.*node connected`)
 	}
+
+	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: host.Dial, DisableKeepAlives: true}}
+	for _, n := range nodes {
+		n.Await(time.Now().Add(15*time.Second), `this node is ready`)
+	}
+	time.Sleep(time.Second) // until they know each other's states
+	for i, url := range strings.Fields(readme.Find(t, `(?m)^    curl (.*)$`)) {
+		response, err := client.Get("http://" + strings.Replace(url, "localhost", "127.0.0.1", 1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(response.Body)
+		_ = response.Body.Close()
+		if want := fmt.Sprintf("visit %d,", i+1); !strings.HasPrefix(string(body), want) {
+			t.Errorf("%s answers %q, want %q", url, body, want)
+		}
+	}
+
 	nodes[0].Stop(syscall.SIGINT)
 	nodes[1].Await(time.Now().Add(5*time.Second), `node disconnected.* node=127.0.0.1:4371 `)
 	nodes[1].Stop(syscall.SIGINT)
