@@ -26,7 +26,6 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -126,7 +125,7 @@ func TestSpecFrames(t *testing.T) {
 
 func TestSpecCodes(t *testing.T) {
 	code := map[string]int{}
-	for _, n := range constants(t, "errors.go", "Code", "Code") {
+	for _, n := range constants(t, "errors.go", "", "RefusalCode") {
 		code[RefusalCode(n).String()] = n
 	}
 	if spec := numbered(t, "## Codes"); !reflect.DeepEqual(spec, code) {
@@ -179,7 +178,7 @@ func TestSpecTimes(t *testing.T) {
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
 		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime,
 		"jam": flow.JamTime, "unlinked": topics.UnlinkedTime,
-		"yield": socket.YieldTime, "redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
+		"redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
 	} {
 		code[name] = int64(d)
 	}

@@ -3,7 +3,6 @@ package specpeer
 import (
 	"encoding/binary"
 	"io"
-	"slices"
 )
 
 // The types of frames.
@@ -35,6 +34,15 @@ const (
 	Synced    = 42
 	Listed    = 43
 )
+
+// The statuses of a reply.
+const (
+	statusOK        = 0
+	statusError     = 1
+	statusNoHandler = 2
+)
+
+const topicSubject = "$pubsub"
 
 // Payloads are strings here, so that they can be joined with + and compared.
 
@@ -116,12 +124,28 @@ type Member struct {
 
 func revisionOf(record string) uint64 { return (&reader{record}).number(8) }
 
-// describe decodes what is needed to compute owners.
-func (m Member) describe(role string) (ready bool, identity string, hasRole bool) {
-	r := reader{m.Record}
+// A record has the fields that owners and singletons depend on.
+type record struct {
+	ready    bool
+	identity string
+	roles    []string
+	stages   map[string]int // by singleton
+}
+
+func decodeRecord(encoded string) record {
+	r := reader{encoded}
 	r.number(8)
-	ready = r.number(1) == 1
+	ready := r.number(1) == 1
 	r.short()
-	identity = r.string()
-	return ready, identity, role == "" || slices.Contains(r.list(), role)
+	decoded := record{ready: ready, identity: r.string(), roles: r.list(), stages: map[string]int{}}
+
+	for range 2 * r.number(2) { // the metadata
+		r.string()
+	}
+	for _, entry := range r.list() {
+		offer := reader{entry}
+		singleton := offer.short()
+		decoded.stages[singleton] = min(int(offer.number(1)), running)
+	}
+	return decoded
 }

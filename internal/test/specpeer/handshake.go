@@ -59,14 +59,24 @@ func (p *Peer) hello() string {
 		Block(p.record) + p.Growth
 }
 
-func parseHello(payload string) Member {
+// A hello is what a peer has said in the handshake.
+type hello struct {
+	Member
+
+	window, maxRequests int
+}
+
+func parseHello(payload string) (m hello) {
 	r := reader{payload}
 	r.take(4)
-	m := Member{Instance: r.take(16)}
+	m.Instance = r.take(16)
 	r.string()
 	m.Node = r.string()
 	r.list()
-	r.take(16)
+	r.take(4)
+	m.window = max(int(r.number(4)), 1)
+	r.take(4)
+	m.maxRequests = min(max(int(r.number(4)), 1), 1<<20)
 	m.Record = r.block()
 	return m
 }
@@ -123,12 +133,12 @@ func (p *Peer) accept(conn *tls.Conn) error {
 		return errors.New("proof_D is invalid")
 	}
 
-	hello, err := exchange(conn, Answer, p.prove(conn, "A", proof[1:])+p.hello(), Hello)
+	payload, err := exchange(conn, Answer, p.prove(conn, "A", proof[1:])+p.hello(), Hello)
 	if err != nil {
 		return err
 	}
 
-	other := parseHello(hello)
+	other := parseHello(payload)
 	if !p.takeSlot(conn, other.Instance) {
 		return nil
 	}

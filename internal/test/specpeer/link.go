@@ -23,6 +23,15 @@ type link struct {
 	sentRecord, sentDigest string
 	sentList               bool
 	sentRelays             map[string]uint64
+	asked, answered        uint64 // rounds of this node's syncs
+
+	window, maxRequests int // the peer's limits
+	inUse               map[account]int
+	hasBacklog          bool
+	lastID              uint64
+	pending             map[uint64]chan string // requests by ID
+
+	draining, sentEnd, sentDrained bool
 }
 
 // send queues a frame. It ends the link if the peer doesn't read.
@@ -34,12 +43,13 @@ func (l *link) send(kind int, payload string) {
 	}
 }
 
-func (p *Peer) addLink(conn *tls.Conn, other Member, role string) {
+func (p *Peer) addLink(conn *tls.Conn, other hello, role string) {
 	_ = conn.SetDeadline(time.Time{})
 	ctx, end := context.WithCancel(p.ctx)
 	l := &link{
 		instance: other.Instance, node: other.Node, role: role, conn: conn, queue: make(chan []byte, 4096), end: end,
 		relays: map[string]string{}, sentRelays: map[string]uint64{},
+		window: other.window, maxRequests: other.maxRequests, inUse: map[account]int{}, pending: map[uint64]chan string{},
 	}
 
 	p.mu.Lock()
@@ -56,6 +66,9 @@ func (p *Peer) addLink(conn *tls.Conn, other Member, role string) {
 		l.send(Backlog, List(U32(0)+U8(0)+U8(0)+Short("unused")+p.Growth)+p.Growth)
 		l.send(200, p.Growth)
 		l.send(Listed, U8(1)+p.Growth)
+	}
+	if !p.publishedAt.IsZero() {
+		l.send(Gap, U64(uint64(time.Since(p.publishedAt)))+p.Growth)
 	}
 
 	context.AfterFunc(ctx, func() { _ = conn.NetConn().Close() })
@@ -92,6 +105,10 @@ func (p *Peer) read(l *link) {
 	for _, other := range p.links {
 		delete(other.sentRelays, l.instance)
 	}
+	for _, done := range l.pending {
+		close(done)
+	}
+	p.changed.Broadcast()
 }
 
 func (p *Peer) handle(l *link, kind int, r *reader) {
@@ -103,16 +120,15 @@ func (p *Peer) handle(l *link, kind int, r *reader) {
 		l.send(Pong, r.rest)
 	case Challenge:
 		l.send(Reproof, p.prove(l.conn, "R"+l.role, r.rest))
-	case Drain: // this node has sent no messages, and waits for no replies
-		l.send(End, p.Growth)
-		l.send(Drained, p.Growth)
+	case Backlog, Credit, Reply, Drain:
+		p.takeAnswer(l, kind, r)
 	case Message:
 		p.takeMessage(l, r)
 	case Request:
 		p.takeRequest(l, r)
 	case Record:
 		p.takeRecord(l, r.rest)
-	case Digest, Peers, Relay, Sync:
+	case Digest, Peers, Relay, Sync, Synced:
 		p.takeNews(l, kind, r)
 	}
 }
@@ -121,7 +137,7 @@ func (p *Peer) takeMessage(l *link, r *reader) {
 	subject, headers := r.short(), r.string()
 	l.send(Credit, U32(len(headers)+len(r.rest)+64)+U8(0)+U8(0)+Short(subject)+p.Growth)
 
-	if subject == "$pubsub" {
+	if subject == topicSubject {
 		topic := r.short()
 		p.published = append(p.published, topic+": "+r.rest)
 	}
@@ -129,17 +145,16 @@ func (p *Peer) takeMessage(l *link, r *reader) {
 
 // takeRequest answers the subject "echo" with the request's data, and "fail" with that as a code.
 func (p *Peer) takeRequest(l *link, r *reader) {
-	const ok, failed, noHandler = 0, 1, 2
 	id, _, depth := r.take(8), r.take(8), r.take(1)
 	subject, headers := r.short(), r.string()
 
 	switch subject {
 	case "echo":
-		l.send(Reply, id+U8(ok)+r.rest)
+		l.send(Reply, id+U8(statusOK)+r.rest)
 	case "fail":
-		l.send(Reply, id+U8(failed)+Short(r.rest)+"as requested")
+		l.send(Reply, id+U8(statusError)+Short(r.rest)+"as requested")
 	default:
-		l.send(Reply, id+U8(noHandler))
+		l.send(Reply, id+U8(statusNoHandler))
 	}
 	l.send(Credit, U32(max(len(headers)+len(r.rest), 64<<20/maxRequests))+U8(1)+depth+Short(subject)+p.Growth)
 }

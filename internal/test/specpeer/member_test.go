@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +19,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/rpc"
 )
 
 const secret = "correct horse battery staple"
@@ -90,8 +94,9 @@ func forBothReleases(t *testing.T, test func(t *testing.T, c *meshtest.Cluster, 
 			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, mesh.Config{})
 				p := join(t, c, specpeer.Config{Node: "guest@10.0.1.1:4370", Growth: growth})
-				p.SetReady("worker", "theirs")
-				time.Sleep(time.Second)
+				p.SetReady("worker")
+				p.Offer("theirs", func(ctx context.Context) { <-ctx.Done() })
+				time.Sleep(2 * time.Second)
 				test(t, c, p)
 			})
 		})
@@ -199,7 +204,7 @@ func TestTakesPartInSingletons(t *testing.T) {
 			t.Errorf("got %d starts, and %d of the job that the peer runs; want 1 and 0", len(ours), len(theirs))
 		}
 
-		p.SetReady("worker")
+		p.Withdraw("theirs")
 		time.Sleep(2 * time.Second)
 		if len(theirs) != 1 {
 			t.Errorf("got %d starts after the peer has given up its job, want 1", len(theirs))
@@ -207,12 +212,172 @@ func TestTakesPartInSingletons(t *testing.T) {
 	})
 }
 
+// A tally counts who runs a job. Each run takes a second to return.
+type tally struct {
+	t              *testing.T
+	running, peers atomic.Int64 // peers counts only the runs on the peer
+}
+
+func (s *tally) run(ctx context.Context) error {
+	if s.running.Add(1) > 1 {
+		s.t.Error("two nodes run the job")
+	}
+	<-ctx.Done()
+	time.Sleep(time.Second)
+	s.running.Add(-1)
+	return nil
+}
+
+func (s *tally) runOnPeer(ctx context.Context) {
+	s.peers.Add(1)
+	defer s.peers.Add(-1)
+	_ = s.run(ctx)
+}
+
+func expectRuns(t *testing.T, when string, tallies []*tally, minOnPeer, maxOnPeer int64) {
+	t.Helper()
+	time.Sleep(5 * time.Second)
+	var onPeer int64
+	for i, s := range tallies {
+		if onPeer += s.peers.Load(); s.running.Load() != 1 {
+			t.Fatalf("%s: job %d runs %d times", when, i, s.running.Load())
+		}
+	}
+	if onPeer < minOnPeer || onPeer > maxOnPeer {
+		t.Fatalf("%s: the peer runs %d jobs, want %d to %d", when, onPeer, minOnPeer, maxOnPeer)
+	}
+}
+
+// The offers are spread over time, and the network is slow, so that claims meet. One of the two
+// supervisors has no link with the peer.
+func TestSingletonsAreHandedOver(t *testing.T) {
+	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+		t.Helper()
+		const jobs = 40
+		c.Network.Cut("10.0.1.1", "10.0.0.2")
+		time.Sleep(15 * time.Second)
+		p.Disconnect("10.0.0.2:4370")
+		c.Delay(250 * time.Millisecond)
+
+		var offers sync.WaitGroup
+		defer offers.Wait()
+		ctx, withdraw := context.WithCancel(t.Context())
+		defer withdraw()
+		tallies := make([]*tally, jobs)
+		for i := range tallies {
+			s, name := &tally{t: t}, fmt.Sprint("job ", i)
+			tallies[i] = s
+			time.AfterFunc(time.Second, func() { p.Offer(name, s.runOnPeer) })
+			offers.Go(func() {
+				time.Sleep(time.Duration(i) * 70 * time.Millisecond)
+				_ = c.Node(i%2).RunSingleton(ctx, cluster.Singleton{Name: name, Run: s.run})
+			})
+		}
+		time.Sleep(3 * time.Second)
+		expectRuns(t, "both offer", tallies, 1, jobs-1)
+
+		withdraw()
+		expectRuns(t, "the supervisors have withdrawn", tallies, jobs, jobs)
+
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		for i, s := range tallies {
+			offers.Go(func() { _ = c.Node(i%2).RunSingleton(ctx, cluster.Singleton{Name: fmt.Sprint("job ", i), Run: s.run}) })
+		}
+		expectRuns(t, "they offer again", tallies, jobs, jobs)
+
+		for i := range tallies {
+			p.Withdraw(fmt.Sprint("job ", i))
+		}
+		expectRuns(t, "the peer has withdrawn", tallies, 0, 0)
+	})
+}
+
+// The publications need more credit than a link begins with.
+func TestPublishes(t *testing.T) {
+	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+		t.Helper()
+		topics, err := pubsub.New(c.Node(1).Mesh())
+		must(t, err)
+		events := make(chan string, 1000)
+		_, err = topics.Subscribe("news", pubsub.Subscriber{
+			Message: func(_ context.Context, m pubsub.Message) { events <- fmt.Sprint(m.From, " ", len(m.Data)) },
+			Gap:     func(g pubsub.Gap) { events <- fmt.Sprint(g.From, " gap") },
+		})
+		must(t, err)
+
+		var want []string
+		for size := 20_000; size < 20_100; size++ {
+			p.Publish("news", strings.Repeat("x", size))
+			want = append(want, fmt.Sprint(p.Node, " ", size))
+		}
+		time.Sleep(time.Second)
+
+		late := start(t, c, "10.0.1.2", specpeer.Config{Node: "late@10.0.1.2:4370", Growth: p.Growth})
+		late.Publish("news", "missed")
+		must(t, late.Connect("10.0.0.2:4370"))
+		late.Publish("news", "x")
+		want = append(want, late.Node+" gap", late.Node+" 1")
+		time.Sleep(time.Second)
+
+		var got []string
+		for len(events) > 0 {
+			got = append(got, <-events)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q\nwant %q", got, want)
+		}
+
+		p.Publish("news", "on its way")
+		must(t, c.Stop(1)) // fails unless the peer confirms the stop
+	})
+}
+
+func TestSendsRequests(t *testing.T) {
+	for _, growth := range []string{"", "\xff a field of a later release"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := startCluster(t, mesh.Config{MaxRequests: 4})
+			p := join(t, c, specpeer.Config{Node: "guest@10.0.1.1:4370", Growth: growth})
+			double := rpc.Method[int, int]{Name: "double"}
+			for _, n := range c.Running() {
+				must(t, double.Serve(n, func(_ context.Context, in int) (int, error) {
+					time.Sleep(time.Millisecond)
+					return 2 * in, nil
+				}))
+			}
+
+			var callers sync.WaitGroup // more than the credit allows
+			for i := range 100 {
+				callers.Go(func() {
+					key := fmt.Sprint(i)
+					header, owner := map[string]string{"owner-of": key}, p.Owner("", key)
+					for _, n := range c.Running() {
+						node := string(n.Mesh().Self())
+						want, wantErr := fmt.Sprint(2*i), error(nil)
+						if node != owner {
+							want, wantErr = "", specpeer.ReplyError{Status: 1, Code: "$not_owner"}
+						}
+						if got, err := p.Request(node, "double", header, key); got != want || !errors.Is(err, wantErr) {
+							t.Errorf("key %s at %s: got %q, %v; want %q, %v", key, node, got, err, want, wantErr)
+						}
+					}
+				})
+			}
+			callers.Wait()
+
+			if _, err := p.Request("10.0.0.1:4370", "other", nil, ""); !errors.Is(err, specpeer.ReplyError{Status: 2}) {
+				t.Errorf("got %v, want no_handler", err)
+			}
+		})
+	}
+}
+
 func TestRelaysKeepUnknownFields(t *testing.T) {
 	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
 		t.Helper()
 		c.Network.Cut("10.0.1.1", "10.0.1.2")
 		far := join(t, c, specpeer.Config{Node: "far@10.0.1.2:4370"})
-		p.SetReady("other role", "theirs")
+		p.SetReady("other role")
 		time.Sleep(2 * time.Second)
 
 		if got, want := far.Members(), p.Members(); len(got) != 5 || !slices.Equal(got, want) {

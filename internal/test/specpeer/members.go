@@ -59,6 +59,8 @@ func (p *Peer) takeNews(l *link, kind int, r *reader) {
 		}
 		p.update(l, known)
 		l.send(Synced, round+p.Growth)
+	case Synced:
+		l.answered = r.number(8)
 	}
 }
 
@@ -155,10 +157,10 @@ func (p *Peer) recordOf(instance string) string {
 func (p *Peer) Owner(role, key string) (node string) {
 	identities, users := map[string]string{}, map[string]int{}
 	for _, m := range p.Members() {
-		if ready, identity, hasRole := m.describe(role); ready {
-			identity = cmp.Or(identity, name(m.Node), address(m.Node))
+		if r := decodeRecord(m.Record); r.ready {
+			identity := cmp.Or(r.identity, name(m.Node), address(m.Node))
 			users[identity]++
-			if hasRole {
+			if role == "" || slices.Contains(r.roles, role) {
 				identities[m.Node] = identity
 			}
 		}

@@ -1,9 +1,13 @@
 // Package specpeer is a second implementation of a member, written from transport/mesh/SPEC.md. It
 // imports only the standard library, so its tests show that the document is enough.
 //
-// A [Peer] links with a secret, finds the other members, computes owners, echoes requests and
-// receives publications. It can also act like a later release, or be made to misbehave. It trusts
-// the other nodes, and doesn't notice when they fall silent.
+// A [Peer] links with a secret, finds the other members, computes owners, sends and answers requests,
+// sends and receives publications, and claims and runs singletons. It can also act like a later
+// release, or be made to misbehave.
+//
+// It leaves out certificates, streams, observers, large messages, removal and stopping in good order.
+// It has no timeouts on links, so it doesn't notice silent peers. It neither cancels requests nor
+// reports gaps. Its singletons have a minimum of 1 and don't step back. It trusts the other nodes.
 package specpeer
 
 import (
@@ -51,6 +55,13 @@ type Peer struct {
 	slots     map[string]bool
 	dialling  map[string]bool // by address
 	published []string
+
+	changed     sync.Cond // credit has come back, or a link drains or has ended
+	publishedAt time.Time
+	ready       bool
+	role        string
+	jobs        map[string]*job
+	round       uint64 // of the latest sync
 }
 
 // Start starts a peer that is not ready. The caller must call Close.
@@ -65,6 +76,7 @@ func Start(c Config) (*Peer, error) {
 		Config: c, tls: config, record: strings.Repeat("\x00", 18) + c.Growth,
 		links: map[string]*link{}, records: map[string]string{}, slots: map[string]bool{}, dialling: map[string]bool{},
 	}
+	p.changed.L, p.jobs = &p.mu, map[string]*job{}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.running.Go(p.serve)
 	p.running.Go(p.tick)
@@ -99,7 +111,18 @@ func (p *Peer) Connect(addr string) error {
 	return shake(tls.Client(conn, p.tls), p.dial)
 }
 
-// tick sends what is due, and dials the members that aren't linked.
+// Disconnect ends the link with a node without notice. The next tick may dial it again.
+func (p *Peer) Disconnect(node string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.links {
+		if l.node == node {
+			l.end()
+		}
+	}
+}
+
+// tick advances the singletons, sends what is due, and dials the members that aren't linked.
 func (p *Peer) tick() {
 	for tick := time.Tick(200 * time.Millisecond); ; {
 		select {
@@ -109,8 +132,13 @@ func (p *Peer) tick() {
 		}
 
 		p.mu.Lock()
+		for singleton, j := range p.jobs {
+			p.advance(singleton, j)
+		}
+		p.revise()
 		for _, l := range p.links {
 			p.update(l, nil)
+			p.ask(l)
 		}
 		for _, m := range p.members() {
 			if addr := address(m.Node); m.Instance != p.Instance && p.links[m.Instance] == nil && !p.dialling[addr] {
@@ -130,19 +158,25 @@ func (p *Peer) dialMember(addr string) {
 	delete(p.dialling, addr)
 }
 
-// SetReady announces that the peer is ready, with its name as its identity and with one role. It
-// runs the singletons, whose names must be sorted.
-func (p *Peer) SetReady(role string, singletons ...string) {
-	const ready, running = 1, 3
-	var offers []string
-	for _, s := range singletons {
-		offers = append(offers, Short(s)+U8(running)+U16(1)+p.Growth)
-	}
-
+// SetReady announces that the peer is ready, with its name as its identity and with one role.
+func (p *Peer) SetReady(role string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.record = U64(revisionOf(p.record)+1) + U8(ready) + Short("") + String(name(p.Node)) + List(role) +
-		U16(1) + String("language") + String("other") + List(offers...) + p.Growth
+	p.ready, p.role = true, role
+}
+
+// revise gives the record a new revision if it has changed.
+func (p *Peer) revise() {
+	if !p.ready {
+		return
+	}
+
+	const ready = 1
+	fields := U8(ready) + Short("") + String(name(p.Node)) + List(p.role) +
+		U16(1) + String("language") + String("other") + p.encodeOffers() + p.Growth
+	if fields != p.record[8:] {
+		p.record = U64(revisionOf(p.record)+1) + fields
+	}
 }
 
 // Published returns the publications that have arrived, each as "topic: data".

@@ -195,22 +195,6 @@ def frames():
     ]
 
 
-def dials_first():
-    pairs = [
-        ("10.0.0.1:4370", "10.0.0.2:4370"), ("10.0.0.1:4370", "10.0.0.3:4370"),
-        ("10.0.0.2:4370", "10.0.0.3:4370"), ("[fd00::1]:4370", "[fd00::2]:4370"),
-        ("[fd00::1]:4370", "10.0.0.1:4370"), ("127.0.0.1:1", "127.0.0.1:65535"),
-        ("web-1.example.org:4370", "10.0.0.1:4370"),
-    ]
-    out = []
-    for a, b in pairs:
-        for self, other in ((a, b), (b, a)):
-            ours = hashlib.sha256(f"{self}\0{other}".encode()).digest()
-            theirs = hashlib.sha256(f"{other}\0{self}".encode()).digest()
-            out.append({"self": self, "other": other, "ours": ours.hex(), "first": ours < theirs})
-    return out
-
-
 def accepted():
     """Payloads that this version never sends, and their decoded values."""
     growing = [f for f in frames() if f["name"] in ("relay", "sync", "peers", "open", "large", "credit", "backlog", "grant", "cancel", "gap")]
@@ -323,7 +307,6 @@ print(json.dumps({
     "proofs": proofs(),
     "reproofs": reproofs(),
     "openings": openings(),
-    "dials_first": dials_first(),
     "frames": frames(),
     "accepted": accepted(),
     "refused": refused(),

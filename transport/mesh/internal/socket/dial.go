@@ -60,7 +60,7 @@ func NewDialer(connect func(ctx context.Context, addr string, short bool) (net.C
 }
 
 // DialsFirst reports which of two addresses dials first. Both sides get the same answer, and each node
-// is first for about half of its peers.
+// is first for about half of its peers. The order only saves handshakes, so it is no part of the protocol.
 func DialsFirst(self, other string) bool {
 	a, b := sha256.Sum256([]byte(self+"\x00"+other)), sha256.Sum256([]byte(other+"\x00"+self))
 	return bytes.Compare(a[:], b[:]) < 0

@@ -1,11 +1,8 @@
 package socket
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"net"
-	"os"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -14,22 +11,20 @@ import (
 	"time"
 )
 
-func TestDialOrderVectors(t *testing.T) {
-	var all struct {
-		Pairs []struct {
-			Self, Other string
-			First       bool
-		} `json:"dials_first"`
-	}
-
-	b, err := os.ReadFile("../../testdata/vectors.json")
-	if err = cmp.Or(err, json.Unmarshal(b, &all)); err != nil || len(all.Pairs) == 0 {
-		t.Fatal("no vectors:", err)
-	}
-	for _, p := range all.Pairs {
-		if DialsFirst(p.Self, p.Other) != p.First || DialsFirst(p.Other, p.Self) == p.First {
-			t.Errorf("DialsFirst(%q, %q): want %t, and the opposite in reverse", p.Self, p.Other, p.First)
+func TestOneOfEachPairDialsFirst(t *testing.T) {
+	const self, peers = "10.0.0.1:4370", 200
+	first := 0
+	for i := range peers {
+		other := "10.0.1." + strconv.Itoa(i) + ":4370"
+		if DialsFirst(self, other) == DialsFirst(other, self) {
+			t.Errorf("both or neither of %s and %s dial first", self, other)
 		}
+		if DialsFirst(self, other) {
+			first++
+		}
+	}
+	if first < peers/3 || first > 2*peers/3 {
+		t.Errorf("the node dials first for %d of %d peers, want about half", first, peers)
 	}
 }
 

@@ -1,0 +1,139 @@
+package specpeer
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+)
+
+// ErrNoLink means that a link doesn't exist, has ended, or takes nothing new.
+var ErrNoLink = errors.New("specpeer: no link")
+
+// An account is what credit is counted for.
+type account struct {
+	requests bool
+	depth    uint64
+	subject  string
+}
+
+func readCredit(r *reader) (account, int) {
+	amount := int(r.number(4))
+	return account{r.number(1) != 0, r.number(1), r.short()}, amount
+}
+
+// takeAnswer handles the frames that concern what this node has sent.
+func (p *Peer) takeAnswer(l *link, kind int, r *reader) {
+	switch kind {
+	case Backlog:
+		for _, entry := range r.list() {
+			a, amount := readCredit(&reader{entry})
+			l.inUse[a] += amount
+		}
+		l.hasBacklog = true
+	case Credit:
+		a, amount := readCredit(r)
+		l.inUse[a] = max(l.inUse[a]-amount, 0)
+	case Reply:
+		id := r.number(8)
+		if done, ok := l.pending[id]; ok {
+			done <- r.rest
+			delete(l.pending, id)
+		}
+	case Drain:
+		l.draining = true
+	}
+
+	unconfirmed := false
+	for a, amount := range l.inUse {
+		unconfirmed = unconfirmed || !a.requests && amount > 0
+	}
+	if l.draining && !l.sentEnd && !unconfirmed {
+		l.sentEnd = true
+		l.send(End, p.Growth)
+	}
+	if l.draining && !l.sentDrained && len(l.pending) == 0 {
+		l.sentDrained = true
+		l.send(Drained, p.Growth)
+	}
+	p.changed.Broadcast()
+}
+
+// spend waits for credit, and takes it. It reports false if the link takes nothing new.
+func (p *Peer) spend(l *link, a account, cost, limit int) bool {
+	for p.links[l.instance] == l && !l.draining {
+		if l.hasBacklog && l.inUse[a] < limit {
+			l.inUse[a] += cost
+			return true
+		}
+		p.changed.Wait()
+	}
+	return false
+}
+
+// Publish sends a publication to all peers. It waits for their credit, so it skips none. Only one
+// goroutine may call it at a time.
+func (p *Peer) Publish(topic, data string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	p.publishedAt, data = time.Now(), Short(topic)+data
+	for _, l := range slices.Collect(maps.Values(p.links)) {
+		if p.spend(l, account{subject: topicSubject}, len(data)+64, l.window) {
+			l.send(Message, Short(topicSubject)+String("")+data)
+		}
+	}
+}
+
+// A ReplyError is a reply whose status isn't ok.
+type ReplyError struct {
+	Status int
+	Code   string
+}
+
+func (e ReplyError) Error() string { return fmt.Sprintf("status %d, code %q", e.Status, e.Code) }
+
+// Request sends a request to a peer, and waits for the reply or the end of the link.
+func (p *Peer) Request(node, subject string, header map[string]string, data string) (string, error) {
+	headers := ""
+	for key, value := range header {
+		headers += Short(key) + String(value)
+	}
+
+	reply, ok := <-p.sendRequest(node, subject, headers, data)
+	if !ok {
+		return "", ErrNoLink
+	}
+
+	r := reader{reply}
+	switch status := int(r.number(1)); status {
+	case statusOK:
+		return r.rest, nil
+	case statusError:
+		return "", ReplyError{status, r.short()}
+	default:
+		return "", ReplyError{Status: status}
+	}
+}
+
+// sendRequest returns a channel that receives the reply after its ID, or is closed if none will come.
+func (p *Peer) sendRequest(node, subject, headers, data string) <-chan string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	done := make(chan string, 1)
+	links := slices.Collect(maps.Values(p.links))
+	if i := slices.IndexFunc(links, func(l *link) bool { return l.node == node }); i >= 0 {
+		l := links[i]
+		unit := 64 << 20 / l.maxRequests
+		if p.spend(l, account{requests: true, subject: subject}, max(len(headers)+len(data), unit), l.maxRequests*unit) {
+			l.lastID++
+			l.pending[l.lastID] = done
+			l.send(Request, U64(l.lastID)+U64(0)+U8(0)+Short(subject)+String(headers)+data)
+			return done
+		}
+	}
+	close(done)
+	return done
+}

@@ -1,0 +1,136 @@
+package specpeer
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+)
+
+// The stages of an offer.
+const (
+	offering = iota
+	candidate
+	claiming
+	running
+)
+
+const (
+	settleTime = 200 * time.Millisecond
+	patience   = 20 * time.Second // twice DownAfter
+)
+
+// A job is a singleton that this node offers. The peer's mutex guards its fields.
+type job struct {
+	run       func(context.Context)
+	stop      context.CancelFunc // set while it is running
+	stage     int
+	withdrawn bool
+	idleSince time.Time // since when it has been a candidate, and no member has claimed the job
+
+	round uint64  // of the sync for its claim
+	asked []*link // the links that this sync began with
+}
+
+// Offer offers a singleton with a minimum of 1. run is called whenever this node starts it, and must
+// return when ctx is done.
+func (p *Peer) Offer(singleton string, run func(ctx context.Context)) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.jobs[singleton] = &job{run: run}
+}
+
+// Withdraw stops a singleton, and ends the offer once it has returned.
+func (p *Peer) Withdraw(singleton string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.jobs[singleton].withdrawn = true
+}
+
+func (p *Peer) encodeOffers() string {
+	var offers []string
+	for _, singleton := range slices.Sorted(maps.Keys(p.jobs)) {
+		offers = append(offers, Short(singleton)+U8(p.jobs[singleton].stage)+U16(1)+p.Growth)
+	}
+	return List(offers...)
+}
+
+// rivals is what the other members say about a singleton.
+type rivals struct {
+	claim     bool // one claims or runs it
+	win       bool // and beats this node's claim
+	outranked bool // one is a better candidate
+}
+
+func (p *Peer) rivalsFor(singleton string, ownStage int) (r rivals) {
+	ownScore := Score(name(p.Node), singleton)
+	for _, m := range p.members() {
+		if m.Instance == p.Instance {
+			continue
+		}
+
+		record, smaller := decodeRecord(m.Record), m.Instance < p.Instance
+		switch stage := record.stages[singleton]; {
+		case stage >= claiming:
+			r.claim = true
+			r.win = r.win || stage > ownStage || stage == ownStage && smaller
+		case stage == candidate && record.ready:
+			score := Score(record.identity, singleton)
+			r.outranked = r.outranked || score > ownScore || score == ownScore && smaller
+		}
+	}
+	return r
+}
+
+// advance moves a job to its next stage, if that is due.
+func (p *Peer) advance(singleton string, j *job) {
+	others := p.rivalsFor(singleton, j.stage)
+	if others.claim || j.stage != candidate {
+		j.idleSince = time.Now()
+	}
+
+	switch {
+	case j.stage == running:
+		if j.withdrawn || others.win {
+			j.stop()
+		}
+	case j.withdrawn:
+		delete(p.jobs, singleton)
+	case !p.ready:
+	case j.stage == offering, j.stage == claiming && others.win:
+		j.stage = candidate
+	case j.stage == claiming:
+		if p.synced(j) && !others.claim {
+			p.startJob(j)
+		}
+	case time.Since(j.idleSince) >= patience, time.Since(j.idleSince) >= settleTime && !others.outranked:
+		p.round++
+		j.stage, j.round, j.asked = claiming, p.round, slices.Collect(maps.Values(p.links))
+	}
+}
+
+// synced reports whether each link of a job's sync has answered or ended.
+func (p *Peer) synced(j *job) bool {
+	return !slices.ContainsFunc(j.asked, func(l *link) bool { return p.links[l.instance] == l && l.answered < j.round })
+}
+
+// ask sends a sync if one is due. It follows update, which has sent the record with the claim.
+func (p *Peer) ask(l *link) {
+	if l.asked < p.round && l.answered == l.asked {
+		l.asked = p.round
+		l.send(Sync, U64(p.round)+List()+p.Growth)
+	}
+}
+
+func (p *Peer) startJob(j *job) {
+	ctx, stop := context.WithCancel(p.ctx)
+	j.stage, j.stop = running, stop
+	p.running.Go(func() {
+		defer stop()
+		j.run(ctx)
+
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		j.stage = offering
+	})
+}
