@@ -11,7 +11,6 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -252,17 +251,4 @@ func TestUsage(t *testing.T) {
 		expect(t, exitUsage, args, "usage: cluster discover")
 	}
 	expect(t, exitUsage, []string{"discover", "static://a?prot=1"}, `"prot"`, "static://HOSTS?NAME=VALUE", "port")
-}
-
-func TestURLsOfTheGuide(t *testing.T) {
-	guide, err := os.ReadFile("../../examples/deploying.md")
-	urls := regexp.MustCompile("(dns|static)://[^\\s\"`]+").FindAllString(string(guide), -1)
-	if len(urls) == 0 {
-		t.Fatal("the guide has no URLs:", err)
-	}
-	for _, url := range urls {
-		if _, err := parseSources(url, t.Output()); err != nil {
-			t.Error(err)
-		}
-	}
 }

@@ -197,7 +197,7 @@ func TestNameMustBeAVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewNetwork(t).Boot("10.0.0.1").Listen(mesh.Config{Name: "d"})
 		_, err := openServer(m, []string{"a", "b", "c"}, t.TempDir())
-		if err == nil || !strings.Contains(err.Error(), "want one of the voters") {
+		if err == nil || !strings.Contains(err.Error(), `"d"`) {
 			t.Errorf("got %v, want an error about the name", err)
 		}
 	})

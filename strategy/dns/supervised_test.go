@@ -28,7 +28,7 @@ func TestStaysLinked(t *testing.T) {
 		},
 		"AAAA queries get no answer": {
 			before:  map[string]string{"web. A": a2 + a3, "web. AAAA": "silent"},
-			warning: `set Network to \"ip4\"`,
+			warning: "ip4",
 		},
 		"an outage": {
 			before:  map[string]string{"web. A": a2 + a3},
@@ -61,7 +61,7 @@ func TestStaysLinked(t *testing.T) {
 				sup.Stop()
 				must(t, sup.Wait())
 				warnings := strings.Count(log.String(), "level=WARN")
-				if strings.Count(log.String(), "node connected") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log.String(), tt.warning) {
+				if strings.Count(log.String(), " node=") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log.String(), tt.warning) {
 					t.Errorf("the log has %d warnings, want %q:\n%s", warnings, tt.warning, &log)
 				}
 			})

@@ -2,6 +2,7 @@ package gossip_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"slices"
@@ -122,8 +123,8 @@ func TestPortTaken(t *testing.T) {
 		reported = a.Err
 		cancel()
 	}})
-	if want := "can't be opened; if another program uses it, set Port to another one on all nodes"; err != nil || reported == nil || !strings.Contains(reported.Error(), want) {
-		t.Errorf("Run returned %v and reported %v; want a report with %q", err, reported, want)
+	if op, ok := errors.AsType[*net.OpError](reported); err != nil || !ok || op.Op != "listen" {
+		t.Errorf("Run returned %v and reported %v; want a report of the failed listen", err, reported)
 	}
 }
 

@@ -306,7 +306,7 @@ func TestUnknownSelf(t *testing.T) {
 		a.mustFindOnly(t, "10.0.0.2:4370")
 		b.mustFindOnly(t)
 		a.stop()
-		if err := errors.Join(a.reported()...); err != nil || !strings.Contains(a.log.String(), "set the Self field of the Topology") {
+		if err := errors.Join(a.reported()...); err != nil || !strings.Contains(a.log.String(), "level=WARN") {
 			t.Errorf("the node reported %v and logged %q", err, a.log.String())
 		}
 	})

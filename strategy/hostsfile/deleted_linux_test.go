@@ -35,8 +35,8 @@ func TestReplacedMount(t *testing.T) {
 		}
 		write(t, outside, "10.0.0.3:4370\n")
 		a := <-answers
-		if !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) || a.Err == nil || !strings.Contains(a.Err.Error(), "mount its directory instead") {
-			t.Errorf("after the change, got %+v; want the old node and an error that says what to do", a)
+		if !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) || a.Err == nil || !strings.Contains(a.Err.Error(), inside) {
+			t.Errorf("after the change, got %+v; want the old node and an error about the file", a)
 		}
 	})
 }

@@ -37,11 +37,11 @@ func TestAdvertised(t *testing.T) {
 		{name: "templates with ports", advertise: `{{ "10.0.0.1 fd00::1" }}:8 {{ "fd00::2" }}:9,a`, bind: all, want: "10.0.0.1:8 [fd00::1]:8 [fd00::2]:9 a:PORT"},
 		{name: "listed loopback address", bind: all, toward: []transport.Node{"127.0.0.1:9"}, want: "127.0.0.1:PORT"},
 		{name: "listed name", bind: all, toward: []transport.Node{"unknown:9", "localhost:9"}, want: "127.0.0.1:PORT"},
-		{name: "a template finds nothing", advertise: `{{ GetInterfaceIP "no-such-interface" }}:8`, bind: all, wantErr: "finds no address"},
-		{name: "all interfaces", advertise: "0.0.0.0", bind: all, wantErr: "not the address of one node"},
-		{name: "a name before the @", advertise: "me@10.0.0.1", bind: all, wantErr: "belongs in Config.Name"},
-		{name: "too many", advertise: strings.Repeat("10.0.0.1 ", wire.MaxAddrs+1), bind: all, wantErr: "want at most 16"},
-		{name: "bad port", advertise: "a:x", bind: all, wantErr: `port "x"`},
+		{name: "a template finds nothing", advertise: `{{ GetInterfaceIP "no-such-interface" }}:8`, bind: all, wantErr: "no-such-interface"},
+		{name: "all interfaces", advertise: "0.0.0.0", bind: all, wantErr: "0.0.0.0"},
+		{name: "a name before the @", advertise: "me@10.0.0.1", bind: all, wantErr: "Config.Name"},
+		{name: "too many", advertise: strings.Repeat("10.0.0.1 ", wire.MaxAddrs+1), bind: all, wantErr: "16"},
+		{name: "bad port", advertise: "a:x", bind: all, wantErr: `"x"`},
 	}
 
 	for _, tt := range tests {
@@ -261,8 +261,8 @@ func TestConnectDialsAllAddressesOfAName(t *testing.T) {
 func TestConflictAdvice(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, advertise, want, notWant string }{
-		{"address of neither node", "172.17.0.1", "set CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=172"},
-		{"address of the dialler", "10.0.0.1", "set CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=10.0.0.1"},
+		{"address of neither node", "172.17.0.1", "CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=172"},
+		{"address of the dialler", "10.0.0.1", "CLUSTER_ADVERTISE=10.0.0.2:4370 ", "=10.0.0.1"},
 	}
 
 	for _, tt := range tests {
@@ -279,7 +279,7 @@ func TestConflictAdvice(t *testing.T) {
 				}
 				synctest.Wait()
 				must(t, b.Close())
-				if n := logs.lines("refused a connection", tt.want); n != 1 {
+				if n := logs.lines("level=WARN", tt.want); n != 1 {
 					t.Errorf("the acceptor logged the refusal %d times, want once:\n%s", n, logs.out)
 				}
 			})
@@ -307,7 +307,7 @@ func TestAddressChange(t *testing.T) {
 		if len(after) != 1 || after[0].Node != nodeAt(4) || after[0].Instance != before[0].Instance || m.Self() != nodeAt(4) {
 			t.Errorf("the peer's links changed from %+v to %+v, want the same instance at %s", before, after, nodeAt(4))
 		}
-		if logs.lines("another address", nodeAt(3).Addr(), nodeAt(4).Addr()) != 1 {
+		if logs.lines("before="+nodeAt(3).Addr(), "advertise="+nodeAt(4).Addr()) != 1 {
 			t.Errorf("want one log line about the new address, got:\n%s", logs.out)
 		}
 
@@ -373,7 +373,7 @@ func TestClonedInstanceIsRefused(t *testing.T) {
 			t.Errorf("Connect from the clone: got %v, want an address conflict", err)
 		}
 		synctest.Wait()
-		if logs.lines("level=WARN", "snapshot", string(first.Self()), string(second.Self())) != 1 {
+		if logs.lines("level=WARN", "instance=", string(first.Self()), string(second.Self())) != 1 {
 			t.Errorf("want one warning that names both nodes, got:\n%s", logs.out)
 		}
 	})

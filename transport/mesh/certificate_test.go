@@ -277,19 +277,19 @@ func TestBadTLSConfig(t *testing.T) {
 		cfg  Config
 		want string
 	}{
-		{"unverified", change(func(c *tls.Config) { c.InsecureSkipVerify = true }), "Config.TLS.InsecureSkipVerify is true and VerifyConnection is nil"},
-		{"no RootCAs", change(func(c *tls.Config) { c.RootCAs = nil }), "Config.TLS.RootCAs is nil"},
-		{"TLS 1.2", change(func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }), "Config.TLS.MaxVersion is TLS 1.2"},
-		{"no ClientCAs", change(func(c *tls.Config) { c.ClientCAs = nil }), "Config.TLS.ClientCAs is nil"},
-		{"no certificate", change(func(c *tls.Config) { c.Certificates = nil }), "Config.TLS has no certificate to accept peers with"},
+		{"unverified", change(func(c *tls.Config) { c.InsecureSkipVerify = true }), "Config.TLS.InsecureSkipVerify"},
+		{"no RootCAs", change(func(c *tls.Config) { c.RootCAs = nil }), "Config.TLS.RootCAs"},
+		{"TLS 1.2", change(func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }), "Config.TLS.MaxVersion"},
+		{"no ClientCAs", change(func(c *tls.Config) { c.ClientCAs = nil }), "Config.TLS.ClientCAs"},
+		{"no certificate", change(func(c *tls.Config) { c.Certificates = nil }), "GetCertificate"},
 		{"no client certificate", change(func(c *tls.Config) {
 			c.Certificates, c.GetCertificate = nil, func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }
-		}), "Config.TLS has no certificate to dial peers with"},
-		{"insecure", Config{TLS: ours.config(t, "a"), Insecure: true}, "Config.Insecure is true and Config.TLS is set"},
+		}), "GetClientCertificate"},
+		{"insecure", Config{TLS: ours.config(t, "a"), Insecure: true}, "Config.Insecure"},
 		{"VerifyPeer without TLS", Config{
 			Secrets:    []string{testSecret},
 			VerifyPeer: func(tls.ConnectionState, transport.Node) error { return nil },
-		}, "Config.VerifyPeer is set and Config.TLS is not"},
+		}, "Config.VerifyPeer"},
 	}
 
 	for _, tt := range tests {

@@ -2,7 +2,8 @@ package mesh_test
 
 import (
 	"context"
-	"strings"
+	"errors"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,8 +112,9 @@ func TestStreamToANodeThatAcceptsNoConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if _, err := m.Dial(t.Context(), hidden.Self(), "s"); err == nil || !strings.Contains(err.Error(), "open its port") {
-			t.Errorf("got %v, want the advice to open the port", err)
+		_, err := m.Dial(t.Context(), hidden.Self(), "s")
+		if op, ok := errors.AsType[*net.OpError](err); !ok || op.Op != "dial" {
+			t.Errorf("got %v, want the error of TCP's dial", err)
 		}
 	})
 }

@@ -92,17 +92,17 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	}
 
 	// A refusal is logged after its connection is closed, and not at all once Close is called.
-	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection") >= 2 })
+	eventually(t, "two refusals", func() bool { return logs.lines("level=WARN", "error=") >= 2 })
 	must(t, a.Close())
 	for _, cause := range []string{ErrProof.Error(), wire.ErrProtocol.Error()} {
-		if n := logs.lines("refused a connection", cause); n != 1 {
+		if n := logs.lines("level=WARN", cause); n != 1 {
 			t.Errorf("%q was logged %d times, want once:\n%s", cause, n, logs.out)
 		}
 	}
 
 	must(t, cluster.Close())
 	for side, b := range map[string]*logRecorder{"acceptor": logs, "dialler": theirs} {
-		if b.lines("another cluster", "other", "(not set)") != 1 {
+		if b.lines("its_cluster=", "this_cluster=", "=other") != 1 {
 			t.Errorf("%s: want one log line with both cluster names, got:\n%s", side, b.out)
 		}
 	}
@@ -137,7 +137,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	eventually(t, "two warnings", func() bool { return logs.lines("level=WARN") >= 2 })
 	must(t, a.Close())
 	for _, cause := range []string{ErrHandshakeTime.Error(), wire.ErrProtocol.Error()} {
-		if n := logs.lines("refused a connection", cause); n != 1 {
+		if n := logs.lines("level=WARN", cause); n != 1 {
 			t.Errorf("%q was logged %d times, want once", cause, n)
 		}
 	}
@@ -174,7 +174,7 @@ func TestLoggerMayCallTheMesh(t *testing.T) {
 	close(ready)
 	connect(t, m, listen(t, nil))
 	must(t, m.Close())
-	for _, line := range []string{"peer up", "peer down"} {
+	for _, line := range []string{"dialled=true", "reason=closed"} {
 		if logs.lines(line) != 1 {
 			t.Errorf("want one log line with %q, got:\n%s", line, logs.out)
 		}
@@ -191,7 +191,7 @@ func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 
 		must(t, b.Close())
 		time.Sleep(time.Minute)
-		if logs.lines("don't agree") != 1 || logs.lines("agree again") != 0 {
+		if logs.lines("level=WARN", "apart=") != 1 || logs.lines("level=INFO") != logs.lines("listen=") {
 			t.Errorf("want only the disagreement:\n%s", logs.out)
 		}
 	})
@@ -213,7 +213,7 @@ func TestStrangersCannotFillTheLog(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		if lines := logs.lines("refused a connection"); lines != 256 || logs.out.Len() > lines*2<<10 {
+		if lines := logs.lines("level=WARN", "error="); lines != 256 || logs.out.Len() > lines*2<<10 {
 			t.Errorf("got %d lines with %d bytes; want 256 of at most 2 KiB", lines, logs.out.Len())
 		}
 

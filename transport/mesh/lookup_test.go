@@ -3,8 +3,8 @@ package mesh_test
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,16 +43,16 @@ func TestSlowLookups(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := meshtest.NewNetwork(t)
-				m := net.Boot("10.0.0.1").Listen(mesh.Config{Resolver: tt.resolver})
-				net.Boot("10.0.0.2").Listen(mesh.Config{})
+				network := meshtest.NewNetwork(t)
+				m := network.Boot("10.0.0.1").Listen(mesh.Config{Resolver: tt.resolver})
+				network.Boot("10.0.0.2").Listen(mesh.Config{})
 
 				for attempt := range 20 {
 					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 					err := m.Connect(ctx, "web:4370")
 					cancel()
 
-					blamesDNS := errors.Is(err, transport.ErrUnresolved) && strings.Contains(mesh.Advice(err), "name may be right")
+					blamesDNS := errors.Is(err, transport.ErrUnresolved) && mesh.Advice(err) == mesh.Advice(&net.DNSError{IsTimeout: true})
 					if attempt < tt.failures && !blamesDNS {
 						t.Errorf("attempt %d returned %v; want a lookup that timed out", attempt, err)
 					}
@@ -68,16 +68,16 @@ func TestSlowLookups(t *testing.T) {
 
 func TestDialWaitsForAKnownGoodAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := meshtest.NewNetwork(t)
-		a := net.Boot("10.0.0.1").Listen(mesh.Config{})
-		b := net.Boot("10.0.0.2").Listen(mesh.Config{Advertise: "172.17.0.2"})
+		network := meshtest.NewNetwork(t)
+		a := network.Boot("10.0.0.1").Listen(mesh.Config{})
+		b := network.Boot("10.0.0.2").Listen(mesh.Config{Advertise: "172.17.0.2"})
 		_, err := b.ListenService("s")
 		if err := errors.Join(err, a.Connect(t.Context(), "10.0.0.2:4370")); err != nil {
 			t.Fatal(err)
 		}
 
-		net.Cut("10.0.0.1", "10.0.0.2")
-		time.AfterFunc(4*time.Second, net.Heal)
+		network.Cut("10.0.0.1", "10.0.0.2")
+		time.AfterFunc(4*time.Second, network.Heal)
 		conn, err := a.Dial(t.Context(), b.Self(), "s")
 		if err != nil {
 			t.Fatal(err)

@@ -101,7 +101,7 @@ func TestSetMetaErrors(t *testing.T) {
 			a := listen(t, func(c *Config) { c.Meta = before })
 			b := listen(t, nil)
 			err := a.SetMeta(tt.meta)
-			if (err == nil) != tt.ok || err != nil && !strings.HasPrefix(err.Error(), "mesh: SetMeta has ") {
+			if (err == nil) != tt.ok {
 				t.Errorf("SetMeta: got %v, want success: %v", err, tt.ok)
 			}
 

@@ -80,7 +80,7 @@ func TestRequest(t *testing.T) {
 		t.Errorf("a responder that was removed: got %v, want ErrNoHandler", err)
 	}
 	must(t, b.Close())
-	if n := logs.lines("a handler panicked"); n != 1 {
+	if n := logs.lines("level=ERROR", "panic="); n != 1 {
 		t.Errorf("the responding node logged the panic %d times, want once", n)
 	}
 	if _, err := b.Request(t.Context(), a.Self(), "echo", nil); !errors.Is(err, ErrClosed) {

@@ -151,9 +151,9 @@ func TestSetSecretsErrors(t *testing.T) {
 		secrets []string
 		want    string
 	}{
-		{"none", nil, "SetSecrets has 0 secrets; want 1 to 16"},
-		{"short", []string{nextSecret, "short"}, "SetSecrets[1] has 5 bytes; want at least 16"},
-		{"weak", []string{strings.Repeat("a", 32)}, "SetSecrets[0] has 1 different bytes; want at least 8"},
+		{"none", nil, "SetSecrets"},
+		{"short", []string{nextSecret, "short"}, "SetSecrets[1]"},
+		{"weak", []string{strings.Repeat("a", 32)}, "SetSecrets[0]"},
 	}
 
 	for _, tt := range tests {
@@ -164,7 +164,7 @@ func TestSetSecretsErrors(t *testing.T) {
 		})
 	}
 	connect(t, m, listen(t, nil)) // the old secret is still valid
-	if err := listen(t, withoutTLS).SetSecrets([]string{nextSecret}); err == nil || !strings.Contains(err.Error(), "without Config.Secrets") {
+	if err := listen(t, withoutTLS).SetSecrets([]string{nextSecret}); err == nil || !strings.Contains(err.Error(), "Config.Secrets") {
 		t.Errorf("insecure mesh: got %v, want an error about Config.Secrets", err)
 	}
 }

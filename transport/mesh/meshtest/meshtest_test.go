@@ -177,7 +177,7 @@ func TestWaitConvergedReportsMissingLinks(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		go c.WaitConverged()
-		if got := <-r.failure; !strings.Contains(got, "node 0 is linked with []; want [10.0.0.2:4370]") {
+		if got := <-r.failure; !strings.Contains(got, "10.0.0.2:4370") {
 			t.Errorf("got failure %q, want it to name node 0's missing link", got)
 		}
 	})

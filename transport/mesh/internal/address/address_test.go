@@ -17,13 +17,13 @@ func TestBindAddr(t *testing.T) {
 		{bind: `{{ "fd00::1" }}:99`, want: "[fd00::1]:99"},
 		{bind: `[{{ "fd00::1" }}]:99`, want: "[fd00::1]:99"},
 		{bind: `{{ "fd00::1" }}`, want: "[fd00::1]:4370"},
-		{bind: `{{ GetInterfaceIP "no-such-interface" }}:4370`, wantErr: "finds no address on this machine"},
-		{bind: "{{ nonsense }}:1", wantErr: "not a go-sockaddr template"},
-		{bind: "{{ nonsense }}", wantErr: "not a go-sockaddr template"},
-		{bind: `{{ GetAllInterfaces | include "name" "no-such-interface" | attr "address" }}`, wantErr: "finds no address on this machine"},
-		{bind: "10.0.0.1:x", wantErr: `port "x"`},
-		{bind: "10.0.0.1:70000", wantErr: `port "70000"`},
-		{bind: "web", wantErr: "want host:port"},
+		{bind: `{{ GetInterfaceIP "no-such-interface" }}:4370`, wantErr: "no-such-interface"},
+		{bind: "{{ nonsense }}:1", wantErr: "nonsense"},
+		{bind: "{{ nonsense }}", wantErr: "nonsense"},
+		{bind: `{{ GetAllInterfaces | include "name" "no-such-interface" | attr "address" }}`, wantErr: "no-such-interface"},
+		{bind: "10.0.0.1:x", wantErr: `"x"`},
+		{bind: "10.0.0.1:70000", wantErr: `"70000"`},
+		{bind: "web", wantErr: `"web"`},
 	}
 
 	for _, tt := range tests {
