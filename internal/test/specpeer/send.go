@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -96,12 +97,12 @@ func (e ReplyError) Error() string { return fmt.Sprintf("status %d, code %q", e.
 
 // Request sends a request to a peer, and waits for the reply or the end of the link.
 func (p *Peer) Request(node, subject string, header map[string]string, data string) (string, error) {
-	headers := ""
+	var headers strings.Builder
 	for key, value := range header {
-		headers += Short(key) + String(value)
+		headers.WriteString(Short(key) + String(value))
 	}
 
-	reply, ok := <-p.sendRequest(node, subject, headers, data)
+	reply, ok := <-p.sendRequest(node, subject, headers.String(), data)
 	if !ok {
 		return "", ErrNoLink
 	}

@@ -14,8 +14,8 @@ import (
 
 const (
 	// The header and the code are part of the protocol; see SPEC.md of package mesh.
-	ownerHeader  = "owner-of"
-	codeNotOwner = mesh.ErrorCode("$not_owner")
+	ownerHeader     = "owner-of"
+	errNotOwnerCode = mesh.ErrorCode("$not_owner")
 
 	// The pause between two attempts doubles. Nodes usually agree again within a round trip.
 	firstPause = 2 * time.Millisecond
@@ -68,7 +68,7 @@ func (m Method[In, Out]) askOwner(
 	}
 
 	reply, err := c.Mesh().Request(ctx, owner.Node, m.Name, data, options...)
-	if errors.Is(err, codeNotOwner) {
+	if errors.Is(err, errNotOwnerCode) {
 		return nil, unhandledError{fmt.Errorf("%w: %s", ErrNotOwner, owner.Node)}
 	}
 	return reply, err

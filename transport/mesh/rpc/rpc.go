@@ -75,11 +75,11 @@ func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, erro
 
 	return c.Mesh().Respond(m.Name, func(ctx context.Context, msg mesh.Message) ([]byte, error) {
 		if key, ok := msg.Header[ownerHeader]; ok && !m.owns(c, key) {
-			return nil, codeNotOwner
+			return nil, errNotOwnerCode
 		}
 
 		reply, err := m.answer(context.WithValue(ctx, requestKey{}, msg), msg.Data, f)
-		if errors.Is(err, codeNotOwner) { // the caller would repeat a request that was handled
+		if errors.Is(err, errNotOwnerCode) { // the caller would repeat a request that was handled
 			err = errors.New(err.Error())
 		}
 		return reply, err
