@@ -32,8 +32,8 @@
 // A [Tracer] follows them from node to node.
 //
 // Messages, requests and replies may have up to Config.MaxMessage bytes. Large ones travel in
-// parts, and only as many are on their way as the path carries in two round trips and a millisecond.
-// A small message waits for no more than those. The minimum is 256 KiB, which takes 2 ms at a gigabit
+// parts, and only as many are on their way as the path carries in two round trips plus 0.5 ms. A
+// small message waits for no more than those. The minimum is 256 KiB, which takes 2 ms at a gigabit
 // per second, but several seconds at a megabit.
 //
 // # Streams

@@ -25,9 +25,12 @@ const (
 	maxBurst = 4 << 20
 )
 
-// buffer takes an empty buffer from the pool.
-func (o *Options) buffer() *bytes.Buffer {
-	buf, ok := o.buffers.Get().(*bytes.Buffer)
+// A pool holds buffers.
+type pool struct{ sync.Pool }
+
+// take returns an empty buffer.
+func (p *pool) take() *bytes.Buffer {
+	buf, ok := p.Get().(*bytes.Buffer)
 	if !ok {
 		return new(bytes.Buffer)
 	}
@@ -36,9 +39,9 @@ func (o *Options) buffer() *bytes.Buffer {
 }
 
 // write appends to a buffer, which it takes from the pool if it is nil.
-func (o *Options) write(buf *bytes.Buffer, b []byte) *bytes.Buffer {
+func (p *pool) write(buf *bytes.Buffer, b []byte) *bytes.Buffer {
 	if buf == nil {
-		buf = o.buffer()
+		buf = p.take()
 	}
 	buf.Write(b)
 	return buf
@@ -122,7 +125,7 @@ func (o *outbox) Control(frame []byte) {
 	if o.control != nil && o.control.Len() > maxControl {
 		o.path.Raw.Interrupt()
 	} else if o.err == nil {
-		o.control = o.options.write(o.control, frame)
+		o.control = o.options.frames.write(o.control, frame)
 		o.startWriter()
 	}
 }
@@ -165,7 +168,7 @@ func (o *outbox) fits(mode Mode) bool {
 }
 
 func (o *outbox) queue(head, data []byte) {
-	o.data = o.options.write(o.data, head)
+	o.data = o.options.frames.write(o.data, head)
 	o.data.Write(data)
 	o.merged = nil
 }
@@ -176,7 +179,7 @@ func (o *outbox) merge(frame []byte) {
 	}
 	if !o.merged[string(frame)] {
 		o.merged[string(frame)] = true
-		o.data = o.options.write(o.data, frame)
+		o.data = o.options.frames.write(o.data, frame)
 	}
 }
 
@@ -200,7 +203,7 @@ func (o *outbox) writeAll() {
 			o.path.Raw.Interrupt()
 			return // writing stays set, so nothing follows half a frame
 		}
-		o.options.buffers.Put(buf)
+		o.options.frames.Put(buf)
 	}
 }
 
@@ -213,8 +216,8 @@ func (o *outbox) write(buf *bytes.Buffer, p part) error {
 		return err
 	}
 
-	records := o.options.buffer()
-	defer o.options.buffers.Put(records)
+	records := o.options.records.take()
+	defer o.options.records.Put(records)
 	return raw.Batch(records, func() error {
 		defer p.copied()
 		buf.Write(p.head)
@@ -236,13 +239,13 @@ func (o *outbox) next() (*bytes.Buffer, part) {
 		buf = o.data
 	} else if o.data != nil {
 		buf.Write(o.data.Bytes())
-		o.options.buffers.Put(o.data)
+		o.options.frames.Put(o.data)
 	}
 	o.control, o.data, o.merged = nil, nil, nil
 
 	p := o.nextPart()
 	if buf == nil && p.of != nil {
-		buf = o.options.buffer()
+		buf = o.options.frames.take()
 	}
 	o.writing = buf != nil
 

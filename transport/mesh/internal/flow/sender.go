@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,7 +40,7 @@ type Options struct {
 	Jam       signal.Signal // rung regularly while this node is jammed; see deadlock.go
 	Waits     atomic.Int64  // counts the senders that had to wait
 
-	buffers sync.Pool
+	frames, records pool // apart, or each buffer would grow to the size of a part
 }
 
 // A Path is what a Sender needs from its link.

@@ -7,10 +7,10 @@ const (
 	// long as nothing else is known.
 	bytesPerMillisecond = 128 << 10
 	// slack is how long parts may queue on a path without any distance. It keeps the receiver busy
-	// while the sender waits for a processor.
-	slack = time.Millisecond
+	// while the sender waits for a processor. More would speed up large messages and delay small ones.
+	slack = 500 * time.Microsecond
 
-	minPart, maxPart     = 64 << 10, 256 << 10
+	minPart, maxPart     = 64 << 10, 128 << 10
 	minWindow, maxWindow = 4 * minPart, 64 << 20
 )
 
@@ -20,13 +20,14 @@ const (
 // Each ack measures the speed of the path: the bytes that were in flight with its part, divided by the
 // time that the part took. The window is what the path carries in two round trips and the slack. So it
 // doubles with each round trip until parts begin to queue, and shrinks when they queue for longer. A
-// small message can't overtake within a part, so a part is what the path carries in half the slack.
+// small message can't overtake within a part, so a part is what the path carries in the slack.
 type window struct {
 	size      int // zero until the first part
 	partSize  int
 	inFlight  int
 	unacked   []sentPart    // oldest first
-	roundTrip time.Duration // the shortest since the window was last empty
+	linkRTT   time.Duration // the link's own measurement
+	roundTrip time.Duration // the shortest of linkRTT and the parts since
 }
 
 type sentPart struct {
@@ -43,8 +44,10 @@ func (w *window) send(rest int, now time.Time, rtt time.Duration) (size int) {
 	if w.size == 0 {
 		w.size, w.partSize = min(minWindow+inFlightAt(rtt), maxWindow), minPart
 	}
-	if w.inFlight == 0 { // otherwise parts may have lengthened rtt, and a large window would feed itself
-		w.roundTrip = rtt
+
+	// While parts are in flight, they may have lengthened rtt, and a large window would feed itself.
+	if w.inFlight == 0 && rtt != w.linkRTT {
+		w.linkRTT, w.roundTrip = rtt, rtt
 	}
 
 	parts := (rest + w.partSize - 1) / w.partSize
@@ -65,7 +68,7 @@ func (w *window) ack(now time.Time) {
 	took := max(now.Sub(p.at), time.Microsecond)
 	w.roundTrip = min(w.roundTrip, took)
 	carriedIn := func(d time.Duration) int { return int(min(float64(p.inFlight)*float64(d)/float64(took), maxWindow)) }
-	w.partSize = min(max(carriedIn(slack/2), minPart), maxPart)
+	w.partSize = min(max(carriedIn(slack), minPart), maxPart)
 
 	// A prompt ack never shrinks the window, because the sender may just have had little to send.
 	if allowed := 2*w.roundTrip + slack; took > allowed {
