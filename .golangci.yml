@@ -61,7 +61,7 @@ linters:
             - github.com/libcluster-go/cluster/internal
             - github.com/libcluster-go/cluster/transport$
         mesh:
-          files: ["**/transport/mesh/**", "!**/meshtest/**", "!$test"]
+          files: ["**/transport/mesh/**", "!**/meshtest/**", "!**/pubsub/**", "!**/rpc/**", "!$test"]
           list-mode: strict
           allow:
             - $gostd

@@ -217,7 +217,7 @@ func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) erro
 	var err error
 	switch {
 	case singleton.Name == "" || len(singleton.Name) > maxName:
-		err = fmt.Errorf("Name has %d bytes; want 1 to %d", len(singleton.Name), maxName)
+		err = fmt.Errorf("the field Name has %d bytes; want 1 to %d", len(singleton.Name), maxName)
 	case singleton.MinMembers < 0 || singleton.MinMembers > math.MaxUint16:
 		err = fmt.Errorf("MinMembers is %d; want 1 to %d, or 0 for 1", singleton.MinMembers, math.MaxUint16)
 	case singleton.Run == nil:

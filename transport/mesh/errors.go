@@ -89,7 +89,7 @@ func (e *NodeError) Unwrap() error { return e.Err }
 //
 // A code has 1 to 255 bytes; any other arrives only as text. Codes that begin with "$" are reserved
 // for this library.
-type ErrorCode string //nolint:errname // it is a code first
+type ErrorCode string //nolint:errname // it is a code first, and an error only for errors.Is //nolint:errname // it is a code first
 
 func (c ErrorCode) Error() string { return wire.Printable(string(c)) }
 

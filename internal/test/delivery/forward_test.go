@@ -109,8 +109,8 @@ func TestForwardingWithAnotherContextFailsQuickly(t *testing.T) {
 
 				// A jammed node fails only its own requests. Those of other nodes can jam the ring again if
 				// they come from outside, or go round it more than once.
-				jams := time.Duration(min(b.hops+b.others, 3))
-				w.wantElapsed(2*time.Second, jams*3*time.Second)
+				jams := min(b.hops+b.others, 3)
+				w.wantElapsed(2*time.Second, time.Duration(3*jams)*time.Second)
 			})
 		})
 	}

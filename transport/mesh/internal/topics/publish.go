@@ -143,8 +143,8 @@ func (h *Hub) recycle(buf *[]byte) {
 
 // await sends to all slow recipients at once, and returns the result for each.
 func (h *Hub) await(ctx context.Context, slow []*recipient, m wire.Message, maxWait time.Duration) []error {
-	waits := time.Duration(1 + len(m.Data)/bytesPerWait)
-	ctx, cancel := context.WithTimeout(ctx, min(maxWait, math.MaxInt64/waits)*waits)
+	waits := int64(1 + len(m.Data)/bytesPerWait)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(int64(maxWait), math.MaxInt64/waits)*waits))
 	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
 
