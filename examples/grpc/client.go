@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/resolver"
@@ -31,14 +30,14 @@ const serviceConfig = `{
 }`
 
 // newClient returns a client that balances its calls over the linked nodes that offer a
-// service with [mesh.Mesh.ListenService].
-func newClient(m *mesh.Mesh, service string) (*grpc.ClientConn, error) {
+// service with the mesh's ListenService.
+func newClient(sup *cluster.Supervisor, service string) (*grpc.ClientConn, error) {
 	dial := func(ctx context.Context, node string) (net.Conn, error) {
-		return m.Dial(ctx, cluster.Node(node), service)
+		return sup.Mesh().Dial(ctx, cluster.Node(node), service)
 	}
 
 	return grpc.NewClient("mesh:///"+service,
-		grpc.WithResolvers(resolverBuilder{m}),
+		grpc.WithResolvers(resolverBuilder{sup}),
 		grpc.WithContextDialer(dial),
 		grpc.WithDefaultServiceConfig(serviceConfig),
 		// The mesh's streams are already authenticated and encrypted.
@@ -46,31 +45,22 @@ func newClient(m *mesh.Mesh, service string) (*grpc.ClientConn, error) {
 	)
 }
 
-type resolverBuilder struct{ mesh *mesh.Mesh }
+type resolverBuilder struct{ sup *cluster.Supervisor }
 
 func (resolverBuilder) Scheme() string { return "mesh" }
 
-// Build starts a resolver that gives the client the mesh's peers, now and after each change.
+// Build starts a resolver that gives the client the ready peers, now and after each change.
 func (b resolverBuilder) Build(_ resolver.Target, client resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &peerResolver{cancel: cancel}
 
-	changed := make(chan struct{}, 1)
 	r.running.Go(func() {
-		defer close(changed)
-		b.mesh.Monitor(ctx, func() { // must not block
-			select {
-			case changed <- struct{}{}:
-			default:
-			}
-		})
-	})
-
-	r.running.Go(func() {
-		for range changed {
+		for members := range b.sup.WatchMembers(ctx) {
 			var endpoints []resolver.Endpoint
-			for _, link := range b.mesh.Snapshot().Links {
-				endpoints = append(endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: string(link.Node)}}})
+			for _, m := range members.All() {
+				if m.State == cluster.Ready && m.Linked && !m.Self {
+					endpoints = append(endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: string(m.Node)}}})
+				}
 			}
 
 			// An error asks for a newer list, which the next change brings.

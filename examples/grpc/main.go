@@ -16,7 +16,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/local"
-	"github.com/libcluster-go/cluster/transport/mesh"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
@@ -35,7 +34,7 @@ func main() {
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err = run(ctx, sup.Mesh())
+	err = run(ctx, sup)
 	stop()
 
 	sup.Stop()
@@ -45,8 +44,8 @@ func main() {
 }
 
 // run serves the other nodes, and calls one of them every second, until ctx is done.
-func run(ctx context.Context, m *mesh.Mesh) error {
-	listener, err := m.ListenService(service)
+func run(ctx context.Context, sup *cluster.Supervisor) error {
+	listener, err := sup.Mesh().ListenService(service)
 	if err != nil {
 		return err
 	}
@@ -57,7 +56,7 @@ func run(ctx context.Context, m *mesh.Mesh) error {
 	go func() { served <- server.Serve(listener) }()
 	defer server.GracefulStop()
 
-	client, err := newClient(m, service)
+	client, err := newClient(sup, service)
 	if err != nil {
 		return err
 	}

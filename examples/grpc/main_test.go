@@ -16,12 +16,12 @@ func TestCallsFollowTheNodes(t *testing.T) {
 		// Node 0 is the client, and node 3 doesn't offer the service.
 		c := meshtest.Start(t, 4, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
 			if n.Index == 1 || n.Index == 2 {
-				go run(ctx, n.Mesh())
+				go run(ctx, n.Supervisor)
 			}
 		}})
 		synctest.Wait()
 
-		client, err := newClient(c.Node(0).Mesh(), service)
+		client, err := newClient(c.Node(0).Supervisor, service)
 		if err != nil {
 			t.Fatal(err)
 		}

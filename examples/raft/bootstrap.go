@@ -38,7 +38,7 @@ func (s *server) checkEmpty(ctx context.Context, name string) error {
 	if name == s.mesh.Self().Name() {
 		return nil
 	}
-	node, err := findPeer(s.mesh, name)
+	node, err := findPeer(s.sup, name)
 	if err != nil {
 		return err
 	}

@@ -16,29 +16,29 @@ import (
 type streamLayer struct {
 	net.Listener
 
-	mesh    *mesh.Mesh
+	sup     *cluster.Supervisor
 	service string
 }
 
 // Addr returns this node's name.
-func (l streamLayer) Addr() net.Addr { return mesh.NodeAddr{Node: cluster.Node(l.mesh.Self().Name())} }
+func (l streamLayer) Addr() net.Addr { return mesh.NodeAddr{Node: cluster.Node(l.sup.Mesh().Self().Name())} }
 
 // Dial opens a stream to the node with the given name.
 func (l streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	node, err := findPeer(l.mesh, string(name))
+	node, err := findPeer(l.sup, string(name))
 	if err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return l.mesh.Dial(ctx, node, l.service)
+	return l.sup.Mesh().Dial(ctx, node, l.service)
 }
 
-func findPeer(m *mesh.Mesh, name string) (cluster.Node, error) {
+func findPeer(sup *cluster.Supervisor, name string) (cluster.Node, error) {
 	var found []cluster.Node
-	for _, peer := range m.Snapshot().Links {
-		if peer.Node.Name() == name {
+	for _, peer := range sup.Members().All() {
+		if peer.Linked && !peer.Self && peer.Node.Name() == name {
 			found = append(found, peer.Node)
 		}
 	}

@@ -48,7 +48,7 @@ func main() {
 		log.Fatal(err)
 	}
 
-	err = run(sup.Mesh(), strings.Split(*voters, ","), filepath.Join(*dir, *name))
+	err = run(sup, strings.Split(*voters, ","), filepath.Join(*dir, *name))
 
 	sup.Stop()
 	if err := errors.Join(err, sup.Wait()); err != nil {
@@ -56,11 +56,11 @@ func main() {
 	}
 }
 
-func run(m *mesh.Mesh, voters []string, dir string) error {
+func run(sup *cluster.Supervisor, voters []string, dir string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	s, err := openServer(m, voters, dir)
+	s, err := openServer(sup, voters, dir)
 	if err != nil {
 		return err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"go.etcd.io/bbolt"
 )
@@ -21,6 +22,7 @@ const timeout = 5 * time.Second
 
 // A server is one voter of a Raft cluster.
 type server struct {
+	sup     *cluster.Supervisor
 	mesh    *mesh.Mesh
 	voters  []string // sorted
 	service string   // names both the streams and the requests
@@ -29,7 +31,8 @@ type server struct {
 }
 
 // openServer starts Raft on a mesh whose name is one of the voters, with its state in dir.
-func openServer(m *mesh.Mesh, voters []string, dir string) (*server, error) {
+func openServer(sup *cluster.Supervisor, voters []string, dir string) (*server, error) {
+	m := sup.Mesh()
 	voters = slices.Sorted(slices.Values(voters))
 	if name := m.Self().Name(); !slices.Contains(voters, name) {
 		return nil, fmt.Errorf("-name is %q; want one of the voters %q", name, voters)
@@ -49,7 +52,7 @@ func openServer(m *mesh.Mesh, voters []string, dir string) (*server, error) {
 
 	// Nodes that were given different voters use different services, so their logs never mix.
 	service := fmt.Sprintf("raft/%x", sha256.Sum256([]byte(strings.Join(voters, ","))))
-	s := &server{mesh: m, voters: voters, service: service, store: store}
+	s := &server{sup: sup, mesh: m, voters: voters, service: service, store: store}
 	if err := s.startRaft(snapshots); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
@@ -69,7 +72,7 @@ func (s *server) startRaft(snapshots raft.SnapshotStore) error {
 	if err != nil {
 		return err
 	}
-	transport := raft.NewNetworkTransport(streamLayer{listener, s.mesh, s.service}, 3, timeout, log.Writer())
+	transport := raft.NewNetworkTransport(streamLayer{listener, s.sup, s.service}, 3, timeout, log.Writer())
 
 	config := raft.DefaultConfig()
 	config.LocalID = raft.ServerID(s.mesh.Self().Name())
@@ -93,7 +96,7 @@ func (s *server) increment(ctx context.Context) ([]byte, error) {
 		return s.apply()
 	}
 
-	node, err := findPeer(s.mesh, string(leader))
+	node, err := findPeer(s.sup, string(leader))
 	if err != nil {
 		return nil, err
 	}

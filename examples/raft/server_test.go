@@ -39,7 +39,7 @@ func start(t *testing.T, network *meshtest.Network, ip, name, voters, dir string
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := openServer(sup.Mesh(), strings.Split(voters, ","), filepath.Join(dir, name))
+	s, err := openServer(sup, strings.Split(voters, ","), filepath.Join(dir, name))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +160,7 @@ func TestChangedVotersMakeNoSecondCluster(t *testing.T) {
 		wantNumbers(t, "1", a)
 		a.stop()
 
-		m := network.Boot("10.0.0.1").Listen(mesh.Config{Name: "a"})
+		m := idle(t, network.Boot("10.0.0.1"), "a")
 		_, err := openServer(m, []string{"a", "b", "c"}, filepath.Join(dir, "a"))
 		if err == nil || !strings.Contains(err.Error(), `want "a"`) {
 			t.Fatalf("got %v, want an error about the voters", err)
@@ -195,10 +195,24 @@ func TestNodesWithoutTheirLogsMakeNoSecondCluster(t *testing.T) {
 
 func TestNameMustBeAVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewNetwork(t).Boot("10.0.0.1").Listen(mesh.Config{Name: "d"})
+		m := idle(t, meshtest.NewNetwork(t).Boot("10.0.0.1"), "d")
 		_, err := openServer(m, []string{"a", "b", "c"}, t.TempDir())
 		if err == nil || !strings.Contains(err.Error(), `"d"`) {
 			t.Errorf("got %v, want an error about the name", err)
 		}
 	})
+}
+
+// idle returns a supervisor that never starts.
+func idle(t *testing.T, host *meshtest.Host, name string) *cluster.Supervisor {
+	t.Helper()
+	sup, err := cluster.New(nil, cluster.WithMesh(host.Config(mesh.Config{Name: name})))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		sup.Stop()
+		sup.Wait()
+	})
+	return sup
 }
