@@ -194,8 +194,8 @@ type Singleton struct {
 	// returned, or its node has left the members.
 	//
 	// If Run returns earlier, with or without an error, or panics, that is logged, and this node steps
-	// back for a pause, which doubles from 100 ms to 30 seconds. If another node takes over meanwhile, that
-	// one keeps the singleton, even with Rebalance. Otherwise Run is called here again.
+	// back, so that another takes over. Run is called here again only when no other node can run it, even
+	// with Rebalance, and after a pause that doubles from 100 ms to 30 seconds.
 	Run func(ctx context.Context) error
 }
 

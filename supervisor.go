@@ -101,7 +101,7 @@ func (s *Supervisor) Start(ctx context.Context) error {
 
 	if ctx.Err() != nil || s.stopped() {
 		s.Stop()
-		return fmt.Errorf("%w before it started: %w", ErrStopped, cmp.Or(context.Cause(ctx), context.Canceled))
+		return fmt.Errorf("%w, so it can't start: %w", ErrStopped, cmp.Or(context.Cause(ctx), context.Canceled))
 	}
 	if first {
 		s.group.Start(run.ctx)

@@ -61,7 +61,8 @@ type Singleton struct {
 	// Problem says in a sentence why it doesn't run, or why that is about to change. It is empty
 	// while the singleton runs on one ready member.
 	Problem string `json:"problem,omitempty"`
-	// Offers counts the members that offer it, and Candidates those of them that could run it.
+	// Offers counts the members that offer it, and Candidates those of them that are ready, have enough
+	// links, and haven't stepped back after a failure.
 	Offers     int `json:"offers"`
 	Candidates int `json:"candidates"`
 	// MinMembers is the smallest that any of them has set.

@@ -27,8 +27,9 @@ import (
 // a peer in common. If MinMembers is a majority, they always do. They don't wait for each other
 // forever: running beats claiming, and then the smaller instance wins.
 //
-// If the best candidate doesn't claim within twice DownAfter, the others stop waiting for it. It is broken,
-// because a silent one would have lost its links by then.
+// If the best candidate doesn't claim within twice DownAfter, the others stop waiting for it. A silent one
+// would have lost its links by then. So it is broken, or it sees a copy that they can't see, which takes a
+// MinMembers that is no majority.
 //
 // Whoever runs the singleton keeps it for as long as it could be a candidate. So ranks matter only
 // while nobody runs it, and a node that joins or keeps crashing takes nothing away.
@@ -59,7 +60,7 @@ type contest struct {
 	minMembers int
 
 	ready       bool
-	steppedBack bool     // the function has ended early, and the backoff isn't over
+	steppedBack bool     // the function has ended early, so other nodes go first
 	settled     bool     // the other candidates have had time to say that they are
 	overdue     bool     // a better candidate has had time to claim, and hasn't
 	answered    []string // the instances that have answered a sync that has just ended

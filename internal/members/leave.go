@@ -53,7 +53,7 @@ func (t *Tracker) stop() error {
 func (t *Tracker) stopSingletons(ctx context.Context) error {
 	t.apply(context.WithoutCancel(ctx), func() { t.conditions.stopping = true })
 	if !t.awaitSingletons(ctx) {
-		cause := cmp.Or(context.Cause(ctx), context.Canceled) // or else Run has returned
+		cause := cmp.Or(context.Cause(ctx), context.Canceled) // ctx is live if the tracker's loop has ended
 		return fmt.Errorf("cluster: the singletons %q have not returned: %w", t.running(), cause)
 	}
 	return nil

@@ -15,7 +15,7 @@ type conditions struct {
 	stopping bool
 	heldBack bool // by SetReady(false)
 
-	wasReady      bool // until now; only then does it get time to repair its links
+	wasReady      bool // at the previous step; only a ready node gets downAfter to repair its links
 	reach         reach
 	halfConnected time.Duration // for how long reach has been less than half
 	downAfter     time.Duration
@@ -51,8 +51,8 @@ func (c conditions) readiness() Readiness {
 	return Readiness{State: transport.Ready}
 }
 
-// A reach counts this node, its peers, and the other members that most of its peers report. linked is
-// without those others.
+// A reach says how well this node is linked. members counts this node, its peers, and the nodes that most
+// peers report. linked counts the first two.
 type reach struct{ linked, members int }
 
 func (r reach) lessThanHalf() bool { return 2*r.linked < r.members }

@@ -46,7 +46,7 @@ type singleton struct {
 	start chan context.Context // tells the caller to run the function
 	end   chan error           // tells the caller to return
 
-	returned  bool // RunSingleton has; the offer stays if the node is stopping
+	returned  bool // RunSingleton has returned; the offer stays if the node is stopping
 	announced bool // the transport has accepted the offer
 	stage     transport.Stage
 	claims    int                // counts them, so that a sync confirms only the claim that it began with
@@ -58,7 +58,7 @@ type singleton struct {
 	failures    int // early returns in a row
 	lastError   string
 	backoffEnds time.Time
-	replaced    bool // another node has taken over during the backoff, and still has the singleton
+	steppedBack bool
 
 	// These decide when to warn.
 	attended, unattended, cancelled, minority timer
@@ -141,6 +141,7 @@ func (t *Tracker) call(ctx context.Context, s *singleton) {
 
 	if early {
 		s.failures++
+		s.steppedBack = true
 		s.lastError, s.backoffEnds = text, time.Now().Add(timing.Backoff(s.failures, 0))
 	}
 }
@@ -190,10 +191,11 @@ func (t *Tracker) release(s *singleton) {
 
 // advance moves one singleton to its next stage.
 func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
-	situation.steppedBack = s.staysBack(c, situation.contested())
 	situation.settled = s.eligible.lasts(c, situation.eligible(), settleTime)
-	waits := s.stage < transport.Claiming && situation.settled && !situation.steppedBack && !situation.contested()
+	waits := s.stage < transport.Claiming && situation.settled && !c.await(s.backoffEnds) && !situation.contested()
 	situation.overdue = s.waiting.lasts(c, waits, 2*t.conditions.downAfter) && t.conditions.downAfter > 0
+	s.updateStepBack(c, situation)
+	situation.steppedBack = s.steppedBack
 	if claims, ok := t.synced.claims[s]; ok && claims == s.claims {
 		situation.synced, situation.answered = true, t.synced.answered
 	}
@@ -222,17 +224,16 @@ func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
 	}
 }
 
-// staysBack reports whether this node has stepped back. If another node takes over during the backoff, that
-// lasts until the other has stopped, and a moment longer. Otherwise two sick nodes would pass the singleton
-// back and forth, and Rebalance would keep taking it from a healthy one.
-func (s *singleton) staysBack(c *clock, contested bool) bool {
-	if s.replaced && !contested {
-		s.backoffEnds = c.now.Add(timing.MinBackoff)
-	}
+// updateStepBack ends a step back once the backoff is over and no other node could run the singleton.
+// If the backoff alone ended it, two sick nodes would pass the singleton back and forth, and Rebalance would
+// keep taking it from a healthy one.
+func (s *singleton) updateStepBack(c *clock, situation contest) {
+	isCandidate := func(o contender) bool { return o.stage == transport.Candidate }
+	willClaim := slices.ContainsFunc(situation.others, isCandidate) && !situation.overdue
 
-	back := c.await(s.backoffEnds) || s.replaced
-	s.replaced = back && contested
-	return back
+	if !c.await(s.backoffEnds) && !situation.contested() && !willClaim {
+		s.steppedBack = false
+	}
 }
 
 // shouldMove reports whether a candidate that outranks this node has been one for rebalanceAfter.

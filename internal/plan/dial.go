@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// settleTime is how long a link must last for its target to be dialled immediately after
+	// stableLinkTime is how long a link must last for its target to be dialled immediately after
 	// the loss.
-	settleTime = time.Second
+	stableLinkTime = time.Second
 
 	// reportedBackoff is the longest backoff for a node that peers report as alive.
 	reportedBackoff = 2 * time.Second
@@ -86,7 +86,7 @@ func (t *Table) connectEnded(r Result) {
 		x.due = t.now.Add(t.backoff(x))
 	default:
 		age := t.now.Sub(x.since)
-		x.failures, x.due = 0, t.now.Add(min(max(age, settleTime), recheckInterval))
+		x.failures, x.due = 0, t.now.Add(min(max(age, stableLinkTime), recheckInterval))
 	}
 }
 

@@ -62,7 +62,7 @@ func (t *Table) disconnectUnwanted() {
 		case t.isDisconnecting(d.node.Addr()) || t.isWelcome(d.node):
 		case x != nil && x.dialling && t.phase != left: // that dial may yet make a link
 		case t.cfg.WantedElsewhere(d.node):
-			t.stepAt(t.now.Add(settleTime))
+			t.stepAt(t.now.Add(stableLinkTime))
 		case t.await(d.due):
 		default:
 			d.calling = true

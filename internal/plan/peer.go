@@ -11,13 +11,13 @@ import (
 // A peer is another running instance of the service. It is forgotten once it is neither linked,
 // reported nor remembered.
 type peer struct {
-	link      transport.Link // the current or last one; only Node and Instance if there was none
-	linked    bool
-	linkedAt  time.Time         // when a step first saw that link
-	announced bool              // NodeConnected was emitted for it
-	lostAt    time.Time         // when it broke; zero unless the peer is remembered, and so dialled
-	record    *transport.Record // nil unless it is a member
-	topology  string            // the first that lists it, or the last that did
+	link     transport.Link // the current or last one; only Node and Instance if there was none
+	linked   bool
+	linkedAt time.Time         // when a step first saw that link
+	emitted  bool              // NodeConnected was emitted for it
+	lostAt   time.Time         // when it broke; zero unless the peer is remembered, and so dialled
+	record   *transport.Record // nil unless it is a member
+	topology string            // the first that lists it, or the last that did
 
 	// These are set from a drop until it is listed again.
 	droppedBy string
@@ -83,7 +83,7 @@ func (t *Table) observeLinks(links []transport.Link, ended map[string]transport.
 
 		p.link = *l
 		if !p.linked {
-			p.linked, p.linkedAt, p.announced, p.lostAt = true, t.now, false, time.Time{}
+			p.linked, p.linkedAt, p.emitted, p.lostAt = true, t.now, false, time.Time{}
 		}
 	}
 	t.noteAliases()
@@ -127,7 +127,7 @@ func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) 
 		x.left = end.OnPurpose
 
 		// An alias that still leads to other peers would otherwise not be dialled after this loss.
-		if t.now.Sub(p.linkedAt) >= settleTime {
+		if t.now.Sub(p.linkedAt) >= stableLinkTime {
 			x.due = t.now
 		}
 	}
@@ -176,7 +176,7 @@ func (t *Table) listedAs(p *peer) *target {
 	return nil
 }
 
-// listPeers notes which topology lists each peer. It also announces new links, now that their
+// listPeers notes which topology lists each peer. It also emits the events of new links, now that their
 // topology is known.
 func (t *Table) listPeers() {
 	for _, p := range t.peers.values {
@@ -184,8 +184,8 @@ func (t *Table) listPeers() {
 			p.topology, p.droppedBy, p.warned = x.need.topology, "", false
 		}
 
-		if p.linked && !p.announced {
-			p.announced = true
+		if p.linked && !p.emitted {
+			p.emitted = true
 			t.emit(status.NodeConnected{
 				Time: t.now, Node: p.link.Node, Instance: p.link.Instance, Topology: p.topology, Pool: t.cfg.Pool != "",
 			})

@@ -32,7 +32,7 @@ const (
 	reportRounds = 4
 )
 
-// Standing is what the other members need to know from the table.
+// Standing is what package members needs to know from the table.
 type Standing struct {
 	// Joining says what this node waits for. It is empty once the node has joined.
 	Joining string
@@ -98,7 +98,7 @@ func (t *Table) joinAgain() {
 			x.tried, x.outdated, x.idle, x.last.Unwanted = false, x.dialling, true, false
 		}
 	}
-	t.stepAt(t.now.Add(time.Nanosecond)) // this step hasn't asked for the kept nodes
+	t.stepAt(t.now.Add(time.Nanosecond)) // the next step dials the nodes in Keep
 }
 
 // removingSource returns the source that removes this node, or nil. A ready node is removed when
@@ -206,7 +206,8 @@ func (t *Table) reportObstacle() string {
 	return ""
 }
 
-// isNamed reports whether a joining node has to try a name. It needn't if that is missing.
+// isNamed reports whether a joining node has to try a name. It needn't try one that the latest
+// complete answer lacks.
 func (t *Table) isNamed(n Node) bool {
 	return slices.ContainsFunc(t.sources, func(s *Source) bool {
 		l := s.listings.get(n)

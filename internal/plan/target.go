@@ -27,7 +27,7 @@ type target struct {
 	tried    bool          // one has ended, or none was needed
 	failures int           // failed dials since it was last linked
 	warned   bool          // those failures were logged
-	flaps    int           // links in a row that didn't last for settleTime
+	flaps    int           // links in a row that didn't last for stableLinkTime
 }
 
 // A need says why a target exists. Each step derives it from the listings and the peers.
@@ -209,7 +209,7 @@ func (t *Table) matchTargets() {
 		switch {
 		case before == noRoute && x.route != noRoute:
 			x.failures, x.last.Unwanted = 0, false
-			x.since, x.due = t.now, t.now.Add(settleTime)
+			x.since, x.due = t.now, t.now.Add(stableLinkTime)
 		case before != noRoute && x.route == noRoute:
 			t.routeLost(x)
 		}
@@ -218,7 +218,7 @@ func (t *Table) matchTargets() {
 
 // routeLost makes a target due: immediately if its link had lasted, otherwise after a backoff.
 func (t *Table) routeLost(x *target) {
-	if t.now.Sub(x.since) < settleTime {
+	if t.now.Sub(x.since) < stableLinkTime {
 		x.flaps++
 		x.due = t.now.Add(t.backoff(x))
 	} else {

@@ -623,8 +623,8 @@ func TestTwoSickNodesDoNotPassASingletonBackAndForth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rank(3)
 		j := &job{t: t, failsOn: r[:2], failsAfter: 30 * time.Second}
-		meshtest.Start(t, 3, meshtest.Options{Setup: j.setup})
-		time.Sleep(62 * time.Second)
+		meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}).Delay(120 * time.Millisecond)
+		time.Sleep(65 * time.Second)
 		j.wantOn(r[2])
 	})
 }
@@ -695,5 +695,25 @@ func TestRemovedNodeSyncsAndLingersBeforeItLeaves(t *testing.T) {
 		wantStates(t, sup.Members(), "ready not_ready")
 		time.Sleep(200 * time.Millisecond)
 		wantStates(t, sup.Members(), "not_ready")
+	})
+}
+
+func TestSingletonThatFailsEverywhereBacksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var runs atomic.Int32
+		meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+			go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error {
+				runs.Add(1)
+				time.Sleep(10 * time.Millisecond)
+				return errors.ErrUnsupported
+			}})
+		}})
+
+		time.Sleep(3 * time.Minute)
+		runs.Store(0)
+		time.Sleep(time.Minute)
+		if n := runs.Load(); n < 3 || n > 9 {
+			t.Errorf("it was run %d times in a minute, want about twice on each node", n)
+		}
 	})
 }
