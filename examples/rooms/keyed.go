@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -32,14 +33,15 @@ import (
 const errMoved = mesh.ErrorCode("moved")
 
 const (
-	batchSize = 100 // values in one reply, which must fit into mesh.Config.MaxMessage
-	retryTime = 10 * time.Millisecond
+	batchBytes = 4 << 20 // a reply ends with the value that exceeds this
+	retryTime  = 10 * time.Millisecond
 )
 
-// A store holds the values of the keys that this node owns. They are moved as JSON.
+// A store holds the values of the keys that this node owns. They are moved as JSON, and each must stay
+// below 12 MiB, so that a reply fits into mesh.Config.MaxMessage.
 type store[V any] struct {
 	sup      *cluster.Supervisor
-	handOver rpc.Method[collection, map[string]*V]
+	handOver rpc.Method[collection, map[string]json.RawMessage]
 
 	mu        sync.Mutex
 	values    map[string]*V
@@ -127,41 +129,57 @@ func (s *store[V]) collectFrom(ctx context.Context, n cluster.Node, request coll
 		// There is no deadline, because a reply that nobody waits for would lose its values. The call
 		// ends with the link.
 		batch, err := s.handOver.Call(ctx, s.sup, n, request)
-		if err != nil {
-			return false
+		if err != nil || len(batch) == 0 {
+			return err == nil
 		}
 
-		s.mu.Lock()
-		for key, value := range batch {
-			if s.values[key] == nil {
-				s.values[key] = value
-			} else {
-				log.Printf("%s had a second value for %q, which is lost", n, key)
+		for key, data := range batch {
+			if err := s.add(key, data); err != nil {
+				log.Printf("the value of %q from %s is lost: %v", key, n, err)
 			}
-		}
-		s.mu.Unlock()
-
-		if len(batch) < batchSize {
-			return true
 		}
 	}
 }
 
+func (s *store[V]) add(key string, data []byte) error {
+	value := new(V)
+	if err := json.Unmarshal(data, value); err != nil {
+		return err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.values[key] != nil {
+		return errors.New("this node has one already")
+	}
+	s.values[key] = value
+	return nil
+}
+
 // give answers a collection. This node takes new members only between its own collections, so no value
 // of that owner can still be on its way here.
-func (s *store[V]) give(_ context.Context, request collection) (map[string]*V, error) {
+func (s *store[V]) give(_ context.Context, request collection) (map[string]json.RawMessage, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Equal(request.Ready, ready(s.members)) {
 		return nil, errMoved
 	}
 
-	batch := map[string]*V{}
+	batch, size := map[string]json.RawMessage{}, 0
 	for key, value := range s.values {
-		if owner, _ := s.members.Owner(key); owner.Instance == request.Owner && len(batch) < batchSize {
-			batch[key] = value
-			delete(s.values, key)
+		if owner, _ := s.members.Owner(key); owner.Instance != request.Owner || size > batchBytes {
+			continue
 		}
+
+		data, err := json.Marshal(value)
+		if err != nil {
+			return nil, err
+		}
+		batch[key], size = data, size+len(key)+len(data)
+	}
+
+	for key := range batch {
+		delete(s.values, key)
 	}
 	return batch, nil
 }
@@ -176,7 +194,8 @@ func (s *store[V]) waitEmpty(ctx context.Context) error {
 		if left == 0 && !collecting {
 			return nil
 		}
-		nobodyLeft := !collecting && len(ready(s.sup.Members())) == 0
+		stays := func(m cluster.Member) bool { return m.State != cluster.Stopping }
+		nobodyLeft := !collecting && !slices.ContainsFunc(s.sup.Members().All(), stays)
 		if nobodyLeft || !sleep(ctx, retryTime) {
 			return fmt.Errorf("no member has taken the values of %d keys, so they are lost", left)
 		}

@@ -16,6 +16,7 @@ import (
 	"errors"
 	"flag"
 	"log"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -45,6 +46,12 @@ func run(addr string, delay time.Duration, hosts []string) error {
 	}
 	defer sup.Stop()
 
+	// A node that can't serve must not get rooms, so it listens before it joins.
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+
 	// The signal must not stop the cluster, because the rooms have to move first.
 	running, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -54,19 +61,18 @@ func run(addr string, delay time.Duration, hosts []string) error {
 	}
 	go g.rooms.run(running)
 
-	server := &http.Server{Addr: addr, Handler: g.handler(), ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Handler: g.handler(), ReadHeaderTimeout: 5 * time.Second}
 	failed := make(chan error, 1)
-	go func() { failed <- server.ListenAndServe() }()
+	go func() { failed <- server.Serve(listener) }()
 	select {
-	case err := <-failed:
-		return err
+	case err = <-failed:
 	case <-signalled.Done():
 	}
 
 	// This is the order of web.Serve, with one more step for the rooms.
 	ctx, cancel := context.WithTimeout(context.Background(), delay+20*time.Second)
 	defer cancel()
-	err = errors.Join(sup.Drain(ctx), g.rooms.waitEmpty(ctx))
+	err = errors.Join(err, sup.Drain(ctx), g.rooms.waitEmpty(ctx))
 	time.Sleep(delay)
 	err = errors.Join(err, server.Shutdown(ctx))
 	sup.Stop()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,6 +114,33 @@ func TestANewRoomCostsOneRequest(t *testing.T) {
 		g := games[1].Load()
 		if _, err := callOwner(t.Context(), g.sup, g.play, "7", move{"7", "1"}); !errors.Is(err, errNotYourTurn) {
 			t.Errorf("a second move of the same player: %v", err)
+		}
+	})
+}
+
+// Together, the rooms don't fit into one reply. Their successor isn't ready yet when their owner drains.
+func TestLargeRoomsWaitForTheirSuccessor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, games := startGames(t)
+		for i := 1; i < nodes; i++ {
+			c.Node(i).SetReady(false)
+		}
+		time.Sleep(time.Second)
+
+		const rooms = 20
+		first := games[0].Load()
+		for i := range rooms {
+			if _, err := callOwner(t.Context(), first.sup, first.play, fmt.Sprint(i), move{fmt.Sprint(i), strings.Repeat("x", 1<<20)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		time.AfterFunc(time.Second, func() { c.Node(1).SetReady(true) })
+		if err := errors.Join(c.Node(0).Drain(t.Context()), first.rooms.waitEmpty(t.Context()), c.Stop(0)); err != nil {
+			t.Fatal(err)
+		}
+		for i := range rooms {
+			play(t, games[1].Load(), fmt.Sprint(i), 2)
 		}
 	})
 }
