@@ -27,7 +27,7 @@
 // A silent link ends after mesh.Config.DownAfter, so the first gap of a partition comes that late.
 // The second comes when the partition has healed; in between, a cache can become stale again.
 // Nodes don't forward messages. So nothing is heard of a node that is never linked with this one,
-// unless it is a member for about a second.
+// unless it is a ready member for about a second, or any member for 2 seconds.
 //
 // # Costs
 //

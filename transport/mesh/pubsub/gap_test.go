@@ -390,3 +390,27 @@ func TestMemberThatComesAndGoesWithoutALinkIsAGap(t *testing.T) {
 		}
 	})
 }
+
+func TestBurstOfManyPublishersIsNotLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log bytes.Buffer
+		config := smallQueues()
+		config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		c, ps := start(t, 2, config, pubsub.MaxWait(pubsub.Forever))
+		c.Delay(time.Millisecond)
+		record(t, ps[1], "t", nil)
+		time.Sleep(time.Second)
+		log.Reset()
+
+		var burst sync.WaitGroup
+		for range 500 {
+			burst.Go(func() { _ = ps[0].Publish(t.Context(), "t", make([]byte, 1000)) })
+		}
+		burst.Wait()
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if log.Len() > 0 {
+			t.Errorf("got:\n%s", &log)
+		}
+	})
+}

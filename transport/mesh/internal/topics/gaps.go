@@ -98,7 +98,7 @@ func (h *Hub) check(r *recipient) {
 	if elapsed < pacePeriod {
 		return
 	}
-	if waited := time.Duration(r.waited.Swap(0)); waited > elapsed/2 {
+	if waited := r.takeWaited(); waited > elapsed/2 {
 		h.options.Log.Limited(slog.LevelWarn, "a slow node sets the pace of publications; make its subscribers faster, "+
 			"or lower pubsub.MaxWait so that it is skipped", string(r.node), "node", r.node, "waited", waited, "of", elapsed)
 	}
@@ -124,7 +124,9 @@ func (h *Hub) checkAbsent(members []transport.Record) {
 		if h.absent[id] == nil {
 			h.absent[id] = &absence{from: &wire.Hello{Instance: id, Node: m.Node}, since: time.Now(), neverLinked: true}
 		}
-		h.absent[id].wasReady = m.Identity != ""
+		if m.State == transport.Ready {
+			h.absent[id].wasReady = true
+		}
 	}
 
 	for id, a := range h.absent {

@@ -38,11 +38,14 @@ type recipient struct {
 	link   *link.Link
 	behind atomic.Bool // it is skipped; changed only under mu
 
-	waited      atomic.Int64 // for it since periodBegan, in nanoseconds
-	periodBegan time.Time    // only Tick uses it
+	periodBegan time.Time // only Tick uses it
 
 	mu       sync.Mutex
 	caughtUp func() bool // set while it is behind
+
+	waiters   int           // publications that wait for it now
+	waited    time.Duration // since periodBegan, while there was at least one
+	countedAt time.Time     // when waited was last brought up to date
 }
 
 // fallBehind begins to skip the recipient.
@@ -159,10 +162,32 @@ func (h *Hub) await(ctx context.Context, slow []*recipient, m wire.Message, maxW
 }
 
 func (r *recipient) await(ctx context.Context, m *wire.Message) error {
-	began := time.Now()
-	err := r.link.Send(ctx, flow.Wait, m)
-	r.waited.Add(int64(time.Since(began)))
-	return err
+	r.addWaiters(1)
+	defer r.addWaiters(-1)
+	return r.link.Send(ctx, flow.Wait, m)
+}
+
+// addWaiters changes the number of waiters, and brings waited up to date.
+func (r *recipient) addWaiters(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	now := time.Now()
+	if r.waiters > 0 {
+		r.waited += now.Sub(r.countedAt)
+	}
+	r.waiters, r.countedAt = r.waiters+n, now
+}
+
+// takeWaited returns for how long publications have waited since the last call.
+func (r *recipient) takeWaited() time.Duration {
+	r.addWaiters(0)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	waited := r.waited
+	r.waited = 0
+	return waited
 }
 
 // finish acts on the results of await. reached says whether another node has got the publication.
