@@ -12,6 +12,8 @@ import (
 // lease makes that harmless. Each holder gets a larger number than the one before, its fencing token, and
 // the database accepts a transaction only with the latest token. So safety depends on no clock. The lease's
 // term only says how long a successor waits for a holder that has gone silent.
+//
+// A failover to an asynchronous replica can lose the latest token, which is then given out again.
 
 // term must be longer than the pauses between two transactions, and between two statements of one.
 const term = 10 * time.Second

@@ -12,7 +12,7 @@
 //	cluster.role.ready.count            ready members with each role
 //	cluster.singleton.running           for each singleton, 1 if it runs on this node, else 0
 //	cluster.singleton.copies            members that run it; should be 1
-//	cluster.singleton.candidates        members that could run it
+//	cluster.singleton.candidates        members that could run it, without those that stepped back
 //	cluster.singleton.missing_offers    how many more members must offer it to reach MinMembers
 //	cluster.link.count                  links of this node
 //	cluster.node.count                  other nodes that a topology knows, by state: linked or unlinked
@@ -25,6 +25,8 @@
 //	cluster.requests                    requests, by direction
 //	cluster.send.waits                  times that a sender waited for a handler or the network
 //	cluster.message.drops               by cause: unsent, unhandled or dropped; see transport.Traffic
+//
+// A singleton that no member offers has no series. So an alert needs absent() as well as a comparison.
 package metrics
 
 import (
