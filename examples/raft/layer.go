@@ -21,7 +21,9 @@ type streamLayer struct {
 }
 
 // Addr returns this node's name.
-func (l streamLayer) Addr() net.Addr { return mesh.NodeAddr{Node: cluster.Node(l.sup.Mesh().Self().Name())} }
+func (l streamLayer) Addr() net.Addr {
+	return mesh.NodeAddr{Node: cluster.Node(l.sup.Mesh().Self().Name())}
+}
 
 // Dial opens a stream to the node with the given name.
 func (l streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.Conn, error) {

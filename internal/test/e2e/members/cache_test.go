@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "99a30d49377764ded9e3ec49bb5a053b6243c03d"
+const compatibleCommit = "12865adf0ecd622dfcdf48af7b3576093617d70e"
 
 const (
 	repository  = "../../../.."
