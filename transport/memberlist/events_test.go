@@ -83,8 +83,9 @@ func TestAllMembersSeeALeave(t *testing.T) {
 
 		must(t, nodes[0].Close())
 		for _, n := range nodes[1:] {
-			if !n.Departed(node(0)) || len(n.Snapshot().Links) != 10 {
-				t.Errorf("%s: Departed is %t with %d links; want true and 10", n.Self(), n.Departed(node(0)), len(n.Snapshot().Links))
+			s := n.Snapshot()
+			if end := s.Ended[node(0).Addr()]; !end.OnPurpose || len(s.Links) != 10 {
+				t.Errorf("%s: got %+v with %d links; want an end on purpose, and 10", n.Self(), end, len(s.Links))
 			}
 		}
 	})

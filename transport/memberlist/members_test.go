@@ -19,11 +19,12 @@ import (
 func TestStatesAndOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newNetwork(t).startCluster(t, 3, false)
-		sups := []*cluster.Supervisor{supervise(t, nodes[0]), supervise(t, nodes[1]), supervise(t, nodes[2], cluster.WithManualReady())}
+		sups := []*cluster.Supervisor{supervise(t, nodes[0]), supervise(t, nodes[1]), supervise(t, nodes[2])}
+		sups[2].SetReady(false)
 		time.Sleep(settle)
 		wantStates(t, sups, cluster.Ready, cluster.Ready, cluster.NotReady)
 
-		sups[2].MarkReady()
+		sups[2].SetReady(true)
 		must(t, sups[0].Drain(t.Context()))
 		time.Sleep(10 * time.Millisecond) // less than a round of gossip
 		wantStates(t, sups, cluster.Stopping, cluster.Ready, cluster.Ready)
@@ -118,8 +119,12 @@ func TestUnsupported(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+		job := cluster.Singleton{Name: "job", Run: func(context.Context) error {
+			t.Error("the job runs")
+			return nil
+		}}
 		for _, sup := range sups {
-			wantError(t, sup.RunSingleton(ctx, "job", 1, func(context.Context) { t.Error("the job runs") }), errors.ErrUnsupported)
+			wantError(t, sup.RunSingleton(ctx, job), errors.ErrUnsupported)
 			wantError(t, sup.Mesh().Send(ctx, node(0), "subject", nil), errors.ErrUnsupported)
 		}
 	})
