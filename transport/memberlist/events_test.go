@@ -13,11 +13,11 @@ import (
 )
 
 // supervise runs a supervisor whose only seed is node 0.
-func supervise(t *testing.T, n *memberlist.Transport, options ...cluster.Option) *cluster.Supervisor {
+func supervise(t *testing.T, n *memberlist.Transport) *cluster.Supervisor {
 	t.Helper()
 	seed := static.Strategy{Hosts: []string{string(node(0))}}
-	options = append(options, cluster.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "all", Strategy: seed}}, options...)
+	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "all", Strategy: seed}},
+		cluster.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	must(t, err)
 	t.Cleanup(func() { _ = sup.Wait() }) // t.Context is done then
 	return sup
