@@ -231,7 +231,7 @@ func (s *singleton) updateStepBack(c *clock, situation contest) {
 	isCandidate := func(o contender) bool { return o.stage == transport.Candidate }
 	willClaim := slices.ContainsFunc(situation.others, isCandidate) && !situation.overdue
 
-	if !c.await(s.backoffEnds) && !situation.contested() && !willClaim {
+	if !c.await(s.backoffEnds) && situation.settled && !situation.contested() && !willClaim {
 		s.steppedBack = false
 	}
 }

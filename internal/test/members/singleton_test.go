@@ -717,3 +717,32 @@ func TestSingletonThatFailsEverywhereBacksOff(t *testing.T) {
 		}
 	})
 }
+
+func TestSickNodeStaysBackThroughAPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := rank(3)
+		var starts atomic.Int32
+		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+			job := cluster.Singleton{Name: "job", MinMembers: 2, Rebalance: true, Run: func(ctx context.Context) error {
+				starts.Add(1)
+				if n.Index == r[0] {
+					return errors.ErrUnsupported
+				}
+				<-ctx.Done()
+				return nil
+			}}
+			go func() { _ = n.RunSingleton(ctx, job) }()
+		}})
+		time.Sleep(3 * time.Minute)
+		before := starts.Load()
+
+		c.Partition(r[:1], r[1:])
+		time.Sleep(noticed)
+		c.Heal()
+		time.Sleep(3 * time.Minute)
+
+		if got := starts.Load() - before; got > 0 {
+			t.Errorf("the singleton was started %d more times; want it to stay on the healthy node", got)
+		}
+	})
+}
