@@ -158,8 +158,9 @@ type Config struct {
 
 	// ReceiveLarge limits the memory for messages, requests and replies that are larger than
 	// ReceiveQueue, in bytes, for all peers together. Their senders wait for room. One subject gets
-	// about half of the memory that other subjects don't use, and one reply may exceed the limit.
-	// A peer gets room for at most four messages that haven't arrived, which leaves room for others.
+	// about half of the memory that other subjects don't use. So that responders can finish, one reply,
+	// and one forwarded request of each of the three depths, may exceed the limit. A peer gets room
+	// for at most four messages that haven't arrived, which leaves room for others.
 	// Zero means 256 MiB; the minimum is twice MaxMessage.
 	ReceiveLarge int
 

@@ -92,7 +92,7 @@ func (b *Budget) awaited(from *Receiver) (holds, othersWait bool) {
 	return holds, holds && slices.ContainsFunc(b.waiting, func(r *Room) bool { return r.from != from && !b.fits(r, 0) })
 }
 
-// The callers of grant, fits, endComing and answer hold mu.
+// The callers of grant, fits, exempt, endComing and answer hold mu.
 
 // grant gives room to waiting messages, in order of arrival per handler. A message that has to wait
 // for those of its own link lets the other links go first.
@@ -121,9 +121,22 @@ func (b *Budget) grant() {
 
 // fits reports whether a message would leave as much free as its handler holds, plus spare bytes.
 func (b *Budget) fits(r *Room, spare int) bool {
-	// One reply always fits, because the handlers that hold all the room may be waiting for it.
-	onlyReply := r.key == wire.Key{} && b.held[r.key] == 0
-	return onlyReply || b.held[r.key]+spare+r.size <= b.limit-b.used
+	return b.held[r.key]+spare+r.size <= b.limit-b.used || b.exempt(r.key)
+}
+
+// exempt reports whether a message fits regardless of the limit. That holds for one reply, and for one
+// forwarded request of each depth, because the responders that hold all the room may be waiting for them.
+func (b *Budget) exempt(key wire.Key) bool {
+	if key.Depth == 0 {
+		return key == wire.Key{} && b.held[key] == 0
+	}
+
+	for other := range b.held {
+		if other.Depth == key.Depth {
+			return false
+		}
+	}
+	return true
 }
 
 // endComing takes a room out of coming, if it is in there.

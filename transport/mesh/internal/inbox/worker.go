@@ -24,6 +24,8 @@ type worker struct {
 func (w *worker) run() {
 	for more := true; more; more = w.next() {
 		w.handle(false)
+		w.Room.Release() // before the reply, which the peer can hold up
+		w.Room = nil
 		w.reply(true)
 	}
 }

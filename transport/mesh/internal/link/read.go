@@ -191,6 +191,10 @@ func (r *reader) decode(t wire.Type, payload []byte, large *flow.Message) (inbox
 	}
 	m.Header, m.Data = "", nil
 
+	if large != nil && err == nil && large.Key() != item.Key {
+		return item, wire.Malformed("a large message with another subject or depth than it announced")
+	}
+
 	errorText := t == wire.TypeReply && m.Status != wire.StatusOK
 	if limit := r.link.parts.Limits.MaxMessage; len(item.Data) > limit && !errorText {
 		return item, wire.Malformed("a message of %d bytes; want at most %d", len(item.Data), limit)
