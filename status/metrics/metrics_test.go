@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -43,23 +43,26 @@ func serve(t *testing.T, sup *cluster.Supervisor) string {
 	return server.URL
 }
 
-// start starts a node that is linked with a:1, can't reach down:1, and whose second
+// start starts a node that is linked with peer, can't reach another host, and whose second
 // topology fails.
-func start(t *testing.T) (*memory.Network, *cluster.Supervisor) {
+func start(t *testing.T) (sup *cluster.Supervisor, peer *meshtest.Host) {
 	t.Helper()
-	network := memory.New()
-	for _, n := range []cluster.Node{"me:1", "a:1"} {
-		if _, err := network.Join(n); err != nil {
-			t.Fatal(err)
-		}
-	}
+	network := meshtest.NewNetwork(t)
+	me, peer, down := network.Boot("10.0.0.1"), network.Boot("10.0.0.2"), network.Boot("10.0.0.3")
 	list := func(nodes []cluster.Node, err error) cluster.Strategy {
 		return cluster.Poll(time.Hour, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nodes, err })
 	}
-	sup, err := cluster.Start(t.Context(), []cluster.Topology{
-		{Name: "web", Strategy: list([]cluster.Node{"me:1", "a:1", "down:1"}, nil)},
-		{Name: "db", Strategy: list(nil, errors.New("no database"))},
-	}, cluster.WithTransport(counting{network.Transport("me:1")}), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+
+	supervise(t, peer.Listen(mesh.Config{}), cluster.Topology{Name: "web", Strategy: list(nil, nil)})
+	sup = supervise(t, counting{me.Listen(mesh.Config{})},
+		cluster.Topology{Name: "web", Strategy: list([]cluster.Node{me.Node(), peer.Node(), down.Node()}, nil)},
+		cluster.Topology{Name: "db", Strategy: list(nil, errors.New("no database"))})
+	return sup, peer
+}
+
+func supervise(t *testing.T, tr cluster.Transport, topologies ...cluster.Topology) *cluster.Supervisor {
+	t.Helper()
+	sup, err := cluster.Start(t.Context(), topologies, cluster.WithTransport(tr), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,10 +72,10 @@ func start(t *testing.T) (*memory.Network, *cluster.Supervisor) {
 			t.Error(err)
 		}
 	})
-	return network, sup
+	return sup
 }
 
-type counting struct{ *memory.Transport }
+type counting struct{ cluster.Transport }
 
 func (c counting) Snapshot() transport.Snapshot {
 	s := c.Transport.Snapshot()
@@ -111,7 +114,7 @@ func scrape(t *testing.T, url string, want []string) string {
 }
 
 func TestPrometheus(t *testing.T) {
-	network, sup := start(t)
+	sup, peer := start(t)
 	url := serve(t, sup)
 	scrape(t, url, []string{
 		`cluster_link_count 1`,
@@ -131,15 +134,15 @@ func TestPrometheus(t *testing.T) {
 		`cluster_discovery_errors_total\{cluster_topology="db"\} [1-9]\d*`,
 		`cluster_connect_errors_total\{cluster_topology="web"\} [1-9]\d*`,
 	})
-	network.Cut("me:1", "a:1")
+	peer.Crash()
 	scrape(t, url, []string{
 		`cluster_link_count 0`,
 		`cluster_disconnects_total\{cluster_disconnect_cause="left"\} 0`,
 		`cluster_disconnects_total\{cluster_disconnect_cause="lost"\} 1`,
 	})
 
-	// After scaling down, down:1 doesn't count, although its grace isn't over.
-	if err := sup.Set(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{"a:1"}}}); err != nil {
+	// After scaling down, the other host doesn't count, although its grace isn't over.
+	if err := sup.Set(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{string(peer.Node())}}}); err != nil {
 		t.Fatal(err)
 	}
 	scrape(t, url, []string{`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`})

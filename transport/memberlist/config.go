@@ -11,10 +11,10 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -49,15 +49,15 @@ type Config struct {
 
 func (c *Config) settings() (*swim.Config, error) {
 	s := swim.DefaultLANConfig()
-	s.BindPort, s.AdvertisePort, s.Label = 4370, 0, os.Getenv(env.Name) // the same port and name as a mesh
+	s.BindPort, s.AdvertisePort, s.Label = 4370, 0, os.Getenv("CLUSTER_NAME") // the same port and name as a mesh
 
 	s.TCPTimeout = 5 * time.Second // as long as the supervisor waits for a call
 	s.EnableCompression = false    // it allocates 64 KiB for each packet, however small
 	s.Logger = slog.NewLogLogger(c.Logger.Handler(), slog.LevelDebug)
 
 	err := errors.Join(
-		readAddress(env.Bind, &s.BindAddr, &s.BindPort),
-		readAddress(env.Advertise, &s.AdvertiseAddr, &s.AdvertisePort),
+		readAddress("CLUSTER_BIND", &s.BindAddr, &s.BindPort),
+		readAddress("CLUSTER_ADVERTISE", &s.AdvertiseAddr, &s.AdvertisePort),
 	)
 	if err != nil {
 		return nil, err
@@ -88,6 +88,22 @@ func defaultRouteSource() (string, error) {
 	}
 	defer conn.Close()
 	return transport.Node(conn.LocalAddr().String()).Host(), nil
+}
+
+// readSecrets returns the comma-separated secrets in CLUSTER_SECRET.
+func readSecrets() ([]string, error) {
+	var secrets []string
+	for s := range strings.SplitSeq(os.Getenv("CLUSTER_SECRET"), ",") {
+		if s = strings.TrimSpace(s); s != "" {
+			secrets = append(secrets, s)
+		}
+	}
+
+	if len(secrets) == 0 {
+		return nil, errors.New("CLUSTER_SECRET is not set; set it to the same secret of at least 16 bytes on all nodes, " +
+			"such as the output of `openssl rand -base64 32`")
+	}
+	return secrets, nil
 }
 
 // readAddress parses an environment variable into ip and port. Missing parts keep their values.

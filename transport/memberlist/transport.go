@@ -12,7 +12,6 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -91,7 +90,7 @@ func (t *Transport) configure() (*swim.Config, error) {
 	secrets := t.config.Secrets
 	if len(secrets) == 0 {
 		var err error
-		if secrets, err = env.Secrets(); err != nil {
+		if secrets, err = readSecrets(); err != nil {
 			return nil, fmt.Errorf("memberlist: Secrets is empty, and %w", err)
 		}
 	}
