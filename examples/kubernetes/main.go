@@ -1,21 +1,29 @@
 // Command kubernetes is one node of a cluster. It greets every other node that it is
 // linked with. CLUSTER_TOPOLOGY says how it finds them: through the Kubernetes API in
-// production, and with local:// on a laptop. README.md says how to run it.
+// production, and with local:// on a laptop. If HTTP_ADDR is set, it serves the readiness
+// probe and the status page there. README.md says how to run it.
 package main
 
 import (
 	"context"
 	"log"
+	"net/http"
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	"github.com/libcluster-go/cluster/strategy/local"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
+
+// balancerDelay is how long a pod keeps serving after SIGTERM. A Service can send it new connections for
+// about two seconds more.
+const balancerDelay = 5 * time.Second
 
 func main() {
 	topologies, err := fromurl.Topologies(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
@@ -47,22 +55,29 @@ func run(ctx context.Context, topologies []cluster.Topology) error {
 	if err := sup.Mesh().Handle("hello", onHello); err != nil {
 		return err
 	}
-	events := sup.Events(ctx)
-	if err := sup.Start(ctx); err != nil {
-		return err
+	go greet(ctx, sup.Mesh(), sup.Events(ctx))
+
+	addr := os.Getenv("HTTP_ADDR")
+	if addr == "" {
+		if err := sup.Start(ctx); err != nil {
+			return err
+		}
+		return sup.Wait()
 	}
 
-	for event := range events {
-		if connected, ok := event.(cluster.NodeConnected); ok {
-			greet(ctx, sup.Mesh(), connected.Node)
-		}
-	}
-	return sup.Wait()
+	mux := http.NewServeMux()
+	mux.Handle("/debug/cluster/", web.Handler(sup))
+	server := &http.Server{Addr: addr, Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	return web.Serve(ctx, sup, server, balancerDelay)
 }
 
-func greet(ctx context.Context, m *mesh.Mesh, node cluster.Node) {
-	if err := m.Send(ctx, node, "hello", []byte("hello")); err != nil {
-		log.Print(err) // the node may have left again
+func greet(ctx context.Context, m *mesh.Mesh, events <-chan cluster.Event) {
+	for event := range events {
+		if connected, ok := event.(cluster.NodeConnected); ok {
+			if err := m.Send(ctx, connected.Node, "hello", []byte("hello")); err != nil {
+				log.Print(err) // the node may have left again
+			}
+		}
 	}
 }
 

@@ -2,7 +2,10 @@ package main
 
 import (
 	"context"
+	"net"
+	"net/http"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -44,6 +47,55 @@ func TestGreetsOtherNodes(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
+}
+
+func TestProbeWaitsForASecondPod(t *testing.T) {
+	path := regexp.MustCompile(`path: (\S+)`).FindStringSubmatch(read(t, "manifests/deployment.yaml"))[1]
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	listener.Close()
+	t.Setenv("HTTP_ADDR", listener.Addr().String())
+	t.Setenv("CLUSTER_SECRET", mesh.NewSecret())
+	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
+
+	selves := make(chan cluster.Node, 1)
+	alone := cluster.Poll(time.Hour, func(_ context.Context, self cluster.Node) ([]cluster.Node, error) {
+		select {
+		case selves <- self:
+		default:
+		}
+		return []cluster.Node{self}, nil
+	})
+	done := make(chan error, 1)
+	go func() { done <- run(t.Context(), []cluster.Topology{{Name: "web", Strategy: alone}}) }()
+	t.Cleanup(func() {
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	})
+	url := "http://" + listener.Addr().String() + path
+	awaitStatus(t, url, http.StatusServiceUnavailable)
+
+	first := static.Strategy{Hosts: []string{string(<-selves)}}
+	second, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: first}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = second.Wait() })
+	awaitStatus(t, url, http.StatusOK)
+}
+
+func awaitStatus(t *testing.T, url string, want int) {
+	t.Helper()
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+		if r, err := client.Get(url); err == nil && r.Body.Close() == nil && r.StatusCode == want {
+			return
+		}
+	}
+	t.Fatalf("%s doesn't answer %d", url, want)
 }
 
 func TestManifestsHaveTheSamePod(t *testing.T) {

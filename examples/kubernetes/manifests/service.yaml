@@ -15,3 +15,14 @@ spec:
   ports:
     - name: cluster
       port: 4370
+---
+# When machines are drained, one pod leaves at a time, so a singleton keeps its majority.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: web
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      cluster: web

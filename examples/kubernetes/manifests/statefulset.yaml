@@ -16,8 +16,14 @@ spec:
       labels:
         app: web-stateful
         cluster: web # selects the pod for the service web-nodes
+      annotations: # the nodes encrypt and authenticate their links themselves
+        traffic.sidecar.istio.io/excludeInboundPorts: "4370"
+        traffic.sidecar.istio.io/excludeOutboundPorts: "4370"
+        config.linkerd.io/skip-inbound-ports: "4370"
+        config.linkerd.io/skip-outbound-ports: "4370"
     spec:
       serviceAccountName: web
+      terminationGracePeriodSeconds: 50 # web.Serve may drain for 20 s, and finish requests for 20 s
       securityContext:
         runAsNonRoot: true
         seccompProfile:
@@ -29,7 +35,17 @@ spec:
           ports:
             - name: cluster
               containerPort: 4370
+            - name: http
+              containerPort: 8080
+          readinessProbe:
+            httpGet:
+              # A pod that is alone, for example with a wrong secret, gets no traffic and halts the rollout.
+              path: /debug/cluster/readyz?members=2
+              port: http
+            periodSeconds: 2
           env:
+            - name: HTTP_ADDR
+              value: ":8080"
             - name: CLUSTER_TOPOLOGY
               value: kubernetes:///web-nodes # the service in the pod's own namespace
             - name: CLUSTER_NAME # keeps staging and production apart
