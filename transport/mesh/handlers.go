@@ -87,17 +87,20 @@ func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
 	if r == nil {
 		return m.setHandler(key, nil, options)
 	}
-	return m.setHandler(key, func(ctx context.Context, msg *inbox.Message) (reply []byte, err error) {
-		t := m.tracing.Load()
-		if t == nil {
-			return r(ctx, Message(*msg))
+	return m.setHandler(key, func(ctx context.Context, msg *inbox.Message) ([]byte, error) {
+		if t := m.tracing.Load(); t != nil {
+			return respondTraced(ctx, t, r, msg)
 		}
-		err = t.Handle(ctx, operation("request", msg), func(ctx context.Context) (err error) {
-			reply, err = r(ctx, Message(*msg))
-			return err
-		})
-		return reply, err
+		return r(ctx, Message(*msg))
 	}, options)
+}
+
+func respondTraced(ctx context.Context, t *link.Tracer, r Responder, msg *inbox.Message) (reply []byte, err error) {
+	err = t.Handle(ctx, operation("request", msg), func(ctx context.Context) (err error) {
+		reply, err = r(ctx, Message(*msg))
+		return err
+	})
+	return reply, err
 }
 
 func operation(kind string, msg *inbox.Message) link.Operation {

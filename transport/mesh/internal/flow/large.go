@@ -24,12 +24,13 @@ const (
 
 // sendLarge returns when the writer has taken the last part of m. It fails with the cause of until
 // if that ends first.
-func (s *Sender) sendLarge(ctx, until context.Context, m wire.Message) error {
+func (s *Sender) sendLarge(ctx, until context.Context, m *wire.Message) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(until, cancel)()
 
-	err := s.announce(ctx, &m)
+	own := *m // announce changes it, and a broadcast shares it
+	err := s.announce(ctx, &own)
 	if err != nil && until.Err() != nil {
 		return context.Cause(until)
 	}

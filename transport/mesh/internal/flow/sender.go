@@ -80,7 +80,7 @@ func NewSender(o *Options, p Path) *Sender {
 	return s
 }
 
-// Send sends a message, a request or a reply, and no longer uses its data when it returns. The error
+// Send sends a message or a request, and no longer uses its data when it returns. The error
 // wraps ErrFull, or is the one given to Refuse or Close. After an error, the peer never handles m.
 func (s *Sender) Send(ctx context.Context, mode Mode, m *wire.Message) (err error) {
 	inParts := m.Size() > wire.MaxSmall && mode != Burst
@@ -90,10 +90,8 @@ func (s *Sender) Send(ctx context.Context, mode Mode, m *wire.Message) (err erro
 
 	key := m.Key()
 	spent := wire.Credit{Key: key, Amount: s.path.Limits.Cost(key, m.Size())}
-	if m.Type != wire.TypeReply {
-		if err := s.Credit.spend(ctx, key, spent.Amount, mode == Wait); err != nil {
-			return err
-		}
+	if err := s.Credit.spend(ctx, key, spent.Amount, mode == Wait); err != nil {
+		return err
 	}
 	if key.Request {
 		m.SetDeadline(ctx.Deadline()) // only now, after the wait for credit
@@ -104,15 +102,27 @@ func (s *Sender) Send(ctx context.Context, mode Mode, m *wire.Message) (err erro
 		err = s.queueFrame(ctx, mode, m.Head(make([]byte, 0, 64)), m.Data)
 	case m.Type == wire.TypeMessage:
 		// An unfinished message hasn't been accepted, so a stop doesn't wait for it.
-		err = s.Credit.transfer(key, func() error { return s.sendLarge(ctx, s.accepting, *m) })
+		err = s.Credit.transfer(key, func() error { return s.sendLarge(ctx, s.accepting, m) })
 	default:
-		err = s.sendLarge(ctx, s.alive, *m)
+		err = s.sendLarge(ctx, s.alive, m)
 	}
 
-	if err != nil && m.Type != wire.TypeReply {
+	if err != nil {
 		s.Credit.Return(spent)
 	}
 	return err
+}
+
+// Reply is like Send for a reply, which needs no credit. It runs on a new goroutine for each request, so
+// keep its frames small: if that goroutine's stack has to grow, requests are a fifth slower.
+func (s *Sender) Reply(ctx context.Context, mode Mode, m *wire.Message) error {
+	switch {
+	case m.Size() <= wire.MaxSmall:
+		return s.queueFrame(ctx, mode, m.Head(make([]byte, 0, 16)), m.Data)
+	case mode == NoWait:
+		return ErrFull
+	}
+	return s.sendLarge(ctx, s.alive, m)
 }
 
 // Queue queues a frame behind the messages, without credit and without waiting. mode is Force or

@@ -124,9 +124,9 @@ func (l *Link) Reply(ctx context.Context, m wire.Message, mayWait bool) bool {
 		l.out.Control(m.Head(nil))
 		return true
 	case mayWait:
-		return l.out.Send(ctx, flow.Wait, &m) == nil
+		return l.out.Reply(ctx, flow.Wait, &m) == nil
 	default:
-		return l.out.Send(ctx, flow.NoWait, &m) == nil
+		return l.out.Reply(ctx, flow.NoWait, &m) == nil
 	}
 }
 
