@@ -97,7 +97,7 @@ func sendLarge(t *testing.T, m *Mesh, subject string, msg wire.Message) net.Conn
 	must(t, err)
 	t.Cleanup(func() { conn.Close() })
 
-	payload := append(msg.Head(nil)[wire.HeaderSize:], msg.Data...)
+	payload := slices.Concat(msg.Head(nil)[wire.HeaderSize:], msg.Data)
 	large := wire.Large{Type: msg.Type, Length: uint32(len(payload)), NeedsRoom: true, Subject: subject}
 	must(t, writeFrame(conn, wire.TypeBacklog, wire.Backlog{}.Encode()))
 	must(t, writeFrame(conn, wire.TypeLarge, large.Encode()))
