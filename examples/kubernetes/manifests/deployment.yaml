@@ -4,6 +4,10 @@ metadata:
   name: web
 spec:
   replicas: 3
+  strategy: # one new pod at a time; two with a wrong secret would make each other ready
+    rollingUpdate:
+      maxSurge: 1
+      maxUnavailable: 0
   selector:
     matchLabels:
       app: web
