@@ -160,7 +160,8 @@ type Config struct {
 	// ReceiveQueue, in bytes, for all peers together. Their senders wait for room. One subject gets
 	// about half of the memory that other subjects don't use. So that responders can finish, one reply,
 	// and one forwarded request of each of the three depths, may exceed the limit. A peer gets room
-	// for at most four messages that haven't arrived, which leaves room for others.
+	// for at most four messages that haven't arrived, which leaves room for others. Replies that
+	// wait to be sent don't count.
 	// Zero means 256 MiB; the minimum is twice MaxMessage.
 	ReceiveLarge int
 

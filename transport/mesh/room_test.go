@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -78,6 +80,25 @@ func TestUnreadReplyHoldsNoRoom(t *testing.T) {
 	}
 	if peerCount(m) != 2 {
 		t.Error("the request was answered only after the other peer had lost its link")
+	}
+}
+
+func TestUnreadReplyDoesNotKeepItsRequest(t *testing.T) {
+	m := listen(t, roomForOne)
+	requests := make(chan weak.Pointer[byte], 1)
+	RespondAll(t, m, map[string]Responder{"get": func(_ context.Context, msg Message) ([]byte, error) {
+		requests <- weak.Make(&msg.Data[0])
+		return make([]byte, 2<<20), nil
+	}})
+
+	sendLarge(t, m, "get", wire.Message{Type: wire.TypeRequest, ID: 1, Subject: "get", Data: make([]byte, 2<<20)})
+	request := <-requests
+	eventually(t, "the request is freed", func() bool {
+		runtime.GC()
+		return request.Value() == nil
+	})
+	if peerCount(m) != 1 {
+		t.Error("the request was freed only after the peer had lost its link")
 	}
 }
 

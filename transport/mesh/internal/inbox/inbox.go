@@ -26,6 +26,7 @@ type Item struct {
 
 	in       *Inbox
 	request  *request
+	spent    int  // its cost when it arrived
 	leftover bool // it counts toward Options.MaxLeftover
 }
 
@@ -138,7 +139,8 @@ func (in *Inbox) place(i Item) (*worker, error) {
 		return nil, wire.Malformed("subject %q was sent more than its credit, or the same request twice", i.Subject)
 	}
 
-	q.held += i.cost()
+	i.spent = i.cost()
+	q.held += i.spent
 	if i.Request {
 		i.request = in.beginRequest(i.ID, i.Depth, i.Timeout)
 	}

@@ -24,10 +24,15 @@ type worker struct {
 func (w *worker) run() {
 	for more := true; more; more = w.next() {
 		w.handle(false)
-		w.Room.Release() // before the reply, which the peer can hold up
-		w.Room = nil
+		w.free() // before the reply, which the peer can hold up
 		w.reply(true)
 	}
+}
+
+// free lets go of the current item's memory.
+func (w *worker) free() {
+	w.Room.Release()
+	w.Room, w.Data, w.msg.Data = nil, nil, nil
 }
 
 // runInline handles one item on the link's reader, and leaves whatever might wait to a goroutine.
@@ -163,7 +168,7 @@ func (w *worker) next() bool {
 			q.silent = 0
 		}
 		in.endRequest(w.ID)
-		q.due.Add(int64(w.cost()))
+		q.due.Add(int64(w.spent))
 		in.returnIfScarce(q)
 	}
 
