@@ -6,9 +6,10 @@
 //
 // A [Topology] is a set of nodes that belong together. Its [Strategy] discovers them.
 // The [Supervisor] links them through a [Transport]: the encrypted TCP mesh of package
-// transport/mesh by default, or three functions of your own.
+// transport/mesh by default. To use your own connections instead, set "the three functions" of a Topology:
+// Connect, Disconnect and ListNodes.
 //
-// A failed lookup never disconnects a node, and a node that is wanted is dialled forever.
+// A failed lookup never disconnects a node, and a listed node is dialled forever.
 // DESIGN.md lists everything that always holds.
 //
 // A supervisor is one node of one cluster, however many topologies find its [Members].
@@ -27,8 +28,8 @@
 // # Concurrency
 //
 // All functions and methods may be called from any goroutine, including from strategies and
-// transports. User code is never called while a lock is held. But [Supervisor.Wait] waits for user
-// code, and [Supervisor.Drain] for singletons, even if that is their caller.
+// transports. User code is never called while a lock is held. But [Supervisor.Wait] waits for user code,
+// and [Supervisor.Drain] for singletons, so a call from there waits for itself.
 package cluster
 
 import (
@@ -108,8 +109,8 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 }
 
 // New builds a supervisor and binds its port, but links no node until [Supervisor.Start]. In between,
-// register handlers with [Supervisor.Mesh]; they may use the supervisor. If you don't start it, call
-// [Supervisor.Stop] to release it.
+// register handlers with [Supervisor.Mesh]; they may use the supervisor. If you don't start the supervisor,
+// call [Supervisor.Stop] to release the port.
 //
 // The list may be empty, because [Supervisor.Set] can add topologies later. If an option or a topology
 // is wrong, the error names every mistake with its value and what would be right.
@@ -166,13 +167,14 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 
 // Watch runs a strategy without a transport, for load balancers and peer pickers. It calls update with
 // the sorted nodes that can take requests, after the first answer and after each change. The list
-// includes this node if the source lists it. update runs on the caller's goroutine and owns the slice;
-// if it is slow, it skips lists. To follow the members of a cluster, use [Supervisor.WatchMembers].
+// includes this node if the source lists it. update runs on the caller's goroutine and owns the slice. If
+// update is slow, it gets only the latest list. To follow the members of a cluster, use
+// [Supervisor.WatchMembers].
 //
-// A node leaves the list as soon as an answer has it in Keep, or a complete answer lacks it. With
-// partial answers, it leaves after the hint TTL, which is one minute by default here. A failure
-// removes no node. Watch announces nothing, so gossip, local and sqltable find only nodes that run a
-// supervisor.
+// A node leaves the list as soon as it appears in an answer's Keep, or is missing from a complete answer.
+// If answers are partial, a node leaves once they have lacked it for the time of [WithHintTTL], which is
+// one minute by default here. A failure removes no node. Watch announces nothing, so gossip, local and
+// sqltable find only nodes that run a supervisor.
 //
 // The options may be [WithLogger] and [WithHintTTL]. Watch returns nil after ctx is done and the
 // strategy has returned. It fails like [New] and [Supervisor.Wait].
@@ -220,16 +222,16 @@ type options struct {
 }
 
 // WithTransport sets the supervisor's transport. The caller closes it. Without this option, New makes a
-// mesh, unless it gets topologies and all of them have the three functions. A mesh from mesh.New accepts
-// no peer before the supervisor starts, whereas one from mesh.Listen does.
+// mesh, unless all topologies have the three functions and there is at least one. A mesh from mesh.New
+// accepts no peer before the supervisor starts, whereas one from mesh.Listen does.
 func WithTransport(t Transport) Option { return func(o *options) { o.transport = t } }
 
 // WithMesh sets up the mesh that New makes.
 func WithMesh(c mesh.Config) Option { return func(o *options) { o.mesh = &c } }
 
 // WithRoles gives this node roles, such as "worker", which the other members see; see
-// [Members.WithRole]. A node may have up to 16, of 1 to 64 bytes each. The transport must carry them,
-// which the three functions don't.
+// [Members.WithRole]. A node may have up to 16, of 1 to 64 bytes each. Roles need a transport, such as the
+// mesh; the three functions can't carry them.
 func WithRoles(roles ...string) Option {
 	return func(o *options) { o.roles = append(o.roles, roles...) }
 }
@@ -242,14 +244,13 @@ func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
 // before the source drops it. The default is 30 seconds; zero means immediately.
 func WithRemoveGrace(d time.Duration) Option { return func(o *options) { o.timing.Grace = d } }
 
-// WithHintTTL sets how long to keep dialling an unreachable node that is known only from
-// partial answers or from a lost link. It counts from when the node was last listed or
-// linked. The default is 10 minutes.
+// WithHintTTL sets how long to keep dialling a hint: a node that is known only from partial answers or from
+// a lost link. The time counts from when the node was last listed or linked. The default is 10 minutes.
 func WithHintTTL(d time.Duration) Option { return func(o *options) { o.timing.HintTTL = d } }
 
 // WithConnectTimeout limits each call of Connect and Disconnect. The default is 5 seconds.
-// After a slow Connect, the next one for that node gets twice the time that it took, up to
-// eight times d.
+// After a slow Connect, the next call for that node gets twice as long as the slow one took, up to eight
+// times d.
 func WithConnectTimeout(d time.Duration) Option { return func(o *options) { o.connectTimeout = d } }
 
 func newOptions(opts []Option) (options, error) {

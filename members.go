@@ -26,9 +26,8 @@ const (
 // ErrNoOwner means that a key has no owner because no member is ready.
 var ErrNoOwner = members.ErrNoOwner
 
-// Members are the members of the cluster at one moment: this node, its peers, and the
-// nodes that those are linked with. So the two ends of one cut link see the same members,
-// although they can't send to each other.
+// Members are the members of the cluster at one moment: this node, its peers, and their peers. So the two
+// ends of one cut link see the same members, although they can't send to each other.
 //
 // A Members value never changes, and may be shared between goroutines. The zero value has
 // no members.
@@ -54,8 +53,8 @@ func (m Members) Len() int { return len(m.get().All) }
 // Self returns this node. It is the zero Member if a filter has left this node out.
 func (m Members) Self() Member { return m.get().Self() }
 
-// WithRole returns the members that have a role; see [WithRoles]. Their owners are among the ready
-// members with that role. It is as cheap as [Supervisor.Members].
+// WithRole returns the members that have a role; see [WithRoles]. Call Owner on the result to divide keys
+// among only those members. WithRole is as cheap as [Supervisor.Members].
 func (m Members) WithRole(role string) Members { return Members{m.get().WithRole(role)} }
 
 // Filter returns the members for which keep returns true, such as those with a zone in their
@@ -67,14 +66,16 @@ func (m Members) Filter(keep func(Member) bool) Members { return Members{m.get()
 //
 // The result depends only on the key and on the identities of the ready members, and is the
 // same in every release. Keys are spread evenly by rendezvous hashing. When a member comes or
-// goes, no key moves between the others. To keep a node's keys when its address changes, give
-// it a unique mesh.Config.Name. That works once its previous instance is stopping or gone, which
-// takes 11 seconds after a loss of power. If the node becomes ready before that, its name is still
-// taken, so it uses its address as its identity.
+// goes, no key moves between the others.
+//
+// A member's identity is its address, unless it has a unique mesh.Config.Name. So set a name if a node
+// should keep its keys when it restarts at another address. The name is free once the previous instance is
+// stopping or gone, which takes 11 seconds after a loss of power. If the name is still taken when the new
+// instance becomes ready, that instance uses its address until it restarts.
 //
 // Owning a key is not exclusive. Nodes disagree for a moment after each change, and each side
-// of a partition has its own owners. Ownership has no term either: after a cut, a node gets its key
-// back without ever having seen another owner. So discard cached state when a link is lost.
+// of a partition has its own owners. A node that is cut off isn't told that another has owned its keys in
+// the meantime. So discard cached state when a link is lost.
 //
 // The error is [ErrNoOwner] if no member is ready. It wraps [errors.ErrUnsupported] if the
 // transport doesn't know this node's name.
@@ -126,17 +127,19 @@ func (s *Supervisor) Owner(key string) (Member, error) { return s.Members().Owne
 // Owners is [Members.Owners] of the current members.
 func (s *Supervisor) Owners(key string, n int) ([]Member, error) { return s.Members().Owners(key, n) }
 
-// SetReady lets the program hold this node back. After SetReady(false), the node is not ready: its keys
-// and singletons move to other members, and /readyz fails. Call it between [New] and [Supervisor.Start]
-// if the program has to load its data first, or later to take a sick node out of service.
+// SetReady lets the program keep work away from this node. After SetReady(false), the node is not ready:
+// its keys and singletons move to other members, and /readyz fails. Call it between [New] and
+// [Supervisor.Start] if the program has to load its data first, or later to take a faulty node out of
+// service.
 //
-// SetReady(true) only withdraws that; [Supervisor.WaitReady] lists what else a node needs. When
+// SetReady(true) only undoes SetReady(false); [Supervisor.WaitReady] lists what else a node needs. When
 // SetReady returns, Members has the new state, but the peers may not know it yet.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain announces that this node is stopping, which can't be undone. Its keys and singletons
-// move to other members, and /readyz fails, but it can still send and answer. Drain returns
-// once its singletons have returned and, on a mesh, its peers have confirmed that they know.
+// move to other members, and /readyz fails, but the node can still send and answer. Drain returns once this
+// node's singletons have returned and, on a mesh, the peers have confirmed the announcement.
+//
 // Serve in package status/web stops an HTTP server without failing a request, in this order:
 //
 //	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // outlives the signal
@@ -172,40 +175,41 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 
 // A Singleton is a function that runs on one node of the cluster.
 //
-// It is not a lock. A node that is frozen or cut off overlaps with its successor until it notices: by
-// up to mesh.Config.Heartbeat, plus the time for which it is frozen, plus the time that Run takes to
-// return. If two copies must never run, take a lease inside Run, as examples/postgres does, or use Raft.
+// It is not a lock. A node that is frozen or cut off may still run the function when another node takes
+// over. The overlap lasts up to mesh.Config.Heartbeat, plus the duration of the freeze, plus the time that
+// Run takes to return. If two copies must never run, take a lease inside Run, as examples/postgres does, or
+// use Raft.
 type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers is how many nodes must offer the singleton and be linked with a node, itself
-	// included, for that node to run it. Every side of a partition with that many runs its own copy, so
-	// choose more than half of the most nodes that ever offer it, counting the surge of a rollout. Give
-	// all nodes the same value. Zero means 1; the maximum is 65,535.
+	// MinMembers is a quorum: a node runs the singleton only while it is linked with this many nodes that
+	// offer it, counting itself. Every side of a partition with that many runs its own copy. So choose more
+	// than half of the largest number of nodes that ever offer the singleton, including the extra ones of a
+	// rollout. Give all nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
-	// Rebalance moves the singleton to a node with a better rank for its name, once that node has been
-	// able to run it for a minute. Use it to spread many singletons. By default, a singleton stays where
-	// it runs.
+	// Rebalance spreads many singletons evenly. Nodes are ranked by a hash of the singleton's name, and the
+	// singleton moves once a node with a higher rank has been able to run it for a minute. By default, a
+	// singleton stays where it runs.
 	Rebalance bool
 
-	// Run should work until ctx ends, and then return soon. No other node starts it before it has
-	// returned, or its node has left the members.
+	// Run should work until ctx ends, and then return soon. No other node starts the singleton until Run
+	// has returned, or this node is no longer a member.
 	//
-	// If Run returns earlier, with or without an error, or panics, that is logged, and this node steps
-	// back, so that another takes over. Run is called here again only when no other node can run it, even
-	// with Rebalance, and after a pause that doubles from 100 ms to 30 seconds.
+	// If Run returns earlier, with or without an error, or panics, that is logged, and another node takes
+	// over. Even with Rebalance, this node calls Run again only if no other node can. It first pauses, for
+	// a time that doubles from 100 ms to 30 seconds.
 	Run func(ctx context.Context) error
 }
 
-// RunSingleton offers to run a singleton on this node. Call it on each node that can; the singleton
-// runs only on those, and only while they are ready. [Supervisor.Status] shows where it runs, or why it
+// RunSingleton offers to run a singleton on this node. Call it on each node that can do the work. The
+// singleton runs on one of those nodes that is ready. [Supervisor.Status] shows where it runs, or why it
 // doesn't.
 //
 // RunSingleton blocks. It returns nil once ctx is done or this node drains or stops, and Run has
-// returned. Stop waits 5 seconds for Run, and Drain as long as its context allows. A node that drains
-// counts towards MinMembers until it stops, but one whose ctx is done no longer does. So if you drain on a
+// returned. Stop waits 5 seconds for Run, and Drain as long as its context allows. A draining node counts
+// towards MinMembers until it stops, unless ctx ended before Drain was called. So if you drain on a
 // signal, don't pass the signal's context here.
 //
 // It fails if a field is invalid, if this node already offers that name, or if it offers 1,024 others.

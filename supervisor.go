@@ -111,9 +111,9 @@ func (s *Supervisor) Start(ctx context.Context) error {
 
 // Set adds a topology, or replaces the one of that name. If it fails, nothing has changed.
 //
-// Set always restarts the strategy, so don't call it for settings that haven't changed. The topology
-// keeps its nodes until the new strategy's first answer. That starts when the old one has returned, or
-// after 5 seconds.
+// Set always restarts the strategy, so don't call it for settings that haven't changed. The new strategy
+// starts once the old one has returned, or after 5 seconds. The topology keeps its nodes until the new
+// strategy has answered.
 func (s *Supervisor) Set(t Topology) error {
 	if err := validate([]Topology{t}); err != nil {
 		return err
@@ -131,8 +131,9 @@ func (s *Supervisor) Set(t Topology) error {
 
 // Remove stops a topology. It fails if there is none of that name, or with [ErrStopped].
 //
-// On a mesh, no link ends; to leave the cluster, stop. With the three functions, the topology's nodes
-// are disconnected after the remove grace, unless another topology lists them.
+// On a mesh, no link ends; to leave the cluster, call [Supervisor.Stop]. With the three functions, the
+// topology's nodes are disconnected after the time of [WithRemoveGrace], unless another topology lists
+// them.
 func (s *Supervisor) Remove(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -144,8 +145,8 @@ func (s *Supervisor) Remove(name string) error {
 }
 
 // Stop stops the supervisor and returns immediately. Strategies and calls of the transport are
-// cancelled. No node is disconnected, except that a mesh that New made is closed, which tells the
-// other nodes that this one leaves.
+// cancelled. If New made the mesh, the mesh is closed, which tells the other nodes that this one leaves.
+// Any other transport keeps its links.
 func (s *Supervisor) Stop() {
 	s.endLife()
 	if run := s.started.Load(); run != nil {
@@ -153,15 +154,15 @@ func (s *Supervisor) Stop() {
 	}
 }
 
-// stopped also looks at Start's context, whose end takes a moment to reach life.
+// stopped also checks Start's context, because s.life is cancelled a moment later than that context.
 func (s *Supervisor) stopped() bool {
 	run := s.started.Load()
 	return s.life.Err() != nil || run != nil && run.ctx.Err() != nil
 }
 
 // Wait returns once the supervisor has stopped and everything that it started has ended.
-// If calls of user code haven't returned within 10 seconds, the error names them. Singletons get
-// 5 seconds before that.
+// It waits up to 5 seconds for singletons, and then up to 10 seconds for other user code. The error names
+// the calls that haven't returned.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err
@@ -201,8 +202,8 @@ func waitForCalls(c *calls.Calls) error {
 	}
 }
 
-// Mesh returns the mesh that links the members, for its messages, requests and streams. That is the one
-// that New made, or the one in [WithTransport], even inside a wrapper. If there is no mesh, the result is
+// Mesh returns the mesh that links the members, for its messages, requests and streams. It is the mesh that
+// New made, or the one given to [WithTransport], even inside a wrapper. If there is no mesh, the result is
 // nil, and its methods fail with [mesh.ErrNoMesh].
 func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh }
 
@@ -230,15 +231,17 @@ func (s *Supervisor) Explain(n Node) string { return s.Status().Explain(n) }
 //
 //   - until it has joined,
 //   - after SetReady(false),
-//   - while it is removed, because its own source has dropped it and nobody lists it,
+//   - while it is removed, because its own source has dropped it and no member lists it,
 //   - and while it is linked with fewer than half of the members, once that has lasted for
 //     mesh.Config.DownAfter.
 //
-// A node joins once each source has answered or failed, and it has dialled each node that a source or a
-// peer has named. It doesn't join while more listed nodes refuse its secret or certificate than are
-// linked with it. A node that reaches nobody joins alone, and owns all keys: after 35 seconds if the
-// answer lacks the node itself, after 10 seconds if it names others, and otherwise as soon as it is
-// believed. Call [Supervisor.WaitMembers], too, if that would do harm. DESIGN.md has the details.
+// A node joins once each source has answered or failed, and the node has dialled every address that a
+// source or a peer has named. It doesn't join while the listed nodes that refuse its secret or certificate
+// outnumber its peers.
+//
+// A node that reaches no other joins alone, and owns all keys. It first waits up to 35 seconds if the
+// source's answer lacks this node, or else 10 seconds if the answer names other nodes. If owning all keys
+// would do harm, call [Supervisor.WaitMembers], too. DESIGN.md has the details.
 //
 // If ctx ends first, the error gives the reason. After Drain or Stop, it wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
@@ -275,11 +278,11 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 }
 
 // WaitConverged waits until no source is failing, every node of each source's latest answer is linked,
-// and all peers agree on who is linked, if the transport compares that. So a listed host that is down
-// keeps it waiting, and so does a listed name with an address that can't be reached. That includes this
-// node's public address behind a NAT without hairpinning, unless the node advertises it.
+// and all peers agree on who is linked, if the transport compares that. So it keeps waiting while a listed
+// host is down, or while any address of a listed name can't be reached. Behind a NAT without hairpinning,
+// that includes this node's own public address, unless the node advertises that address.
 //
-// That doesn't prove that there are no other nodes: a source may list too few. Use
+// Success doesn't prove that there are no other nodes: a source may list too few. Use
 // [Supervisor.WaitMembers] for a quorum. If ctx ends or the supervisor stops first, the error says
 // what is missing and why; [Supervisor.Status] has the details.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {

@@ -31,17 +31,17 @@ type Topology struct {
 
 	// Connect, Disconnect and ListNodes link this topology's nodes through your own connections. Set
 	// all three or none; package transport/funcs documents how they are called. Only ListNodes says
-	// what is linked, so it must leave out dead connections. Disconnect is called for each node that
-	// the source drops, even if that has died. If you hold no connections, use [Watch].
+	// what is linked, so it must leave out dead connections. Disconnect is called for each node that the
+	// source drops, even a dead one. If you hold no connections, use [Watch].
 	//
-	// If the supervisor also has a transport, these nodes are a pool of your program, such as its
-	// databases. They appear under this topology in the status and in events, but are no members.
-	// If it has none, they are the members.
+	// If the supervisor also has a transport, these nodes are a pool that your program uses, such as its
+	// databases. They appear under this topology in the status and in events, but aren't members. If the
+	// supervisor has no transport, they are the members.
 	//
 	// Functions can't be compared, so topologies that set them are assumed to share their
-	// connections: a node that any of them lists is not disconnected, and the functions of a removed
-	// topology stay in use until such nodes are gone. For independent pools of the same nodes, start
-	// a supervisor for each.
+	// connections. A node isn't disconnected while any of these topologies lists it. So the Disconnect of a
+	// removed topology may be called much later, when the others drop the node. For independent pools of
+	// the same nodes, start a supervisor for each.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)

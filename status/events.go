@@ -13,17 +13,16 @@ var (
 	ErrLost = errors.New("cluster: the link was lost")
 	// ErrLeft means that the node announced that it was stopping, or was removed.
 	ErrLeft = errors.New("cluster: the node left")
-	// ErrMoved means that the node now has another address, under which it is
-	// linked.
+	// ErrMoved means that the node's address has changed, and that it is linked at the new one.
 	ErrMoved = errors.New("cluster: the node's address changed")
-	// ErrRemoved means that this node has called Disconnect: with the three functions because a
-	// source has dropped the other node, and on a mesh because this node is removed.
+	// ErrRemoved means that this node has called Disconnect. With a topology's own Disconnect, a source has
+	// dropped the other node. On a mesh, this node itself is removed.
 	ErrRemoved = errors.New("cluster: this node has disconnected it")
 )
 
 // An Event is one of the types below. All subscribers get the same value, so they must
-// not modify its contents. Topology is the first topology that wants the node. It is
-// empty if none does, because the other side dialled or peers reported the node.
+// not modify its contents. In an event about a node, Topology is the first topology that lists the node.
+// The field is empty if none does, because the other side dialled or peers reported the node.
 type Event interface{ event() }
 
 type (
@@ -59,8 +58,8 @@ type (
 	// is reported as disconnected and then connected, even if its absence was never
 	// observed.
 	//
-	// Reason is the transport's word for what happened, or empty. The mesh has left, lost, silent,
-	// unwanted, replaced, closed, secret and expired.
+	// Reason is the transport's word for what happened, or empty. The mesh uses "left", "lost", "silent",
+	// "unwanted", "replaced", "closed", "secret" and "expired"; Mesh.Snapshot explains them.
 	NodeDisconnected struct {
 		Time     time.Time
 		Node     transport.Node
@@ -91,7 +90,7 @@ type (
 		Err      error
 	}
 
-	// StrategyRecovered reports the first believed answer after a series of failures.
+	// StrategyRecovered reports the first good answer after a series of failures.
 	// Failures is their number.
 	StrategyRecovered struct {
 		Time     time.Time

@@ -20,8 +20,8 @@ type Status struct {
 	Self transport.Node `json:"self,omitempty"`
 	// NotReady says in a sentence why this node is not ready. It is empty in the other states.
 	NotReady string `json:"not_ready,omitempty"`
-	// Links are the links with members, sorted by node. Those of a pool that is next to a transport
-	// are in its topology.
+	// Links are the links with members, sorted by node. If the supervisor has a transport, links made by a
+	// topology's own Connect aren't here, but under that topology.
 	Links []transport.Link `json:"links"`
 	// Members are those of Supervisor.Members, including this node, with their states.
 	Members []transport.Member `json:"members"`
@@ -29,7 +29,7 @@ type Status struct {
 	Singletons []Singleton `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []Topology `json:"topologies"`
-	// Dropped are the members that a source has dropped here, but that haven't left.
+	// Dropped are the members that one of this node's sources has dropped, but that haven't left.
 	Dropped []Dropped `json:"dropped,omitempty"`
 	// Reported are the nodes that no topology lists, but that peers report or whose link was
 	// lost. This node links with them, too.
@@ -45,7 +45,7 @@ type Status struct {
 	Traffic *transport.Traffic `json:"traffic,omitempty"`
 }
 
-// A Dropped is a member that one of this node's sources has dropped. It stays until its own source
+// A Dropped is a member that one of this node's sources has dropped. The member stays until its own source
 // has dropped it too, and no node lists it.
 type Dropped struct {
 	Node     transport.Node `json:"node"`
@@ -58,14 +58,14 @@ type Singleton struct {
 	// RunsOn are the members on which its function hasn't returned, sorted. There is more than one
 	// only for a moment, after a partition.
 	RunsOn []transport.Node `json:"runs_on,omitempty"`
-	// Problem says in a sentence why it doesn't run, or why that is about to change. It is empty
+	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
 	// while the singleton runs on one ready member.
 	Problem string `json:"problem,omitempty"`
-	// Offers counts the members that offer it, and Candidates those of them that are ready, have enough
-	// links, and haven't stepped back after a failure.
+	// Offers counts the members that offer the singleton. Candidates counts those that could run it now:
+	// they are ready, have enough links, and aren't leaving it to others after a failure.
 	Offers     int `json:"offers"`
 	Candidates int `json:"candidates"`
-	// MinMembers is the smallest that any of them has set.
+	// MinMembers is the smallest value that an offering member has set.
 	MinMembers int `json:"min_members"`
 	// LastError is why the function last ended early on this node. It is empty if it never did.
 	LastError string `json:"last_error,omitempty"`
@@ -102,8 +102,8 @@ type Topology struct {
 	// Skipped has the errors of the records that the last answer skipped.
 	Skipped string `json:"skipped,omitempty"`
 
-	// Alone is set if the source has led to no other node for 15 seconds, and none is
-	// linked. It names the likely cause.
+	// Alone is set if, for 15 seconds, this node has had no link and the source has listed no other node.
+	// It names the likely cause.
 	Alone string `json:"alone,omitempty"`
 
 	// ListError is the error of the latest ListNodes, or names its malformed entries.

@@ -28,9 +28,9 @@ const (
 	confirmPause  = 5 * time.Second
 )
 
-// Poll makes a strategy from a function that returns all nodes: a node that it no longer returns is
-// dropped after the remove grace. self is the node that asks, so lookup can register it in the table
-// that it reads. [Poller] describes when lookup is called.
+// Poll makes a strategy from a function that returns all nodes: a node that lookup no longer returns is
+// dropped after the time of cluster.WithRemoveGrace. self is this node, in case lookup has to register it
+// with the source. [Poller] describes when lookup is called.
 //
 // Don't use Poll for a source that lists only healthy nodes. A node that is dropped becomes not
 // ready, fails its health check, and is never listed again. Use a Poller and set
@@ -49,13 +49,12 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 // A Poller is a strategy that asks a source regularly. Other strategies can call its Run
 // from their own.
 //
-// Each lookup times out after Interval, clamped to between 5 and 30 seconds, or after twice
-// the time that the previous lookup took if that is longer, up to 2 minutes. After an error,
+// Each lookup times out after Interval, clamped to between 5 and 30 seconds. After a slow lookup, the next
+// one gets twice as long as the slow one took, up to 2 minutes. After an error,
 // the next lookup comes sooner, with a backoff that starts at 100 ms.
 //
-// An answer that names no node, or a complete one that names only this node, is believed
-// only after two more lookups, at most 5 seconds apart, have confirmed it. Until then it is
-// reported as provisional.
+// An empty answer is reported as provisional until two more lookups, at most 5 seconds apart, have
+// confirmed it. A complete answer that names only this node counts as empty.
 //
 // If answers lack this node, one lookup begins 35 seconds after the first, however long Interval
 // is. A node without peers waits for that lookup before it joins alone.
@@ -68,7 +67,7 @@ type Poller struct {
 	Wake <-chan struct{}
 
 	// Authoritative means that an answer that lists this node needs no confirmation, even if it
-	// lists no other. Set it if no cache stands before the source, and nodes don't register there
+	// lists no other. Set it if there is no cache in front of the source, and nodes don't register there
 	// themselves.
 	Authoritative bool
 

@@ -74,13 +74,14 @@ type Answer struct {
 	Nodes []Node
 
 	// Keep are nodes that exist but take no requests, such as pods that are terminating. They count
-	// as listed, but a mesh dials them only while it joins, or if peers report them. The three
-	// functions neither dial nor disconnect them, and cluster.Watch leaves them out.
+	// as listed, but on a mesh they are dialled only while this node joins, or if peers are linked with
+	// them. A topology's own Connect and Disconnect aren't called for them, and cluster.Watch leaves them
+	// out.
 	Keep []Node
 
-	// Complete means that the answer lists every node. A node that was listed earlier is then
-	// dropped after the remove grace; "Removal" in DESIGN.md says what follows. Otherwise the answer
-	// is partial: its nodes are hints, and no node is dropped. So a list of seeds should be partial.
+	// Complete means that the answer lists every node. A node that such answers no longer list is dropped
+	// after the time of cluster.WithRemoveGrace; "Removal" in DESIGN.md says what follows. Otherwise the
+	// answer is partial: its nodes are hints, and no node is dropped. So a list of seeds should be partial.
 	// Complete is ignored if Provisional or Err is set.
 	Complete bool
 
@@ -89,8 +90,8 @@ type Answer struct {
 	// could never be listed again.
 	ReadyOnly bool
 
-	// Asked is when the lookup began. [Poller] sets it. Zero means that the strategy follows its
-	// source, so the answer is always current.
+	// Asked is when the lookup began. [Poller] sets it. Zero means that the strategy watches its source, so
+	// the answer is always current.
 	Asked time.Time
 
 	// Provisional means that the real answer is still to come, as with the first

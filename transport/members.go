@@ -18,7 +18,7 @@ type Reason string
 const (
 	Joining       Reason = "joining"        // it is still looking for the other nodes
 	HeldBack      Reason = "held_back"      // its program has called SetReady(false)
-	Removed       Reason = "removed"        // its own source has dropped it, and nobody lists it
+	Removed       Reason = "removed"        // its own source has dropped it, and no member lists it
 	HalfConnected Reason = "half_connected" // it is linked with fewer than half of the members
 )
 
@@ -79,11 +79,11 @@ type Announcement struct {
 	Identity string
 	Roles    []string
 
-	// Offers are sorted by name. There are at most 1,024.
+	// Offers are the singletons that this node is willing to run, sorted by name. There are at most 1,024.
 	Offers []Offer
 
-	// Unlisted has the instances of the peers that none of this node's sources lists. Each peer
-	// learns only whether it is among them; see [Record.OmitsSelf].
+	// Unlisted has the instances of the peers that none of this node's sources lists. A peer learns only
+	// whether its own instance is in the list; see [Record.OmitsSelf].
 	Unlisted []string
 
 	// RefuseLinks makes the transport refuse new links, whichever side dials. Connect then fails

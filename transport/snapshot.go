@@ -16,9 +16,8 @@ type Snapshot struct {
 	// links that ended long ago.
 	Ended map[string]LinkEnd
 
-	// Records describes the members: this node, its peers, and the nodes that those are linked
-	// with. It has each instance once, in any order. It is nil if the transport carries no
-	// announcements.
+	// Records describes the members: this node, its peers, and their peers. It has each instance once, in
+	// any order. It is nil if the transport carries no announcements.
 	Records []Record
 
 	// Agreement is nil unless the nodes compare their links.
@@ -40,7 +39,7 @@ type Snapshot struct {
 
 // A LinkEnd says how a link has ended.
 type LinkEnd struct {
-	// OnPurpose is true if the peer has left in good order, or if either side has disconnected.
+	// OnPurpose is true if the peer has shut down cleanly, or if either side has disconnected.
 	OnPurpose bool
 	// Reason is one lower-case word. Those of the mesh are listed at status.NodeDisconnected.
 	Reason string
@@ -61,10 +60,10 @@ type Record struct {
 	// Pending is true for a peer whose first list of links has not arrived.
 	Pending bool
 
-	// Redialling is true for a member whose link was reset, until the first Connect for it has
-	// failed, and for at most 2 seconds. Linked is false meanwhile.
+	// Redialling is true for a member whose link was reset and may come back. It ends when the first
+	// Connect fails, or after 2 seconds. Linked is false meanwhile.
 	Redialling bool
 
-	// OmitsSelf is true for a peer that has this node in the Unlisted of its [Announcement].
+	// OmitsSelf is true for a peer whose sources don't list this node; see [Announcement.Unlisted].
 	OmitsSelf bool
 }

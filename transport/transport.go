@@ -17,8 +17,8 @@ import (
 
 // A Transport holds the links to other nodes. The supervisor calls its methods from several
 // goroutines at once, never while it holds a lock. There are no optional interfaces, so a struct
-// that embeds a Transport loses nothing. What a transport can't do fails with an error that wraps
-// [errors.ErrUnsupported].
+// that embeds a Transport loses nothing. An operation that a transport doesn't support fails with an error
+// that wraps [errors.ErrUnsupported].
 //
 // Snapshot and Announce must not block, so they must not call the supervisor's SetReady or Drain.
 type Transport interface {
@@ -47,9 +47,9 @@ type Transport interface {
 	// changed never blocks and calls no method of the transport, so it may be called from any
 	// goroutine, and under a lock.
 	//
-	// The supervisor runs Monitor on a goroutine of its own, from its start to its stop. So a
-	// transport that has to poll does it here, and a transport may accept no links before. Calls may
-	// overlap. Monitor returns when ctx is done, and doesn't call changed afterwards.
+	// The supervisor runs Monitor on a goroutine of its own, from its start to its stop. So a transport
+	// that has to poll does it here. A transport may wait for the first call before it accepts links. Calls
+	// may overlap. Monitor returns when ctx is done, and doesn't call changed afterwards.
 	Monitor(ctx context.Context, changed func())
 
 	// Announce replaces this node's announcement, which is [NotReady] until the first call. The
@@ -58,14 +58,15 @@ type Transport interface {
 	// them with an error that wraps [errors.ErrUnsupported].
 	Announce(a Announcement) error
 
-	// Sync waits until each of the present peers has seen this node's announcement or has lost its
-	// link, and returns the instances of those that have seen it. The snapshot then has the offers
-	// that each of those peers knew from its own peers at that moment. So if two nodes that are
+	// Sync waits until each current peer has confirmed this node's announcement or has lost its link. It
+	// returns the instances of the peers that have confirmed. With its confirmation, a peer passes on the
+	// offers of its own peers, and the next snapshot includes them. So if two nodes that are
 	// linked, or have a peer in common, each announce a claim and then call Sync, at least one of
 	// them sees the other's claim.
 	//
-	// Sync fails if ctx is done or the transport is closed. A transport that refuses offers only has
-	// to send the announcement. One that carries no announcements returns [errors.ErrUnsupported].
+	// Sync fails if ctx is done or the transport is closed. If a transport doesn't support offers, Sync
+	// only has to send the announcement. If it doesn't support announcements, Sync returns
+	// [errors.ErrUnsupported].
 	Sync(ctx context.Context) (answered []string, err error)
 }
 
@@ -93,8 +94,8 @@ func (l Link) HasName(n Node) bool {
 // An Agreement reports how far this node and its peers see the same cluster. Peers
 // that can't compare are left out.
 type Agreement struct {
-	// Agreed is true if the latest digests of all linked peers match this
-	// node's. A node without links agrees.
+	// Agreed is true if all peers are linked with the same nodes as this one, according to their latest
+	// digests. A node without links agrees.
 	Agreed bool
 
 	// Diverged is true once the digests have differed for long enough to be

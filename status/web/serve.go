@@ -15,7 +15,7 @@ import (
 // stopTime limits Drain, and then the last HTTP requests. It is longer than a silent peer can delay Drain.
 const stopTime = 20 * time.Second
 
-// Serve runs an HTTP server next to a supervisor, which it starts unless that is running. When ctx is done,
+// Serve runs an HTTP server next to a supervisor, and starts the supervisor if necessary. When ctx is done,
 // it stops both in the order that fails no request, so don't give ctx to [cluster.Start]:
 //
 //  1. The node drains. Its keys and singletons move to other members, and /readyz fails.

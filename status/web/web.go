@@ -13,8 +13,8 @@
 //     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it
 //     also answers 503 while fewer than two members are ready, counting this node.
 //
-// A node that is not ready only because it lacks links still answers 200 while it is linked with all
-// ready members, because it can then pass each request to its owner.
+// There is one exception. A node that is not ready because it has too few links still answers 200 if it is
+// linked with all ready members. It can then pass each request to the key's owner.
 //
 // [Serve] runs a node with its HTTP server, and stops them in the order that fails no request.
 //

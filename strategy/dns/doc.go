@@ -14,7 +14,7 @@
 // nodes. If the source always lists all nodes, as a headless service or a zone file does,
 // set Strategy.Complete. Nodes that are missing from its answers are then dropped after the
 // remove grace: they are no longer dialled, and the three functions disconnect them. A running node
-// never leaves a mesh because of DNS, which may hide a node just because that isn't ready.
+// never leaves a mesh because of DNS, since DNS may hide the nodes that aren't ready.
 //
 //	                                         default      Complete
 //	records                                  adds nodes   lists all nodes

@@ -23,7 +23,7 @@
 // strategy/local. Two names at one address are an error.
 //
 // A running node leaves a mesh 30 seconds after its line is gone from every node's file, including
-// its own. It returns when its own file has the line again. An emptied file removes nobody.
+// its own. It returns when its own file has the line again. An emptied file removes no node.
 //
 // # What can go wrong
 //

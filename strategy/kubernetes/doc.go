@@ -27,8 +27,8 @@
 // # Readiness
 //
 // Ready pods are connected. Pods that are not ready or are terminating keep their
-// links. A mesh dials them only while it joins, or if its peers report them. So a failing readiness
-// probe disconnects no node, not even if it fails in all pods at once.
+// links. On a mesh, a node dials such pods only while it is joining, or if its peers are linked with them.
+// So a failing readiness probe disconnects no node, not even if it fails in all pods at once.
 //
 // If readiness waits for the cluster, the pods may wait for each other forever: none is
 // ready, so a pod that has joined alone dials no other. A warning says so after 30 seconds. Set

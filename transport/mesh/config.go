@@ -47,20 +47,24 @@ type Config struct {
 
 	// TLS authenticates nodes by certificates, instead of Secrets or in addition. The mesh
 	// uses a copy that allows only TLS 1.3 and has both sides verify, so RootCAs and
-	// ClientCAs are required. A dialler verifies the host that it has dialled, or
-	// ServerName if that is set. InsecureSkipVerify requires VerifyConnection or
-	// VerifyPeerCertificate, which then replaces RootCAs, and ClientCAs if that is nil. To change
-	// certificates at run time, use GetCertificate, GetClientCertificate and GetConfigForClient. If
-	// GetClientCertificate is the only source, it serves both roles; so go-spiffe's
-	// tlsconfig.MTLSClientConfig works as it is. So does its MTLSServerConfig: with RequireAnyClientCert
-	// and neither RootCAs nor ClientCAs, the callback verifies in both roles. No callback returns
-	// RootCAs; to change authorities at run time, verify in VerifyConnection instead.
+	// ClientCAs are required. A dialler verifies the host that it has dialled, or ServerName if that is
+	// set.
+	//
+	// InsecureSkipVerify requires VerifyConnection or VerifyPeerCertificate. That callback then
+	// replaces RootCAs, and also ClientCAs if ClientCAs is nil.
+	//
+	// To change certificates at run time, use GetCertificate, GetClientCertificate and
+	// GetConfigForClient. To change authorities at run time, verify in VerifyConnection.
+	//
+	// go-spiffe's tlsconfig.MTLSClientConfig and MTLSServerConfig both work unchanged. If only
+	// GetClientCertificate provides a certificate, the mesh also uses it when accepting. With
+	// RequireAnyClientCert and neither RootCAs nor ClientCAs, the callback also verifies when dialling.
 	//
 	// Without VerifyPeer, every certificate of these authorities makes its holder a member. Don't
 	// name an authority that also signs for other services.
 	//
-	// Linked nodes check for renewed certificates, more often as the old ones near their end. A link
-	// and its streams end only if the peer's certificate expires without a successor.
+	// Linked nodes check for renewed certificates, more often as expiry approaches. A link and its streams
+	// end only if the peer's certificate expires without having been renewed.
 	TLS *tls.Config
 
 	// VerifyPeer ties a certificate to a node. Both sides call it for each address that
@@ -87,12 +91,11 @@ type Config struct {
 	// may be given, separated by spaces or commas (dual stack); the first one names the node. Each
 	// may be a go-sockaddr template, as in Bind. The port defaults to the listening port.
 	//
-	// Empty means the address of Bind. If that is all interfaces, the mesh picks this host's
-	// address in Toward, or the source address of the route to those nodes, or else that of the
-	// default route. The log reports the choice and the reason. The choice changes with better
-	// evidence: a new interface or route, such as a VPN that starts late, or the address that
-	// connections with other nodes really use. The links are then re-established. Behind NAT or a
-	// mapped port, set Advertise.
+	// Empty means the address of Bind. If Bind means all interfaces, the mesh picks this host's address in
+	// Toward, or the source address of the route to those nodes, or else the source address of the default
+	// route. The log reports the choice and the reason. The mesh chooses again when an interface or route
+	// appears, such as a VPN that starts late, or when connections with other nodes turn out to use another
+	// address. The links are then re-established. Behind NAT or a mapped port, set Advertise.
 	Advertise string
 
 	// Toward lists nodes that this one will talk to, and may include this node. It only helps to
@@ -157,17 +160,16 @@ type Config struct {
 	ReceiveQueue int
 
 	// ReceiveLarge limits the memory for messages, requests and replies that are larger than
-	// ReceiveQueue, in bytes, for all peers together. Their senders wait for room. One subject gets
-	// about half of the memory that other subjects don't use. So that responders can finish, one reply,
-	// and one forwarded request of each of the three depths, may exceed the limit. A peer gets room
-	// for at most four messages that haven't arrived, which leaves room for others. Replies that
-	// wait to be sent don't count.
+	// ReceiveQueue, in bytes, for all peers together. Senders wait until memory is free. One subject gets
+	// about half of the memory that other subjects don't use, and one peer can reserve memory for at most
+	// four messages. To avoid deadlocks, the limit may be exceeded by one reply, and by one request at each
+	// of the three levels of nested requests (see [Responder]). Replies that wait to be sent don't count.
 	// Zero means 256 MiB; the minimum is twice MaxMessage.
 	ReceiveLarge int
 
 	// MaxRequests is how many requests from one peer to one subject are handled at once, as long
-	// as their data fits in 64 MiB. Further callers wait. Requests that responders make with their
-	// context count separately, for each of three levels. Zero means 4096; the maximum is 1<<20.
+	// as their data fits in 64 MiB. Further callers wait. Nested requests, which responders make with their
+	// context, have the same limit again at each of three levels. Zero means 4096; the maximum is 1<<20.
 	MaxRequests int
 
 	// Resolver looks up host names at every attempt to connect. A slow lookup may outlast the

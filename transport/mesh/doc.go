@@ -31,10 +31,10 @@
 // Messages and requests may carry headers ([WithHeader]), and a responder's error an [ErrorCode].
 // A [Tracer] follows them from node to node.
 //
-// Messages, requests and replies may have up to Config.MaxMessage bytes. Large ones travel in
-// parts, and only as many are on their way as the path carries in two round trips plus 0.5 ms. A
-// small message waits for no more than those. The minimum is 256 KiB, which takes 2 ms at a gigabit
-// per second, but several seconds at a megabit.
+// Messages, requests and replies may have up to Config.MaxMessage bytes. Large ones travel in parts, so a
+// small message waits only for the parts that are in flight. Those are limited to what the network carries
+// in two round trips plus 0.5 ms, but to no less than 256 KiB. That minimum takes 2 ms at a gigabit per
+// second, and several seconds at a megabit.
 //
 // # Streams
 //
@@ -44,8 +44,8 @@
 //
 // # Agreement
 //
-// Nodes also send their peers a digest of their links. So each knows whether all see
-// the same nodes, and which pairs can't reach each other. Supervisor.Status has both.
+// Nodes also send their peers a digest of their links. So each node knows whether all see the same nodes,
+// and which pairs can't reach each other. Supervisor.Status has both.
 //
 // # With a supervisor
 //
@@ -68,8 +68,8 @@ package mesh
 //     The other side accepts the connection.
 //  2. internal/auth does TLS and the proofs, and returns a session.
 //  3. The dialler, and then the acceptor, approve the other's hello (admit.go). A hello has a
-//     node's addresses and its instance, an ID that is random for each run. The side with the
-//     smaller instance refuses all handshakes of a pair but one (slot.go).
+//     node's addresses and its instance, an ID that is random for each run. If two nodes have several
+//     handshakes with each other, the one with the smaller instance refuses all but one (slot.go).
 //  4. Both admit the session, the acceptor first, which sends a welcome. It is now a link
 //     (internal/link) in the table of peers (internal/peers), with a goroutine that reads it.
 //  5. internal/view tells the other peers. Whatever ends the link calls drop (links.go).

@@ -34,8 +34,9 @@ var (
 	// ErrStalled means that the node's handler has taken no message for Config.DownAfter
 	// while senders waited. It wraps [ErrQueueFull].
 	ErrStalled = flow.ErrStalled
-	// ErrDeadlock means that a request waited for its turn while this node's own responders were
-	// full, and had answered nothing for 2 seconds. See [Responder]. It wraps [ErrQueueFull].
+	// ErrDeadlock means that a request has given up waiting for its turn, because responders seem to wait
+	// for each other: this node's own are all busy, and have answered nothing for 2 seconds. See
+	// [Responder]. It wraps [ErrQueueFull].
 	ErrDeadlock = flow.ErrDeadlock
 	// ErrNoHandler means that the node has no responder for a request's subject.
 	ErrNoHandler = errors.New("mesh: the node has no responder for that subject")
@@ -87,9 +88,9 @@ func (e *NodeError) Unwrap() error { return e.Err }
 //
 //	const ErrSoldOut = mesh.ErrorCode("sold_out")
 //
-// A code has 1 to 255 bytes; any other arrives only as text. Codes that begin with "$" are reserved
-// for this library.
-type ErrorCode string //nolint:errname // it is a code first, and an error only for errors.Is //nolint:errname // it is a code first
+// A code must have 1 to 255 bytes, or else the caller gets only the error's text. Codes that begin with "$"
+// are reserved for this library.
+type ErrorCode string //nolint:errname // it is a code first, and an error only for errors.Is
 
 func (c ErrorCode) Error() string { return wire.Printable(string(c)) }
 

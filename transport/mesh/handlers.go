@@ -39,13 +39,13 @@ type Handler func(ctx context.Context, msg Message)
 // wait.
 //
 // ctx has the caller's deadline. It is done when the caller gives up, the link ends, or the reply
-// has been sent. A request that is known to be abandoned doesn't start. The reply must not
+// has been sent. The responder isn't called if the caller is known to have given up. The reply must not
 // change after the responder has returned. An error reaches the caller as a [RemoteError], with its
 // [ErrorCode] and up to 1 KiB of its text. A panic is logged here, and the caller gets [ErrPanicked].
 //
 // A responder may call any method of the mesh. It should pass ctx, or a context derived from it, to
-// [Mesh.Request]. Such a request doesn't wait behind the ones that caused it, for chains of up to four
-// requests. With another context, a burst can make the responders wait for each other. The waiting
+// [Mesh.Request]. Such a nested request never queues behind the requests that caused it, down to three
+// levels of nesting. With another context, a burst can make the responders wait for each other. The waiting
 // requests then fail with [ErrDeadlock].
 type Responder func(ctx context.Context, msg Message) (reply []byte, err error)
 

@@ -25,7 +25,7 @@ import (
 //	secret    after SetSecrets, the peer didn't prove a valid secret in time
 //	expired   the peer's certificate has expired, and it has shown no new one
 //
-// A message counts as dropped only if its link has ended, or in a [StopError].
+// Traffic counts a message as dropped only if its link has ended, or if a [StopError] reports it.
 func (m *Mesh) Snapshot() transport.Snapshot {
 	if m == nil {
 		return transport.Snapshot{Err: ErrNoMesh}

@@ -22,11 +22,11 @@ import (
 // Send returns once the message is queued; data may be used again then. If the handler is behind
 // by Config.ReceiveQueue, or the network by Config.SendQueue, it waits until ctx is done. If the
 // handler takes nothing for Config.DownAfter, Send fails with [ErrStalled]. Later calls fail
-// without a wait while the queue stays full. That also frees handlers that send to each other in
-// a cycle.
+// without a wait while the queue stays full. So handlers that send to each other in a cycle can't block
+// forever.
 //
 // A message of more than about 64 KiB is queued in parts, so its sender waits until most of it has
-// arrived. A name that stands for several linked nodes means the one whose own name sorts first.
+// arrived. If n leads to several linked nodes, the message goes to the node whose own name sorts first.
 //
 // The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx, together with [ErrQueueFull] if Send has waited.
@@ -65,9 +65,9 @@ func (m *Mesh) send(
 }
 
 // Request sends a request to a node, which may be this one, and waits for the reply of its
-// [Responder] until ctx is done. The responder's context ends with ctx. Beyond that node's
-// Config.MaxRequests, Request waits for its turn. A request is handled at most once, and in no
-// particular order with others or with messages. Names and data are treated as by [Mesh.Send].
+// [Responder] until ctx is done. The responder's context ends with ctx. If that node's Config.MaxRequests
+// is reached, Request waits for its turn. A request is handled at most once, and may overtake other
+// requests and messages. Names and data are treated as by [Mesh.Send].
 //
 // The error is a [NodeError] with a cause that Send lists, [ErrDeadlock], [ErrNoHandler],
 // [ErrPanicked] or a [RemoteError]. [ErrTooLarge] may be about the reply. [NotHandled] reports

@@ -37,13 +37,13 @@ func (e *StopError) Error() string {
 
 // Close leaves the cluster without losing a message or failing a request. It stops dialling and
 // accepting, and tells the peers, whose new messages and requests to this node then fail with
-// [ErrStopping]. Those that were accepted, in either direction, get 5 seconds to be handled.
-// Handlers can still send meanwhile. Then Close ends the links and streams, and cancels the
+// [ErrStopping]. Messages and requests that were already accepted, in either direction, get 5 seconds to be
+// handled. Handlers can still send meanwhile. Then Close ends the links and streams, and cancels the
 // handlers' context.
 //
-// If messages are left over, or a peer doesn't confirm that none are, the error is a [StopError].
-// That includes a peer that has just died, unless this node has no [Handler] and has sent it nothing
-// that is unconfirmed.
+// The error is a [StopError] if messages are left over, or if a peer doesn't confirm that all were handled.
+// A peer that has just died can't confirm. Close ignores such a peer only if no message can have been lost:
+// this node has no [Handler], and the peer had confirmed everything sent to it.
 //
 // When Close returns, all goroutines of the mesh have ended. If a handler or a function of Config
 // is still running after 5 to 8 seconds, for example because it has called Close, the error

@@ -68,10 +68,10 @@ func (m *Mesh) ListenService(service string) (net.Listener, error) {
 // seconds on systems other than Linux). [io.EOF] means that the other end has finished. If it was
 // killed, Read returns [io.ErrUnexpectedEOF], unless Config.Insecure is set.
 //
-// A stream survives the loss of its link for two minutes. It is cut when the node is disconnected
-// or replaced, its secret is revoked, or its certificate expires and wasn't renewed on the link that
-// the stream began with. Read and Write then fail with a [NodeError]
-// with [ErrDown], or with [ErrClosed] if this mesh was closed.
+// A stream survives the loss of its link for two minutes. The stream is cut when the other node is
+// disconnected or replaced, or when that node's secret is revoked or its certificate expires. A renewed
+// certificate counts only while the stream's original link lasts. Read and Write then fail with a
+// [NodeError] that wraps [ErrDown], or [ErrClosed] if this mesh was closed.
 //
 // Dial's error is a [NodeError] with [ErrSubject], [ErrNoNode], [ErrDown], [ErrStopping], or a cause
 // that [Mesh.Connect] lists. A [RefusedError] has [CodeNoService] if there is no listener, and

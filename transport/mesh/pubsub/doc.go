@@ -12,22 +12,24 @@
 // # What a subscriber can rely on
 //
 // A subscriber gets each node's messages at most once, in the order in which that node published
-// them. Nothing is stored or sent again. Wherever some may be missing, it gets a [Gap] in their place:
+// them. Nothing is stored or sent again. Wherever messages may be missing, the subscriber gets a [Gap] in
+// their place:
 //
 //   - when the publisher has skipped this node, because it was too slow;
-//   - when the link with the publisher is lost, and when it returns if there may be more missing;
-//   - when a member hasn't been linked with this node for 2 seconds, and again when that ends;
+//   - when the link with the publisher is lost, and again when it is back, if more may be missing by then;
+//   - when a member hasn't been linked with this node for 2 seconds, and again when that member links or
+//     leaves;
 //   - when a ready member is gone without ever having been linked with this node.
 //
-// A gap gets through even if the queues are full. A node that leaves in good order is no gap, nor is
-// one that joins and has published nothing, nor a Publish that has failed and reached nobody. What
-// was published before this node joined, or after its mesh began to close, doesn't count. So a
+// A gap gets through even if the queues are full. There is no gap when a node shuts down cleanly, when a
+// node joins before it has published anything, or when a failed Publish has reached no node. Messages from
+// before this node joined, or from after its mesh began to close, don't count as missing. So a
 // rolling update causes no gap, as long as new nodes publish only once they are ready.
 //
 // A silent link ends after mesh.Config.DownAfter, so the first gap of a partition comes that late.
 // The second comes when the partition has healed; in between, a cache can become stale again.
-// Nodes don't forward messages. So nothing is heard of a node that is never linked with this one,
-// unless it is a ready member for about a second, or any member for 2 seconds.
+// Nodes don't forward messages. So the messages of a member that never links with this node are lost. They
+// cause a gap only if that member is ready for about a second, or exists for 2 seconds.
 //
 // # Costs
 //
@@ -38,6 +40,6 @@
 // takes effect immediately and causes no traffic, and a topic for each of 100,000 users is fine.
 //
 // All topics share one queue for each publishing node. A slow subscriber delays that node's
-// other topics here, and then makes it skip this node. Hand slow work, such as writing to a
+// other topics here, until the publisher skips this node. Hand slow work, such as writing to a
 // client's connection, to a goroutine with a queue of its own.
 package pubsub

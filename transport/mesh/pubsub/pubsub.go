@@ -89,12 +89,12 @@ func (p *PubSub) Close() {
 //
 // Publish waits for a node whose subscribers or network are behind, but for no longer than
 // [MaxWait]. The other nodes get their copies meanwhile. Then that node is skipped until it has
-// caught up. That is no error: its subscribers get a [Gap], and the mesh logs a warning.
+// caught up. Skipping is not an error: its subscribers get a [Gap], and the mesh logs a warning.
 //
 // A topic has 1 to 255 bytes of any kind, which count toward mesh.Config.MaxMessage. The error is
-// [ErrTopic] or [ErrClosed], or wraps [mesh.ErrClosed], [mesh.ErrTooLarge] or the cause of ctx. If
-// it joins [mesh.NodeError] values, it is only about those nodes. They get a Gap if another node
-// has got the message, and publishing again would repeat it there.
+// [ErrTopic] or [ErrClosed], or wraps [mesh.ErrClosed], [mesh.ErrTooLarge] or the cause of ctx. If the
+// error joins [mesh.NodeError] values, only those nodes have missed the message. They get a Gap if any
+// other node has received it. Publishing again would deliver it twice to the other nodes.
 func (p *PubSub) Publish(ctx context.Context, topic string, data []byte, options ...mesh.SendOption) (err error) {
 	if err := p.check(topic); err != nil {
 		return err

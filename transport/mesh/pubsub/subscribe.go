@@ -53,9 +53,9 @@ type Subscription struct {
 	closed     atomic.Bool
 }
 
-// Subscribe passes the topic's messages to s, starting no later than with those that are published
-// after it returns. Topics match exactly; there are no wildcards. It fails with [ErrTopic], with
-// [ErrClosed], or if s.Message is nil.
+// Subscribe passes the topic's messages to s. That includes every message that is published after Subscribe
+// returns, and possibly some earlier ones. Topics match exactly; there are no wildcards. It fails with
+// [ErrTopic], with [ErrClosed], or if s.Message is nil.
 func (p *PubSub) Subscribe(topic string, s Subscriber) (*Subscription, error) {
 	if s.Message == nil {
 		return nil, fmt.Errorf("pubsub: Subscriber.Message for topic %q is nil; want a function", topic)

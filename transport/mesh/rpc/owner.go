@@ -22,17 +22,18 @@ const (
 	maxPause   = 250 * time.Millisecond
 )
 
-// ErrNotOwner means that a node has refused a call of [Method.CallOwner], because by its own members
-// it doesn't own the key.
+// ErrNotOwner means that a node has refused a call of [Method.CallOwner], because, according to that node's
+// list of members, another node owns the key.
 var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's owner")
 
 // CallOwner calls the method on the owner of a key, which may be this node. The function runs at
-// most once, and only on a node that considers itself the owner when the request arrives. That is
-// still no lock; see [cluster.Members.Owner]. The key travels as a header, which limits its length.
+// most once, and only on a node that considers itself the owner when the request arrives. Ownership is
+// still not a lock; see [cluster.Members.Owner]. The key travels as a header, which limits its length.
 //
 // CallOwner tries again, with the current members, while the key has no owner, or the owner isn't
-// linked, is stopping, doesn't serve the method, or refuses with [ErrNotOwner]. Only ctx ends that,
-// so give it a deadline. The error then wraps its cause and the reason for the last attempt's failure.
+// linked, is stopping, doesn't serve the method, or refuses with [ErrNotOwner]. It keeps trying until ctx
+// is done, so set a deadline. The error then wraps the cause of ctx and the reason for the last attempt's
+// failure.
 //
 // Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly
 // hasn't run.
@@ -87,7 +88,7 @@ func (m Method[In, Out]) owns(c Cluster, key string) bool {
 	return err == nil && owner.Self
 }
 
-// mayPass reports whether a request wasn't handled, for a reason that passes as members come and go.
+// mayPass reports whether a request wasn't handled, for a temporary reason, such as a change of members.
 func mayPass(err error) bool {
 	passing := []error{cluster.ErrNoOwner, ErrNotOwner, mesh.ErrNoNode, mesh.ErrDown, mesh.ErrStopping, mesh.ErrNoHandler}
 	return mesh.NotHandled(err) && slices.ContainsFunc(passing, func(e error) bool { return errors.Is(err, e) })
