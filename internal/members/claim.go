@@ -24,14 +24,14 @@ import (
 //  3. and starts if MinMembers offering nodes have answered, and it still sees no other claim.
 //
 // Of two nodes that claim at once, at least one sees the other in step 2, if they are linked or have
-// a peer in common. If MinMembers is a majority, they always do. They don't wait for each other
-// forever: running beats claiming, and then the smaller instance wins.
+// a peer in common. If MinMembers is a majority, that is always the case. One of the two then withdraws:
+// running beats claiming, and between equal stages the smaller instance wins.
 //
-// If the best candidate doesn't claim within twice DownAfter, the others stop waiting for it. A silent one
-// would have lost its links by then. So it is broken, or it sees a copy that they can't see, which takes a
-// MinMembers that is no majority.
+// If the best candidate doesn't claim within twice DownAfter, the others stop waiting for it. A silent
+// candidate would have lost its links by then. So this one is broken, or it sees a running copy that the
+// others can't see. The latter is possible only if MinMembers is not a majority.
 //
-// Whoever runs the singleton keeps it for as long as it could be a candidate. So ranks matter only
+// A node keeps a running singleton while it is ready and has enough links. So ranks matter only
 // while nobody runs it, and a node that joins or keeps crashing takes nothing away.
 
 // A contender is a member that offers a singleton.
@@ -61,10 +61,10 @@ type contest struct {
 
 	ready       bool
 	steppedBack bool     // the function has ended early, so other nodes go first
-	settled     bool     // the other candidates have had time to say that they are
+	settled     bool     // the other candidates have had time to announce themselves
 	overdue     bool     // a better candidate has had time to claim, and hasn't
 	answered    []string // the instances that have answered a sync that has just ended
-	synced      bool     // there is such a sync, and it began after the claim
+	synced      bool     // a sync has just ended, and it began after the claim
 }
 
 // eligible reports whether this node is ready and has enough links. A link that is being replaced is
@@ -74,7 +74,7 @@ func (c contest) eligible() bool {
 	return c.ready && c.enough(func(o contender) bool { return o.linked || running && o.redialling })
 }
 
-// enough reports whether this node and the others that count make MinMembers.
+// enough reports whether there are MinMembers contenders: this node, and those for which counts is true.
 func (c contest) enough(counts func(contender) bool) bool {
 	n := 1
 	for _, o := range c.others {
@@ -115,8 +115,8 @@ func (c contest) next() transport.Stage {
 	return transport.Running
 }
 
-// confirmed is step 3. Even a claim that loses has to be withdrawn first, because its node may have
-// started in the meantime.
+// confirmed is step 3. It waits even for a losing claim to be withdrawn, because the other node may have
+// started the function in the meantime.
 func (c contest) confirmed() bool {
 	hasAnswered := func(o contender) bool { return slices.Contains(c.answered, o.instance) }
 	return c.synced && !c.contested() && c.enough(hasAnswered)

@@ -8,7 +8,7 @@ type clock struct {
 	next time.Time // zero means when something happens
 }
 
-// await reports whether a time is still to come, and then asks for a step at that time.
+// await reports whether a time is in the future. If so, it asks for a step at that time.
 func (c *clock) await(at time.Time) bool {
 	if !at.After(c.now) {
 		return false

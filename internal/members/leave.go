@@ -13,7 +13,8 @@ import (
 )
 
 // A node hands over its work when it drains, when it stops, and when it is removed. Each time, it keeps
-// its links until its singletons have returned, because their successors start when it is gone.
+// its links until its singletons have returned, because other nodes start those singletons as soon as the
+// links are gone.
 
 const (
 	// stopTime is how long a stop without Drain waits for the singletons.
@@ -123,7 +124,8 @@ func (t *Tracker) followRemoval(ctx context.Context) {
 }
 
 // leave hands over the work of a removed node, which is no longer ready, and then ends its links. There
-// is no time limit: a singleton that doesn't return keeps the node linked, so that no other starts it.
+// is no time limit: a singleton that doesn't return keeps the node linked, so that no other node starts a
+// second copy.
 func (t *Tracker) leave(ctx context.Context) {
 	if !t.awaitSingletons(ctx) {
 		return

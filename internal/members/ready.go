@@ -51,8 +51,8 @@ func (c conditions) readiness() Readiness {
 	return Readiness{State: transport.Ready}
 }
 
-// A reach says how well this node is linked. members counts this node, its peers, and the nodes that most
-// peers report. linked counts the first two.
+// A reach says how well this node is linked. linked counts this node and its peers. members also counts the
+// unlinked nodes that most peers report.
 type reach struct{ linked, members int }
 
 func (r reach) lessThanHalf() bool { return 2*r.linked < r.members }

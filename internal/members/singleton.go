@@ -24,7 +24,7 @@ const (
 	// otherwise each claim everything, and one of them would win it all.
 	settleTime = 200 * time.Millisecond
 
-	// rebalanceAfter is how long a better candidate must have been one.
+	// rebalanceAfter is how long a better node must have been a candidate before the singleton moves.
 	rebalanceAfter = time.Minute
 )
 
@@ -49,11 +49,11 @@ type singleton struct {
 	returned  bool // RunSingleton has returned; the offer stays if the node is stopping
 	announced bool // the transport has accepted the offer
 	stage     transport.Stage
-	claims    int                // counts them, so that a sync confirms only the claim that it began with
+	claims    int                // numbers the claims, so that a sync can't confirm a later one
 	cancel    context.CancelFunc // of the running function
 
 	eligible, waiting timer
-	betterSince       map[string]time.Time // since when each candidate that outranks this node has been one
+	betterSince       map[string]time.Time // when each node that outranks this one became a candidate
 
 	failures    int // early returns in a row
 	lastError   string
@@ -225,8 +225,8 @@ func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
 }
 
 // updateStepBack ends a step back once the backoff is over and no other node could run the singleton.
-// If the backoff alone ended it, two sick nodes would pass the singleton back and forth, and Rebalance would
-// keep taking it from a healthy one.
+// If the backoff alone ended it, two faulty nodes would pass the singleton back and forth, and Rebalance
+// would keep taking it from a healthy one.
 func (s *singleton) updateStepBack(c *clock, situation contest) {
 	isCandidate := func(o contender) bool { return o.stage == transport.Candidate }
 	willClaim := slices.ContainsFunc(situation.others, isCandidate) && !situation.overdue
@@ -236,7 +236,7 @@ func (s *singleton) updateStepBack(c *clock, situation contest) {
 	}
 }
 
-// shouldMove reports whether a candidate that outranks this node has been one for rebalanceAfter.
+// shouldMove reports whether a node that outranks this one has been a candidate for rebalanceAfter.
 func (s *singleton) shouldMove(c *clock, situation contest) (move bool) {
 	before := s.betterSince
 	s.betterSince = map[string]time.Time{}
@@ -254,7 +254,7 @@ func (s *singleton) shouldMove(c *clock, situation contest) (move bool) {
 	return move
 }
 
-// A confirmation is a sync for claims.
+// A confirmation is the result of a sync: the claims that were announced before it, and who has answered.
 type confirmation struct {
 	claims   map[*singleton]int
 	answered []string

@@ -147,8 +147,8 @@ func (t *Tracker) Stepped() <-chan struct{} { return t.stepped.Wait() }
 // TransportChanged makes the next call of View ask the transport. It never blocks.
 func (t *Tracker) TransportChanged() { t.changes.Add(1) }
 
-// SetStanding takes the result of a step of the plan, which follows each change of the transport. When
-// a removal ends, it waits until the transport accepts links again.
+// SetStanding receives the result of each step of the plan. Such a step follows each change of the
+// transport. When a removal ends, SetStanding waits until the transport accepts links again.
 func (t *Tracker) SetStanding(s plan.Standing) {
 	var refusing bool
 	t.change(func() { t.conditions.Standing, refusing = s, t.refuseLinks })
@@ -158,7 +158,7 @@ func (t *Tracker) SetStanding(s plan.Standing) {
 	}
 }
 
-// CatchUp waits until what the tracker has been told has taken effect, or ctx is done.
+// CatchUp waits until all earlier calls have taken effect, or ctx is done.
 func (t *Tracker) CatchUp(ctx context.Context) { t.apply(ctx, func() {}) }
 
 // SetReady notes whether the program wants work.
@@ -239,7 +239,8 @@ func (t *Tracker) Run(ctx context.Context) error {
 	return err
 }
 
-// abandon lets the calls of RunSingleton whose functions are still running return after them.
+// abandon runs when the loop has ended. It lets each remaining call of RunSingleton return once its
+// function has returned.
 func (t *Tracker) abandon() {
 	t.done.Store(true)
 	for _, s := range t.singletons {
@@ -259,7 +260,8 @@ func (t *Tracker) step(ctx context.Context) time.Time {
 	c := &clock{now: time.Now()}
 	next, readiness := t.decide(ctx, c, snapshot)
 
-	// A transport that carries no announcements only has to refuse the offers.
+	// A transport that carries no announcements is called only if there are offers, so that it can refuse
+	// them.
 	needed := snapshot.Records != nil || len(next.Offers) > 0
 	if needed && (t.announceErr != nil || !sameAnnouncement(next, t.announced)) {
 		t.announce(next)

@@ -24,7 +24,7 @@ type View struct {
 	ready []transport.Member // sorted by identity
 	table seeds              // of ready
 	err   error              // set if keys have no owners although members are ready
-	roles map[string]*View   // the members with each role; nil in the views that it holds
+	roles map[string]*View   // the view of each role; nil in those views themselves
 }
 
 // NewView returns a view of the members, and takes ownership of the slice.
@@ -56,9 +56,9 @@ func withoutReplaced(all []transport.Member) []transport.Member {
 	return slices.DeleteFunc(all, func(m transport.Member) bool { return !m.Linked && linked[m.Node.Addr()] })
 }
 
-// completeIdentities gives each ready member a unique identity. Members have none if their
-// transport carries none. They have the same one if they share a name and became ready without
-// seeing each other.
+// completeIdentities gives each ready member a unique identity. Identities are missing if the transport
+// carries no announcements. Two members have the same identity if they share a name and became ready
+// without seeing each other.
 func completeIdentities(all []transport.Member) {
 	users := map[string]int{}
 	for i, m := range all {

@@ -57,7 +57,7 @@ func (t *Table) dialTargets() {
 	}
 }
 
-// connectEnded takes the result of a Connect.
+// connectEnded handles the result of a Connect.
 func (t *Table) connectEnded(r Result) {
 	x := t.targets.get(r.Node)
 	x.dialling = false
@@ -139,8 +139,9 @@ func (t *Table) backoff(x *target) time.Duration {
 	return pause
 }
 
-// identifyPeers redials the listed names that have failed when an unlisted link appears, since one
-// of them may lead to that peer. Each new link causes at most one dial of each name.
+// identifyPeers reacts to a new link with a peer that seems to be unlisted. One of the listed names whose
+// dials have failed may lead to that peer, so those names are dialled again immediately. Each new link
+// causes at most one dial of each name.
 func (t *Table) identifyPeers() {
 	var newest time.Time
 	for _, p := range t.peers.values {

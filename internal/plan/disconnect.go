@@ -18,8 +18,8 @@ type disconnect struct {
 	due      time.Time // of the next call
 }
 
-// disconnectName asks for a Disconnect of each link that a name leads to. If there is none, it asks
-// for one of the name itself, so that the transport can release what Connect has made.
+// disconnectName asks for a Disconnect of each link that a name leads to. If there is no link, the name
+// itself is disconnected, so that the transport can release what Connect has made.
 func (t *Table) disconnectName(topology string, n Node) {
 	hasLink := false
 	for _, p := range t.peers.values {
@@ -52,7 +52,8 @@ func (t *Table) disconnectUnwanted() {
 		}
 	}
 	t.unwanted.deleteFunc(func(d *disconnect) bool {
-		// A name that is only covered by another one has to be released when that is dropped, too.
+		// A node that is listed again is no longer unwanted. But if only another name lists it, the entry
+		// stays, so that Disconnect is called once that name is dropped, too.
 		return !d.calling && t.isWelcome(d.node) && (t.announces || t.listedTarget(d.node) != nil)
 	})
 
@@ -91,7 +92,7 @@ func (t *Table) isDisconnecting(addr string) bool {
 	return slices.ContainsFunc(t.unwanted.values, func(d *disconnect) bool { return d.calling && d.node.Addr() == addr })
 }
 
-// disconnectEnded takes the result of a Disconnect.
+// disconnectEnded handles the result of a Disconnect.
 func (t *Table) disconnectEnded(r Result) {
 	d := t.unwanted.get(r.Node)
 	d.calling = false

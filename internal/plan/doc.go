@@ -13,13 +13,18 @@
 //   - A target is a name that is dialled. It may lead to no peer, one or many (target.go, dial.go).
 //   - A peer is another running instance of the service (peer.go).
 //
-// A target leads to a peer directly if it is the peer's own name or address, and as an alias if the
-// transport says that Connect reached the peer through it. A name counts as listed while it has a
-// listing, even a missing one, and so do the peers that it leads to.
+// A target leads to a peer directly if it is the peer's own name or address. It is an alias if the
+// transport says that Connect reached the peer through it, as with a host name or a load balancer. A name
+// counts as listed while it has a listing, even one in the state missing. A peer counts as listed if a
+// listed name leads to it.
+//
+// A peer without a link is reported while other peers are linked with it, and
+// remembered for the hint TTL after its link was lost. Both kinds are dialled.
 //
 // # Dropped names
 //
-// What a drop does depends on the transport. If it carries announcements, as the mesh does, no node
+// A source drops a name once its complete answers have lacked the name for the grace period. What follows
+// depends on the transport. If it carries announcements, as the mesh does, no node
 // disconnects another: a node that is removed leaves by itself (standing.go). Otherwise, as with
 // the three functions, this node calls Disconnect for each name that it drops (disconnect.go).
 //

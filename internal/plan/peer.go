@@ -15,11 +15,11 @@ type peer struct {
 	linked   bool
 	linkedAt time.Time         // when a step first saw that link
 	emitted  bool              // NodeConnected was emitted for it
-	lostAt   time.Time         // when it broke; zero unless the peer is remembered, and so dialled
+	lostAt   time.Time         // when the link broke; zero unless the peer is remembered
 	record   *transport.Record // nil unless it is a member
 	topology string            // the first that lists it, or the last that did
 
-	// These are set from a drop until it is listed again.
+	// These are set when a source drops the peer, and count until it is listed again.
 	droppedBy string
 	droppedAt time.Time
 	warned    bool
@@ -39,7 +39,7 @@ func (p *peer) isAt(n Node) bool {
 	return n.Addr() == p.link.Node.Addr()
 }
 
-// isReported reports whether peers are linked with it, or the transport expects it back.
+// isReported reports whether other peers are linked with p, or the transport expects p's link back.
 func (p *peer) isReported() bool {
 	return p.record != nil && (p.record.Reporters > 0 || p.record.Redialling)
 }
@@ -98,7 +98,7 @@ func (p *peer) continues(l *transport.Link) bool {
 	return l.Instance == "" || l.Since.Equal(p.link.Since)
 }
 
-// linkEnded takes the end of a peer's link. next is the link that has replaced it, or nil.
+// linkEnded handles the end of a peer's link. next is the link that has replaced it, or nil.
 func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) {
 	d := t.unwanted.get(p.link.Node)
 	disconnected := d != nil && d.attempts > 0
@@ -115,7 +115,7 @@ func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) 
 	t.emit(t.disconnected(p, cause, end.Reason))
 
 	p.linked = false
-	if !disconnected && !end.OnPurpose && p.link.Instance != "" { // or else the link may be somebody else's
+	if !disconnected && !end.OnPurpose && p.link.Instance != "" { // otherwise we may not own the link
 		p.lostAt = t.now
 	}
 
@@ -211,7 +211,7 @@ func (t *Table) forgetPeers() {
 	})
 }
 
-// hintTTL returns that of a topology, or the table's own if there is no such topology.
+// hintTTL returns the hint TTL of a topology, or the table's own if there is no such topology.
 func (t *Table) hintTTL(topology string) time.Duration {
 	for _, s := range t.sources {
 		if s.name == topology {

@@ -6,13 +6,14 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// Timing says how long a source's nodes outlast their listing.
+// Timing says how long a source keeps a node that its answers no longer name.
 type Timing struct {
 	Grace   time.Duration // for a node that complete answers lack
 	HintTTL time.Duration // for a hint that isn't repeated
 }
 
-// A Source is the combined result of one topology's answers.
+// A Source is the combined result of one topology's answers. An answer is believed if it is neither
+// provisional nor a failure. Other answers can add nodes, but can't take any away.
 type Source struct {
 	name     string
 	timing   Timing
@@ -28,8 +29,8 @@ type Source struct {
 	readyOnly bool
 	asked     time.Time
 
-	joinBegan   time.Time // since when this node has been joining through it
-	droppedSelf Node      // the name by which it has dropped this node, unless a source has listed the node since
+	joinBegan   time.Time // when this node began to wait for this source in order to join
+	droppedSelf Node      // this node's name, if it was dropped here and no source has listed it since
 	aloneSince  time.Time // since when it has led to no other node; zero if it leads to one
 	alone       string    // the likely cause, set after aloneAfter
 }
@@ -40,10 +41,10 @@ type listing struct {
 	state   listingState
 	keep    bool          // the node takes no requests, and isn't dialled after joining
 	current bool          // the latest believed answer has it
-	own     bool          // the present strategy has named it, not just a previous one
+	own     bool          // the current strategy has named it, not just one that Set has replaced
 	since   time.Time     // since when answers have named it; zero while it is missing
 	expires time.Time     // the end of the grace or hint TTL; zero if listed, or after a failure
-	ttlLeft time.Duration // of a hint whose clock a failure has stopped
+	ttlLeft time.Duration // the rest of a hint's TTL, saved while the source fails
 }
 
 // A listingState says how sure a source is of a name. A listing ends in one of two ways: a hint
@@ -59,7 +60,7 @@ const (
 // NewSource returns a source that has not answered yet.
 func NewSource(name string, t Timing) *Source { return &Source{name: name, timing: t} }
 
-// Update takes an answer whose nodes are in canonical form.
+// Update applies an answer whose nodes are in canonical form.
 func (s *Source) Update(now time.Time, a strategy.Answer) {
 	named := map[Node]bool{}
 	for _, n := range a.Keep {
@@ -82,8 +83,8 @@ func (s *Source) Update(now time.Time, a strategy.Answer) {
 	}
 }
 
-// stopClocks keeps all listings until the next believed answer. A grace then starts from the
-// beginning. A hint continues with the time that it had left, so that it expires even if the
+// stopClocks keeps all listings until the next believed answer. A grace period then starts again. A hint
+// continues with the time that it had left, so that it expires even if the
 // source fails now and then.
 func (s *Source) stopClocks(now time.Time) {
 	for _, l := range s.listings.values {
@@ -108,7 +109,7 @@ func (s *Source) mention(now time.Time, n Node) *listing {
 	return l
 }
 
-// believe draws the conclusions that only a final answer without an error allows.
+// believe applies a believed answer. Only such an answer can mark a listing as listed or missing.
 func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
 	for _, l := range s.listings.values {
 		wasCurrent := l.current
@@ -155,7 +156,7 @@ func (s *Source) Inherit(t Timing) {
 	}
 }
 
-// Finish makes the strategy's own hints permanent, because it has nothing more to say.
+// Finish makes the current strategy's hints permanent, because no later answer will repeat them.
 func (s *Source) Finish() {
 	s.asked = time.Time{} // no later lookup will come
 	for _, l := range s.listings.values {

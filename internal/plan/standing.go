@@ -24,11 +24,12 @@ const (
 )
 
 const (
-	// namedWait is how long a node without peers keeps dialling the nodes that its sources name before
-	// it joins alone. They, or this node's proxy, may be about to start.
+	// namedWait is how long a node without peers waits before it joins alone, if its sources name other
+	// nodes. Those nodes, or this node's proxy, may be about to start.
 	namedWait = 10 * time.Second
 
-	// reportRounds is for how many connect timeouts a joining node waits for the nodes that peers report.
+	// reportRounds limits, in connect timeouts, how long a joining node waits for the nodes that peers
+	// report.
 	reportRounds = 4
 )
 
@@ -49,7 +50,7 @@ func (t *Table) Leave() {
 	}
 }
 
-// updateStanding moves to the next phase if its time has come.
+// updateStanding advances the phase, and fills in the Standing of this step.
 func (t *Table) updateStanding() {
 	if slices.ContainsFunc(t.sources, t.listsSelf) {
 		for _, s := range t.sources {
@@ -104,18 +105,18 @@ func (t *Table) joinAgain() {
 // removingSource returns the source that removes this node, or nil. A ready node is removed when
 //
 //  1. one of its own sources has dropped it,
-//  2. that source's answer lists a ready peer that it is linked with, and
+//  2. that source still lists one of its ready peers, and
 //  3. no node lists it.
 //
-// Because of 2, a source that is empty or names another cluster removes nobody. Because of 3, that
-// peer doesn't leave as well, since this node lists it.
+// Because of 2, a source that is empty or names another cluster removes no node. The peer of condition 2
+// can't leave at the same time: this node lists it, so condition 3 fails there.
 func (t *Table) removingSource() *Source {
 	if !t.announces || !t.ready {
 		return nil
 	}
 
 	for _, s := range t.sources {
-		// If the name has come back in Keep, no dial has shown that it still leads here.
+		// The dropped name may be listed again before a dial has shown that it leads to this node.
 		dropped := s.droppedSelf != "" && s.listings.get(s.droppedSelf) == nil
 		if dropped && s.healthy && !s.readyOnly && t.listsReadyPeer(s) && !t.mayBeListed() {
 			return s
@@ -133,8 +134,8 @@ func (t *Table) listsReadyPeer(s *Source) bool {
 	})
 }
 
-// mayBeListed reports whether any node may list this one. A member without a link can't say that it
-// doesn't, and a name that hasn't been tried may lead here.
+// mayBeListed reports whether any node may list this one. A member without a link can't be asked, and a
+// listed name that hasn't been dialled may lead to this node.
 func (t *Table) mayBeListed() bool {
 	return slices.ContainsFunc(t.peers.values, func(p *peer) bool { return p.record != nil && !p.record.OmitsSelf }) ||
 		slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.need.requested && !x.tried })
@@ -179,8 +180,9 @@ func (t *Table) refusals() (n int) {
 	return n
 }
 
-// reportObstacle says which report of a peer this node has yet to get or to follow, or returns "". The
-// wait is limited, because a broken peer may never report, or keep reporting other nodes.
+// reportObstacle says which peer hasn't reported its links yet, or which reported node hasn't been dialled.
+// It returns "" if there is none. The wait is limited, because a broken peer may never report, or keep
+// reporting other nodes.
 func (t *Table) reportObstacle() string {
 	var firstLink time.Time
 	for _, p := range t.peers.values {
@@ -225,7 +227,7 @@ func (t *Table) aloneObstacle() string {
 		namesSelf, namesOthers := t.names(s)
 		lacksSelf := s.believed && !namesSelf && t.self != ""
 
-		// The answer may be from a cache that is older than this node, and than others like it.
+		// The answer may come from a cache that predates this node. Other new nodes are then missing, too.
 		if lacksSelf && (namesOthers || s.readyOnly) {
 			fresh := s.joinBegan.Add(timing.CacheTime)
 			if t.await(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {

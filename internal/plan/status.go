@@ -43,8 +43,8 @@ func (t *Table) describeTarget(name Node) status.Node {
 	return n
 }
 
-// isComplete reports whether every node that a target stands for is linked. One link doesn't show
-// that for an alias.
+// isComplete reports whether every node that a target stands for is linked. An alias may stand for several
+// nodes, so its last dial has to show that, too.
 func (t *Table) isComplete(x *target) bool {
 	if x.route == alias {
 		return x.tried && !x.last.Partial
@@ -75,7 +75,7 @@ func (t *Table) Unlisted() []status.Node {
 	return nodes
 }
 
-// Dropped returns the members that a source has dropped here.
+// Dropped returns the members that one of this node's sources has dropped.
 func (t *Table) Dropped() []status.Dropped {
 	var all []status.Dropped
 	for _, p := range t.peers.values {
@@ -86,8 +86,8 @@ func (t *Table) Dropped() []status.Dropped {
 	return all
 }
 
-// Unlinked describes the nodes that the sources currently list but that aren't linked, and the other
-// named or reported nodes that haven't been tried.
+// Unlinked describes what keeps this node from having converged: the currently listed nodes without a link,
+// and the older hints and reported nodes that haven't been dialled yet.
 func (t *Table) Unlinked() []string {
 	mustLink := map[Node]bool{}
 	for _, x := range t.targets.values {

@@ -65,7 +65,7 @@ type Result struct {
 	Text   string // of Err
 	Advice string // what Err usually means
 
-	// Which of the errors that package transport names Err wraps.
+	// These say whether Err wraps transport.ErrSelf, ErrPartial or ErrUnwanted, or errors.ErrUnsupported.
 	Self, Partial, Unwanted, Unsupported bool
 	// Refusals counts the nodes behind the name with which authentication has failed.
 	Refusals int
@@ -110,8 +110,8 @@ func (t *Table) Step(now time.Time, v View) Actions {
 	t.listPeers()
 	t.forgetPeers()
 
-	// The peers become targets too. Whether a dial was a success depends on the links, so targets
-	// are matched with those before the results are taken.
+	// The peers become targets too. A dial has succeeded only if there is a link, so the targets are
+	// matched with the links before the results are examined.
 	t.addPeerTargets()
 	t.matchTargets()
 	for _, r := range v.Connects {
@@ -148,7 +148,7 @@ func (t *Table) expireListings() {
 	})
 }
 
-// listingEnded takes a name that was dropped, or a hint that has expired.
+// listingEnded handles a name that was dropped, or a hint that has expired.
 func (t *Table) listingEnded(s *Source, l *listing) {
 	if !t.announces {
 		t.disconnectName(s.name, l.node)
@@ -192,14 +192,14 @@ func (t *Table) scheduleExpiry() {
 	}
 }
 
-// stepAt asks for a step at a time, unless that is zero or has come.
+// stepAt asks for a step at a time, unless the time is zero or has passed.
 func (t *Table) stepAt(at time.Time) {
 	if at.After(t.now) {
 		t.actions.Next = earlier(t.actions.Next, at)
 	}
 }
 
-// await reports whether a time is still to come, and then asks for a step at that time.
+// await reports whether a time is in the future. If so, it asks for a step at that time.
 func (t *Table) await(at time.Time) bool {
 	t.stepAt(at)
 	return at.After(t.now)

@@ -14,17 +14,17 @@ type target struct {
 	route    route
 	since    time.Time // when it last gained its first link or lost its last
 	left     bool      // the last link that ended did so on purpose
-	lastPeer *peer     // the last one that it has led to as an alias
+	lastPeer *peer     // the last peer that it has led to as an alias
 	shared   bool      // it has led to several peers that ran at the same time
 	toSelf   bool      // it has led to this node
 	reportOf string    // the keys of the peers that are reported at its address
 
 	// Its dials.
-	began    time.Time     // when the latest one began; zero if there was none
-	outdated bool          // the one under way began while this node refused links
-	took     time.Duration // how long the last finished one took
-	last     Result        // the result of the last finished one
-	tried    bool          // one has ended, or none was needed
+	began    time.Time     // when the latest dial began; zero if there was none
+	outdated bool          // the current dial began while this node refused links
+	took     time.Duration // how long the last finished dial took
+	last     Result        // the result of the last finished dial
+	tried    bool          // a dial has ended, or none was needed
 	failures int           // failed dials since it was last linked
 	warned   bool          // those failures were logged
 	flaps    int           // links in a row that didn't last for stableLinkTime
@@ -88,8 +88,8 @@ func (t *Table) isSelf(n Node) bool {
 	return x != nil && x.last.Self
 }
 
-// standsForSelf reports whether a name stands for this node alone. The address of a load balancer
-// doesn't: when it is dropped, nobody has said that the nodes behind it have left.
+// standsForSelf reports whether a name leads to this node and to no other. Only then does dropping the name
+// drop this node. A load balancer's address, for example, can go while the nodes behind it stay.
 func (t *Table) standsForSelf(n Node) bool {
 	if n.Addr() == t.self.Addr() {
 		return true
@@ -131,7 +131,7 @@ func (t *Table) listTargets() {
 		x.need = need{}
 	}
 
-	// A kept node may still run singletons, which a joining node has to learn of.
+	// A node in Keep may still run singletons. A joining node has to know that before it claims them.
 	dialKept := t.announces && t.phase == joining
 
 	for _, s := range t.sources {
@@ -176,8 +176,8 @@ func (t *Table) addPeerTargets() {
 	}
 }
 
-// targetOf returns the target through which a peer is dialled. That is its listed target if that
-// has the peer's own name or address, or is only kept. Otherwise it is the peer's address.
+// targetOf returns the target through which a peer is dialled. It prefers a listed target that has the
+// peer's own name or address, or that is in Keep. Otherwise it returns the target of the peer's address.
 func (t *Table) targetOf(p *peer) *target {
 	x := t.listedAs(p)
 	if x != nil && (p.isAt(x.node) || !x.need.requested) {

@@ -8,7 +8,7 @@ import (
 	"github.com/libcluster-go/cluster/status"
 )
 
-// This file finds what deserves a warning once it has lasted.
+// This file finds situations that are normal for a moment, but deserve a warning if they last.
 
 const (
 	// aloneAfter is how long a source may lead to no other node. For a moment that is normal,
@@ -44,7 +44,7 @@ func (t *Table) checkAlone() {
 	}
 }
 
-// whyAlone returns the likely reason why a source leads to no other node, or "" if it may.
+// whyAlone returns the likely reason why a source leads to no other node, or "" if it lists one.
 func (t *Table) whyAlone(s *Source) string {
 	names := s.listings.keys
 	switch {
@@ -68,7 +68,7 @@ func (t *Table) whyAlone(s *Source) string {
 	return fmt.Sprintf("the source lists only %s, which leads to this node itself; if others are running, %s", names, advice)
 }
 
-// checkStaying finds the ready peers that a source has dropped here, but that don't leave.
+// checkStaying finds the ready peers that one of this node's sources has dropped, but that don't leave.
 func (t *Table) checkStaying() {
 	for _, p := range t.peers.values {
 		if p.droppedBy == "" || p.warned {
@@ -76,7 +76,7 @@ func (t *Table) checkStaying() {
 		}
 
 		if !p.isReady() {
-			p.droppedAt = time.Time{} // some sources hide it for that reason
+			p.droppedAt = time.Time{} // some sources hide nodes that aren't ready
 			continue
 		}
 		if p.droppedAt.IsZero() {

@@ -15,7 +15,7 @@ import (
 )
 
 // check returns a copy of an answer with canonical nodes and errors that are safe to use.
-// Malformed data makes it a failure, because it may stand for any node.
+// A malformed node makes the answer a failure, because that entry may have been meant for any node.
 func check(a strategy.Answer, self transport.Node) strategy.Answer {
 	var malformed []error
 	canonical := func(nodes []transport.Node) (parsed []transport.Node) {
@@ -65,7 +65,7 @@ func (r *runner) update(ctx context.Context, change func()) {
 	}
 }
 
-// report takes an answer.
+// report checks an answer, passes it to the sink, and updates the status.
 func (r *runner) report(ctx context.Context, a strategy.Answer) {
 	// The methods of errors are user code, so they run before the lock is taken.
 	a = check(a, r.cfg.discovery.Self())

@@ -61,12 +61,12 @@ type Topology struct {
 // A Group runs the topologies of a supervisor. Its methods may be called from any goroutine.
 type Group struct {
 	cfg     Config
-	main    *reconciler // of cfg.Transport; nil if that is
+	main    *reconciler // of cfg.Transport; nil without one
 	events  *bus
 	changed signal.Signal
 	turns   calls.Turns // pools may have the same functions
 
-	// mu is taken before a runner's lock, and that before tables.
+	// The order of locks is mu, a runner's lock, tables.
 	mu         sync.Mutex
 	ctx        context.Context         //nolint:containedctx // ends everything; nil until Start
 	waiting    []func(context.Context) // the goroutines that Start will run
@@ -160,8 +160,8 @@ func (g *Group) Set(t Topology) bool {
 	return true
 }
 
-// sourceFor returns the source of a topology. That is the previous one, which may be zero, unless the
-// topology changes between the transport and the three functions. The caller holds mu.
+// sourceFor returns the source of a topology. It reuses the previous source, if there is one, unless the
+// topology switches between the transport and the three functions. The caller holds mu.
 func (g *Group) sourceFor(t Topology, previous source) source {
 	g.tables.Lock()
 	defer g.tables.Unlock()

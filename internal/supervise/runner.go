@@ -62,7 +62,7 @@ func newRunner(cfg runnerConfig) *runner {
 	}
 }
 
-// stop ends the runner. No answer counts after it has returned.
+// stop ends the runner. Answers that arrive after stop has returned are ignored.
 func (r *runner) stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
