@@ -18,8 +18,8 @@
 // counts as listed while it has a listing, even one in the state missing. A peer counts as listed if a
 // listed name leads to it.
 //
-// A peer without a link is reported while other peers are linked with it, and
-// remembered for the hint TTL after its link was lost. Both kinds are dialled.
+// A peer without a link is dialled in two cases. It is "reported" while other peers are linked with it, and
+// "remembered" for the hint TTL after its link was lost.
 //
 // # Dropped names
 //
