@@ -14,6 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
@@ -50,23 +51,8 @@ func listing(hosts ...string) cluster.Strategy { return static.Strategy{Hosts: h
 // holdBack is a Setup that keeps a node from becoming ready.
 func holdBack(_ context.Context, n *meshtest.Node) { n.SetReady(false) }
 
-// A buffer is a log that may be read while it is written.
-type buffer struct {
-	mu sync.Mutex
-	b  strings.Builder
-}
-
-func (b *buffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.Write(p)
-}
-
-func (b *buffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.String()
-}
+// A buffer is the log of a test's supervisors.
+type buffer struct{ texts.Buffer }
 
 // options makes all supervisors log into the buffer.
 func (b *buffer) options() []cluster.Option {

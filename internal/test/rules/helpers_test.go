@@ -1,7 +1,6 @@
 package rules_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -123,12 +123,12 @@ type world struct {
 	net *memory.Network
 	me  *memory.Transport
 	sup *cluster.Supervisor
-	log *buffer
+	log *texts.Buffer
 }
 
 func newWorld(t *testing.T, others ...cluster.Node) *world {
 	t.Helper()
-	w := &world{T: t, net: memory.New(), log: &buffer{}}
+	w := &world{T: t, net: memory.New(), log: &texts.Buffer{}}
 	w.me = w.join("me:1")
 	for _, n := range others {
 		w.join(n)
@@ -273,24 +273,6 @@ func (w *world) wantLogged(when string, want map[string]int) {
 func (w *world) link(from, to cluster.Node) {
 	w.Helper()
 	must(w, w.net.Transport(from).Connect(w.Context(), to))
-}
-
-// A buffer may be written while it is read.
-type buffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (b *buffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.Write(p)
-}
-
-func (b *buffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.String()
 }
 
 // A dialRecorder is a transport that records when each node was dialled.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -304,7 +305,7 @@ func TestRule02_ARemovedNodeFinishesItsWork(t *testing.T) {
 
 func TestRule11_ADroppedNodeThatStaysIsLoggedOnce(t *testing.T) {
 	withMeshes(t, 2, func(m *meshes) {
-		log, src := &buffer{}, newSource()
+		log, src := &texts.Buffer{}, newSource()
 		sup, err := cluster.Start(m.Context(), []cluster.Topology{{Name: "web", Strategy: src}},
 			cluster.WithMesh(m.net.Boot("10.0.0.3").Config(mesh.Config{})), cluster.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 		must(m, err)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 // The rules about what the answers of a strategy do to nodes.
@@ -150,7 +151,7 @@ func TestRule03_TenNodes(t *testing.T) {
 		all := nodes("me:1")
 		for i := range 9 {
 			n := cluster.Node(fmt.Sprintf("n%d:1", i))
-			other := &world{T: w.T, net: w.net, me: w.join(n), log: &buffer{}}
+			other := &world{T: w.T, net: w.net, me: w.join(n), log: &texts.Buffer{}}
 			sources, all = append(sources, other.startOne()), append(all, n)
 			sups = append(sups, other.sup)
 		}

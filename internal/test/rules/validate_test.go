@@ -10,6 +10,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -137,7 +138,7 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	start := func(h hosts) *cluster.Supervisor {
-		w := &world{T: t, log: &buffer{}}
+		w := &world{T: t, log: &texts.Buffer{}}
 		w.start([]cluster.Topology{{Name: "web", Strategy: h}}, cluster.WithTransport(nil))
 		return w.sup
 	}
@@ -160,7 +161,7 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 
 func TestNoMeshWhereNoneIsNeeded(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", "")
-	w := &world{T: t, log: &buffer{}}
+	w := &world{T: t, log: &texts.Buffer{}}
 	w.start([]cluster.Topology{(&functions{}).topology("web", hosts{})}, cluster.WithTransport(nil))
 	if m := w.sup.Mesh(); m != nil {
 		t.Errorf("Mesh is %v", m.Self())
