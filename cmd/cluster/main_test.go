@@ -22,6 +22,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -56,7 +58,7 @@ func start(t *testing.T, config mesh.Config, others ...string) string {
 	return m.Addr().String()
 }
 
-// expect runs a command line and checks its exit status and what it prints.
+// expect runs a command line and checks its exit status and what it prints; see [texts.Has].
 func expect(t *testing.T, status int, args []string, want ...string) {
 	t.Helper()
 	var printed bytes.Buffer
@@ -64,7 +66,7 @@ func expect(t *testing.T, status int, args []string, want ...string) {
 		t.Errorf("cluster %s: exit status %d; want %d", strings.Join(args, " "), got, status)
 	}
 	for _, text := range want {
-		if !strings.Contains(printed.String(), text) {
+		if !texts.Has(printed.String(), text) {
 			t.Errorf("cluster %s printed\n%s\nwant %q", strings.Join(args, " "), printed.String(), text)
 		}
 	}
@@ -79,52 +81,117 @@ func TestDoctor(t *testing.T) {
 	defer other.Close()
 	alone, foreign := start(t, mesh.Config{}), start(t, mesh.Config{Cluster: "db"})
 	const closed = "127.0.0.1:1" // no test that listens on port 0 gets this one
+	web := other.Listener.Addr().String()
+	wrongSecret, wrongName := mesh.Advice(mesh.ErrProof), mesh.Advice(&mesh.RefusedError{Code: mesh.CodeCluster})
+
+	type says = map[string]string // for some of the checks, what their texts have; see texts.Has
 	for _, tt := range []struct {
 		name, secret, cluster, url string
-		status                     int
-		want                       []string
+		problems                   []string
+		says                       says
+		noted                      bool // the check of the links has a note
 	}{
-		{"healthy", testSecret, "web", url, exitOK, []string{"it lists 2 nodes", "node " + second + ": it is reachable", "all nodes are linked with each other\n"}},
-		{"two sources", testSecret, "web", "static://" + first + " static://" + second, exitOK, []string{"source static-2: it lists " + second, "with each other\n"}},
-		{"one seed", testSecret, "web", "static://" + second, exitOK, []string{"also with " + first, "CLUSTER_NAME"}},
-		{"alone", testSecret, "", "static://" + alone, exitOK, []string{"the node is alone", "note: "}},
-		{"no secret", "", "web", url, exitProblem, []string{"CLUSTER_SECRET is not set"}},
-		{"a short secret", "abc", "web", url, exitProblem, []string{"PROBLEM  secret: a secret in CLUSTER_SECRET"}},
-		{"another secret", "another secret of the tests", "web", url, exitProblem, []string{"PROBLEM  secret " + first, "set CLUSTER_SECRET to the same value"}},
-		{"another cluster", testSecret, "billing", url, exitProblem, []string{"PROBLEM  cluster name " + first, `is "web", not "billing"`, "set CLUSTER_NAME"}},
-		{"closed port", testSecret, "web", url + "," + closed, exitProblem, []string{"PROBLEM  port " + closed, "nothing listens there"}},
-		{"the address of another node", testSecret, "web", "static://" + impostor, exitProblem, []string{"PROBLEM  address " + impostor, "another node answers there", "set CLUSTER_ADVERTISE=" + impostor + " "}},
-		{"each problem", testSecret, "web", url + "," + closed + "," + impostor + "," + foreign, exitProblem, []string{
-			"PROBLEM  port ", "PROBLEM  address ", "PROBLEM  cluster name ", "ok       node " + second,
-		}},
-		{"another protocol", testSecret, "web", "static://" + other.Listener.Addr().String(), exitProblem, []string{"PROBLEM  handshake ", "memberlist"}},
-		{"two nodes with one address", testSecret, "web", "static://" + first + "," + impostor, exitProblem, []string{"PROBLEM  address " + impostor, "set CLUSTER_ADVERTISE"}},
+		{"healthy", testSecret, "web", url, nil, says{"source": "2 nodes", "node " + second: "", "links": ""}, false},
+		{
+			"two sources", testSecret, "web", "static://" + first + " static://" + second,
+			nil, says{"source static-2": second, "links": ""}, false,
+		},
+		{"one seed", testSecret, "web", "static://" + second, nil, says{"links": first + " … CLUSTER_NAME"}, true},
+		{"alone", testSecret, "", "static://" + alone, nil, says{"links": alone}, true},
+		{"no secret", "", "web", url, []string{"secret"}, says{"secret": "CLUSTER_SECRET … openssl rand"}, false},
+		{"a short secret", "abc", "web", url, []string{"secret"}, says{"secret": "CLUSTER_SECRET … 3 … 16"}, false},
+		{
+			"another secret", "another secret of the tests", "web", url,
+			[]string{"secret " + first, "secret " + second}, says{"secret " + first: wrongSecret}, false,
+		},
+		{
+			"another cluster", testSecret, "billing", url,
+			[]string{"cluster name " + first, "cluster name " + second},
+			says{"cluster name " + first: `"web" … "billing" … ` + wrongName}, false,
+		},
+		{
+			"closed port", testSecret, "web", url + "," + closed,
+			[]string{"port " + closed}, says{"port " + closed: mesh.Advice(syscall.ECONNREFUSED)}, false,
+		},
+		{
+			"the address of another node", testSecret, "web", "static://" + impostor,
+			[]string{"address " + impostor},
+			says{"address " + impostor: errAnotherNode.Error() + " … CLUSTER_ADVERTISE=" + impostor + " "}, false,
+		},
+		{
+			"each problem", testSecret, "web", url + "," + closed + "," + impostor + "," + foreign,
+			[]string{"port " + closed, "address " + impostor, "cluster name " + foreign}, says{"node " + second: ""}, false,
+		},
+		{
+			"another protocol", testSecret, "web", "static://" + web,
+			[]string{"handshake " + web}, says{"handshake " + web: "memberlist"}, false,
+		},
+		{
+			"two nodes with one address", testSecret, "web", "static://" + first + "," + impostor,
+			[]string{"address " + impostor}, says{"address " + impostor: "CLUSTER_ADVERTISE"}, false,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Setenv("CLUSTER_SECRET", tt.secret)
 			t.Setenv("CLUSTER_NAME", tt.cluster)
-			expect(t, tt.status, []string{"doctor", tt.url}, tt.want...)
+			checks := examine(t, tt.url, tt.problems...)
+
+			for name, want := range tt.says {
+				if c, ok := checks[name]; !ok || !texts.Has(c.Found+c.Error+"\n"+c.Fix+"\n"+c.Note, want) {
+					t.Errorf("the check %q is %+v; want one with %q", name, c, want)
+				}
+			}
+			if c := checks["links"]; len(tt.problems) == 0 && (c.Note != "") != tt.noted {
+				t.Errorf("the check of the links is %+v; want a note: %t", c, tt.noted)
+			}
 		})
 	}
 }
 
-// TestDoctorExplains covers errors that are hard to cause on one host.
+func TestDoctorPrintsEachPartOfACheck(t *testing.T) {
+	var out bytes.Buffer
+	p := &printer{out: &out}
+	check{Check: "source", Source: "dns-2", Found: "F"}.print(p)
+	check{Check: "cluster name", Node: "10.0.0.1:4370", Name: "web:4370", Error: "E", Fix: "X", Note: "N"}.print(p)
+
+	const want = "ok       source dns-2: F\n" +
+		"PROBLEM  cluster name 10.0.0.1:4370 (web): E\n" +
+		"         fix: X\n" +
+		"         note: N\n"
+	if out.String() != want {
+		t.Errorf("it printed\n%swant\n%s", &out, want)
+	}
+}
+
+// TestDoctorExplains covers errors that are hard to cause on one host. Each has its own fix.
 func TestDoctorExplains(t *testing.T) {
-	for want, c := range map[string]check{
-		"make this host's DNS servers know it": explain(&net.DNSError{Err: "no such host", Name: "web", IsNotFound: true}),
-		"a firewall drops the packets":         explain(&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}),
-		"the name may be right":                explain(&net.DNSError{Err: "server misbehaving", Name: "web"}),
-		"was removed":                          explain(&mesh.RefusedError{Code: mesh.CodeUnwanted}),
-		"check its authority":                  explain(&mesh.RefusedError{Code: mesh.CodeTLS}),
-		"refuses the link":                     explain(&mesh.RefusedError{Code: mesh.CodeFull}),
-		"set the MTU":                          explain(errLongPackets),
-		"stopped or overloaded":                explain(&mesh.NodeError{Op: "connect", Err: mesh.ErrHandshakeTime}),
-		"a firewall rejects the packets":       explain(&net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}),
-		"read its log":                         explain(os.ErrClosed),
+	fixes := map[string]error{}
+	for _, tt := range []struct {
+		err        error
+		kind, says string
+	}{
+		{&net.DNSError{Err: "no such host", Name: "web", IsNotFound: true}, "name", "DNS"},
+		{&net.DNSError{Err: "server misbehaving", Name: "web"}, "name", "DNS"},
+		{&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, "port", "firewall"},
+		{&net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}, "port", "firewall"},
+		{&mesh.RefusedError{Code: mesh.CodeUnwanted}, "handshake", "removed"},
+		{&mesh.RefusedError{Code: mesh.CodeTLS}, "handshake", "certificate"},
+		{&mesh.RefusedError{Code: mesh.CodeFull}, "handshake", "refuses"},
+		{errLongPackets, "handshake", "MTU"},
+		{&mesh.NodeError{Op: "connect", Err: mesh.ErrHandshakeTime}, "handshake", "overloaded"},
 	} {
-		if !strings.Contains(c.Fix, want) || c.Error == "" {
-			t.Errorf("%+v; want a fix with %q", c, want)
+		c := explain(tt.err)
+		if c.Check != tt.kind || c.Error == "" || !strings.Contains(c.Fix, tt.says) {
+			t.Errorf("got %+v; want a problem of the kind %q, and a fix with %q", c, tt.kind, tt.says)
 		}
+		if other := fixes[c.Fix]; other != nil {
+			t.Errorf("%q and %q have the same fix: %s", other, tt.err, c.Fix)
+		}
+		fixes[c.Fix] = tt.err
+	}
+
+	if c := explain(os.ErrClosed); c.Error == "" || !strings.Contains(c.Fix, "log") {
+		t.Errorf("got %+v for an unknown error; want a problem that points to the log", c)
 	}
 }
 
@@ -133,11 +200,11 @@ func TestDoctorAsksTheSource(t *testing.T) {
 	unready := `{"kind":"EndpointSliceList","apiVersion":"discovery.k8s.io/v1","metadata":{"resourceVersion":"1"},"items":[
 		{"metadata":{"name":"web-1"},"endpoints":[{"addresses":["127.0.0.1"],"conditions":{"ready":false}}]}]}`
 	for _, tt := range []struct{ name, url, want string }{
-		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `needs the rule {apiGroups: ["discovery.k8s.io"]`},
-		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready) + "&port=1", "none is ready"},
-		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "check the spelling of the names"},
+		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `{apiGroups: ["discovery.k8s.io"]`},
+		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready) + "&port=1", "/readyz"},
+		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), fixUnlisted(source{strategy: dns.Strategy{}})},
 		{"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "name=wbe.internal. server=127.0.0.1:"},
-		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "set publishNotReadyAddresses: true"},
+		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "publishNotReadyAddresses: true"},
 		{"no file", "hostsfile://" + filepath.ToSlash(t.TempDir()) + "/hosts", "hosts"},
 	} {
 		t.Run(tt.name, func(t *testing.T) { expect(t, exitProblem, []string{"doctor", tt.url}, "PROBLEM  source: ", tt.want) })

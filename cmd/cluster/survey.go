@@ -26,6 +26,8 @@ const (
 	askAgain = time.Second
 )
 
+var errAnotherNode = errors.New("another node answers there")
+
 // A survey collects what the nodes say about themselves.
 type survey struct {
 	config mesh.Config
@@ -155,7 +157,7 @@ func (s *survey) tryAdvertised(ctx context.Context, n node) error {
 	found := s.observe(ctx, n.Node)
 	switch {
 	case slices.ContainsFunc(found, func(f node) bool { return f.Instance != "" && f.Instance != n.Instance }):
-		return errors.New("another node answers there")
+		return errAnotherNode
 	case slices.ContainsFunc(found, func(f node) bool { return f.Instance == n.Instance }):
 		return nil
 	default:

@@ -103,12 +103,18 @@ func offer(t *testing.T, sup *cluster.Supervisor, name string, minMembers int) {
 	}
 }
 
-// examine runs the doctor with a source that lists the group. It checks which problems the doctor has found, each
-// as its kind and subject, and returns all checks under such names.
+// examine runs the doctor with a source that lists the group.
 func (g group) examine(t *testing.T, want ...string) map[string]check {
 	t.Helper()
+	return examine(t, "static://"+strings.Join(g.addrs(), ","), want...)
+}
+
+// examine runs the doctor. It checks which problems the doctor has found, each as its kind and subject, and
+// returns all checks under such names.
+func examine(t *testing.T, url string, want ...string) map[string]check {
+	t.Helper()
 	var out bytes.Buffer
-	exit := run(t.Context(), []string{"doctor", "-json", "static://" + strings.Join(g.addrs(), ",")}, &out, &out)
+	exit := run(t.Context(), []string{"doctor", "-json", url}, &out, &out)
 
 	checks := map[string]check{}
 	var problems []string
@@ -117,15 +123,19 @@ func (g group) examine(t *testing.T, want ...string) map[string]check {
 		if err := json.Unmarshal([]byte(line), &c); err != nil {
 			t.Fatal(err, line)
 		}
-		name := c.Check + " " + c.Singleton + string(c.Node)
+		name := strings.TrimSpace(c.Check + " " + c.Source + c.Singleton + string(c.Node))
 		checks[name] = c
 		if c.Error != "" {
 			problems = append(problems, name)
 		}
 	}
 
+	wantExit := exitOK
+	if len(want) > 0 {
+		wantExit = exitProblem
+	}
 	slices.Sort(problems)
-	if slices.Sort(want); !slices.Equal(problems, want) || (exit == exitOK) != (len(want) == 0) {
+	if slices.Sort(want); !slices.Equal(problems, want) || exit != wantExit {
 		t.Errorf("exit status %d with the problems %q; want %q\n%s", exit, problems, want, &out)
 	}
 	return checks
@@ -139,10 +149,13 @@ func TestDoctorShowsRolesReadinessAndSingletons(t *testing.T) {
 	offer(t, g[0], "report", 1) // the doctor waits for it to start
 
 	expect(t, exitOK, []string{"doctor", "static://" + a[0] + "," + a[1]},
-		"it is ready; roles: worker", "SetReady(false)", "ok       singleton report: it runs on "+a[0])
+		"ok       node "+a[0]+" … ready … worker", "SetReady(false)", "ok       singleton report: … "+a[0])
 
 	offer(t, g[0], "billing", 2)
 	checks := g.examine(t, "singleton billing")
+	if c := checks["node "+a[0]]; c.State != transport.Ready {
+		t.Errorf("got %+v; want a ready node", c)
+	}
 	if c := checks["node "+a[1]]; c.Reason != transport.HeldBack || !slices.Equal(c.Roles, []string{"worker"}) {
 		t.Errorf("got %+v; want a worker that is held back", c)
 	}
