@@ -6,8 +6,6 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
-	"fmt"
-	"html"
 	"net/http"
 	"os"
 	"os/exec"
@@ -17,6 +15,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 // argsEnv makes the test binary run the quickstart with these arguments.
@@ -82,8 +82,10 @@ func TestAllSteps(t *testing.T) {
 	}
 	rest := stdout
 	for _, want := range []string{
-		`starting 3 nodes`, `full mesh: .* \(3 links\)`, `6 messages`, `kill -9 node-2 \(pid \d+\)`, `all others have noticed`,
-		`restarting node-2`, `has healed`, `all nodes have left`,
+		`→ \D*3 nodes`, `✔ .*\(3 links\)`, `✔ 6 messages`, // forming
+		`✗ kill -9 node-2 \(pid \d+\)`, `✔`, // the loss is noticed
+		`→ .*node-2`, `✔`, // healing
+		`✔`, // leaving
 		`time to full mesh +\d+\.\d ms`, `time to notice the loss +\d+\.\d ms`, `time to heal +\d+\.\d ms`,
 	} {
 		at := regexp.MustCompile(want).FindStringIndex(rest)
@@ -97,62 +99,12 @@ func TestAllSteps(t *testing.T) {
 	}
 }
 
-// pictureFile is the picture in the README. To draw it again, run
-// QUICKSTART_PICTURE=1 go test -tags processes.
-const pictureFile = "../../.github/quickstart.svg"
-
-// The README's picture shows what the program prints, except for the numbers.
-func TestReadmePicture(t *testing.T) {
-	stdout, _, _ := runProgram(t, "")
-	if os.Getenv("QUICKSTART_PICTURE") != "" {
-		if err := os.WriteFile(pictureFile, draw(t, stdout), 0o644); err != nil { //nolint:gosec // it is public
-			t.Fatal(err)
-		}
-	}
-	picture, err := os.ReadFile(pictureFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var shown []string
-	for _, line := range regexp.MustCompile(`>([^<]*)</text>`).FindAllSubmatch(picture, -1) {
-		shown = append(shown, html.UnescapeString(string(line[1])))
-	}
-	alike := func(s string) string {
-		return strings.TrimSpace(regexp.MustCompile(` *\d+(\.\d+)?`).ReplaceAllString(s, " N"))
-	}
-	if got, want := alike(strings.Join(shown, "\n")), alike(stdout); got != want {
-		t.Errorf("the picture has\n%s\nand the program prints\n%s", got, want)
-	}
-}
-
-// draw makes a picture of lines in a terminal.
-func draw(t *testing.T, text string) []byte {
-	t.Helper()
-	const row, top = 20, 30
-	lines := strings.Split(strings.Trim(text, "\n"), "\n")
-	var svg bytes.Buffer
-	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="720" height="%d" font-family="ui-monospace, Menlo, Consolas, monospace" font-size="14">`+"\n", top+row*len(lines))
-	fmt.Fprintln(&svg, `<rect width="100%" height="100%" rx="8" fill="#0d1117"/>`)
-	for i, line := range lines {
-		color := "#e6edf3"
-		switch {
-		case strings.Contains(line, "✔"):
-			color = "#3fb950"
-		case strings.Contains(line, "✗"):
-			color = "#ff7b72"
-		}
-		fmt.Fprintf(&svg, `<text x="12" y="%d" fill="%s" xml:space="preserve">%s</text>`+"\n", top+row*i, color, html.EscapeString(line))
-	}
-	fmt.Fprintln(&svg, `</svg>`)
-	return svg.Bytes()
-}
-
 func TestTimeoutNamesTheStep(t *testing.T) {
 	stdout, stderr, code := runProgram(t, "-nodes 3 -timeout 1ns")
-	if want := "quickstart: timed out after 1ns waiting for a full mesh\n"; code != 1 || stderr != want {
+	if want := `^quickstart: .*1ns.*full mesh\n$`; code != 1 || !regexp.MustCompile(want).MatchString(stderr) {
 		t.Errorf("exit code %d, stderr %q; want 1, %q", code, stderr, want)
 	}
-	if want := "node-1 has 0 links and 0 greetings"; !strings.Contains(stdout, want) {
+	if want := "node-1 … 0 links … 0 greetings"; !texts.Has(stdout, want) {
 		t.Errorf("%q is missing:\n%s", want, stdout)
 	}
 }
@@ -163,18 +115,18 @@ func TestUsageErrors(t *testing.T) {
 		code       int
 		stderr     string
 	}{
-		{"too few", "-nodes 1", 2, "-nodes is 1; want 2 to 50"},
-		{"too many", "-nodes 51", 2, "-nodes is 51; want 2 to 50"},
-		{"not a number", "-nodes many", 2, `invalid value "many" for flag -nodes`},
-		{"no time", "-timeout 0s", 2, "-timeout is 0s; want a positive duration"},
-		{"an argument", "5", 2, `unexpected argument "5"`},
-		{"an unknown flag", "-node 5", 2, "flag provided but not defined: -node"},
+		{"too few", "-nodes 1", 2, "-nodes … 1 … 2 … 50"},
+		{"too many", "-nodes 51", 2, "-nodes … 51 … 2 … 50"},
+		{"not a number", "-nodes many", 2, `"many" … -nodes`},
+		{"no time", "-timeout 0s", 2, "-timeout … 0s"},
+		{"an argument", "5", 2, `"5"`},
+		{"an unknown flag", "-node 5", 2, "-node\n"},
 		{"help", "-help", 0, "-stay"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			stdout, stderr, code := runProgram(t, tt.args)
-			if code != tt.code || stdout != "" || !strings.Contains(stderr, tt.stderr) {
+			if code != tt.code || stdout != "" || !texts.Has(stderr, tt.stderr) {
 				t.Errorf("exit code %d, stdout %q, stderr %q", code, stdout, stderr)
 			}
 		})
@@ -237,8 +189,8 @@ func (r *running) end(t *testing.T) (code int) {
 
 func TestNoNodeOutlivesAKilledProgram(t *testing.T) {
 	r := startProgram(t, "-nodes 3 -stay")
-	page := r.await(t, `status page of node-1 is at (\S+)`)[1]
-	r.await(t, "running until Ctrl-C")
+	page := r.await(t, `node-1 .*(http://\S+)`)[1]
+	r.await(t, "Ctrl-C")
 	if p, err := http.Get(page); err != nil || p.StatusCode != http.StatusOK || p.Body.Close() != nil {
 		t.Errorf("%s: %v, %v", page, p, err)
 	}

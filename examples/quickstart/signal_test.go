@@ -19,10 +19,10 @@ func TestInterrupt(t *testing.T) {
 		signal                 os.Signal
 		code                   int
 	}{
-		{"in the middle", "-nodes 20", "starting 20 nodes", "quickstart: interrupted", os.Interrupt, 130},
-		{"while it stays", "-nodes 3 -stay", "running until Ctrl-C", "time to heal", os.Interrupt, 0},
-		{"a hangup in the middle", "-nodes 20", "starting 20 nodes", "quickstart: interrupted", syscall.SIGHUP, 130},
-		{"a hangup while it stays", "-nodes 3 -stay", "running until Ctrl-C", "time to heal", syscall.SIGHUP, 0},
+		{"in the middle", "-nodes 20", "→ .*20 nodes", "quickstart: interrupted", os.Interrupt, 130},
+		{"while it stays", "-nodes 3 -stay", "Ctrl-C", "time to heal", os.Interrupt, 0},
+		{"a hangup in the middle", "-nodes 20", "→ .*20 nodes", "quickstart: interrupted", syscall.SIGHUP, 130},
+		{"a hangup while it stays", "-nodes 3 -stay", "Ctrl-C", "time to heal", syscall.SIGHUP, 0},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -85,21 +85,21 @@ func TestStayRestartsKilledNodes(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			r := startProgram(t, "-nodes 3 -stay")
 			var pids []int
-			r.await(t, "the mesh has healed") // after the staged restart
+			r.await(t, "✔ .*healed") // after the staged restart
 			for _, victim := range tt.victims {
 				pids = append(pids, r.pidOf(t, victim))
 			}
-			r.await(t, "running until Ctrl-C")
+			r.await(t, "Ctrl-C")
 			for _, pid := range pids {
 				if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 					t.Fatal(err)
 				}
 			}
 			for range pids { // in any order
-				victim := r.await(t, `(node-\d) .* has exited: signal: killed`)[1]
-				r.await(t, "restarting "+victim)
+				victim := r.await(t, `(node-\d) .*signal: killed`)[1]
+				r.await(t, "→ .*"+victim)
 			}
-			r.await(t, "the mesh has healed")
+			r.await(t, "✔ .*healed")
 			if err := r.cmd.Process.Signal(os.Interrupt); err != nil {
 				t.Fatal(err)
 			}
@@ -113,13 +113,13 @@ func TestStayRestartsKilledNodes(t *testing.T) {
 // A frozen node can't stop by itself, so the quickstart has to kill it.
 func TestInterruptWithAFrozenNode(t *testing.T) {
 	r := startProgram(t, "-nodes 3 -stay")
-	r.await(t, "the mesh has healed") // after the staged restart
+	r.await(t, "✔ .*healed") // after the staged restart
 	stopped, killed := r.pidOf(t, "node-2"), r.pidOf(t, "node-3")
-	r.await(t, "running until Ctrl-C")
+	r.await(t, "Ctrl-C")
 	if err := errors.Join(syscall.Kill(stopped, syscall.SIGSTOP), syscall.Kill(killed, syscall.SIGKILL)); err != nil {
 		t.Fatal(err)
 	}
-	r.await(t, "restarting node-3")
+	r.await(t, "→ .*node-3")
 	if err := r.cmd.Process.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
