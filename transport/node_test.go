@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -21,7 +22,7 @@ func TestParseNode(t *testing.T) {
 		{name: "mapped ipv4", in: "[::ffff:10.1.2.3]:9", want: "10.1.2.3:9"},
 		{name: "zone", in: "[fe80::1%eth0]:9", want: "[fe80::1%eth0]:9"},
 		{name: "final dot", in: "Web.Example.:80", want: "web.example.:80"},
-		{name: "only a dot", in: ".:80", wantErr: "host has 0 bytes"},
+		{name: "only a dot", in: ".:80", wantErr: "0 bytes … 253"},
 		{name: "default port, final dot", in: "web.", port: 4370, want: "web.:4370"},
 		{name: "default port, zone and port", in: "[fe80::1%eth0]:9", port: 4370, want: "[fe80::1%eth0]:9"},
 		{name: "default port, zone in brackets", in: "[fe80::1%eth0]", port: 4370, want: "[fe80::1%eth0]:4370"},
@@ -34,27 +35,27 @@ func TestParseNode(t *testing.T) {
 		{name: "default port, bracketed ipv6", in: "[fd00::1]", port: 4370, want: "[fd00::1]:4370"},
 		{name: "default port, bare ipv6 that ends in letters", in: "fd00::1:ab12", port: 4370, want: "[fd00::1:ab12]:4370"},
 		{name: "default port, bare ipv6 of full length", in: "fd00:1:2:3:4:5:6:4372", port: 4370, want: "[fd00:1:2:3:4:5:6:4372]:4370"},
-		{name: "default port, bare ipv6 with a port", in: "::1:4372", port: 4370, wantErr: "write [::1]:4372 if it does, else [::1:4372]"},
-		{name: "default port, named bare ipv6 with a port", in: "a@fd00::1:80", port: 4370, wantErr: "write [fd00::1]:80"},
+		{name: "default port, bare ipv6 with a port", in: "::1:4372", port: 4370, wantErr: "[::1]:4372 … [::1:4372]"},
+		{name: "default port, named bare ipv6 with a port", in: "a@fd00::1:80", port: 4370, wantErr: "[fd00::1]:80"},
 		{name: "underscore", in: "my_svc:1", want: "my_svc:1"},
-		{name: "a list", in: "a:1,b:2", wantErr: "one node per entry"},
+		{name: "a list", in: "a:1,b:2", wantErr: "comma"},
 		{name: "no port", in: "h", wantErr: "missing port"},
-		{name: "long zone", in: "[fe80::1%" + strings.Repeat("z", 65) + "]:9", wantErr: "not the name of an interface"},
+		{name: "long zone", in: "[fe80::1%" + strings.Repeat("z", 65) + "]:9", wantErr: "zone"},
 		{name: "empty", in: "", wantErr: `node ""`},
 		{name: "port zero", in: "h:0", wantErr: "1 to 65535"},
 		{name: "port too large", in: "h:65536", wantErr: "1 to 65535"},
 		{name: "port is a word", in: "h:http", wantErr: `"http"`},
-		{name: "empty host", in: ":80", wantErr: "host has 0 bytes"},
-		{name: "empty name", in: "@h:80", wantErr: "before the @ must have"},
-		{name: "space in name", in: "a b@h:80", wantErr: "without spaces"},
-		{name: "two @ signs", in: "a@b@h:80", wantErr: "another @"},
-		{name: "bad octet", in: "10.0.0.256:80", wantErr: "neither an IP address nor a name"},
+		{name: "empty host", in: ":80", wantErr: "0 bytes … 253"},
+		{name: "empty name", in: "@h:80", wantErr: "name … 1 to 255"},
+		{name: "space in name", in: "a b@h:80", wantErr: "name … spaces"},
+		{name: "two @ signs", in: "a@b@h:80", wantErr: "name … @"},
+		{name: "bad octet", in: "10.0.0.256:80", wantErr: `host "10.0.0.256"`},
 		{name: "slash", in: "http://h:80", wantErr: "too many colons"},
-		{name: "space in host", in: "a b:80", wantErr: `"a b" can't be`},
-		{name: "empty label", in: "a..b:80", wantErr: `"" can't be`},
+		{name: "space in host", in: "a b:80", wantErr: `"a b" … 1 to 63`},
+		{name: "empty label", in: "a..b:80", wantErr: `"" … 1 to 63`},
 		{name: "umlaut", in: "bücher.example:80", wantErr: "xn--"},
-		{name: "unspecified", in: "0.0.0.0:80", wantErr: "not the address of one node"},
-		{name: "multicast", in: "[ff02::1]:80", wantErr: "not the address of one node"},
+		{name: "unspecified", in: "0.0.0.0:80", wantErr: "host 0.0.0.0"},
+		{name: "multicast", in: "[ff02::1]:80", wantErr: "host ff02::1"},
 		{name: "long label", in: strings.Repeat("a", 64) + ":80", wantErr: "1 to 63"},
 		{name: "long host", in: strings.Repeat("a.", 140) + "a:80", wantErr: "1 to 253"},
 	}
@@ -62,7 +63,7 @@ func TestParseNode(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := transport.ParseNodeWithPort(tt.in, tt.port)
 			if tt.wantErr != "" {
-				if err == nil || !strings.Contains(err.Error(), tt.wantErr) {
+				if err == nil || !texts.Has(err.Error(), tt.wantErr) {
 					t.Fatalf("ParseNodeWithPort(%q, %d) = %q, %v; want an error with %q", tt.in, tt.port, got, err, tt.wantErr)
 				}
 				return

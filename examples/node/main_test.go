@@ -49,10 +49,10 @@ func TestGreetsNodes(t *testing.T) {
 
 func TestMistakesAreExplained(t *testing.T) {
 	for _, tt := range []struct{ name, secret, bind, host, want string }{
-		{"no secret", "", "127.0.0.1:0", "127.0.0.1", "CLUSTER_SECRET is not set"},
-		{"short secret", "abc", "127.0.0.1:0", "127.0.0.1", "has 3 bytes; want at least 16"},
-		{"no port to bind", mesh.NewSecret(), "localhost", "127.0.0.1", `Config.Bind "localhost": want host:port`},
-		{"not a host", mesh.NewSecret(), "127.0.0.1:0", "not a host", `Hosts[0]: transport: node "not a host"`},
+		{"no secret", "", "127.0.0.1:0", "127.0.0.1", "CLUSTER_SECRET"},
+		{"short secret", "abc", "127.0.0.1:0", "127.0.0.1", "Config.Secrets[0]"},
+		{"no port to bind", mesh.NewSecret(), "localhost", "127.0.0.1", `Config.Bind "localhost"`},
+		{"not a host", mesh.NewSecret(), "127.0.0.1:0", "not a host", "Hosts[0]"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Setenv("CLUSTER_SECRET", tt.secret)

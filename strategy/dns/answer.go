@@ -14,6 +14,14 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
+// Why a server's message is of no use.
+var (
+	errNoAnswer      = errors.New("not an answer")
+	errOtherQuestion = errors.New("the answer to another question")
+	errTruncated     = errors.New("truncated even over TCP")
+	errReferral      = errors.New("the server refers to others")
+)
+
 // maxCauses limits the causes that an error lists, because hundreds of queries can fail.
 const maxCauses = 4
 
@@ -140,15 +148,15 @@ func (r reply) failure() error {
 	case r.err != nil:
 		return r.err
 	case !m.Response:
-		return errors.New("not an answer")
+		return errNoAnswer
 	case m.Rcode != miekg.RcodeSuccess && m.Rcode != miekg.RcodeNameError:
 		return fmt.Errorf("%s (code %d)", miekg.RcodeToString[m.Rcode], m.Rcode)
 	case len(m.Question) != 1 || m.Question[0].Qtype != r.kind || !strings.EqualFold(m.Question[0].Name, r.name):
-		return errors.New("the answer to another question")
+		return errOtherQuestion
 	case m.Truncated:
-		return errors.New("truncated even over TCP")
+		return errTruncated
 	case r.isReferral():
-		return errors.New("the server refers to others")
+		return errReferral
 	default:
 		return nil
 	}

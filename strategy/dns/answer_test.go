@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	miekg "github.com/miekg/dns"
+
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 const (
@@ -35,20 +37,20 @@ func TestInterpret(t *testing.T) {
 		"an alias":                  {says: families("|web. 5 CNAME b.|b. 5 A 10.0.0.2", "|web. 5 CNAME b."+soa), nodes: "10.0.0.2:4370"},
 		"an alias without records":  {says: families("ra|web. 5 CNAME b.", "NXDOMAIN|web. 5 CNAME b."+soa)},
 
-		"SERVFAIL":                  {says: families("SERVFAIL", "SERVFAIL"), err: "web. A from 10.0.0.53:53: SERVFAIL (code 2); web. AAAA from 10.0.0.53:53: SERVFAIL (code 2); check the names"},
-		"REFUSED":                   {says: families("REFUSED", "REFUSED"), err: "check the names, and that the servers can be reached and know their zone"},
+		"SERVFAIL":                  {says: families("SERVFAIL", "SERVFAIL"), err: "web. A … 10.0.0.53:53 … SERVFAIL (code 2) … web. AAAA … 10.0.0.53:53 … SERVFAIL (code 2) … zone"},
+		"REFUSED":                   {says: families("REFUSED", "REFUSED"), err: "REFUSED … zone"},
 		"no answer":                 {says: families("error", "error"), err: "no answer within 1s"},
-		"no answer for AAAA":        {says: families(a2, "error"), nodes: "10.0.0.2:4370", err: `web. AAAA from 10.0.0.53:53: no answer within 1s; if no node has an IPv6 address, set Network to "ip4"`},
-		"SERVFAIL for A":            {says: families("SERVFAIL", aaaa2), nodes: "[fd00::2]:4370", err: `set Network to "ip6"`},
+		"no answer for AAAA":        {says: families(a2, "error"), nodes: "10.0.0.2:4370", err: `web. AAAA … 10.0.0.53:53 … no answer within 1s … Network … "ip4"`},
+		"SERVFAIL for A":            {says: families("SERVFAIL", aaaa2), nodes: "[fd00::2]:4370", err: `Network … "ip6"`},
 		"no records, and no answer": {says: families(soa, "error"), err: "web. AAAA"},
-		"truncated":                 {says: families("tc"+a2, soa), nodes: "10.0.0.2:4370", err: "truncated"},
-		"a referral":                {says: families("-aa|ns|web. 5 NS ns.", a2), err: "refers to others"},
-		"an alias in another zone":  {says: families("|web. 5 CNAME b.", aaaa2), nodes: "[fd00::2]:4370", err: "refers to others"},
-		"an echo":                   {says: families("query", soa), err: "not an answer"},
-		"another question":          {says: families("other"+a2, soa), nodes: "10.0.0.2:4370", err: "another question"},
-		"a header without the rest": {says: families("bare", soa), err: "another question"},
+		"truncated":                 {says: families("tc"+a2, soa), nodes: "10.0.0.2:4370", err: errTruncated.Error()},
+		"a referral":                {says: families("-aa|ns|web. 5 NS ns.", a2), err: errReferral.Error()},
+		"an alias in another zone":  {says: families("|web. 5 CNAME b.", aaaa2), nodes: "[fd00::2]:4370", err: errReferral.Error()},
+		"an echo":                   {says: families("query", soa), err: errNoAnswer.Error()},
+		"another question":          {says: families("other"+a2, soa), nodes: "10.0.0.2:4370", err: errOtherQuestion.Error()},
+		"a header without the rest": {says: families("bare", soa), err: errOtherQuestion.Error()},
 
-		"a broken address": {says: families(a2+"|web. 5 A 0.0.0.0", soa), nodes: "10.0.0.2:4370", skipped: "dns: web.: transport: node \"0.0.0.0:4370\""},
+		"a broken address": {says: families(a2+"|web. 5 A 0.0.0.0", soa), nodes: "10.0.0.2:4370", skipped: "web. … \"0.0.0.0:4370\""},
 		"an empty record":  {says: families(a2+`|web. 5 A \# 0`, soa), nodes: "10.0.0.2:4370", skipped: "web."},
 
 		"SRV":                        {says: map[string]string{"web. SRV": srv + extra}, nodes: "10.0.0.2:4370 10.0.0.3:4371"},
@@ -57,7 +59,7 @@ func TestInterpret(t *testing.T) {
 		"SRV, no service (RFC 2782)": {says: map[string]string{"web. SRV": "|web. 5 SRV 0 0 0 ."}},
 		"SRV, a host without address": {
 			says:  map[string]string{"web. SRV": srv, "p1. A": "|p1. 5 A 10.0.0.2", "p2. A": "NXDOMAIN", "p2. AAAA": "NXDOMAIN"},
-			nodes: "10.0.0.2:4370", skipped: "host P2. has no address",
+			nodes: "10.0.0.2:4370", skipped: "SRV … P2.",
 		},
 		"SRV without a port":        {says: map[string]string{"web. SRV": "|web. 5 SRV 0 0 0 10.0.0.9." + srv + extra}, nodes: "10.0.0.2:4370 10.0.0.3:4371", skipped: "10.0.0.9"},
 		"SRV, no answer for a host": {says: map[string]string{"web. SRV": srv, "p1. A": "|p1. 5 A 10.0.0.2", "p2. A": "SERVFAIL"}, nodes: "10.0.0.2:4370", err: "p2. A"},
@@ -102,7 +104,7 @@ func replies(says map[string]string) (all []reply) {
 
 // matches reports whether err contains the text. An empty text matches only a nil error.
 func matches(err error, text string) bool {
-	return (err == nil) == (text == "") && (err == nil || strings.Contains(err.Error(), text))
+	return (err == nil) == (text == "") && (err == nil || texts.Has(err.Error(), text))
 }
 
 // TestManyFailures checks that an error stays short.

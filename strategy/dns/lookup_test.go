@@ -182,7 +182,7 @@ func TestNothingFound(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s.Port, s.Servers = 4370, []string{"10.0.0.53"}
 			_, log := watch(t, faked{s, &fake{says: map[string]string{"wbe.internal. A": "NXDOMAIN", "web. A": a2}}}, time.Hour)
-			if strings.Count(log, "\n") != 1 || !strings.Contains(log, "name=wbe.internal. server=10.0.0.53:53") || !strings.Contains(log, "spelt") {
+			if strings.Count(log, "\n") != 1 || !strings.Contains(log, "name=wbe.internal. server=10.0.0.53:53") || !strings.Contains(log, "level=WARN") {
 				t.Errorf("%s: the log is %q", name, log)
 			}
 		})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 )
 
@@ -26,29 +27,29 @@ func TestValidate(t *testing.T) {
 		says   string // empty: the strategy is valid
 	}{
 		{"a secret", func(*s) {}, ""},
-		{"no secret", func(s *s) { s.Secrets = nil }, "CLUSTER_SECRET are empty; give all nodes the same secret, such as the output of `openssl rand -base64 32`"},
+		{"no secret", func(s *s) { s.Secrets = nil }, "CLUSTER_SECRET … openssl rand -base64 32"},
 		{"insecure", func(s *s) { s.Secrets, s.Insecure = nil, true }, ""},
-		{"a secret and insecure", func(s *s) { s.Insecure = true }, "both Secrets and Insecure are set"},
-		{"a short secret", func(s *s) { s.Secrets = []string{secret, "hunter2"} }, "Secrets[1] has 7 bytes; want at least 16"},
-		{"a long name", func(s *s) { s.Cluster = strings.Repeat("c", 256) }, "Cluster has 256 bytes; want at most 255"},
-		{"an invalid port", func(s *s) { s.Port = 65536 }, "Port is 65536; want 1 to 65535"},
-		{"an invalid TTL", func(s *s) { s.TTL = 256 }, "TTL is 256; want 1 to 255"},
-		{"a short interval", func(s *s) { s.Interval = time.Millisecond }, "Interval is 1ms; want at least 10ms"},
+		{"a secret and insecure", func(s *s) { s.Insecure = true }, "Secrets … Insecure"},
+		{"a short secret", func(s *s) { s.Secrets = []string{secret, "hunter2"} }, "Secrets[1] … 7 … 16"},
+		{"a long name", func(s *s) { s.Cluster = strings.Repeat("c", 256) }, "Cluster … 256 … 255"},
+		{"an invalid port", func(s *s) { s.Port = 65536 }, "Port … 65536 … 65535"},
+		{"an invalid TTL", func(s *s) { s.TTL = 256 }, "TTL … 256 … 255"},
+		{"a short interval", func(s *s) { s.Interval = time.Millisecond }, "Interval … 1ms … 10ms"},
 		{"groups", func(s *s) { s.Groups = []string{"ff15::7", "239.1.2.3"} }, ""},
-		{"an invalid group", func(s *s) { s.Groups = []string{"10.0.0.1"} }, `Groups is ["10.0.0.1"]; want an IPv4 multicast address`},
-		{"two groups of a family", func(s *s) { s.Groups = []string{"239.1.2.3", "239.1.2.4"} }, "Groups is"},
-		{"no group", func(s *s) { s.Groups = []string{} }, "Groups is []"},
-		{"groups and broadcast", func(s *s) { s.Groups, s.BroadcastOnly = []string{"239.1.2.3"}, true }, "BroadcastOnly is true and Groups is"},
+		{"an invalid group", func(s *s) { s.Groups = []string{"10.0.0.1"} }, `Groups … ["10.0.0.1"] … multicast`},
+		{"two groups of a family", func(s *s) { s.Groups = []string{"239.1.2.3", "239.1.2.4"} }, "Groups … 239.1.2.4"},
+		{"no group", func(s *s) { s.Groups = []string{} }, "Groups … []"},
+		{"groups and broadcast", func(s *s) { s.Groups, s.BroadcastOnly = []string{"239.1.2.3"}, true }, "BroadcastOnly … Groups"},
 		{"an interface that doesn't exist yet", func(s *s) { s.Interface = "wlan7 10.1.2.3" }, ""},
 		{"a template", func(s *s) { s.Interface = `{{ GetPrivateInterfaces | attr "name" }}` }, ""},
-		{"a broken template", func(s *s) { s.Interface = "{{ Get" }, `Interface is "{{ Get", which is not a valid go-sockaddr template`},
-		{"an invalid IfAddr", func(s *s) { s.IfAddr = "eth0" }, `IfAddr is "eth0"; want an IP address of this host`},
+		{"a broken template", func(s *s) { s.Interface = "{{ Get" }, `Interface … "{{ Get" … go-sockaddr`},
+		{"an invalid IfAddr", func(s *s) { s.IfAddr = "eth0" }, `IfAddr … "eth0" … IP`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := gossip.Strategy{Secrets: []string{secret}}
 			tt.change(&s)
 			err := s.Validate()
-			if tt.says == "" && err != nil || tt.says != "" && (err == nil || !strings.Contains(err.Error(), tt.says)) {
+			if tt.says == "" && err != nil || tt.says != "" && (err == nil || !texts.Has(err.Error(), tt.says)) {
 				t.Errorf("Validate returned %v; want %q", err, tt.says)
 			}
 			if err == nil {

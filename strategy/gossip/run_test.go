@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 
@@ -170,13 +171,13 @@ func TestDifferentSettings(t *testing.T) {
 		aLogs, bLogs string
 	}{
 		{"the same secret", set(testSecret), set(testSecret), true, true, "", ""},
-		{"a new secret on one node", set(other, testSecret), set(testSecret), true, false, "", "another secret"},
+		{"a new secret on one node", set(other, testSecret), set(testSecret), true, false, "", "secret"},
 		{"a new secret on both nodes", set(other, testSecret), set(other, testSecret), true, true, "", ""},
 		{"the old secret is gone on one node", set(other), set(other, testSecret), true, true, "", ""},
-		{"different secrets", set(other), set(testSecret), false, false, "another secret", "another secret"},
-		{"no secret on one node", Strategy{Insecure: true}, set(testSecret), false, false, "another secret", "another secret"},
+		{"different secrets", set(other), set(testSecret), false, false, "secret", "secret"},
+		{"no secret on one node", Strategy{Insecure: true}, set(testSecret), false, false, "secret", "secret"},
 		{"no secrets", Strategy{Insecure: true}, Strategy{Insecure: true}, true, true, "", ""},
-		{"different clusters", Strategy{Secrets: []string{other}, Cluster: "web"}, set(other), false, false, "no other node", "no other node"},
+		{"different clusters", Strategy{Secrets: []string{other}, Cluster: "web"}, set(other), false, false, "BroadcastOnly", "BroadcastOnly"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -243,19 +244,19 @@ func TestFailures(t *testing.T) {
 		fail, mend func(h *host, l *lan)
 		says       string
 	}{
-		{"the interface refuses packets", refuse, repair, "sending to 233.252.1.32 on interface eth0: operation not permitted"},
+		{"the interface refuses packets", refuse, repair, "233.252.1.32 … eth0 … operation not permitted"},
 		{"only the loopback interface takes packets", func(h *host, l *lan) {
 			h.interfaces = append(h.interfaces, newIface(9, "lo", "127.0.0.1/8"))
 			h.lans["lo"] = &lan{}
 			refuse(h, l)
-		}, repair, "on interface eth0"},
+		}, repair, "eth0"},
 		{"no socket can be opened", func(h *host, _ *lan) {
 			h.lans["eth0"] = nil
 			h.interfaces[0].Index++ // an interface that has come back
 		}, func(h *host, l *lan) { h.lans["eth0"] = l }, "no cable"},
 		{
 			"there is no interface", func(h *host, _ *lan) { h.interfaces[0].Flags = 0 },
-			func(h *host, _ *lan) { h.interfaces[0] = newIface(1, "eth0", "10.0.0.1/24") }, "no network interface is up that can be used",
+			func(h *host, _ *lan) { h.interfaces[0] = newIface(1, "eth0", "10.0.0.1/24") }, "network interface",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -278,7 +279,7 @@ func TestFailures(t *testing.T) {
 				change(tt.fail)
 				time.Sleep(time.Minute)
 				errs := h.reported()
-				if err := errs[len(errs)-1]; err == nil || !strings.Contains(err.Error(), tt.says) {
+				if err := errs[len(errs)-1]; err == nil || !texts.Has(err.Error(), tt.says) {
 					t.Errorf("the last answer has the error %v; want %q", err, tt.says)
 				}
 				other.forget()

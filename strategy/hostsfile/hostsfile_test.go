@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -97,16 +98,16 @@ func TestParse(t *testing.T) {
 		"two on a line":            {`'a'. "b".`, 4370, []cluster.Node{"a:4370", "b:4370"}, ""},
 		"zones and comments":       {"fe80::1%eth0 % one\nweb. % two", 4370, []cluster.Node{"[fe80::1%eth0]:4370", "web.:4370"}, ""},
 		"an open quote":            {"'we", 4370, nil, "line 1"},
-		"two names at one address": {"a@web\nb@web", 4370, []cluster.Node{"a@web:4370", "b@web:4370"}, "have the same address"},
-		"a bad line":               {"10.0.0.1\nweb 2\n10.0.0.3\n", 4370, []cluster.Node{"10.0.0.1:4370", "10.0.0.3:4370"}, `line 2: transport: node "web 2"`},
-		"several bad ones":         {"web:1\n\na:b\nc:d\ne:f\n", 0, []cluster.Node{"web:1"}, "(2 more lines are wrong)"},
+		"two names at one address": {"a@web\nb@web", 4370, []cluster.Node{"a@web:4370", "b@web:4370"}, "a@web:4370 … b@web:4370"},
+		"a bad line":               {"10.0.0.1\nweb 2\n10.0.0.3\n", 4370, []cluster.Node{"10.0.0.1:4370", "10.0.0.3:4370"}, `line 2 … "web 2"`},
+		"several bad ones":         {"web:1\n\na:b\nc:d\ne:f\n", 0, []cluster.Node{"web:1"}, "line 3 … 2 more"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := parse(tt.text, tt.port, false)
 			if !slices.Equal(got, tt.want) {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
-			if (err == nil) != (tt.wantErr == "") || err != nil && !strings.Contains(err.Error(), tt.wantErr) {
+			if (err == nil) != (tt.wantErr == "") || err != nil && !texts.Has(err.Error(), tt.wantErr) {
 				t.Errorf("the error is %v; want %q", err, tt.wantErr)
 			}
 		})

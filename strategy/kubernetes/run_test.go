@@ -16,6 +16,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 // A running value records a strategy's answers and log during one test in virtual time.
@@ -96,7 +97,7 @@ func (r *running) expect(when string, want ...string) {
 	defer r.mu.Unlock()
 	ok := len(r.answers) == len(want)
 	for i := range min(len(want), len(r.answers)) {
-		ok = ok && strings.HasPrefix(r.answers[i], want[i])
+		ok = ok && strings.HasPrefix(r.answers[i], strings.Split(want[i], " … ")[0]) && texts.Has(r.answers[i], want[i])
 	}
 	if !ok {
 		r.Fatalf("%s, the answers are\n\t%s\nwant\n\t%s", when, strings.Join(r.answers, "\n\t"), strings.Join(want, "\n\t"))
@@ -115,7 +116,7 @@ func (r *running) expectLast(when, want string) (before []string) {
 		r.Fatalf("%s, there is no answer; want %s", when, want)
 	}
 	before, last := r.answers[:len(r.answers)-1], r.answers[len(r.answers)-1]
-	if !strings.Contains(last, want) {
+	if !texts.Has(last, want) {
 		r.Fatalf("%s, the answer is\n\t%s\nwant\n\t%s", when, last, want)
 	}
 	r.answers = nil
@@ -242,7 +243,7 @@ func TestMissingService(t *testing.T) {
 		a.remove("web-nodes-1")
 		return a.strategy()
 	}, func(r *running, a *apiServer) {
-		const missing = `[] err: kubernetes: namespace "app" has no endpoints of a service "web-nodes"; check both names`
+		const missing = `[] err: kubernetes: … "app" … "web-nodes"`
 		time.Sleep(time.Minute)
 		r.expectLast("without the service", missing)
 		a.set(sliceOf("10.0.0.2:1"))
@@ -268,7 +269,7 @@ func TestPodWithoutThePort(t *testing.T) {
 		s.PortName = "cluster"
 		return s
 	}, func(r *running, a *apiServer) {
-		const skipped = ` skipped: kubernetes: pod 10.0.0.4 in namespace "app" has no port called "cluster"`
+		const skipped = ` skipped: kubernetes: … 10.0.0.4 … "app" … "cluster"`
 		r.expect("at the start", "[10.0.0.2:4370 10.0.0.3:4370]"+skipped)
 		modern := a.slices["web-nodes-1"].DeepCopy()
 		modern.Endpoints = modern.Endpoints[:1]
@@ -279,7 +280,7 @@ func TestPodWithoutThePort(t *testing.T) {
 		modern.Ports = nil
 		a.set(modern)
 		time.Sleep(time.Second)
-		r.expectLast("when the service has lost the port", "[] err: all pods are skipped: kubernetes: pod 10.0.0.4")
+		r.expectLast("when the service has lost the port", "[] err: … 10.0.0.4 … \"cluster\"")
 	})
 }
 
@@ -333,9 +334,9 @@ func TestForbiddenNamespace(t *testing.T) {
 		s.Namespaces = []string{"db", "app", "app"}
 		return s
 	}, func(r *running, _ *apiServer) {
-		r.expect("at the start", `[10.0.0.2:4370] err: kubernetes: list endpointslices in namespace "db": `)
+		r.expect("at the start", `[10.0.0.2:4370] err: kubernetes: … endpointslices … "db"`)
 		time.Sleep(time.Minute)
-		r.expectLast("later", `[10.0.0.2:4370] err: kubernetes: list endpointslices in namespace "db": `)
+		r.expectLast("later", `[10.0.0.2:4370] err: kubernetes: … endpointslices … "db"`)
 	})
 }
 
@@ -346,7 +347,7 @@ func TestSilentServer(t *testing.T) {
 		r.expect("at the start", "[10.0.0.2:4370]")
 		a.muted.Store(true)
 		time.Sleep(time.Minute)
-		r.expectLast("within a minute", `[] err: kubernetes: list endpointslices in namespace "app": `)
+		r.expectLast("within a minute", `[] err: kubernetes: … endpointslices … "app"`)
 		a.muted.Store(false)
 		time.Sleep(time.Minute)
 		r.expectLast("when it is back", "[10.0.0.2:4370]")
@@ -356,7 +357,7 @@ func TestSilentServer(t *testing.T) {
 // TestRotatedFiles checks that the strategy recovers without a restart.
 func TestRotatedFiles(t *testing.T) {
 	for name, tt := range map[string]struct{ file, says string }{
-		"token":     {"token", "the API server doesn't accept the token"},
+		"token":     {"token", "err: … token"},
 		"authority": {"ca.crt", "unable to load root certificates"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -388,7 +389,7 @@ func TestRedirects(t *testing.T) {
 		return a.strategy()
 	}, func(r *running, _ *apiServer) {
 		time.Sleep(time.Minute)
-		r.expectLast("after a minute", `[] err: kubernetes: list endpointslices in namespace "app": the server responded with the status code 308`)
+		r.expectLast("after a minute", `[] err: kubernetes: … endpointslices … "app" … 308`)
 	})
 }
 

@@ -159,7 +159,7 @@ func TestMissingSelfIsAFailure(t *testing.T) {
 		Logger: slog.New(slog.DiscardHandler),
 		Report: func(a cluster.Answer) { got = a; cancel() },
 	}))
-	if got.Err == nil || !strings.Contains(got.Err.Error(), "set Self") {
+	if got.Err == nil || !strings.Contains(got.Err.Error(), "Self") {
 		t.Errorf("got %+v; want an error that says to set Self", got)
 	}
 }

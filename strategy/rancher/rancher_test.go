@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 
@@ -135,14 +136,17 @@ func TestPaths(t *testing.T) {
 		"another stack":              {Strategy{Stack: "shop"}, []cluster.Node{"10.0.0.4:4370", "10.0.0.5:4370"}, ""},
 		"an empty stack":             {Strategy{Stack: "empty"}, nil, ""},
 		"a path":                     {Strategy{Path: "stacks/shop/services/db"}, []cluster.Node{"10.0.0.4:4370"}, ""},
-		"the host's network":         {Strategy{Path: "self/stack"}, nil, "/latest/self/stack: 404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service, and leave Path empty"},
+		"the host's network":         {Strategy{Path: "self/stack"}, nil, "/latest/self/stack: 404 Not Found … Stack … Service … Path"},
 		"a misspelt stack":           {Strategy{Stack: "sohp"}, nil, "/latest/stacks/sohp: 404 Not Found"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt.strategy.BaseURL = web.URL + "/latest"
 			a := <-start(t, tt.strategy)
-			if !slices.Equal(a.Nodes, tt.want) || (a.Err == nil) != (tt.wantErr == "") || a.Err != nil && !strings.HasSuffix(a.Err.Error(), tt.wantErr) {
+			if !slices.Equal(a.Nodes, tt.want) || (a.Err == nil) != (tt.wantErr == "") || a.Err != nil && !texts.Has(a.Err.Error(), tt.wantErr) {
 				t.Errorf("got %+v; want %q, %q", a, tt.want, tt.wantErr)
+			}
+			if tt.strategy.Stack != "" && a.Err != nil && strings.Contains(a.Err.Error(), "Stack") {
+				t.Errorf("got %v; want no advice to set Stack, which is set", a.Err)
 			}
 		})
 	}

@@ -43,7 +43,7 @@ func TestNodes(t *testing.T) {
 		"spaces and a final comma": {hosts: strings.Split(" a, b:1 ,", ","), want: []cluster.Node{"a:4370", "b:1"}},
 		"an empty variable":        {hosts: strings.Split("", ","), wantErr: []string{"Hosts[0]"}},
 		"one node twice":           {hosts: []string{"a@web", "web", "a@web"}, want: []cluster.Node{"a@web:4370", "web:4370", "a@web:4370"}},
-		"two names at one address": {hosts: []string{"a@127.0.0.1", "b@127.0.0.1:4370"}, wantErr: []string{"a@127.0.0.1:4370 and b@127.0.0.1:4370", "its own port"}},
+		"two names at one address": {hosts: []string{"a@127.0.0.1", "b@127.0.0.1:4370"}, wantErr: []string{"a@127.0.0.1:4370", "b@127.0.0.1:4370", "port"}},
 		"Port negative":            {port: -1, wantErr: []string{"Port is -1"}},
 	} {
 		t.Run(name, func(t *testing.T) {

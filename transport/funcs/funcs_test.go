@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/funcs"
 )
@@ -43,10 +44,10 @@ func pollFor(t *testing.T, f *funcs.Transport, d time.Duration) {
 	f.Monitor(ctx, func() {})
 }
 
-func wantError(t *testing.T, err error, texts ...string) {
+func wantError(t *testing.T, err error, want ...string) {
 	t.Helper()
-	for _, text := range texts {
-		if !strings.Contains(fmt.Sprint(err), text) {
+	for _, text := range want {
+		if !texts.Has(fmt.Sprint(err), text) {
 			t.Errorf("got %v, want %q", err, text)
 		}
 	}
@@ -54,7 +55,8 @@ func wantError(t *testing.T, err error, texts ...string) {
 
 func TestConfig(t *testing.T) {
 	_, err := funcs.New(funcs.Config{Self: "me", Interval: 5, ListTimeout: -1})
-	wantError(t, err, ".Connect is nil", "Disconnect is nil", "ListNodes is nil", "Self: ", "Interval is 5ns", "ListTimeout is -1ns")
+	wantError(t, err, "Config.Connect", "Config.Disconnect", "Config.ListNodes", "Config.Self",
+		"Config.Interval … 5ns", "Config.ListTimeout … -1ns")
 
 	c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
 	c.Interval, c.ListTimeout = time.Millisecond, time.Millisecond
@@ -70,7 +72,9 @@ func TestConfig(t *testing.T) {
 		t.Errorf("Self is %q after %d tokens, want me:1 and 1", f.Self(), len(changed))
 	}
 
-	wantError(t, f.Connect(t.Context(), "x@me:1"), "this node itself")
+	if err := f.Connect(t.Context(), "x@me:1"); !errors.Is(err, transport.ErrSelf) {
+		t.Errorf("got %v, want ErrSelf", err)
+	}
 	wantError(t, f.Connect(t.Context(), "a"), "missing port")
 	wantError(t, f.Disconnect(t.Context(), "a"), "missing port")
 }
@@ -84,10 +88,10 @@ func TestCallsWaitForTheList(t *testing.T) {
 	}{
 		{"Connect is immediate", true, 0, time.Hour, 0, "<nil>"},
 		{"Connect is quick", true, 20 * time.Millisecond, time.Hour, 30 * time.Millisecond, "<nil>"},
-		{"Connect has no effect", true, time.Hour, time.Hour, 3 * time.Second, "doesn't list a:1"},
-		{"Connect times out", true, time.Hour, time.Second, time.Second, "doesn't list a:1"},
+		{"Connect has no effect", true, time.Hour, time.Hour, 3 * time.Second, "Connect … ListNodes … a:1"},
+		{"Connect times out", true, time.Hour, time.Second, time.Second, "Connect … ListNodes … a:1"},
 		{"Disconnect is graceful", false, 2 * time.Second, time.Hour, 2130 * time.Millisecond, "<nil>"},
-		{"Disconnect has no effect", false, time.Hour, time.Hour, 3 * time.Second, "still lists a:1"},
+		{"Disconnect has no effect", false, time.Hour, time.Hour, 3 * time.Second, "Disconnect … ListNodes … a:1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -127,7 +131,7 @@ func TestCallsForOneAddressTakeTurns(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantError(t, f.Disconnect(ctx, "b:1"), "<nil>")
-		wantError(t, f.Disconnect(ctx, "old@a:1"), "an earlier call for a:1")
+		wantError(t, f.Disconnect(ctx, "old@a:1"), "a:1 … "+context.DeadlineExceeded.Error())
 		wantError(t, f.Disconnect(t.Context(), "old@a:1"), "<nil>")
 		if took := time.Since(began); took != time.Minute {
 			t.Errorf("Disconnect returned after %s, want a minute", took)
@@ -178,7 +182,7 @@ func TestPoll(t *testing.T) {
 			if l := f.Snapshot().Links; len(l) != 1 || !l[0].Since.Equal(began) || lists != want || f.Snapshot().Err != nil {
 				t.Errorf("links %v and error %v after %d lists; want a:1 since the first of %d", l, f.Snapshot().Err, lists, want)
 			}
-			for _, text := range []string{"ListNodes failed", "was skipped", "stack=", "works again"} {
+			for _, text := range []string{"level=WARN", "no port", "stack=", "level=INFO"} {
 				if strings.Count(log.String(), text) != 1 {
 					t.Errorf("want %q once in\n%s", text, &log)
 				}
@@ -218,7 +222,7 @@ func TestAListThatHangsIsReported(t *testing.T) {
 		wantError(t, f.Snapshot().Err, "<nil>")
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		wantError(t, f.Connect(ctx, "a:1"), "ListNodes has not returned")
+		wantError(t, f.Connect(ctx, "a:1"), "ListNodes … context")
 	})
 }
 
@@ -241,8 +245,8 @@ func TestCallsForANodeWithAName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
 		wantError(t, f.Connect(t.Context(), "web@a:1"), "<nil>")
-		wantError(t, f.Connect(t.Context(), "db@a:1"), "doesn't list db@a:1")
-		wantError(t, f.Disconnect(t.Context(), "web@a:1"), "still lists web@a:1")
+		wantError(t, f.Connect(t.Context(), "db@a:1"), "Connect … ListNodes … db@a:1")
+		wantError(t, f.Disconnect(t.Context(), "web@a:1"), "Disconnect … ListNodes … web@a:1")
 	})
 }
 

@@ -3,34 +3,38 @@ package calls_test
 import (
 	"errors"
 	"runtime"
-	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 func TestStartReportsTheOutcome(t *testing.T) {
 	failed := errors.New("no")
+	panicked := func(err error) bool {
+		p, ok := errors.AsType[*calls.PanicError](err)
+		return ok && p.Value == "oops" && len(p.Stack) > 0 && texts.Has(p.Error(), "Connect … oops")
+	}
+	exited := func(err error) bool { return err != nil && texts.Has(err.Error(), "Connect … runtime.Goexit") }
+
 	for name, tt := range map[string]struct {
 		f    func() error
-		want string
+		want func(error) bool
 	}{
-		"returns":            {func() error { return nil }, ""},
-		"fails":              {func() error { return failed }, "no"},
-		"panics":             {func() error { panic("oops") }, "f panicked: oops"},
-		"ends its goroutine": {func() error { runtime.Goexit(); return nil }, "f ended its goroutine"},
+		"returns":            {func() error { return nil }, func(err error) bool { return err == nil }},
+		"fails":              {func() error { return failed }, func(err error) bool { return errors.Is(err, failed) }},
+		"panics":             {func() error { panic("oops") }, panicked},
+		"ends its goroutine": {func() error { runtime.Goexit(); return nil }, exited},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var c calls.Calls
 			ended := make(chan error, 1)
-			c.Start("f", tt.f, func(err error) { ended <- err })
+			c.Start("Connect", tt.f, func(err error) { ended <- err })
 			c.Wait()
-			got := ""
-			if err := <-ended; err != nil {
-				got = err.Error()
-			}
-			if !strings.HasPrefix(got, tt.want) || tt.want == "" && got != "" {
-				t.Errorf("got %q, want %q", got, tt.want)
+			if err := <-ended; !tt.want(err) {
+				t.Errorf("got %#v", err)
 			}
 			if stuck := c.Stuck(); stuck != "" {
 				t.Errorf("stuck after the end: %s", stuck)
@@ -40,10 +44,12 @@ func TestStartReportsTheOutcome(t *testing.T) {
 }
 
 func TestStuckNamesRunningCalls(t *testing.T) {
-	var c calls.Calls
-	end := c.Begin("Close")
-	if got := c.Stuck(); !strings.HasPrefix(got, "Close has not returned for ") {
-		t.Errorf("got %q", got)
-	}
-	end()
+	synctest.Test(t, func(t *testing.T) {
+		var c calls.Calls
+		defer c.Begin("Close")()
+		time.Sleep(3 * time.Second)
+		if got := c.Stuck(); !texts.Has(got, "Close … 3s") {
+			t.Errorf("got %q; want the call and its duration", got)
+		}
+	})
 }

@@ -85,36 +85,38 @@ func TestChooseAddr(t *testing.T) {
 		routes     []testRoute
 		listed     string // listed addresses
 		resolved   string // addresses of the listed names
-		want, why  string
+		want       string
+		evidence   evidence
+		names      string // what the reason has to name
 	}{
-		{"laptop on Wi-Fi with Docker", []string{lo, "br-0a1b2c3d4e5f 172.18.0.1", docker, "wlan0 192.168.1.5"}, []testRoute{{"0.0.0.0/0", "192.168.1.5"}, dockerRoute}, "", "", "192.168.1.5", "default route"},
-		{"VPS without a private network", vps, vpsRoutes, "", "", "203.0.113.1", "default route"},
-		{"VPS that is listed", vps, vpsRoutes, "203.0.113.2:4370 203.0.113.1:4370", "", "203.0.113.1", "listed"},
-		{"VPS with a private network that is listed", private, privateRoutes, "10.0.0.2:4370 10.0.0.1:4370", "", "10.0.0.1", "listed"},
-		{"VPS with a private network, not itself listed", private, privateRoutes, "10.0.0.2:4370", "", "10.0.0.1", "10.0.0.2"},
-		{"VPS with a private network that isn't listed", private, privateRoutes, "", "", "203.0.113.1", "default route"},
-		{"k3s", []string{lo, "eth0 10.9.0.1", "flannel.1 10.42.0.0", "cni0 10.42.0.1"}, []testRoute{{"0.0.0.0/0", "10.9.0.1"}, {"10.42.0.0/24", "10.42.0.1"}}, "", "", "10.9.0.1", "default route"},
-		{"libvirt without a default route", []string{lo, "virbr0 192.168.122.1", "enp3s0 10.0.0.7"}, nil, "", "", "10.0.0.7", "enp3s0"},
-		{"WireGuard", []string{lo, "eth0 192.0.2.7", "wg0 10.8.0.1"}, []testRoute{{"0.0.0.0/0", "192.0.2.7"}, {"10.8.0.0/24", "10.8.0.1"}}, "10.8.0.2:4370 10.8.0.3:4370", "", "10.8.0.1", "10.8.0.2"},
-		{"Tailscale", []string{lo, "wlan0 192.168.1.5", "tailscale0 100.101.1.2"}, []testRoute{{"0.0.0.0/0", "192.168.1.5"}, {"100.64.0.0/10", "100.101.1.2"}}, "", "100.99.3.4:4370", "100.101.1.2", "100.99.3.4"},
-		{"two default routes", []string{lo, "wlan0 192.168.1.5", "eth0 10.0.0.5"}, []testRoute{{"0.0.0.0/0", "10.0.0.5"}, {"0.0.0.0/0", "192.168.1.5"}}, "", "", "10.0.0.5", "default route"},
-		{"IPv6 only", []string{lo, docker, "eth0 fe80::1 2001:db8::1"}, []testRoute{{"::/0", "2001:db8::1"}, dockerRoute}, "", "", "2001:db8::1", "default route"},
-		{"IPv6 without a default route", []string{lo, "eth0 fe80::1 fd00::1"}, []testRoute{{"fe80::/64", "fe80::1"}}, "", "", "fd00::1", "no default route"},
-		{"no default route, with Docker", []string{lo, docker, "eth0 10.0.0.5"}, []testRoute{dockerRoute}, "", "", "10.0.0.5", "eth0"},
-		{"pod", []string{lo, "eth0 10.42.0.9"}, []testRoute{{"0.0.0.0/0", "10.42.0.9"}}, "", "", "10.42.0.9", "default route"},
-		{"Swarm task that lists tasks.web", swarm, swarmRoutes, "", "10.0.1.4:4370 10.0.1.3:4370", "10.0.1.3", "listed"},
-		{"Swarm task that starts first", swarm, swarmRoutes, "", "10.0.1.2:4370", "10.0.1.3", "10.0.1.2"},
-		{"loopback only", []string{lo}, nil, "", "", "127.0.0.1", "only nodes on this host"},
-		{"offline laptop with Docker", []string{lo, docker}, []testRoute{dockerRoute}, "", "", "127.0.0.1", "only nodes on this host"},
-		{"its own name is a loopback address", vps, vpsRoutes, "", "127.0.1.1:4370 203.0.113.2:4370", "203.0.113.1", "203.0.113.2"},
-		{"several nodes on one host", vps, vpsRoutes, "127.0.0.1:4371 127.0.0.1:4370", "", "127.0.0.1", "listed"},
-		{"two addresses listed, one with this port", private, privateRoutes, "203.0.113.1:4371 10.0.0.1:4370", "", "10.0.0.1", "listed"},
-		{"only a link-local address", []string{lo, docker, "eth0 fe80::1 169.254.3.4"}, nil, "", "", "169.254.3.4", "link-local"},
-		{"a listed address with a zone", []string{lo, "eth0 fe80::1/64"}, nil, "[fe80::2%eth0]:4370 [fe80::1%eth0]:4370", "", "fe80::1%eth0", "listed"},
-		{"a LAN that is named like a network of containers", []string{lo, "docker0 172.17.0.1/16", "vEthernet 10.0.0.5/24"}, nil, "", "", "10.0.0.5", "vEthernet"},
-		{"a load balancer's address", []string{lo, "eth0 203.0.113.1/24", "lb0 10.96.0.9/32"}, vpsRoutes, "10.96.0.9:4370", "", "203.0.113.1", "default route"},
-		{"a /32 address listed with other hosts", []string{lo, "eth0 203.0.113.1/24", "bgp0 10.9.0.1/32"}, vpsRoutes, "10.9.0.1:4370 10.9.0.2:4370", "", "10.9.0.1", "listed"},
-		{"no interface is up", nil, nil, "", "", "invalid IP", ""},
+		{"laptop on Wi-Fi with Docker", []string{lo, "br-0a1b2c3d4e5f 172.18.0.1", docker, "wlan0 192.168.1.5"}, []testRoute{{"0.0.0.0/0", "192.168.1.5"}, dockerRoute}, "", "", "192.168.1.5", guess, ""},
+		{"VPS without a private network", vps, vpsRoutes, "", "", "203.0.113.1", guess, ""},
+		{"VPS that is listed", vps, vpsRoutes, "203.0.113.2:4370 203.0.113.1:4370", "", "203.0.113.1", listed, ""},
+		{"VPS with a private network that is listed", private, privateRoutes, "10.0.0.2:4370 10.0.0.1:4370", "", "10.0.0.1", listed, ""},
+		{"VPS with a private network, not itself listed", private, privateRoutes, "10.0.0.2:4370", "", "10.0.0.1", routed, "10.0.0.2"},
+		{"VPS with a private network that isn't listed", private, privateRoutes, "", "", "203.0.113.1", guess, ""},
+		{"k3s", []string{lo, "eth0 10.9.0.1", "flannel.1 10.42.0.0", "cni0 10.42.0.1"}, []testRoute{{"0.0.0.0/0", "10.9.0.1"}, {"10.42.0.0/24", "10.42.0.1"}}, "", "", "10.9.0.1", guess, ""},
+		{"libvirt without a default route", []string{lo, "virbr0 192.168.122.1", "enp3s0 10.0.0.7"}, nil, "", "", "10.0.0.7", guess, "enp3s0"},
+		{"WireGuard", []string{lo, "eth0 192.0.2.7", "wg0 10.8.0.1"}, []testRoute{{"0.0.0.0/0", "192.0.2.7"}, {"10.8.0.0/24", "10.8.0.1"}}, "10.8.0.2:4370 10.8.0.3:4370", "", "10.8.0.1", routed, "10.8.0.2"},
+		{"Tailscale", []string{lo, "wlan0 192.168.1.5", "tailscale0 100.101.1.2"}, []testRoute{{"0.0.0.0/0", "192.168.1.5"}, {"100.64.0.0/10", "100.101.1.2"}}, "", "100.99.3.4:4370", "100.101.1.2", routed, "100.99.3.4"},
+		{"two default routes", []string{lo, "wlan0 192.168.1.5", "eth0 10.0.0.5"}, []testRoute{{"0.0.0.0/0", "10.0.0.5"}, {"0.0.0.0/0", "192.168.1.5"}}, "", "", "10.0.0.5", guess, ""},
+		{"IPv6 only", []string{lo, docker, "eth0 fe80::1 2001:db8::1"}, []testRoute{{"::/0", "2001:db8::1"}, dockerRoute}, "", "", "2001:db8::1", guess, ""},
+		{"IPv6 without a default route", []string{lo, "eth0 fe80::1 fd00::1"}, []testRoute{{"fe80::/64", "fe80::1"}}, "", "", "fd00::1", guess, "eth0"},
+		{"no default route, with Docker", []string{lo, docker, "eth0 10.0.0.5"}, []testRoute{dockerRoute}, "", "", "10.0.0.5", guess, "eth0"},
+		{"pod", []string{lo, "eth0 10.42.0.9"}, []testRoute{{"0.0.0.0/0", "10.42.0.9"}}, "", "", "10.42.0.9", guess, ""},
+		{"Swarm task that lists tasks.web", swarm, swarmRoutes, "", "10.0.1.4:4370 10.0.1.3:4370", "10.0.1.3", listed, ""},
+		{"Swarm task that starts first", swarm, swarmRoutes, "", "10.0.1.2:4370", "10.0.1.3", routed, "10.0.1.2"},
+		{"loopback only", []string{lo}, nil, "", "", "127.0.0.1", loopback, "CLUSTER_ADVERTISE"},
+		{"offline laptop with Docker", []string{lo, docker}, []testRoute{dockerRoute}, "", "", "127.0.0.1", loopback, "CLUSTER_ADVERTISE"},
+		{"its own name is a loopback address", vps, vpsRoutes, "", "127.0.1.1:4370 203.0.113.2:4370", "203.0.113.1", guess, "203.0.113.2"},
+		{"several nodes on one host", vps, vpsRoutes, "127.0.0.1:4371 127.0.0.1:4370", "", "127.0.0.1", listed, ""},
+		{"two addresses listed, one with this port", private, privateRoutes, "203.0.113.1:4371 10.0.0.1:4370", "", "10.0.0.1", listed, ""},
+		{"only a link-local address", []string{lo, docker, "eth0 fe80::1 169.254.3.4"}, nil, "", "", "169.254.3.4", linkLocal, "eth0"},
+		{"a listed address with a zone", []string{lo, "eth0 fe80::1/64"}, nil, "[fe80::2%eth0]:4370 [fe80::1%eth0]:4370", "", "fe80::1%eth0", listed, ""},
+		{"a LAN that is named like a network of containers", []string{lo, "docker0 172.17.0.1/16", "vEthernet 10.0.0.5/24"}, nil, "", "", "10.0.0.5", guess, "vEthernet"},
+		{"a load balancer's address", []string{lo, "eth0 203.0.113.1/24", "lb0 10.96.0.9/32"}, vpsRoutes, "10.96.0.9:4370", "", "203.0.113.1", guess, ""},
+		{"a /32 address listed with other hosts", []string{lo, "eth0 203.0.113.1/24", "bgp0 10.9.0.1/32"}, vpsRoutes, "10.9.0.1:4370 10.9.0.2:4370", "", "10.9.0.1", listed, ""},
+		{"no interface is up", nil, nil, "", "", "invalid IP", none, ""},
 	}
 
 	parse := func(list string) (addrs []netip.AddrPort) {
@@ -128,9 +130,10 @@ func TestChooseAddr(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			m := testMachine(tt.interfaces, tt.routes)
 			c := m.choose(DefaultPort, parse(tt.listed+" "+tt.resolved))
-			got, why := c.ip, c.Why
-			if got.String() != tt.want || !strings.Contains(why, tt.why) {
-				t.Errorf("got %s (%s), want %s (%s)", got, why, tt.want, tt.why)
+			hasReason := c.Why != "" || tt.evidence == none
+			if c.ip.String() != tt.want || c.evidence != tt.evidence || !hasReason || !strings.Contains(c.Why, tt.names) {
+				t.Errorf("got %s with evidence %d (%s); want %s with evidence %d, and a reason with %q",
+					c.ip, c.evidence, c.Why, tt.want, tt.evidence, tt.names)
 			}
 		})
 	}

@@ -26,9 +26,9 @@ func TestQueues(t *testing.T) {
 		logged       string
 	}{
 		"credit is ignored":          {"1 a b " + strings.Repeat("c", 131) + " d ij", "ab" + strings.Repeat("c", 131) + "d", 2, ""},
-		"handlers that don't return": {"1 apbxcp d", "apbxcpd", 0, "panicked"},
+		"handlers that don't return": {"1 apbxcp d", "apbxcpd", 0, `panic="test panic"`},
 		"reconnect":                  {"1 a b - c 1 d", "abd", 1, ""},
-		"many instances":             {"1 a b - 2 c d - 3 e f -", "abce", 2, "lost links"},
+		"many instances":             {"1 a b - 2 c d - 3 e f -", "abce", 2, "level=WARN"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
