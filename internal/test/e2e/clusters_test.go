@@ -33,10 +33,10 @@ func TestTwoClusters(t *testing.T) {
 	// check stops a node, which must have been linked with that host and no other.
 	check := func(p *program.Program, linked, warnings int) {
 		t.Helper()
-		p.Await(by, "node connected")
+		p.Await(by, program.Connected)
 		p.Stop(syscall.SIGTERM)
 		var got []string
-		for _, m := range regexp.MustCompile(`node connected.* node=(\S+)`).FindAllStringSubmatch(p.Log(), -1) {
+		for _, m := range regexp.MustCompile(program.Connected+`.* node=(\S+)`).FindAllStringSubmatch(p.Log(), -1) {
 			got = append(got, m[1])
 		}
 		if want := net.Hosts[linked].IPv4.String() + ":4370"; !slices.Equal(slices.Compact(got), []string{want}) {

@@ -57,7 +57,7 @@ func TestDNSStrategy(t *testing.T) {
 			}
 
 			start(net.Hosts[1], "static://", "serve "+tt.fault).Await(time.Now().Add(time.Minute), "listening")
-			start(net.Hosts[0], tt.url, "").Await(time.Now().Add(time.Minute), "node connected")
+			start(net.Hosts[0], tt.url, "").Await(time.Now().Add(time.Minute), program.Connected)
 		})
 	}
 }

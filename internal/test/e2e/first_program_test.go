@@ -73,7 +73,7 @@ func TestFirstProgram(t *testing.T) {
 			by := time.Now().Add(15 * time.Second)
 			for i, n := range nodes {
 				for _, other := range slices.Delete(slices.Clone(list), i, i+1) {
-					n.Await(by, "node connected.* node="+regexp.QuoteMeta(other)+":4370 ")
+					n.Await(by, program.Connected+".* node="+regexp.QuoteMeta(other)+":4370 ")
 				}
 			}
 			nodes[0].Stop(syscall.SIGINT)
@@ -94,12 +94,12 @@ func TestLaptop(t *testing.T) {
 		nodes = append(nodes, run(t, host, port, "/usr/bin/env", nil, strings.Fields(strings.Replace(line, "./node", path, 1))...))
 	}
 	for _, n := range nodes {
-		n.Await(time.Now().Add(15*time.Second), `(?s)node connected.*node connected`)
+		n.Await(time.Now().Add(15*time.Second), "(?s)"+program.Connected+".*"+program.Connected)
 	}
 
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: host.Dial, DisableKeepAlives: true}}
 	for _, n := range nodes {
-		n.Await(time.Now().Add(15*time.Second), `this node is ready`)
+		n.Await(time.Now().Add(15*time.Second), program.Ready)
 	}
 	time.Sleep(time.Second) // until they know each other's states
 	for i, url := range strings.Fields(readme.Find(t, `(?m)^    curl (.*)$`)) {
@@ -115,7 +115,7 @@ func TestLaptop(t *testing.T) {
 	}
 
 	nodes[0].Stop(syscall.SIGINT)
-	nodes[1].Await(time.Now().Add(5*time.Second), `node disconnected.* node=127.0.0.1:4371 `)
+	nodes[1].Await(time.Now().Add(5*time.Second), program.Disconnected+".* node=127.0.0.1:4371 ")
 	nodes[1].Stop(syscall.SIGINT)
 	nodes[2].Stop(syscall.SIGINT)
 }

@@ -13,12 +13,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	miekg "github.com/miekg/dns"
 )
@@ -206,6 +206,6 @@ func TestChanges(t *testing.T) {
 	})
 	stop()
 	expect("an error", func(a cluster.Answer) bool {
-		return a.Err != nil && strings.Contains(a.Err.Error(), "from "+addr+": read: connection refused")
+		return a.Err != nil && texts.Has(a.Err.Error(), addr+" … "+syscall.ECONNREFUSED.Error())
 	})
 }

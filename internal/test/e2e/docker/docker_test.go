@@ -111,7 +111,7 @@ func composeProgram() string {
 // fullMesh reports whether n replicas are linked with n-1 others each. A line of the log
 // begins with the name of its replica.
 func fullMesh(n int) func(log string) bool {
-	line := regexp.MustCompile(`(?m)^(\S+) +\| .*node (connected|disconnected).* node=(\S+)`)
+	line := regexp.MustCompile(`(?m)^(\S+) +\| .*(` + program.Connected + "|" + program.Disconnected + `).* node=(\S+)`)
 	return func(log string) bool {
 		links := map[string]map[string]bool{}
 		for _, m := range line.FindAllStringSubmatch(log, -1) {
@@ -119,7 +119,7 @@ func fullMesh(n int) func(log string) bool {
 			if links[replica] == nil {
 				links[replica] = map[string]bool{}
 			}
-			if links[replica][peer] = true; event == "disconnected" {
+			if links[replica][peer] = true; event == program.Disconnected {
 				delete(links[replica], peer)
 			}
 		}
@@ -194,7 +194,7 @@ func testPublishedPorts(t *testing.T) {
 	for i, n := range nodes {
 		for j, other := range addresses {
 			if i != j {
-				n.Await(by, "node connected.* node="+regexp.QuoteMeta(other)+" ")
+				n.Await(by, program.Connected+".* node="+regexp.QuoteMeta(other)+" ")
 			}
 		}
 	}

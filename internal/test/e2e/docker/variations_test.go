@@ -33,7 +33,7 @@ func project(t *testing.T, cluster, more string) *program.Program {
 // The replicas can't find each other, and must say why.
 func testHostname(t *testing.T) {
 	t.Parallel()
-	project(t, "hostname", "    hostname: "+name+"\n").Await(time.Now().Add(2*formWithin), "this node is alone.*/etc/hosts")
+	project(t, "hostname", "    hostname: "+name+"\n").Await(time.Now().Add(2*formWithin), "WARN .* cause=.*/etc/hosts")
 }
 
 func testTwoProjects(t *testing.T) {
@@ -44,7 +44,7 @@ func testTwoProjects(t *testing.T) {
 
 	deadline := time.Now().Add(formWithin)
 	for _, p := range []*program.Program{shop, staging} {
-		p.Await(deadline, "refused a node of another cluster")
+		p.Await(deadline, "WARN .* its_cluster=.* this_cluster=")
 		p.AwaitFunc(deadline, "2 replicas that are linked only with each other", fullMesh(2))
 	}
 }

@@ -50,7 +50,7 @@ func (u *user) testProgram(t *testing.T) {
 		nodes = append(nodes, program.Start(t, address, cmd))
 	}
 	for _, n := range nodes {
-		n.Await(time.Now().Add(15*time.Second), `(?s)node connected.*node connected`)
+		n.Await(time.Now().Add(15*time.Second), "(?s)"+program.Connected+".*"+program.Connected)
 	}
 }
 

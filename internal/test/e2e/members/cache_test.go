@@ -194,7 +194,7 @@ func (c *cacheCluster) restartUnderLoad(binary string, restarts int) {
 
 	c.t.Logf("%d of %d requests have failed in %d restarts", c.failures.Load(), c.requests.Load(), restarts)
 	for _, node := range c.all {
-		if strings.Contains(node.Log(), "an owner doesn't answer") {
+		if strings.Contains(node.Log(), "owner") { // the example mentions owners only when one fails
 			c.t.Error("a request has needed the second owner")
 		}
 	}

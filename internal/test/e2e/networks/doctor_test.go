@@ -3,13 +3,17 @@
 package networks_test
 
 import (
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // A doctor is the path of cmd/cluster.
@@ -30,7 +34,7 @@ func TestDoctor(t *testing.T) {
 }
 
 // run runs the doctor after a script, which may mount files and set the host's name. Its output,
-// which ends with the exit status, must contain the wanted texts.
+// which ends with the exit status, must contain the wanted texts; see [texts.Has].
 func (d doctor) run(t *testing.T, h *hosts.Host, script string, listed []string, want ...string) string {
 	t.Helper()
 	script += "\n" + string(d) + " doctor static://" + strings.Join(listed, ",") + "; echo status $?"
@@ -43,7 +47,7 @@ func (d doctor) run(t *testing.T, h *hosts.Host, script string, listed []string,
 	}
 
 	for _, text := range want {
-		if !strings.Contains(string(out), text) {
+		if !texts.Has(string(out), text) {
 			t.Errorf("the doctor doesn't say %q", text)
 		}
 	}
@@ -64,7 +68,7 @@ func (d doctor) testLoad(t *testing.T) {
 		before = append(before, fresh(nodes[i]))
 	}
 
-	d.run(t, net.Hosts[0], "", cfg.Hosts, "PROBLEM  links 10.77.0.2:4370: it isn't linked with 10.77.0.3:4370\n", "status 1")
+	d.run(t, net.Hosts[0], "", cfg.Hosts, "PROBLEM  links 10.77.0.2:4370: … 10.77.0.3:4370\n", "status 1")
 
 	for i, n := range nodes {
 		r := fresh(n)
@@ -91,9 +95,10 @@ func (d doctor) testFaults(t *testing.T) {
 	for _, h := range all {
 		listed = append(listed, h.IPv4.String())
 	}
+	silent := &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}
 	d.run(t, all[0], "", listed, "ok       node 10.77.0.2:4370",
-		"PROBLEM  port 10.77.0.3", "firewall drops", "PROBLEM  port 10.77.0.4", "nothing listens",
-		"PROBLEM  secret 10.77.0.5", "PROBLEM  cluster name 10.77.0.6", "PROBLEM  handshake 10.77.0.7", "set the MTU", "status 1")
+		"PROBLEM  port 10.77.0.3", mesh.Advice(silent), "PROBLEM  port 10.77.0.4", mesh.Advice(syscall.ECONNREFUSED),
+		"PROBLEM  secret 10.77.0.5", "PROBLEM  cluster name 10.77.0.6", "PROBLEM  handshake 10.77.0.7 … MTU", "status 1")
 }
 
 func (d doctor) testMappedPorts(t *testing.T) {
@@ -123,13 +128,14 @@ func (d doctor) testSharedName(t *testing.T) {
 	nodes := startAll(t, all, cfg, "CLUSTER_ADVERTISE=web")
 
 	// Compose does this for a service with a hostname.
-	d.run(t, all[0], "hostname web; mount --bind "+tempFile(t, "10.77.0.1 web\n")+" /etc/hosts", web, "the node is alone", "/etc/hosts hides")
+	d.run(t, all[0], "hostname web; mount --bind "+tempFile(t, "10.77.0.1 web\n")+" /etc/hosts", web,
+		"ok       links: … web:4370 … note: … /etc/hosts")
 
 	mount := "export GODEBUG=netdns=go; mount --bind " + names + " /etc/hosts"
-	for i, setting := range advice(d.run(t, all[0], mount, web, "another node answers there")) {
+	for i, setting := range advice(d.run(t, all[0], mount, web, "PROBLEM  address ")) {
 		nodes[i].Kill()
 		nodes[i] = start(t, all[i], cfg, setting)
 	}
 	awaitMesh(nodes, "10.77.0.")
-	d.run(t, all[0], mount, web, "all nodes are linked", "status 0")
+	d.run(t, all[0], mount, web, "node 10.77.0.1:4370", "node 10.77.0.2:4370", "ok       links: ", "status 0")
 }

@@ -10,24 +10,34 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
+
+// buildExample builds examples/postgres, and reads its schema.
+func buildExample(t *testing.T) (binary, schema string) {
+	t.Helper()
+	const example = "../../../../examples/postgres"
+	binary = t.TempDir() + "/node"
+	if out, err := exec.Command("go", "build", "-C", example, "-o", binary).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	text, err := os.ReadFile(example + "/schema.sql")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return binary, string(text)
+}
 
 // TestExample checks that examples/postgres is notified of a new node. The first node can't be
 // dialled, so it has to dial the second one, long before it reads the table again.
 func TestExample(t *testing.T) {
 	t.Parallel()
-	const example = "../../../../examples/postgres"
-	program := t.TempDir() + "/node"
-	if out, err := exec.Command("go", "build", "-C", example, "-o", program).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	schema, err := os.ReadFile(example + "/schema.sql")
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary, schema := buildExample(t)
 	s := startPostgres(t)
 	db := open(t, "pgx", s.dsn+" default_query_exec_mode=simple_protocol") // for several statements at once
-	execute(t, db, string(schema))
+	execute(t, db, schema)
 	rows := func(want int) func() bool {
 		return func() bool {
 			var n int
@@ -35,11 +45,11 @@ func TestExample(t *testing.T) {
 		}
 	}
 
-	log, stopFirst := startNode(t, program, s.dsn, "127.0.0.1:1")
+	log, stopFirst := startNode(t, binary, s.dsn, "127.0.0.1:1")
 	await(t, "the first node is registered", rows(1))
 	began := time.Now()
-	_, stopSecond := startNode(t, program, s.dsn, "")
-	awaitLog(t, log, "node connected")
+	_, stopSecond := startNode(t, binary, s.dsn, "")
+	awaitLog(t, log, program.Connected)
 	if took := time.Since(began); took > 30*time.Second {
 		t.Errorf("the first node has dialled the second one after %s", took)
 	}
@@ -49,7 +59,7 @@ func TestExample(t *testing.T) {
 		t.Error("the nodes have stopped, but their rows are still there")
 	}
 
-	checkDeployments(t, program, s)
+	checkDeployments(t, binary, s)
 }
 
 // TestDocumentedProgram runs the program in the package's doc comment.
@@ -60,24 +70,24 @@ func TestDocumentedProgram(t *testing.T) {
 		t.Fatal(err)
 	}
 	comment := regexp.MustCompile(`(?s)//\tpackage main\n.*?\n//\t}\n`).Find(doc)
-	program := t.TempDir() + "/node"
-	if err := os.WriteFile(program+".go", regexp.MustCompile(`(?m)^//`).ReplaceAll(comment, nil), 0o600); err != nil {
+	binary := t.TempDir() + "/node"
+	if err := os.WriteFile(binary+".go", regexp.MustCompile(`(?m)^//`).ReplaceAll(comment, nil), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("go", "build", "-o", program, program+".go").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-o", binary, binary+".go").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	s := startPostgres(t)
-	log, stop := startNode(t, program, s.dsn, "")
-	awaitLog(t, log, "created the table")
+	log, stop := startNode(t, binary, s.dsn, "")
+	awaitLog(t, log, "table=cluster_nodes\n") // only the line about creating the table ends there
 	stop()
 
-	checkDeployments(t, program, s)
+	checkDeployments(t, binary, s)
 }
 
 // checkDeployments checks that two nodes of a program link behind PgBouncer, and with a URL
 // whose first host never answers.
-func checkDeployments(t *testing.T, program string, s *server) {
+func checkDeployments(t *testing.T, binary string, s *server) {
 	t.Helper()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -94,13 +104,13 @@ func checkDeployments(t *testing.T, program string, s *server) {
 		t.Run(name, func(t *testing.T) {
 			var logs []string
 			for range 2 {
-				log, stop := startNode(t, program, dsn, "")
+				log, stop := startNode(t, binary, dsn, "")
 				defer stop()
 				logs = append(logs, log)
 			}
 			for _, log := range logs {
-				awaitLog(t, log, "registered this node")
-				awaitLog(t, log, "node connected")
+				awaitLog(t, log, "table=cluster_nodes node=")
+				awaitLog(t, log, program.Connected)
 			}
 		})
 	}
@@ -115,14 +125,14 @@ func awaitLog(t *testing.T, log, want string) {
 }
 
 // startNode returns the file to which the node logs.
-func startNode(t *testing.T, program, database, advertise string) (log string, stop func()) {
+func startNode(t *testing.T, binary, database, advertise string) (log string, stop func()) {
 	t.Helper()
 	file, err := os.CreateTemp(t.TempDir(), "log")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	node := exec.CommandContext(t.Context(), program)
+	node := exec.CommandContext(t.Context(), binary)
 	node.Env = append(os.Environ(), "DATABASE_URL="+database, "CLUSTER_SECRET=only-for-this-test", "CLUSTER_BIND=127.0.0.1:0", "CLUSTER_ADVERTISE="+advertise)
 	node.Stderr = file
 	if err := node.Start(); err != nil {

@@ -134,7 +134,8 @@ func checkTable(t *testing.T, s *server) {
 		answers, stop := discover(t, sqltable.Strategy{DB: db, Table: "by_hand"}, selfIs("10.0.0.1:4370"))
 		defer stop()
 
-		_, statement, _ := strings.Cut(awaitAnswer(t, answers, "run: ").Err.Error(), "run: ")
+		text := awaitAnswer(t, answers, "CREATE TABLE").Err.Error()
+		statement := text[strings.Index(text, "CREATE TABLE"):]
 		execute(t, db, strings.Replace(statement, "IF NOT EXISTS", "", 1)) // fails if the node made it
 		awaitAnswer(t, answers, "")
 	})
@@ -146,7 +147,7 @@ func checkTable(t *testing.T, s *server) {
 		awaitAnswer(t, answers, "")
 		execute(t, db, "DROP TABLE once")
 		for range 3 {
-			awaitAnswer(t, answers, "if the table is missing")
+			awaitAnswer(t, answers, "CreateTable")
 		}
 		execute(t, db, "CREATE TABLE once (restored INT)")
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
 
 // A leaseTest has two linked processes of examples/postgres. The holder runs the singleton.
@@ -26,15 +27,7 @@ type leaseNode struct {
 
 func TestLease(t *testing.T) {
 	t.Parallel()
-	const example = "../../../../examples/postgres"
-	program := t.TempDir() + "/node"
-	if out, err := exec.Command("go", "build", "-C", example, "-o", program).CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	schema, err := os.ReadFile(example + "/schema.sql")
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary, schema := buildExample(t)
 
 	for name, test := range map[string]func(*leaseTest){
 		"frozen between two transactions": testFrozenBetweenTransactions,
@@ -45,13 +38,13 @@ func TestLease(t *testing.T) {
 			t.Parallel()
 			s := startPostgres(t)
 			l := &leaseTest{T: t, db: open(t, "pgx", s.dsn+" default_query_exec_mode=simple_protocol")}
-			execute(t, l.db, string(schema))
+			execute(t, l.db, schema)
 
-			l.holder = l.start(program, s.dsn)
+			l.holder = l.start(binary, s.dsn)
 			l.awaitReport(l.holder)
-			l.successor = l.start(program, s.dsn)
-			awaitLog(t, l.successor.log, "this node is ready")
-			awaitLog(t, l.holder.log, "node connected")
+			l.successor = l.start(binary, s.dsn)
+			awaitLog(t, l.successor.log, program.Ready)
+			awaitLog(t, l.holder.log, program.Connected)
 
 			test(l)
 			if n := l.count("reports a, reports b WHERE a.id < b.id AND a.token > b.token"); n > 0 {
@@ -142,7 +135,7 @@ func (l *leaseTest) signal(n *leaseNode, signal syscall.Signal) {
 	l.must(n.cmd.Process.Signal(signal))
 }
 
-func (l *leaseTest) start(program, dsn string) *leaseNode {
+func (l *leaseTest) start(binary, dsn string) *leaseNode {
 	l.Helper()
 	addrs, err := child.FreeAddrs(1)
 	l.must(err)
@@ -150,7 +143,7 @@ func (l *leaseTest) start(program, dsn string) *leaseNode {
 	l.must(err)
 	defer file.Close()
 
-	n := &leaseNode{addr: addrs[0], log: file.Name(), cmd: exec.CommandContext(l.Context(), program)}
+	n := &leaseNode{addr: addrs[0], log: file.Name(), cmd: exec.CommandContext(l.Context(), binary)}
 	n.cmd.Env = append(os.Environ(), "DATABASE_URL="+dsn+" application_name="+n.addr,
 		"CLUSTER_SECRET=only-for-this-test", "CLUSTER_BIND="+n.addr)
 	n.cmd.Stderr, n.cmd.SysProcAttr = file, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http/httptest"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,7 +60,8 @@ func TestKilledNode(t *testing.T) {
 	if took := time.Since(killed); took > time.Second {
 		t.Errorf("it took %s to show that a node was killed, want at most a second", took)
 	}
-	p.await("what the error means", "document.querySelector('#nodes').innerText.includes('Nothing listens there')")
+	p.await("what the error means",
+		fmt.Sprintf("document.querySelector('#nodes').innerText.includes(%q)", advice(syscall.ECONNREFUSED)))
 	p.check("killed")
 	server.Close()
 	p.await("that there is no answer", "document.querySelector('h1').innerText.startsWith('No answer from this node for')")

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http/httptest"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,6 +27,9 @@ type shop struct {
 	nodes   map[int]*cluster.Supervisor
 	urls    map[int]string
 }
+
+// advice returns what the page says about an error, without the first letter, which the page capitalizes.
+func advice(err error) string { return mesh.Advice(err)[1:] }
 
 func ip(i int) string { return node(i).Host() }
 
@@ -95,13 +100,15 @@ func (s *shop) offer(singleton cluster.Singleton, nodes ...int) {
 	}
 }
 
-// expect waits until the page of node i has a headline of that colour, and the texts.
+// expect waits until the page of node i has a headline of that colour, and the texts. In a text,
+// " … " stands for any words within a line.
 func (s *shop) expect(name string, i int, colour string, texts ...string) {
 	s.t.Helper()
 	p := open(s.t, s.browser, s.urls[i], screen{"light", 1000})
 	defer p.close()
 	for _, want := range texts {
-		p.await(want, fmt.Sprintf("document.body.innerText.includes(%q)", want))
+		pattern := strings.ReplaceAll(regexp.QuoteMeta(want), " … ", ".*")
+		p.await(want, fmt.Sprintf("new RegExp(%q).test(document.body.innerText)", pattern))
 	}
 	p.await("a "+colour+" headline", fmt.Sprintf("document.querySelector('h1').className === %q", colour))
 	p.check(name + "-1000")
@@ -120,7 +127,7 @@ func TestRolesAndSingletons(t *testing.T) {
 	s.offer(cluster.Singleton{Name: "billing", MinMembers: 3}, 3, 5)
 	s.offer(cluster.Singleton{Name: "import", Run: func(context.Context) error { return errors.New("the disk is full") }}, 1)
 	s.expect("stuck", 1, "bad", "Singleton billing doesn’t run", "billing\tno node\t2 nodes\t3",
-		"MinMembers is 3", "the disk is full", "worker: 2 of 3", "linked, held back")
+		"MinMembers … 3 … 2", "the disk is full", "worker: 2 of 3", "linked, held back")
 }
 
 func TestRemovedNode(t *testing.T) {
@@ -132,7 +139,7 @@ func TestRemovedNode(t *testing.T) {
 	for i := range s.nodes {
 		s.list(i, 4)
 	}
-	s.expect("removed", 5, "bad", "This node was removed", `topology "shop" has dropped it`, "10.0.0.1:4370\tnot linked")
+	s.expect("removed", 5, "bad", "This node was removed", `topology "shop"`, "10.0.0.1:4370\tnot linked")
 	s.expect("without-the-removed", 1, "good", "all 3 others")
 
 	p := open(t, s.browser, s.urls[5], screen{"light", 1000})
@@ -147,12 +154,12 @@ func TestHalfConnectedNode(t *testing.T) {
 	}
 	defer s.network.Heal()
 
-	s.expect("half-connected", 5, "bad", "This node reaches too few of the others", "only 2 of the 5 members")
+	s.expect("half-connected", 5, "bad", "This node reaches too few of the others", " 2 … 5 members")
 	s.expect("half-connected-peer", 1, "bad", "10.0.0.5:4370 reaches too few of the others", "linked, half-connected")
 }
 
 func TestRefusedSecret(t *testing.T) {
 	s := startShop(t, 5)
-	s.expect("refused", 5, "bad", "This node hasn’t joined", "4 listed nodes refuse its secret")
-	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", "The secrets differ")
+	s.expect("refused", 5, "bad", "This node hasn’t joined", " 4 … CLUSTER_SECRET")
+	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", advice(mesh.ErrProof))
 }
