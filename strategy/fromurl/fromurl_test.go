@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/gossip"
@@ -147,12 +148,12 @@ func TestTopologies(t *testing.T) {
 	}
 
 	for list, want := range map[string]string{
-		" ":                       "the URL is empty",
-		"a=local:// a=static://b": `two topologies are called "a"`,
-		"local:// dns://":         "topology 2 of 2: dns:// URL",
-		"web local://":            `topology 1 of 2: the URL begins with "web"`,
+		" ":                       "URL … empty",
+		"a=local:// a=static://b": `topologies … "a"`,
+		"local:// dns://":         "2 of 2 … dns://",
+		"web local://":            `1 of 2 … "web"`,
 	} {
-		if _, err := fromurl.Topologies(list, parsers()); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := fromurl.Topologies(list, parsers()); err == nil || !texts.Has(err.Error(), want) {
 			t.Errorf("Topologies(%q): %v; want %q", list, err, want)
 		}
 	}

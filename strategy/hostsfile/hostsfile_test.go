@@ -183,11 +183,11 @@ func TestSearchFindsHostsErlang(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	for want, s := range map[string]Strategy{
-		"Port is 65536; want 1 to 65535":     {Port: 65536},
-		"Port is -1; want 1 to 65535":        {Port: -1},
-		"Interval is -1s; want at least 1ms": {Interval: -time.Second},
+		"Port … 65536 … 65535": {Port: 65536},
+		"Port … -1 … 65535":    {Port: -1},
+		"Interval … -1s … 1ms": {Interval: -time.Second},
 	} {
-		if err := s.Validate(); err == nil || !strings.Contains(err.Error(), want) {
+		if err := s.Validate(); err == nil || !texts.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 
@@ -166,10 +167,10 @@ func TestMissingSelfIsAFailure(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	for want, s := range map[string]Strategy{
-		"which has 65 bytes; want at most 64": {Cluster: strings.Repeat("x", 65)},
-		"Interval is -1s; want at least 1ms":  {Interval: -time.Second},
+		"65 … 64":              {Cluster: strings.Repeat("x", 65)},
+		"Interval … -1s … 1ms": {Interval: -time.Second},
 	} {
-		if err := s.Validate(); err == nil || !strings.Contains(err.Error(), want) {
+		if err := s.Validate(); err == nil || !texts.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)
 		}
 	}

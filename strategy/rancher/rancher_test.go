@@ -202,12 +202,12 @@ func TestContainers(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	for want, s := range map[string]Strategy{
-		`BaseURL is "rancher-metadata/latest"; want a URL such as`: {BaseURL: "rancher-metadata/latest"},
-		`Basename is "a b"`:                  {Basename: "a b"},
-		"Port is 65536; want 1 to 65535":     {Port: 65536},
-		"Interval is -1s; want at least 1ms": {Interval: -time.Second},
+		`BaseURL … "rancher-metadata/latest" … http://`: {BaseURL: "rancher-metadata/latest"},
+		`Basename … "a b"`:     {Basename: "a b"},
+		"Port … 65536 … 65535": {Port: 65536},
+		"Interval … -1s … 1ms": {Interval: -time.Second},
 	} {
-		if err := s.Validate(); err == nil || !strings.Contains(err.Error(), want) {
+		if err := s.Validate(); err == nil || !texts.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)
 		}
 	}

@@ -20,9 +20,11 @@
 //     return nil.
 //   - Disconnect is called for each node that a source has dropped, or whose hint has expired, if
 //     Connect was given that node or ListNodes has shown it. That includes a node that has died, so
-//     Disconnect can release whatever Connect has made. It should return nil if there is nothing.
-//   - When the supervisor stops, it disconnects nobody. Close what is left after its Wait.
-//   - The context of a call ends soon after it returns. Don't tie a connection to it.
+//     Disconnect can release whatever Connect has made. It should return nil if there is nothing to
+//     release.
+//   - When the supervisor stops, it disconnects no node. Close the remaining connections after
+//     Supervisor.Wait has returned.
+//   - The context of a call ends soon after the call returns. Don't tie a connection to that context.
 //   - The supervisor treats a panic as an error, and logs its stack.
 package funcs
 
