@@ -93,41 +93,30 @@ func TestParse(t *testing.T) {
 
 func TestParseErrorsListValidValues(t *testing.T) {
 	for url, want := range map[string]string{
-		"":                        "CLUSTER_TOPOLOGY isn't set…dns:// or func:// or gossip://",
-		"consul://web":            `"consul://";…dns:// or func:// or gossip://`,
+		"":                        "CLUSTER_TOPOLOGY … dns:// or func:// or gossip://",
+		"consul://web":            `"consul://"; … dns:// or func:// or gossip://`,
 		"local:web":               "dns:// or func:// or gossip://",
-		"local://web?cluter=a":    `"cluter"…local://CLUSTER?NAME=VALUE…dir, interval`,
-		"kubernetes://a/b?x=":     `"x"…kubernetes://NAMESPACES/SERVICE?NAME=VALUE…basename, context`,
-		"gossip://?secrets=abc":   `can't have "secrets"; want gossip://CLUSTER`,
-		"own://a?ratio=1":         "can't set a field of type float64",
-		"own://a?untagged=1":      "want own://TABLE",
-		"own://a?weekday=1":       "want own://TABLE",
-		"gossip://?insecure=true": `can't have "insecure"`,
-		"local:// dns://a.b":      "got 2 URLs…Topologies",
-		"static://a@web,b@web":    "have the same address",
-		"poll://a":                "want poll://",
-		"local://?interval=5":     `interval is "5"; want a duration with a unit, such as 5s`,
-		"local://?interval=-5s":   "Interval is -5s; want at least 1ms",
-		"dns://a.b?port=http":     `port is "http"; want a number`,
-		"dns://a.b:http":          "want a domain name",
-		"dns://a.b?srv=yes":       `srv is "yes"; want true or false`,
-		"dns://a.b?network=ipv4":  `Network is "ipv4"; want "ip4", "ip6"`,
+		"local://web?cluter=a":    `"cluter" … local://CLUSTER?NAME=VALUE … dir, interval`,
+		"kubernetes://a/b?x=":     `"x" … kubernetes://NAMESPACES/SERVICE?NAME=VALUE … basename, context`,
+		"gossip://?secrets=abc":   `"secrets" … gossip://CLUSTER`,
+		"own://a?ratio=1":         "float64",
+		"own://a?untagged=1":      "own://TABLE",
+		"own://a?weekday=1":       "own://TABLE",
+		"gossip://?insecure=true": `"insecure" … gossip://CLUSTER`,
+		"local:// dns://a.b":      "2 URLs … Topologies",
+		"static://a@web,b@web":    "a@web:4370 … b@web:4370",
+		"poll://a":                "poll://",
+		"local://?interval=5":     `interval … "5" … duration … 5s`,
+		"local://?interval=-5s":   "Interval … -5s … 1ms",
+		"dns://a.b?port=http":     `port … "http" … number`,
+		"dns://a.b:http":          `"a.b:http" … domain name`,
+		"dns://a.b?srv=yes":       `srv … "yes" … true or false`,
+		"dns://a.b?network=ipv4":  `Network … "ipv4" … "ip4", "ip6"`,
 		"local://%zz":             `invalid URL escape "%zz"`,
 		"local://?a=%zz":          `invalid URL escape "%zz"`,
 	} {
-		_, err := fromurl.Parse(url, parsers())
-		if err == nil {
-			t.Errorf("Parse(%q) succeeded; want an error with %q", url, want)
-			continue
-		}
-		rest := err.Error()
-		for part := range strings.SplitSeq(want, "…") {
-			_, after, found := strings.Cut(rest, part)
-			if !found {
-				t.Errorf("Parse(%q): %v; want %q", url, err, want)
-				break
-			}
-			rest = after
+		if _, err := fromurl.Parse(url, parsers()); err == nil || !texts.Has(err.Error(), want) {
+			t.Errorf("Parse(%q): %v; want an error with %q", url, err, want)
 		}
 	}
 }

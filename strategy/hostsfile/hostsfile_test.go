@@ -183,9 +183,9 @@ func TestSearchFindsHostsErlang(t *testing.T) {
 
 func TestValidate(t *testing.T) {
 	for want, s := range map[string]Strategy{
-		"Port … 65536 … 65535": {Port: 65536},
-		"Port … -1 … 65535":    {Port: -1},
-		"Interval … -1s … 1ms": {Interval: -time.Second},
+		"Port … 65536 … 1 to 65535": {Port: 65536},
+		"Port … -1 … 1 to 65535":    {Port: -1},
+		"Interval … -1s … 1ms":      {Interval: -time.Second},
 	} {
 		if err := s.Validate(); err == nil || !texts.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)

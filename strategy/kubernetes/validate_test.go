@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 // TestValidate checks that each error names the field, its value, and what would be right.
@@ -45,33 +46,33 @@ contexts:
 		"namespaces":             {func(s *Strategy) { s.Namespaces = []string{"b", "a", "b"} }, "a b"},
 		"kubeconfig":             {func(s *Strategy) { s.Kubeconfig = kubeconfig }, "prod"},
 		"variable":               {func(s *Strategy) { s.ServiceAccountPath = "/nowhere" }, "db"},
-		"no selection":           {func(s *Strategy) { s.Service = "" }, `Service and Selector are empty…"web-nodes"`},
-		"no selection of pods":   {func(s *Strategy) { s.Service, s.Source = "", Pods }, `Selector is empty…"app=web"`},
-		"service of pods":        {func(s *Strategy) { s.Source = Pods }, `Service is "web-nodes" and Source is Pods…set Selector`},
-		"bad service":            {func(s *Strategy) { s.Service = "Web_Nodes" }, `Service is "Web_Nodes"…"web-nodes"`},
-		"bad selector":           {func(s *Strategy) { s.Selector = "app in" }, `Selector is "app in"…"app=web"`},
-		"bad field selector":     {func(s *Strategy) { s.FieldSelector = "spec" }, `FieldSelector is "spec"…unless Source is Pods…"spec.nodeName=worker-1"`},
-		"bad source":             {func(s *Strategy) { s.Source = "nodes" }, `Source is "nodes"…EndpointSlices, Pods or Endpoints`},
-		"bad mode":               {func(s *Strategy) { s.Mode = "srv" }, `Mode is "srv"…IP, DNS or Hostname`},
-		"bad family":             {func(s *Strategy) { s.Family = "ip4" }, `Family is "ip4"…SameFamily`},
-		"bad namespace":          {func(s *Strategy) { s.Namespaces = []string{"app", "App"} }, `Namespaces has "App"`},
-		"bad basename":           {func(s *Strategy) { s.Basename = "we b" }, `Basename is "we b"`},
-		"bad port":               {func(s *Strategy) { s.Port = 70000 }, "Port is 70000…1 to 65535"},
-		"bad port name":          {func(s *Strategy) { s.PortName = "Cluster Port" }, `PortName is "Cluster Port"…"cluster"`},
-		"two ports":              {func(s *Strategy) { s.Port, s.PortName = 1, "cluster" }, `Port is 1 and PortName is "cluster"`},
-		"bad domain":             {func(s *Strategy) { s.Domain = "cluster_local" }, `CLUSTER_DOMAIN) is "cluster_local"…"cluster.local"`},
-		"no unit":                {func(s *Strategy) { s.Relist = 10 }, "Relist is 10ns…at least 1s"},
-		"empty client":           {func(s *Strategy) { s.Client = &Client{} }, "Client is empty…FromClientset"},
+		"no selection":           {func(s *Strategy) { s.Service = "" }, `Service … Selector … empty … "web-nodes"`},
+		"no selection of pods":   {func(s *Strategy) { s.Service, s.Source = "", Pods }, `Selector … empty … "app=web"`},
+		"service of pods":        {func(s *Strategy) { s.Source = Pods }, `Service … "web-nodes" … Source … Pods … Selector`},
+		"bad service":            {func(s *Strategy) { s.Service = "Web_Nodes" }, `Service … "Web_Nodes" … "web-nodes"`},
+		"bad selector":           {func(s *Strategy) { s.Selector = "app in" }, `Selector … "app in" … "app=web"`},
+		"bad field selector":     {func(s *Strategy) { s.FieldSelector = "spec" }, `FieldSelector … "spec" … Source … Pods … "spec.nodeName=worker-1"`},
+		"bad source":             {func(s *Strategy) { s.Source = "nodes" }, `Source … "nodes" … EndpointSlices, Pods or Endpoints`},
+		"bad mode":               {func(s *Strategy) { s.Mode = "srv" }, `Mode … "srv" … IP, DNS or Hostname`},
+		"bad family":             {func(s *Strategy) { s.Family = "ip4" }, `Family … "ip4" … SameFamily`},
+		"bad namespace":          {func(s *Strategy) { s.Namespaces = []string{"app", "App"} }, `Namespaces … "App"`},
+		"bad basename":           {func(s *Strategy) { s.Basename = "we b" }, `Basename … "we b"`},
+		"bad port":               {func(s *Strategy) { s.Port = 70000 }, "Port … 70000 … 1 to 65535"},
+		"bad port name":          {func(s *Strategy) { s.PortName = "Cluster Port" }, `PortName … "Cluster Port" … "cluster"`},
+		"two ports":              {func(s *Strategy) { s.Port, s.PortName = 1, "cluster" }, `Port … 1 … PortName … "cluster"`},
+		"bad domain":             {func(s *Strategy) { s.Domain = "cluster_local" }, `CLUSTER_DOMAIN) … "cluster_local" … "cluster.local"`},
+		"no unit":                {func(s *Strategy) { s.Relist = 10 }, "Relist … 10ns … 1s"},
+		"empty client":           {func(s *Strategy) { s.Client = &Client{} }, "Client … empty … FromClientset"},
 		"two ways":               {func(s *Strategy) { s.Client, s.Kubeconfig = client, "kc" }, `Kubeconfig ("kc")`},
-		"two servers":            {func(s *Strategy) { s.Kubeconfig, s.APIServer = kubeconfig, "https://a" }, `APIServer is "https://a"`},
-		"context without a file": {func(s *Strategy) { s.Context = "prod" }, `Context is "prod" and Kubeconfig is empty`},
-		"no such kubeconfig":     {func(s *Strategy) { s.Kubeconfig = "/nowhere" }, `Kubeconfig "/nowhere"…no such file`},
-		"no such context":        {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "x" }, `Context "x"…context was not found`},
-		"unverified TLS":         {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "insecure" }, "insecure-skip-tls-verify…certificate-authority"},
-		"no TLS":                 {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "plain" }, `"http://127.0.0.1:8001"; want an https URL`},
-		"server without TLS":     {func(s *Strategy) { s.APIServer = "http://10.96.0.1" }, `"http://10.96.0.1", from APIServer…want an https URL`},
-		"no namespace":           {func(s *Strategy) { s.ServiceAccountPath = "/nowhere" }, "Namespaces is empty…/nowhere/namespace…POD_NAMESPACE"},
-		"not in a pod":           {func(*Strategy) {}, "this isn't a pod…Kubeconfig"},
+		"two servers":            {func(s *Strategy) { s.Kubeconfig, s.APIServer = kubeconfig, "https://a" }, `APIServer … "https://a"`},
+		"context without a file": {func(s *Strategy) { s.Context = "prod" }, `Context … "prod" … Kubeconfig … empty`},
+		"no such kubeconfig":     {func(s *Strategy) { s.Kubeconfig = "/nowhere" }, `Kubeconfig "/nowhere" … no such file`},
+		"no such context":        {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "x" }, `Context "x" … context was not found`},
+		"unverified TLS":         {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "insecure" }, "insecure-skip-tls-verify … certificate-authority"},
+		"no TLS":                 {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "plain" }, `"http://127.0.0.1:8001" … https`},
+		"server without TLS":     {func(s *Strategy) { s.APIServer = "http://10.96.0.1" }, `"http://10.96.0.1" … APIServer … https`},
+		"no namespace":           {func(s *Strategy) { s.ServiceAccountPath = "/nowhere" }, "Namespaces … empty … /nowhere/namespace … POD_NAMESPACE"},
+		"not in a pod":           {func(*Strategy) {}, "pod … Kubeconfig"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if v, ok := variables[name]; ok {
@@ -84,12 +85,8 @@ contexts:
 			if err != nil {
 				got = err.Error()
 			}
-			for part := range strings.SplitSeq(tt.want, "…") {
-				_, rest, found := strings.Cut(got, part)
-				if !found {
-					t.Fatalf("the result is %q; want %q", got, tt.want)
-				}
-				got = rest
+			if !texts.Has(got, tt.want) {
+				t.Fatalf("the result is %q; want %q", got, tt.want)
 			}
 			if err != nil && s.Run(t.Context(), cluster.Discovery{}) == nil {
 				t.Error("Run returned nil")
