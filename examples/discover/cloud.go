@@ -13,9 +13,9 @@ import (
 
 // cloud returns a strategy that asks go-discover every 30 seconds.
 //
-// Its answers are not Complete, so they disconnect no node. go-discover 1.4.0 can return a
+// Its answers are not Complete, so they drop no node. go-discover 1.4.0 can return a
 // part of the list without an error: mdns loses replies, and aliyun reads only one page. The
-// price is that a running node that loses its tag stays linked.
+// price is that a running node that loses its tag stays a member.
 func cloud(where string) cluster.Poller {
 	lookup := func(context.Context, cluster.Discovery) cluster.Answer {
 		hosts, err := new(discover.Discover).Addrs(where, log.New(io.Discard, "", 0))

@@ -4,17 +4,18 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/miekg/dns"
 )
 
-// serveSRV makes the default resolver ask a server on loopback, which lists the first nodes.
-func serveSRV(t *testing.T, listed *atomic.Int32) {
+// serveSRV makes the default resolver ask a server on loopback. For each query, listed says how many
+// nodes the answer has.
+func serveSRV(t *testing.T, listed func() int) {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -22,7 +23,7 @@ func serveSRV(t *testing.T, listed *atomic.Int32) {
 	}
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
 		answer := new(dns.Msg).SetReply(query)
-		for i := range listed.Load() {
+		for i := range listed() {
 			record, _ := dns.NewRR(fmt.Sprintf("_cluster._tcp.web.test. 5 IN SRV 0 50 4371 node-%d.web.test.", i))
 			answer.Answer = append(answer.Answer, record)
 		}
@@ -39,39 +40,32 @@ func serveSRV(t *testing.T, listed *atomic.Int32) {
 }
 
 // The test uses the provider that needs no cloud: SRV records.
-func TestShortListDisconnectsNoNode(t *testing.T) {
-	const size = 3
-	var listed atomic.Int32
-	listed.Store(size)
-	serveSRV(t, &listed)
+func TestShortListDropsNoNode(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+
+	// The first answer has three nodes, and the next twenty have two.
+	const enough = 21
+	var queries atomic.Int32
+	serveSRV(t, func() int {
+		switch queries.Add(1) {
+		case 1:
+			return 3
+		case enough:
+			cancel()
+		}
+		return 2
+	})
 	poller := cloud("provider=srv service=cluster domain=web.test")
 	poller.Interval = 10 * time.Millisecond
 
-	network := memory.New()
-	var transports []cluster.Transport
-	for i := range size {
-		transport, err := network.Join(cluster.Node(fmt.Sprintf("node-%d.web.test.:4371", i)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		transports = append(transports, transport)
-	}
-
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	topologies := []cluster.Topology{{Name: "web", Strategy: poller}}
-	sup, err := cluster.Start(ctx, topologies, cluster.WithTransport(transports[0]), cluster.WithRemoveGrace(0))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = sup.Wait() })
-	if err := sup.WaitConverged(ctx); err != nil {
+	var nodes []cluster.Node
+	if err := cluster.Watch(ctx, poller, func(now []cluster.Node) { nodes = now }); err != nil {
 		t.Fatal(err)
 	}
 
-	listed.Store(size - 1)
-	time.Sleep(100 * poller.Interval)
-	if linked := sup.Status().Links; len(linked) != size-1 {
-		t.Errorf("after a short list, the node is linked with %v; want both others", linked)
+	want := []cluster.Node{"node-0.web.test.:4371", "node-1.web.test.:4371", "node-2.web.test.:4371"}
+	if n := queries.Load(); n < enough || !slices.Equal(nodes, want) {
+		t.Errorf("after %d queries, the nodes are %v; want %v", n, nodes, want)
 	}
 }
