@@ -94,7 +94,9 @@ func TestDoctor(t *testing.T) {
 		{"healthy", testSecret, "web", url, nil, says{"source": "2 nodes", "node " + second: "", "links": ""}, false},
 		{
 			"two sources", testSecret, "web", "static://" + first + " static://" + second,
-			nil, says{"source static-2": second, "links": ""}, false,
+			nil,
+			says{"source static-2": second, "links": ""},
+			false,
 		},
 		{"one seed", testSecret, "web", "static://" + second, nil, says{"links": first + " … CLUSTER_NAME"}, true},
 		{"alone", testSecret, "", "static://" + alone, nil, says{"links": alone}, true},
@@ -102,33 +104,45 @@ func TestDoctor(t *testing.T) {
 		{"a short secret", "abc", "web", url, []string{"secret"}, says{"secret": "CLUSTER_SECRET … 3 … 16"}, false},
 		{
 			"another secret", "another secret of the tests", "web", url,
-			[]string{"secret " + first, "secret " + second}, says{"secret " + first: wrongSecret}, false,
+			[]string{"secret " + first, "secret " + second},
+			says{"secret " + first: wrongSecret},
+			false,
 		},
 		{
 			"another cluster", testSecret, "billing", url,
 			[]string{"cluster name " + first, "cluster name " + second},
-			says{"cluster name " + first: `"web" … "billing" … ` + wrongName}, false,
+			says{"cluster name " + first: `"web" … "billing" … ` + wrongName},
+			false,
 		},
 		{
 			"closed port", testSecret, "web", url + "," + closed,
-			[]string{"port " + closed}, says{"port " + closed: mesh.Advice(syscall.ECONNREFUSED)}, false,
+			[]string{"port " + closed},
+			says{"port " + closed: mesh.Advice(syscall.ECONNREFUSED)},
+			false,
 		},
 		{
 			"the address of another node", testSecret, "web", "static://" + impostor,
 			[]string{"address " + impostor},
-			says{"address " + impostor: errAnotherNode.Error() + " … CLUSTER_ADVERTISE=" + impostor + " "}, false,
+			says{"address " + impostor: errAnotherNode.Error() + " … CLUSTER_ADVERTISE=" + impostor + " "},
+			false,
 		},
 		{
 			"each problem", testSecret, "web", url + "," + closed + "," + impostor + "," + foreign,
-			[]string{"port " + closed, "address " + impostor, "cluster name " + foreign}, says{"node " + second: ""}, false,
+			[]string{"port " + closed, "address " + impostor, "cluster name " + foreign},
+			says{"node " + second: ""},
+			false,
 		},
 		{
 			"another protocol", testSecret, "web", "static://" + web,
-			[]string{"handshake " + web}, says{"handshake " + web: "memberlist"}, false,
+			[]string{"handshake " + web},
+			says{"handshake " + web: "memberlist"},
+			false,
 		},
 		{
 			"two nodes with one address", testSecret, "web", "static://" + first + "," + impostor,
-			[]string{"address " + impostor}, says{"address " + impostor: "CLUSTER_ADVERTISE"}, false,
+			[]string{"address " + impostor},
+			says{"address " + impostor: "CLUSTER_ADVERTISE"},
+			false,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
