@@ -11,9 +11,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport/mesh"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
 
 // A doctor is the path of cmd/cluster.

@@ -134,9 +134,9 @@ func checkTable(t *testing.T, s *server) {
 		answers, stop := discover(t, sqltable.Strategy{DB: db, Table: "by_hand"}, selfIs("10.0.0.1:4370"))
 		defer stop()
 
-		text := awaitAnswer(t, answers, "CREATE TABLE").Err.Error()
-		statement := text[strings.Index(text, "CREATE TABLE"):]
-		execute(t, db, strings.Replace(statement, "IF NOT EXISTS", "", 1)) // fails if the node made it
+		const start = "CREATE TABLE"
+		_, rest, _ := strings.Cut(awaitAnswer(t, answers, start).Err.Error(), start)
+		execute(t, db, strings.Replace(start+rest, "IF NOT EXISTS", "", 1)) // fails if the node made it
 		awaitAnswer(t, answers, "")
 	})
 

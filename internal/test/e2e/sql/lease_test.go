@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
 
