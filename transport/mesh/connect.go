@@ -301,7 +301,7 @@ func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Sessi
 
 // logRefusal logs a failed handshake, with a limit for each kind of failure and each source.
 func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
-	msg := "refused a connection"
+	level, msg := slog.LevelWarn, "refused a connection"
 	switch code := codeOf(err); {
 	case m.ctx.Err() != nil || code == codeDuplicate || code == codeSelf || code == CodeCluster:
 		return // harmless, or logged elsewhere
@@ -310,11 +310,12 @@ func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
 	case code != codeNone:
 		msg += ": " + code.String()
 	case errors.Is(err, ErrProof):
-		msg += ": wrong secret"
+		// The dialler may have another secret to try. Only it can know, so its supervisor warns.
+		level, msg = slog.LevelInfo, msg+": wrong secret, which is normal while the secret is being changed"
 	case errors.Is(err, ErrHandshakeTime):
 		msg += ": timeout"
 	case errors.Is(err, wire.ErrProtocol):
 		msg += ": another protocol"
 	}
-	m.log.Limited(slog.LevelWarn, msg, c.Source.String(), "remote", socket.AddrPort(c.RemoteAddr()).Addr(), "error", err)
+	m.log.Limited(level, msg, c.Source.String(), "remote", socket.AddrPort(c.RemoteAddr()).Addr(), "error", err)
 }

@@ -92,10 +92,10 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	}
 
 	// A refusal is logged after its connection is closed, and not at all once Close is called.
-	eventually(t, "two refusals", func() bool { return logs.lines("level=WARN", "error=") >= 2 })
+	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection", "error=") >= 2 })
 	must(t, a.Close())
-	for _, cause := range []string{ErrProof.Error(), wire.ErrProtocol.Error()} {
-		if n := logs.lines("level=WARN", cause); n != 1 {
+	for cause, level := range map[error]string{ErrProof: "level=INFO", wire.ErrProtocol: "level=WARN"} {
+		if n := logs.lines(level, cause.Error()); n != 1 {
 			t.Errorf("%q was logged %d times, want once:\n%s", cause, n, logs.out)
 		}
 	}
@@ -105,6 +105,21 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 		if b.lines("its_cluster=", "this_cluster=", "=other") != 1 {
 			t.Errorf("%s: want one log line with both cluster names, got:\n%s", side, b.out)
 		}
+	}
+}
+
+// A node with the secrets "new, old" first offers the new one to a node that has only the old one.
+func TestChangingTheSecretCausesNoWarning(t *testing.T) {
+	t.Parallel()
+	logs := newLogRecorder(nil)
+	old := listen(t, func(c *Config) { c.Logger = slog.New(logs) })
+	both := listen(t, func(c *Config) { c.Secrets = append([]string{NewSecret()}, c.Secrets...) })
+	connect(t, both, old)
+
+	eventually(t, "the refusal", func() bool { return logs.lines("wrong secret") > 0 })
+	must(t, old.Close())
+	if logs.lines("level=WARN") > 0 {
+		t.Errorf("got warnings:\n%s", logs.out)
 	}
 }
 
