@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
@@ -21,6 +22,9 @@ const (
 
 	// A single failed dial is worth a warning if it has taken at least slowDial.
 	slowDial = 2 * time.Second
+
+	// outdatedFor is how long a polled source may name a node that has left. It covers a cache and the next poll.
+	outdatedFor = timing.CacheTime + 10*time.Second
 
 	// At most maxWarnings nodes are logged as unreachable in each warningPeriod.
 	maxWarnings   = 10
@@ -97,7 +101,7 @@ func (t *Table) reportFailure(x *target) {
 	}
 	t.emit(e)
 
-	if !x.warned && x.needed() && x.deservesWarning() {
+	if !x.warned && x.needed() && x.deservesWarning() && !t.mayHaveLeft(x) {
 		x.warned = true
 		t.warnUnreachable(e)
 	}
@@ -125,6 +129,30 @@ func (x *target) deservesWarning() bool {
 		return x.failures >= 10 // 25 to 50 seconds of refused dials
 	}
 	return x.failures >= 5 || x.took >= slowDial // about a second of refused dials, or one dial of a silent host
+}
+
+// mayHaveLeft reports whether a target may fail only because its node has left in order, as in every rollout. That
+// can't be so if its link has broken, if peers reach it, or if it answers. Otherwise the sources decide.
+func (t *Table) mayHaveLeft(x *target) bool {
+	if !x.hasListing() || x.need.remembered || x.need.reported || x.last.Refusals > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(t.sources, func(s *Source) bool { return t.expects(s, x) })
+}
+
+// expects reports whether a source is sure that a target's node is running.
+func (t *Table) expects(s *Source, x *target) bool {
+	l := s.listings.get(x.node)
+	switch {
+	case l == nil || l.keep || l.state == missing:
+		return false
+	case s.asked.IsZero(): // its answers are never outdated
+		return l.current || !x.left
+	case !t.hadPeer && t.listsSelf(s): // the answer is newer than this node, which reaches nobody
+		return l.current
+	default:
+		return l.current && t.now.Sub(x.since) >= outdatedFor
+	}
 }
 
 // backoff returns how long to wait after a failure.

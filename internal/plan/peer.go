@@ -84,6 +84,7 @@ func (t *Table) observeLinks(links []transport.Link, ended map[string]transport.
 		p.link = *l
 		if !p.linked {
 			p.linked, p.linkedAt, p.emitted, p.lostAt = true, t.now, false, time.Time{}
+			t.hadPeer = true
 		}
 	}
 	t.noteAliases()

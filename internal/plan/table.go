@@ -39,6 +39,7 @@ type Table struct {
 
 	warnings      int // of unreachable nodes
 	warningsSince time.Time
+	hadPeer       bool // there has been a link
 
 	// These belong to the latest step.
 	now       time.Time

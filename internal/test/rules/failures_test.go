@@ -214,6 +214,55 @@ func TestRule11_APlannedRestartLogsNoWarning(t *testing.T) {
 	})
 }
 
+// The node a:1 is linked at first, and gone:1 has left before this node has started.
+func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
+	polled := func(a cluster.Answer) cluster.Answer {
+		a.Asked = time.Unix(1, 0)
+		return a
+	}
+	withKeep := cluster.Answer{Nodes: nodes("me:1", "a:1"), Keep: nodes("gone:1"), Complete: true}
+	for _, tt := range []struct {
+		name        string
+		first, then cluster.Answer
+		after       time.Duration
+		warnings    int
+	}{
+		{"dropped", list("me:1", "a:1"), list("me:1", "b:1"), time.Second, 0},
+		{"no longer hinted", hint("me:1", "a:1"), hint("me:1", "b:1"), time.Second, 0},
+		{"kept", withKeep, list("me:1", "b:1"), 10 * time.Second, 0},
+		{"cached", polled(list("me:1", "a:1", "gone:1")), polled(list("me:1", "b:1")), 40 * time.Second, 0},
+		{"cached hints", polled(hint("me:1", "a:1", "gone:1")), polled(hint("me:1", "b:1")), 40 * time.Second, 0},
+		{"listed for longer than a cache", polled(list("me:1", "a:1", "gone:1")), list("me:1", "b:1"), 2 * time.Minute, 2},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+				// The grace outlasts ten dials, however they are spread.
+				src := newSource()
+				w.start([]cluster.Topology{{Name: "test", Strategy: src}}, cluster.WithRemoveGrace(time.Minute))
+				src.report(tt.first)
+				time.Sleep(2 * time.Second)
+				must(w, w.net.Transport("a:1").Close())
+				time.Sleep(tt.after)
+				src.report(tt.then)
+				time.Sleep(5 * time.Minute)
+				w.wantLogged("", map[string]int{"can't connect": tt.warnings})
+			})
+		})
+	}
+}
+
+func TestRule11_ANodeThatReachesNobodyWarnsUnlessItsAnswerIsOlder(t *testing.T) {
+	for self, warnings := range map[cluster.Node]int{"me:1": 1, "other:1": 0} {
+		t.Run(string(self), func(t *testing.T) {
+			inWorld(t, nil, func(w *world) {
+				w.startOne().report(cluster.Answer{Nodes: nodes(self, "a:1"), Complete: true, Asked: time.Now()})
+				time.Sleep(5 * time.Second)
+				w.wantLogged("after 5 seconds", map[string]int{"node=a:1 topology=test error=": warnings})
+			})
+		})
+	}
+}
+
 func TestRule11_EachOutageOfANodeIsLoggedOnce(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.startOne().report(list("a:1"))
