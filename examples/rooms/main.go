@@ -1,22 +1,22 @@
 // Command rooms is a game server whose rooms live in memory, and follow their owners when nodes restart,
-// come or go. keyed.go is the part to copy, and says what a crash or a partition loses. The arguments are
-// the hosts of all nodes:
+// come or go. keyed.go is the part to copy, and says what a crash or a partition loses.
 //
-//	export CLUSTER_SECRET=$(openssl rand -base64 32)
-//	CLUSTER_BIND=127.0.0.1:4371 go run ./examples/rooms -http 127.0.0.1:8081 127.0.0.1:437{1,2} &
-//	CLUSTER_BIND=127.0.0.1:4372 go run ./examples/rooms -http 127.0.0.1:8082 127.0.0.1:437{1,2} &
+//	export CLUSTER_SECRET=$(openssl rand -base64 32) CLUSTER_TOPOLOGY=static://127.0.0.1:4371,127.0.0.1:4372
+//	CLUSTER_BIND=127.0.0.1:4371 HTTP_ADDR=127.0.0.1:8081 go run ./examples/rooms &
+//	CLUSTER_BIND=127.0.0.1:4372 HTTP_ADDR=127.0.0.1:8082 go run ./examples/rooms &
 //	curl -X POST 127.0.0.1:8081/rooms/lobby/ann
 //	curl -X POST 127.0.0.1:8082/rooms/lobby/bob
 //
-// Stop either node with SIGTERM, and play on with the other.
+// Stop either node with SIGTERM, and play on with the other. The program also runs in the pods of
+// examples/kubernetes.
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"log"
-	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -24,57 +24,60 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status/web"
+	"github.com/libcluster-go/cluster/strategy/dns"
+	"github.com/libcluster-go/cluster/strategy/fromurl"
+	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
 func main() {
-	addr := flag.String("http", "127.0.0.1:8080", "where to serve HTTP")
-	delay := flag.Duration("delay", 5*time.Second, "how long the load balancer needs to notice that /readyz fails")
+	delay := flag.Duration("delay", 5*time.Second, "how long the load balancer needs to notice that a node is stopping")
 	flag.Parse()
-	if err := run(*addr, *delay, flag.Args()); err != nil {
+	if err := run(cmp.Or(os.Getenv("HTTP_ADDR"), "127.0.0.1:8080"), *delay); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(addr string, delay time.Duration, hosts []string) error {
+func run(addr string, delay time.Duration) error {
 	signalled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	sup, err := cluster.New([]cluster.Topology{{Name: "rooms", Strategy: static.Strategy{Hosts: hosts}}})
+	topologies, err := fromurl.Topologies(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
+		"static":         fromurl.Fields(static.Strategy{}),
+		"kubernetes":     fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
+		"kubernetes-dns": fromurl.Fields(dns.Kubernetes{}),
+	})
+	if err != nil {
+		return err
+	}
+	sup, err := cluster.New(topologies)
 	if err != nil {
 		return err
 	}
 	defer sup.Stop()
 
-	// A node that can't serve must not get rooms, so it listens before it joins.
-	listener, err := net.Listen("tcp", addr)
+	g, err := newGame(sup)
 	if err != nil {
 		return err
 	}
+	go g.rooms.run(context.Background()) // until the supervisor stops
 
-	// The signal must not stop the cluster, because the rooms have to move first.
-	running, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	g, err := newGame(sup)
-	if err := errors.Join(err, sup.Start(running)); err != nil {
+	// The signal must not end web.Serve, because the rooms have to move first.
+	serving, stopServing := context.WithCancel(context.Background())
+	defer stopServing()
+	moved := make(chan error, 1)
+	go func() {
+		defer stopServing()
+		<-signalled.Done()
+		ctx, cancel := context.WithTimeout(serving, 20*time.Second)
+		defer cancel()
+		moved <- errors.Join(sup.Drain(ctx), g.rooms.waitEmpty(ctx))
+	}()
+
+	server := &http.Server{Addr: addr, Handler: g.handler(), ReadHeaderTimeout: 5 * time.Second}
+	if err := web.Serve(serving, sup, server, delay); err != nil {
 		return err
 	}
-	go g.rooms.run(running)
-
-	server := &http.Server{Handler: g.handler(), ReadHeaderTimeout: 5 * time.Second}
-	failed := make(chan error, 1)
-	go func() { failed <- server.Serve(listener) }()
-	select {
-	case err = <-failed:
-	case <-signalled.Done():
-	}
-
-	// This is the order of web.Serve, with one more step for the rooms.
-	ctx, cancel := context.WithTimeout(context.Background(), delay+20*time.Second)
-	defer cancel()
-	err = errors.Join(err, sup.Drain(ctx), g.rooms.waitEmpty(ctx))
-	time.Sleep(delay)
-	err = errors.Join(err, server.Shutdown(ctx))
-	sup.Stop()
-	return errors.Join(err, sup.Wait())
+	return <-moved
 }

@@ -57,7 +57,7 @@ func (g *game) apply(_ context.Context, m move) (after room, err error) {
 func (g *game) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /rooms/{room}/{player}", g.serveMove)
-	mux.Handle("GET /readyz", web.Handler(g.sup))
+	mux.Handle("GET /debug/cluster/readyz", web.Handler(g.sup))
 	return mux
 }
 

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -31,13 +32,13 @@ type roomsCluster struct {
 func (c *roomsCluster) start(i int) {
 	c.t.Helper()
 	host := c.net.Hosts[i]
-	args := append([]string{"-http", ":8080", "-delay", (2 * balancerLag).String()}, addresses(c.net)...)
-	cmd := host.Command(context.Background(), c.binary, args...)
-	cmd.Env = append(os.Environ(), secret)
+	cmd := host.Command(context.Background(), c.binary, "-delay", (2 * balancerLag).String())
+	topology := "CLUSTER_TOPOLOGY=static://" + strings.Join(addresses(c.net), ",")
+	cmd.Env = append(os.Environ(), secret, topology, "HTTP_ADDR=:8080")
 	c.nodes[i] = program.Start(c.t, host.IPv4.String(), cmd)
 
 	c.eventually(func() error {
-		_, err := c.get(i, "/readyz")
+		_, err := c.get(i, "/debug/cluster/readyz")
 		return err
 	})
 	c.serving[i].Store(true)
