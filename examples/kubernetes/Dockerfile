@@ -1,6 +1,8 @@
-# README.md says how to build the program first.
+# README.md says how to build the programs first.
 FROM scratch
-COPY node /node
+COPY bin/kubernetes /node
+# For "cluster doctor".
+COPY bin/cluster /cluster
 # A number, because runAsNonRoot can't check a name.
 USER 65532:65532
 EXPOSE 4370

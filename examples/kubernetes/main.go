@@ -1,7 +1,7 @@
 // Command kubernetes is one node of a cluster. It greets every other node that it is
-// linked with. CLUSTER_TOPOLOGY says how it finds them: through the Kubernetes API in
-// production, and with local:// on a laptop. If HTTP_ADDR is set, it serves the readiness
-// probe and the status page there. README.md says how to run it.
+// linked with. CLUSTER_TOPOLOGY says how it finds them: through the API or the DNS of
+// Kubernetes in production, and with local:// on a laptop. If HTTP_ADDR is set, it serves the
+// readiness probe and the status page there. README.md says how to run it.
 package main
 
 import (
@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/status/web"
+	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	"github.com/libcluster-go/cluster/strategy/local"
@@ -27,8 +28,9 @@ const balancerDelay = 5 * time.Second
 
 func main() {
 	topologies, err := fromurl.Topologies(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
-		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
-		"local":      fromurl.Fields(local.Strategy{}),
+		"kubernetes":     fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
+		"kubernetes-dns": fromurl.Fields(dns.Kubernetes{}),
+		"local":          fromurl.Fields(local.Strategy{}),
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -3,82 +3,68 @@
 package kubernetes_test
 
 import (
-	"context"
-	"os"
-	"os/exec"
 	"reflect"
+	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 )
 
-const replicas = 3 // in the Deployment and in the StatefulSet
-
-// testRecipe runs the guide's commands for Kubernetes, and then the image that they have built
-// in each pod that the controllers create. All pods must greet each other, including those of
-// the example's StatefulSet.
-func testRecipe(s *space) {
-	recipe := readme.Recipe(s, `## Kubernetes\n\n(?:.+\n)+\n((?:    .+\n)+)`)
-	if text, err := os.ReadFile(example + "/README.md"); !strings.Contains(string(text), recipe) {
-		s.Errorf("the example's README lacks these commands (%v):\n%s", err, recipe)
+// testRecipe runs the commands of the example's README: it deploys, changes the secret, and runs the doctor.
+// Then it adds the StatefulSet.
+func testRecipe(a *app) {
+	a.deploy(exampleImage)
+	a.awaitGreetings()
+	roles, err := a.plane.Client().RbacV1().Roles(a.namespace).List(a.Context(), metav1.ListOptions{})
+	if err != nil {
+		a.Fatal(err)
 	}
-	build, deploy, _ := strings.Cut(recipe, "\n")
-	s.Cleanup(func() {
-		_ = os.Remove(example + "/node")
-		_ = exec.CommandContext(context.Background(), "docker", "rmi", testImage).Run()
-	})
-	s.shell(strings.ReplaceAll(build, printedImage, testImage))
-	s.output(s.plane.Shell(s.Context(), s.name, "CLUSTER_SECRET='"+secret+"'\n"+deploy))
-	deployed := s.awaitPods("ReplicaSet", replicas)
-	s.output(s.plane.Shell(s.Context(), s.name, "kubectl apply -f manifests/statefulset.yaml"))
-
-	roles, err := s.api.RbacV1().Roles(s.name).List(s.Context(), metav1.ListOptions{})
-	s.must(err)
-	if least := rule(slicesResource, "list", "watch"); len(roles.Items) != 1 || !reflect.DeepEqual(roles.Items[0].Rules, least) {
-		s.Errorf("the roles are %+v, want one with the least rules, %+v", roles.Items, least)
+	least := rule(slicesResource, "list", "watch")
+	if len(roles.Items) != 1 || !reflect.DeepEqual(roles.Items[0].Rules, least) {
+		a.Errorf("the roles are %+v, want one with the least rules, %+v", roles.Items, least)
 	}
-	var nodes []string
-	image := s.unpack()
-	var all []*running
-	for i, pod := range append(deployed, s.awaitPods("StatefulSet", replicas)...) {
-		s.place(pod.Name, s.free[i])
-		nodes = append(nodes, bind(s.free[i]))
-		all = append(all, s.runPod(pod.Name, image, s.free[i]))
-	}
-	for _, r := range all {
-		r.awaitGreetings(nodes...)
-	}
-}
 
-// place runs a pod on a host, as the scheduler and kubelet would.
-func (s *space) place(pod string, h *hosts.Host) {
-	s.Helper()
-	s.must(s.api.CoreV1().Pods(s.name).Bind(s.Context(), &corev1.Binding{
-		ObjectMeta: metav1.ObjectMeta{Name: pod}, Target: corev1.ObjectReference{Kind: "Node", Name: machine},
-	}, metav1.CreateOptions{}))
-	s.assignHost(pod, h)
-}
+	stop := a.background(a.watchForTwoClusters)
+	a.shell(a.commands("Changing the secret"))
+	a.awaitPods(replicas)
+	stop()
 
-// awaitPods waits for n pods with this kind of owner.
-func (s *space) awaitPods(owner string, n int) (pods []corev1.Pod) {
-	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), soon)
-	defer cancel()
-	w, err := s.api.CoreV1().Pods(s.name).Watch(ctx, metav1.ListOptions{})
-	s.must(err)
-	defer w.Stop()
-	for e := range w.ResultChan() {
-		pod, ok := e.Object.(*corev1.Pod)
-		if ok && e.Type == "ADDED" && pod.OwnerReferences[0].Kind == owner {
-			if pods = append(pods, *pod); len(pods) == n {
-				return pods
-			}
+	// The doctor's exit status is 0 only if all is well.
+	report := a.shell(a.commands("The doctor"))
+	for _, pod := range a.pods() {
+		if !strings.Contains(report, pod.Status.PodIP+":") {
+			a.Errorf("the doctor doesn't mention %s:\n%s", pod.Status.PodIP, report)
 		}
 	}
-	s.Fatalf("after %s there are %d pods of a %s, want %d", soon, len(pods), owner, n)
-	return nil
+	if now := a.shell("kubectl get secret web-secret -o jsonpath={.data.secret} | base64 -d"); strings.Contains(now, secret) {
+		a.Errorf("the secret is %q, so the old one is still valid", now)
+	}
+
+	a.shell("kubectl apply -f manifests/statefulset.yaml")
+	a.awaitPods(2 * replicas)
+	a.awaitGreetings()
+	a.checkQuiet()
+}
+
+// commands returns the first commands in a section of the example's README.
+func (a *app) commands(section string) string {
+	a.Helper()
+	return readme.Kubernetes(a, `## `+section+`\n\n(?:.+\n)+\n((?:    .+\n)+)`)
+}
+
+// awaitGreetings waits until each pod has logged a greeting from each of the others.
+func (a *app) awaitGreetings() {
+	a.Helper()
+	pods := a.pods()
+	for _, from := range pods {
+		for _, to := range pods {
+			a.await(from.Name+" to greet "+to.Name, func() bool {
+				greetings := a.logged(" " + from.Status.PodIP + ":4370 says: hello")
+				byReceiver := func(line string) bool { return strings.Contains(line, " "+to.Name+" ") }
+				return from.Name == to.Name || slices.ContainsFunc(greetings, byReceiver)
+			})
+		}
+	}
 }

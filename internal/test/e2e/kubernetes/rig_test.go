@@ -1,7 +1,8 @@
 //go:build linux
 
 // Package kubernetes_test runs strategy/kubernetes against a real kube-apiserver, with a real
-// node on a separate host for each pod. .ci/kubernetes builds the servers and runs these tests.
+// node on a separate host for each pod, and runs the examples in real pods. .ci/kubernetes builds
+// the servers and runs these tests.
 package kubernetes_test
 
 import (
@@ -74,7 +75,6 @@ func TestKubernetes(t *testing.T) {
 		{"token revoked", testTokenRevoked},
 		{"role taken away", testRoleTaken},
 		{"headless services", testHeadless},
-		{"the README's recipe", testRecipe},
 	} {
 		t.Run(tt.name, func(t *testing.T) { tt.test(newSpace(t, r)) })
 	}

@@ -1,4 +1,4 @@
-// Package readme takes programs, files and commands out of the project's README and its guide
+// Package readme takes programs, files and commands out of the project's README and its guides
 // to deploying, so that tests run them exactly as they are printed.
 package readme
 
@@ -33,6 +33,12 @@ func Find(tb testing.TB, pattern string) string {
 func Recipe(tb testing.TB, pattern string) string {
 	tb.Helper()
 	return find(tb, "examples/deploying.md", pattern)
+}
+
+// Kubernetes is like Find, for the README of the example for Kubernetes.
+func Kubernetes(tb testing.TB, pattern string) string {
+	tb.Helper()
+	return find(tb, "examples/kubernetes/README.md", pattern)
 }
 
 func find(tb testing.TB, file, pattern string) string {

@@ -8,9 +8,9 @@
 //	plane.StopAPI()
 //	plane.StartAPI()
 //
-// There is no kubelet and no scheduler. Tests create pods, give them the addresses of
+// At first there is no kubelet and no scheduler. Tests create pods, give them the addresses of
 // other hosts, and set which are ready. The real controllers then write EndpointSlices
-// and Endpoints, and create the pods of Deployments and StatefulSets.
+// and Endpoints. [Plane.StartMachine] adds what real pods need.
 //
 // The variable CLUSTER_KUBERNETES is the directory of the programs, and CLUSTER_COREDNS
 // is the program coredns. .ci/kubernetes builds them and sets both. The servers end with
@@ -18,7 +18,8 @@
 //
 // # Concurrency
 //
-// A Plane may be used by one goroutine at a time, and its clients by any number.
+// A Plane may be used by one goroutine at a time, and its clients by any number. So may Shell, with
+// different namespaces.
 package controlplane
 
 import (
@@ -116,7 +117,9 @@ func (p *Plane) newAPI(keys pki) *server {
 		"--service-cluster-ip-range=10.96.0.0/16,fd00:10:96::/112", "--cert-dir="+p.dir,
 		"--tls-cert-file="+p.write("server.crt", keys.serverCert), "--tls-private-key-file="+p.write("server.key", keys.serverKey),
 		"--client-ca-file="+p.write("ca.crt", keys.ca), "--service-account-issuer=https://kubernetes.default.svc",
-		"--service-account-key-file="+key, "--service-account-signing-key-file="+key)
+		"--service-account-key-file="+key, "--service-account-signing-key-file="+key,
+		"--kubelet-preferred-address-types=InternalIP", "--kubelet-client-key="+p.write("admin.key", keys.adminKey),
+		"--kubelet-client-certificate="+p.write("admin.crt", keys.adminCert))
 }
 
 func (p *Plane) newManager() *server {
@@ -238,9 +241,13 @@ func (p *Plane) Kubeconfig(user *api.AuthInfo) []byte {
 // its default namespace is the given one.
 func (p *Plane) Shell(ctx context.Context, namespace, script string) *exec.Cmd {
 	p.tb.Helper()
-	config := p.write("kubectl.kubeconfig", p.Kubeconfig(&api.AuthInfo{ClientCertificateData: p.admin.CertData, ClientKeyData: p.admin.KeyData}))
-	cmd := p.host.Command(ctx, "sh", "-ec", "kubectl config set-context --current --namespace="+namespace+"\n"+script)
-	cmd.Env = []string{"KUBECONFIG=" + config, "HOME=" + p.dir, "PATH=" + p.programs + ":" + os.Getenv("PATH")}
+	// kubectl merges the files, and the first one that defines the context wins.
+	own := p.write(namespace+".kubeconfig",
+		fmt.Appendf(nil, "contexts: [{name: e2e, context: {cluster: e2e, user: user, namespace: %s}}]", namespace))
+	cmd := p.host.Command(ctx, "sh", "-ec", script)
+	cmd.Env = []string{
+		"KUBECONFIG=" + own + ":" + p.adminFile, "HOME=" + p.dir, "PATH=" + p.programs + ":" + os.Getenv("PATH"),
+	}
 	return cmd
 }
 
@@ -269,6 +276,12 @@ func (p *Plane) Compact(ctx context.Context, revision string) {
 // StartDNS starts CoreDNS on the same host, and returns its address once it serves.
 func (p *Plane) StartDNS() string {
 	p.tb.Helper()
+	return p.startDNS(1, "")
+}
+
+// startDNS starts a CoreDNS whose records last for ttl seconds. plugin is a further line of its Corefile.
+func (p *Plane) startDNS(ttl int, plugin string) string {
+	p.tb.Helper()
 	program := os.Getenv(coreDNSVariable)
 	if program == "" {
 		p.tb.Fatalf("%s is not set to the program coredns: .ci/kubernetes builds it and sets the variable", coreDNSVariable)
@@ -279,10 +292,11 @@ func (p *Plane) StartDNS() string {
 	kubernetes {
 		kubeconfig %s
 		pods verified
-		ttl 1
+		ttl %d
 	}
+	%s
 }
-`, Domain, p.Addr.Addr(), p.adminFile))
+`, Domain, p.Addr.Addr(), p.adminFile, ttl, plugin))
 	addr := netip.AddrPortFrom(p.Addr.Addr(), 53).String()
 	dns := newServer(p.tb, p.host, program, "-conf", corefile)
 	dns.start()

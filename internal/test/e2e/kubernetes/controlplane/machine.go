@@ -1,0 +1,218 @@
+//go:build linux
+
+package controlplane
+
+import (
+	"context"
+	_ "embed" // for machineScript
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+//go:embed machine.sh
+var machineScript string
+
+const (
+	podNetwork = "10.244.0.0/24"
+	pauseImage = "cluster-pause:latest"
+
+	containerdConfig = `version = 2
+grpc.address = "%[1]s/containerd.sock"
+disabled_plugins = ["io.containerd.internal.v1.opt"] # it would create /opt/containerd
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "` + pauseImage + `"
+restrict_oom_score_adj = true # root may lack CAP_SYS_RESOURCE
+disable_apparmor = true       # profiles are global
+cni = {bin_dir = "/usr/lib/cni", conf_dir = "%[1]s"}
+`
+	networkConfig = `{"cniVersion": "1.0.0", "name": "pods", "plugins": [{
+	"type": "bridge", "isDefaultGateway": true, "hairpinMode": true,
+	"ipam": {"type": "host-local", "ranges": [[{"subnet": "` + podNetwork + `"}]]}
+}]}`
+	kubeletConfig = `apiVersion: kubelet.config.k8s.io/v1beta1
+kind: KubeletConfiguration
+containerRuntimeEndpoint: unix://%[1]s/containerd.sock
+authentication: {x509: {clientCAFile: %[1]s/ca.crt}}
+podLogsDir: %[1]s/pods
+volumePluginDir: /run/volume-plugins
+clusterDomain: ` + Domain + `
+clusterDNS: [%[2]s]
+resolvConf: ""
+hairpinMode: hairpin-veth
+cgroupDriver: cgroupfs
+failCgroupV1: false
+failSwapOn: false
+protectKernelDefaults: true # fail rather than change a global setting
+oomScoreAdj: 0
+enforceNodeAllocatable: []
+evictionHard: {memory.available: 0%%, nodefs.available: 0%%, imagefs.available: 0%%}
+imageGCHighThresholdPercent: 100
+localStorageCapacityIsolation: false
+`
+	// apiEndpoint lets pods reach the API server, which doesn't publish its own address here.
+	apiEndpoint = `apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: kubernetes, labels: {kubernetes.io/service-name: kubernetes}}
+addressType: IPv4
+endpoints: [{addresses: [%s]}]
+ports: [{name: https, port: %d}]
+`
+)
+
+// A Machine runs real pods on the host of the control plane, which can reach them and their services.
+// Logs may be called from any goroutine, and the other methods only from that of the test.
+type Machine struct {
+	plane *Plane
+	logs  string // the directory in which keepLogs links the pods' logs
+}
+
+// StartMachine starts containerd, a kubelet, the scheduler, kube-proxy and a CoreDNS that caches for 30 seconds.
+// It returns once pods can run. It needs what .ci/kubernetes checks and installs.
+func (p *Plane) StartMachine() *Machine {
+	p.tb.Helper()
+	m := &Machine{plane: p, logs: p.tb.TempDir()}
+	p.write("containerd.toml", fmt.Appendf(nil, containerdConfig, p.dir))
+	p.write("pods.conflist", []byte(networkConfig))
+	p.write("kubelet.yaml", fmt.Appendf(nil, kubeletConfig, p.dir, p.Addr.Addr()))
+	m.runScript()
+
+	newServer(p.tb, p.host, filepath.Join(p.programs, "kube-scheduler"),
+		"--kubeconfig="+p.adminFile, "--secure-port=0", "--leader-elect=false").start()
+	// The zeros keep kube-proxy from changing global settings.
+	newServer(p.tb, p.host, filepath.Join(p.programs, "kube-proxy"),
+		"--kubeconfig="+p.adminFile, "--hostname-override=machine", "--cluster-cidr="+podNetwork, "--oom-score-adj=0",
+		"--conntrack-max-per-core=0", "--conntrack-tcp-timeout-established=0",
+		"--conntrack-tcp-timeout-close-wait=0").start()
+	p.startDNS(30, "cache 30")
+
+	p.await(p.api, "the kubelet to be ready", m.checkReady)
+	m.run(`echo "$1" | kubectl create -f -`, fmt.Sprintf(apiEndpoint, p.Addr.Addr(), Port))
+	m.run(`kubectl taint node machine node.kubernetes.io/not-ready-`) // the controller for that doesn't run
+	m.LoadProgram(pauseImage, "github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane/pause")
+
+	var keeper sync.WaitGroup
+	keeper.Go(func() { m.keepLogs(p.tb.Context()) })
+	p.tb.Cleanup(keeper.Wait)
+	return m
+}
+
+// runScript starts machine.sh. Unlike the servers, it isn't killed with the test's process, because it has to
+// clean up. It notices the end of its standard input instead.
+func (m *Machine) runScript() {
+	p, log := m.plane, new(tail)
+	p.tb.Helper()
+	name := fmt.Sprint("cluster-e2e-", os.Getpid())
+	cmd := p.host.Command(context.Background(), "bash", "-c", machineScript,
+		"machine.sh", name, p.dir, p.programs, p.Addr.Addr().String())
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Stdout, cmd.Stderr = log, log
+	stdin, err := cmd.StdinPipe()
+	if err := errors.Join(err, cmd.Start()); err != nil {
+		p.tb.Fatal(err)
+	}
+
+	p.tb.Cleanup(func() {
+		if err := errors.Join(stdin.Close(), cmd.Wait()); err != nil {
+			p.tb.Errorf("machine.sh: %v", err)
+		}
+		if p.tb.Failed() {
+			p.tb.Logf("the end of the log of containerd and the kubelet:\n%s", log)
+		}
+	})
+}
+
+func (m *Machine) checkReady() error {
+	node, err := m.plane.client.CoreV1().Nodes().Get(context.Background(), "machine", metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+
+	isReady := func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	}
+	if !slices.ContainsFunc(node.Status.Conditions, isReady) {
+		return fmt.Errorf("its conditions are %v", node.Status.Conditions)
+	}
+	return nil
+}
+
+// run runs a script with arguments, which must succeed.
+func (m *Machine) run(script string, args ...string) {
+	p := m.plane
+	p.tb.Helper()
+	cmd := p.Shell(p.tb.Context(), "default", script)
+	cmd.Args = append(append(cmd.Args, "sh"), args...)
+	cmd.Env = append(cmd.Env, "CONTAINERD_NAMESPACE=k8s.io", "CONTAINERD_ADDRESS="+filepath.Join(p.dir, "containerd.sock"))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		p.tb.Fatalf("%s: %v\n%s", script, err, out)
+	}
+}
+
+// Load moves an image from Docker to the machine, where it gets another name. Both names have a tag.
+func (m *Machine) Load(name, fromDocker string) {
+	m.plane.tb.Helper()
+	m.run(`trap 'docker rmi "$2"' EXIT
+		docker save "$2" | ctr images import -
+		ctr images tag "docker.io/library/$2" "docker.io/library/$1"`, name, fromDocker)
+}
+
+// LoadProgram gives the machine an image that runs a Go package.
+func (m *Machine) LoadProgram(name, pkg string) {
+	tb := m.plane.tb
+	tb.Helper()
+	dir, temporary := tb.TempDir(), fmt.Sprintf("cluster-e2e-%d:latest", os.Getpid())
+	build := exec.CommandContext(tb.Context(), "go", "build", "-o", filepath.Join(dir, "program"), pkg)
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		tb.Fatalf("%s: %v\n%s", build, err, out)
+	}
+
+	m.run(`tar -cC "$1" program | docker import -c 'USER 65532' -c 'ENTRYPOINT ["/program"]' - "$2"`, dir, temporary)
+	m.Load(name, temporary)
+}
+
+// keepLogs links each log under a second name, because the kubelet removes it with its pod.
+func (m *Machine) keepLogs(ctx context.Context) {
+	look := time.NewTicker(250 * time.Millisecond)
+	defer look.Stop()
+	for ctx.Err() == nil {
+		// The paths are NAMESPACE_POD_UID/CONTAINER/RESTARTS.log.
+		root := filepath.Join(m.plane.dir, "pods")
+		paths, _ := fs.Glob(os.DirFS(root), "*/*/*.log")
+		for _, path := range paths {
+			// This fails for the logs that are linked already.
+			_ = os.Link(filepath.Join(root, path), filepath.Join(m.logs, strings.ReplaceAll(path, "/", "_")))
+		}
+		<-look.C
+	}
+}
+
+// Logs returns the lines of all pods that have run in a namespace, in the order of time. Each
+// has the name of its pod.
+func (m *Machine) Logs(namespace string) (lines []string, err error) {
+	paths, err := filepath.Glob(filepath.Join(m.logs, namespace+"_*"))
+	for _, path := range paths {
+		text, failure := os.ReadFile(path)
+		err = errors.Join(err, failure)
+		pod := strings.Split(filepath.Base(path), "_")[1]
+		for line := range strings.Lines(string(text)) {
+			when, rest, _ := strings.Cut(line, " ")
+			lines = append(lines, when+" "+pod+" "+rest)
+		}
+	}
+
+	slices.Sort(lines)
+	return lines, err
+}

@@ -1,0 +1,211 @@
+//go:build linux
+
+package kubernetes_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
+	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
+)
+
+const (
+	example      = "../../../../examples/kubernetes"
+	exampleImage = "cluster-example:latest"
+	roomsImage   = "rooms:latest"
+	replicas     = 3 // in the Deployment and in the StatefulSet
+
+	// The topology of the manifests, and the one that the README offers instead.
+	apiURL, dnsURL = "kubernetes:///web-nodes", "kubernetes-dns://web-nodes"
+
+	// scriptWithin limits a script. With cached DNS, a rollout may have to wait for each pod.
+	scriptWithin = 3 * time.Minute
+)
+
+// TestPods runs the manifests of examples/kubernetes in real pods. More than three scenarios at a time would
+// starve the pods on two cores, so .ci/kubernetes sets -parallel.
+func TestPods(t *testing.T) {
+	host := hosts.New(t, 1).Hosts[0]
+	plane := controlplane.Start(t, host)
+	machine := plane.StartMachine()
+
+	recipe := readme.Recipe(t, `## Kubernetes\n\n(?:.+\n)+\n((?:    .+\n)+)`)
+	if own := readme.Kubernetes(t, `(?s)## On Kubernetes(.*)`); !strings.Contains(own, recipe) {
+		t.Errorf("the example's README lacks these commands:\n%s", recipe)
+	}
+	build, deploy, _ := strings.Cut(recipe, "\n")
+	loadExample(t, machine, build)
+	machine.LoadProgram(roomsImage, "github.com/libcluster-go/cluster/examples/rooms")
+
+	for i, tt := range []struct {
+		name, topology string
+		test           func(*app)
+	}{
+		{"rooms with DNS", dnsURL, testRooms},
+		{"rooms with the API", apiURL, testRooms},
+		{"recipe", apiURL, testRecipe},
+		{"one cluster with the API", apiURL, testOneCluster},
+		{"one cluster with DNS", dnsURL, testOneCluster},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			a := &app{
+				T: t, host: host, plane: plane, machine: machine,
+				namespace: fmt.Sprint("app", i), topology: tt.topology, recipe: deploy,
+			}
+			t.Cleanup(a.remove)
+			a.shell("kubectl create namespace " + a.namespace)
+			tt.test(a)
+		})
+	}
+}
+
+// loadExample builds the image with the README's command, under a name that no user of this machine has.
+func loadExample(t *testing.T, machine *controlplane.Machine, build string) {
+	t.Helper()
+	defer os.RemoveAll(example + "/bin")
+	name := fmt.Sprintf("cluster-e2e-%d:example", os.Getpid())
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", strings.ReplaceAll(build, exampleImage, name))
+	cmd.Dir = example
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", cmd, err, out)
+	}
+	machine.Load(exampleImage, name)
+}
+
+// An app is the example's Deployment in a namespace of its own.
+type app struct {
+	*testing.T
+	host    *hosts.Host
+	plane   *controlplane.Plane
+	machine *controlplane.Machine
+
+	namespace, topology string
+	recipe              string // the README's commands that deploy it
+}
+
+// deploy runs the README's commands on a copy of the manifests, in which it has set the image and the topology.
+func (a *app) deploy(image string) {
+	a.Helper()
+	a.shell(fmt.Sprintf("cp -r manifests %[1]q; cd %[1]q; sed -i 's|%s|%s|; s|%s|%s|' manifests/deployment.yaml\n%s",
+		a.TempDir(), exampleImage, image, apiURL, a.topology, a.recipe))
+	a.awaitPods(replicas)
+}
+
+// shell runs a script in the example's directory, and returns its output. It must succeed.
+func (a *app) shell(script string) string {
+	a.Helper()
+	ctx, cancel := context.WithTimeout(a.Context(), scriptWithin)
+	defer cancel()
+	cmd := a.plane.Shell(ctx, a.namespace, script)
+	cmd.Dir, cmd.Env, cmd.WaitDelay = example, append(cmd.Env, "CLUSTER_SECRET="+secret), time.Second
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		a.Fatalf("%s: %v\n%s", script, err, out)
+	}
+	return string(out)
+}
+
+// pods returns the pods that exist. It may be called from any goroutine.
+func (a *app) pods() []corev1.Pod {
+	list, err := a.plane.Client().CoreV1().Pods(a.namespace).List(context.Background(), metav1.ListOptions{})
+	if err != nil {
+		a.Errorf("listing the pods: %v", err)
+		return nil
+	}
+	return list.Items
+}
+
+// inService reports whether a service would send new connections to a pod.
+func inService(pod corev1.Pod) bool {
+	return pod.DeletionTimestamp == nil && slices.ContainsFunc(pod.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+// awaitPods waits until exactly n pods exist, and all are in service.
+func (a *app) awaitPods(n int) {
+	a.Helper()
+	a.await(fmt.Sprint(n, " ready pods"), func() bool {
+		pods := a.pods()
+		return len(pods) == n && len(slices.DeleteFunc(pods, inService)) == 0
+	})
+}
+
+func (a *app) await(what string, met func() bool) {
+	a.Helper()
+	for deadline := time.Now().Add(scriptWithin); !met(); time.Sleep(250 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			a.Fatalf("waited %s for %s", scriptWithin, what)
+		}
+	}
+}
+
+// client returns a client that reaches pods and services. It never retries a POST.
+func (a *app) client(keepAlive bool) *http.Client {
+	c := &http.Client{
+		Timeout:   10 * time.Second,
+		Transport: &http.Transport{DialContext: a.host.Dial, DisableKeepAlives: !keepAlive},
+	}
+	a.Cleanup(c.CloseIdleConnections)
+	return c
+}
+
+// background runs functions until the returned function is called, or the test ends.
+func (a *app) background(all ...func(context.Context)) (stop func()) {
+	ctx, cancel := context.WithCancel(a.Context())
+	var running sync.WaitGroup
+	for _, f := range all {
+		running.Go(func() { f(ctx) })
+	}
+	a.Cleanup(running.Wait)
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// logged returns the lines of all past and present pods that contain a text.
+func (a *app) logged(text string) []string {
+	a.Helper()
+	lines, err := a.machine.Logs(a.namespace)
+	if err != nil {
+		a.Error(err)
+	}
+	return slices.DeleteFunc(lines, func(line string) bool { return !strings.Contains(line, text) })
+}
+
+// checkQuiet checks that no pod has ever logged a warning or an error.
+func (a *app) checkQuiet() {
+	a.Helper()
+	if len(a.logged(" INFO ")) == 0 {
+		a.Error("the logs are missing, or have another format")
+	}
+	if lines := append(a.logged(" WARN "), a.logged(" ERROR ")...); len(lines) > 0 {
+		a.Errorf("the pods of a healthy cluster have logged:\n%s", strings.Join(lines, ""))
+	}
+}
+
+// remove deletes the pods, which frees the CPU for other scenarios. After a failure, it shows their logs.
+func (a *app) remove() {
+	if a.Failed() {
+		a.Logf("the pods have logged:\n%s", strings.Join(a.logged(""), ""))
+	}
+	err := a.plane.Client().CoreV1().Namespaces().Delete(context.Background(), a.namespace, metav1.DeleteOptions{})
+	if err != nil {
+		a.Error(err)
+	}
+}

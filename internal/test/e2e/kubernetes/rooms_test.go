@@ -1,0 +1,91 @@
+//go:build linux
+
+package kubernetes_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	rollouts             = 10
+	idleRooms, busyRooms = 200, 10
+)
+
+// testRooms plays in examples/rooms through a service while its pods are replaced and scaled.
+func testRooms(a *app) {
+	a.deploy(roomsImage)
+	a.shell("kubectl expose deployment web --port=80 --target-port=http")
+	g := &game{app: a, url: "http://" + a.shell("kubectl get service web -o jsonpath={.spec.clusterIP}")}
+	client := a.client(false)
+	a.await("kube-proxy to serve "+g.url, func() bool { return get(client, g.url+"/debug/cluster/readyz", nil) })
+
+	for room := range idleRooms {
+		g.play(client, fmt.Sprint("idle", room), 1)
+	}
+	var players []func(context.Context)
+	for room := range busyRooms {
+		client := a.client(room%2 == 0) // a service moves only new connections, so both kinds can fail
+		players = append(players, func(ctx context.Context) {
+			for number := 1; ctx.Err() == nil && g.play(client, fmt.Sprint("busy", room), number); number++ {
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+	}
+	stop := a.background(players...)
+
+	began := time.Now()
+	for range rollouts {
+		a.shell("kubectl rollout restart deployment/web; kubectl rollout status deployment/web")
+	}
+	a.Logf("%d rollouts took %s", rollouts, time.Since(began).Round(time.Second))
+
+	// As the README says, a single replica needs another probe.
+	a.shell(`kubectl patch deployment web --type=json --patch '[{"op": "replace", "value": "/debug/cluster/readyz",
+			"path": "/spec/template/spec/containers/0/readinessProbe/httpGet/path"}]'
+		kubectl rollout status deployment/web`)
+	for _, n := range []int{1, 6, 2} {
+		a.shell(fmt.Sprint("kubectl scale deployment web --replicas=", n))
+		a.awaitPods(n)
+	}
+
+	stop()
+	for room := range idleRooms {
+		g.play(client, fmt.Sprint("idle", room), 2)
+	}
+	a.Logf("%d moves", g.moves.Load())
+	a.checkQuiet()
+}
+
+// A game is examples/rooms behind a service.
+type game struct {
+	*app
+	url   string
+	moves atomic.Int64
+}
+
+// play makes the given move of a room, and checks that the room remembers all earlier ones.
+func (g *game) play(client *http.Client, room string, number int) (ok bool) {
+	g.moves.Add(1)
+	response, err := client.Post(fmt.Sprintf("%s/rooms/%s/%d", g.url, room, number%2), "", nil)
+	if err != nil {
+		g.Errorf("%s: move %d in %s: %v", time.Now().Format(time.RFC3339Nano), number, room, err)
+		return false
+	}
+	defer response.Body.Close()
+
+	var after struct{ Moves int }
+	body, err := io.ReadAll(response.Body)
+	if err != nil || json.Unmarshal(body, &after) != nil || after.Moves != number {
+		g.Errorf("%s: move %d in %s: got %s, %s and %v",
+			time.Now().Format(time.RFC3339Nano), number, room, response.Status, strings.TrimSpace(string(body)), err)
+		return false
+	}
+	return true
+}
