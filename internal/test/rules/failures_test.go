@@ -232,7 +232,7 @@ func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
 		{"kept", withKeep, list("me:1", "b:1"), 10 * time.Second, 0},
 		{"cached", polled(list("me:1", "a:1", "gone:1")), polled(list("me:1", "b:1")), 40 * time.Second, 0},
 		{"cached hints", polled(hint("me:1", "a:1", "gone:1")), polled(hint("me:1", "b:1")), 40 * time.Second, 0},
-		{"listed for longer than a cache", polled(list("me:1", "a:1", "gone:1")), list("me:1", "b:1"), 2 * time.Minute, 2},
+		{"outlasts a cache", polled(list("me:1", "a:1", "gone:1")), list("me:1", "b:1"), 2 * time.Minute, 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inWorld(t, nodes("a:1", "b:1"), func(w *world) {

@@ -38,7 +38,8 @@ func testRecipe(a *app) {
 			a.Errorf("the doctor doesn't mention %s:\n%s", pod.Status.PodIP, report)
 		}
 	}
-	if now := a.shell("kubectl get secret web-secret -o jsonpath={.data.secret} | base64 -d"); strings.Contains(now, secret) {
+	now := a.shell("kubectl get secret web-secret -o jsonpath={.data.secret} | base64 -d")
+	if strings.Contains(now, secret) {
 		a.Errorf("the secret is %q, so the old one is still valid", now)
 	}
 

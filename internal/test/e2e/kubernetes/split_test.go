@@ -118,5 +118,8 @@ func get(client *http.Client, url string, result any) bool {
 		return false
 	}
 	defer response.Body.Close()
-	return response.StatusCode == http.StatusOK && (result == nil || json.NewDecoder(response.Body).Decode(result) == nil)
+	if response.StatusCode != http.StatusOK {
+		return false
+	}
+	return result == nil || json.NewDecoder(response.Body).Decode(result) == nil
 }

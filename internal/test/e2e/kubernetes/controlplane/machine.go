@@ -154,7 +154,7 @@ func (m *Machine) run(script string, args ...string) {
 	p.tb.Helper()
 	cmd := p.Shell(p.tb.Context(), "default", script)
 	cmd.Args = append(append(cmd.Args, "sh"), args...)
-	cmd.Env = append(cmd.Env, "CONTAINERD_NAMESPACE=k8s.io", "CONTAINERD_ADDRESS="+filepath.Join(p.dir, "containerd.sock"))
+	cmd.Env = append(cmd.Env, "CONTAINERD_NAMESPACE=k8s.io", "CONTAINERD_ADDRESS="+p.dir+"/containerd.sock")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		p.tb.Fatalf("%s: %v\n%s", script, err, out)
 	}

@@ -40,7 +40,7 @@ func newPKI(tb testing.TB, server net.IP) pki {
 	}
 	p.serverCert, p.serverKey = issue(&x509.Certificate{
 		Subject:     pkix.Name{CommonName: "kube-apiserver"},
-		IPAddresses: []net.IP{server, net.IPv4(127, 0, 0, 1), net.IPv4(10, 96, 0, 1)}, // the last is that of its service
+		IPAddresses: []net.IP{server, net.IPv4(127, 0, 0, 1), net.IPv4(10, 96, 0, 1)}, // the last is its service
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
 	p.adminCert, p.adminKey = issue(&x509.Certificate{
