@@ -87,7 +87,7 @@ func (s *space) timeJoin(members []*member, name string) (linkedAfter, toldAfter
 
 // testDeleted deletes two pods. One takes a long time to terminate, and must stay linked
 // until its process ends. The other is gone from the API immediately while its process keeps
-// running, and must be disconnected after the grace.
+// running, and must leave by itself after the grace.
 func testDeleted(s *space) {
 	s.grant(account, rule(slicesResource, "list", "watch"))
 	members := s.form(5, viaAPI())
@@ -110,8 +110,8 @@ func testDeleted(s *space) {
 		s.Errorf("the node of a deleted pod is disconnected after %s, want %s", took, grace)
 	}
 	for _, m := range rest {
-		if cuts := m.cuts(); cuts[len(cuts)-1].Cause != cluster.ErrRemoved.Error() {
-			s.Errorf("%s has lost its link with %s: %s; want %s", m.Node, stays.Node, cuts[len(cuts)-1].Cause, cluster.ErrRemoved)
+		if cuts := m.cuts(); cuts[len(cuts)-1].Cause != cluster.ErrLeft.Error() {
+			s.Errorf("%s has lost its link with %s: %s; want %s", m.Node, stays.Node, cuts[len(cuts)-1].Cause, cluster.ErrLeft)
 		}
 	}
 	checkNoLinkEnded(s.T, rest, ends.Node, stays.Node)

@@ -41,6 +41,7 @@ func (s *space) surviveOutage(outage func([]*member)) {
 	s.grant(account, rule(slicesResource, "list", "watch"))
 	members := s.form(5, viaAPI())
 	gone, rest := members[0], members[1:]
+	s.unbindToken(gone)
 	late := s.silent(members, "late", s.free[5])
 
 	outage(members)
@@ -109,6 +110,7 @@ func testRestored(s *space) {
 	s.grant(account, rule(slicesResource, "list", "watch"))
 	members := s.form(4, viaAPI())
 	gone, rest := members[0], members[1:]
+	s.unbindToken(gone)
 	late := s.silent(members, "late", s.free[5])
 	s.plane.Backup()
 	// Raise the versions with a pod that is linked already. The late one stays unready.
@@ -150,7 +152,7 @@ func testTokenRevoked(s *space) {
 	checkNoLinkEnded(s.T, members)
 
 	for _, m := range members {
-		s.write(filepath.Join(m.mount, corev1.ServiceAccountTokenKey), s.token(account, nil))
+		s.unbindToken(m)
 	}
 	awaitRecovery(members)
 	linked(members, late.Node)
@@ -174,6 +176,13 @@ func testRoleTaken(s *space) {
 	awaitRecovery(members)
 	linked(members, late.Node)
 	s.checkSettled(members, late)
+}
+
+// unbindToken gives a node a token that outlasts its pod. A node leaves only when its own source has dropped it,
+// so the node of a deleted pod must still be able to ask.
+func (s *space) unbindToken(m *member) {
+	s.Helper()
+	s.write(filepath.Join(m.mount, corev1.ServiceAccountTokenKey), s.token(account, nil))
 }
 
 // restartAPI ends all watches. Permissions are checked only when a watch begins.
