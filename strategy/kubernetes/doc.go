@@ -56,6 +56,9 @@
 // tries again with a backoff of up to 30 seconds. The token, the certificates and the
 // kubeconfig are read again each time, so they can rotate.
 //
+// A pod's token ends with the pod. So if a deleted pod keeps running and loses its watch, its node
+// doesn't learn that it was dropped. It stays a member until it stops, and its peers warn of that.
+//
 // When a watch ends, for whatever reason, everything is listed again up to a second
 // later, or up to three seconds if the watch was short. So nothing is missed if
 // the API server's data was restored from a backup meanwhile. The price is one list
