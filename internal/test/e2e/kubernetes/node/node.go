@@ -21,13 +21,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
-
-	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 )
 
 const statusEvery = 20 * time.Millisecond
