@@ -122,22 +122,49 @@ func (c contest) confirmed() bool {
 	return c.synced && !c.contested() && c.enough(hasAnswered)
 }
 
-// contenders returns the other members that offer each singleton.
-func contenders(records []transport.Record) map[string][]contender {
-	byName := map[string][]contender{}
-	for _, r := range records {
-		if r.Self || len(r.Offers) == 0 {
+// rivals are the other members that offer singletons. Their offers are sorted, so one pass over them finds
+// the contenders for all names.
+type rivals struct {
+	members []rival
+	found   []contender // reused by each call of contenders
+}
+
+type rival struct {
+	*transport.Record
+
+	seed   uint64
+	offers []transport.Offer // those that contenders hasn't passed yet
+}
+
+func rivalsIn(records []transport.Record) (all rivals) {
+	for i, r := range records {
+		if !r.Self && len(r.Offers) > 0 {
+			all.members = append(all.members, rival{&records[i], seedOf(r.Identity), r.Offers})
+		}
+	}
+	return all
+}
+
+// contenders returns the rivals that offer a singleton. It must be called with ascending names, and its
+// result is valid until the next call.
+func (all *rivals) contenders(name string) []contender {
+	all.found = all.found[:0]
+	key := hashKey(name)
+
+	for i := range all.members {
+		r := &all.members[i]
+		for len(r.offers) > 0 && r.offers[0].Name < name {
+			r.offers = r.offers[1:]
+		}
+		if len(r.offers) == 0 || r.offers[0].Name != name {
 			continue
 		}
 
-		seed := seedOf(r.Identity)
-		for _, o := range r.Offers {
-			c := contender{r.Instance, score(hashKey(o.Name), seed, 0), o.Stage, r.Linked, r.Redialling}
-			if c.stage == transport.Candidate && r.State != transport.Ready {
-				c.stage = transport.Offering
-			}
-			byName[o.Name] = append(byName[o.Name], c)
+		c := contender{r.Instance, score(key, r.seed, 0), r.offers[0].Stage, r.Linked, r.Redialling}
+		if c.stage == transport.Candidate && r.State != transport.Ready {
+			c.stage = transport.Offering
 		}
+		all.found = append(all.found, c)
 	}
-	return byName
+	return all.found
 }

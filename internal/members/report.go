@@ -84,8 +84,8 @@ func (t *Tracker) Singletons() []status.Singleton {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for i := range all {
-		if s := t.singletons[all[i].Name]; s != nil {
-			all[i].LastError = s.lastError
+		if at, ok := t.findSingleton(all[i].Name); ok {
+			all[i].LastError = t.singletons[at].lastError
 		}
 	}
 	return all

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
@@ -19,6 +20,9 @@ import (
 const (
 	// maxSingletons is how many offers an announcement carries.
 	maxSingletons = 1024
+
+	// singletonsPerMillisecond limits how often the tracker steps: 1,000 singletons make it pause for 40 ms.
+	singletonsPerMillisecond = 25
 
 	// settleTime is how long a node is eligible before it claims. Nodes that start together would
 	// otherwise each claim everything, and one of them would win it all.
@@ -88,19 +92,27 @@ func (t *Tracker) offer(s *singleton) (bool, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
+	at, taken := t.findSingleton(s.Name)
 	switch {
 	case t.conditions.stopping:
 		return false, nil
-	case t.singletons[s.Name] != nil:
+	case taken:
 		return false, errors.New("another call on this node has the same name; give each singleton its own")
 	case len(t.singletons) == maxSingletons:
 		return false, fmt.Errorf("this node has %d singletons, which is the maximum; let one of them do several jobs",
 			maxSingletons)
 	}
 
-	t.singletons[s.Name] = s
+	t.singletons = slices.Insert(t.singletons, at, s)
 	t.wakeUp()
 	return true, nil
+}
+
+// findSingleton returns the index that a name has or would have. The caller holds mu.
+func (t *Tracker) findSingleton(name string) (at int, found bool) {
+	return slices.BinarySearchFunc(t.singletons, name, func(s *singleton, name string) int {
+		return strings.Compare(s.Name, name)
+	})
 }
 
 // call runs the function once, and survives its panic.
@@ -148,44 +160,41 @@ func (t *Tracker) call(ctx context.Context, s *singleton) {
 
 // stepSingletons moves each singleton to its next stage, and returns the offers. The caller holds mu.
 func (t *Tracker) stepSingletons(c *clock, snapshot transport.Snapshot, ready bool) (offers []transport.Offer) {
+	// A node that is stopping keeps its offers, so that it still counts towards the MinMembers of its successors.
+	t.singletons = slices.DeleteFunc(t.singletons, func(s *singleton) bool {
+		if s.stage != transport.Running && (s.ctx.Err() != nil || t.conditions.stopping) {
+			s.release()
+		}
+		return s.returned && !t.conditions.stopping
+	})
 	if len(t.singletons) == 0 {
 		return nil
 	}
 
-	others, seed := contenders(snapshot.Records), seedOf(t.identity)
+	offers = make([]transport.Offer, 0, len(t.singletons))
+	rivals, seed := rivalsIn(snapshot.Records), seedOf(t.identity)
 	self := contender{}
 	if i := slices.IndexFunc(snapshot.Records, func(r transport.Record) bool { return r.Self }); i >= 0 {
 		self.instance = snapshot.Records[i].Instance
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(t.singletons)) {
-		s := t.singletons[name]
-		ended := s.ctx.Err() != nil
-		if s.stage != transport.Running && (ended || t.conditions.stopping) {
-			t.release(s)
+	for _, s := range t.singletons {
+		self.stage, self.score = s.stage, score(hashKey(s.Name), seed, 0)
+		situation := contest{
+			self: self, others: rivals.contenders(s.Name), minMembers: s.MinMembers, ready: ready && s.ctx.Err() == nil,
 		}
-		if t.singletons[name] == nil {
-			continue
-		}
-
-		self.stage, self.score = s.stage, score(hashKey(name), seed, 0)
-		situation := contest{self: self, others: others[name], minMembers: s.MinMembers, ready: ready && !ended}
 		t.advance(c, s, situation)
 		t.warnAbout(c, s, situation, snapshot.Records)
-		offers = append(offers, transport.Offer{Name: name, Stage: s.stage, MinMembers: s.MinMembers})
+		offers = append(offers, transport.Offer{Name: s.Name, Stage: s.stage, MinMembers: s.MinMembers})
 	}
 	return offers
 }
 
-// release lets a call of RunSingleton return. A node that is stopping keeps its offer, so that it still
-// counts towards the MinMembers of its successor.
-func (t *Tracker) release(s *singleton) {
+// release lets the call of RunSingleton return.
+func (s *singleton) release() {
 	if !s.returned {
 		s.returned = true
 		s.end <- nil
-	}
-	if !t.conditions.stopping {
-		delete(t.singletons, s.Name)
 	}
 }
 
@@ -282,8 +291,9 @@ func (t *Tracker) confirm(ctx context.Context) {
 // refuseNewOffers ends the calls whose offers the transport has refused. The caller holds mu.
 func (t *Tracker) refuseNewOffers(offers []transport.Offer, err error) {
 	for _, o := range offers {
-		if s := t.singletons[o.Name]; !s.announced && !s.returned {
-			delete(t.singletons, s.Name)
+		at, _ := t.findSingleton(o.Name)
+		if s := t.singletons[at]; !s.announced && !s.returned {
+			t.singletons = slices.Delete(t.singletons, at, at+1)
 			s.end <- err
 			t.wakeUp() // the rest of the announcement may work without it
 		}
@@ -294,11 +304,10 @@ func (t *Tracker) refuseNewOffers(offers []transport.Offer, err error) {
 func (t *Tracker) running() (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for name, s := range t.singletons {
+	for _, s := range t.singletons {
 		if s.stage == transport.Running {
-			names = append(names, name)
+			names = append(names, s.Name)
 		}
 	}
-	slices.Sort(names)
 	return names
 }

@@ -54,7 +54,7 @@ type Tracker struct {
 	conditions      conditions
 	readiness       Readiness
 	refuseLinks     bool
-	singletons      map[string]*singleton
+	singletons      []*singleton // sorted by name
 	syncing         bool
 	syncEnded       confirmation     // for the next step
 	lost            []transport.Node // peers that were lost while this node stopped its singletons
@@ -81,7 +81,7 @@ type cachedView struct {
 // New announces that this node is joining, and returns its tracker. The caller calls Run. The error
 // is that of a transport that refuses the roles.
 func New(c Config) (*Tracker, error) {
-	t := &Tracker{cfg: c, wake: make(chan struct{}, 1), singletons: map[string]*singleton{}}
+	t := &Tracker{cfg: c, wake: make(chan struct{}, 1)}
 	t.conditions.Joining = "the supervisor has not started"
 	t.readiness = t.conditions.readiness()
 	t.announced = transport.Announcement{State: t.readiness.State, Reason: t.readiness.Reason, Roles: c.Roles}
@@ -226,6 +226,9 @@ func (t *Tracker) Run(ctx context.Context) error {
 			due = timing.Due(time.Until(next))
 		}
 
+		// A step looks at every singleton, so with many of them, changes have to share a step.
+		timing.Sleep(loopCtx, time.Duration(len(t.announced.Offers)/singletonsPerMillisecond)*time.Millisecond)
+
 		select {
 		case <-t.wake:
 		case <-due:
@@ -244,7 +247,7 @@ func (t *Tracker) Run(ctx context.Context) error {
 func (t *Tracker) abandon() {
 	t.done.Store(true)
 	for _, s := range t.singletons {
-		t.release(s)
+		s.release()
 	}
 }
 
@@ -332,7 +335,8 @@ func (t *Tracker) announce(a transport.Announcement) {
 		return
 	}
 	for _, o := range a.Offers {
-		t.singletons[o.Name].announced = true
+		at, _ := t.findSingleton(o.Name)
+		t.singletons[at].announced = true
 	}
 }
 
