@@ -135,7 +135,7 @@ func (m *Mesh) sendError(op string, n transport.Node, err error) error {
 	return &NodeError{Op: op, Node: n, Err: err, notHandled: true}
 }
 
-func replyError(reply wire.Message) error {
+func replyError(reply link.Reply) error {
 	switch reply.Status {
 	case wire.StatusPanicked:
 		return ErrPanicked

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/signal"
@@ -18,9 +19,10 @@ import (
 // A Group counts what is running. Its methods may be called from any goroutine.
 type Group struct {
 	ended signal.Signal
+	own   atomic.Int64 // the mesh's own code, which has a goroutine for each request and so takes no lock
 
 	mu      sync.Mutex
-	running map[string]int // by name; the mesh's own code has none
+	running map[string]int // user code, by name
 }
 
 // New returns an empty group.
@@ -28,6 +30,13 @@ func New() *Group { return &Group{running: map[string]int{}} }
 
 // Add counts n calls as started, or as finished if n is negative. name is set only for user code.
 func (g *Group) Add(name string, n int) {
+	if name == "" {
+		if g.own.Add(int64(n)) == 0 {
+			g.ended.Ring()
+		}
+		return
+	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.running[name] += n
@@ -65,16 +74,16 @@ func (g *Group) Call(ctx context.Context, name string, f func() error) error {
 // Wait waits until nothing is running. After the timeout, it returns the names of the user code
 // that is still running.
 func (g *Group) Wait(timeout time.Duration) (busy []string) {
-	Await(context.Background(), &g.ended, timeout, func() bool {
+	idle := Await(context.Background(), &g.ended, timeout, func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		busy = slices.Sorted(maps.Keys(g.running))
-		return len(busy) == 0
+		return len(busy) == 0 && g.own.Load() == 0
 	})
-	if slices.Equal(busy, []string{""}) {
+	if !idle && len(busy) == 0 {
 		return []string{"a callback of Config.TLS, or the mesh itself"}
 	}
-	return slices.DeleteFunc(busy, func(name string) bool { return name == "" })
+	return busy
 }
 
 // Await calls ready now and whenever changed rings. It reports whether ready returned true

@@ -68,7 +68,7 @@ type Link struct {
 
 	mu             sync.Mutex
 	lastID         uint64
-	pending        map[uint64]chan wire.Message // requests that wait for a reply
+	pending        map[uint64]chan Reply // requests that wait for a reply
 	sent, received markers
 }
 
@@ -76,7 +76,7 @@ type Link struct {
 func New(o *Options, s *auth.Session) *Link { return newLink(o, s, false) }
 
 func newLink(o *Options, s *auth.Session, loopback bool) *Link {
-	l := &Link{Since: time.Now(), options: o, session: s, pending: map[uint64]chan wire.Message{}}
+	l := &Link{Since: time.Now(), options: o, session: s, pending: map[uint64]chan Reply{}}
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.maxMessage = s.Peer.Limits.MaxMessage
 	l.rtt.Store(int64(s.RTT))

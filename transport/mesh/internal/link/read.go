@@ -168,7 +168,7 @@ func (r *reader) deliver(t wire.Type, payload []byte, large *flow.Message) error
 	case t == wire.TypeReply:
 		item.Room.Release() // the data belongs to the caller now
 		if replies := r.link.unregister(item.ID); replies != nil {
-			replies <- wire.Message{Status: r.last.Status, Data: item.Data}
+			replies <- Reply{Status: r.last.Status, Data: item.Data}
 		}
 		return nil
 	case t == wire.TypeMessage && large == nil:

@@ -54,12 +54,18 @@ func (l *Link) CatchUp(key wire.Key) (done func() bool) {
 	return func() bool { return l.reads.Load() > before && !l.out.Credit.InUse(key) }
 }
 
+// A Reply is the answer to a request.
+type Reply struct {
+	Status wire.Status
+	Data   []byte
+}
+
 // Request sends a request and waits for its reply. If the request wasn't sent, it fails like Send.
 // Otherwise its error is the one given to Close, or the cause of ctx.
-func (l *Link) Request(ctx context.Context, m *wire.Message) (reply wire.Message, sent bool, err error) {
+func (l *Link) Request(ctx context.Context, m *wire.Message) (reply Reply, sent bool, err error) {
 	l.callers.Add(1)
 	defer l.leave()
-	replies := make(chan wire.Message, 1)
+	replies := make(chan Reply, 1)
 	id := l.register(replies)
 
 	m.ID, m.Depth = id, inbox.NextDepth(ctx)
@@ -95,7 +101,7 @@ func (l *Link) leave() {
 	}
 }
 
-func (l *Link) register(replies chan wire.Message) (id uint64) {
+func (l *Link) register(replies chan Reply) (id uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.lastID++
@@ -104,7 +110,7 @@ func (l *Link) register(replies chan wire.Message) (id uint64) {
 }
 
 // unregister ends a request, and returns its channel; nil if it has ended before.
-func (l *Link) unregister(id uint64) chan wire.Message {
+func (l *Link) unregister(id uint64) chan Reply {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	replies := l.pending[id]
