@@ -4,13 +4,13 @@ package bench
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"os"
+	"os/signal"
 	"runtime"
-	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -19,23 +19,27 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/memberlist"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"golang.org/x/sys/unix"
 )
 
-// seeds is how many nodes each supervisor lists. It learns of the others from its peers.
-const seeds = 10
+const (
+	// seeds is how many nodes each supervisor lists. It learns of the others from its peers.
+	seeds = 10
+	// joins is how many nodes join the formed cluster, one after the other.
+	joins = 3
+)
 
-// BenchmarkCluster forms a cluster of supervised nodes, and then measures what an idle
-// node costs. All nodes share one process.
+// BenchmarkCluster starts one process per node. It measures how they form a cluster, what an idle node
+// costs, and what each node pays when another one joins.
 func BenchmarkCluster(b *testing.B) {
 	for _, name := range []string{"mesh", "memberlist"} {
 		b.Run("system="+name, func(b *testing.B) {
 			sums := map[string]float64{"ns/op": 0}
 			for b.Loop() {
-				p := start(b, "cluster", clusterConfig{Transport: name, Nodes: *nodeCount, Idle: *idleTime})
-				for unit, value := range receive[map[string]float64](b, p) {
+				for unit, value := range measureCluster(b, name, *nodeCount) {
 					sums[unit] += value
 				}
-				p.Kill()
 			}
 
 			for unit, sum := range sums {
@@ -45,102 +49,207 @@ func BenchmarkCluster(b *testing.B) {
 	}
 }
 
-type clusterConfig struct {
-	Transport string
-	Nodes     int
-	Idle      time.Duration
-}
+// measureCluster returns its measurements by unit.
+func measureCluster(b *testing.B, transport string, size int) map[string]float64 {
+	b.Helper()
+	addrs, err := child.FreeAddrs(size + joins)
+	must(b, err)
 
-// runCluster reports its measurements by unit. The nodes end with the process.
-func runCluster(ctx context.Context, config clusterConfig) error {
-	memoryBefore := liveMemory()
-	began, cpuBefore := time.Now(), cpuTime()
-	if err := form(ctx, config); err != nil {
-		return err
+	var all members
+	defer func() { all.kill() }()
+	for _, addr := range addrs {
+		config := memberConfig{Transport: transport, Bind: addr, Hosts: addrs[:min(seeds, size)], Size: size}
+		all = append(all, start(b, "member", config))
 	}
-	formTime, formCPU := time.Since(began), cpuTime()-cpuBefore
+	all.reports(b)
+	first := all[:size]
 
-	// The nodes are still telling each other about the last links.
-	time.Sleep(config.Idle)
-	memory := liveMemory() - memoryBefore
-
-	cpuBefore = cpuTime()
-	bytesBefore, errBefore := loopbackBytes()
-	time.Sleep(config.Idle)
-	bytesAfter, errAfter := loopbackBytes()
-	if err := errors.Join(errBefore, errAfter); err != nil {
-		return err
-	}
-
-	nodeSeconds := float64(config.Nodes) * config.Idle.Seconds()
-	child.Report(map[string]float64{
-		"form-s":        formTime.Seconds(),
-		"form-cpu-s":    formCPU.Seconds(),
-		"idle-cpu-ms/s": milliseconds(cpuTime()-cpuBefore) / nodeSeconds,
-		"idle-kB/s":     (bytesAfter - bytesBefore) / 1000 / nodeSeconds,
-		"memory-kB":     memory / 1000 / float64(config.Nodes),
+	forming := first.cost(b, func() {
+		first.signal(b, startSignal)
+		first.reports(b)
 	})
-	return nil
+	time.Sleep(*idleTime) // the nodes are still telling each other about the last links
+	idle := first.cost(b, func() { time.Sleep(2 * *idleTime) })
+
+	joining := first.cost(b, func() {
+		for _, p := range all[size:] {
+			must(b, p.Signal(startSignal))
+			receive[memberReport](b, p)
+			time.Sleep(*idleTime / 2)
+		}
+	})
+
+	var lost, memory float64
+	first.signal(b, reportSignal)
+	for _, r := range first.reports(b) {
+		lost, memory = lost+float64(r.Lost), memory+r.Memory
+	}
+
+	idleShare := joining.seconds / idle.seconds // the nodes would have cost that much without the joins
+	return map[string]float64{
+		"form-s":        forming.seconds,
+		"form-cpu-ms":   forming.cpuMilliseconds,
+		"form-kB":       forming.kilobytes,
+		"lost-links":    lost,
+		"idle-cpu-ms/s": idle.cpuMilliseconds / idle.seconds,
+		"idle-kB/s":     idle.kilobytes / idle.seconds,
+		"memory-kB":     memory / 1000 / float64(size),
+		"join-cpu-ms":   (joining.cpuMilliseconds - idleShare*idle.cpuMilliseconds) / joins,
+		"join-kB":       (joining.kilobytes - idleShare*idle.kilobytes) / joins,
+	}
 }
 
-// form starts the nodes and waits until each is linked with all others.
-func form(ctx context.Context, config clusterConfig) error {
-	var transports []cluster.Transport
-	var hosts []string
-	for range config.Nodes {
-		t, err := listen(config.Transport)
-		if err != nil {
-			return err
-		}
-		transports = append(transports, t)
-		hosts = append(hosts, string(t.Self()))
-	}
+// members are processes that run runMember.
+type members []*child.Process
 
-	topologies := []cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: hosts[:min(seeds, len(hosts))]}}}
-	var supervisors []*cluster.Supervisor
-	for _, t := range transports {
-		sup, err := cluster.Start(ctx, topologies, cluster.WithTransport(t))
-		if err != nil {
-			return err
-		}
-		supervisors = append(supervisors, sup)
+func (m members) signal(tb testing.TB, s os.Signal) {
+	tb.Helper()
+	for _, p := range m {
+		must(tb, p.Signal(s))
 	}
-
-	forming, cancel := context.WithTimeout(ctx, timeout/2)
-	defer cancel()
-	for _, sup := range supervisors {
-		if err := sup.WaitMembers(forming, config.Nodes); err != nil {
-			return fmt.Errorf("after %s of CPU time: %w", cpuTime(), err)
-		}
-	}
-	return nil
 }
 
-func listen(transport string) (cluster.Transport, error) {
-	if transport == "memberlist" {
+// kill ends all members at once, so that none is busy with the loss of the others.
+func (m members) kill() {
+	for _, p := range m {
+		_ = p.Signal(os.Kill) // fails if it has ended already
+	}
+	for _, p := range m {
+		p.Kill()
+	}
+}
+
+// reports waits for the next report of each member.
+func (m members) reports(tb testing.TB) (all []memberReport) {
+	tb.Helper()
+	for _, p := range m {
+		all = append(all, receive[memberReport](tb, p))
+	}
+	return all
+}
+
+// A cost is the length of a period, and what the average member has used in it.
+type cost struct{ seconds, cpuMilliseconds, kilobytes float64 }
+
+// cost measures the period in which f runs.
+func (m members) cost(tb testing.TB, f func()) cost {
+	tb.Helper()
+	began, cpu, bytes := time.Now(), m.cpuTime(tb), loopbackBytes(tb)
+	f()
+
+	n := float64(len(m))
+	return cost{time.Since(began).Seconds(), milliseconds(m.cpuTime(tb)-cpu) / n, (loopbackBytes(tb) - bytes) / 1000 / n}
+}
+
+func (m members) cpuTime(tb testing.TB) (sum time.Duration) {
+	tb.Helper()
+	for _, p := range m {
+		var t unix.Timespec
+		clock := int32(^p.PID()<<3 | 2) // what clock_getcpuclockid(3) returns
+		must(tb, unix.ClockGettime(clock, &t))
+		sum += time.Duration(t.Nano())
+	}
+	return sum
+}
+
+// loopbackBytes returns the traffic of all processes on loopback, including IP headers.
+func loopbackBytes(tb testing.TB) float64 {
+	tb.Helper()
+	text, err := os.ReadFile("/sys/class/net/lo/statistics/tx_bytes")
+	must(tb, err)
+	bytes, err := strconv.ParseFloat(strings.TrimSpace(string(text)), 64)
+	must(tb, err)
+	return bytes
+}
+
+// The signals for a member.
+const (
+	startSignal  = syscall.SIGUSR1
+	reportSignal = syscall.SIGUSR2
+)
+
+type memberConfig struct {
+	Transport string
+	Bind      string
+	Hosts     []string
+	Size      int
+}
+
+type memberReport struct {
+	Lost   int64   // links
+	Memory float64 // bytes
+}
+
+// runMember sends three reports: when it waits for startSignal, when it has a link with each other node
+// and sees them all ready, and after reportSignal. Only the last one has values.
+func runMember(ctx context.Context, config memberConfig) error {
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, startSignal, reportSignal)
+	context.AfterFunc(ctx, func() { os.Exit(0) })
+	memoryBefore := liveMemory()
+	child.Report(memberReport{})
+	<-signals
+
+	t, err := listen(config)
+	if err != nil {
+		return err
+	}
+	topologies := []cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: config.Hosts}}}
+	sup, err := cluster.Start(ctx, topologies, cluster.WithTransport(t))
+	if err != nil {
+		return err
+	}
+
+	var lost atomic.Int64
+	<-followLinks(sup.Events(ctx), config.Size-1, &lost)
+	if err := sup.WaitMembers(ctx, config.Size); err != nil {
+		return err
+	}
+	child.Report(memberReport{})
+
+	<-signals
+	child.Report(memberReport{Lost: lost.Load(), Memory: liveMemory() - memoryBefore})
+	return sup.Wait()
+}
+
+// followLinks counts the links that are lost. It returns a channel that is closed once there are enough.
+func followLinks(events <-chan cluster.Event, enough int, lost *atomic.Int64) <-chan struct{} {
+	linked, reached := context.WithCancel(context.Background())
+	go func() {
+		defer reached()
+		var made int64
+		for event := range events {
+			switch event.(type) {
+			case cluster.NodeConnected:
+				made++
+			case cluster.NodeDisconnected:
+				lost.Add(1)
+			}
+			if made-lost.Load() >= int64(enough) {
+				reached()
+			}
+		}
+	}()
+	return linked.Done()
+}
+
+func listen(config memberConfig) (cluster.Transport, error) {
+	if config.Transport == "memberlist" {
+		port := cluster.Node(config.Bind).Port()
 		return memberlist.Listen(memberlist.Config{
 			Secrets:  []string{secret},
-			Settings: func(c *swim.Config) { c.BindAddr, c.BindPort = "127.0.0.1", 0 },
+			Settings: func(c *swim.Config) { c.BindAddr, c.BindPort = "127.0.0.1", port },
 		})
 	}
-	return listenMesh()
+	return mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: config.Bind})
 }
 
 // liveMemory returns the bytes of reachable objects and of stacks.
 func liveMemory() float64 {
-	runtime.GC()         // a sync.Pool survives one collection
-	debug.FreeOSMemory() // collects again, and leaves no background work for the idle period
+	runtime.GC()
+	runtime.GC() // a sync.Pool survives one collection
 
 	var stats runtime.MemStats
 	runtime.ReadMemStats(&stats)
 	return float64(stats.HeapAlloc + stats.StackInuse)
-}
-
-// loopbackBytes returns the traffic of all processes on loopback, including IP headers.
-func loopbackBytes() (float64, error) {
-	text, err := os.ReadFile("/sys/class/net/lo/statistics/tx_bytes")
-	if err != nil {
-		return 0, fmt.Errorf("measuring traffic: %w", err)
-	}
-	return strconv.ParseFloat(strings.TrimSpace(string(text)), 64)
 }

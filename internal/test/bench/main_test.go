@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 	child.Main("mesh subscriber", subscribeMesh)
 	child.Main("NATS subscriber", subscribeNATS)
 	child.Main("NATS server", serveNATS)
-	child.Main("cluster", runCluster)
+	child.Main("member", runMember)
 	child.Main("node", runNode)
 
 	m.Run()

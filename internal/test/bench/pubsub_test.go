@@ -5,6 +5,7 @@ package bench
 import (
 	"context"
 	"errors"
+	"log"
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
@@ -67,6 +68,8 @@ func subscribeMesh(ctx context.Context, _ struct{}) error {
 	var count counter
 	_, err = topics.Subscribe(subject, pubsub.Subscriber{
 		Message: func(_ context.Context, msg pubsub.Message) { count.handle(msg.Data) },
+		// The end of the batch may be among the skipped messages, so the benchmark would wait in vain.
+		Gap: func(pubsub.Gap) { log.Fatal("this subscriber was skipped; the machine has probably paused for 100 ms") },
 	})
 	if err != nil {
 		return err

@@ -18,7 +18,7 @@ const ours = "mesh"
 const rate = "msgs/s"
 
 func allRows(nodes int) []row {
-	cluster := fmt.Sprintf("%d nodes: ", nodes)
+	cluster := fmt.Sprintf("%d processes: ", nodes)
 
 	return []row{
 		{"requests, 1 caller", "Requests/1-caller", rate, "/s", "gRPC"},
@@ -38,6 +38,9 @@ func allRows(nodes int) []row {
 		{"owner of a key, 100 nodes", "Owner/100-nodes", "ns/op", " ns", "ckit"},
 		{"keys of the fullest of 10 owners", "Balance", "max/mean", " × mean", "ckit"},
 		{cluster + "time to form", "Cluster", "form-s", " s", "memberlist"},
+		{cluster + "links lost", "Cluster", "lost-links", "", ""},
+		{cluster + "CPU per node for a join", "Cluster", "join-cpu-ms", " ms", ""},
+		{cluster + "traffic per node for a join", "Cluster", "join-kB", " kB", ""},
 		{cluster + "CPU per idle node", "Cluster", "idle-cpu-ms/s", " ms/s", "memberlist"},
 		{cluster + "traffic per idle node", "Cluster", "idle-kB/s", " kB/s", "memberlist"},
 		{cluster + "memory per idle node", "Cluster", "memory-kB", " kB", "memberlist"},
