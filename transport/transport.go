@@ -104,7 +104,7 @@ type Agreement struct {
 
 	// Apart returns the pairs of nodes that aren't linked with each other, sorted. Pairs with this
 	// node are included. The list is bounded and may be incomplete. Apart is never nil, may be called
-	// from any goroutine, and may take more than linear time.
+	// from any goroutine, and may take more than linear time. Its result may be newer than the snapshot.
 	Apart func() []Pair
 }
 

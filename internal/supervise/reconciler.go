@@ -3,6 +3,7 @@ package supervise
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -85,8 +86,9 @@ func (r *reconciler) run(ctx context.Context) {
 			return
 		}
 
-		for _, d := range actions.Connect {
-			r.connect(ctx, d)
+		// If all nodes dialled in the same order, they would all wait for the same one.
+		for _, i := range rand.Perm(len(actions.Connect)) {
+			r.connect(ctx, actions.Connect[i])
 		}
 		for _, n := range actions.Disconnect {
 			r.disconnect(ctx, n)

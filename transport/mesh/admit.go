@@ -137,6 +137,11 @@ func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Pee
 		return nil // the decider sends a hello only after giving up the old link
 	}
 
+	// Both sides have dialled at once. A ping would prove nothing, because a busy peer may not answer in time.
+	if old.Link.Since.After(s.Began) && old.SameNode(s.Peer) {
+		return refuse(codeDuplicate, "another connection between the two was faster")
+	}
+
 	alive, err := old.Link.Probe(ctx)
 	// To a dialler, silence proves nothing: an outage may have begun during this handshake.
 	mayRecover := s.Dialled && old.SameNode(s.Peer) && !old.Link.Closed()

@@ -38,6 +38,8 @@ func Advice(err error) string {
 		return "a certificate was refused: check its authority, its names and its dates"
 	case code != codeNone:
 		return "the network and the secret are fine, but one of the two nodes refuses the link: the error has its reason"
+	case errors.Is(err, socket.ErrBusy):
+		return "this node had many others to dial first: if that lasts, give it more CPU, or list fewer dead hosts"
 	case dialing && op.Timeout():
 		return "the host is down, or a firewall drops the packets: allow TCP to that port from every node"
 	case socket.Is(err, syscall.EHOSTUNREACH) || socket.Is(err, syscall.ENETUNREACH):

@@ -31,6 +31,8 @@ const balancerDials = 4
 // [RefusedError], a network error or another failure of the handshake (see [Advice]),
 // [transport.ErrSelf] if n leads back here, or [transport.ErrPartial] if only some of a
 // name's addresses are linked. For localhost, one of the two addresses is enough.
+//
+// If the deadline of ctx passes when the handshake is nearly over, the link may still come up.
 func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
 	return m.whileOpen(ctx, "connect", n, func(ctx context.Context) error {
 		n, err := transport.ParseNode(string(n))
@@ -117,9 +119,17 @@ func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
 		return transport.ErrSelf
 	}
+
+	dialled := false
 	if m.peerAt(t.Addr) == nil {
-		defer m.dialer.Wait(ctx, t.Addr, socket.DialsFirst(m.Self().Addr(), t.Addr))()
+		switch done, err := m.dialer.Wait(ctx, t.Addr, socket.DialsFirst(m.Self().Addr(), t.Addr)); {
+		case err == nil:
+			defer func() { done(dialled) }()
+		case m.peerAt(t.Addr) == nil: // unless the other side has dialled meanwhile
+			return err
+		}
 	}
+
 	// The loop ends once a peer advertises the address. A dial that reaches a known node that
 	// doesn't advertise it may have gone through a load balancer, so it is repeated.
 	result := transport.ErrSelf // unless one of them reaches another node
@@ -136,6 +146,7 @@ func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 				result = m.found(t, p)
 			}
 		default:
+			dialled = err == nil
 			return err
 		}
 	}
@@ -157,36 +168,49 @@ func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
 }
 
 // dialLink tries once to make a link. It returns the session if a member has answered.
-func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (answered *auth.Session, err error) {
-	err = m.dial(ctx, t, auth.Link, func(ctx context.Context, s *auth.Session) error {
-		answered = s
-		m.dialer.Handshakes.Add(1)
-		self := m.hello(s.Raw, auth.Link)
-		defer m.releaseSlot(s)
-
-		refusal := m.approve(ctx, s, t)
-		if codeOf(refusal) == CodeCluster {
-			// Ask anyway, so that the acceptor can log both names, too.
-			if err := s.AskForLink(self); err != nil {
-				return err
-			}
-		}
-		if refusal != nil {
-			return refusal
-		}
-
-		// Our hello makes a link on the other side. If the welcome can't be back in time, that link
-		// would only come up and go down again.
-		if endsWithin(ctx, s.RTT+s.RTT/4) {
-			<-ctx.Done()
-			return context.Cause(ctx)
-		}
-		if err := s.AskForLink(self); err != nil {
-			return err
-		}
-		return m.admit(s, t)
+//
+// Our hello makes a link on the other side, which would be lost if we then gave up. So once a member has
+// answered, the handshake goes on in the background if the deadline of ctx passes.
+func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, error) {
+	var answered atomic.Pointer[auth.Session]
+	result := make(chan error, 1)
+	m.tasks.Go(func() {
+		result <- m.dial(ctx, t, auth.Link, func(ctx context.Context, s *auth.Session) error {
+			answered.Store(s)
+			return m.askForLink(ctx, s, t)
+		})
 	})
-	return answered, err
+
+	var err error
+	select {
+	case err = <-result:
+	case <-ctx.Done():
+		if answered.Load() != nil && expired(ctx) {
+			return nil, fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx))
+		}
+		err = <-result // comes immediately, and says more
+	}
+	return answered.Load(), err
+}
+
+// askForLink is the dialler's second half of the handshake.
+func (m *Mesh) askForLink(ctx context.Context, s *auth.Session, t socket.Target) error {
+	m.dialer.Handshakes.Add(1)
+	self := m.hello(s.Raw, auth.Link)
+	defer m.releaseSlot(s)
+
+	// A node of another cluster is asked anyway, so that it can log both names, too.
+	refusal := m.approve(ctx, s, t)
+	if refusal != nil && codeOf(refusal) != CodeCluster {
+		return refusal
+	}
+	if err := s.AskForLink(self); err != nil {
+		return err
+	}
+	if refusal != nil {
+		return refusal
+	}
+	return m.admit(s, t)
 }
 
 // dial connects and authenticates, trying each secret in turn. Then finish does the rest of the
@@ -200,12 +224,16 @@ func (m *Mesh) dial(ctx context.Context, t socket.Target, kind auth.Kind, finish
 	return err
 }
 
-func (m *Mesh) dialWith(ctx context.Context, t socket.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error) error {
+// dialWith is dial with one secret.
+func (m *Mesh) dialWith(
+	ctx context.Context, t socket.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error,
+) error {
 	// The dial has a real deadline, so that package net reports a timeout and not a cancellation.
 	dialCtx, cancel := context.WithTimeoutCause(ctx, m.cfg.HandshakeTimeout, ErrHandshakeTime)
 	defer cancel()
-	ctx, timer := m.timeHandshake(ctx)
+	handshake, timer := m.timeHandshake(m.ctx)
 	defer timer.stop()
+	defer timer.follow(ctx)()
 
 	conn, timedOut, err := m.dialer.Dial(dialCtx, t.Addr)
 	if err != nil {
@@ -215,16 +243,23 @@ func (m *Mesh) dialWith(ctx context.Context, t socket.Target, kind auth.Kind, ke
 	timer.allowFor(timer.elapsed())
 
 	began := time.Now()
-	s, err := m.auth.Client(ctx, socket.NewConn(ctx, conn), kind, t.Name.Host(), key)
-	if err == nil {
-		timer.allowFor(s.RTT) // a proxy nearby may have answered the dial
-		err = finish(ctx, s)
-	} else if timer.stalled(ctx, time.Since(began)) {
+	s, err := m.auth.Client(handshake, socket.NewConn(handshake, conn), kind, t.Name.Host(), key)
+	if err != nil && timer.stalled(ctx, time.Since(began)) {
 		timedOut()
-		return fmt.Errorf("%w (the node may be frozen, or the path may lose long packets: check the MTU)", abort(ctx, conn, nil, err))
+		return fmt.Errorf("%w (the node may be frozen, or the path may lose long packets: check the MTU)",
+			abort(handshake, conn, nil, err))
 	}
 	if err != nil {
-		return abort(ctx, conn, s, err)
+		return abort(handshake, conn, s, err)
+	}
+
+	timer.allowFor(s.RTT)                          // a proxy nearby may have answered the dial
+	timer.ignoresDeadline.Store(kind == auth.Link) // see dialLink
+	if ctx.Err() != nil {
+		return abort(ctx, conn, s, ctx.Err())
+	}
+	if err := finish(handshake, s); err != nil {
+		return abort(handshake, conn, s, err)
 	}
 	return nil
 }

@@ -100,7 +100,7 @@ func (m *Mesh) tickWhileDraining(interval time.Duration) {
 			m.tickCredit(interval)
 			m.mu.Unlock()
 		case <-m.view.Timer.C:
-			m.updatePeers()
+			m.changeView(m.view.Flush)
 		case <-m.links.Inbox.Done():
 			return
 		}

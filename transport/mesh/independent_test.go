@@ -100,12 +100,12 @@ func TestIndependentImplementation(t *testing.T) {
 	connect(t, listen(t, nil), m)
 	s := dialSpecClient(t, m)
 	s.link()
-	s.send(24, strings.Repeat("\x00", 16)+"\x00\x00\x00\x01"+"newer") // a different digest, one link, and an unknown field
-	if digest := s.receive(24); digest[16:] != "\x00\x00\x00\x02" {
-		t.Errorf("got digest %q, want a link count of 2", digest)
-	}
+	s.send(24, strings.Repeat("\x00", 16)+"newer") // a different digest, and an unknown field
 	if peers := s.receive(11); !strings.Contains(peers, "\x00\x10stranger@h:65535") {
 		t.Errorf("got peers %q, want a list that includes the client", peers)
+	}
+	if digest := s.receive(24); len(digest) != 16 {
+		t.Errorf("got digest %q, want 16 bytes", digest)
 	}
 
 	s.send(99, "unknown frame type")

@@ -198,22 +198,12 @@ func (m *Mesh) checkAgreement() {
 	switch diverged, changed := m.view.Check(m.cfg.DivergedAfter); {
 	case !changed:
 	case diverged:
-		apart, differ := m.view.Agreement().Apart(), m.view.Differ()
+		apart, differ := m.view.Apart(), m.view.Differ()
 		m.log.Warn("the nodes don't agree about which of them are linked",
 			"apart", apart[:min(len(apart), most)], "differ", differ[:min(len(differ), most)])
 	case len(m.peers.ByID) > 0: // a node without peers agrees trivially
 		m.log.Info("the nodes agree again about which of them are linked")
 	}
-}
-
-// updatePeers sends the peers what has changed about this node's links and record.
-func (m *Mesh) updatePeers() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.dialer.Busy() && m.view.Schedule() {
-		return // more links are about to come up
-	}
-	m.view.Flush()
 }
 
 // changeView calls f with mu held, and reports what it has changed.

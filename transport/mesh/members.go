@@ -33,9 +33,11 @@ func (m *Mesh) Snapshot() transport.Snapshot {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	agreement := &transport.Agreement{Apart: func() []transport.Pair { return locked(m, m.view.Apart) }}
+	agreement.Agreed, agreement.Diverged = m.view.Agreement()
 	return transport.Snapshot{
 		Self: m.Self(), Links: m.peers.Links(), Ended: m.peers.Ended(), Records: m.view.Records(),
-		Agreement: m.view.Agreement(), Traffic: new(m.traffic()), DownAfter: m.cfg.DownAfter, Origin: m,
+		Agreement: agreement, Traffic: new(m.traffic()), DownAfter: m.cfg.DownAfter, Origin: m,
 	}
 }
 
@@ -108,12 +110,13 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 		return nil
 	}
 	record.Meta = old.Meta
-	m.setRecord(record)
 
 	// If a digest is already scheduled, the end of joining is sent with it. Hurrying would send
 	// that digest while links are still changing, and another would have to follow.
 	joins := old.Identity == "" && old.State == transport.NotReady && a.State == transport.Ready
-	if !joins || !m.view.Scheduled() {
+	canWait := joins && m.view.Scheduled()
+	m.setRecord(record)
+	if !canWait {
 		m.view.Hurry()
 	}
 	return nil
@@ -153,7 +156,7 @@ func (m *Mesh) Sync(ctx context.Context) (answered []string, err error) {
 	return answered, context.Cause(m.ctx) // a closed mesh has no peers to wait for
 }
 
-// setRecord replaces this node's record. The caller holds mu, and schedules sending it.
+// setRecord replaces this node's record. The caller holds mu.
 func (m *Mesh) setRecord(record wire.Record) {
 	self := *m.self.Load()
 	record.Revision = self.Revision + 1

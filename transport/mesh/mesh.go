@@ -215,7 +215,7 @@ func (m *Mesh) watchLinks() {
 			m.checkLinks(interval)
 			m.tickTopics()
 		case <-m.view.Timer.C:
-			m.updatePeers()
+			m.changeView(m.view.Flush)
 		case <-m.view.RedialTimer.C:
 			m.changeView(m.view.ExpireRedials)
 		case <-m.ctx.Done():
@@ -296,7 +296,6 @@ func (m *Mesh) SetMeta(meta map[string]string) error {
 
 	record.Meta = maps.Clone(meta)
 	m.setRecord(record)
-	m.view.Schedule()
 	return nil
 }
 

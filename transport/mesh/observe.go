@@ -143,7 +143,9 @@ func readLinks(s *auth.Session) ([]transport.Link, error) {
 	nodes, err := wire.DecodeNodes(payload, math.MaxInt)
 	var links []transport.Link
 	for id, n := range nodes {
-		links = append(links, transport.Link{Node: n, Instance: id.String()})
+		if n != "" {
+			links = append(links, transport.Link{Node: n, Instance: id.String()})
+		}
 	}
 	slices.SortFunc(links, func(a, b transport.Link) int { return cmp.Compare(a.Node, b.Node) })
 	return links, err

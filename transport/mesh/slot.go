@@ -51,7 +51,9 @@ func (m *Mesh) takeSlot(s *auth.Session, dead *peers.Peer) error {
 		return refuse(codeDuplicate, "another connection between the two was faster")
 	}
 
-	m.slots[id] = slot{owner: s, expires: time.Now().Add(link.ExtendTimeout(slotTime, s.RTT))}
+	// The time that this handshake has needed so far shows how far away or how busy the peer is.
+	pace := max(s.RTT, time.Since(s.Began)/2)
+	m.slots[id] = slot{owner: s, expires: time.Now().Add(link.ExtendTimeout(slotTime, pace))}
 	return nil
 }
 

@@ -174,7 +174,7 @@ func TestDocsSpecTimes(t *testing.T) {
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
 		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime,
 		"jam": flow.JamTime, "unlinked": topics.UnlinkedTime,
-		"redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "list": view.ListTime,
+		"redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "pause": view.PauseTime,
 	} {
 		code[name] = int64(d)
 	}

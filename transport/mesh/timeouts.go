@@ -2,6 +2,8 @@ package mesh
 
 import (
 	"context"
+	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
@@ -15,6 +17,8 @@ type handshakeTimer struct {
 	base, limit time.Duration
 	timer       *time.Timer
 	cancel      context.CancelCauseFunc
+
+	ignoresDeadline atomic.Bool // see follow
 }
 
 // timeHandshake returns a context that ends with ErrHandshakeTime. The caller stops the timer.
@@ -23,6 +27,16 @@ func (m *Mesh) timeHandshake(ctx context.Context) (context.Context, *handshakeTi
 	base := m.cfg.HandshakeTimeout
 	timer := time.AfterFunc(base, func() { cancel(ErrHandshakeTime) })
 	return ctx, &handshakeTimer{began: time.Now(), base: base, limit: base, timer: timer, cancel: cancel}
+}
+
+// follow ends the handshake when the dialler's context ends, until stop is called. Once ignoresDeadline is
+// set, only a cancellation does that.
+func (h *handshakeTimer) follow(ctx context.Context) (stop func() bool) {
+	return context.AfterFunc(ctx, func() {
+		if !h.ignoresDeadline.Load() || !expired(ctx) {
+			h.cancel(context.Cause(ctx))
+		}
+	})
 }
 
 func (h *handshakeTimer) elapsed() time.Duration { return time.Since(h.began) }
@@ -48,11 +62,8 @@ func (h *handshakeTimer) stop() {
 	h.cancel(nil)
 }
 
-// endsWithin reports whether the deadline of ctx is less than d away.
-func endsWithin(ctx context.Context, d time.Duration) bool {
-	deadline, ok := ctx.Deadline()
-	return ok && time.Until(deadline) < d
-}
+// expired reports whether ctx has ended because of its deadline.
+func expired(ctx context.Context) bool { return errors.Is(ctx.Err(), context.DeadlineExceeded) }
 
 // longestOutage is the silence after which the mesh has ended a peer's link and streams itself.
 func (m *Mesh) longestOutage() time.Duration {

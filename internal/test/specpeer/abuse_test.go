@@ -223,7 +223,7 @@ func TestMemberWithTwoNames(t *testing.T) {
 		moved := &Peer{Config: Config{Instance: strings.Repeat("m", 16)}}
 		peers := []*Peer{join(t, c, Config{Node: "a@10.0.1.1:4370"}), join(t, c, Config{Node: "b@10.0.1.2:4370"})}
 		for i, p := range peers {
-			p.SendAll(Digest, strings.Repeat("x", 16)+U32(1))
+			p.SendAll(Digest, strings.Repeat("x", 16))
 			p.SendAll(Peers, List(moved.Instance+String(fmt.Sprintf("10.9.0.%d:4370", 1+i))))
 		}
 		synctest.Wait()
@@ -247,8 +247,8 @@ func TestInventedMembers(t *testing.T) {
 				fmt.Sprintf("%16d", i)+String(fmt.Sprintf("ghost@10.9.%d.%d:4370", i/250, 1+i%250)),
 			)
 		}
-		p.SendAll(Digest, strings.Repeat("x", 16)+U32(len(entries)))
-		p.SendAll(Peers, List(entries...))
+		p.SendAll(Peers, List(entries[:len(entries)/2]...))
+		p.SendAll(Peers, List(entries[len(entries)/2:]...))
 
 		large := Block(forge(0, "") + strings.Repeat("x", 190<<10))
 		for _, entry := range entries[:2*maxPeers] {
@@ -256,8 +256,8 @@ func TestInventedMembers(t *testing.T) {
 			synctest.Wait()
 		}
 
-		if got := len(c.Node(0).Mesh().Snapshot().Records); got != 4+maxPeers+1 {
-			t.Errorf("got %d members; want the 4 real ones, and as many as one list may have", got)
+		if got := len(c.Node(0).Mesh().Snapshot().Records); got != maxPeers+1 {
+			t.Errorf("got %d members; want as many as one list may have", got)
 		}
 	})
 }
@@ -293,7 +293,7 @@ func TestLongTexts(t *testing.T) {
 	abuse(t, 0, func(t *testing.T, _ *meshtest.Cluster, p *Peer) {
 		t.Helper()
 		for range 5 {
-			p.SendAll(Digest, strings.Repeat("x", 16)+U32(1))
+			p.SendAll(Digest, strings.Repeat("x", 16))
 			links := p.SendAll(Peers, List(strings.Repeat("x", 16)+String(strings.Repeat("\x1b", 60_000))))
 			if synctest.Wait(); links == 0 {
 				t.Fatal("setup: the peer has no links")

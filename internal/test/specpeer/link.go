@@ -21,7 +21,7 @@ type link struct {
 	relays map[string]string // records by instance
 
 	sentRecord, sentDigest string
-	sentList               bool
+	sentList               map[string]string
 	sentRelays             map[string]uint64
 	asked, answered        uint64 // rounds of this node's syncs
 

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"hash/fnv"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -39,15 +38,10 @@ func (p *Peer) takeNews(l *link, kind int, r *reader) {
 	switch kind {
 	case Digest:
 		l.digest, p.records[l.instance] = r.take(16), l.record
-		if list, digest := p.ownList(); digest == l.digest {
-			l.setList(list)
-		}
 	case Peers:
-		list := map[string]string{}
 		for _, entry := range r.list() {
-			list[entry[:16]] = (&reader{entry[16:]}).string()
+			l.setEntry(entry[:16], (&reader{entry[16:]}).string())
 		}
-		l.setList(list)
 	case Relay:
 		if instance := r.take(16); l.list[instance] != "" {
 			l.relays[instance] = r.block()
@@ -64,9 +58,15 @@ func (p *Peer) takeNews(l *link, kind int, r *reader) {
 	}
 }
 
-func (l *link) setList(list map[string]string) {
-	l.list = list
-	maps.DeleteFunc(l.relays, func(instance, _ string) bool { return list[instance] == "" })
+func (l *link) setEntry(instance, node string) {
+	if l.list == nil {
+		l.list = map[string]string{}
+	}
+	l.list[instance] = node
+	if node == "" {
+		delete(l.list, instance)
+		delete(l.relays, instance)
+	}
 }
 
 // update sends the frames that are due. known has the revisions from a sync, or is nil without one.
@@ -76,25 +76,22 @@ func (p *Peer) update(l *link, known map[string]uint64) {
 		l.send(Record, p.record)
 	}
 
-	list, digest := p.ownList()
-	if l.sentDigest != digest {
-		l.sentDigest, l.sentList = digest, false
-		l.send(Digest, digest+U32(len(p.links))+p.Growth)
-	}
-	if l.digest == digest {
-		l.setList(list)
-	}
-	if known == nil && (l.digest == digest || l.digest == "") {
-		return
-	}
-
-	if !l.sentList {
-		var entries []string
-		for instance, node := range list {
-			entries = append(entries, instance+String(node)+p.Growth)
+	if list, digest := p.ownList(); l.sentDigest != digest {
+		var changes []string
+		for instance := range l.sentList {
+			if list[instance] == "" {
+				changes = append(changes, instance+String("")+p.Growth)
+			}
 		}
-		l.sentList = true
-		l.send(Peers, List(entries...)+p.Growth)
+		for instance, node := range list {
+			if l.sentList[instance] != node {
+				changes = append(changes, instance+String(node)+p.Growth)
+			}
+		}
+
+		l.sentList, l.sentDigest = list, digest
+		l.send(Peers, List(changes...)+p.Growth)
+		l.send(Digest, digest+p.Growth)
 	}
 
 	for instance := range p.links {

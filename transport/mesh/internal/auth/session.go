@@ -70,6 +70,7 @@ type Session struct {
 	Raw     *socket.Conn
 	Kind    Kind
 	Dialled bool
+	Began   time.Time
 	Peer    *wire.Hello   // the acceptor has it after ReadHello
 	Sent    *wire.Hello   // what the peer knows about this node; the dialler has it after AskForLink
 	RTT     time.Duration // how long the first Expect took
@@ -92,7 +93,7 @@ type Session struct {
 // Client runs the dialler's side of the handshake with one of Keys. The acceptor's certificate must
 // be valid for host.
 func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind, host string, key []byte) (*Session, error) {
-	s := &Session{Conn: raw, Raw: raw, Dialled: true, auth: a, key: key}
+	s := &Session{Conn: raw, Raw: raw, Dialled: true, Began: time.Now(), auth: a, key: key}
 	config := a.tls
 	if a.certificates && config.ServerName == "" {
 		config = config.Clone()
@@ -121,7 +122,7 @@ func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind,
 // Server runs the acceptor's side of the handshake. It calls hello once the dialler has
 // authenticated.
 func (a *Authenticator) Server(ctx context.Context, raw *socket.Conn, hello func(Kind) *wire.Hello) (*Session, error) {
-	s := &Session{Conn: raw, Raw: raw, auth: a}
+	s := &Session{Conn: raw, Raw: raw, Began: time.Now(), auth: a}
 	if err := s.secure(ctx, tls.Server, a.tls); err != nil {
 		return nil, err
 	}

@@ -66,9 +66,14 @@ func DialsFirst(self, other string) bool {
 	return bytes.Compare(a[:], b[:]) < 0
 }
 
-// Wait returns when a dial of addr may begin, or soon after ctx is done. first is the result of
-// DialsFirst. The caller calls done when the dial is over.
-func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func()) {
+// ErrBusy means that a dial wasn't begun, because its turn came too late for its deadline.
+var ErrBusy = fmt.Errorf("mesh: this node was busy dialling others: %w", context.DeadlineExceeded)
+
+// Wait returns when a dial of addr may begin. first is the result of DialsFirst. Unless Wait fails, the
+// caller calls done when the dial is over, and says whether the dial has made a link.
+//
+// Wait fails with ErrBusy if the dial would probably not end before the deadline of ctx.
+func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func(linked bool), err error) {
 	d.paced.Store(d.active.Add(1) > MaxUnpaced)
 
 	// Let the dials that are due together be counted before any of them goes ahead.
@@ -77,21 +82,24 @@ func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func()
 		time.Sleep(gatherTime)
 	}
 	if !d.paced.Load() {
-		return func() { d.active.Add(-1) }
+		return func(bool) { d.active.Add(-1) }, nil
 	}
 
 	if !first {
 		time.Sleep(YieldTime)
 	}
-	ticket := d.limiter.acquire(ctx, addr)
-	return func() {
-		d.active.Add(-1)
-		d.limiter.release(ticket)
-	}
-}
 
-// Busy reports whether paced dials are under way.
-func (d *Dialer) Busy() bool { return d.limiter.inUse() }
+	ticket := d.limiter.acquire(ctx, addr)
+	done = func(linked bool) {
+		d.active.Add(-1)
+		d.limiter.release(ticket, linked)
+	}
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= d.limiter.expectedTime() {
+		done(false)
+		return nil, ErrBusy
+	}
+	return done, nil
+}
 
 // Dial connects to an address. The caller calls timedOut if the handshake takes too long. That
 // switches the address to short packets, or back if they haven't helped.

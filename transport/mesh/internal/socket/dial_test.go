@@ -2,6 +2,7 @@ package socket
 
 import (
 	"context"
+	"errors"
 	"net"
 	"strconv"
 	"sync"
@@ -45,8 +46,8 @@ func TestWaits(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			d := NewDialer(func(context.Context, string, bool) (net.Conn, error) { return &net.TCPConn{}, nil })
 			if tt.hanging > 1 {
-				done := d.Wait(t.Context(), "early", true) // so that the first hanging dial waits for the rest
-				time.AfterFunc(time.Nanosecond, done)
+				done, _ := d.Wait(t.Context(), "early", true) // so that the first hanging dial waits for the rest
+				time.AfterFunc(time.Nanosecond, func() { done(false) })
 			}
 
 			for i := range tt.hanging {
@@ -87,16 +88,56 @@ func TestSlowConnectsKeepTheirPermits(t *testing.T) {
 		var dials sync.WaitGroup
 		for i := range 10 * Permits {
 			dials.Go(func() {
-				defer d.Wait(t.Context(), strconv.Itoa(i), true)()
+				done, _ := d.Wait(t.Context(), strconv.Itoa(i), true)
+				defer done(false)
 				_, _, _ = d.Dial(t.Context(), strconv.Itoa(i))
 			})
 		}
 		dials.Wait()
 
 		began := time.Now()
-		d.Wait(t.Context(), "second", false)()
+		done, _ := d.Wait(t.Context(), "second", false)
+		done(false)
 		if took := time.Since(began); took != gatherTime+YieldTime {
 			t.Errorf("with free permits, the side that isn't first waited for %s, want %s", took, gatherTime+YieldTime)
+		}
+	})
+}
+
+// Connecting is fast, but each handshake takes a second, as on a busy machine.
+func TestSlowHandshakes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := NewDialer(func(context.Context, string, bool) (net.Conn, error) { return &net.TCPConn{}, nil })
+		d.active.Store(MaxUnpaced)
+		var running, refused atomic.Int32
+		dial := func(ctx context.Context, addr string) {
+			done, err := d.Wait(ctx, addr, true)
+			if errors.Is(err, ErrBusy) {
+				refused.Add(1)
+				return
+			}
+			defer done(true)
+
+			_, _, _ = d.Dial(ctx, addr)
+			if n := running.Add(1); n > Permits {
+				t.Errorf("%d handshakes at a time, want at most %d", n, Permits)
+			}
+			defer running.Add(-1)
+			if time.Sleep(time.Second); ctx.Err() != nil {
+				t.Error("a dial has begun too late for its deadline")
+			}
+		}
+		dial(t.Context(), "first")
+
+		ctx, cancel := context.WithTimeout(t.Context(), 3500*time.Millisecond)
+		defer cancel()
+		var dials sync.WaitGroup
+		for i := range 5 * Permits {
+			dials.Go(func() { dial(ctx, strconv.Itoa(i)) })
+		}
+		dials.Wait()
+		if got := refused.Load(); got != 2*Permits {
+			t.Errorf("%d dials were refused, want the %d for which there was no time", got, 2*Permits)
 		}
 	})
 }

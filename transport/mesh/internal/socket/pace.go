@@ -12,8 +12,8 @@ const (
 	Permits = 4
 
 	// A permit expires, so that hosts that are dead or frozen don't hold up the others. Its lease is
-	// baseLease, plus leaseTrips times as long as the last TCP connect took: where connecting is slow,
-	// so is the rest.
+	// baseLease, plus the time that a dial is expected to take on a slow path or a busy machine. That is
+	// leaseTrips times as long as the last TCP connect took, or twice as long as the last whole dial.
 	baseLease  = 250 * time.Millisecond
 	leaseTrips = 20
 	minLease   = 5 * time.Millisecond
@@ -27,6 +27,7 @@ type limiter struct {
 	started     []*ticket     // with or without a permit
 	used        int           // permits in use
 	connectTime time.Duration // of the last dial that connected
+	dialTime    time.Duration // of the last dial that made a link
 	expired     int           // leases that have expired since that dial
 }
 
@@ -34,6 +35,7 @@ type limiter struct {
 type ticket struct {
 	addr  string
 	start chan struct{}
+	began time.Time   // when it got its first permit
 	lease *time.Timer // nil while it has no permit
 }
 
@@ -52,6 +54,13 @@ func (l *limiter) acquire(ctx context.Context, addr string) *ticket {
 	return t
 }
 
+// expectedTime returns how long a dial may well take.
+func (l *limiter) expectedTime() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return min(l.dialTime, maxLease)
+}
+
 // connected gives the dial of addr a permit for its handshake, even if that exceeds the limit.
 func (l *limiter) connected(addr string, took time.Duration) {
 	l.mu.Lock()
@@ -64,9 +73,12 @@ func (l *limiter) connected(addr string, took time.Duration) {
 	}
 }
 
-func (l *limiter) release(t *ticket) {
+func (l *limiter) release(t *ticket, linked bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if linked && !t.began.IsZero() {
+		l.dialTime = time.Since(t.began)
+	}
 
 	same := func(other *ticket) bool { return other == t }
 	l.waiting = slices.DeleteFunc(l.waiting, same)
@@ -75,18 +87,13 @@ func (l *limiter) release(t *ticket) {
 	l.startNext()
 }
 
-func (l *limiter) inUse() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.used > 0
-}
-
 // startNext gives the free permits to waiting dials. The caller holds mu.
 func (l *limiter) startNext() {
 	for len(l.waiting) > 0 && l.used < Permits {
 		t := l.waiting[0]
 		l.waiting = l.waiting[1:]
 		l.started = append(l.started, t)
+		t.began = time.Now()
 		l.occupy(t)
 		close(t.start)
 	}
@@ -95,7 +102,7 @@ func (l *limiter) startNext() {
 // leaseTime returns how long a new permit lasts. It halves with each lease that expires while no
 // dial connects, so that a long list of dead hosts passes quickly. The caller holds mu.
 func (l *limiter) leaseTime() time.Duration {
-	full := min(baseLease+leaseTrips*l.connectTime, maxLease)
+	full := min(baseLease+max(leaseTrips*l.connectTime, 2*l.dialTime), maxLease)
 	return max(full>>l.expired, minLease)
 }
 

@@ -1,7 +1,6 @@
 package view
 
 import (
-	"encoding/binary"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -13,17 +12,25 @@ const hurryTime = time.Millisecond
 // Scheduled reports whether a change waits for the next Flush.
 func (v *View) Scheduled() bool { return !v.flushBy.IsZero() }
 
-// Schedule sets the timer after a change. It reports false if a Flush is overdue already.
-func (v *View) Schedule() bool {
+// Schedule sets the timer after a change.
+func (v *View) Schedule() {
 	if !v.Scheduled() {
 		v.flushBy = time.Now().Add(MaxDelay)
 	}
 
-	left := time.Until(v.flushBy)
-	if left > 0 {
-		v.Timer.Reset(min(QuietTime, left))
+	wait := max(QuietTime, time.Until(v.pauseEnds))
+	if left := time.Until(v.flushBy); left > 0 {
+		v.Timer.Reset(min(wait, left))
 	}
-	return left > 0
+}
+
+// pause returns how long new links wait after a digest was sent.
+func (v *View) pause() time.Duration { return min(PauseTime*time.Duration(len(v.peers)), MaxDelay) }
+
+// endPause schedules a change that is more urgent than a new link.
+func (v *View) endPause() {
+	v.pauseEnds = time.Time{}
+	v.Schedule()
 }
 
 // Hurry sets the timer after a change that can't wait until the links are quiet.
@@ -39,6 +46,9 @@ func (v *View) Hurry() {
 func (v *View) Flush() {
 	v.flushBy = time.Time{}
 	for _, p := range v.peers {
+		if p.sentDigest != v.digest {
+			v.pauseEnds = time.Now().Add(v.pause())
+		}
 		v.update(p)
 	}
 }
@@ -52,7 +62,6 @@ func (v *View) update(p *peer) {
 
 	v.sendRecord(p)
 	v.sendListed(p)
-	v.sendDigest(p)
 	v.sendList(p)
 	if complete := v.sendRelays(p); complete {
 		v.sendSyncs(p)
@@ -93,44 +102,49 @@ func (v *View) sendListed(p *peer) {
 	p.link.Control(wire.TypeListed, []byte{listed})
 }
 
-func (v *View) sendDigest(p *peer) {
-	if p.sentDigest != v.digest {
-		p.sentDigest, p.sentList = v.digest, false
-		p.link.Control(wire.TypeDigest, binary.BigEndian.AppendUint32(v.digest[:], uint32(len(v.peers))))
+// sendList sends the changes of this node's list, and its digest.
+func (v *View) sendList(p *peer) {
+	if p.sentDigest == v.digest {
+		return
 	}
+
+	if v.options.Exchange {
+		for _, payload := range v.changesSince(p.sentList) {
+			p.link.Control(wire.TypePeers, payload)
+		}
+		p.sentList = v.ownList()
+	}
+	p.sentDigest = v.digest
+	p.link.Control(wire.TypeDigest, v.digest[:])
 }
 
-// sendList sends this node's list if the digests have differed for long enough. It also precedes
-// the answer to a sync, because the asker's links may have changed since its last digest.
-func (v *View) sendList(p *peer) {
-	differs := p.links > 0 && p.digest != v.digest
-	newcomer := 2*p.links <= len(v.peers)
-	lasting := time.Since(p.changed) >= ListTime*time.Duration(len(v.peers))
-
-	switch {
-	case !v.options.Exchange || p.sentList:
-	case p.question != nil || differs && (newcomer || lasting || v.mustAsk(p)):
-		if v.encodedList == nil {
-			v.encodedList = v.own.Encode()
-		}
-		p.sentList = true
-		p.link.Control(wire.TypePeers, v.encodedList)
-	case differs && !v.Scheduled():
-		v.Timer.Reset(QuietTime)
+// changesSince returns the payloads that turn an earlier list, which may be nil, into the present one.
+func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
+	if payloads, ok := v.encodedChanges[earlier]; ok {
+		return payloads
 	}
+
+	var before wire.Nodes
+	if earlier != nil {
+		before = *earlier
+	}
+	if v.encodedChanges == nil {
+		v.encodedChanges = map[*wire.Nodes][][]byte{}
+	}
+	v.encodedChanges[earlier] = v.own.EncodeChanges(before)
+	return v.encodedChanges[earlier]
 }
 
 // sendRelays sends the records of this node's peers that p lacks, according to its sync or else its
 // list. It reports whether it has sent all of them.
 func (v *View) sendRelays(p *peer) (complete bool) {
-	differs := p.current && p.digest != v.digest
-	if !p.sentList || !differs && p.question == nil {
+	if !v.options.Exchange || p.question == nil && !v.relaysDue(p) {
 		return true
 	}
 
 	for id, other := range v.peers {
 		revision := other.record.Revision
-		missing := differs && !p.lists(id)
+		missing := p.introduced && !p.lists(id)
 		outdated := p.question != nil && p.question.Known[id] < revision
 		if other == p || revision <= p.sentRelays[id] || !missing && !outdated {
 			continue
@@ -146,4 +160,19 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		p.link.Control(wire.TypeRelay, wire.Relay{Instance: id, Record: other.record}.Encode())
 	}
 	return true
+}
+
+// relaysDue reports whether a peer's list has differed for long enough. If it only has to wait longer,
+// relaysDue sets the timer.
+func (v *View) relaysDue(p *peer) bool {
+	if p.list == nil || p.digest == v.digest {
+		return false
+	}
+
+	delay := 2 * v.pause() // outlasts the peer's own pause, so a forming mesh needs hardly any relays
+	due := time.Since(p.changed) >= delay
+	if !due && !v.Scheduled() {
+		v.Timer.Reset(max(delay, QuietTime))
+	}
+	return due
 }

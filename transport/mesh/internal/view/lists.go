@@ -1,18 +1,27 @@
 package view
 
 import (
-	"encoding/binary"
+	"iter"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Peers that agree with this node all hold the same list, View.shared. View.holders counts the
-// peers that hold each list, and View.reports counts the distinct lists that have each node. So
-// the digest of a peer that agrees costs constant time, and Records takes linear time.
+// A node's list has the node itself and its peers. A new peer gets the whole list, and from then on only
+// the changes. So when a node joins or leaves, each other node sends and receives one entry per peer, however
+// slow they are.
+//
+// In a healthy cluster, all lists are the same. So a peer's list is stored as its differences from this
+// node's own, and View.reports counts the lists that have each node.
+
+// A list is a peer's list. A nil list is empty: the peer hasn't sent one.
+type list struct {
+	own         wire.Nodes // this node's list
+	differences wire.Nodes // the peer's entry wherever it differs from own; empty if the peer lacks the node
+	size        int
+}
 
 // A report is a node in a list. A node whose address has changed may briefly have two reports.
 type report struct {
@@ -20,139 +29,170 @@ type report struct {
 	node transport.Node
 }
 
-// lists reports whether a node is in the peer's latest known list.
-func (p *peer) lists(id wire.Instance) bool { return p.nodes != nil && (*p.nodes)[id] != "" }
+// newList returns an empty list.
+func newList(own wire.Nodes) *list {
+	l := &list{own: own, differences: make(wire.Nodes, len(own))}
+	for id := range own {
+		l.differences[id] = ""
+	}
+	return l
+}
+
+// get returns the name under which the list has an instance, or the empty name.
+func (l *list) get(id wire.Instance) transport.Node {
+	if l == nil {
+		return ""
+	}
+	if n, differs := l.differences[id]; differs {
+		return n
+	}
+	return l.own[id]
+}
+
+// store records the list's entry for an instance, given this node's own entry.
+func (l *list) store(id wire.Instance, entry, own transport.Node) {
+	if entry == own {
+		delete(l.differences, id)
+		if len(l.differences) == 0 {
+			l.differences = nil // a map never shrinks
+		}
+		return
+	}
+
+	if l.differences == nil {
+		l.differences = wire.Nodes{}
+	}
+	l.differences[id] = entry
+}
+
+// all yields the nodes in the list.
+func (l *list) all() iter.Seq2[wire.Instance, transport.Node] {
+	return func(yield func(wire.Instance, transport.Node) bool) {
+		if l == nil {
+			return
+		}
+		for id, n := range l.own {
+			if _, differs := l.differences[id]; !differs && !yield(id, n) {
+				return
+			}
+		}
+		for id, n := range l.differences {
+			if n != "" && !yield(id, n) {
+				return
+			}
+		}
+	}
+}
+
+// lists reports whether a node is in the peer's list.
+func (p *peer) lists(id wire.Instance) bool { return p.list.get(id) != "" }
 
 // setOwn changes this node's list. An empty name removes the instance.
 func (v *View) setOwn(id wire.Instance, n transport.Node) {
 	if old, ok := v.own[id]; ok {
 		v.digest.Toggle(id, old)
-		delete(v.own, id)
 	}
 	if n != "" {
 		v.digest.Toggle(id, n)
-		v.own[id] = n
 	}
 
-	v.shared, v.encodedList, v.encodedSync, v.differ = nil, nil, nil, 0
+	v.differ = 0
 	now := time.Now()
 	for _, p := range v.peers {
-		v.compare(p, now)
+		p.changed = now
+		if p.digest != v.digest {
+			v.differ++
+		}
+		if p.list != nil {
+			p.list.store(id, p.list.get(id), n)
+		}
 	}
+
+	v.own[id] = n
+	if n == "" {
+		delete(v.own, id)
+	}
+	v.ownCopy, v.encodedChanges, v.encodedSync = nil, nil, nil
 	v.noteNews()
 	v.Schedule()
 }
 
 // ownList returns a copy of this node's list that never changes.
 func (v *View) ownList() *wire.Nodes {
-	if v.shared == nil {
-		v.shared = new(maps.Clone(v.own))
+	if v.ownCopy == nil {
+		v.ownCopy = new(maps.Clone(v.own))
 	}
-	return v.shared
+	return v.ownCopy
 }
 
-// compare counts a peer that differs from this node, and gives one that agrees the same list.
-func (v *View) compare(p *peer, now time.Time) {
-	p.changed = now
-	if p.digest == v.digest {
-		v.setList(p, v.ownList())
-		return
-	}
-
-	v.differ++
-	if !v.options.Exchange { // no list will come to correct the old one
-		v.setList(p, nil)
-	}
-}
-
-// setList replaces a peer's list, and forgets its relays about nodes that the new one lacks.
-func (v *View) setList(p *peer, list *wire.Nodes) {
-	p.current = list != nil
-	if list == p.nodes {
-		return
-	}
-
-	if !p.silent {
-		v.countList(list, 1)
-		v.countList(p.nodes, -1)
-	}
-	if list == nil || p.nodes == nil {
-		v.noteNews()
-	}
-	p.nodes = list
-
-	for id := range p.relays {
-		if !p.lists(id) {
-			v.setRelay(p, id, nil)
-		}
-	}
-}
-
-// countList adds a holder to a list, or removes one.
-func (v *View) countList(list *wire.Nodes, n int) {
-	if list == nil {
-		return
-	}
-
-	v.newCounts, v.members = true, nil
-	if !count(v.holders, list, n) {
-		return
-	}
-	for id, node := range *list {
-		if count(v.reports, report{id, node}, n) {
-			v.noteNews()
-		}
-	}
-}
-
-// count adds to a counter, and reports whether it has left or reached zero.
-func count[K comparable](counters map[K]int, key K, n int) bool {
-	before := counters[key]
-	counters[key] = before + n
-	if before+n == 0 {
-		delete(counters, key)
-	}
-	return before == 0 || before+n == 0
-}
-
-func (v *View) takeDigest(p *peer, payload []byte) {
-	digest, agreed := wire.Digest(payload), v.differ == 0
-	if p.links == 0 {
-		v.takeOwnWord(p)
-	}
-	p.links = int(min(max(binary.BigEndian.Uint32(payload[len(digest):]), 1), wire.MaxFrame))
-	if digest == p.digest {
-		return
-	}
-
-	if p.digest != v.digest {
-		v.differ--
-	}
-	p.digest, p.current = digest, false
-	v.compare(p, time.Now())
-
-	if agreed != (v.differ == 0) {
-		v.noteNews()
-	}
-	if p.digest != v.digest && !v.Scheduled() {
-		v.Schedule()
-	}
-}
-
-func (v *View) takeList(p *peer, payload []byte) error {
-	if !v.options.Exchange || p.digest == v.digest {
+// takeChanges handles a peers frame.
+func (v *View) takeChanges(p *peer, payload []byte) error {
+	if !v.options.Exchange {
 		return nil
 	}
-	nodes, err := wire.DecodeNodes(payload, v.options.MaxPeers+1)
+	most := v.options.MaxPeers + 1
+	changes, err := wire.DecodeNodes(payload, most)
 	if err != nil {
 		return err
 	}
 
-	v.setList(p, &nodes)
-	if !v.Scheduled() {
-		v.Schedule() // now it is known which records the peer lacks
+	if p.list == nil {
+		p.list = newList(v.own)
+	}
+	for id := range changes { // first, to make room
+		if p.lists(id) && changes[id] == "" {
+			v.setEntry(p, id, "")
+		}
+	}
+	for id, n := range changes {
+		if n != "" && (p.list.size < most || p.lists(id)) {
+			v.setEntry(p, id, n)
+		}
 	}
 	return nil
+}
+
+// setEntry changes a peer's list. An empty name removes the instance, and the peer's relay about it.
+func (v *View) setEntry(p *peer, id wire.Instance, n transport.Node) {
+	old := p.list.get(id)
+	p.list.store(id, n, v.own[id])
+
+	if n != "" {
+		p.list.size++
+		v.countReport(p, report{id, n}, 1)
+	}
+	if old != "" {
+		p.list.size--
+		v.countReport(p, report{id, old}, -1)
+	}
+	if n == "" && p.relays[id] != nil {
+		v.setRelay(p, id, nil)
+	}
+}
+
+// countReport adds a peer to the reporters of a node, or removes it. A silent peer doesn't count.
+func (v *View) countReport(p *peer, r report, n int) {
+	if p.silent {
+		return
+	}
+
+	before := v.reports[r]
+	v.reports[r] = before + n
+	if before+n == 0 {
+		delete(v.reports, r)
+	}
+
+	v.newCounts, v.members = true, nil
+	if before == 0 || before+n == 0 {
+		v.noteNews()
+	}
+}
+
+// countList calls countReport for each node in a peer's list.
+func (v *View) countList(p *peer, n int) {
+	for id, node := range p.list.all() {
+		v.countReport(p, report{id, node}, n)
+	}
 }
 
 // Doubts returns the peers that still list a node which this one has lost since the last call.
@@ -182,82 +222,10 @@ func (v *View) SetSilent(id wire.Instance, silent bool) {
 	switch p := v.peers[id]; {
 	case p.silent == silent:
 	case silent:
+		v.countList(p, -1)
 		p.silent = true
-		v.countList(p.nodes, -1)
 	default:
 		p.silent = false
-		v.countList(p.nodes, 1)
+		v.countList(p, 1)
 	}
-}
-
-// Check is called regularly. It returns whether the nodes have disagreed for the given time, and
-// whether that has changed.
-func (v *View) Check(after time.Duration) (diverged, changed bool) {
-	if v.differ == 0 {
-		v.agreedAt = time.Now()
-	}
-
-	diverged = time.Since(v.agreedAt) >= after
-	changed, v.diverged = diverged != v.diverged, diverged
-	if changed {
-		v.noteNews()
-	}
-	return diverged, changed
-}
-
-// Differ returns the peers whose digests differ from this node's, sorted.
-func (v *View) Differ() (nodes []transport.Node) {
-	for id, p := range v.peers {
-		if p.digest != v.digest {
-			nodes = append(nodes, v.own[id])
-		}
-	}
-	slices.Sort(nodes)
-	return nodes
-}
-
-// Agreement returns the state of the comparison. Its Apart may be called without the lock.
-func (v *View) Agreement() *transport.Agreement {
-	if v.differ == 0 {
-		return &transport.Agreement{Agreed: true, Apart: func() []transport.Pair { return nil }}
-	}
-
-	lists := map[*wire.Nodes][]transport.Node{v.ownList(): {v.own[v.self]}}
-	for id, p := range v.peers {
-		if p.nodes != nil {
-			lists[p.nodes] = append(lists[p.nodes], v.own[id])
-		}
-	}
-	return &transport.Agreement{Diverged: v.diverged, Apart: func() []transport.Pair { return apart(lists) }}
-}
-
-// apart returns the first pairs that aren't linked. Each list comes with the nodes that hold it.
-func apart(lists map[*wire.Nodes][]transport.Node) (pairs []transport.Pair) {
-	all := wire.Nodes{}
-	for list := range lists {
-		maps.Copy(all, *list)
-	}
-
-	trim := func() {
-		slices.SortFunc(pairs, func(x, y transport.Pair) int { return slices.Compare(x[:], y[:]) })
-		pairs = slices.Compact(pairs)
-		pairs = pairs[:min(len(pairs), MaxApart)]
-	}
-	for list, holders := range lists {
-		for id, b := range all {
-			if _, linked := (*list)[id]; linked {
-				continue
-			}
-			for _, a := range holders {
-				if a != b { // two instances of one node
-					pairs = append(pairs, transport.Pair{min(a, b), max(a, b)})
-				}
-			}
-			if len(pairs) > 8*MaxApart {
-				trim()
-			}
-		}
-	}
-	trim()
-	return pairs
 }

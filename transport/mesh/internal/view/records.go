@@ -16,10 +16,11 @@ const (
 // ErrRelayIgnored means that a peer's relays have used up their memory. The link is still good.
 var ErrRelayIgnored = errors.New("mesh: no room for a relayed record")
 
-// SetRecord replaces this node's record. The caller schedules sending it.
+// SetRecord replaces this node's record. The caller may call Hurry.
 func (v *View) SetRecord(r *wire.Record) {
 	v.record, v.encodedRecord = r, nil
 	v.noteNews()
+	v.endPause()
 }
 
 // SetUnlisted replaces the peers that this node's sources don't list.
@@ -159,7 +160,7 @@ func (v *View) ownWord(id wire.Instance) *wire.Record {
 // be older than a relay, so that begins with the link's first digest, which follows any newer one.
 func (v *View) speaksForItself(id wire.Instance) bool {
 	p := v.peers[id]
-	return p != nil && p.links > 0
+	return p != nil && p.introduced
 }
 
 // bestRecord returns the record that counts for another member.
@@ -201,7 +202,7 @@ func (v *View) Records() []transport.Record {
 		r := m.record.Describe(id, m.node)
 		r.Self, r.Linked, r.Reporters = id == v.self, v.own[id] != "", m.reporters
 		if p := v.peers[id]; p != nil {
-			r.Pending, r.OmitsSelf = v.options.Exchange && p.nodes == nil, p.omitsUs
+			r.Pending, r.OmitsSelf = v.options.Exchange && !p.introduced, p.omitsUs
 		} else if f := v.former[id]; f != nil {
 			r.Redialling = !f.redialUntil.IsZero()
 		}
@@ -223,16 +224,6 @@ func (v *View) gather() map[wire.Instance]member {
 	for r, lists := range v.reports {
 		m := members[r.id] // max picks one of a moved node's two names deterministically
 		members[r.id] = member{max(m.node, r.node), unknown, m.reporters + lists}
-	}
-	for list, holders := range v.holders {
-		if holders == 1 {
-			continue
-		}
-		for id := range *list {
-			m := members[id]
-			m.reporters += holders - 1
-			members[id] = m
-		}
 	}
 
 	for id, f := range v.former {

@@ -1,8 +1,8 @@
 // Package view keeps track of the members, and of which nodes each peer is linked with. It does no I/O.
 //
-// A node sends its peers a digest of its links shortly after they have changed. Where two digests
-// differ, the nodes send each other their lists (lists.go). The members are this node, its peers,
-// and the nodes in their lists.
+// Shortly after a node's links have changed, it tells its peers what has changed in its list (lists.go),
+// and sends a digest of the whole list (agree.go). The members are this node, its peers, and the nodes
+// in their lists.
 //
 // Each member has a record with its state, metadata and offers. A node sends its own to its peers,
 // and relays those of its peers to the nodes that aren't linked with them (records.go). Whatever a
@@ -25,12 +25,12 @@ const (
 	QuietTime = 50 * time.Millisecond
 	// MaxDelay is how long after the first change it is sent at the latest.
 	MaxDelay = time.Second
-	// ListTime times the number of links is how long digests must differ before the list is sent.
-	// While a mesh forms, most digests soon agree by themselves.
-	ListTime = 5 * time.Millisecond
+	// PauseTime times the number of links is how long new links wait after a digest was sent. Otherwise a
+	// node in a forming mesh would tell all its peers about each of its links separately.
+	PauseTime = 10 * time.Millisecond
 	// RedialTime is how long a peer whose link was reset stays a member at most.
 	RedialTime = 2 * time.Second
-	// MaxApart is how many pairs an Agreement names: all pairs of 50 nodes.
+	// MaxApart is how many pairs Apart returns: all pairs of 50 nodes.
 	MaxApart = 1225
 )
 
@@ -63,22 +63,22 @@ type View struct {
 
 	own     wire.Nodes  // this node and its peers
 	digest  wire.Digest // of own
-	shared  *wire.Nodes // a copy of own that never changes; nil until it is needed
+	ownCopy *wire.Nodes // a copy of own that never changes; nil until it is needed
 	differ  int         // how many peers have another digest
-	holders map[*wire.Nodes]int
 	reports map[report]int
 
 	unlisted map[wire.Instance]bool // the peers that this node's sources don't list
 	syncs    syncs
 
 	// Payloads that all peers get. They are nil until they are needed.
-	encodedList, encodedRecord, encodedSync []byte
+	encodedRecord, encodedSync []byte
+	encodedChanges             map[*wire.Nodes][][]byte // by the list that the peer has got last
 
 	news, newCounts bool               // see News
 	members         []transport.Record // caches Records until the next change
 
-	diverged          bool
-	flushBy, agreedAt time.Time
+	diverged                     bool
+	flushBy, pauseEnds, agreedAt time.Time
 }
 
 type peer struct {
@@ -88,13 +88,12 @@ type peer struct {
 	record  *wire.Record // the same, or until the first digest a higher revision from its former link
 	omitsUs bool         // its sources don't list this node
 
-	digest  wire.Digest
-	links   int         // zero until a digest arrives
-	nodes   *wire.Nodes // its latest known list, which is never changed; nil if there is none
-	current bool        // nodes is the list that digest stands for
-	changed time.Time   // when its digest or this node's last changed
-	doubted bool        // its list has a node that this one has lost since the last call of Doubts
-	silent  bool        // it hasn't answered a ping since then, so its list doesn't count
+	digest     wire.Digest
+	introduced bool // its first digest has arrived, and so its list
+	list       *list
+	changed    time.Time // when its digest or this node's last changed
+	doubted    bool      // its list has a node that this one has lost since the last call of Doubts
+	silent     bool      // it hasn't answered a ping since then, so its list doesn't count
 
 	relays    map[wire.Instance]*wire.Record // what it has relayed
 	relaySize int                            // of relays, in bytes
@@ -103,7 +102,7 @@ type peer struct {
 	sentRevision uint64
 	sentUnlisted bool
 	sentDigest   wire.Digest
-	sentList     bool                     // the list for sentDigest was sent, too
+	sentList     *wire.Nodes
 	sentRelays   map[wire.Instance]uint64 // revisions
 
 	asked, answered uint64        // rounds of this node's syncs
@@ -126,7 +125,7 @@ func New(self *wire.Hello, o Options) *View {
 		Timer: time.NewTimer(MaxDelay), RedialTimer: time.NewTimer(RedialTime), options: o, agreedAt: time.Now(),
 		self: self.Instance, record: &self.Record, own: wire.Nodes{},
 		peers: map[wire.Instance]*peer{}, former: map[wire.Instance]*former{},
-		holders: map[*wire.Nodes]int{}, reports: map[report]int{},
+		reports: map[report]int{},
 	}
 	v.Rename(self.Node)
 	return v
@@ -135,7 +134,8 @@ func New(self *wire.Hello, o Options) *View {
 // Rename sets this node's name.
 func (v *View) Rename(n transport.Node) { v.setOwn(v.self, n) }
 
-// AddPeer notes a new link. sent is the hello that the peer has got from this node.
+// AddPeer notes a new link, and sends the peer this node's list. sent is the hello that the peer has got
+// from this node.
 func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 	p := &peer{id: h.Instance, link: l, latest: &h.Record, record: &h.Record, sentRevision: sent.Revision}
 	if f := v.former[p.id]; f != nil && f.record.Revision > h.Revision {
@@ -147,6 +147,7 @@ func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 	v.peers[p.id] = p
 	v.setOwn(p.id, h.Node)
 	v.dropOldRelays(p)
+	v.update(p)
 }
 
 // RemovePeer notes that a link has ended. If it was reset, the peer stays a member for RedialTime
@@ -165,13 +166,14 @@ func (v *View) RemovePeer(id wire.Instance, reset bool) {
 		}
 	}
 
-	v.setList(p, nil)
+	v.countList(p, -1)
 	delete(v.peers, id)
 	for _, other := range v.peers {
 		delete(other.sentRelays, id)
 		other.doubted = other.doubted || other.lists(id)
 	}
 	v.setOwn(id, "")
+	v.endPause()
 }
 
 // EndRedial notes that the former peers at some addresses can't be reached.
@@ -223,7 +225,7 @@ func (v *View) Take(from wire.Instance, t wire.Type, payload []byte) error {
 	case wire.TypeDigest:
 		v.takeDigest(p, payload)
 	case wire.TypePeers:
-		return v.takeList(p, payload)
+		return v.takeChanges(p, payload)
 	case wire.TypeRecord:
 		return v.takeRecord(p, payload)
 	case wire.TypeRelay:

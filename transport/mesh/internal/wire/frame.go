@@ -35,7 +35,7 @@ const (
 	TypePing      Type = 8  // 8 bytes
 	TypePong      Type = 9  // the 8 bytes of the ping
 	TypeClose     Type = 10 // a Refusal: the last frame of a link
-	TypePeers     Type = 11 // the Nodes that the sender is linked with
+	TypePeers     Type = 11 // changes of the Nodes that the sender is linked with
 	TypeChallenge Type = 12 // a nonce: prove a secret again
 	TypeReproof   Type = 13 // a proof of each secret
 	TypeOpen      Type = 14 // an Open
@@ -44,7 +44,7 @@ const (
 	TypeReply     Type = 18 // a Message
 	TypeLarge     Type = 19 // a Large
 	TypePart      Type = 20 // the number of a Large and its next bytes; no bytes means cancel
-	TypeDigest    Type = 24 // a Digest and the number of links
+	TypeDigest    Type = 24 // a Digest
 	TypeRecord    Type = 25 // a Record that has changed since the Hello
 	TypeAck       Type = 26 // empty: one more part has arrived
 	TypeDrain     Type = 27 // empty: the sender is stopping, so send nothing new
@@ -110,7 +110,7 @@ func (t Type) sizes() (least, most int) {
 	case TypeChallenge:
 		return ProofSize, ProofSize
 	case TypeDigest:
-		return len(Digest{}) + 4, MaxFrame
+		return len(Digest{}), MaxFrame
 	case TypeAnswer:
 		return ProofSize, ProofSize + MaxHello
 	case TypeSynced:
@@ -198,8 +198,10 @@ func (d *decoder) string() string     { return string(d.bytes(int(d.uint16()))) 
 func (d *decoder) instance() Instance { return Instance(d.bytes(len(Instance{}))) }
 
 // node returns the canonical form, so that nodes can be compared and logged safely.
-func (d *decoder) node() transport.Node {
-	n, err := transport.ParseNode(d.string())
+func (d *decoder) node() transport.Node { return d.parseNode(d.string()) }
+
+func (d *decoder) parseNode(text string) transport.Node {
+	n, err := transport.ParseNode(text)
 	if err != nil {
 		d.check(false, err.Error())
 	}

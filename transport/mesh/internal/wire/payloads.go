@@ -139,7 +139,8 @@ func DecodeOpen(payload []byte) (Open, error) {
 	return o, d.err
 }
 
-// Nodes are a set of nodes, such as a node itself and those that it is linked with.
+// Nodes are a set of nodes, such as a node itself and those that it is linked with. In a set of
+// changes, an empty name removes the instance.
 type Nodes map[Instance]transport.Node
 
 // Encode returns the payload. It leaves out the nodes that don't fit.
@@ -156,14 +157,44 @@ func (ns Nodes) Encode() []byte {
 	return b
 }
 
-// DecodeNodes decodes the first nodes of a payload, up to most. It ignores fields that a later
-// version appends.
+// EncodeChanges returns the payloads that turn an earlier set into this one.
+func (ns Nodes) EncodeChanges(before Nodes) (payloads [][]byte) {
+	const perFrame = 512 // so many fit even with the longest names
+
+	var changed []Instance
+	for id := range before {
+		if ns[id] == "" {
+			changed = append(changed, id)
+		}
+	}
+	for id, n := range ns {
+		if before[id] != n {
+			changed = append(changed, id)
+		}
+	}
+
+	for chunk := range slices.Chunk(changed, perFrame) {
+		changes := make(Nodes, len(chunk))
+		for _, id := range chunk {
+			changes[id] = ns[id]
+		}
+		payloads = append(payloads, changes.Encode())
+	}
+	return payloads
+}
+
+// DecodeNodes decodes a payload, with all removals and up to most other nodes. It
+// ignores fields that a later version appends.
 func DecodeNodes(payload []byte, most int) (Nodes, error) {
 	d, nodes := decoder{rest: payload}, Nodes{}
-	for n := min(int(d.uint16()), most); n > 0 && d.err == nil; n-- {
+	for n := d.uint16(); n > 0 && d.err == nil; n-- {
 		e := d.listEntry()
-		id := e.instance()
-		nodes[id] = e.node()
+		id, name := e.instance(), e.string()
+		if name == "" {
+			nodes[id] = ""
+		} else if most--; most >= 0 {
+			nodes[id] = e.parseNode(name)
+		}
 		d.err = e.err
 	}
 	return nodes, d.err

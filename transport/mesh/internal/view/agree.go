@@ -1,0 +1,110 @@
+package view
+
+import (
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file compares the nodes' lists by their digests, which works even if they exchange no lists.
+
+func (v *View) takeDigest(p *peer, payload []byte) {
+	if !p.introduced {
+		v.takeOwnWord(p)
+		p.introduced = true
+		v.noteNews()
+	}
+
+	agreed := v.differ == 0
+	if p.digest != v.digest {
+		v.differ--
+	}
+	p.digest, p.changed = wire.Digest(payload), time.Now()
+	if p.digest != v.digest {
+		v.differ++
+	}
+
+	if agreed != (v.differ == 0) {
+		v.noteNews()
+	}
+	if p.digest != v.digest && !v.Scheduled() {
+		v.Schedule() // the peer may need relays
+	}
+}
+
+// Check is called regularly. It returns whether the nodes have disagreed for the given time, and
+// whether that has changed.
+func (v *View) Check(after time.Duration) (diverged, changed bool) {
+	if v.differ == 0 {
+		v.agreedAt = time.Now()
+	}
+
+	diverged = time.Since(v.agreedAt) >= after
+	changed, v.diverged = diverged != v.diverged, diverged
+	if changed {
+		v.noteNews()
+	}
+	return diverged, changed
+}
+
+// Agreement reports whether all peers have this node's digest, and if not, whether Check has found that
+// to last.
+func (v *View) Agreement() (agreed, diverged bool) { return v.differ == 0, v.differ > 0 && v.diverged }
+
+// Differ returns the peers whose digests differ from this node's, sorted.
+func (v *View) Differ() (nodes []transport.Node) {
+	for id, p := range v.peers {
+		if p.digest != v.digest {
+			nodes = append(nodes, v.own[id])
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// Apart returns the first pairs of nodes that aren't linked, sorted.
+func (v *View) Apart() (pairs []transport.Pair) {
+	trim := func() {
+		slices.SortFunc(pairs, func(x, y transport.Pair) int { return slices.Compare(x[:], y[:]) })
+		pairs = slices.Compact(pairs)
+		pairs = pairs[:min(len(pairs), MaxApart)]
+	}
+	add := func(a, b transport.Node) {
+		if a != b { // two instances of one node
+			pairs = append(pairs, transport.Pair{min(a, b), max(a, b)})
+		}
+		if len(pairs) > 8*MaxApart {
+			trim()
+		}
+	}
+
+	unlinked := wire.Nodes{} // the members that only peers are linked with
+	for r := range v.reports {
+		if v.own[r.id] == "" {
+			unlinked[r.id] = max(unlinked[r.id], r.node)
+		}
+	}
+	for _, n := range unlinked {
+		add(v.own[v.self], n)
+	}
+
+	for _, p := range v.peers {
+		if p.list == nil {
+			continue
+		}
+		for id, n := range p.list.differences {
+			if n == "" {
+				add(v.own[p.id], v.own[id])
+			}
+		}
+		for id, n := range unlinked {
+			if !p.lists(id) {
+				add(v.own[p.id], n)
+			}
+		}
+	}
+	trim()
+	return pairs
+}
