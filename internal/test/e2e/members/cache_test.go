@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "12865adf0ecd622dfcdf48af7b3576093617d70e"
+const compatibleCommit = "9d228934617fdba40673fc0e937fea3d904883d8"
 
 const (
 	repository  = "../../../.."
