@@ -88,6 +88,7 @@ func TestLateHelloReplacesNoNewLink(t *testing.T) {
 			if err := dialAt(t.Context(), a, alias); err != nil {
 				t.Error(err)
 			}
+			time.Sleep(100 * time.Millisecond) // for the first frames
 			cut()
 			time.AfterFunc(2*time.Second, fake.heal)
 		})
