@@ -8,15 +8,11 @@ package members
 
 import (
 	"context"
-	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -206,141 +202,4 @@ func (t *Tracker) membersOf(s transport.Snapshot) []transport.Member {
 	}
 	own := t.Readiness()
 	return append(all, transport.Member{Node: s.Self, State: own.State, Reason: own.Reason, Self: true, Linked: true})
-}
-
-// Run is the loop. When ctx is done, it announces that this node is stopping, and waits for the
-// singletons. Its error names those that haven't returned in time.
-func (t *Tracker) Run(ctx context.Context) error {
-	loopCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
-
-	var err error
-	t.helpers.Go(func() {
-		defer stop()
-		<-ctx.Done()
-		err = t.stop()
-	})
-
-	for loopCtx.Err() == nil {
-		var due <-chan time.Time
-		if next := t.step(loopCtx); !next.IsZero() {
-			due = timing.Due(time.Until(next))
-		}
-
-		// A step looks at every singleton, so with many of them, changes have to share a step.
-		timing.Sleep(loopCtx, time.Duration(len(t.announced.Offers)/singletonsPerMillisecond)*time.Millisecond)
-
-		select {
-		case <-t.wake:
-		case <-due:
-		case <-loopCtx.Done():
-		}
-	}
-
-	t.helpers.Wait()
-	t.change(t.abandon)
-	t.stepped.Ring()
-	return err
-}
-
-// abandon runs when the loop has ended. It lets each remaining call of RunSingleton return once its
-// function has returned.
-func (t *Tracker) abandon() {
-	t.done.Store(true)
-	for _, s := range t.singletons {
-		s.release()
-	}
-}
-
-// step decides and announces. It returns when to step again; zero means when something happens.
-func (t *Tracker) step(ctx context.Context) time.Time {
-	// The result of a sync is taken first, so that the snapshot has what the sync has revealed.
-	t.mu.Lock()
-	t.begun++
-	t.synced, t.syncEnded = t.syncEnded, confirmation{}
-	t.mu.Unlock()
-
-	snapshot := t.cfg.Transport.Snapshot()
-	c := &clock{now: time.Now()}
-	next, readiness := t.decide(ctx, c, snapshot)
-
-	// A transport that carries no announcements is called only if there are offers, so that it can refuse
-	// them.
-	needed := snapshot.Records != nil || len(next.Offers) > 0
-	if needed && (t.announceErr != nil || !sameAnnouncement(next, t.announced)) {
-		t.announce(next)
-	}
-
-	t.mu.Lock()
-	t.logReadiness(c, t.readiness, readiness)
-	t.readiness, t.finished = readiness, t.begun
-	if t.announceErr == nil {
-		t.confirm(ctx)
-	}
-	t.mu.Unlock()
-
-	if snapshot.Records == nil {
-		t.changes.Add(1) // this node's state isn't in the snapshot
-	}
-	t.stepped.Ring()
-	return c.next
-}
-
-// decide returns what this node should announce.
-func (t *Tracker) decide(ctx context.Context, c *clock, s transport.Snapshot) (transport.Announcement, Readiness) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	// A transport that is closed says so in this node's record. Its peers then take over the singletons.
-	if slices.ContainsFunc(s.Records, func(r transport.Record) bool { return r.Self && r.State == transport.Stopping }) {
-		t.conditions.stopping = true
-	}
-
-	t.conditions.wasReady = t.readiness.State == transport.Ready
-	t.conditions.reach, t.conditions.downAfter = reachOf(s), s.DownAfter
-	t.halfConnected.lasts(c, t.conditions.reach.lessThanHalf(), s.DownAfter)
-	t.conditions.halfConnected = c.now.Sub(t.halfConnected.since)
-	readiness := t.conditions.readiness()
-
-	ready := readiness.State == transport.Ready
-	if ready && t.identity == "" {
-		t.identity = chooseIdentity(s)
-	}
-
-	t.noteLostPeers(s)
-	t.followRemoval(ctx)
-	t.unconfirmed = map[*singleton]int{}
-	return transport.Announcement{
-		State: readiness.State, Reason: readiness.Reason, Identity: t.identity, Roles: t.cfg.Roles,
-		Offers:   t.stepSingletons(c, s, ready),
-		Unlisted: t.conditions.Unlisted, RefuseLinks: t.refuseLinks,
-	}, readiness
-}
-
-// announce calls the transport.
-func (t *Tracker) announce(a transport.Announcement) {
-	err := t.cfg.Transport.Announce(a)
-	refusesOffers := len(a.Offers) > 0 && errors.Is(err, errors.ErrUnsupported)
-
-	// A program may close its transport before it stops the supervisor.
-	if err != nil && t.announceErr == nil && !refusesOffers && a.State != transport.Stopping {
-		t.cfg.Log.Warn("can't announce this node's state", "state", a.State, "error", err)
-	}
-	t.announced, t.announceErr = a, err
-	t.changes.Add(1)
-
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if err != nil {
-		t.refuseNewOffers(a.Offers, err)
-		return
-	}
-	for _, o := range a.Offers {
-		at, _ := t.findSingleton(o.Name)
-		t.singletons[at].announced = true
-	}
-}
-
-func sameAnnouncement(a, b transport.Announcement) bool {
-	return a.State == b.State && a.Reason == b.Reason && a.Identity == b.Identity && a.RefuseLinks == b.RefuseLinks &&
-		slices.Equal(a.Offers, b.Offers) && slices.Equal(a.Unlisted, b.Unlisted)
 }
