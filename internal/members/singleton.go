@@ -21,8 +21,8 @@ const (
 	// maxSingletons is how many offers an announcement carries.
 	maxSingletons = 1024
 
-	// singletonsPerMillisecond limits how often the tracker steps: 1,000 singletons make it pause for 40 ms.
-	singletonsPerMillisecond = 25
+	// pausePerSingleton limits how often the tracker steps. With 1,000 singletons, it pauses for 40 ms.
+	pausePerSingleton = 40 * time.Microsecond
 
 	// settleTime is how long a node is eligible before it claims. Nodes that start together would
 	// otherwise each claim everything, and one of them would win it all.
@@ -160,13 +160,7 @@ func (t *Tracker) call(ctx context.Context, s *singleton) {
 
 // stepSingletons moves each singleton to its next stage, and returns the offers. The caller holds mu.
 func (t *Tracker) stepSingletons(c *clock, snapshot transport.Snapshot, ready bool) (offers []transport.Offer) {
-	// A node that is stopping keeps its offers, so that it still counts towards the MinMembers of its successors.
-	t.singletons = slices.DeleteFunc(t.singletons, func(s *singleton) bool {
-		if s.stage != transport.Running && (s.ctx.Err() != nil || t.conditions.stopping) {
-			s.release()
-		}
-		return s.returned && !t.conditions.stopping
-	})
+	t.releaseEnded()
 	if len(t.singletons) == 0 {
 		return nil
 	}
@@ -188,6 +182,20 @@ func (t *Tracker) stepSingletons(c *clock, snapshot transport.Snapshot, ready bo
 		offers = append(offers, transport.Offer{Name: s.Name, Stage: s.stage, MinMembers: s.MinMembers})
 	}
 	return offers
+}
+
+// releaseEnded lets the calls of RunSingleton return that have nothing left to do. A node that is stopping
+// keeps its offers, so that it still counts towards the MinMembers of its successors.
+func (t *Tracker) releaseEnded() {
+	for _, s := range t.singletons {
+		ended := s.ctx.Err() != nil || t.conditions.stopping
+		if ended && s.stage != transport.Running {
+			s.release()
+		}
+	}
+	if !t.conditions.stopping {
+		t.singletons = slices.DeleteFunc(t.singletons, func(s *singleton) bool { return s.returned })
+	}
 }
 
 // release lets the call of RunSingleton return.

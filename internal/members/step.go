@@ -29,7 +29,8 @@ func (t *Tracker) Run(ctx context.Context) error {
 		}
 
 		// A step looks at every singleton, so with many of them, changes have to share a step.
-		timing.Sleep(loopCtx, time.Duration(len(t.announced.Offers)/singletonsPerMillisecond)*time.Millisecond)
+		pause := pausePerSingleton * time.Duration(len(t.announced.Offers))
+		timing.Sleep(loopCtx, pause.Truncate(time.Millisecond))
 
 		select {
 		case <-t.wake:

@@ -131,8 +131,8 @@ func (x *target) deservesWarning() bool {
 	return x.failures >= 5 || x.took >= slowDial // about a second of refused dials, or one dial of a silent host
 }
 
-// mayHaveLeft reports whether a target may fail only because its node has left in order, as in every rollout. That
-// can't be so if its link has broken, if peers reach it, or if it answers. Otherwise the sources decide.
+// mayHaveLeft reports whether a target may fail only because its node has left in order, as in every rollout. A node
+// hasn't left in order if its link has broken, if peers reach it, or if it answers. Otherwise the sources decide.
 func (t *Table) mayHaveLeft(x *target) bool {
 	if !x.hasListing() || x.need.remembered || x.need.reported || x.last.Refusals > 0 {
 		return false

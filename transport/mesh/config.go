@@ -131,7 +131,8 @@ type Config struct {
 	MaxHandshakes int
 
 	// MaxPeers limits the number of peers. Further nodes are refused with [CodeFull]. It also limits
-	// how many members each peer can report, and the memory for their records. Zero means 4096.
+	// how many members each peer can report, and the memory for their records. Use the same value on
+	// all nodes: a member that a node has to ignore may run a singleton unnoticed. Zero means 4096.
 	MaxPeers int
 
 	// NoPeerExchange is for a mesh in which not all nodes are to be linked: this node

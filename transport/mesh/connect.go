@@ -29,7 +29,9 @@ const balancerDials = 4
 // [transport.ErrSelf] if n leads back here, or [transport.ErrPartial] if only some of a
 // name's addresses are linked. For localhost, one of the two addresses is enough.
 //
-// If the deadline of ctx passes when the handshake is nearly over, the link may still come up.
+// With more than 20 dials at a time, they queue. One whose turn comes too late for the deadline of ctx
+// fails early, with [context.DeadlineExceeded]. If the deadline passes when the handshake is nearly
+// over, the link may still come up.
 func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
 	return m.whileOpen(ctx, "connect", n, func(ctx context.Context) error {
 		n, err := transport.ParseNode(string(n))
@@ -117,15 +119,19 @@ func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 		return transport.ErrSelf
 	}
 
-	dialled := false
-	if m.peerAt(t.Addr) == nil {
-		switch done, err := m.dialer.Wait(ctx, t.Addr, socket.DialsFirst(m.Self().Addr(), t.Addr)); {
-		case err == nil:
-			defer func() { done(dialled) }()
-		case m.peerAt(t.Addr) == nil: // unless the other side has dialled meanwhile
-			return err
-		}
+	if p := m.peerAt(t.Addr); p != nil {
+		return m.found(t, p)
 	}
+
+	done, err := m.dialer.Wait(ctx, t.Addr, socket.DialsFirst(m.Self().Addr(), t.Addr))
+	if err != nil {
+		if p := m.peerAt(t.Addr); p != nil { // the other side has dialled meanwhile
+			return m.found(t, p)
+		}
+		return err
+	}
+	linked := false
+	defer func() { done(linked) }()
 
 	// The loop ends once a peer advertises the address. A dial that reaches a known node that
 	// doesn't advertise it may have gone through a load balancer, so it is repeated.
@@ -143,7 +149,7 @@ func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 				result = m.found(t, p)
 			}
 		default:
-			dialled = err == nil
+			linked = err == nil
 			return err
 		}
 	}
@@ -170,11 +176,15 @@ func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
 // answered, the handshake goes on in the background if the deadline of ctx passes.
 func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, error) {
 	var answered atomic.Pointer[auth.Session]
+	timedOut := func() error { return fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx)) }
 	result := make(chan error, 1)
 	m.tasks.Go(func() {
-		result <- m.dial(ctx, t, auth.Link, func(ctx context.Context, s *auth.Session) error {
+		result <- m.dial(ctx, t, auth.Link, func(handshake context.Context, s *auth.Session) error {
 			answered.Store(s)
-			return m.askForLink(ctx, s, t)
+			if ctx.Err() != nil { // the handshake may have been interrupted already
+				return timedOut()
+			}
+			return m.askForLink(handshake, s, t)
 		})
 	})
 
@@ -182,8 +192,8 @@ func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, er
 	select {
 	case err = <-result:
 	case <-ctx.Done():
-		if answered.Load() != nil && expired(ctx) {
-			return nil, fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx))
+		if answered.Load() != nil && pastDeadline(ctx) {
+			return nil, timedOut()
 		}
 		err = <-result // comes immediately, and says more
 	}
@@ -252,9 +262,6 @@ func (m *Mesh) dialWith(
 
 	timer.allowFor(s.RTT)                          // a proxy nearby may have answered the dial
 	timer.ignoresDeadline.Store(kind == auth.Link) // see dialLink
-	if ctx.Err() != nil {
-		return abort(ctx, conn, s, ctx.Err())
-	}
 	if err := finish(handshake, s); err != nil {
 		return abort(handshake, conn, s, err)
 	}

@@ -17,7 +17,8 @@ import (
 // any case, and Disconnect returns nil. If no message was lost, n reports that this node has left.
 //
 // Either side may link the two nodes again, and a supervisor does so while n is listed or other
-// members are linked with it. To keep n away, use [Mesh.Ban].
+// members are linked with it. A handshake that is under way may do so, too. To keep n away, use
+// [Mesh.Ban].
 func (m *Mesh) Disconnect(ctx context.Context, n transport.Node) error {
 	if m == nil {
 		return ErrNoMesh

@@ -65,7 +65,7 @@ package mesh
 // How a link is established:
 //
 //  1. Connect resolves the name and dials each address (connect.go, internal/socket).
-//     The other side accepts the connection.
+//     The other side accepts the connection (accept.go).
 //  2. internal/auth does TLS and the proofs, and returns a session.
 //  3. The dialler, and then the acceptor, approve the other's hello (admit.go). A hello has a
 //     node's addresses and its instance, an ID that is random for each run. If two nodes have several

@@ -18,7 +18,7 @@ type handshakeTimer struct {
 	timer       *time.Timer
 	cancel      context.CancelCauseFunc
 
-	ignoresDeadline atomic.Bool // see follow
+	ignoresDeadline atomic.Bool // of the dialler's context
 }
 
 // timeHandshake returns a context that ends with ErrHandshakeTime. The caller stops the timer.
@@ -30,10 +30,10 @@ func (m *Mesh) timeHandshake(ctx context.Context) (context.Context, *handshakeTi
 }
 
 // follow ends the handshake when the dialler's context ends, until stop is called. Once ignoresDeadline is
-// set, only a cancellation does that.
+// set, the handshake survives the context's deadline, but not its cancellation.
 func (h *handshakeTimer) follow(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
-		if !h.ignoresDeadline.Load() || !expired(ctx) {
+		if !h.ignoresDeadline.Load() || !pastDeadline(ctx) {
 			h.cancel(context.Cause(ctx))
 		}
 	})
@@ -62,8 +62,10 @@ func (h *handshakeTimer) stop() {
 	h.cancel(nil)
 }
 
-// expired reports whether ctx has ended because of its deadline.
-func expired(ctx context.Context) bool { return errors.Is(ctx.Err(), context.DeadlineExceeded) }
+// pastDeadline reports whether ctx has ended because of its deadline.
+func pastDeadline(ctx context.Context) bool {
+	return errors.Is(ctx.Err(), context.DeadlineExceeded)
+}
 
 // longestOutage is the silence after which the mesh has ended a peer's link and streams itself.
 func (m *Mesh) longestOutage() time.Duration {

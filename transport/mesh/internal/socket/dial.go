@@ -89,12 +89,16 @@ func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func(l
 		time.Sleep(YieldTime)
 	}
 
+	queued := time.Now()
 	ticket := d.limiter.acquire(ctx, addr)
 	done = func(linked bool) {
 		d.active.Add(-1)
 		d.limiter.release(ticket, linked)
 	}
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= d.limiter.expectedTime() {
+
+	// The last dial may have been long ago. If this one hasn't had to queue, dials are no longer slow.
+	expected := min(d.limiter.lastDialTime(), time.Since(queued))
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= expected {
 		done(false)
 		return nil, ErrBusy
 	}

@@ -139,5 +139,11 @@ func TestSlowHandshakes(t *testing.T) {
 		if got := refused.Load(); got != 2*Permits {
 			t.Errorf("%d dials were refused, want the %d for which there was no time", got, 2*Permits)
 		}
+
+		ctx, cancel = context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		if _, err := d.Wait(ctx, "later", true); err != nil {
+			t.Errorf("without a queue, got %v", err)
+		}
 	})
 }

@@ -13,7 +13,7 @@ const (
 
 	// A permit expires, so that hosts that are dead or frozen don't hold up the others. Its lease is
 	// baseLease, plus the time that a dial is expected to take on a slow path or a busy machine. That is
-	// leaseTrips times as long as the last TCP connect took, or twice as long as the last whole dial.
+	// leaseTrips times the last TCP connect or twice the last whole dial, whichever is longer.
 	baseLease  = 250 * time.Millisecond
 	leaseTrips = 20
 	minLease   = 5 * time.Millisecond
@@ -28,7 +28,7 @@ type limiter struct {
 	used        int           // permits in use
 	connectTime time.Duration // of the last dial that connected
 	dialTime    time.Duration // of the last dial that made a link
-	expired     int           // leases that have expired since that dial
+	expired     int           // leases that have expired since the last connect
 }
 
 // A ticket is one dial, from acquire until release.
@@ -54,11 +54,11 @@ func (l *limiter) acquire(ctx context.Context, addr string) *ticket {
 	return t
 }
 
-// expectedTime returns how long a dial may well take.
-func (l *limiter) expectedTime() time.Duration {
+// lastDialTime returns how long the last successful dial took.
+func (l *limiter) lastDialTime() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return min(l.dialTime, maxLease)
+	return l.dialTime
 }
 
 // connected gives the dial of addr a permit for its handshake, even if that exceeds the limit.

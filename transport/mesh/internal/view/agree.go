@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -21,7 +22,7 @@ func (v *View) takeDigest(p *peer, payload []byte) {
 	if p.digest != v.digest {
 		v.differ--
 	}
-	p.digest, p.changed = wire.Digest(payload), time.Now()
+	p.digest = wire.Digest(payload)
 	if p.digest != v.digest {
 		v.differ++
 	}
@@ -80,14 +81,9 @@ func (v *View) Apart() (pairs []transport.Pair) {
 		}
 	}
 
-	unlinked := wire.Nodes{} // the members that only peers are linked with
-	for r := range v.reports {
-		if v.own[r.id] == "" {
-			unlinked[r.id] = max(unlinked[r.id], r.node)
-		}
-	}
-	for _, n := range unlinked {
-		add(v.own[v.self], n)
+	unlinked := v.unlinked()
+	for _, r := range unlinked {
+		add(v.own[v.self], r.node)
 	}
 
 	for _, p := range v.peers {
@@ -99,12 +95,25 @@ func (v *View) Apart() (pairs []transport.Pair) {
 				add(v.own[p.id], v.own[id])
 			}
 		}
-		for id, n := range unlinked {
-			if !p.lists(id) {
-				add(v.own[p.id], n)
+		for _, r := range unlinked {
+			if !p.lists(r.id) {
+				add(v.own[p.id], r.node)
 			}
 		}
 	}
 	trim()
 	return pairs
+}
+
+// unlinked returns the first members that only peers are linked with. The limit keeps Apart fast if a peer
+// invents thousands.
+func (v *View) unlinked() (all []report) {
+	const most = 128
+	for r := range v.reports {
+		if v.own[r.id] == "" {
+			all = append(all, r)
+		}
+	}
+	slices.SortFunc(all, func(a, b report) int { return cmp.Compare(a.node, b.node) })
+	return all[:min(len(all), most)]
 }

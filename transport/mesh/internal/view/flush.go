@@ -24,9 +24,6 @@ func (v *View) Schedule() {
 	}
 }
 
-// pause returns how long new links wait after a digest was sent.
-func (v *View) pause() time.Duration { return min(PauseTime*time.Duration(len(v.peers)), MaxDelay) }
-
 // endPause schedules a change that is more urgent than a new link.
 func (v *View) endPause() {
 	v.pauseEnds = time.Time{}
@@ -45,10 +42,12 @@ func (v *View) Hurry() {
 // Flush sends the frames that are due.
 func (v *View) Flush() {
 	v.flushBy = time.Time{}
+	if v.flushed != v.digest {
+		pause := min(PauseTime*time.Duration(len(v.peers)), MaxDelay)
+		v.flushed, v.pauseEnds = v.digest, time.Now().Add(pause)
+	}
+
 	for _, p := range v.peers {
-		if p.sentDigest != v.digest {
-			v.pauseEnds = time.Now().Add(v.pause())
-		}
 		v.update(p)
 	}
 }
@@ -138,13 +137,15 @@ func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
 // sendRelays sends the records of this node's peers that p lacks, according to its sync or else its
 // list. It reports whether it has sent all of them.
 func (v *View) sendRelays(p *peer) (complete bool) {
-	if !v.options.Exchange || p.question == nil && !v.relaysDue(p) {
+	// A peer that is joining is still making its links, so most relays would be needless.
+	lacksLinks := p.introduced && p.digest != v.digest && !p.joining()
+	if !v.options.Exchange || !lacksLinks && p.question == nil {
 		return true
 	}
 
 	for id, other := range v.peers {
 		revision := other.record.Revision
-		missing := p.introduced && !p.lists(id)
+		missing := lacksLinks && p.list != nil && !p.lists(id)
 		outdated := p.question != nil && p.question.Known[id] < revision
 		if other == p || revision <= p.sentRelays[id] || !missing && !outdated {
 			continue
@@ -160,19 +161,4 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		p.link.Control(wire.TypeRelay, wire.Relay{Instance: id, Record: other.record}.Encode())
 	}
 	return true
-}
-
-// relaysDue reports whether a peer's list has differed for long enough. If it only has to wait longer,
-// relaysDue sets the timer.
-func (v *View) relaysDue(p *peer) bool {
-	if p.list == nil || p.digest == v.digest {
-		return false
-	}
-
-	delay := 2 * v.pause() // outlasts the peer's own pause, so a forming mesh needs hardly any relays
-	due := time.Since(p.changed) >= delay
-	if !due && !v.Scheduled() {
-		v.Timer.Reset(max(delay, QuietTime))
-	}
-	return due
 }

@@ -3,7 +3,6 @@ package view
 import (
 	"iter"
 	"maps"
-	"time"
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -97,9 +96,7 @@ func (v *View) setOwn(id wire.Instance, n transport.Node) {
 	}
 
 	v.differ = 0
-	now := time.Now()
 	for _, p := range v.peers {
-		p.changed = now
 		if p.digest != v.digest {
 			v.differ++
 		}
@@ -139,7 +136,9 @@ func (v *View) takeChanges(p *peer, payload []byte) error {
 	if p.list == nil {
 		p.list = newList(v.own)
 	}
-	for id := range changes { // first, to make room
+
+	// Removals come first, because they make room.
+	for id := range changes {
 		if p.lists(id) && changes[id] == "" {
 			v.setEntry(p, id, "")
 		}

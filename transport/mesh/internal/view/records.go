@@ -59,6 +59,10 @@ func (v *View) takeRecord(p *peer, payload []byte) error {
 	return nil
 }
 
+func (p *peer) joining() bool {
+	return p.record.State == transport.NotReady && p.record.Reason == transport.Joining
+}
+
 // takeOwnWord is called at a link's first digest. From then on, only this link's records count. An
 // earlier link proves nothing, because any member may have used that instance for it.
 func (v *View) takeOwnWord(p *peer) {
@@ -75,9 +79,13 @@ func (v *View) setPeerRecord(p *peer) {
 		}
 	}
 
+	wasJoining := p.joining()
 	p.record, v.encodedSync = p.latest, nil
 	v.dropOldRelays(p)
 	v.noteNews()
+	if wasJoining && !p.joining() {
+		v.update(p) // it needs the records of the members that it hasn't reached
+	}
 
 	// A peer that disagrees may not be linked with that member.
 	if v.differ > 0 && !v.Scheduled() {

@@ -25,7 +25,7 @@ const (
 	QuietTime = 50 * time.Millisecond
 	// MaxDelay is how long after the first change it is sent at the latest.
 	MaxDelay = time.Second
-	// PauseTime times the number of links is how long new links wait after a digest was sent. Otherwise a
+	// After a digest, a node pauses for PauseTime per link before it reports further new links. Otherwise a
 	// node in a forming mesh would tell all its peers about each of its links separately.
 	PauseTime = 10 * time.Millisecond
 	// RedialTime is how long a peer whose link was reset stays a member at most.
@@ -63,6 +63,7 @@ type View struct {
 
 	own     wire.Nodes  // this node and its peers
 	digest  wire.Digest // of own
+	flushed wire.Digest // of own at the last Flush
 	ownCopy *wire.Nodes // a copy of own that never changes; nil until it is needed
 	differ  int         // how many peers have another digest
 	reports map[report]int
@@ -72,7 +73,7 @@ type View struct {
 
 	// Payloads that all peers get. They are nil until they are needed.
 	encodedRecord, encodedSync []byte
-	encodedChanges             map[*wire.Nodes][][]byte // by the list that the peer has got last
+	encodedChanges             map[*wire.Nodes][][]byte // the key is a peer's sentList
 
 	news, newCounts bool               // see News
 	members         []transport.Record // caches Records until the next change
@@ -89,11 +90,10 @@ type peer struct {
 	omitsUs bool         // its sources don't list this node
 
 	digest     wire.Digest
-	introduced bool // its first digest has arrived, and so its list
+	introduced bool // its first digest has arrived, which follows its list
 	list       *list
-	changed    time.Time // when its digest or this node's last changed
-	doubted    bool      // its list has a node that this one has lost since the last call of Doubts
-	silent     bool      // it hasn't answered a ping since then, so its list doesn't count
+	doubted    bool // its list has a node that this one has lost since the last call of Doubts
+	silent     bool // it hasn't answered a ping since then, so its list doesn't count
 
 	relays    map[wire.Instance]*wire.Record // what it has relayed
 	relaySize int                            // of relays, in bytes

@@ -225,7 +225,8 @@ func TestNewLinksShareFrames(t *testing.T) {
 			w.toggle(size, i)
 			runFor(100 * time.Millisecond)
 		}
-		if updates := len(q.frames) / 2; updates < 3 || updates > 7 {
+		digests := slices.DeleteFunc(q.frames, func(f frame) bool { return f.t != wire.TypeDigest })
+		if updates := len(digests); updates < 3 || updates > 7 {
 			t.Errorf("got %d updates in 3 s, want one or two a second", updates)
 		}
 
@@ -235,5 +236,38 @@ func TestNewLinksShareFrames(t *testing.T) {
 		if runFor(2 * QuietTime); len(q.frames) == 0 {
 			t.Error("a lost link wasn't reported")
 		}
+	})
+}
+
+// Node 2 isn't linked with node 1, and node 3 keeps coming and going.
+func TestRelaysWaitOnlyForAPeerThatIsJoining(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 4)
+		w.hellos[2].Record = wire.Record{Revision: 1, State: transport.NotReady, Reason: transport.Joining}
+		w.toggle(0, 1)
+		w.toggle(0, 2)
+		w.settle()
+
+		announce := func(i int, revision uint64, state transport.State) {
+			w.views[i].SetRecord(&wire.Record{Revision: revision, State: state})
+			w.views[i].Flush()
+			w.deliver(i, 0)
+		}
+		wantState := func(want transport.State) {
+			t.Helper()
+			w.deliver(0, 2)
+			if got := w.views[2].bestRecord(w.hellos[1].Instance).State; got != want {
+				t.Fatalf("node 2 sees node 1 as %s, want %s", got, want)
+			}
+		}
+		wantState(transport.NotReady)
+		announce(2, 2, transport.Ready)
+		wantState(transport.Ready)
+
+		w.toggle(0, 3)
+		announce(1, 2, transport.Stopping)
+		w.toggle(0, 3)
+		w.views[0].Flush()
+		wantState(transport.Stopping)
 	})
 }
