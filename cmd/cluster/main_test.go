@@ -23,7 +23,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/texts"
-	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -216,7 +215,7 @@ func TestDoctorAsksTheSource(t *testing.T) {
 	for _, tt := range []struct{ name, url, want string }{
 		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `{apiGroups: ["discovery.k8s.io"]`},
 		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready) + "&port=1", "/readyz"},
-		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), fixUnlisted(source{strategy: dns.Strategy{}})},
+		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "DNS"},
 		{"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "name=wbe.internal. server=127.0.0.1:"},
 		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "publishNotReadyAddresses: true"},
 		{"no file", "hostsfile://" + filepath.ToSlash(t.TempDir()) + "/hosts", "hosts"},

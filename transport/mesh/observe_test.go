@@ -2,12 +2,16 @@ package mesh_test
 
 import (
 	"errors"
+	"net"
+	"os"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
@@ -43,6 +47,26 @@ func TestObserve(t *testing.T) {
 		case <-time.After(time.Minute):
 		}
 	})
+}
+
+func TestAdviceNamesWhatToChange(t *testing.T) {
+	for _, tt := range []struct {
+		err  error
+		want string
+	}{
+		{mesh.ErrProof, "CLUSTER_SECRET"},
+		{&mesh.RefusedError{Code: mesh.CodeCluster}, "CLUSTER_NAME"},
+		{&mesh.RefusedError{Code: mesh.CodeAddressConflict}, "CLUSTER_ADVERTISE"},
+		{syscall.ECONNREFUSED, "CLUSTER_BIND"},
+		{&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, "firewall"},
+		{&net.DNSError{IsNotFound: true}, "DNS"},
+		{mesh.ErrHandshakeTime, "MTU"},
+		{socket.ErrBusy, "CPU"},
+	} {
+		if got := mesh.Advice(tt.err); !strings.Contains(got, tt.want) {
+			t.Errorf("the advice for %v is %q; want one that names %s", tt.err, got, tt.want)
+		}
+	}
 }
 
 // A node that has dialled is advised to use its source address only if it answers there.
