@@ -14,6 +14,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh/rpc"
 )
 
 // joinWeb1 returns the transport of web1 on a network with web2.
@@ -225,7 +226,8 @@ func ExampleSupervisor_RunSingleton() {
 		<-ctx.Done()
 		return nil
 	}
-	err = sup.RunSingleton(ctx, cluster.Singleton{Name: "billing", MinMembers: majority, Run: bill}) // blocks
+	job := cluster.Singleton{Name: "billing", MinMembers: majority, Run: bill}
+	err = sup.RunSingleton(context.Background(), job) // blocks until the node stops
 	fmt.Println(err, sup.Wait())
 	// Output:
 	// billing runs
@@ -244,9 +246,10 @@ func ExampleMembers_WithRole() {
 }
 
 // startAlone starts a cluster of one node, which answers requests to "get".
-func startAlone(ctx context.Context) (*cluster.Supervisor, error) {
+func startAlone(ctx context.Context, roles ...string) (*cluster.Supervisor, error) {
 	config := mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"}
-	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: nobody()}}, cluster.WithMesh(config), quiet())
+	topologies := []cluster.Topology{{Name: "web", Strategy: nobody()}}
+	sup, err := cluster.New(topologies, cluster.WithMesh(config), cluster.WithRoles(roles...), quiet())
 	if err != nil {
 		return nil, err
 	}
@@ -282,6 +285,32 @@ func ExampleSupervisor_Owner() {
 	// Output:
 	// <nil>
 	// the value of user:42 <nil>
+}
+
+// A typed method calls the worker that owns a key. An error's code reaches the caller.
+func Example_workers() {
+	ctx := context.Background()
+	sup, err := startAlone(ctx, "worker")
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	defer sup.Wait()
+	defer sup.Stop()
+
+	type Order struct{ Item string }
+	type Receipt struct{ Cents int }
+	const ErrSoldOut = mesh.ErrorCode("sold_out") // a worker returns it, and errors.Is finds it here
+	buy := rpc.Method[Order, Receipt]{Name: "buy", Role: "worker"}
+
+	fmt.Println(buy.Serve(sup, func(_ context.Context, o Order) (Receipt, error) {
+		return Receipt{}, fmt.Errorf("%s: %w", o.Item, ErrSoldOut)
+	}))
+	_, err = buy.CallOwner(ctx, sup, "tea", Order{Item: "tea"})
+	fmt.Println(errors.Is(err, ErrSoldOut))
+	// Output:
+	// <nil>
+	// true
 }
 
 // A topic tells every node to delete a key from its cache.

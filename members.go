@@ -153,6 +153,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	sup.Stop()
 //	sup.Wait()
 //
+// Drain doesn't wait for this node's responders. Stop gives them 5 seconds, so wait for longer ones yourself.
+//
 // Don't call Drain from a singleton's function, because it would wait for itself.
 //
 // A peer that has just gone silent delays Drain by up to mesh.Config.DownAfter, so allow more

@@ -156,8 +156,8 @@ func (s *store[V]) add(key string, data []byte) error {
 	return nil
 }
 
-// give answers a collection. This node takes new members only between its own collections, so no value
-// of that owner can still be on its way here.
+// give hands another member the values that it now owns. No such value can still be on its way here, because
+// this node finishes its own collection before it switches to the new list of members.
 func (s *store[V]) give(_ context.Context, request collection) (map[string]json.RawMessage, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

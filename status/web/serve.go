@@ -25,7 +25,8 @@ const stopTime = 20 * time.Second
 //
 // Choose a delay longer than your load balancer needs to notice that /readyz fails or that the pod is
 // terminating. Five seconds usually suit Kubernetes; zero suits a node without a balancer. Steps 1 and 3
-// may take up to 20 seconds each.
+// may take up to 20 seconds each. In step 4, requests from other members get 5 more seconds to finish. If
+// your responders take longer, add their time to the delay.
 //
 // The server listens at its Addr, and uses TLS if it has a TLSConfig. Serve wraps its Handler, but adds no
 // routes, so mount [Handler] yourself.
