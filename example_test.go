@@ -227,7 +227,7 @@ func ExampleSupervisor_RunSingleton() {
 		return nil
 	}
 	job := cluster.Singleton{Name: "billing", MinMembers: majority, Run: bill}
-	err = sup.RunSingleton(context.Background(), job) // blocks until the node stops
+	err = sup.RunSingleton(context.Background(), job) // blocks, so give it a goroutine
 	fmt.Println(err, sup.Wait())
 	// Output:
 	// billing runs

@@ -207,7 +207,7 @@ type Singleton struct {
 
 // RunSingleton offers to run a singleton on this node. Call it on each node that can do the work. The
 // singleton runs on one of those nodes that is ready. [Supervisor.Status] shows where it runs, or why it
-// doesn't.
+// doesn't. It may be called before [Supervisor.Start].
 //
 // RunSingleton blocks. It returns nil once ctx is done or this node drains or stops, and Run has
 // returned. Stop waits 5 seconds for Run, and Drain as long as its context allows. A draining node counts
