@@ -98,10 +98,19 @@ type app struct {
 }
 
 // deploy runs the README's commands on a copy of the manifests, in which it has set the image and the topology.
+// With DNS, it removes the role and its binding, as the README says.
 func (a *app) deploy(image string) {
 	a.Helper()
-	a.shell(fmt.Sprintf("cp -r manifests %[1]q; cd %[1]q; sed -i 's|%s|%s|; s|%s|%s|' manifests/deployment.yaml\n%s",
-		a.TempDir(), exampleImage, image, apiURL, a.topology, a.recipe))
+	edit := fmt.Sprintf("sed -i 's|%s|%s|; s|%s|%s|' manifests/deployment.yaml", exampleImage, image, apiURL, a.topology)
+	if a.topology == dnsURL {
+		edit += "; sed -i '/^---$/,$d' manifests/rbac.yaml"
+	}
+	a.shell(fmt.Sprintf("cp -r manifests %[1]q; cd %[1]q; %s\n%s", a.TempDir(), edit, a.recipe))
+	if a.topology == dnsURL {
+		if left := a.shell("kubectl get roles,rolebindings -o name"); left != "" {
+			a.Fatalf("pods that use DNS have access to the API:\n%s", left)
+		}
+	}
 	a.awaitPods(replicas)
 }
 
