@@ -49,7 +49,7 @@ func TestGreetsOtherNodes(t *testing.T) {
 	}
 }
 
-func TestProbeWaitsForASecondPod(t *testing.T) {
+func TestProbeWaitsUntilThePodHasJoined(t *testing.T) {
 	path := regexp.MustCompile(`path: (\S+)`).FindStringSubmatch(read(t, "manifests/deployment.yaml"))[1]
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -60,13 +60,14 @@ func TestProbeWaitsForASecondPod(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", mesh.NewSecret())
 	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 
-	selves := make(chan cluster.Node, 1)
-	alone := cluster.Poll(time.Hour, func(_ context.Context, self cluster.Node) ([]cluster.Node, error) {
+	answer := make(chan struct{}) // a node joins only after its source has answered
+	alone := cluster.Poll(time.Hour, func(ctx context.Context, self cluster.Node) ([]cluster.Node, error) {
 		select {
-		case selves <- self:
-		default:
+		case <-answer:
+			return []cluster.Node{self}, nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
 		}
-		return []cluster.Node{self}, nil
 	})
 	done := make(chan error, 1)
 	go func() { done <- run(t.Context(), []cluster.Topology{{Name: "web", Strategy: alone}}) }()
@@ -78,12 +79,7 @@ func TestProbeWaitsForASecondPod(t *testing.T) {
 	url := "http://" + listener.Addr().String() + path
 	awaitStatus(t, url, http.StatusServiceUnavailable)
 
-	first := static.Strategy{Hosts: []string{string(<-selves)}}
-	second, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: first}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = second.Wait() })
+	close(answer)
 	awaitStatus(t, url, http.StatusOK)
 }
 

@@ -4,7 +4,7 @@ metadata:
   name: web
 spec:
   replicas: 3
-  strategy: # one new pod at a time; two with a wrong secret would make each other ready
+  strategy: # an old pod leaves only when its replacement is ready
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 0
@@ -39,8 +39,7 @@ spec:
               containerPort: 8080
           readinessProbe:
             httpGet:
-              # A pod that is alone, for example with a wrong secret, gets no traffic and halts the rollout.
-              path: /debug/cluster/readyz?members=2
+              path: /debug/cluster/readyz
               port: http
             periodSeconds: 2
           env:

@@ -39,8 +39,7 @@ spec:
               containerPort: 8080
           readinessProbe:
             httpGet:
-              # A pod that is alone, for example with a wrong secret, gets no traffic and halts the rollout.
-              path: /debug/cluster/readyz?members=2
+              path: /debug/cluster/readyz
               port: http
             periodSeconds: 2
           env:

@@ -46,10 +46,6 @@ func testRooms(a *app) {
 	}
 	a.Logf("%d rollouts took %s", rollouts, time.Since(began).Round(time.Second))
 
-	// As the README says, a single replica needs another probe.
-	a.shell(`kubectl patch deployment web --type=json --patch '[{"op": "replace", "value": "/debug/cluster/readyz",
-			"path": "/spec/template/spec/containers/0/readinessProbe/httpGet/path"}]'
-		kubectl rollout status deployment/web`)
 	for _, n := range []int{1, 6, 2} {
 		a.shell(fmt.Sprint("kubectl scale deployment web --replicas=", n))
 		a.awaitPods(n)

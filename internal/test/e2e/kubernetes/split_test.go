@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/libcluster-go/cluster/status"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // stuckFor is longer than any node waits for others before it joins alone.
@@ -44,6 +46,34 @@ func testOneCluster(a *app) {
 	}
 
 	a.shell(fmt.Sprintf(setSecret, secret) + "; kubectl rollout status deployment/web")
+	stop()
+
+	if a.topology == apiURL { // once is enough, and cached DNS would take longer
+		checkWatcher(a)
+	}
+}
+
+// checkWatcher shows that findTwoClusters can find them. It adds a pod that is alone in another service.
+func checkWatcher(a *app) {
+	a.awaitPods(replicas)
+	a.shell(`sed '/^---$/,$d; s/web-nodes/loner/; s/cluster: web/cluster: loner/' manifests/service.yaml |
+		kubectl apply -f -`)
+	loner := corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: "loner", Labels: map[string]string{"cluster": "loner"}},
+		Spec:       a.pods()[0].Spec,
+	}
+	env := loner.Spec.Containers[0].Env
+	env[slices.IndexFunc(env, func(v corev1.EnvVar) bool { return v.Value == apiURL })].Value = "kubernetes:///loner"
+	_, err := a.plane.Client().CoreV1().Pods(a.namespace).Create(a.Context(), &loner, metav1.CreateOptions{})
+	if err != nil {
+		a.Fatal(err)
+	}
+
+	ctx, cancel := context.WithTimeout(a.Context(), stuckFor)
+	defer cancel()
+	if pair, _ := a.findTwoClusters(ctx); !slices.Contains(pair, loner.Name) {
+		a.Errorf("the pods in different clusters are %q, want %s and another", pair, loner.Name)
+	}
 }
 
 func (a *app) podsInService() (names []string) {
@@ -55,60 +85,90 @@ func (a *app) podsInService() (names []string) {
 	return names
 }
 
-// watchForTwoClusters fails the test if two pods pass their probe, and have no member in common. It asks more often
-// than the kubelet, and also asks deleted pods until they have ended.
+// watchForTwoClusters fails the test if two clusters are ready before ctx ends.
 func (a *app) watchForTwoClusters(ctx context.Context) {
-	client := a.client(true)
-	client.Timeout = time.Second // the address of a pod that has ended is silent
-	known, sawReady := map[string]corev1.Pod{}, false
-	for ; ctx.Err() == nil; pause(ctx, 200*time.Millisecond) {
-		for _, pod := range a.pods() {
-			if pod.Status.PodIP != "" {
-				known[pod.Name] = pod
-			}
-		}
-
-		var ready []corev1.Pod
-		for name, pod := range known {
-			members, answers := readyMembers(client, pod)
-			if !answers {
-				delete(known, name) // until it is listed again
-			}
-			if members == nil {
-				continue
-			}
-
-			// Asking the other pod again shows that both were ready at the same time.
-			for _, other := range ready {
-				theirs, _ := readyMembers(client, other)
-				shared := func(instance string) bool { return slices.Contains(theirs, instance) }
-				if theirs != nil && !slices.ContainsFunc(members, shared) {
-					a.Errorf("%s and %s are ready in different clusters", name, other.Name)
-					return
-				}
-			}
-			ready, sawReady = append(ready, pod), true
-		}
+	pair, sawReady := a.findTwoClusters(ctx)
+	if pair != nil {
+		a.Errorf("%s: %s are ready in different clusters", time.Now().Format(time.RFC3339Nano), pair)
 	}
-
 	if !sawReady {
 		a.Error("no pod was ever seen to be ready")
 	}
 }
 
+// findTwoClusters returns the names of two pods that pass their probe and have no member in common, or nil when
+// ctx ends. It asks more often than the kubelet. A deleted pod may still run, so it never stops asking a pod.
+// Each pod has its own goroutine, because the address of a pod that has ended is silent.
+func (a *app) findTwoClusters(ctx context.Context) (pair []string, sawReady bool) {
+	const interval = 200 * time.Millisecond
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	client := a.client(true)
+	client.Timeout = time.Second
+
+	var (
+		ready        sync.Map // the pods that passed their latest probe, by name
+		found, first sync.Once
+	)
+	watch := func(pod corev1.Pod) {
+		for ; ctx.Err() == nil; pause(ctx, interval) {
+			members := readyMembers(client, pod)
+			if members == nil {
+				ready.Delete(pod.Name)
+				continue
+			}
+			first.Do(func() { sawReady = true })
+			ready.Store(pod.Name, sighting{pod, members})
+
+			for _, value := range ready.Range {
+				// Asking the other pod again shows that both were ready at the same time.
+				other := value.(sighting)
+				if disjoint(members, other.members) && disjoint(members, readyMembers(client, other.pod)) {
+					found.Do(func() { pair = []string{pod.Name, other.pod.Name} })
+					cancel()
+				}
+			}
+		}
+	}
+
+	var watchers sync.WaitGroup
+	for known := map[string]bool{}; ctx.Err() == nil; pause(ctx, interval) {
+		for _, pod := range a.pods() {
+			if pod.Status.PodIP != "" && !known[pod.Name] {
+				known[pod.Name] = true
+				watchers.Go(func() { watch(pod) })
+			}
+		}
+	}
+	watchers.Wait()
+	return pair, sawReady
+}
+
+// A sighting is a ready pod, with the instances of the members that it saw.
+type sighting struct {
+	pod     corev1.Pod
+	members []string
+}
+
+// disjoint reports whether theirs has members, and none of them is in ours.
+func disjoint(ours, theirs []string) bool {
+	shared := func(instance string) bool { return slices.Contains(ours, instance) }
+	return theirs != nil && !slices.ContainsFunc(theirs, shared)
+}
+
 // readyMembers returns the instances of the members that a pod sees, or nil if it fails its probe.
-func readyMembers(client *http.Client, pod corev1.Pod) (instances []string, answers bool) {
+func readyMembers(client *http.Client, pod corev1.Pod) (instances []string) {
 	url := "http://" + pod.Status.PodIP + ":8080"
-	ready := get(client, url+pod.Spec.Containers[0].ReadinessProbe.HTTPGet.Path, nil)
 	var current status.Status
-	if answers := get(client, url+"/debug/cluster/status.json", &current); !answers || !ready {
-		return nil, answers
+	if !get(client, url+pod.Spec.Containers[0].ReadinessProbe.HTTPGet.Path, nil) ||
+		!get(client, url+"/debug/cluster/status.json", &current) {
+		return nil
 	}
 
 	for _, m := range current.Members {
 		instances = append(instances, m.Instance)
 	}
-	return instances, true
+	return instances
 }
 
 // get reports whether a URL answers 200. It decodes the answer into result, unless that is nil.
