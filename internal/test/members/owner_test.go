@@ -6,9 +6,11 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // Never change these vectors: nodes of different releases must agree. They were computed in
@@ -89,6 +91,24 @@ func TestOwnerDoesNotAllocate(t *testing.T) {
 
 		if n := testing.AllocsPerRun(100, func() { _, _ = sup.Owner("key") }); n > 0 {
 			t.Errorf("%v allocations", n)
+		}
+	})
+}
+
+// The newcomer has only its peers' word for the node that it can't reach.
+func TestNewcomerWithACutLinkSeesAllOwners(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 4, meshtest.Options{})
+		c.Delay(10 * time.Millisecond)
+		c.Stop(3)
+		c.Cut(0, 3)
+		time.Sleep(time.Second)
+
+		newcomer := c.Restart(3)
+		must(t, newcomer.WaitReady(t.Context()))
+		ready := newcomer.Members().Filter(func(m cluster.Member) bool { return m.State == cluster.Ready })
+		if ready.Len() != 4 {
+			t.Errorf("got the members %v, want four ready ones", newcomer.Members().All())
 		}
 	})
 }

@@ -96,7 +96,7 @@ func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func(l
 		d.limiter.release(ticket, linked)
 	}
 
-	// The last dial may have been long ago. If this one hasn't had to queue, dials are no longer slow.
+	// The last dial may have been long ago. If dials were still that slow, this one would have queued for as long.
 	expected := min(d.limiter.lastDialTime(), time.Since(queued))
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) <= expected {
 		done(false)

@@ -30,8 +30,8 @@ func (v *View) takeDigest(p *peer, payload []byte) {
 	if agreed != (v.differ == 0) {
 		v.noteNews()
 	}
-	if p.digest != v.digest && !v.Scheduled() {
-		v.Schedule() // the peer may need relays
+	if p.digest != v.digest {
+		v.ensureScheduled() // the peer may need relays
 	}
 }
 
@@ -65,7 +65,7 @@ func (v *View) Differ() (nodes []transport.Node) {
 	return nodes
 }
 
-// Apart returns the first pairs of nodes that aren't linked, sorted.
+// Apart returns pairs of nodes that aren't linked, sorted. If there are many, it leaves some out.
 func (v *View) Apart() (pairs []transport.Pair) {
 	trim := func() {
 		slices.SortFunc(pairs, func(x, y transport.Pair) int { return slices.Compare(x[:], y[:]) })

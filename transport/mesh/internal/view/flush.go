@@ -1,6 +1,7 @@
 package view
 
 import (
+	"maps"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -24,6 +25,16 @@ func (v *View) Schedule() {
 	}
 }
 
+// ensureScheduled is like Schedule, but doesn't postpone a Flush that is scheduled already.
+func (v *View) ensureScheduled() {
+	if !v.Scheduled() {
+		v.Schedule()
+	}
+}
+
+// pause returns how long this node waits after a digest before it reports further new links.
+func (v *View) pause() time.Duration { return min(PauseTime*time.Duration(len(v.peers)), MaxDelay) }
+
 // endPause schedules a change that is more urgent than a new link.
 func (v *View) endPause() {
 	v.pauseEnds = time.Time{}
@@ -43,8 +54,7 @@ func (v *View) Hurry() {
 func (v *View) Flush() {
 	v.flushBy = time.Time{}
 	if v.flushed != v.digest {
-		pause := min(PauseTime*time.Duration(len(v.peers)), MaxDelay)
-		v.flushed, v.pauseEnds = v.digest, time.Now().Add(pause)
+		v.flushed, v.pauseEnds = v.digest, time.Now().Add(v.pause())
 	}
 
 	for _, p := range v.peers {
@@ -70,8 +80,8 @@ func (v *View) update(p *peer) {
 // mustWait reports whether a peer's link is congested, and then sets the timer to try again.
 func (v *View) mustWait(p *peer) bool {
 	congested := p.link.Congested()
-	if congested && !v.Scheduled() {
-		v.Schedule()
+	if congested {
+		v.ensureScheduled()
 	}
 	return congested
 }
@@ -134,31 +144,51 @@ func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
 	return v.encodedChanges[earlier]
 }
 
-// sendRelays sends the records of this node's peers that p lacks, according to its sync or else its
-// list. It reports whether it has sent all of them.
+// sendRelays sends the records of this node's peers that p lacks, according to its sync or its list. It
+// reports whether it has sent all that the sync needs.
 func (v *View) sendRelays(p *peer) (complete bool) {
-	// A peer that is joining is still making its links, so most relays would be needless.
-	lacksLinks := p.introduced && p.digest != v.digest && !p.joining()
-	if !v.options.Exchange || !lacksLinks && p.question == nil {
+	candidates := maps.Keys(v.peers)
+	switch {
+	case !v.options.Exchange || p.question == nil && p.list == nil:
 		return true
+	case p.question == nil:
+		candidates = maps.Keys(p.list.differences)
 	}
 
-	for id, other := range v.peers {
-		revision := other.record.Revision
-		missing := lacksLinks && p.list != nil && !p.lists(id)
-		outdated := p.question != nil && p.question.Known[id] < revision
-		if other == p || revision <= p.sentRelays[id] || !missing && !outdated {
+	// Between young links, a missing one is probably about to come up, or to be reported after p's pause.
+	young := time.Now().Add(-2 * v.pause())
+
+	for id := range candidates {
+		other := v.peers[id]
+		if other == nil || other == p || other.record.Revision <= p.sentRelays[id] {
 			continue
 		}
+
+		asked := p.question != nil && p.question.Known[id] < other.record.Revision
+		switch {
+		case asked:
+		case p.list == nil || p.lists(id):
+			continue
+		case p.linkedAt.After(young) || other.linkedAt.After(young):
+			v.retryRelays()
+			continue
+		}
+
 		if v.mustWait(p) {
 			return false
 		}
-
 		if p.sentRelays == nil {
 			p.sentRelays = map[wire.Instance]uint64{}
 		}
-		p.sentRelays[id] = revision
+		p.sentRelays[id] = other.record.Revision
 		p.link.Control(wire.TypeRelay, wire.Relay{Instance: id, Record: other.record}.Encode())
 	}
 	return true
+}
+
+// retryRelays makes sure of another Flush, without making the next change wait for it.
+func (v *View) retryRelays() {
+	if !v.Scheduled() {
+		v.Timer.Reset(max(QuietTime, v.pause()/2))
+	}
 }

@@ -33,8 +33,8 @@ func (v *View) SetUnlisted(instances []string) {
 	}
 
 	for id, p := range v.peers {
-		if p.sentUnlisted != v.unlisted[id] && !v.Scheduled() {
-			v.Schedule()
+		if p.sentUnlisted != v.unlisted[id] {
+			v.ensureScheduled()
 		}
 	}
 }
@@ -59,10 +59,6 @@ func (v *View) takeRecord(p *peer, payload []byte) error {
 	return nil
 }
 
-func (p *peer) joining() bool {
-	return p.record.State == transport.NotReady && p.record.Reason == transport.Joining
-}
-
 // takeOwnWord is called at a link's first digest. From then on, only this link's records count. An
 // earlier link proves nothing, because any member may have used that instance for it.
 func (v *View) takeOwnWord(p *peer) {
@@ -79,17 +75,13 @@ func (v *View) setPeerRecord(p *peer) {
 		}
 	}
 
-	wasJoining := p.joining()
 	p.record, v.encodedSync = p.latest, nil
 	v.dropOldRelays(p)
 	v.noteNews()
-	if wasJoining && !p.joining() {
-		v.update(p) // it needs the records of the members that it hasn't reached
-	}
 
 	// A peer that disagrees may not be linked with that member.
-	if v.differ > 0 && !v.Scheduled() {
-		v.Schedule()
+	if v.differ > 0 {
+		v.ensureScheduled()
 	}
 }
 

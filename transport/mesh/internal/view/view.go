@@ -30,7 +30,7 @@ const (
 	PauseTime = 10 * time.Millisecond
 	// RedialTime is how long a peer whose link was reset stays a member at most.
 	RedialTime = 2 * time.Second
-	// MaxApart is how many pairs Apart returns: all pairs of 50 nodes.
+	// MaxApart is how many pairs Apart returns at most: all pairs of 50 nodes.
 	MaxApart = 1225
 )
 
@@ -78,16 +78,20 @@ type View struct {
 	news, newCounts bool               // see News
 	members         []transport.Record // caches Records until the next change
 
-	diverged                     bool
-	flushBy, pauseEnds, agreedAt time.Time
+	diverged bool
+	agreedAt time.Time
+
+	flushBy   time.Time // the latest time for the next Flush; zero if none is scheduled
+	pauseEnds time.Time // see PauseTime
 }
 
 type peer struct {
-	id      wire.Instance
-	link    Link
-	latest  *wire.Record // the latest that it has sent about itself on this link
-	record  *wire.Record // the same, or until the first digest a higher revision from its former link
-	omitsUs bool         // its sources don't list this node
+	id       wire.Instance
+	link     Link
+	linkedAt time.Time
+	latest   *wire.Record // the latest that it has sent about itself on this link
+	record   *wire.Record // the same, or until the first digest a higher revision from its former link
+	omitsUs  bool         // its sources don't list this node
 
 	digest     wire.Digest
 	introduced bool // its first digest has arrived, which follows its list
@@ -137,7 +141,8 @@ func (v *View) Rename(n transport.Node) { v.setOwn(v.self, n) }
 // AddPeer notes a new link, and sends the peer this node's list. sent is the hello that the peer has got
 // from this node.
 func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
-	p := &peer{id: h.Instance, link: l, latest: &h.Record, record: &h.Record, sentRevision: sent.Revision}
+	p := &peer{id: h.Instance, link: l, linkedAt: time.Now(), latest: &h.Record, record: &h.Record}
+	p.sentRevision = sent.Revision
 	if f := v.former[p.id]; f != nil && f.record.Revision > h.Revision {
 		p.record = f.record // the old link has overtaken the handshake
 	}

@@ -79,7 +79,7 @@ func (w *world) deliver(from, to int) {
 
 // settle lets the nodes exchange their lists, and then their relays.
 func (w *world) settle() {
-	for range 2 {
+	for range 3 {
 		for _, v := range w.views {
 			v.Flush()
 		}
@@ -240,34 +240,44 @@ func TestNewLinksShareFrames(t *testing.T) {
 }
 
 // Node 2 isn't linked with node 1, and node 3 keeps coming and going.
-func TestRelaysWaitOnlyForAPeerThatIsJoining(t *testing.T) {
+func TestOtherLinksDelayNoRelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4)
-		w.hellos[2].Record = wire.Record{Revision: 1, State: transport.NotReady, Reason: transport.Joining}
 		w.toggle(0, 1)
 		w.toggle(0, 2)
-		w.settle()
+		w.deliver(2, 0)
 
-		announce := func(i int, revision uint64, state transport.State) {
-			w.views[i].SetRecord(&wire.Record{Revision: revision, State: state})
-			w.views[i].Flush()
-			w.deliver(i, 0)
+		for range 4 {
+			time.Sleep(2 * PauseTime)
+			w.toggle(0, 3)
+			w.views[0].Flush()
 		}
-		wantState := func(want transport.State) {
-			t.Helper()
-			w.deliver(0, 2)
-			if got := w.views[2].bestRecord(w.hellos[1].Instance).State; got != want {
-				t.Fatalf("node 2 sees node 1 as %s, want %s", got, want)
+		w.deliver(0, 2)
+		if got := w.views[2].bestRecord(w.hellos[1].Instance).State; got != transport.Ready {
+			t.Errorf("node 2 sees node 1 as %s, want ready", got)
+		}
+	})
+}
+
+// The lists are out of date while the links come up.
+func TestFormingNeedsNoRelays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 30)
+		for a := range w.views {
+			for b := range a {
+				w.toggle(a, b)
+				w.deliver(a, b)
+				w.deliver(b, a)
 			}
 		}
-		wantState(transport.NotReady)
-		announce(2, 2, transport.Ready)
-		wantState(transport.Ready)
+		w.settle()
 
-		w.toggle(0, 3)
-		announce(1, 2, transport.Stopping)
-		w.toggle(0, 3)
-		w.views[0].Flush()
-		wantState(transport.Stopping)
+		for i, v := range w.views {
+			for _, p := range v.peers {
+				if len(p.sentRelays) > 0 {
+					t.Fatalf("node %d has sent %d relays to one peer", i, len(p.sentRelays))
+				}
+			}
+		}
 	})
 }
