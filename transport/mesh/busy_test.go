@@ -79,6 +79,17 @@ func TestDeadlineAfterTheHelloLosesNoLink(t *testing.T) {
 	})
 }
 
+func TestSlowHandshakeLosesNoLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, _, _ := pairWithAlias(t, true)
+		beforeSending(a, wire.TypeProof, func() { time.Sleep(4 * time.Second) })
+		readWelcomeLate(a, 2*time.Second)
+
+		must(t, a.Connect(t.Context(), b.Self()))
+		wantFirstLink(t, a, b)
+	})
+}
+
 // Both dial. When the slower hello arrives, its sender is too busy to answer a ping on the new link.
 func TestLateHelloReplacesNoNewLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

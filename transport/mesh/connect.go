@@ -173,7 +173,7 @@ func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
 // dialLink tries once to make a link. It returns the session if a member has answered.
 //
 // Our hello makes a link on the other side, which would be lost if we then gave up. So once a member has
-// answered, the handshake goes on in the background if the deadline of ctx passes.
+// answered, the handshake gets a new timeout, and goes on in the background if the deadline of ctx passes.
 func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, error) {
 	var answered atomic.Pointer[auth.Session]
 	timedOut := func() error { return fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx)) }
@@ -183,6 +183,9 @@ func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, er
 			answered.Store(s)
 			if ctx.Err() != nil { // the handshake may have been interrupted already
 				return timedOut()
+			}
+			if handshake.Err() != nil {
+				return context.Cause(handshake)
 			}
 			return m.askForLink(handshake, s, t)
 		})
@@ -260,8 +263,10 @@ func (m *Mesh) dialWith(
 		return abort(handshake, conn, s, err)
 	}
 
-	timer.allowFor(s.RTT)                          // a proxy nearby may have answered the dial
-	timer.ignoresDeadline.Store(kind == auth.Link) // see dialLink
+	if kind == auth.Link {
+		timer.restart() // see dialLink
+	}
+	timer.allowFor(s.RTT) // a proxy nearby may have answered the dial
 	if err := finish(handshake, s); err != nil {
 		return abort(handshake, conn, s, err)
 	}

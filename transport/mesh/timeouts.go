@@ -18,7 +18,7 @@ type handshakeTimer struct {
 	timer       *time.Timer
 	cancel      context.CancelCauseFunc
 
-	ignoresDeadline atomic.Bool // of the dialler's context
+	restarted atomic.Bool
 }
 
 // timeHandshake returns a context that ends with ErrHandshakeTime. The caller stops the timer.
@@ -29,14 +29,21 @@ func (m *Mesh) timeHandshake(ctx context.Context) (context.Context, *handshakeTi
 	return ctx, &handshakeTimer{began: time.Now(), base: base, limit: base, timer: timer, cancel: cancel}
 }
 
-// follow ends the handshake when the dialler's context ends, until stop is called. Once ignoresDeadline is
-// set, the handshake survives the context's deadline, but not its cancellation.
+// follow ends the handshake when the dialler's context ends, until stop is called. After restart, the
+// handshake survives the context's deadline, but not its cancellation.
 func (h *handshakeTimer) follow(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
-		if !h.ignoresDeadline.Load() || !pastDeadline(ctx) {
+		if !h.restarted.Load() || !pastDeadline(ctx) {
 			h.cancel(context.Cause(ctx))
 		}
 	})
+}
+
+// restart gives the rest of the handshake the whole timeout.
+func (h *handshakeTimer) restart() {
+	h.began = time.Now()
+	h.timer.Reset(h.limit)
+	h.restarted.Store(true)
 }
 
 func (h *handshakeTimer) elapsed() time.Duration { return time.Since(h.began) }
