@@ -173,7 +173,7 @@ func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
 // dialLink tries once to make a link. It returns the session if a member has answered.
 //
 // Our hello makes a link on the other side, which would be lost if we then gave up. So once a member has
-// answered, the handshake gets a new timeout, and goes on in the background if the deadline of ctx passes.
+// answered, the handshake gets more time, and goes on in the background if the deadline of ctx passes.
 func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, error) {
 	var answered atomic.Pointer[auth.Session]
 	timedOut := func() error { return fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx)) }
@@ -263,10 +263,10 @@ func (m *Mesh) dialWith(
 		return abort(handshake, conn, s, err)
 	}
 
-	if kind == auth.Link {
-		timer.restart() // see dialLink
-	}
 	timer.allowFor(s.RTT) // a proxy nearby may have answered the dial
+	if kind == auth.Link {
+		timer.commit() // see dialLink
+	}
 	if err := finish(handshake, s); err != nil {
 		return abort(handshake, conn, s, err)
 	}

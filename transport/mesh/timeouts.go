@@ -18,7 +18,7 @@ type handshakeTimer struct {
 	timer       *time.Timer
 	cancel      context.CancelCauseFunc
 
-	restarted atomic.Bool
+	committed atomic.Bool
 }
 
 // timeHandshake returns a context that ends with ErrHandshakeTime. The caller stops the timer.
@@ -29,21 +29,22 @@ func (m *Mesh) timeHandshake(ctx context.Context) (context.Context, *handshakeTi
 	return ctx, &handshakeTimer{began: time.Now(), base: base, limit: base, timer: timer, cancel: cancel}
 }
 
-// follow ends the handshake when the dialler's context ends, until stop is called. After restart, the
+// follow ends the handshake when the dialler's context ends, until stop is called. After commit, the
 // handshake survives the context's deadline, but not its cancellation.
 func (h *handshakeTimer) follow(ctx context.Context) (stop func() bool) {
 	return context.AfterFunc(ctx, func() {
-		if !h.restarted.Load() || !pastDeadline(ctx) {
+		if !h.committed.Load() || !pastDeadline(ctx) {
 			h.cancel(context.Cause(ctx))
 		}
 	})
 }
 
-// restart gives the rest of the handshake the whole timeout.
-func (h *handshakeTimer) restart() {
-	h.began = time.Now()
-	h.timer.Reset(h.limit)
-	h.restarted.Store(true)
+// commit leaves at least Config.HandshakeTimeout for the rest of the handshake.
+func (h *handshakeTimer) commit() {
+	h.committed.Store(true)
+	if left := h.limit - h.elapsed(); left < h.base {
+		h.timer.Reset(h.base)
+	}
 }
 
 func (h *handshakeTimer) elapsed() time.Duration { return time.Since(h.began) }
