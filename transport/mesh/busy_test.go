@@ -83,7 +83,7 @@ func TestSlowHandshakeLosesNoLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _, _ := pairWithAlias(t, true)
 		beforeSending(a, wire.TypeProof, func() { time.Sleep(4 * time.Second) })
-		readWelcomeLate(a, 2*time.Second)
+		readWelcomeLate(a, 7*time.Second)
 
 		must(t, a.Connect(t.Context(), b.Self()))
 		wantFirstLink(t, a, b)

@@ -39,11 +39,11 @@ func (h *handshakeTimer) follow(ctx context.Context) (stop func() bool) {
 	})
 }
 
-// commit leaves at least Config.HandshakeTimeout for the rest of the handshake.
-func (h *handshakeTimer) commit() {
+// commit leaves at least the given time for the rest of the handshake.
+func (h *handshakeTimer) commit(atLeast time.Duration) {
 	h.committed.Store(true)
-	if left := h.limit - h.elapsed(); left < h.base {
-		h.timer.Reset(h.base)
+	if left := h.limit - h.elapsed(); left < atLeast {
+		h.timer.Reset(atLeast)
 	}
 }
 

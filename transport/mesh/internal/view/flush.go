@@ -155,9 +155,6 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		candidates = maps.Keys(p.list.differences)
 	}
 
-	// Between young links, a missing one is probably about to come up, or to be reported after p's pause.
-	young := time.Now().Add(-2 * v.pause())
-
 	for id := range candidates {
 		other := v.peers[id]
 		if other == nil || other == p || other.record.Revision <= p.sentRelays[id] {
@@ -169,7 +166,7 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		case asked:
 		case p.list == nil || p.lists(id):
 			continue
-		case p.linkedAt.After(young) || other.linkedAt.After(young):
+		case p.sentRelays[id] == 0 && v.mayLinkSoon(p, other):
 			v.retryRelays()
 			continue
 		}
@@ -184,6 +181,13 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		p.link.Control(wire.TypeRelay, wire.Relay{Instance: id, Record: other.record}.Encode())
 	}
 	return true
+}
+
+// mayLinkSoon reports whether two peers are probably about to link, or to report their link: one of them is
+// new here, and lists are still growing. Otherwise a forming mesh would relay nearly every record.
+func (v *View) mayLinkSoon(a, b *peer) bool {
+	isNew := min(time.Since(a.linkedAt), time.Since(b.linkedAt)) < 20*v.pause()
+	return isNew && time.Since(v.grewAt) < 2*v.pause()
 }
 
 // retryRelays makes sure of another Flush, without making the next change wait for it.

@@ -3,6 +3,7 @@ package view
 import (
 	"iter"
 	"maps"
+	"time"
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -143,9 +144,11 @@ func (v *View) takeChanges(p *peer, payload []byte) error {
 			v.setEntry(p, id, "")
 		}
 	}
+	now := time.Now()
 	for id, n := range changes {
 		if n != "" && (p.list.size < most || p.lists(id)) {
 			v.setEntry(p, id, n)
+			v.grewAt = now
 		}
 	}
 	return nil

@@ -80,6 +80,7 @@ type View struct {
 
 	diverged bool
 	agreedAt time.Time
+	grewAt   time.Time // when any list last gained a node
 
 	flushBy   time.Time // the latest time for the next Flush; zero if none is scheduled
 	pauseEnds time.Time // see PauseTime
@@ -149,7 +150,7 @@ func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 	delete(v.former, p.id)
 	v.EndRedial(h.Addrs...) // of an instance that this one has replaced
 
-	v.peers[p.id] = p
+	v.peers[p.id], v.grewAt = p, p.linkedAt
 	v.setOwn(p.id, h.Node)
 	v.dropOldRelays(p)
 	v.update(p)

@@ -240,15 +240,15 @@ func TestNewLinksShareFrames(t *testing.T) {
 }
 
 // Node 2 isn't linked with node 1, and node 3 keeps coming and going.
-func TestOtherLinksDelayNoRelay(t *testing.T) {
+func TestOtherLinksDontStarveARelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 4)
 		w.toggle(0, 1)
 		w.toggle(0, 2)
 		w.deliver(2, 0)
 
-		for range 4 {
-			time.Sleep(2 * PauseTime)
+		for range 4 * 20 {
+			time.Sleep(PauseTime)
 			w.toggle(0, 3)
 			w.views[0].Flush()
 		}
