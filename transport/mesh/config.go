@@ -124,7 +124,7 @@ type Config struct {
 
 	// HandshakeTimeout limits the time from dialling or accepting until the link or stream
 	// is established. Four round trips are added for a distant node, and the dialler of a link waits at
-	// least DownAfter once the other node has proved itself. Zero means 5 seconds.
+	// least twice as long once the other node has proved itself. Zero means 5 seconds.
 	HandshakeTimeout time.Duration
 
 	// MaxHandshakes limits the incoming handshakes in progress. At the limit, the mesh closes the

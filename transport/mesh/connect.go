@@ -173,8 +173,7 @@ func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
 // dialLink tries once to make a link. It returns the session if a member has answered.
 //
 // Our hello makes a link on the other side, which would be lost if we then gave up. So once a member has
-// answered, the handshake may be as silent as a link. It also goes on in the background if the
-// deadline of ctx passes.
+// answered, the handshake gets more time. It also goes on in the background if the deadline of ctx passes.
 func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, error) {
 	var answered atomic.Pointer[auth.Session]
 	timedOut := func() error { return fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx)) }
@@ -266,7 +265,7 @@ func (m *Mesh) dialWith(
 
 	timer.allowFor(s.RTT) // a proxy nearby may have answered the dial
 	if kind == auth.Link {
-		timer.commit(m.cfg.DownAfter) // see dialLink
+		timer.commit() // see dialLink
 	}
 	if err := finish(handshake, s); err != nil {
 		return abort(handshake, conn, s, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
 )
 
-// A handshakeTimer limits a handshake to Config.HandshakeTimeout and a few round trips. A
+// A handshakeTimer limits a handshake to Config.HandshakeTimeout and a few round trips, until commit. A
 // context's deadline won't do, because the round-trip time becomes known only along the way.
 type handshakeTimer struct {
 	began       time.Time
@@ -39,8 +39,10 @@ func (h *handshakeTimer) follow(ctx context.Context) (stop func() bool) {
 	})
 }
 
-// commit leaves at least the given time for the rest of the handshake.
-func (h *handshakeTimer) commit(atLeast time.Duration) {
+// commit leaves at least twice Config.HandshakeTimeout for the rest of the handshake. By default, that is
+// how long a link may be silent.
+func (h *handshakeTimer) commit() {
+	atLeast := max(h.base, 2*h.base) // the product may overflow
 	h.committed.Store(true)
 	if left := h.limit - h.elapsed(); left < atLeast {
 		h.timer.Reset(atLeast)

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -147,11 +148,11 @@ func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
 // sendRelays sends the records of this node's peers that p lacks, according to its sync or its list. It
 // reports whether it has sent all that the sync needs.
 func (v *View) sendRelays(p *peer) (complete bool) {
-	candidates := maps.Keys(v.peers)
-	switch {
-	case !v.options.Exchange || p.question == nil && p.list == nil:
+	if !v.options.Exchange {
 		return true
-	case p.question == nil:
+	}
+	candidates := maps.Keys(v.peers)
+	if p.question == nil && p.list != nil {
 		candidates = maps.Keys(p.list.differences)
 	}
 
@@ -164,7 +165,10 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		asked := p.question != nil && p.question.Known[id] < other.record.Revision
 		switch {
 		case asked:
-		case p.list == nil || p.lists(id):
+		case p.lists(id):
+			continue
+		case other.record.State == transport.Stopping: // it takes no new links, and p may be its successor
+		case p.list == nil:
 			continue
 		case p.sentRelays[id] == 0 && v.mayLinkSoon(p, other):
 			v.retryRelays()

@@ -281,3 +281,17 @@ func TestFormingNeedsNoRelays(t *testing.T) {
 		}
 	})
 }
+
+// A successor takes the name of a node that is stopping, so it needs that record before it becomes ready.
+func TestStoppingRecordComesWithTheFirstList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		w.hellos[1].State = transport.Stopping
+		w.toggle(0, 1)
+		w.toggle(0, 2)
+		w.deliver(0, 2)
+		if got := w.views[2].bestRecord(w.hellos[1].Instance).State; got != transport.Stopping {
+			t.Errorf("node 2 sees node 1 as %s, want stopping", got)
+		}
+	})
+}
