@@ -25,7 +25,7 @@ const (
 	QuietTime = 50 * time.Millisecond
 	// MaxDelay is how long after the first change it is sent at the latest.
 	MaxDelay = time.Second
-	// After a digest, a node pauses for PauseTime per link before it reports further new links. Otherwise a
+	// PauseTime is how long, per link, a node waits after a digest before it reports new links. Otherwise a
 	// node in a forming mesh would tell all its peers about each of its links separately.
 	PauseTime = 10 * time.Millisecond
 	// RedialTime is how long a peer whose link was reset stays a member at most.
