@@ -139,8 +139,7 @@ func New(self *wire.Hello, o Options) *View {
 // Rename sets this node's name.
 func (v *View) Rename(n transport.Node) { v.setOwn(v.self, n) }
 
-// AddPeer notes a new link, and sends the peer this node's list. sent is the hello that the peer has got
-// from this node.
+// AddPeer notes a new link. sent is the hello that the peer has got from this node.
 func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 	p := &peer{id: h.Instance, link: l, linkedAt: time.Now(), latest: &h.Record, record: &h.Record}
 	p.sentRevision = sent.Revision
@@ -153,7 +152,6 @@ func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 	v.peers[p.id], v.grewAt = p, p.linkedAt
 	v.setOwn(p.id, h.Node)
 	v.dropOldRelays(p)
-	v.update(p)
 }
 
 // RemovePeer notes that a link has ended. If it was reset, the peer stays a member for RedialTime

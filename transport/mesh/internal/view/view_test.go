@@ -245,6 +245,7 @@ func TestOtherLinksDontStarveARelay(t *testing.T) {
 		w := newWorld(t, 4)
 		w.toggle(0, 1)
 		w.toggle(0, 2)
+		w.views[2].Flush()
 		w.deliver(2, 0)
 
 		for range 4 * 20 {
@@ -289,6 +290,7 @@ func TestStoppingRecordComesWithTheFirstList(t *testing.T) {
 		w.hellos[1].State = transport.Stopping
 		w.toggle(0, 1)
 		w.toggle(0, 2)
+		w.views[0].Flush()
 		w.deliver(0, 2)
 		if got := w.views[2].bestRecord(w.hellos[1].Instance).State; got != transport.Stopping {
 			t.Errorf("node 2 sees node 1 as %s, want stopping", got)
