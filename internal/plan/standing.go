@@ -96,7 +96,8 @@ func (t *Table) joinAgain() {
 	}
 	for _, x := range t.targets.values {
 		if x.route == noRoute {
-			x.tried, x.outdated, x.idle, x.last.Unwanted = false, x.dialling, true, false
+			// While this node refused links, even a name for all nodes led only to itself.
+			x.tried, x.last, x.outdated, x.idle = false, Result{}, x.dialling, true
 		}
 	}
 	t.stepAt(t.now.Add(time.Nanosecond)) // the next step dials the nodes in Keep

@@ -101,6 +101,23 @@ func TestRule02_ARemovedNodeFindsItselfBehindASharedName(t *testing.T) {
 	})
 }
 
+// A node that has left links with nobody, so a shared name seems to lead only to itself.
+func TestRule02_ANodeThatReturnsByASharedNameDoesNotJoinAlone(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.net.Delay(50 * time.Millisecond)
+		m.list("10.0.0", 1, 2, 3)
+		m.list("10.0.0", 1, 2)
+		m.wantRemoved("removed", 3)
+
+		m.net.SetName("web", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+		m.tell(list("web:4370"), 1, 2, 3)
+		must(m, m.sups[2].WaitReady(m.Context()))
+		if got := linked(m.sups[2]); len(got) != 2 {
+			t.Errorf("node 3 became ready when it was linked with %v, want both others", got)
+		}
+	})
+}
+
 func TestRule02_ANodeThatIsListedAgainWhileItLeavesGetsNewLinksFirst(t *testing.T) {
 	withMeshes(t, 3, func(m *meshes) {
 		m.net.Delay(50 * time.Millisecond)

@@ -191,6 +191,15 @@ func (p *process) setReady(ready bool) {
 	w.update()
 }
 
+// checkJoinsAlone runs when this node becomes ready without knowing another member. The inspections would
+// miss a second cluster that lasts only for a handshake.
+func (p *process) checkJoinsAlone() {
+	p.world.update()
+	if p.world.calm() && p.isToldOfMember() {
+		p.world.failf("ready: %s has joined alone, although its source lists a member", p)
+	}
+}
+
 // checkReadiness runs once the cluster has settled.
 func (p *process) checkReadiness() {
 	w := p.world

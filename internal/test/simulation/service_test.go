@@ -95,6 +95,9 @@ func (p *process) observeMembers(members cluster.Members) {
 
 	w.lastEvent = time.Now()
 	if ready := members.Self().State == cluster.Ready; ready != p.ready && p.running() {
+		if ready && len(members.All()) == 1 {
+			p.checkJoinsAlone()
+		}
 		p.setReady(ready)
 		p.beginFeeds()
 	}
