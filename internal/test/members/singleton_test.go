@@ -166,6 +166,23 @@ func TestSingletonAfterACrashAndWithAHostDown(t *testing.T) {
 	})
 }
 
+// The crash splits the cluster. Once the crashed node is back, the other side has a majority and doesn't
+// know of the old copy.
+func TestSingletonIsCancelledWhenItsOnlyPeerCrashes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{t: t, minMembers: 2, cleanup: 100 * time.Millisecond}
+		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		time.Sleep(time.Second)
+		c.Cut(r[0], r[1])
+		time.Sleep(time.Minute)
+		j.wantOn(r[0])
+
+		c.Crash(r[2])
+		time.Sleep(j.cleanup + 10*time.Millisecond)
+		j.wantOn()
+	})
+}
+
 func TestSingletonOnTheMemoryTransport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 1, cleanup: time.Second, rebalance: true}

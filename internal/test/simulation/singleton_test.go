@@ -12,6 +12,7 @@ const (
 
 	failoverTime = 3 * time.Second  // from a failure until a healthy node runs the job
 	stableTime   = 25 * time.Second // after which a majority allows only one copy
+	redialTime   = 2 * time.Second  // how long a running job may count a crashed peer
 )
 
 // A job is a singleton.
@@ -134,9 +135,24 @@ func (j *job) checkOverlap() {
 	case len(copies) < 2:
 	case w.calm():
 		w.failf("singleton: %s runs on %s", j.name, copies)
-	case j.minMembers == w.majority() && w.stableFor(stableTime):
+	case j.minMembers == w.majority() && w.stableFor(stableTime) && !w.isSplitByCrash(copies):
 		w.failf("singleton: %s runs on %s, although the network has been stable for %s", j.name, copies, stableTime)
 	}
+}
+
+// isSplitByCrash reports whether one of two copies has just lost a peer that connected it with nodes
+// behind a cut. That changes the network as much as a new cut does, and the copy needs time to end.
+func (w *world) isSplitByCrash(copies []*process) bool {
+	wasBridge := func(crashed, p *process) bool {
+		isCutOff := func(q *process) bool { return w.isCut(p.machine, q.machine) && !w.isCut(crashed.machine, q.machine) }
+		return p.machine != crashed.machine && !w.isCut(p.machine, crashed.machine) &&
+			slices.ContainsFunc(w.running(), isCutOff)
+	}
+
+	return len(copies) == 2 && slices.ContainsFunc(w.processes, func(crashed *process) bool {
+		isRecent := crashed.killed && time.Since(crashed.ended) <= redialTime+jobStopTime
+		return isRecent && (wasBridge(crashed, copies[0]) || wasBridge(crashed, copies[1]))
+	})
 }
 
 // isCandidate reports whether a node is certain to be ready, and linked with enough nodes that offer.
