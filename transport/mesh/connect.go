@@ -67,11 +67,13 @@ func (m *Mesh) connectAll(ctx context.Context, n transport.Node) error {
 	})
 
 	// A removed node only wants to know whether the name lists it.
-	if foundSelf.Load() && locked(m, func() bool { return m.refuseLinks }) {
+	if foundSelf.Load() && m.refusesLinks() {
 		return transport.ErrSelf
 	}
 	return err
 }
+
+func (m *Mesh) refusesLinks() bool { return locked(m, func() bool { return m.refuseLinks }) }
 
 // connectFailed notes that the node at an address can't be reached, unless err is nil. It returns
 // the error for the caller of Connect.
@@ -141,6 +143,8 @@ func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 			return m.found(t, p)
 		}
 		switch s, err := m.dialLink(ctx, t); {
+		case errors.Is(err, transport.ErrSelf) && m.refusesLinks(): // another dial could only be refused
+			return err
 		case errors.Is(err, transport.ErrSelf):
 			known++
 		case codeOf(err) == codeDuplicate:

@@ -90,32 +90,32 @@ func TestRule02_ARemovedNodeLeavesUntilItIsListedAgain(t *testing.T) {
 	}
 }
 
+// A node that has left links with nobody, so a shared name seems to lead only to itself. The node must
+// come back, but not alone.
 func TestRule02_ARemovedNodeFindsItselfBehindASharedName(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.list("10.0.0", 1, 2, 3)
-		m.list("10.0.0", 1, 2)
-		m.net.SetName("web", "10.0.0.1", "10.0.0.2", "10.0.0.3")
-		m.tell(list("web:4370"), 1, 2, 3)
-		time.Sleep(time.Hour)
-		m.wantCluster("the name leads to it, too", 1, 2, 3)
-	})
-}
+	for _, shared := range []cluster.Node{"web:4370", "10.2.0.1:4370"} {
+		t.Run(string(shared), func(t *testing.T) {
+			withMeshes(t, 3, func(m *meshes) {
+				m.net.Delay(50 * time.Millisecond)
+				m.list("10.0.0", 1, 2, 3)
+				m.list("10.0.0", 1, 2)
+				m.wantRemoved("removed", 3)
 
-// A node that has left links with nobody, so a shared name seems to lead only to itself.
-func TestRule02_ANodeThatReturnsByASharedNameDoesNotJoinAlone(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.net.Delay(50 * time.Millisecond)
-		m.list("10.0.0", 1, 2, 3)
-		m.list("10.0.0", 1, 2)
-		m.wantRemoved("removed", 3)
+				m.net.SetName("web", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+				m.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+				m.tell(list(shared), 1, 2, 3)
+				ctx, cancel := context.WithTimeout(m.Context(), time.Hour)
+				defer cancel()
+				must(m, m.sups[2].WaitReady(ctx))
+				if got := linked(m.sups[2]); len(got) != 2 {
+					t.Errorf("node 3 became ready when it was linked with %v, want both others", got)
+				}
 
-		m.net.SetName("web", "10.0.0.1", "10.0.0.2", "10.0.0.3")
-		m.tell(list("web:4370"), 1, 2, 3)
-		must(m, m.sups[2].WaitReady(m.Context()))
-		if got := linked(m.sups[2]); len(got) != 2 {
-			t.Errorf("node 3 became ready when it was linked with %v, want both others", got)
-		}
-	})
+				time.Sleep(time.Hour)
+				m.wantCluster("the name leads to it, too", 1, 2, 3)
+			})
+		})
+	}
 }
 
 func TestRule02_ANodeThatIsListedAgainWhileItLeavesGetsNewLinksFirst(t *testing.T) {
