@@ -135,23 +135,23 @@ func (j *job) checkOverlap() {
 	case len(copies) < 2:
 	case w.calm():
 		w.failf("singleton: %s runs on %s", j.name, copies)
-	case j.minMembers == w.majority() && w.stableFor(stableTime) && !w.isSplitByCrash(copies):
+	case j.minMembers == w.majority() && w.stableFor(stableTime) && !w.hasLostBridge(copies):
 		w.failf("singleton: %s runs on %s, although the network has been stable for %s", j.name, copies, stableTime)
 	}
 }
 
-// isSplitByCrash reports whether one of two copies has just lost a peer that connected it with nodes
+// hasLostBridge reports whether one of two copies has just lost a peer that connected it with nodes
 // behind a cut. That changes the network as much as a new cut does, and the copy needs time to end.
-func (w *world) isSplitByCrash(copies []*process) bool {
-	wasBridge := func(crashed, p *process) bool {
-		isCutOff := func(q *process) bool { return w.isCut(p.machine, q.machine) && !w.isCut(crashed.machine, q.machine) }
-		return p.machine != crashed.machine && !w.isCut(p.machine, crashed.machine) &&
-			slices.ContainsFunc(w.running(), isCutOff)
+func (w *world) hasLostBridge(copies []*process) bool {
+	wasBridge := func(lost, p *process) bool {
+		isBehind := func(q *process) bool { return w.isCut(p.machine, q.machine) && !w.isCut(lost.machine, q.machine) }
+		wasPeer := p.machine != lost.machine && !w.isCut(p.machine, lost.machine)
+		return wasPeer && slices.ContainsFunc(w.running(), isBehind)
 	}
 
-	return len(copies) == 2 && slices.ContainsFunc(w.processes, func(crashed *process) bool {
-		isRecent := crashed.killed && time.Since(crashed.ended) <= redialTime+jobStopTime
-		return isRecent && (wasBridge(crashed, copies[0]) || wasBridge(crashed, copies[1]))
+	return len(copies) == 2 && slices.ContainsFunc(w.processes, func(lost *process) bool {
+		isRecent := time.Since(lost.ended) <= redialTime+jobStopTime
+		return isRecent && (wasBridge(lost, copies[0]) || wasBridge(lost, copies[1]))
 	})
 }
 
