@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"time"
+	"unicode/utf8"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/status/web"
@@ -67,6 +68,11 @@ func (g *game) serveMove(w http.ResponseWriter, r *http.Request) {
 	defer cancel()
 
 	m := move{r.PathValue("room"), r.PathValue("player")}
+	if !utf8.ValidString(m.Room) || !utf8.ValidString(m.Player) { // JSON would change them
+		http.Error(w, "names must be valid UTF-8", http.StatusBadRequest)
+		return
+	}
+
 	after, err := callOwner(ctx, g.sup, g.play, m.Room, m)
 	switch {
 	case errors.Is(err, errNotYourTurn):

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -141,6 +143,19 @@ func TestLargeRoomsWaitForTheirSuccessor(t *testing.T) {
 		}
 		for i := range rooms {
 			play(t, games[1].Load(), fmt.Sprint(i), 2)
+		}
+	})
+}
+
+func TestInvalidUTF8IsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, games := startGames(t)
+		for path, want := range map[string]int{"/rooms/a/b": http.StatusOK, "/rooms/%ff/b": http.StatusBadRequest} {
+			w := httptest.NewRecorder()
+			games[0].Load().handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, nil))
+			if w.Code != want {
+				t.Errorf("%s: got %d, want %d", path, w.Code, want)
+			}
 		}
 	})
 }
