@@ -38,6 +38,7 @@ func TestMain(m *testing.M) {
 	slog.SetLogLoggerLevel(slog.LevelError)
 
 	child.Main("mesh", serveMesh)
+	child.Main("replier", serveReplies)
 	child.Main("gRPC", serveGRPC)
 	child.Main("proxy", serveProxy)
 	child.Main("mesh subscriber", subscribeMesh)

@@ -117,6 +117,67 @@ func timeRequestsBeside(b *testing.B, c client, size int) (latencies []time.Dura
 	return latencies
 }
 
+// BenchmarkSlowPeer measures how much longer a reply of 2 MiB takes while a slow peer has more replies to
+// send than this node has room for.
+func BenchmarkSlowPeer(b *testing.B) {
+	b.Run("system=mesh", func(b *testing.B) {
+		ctx := b.Context()
+		fast := receive[transport.Node](b, start(b, "replier", 2<<20))
+		slow := receive[transport.Node](b, start(b, "replier", 8<<20))
+		proxy := receive[transport.Node](b, start(b, "proxy", proxyConfig{Target: slow.Addr(), Rate: 2e6}))
+
+		m, err := listenMesh()
+		must(b, err)
+		defer m.Close()
+		must(b, errors.Join(m.Connect(ctx, fast), m.Connect(ctx, proxy)))
+
+		ask := func(data []byte) error {
+			_, err := m.Request(ctx, fast, subject, data)
+			return err
+		}
+		meanTime := func() float64 {
+			began := time.Now()
+			replies, err := load{send: ask, senders: 1}.sendFor(*loadTime)
+			must(b, err)
+			return time.Since(began).Seconds() / float64(replies)
+		}
+		meanTime() // warms up
+		alone := meanTime()
+
+		const backlog = 20 // takes 80 s
+		ended := make(chan error, backlog)
+		for range backlog {
+			go func() {
+				_, err := m.Request(ctx, slow, subject, nil)
+				ended <- err
+			}()
+		}
+		time.Sleep(*loadTime) // until the replies are on their way
+
+		for b.Loop() {
+			b.ReportMetric(meanTime()/alone, "beside/alone")
+		}
+		b.ReportMetric(0, "ns/op")
+		for range len(ended) {
+			must(b, <-ended)
+		}
+	})
+}
+
+// serveReplies answers each request with the given number of bytes.
+func serveReplies(ctx context.Context, size int) error {
+	m, err := listenMesh()
+	if err != nil {
+		return err
+	}
+
+	reply := make([]byte, size)
+	m.Respond(subject, func(context.Context, mesh.Message) ([]byte, error) { return reply, nil })
+	child.Report(m.Self())
+	<-ctx.Done()
+	return m.Close()
+}
+
 // BenchmarkOpenStream opens a stream, has 64 bytes echoed, and closes it.
 func BenchmarkOpenStream(b *testing.B) {
 	for _, s := range systems() {

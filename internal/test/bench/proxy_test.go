@@ -19,9 +19,10 @@ const maxInFlight = 2 << 20
 type proxyConfig struct {
 	Target string
 	Delay  time.Duration // in each direction
+	Rate   int           // bytes per second in each direction; zero means no limit
 }
 
-// serveProxy imitates a long-distance network for one connection. Its goroutines end
+// serveProxy imitates a distant or slow network for one connection. Its goroutines end
 // with the process.
 func serveProxy(ctx context.Context, config proxyConfig) error {
 	listener, err := net.Listen("tcp", loopback)
@@ -40,13 +41,13 @@ func serveProxy(ctx context.Context, config proxyConfig) error {
 		return err
 	}
 
-	go copyDelayed(ctx, front, back, config.Delay)
-	go copyDelayed(ctx, back, front, config.Delay)
+	go copyDelayed(ctx, front, back, config)
+	go copyDelayed(ctx, back, front, config)
 	<-ctx.Done()
 	return nil
 }
 
-func copyDelayed(ctx context.Context, dst, src net.Conn, delay time.Duration) {
+func copyDelayed(ctx context.Context, dst, src net.Conn, config proxyConfig) {
 	type chunk struct {
 		data []byte
 		due  time.Time
@@ -73,6 +74,9 @@ func copyDelayed(ctx context.Context, dst, src net.Conn, delay time.Duration) {
 		if err := inFlight.Acquire(ctx, int64(n)); err != nil {
 			return
 		}
-		chunks <- chunk{slices.Clone(buf[:n]), time.Now().Add(delay)}
+		chunks <- chunk{slices.Clone(buf[:n]), time.Now().Add(config.Delay)}
+		if config.Rate > 0 {
+			time.Sleep(time.Duration(n) * time.Second / time.Duration(config.Rate))
+		}
 	}
 }

@@ -32,6 +32,7 @@ func allRows(nodes int) []row {
 		{"one way, 256 KiB", "OneWay/256KiB", rate, "/s", "gRPC"},
 		{"one way, 4 MiB", "OneWay/4MiB", rate, "/s", "gRPC"},
 		{"p99 of small requests beside 4 MiB messages", "Beside", "p99-ms", " ms", "gRPC"},
+		{"a 2 MiB reply beside a slow peer's backlog", "SlowPeer", "beside/alone", " × alone", ""},
 		{"opening a stream", "OpenStream", rate, "/s", "gRPC"},
 		{"publishing 64 B to 4 nodes, deliveries", "Publish", rate, "/s", "NATS"},
 		{"owner of a key, 10 nodes", "Owner/10-nodes", "ns/op", " ns", "ckit"},
