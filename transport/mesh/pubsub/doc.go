@@ -33,8 +33,10 @@
 //
 // # Costs
 //
-// A slow subscriber that takes each message within [MaxWait] isn't skipped, so it sets the pace of
-// the publishing goroutine. The publisher's log names such a node.
+// A subscriber's queue has the size mesh.Config.ReceiveQueue. Once it is full, the publisher waits until a
+// quarter of it is free: by default 256 KiB, or about 1,500 messages of 100 bytes. A subscriber that needs
+// more than [MaxWait] for them is skipped. A faster one sets the pace of the publishing goroutine, and the
+// publisher's log names it.
 //
 // Every message goes to every linked node, which looks up its own subscribers. So subscribing
 // takes effect immediately and causes no traffic, and a topic for each of 100,000 users is fine.

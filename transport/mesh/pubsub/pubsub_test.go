@@ -171,6 +171,25 @@ func TestPublishWaitsForSlowSubscribers(t *testing.T) {
 	}
 }
 
+// A quarter of the default queue holds about 1,500 of these messages.
+func TestWhichSubscribersAreSkippedInABurst(t *testing.T) {
+	const count = 20_000
+	for perMessage, wantAll := range map[time.Duration]bool{50 * time.Microsecond: true, 200 * time.Microsecond: false} {
+		synctest.Test(t, func(t *testing.T) {
+			_, ps := start(t, 2, mesh.Config{})
+			r := record(t, ps[1], "t", func() { time.Sleep(perMessage) })
+			for range count {
+				publish(t, ps[0], "t", strings.Repeat("x", 100))
+			}
+			time.Sleep(time.Minute)
+
+			if got := len(r.take()); (got == count) != wantAll {
+				t.Errorf("a subscriber that needs %s per message got %d of %d", perMessage, got, count)
+			}
+		})
+	}
+}
+
 func TestTopicPerUser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ps := start(t, 2, mesh.Config{})
