@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "9d228934617fdba40673fc0e937fea3d904883d8"
+const compatibleCommit = "279e8b567f1d2e06643a3c24a07bf5b6214b5fea"
 
 const (
 	repository  = "../../../.."
