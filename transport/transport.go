@@ -125,8 +125,8 @@ var (
 	// ErrUnresolved means that the name could not be resolved.
 	ErrUnresolved = errors.New("transport: the name can't be resolved")
 
-	// ErrUnwanted means that the other node refuses the link, so dialling it
-	// again soon won't help.
+	// ErrUnwanted means that the other node refuses the link, so dialling that
+	// node again soon won't help.
 	ErrUnwanted = errors.New("transport: the other node doesn't want this link")
 
 	// ErrAuthentication means that one of the two nodes has refused the other's secret or

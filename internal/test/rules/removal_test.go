@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -113,6 +114,35 @@ func TestRule02_ARemovedNodeFindsItselfBehindASharedName(t *testing.T) {
 
 				time.Sleep(time.Hour)
 				m.wantCluster("the name leads to it, too", 1, 2, 3)
+			})
+		})
+	}
+}
+
+// The others must go on dialling the balancer, although the removed node refuses them. Otherwise they
+// wouldn't find each other behind it, and none would list another.
+func TestRule02_ARemovedNodeBehindABalancerRemovesNoOther(t *testing.T) {
+	for seed := range uint64(10) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			withMeshes(t, 3, func(m *meshes) {
+				m.net.Delay(50 * time.Millisecond)
+				m.list("10.0.0", 1, 2, 3)
+				m.list("10.0.0", 1, 2)
+
+				random, backends := rand.New(rand.NewPCG(seed, 0)), make([]string, 500)
+				for i := range backends {
+					backends[i] = fmt.Sprint("10.0.0.", 1+random.IntN(3))
+				}
+				m.net.Balance("10.2.0.1", backends...)
+				m.tell(list("10.2.0.1:4370"), 1, 2, 3)
+
+				for end := time.Now().Add(2 * removeGrace); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+					for _, sup := range m.sups[:2] {
+						if self := sup.Members().Self(); self.State != cluster.Ready {
+							m.Fatalf("%s is not ready: %s", self.Node, self.Reason)
+						}
+					}
+				}
 			})
 		})
 	}
