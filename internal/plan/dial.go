@@ -157,15 +157,14 @@ func (t *Table) expects(s *Source, x *target) bool {
 
 // backoff returns how long to wait after a failure.
 func (t *Table) backoff(x *target) time.Duration {
-	pause := timing.Backoff(x.failures+x.flaps, t.cfg.Random())
-	switch {
-	case !x.need.reported: // even after a refusal, because a balancer may choose another node next time
-		return pause
-	case x.last.Unwanted:
+	if x.last.Unwanted && x.own { // any other name may be a balancer, which chooses another node next time
 		return timing.MaxBackoff
-	default:
+	}
+	pause := timing.Backoff(x.failures+x.flaps, t.cfg.Random())
+	if x.need.reported {
 		return min(pause, reportedBackoff)
 	}
+	return pause
 }
 
 // identifyPeers reacts to a new link with a peer that seems to be unlisted. One of the listed names whose

@@ -14,6 +14,7 @@ type target struct {
 	route    route
 	since    time.Time // when it last gained its first link or lost its last
 	left     bool      // the last link that ended did so on purpose
+	own      bool      // it has been a member's own name or address
 	lastPeer *peer     // the last peer that it has led to as an alias
 	shared   bool      // it has led to several peers that ran at the same time
 	toSelf   bool      // it has led to this node
@@ -202,6 +203,7 @@ func (t *Table) matchTargets() {
 	for _, x := range t.targets.values {
 		before := x.route
 		x.route = routes[x.node]
+		x.own = x.own || x.route == direct || x.need.reported
 		if x.route == direct {
 			x.tried, x.last = true, Result{}
 		}
