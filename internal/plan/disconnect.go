@@ -18,20 +18,18 @@ type disconnect struct {
 	due      time.Time // of the next call
 }
 
-// disconnectName asks for a Disconnect of each link that a name leads to. If there is no link, the name
-// itself is disconnected, so that the transport can release what Connect has made.
+// disconnectName asks for a Disconnect of each link that a name leads to, and of the name itself, so that
+// the transport can release what Connect has made or is still making.
 func (t *Table) disconnectName(topology string, n Node) {
-	hasLink := false
 	for _, p := range t.peers.values {
 		if p.linked && p.link.HasName(n) {
-			hasLink = true
 			t.addUnwanted(topology, p.link.Node)
 		}
 	}
 
 	x := t.targets.get(n)
 	wasUsed := x != nil && (x.tried || x.dialling)
-	if !hasLink && wasUsed && !t.isSelf(n) {
+	if wasUsed && !t.isSelf(n) {
 		t.addUnwanted(topology, n)
 	}
 }
@@ -79,13 +77,17 @@ func (t *Table) isWelcome(n Node) bool {
 		return t.phase != left
 	}
 
-	link := transport.Link{Node: n}
+	// A name without a link of its own may lead to a link that has another name.
+	welcome := t.listedAs(&peer{link: transport.Link{Node: n}}) != nil
 	for _, p := range t.peers.values {
 		if p.linked && p.link.Node == n {
-			link = p.link
+			return t.listedAs(p) != nil
+		}
+		if p.linked && p.link.HasName(n) && t.listedAs(p) != nil {
+			welcome = true
 		}
 	}
-	return t.listedAs(&peer{link: link}) != nil
+	return welcome
 }
 
 func (t *Table) isDisconnecting(addr string) bool {

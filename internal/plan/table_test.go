@@ -195,6 +195,24 @@ func TestDisconnectIsRepeated(t *testing.T) {
 	r.wantEvents("NodeDisconnected DisconnectFailed")
 }
 
+// A source has switched from "a:1" to "x@a:1". The program's connection for the old name comes up late.
+func TestADroppedAddressIsDisconnectedBesideAListedName(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.Records = nil
+	r.want("0s", "+a:1")
+	r.Links = []transport.Link{{Node: "x@a:1"}}
+	r.succeed("a:1")
+	r.source.Update(r.now, strategy.Answer{Nodes: []Node{"x@a:1"}, Complete: true})
+	r.want("1m", "")
+
+	r.Links = append(r.Links, transport.Link{Node: "a:1"})
+	r.want("0s", "-a:1")
+
+	// The address still leads to a link, so the transport reports a failure.
+	r.Links, r.Disconnects = r.Links[:1], []Result{{Node: "a:1", Err: os.ErrClosed}}
+	r.want("1m", "")
+}
+
 func TestAReplacedLinkIsReported(t *testing.T) {
 	for instance, want := range map[string]string{"1": "NodeConnected NodeDisconnected NodeConnected", "": "NodeConnected"} {
 		r := newRig(t)
