@@ -205,7 +205,7 @@ func (l logChecker) Handle(_ context.Context, r slog.Record) error {
 	p, w := l.process, l.process.world
 	line, details := r.Message+l.attrs, ""
 	for a := range r.Attrs {
-		if a.Key == "node" || a.Key == "topology" {
+		if a.Key == "node" || a.Key == "topology" || a.Key == "name" {
 			line += " " + a.String()
 		} else if w.verbose && a.Key != "stack" {
 			details += " " + a.String()
