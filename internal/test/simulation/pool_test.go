@@ -15,6 +15,7 @@ import (
 const (
 	openTime  = 700 * time.Millisecond // of a connection in a pool
 	closeTime = 2 * time.Second
+	callTime  = 5 * time.Second // the longest Disconnect, including the wait until ListNodes shows it
 
 	// maxDisconnects limits the calls for one connection while it is closing.
 	maxDisconnects = 3
@@ -35,6 +36,7 @@ type pool struct {
 	everListed map[cluster.Node]bool
 	busy       map[cluster.Node]bool      // a call is under way
 	lastActive map[cluster.Node]time.Time // when a call last ended, or the node last counted as linked
+	dropping   map[string]time.Time       // when Disconnect was last called for an address
 }
 
 // A conn is a connection. ListNodes returns it between the times opens and closes.
@@ -48,7 +50,7 @@ func newPool(p *process) *pool {
 	return &pool{
 		process: p, conns: map[cluster.Node]*conn{},
 		given: map[cluster.Node]bool{}, everListed: map[cluster.Node]bool{},
-		busy: map[cluster.Node]bool{}, lastActive: map[cluster.Node]time.Time{},
+		busy: map[cluster.Node]bool{}, lastActive: map[cluster.Node]time.Time{}, dropping: map[string]time.Time{},
 	}
 }
 
@@ -149,6 +151,7 @@ func (p *pool) connect(ctx context.Context, n cluster.Node) error {
 func (p *pool) disconnect(ctx context.Context, n cluster.Node) error {
 	defer p.enter(n)()
 	w := p.world
+	p.dropping[n.Addr()] = time.Now()
 	if !p.model.everDropped[n] {
 		w.failf("rules 1 to 3: %s calls Disconnect for %s, which no source has dropped", p, n)
 	}
@@ -217,6 +220,9 @@ func (p *pool) checkRedials() {
 	for target, e := range p.model.wanted() {
 		if e.keep || meansOneOf(target, linked) || p.busy[target] || leadsTo(target, p.process) {
 			continue
+		}
+		if time.Since(p.dropping[target.Addr()]) <= callTime {
+			continue // calls for one address never overlap, so Connect waits
 		}
 		if idle := min(time.Since(e.since), time.Since(p.lastActive[target])); idle > redialInterval+reaction {
 			p.world.failf("rule 4: %s hasn't called Connect for %s in %s", p, target, idle)
