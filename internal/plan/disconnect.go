@@ -77,13 +77,14 @@ func (t *Table) isWelcome(n Node) bool {
 		return t.phase != left
 	}
 
-	// A name without a link of its own may lead to a link that has another name.
-	welcome := t.listedAs(&peer{link: transport.Link{Node: n}}) != nil
+	// A bare address also means the named node there, whose connection a Disconnect might close. So unless
+	// the address has a link of its own, it waits until that node is neither listed nor linked.
+	welcome := t.listedAs(&peer{link: transport.Link{Node: n}}) != nil || t.listedAt[string(n)] != nil
 	for _, p := range t.peers.values {
 		if p.linked && p.link.Node == n {
 			return t.listedAs(p) != nil
 		}
-		if p.linked && p.link.HasName(n) && t.listedAs(p) != nil {
+		if p.linked && p.link.HasName(n) {
 			welcome = true
 		}
 	}

@@ -211,6 +211,22 @@ func TestADroppedAddressIsDisconnectedBesideAListedName(t *testing.T) {
 	// The address still leads to a link, so the transport reports a failure.
 	r.Links, r.Disconnects = r.Links[:1], []Result{{Node: "a:1", Err: os.ErrClosed}}
 	r.want("1m", "")
+
+	// While the new name is listed, even a lost link doesn't release the address.
+	r.Links = nil
+	r.want("0s", "+x@a:1")
+	r.want("1m", "")
+}
+
+func TestADroppedAddressIsDisconnectedAfterItsNamedLink(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.Records = nil
+	r.Links = []transport.Link{{Node: "x@a:1"}}
+	r.want("1s", "")
+	r.source.Update(r.now, strategy.Answer{Complete: true})
+	r.want("30s", "-x@a:1")
+	r.Links, r.Disconnects = nil, []Result{{Node: "x@a:1"}}
+	r.want("0s", "-a:1")
 }
 
 func TestAReplacedLinkIsReported(t *testing.T) {
