@@ -162,6 +162,13 @@ func (j *job) run(ctx context.Context, index int) error {
 	return nil
 }
 
+// runsOn reports whether the job runs on one node, and no other.
+func (j *job) runsOn(node int) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return slices.Equal(j.running, []int{node})
+}
+
 func (j *job) wantOn(nodes ...int) {
 	j.t.Helper()
 	j.mu.Lock()

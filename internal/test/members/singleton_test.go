@@ -320,6 +320,29 @@ func TestSingletonWhileAPartitionHeals(t *testing.T) {
 	})
 }
 
+// The successor's last record of the old runner says that it runs the job. That record must not count
+// when a peer reports the old runner again.
+func TestSingletonStaysWhenAPartitionHealsRightAfterItMoved(t *testing.T) {
+	for range 20 { // the instances are random, and decide which claim wins
+		synctest.Test(t, func(t *testing.T) {
+			j := &job{t: t, minMembers: 3}
+			c, r := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup}), rank(5)
+			time.Sleep(time.Second)
+			c.Partition(r[:1], r[1:])
+			for end := time.Now().Add(noticed); !j.runsOn(r[1]) && time.Now().Before(end); {
+				time.Sleep(time.Millisecond)
+			}
+
+			from, to := c.Node(r[0]), c.Node(r[2])
+			c.Network.Restore(from.Host.IP(), to.Host.IP())
+			must(t, to.Mesh().Connect(t.Context(), from.Host.Node()))
+			time.Sleep(noticed)
+			j.wantOn(r[1])
+			j.wantStarts(2)
+		})
+	}
+}
+
 func TestOnlyLinkedNodesThatOfferCountTowardsTheMinimum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3}

@@ -138,6 +138,8 @@ func (v *View) takeChanges(p *peer, payload []byte) error {
 		p.list = newList(v.own)
 	}
 
+	v.forget() // or else a node that this list brings back would have its outdated record
+
 	// Removals come first, because they make room.
 	for id := range changes {
 		if p.lists(id) && changes[id] == "" {
