@@ -78,14 +78,14 @@ func (t *Table) isWelcome(n Node) bool {
 	}
 
 	// A bare address also means the named node there, whose connection a Disconnect might close. So unless
-	// the address has a link of its own, it waits until that node is neither listed nor linked.
+	// the address has a link of its own, it waits while that node is listed, or is being disconnected.
 	welcome := t.listedAs(&peer{link: transport.Link{Node: n}}) != nil || t.listedAt[string(n)] != nil
 	for _, p := range t.peers.values {
 		if p.linked && p.link.Node == n {
 			return t.listedAs(p) != nil
 		}
 		if p.linked && p.link.HasName(n) {
-			welcome = true
+			welcome = welcome || t.listedAs(p) != nil || t.unwanted.get(p.link.Node) != nil
 		}
 	}
 	return welcome

@@ -229,6 +229,17 @@ func TestADroppedAddressIsDisconnectedAfterItsNamedLink(t *testing.T) {
 	r.want("0s", "-a:1")
 }
 
+func TestADroppedAddressIsDisconnectedIfItsNamedLinkComesLate(t *testing.T) {
+	r := newRig(t, "a:1")
+	r.Records = nil
+	r.want("0s", "+a:1")
+	r.source.Update(r.now, strategy.Answer{Complete: true})
+	r.want("1m", "")
+	r.Links = []transport.Link{{Node: "x@a:1"}}
+	r.succeed("a:1")
+	r.want("0s", "-a:1")
+}
+
 func TestAReplacedLinkIsReported(t *testing.T) {
 	for instance, want := range map[string]string{"1": "NodeConnected NodeDisconnected NodeConnected", "": "NodeConnected"} {
 		r := newRig(t)
