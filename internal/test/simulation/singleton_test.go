@@ -27,6 +27,7 @@ type job struct {
 	offers      map[*process]*offer
 	copies      map[*process]bool // where the function hasn't returned
 	lastOverlap time.Time
+	lastEnd     time.Time // of a copy that was cancelled
 	wantedSince time.Time // since when it could run, but doesn't; otherwise zero
 }
 
@@ -116,6 +117,7 @@ func (j *job) run(ctx context.Context, p *process) error {
 	w.unlocked(func() { time.Sleep(jobStopTime) })
 	j.checkOverlap()
 	w.notef("    %s ends on %s", j.name, p)
+	j.lastEnd = time.Now()
 	return nil
 }
 
@@ -209,11 +211,12 @@ func (j *job) checkSettled(members []*process) {
 	w := j.world
 	copies := slices.DeleteFunc(j.runsOn(), func(p *process) bool { return !slices.Contains(members, p) })
 	offering := slices.DeleteFunc(slices.Clone(members), func(p *process) bool { return j.offers[p] == nil })
+	isMoving := j.rebalance && time.Since(j.lastEnd) < reaction // inspect limits that pause
 
 	switch {
 	case len(copies) > 1:
 		w.failf("singleton: %s runs on %s after the cluster has settled", j.name, copies)
-	case len(copies) == 0 && slices.ContainsFunc(members, j.isCandidate):
+	case len(copies) == 0 && !isMoving && slices.ContainsFunc(members, j.isCandidate):
 		w.failf("singleton: %s doesn't run among %s after the cluster has settled", j.name, members)
 	case len(copies) == 1 && (len(offering) < j.minMembers || !copies[0].ready):
 		w.failf("singleton: %s runs on %s, which is not ready or sees too few members", j.name, copies[0])
