@@ -157,7 +157,8 @@ func (t *Table) expects(s *Source, x *target) bool {
 
 // backoff returns how long to wait after a failure.
 func (t *Table) backoff(x *target) time.Duration {
-	if x.last.Unwanted && x.own { // any other name may be a balancer, which chooses another node next time
+	// Only a member's own name will be refused again. Another name may be a balancer with other nodes.
+	if x.last.Unwanted && x.own {
 		return timing.MaxBackoff
 	}
 	pause := timing.Backoff(x.failures+x.flaps, t.cfg.Random())

@@ -77,18 +77,23 @@ func (t *Table) isWelcome(n Node) bool {
 		return t.phase != left
 	}
 
-	// A bare address also means the named node there, whose connection a Disconnect might close. So unless
-	// the address has a link of its own, it waits while that node is listed, or is being disconnected.
-	welcome := t.listedAs(&peer{link: transport.Link{Node: n}}) != nil || t.listedAt[string(n)] != nil
 	for _, p := range t.peers.values {
 		if p.linked && p.link.Node == n {
 			return t.listedAs(p) != nil
 		}
-		if p.linked && p.link.HasName(n) {
-			welcome = welcome || t.listedAs(p) != nil || t.unwanted.get(p.link.Node) != nil
-		}
 	}
-	return welcome
+	if t.listedAs(&peer{link: transport.Link{Node: n}}) != nil {
+		return true
+	}
+
+	// The name has no link of its own. But disconnecting "a:1" might close the connection of "x@a:1". So
+	// the call waits while that node is listed, or until its own Disconnect has succeeded.
+	return t.listedAt[string(n)] != nil || slices.ContainsFunc(t.peers.values, func(p *peer) bool {
+		if !p.linked || !p.link.HasName(n) {
+			return false
+		}
+		return t.listedAs(p) != nil || t.unwanted.get(p.link.Node) != nil
+	})
 }
 
 func (t *Table) isDisconnecting(addr string) bool {

@@ -96,8 +96,10 @@ func (t *Table) joinAgain() {
 	}
 	for _, x := range t.targets.values {
 		if x.route == noRoute {
-			// While this node refused links, even a name for all nodes led only to itself.
-			x.tried, x.last, x.outdated, x.idle = false, Result{}, x.dialling, true
+			// Forget the last dial. While this node refused links, it reached only itself, even by a name
+			// for all nodes.
+			x.tried, x.last = false, Result{}
+			x.outdated, x.idle = x.dialling, true
 		}
 	}
 	t.stepAt(t.now.Add(time.Nanosecond)) // the next step dials the nodes in Keep

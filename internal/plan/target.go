@@ -203,7 +203,9 @@ func (t *Table) matchTargets() {
 	for _, x := range t.targets.values {
 		before := x.route
 		x.route = routes[x.node]
-		x.own = x.own || x.route == direct || x.need.reported
+		if x.route == direct || x.need.reported {
+			x.own = true
+		}
 		if x.route == direct {
 			x.tried, x.last = true, Result{}
 		}

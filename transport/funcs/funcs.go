@@ -21,8 +21,8 @@
 //   - Disconnect is called for each node that a source has dropped, or whose hint has expired, if
 //     Connect was given that node or ListNodes has shown it. That includes a node that has died, so
 //     Disconnect can release whatever Connect has made. It should return nil if there is nothing to
-//     release. For a bare address that ListNodes doesn't show, the call waits while a named node at
-//     that address is listed.
+//     release. If a source switches from "host:1" to "name@host:1", Disconnect gets the old name only
+//     when ListNodes shows that name, or once the new one is dropped, too.
 //   - When the supervisor stops, it disconnects no node. Close the remaining connections after
 //     Supervisor.Wait has returned.
 //   - The context of a call ends soon after the call returns. Don't tie a connection to that context.

@@ -35,8 +35,8 @@
 //
 // A subscriber's queue has the size mesh.Config.ReceiveQueue. Once it is full, the publisher waits until a
 // quarter of it is free: by default 256 KiB, or about 1,500 messages of 100 bytes. A subscriber that needs
-// more than [MaxWait] for them is skipped. Otherwise the publisher goes at its pace, and logs a warning if
-// that lasts for many seconds.
+// more than [MaxWait] for them is skipped. Otherwise the subscriber sets the publisher's speed. The
+// publisher logs a warning if that lasts for many seconds.
 //
 // Every message goes to every linked node, which looks up its own subscribers. So subscribing
 // takes effect immediately and causes no traffic, and a topic for each of 100,000 users is fine.
