@@ -23,7 +23,7 @@ const (
 	// A single failed dial is worth a warning if it has taken at least slowDial.
 	slowDial = 2 * time.Second
 
-	// outdatedFor is how long a polled source may name a node that has left. It covers a cache and the next poll.
+	// outdatedFor is how long the answer of a polled source may be outdated. It covers a cache and the next poll.
 	outdatedFor = timing.CacheTime + 10*time.Second
 
 	// At most maxWarnings nodes are logged as unreachable in each warningPeriod.

@@ -32,7 +32,7 @@ type Source struct {
 	joinBegan   time.Time // when this node began to wait for this source in order to join
 	droppedSelf Node      // this node's name, if it was dropped here and no source has listed it since
 	aloneSince  time.Time // since when it has led to no other node; zero if it leads to one
-	alone       string    // the likely cause, set after aloneAfter
+	alone       string    // the likely cause, set once that deserves a warning
 }
 
 // A listing is what one source says about a name.

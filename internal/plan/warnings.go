@@ -37,7 +37,11 @@ func (t *Table) checkAlone() {
 		if s.aloneSince.IsZero() {
 			s.aloneSince = t.now
 		}
-		if !t.await(s.aloneSince.Add(aloneAfter)) && s.alone != cause {
+		wait := aloneAfter
+		if s.readyOnly {
+			wait = outdatedFor // the answer may have been cached before the other nodes were listed
+		}
+		if !t.await(s.aloneSince.Add(wait)) && s.alone != cause {
 			s.alone = cause
 			t.actions.Alone = append(t.actions.Alone, Alone{s.name, cause})
 		}

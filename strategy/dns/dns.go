@@ -103,7 +103,7 @@ func (s Strategy) run(ctx context.Context, d strategy.Discovery, dial dialer) er
 		return err
 	}
 
-	l := &lookups{Strategy: s, dial: dial, empty: make([]int, len(s.Queries))}
+	l := &lookups{Strategy: s, dial: dial, empty: make([]absence, len(s.Queries))}
 	return strategy.Poller{Interval: cmp.Or(s.Interval, defaultInterval), Lookup: l.next}.Run(ctx, d)
 }
 

@@ -10,25 +10,30 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/strategy"
 )
-
-// emptyLookups is how many empty lookups in a row cause a warning. Fewer are normal: the
-// first instance of a service looks for itself before it is listed.
-const emptyLookups = 3
 
 // lookups is the state of a running Strategy.
 type lookups struct {
 	Strategy
 
 	dial  dialer
-	count int   // lookups so far, for the option rotate
-	empty []int // for each query, how many of the latest lookups found nothing
-	err   error // of the latest lookup
+	count int       // lookups so far, for the option rotate
+	began time.Time // of the running lookup
+	empty []absence // for each query
+	err   error     // of the latest lookup
+}
+
+// An absence is a series of lookups in which a query finds nothing.
+type absence struct {
+	since  time.Time // when the first of them began; zero if the latest lookup found nodes or failed
+	warned bool
 }
 
 // next makes one lookup.
 func (l *lookups) next(ctx context.Context, d strategy.Discovery) strategy.Answer {
+	l.began = time.Now()
 	if l.Resolver != nil {
 		return l.merge(d, "Resolver", l.askResolver(ctx))
 	}
@@ -49,7 +54,8 @@ func (l *lookups) next(ctx context.Context, d strategy.Discovery) strategy.Answe
 }
 
 // merge combines the answers to all queries. It warns once about a query that keeps
-// finding nothing, even if the others find nodes.
+// finding nothing, even if the others find nodes. For a while that is normal: the first instance
+// of a service looks for itself before it is listed, and a cache repeats that answer.
 func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy.Answer) strategy.Answer {
 	all := strategy.Answer{Complete: l.Complete, ReadyOnly: true}
 	for i, a := range answers {
@@ -57,12 +63,13 @@ func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy
 		all.Skipped = append(all.Skipped, a.Skipped...)
 		all.Err = errors.Join(all.Err, a.Err)
 
-		if a.Err != nil || len(a.Nodes) > 0 {
-			l.empty[i] = 0
-			continue
-		}
-		l.empty[i]++
-		if l.empty[i] == emptyLookups {
+		switch empty := &l.empty[i]; {
+		case a.Err != nil || len(a.Nodes) > 0:
+			*empty = absence{}
+		case empty.since.IsZero():
+			empty.since = l.began
+		case !empty.warned && l.began.Sub(empty.since) >= timing.CacheTime:
+			empty.warned = true
 			d.Logger.Warn("no nodes found: check that the name is spelt right, and that the DNS server knows its zone",
 				"name", l.Queries[i], "server", servers)
 		}

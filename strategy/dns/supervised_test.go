@@ -2,6 +2,7 @@ package dns
 
 import (
 	"bytes"
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -38,33 +39,79 @@ func TestStaysLinked(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				network := memory.New()
-				for _, n := range []cluster.Node{"10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370"} {
-					_, err := network.Join(n)
-					must(t, err)
-				}
 				s := resolvConf(t, rotate)
 				s.Network = ""
 				f := &fake{says: tt.before}
-				var log bytes.Buffer
-				sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: faked{s, f}}},
-					cluster.WithTransport(network.Transport("10.0.0.1:4370")), cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-				must(t, err)
-				time.Sleep(time.Minute)
-				for key, text := range tt.after {
-					f.set(key, text)
-				}
-				time.Sleep(10 * time.Minute)
-				if n := len(sup.Status().Links); n != 2 {
-					t.Errorf("%d nodes are linked, want 2", n)
-				}
-				sup.Stop()
-				must(t, sup.Wait())
-				warnings := strings.Count(log.String(), "level=WARN")
-				if strings.Count(log.String(), " node=") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log.String(), tt.warning) {
-					t.Errorf("the log has %d warnings, want %q:\n%s", warnings, tt.warning, &log)
+				log := supervise(t, faked{s, f}, func() {
+					time.Sleep(time.Minute)
+					for key, text := range tt.after {
+						f.set(key, text)
+					}
+					time.Sleep(10 * time.Minute)
+				})
+				warnings := strings.Count(log, "level=WARN")
+				if strings.Count(log, " node=") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log, tt.warning) {
+					t.Errorf("the log has %d warnings, want %q:\n%s", warnings, tt.warning, log)
 				}
 			})
 		})
 	}
+}
+
+// TestCachedAnswerWithoutPeers covers the first deployment on Kubernetes. If a pod asks before its service has
+// all endpoints, CoreDNS repeats that answer for 30 seconds. Only an answer that lasts longer deserves warnings.
+func TestCachedAnswerWithoutPeers(t *testing.T) {
+	const onlySelf = "|web. 5 A 10.0.0.1"
+	for _, tt := range []struct {
+		answer          string
+		lasts, interval time.Duration
+		warnings        int // one that the name is missing, and one that the node is alone
+	}{
+		{"NXDOMAIN", 30 * time.Second, 0, 0},
+		{"NXDOMAIN", 30 * time.Second, 100 * time.Millisecond, 0},
+		{"NXDOMAIN", 30 * time.Second, time.Minute, 0},
+		{"NXDOMAIN", time.Minute, 0, 2},
+		{"NXDOMAIN", time.Minute, time.Minute, 2},
+		{onlySelf, 30 * time.Second, 0, 0},
+		{onlySelf, time.Minute, 0, 1},
+	} {
+		t.Run(fmt.Sprintf("%s for %s with the interval %s", tt.answer, tt.lasts, tt.interval), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := Strategy{Queries: []string{"web."}, Servers: []string{"10.0.0.53"}, Network: "ip4", Complete: true, Interval: tt.interval}
+				f := &fake{says: map[string]string{"web. A": tt.answer}}
+				log := supervise(t, faked{s, f}, func() {
+					time.Sleep(tt.lasts)
+					f.set("web. A", onlySelf+a2+a3)
+					time.Sleep(2 * time.Minute)
+				})
+				if n := strings.Count(log, "level=WARN"); n != tt.warnings {
+					t.Errorf("the log has %d warnings, want %d:\n%s", n, tt.warnings, log)
+				}
+			})
+		})
+	}
+}
+
+// supervise runs s on the first of three nodes until during returns. It checks that the other two are
+// linked by then, and returns the log.
+func supervise(t *testing.T, s cluster.Strategy, during func()) string {
+	t.Helper()
+	network := memory.New()
+	for _, n := range []cluster.Node{"10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370"} {
+		_, err := network.Join(n)
+		must(t, err)
+	}
+
+	var log bytes.Buffer
+	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: s}},
+		cluster.WithTransport(network.Transport("10.0.0.1:4370")), cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+	must(t, err)
+
+	during()
+	if n := len(sup.Status().Links); n != 2 {
+		t.Errorf("%d nodes are linked, want 2", n)
+	}
+	sup.Stop()
+	must(t, sup.Wait())
+	return log.String()
 }
