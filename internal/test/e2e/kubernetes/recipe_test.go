@@ -26,7 +26,7 @@ func testRecipe(a *app) {
 	}
 
 	stop := a.background(a.watchForTwoClusters)
-	a.shell(a.commands("Changing the secret"))
+	a.shell("unset CLUSTER_SECRET\n" + a.commands("Changing the secret")) // as in a new shell, months later
 	a.awaitPods(replicas)
 	stop()
 
