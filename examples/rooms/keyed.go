@@ -22,11 +22,15 @@ import (
 // a node has collected from all, it serves the values that it has, and lets other keys wait. Afterwards
 // it knows that a key without a value is new, so that costs no request.
 //
+// Every member must run the store, even one that is never ready. If only members with a role do, add
+// WithRole wherever this file calls Members, and set that Role in your methods.
+//
 // Values exist only in memory, and only once:
 //
 //   - A crash loses the values of that node. A link that breaks during a move loses those on their way.
 //   - In a partition, each side begins the keys of the other side from nothing. When it heals, the value
-//     that the owner already has stays, and the other one is lost.
+//     that the owner already has stays, and the other one is lost. A node that freezes for more than
+//     about 10 seconds counts as a partition.
 //   - While a member can't be reached, keys without a value on their owner have to wait.
 
 // errMoved means that the key's owner has changed, so the call has had no effect.
