@@ -28,8 +28,8 @@
 // # Concurrency
 //
 // All functions and methods may be called from any goroutine, including from strategies and
-// transports. User code is never called while a lock is held. But [Supervisor.Wait] waits for user code,
-// and [Supervisor.Drain] for singletons, so a call from there waits for itself.
+// transports. User code is never called while a lock is held. But don't call [Supervisor.Wait] from
+// code that the supervisor runs, or [Supervisor.Drain] from a singleton: the call would wait for itself.
 package cluster
 
 import (
