@@ -22,8 +22,9 @@ import (
 // a node has collected from all, it serves the values that it has, and lets other keys wait. Afterwards
 // it knows that a key without a value is new, so that costs no request.
 //
-// Every member must run the store, even one that is never ready. If only members with a role do, add
-// WithRole wherever this file calls Members, and set that Role in your methods.
+// Every member must run the store, even one that is never ready. To limit it to the members with a role,
+// add WithRole wherever this file calls Members, and set that Role in your methods. The other members
+// then need only callOwner, and must not call waitEmpty.
 //
 // Values exist only in memory, and only once:
 //
