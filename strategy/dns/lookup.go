@@ -19,7 +19,7 @@ type lookups struct {
 	Strategy
 
 	dial  dialer
-	count int       // lookups so far, for the option rotate
+	count int       // lookups so far, including the running one
 	began time.Time // of the running lookup
 	empty []absence // for each query
 	err   error     // of the latest lookup
@@ -33,6 +33,7 @@ type absence struct {
 
 // next makes one lookup.
 func (l *lookups) next(ctx context.Context, d strategy.Discovery) strategy.Answer {
+	l.count++
 	l.began = time.Now()
 	if l.Resolver != nil {
 		return l.merge(d, "Resolver", l.askResolver(ctx))
@@ -43,10 +44,9 @@ func (l *lookups) next(ctx context.Context, d strategy.Discovery) strategy.Answe
 		return strategy.Answer{Err: err}
 	}
 	if c.rotate {
-		first := l.count % len(c.servers)
+		first := (l.count - 1) % len(c.servers)
 		c.servers = slices.Concat(c.servers[first:], c.servers[:first])
 	}
-	l.count++
 
 	answer := l.merge(d, strings.Join(c.servers, ","), l.askServers(ctx, d, c))
 	l.err = answer.Err
@@ -68,6 +68,9 @@ func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy
 			*empty = absence{}
 		case empty.since.IsZero():
 			empty.since = l.began
+			if l.count == 1 { // a misspelt name shows at once, also in the doctor
+				d.Logger.Info("no nodes found yet", "name", l.Queries[i], "server", servers)
+			}
 		case !empty.warned && l.began.Sub(empty.since) >= timing.CacheTime:
 			empty.warned = true
 			d.Logger.Warn("no nodes found: check that the name is spelt right, and that the DNS server knows its zone",

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -172,7 +173,7 @@ func TestSilentFamily(t *testing.T) {
 	}
 }
 
-// TestNothingFound checks that names without records lead to one warning.
+// TestNothingFound checks that a name without records is logged at first, and later leads to one warning.
 func TestNothingFound(t *testing.T) {
 	for name, s := range map[string]Strategy{
 		"complete":         {Queries: []string{"wbe.internal."}, Complete: true},
@@ -182,7 +183,8 @@ func TestNothingFound(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s.Port, s.Servers = 4370, []string{"10.0.0.53"}
 			_, log := watch(t, faked{s, &fake{says: map[string]string{"wbe.internal. A": "NXDOMAIN", "web. A": a2}}}, time.Hour)
-			if strings.Count(log, "\n") != 1 || !strings.Contains(log, "name=wbe.internal. server=10.0.0.53:53") || !strings.Contains(log, "level=WARN") {
+			const rest = ` .* name=wbe.internal. server=10.0.0.53:53\n`
+			if !regexp.MustCompile(`^\S+ level=INFO` + rest + `\S+ level=WARN` + rest + `$`).MatchString(log) {
 				t.Errorf("%s: the log is %q", name, log)
 			}
 		})
