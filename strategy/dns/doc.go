@@ -27,8 +27,8 @@
 // A failure never removes a node. Its error names the name, the record type, the server, and what
 // to check. A single record that doesn't describe a valid node, such as the address 0.0.0.0 or an
 // SRV record whose host doesn't exist, is skipped and logged; if no other record is left, that is
-// a failure. If the lookups find nothing for a name for 35 seconds, a warning says so. It waits that
-// long because servers also cache that a name doesn't exist.
+// a failure. If the first lookup finds nothing for a name, that is logged at level Info. A warning
+// follows only after 35 seconds without nodes, because servers also cache that a name doesn't exist.
 //
 // If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked
 // immediately, but no answer is complete. Set Strategy.Network to "ip4" then.

@@ -68,7 +68,8 @@ func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy
 			*empty = absence{}
 		case empty.since.IsZero():
 			empty.since = l.began
-			if l.count == 1 { // a misspelt name shows at once, also in the doctor
+			// Show a misspelt name at once, also in the doctor. Don't repeat it: rotating servers may disagree.
+			if l.count == 1 {
 				d.Logger.Info("no nodes found yet", "name", l.Queries[i], "server", servers)
 			}
 		case !empty.warned && l.began.Sub(empty.since) >= timing.CacheTime:

@@ -53,6 +53,9 @@ func TestStaysLinked(t *testing.T) {
 				if strings.Count(log, " node=") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log, tt.warning) {
 					t.Errorf("the log has %d warnings, want %q:\n%s", warnings, tt.warning, log)
 				}
+				if n := strings.Count(log, "no nodes found"); n > 1 {
+					t.Errorf("the log says %d times that no nodes are found", n)
+				}
 			})
 		})
 	}
