@@ -188,8 +188,8 @@ type Singleton struct {
 	// MinMembers is a quorum: a node runs the singleton only while it is linked with this many nodes that
 	// offer it, counting itself. Every side of a partition with that many runs its own copy. So choose more
 	// than half of the largest number of nodes that ever offer the singleton, including the extra ones of a
-	// rollout. A smaller value survives more crashes; examples/job compares some. Give all nodes the same
-	// value. Zero means 1; the maximum is 65,535.
+	// rollout. With a smaller value, the singleton survives more crashes; see the table in examples/job.
+	// Give all nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance spreads many singletons evenly. Nodes are ranked by a hash of the singleton's name, and the

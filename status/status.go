@@ -103,7 +103,8 @@ type Topology struct {
 	Skipped string `json:"skipped,omitempty"`
 
 	// Alone is set if, for 15 seconds, this node has had no link and the source has listed no other node.
-	// It names the likely cause. With DNS and other ReadyOnly sources, whose answers may be cached, it takes 45 seconds.
+	// It names the likely cause. With DNS and other ReadyOnly sources, it is set only after 45 seconds,
+	// because their answers may be cached.
 	Alone string `json:"alone,omitempty"`
 
 	// ListError is the error of the latest ListNodes, or names its malformed entries.

@@ -20,7 +20,7 @@ type lookups struct {
 
 	dial  dialer
 	count int       // lookups so far, including the running one
-	began time.Time // of the running lookup
+	began time.Time // when the running lookup began
 	empty []absence // for each query
 	err   error     // of the latest lookup
 }
