@@ -87,7 +87,7 @@ linters:
             - github.com/libcluster-go/cluster/internal/async/timing$
             - github.com/libcluster-go/cluster/transport$
         web:
-          files: ["**/status/web/*.go", "!$test"]
+          files: ["**/web/*.go", "!$test"]
           list-mode: strict
           allow:
             - $gostd

@@ -140,7 +140,7 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // move to other members, and /readyz fails, but the node can still send and answer. Drain returns once this
 // node's singletons have returned and, on a mesh, the peers have confirmed the announcement.
 //
-// Serve in package status/web stops an HTTP server without failing a request, in this order:
+// Serve in package web stops an HTTP server without failing a request, in this order:
 //
 //	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // outlives the signal
 //	…

@@ -1,7 +1,7 @@
 // Package status defines what a supervisor reports: its [Status] at one moment, and an [Event]
 // for each change.
 //
-// Package status/web serves them as a page and as JSON, and status/metrics reports them to
+// Package web serves them as a page and as JSON, and status/metrics reports them to
 // OpenTelemetry.
 package status
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
 )
 
 // A cache is one node's shard. A real one would also limit its size and expire values.

@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/web"
 )
 
 // balancerDelay must be longer than the load balancer needs to notice that /readyz fails.

@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/rpc"
+	"github.com/libcluster-go/cluster/web"
 )
 
 // A room is a game in which players take turns.

@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/status"
-	"github.com/libcluster-go/cluster/status/web"
+	"github.com/libcluster-go/cluster/web"
 )
 
 func TestRule01_SkippedRecords(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
 )
 
 const (

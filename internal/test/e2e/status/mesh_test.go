@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/web"
 )
 
 func TestNameAndMetadata(t *testing.T) {

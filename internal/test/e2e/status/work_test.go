@@ -13,9 +13,9 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/web"
 )
 
 // A shop is a cluster of real meshes on a network in memory. Nodes 1 and 2 have the role web, and 3 to 5

@@ -13,8 +13,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/web"
 )
 
 // A world is a cluster in this process. Its first node serves the page.

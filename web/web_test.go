@@ -15,9 +15,9 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/status/web"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/web"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
