@@ -45,8 +45,8 @@ type Handler func(ctx context.Context, msg Message)
 //
 // A responder may call any method of the mesh. It should pass ctx, or a context derived from it, to
 // [Mesh.Request]. Such a nested request never queues behind the requests that caused it, down to three
-// levels of nesting. With another context, a burst can make the responders wait for each other. The waiting
-// requests then fail with [ErrDeadlock].
+// levels of nesting. With another context, a burst can make the responders wait for each other until their
+// deadlines, so give that context one.
 type Responder func(ctx context.Context, msg Message) (reply []byte, err error)
 
 // An Option changes how a [Handler] or a [Responder] is called.

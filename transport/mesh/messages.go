@@ -69,9 +69,8 @@ func (m *Mesh) send(
 // is reached, Request waits for its turn. A request is handled at most once, and may overtake other
 // requests and messages. Names and data are treated as by [Mesh.Send].
 //
-// The error is a [NodeError] with a cause that Send lists, [ErrDeadlock], [ErrNoHandler],
-// [ErrPanicked] or a [RemoteError]. [ErrTooLarge] may be about the reply. [NotHandled] reports
-// whether a retry is safe.
+// The error is a [NodeError] with a cause that Send lists, [ErrNoHandler], [ErrPanicked] or a
+// [RemoteError]. [ErrTooLarge] may be about the reply. [NotHandled] reports whether a retry is safe.
 func (m *Mesh) Request(
 	ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption,
 ) (_ []byte, err error) {

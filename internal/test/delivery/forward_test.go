@@ -2,7 +2,6 @@ package delivery_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -37,17 +36,16 @@ func bursts() []burst {
 	}
 }
 
-// run sends the burst through a ring of two nodes. It counts the requests that were answered, and
-// those that have failed because of a deadlock. onward returns the context of the next hop.
-func (b burst) run(w *world, onward func(context.Context) context.Context) (answered, deadlocked int64) {
-	const errDeadlock = mesh.ErrorCode("deadlock")
+// run sends the burst through a ring of two nodes, and counts the requests that were answered. onward
+// returns the context of the next hop.
+func (b burst) run(w *world, onward func(context.Context) context.Context) (answered int64) {
 	ring := []*mesh.Mesh{w.b, w.listen(b.config)}
 	w.must(ring[1].Connect(w.Context(), w.b.Self()))
 	synctest.Wait()
 	w.began = time.Now()
 
 	var callers sync.WaitGroup
-	var ok, failed atomic.Int64
+	var ok atomic.Int64
 	ctx, data := w.within(time.Minute), make([]byte, b.size)
 	for i, m := range ring {
 		next := ring[1-i]
@@ -59,9 +57,6 @@ func (b burst) run(w *world, onward func(context.Context) context.Context) (answ
 			time.Sleep(time.Millisecond) // so the first hops take all that they can
 			msg.Data[0]++
 			_, err := m.Request(onward(ctx), next.Self(), "s", msg.Data)
-			if errors.Is(err, mesh.ErrDeadlock) {
-				return nil, errDeadlock
-			}
 			return nil, err
 		})
 	}
@@ -73,17 +68,14 @@ func (b burst) run(w *world, onward func(context.Context) context.Context) (answ
 		for n := range b.n * len(from) {
 			callers.Go(func() {
 				time.Sleep(time.Millisecond)
-				switch _, err := from[n%len(from)].Request(ctx, to.Self(), "s", data); {
-				case err == nil:
+				if _, err := from[n%len(from)].Request(ctx, to.Self(), "s", data); err == nil {
 					ok.Add(1)
-				case errors.Is(err, errDeadlock), errors.Is(err, mesh.ErrDeadlock) && mesh.NotHandled(err):
-					failed.Add(1)
 				}
 			})
 		}
 	}
 	callers.Wait()
-	return ok.Load(), failed.Load()
+	return ok.Load()
 }
 
 func (b burst) total() int { return 2 * b.n * (1 + b.others) }
@@ -92,7 +84,7 @@ func TestForwardingWorksUnderABurst(t *testing.T) {
 	for _, b := range bursts() {
 		t.Run(b.String(), func(t *testing.T) {
 			run(t, b.config, func(w *world) {
-				answered, _ := b.run(w, func(ctx context.Context) context.Context { return ctx })
+				answered := b.run(w, func(ctx context.Context) context.Context { return ctx })
 				w.want("answered", answered, b.total())
 				w.wantElapsed(0, time.Second)
 			})
@@ -100,23 +92,16 @@ func TestForwardingWorksUnderABurst(t *testing.T) {
 	}
 }
 
-func TestForwardingWithAnotherContextFailsQuickly(t *testing.T) {
-	for _, b := range bursts() {
-		t.Run(b.String(), func(t *testing.T) {
-			run(t, b.config, func(w *world) {
-				answered, deadlocked := b.run(w, func(context.Context) context.Context { return w.Context() })
-				w.want("answered or failed with the cause", answered+deadlocked, b.total())
-
-				// A jammed node fails only its own requests. Those of other nodes can jam the ring again if
-				// they come from outside, or go round it more than once.
-				jams := min(b.hops+b.others, 3)
-				w.wantElapsed(2*time.Second, time.Duration(3*jams)*time.Second)
-			})
-		})
-	}
+// Responders that don't pass their context on wait for each other, but only until their deadlines.
+func TestForwardingWithAnotherContextEndsAtItsDeadline(t *testing.T) {
+	b := burst{n: 1, size: 1, hops: 1, config: mesh.Config{MaxRequests: 1}}
+	run(t, b.config, func(w *world) {
+		b.run(w, func(context.Context) context.Context { return w.within(20 * time.Second) })
+		w.wantElapsed(20*time.Second, 21*time.Second)
+	})
 }
 
-// Nodes that flood each other are no deadlock while their responders answer.
+// Nodes that flood each other wait for their turns, however slow their responders are.
 func TestMutualBurstsWait(t *testing.T) {
 	run(t, mesh.Config{MaxRequests: 2}, func(w *world) {
 		other := w.listen(mesh.Config{MaxRequests: 2})
@@ -126,7 +111,7 @@ func TestMutualBurstsWait(t *testing.T) {
 		var callers sync.WaitGroup
 		for from, to := range map[*mesh.Mesh]*mesh.Mesh{w.b: other, other: w.b} {
 			to.Respond("s", func(context.Context, mesh.Message) ([]byte, error) {
-				time.Sleep(1500 * time.Millisecond)
+				time.Sleep(time.Minute)
 				return nil, nil
 			})
 			for range 20 {

@@ -223,52 +223,33 @@ func TestOwnerAmongARole(t *testing.T) {
 }
 
 func TestForwardingUnderABurst(t *testing.T) {
-	for _, passContext := range []bool{true, false} {
-		synctest.Test(t, func(t *testing.T) {
-			a, b := pair(t, mesh.Config{MaxRequests: 10})
-			b.sees(a) // so each takes the other for the owner
-			method := rpc.Method[bool, string]{Name: "m"}
-			var deadlocks, failures atomic.Int64
-			count := func(err error) {
-				if errors.Is(err, mesh.ErrDeadlock) {
-					deadlocks.Add(1)
-				} else if err != nil {
-					failures.Add(1)
-				}
-			}
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{MaxRequests: 10})
+		b.sees(a) // so each takes the other for the owner
+		method := rpc.Method[bool, string]{Name: "m"}
 
-			var callers sync.WaitGroup
-			began := time.Now()
-			for from, to := range map[*node]*node{a: b, b: a} {
-				self := &node{mesh: from.mesh}
-				self.sees(self)
-				must(t, method.Serve(self, func(ctx context.Context, forward bool) (string, error) {
+		var callers sync.WaitGroup
+		for from, to := range map[*node]*node{a: b, b: a} {
+			self := &node{mesh: from.mesh}
+			self.sees(self)
+			must(t, method.Serve(self, func(ctx context.Context, forward bool) (string, error) {
+				time.Sleep(time.Millisecond)
+				if forward {
+					return method.CallOwner(ctx, from, "key", false)
+				}
+				return "", nil
+			}))
+			for range 100 {
+				callers.Go(func() {
 					time.Sleep(time.Millisecond)
-					if !passContext {
-						ctx = t.Context()
+					if _, err := method.Call(within(t, 3*time.Second), from, to.mesh.Self(), true); err != nil {
+						t.Error(err)
 					}
-					if forward {
-						_, err := method.CallOwner(ctx, from, "key", false)
-						count(err)
-					}
-					return "", nil
-				}))
-				for range 100 {
-					callers.Go(func() {
-						time.Sleep(time.Millisecond)
-						_, err := method.Call(within(t, time.Minute), from, to.mesh.Self(), true)
-						count(err)
-					})
-				}
+				})
 			}
-
-			callers.Wait()
-			if took := time.Since(began); (deadlocks.Load() == 0) != passContext || failures.Load() > 0 || took > 3*time.Second {
-				t.Errorf("passing the context: %v; %d deadlocks and %d other failures in %s",
-					passContext, deadlocks.Load(), failures.Load(), took)
-			}
-		})
-	}
+		}
+		callers.Wait()
+	})
 }
 
 func TestRolloutFailsNoCall(t *testing.T) {

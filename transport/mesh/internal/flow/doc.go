@@ -14,5 +14,9 @@
 //
 // No wait lets one party hold up the others. Credit is per peer and handler. A handler or a peer
 // gets only a share of the room, and a peer that leaves its room unused while others wait loses its
-// link. deadlock.go explains why responders can send requests themselves.
+// link.
+//
+// A request holds its credit until it is answered. If responders send requests themselves, the first hops
+// of a burst could hold all the credit that the second hops need. So a request with a responder's context
+// is one level deeper than the request that it serves, and each depth has its own credit and room.
 package flow
