@@ -138,7 +138,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain announces that this node is stopping, which can't be undone. Its keys and singletons
 // move to other members, and /readyz fails, but the node can still send and answer. Drain returns once this
-// node's singletons have returned and, on a mesh, the peers have confirmed the announcement.
+// node's singletons have returned. On a mesh, it also waits until the peers have confirmed the announcement,
+// and then for the requests that this node is answering at that moment. Later requests don't prolong the wait.
 //
 // Serve in package web stops an HTTP server without failing a request, in this order:
 //
@@ -153,9 +154,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	sup.Stop()
 //	sup.Wait()
 //
-// Drain doesn't wait for this node's responders. Stop gives them 5 seconds, so wait for longer ones yourself.
-//
-// Don't call Drain from a singleton's function, because it would wait for itself.
+// A responder may call Drain if it passes its own context, or one derived from it. Don't call Drain from a
+// singleton's function, because it would wait for itself.
 //
 // A peer that has just gone silent delays Drain by up to mesh.Config.DownAfter, so allow more
 // than that: 20 seconds with the default.
@@ -169,6 +169,9 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 	}
 
 	err := s.members.Drain(ctx)
+	if s.mesh != nil {
+		err = errors.Join(err, s.mesh.AwaitRequests(ctx))
+	}
 	if err != nil && s.stopped() {
 		return fmt.Errorf("%w during Drain: %w", ErrStopped, err)
 	}

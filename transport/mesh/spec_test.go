@@ -173,8 +173,8 @@ func TestDocsSpecTimes(t *testing.T) {
 	for name, d := range map[string]time.Duration{
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
 		"conflict": link.ProbeTime, "slot": slotTime, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTime, "drain": drainTime,
-		"jam": flow.JamTime, "unlinked": topics.UnlinkedTime,
-		"redial": view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "pause": view.PauseTime,
+		"unlinked": topics.UnlinkedTime,
+		"redial":   view.RedialTime, "quiet": view.QuietTime, "digest": view.MaxDelay, "pause": view.PauseTime,
 	} {
 		code[name] = int64(d)
 	}

@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -35,11 +36,34 @@ func (e *StopError) Error() string {
 	return fmt.Sprintf("mesh: stopped, but %s within %s", strings.Join(problems, " and "), drainTime)
 }
 
+// AwaitRequests is for the supervisor, whose Drain calls it. It waits for the requests that this node
+// has received so far, except the one from whose context ctx is derived. The error names a subject, and
+// wraps [ErrClosed] or the cause of ctx.
+func (m *Mesh) AwaitRequests(ctx context.Context) error {
+	if m == nil {
+		return ErrNoMesh
+	}
+
+	for _, r := range m.links.Inbox.Unfinished(ctx) {
+		var cause error
+		select {
+		case <-r.Ended:
+			continue
+		case <-m.ctx.Done():
+			cause = context.Cause(m.ctx)
+		case <-ctx.Done():
+			cause = context.Cause(ctx)
+		}
+		return fmt.Errorf("mesh: a responder of %q has not returned: %w", r.Subject, cause)
+	}
+	return nil
+}
+
 // Close leaves the cluster without losing a message or failing a request. It stops dialling and
 // accepting, and tells the peers, whose new messages and requests to this node then fail with
 // [ErrStopping]. Messages and requests that were already accepted, in either direction, get 5 seconds to be
 // handled. Handlers can still send meanwhile. Then Close ends the links and streams, and cancels the
-// handlers' context.
+// handlers' context. It logs a warning if that cuts a request. To wait longer, call the supervisor's Drain first.
 //
 // The error is a [StopError] if messages are left over, or if a peer doesn't confirm that all were handled.
 // A peer that has just died can't confirm. Close ignores such a peer only if no message can have been lost:

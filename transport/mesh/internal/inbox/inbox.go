@@ -75,6 +75,7 @@ func (s *Server) NewInbox(from *wire.Hello, link Link, loopback bool) *Inbox {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in := &Inbox{sender: s.gone[from.Instance], from: from, link: link, loopback: loopback}
+	s.inboxes[in] = true
 	delete(s.gone, from.Instance)
 	if in.sender == nil {
 		in.sender = &sender{server: s}
@@ -142,7 +143,7 @@ func (in *Inbox) place(i Item) (*worker, error) {
 	i.spent = i.cost()
 	q.held += i.spent
 	if i.Request {
-		i.request = in.beginRequest(i.ID, i.Depth, i.Timeout)
+		i.request = in.beginRequest(i.ID, i.Key, i.Timeout)
 	}
 	w := in.enqueue(q, i)
 	in.returnIfScarce(q)
@@ -183,6 +184,8 @@ func (in *Inbox) Close(cause error) {
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.gone, func(_ wire.Instance, o *sender) bool { return o.empty() })
 	s.gone[in.from.Instance] = in.sender
+	maps.DeleteFunc(s.inboxes, func(o *Inbox, open bool) bool { return !open && o.Requests() == 0 })
+	s.inboxes[in] = false
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -225,6 +228,9 @@ func (in *Inbox) drop(i Item) {
 	i.Room.Release()
 	in.server.Dropped.Add(i.messages())
 }
+
+// Loopback reports whether the peer is this node.
+func (in *Inbox) Loopback() bool { return in.loopback }
 
 // node returns the peer's name. On the loopback, that is this node's name, which can change.
 func (in *Inbox) node() transport.Node {

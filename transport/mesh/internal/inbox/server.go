@@ -76,13 +76,15 @@ type Server struct {
 	handlers   map[wire.Key]Handler
 	changes    atomic.Uint64 // counts changes of handlers, so that workers can cache theirs
 
-	mu   sync.Mutex
-	gone map[wire.Instance]*sender // peers without a link, for which handlers may still run
+	mu      sync.Mutex
+	gone    map[wire.Instance]*sender // peers without a link, for which handlers may still run
+	inboxes map[*Inbox]bool           // true while open; a closed one stays as long as its responders run
 }
 
 // NewServer returns a server without handlers.
 func NewServer(o Options) *Server {
 	s := &Server{Options: o, handlers: map[wire.Key]Handler{}, gone: map[wire.Instance]*sender{}}
+	s.inboxes = map[*Inbox]bool{}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }

@@ -31,6 +31,9 @@ func (l *Link) Drain(deadline time.Time) {
 	ctx, cancel := context.WithDeadline(l.ctx, deadline)
 	defer cancel()
 	l.beginStop()
+	l.mu.Lock()
+	l.sent.drain = true
+	l.mu.Unlock()
 	l.Control(wire.TypeDrain, nil)
 
 	// A peer that seems dead isn't worth the wait if nothing can be lost.
@@ -136,9 +139,24 @@ func (l *Link) reportProgress() {
 	l.changed.Ring()
 }
 
+// awaitsAnswers reports whether this node is leaving while callers at the other end may wait for its
+// replies. The inbox can't tell, because a request stays there for a moment after its reply has left.
+func (l *Link) awaitsAnswers() bool {
+	if l.in.Loopback() {
+		return l.callers.Load() > 0
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sent.drain && !l.received.drained
+}
+
 // Close tells the peer why the link ends, and fails all calls with err. It never waits, and may
 // be called once. Read returns when the peer hangs up, or after CloseTime.
 func (l *Link) Close(err error, why *wire.Refusal) {
+	if l.awaitsAnswers() {
+		l.in.WarnUnanswered()
+	}
 	l.cancel(err)
 	l.out.Refuse(err)
 	l.in.Close(err)

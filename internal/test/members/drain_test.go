@@ -1,0 +1,124 @@
+package members_test
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+)
+
+// slowPair returns two nodes. Node 0 answers "work" after the time that the request names, whether or not
+// the caller still waits.
+func slowPair(t *testing.T) (*meshtest.Cluster, *buffer) {
+	t.Helper()
+	log := &buffer{}
+	c := meshtest.Start(t, 2, meshtest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}})
+	must(t, c.Node(0).Mesh().Respond("work", func(_ context.Context, msg mesh.Message) ([]byte, error) {
+		d, err := time.ParseDuration(string(msg.Data))
+		time.Sleep(d)
+		return nil, err
+	}))
+	return c, log
+}
+
+// work sends node 0 a request that takes d, and returns a function that waits for the result.
+func work(t *testing.T, c *meshtest.Cluster, from int, d time.Duration) (result func() error) {
+	t.Helper()
+	done := make(chan error, 1)
+	go func() {
+		_, err := c.Node(from).Mesh().Request(t.Context(), c.Node(0).Host.Node(), "work", []byte(d.String()))
+		done <- err
+	}()
+	synctest.Wait()
+	return func() error { return <-done }
+}
+
+func wantDrainTakes(ctx context.Context, t *testing.T, n *meshtest.Node, want time.Duration) {
+	t.Helper()
+	began := time.Now()
+	if err := n.Drain(ctx); err != nil || time.Since(began).Round(time.Second) != want {
+		t.Errorf("Drain took %s and returned %v, want %s", time.Since(began), err, want)
+	}
+}
+
+func TestDrainWaitsForRequests(t *testing.T) {
+	for name, from := range map[string]int{"own": 0, "a peer's": 1} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, log := slowPair(t)
+				result := work(t, c, from, time.Minute)
+				wantDrainTakes(t.Context(), t, c.Node(0), time.Minute)
+				must(t, c.Stop(0))
+				must(t, result())
+				if strings.Contains(log.String(), "level=WARN") {
+					t.Errorf("got a warning:\n%s", log)
+				}
+			})
+		})
+	}
+}
+
+func TestDrainWaitsForAResponderWhoseCallerIsGone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := slowPair(t)
+		work(t, c, 1, time.Minute)
+		c.Crash(1)
+		synctest.Wait()
+		wantDrainTakes(t.Context(), t, c.Node(0), time.Minute)
+	})
+}
+
+func TestDrainIgnoresLaterRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := slowPair(t)
+		work(t, c, 1, time.Minute)
+		var draining sync.WaitGroup
+		draining.Go(func() { wantDrainTakes(t.Context(), t, c.Node(0), time.Minute) })
+		time.Sleep(time.Second)
+		must(t, work(t, c, 1, 2*time.Minute)())
+		draining.Wait()
+	})
+}
+
+func TestDrainFromAResponderWaitsOnlyForTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := slowPair(t)
+		must(t, c.Node(0).Mesh().Respond("drain", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+			wantDrainTakes(ctx, t, c.Node(0), time.Minute)
+			return nil, nil
+		}))
+		work(t, c, 1, time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer cancel()
+		_, err := c.Node(1).Mesh().Request(ctx, c.Node(0).Host.Node(), "drain", nil)
+		must(t, err)
+	})
+}
+
+func TestARequestThatOutlastsTheStopIsReported(t *testing.T) {
+	for name, from := range map[string]int{"own": 0, "a peer's": 1} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, log := slowPair(t)
+				result := work(t, c, from, 7*time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				if err := c.Node(0).Drain(ctx); !errors.Is(err, ctx.Err()) || err == nil || !strings.Contains(err.Error(), "work") {
+					t.Errorf("Drain returned %v, want the deadline and the subject", err)
+				}
+
+				must(t, c.Stop(0))
+				if result() == nil || strings.Count(log.String(), "cutting a request") != 1 {
+					t.Errorf("want a failed request and one warning:\n%s", log)
+				}
+			})
+		})
+	}
+}
