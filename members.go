@@ -220,7 +220,8 @@ type Singleton struct {
 //
 // It fails if a field is invalid, if this node already offers that name, or if it offers 1,024 others.
 // The error wraps [errors.ErrUnsupported] if the transport carries no singletons, as with the three
-// functions, memberlist and mesh.Config.NoPeerExchange.
+// functions, memberlist and mesh.Config.NoPeerExchange. The error is also logged, so RunSingleton may be
+// called with a go statement.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 
@@ -237,8 +238,13 @@ func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) erro
 		err = s.members.RunSingleton(ctx, members.Singleton(singleton))
 	}
 
-	if err != nil {
-		return fmt.Errorf("cluster: singleton %.140q: %w", singleton.Name, err)
+	if err == nil {
+		return nil
 	}
-	return nil
+
+	err = fmt.Errorf("cluster: singleton %.140q: %w", singleton.Name, err)
+	if !s.stopped() { // a go statement would discard the error
+		s.log.Error("can't offer a singleton", "error", err)
+	}
+	return err
 }

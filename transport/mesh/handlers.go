@@ -63,7 +63,7 @@ func Inline() Option { return func(o *handlerOptions) { o.inline = true } }
 
 // Handle sets the handler of a subject's messages and replaces the previous one. Nil removes it.
 // Messages without a handler are dropped, counted and logged. An invalid subject fails with
-// [ErrSubject].
+// [ErrSubject]. Subjects that begin with "$" are reserved for this library.
 func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
 	if h == nil {
 		return m.setHandler(wire.Key{Subject: subject}, nil, options)
@@ -81,7 +81,8 @@ func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
 }
 
 // Respond sets the responder of a subject's requests and replaces the previous one. Nil removes it.
-// It is independent of the subject's [Handler]. An invalid subject fails with [ErrSubject].
+// It is independent of the subject's [Handler]. An invalid subject fails with [ErrSubject]. Subjects that
+// begin with "$" are reserved for this library.
 func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
 	key := wire.Key{Subject: subject, Request: true}
 	if r == nil {

@@ -46,6 +46,7 @@ const (
 // methods may be called from any goroutine, including from handlers. Those of a nil Mesh fail with
 // [ErrNoMesh], or do nothing.
 type Mesh struct {
+	logPort
 	topicsPort
 
 	cfg   Config
@@ -80,6 +81,9 @@ type Mesh struct {
 	loopback   atomic.Pointer[link.Link] // to this node itself, from its first use; may be read without mu
 	noLoopback bool                      // it is too late to start one
 }
+
+// logPort is embedded in Mesh under this name, which keeps the field unexported.
+type logPort = ratelog.Port
 
 // New returns a mesh that has bound its port, but accepts nothing until [Mesh.Start]. So you can
 // register handlers first; nodes that dial meanwhile wait. If cfg is invalid, the error names the
@@ -127,6 +131,7 @@ func newMesh(network network, cfg Config) *Mesh {
 	m.tasks = tasks.New()
 	m.names = socket.NewResolver(m.ctx, lookUpWith(cfg.Resolver), func(f func()) { m.tasks.GoNamed("Config.Resolver", f) })
 	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
+	m.logPort = m.log.Port()
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
 	m.links = m.linkOptions()
 	m.topics = m.newTopics()

@@ -39,7 +39,8 @@ func (a NodeAddr) String() string { return string(a.Node) }
 
 // ListenService accepts the streams that other nodes [Mesh.Dial] to a service, until the listener
 // or the mesh is closed. At most 128 wait to be accepted. It fails if the service has a listener,
-// with [ErrSubject] unless the name has 1 to 255 bytes, and with [ErrClosed].
+// with [ErrSubject] unless the name has 1 to 255 bytes, and with [ErrClosed]. Names that begin with "$" are
+// reserved for this library.
 func (m *Mesh) ListenService(service string) (net.Listener, error) {
 	if m == nil {
 		return nil, ErrNoMesh

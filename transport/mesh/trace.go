@@ -13,6 +13,7 @@ type SendOption func(*Operation)
 // WithHeader adds a header, which the receiver finds in [Message.Header]. A key has 1 to 255 bytes,
 // and case matters. All headers together may have 8 KiB, counting 3 extra bytes for each; they
 // don't count toward Config.MaxMessage. If a header breaks these limits, the call fails with [ErrTooLarge].
+// Keys that begin with "$" are reserved for this library.
 func WithHeader(key, value string) SendOption {
 	return func(op *Operation) { op.Header[key] = value }
 }

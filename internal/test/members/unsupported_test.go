@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"reflect"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -113,5 +114,17 @@ func TestSingletonsNeedPeerExchange(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		wantUnsupported(t, "RunSingleton", node.RunSingleton(ctx, idle()))
+	})
+}
+
+func TestRefusedSingletonIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log buffer
+		c := meshtest.Start(t, 1, meshtest.Options{Mesh: mesh.Config{NoPeerExchange: true}, Supervisor: log.options()})
+		go c.Node(0).RunSingleton(t.Context(), idle()) //nolint:errcheck // as programs do
+		time.Sleep(time.Second)
+		if got := log.String(); !strings.Contains(got, "can't offer a singleton") || !strings.Contains(got, "NoPeerExchange") {
+			t.Errorf("the log lacks the error:\n%s", got)
+		}
 	})
 }

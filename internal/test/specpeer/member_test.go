@@ -350,7 +350,7 @@ func TestSendsRequests(t *testing.T) {
 			for i := range 100 {
 				callers.Go(func() {
 					key := fmt.Sprint(i)
-					header, owner := map[string]string{"owner-of": key}, p.Owner("", key)
+					header, owner := map[string]string{"$owner-of": key}, p.Owner("", key)
 					for _, n := range c.Running() {
 						node := string(n.Mesh().Self())
 						want, wantErr := fmt.Sprint(2*i), error(nil)

@@ -9,17 +9,25 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 const (
 	// The header and the code are part of the protocol; see SPEC.md of package mesh.
-	ownerHeader     = "owner-of"
+	ownerHeader     = "$owner-of"
 	errNotOwnerCode = mesh.ErrorCode("$not_owner")
 
 	// The pause between two attempts doubles. Nodes usually agree again within a round trip.
 	firstPause = 2 * time.Millisecond
 	maxPause   = 250 * time.Millisecond
+
+	// warnAfter is how long a call goes to owners that don't serve the method before that is logged. An owner
+	// that has only just started may be about to call Serve.
+	warnAfter = time.Second
+	// roleAdvice is for a method that some owners don't serve.
+	roleAdvice = "if only some nodes serve it, as in the rollout of a new method, " +
+		"give them a role with cluster.WithRoles, and set Method.Role"
 )
 
 // ErrNotOwner means that a node has refused a call of [Method.CallOwner], because, according to that node's
@@ -35,20 +43,38 @@ var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's ow
 // is done, so set a deadline. The error then wraps the cause of ctx and the reason for the last attempt's
 // failure.
 //
+// Every member that can own a key must serve the method. If owners keep refusing because they don't, the
+// mesh's logger gets one warning. So give a new method a Role that only the new release has.
+//
 // Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly
-// hasn't run.
+// hasn't run. If the owner crashes or loses power, the call fails with [mesh.ErrDown], at the latest after
+// about mesh.Config.DownAfter. The function may have run then. If it is safe to run twice, repeat the call,
+// with a deadline well beyond DownAfter:
+//
+//	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+//	defer cancel()
+//	out, err := method.CallOwner(ctx, sup, key, in)
+//	for errors.Is(err, mesh.ErrDown) && ctx.Err() == nil {
+//		out, err = method.CallOwner(ctx, sup, key, in)
+//	}
 func (m Method[In, Out]) CallOwner(
 	ctx context.Context, c Cluster, key string, in In, options ...mesh.SendOption,
 ) (Out, error) {
 	options = append(slices.Clip(options), mesh.WithHeader(ownerHeader, key))
 	return m.call(in, func(data []byte) ([]byte, error) {
+		began := time.Now()
 		for pause := firstPause; ; pause = min(2*pause, maxPause) {
 			reply, err := m.askOwner(ctx, c, key, data, options)
 			if !mayPass(err) {
 				return reply, err
 			}
 
-			if cause := sleep(ctx, pause/2+rand.N(pause/2)); cause != nil { //nolint:gosec // only spreads the attempts
+			cause := sleep(ctx, pause/2+rand.N(pause/2)) //nolint:gosec // only spreads the attempts
+			expired := errors.Is(ctx.Err(), context.DeadlineExceeded)
+			if errors.Is(err, mesh.ErrNoHandler) && (expired || time.Since(began) >= warnAfter) {
+				ratelog.Of(c.Mesh()).Once("the owner of a key doesn't serve a method", m.Name, "method", m.Name, "error", err)
+			}
+			if cause != nil {
 				return nil, unhandledError{fmt.Errorf("rpc: calling %s on the owner of %q: %w; last attempt: %w",
 					m.Name, key, cause, err)}
 			}
@@ -71,6 +97,9 @@ func (m Method[In, Out]) askOwner(
 	reply, err := c.Mesh().Request(ctx, owner.Node, m.Name, data, options...)
 	if errors.Is(err, errNotOwnerCode) {
 		return nil, unhandledError{fmt.Errorf("%w: %s", ErrNotOwner, owner.Node)}
+	}
+	if errors.Is(err, mesh.ErrNoHandler) {
+		return nil, fmt.Errorf("%w; %s", err, roleAdvice)
 	}
 	return reply, err
 }

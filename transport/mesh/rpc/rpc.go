@@ -20,6 +20,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -33,33 +34,47 @@ type Cluster interface {
 }
 
 // A Codec turns values into bytes and back. It is called from many goroutines at once. Both
-// functions get a pointer: to a Method's In or Out.
+// functions get a pointer to a Method's In or Out. If that type is a pointer itself, as with Protocol Buffers,
+// they get it as it is; for Unmarshal, it points to a new zero value.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error
 }
 
-type jsonCodec struct{}
+// encode encodes *v with a codec, or as JSON if that is nil.
+func encode[T any](c Codec, v *T) ([]byte, error) {
+	switch {
+	case c == nil:
+		return json.Marshal(v)
+	case reflect.TypeFor[T]().Kind() == reflect.Pointer:
+		return c.Marshal(*v)
+	default:
+		return c.Marshal(v)
+	}
+}
 
-func (jsonCodec) Marshal(v any) ([]byte, error)      { return json.Marshal(v) }
-func (jsonCodec) Unmarshal(data []byte, v any) error { return json.Unmarshal(data, v) }
+// decode is the reverse of encode.
+func decode[T any](c Codec, data []byte, v *T) error {
+	switch t := reflect.TypeFor[T](); {
+	case c == nil:
+		return json.Unmarshal(data, v) // which keeps a nil pointer nil
+	case t.Kind() == reflect.Pointer:
+		reflect.ValueOf(v).Elem().Set(reflect.New(t.Elem()))
+		return c.Unmarshal(data, *v)
+	default:
+		return c.Unmarshal(data, v)
+	}
+}
 
 // A Method is a kind of request that takes an In and returns an Out. It must be the same on all
 // nodes. Its methods may be called from any goroutine.
 type Method[In, Out any] struct {
-	// Name is the subject of the requests, 1 to 255 bytes.
+	// Name is the subject of the requests, 1 to 255 bytes. Names that begin with "$" are reserved.
 	Name string
 	// Role limits the owners of CallOwner to the members with that role. Empty means all members.
 	Role string
 	// Codec encodes In and Out. Nil means JSON.
 	Codec Codec
-}
-
-func (m Method[In, Out]) codec() Codec {
-	if m.Codec == nil {
-		return jsonCodec{}
-	}
-	return m.Codec
 }
 
 // Serve makes f answer the method's calls on this node, and replaces the previous function. Nil
@@ -91,7 +106,7 @@ func (m Method[In, Out]) answer(
 	ctx context.Context, data []byte, f func(context.Context, In) (Out, error),
 ) ([]byte, error) {
 	var in In
-	if err := m.codec().Unmarshal(data, &in); err != nil {
+	if err := decode(m.Codec, data, &in); err != nil {
 		return nil, fmt.Errorf("rpc: decoding the request to %s: %w", m.Name, err)
 	}
 	out, err := f(ctx, in)
@@ -99,7 +114,7 @@ func (m Method[In, Out]) answer(
 		return nil, err
 	}
 
-	reply, err := m.codec().Marshal(&out)
+	reply, err := encode(m.Codec, &out)
 	if err != nil {
 		return nil, fmt.Errorf("rpc: encoding the reply of %s: %w", m.Name, err)
 	}
@@ -126,7 +141,7 @@ func (m Method[In, Out]) Call(
 // call encodes in, passes it to request, and decodes the reply.
 func (m Method[In, Out]) call(in In, request func([]byte) ([]byte, error)) (Out, error) {
 	var none, out Out
-	data, err := m.codec().Marshal(&in)
+	data, err := encode(m.Codec, &in)
 	if err != nil {
 		return none, unhandledError{fmt.Errorf("rpc: encoding the request to %s: %w", m.Name, err)}
 	}
@@ -135,7 +150,7 @@ func (m Method[In, Out]) call(in In, request func([]byte) ([]byte, error)) (Out,
 	if err != nil {
 		return none, err
 	}
-	if err := m.codec().Unmarshal(reply, &out); err != nil {
+	if err := decode(m.Codec, reply, &out); err != nil {
 		return none, fmt.Errorf("rpc: decoding the reply of %s: %w", m.Name, err)
 	}
 	return out, nil

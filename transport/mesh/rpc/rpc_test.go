@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strconv"
 	"strings"
 	"sync"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/transport/mesh/rpc"
@@ -99,6 +101,86 @@ func TestCall(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Generated messages, such as those of Protocol Buffers, are pointers, and their codecs expect just that.
+func TestCodecGetsAPointerTypeAsItIs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{})
+		echo := func(_ context.Context, in *string) (*string, error) { return in, nil }
+		method := rpc.Method[*string, *string]{Name: "m", Codec: rawCodec{}}
+		must(t, method.Serve(b, echo))
+		if got, err := method.CallOwner(t.Context(), a, "key", new("in")); err != nil || *got != "in" {
+			t.Errorf("got %v, %v; want the request", got, err)
+		}
+
+		method.Codec = nil
+		must(t, method.Serve(b, echo))
+		if got, err := method.CallOwner(t.Context(), a, "key", nil); err != nil || got != nil {
+			t.Errorf("as JSON, nil became %v, %v", got, err)
+		}
+	})
+}
+
+func TestOwnersThatDoNotServeAreReported(t *testing.T) {
+	for name, tt := range map[string]struct {
+		servedAfter, deadline time.Duration
+		warnings              int
+	}{
+		"a moment late":  {100 * time.Millisecond, time.Minute, 0},
+		"much too late":  {30 * time.Second, time.Minute, 1},
+		"never":          {time.Hour, time.Minute, 1},
+		"short deadline": {time.Hour, 100 * time.Millisecond, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log texts.Buffer
+			a, b := pair(t, mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			method := rpc.Method[int, string]{Name: "new"}
+			defer time.AfterFunc(tt.servedAfter, func() { _ = method.Serve(b, answer("b")) }).Stop()
+
+			for range 3 {
+				_, err := method.CallOwner(within(t, tt.deadline), a, "key", 0)
+				advised := errors.Is(err, mesh.ErrNoHandler) && strings.Contains(err.Error(), "Method.Role")
+				if advised != (tt.servedAfter > tt.deadline) {
+					t.Errorf("%s: got %v", name, err)
+				}
+			}
+			synctest.Wait()
+			if got := strings.Count(log.String(), "method=new"); got != tt.warnings {
+				t.Errorf("%s: got %d warnings, want %d:\n%s", name, got, tt.warnings, &log)
+			}
+		})
+	}
+}
+
+// This is the loop in the comment of CallOwner.
+func TestRepeatedCallSurvivesALossOfPower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		method := rpc.Method[int, string]{Name: "m"}
+		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(_ context.Context, n *meshtest.Node) {
+			must(t, method.Serve(n, answer("ok")))
+		}})
+		c.PowerOff(2)
+
+		var callers sync.WaitGroup
+		var repeats atomic.Int64
+		for key := range 20 {
+			callers.Go(func() {
+				ctx := within(t, 30*time.Second)
+				_, err := method.CallOwner(ctx, c.Node(0), strconv.Itoa(key), 0)
+				for errors.Is(err, mesh.ErrDown) && ctx.Err() == nil {
+					repeats.Add(1)
+					_, err = method.CallOwner(ctx, c.Node(0), strconv.Itoa(key), 0)
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		if callers.Wait(); repeats.Load() == 0 {
+			t.Error("no call went to the dead host")
+		}
+	})
 }
 
 func TestValuesThatDoNotFit(t *testing.T) {
