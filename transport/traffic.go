@@ -12,8 +12,8 @@ type Traffic struct {
 	RequestsReceived int64 `json:"requests_received"`
 	// Waits counts how often a sender had to wait for a handler or for the network.
 	Waits int64 `json:"waits"`
-	// Unsent counts the messages and requests that weren't sent because their sender didn't wait
-	// long enough. The sender was notified.
+	// Unsent counts the messages and requests whose sender gave up waiting for room, and the publications
+	// that were dropped for a slow or lost node.
 	Unsent int64 `json:"unsent"`
 	// Unhandled counts the received messages that were dropped because they had no handler.
 	Unhandled int64 `json:"unhandled"`

@@ -14,7 +14,7 @@ import (
 // Broadcast sends a message to every peer, as [Mesh.Send] does. It leaves out this node, and peers
 // that are closing. A slow peer doesn't delay the others' copies, but it delays the caller:
 // Broadcast returns when the message is queued for all. Use ctx to limit that wait. Package pubsub
-// skips a slow peer instead, and notifies that peer's subscribers.
+// keeps a backlog for a slow peer instead.
 //
 // The error joins a [NodeError] for each peer that misses the message, or is [ErrClosed],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx if ctx was already done.

@@ -59,7 +59,7 @@ func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
 
 	deadline := time.Now().Add(drainTime)
 	p.Link.Drain(deadline)
-	p.Link.Finish(deadline, ErrDown)
+	m.finish(p.Link, deadline, ErrDown)
 }
 
 // cutStreams cuts the streams that have outlived their links with some addresses. The caller holds mu.

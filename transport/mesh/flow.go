@@ -45,7 +45,6 @@ type topicsPort = topics.Port
 func (m *Mesh) newTopics() *topics.Hub {
 	return topics.New(topics.Options{
 		Inbox: m.links.Inbox, Tracing: &m.tracing, Log: m.log, Unsent: &m.unsent, Loopback: m.openLoopback,
-		Failed: func(n transport.Node, cause error) error { return m.sendError("publish", n, cause) },
 	})
 }
 
@@ -60,6 +59,15 @@ func (m *Mesh) tickTopics() {
 	m.topics.Tick(members)
 }
 
+// setJoining tells the topics whether this node is still looking for the others. The caller holds mu.
+func (m *Mesh) setJoining(joining bool) {
+	if justJoined := m.topics.SetJoining(joining); justJoined && m.topics.Attached() {
+		if l, err := m.startLoopback(); err == nil {
+			l.ReportGap()
+		}
+	}
+}
+
 // openLoopback returns the link to this node itself.
 func (m *Mesh) openLoopback() (*link.Link, error) {
 	if l := m.loopback.Load(); l != nil {
@@ -68,6 +76,11 @@ func (m *Mesh) openLoopback() (*link.Link, error) {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	return m.startLoopback()
+}
+
+// startLoopback is openLoopback for a caller that holds mu.
+func (m *Mesh) startLoopback() (*link.Link, error) {
 	if m.noLoopback {
 		return nil, context.Cause(m.ctx)
 	}
@@ -111,9 +124,9 @@ func (m *Mesh) traffic() transport.Traffic {
 	out, in := m.links, m.links.Inbox
 	late := in.Late.Load()
 	return transport.Traffic{
-		Sent: out.Messages.Load(), Received: in.Received.Load() + late,
+		Sent: out.Messages.Load(), Received: in.Messages.Received.Load() + in.Publications.Received.Load() + late,
 		RequestsSent: out.Requests.Load(), RequestsReceived: in.Requests.Load(),
 		Waits: out.Flow.Waits.Load(), Unsent: m.unsent.Load(),
-		Unhandled: in.Unhandled.Load(), Dropped: in.Dropped.Load() + late,
+		Unhandled: in.Messages.Unhandled.Load() + in.Publications.Unhandled.Load(), Dropped: in.Messages.Dropped.Load() + in.Publications.Dropped.Load() + late,
 	}
 }

@@ -116,8 +116,8 @@ func (m *Mesh) drop(p *peers.Peer, why reason, refusal *RefusedError) {
 	default:
 		m.streams.Cut(cause, func(h *wire.Hello) bool { return h.Instance == p.Instance })
 	}
-	p.Link.Close(cause, refusal.wire())
-	m.topics.LinkDown(p.Hello, p.Link, why == reasonLeft || why == reasonClosed || refusal.Code == codeLeft)
+	p.Link.Close(cause, refusal.wire(), m.topics.EndBacklog(p.Link))
+	m.topics.LinkDown(p.Hello, why == reasonLeft || why == reasonClosed)
 	m.log.Debug("peer down", "node", p.Node, "reason", string(why))
 	m.changed.Ring()
 	m.notify()

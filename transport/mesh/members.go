@@ -102,7 +102,9 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 	}
 	m.refuseLinks = a.RefuseLinks
 	m.view.SetUnlisted(a.Unlisted)
-	m.topics.SetJoining(a.State == transport.NotReady && (a.Reason == "" || a.Reason == transport.Joining))
+	if a.State != transport.Stopping {
+		m.setJoining(a.State == transport.NotReady && (a.Reason == "" || a.Reason == transport.Joining))
+	}
 
 	old := m.self.Load().Record
 	sameState := old.State == a.State && old.Reason == a.Reason && old.Identity == a.Identity

@@ -69,6 +69,8 @@ func (m *Mesh) AwaitRequests(ctx context.Context) error {
 // A peer that has just died can't confirm. Close ignores such a peer only if no message can have been lost:
 // this node has no [Handler], and the peer had confirmed everything sent to it.
 //
+// Publications never make Close fail. Their backlog is sent during the same 5 seconds, and the rest is a gap.
+//
 // When Close returns, all goroutines of the mesh have ended. If a handler or a function of Config
 // is still running after 5 to 8 seconds, for example because it has called Close, the error
 // names it. Close may be called again.
@@ -79,21 +81,20 @@ func (m *Mesh) Close() error {
 
 	deadline := time.Now().Add(drainTime)
 	in := m.links.Inbox
-	droppedBefore := in.Dropped.Load()
+	droppedBefore := in.Messages.Dropped.Load()
 	m.stop(ErrClosed)
 	m.announceStopping()
 	_ = m.gate.Close() // fails only the second time
 
 	all := m.allPeers()
 	m.drain(all, deadline)
-	m.topics.Close(ErrClosed)
 	unconfirmed := m.closeLinks(all)
 	in.Close()
 	busy := m.tasks.Wait(max(time.Until(deadline), 2*link.CloseTime))
 	in.DropRest()
 
 	var err error
-	if unhandled := int(in.Dropped.Load() - droppedBefore); unhandled > 0 || len(unconfirmed) > 0 {
+	if unhandled := int(in.Messages.Dropped.Load() - droppedBefore); unhandled > 0 || len(unconfirmed) > 0 {
 		err = &StopError{Unhandled: unhandled, Unconfirmed: unconfirmed}
 	}
 	if len(busy) > 0 {
@@ -113,10 +114,17 @@ func (m *Mesh) drain(all []*peers.Peer, deadline time.Time) {
 
 	m.drainLocal(deadline)
 
+	m.topics.Close(ErrClosed)
 	for _, p := range all {
-		links.Go(func() { p.Link.Finish(deadline, ErrClosed) })
+		links.Go(func() { m.finish(p.Link, deadline, ErrClosed) })
 	}
 	links.Wait()
+}
+
+// finish sends a link's backlog of publications, and then fails new work on the link with err.
+func (m *Mesh) finish(l *link.Link, deadline time.Time, err error) {
+	m.topics.Flush(l, deadline)
+	l.Finish(deadline, err)
 }
 
 // drainLocal waits for this node's handlers, and for what it has sent to itself.
@@ -127,7 +135,7 @@ func (m *Mesh) drainLocal(deadline time.Time) {
 	for time.Now().Before(halfway) {
 		m.links.Inbox.Drain(halfway)
 		l := m.loopback.Load()
-		if l == nil || l.Settled() {
+		if l == nil || l.Delivered() {
 			break
 		}
 		l.Settle(halfway)
@@ -137,7 +145,7 @@ func (m *Mesh) drainLocal(deadline time.Time) {
 	m.noLoopback = true
 	m.mu.Unlock()
 	if l := m.loopback.Load(); l != nil {
-		l.Finish(deadline, ErrClosed)
+		m.finish(l, deadline, ErrClosed)
 	}
 	m.links.Inbox.Drain(deadline)
 }
@@ -159,7 +167,7 @@ func (m *Mesh) closeLinks(all []*peers.Peer) (unconfirmed []transport.Node) {
 	}
 
 	if l := m.loopback.Swap(nil); l != nil {
-		l.Close(ErrClosed, new(RefusedError).wire())
+		l.Close(ErrClosed, new(RefusedError).wire(), false)
 	}
 	slices.Sort(unconfirmed)
 	return unconfirmed

@@ -68,8 +68,10 @@ func subscribeMesh(ctx context.Context, _ struct{}) error {
 	var count counter
 	_, err = topics.Subscribe(subject, pubsub.Subscriber{
 		Message: func(_ context.Context, msg pubsub.Message) { count.handle(msg.Data) },
-		// The end of the batch may be among the skipped messages, so the benchmark would wait in vain.
-		Gap: func(pubsub.Gap) { log.Fatal("this subscriber was skipped; the machine has probably paused for 100 ms") },
+		// The end of the batch may be among the dropped messages, so the benchmark would wait in vain.
+		Gap: func(pubsub.Gap) {
+			log.Fatal("this subscriber's backlog was dropped; the machine has probably paused for 500 ms")
+		},
 	})
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
 // This file has what a node does with its mesh, and checks requests and owners.
@@ -40,6 +41,8 @@ type service struct {
 
 	clients   sync.WaitGroup
 	requests  int
+	topics    *pubsub.PubSub
+	ownGaps   int                // the gaps from this node itself
 	published []time.Time        // when each message was published
 	feeds     map[*process]*feed // by publisher
 }
@@ -56,7 +59,8 @@ func (p *process) startService() {
 		}
 	}
 
-	publish, changed := p.subscribe(), make(chan struct{}, 1)
+	p.subscribe()
+	changed := make(chan struct{}, 1)
 	w.tasks.Go(func() {
 		defer close(changed)
 		for members := range p.sup.WatchMembers(p.ctx) {
@@ -82,7 +86,7 @@ func (p *process) startService() {
 			case <-time.After(pause):
 				pause = min(4*pause, lastClientPause)
 			}
-			p.work(publish, pause == lastClientPause)
+			p.work(pause == lastClientPause)
 		}
 	})
 	w.tasks.Go(p.clients.Wait)
@@ -104,14 +108,14 @@ func (p *process) observeMembers(members cluster.Members) {
 }
 
 // work does what a node does for a client, if the node is ready: it publishes, and asks a key's owner.
-func (p *process) work(publish func(), slow bool) {
+func (p *process) work(slow bool) {
 	w := p.world
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !p.ready || p.draining || !p.running() {
 		return
 	}
-	publish()
+	p.publishNext(0, 0)
 
 	p.requests++
 	key, began := fmt.Sprint(p.machine, "/", p.requests), time.Now()

@@ -21,7 +21,7 @@ func (w *world) chooseSteps() (steps []func()) {
 		{w.restart, w.restart},
 	}
 	if w.kind == overMesh {
-		groups = append(groups, []func(){w.rollOut, w.changeOffer})
+		groups = append(groups, []func(){w.rollOut, w.changeOffer}, []func(){w.burstForSlowSubscribers, w.burstOnNarrowLinks})
 	} else {
 		groups = append(groups, []func(){w.breakFunctions, w.breakFunctions})
 	}

@@ -50,8 +50,7 @@ func (p *process) beginFeeds() {
 	}
 }
 
-// subscribe returns a function that publishes the next message. Its caller holds mu.
-func (p *process) subscribe() (publish func()) {
+func (p *process) subscribe() {
 	w := p.world
 	p.feeds = map[*process]*feed{}
 	topics, err := pubsub.New(p.mesh)
@@ -61,26 +60,81 @@ func (p *process) subscribe() (publish func()) {
 	if _, err := topics.Subscribe(topic, pubsub.Subscriber{Message: p.receive, Gap: p.noteGap}); err != nil {
 		w.t.Fatal(err)
 	}
+	p.topics = topics
+}
 
-	return func() {
-		p.published = append(p.published, time.Now())
-		for _, q := range w.running() {
-			if q == p || q.hasSteadyLink(p) {
-				q.feed(p).owed = len(p.published)
-			}
+// publishNext publishes the next message, with some padding, and with the milliseconds that its subscribers
+// will need. The caller holds mu, which keeps the numbers in order.
+func (p *process) publishNext(padding int, millis byte) {
+	w := p.world
+	p.published = append(p.published, time.Now())
+	for _, q := range w.running() {
+		if q == p || q.hasSteadyLink(p) {
+			q.feed(p).owed = len(p.published)
 		}
+	}
 
-		data := binary.BigEndian.AppendUint32([]byte{byte(p.index)}, uint32(len(p.published)))
-		w.unlocked(func() { _ = topics.Publish(w.t.Context(), topic, data) }) // subscribers must see an error as a gap
+	data := binary.BigEndian.AppendUint32([]byte{byte(p.index), millis}, uint32(len(p.published)))
+	if err := p.topics.Publish(w.t.Context(), topic, append(data, make([]byte, padding)...)); err != nil {
+		w.failf("topics: %s can't publish: %v", p, err)
+	}
+}
+
+// burstForSlowSubscribers publishes more than the subscribers' queues hold.
+func (w *world) burstForSlowSubscribers() {
+	const count, millis = 30, 200
+	w.burst(count, 50_000, millis, count*millis*time.Millisecond)
+}
+
+// burstOnNarrowLinks publishes messages that each take a quarter of a second to send.
+func (w *world) burstOnNarrowLinks() {
+	w.notef("the links are narrow")
+	w.network.Bandwidth(2_500_000)
+	defer w.network.Bandwidth(0)
+	w.burst(2, 600_000, 0, time.Second)
+}
+
+// burst makes a node publish many messages at once, which take some time to deliver. Either a node
+// restarts in that time, or a calm cluster must deliver all.
+func (w *world) burst(count, size int, millis byte, takes time.Duration) {
+	p := pick(w, w.running()...)
+	if !p.ready {
+		return
+	}
+
+	w.notef("%s publishes %d messages of %d bytes, each %d ms of work", p, count, size, millis)
+	gapsBefore := map[*process]int{}
+	for _, q := range w.running() {
+		if q.ready && (q == p || q.hasSteadyLink(p)) {
+			gapsBefore[q] = q.feed(p).gaps
+		}
+	}
+	for range count {
+		p.publishNext(size, millis)
+	}
+	last := len(p.published)
+
+	restarts := w.oneIn(3)
+	if restarts {
+		w.restart()
+	}
+	w.sleep(takes + reaction)
+
+	for q, gaps := range gapsBefore {
+		isOwedAll := w.calm() && !restarts && !p.wasRemovable() && !q.wasRemovable()
+		if f := q.feed(p); isOwedAll && (f.last < last || f.gaps > gaps) {
+			w.failf("topics: %s got the burst of %s up to %d of %d, with %d gaps", q, p, f.last, last, f.gaps-gaps)
+		}
 	}
 }
 
 func (p *process) receive(_ context.Context, msg pubsub.Message) {
 	w := p.world
+	time.Sleep(time.Duration(msg.Data[1]) * time.Millisecond)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	q, number := w.processes[msg.Data[0]], int(binary.BigEndian.Uint32(msg.Data[1:]))
+	q, number := w.processes[msg.Data[0]], int(binary.BigEndian.Uint32(msg.Data[2:]))
 	f := p.feed(q)
 	if number <= f.last {
 		w.failf("topics: %s got message %d of %s after message %d", p, number, q, f.last)
@@ -99,6 +153,11 @@ func (p *process) noteGap(gap pubsub.Gap) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
+	if gap.From == p.node && p.running() {
+		p.ownGaps++
+		return
+	}
+
 	// A gap names only the address, which several processes may have had.
 	for _, q := range w.processes {
 		if q.node == gap.From {
@@ -116,6 +175,10 @@ func (p *process) checkFeeds() {
 	w := p.world
 	if !p.hasJoined {
 		return
+	}
+
+	if p.ownGaps != 1 {
+		w.failf("topics: %s got %d gaps from itself; want one, for joining", p, p.ownGaps)
 	}
 
 	members := p.neighbourhood()

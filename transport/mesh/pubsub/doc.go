@@ -15,16 +15,15 @@
 // them. Nothing is stored or sent again. Wherever messages may be missing, the subscriber gets a [Gap] in
 // their place:
 //
-//   - when the publisher has skipped this node, because it was too slow;
+//   - when the publisher has dropped this node's backlog, because it was full or the publisher stopped;
+//   - when this node has joined, if the subscription was made before that;
 //   - when the link with the publisher is lost, and again when it is back, if more may be missing by then;
 //   - when a member hasn't been linked with this node for 2 seconds, and again when that member links or
 //     leaves;
 //   - when a ready member is gone without ever having been linked with this node.
 //
-// A gap gets through even if the queues are full. There is no gap when a node shuts down cleanly, when a
-// node joins before it has published anything, or when a failed Publish has reached no node. Messages from
-// before this node joined, or from after its mesh began to close, don't count as missing. So a
-// rolling update causes no gap, as long as new nodes publish only once they are ready.
+// A gap gets through even if the queues are full. A rollout causes only the gap of joining, as long as nodes
+// publish only once they are ready, and their backlog is sent before they stop.
 //
 // A silent link ends after mesh.Config.DownAfter, so the first gap of a partition comes that late.
 // The second comes when the partition has healed; in between, a cache can become stale again.
@@ -33,15 +32,10 @@
 //
 // # Costs
 //
-// A subscriber's queue has the size mesh.Config.ReceiveQueue. Once it is full, the publisher waits until a
-// quarter of it is free: by default 256 KiB, or about 1,500 messages of 100 bytes. A subscriber that needs
-// more than [MaxWait] for them is skipped. Otherwise the subscriber sets the publisher's speed. The
-// publisher logs a warning if that lasts for many seconds.
-//
 // Every message goes to every linked node, which looks up its own subscribers. So subscribing
 // takes effect immediately and causes no traffic, and a topic for each of 100,000 users is fine.
 //
 // All topics share one queue for each publishing node. A slow subscriber delays that node's
-// other topics here, until the publisher skips this node. Hand slow work, such as writing to a
+// other topics here. Hand slow work, such as writing to a
 // client's connection, to a goroutine with a queue of its own.
 package pubsub

@@ -1,15 +1,12 @@
 package pubsub_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -26,145 +23,6 @@ import (
 const burst = 500
 
 func smallQueues() mesh.Config { return mesh.Config{ReceiveQueue: 4 << 10} }
-
-const maxWait = 100 * time.Millisecond
-
-// publishSlowly publishes the texts, and returns how long that took in total.
-func publishSlowly(t *testing.T, ps *pubsub.PubSub, texts ...string) time.Duration {
-	t.Helper()
-	began := time.Now()
-	for _, text := range texts {
-		publish(t, ps, "t", text)
-		synctest.Wait()
-	}
-	return time.Since(began)
-}
-
-func TestStuckSubscriberIsSkippedAndToldOfTheGap(t *testing.T) {
-	for stuckNode, where := range []string{"local", "remote"} {
-		t.Run(where, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				var log bytes.Buffer
-				config := smallQueues()
-				config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-				_, ps := start(t, 2, config)
-				log.Reset()
-				release := make(chan struct{})
-				stuck := record(t, ps[stuckNode], "t", func() { <-release })
-				healthy := record(t, ps[1-stuckNode], "t", nil)
-
-				if took := publishSlowly(t, ps[0], numbers(burst)...); took < maxWait || took > 2*maxWait {
-					t.Errorf("publishing took %s", took)
-				}
-				healthy.want(t, numbers(burst)...)
-				if n := strings.Count(log.String(), "level=WARN"); n != 1 {
-					t.Errorf("%d warnings, want 1:\n%s", n, &log)
-				}
-
-				close(release)
-				got := stuck.take()
-				if want := append(numbers(len(got)-1), gap); !slices.Equal(got, want) {
-					t.Errorf("got %v, want %v", got, want)
-				}
-
-				// The publisher doesn't know yet that the subscriber is back.
-				publish(t, ps[0], "t", "skipped")
-				time.Sleep(time.Second)
-				stuck.want(t, gap) // no later message is needed to show the gap
-				publish(t, ps[0], "t", "again")
-				stuck.want(t, "again")
-			})
-		})
-	}
-}
-
-func TestSickNodeDelaysPublishOnce(t *testing.T) {
-	for name, sicken := range map[string]func(*testing.T, *meshtest.Cluster, *pubsub.PubSub){
-		"dead host": func(_ *testing.T, c *meshtest.Cluster, _ *pubsub.PubSub) { c.PowerOff(2) },
-		"slow subscriber": func(t *testing.T, _ *meshtest.Cluster, ps *pubsub.PubSub) {
-			t.Helper()
-			record(t, ps, "t", func() {
-				select {
-				case <-time.After(time.Minute):
-				case <-t.Context().Done():
-				}
-			})
-		},
-	} {
-		for _, size := range []int{10_000, 200_000, 2_000_000} {
-			t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					c, ps := start(t, 3, mesh.Config{})
-					healthy := record(t, ps[1], "t", nil)
-					sicken(t, c, ps[2])
-
-					texts := slices.Repeat([]string{strings.Repeat("x", size)}, 10_000_000/size)
-					if took := publishSlowly(t, ps[0], texts...); took == 0 || took > 2*maxWait {
-						t.Errorf("publishing took %s", took)
-					}
-					healthy.want(t, texts...)
-				})
-			})
-		}
-	}
-}
-
-func TestForeverSkipsNobody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, ps := start(t, 2, smallQueues(), pubsub.MaxWait(pubsub.Forever))
-		wakes := time.Now().Add(time.Minute)
-		r := record(t, ps[1], "t", func() { time.Sleep(time.Until(wakes)) })
-
-		texts := append(numbers(burst), strings.Repeat("x", 2<<20))
-		publish(t, ps[0], "t", texts...)
-		r.want(t, texts...)
-	})
-}
-
-func TestSkippedNodeGetsItsGapBeforeALeave(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, ps := start(t, 2, smallQueues())
-		release := make(chan struct{})
-		r := record(t, ps[1], "t", func() { <-release })
-		publishSlowly(t, ps[0], numbers(burst)...)
-		close(release)
-		r.take()
-
-		publish(t, ps[0], "t", "skipped")
-		must(t, c.Node(0).Mesh().Close())
-		r.want(t, gap)
-	})
-}
-
-func TestFailedPublishIsAGapOnlyIfItReachedSomebody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, ps := start(t, 2, mesh.Config{ReceiveQueue: 1, MaxMessage: 100})
-		release := make(chan struct{})
-		remote := record(t, ps[1], "t", func() { <-release })
-		fail := func(within time.Duration, size int, want error) {
-			t.Helper()
-			ctx, cancel := context.WithTimeout(t.Context(), within)
-			defer cancel()
-			if err := ps[0].Publish(ctx, "t", make([]byte, size)); !errors.Is(err, want) {
-				t.Errorf("got %v, want %v", err, want)
-			}
-		}
-		publish(t, ps[0], "t", "a", "b") // b uses up the credit
-
-		fail(0, 0, context.DeadlineExceeded)
-		fail(time.Second, 100, mesh.ErrTooLarge)
-		fail(time.Millisecond, 0, context.DeadlineExceeded)
-		release <- struct{}{}
-		publish(t, ps[0], "t", "c")
-
-		local := record(t, ps[0], "t", nil)
-		fail(0, 0, context.DeadlineExceeded)
-		fail(time.Millisecond, 0, context.DeadlineExceeded)
-		close(release)
-		local.want(t, "")
-		remote.want(t, "a", "b", "c", gap)
-	})
-}
 
 func TestMemberWithoutALinkIsAGap(t *testing.T) {
 	for name, end := range map[string]func(*meshtest.Cluster){
@@ -214,7 +72,11 @@ func TestRolloutHasNoGap(t *testing.T) {
 						losses.Add(1)
 					}
 				},
-				Gap: func(pubsub.Gap) { gaps.Add(1) },
+				Gap: func(g pubsub.Gap) {
+					if g.From != n.Mesh().Self() { // not the gap of joining
+						gaps.Add(1)
+					}
+				},
 			})
 			must(t, err)
 
@@ -342,26 +204,6 @@ func TestNoLossAfterTheLastGap(t *testing.T) {
 	}
 }
 
-func TestNodeThatSetsThePaceIsLogged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		config := smallQueues()
-		config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-		_, ps := start(t, 2, config)
-		log.Reset()
-		slow := record(t, ps[1], "t", func() { time.Sleep(time.Millisecond) })
-
-		for began := time.Now(); time.Since(began) < 25*time.Second; {
-			publish(t, ps[0], "t", strings.Repeat("x", 1000))
-		}
-		time.Sleep(time.Second)
-		synctest.Wait()
-		if slices.Contains(slow.take(), gap) || strings.Count(log.String(), "level=WARN") != 1 {
-			t.Errorf("want no gap and one warning:\n%s", &log)
-		}
-	})
-}
-
 func TestMemberThatComesAndGoesWithoutALinkIsAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, ps := start(t, 3, mesh.Config{})
@@ -391,26 +233,99 @@ func TestMemberThatComesAndGoesWithoutALinkIsAGap(t *testing.T) {
 	})
 }
 
-func TestBurstOfManyPublishersIsNotLogged(t *testing.T) {
+func TestSubscriptionFromBeforeTheJoinGetsOneGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log bytes.Buffer
-		config := smallQueues()
-		config.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-		c, ps := start(t, 2, config, pubsub.MaxWait(pubsub.Forever))
-		c.Delay(time.Millisecond)
-		record(t, ps[1], "t", nil)
-		time.Sleep(time.Second)
-		log.Reset()
+		var early, late atomic.Int64
+		var waiters sync.WaitGroup
+		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+			ps, err := pubsub.New(n.Mesh())
+			must(t, err)
+			subscribe := func(gaps *atomic.Int64) {
+				_, _ = ps.Subscribe("t", pubsub.Subscriber{Message: func(context.Context, pubsub.Message) {}, Gap: func(g pubsub.Gap) {
+					gaps.Add(1)
+					if g.From != n.Mesh().Self() {
+						t.Errorf("node %d got a gap from %s", n.Index, g.From)
+					}
+				}})
+			}
 
-		var burst sync.WaitGroup
-		for range 500 {
-			burst.Go(func() { _ = ps[0].Publish(t.Context(), "t", make([]byte, 1000)) })
+			subscribe(&early)
+			waiters.Go(func() {
+				_ = n.WaitReady(ctx)
+				subscribe(&late)
+			})
+		}})
+		waiters.Wait()
+
+		c.Node(0).SetReady(false) // that is no second join
+		time.Sleep(time.Second)
+		c.Node(0).SetReady(true)
+		time.Sleep(time.Second)
+		if early.Load() != 3 || late.Load() != 0 {
+			t.Errorf("three early subscriptions got %d gaps, and three late ones %d", early.Load(), late.Load())
 		}
-		burst.Wait()
-		time.Sleep(time.Minute)
+	})
+}
+
+// Distant publishers have such large windows that their publications don't all fit once their links have ended.
+func TestPublicationsOfEndedLinksArriveOrAreAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const publishers, count = 4, 400
+		c, ps := start(t, publishers+1, mesh.Config{ReceiveQueue: 12 << 20})
+		release := make(chan struct{})
+		var mu sync.Mutex
+		received, endsWithGap := map[transport.Node]int{}, map[transport.Node]bool{}
+		_, err := ps[publishers].Subscribe("t", pubsub.Subscriber{
+			Message: func(_ context.Context, m pubsub.Message) {
+				<-release
+				mu.Lock()
+				defer mu.Unlock()
+				received[m.From]++
+				endsWithGap[m.From] = false
+			},
+			Gap: func(g pubsub.Gap) {
+				mu.Lock()
+				defer mu.Unlock()
+				endsWithGap[g.From] = true
+			},
+		})
+		must(t, err)
+
+		for i := range publishers {
+			for range count {
+				must(t, ps[i].Publish(t.Context(), "t", make([]byte, 30_000)))
+			}
+			must(t, c.Stop(i))
+		}
+		close(release)
 		synctest.Wait()
-		if log.Len() > 0 {
-			t.Errorf("got:\n%s", &log)
+
+		incomplete := 0
+		for from, n := range received {
+			if n < count {
+				incomplete++
+			}
+			if endsWithGap[from] != (n < count) {
+				t.Errorf("%d of %d arrived from %s, and then a gap: %t", n, count, from, endsWithGap[from])
+			}
 		}
+		if incomplete == 0 {
+			t.Error("nothing was dropped, so this test shows nothing")
+		}
+	})
+}
+
+func TestPublicationThatIsTooLargeForOneNodeIsAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 1, mesh.Config{})
+		small := c.Network.Boot("10.0.0.2").Listen(mesh.Config{MaxMessage: 100})
+		topics, err := pubsub.New(small)
+		must(t, err)
+		r := record(t, topics, "t", nil)
+		must(t, small.Connect(t.Context(), c.Node(0).Host.Node()))
+		synctest.Wait()
+
+		publish(t, ps[0], "t", "a", string(make([]byte, 100)), "b")
+		r.want(t, "a", gap, "b")
 	})
 }

@@ -30,12 +30,12 @@ func must(t testing.TB, err error) {
 }
 
 // start returns a cluster and the PubSub of each node.
-func start(t testing.TB, n int, config mesh.Config, options ...pubsub.Option) (*meshtest.Cluster, []*pubsub.PubSub) {
+func start(t testing.TB, n int, config mesh.Config) (*meshtest.Cluster, []*pubsub.PubSub) {
 	t.Helper()
 	all := make([]*pubsub.PubSub, n)
 	setup := func(_ context.Context, node *meshtest.Node) {
 		var err error
-		all[node.Index], err = pubsub.New(node.Mesh(), options...)
+		all[node.Index], err = pubsub.New(node.Mesh())
 		must(t, err)
 	}
 	return meshtest.Start(t, n, meshtest.Options{Mesh: config, Setup: setup}), all
@@ -116,7 +116,7 @@ func TestEverySubscriberGetsItsTopic(t *testing.T) {
 		local, first, second := record(t, ps[0], topic, nil), record(t, ps[1], topic, nil), record(t, ps[1], topic, nil)
 		other := record(t, ps[2], "t", nil)
 
-		texts := []string{"a", "", strings.Repeat("large", 500_000), "b"}
+		texts := []string{"a", "", strings.Repeat("full", 1<<18), "b"}
 		publish(t, ps[0], topic, texts...)
 		for _, r := range []*recorder{local, first, second} {
 			r.want(t, texts...)
@@ -142,7 +142,7 @@ func TestPublicationsCarryHeaders(t *testing.T) {
 			must(t, err)
 		}
 
-		for _, size := range []int{0, 2 << 20} {
+		for _, size := range []int{0, 1 << 20} {
 			must(t, ps[0].Publish(t.Context(), "t", make([]byte, size), mesh.WithHeader("tenant", "a")))
 			if got := <-tenants + <-tenants; got != "aa" {
 				t.Errorf("with %d bytes, the subscribers got the tenants %q", size, got)
@@ -151,41 +151,15 @@ func TestPublicationsCarryHeaders(t *testing.T) {
 	})
 }
 
-func TestPublishWaitsForSlowSubscribers(t *testing.T) {
+func TestStopDeliversTheBacklog(t *testing.T) {
 	for slowNode := range 2 {
 		synctest.Test(t, func(t *testing.T) {
 			c, ps := start(t, 2, smallQueues())
 			r := record(t, ps[slowNode], "t", func() { time.Sleep(time.Millisecond) })
 
-			began := time.Now()
 			publish(t, ps[0], "t", numbers(burst)...)
-			if took := time.Since(began); took < burst*time.Millisecond/2 {
-				t.Errorf("publishing took only %s", took)
-			}
-
-			must(t, c.Stop(slowNode)) // with a backlog
-			if got := r.take(); len(got) < burst || !slices.Equal(got[:burst], numbers(burst)) {
-				t.Errorf("node %d got %v", slowNode, got)
-			}
-		})
-	}
-}
-
-// A quarter of the default queue holds about 1,500 of these messages.
-func TestWhichSubscribersAreSkippedInABurst(t *testing.T) {
-	const count = 20_000
-	for perMessage, wantAll := range map[time.Duration]bool{50 * time.Microsecond: true, 200 * time.Microsecond: false} {
-		synctest.Test(t, func(t *testing.T) {
-			_, ps := start(t, 2, mesh.Config{})
-			r := record(t, ps[1], "t", func() { time.Sleep(perMessage) })
-			for range count {
-				publish(t, ps[0], "t", strings.Repeat("x", 100))
-			}
-			time.Sleep(time.Minute)
-
-			if got := len(r.take()); (got == count) != wantAll {
-				t.Errorf("a subscriber that needs %s per message got %d of %d", perMessage, got, count)
-			}
+			must(t, c.Stop(0))
+			r.want(t, numbers(burst)...)
 		})
 	}
 }
@@ -285,9 +259,6 @@ func TestErrors(t *testing.T) {
 
 		ps.Close()
 		wantError("t", pubsub.ErrClosed)
-		if _, err := pubsub.New(m, pubsub.MaxWait(0)); err == nil {
-			t.Error("a MaxWait of zero is accepted")
-		}
 		next, err := pubsub.New(m)
 		must(t, err)
 

@@ -53,9 +53,13 @@ type Subscription struct {
 	closed     atomic.Bool
 }
 
-// Subscribe passes the topic's messages to s. That includes every message that is published after Subscribe
-// returns, and possibly some earlier ones. Topics match exactly; there are no wildcards. It fails with
-// [ErrTopic], with [ErrClosed], or if s.Message is nil.
+// Subscribe passes the topic's messages to s. From now until this node begins to stop, s gets each message or
+// a [Gap] in its place. If this node hasn't joined yet, s gets one gap when it has. Topics match exactly.
+//
+// All topics of a publisher share one backlog, so a slow subscriber delays the other subscribers on its node.
+// A subscriber that publishes into a full backlog may wait for itself, and then gets a gap.
+//
+// Subscribe fails with [ErrTopic], with [ErrClosed], or if s.Message is nil.
 func (p *PubSub) Subscribe(topic string, s Subscriber) (*Subscription, error) {
 	if s.Message == nil {
 		return nil, fmt.Errorf("pubsub: Subscriber.Message for topic %q is nil; want a function", topic)
@@ -134,12 +138,17 @@ func (p receiver) Receive(ctx context.Context, topic []byte, m *inbox.Message) {
 	})
 }
 
-func (p receiver) Gap(from transport.Node) {
+func (p receiver) Gap() func(from transport.Node) {
 	p.mu.RLock()
 	subs := p.wantGaps.subs
 	p.mu.RUnlock()
+	if len(subs) == 0 {
+		return nil
+	}
 
-	callAll(subs, func(s *Subscription) { s.subscriber.Gap(Gap{From: from, Topic: s.topic}) })
+	return func(from transport.Node) {
+		callAll(subs, func(s *Subscription) { s.subscriber.Gap(Gap{From: from, Topic: s.topic}) })
+	}
 }
 
 // callAll calls f for each open subscription. A panic is held back until all have had their

@@ -24,7 +24,7 @@ import (
 
 const (
 	burst       = 5000
-	messageSize = 4 << 10 // a burst is larger than the largest window
+	messageSize = 12 << 10 // a burst is larger than the backlog and the largest window
 )
 
 func TestMain(m *testing.M) {
@@ -44,13 +44,16 @@ type report struct {
 }
 
 // run is a node's process. It publishes a burst at SIGUSR1. SIGUSR2 makes its subscriber hang, or
-// continue.
+// continue. After SIGHUP, it publishes 200 kB each second.
 func run(ctx context.Context, ips []string) error {
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGUSR1, syscall.SIGUSR2)
+	signal.Notify(signals, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGHUP)
 
 	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "all", Strategy: static.Strategy{Hosts: ips}}})
 	if err != nil {
+		return err
+	}
+	if err := sup.WaitReady(ctx); err != nil { // which spares the gap of joining
 		return err
 	}
 	ps, err := pubsub.New(sup.Mesh())
@@ -64,29 +67,36 @@ func run(ctx context.Context, ips []string) error {
 
 	var published uint64
 	var longest time.Duration
-	data := make([]byte, messageSize)
-	for {
+	publish := func(count, size int) {
+		data := make([]byte, size)
+		for ; count > 0 && err == nil; count-- {
+			published++
+			binary.BigEndian.PutUint64(data, published)
+			began := time.Now()
+			err = ps.Publish(ctx, "numbers", data)
+			longest = max(longest, time.Since(began))
+		}
+	}
+
+	for steady := 0; err == nil; {
 		select {
 		case <-ctx.Done():
 			return sup.Wait()
 		case <-time.After(100 * time.Millisecond):
+			publish(steady, 1000)
 			c.print(len(sup.Status().Links), published, longest)
 		case s := <-signals:
-			if s == syscall.SIGUSR2 {
+			switch s {
+			case syscall.SIGUSR1:
+				publish(burst, messageSize)
+			case syscall.SIGUSR2:
 				c.stuck.Store(!c.stuck.Load())
-				continue
-			}
-			for range burst {
-				published++
-				binary.BigEndian.PutUint64(data, published)
-				began := time.Now()
-				if err := ps.Publish(ctx, "numbers", data); err != nil {
-					return err
-				}
-				longest = max(longest, time.Since(began))
+			default:
+				steady = 20
 			}
 		}
 	}
+	return err
 }
 
 type counter struct {
@@ -128,8 +138,10 @@ func (c *counter) print(linked int, published uint64, longest time.Duration) {
 	_ = json.NewEncoder(os.Stdout).Encode(c.report)
 }
 
-func TestEveryMessageOrAGap(t *testing.T) {
-	net := hosts.New(t, 5)
+// start returns n linked nodes.
+func start(t *testing.T, n int) (*hosts.Net, []*process.Process[report]) {
+	t.Helper()
+	net := hosts.New(t, n)
 	var ips []string
 	for _, h := range net.Hosts {
 		ips = append(ips, h.IPv4.String())
@@ -138,13 +150,27 @@ func TestEveryMessageOrAGap(t *testing.T) {
 	for i, h := range net.Hosts {
 		nodes = append(nodes, process.Start[report](t, h, ips[i], ips, "CLUSTER_SECRET=the secret of these tests"))
 	}
-	await := func(nodes []*process.Process[report], what string, met func(report) bool) {
-		t.Helper()
-		for _, n := range nodes {
-			n.Await(time.Now().Add(time.Minute), what, func(r report) bool { return r.Wrong == 0 && met(r) })
-		}
+	await(nodes, "all links", func(r report) bool { return r.Linked == n-1 })
+	return net, nodes
+}
+
+func await(nodes []*process.Process[report], what string, met func(report) bool) {
+	for _, n := range nodes {
+		n.Await(time.Now().Add(time.Minute), what, func(r report) bool { return r.Wrong == 0 && met(r) })
 	}
-	await(nodes, "four links", func(r report) bool { return r.Linked == 4 })
+}
+
+func TestOutageLosesNothing(t *testing.T) {
+	net, nodes := start(t, 2)
+	nodes[0].Signal(syscall.SIGHUP)
+	await(nodes, "the first messages", func(r report) bool { return r.Received > 100 })
+
+	net.Outage(3 * time.Second)
+	await(nodes, "every message", func(r report) bool { return r.Last > 1200 && r.Received == r.Last && !r.InGap })
+}
+
+func TestEveryMessageOrAGap(t *testing.T) {
+	net, nodes := start(t, 5)
 
 	nodes[0].Signal(syscall.SIGUSR1)
 	await(nodes, "the whole burst", func(r report) bool { return r.Received == burst && !r.InGap })
@@ -163,7 +189,7 @@ func TestEveryMessageOrAGap(t *testing.T) {
 	nodes[4].Signal(syscall.SIGUSR2)
 	await(nodes[4:], "a gap", func(r report) bool { return r.InGap })
 
-	time.Sleep(2 * time.Second) // it returns its credit, and is no longer skipped
+	time.Sleep(2 * time.Second) // it returns its credit, and is waited for again
 	publishBeside(nodes[:4])
 	await(nodes[4:], "the last message", func(r report) bool { return r.Last == bursts*burst && !r.InGap })
 
@@ -179,8 +205,8 @@ func TestEveryMessageOrAGap(t *testing.T) {
 	var longest time.Duration
 	await(nodes[:1], "a report", func(r report) bool { longest = r.Longest; return true })
 	t.Logf("the longest Publish took %s", longest)
-	if longest > 200*time.Millisecond {
-		t.Error("want at most 200 ms")
+	if longest > 600*time.Millisecond {
+		t.Error("want at most 600 ms")
 	}
 
 	// The publisher dies in the middle of a burst.

@@ -24,14 +24,23 @@ func (s *Server) Gap(from *wire.Hello) {
 
 // TakeGap queues a gap, unless the missed publications are from before this node joined.
 func (in *Inbox) TakeGap(g wire.Gap) {
-	key, joined := wire.Key{Subject: wire.TopicSubject}, in.server.Joined()
-	if h, _ := in.server.handler(key); h.Gap == nil || joined == nil || g.Age > time.Since(*joined) {
+	gap, joined := in.newGap(), in.server.Joined()
+	if gap.Gap == nil || joined == nil || g.Age > time.Since(*joined) {
 		return
 	}
 
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	if w := in.enqueue(in.queue(key), Item{Key: key, Gap: true, in: in}); w != nil {
+	if w := in.enqueue(in.queue(gap.Key), gap); w != nil {
 		in.server.Tasks.Go(w.run)
 	}
+}
+
+// newGap returns a gap for the present subscribers. Its Gap is nil if none wants it.
+func (in *Inbox) newGap() Item {
+	i := Item{Key: wire.Key{Subject: wire.TopicSubject}, in: in}
+	if h, _ := in.server.handler(i.Key); h.Gap != nil {
+		i.Gap = h.Gap()
+	}
+	return i
 }

@@ -16,7 +16,10 @@ import (
 // An Item is a request, a gap, or messages to one subject that have arrived together.
 type Item struct {
 	wire.Key
-	Gap     bool          // some publications may be missing here
+	// Gap is set where publications may be missing. It tells the subscribers that existed when it was
+	// queued, because later ones have missed nothing.
+	Gap func(from transport.Node)
+
 	ID      uint64        // of a request
 	Timeout time.Duration // of a request; zero means none
 	Header  wire.Header
@@ -32,7 +35,7 @@ type Item struct {
 
 // messages returns how many one-way messages the item has.
 func (i *Item) messages() int64 {
-	if i.Request || i.Gap {
+	if i.Request || i.Gap != nil {
 		return 0
 	}
 	return int64(1 + i.More.Count)
@@ -40,7 +43,7 @@ func (i *Item) messages() int64 {
 
 // cost returns the credit that the sender has spent on the item.
 func (i *Item) cost() int {
-	if i.Gap {
+	if i.Gap != nil {
 		return 0
 	}
 	return i.in.server.Limits.Cost(i.Key, len(i.Header)+len(i.Data)) + i.More.Cost(i.Subject)
@@ -131,7 +134,7 @@ func (in *Inbox) place(i Item) (*worker, error) {
 		i.Room.Release()
 		return nil, nil
 	}
-	in.server.Received.Add(i.messages())
+	in.server.counts(i.Key).Received.Add(i.messages())
 
 	q := in.queue(i.Key)
 	reusesID := i.Request && in.requests[i.ID] != nil
@@ -204,7 +207,7 @@ func (in *Inbox) trim(q *queue) {
 	s, waiting := in.server, q.waiting
 	q.waiting = nil
 	for _, i := range waiting {
-		bounded := i.leftover || i.Room != nil
+		bounded := i.leftover || i.Room != nil || i.Gap != nil
 		switch {
 		case q.Request:
 			q.held -= i.cost()
@@ -219,6 +222,9 @@ func (in *Inbox) trim(q *queue) {
 		default:
 			q.held -= i.cost()
 			in.drop(i)
+			if gap := in.newGap(); q.Subject == wire.TopicSubject && gap.Gap != nil {
+				q.push(gap)
+			}
 			in.log(slog.LevelWarn, "too many messages from lost links wait for their handlers, dropping more", q.Key)
 		}
 	}
@@ -226,7 +232,7 @@ func (in *Inbox) trim(q *queue) {
 
 func (in *Inbox) drop(i Item) {
 	i.Room.Release()
-	in.server.Dropped.Add(i.messages())
+	in.server.counts(i.Key).Dropped.Add(i.messages())
 }
 
 // Loopback reports whether the peer is this node.

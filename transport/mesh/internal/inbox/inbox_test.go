@@ -66,7 +66,7 @@ func TestQueues(t *testing.T) {
 			for len(calls) > 0 {
 				got = append(got, <-calls)
 			}
-			dropped := s.Dropped.Load() + s.Late.Load()
+			dropped := s.Messages.Dropped.Load() + s.Late.Load()
 			if string(got) != tt.want || dropped != tt.dropped || s.leftover.Load() != 0 || strings.Count(log.String(), tt.logged) != 1 {
 				t.Errorf("%s: handled %q, dropped %d, holds %d bytes, logged %q; want %q, %d, 0, %q",
 					name, got, dropped, s.leftover.Load(), &log, tt.want, tt.dropped, tt.logged)

@@ -38,8 +38,8 @@ type Message struct {
 // keep the pointer.
 type Handler struct {
 	Func   func(context.Context, *Message) ([]byte, error)
-	Gap    func(from transport.Node) // only for wire.TopicSubject
-	Inline bool                      // see the option of package mesh
+	Gap    func() func(from transport.Node) // only for wire.TopicSubject; see Item.Gap
+	Inline bool                             // see the option of package mesh
 }
 
 // Options set up a Server. All fields are required.
@@ -52,12 +52,22 @@ type Options struct {
 	Log         *ratelog.Logger
 }
 
+// Counts say what became of the messages. Each that is Received ends up as Delivered, Unhandled (it has
+// no handler) or Dropped.
+type Counts struct{ Received, Delivered, Unhandled, Dropped atomic.Int64 }
+
+func (s *Server) counts(key wire.Key) *Counts {
+	if key.Subject == wire.TopicSubject {
+		return &s.Publications
+	}
+	return &s.Messages
+}
+
 // A Server has the handlers of a node. Its methods may be called from any goroutine.
 type Server struct {
 	Options
 
-	// Each message that is Received ends up as Delivered, Unhandled (it has no handler) or Dropped.
-	Received, Delivered, Unhandled, Dropped atomic.Int64
+	Messages, Publications Counts
 	// Late counts the messages that arrived after their link had ended. They aren't in the counters
 	// above, because they were lost with that link and must not fail a later stop.
 	Late atomic.Int64
@@ -109,12 +119,12 @@ func (s *Server) handler(key wire.Key) (Handler, uint64) {
 	return s.handlers[key], s.changes.Load()
 }
 
-// HandlesMessages reports whether any subject has a handler for one-way messages.
+// HandlesMessages reports whether any subject has a handler for one-way messages. Subscribers don't count.
 func (s *Server) HandlesMessages() bool {
 	s.handlersMu.RLock()
 	defer s.handlersMu.RUnlock()
 	for key := range s.handlers {
-		if !key.Request {
+		if key.IsMessage() {
 			return true
 		}
 	}
@@ -134,5 +144,7 @@ func (s *Server) Done() <-chan struct{} { return s.ctx.Done() }
 
 // DropRest counts the messages that a closed server hasn't delivered as dropped.
 func (s *Server) DropRest() {
-	s.Dropped.Store(s.Received.Load() - s.Delivered.Load() - s.Unhandled.Load())
+	for _, c := range []*Counts{&s.Messages, &s.Publications} {
+		c.Dropped.Store(c.Received.Load() - c.Delivered.Load() - c.Unhandled.Load())
+	}
 }

@@ -60,6 +60,7 @@ type Link struct {
 	ending       atomic.Bool  // one of the two nodes is stopping
 	unresponsive atomic.Bool  // Drain has given up on the peer
 
+	taken       atomic.Int64 // see Taken
 	reads       atomic.Int64 // counts the reads that have returned bytes
 	rtt         atomic.Int64
 	previousRTT atomic.Int64

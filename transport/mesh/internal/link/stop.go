@@ -63,10 +63,10 @@ func (l *Link) Finish(deadline time.Time, err error) {
 	l.await(l.ctx, time.Until(deadline), func() bool { return l.callers.Load() == 0 })
 }
 
-// Settle waits until Settled is true, or until the deadline. It is only for a node that stops.
+// Settle waits until Delivered is true, or until the deadline. It is only for a node that stops.
 func (l *Link) Settle(deadline time.Time) {
 	l.beginStop()
-	l.await(l.ctx, time.Until(deadline), l.out.Credit.Settled)
+	l.await(l.ctx, time.Until(deadline), l.Delivered)
 }
 
 func (l *Link) beginStop() {
@@ -87,6 +87,9 @@ func (l *Link) Confirmed() bool {
 
 // Settled reports whether the peer has confirmed all messages that this node has sent.
 func (l *Link) Settled() bool { return l.out.Credit.Settled() }
+
+// Delivered reports whether the peer has confirmed all messages, and all publications, too.
+func (l *Link) Delivered() bool { return l.Settled() && !l.out.Credit.Delivering() }
 
 // Stopping reports whether the peer has said that it is stopping.
 func (l *Link) Stopping() bool {
@@ -152,8 +155,9 @@ func (l *Link) awaitsAnswers() bool {
 }
 
 // Close tells the peer why the link ends, and fails all calls with err. It never waits, and may
-// be called once. Read returns when the peer hangs up, or after CloseTime.
-func (l *Link) Close(err error, why *wire.Refusal) {
+// be called once. Read returns when the peer hangs up, or after CloseTime. If gap is set, the peer is
+// first told that publications are missing.
+func (l *Link) Close(err error, why *wire.Refusal, gap bool) {
 	if l.awaitsAnswers() {
 		l.in.WarnUnanswered()
 	}
@@ -166,7 +170,12 @@ func (l *Link) Close(err error, why *wire.Refusal) {
 		linger /= 4 // Drain has already waited for it
 	}
 	_ = l.session.Raw.SetDeadline(time.Now().Add(linger))
-	l.out.Close(err, wire.Append(nil, wire.TypeClose, why.Encode()))
+
+	var last []byte
+	if gap {
+		last = gapFrame()
+	}
+	l.out.Close(err, wire.Append(last, wire.TypeClose, why.Encode()))
 
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,8 +2,6 @@ package topics
 
 import (
 	"encoding/hex"
-	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
@@ -14,9 +12,6 @@ import (
 // UnlinkedTime is how long a member may have no link with this node before that is a gap. Every new
 // node is a member for a moment before it is linked.
 const UnlinkedTime = 2 * time.Second
-
-// pacePeriod is the time over which the waits for a recipient are added up.
-const pacePeriod = 10 * time.Second
 
 // An absence is a member without a link.
 type absence struct {
@@ -29,15 +24,18 @@ type absence struct {
 }
 
 // SetJoining says whether the supervisor is still looking for the other nodes. Only a node's first
-// join counts: its subscribers must learn of all that it misses afterwards.
-func (h *Hub) SetJoining(joining bool) {
+// join counts: its subscribers must learn of all that it misses afterwards. SetJoining reports whether
+// the node has joined just now. The subscribers are then due a gap, for all that they may have missed before.
+func (h *Hub) SetJoining(joining bool) (justJoined bool) {
 	switch in := h.options.Inbox; {
 	case joining && !h.announced:
 		in.SetJoined(nil)
 	case !joining && in.Joined() == nil:
 		in.SetJoined(new(time.Now()))
+		justJoined = true
 	}
 	h.announced = true
+	return justJoined
 }
 
 // LinkUp adds a link whose reader hasn't started.
@@ -55,16 +53,12 @@ func (h *Hub) LinkUp(peer *wire.Hello, l *link.Link) {
 	} else if !h.publishedBy.IsZero() {
 		l.Control(wire.TypeGap, wire.Gap{Age: time.Since(h.publishedBy)}.Encode())
 	}
-	h.peers = append(slices.Clip(h.peers), &recipient{node: peer.Node, link: l})
+	h.recipients = append(h.recipients, &recipient{node: peer.Node, link: l})
 }
 
-// LinkDown removes a link that has been closed. left is true if the peer has left in good order, or
-// if this node is leaving.
-func (h *Hub) LinkDown(peer *wire.Hello, l *link.Link, left bool) {
-	h.mu.Lock()
-	h.peers = slices.DeleteFunc(slices.Clone(h.peers), func(r *recipient) bool { return r.link == l })
-	h.mu.Unlock()
-
+// LinkDown is called when a link has been closed. left is true if the peer has left in good order, or
+// if this node is stopping.
+func (h *Hub) LinkDown(peer *wire.Hello, left bool) {
 	h.absent[peer.Instance] = &absence{from: peer, since: time.Now(), left: left}
 	if !left {
 		h.options.Inbox.Gap(peer)
@@ -77,32 +71,10 @@ func (h *Hub) Tick(members []transport.Record) {
 	if h.published { // reading the clock for each publication would slow them down
 		h.published, h.publishedBy = false, time.Now()
 	}
-	peers, self := h.peers, h.self
+	h.checkPace()
 	h.mu.Unlock()
 
-	for _, r := range peers {
-		h.check(r)
-	}
-	if self != nil {
-		h.check(self)
-	}
 	h.checkAbsent(members)
-}
-
-// check gives a recipient that has caught up its gap, even if nothing more is published. It also warns of
-// one that is never skipped, because it takes each publication just in time, but sets the pace for all.
-func (h *Hub) check(r *recipient) {
-	r.skips()
-
-	elapsed := time.Since(r.periodBegan)
-	if elapsed < pacePeriod {
-		return
-	}
-	if waited := r.takeWaited(); waited > elapsed/2 {
-		h.options.Log.Limited(slog.LevelWarn, "a slow node sets the pace of publications; make its subscribers faster, "+
-			"or lower pubsub.MaxWait so that it is skipped", string(r.node), "node", r.node, "waited", waited, "of", elapsed)
-	}
-	r.periodBegan = time.Now()
 }
 
 // checkAbsent reports the gaps of members that have no link.

@@ -3,13 +3,14 @@
 //
 // Each side reports the gaps that it can know of. The publisher sends a gap frame
 //
-//   - when it begins to skip a peer, and again when the peer has caught up;
-//   - when a publication has failed for one peer, but reached another;
+//   - in the place of the publications that it has dropped for a peer;
 //   - at the start of a link, if it has published before. The frame says how long ago.
 //
 // The subscriber's node reports a gap by itself
 //
-//   - when a link ends without a confirmed leave;
+//   - when it has joined;
+//   - when a link ends, unless the peer has left or this node stops;
+//   - in the place of the publications that it has dropped after the end of their link;
 //   - when a member hasn't been linked for UnlinkedTime, and again when it is linked or gone;
 //   - when a member that has been ready is gone without ever having been linked.
 //
@@ -24,6 +25,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
@@ -50,29 +52,30 @@ type Options struct {
 	Inbox    *inbox.Server
 	Tracing  *link.Tracing
 	Log      *ratelog.Logger
-	Unsent   *atomic.Int64 // counts the publications that a node is skipped for
+	Unsent   *atomic.Int64 // counts the publications that were dropped, once for each node
 	Loopback func() (*link.Link, error)
-	// Failed returns the error for a node that a publication hasn't reached.
-	Failed func(n transport.Node, cause error) error
 }
 
 // A Hub has the publications and gaps of one node. The mesh calls LinkUp, LinkDown, SetJoining and
 // Tick under the lock with which it starts and ends links. Its other methods may be called from any
 // goroutine.
 type Hub struct {
-	options    Options
-	ctx        context.Context //nolint:containedctx // ends with Close
-	cancel     context.CancelCauseFunc
-	attached   atomic.Bool
-	buffers    sync.Pool // of *[]byte
-	publishing sync.WaitGroup
+	options  Options
+	attached atomic.Bool
+	moved    signal.Signal // rung when a backlog has shrunk, and by Close
 
 	mu          sync.Mutex
 	closed      error
-	peers       []*recipient // replaced, and never changed
-	self        *recipient   // nil until it is needed
-	published   bool         // since the last Tick
-	publishedBy time.Time    // the latest Tick that followed a publication; zero if none has
+	recipients  []*recipient
+	self        *recipient // among the recipients, once it is needed
+	scratch     []byte     // encodes a publication
+	last        *entry     // of the backlog
+	end         position   // behind last
+	published   bool       // since the last Tick
+	publishedBy time.Time  // the latest Tick that followed a publication; zero if none has
+	waiting     int        // calls of Publish that wait for room
+	ticks       int        // since periodBegan
+	periodBegan time.Time  // of the current warnPeriod
 
 	// The mesh's lock guards the rest.
 	announced bool // SetJoining has been called
@@ -81,9 +84,7 @@ type Hub struct {
 
 // New returns the hub of a node that counts as joined, as one without a supervisor does.
 func New(o Options) *Hub {
-	h := &Hub{options: o, absent: map[wire.Instance]*absence{}}
-	h.ctx, h.cancel = context.WithCancelCause(context.Background())
-	h.buffers.New = func() any { return new([]byte) }
+	h := &Hub{options: o, periodBegan: time.Now(), absent: map[wire.Instance]*absence{}}
 	o.Inbox.SetJoined(new(time.Now()))
 	return h
 }
@@ -91,13 +92,16 @@ func New(o Options) *Hub {
 // A Receiver gets the publications and gaps of all nodes, like a handler.
 type Receiver interface {
 	Receive(ctx context.Context, topic []byte, m *inbox.Message)
-	Gap(from transport.Node)
+	// Gap returns a function that reports a gap to the present subscribers, or nil if none wants it.
+	Gap() func(from transport.Node)
 }
 
 // Attach sets the receiver. It fails with ErrTaken, or with the error that was given to Close.
 func (h *Hub) Attach(r Receiver) error {
-	if err := context.Cause(h.ctx); err != nil {
-		return err
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.closed != nil {
+		return h.closed
 	}
 	if h.attached.Swap(true) {
 		return ErrTaken
@@ -108,7 +112,9 @@ func (h *Hub) Attach(r Receiver) error {
 		m.Data = data
 		switch t := h.options.Tracing.Load(); {
 		case !ok: // a message that can't be read is missing, too
-			r.Gap(m.From)
+			if report := r.Gap(); report != nil {
+				report(m.From)
+			}
 		case t == nil:
 			r.Receive(ctx, topic, m)
 		default:
@@ -133,19 +139,10 @@ func (h *Hub) Attached() bool { return h.attached.Load() }
 // Tracer returns the node's tracer, or nil.
 func (h *Hub) Tracer() *link.Tracer { return h.options.Tracing.Load() }
 
-// Close fails publications with err. When it returns, all gaps that are due to peers have been
-// queued, so the links may end with a leave.
+// Close fails new and waiting calls of Publish with err. The backlog is still sent.
 func (h *Hub) Close(err error) {
 	h.mu.Lock()
+	defer h.mu.Unlock()
 	h.closed = err
-	peers := h.peers
-	h.mu.Unlock()
-
-	h.cancel(err)
-	h.publishing.Wait()
-	for _, r := range peers {
-		if r.behind.Load() {
-			r.link.SendGap()
-		}
-	}
+	h.moved.Ring()
 }

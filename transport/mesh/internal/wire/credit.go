@@ -24,6 +24,9 @@ type Key struct {
 	Depth uint8
 }
 
+// IsMessage reports whether the key is that of one-way messages other than publications.
+func (k Key) IsMessage() bool { return !k.Request && k.Subject != TopicSubject }
+
 func (d *decoder) depth(request bool) uint8 {
 	depth := d.uint8()
 	d.check(depth == 0 || request && depth <= MaxDepth, "a bad depth")
