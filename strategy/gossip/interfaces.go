@@ -183,11 +183,12 @@ func expand(field, text string) (string, error) {
 	return out, nil
 }
 
-// is reports whether text is the interface's name or one of its addresses.
+// is reports whether text is the interface's name or one of its addresses. 0.0.0.0 and :: match any
+// interface, as they do in a socket's options.
 func (i iface) is(text string) bool {
 	ip, err := netip.ParseAddr(text)
 	if err != nil {
 		return text == i.Name
 	}
-	return i.has(ip)
+	return ip.IsUnspecified() || i.has(ip)
 }

@@ -37,6 +37,8 @@ func TestPaths(t *testing.T) {
 		{"one group", Strategy{Interface: "eth1", Groups: []string{"ff15::7"}}, self, "eth16=10.0.0.1:4370"},
 		{"broadcast", Strategy{Interface: "eth1", BroadcastOnly: true}, self, "eth14=10.0.0.1:4370 eth16=10.0.0.1:4370"},
 		{"an interface by its address", Strategy{Interface: "10.0.0.1", IfAddr: "0.0.0.0"}, self, "eth14=10.0.0.1:4370"},
+		{"any interface", Strategy{Interface: "0.0.0.0", IfAddr: "10.0.0.1"}, self, "eth14=10.0.0.1:4370"},
+		{"any interface, in IPv6", Strategy{Interface: "::", IfAddr: "10.0.0.1"}, self, "eth14=10.0.0.1:4370"},
 		{"an interface by a template", Strategy{Interface: `{{ "eth1" }}`, IfAddr: "0.0.0.0"}, self, "eth14=10.0.0.1:4370"},
 		{"a template that finds nothing", Strategy{Interface: `{{ "" }}`}, self, ""},
 		{"an interface that is absent", Strategy{Interface: "eth7"}, self, ""},
