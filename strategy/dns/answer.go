@@ -33,6 +33,10 @@ const maxCauses = 4
 //     name that doesn't exist or has no records stands for no nodes.
 //   - Records that don't describe a valid node are skipped.
 func (s Strategy) interpret(replies []reply) strategy.Answer {
+	if s.preferIPv4 {
+		replies = withoutNeedlessIPv6(replies)
+	}
+
 	a := strategy.Answer{Complete: s.Complete, Err: failures(replies)}
 	addrs := s.addrs(replies)
 	for _, r := range replies {
@@ -58,6 +62,19 @@ func (s Strategy) interpret(replies []reply) strategy.Answer {
 	slices.Sort(a.Nodes)
 	a.Nodes = slices.Compact(a.Nodes)
 	return a
+}
+
+// withoutNeedlessIPv6 leaves out the AAAA reply for a name, unless the name is known to have no A records.
+func withoutNeedlessIPv6(replies []reply) []reply {
+	lacksIPv4 := map[string]bool{}
+	for _, r := range replies {
+		if r.kind == miekg.TypeA && r.failure() == nil && len(r.records()) == 0 {
+			lacksIPv4[r.name] = true
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(replies), func(r reply) bool {
+		return r.kind == miekg.TypeAAAA && !lacksIPv4[r.name]
+	})
 }
 
 // add adds the node at a host to an answer. An invalid host is skipped.

@@ -47,7 +47,9 @@ type Strategy struct {
 	Basename string `url:"basename"`
 
 	// Network is "ip4" for IPv4 addresses (A records), "ip6" for IPv6 addresses
-	// (AAAA records), and "ip" or empty for both.
+	// (AAAA records), and "ip" or empty for both. Set it if hosts have both records. Otherwise
+	// cluster.Watch and the three functions see two nodes for each host, and a mesh that listens
+	// in only one family keeps dialling the other.
 	Network string `url:"network"`
 
 	// Complete means that a successful answer lists every node, so nodes that
@@ -91,6 +93,9 @@ type Strategy struct {
 	// net.DefaultResolver.LookupHost can be used, but not with Complete: if it can look up
 	// only one address family, it returns that one without an error.
 	Resolver func(ctx context.Context, query string) (hosts []string, err error)
+
+	// preferIPv4 makes AAAA records count only for a name that has no A records. Kubernetes sets it.
+	preferIPv4 bool
 }
 
 // Run implements [strategy.Strategy]. It fails only if Validate does.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
@@ -101,5 +102,32 @@ func TestKubernetesNotComplete(t *testing.T) {
 	s, err := Kubernetes{Service: "web", Complete: new(false)}.strategy("")
 	if err != nil || s.Complete {
 		t.Errorf("got %+v, %v; want answers that aren't complete", s, err)
+	}
+}
+
+func TestKubernetesFindsEachPodOnce(t *testing.T) {
+	const ipv4, ipv6 = "|web. 5 A 10.0.0.2", "|web. 5 AAAA fd00::2"
+	for name, tt := range map[string]struct{ network, a, aaaa, want string }{
+		"dual stack":            {"", ipv4, ipv6, "[10.0.0.2]"},
+		"only IPv6":             {"", "", ipv6, "[[fd00::2]]"},
+		"the A query fails":     {"", "SERVFAIL", ipv6, "[] error"},
+		"the AAAA query fails":  {"", ipv4, "SERVFAIL", "[10.0.0.2]"},
+		"both, if that is said": {"ip", ipv4, ipv6, "[10.0.0.2 [fd00::2]]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, err := Kubernetes{Service: "web.prod", Network: tt.network, Servers: []string{"10.0.0.53"}}.strategy("")
+				must(t, err)
+				s.Queries = []string{"web."}
+				f := &fake{says: map[string]string{}}
+				f.set("web. A", tt.a)
+				f.set("web. AAAA", tt.aaaa)
+
+				reports, _ := watch(t, faked{s, f}, time.Second)
+				if got := reports[0].String(); got != tt.want {
+					t.Errorf("got %s, want %s", got, tt.want)
+				}
+			})
+		})
 	}
 }

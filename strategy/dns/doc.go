@@ -33,6 +33,9 @@
 // If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked
 // immediately, but no answer is complete. Set Strategy.Network to "ip4" then.
 //
+// Each address is a node. So if hosts have both A and AAAA records, set Strategy.Network to
+// "ip4" or "ip6".
+//
 // # How servers are asked
 //
 // The servers and their options come from resolv.conf(5): search, ndots, timeout,
@@ -53,8 +56,9 @@
 // set. To use the system's other sources, such as mDNS or the resolvers of macOS and
 // Windows, set Strategy.Resolver to net.DefaultResolver.LookupHost.
 //
-// Queries don't use EDNS0. Answers of more than 512 bytes, which is about 28 IPv4
-// addresses, are fetched over TCP, so port 53 must be open for both.
+// Queries don't use EDNS0. Answers of more than 512 bytes are fetched over TCP, so port 53
+// must be open for both. That is about 28 A records or 16 AAAA records. SRV records contain
+// names, so three or four of them can be enough.
 //
 // # What servers do
 //

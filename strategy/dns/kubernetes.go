@@ -55,7 +55,8 @@ const (
 //
 // The pods of a StatefulSet keep their names when they restart. With SRV, the nodes
 // have these names, such as web-0.web-nodes.prod.svc.cluster.local.:4370, and the
-// port that is called PortName in the service.
+// port that is called PortName in the service. To give a pod its keys back, too, set
+// CLUSTER_NODE_NAME to the pod's name, as the manifest in examples/kubernetes does.
 //
 //	dns.Kubernetes{Service: "web-nodes", SRV: true, PortName: "cluster"}
 //
@@ -123,9 +124,12 @@ type Kubernetes struct {
 	// is ever dropped.
 	Complete *bool `url:"complete"`
 
-	// The other fields work as in [Strategy]. With SRV, Network must be empty.
+	// Network works as in [Strategy], except that empty means the A records, or the AAAA records if there are
+	// none. So each pod of a dual-stack service is one node. With SRV, Network must be empty.
+	Network string `url:"network"`
+
+	// The other fields work as in [Strategy].
 	Basename   string        `url:"basename"`
-	Network    string        `url:"network"`
 	Servers    []string      `url:"servers"`
 	ResolvConf string        `url:"resolvconf"`
 	TCP        bool          `url:"tcp"`
@@ -172,6 +176,7 @@ func (k Kubernetes) strategy(namespaceFile string) (Strategy, error) {
 		Queries: []string{name}, SRV: k.SRV, Names: k.SRV, Port: k.Port, Complete: k.Complete == nil || *k.Complete,
 		Basename: k.Basename, Network: k.Network, Servers: k.Servers, ResolvConf: k.ResolvConf, TCP: k.TCP,
 		Interval: k.Interval, Timeout: k.Timeout, Attempts: k.Attempts, Resolver: k.Resolver,
+		preferIPv4: k.Network == "",
 	}
 	return s, s.Validate()
 }
