@@ -332,3 +332,19 @@ func TestUsage(t *testing.T) {
 	}
 	expect(t, exitUsage, []string{"discover", "static://a?prot=1"}, `"prot"`, "static://HOSTS?NAME=VALUE", "port")
 }
+
+// Nodes that listen only on IPv4 refuse the addresses in their AAAA records.
+func TestDoctorAdvisesOneAddressFamily(t *testing.T) {
+	refused := &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
+	var up, down node
+	up.Addr, up.Instance = "10.0.0.1:4370", "a"
+	down.Err = refused
+
+	for addr, advised := range map[string]bool{"[fd00::1]:4370": true, "10.0.0.2:4370": false} {
+		down.Addr = addr
+		s := survey{nodes: []node{up, down}, local: up}
+		if c := s.checkNode(down); strings.Contains(c.Note, "network=ip4") != advised || strings.Contains(c.Note, "ip6") {
+			t.Errorf("got %+v for %s", c, addr)
+		}
+	}
+}

@@ -61,10 +61,27 @@ func (s *survey) checkUnreachable(n node) check {
 		c.Note = "a linked node advertises this address; if it is behind NAT or a mapped port, set its CLUSTER_ADVERTISE to the outside host:port"
 	case s.linkedAt(n.Addr):
 		c.Note = "other nodes are linked with it, so it is running, and the way from this host is the problem"
+	case s.answersOnlyOver(otherFamily(n.Addr)):
+		c.Note = fmt.Sprintf("all nodes that have answered use the other address family; if DNS lists each host with "+
+			"both, add network=%s to the URL", otherFamily(n.Addr))
 	case mayBeLocal && s.local.Node.Addr() != n.Addr:
 		c.Note = fmt.Sprintf("no listed address leads to the node that runs here; if this is its outside address, set CLUSTER_ADVERTISE=%s here instead", n.Addr)
 	}
 	return c
+}
+
+// answersOnlyOver reports whether nodes have answered, and all of them over one address family.
+func (s *survey) answersOnlyOver(network string) bool {
+	other := func(n node) bool { return n.Err == nil && otherFamily(n.Addr) == network }
+	return len(s.members()) > 0 && !slices.ContainsFunc(s.nodes, other)
+}
+
+// otherFamily returns "ip4" for an IPv6 address, and "ip6" for any other.
+func otherFamily(addr string) string {
+	if ip, _ := cluster.Node(addr).IP(); ip.Is6() {
+		return "ip4"
+	}
+	return "ip6"
 }
 
 // explain turns the error of an observation into a problem.

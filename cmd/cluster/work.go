@@ -68,7 +68,7 @@ func (s *survey) checkSingletons() (checks []check) {
 		c := check{Check: "singleton", Singleton: singleton.Name}
 		switch len(singleton.RunsOn) {
 		case 0:
-			c.Error = "it doesn't run: " + singleton.Problem
+			c.Error = "it doesn't run on the nodes that have answered: " + singleton.Problem
 			if slices.ContainsFunc(s.nodes, func(n node) bool { return n.Err != nil }) {
 				c.Note = "it may run on one of the nodes that haven't answered"
 			}
