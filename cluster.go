@@ -22,6 +22,7 @@
 //
 //	CLUSTER_SECRET     the secret that all nodes share; while it changes, "new,old"
 //	CLUSTER_NAME       the cluster's name; nodes with different names refuse each other
+//	CLUSTER_NODE_NAME  this node's own name on a mesh, with which it keeps its keys at a new address
 //	CLUSTER_BIND       where to listen; ":4370" by default
 //	CLUSTER_ADVERTISE  where other nodes reach this one; detected by default
 //

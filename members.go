@@ -33,8 +33,8 @@ var ErrNoOwner = members.ErrNoOwner
 // no members.
 type Members struct{ view *members.View }
 
-// NewMembers returns the given members, for tests and for tools that compute owners
-// outside of a cluster. Each needs only Node and State.
+// NewMembers returns the given members, to compute owners without a mesh: from the nodes of [Watch], or in a
+// test. Each needs only Node and State. Programs agree on the owners as long as they give the same members.
 func NewMembers(all []Member) Members { return Members{members.NewView(slices.Clone(all))} }
 
 func (m Members) get() *members.View {
@@ -50,7 +50,8 @@ func (m Members) All() []Member { return slices.Clone(m.get().All) }
 // Len returns the number of members in every state.
 func (m Members) Len() int { return len(m.get().All) }
 
-// Self returns this node. It is the zero Member if a filter has left this node out.
+// Self returns this node. It is the zero Member if a filter has left this node out, or if the three functions
+// link the members and [Topology.Self] is empty.
 func (m Members) Self() Member { return m.get().Self() }
 
 // WithRole returns the members that have a role; see [WithRoles]. Call Owner on the result to divide keys
@@ -68,17 +69,18 @@ func (m Members) Filter(keep func(Member) bool) Members { return Members{m.get()
 // same in every release. Keys are spread evenly by rendezvous hashing. When a member comes or
 // goes, no key moves between the others.
 //
-// A member's identity is its address, unless it has a unique mesh.Config.Name. So set a name if a node
-// should keep its keys when it restarts at another address. The name is free once the previous instance is
-// stopping or gone, which takes 11 seconds after a loss of power. If the name is still taken when the new
-// instance becomes ready, that instance uses its address until it restarts.
+// A member's identity is its address, unless it has a unique name: CLUSTER_NODE_NAME, or mesh.Config.Name. So
+// set a name if a node should keep its keys when it restarts at another address. The name is free once the
+// previous instance is stopping or gone, which takes 11 seconds after a loss of power. If the name is still taken
+// when the new instance becomes ready, that instance uses its address until it restarts.
 //
 // Owning a key is not exclusive. Nodes disagree for a moment after each change, and each side
 // of a partition has its own owners. A node that is cut off isn't told that another has owned its keys in
 // the meantime. So discard cached state when a link is lost.
 //
-// The error is [ErrNoOwner] if no member is ready. It wraps [errors.ErrUnsupported] if the
-// transport doesn't know this node's name.
+// The error is [ErrNoOwner] if no member is ready. It wraps [errors.ErrUnsupported] if the three functions link
+// the members, because they don't tell the nodes each other's names and states. Add a topology without them,
+// which makes a mesh, or give the nodes from [Watch] to [NewMembers].
 func (m Members) Owner(key string) (Member, error) {
 	owner, err := m.get().Owner(key)
 	if err != nil {
@@ -95,7 +97,7 @@ func (m Members) Owners(key string, n int) ([]Member, error) { return m.get().Ow
 // Members returns the current members. It is cheap enough to call for every request.
 //
 // The nodes of a topology with the three functions are members only if the supervisor has no
-// transport. Every linked node then counts as ready.
+// transport. Every linked node then counts as ready, and keys have no owners.
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. A slow
@@ -203,9 +205,10 @@ type Singleton struct {
 	// Run should work until ctx ends, and then return soon. No other node starts the singleton until Run
 	// has returned, or this node is no longer a member.
 	//
-	// If Run returns earlier, with or without an error, or panics, that is logged, and another node takes
-	// over. Even with Rebalance, this node calls Run again only if no other node can. It first pauses, for
-	// a time that doubles from 100 ms to 30 seconds.
+	// Run is not a job that is done once: to run one on a schedule, loop inside Run, as examples/job does.
+	// If Run returns before ctx ends, with or without an error, or panics, that is logged, and another node
+	// takes over. Even with Rebalance, this node calls Run again only if no other node can. It first pauses,
+	// for a time that doubles from 100 ms to 30 seconds.
 	Run func(ctx context.Context) error
 }
 

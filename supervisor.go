@@ -224,9 +224,6 @@ func (s *Supervisor) Status() Status {
 	return st
 }
 
-// Explain says in a few lines why a node is or isn't linked; see [status.Status.Explain].
-func (s *Supervisor) Explain(n Node) string { return s.Status().Explain(n) }
-
 // WaitReady waits until this node is ready. A node is not ready
 //
 //   - until it has joined,
@@ -266,14 +263,21 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n members are ready. This node counts if it is ready itself. So don't
 // call WaitMembers between SetReady(false) and SetReady(true): all nodes would wait for each other.
 //
+// If the three functions link the members and [Topology.Self] is empty, only the nodes of ListNodes count.
+//
 // If ctx ends or the supervisor stops first, the error says how many are ready.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()
-		if ready := view.Ready(); ready < n {
-			return []string{fmt.Sprintf("%d of %d are ready, want %d; this node counts", ready, len(view.All), n)}, nil
+		if view.Ready() >= n {
+			return nil, nil
 		}
-		return nil, nil
+
+		counts := "this node counts"
+		if !view.Self().Self {
+			counts = "only the nodes of ListNodes count, because Topology.Self is empty"
+		}
+		return []string{fmt.Sprintf("%d of %d are ready, want %d; %s", view.Ready(), len(view.All), n, counts)}, nil
 	})
 }
 

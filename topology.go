@@ -36,7 +36,7 @@ type Topology struct {
 	//
 	// If the supervisor also has a transport, these nodes are a pool that your program uses, such as its
 	// databases. They appear under this topology in the status and in events, but aren't members. If the
-	// supervisor has no transport, they are the members.
+	// supervisor has no transport, they are the members, but keys have no owners; see [Members.Owner].
 	//
 	// Functions can't be compared, so topologies that set them are assumed to share their
 	// connections. A node isn't disconnected while any of these topologies lists it. So the Disconnect of a
@@ -48,7 +48,7 @@ type Topology struct {
 
 	// Self is this node, if the three functions are set. It is never connected.
 	// Strategies that announce this node (gossip, local, sqltable) need it. It may be
-	// empty if the source lists only other nodes.
+	// empty if the source lists only other nodes; this node then isn't among its own members.
 	Self Node
 
 	// RemoveGrace and HintTTL replace [WithRemoveGrace] and [WithHintTTL] for this
@@ -181,15 +181,18 @@ func newMesh(topologies []Topology, o options) (*mesh.Mesh, error) {
 	for _, t := range topologies {
 		if lists, ok := t.Strategy.(strategy.Lister); ok && t.usesTransport() {
 			nodes, _ := lists.Nodes() // Validate reports the error
-			c.Toward = append(slices.Clip(c.Toward), nodes...)
+			for _, listed := range nodes {
+				if n, err := transport.ParseNodeWithPort(string(listed), mesh.Port); err == nil {
+					c.Toward = append(slices.Clip(c.Toward), n)
+				}
+			}
 		}
 	}
 
 	c.Logger = cmp.Or(c.Logger, o.log)
 	m, err := mesh.New(c)
 	if err != nil {
-		return nil, fmt.Errorf("cluster: making a mesh from WithMesh, CLUSTER_SECRET, CLUSTER_NAME, CLUSTER_BIND and "+
-			"CLUSTER_ADVERTISE: %w", err)
+		return nil, fmt.Errorf("cluster: %w", err)
 	}
 	return m, nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -165,7 +166,7 @@ func (p Poller) wait(ctx context.Context, pause time.Duration) {
 // names reports whether the answer names this node, and whether it names others.
 func (a Answer) names(self Node) (hasSelf, hasOthers bool) {
 	for _, n := range slices.Concat(a.Nodes, a.Keep) {
-		canonical, err := transport.ParseNode(string(n))
+		canonical, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort)
 		if err == nil && canonical.Addr() == self.Addr() {
 			hasSelf = true
 		} else {

@@ -69,6 +69,9 @@ type Discovery struct {
 // An Answer is everything that a source says at one moment. The zero value drops no node. If a node
 // is in both lists, Nodes overrides Keep. This node may be listed like any other. A node that can't
 // be parsed makes the answer a failure.
+//
+// On the mesh and on memberlist, a node without a port has the port 4370. The three functions and cluster.Watch
+// have no default port, so there it can't be parsed.
 type Answer struct {
 	// Nodes are to be linked.
 	Nodes []Node

@@ -94,7 +94,7 @@ function listNodes() {
     const dropped = status.dropped?.find(d => d.node === r.node);
     if (dropped) {
       r.detail = `Topology ${dropped.topology} has dropped it here. It stays until its own source has dropped it too, ` +
-        "and no node lists it. Take it out of every node’s list, or stop it.";
+        "and no node lists it. Take it out of every node’s list, or stop it. DNS never removes a running node.";
     }
     if (r.member?.reason) r.detail = reasons[r.member.reason]?.detail ?? r.detail;
   }

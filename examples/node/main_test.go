@@ -50,8 +50,8 @@ func TestGreetsNodes(t *testing.T) {
 func TestMistakesAreExplained(t *testing.T) {
 	for _, tt := range []struct{ name, secret, bind, host, want string }{
 		{"no secret", "", "127.0.0.1:0", "127.0.0.1", "CLUSTER_SECRET"},
-		{"short secret", "abc", "127.0.0.1:0", "127.0.0.1", "Config.Secrets[0]"},
-		{"no port to bind", mesh.NewSecret(), "localhost", "127.0.0.1", `Config.Bind "localhost"`},
+		{"short secret", "abc", "127.0.0.1:0", "127.0.0.1", "cluster: mesh: a secret in CLUSTER_SECRET has 3 bytes"},
+		{"no port to bind", mesh.NewSecret(), "localhost", "127.0.0.1", `cluster: mesh: CLUSTER_BIND "localhost"`},
 		{"not a host", mesh.NewSecret(), "127.0.0.1:0", "not a host", "Hosts[0]"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -63,7 +63,7 @@ func (t *Tracker) warnAbout(c *clock, s *singleton, situation contest, records [
 
 	if s.unattended.fires(c, !attended && !s.returned, unattended) {
 		problem := cmp.Or(describe(s.Name, offersOf(s.Name, records)).Problem, "its function keeps ending early")
-		log.Warn("no node runs a singleton", "name", s.Name, "for", unattended, "detail", problem)
+		log.Warn("no member that this node sees runs a singleton", "name", s.Name, "for", unattended, "detail", problem)
 	}
 	if s.cancelled.fires(c, !s.cancelled.since.IsZero(), slowToReturn) {
 		log.Warn("a singleton has not returned, though its context has ended; no other node can start it",
@@ -150,8 +150,8 @@ func describe(name string, offers []memberOffer) status.Singleton {
 		s.Problem = "its member is no longer ready, and no other can start it before the function has returned"
 	case len(s.RunsOn) == 1:
 	case s.Offers < s.MinMembers:
-		s.Problem = fmt.Sprintf("MinMembers is %d, but it is offered by only %d; start more nodes that offer it",
-			s.MinMembers, s.Offers)
+		s.Problem = fmt.Sprintf("MinMembers is %d, but only %d of the members seen from here offer it; others may be "+
+			"cut off by the network and run it, so check that before you add nodes", s.MinMembers, s.Offers)
 	case ready == 0:
 		s.Problem = "no member that offers it is ready"
 	case s.Candidates == 0:

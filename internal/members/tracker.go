@@ -181,25 +181,28 @@ func (t *Tracker) View() *View {
 	if cached != nil {
 		previous = cached.View
 	}
-	view := nextView(previous, t.membersOf(t.cfg.Transport.Snapshot()))
+	view := t.viewOf(t.cfg.Transport.Snapshot(), previous)
 	t.cached.Store(&cachedView{view, changes})
 	return view
 }
 
-// membersOf returns the members in a snapshot. If the transport carries no announcements, every linked
-// node counts as ready. The identities are then derived from the names, which all nodes know.
-func (t *Tracker) membersOf(s transport.Snapshot) []transport.Member {
+// viewOf returns the members in a snapshot. If the transport carries no announcements, every linked node counts
+// as ready. If it doesn't know this node's name, this node is left out, because it may be one of the linked nodes.
+func (t *Tracker) viewOf(s transport.Snapshot, previous *View) *View {
 	all := make([]transport.Member, 0, max(len(s.Records), len(s.Links)+1))
-	for _, r := range s.Records {
-		all = append(all, r.Member)
-	}
 	if s.Records != nil {
-		return all
+		for _, r := range s.Records {
+			all = append(all, r.Member)
+		}
+		return nextView(previous, all)
 	}
 
 	for _, l := range s.Links {
 		all = append(all, transport.Member{Node: l.Node, Instance: l.Instance, State: transport.Ready, Linked: true})
 	}
-	own := t.Readiness()
-	return append(all, transport.Member{Node: s.Self, State: own.State, Reason: own.Reason, Self: true, Linked: true})
+	if s.Self != "" {
+		own := t.Readiness()
+		all = append(all, transport.Member{Node: s.Self, State: own.State, Reason: own.Reason, Self: true, Linked: true})
+	}
+	return withoutOwners(previous, all)
 }

@@ -13,8 +13,11 @@ import (
 // ErrNoOwner means that a key has no owner because no member is ready.
 var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is ready")
 
-var errNoSelf = fmt.Errorf("cluster: keys have no owners, because the transport doesn't know this node's name; "+
-	"set Self next to the three functions: %w", errors.ErrUnsupported)
+// errNoAnnouncements is why keys have no owners with the three functions. Each node would see other names
+// and states, and so compute other owners, without any of them noticing.
+var errNoAnnouncements = fmt.Errorf("cluster: keys have no owners, because the three functions don't tell the nodes "+
+	"each other's names and states; add a topology without them, which makes a mesh, or give the nodes from "+
+	"cluster.Watch to cluster.NewMembers: %w", errors.ErrUnsupported)
 
 // A View is the members at one moment. It is never changed. The zero value has no members.
 type View struct {
@@ -23,7 +26,7 @@ type View struct {
 
 	ready []transport.Member // sorted by identity
 	table seeds              // of ready
-	err   error              // set if keys have no owners although members are ready
+	err   error              // set if keys never have owners; ready is empty then
 	roles map[string]*View   // the view of each role; nil in those views themselves
 }
 
@@ -32,9 +35,7 @@ func NewView(all []transport.Member) *View { return nextView(nil, all) }
 
 // nextView is like NewView, but returns the previous view, which may be nil, if that has the same members.
 func nextView(previous *View, all []transport.Member) *View {
-	slices.SortFunc(all, func(a, b transport.Member) int {
-		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Instance, b.Instance))
-	})
+	slices.SortFunc(all, byNode)
 	all = withoutReplaced(all)
 	completeIdentities(all)
 
@@ -42,6 +43,21 @@ func nextView(previous *View, all []transport.Member) *View {
 		return previous
 	}
 	return index(all).withRoles()
+}
+
+// withoutOwners is like nextView, for a transport that carries no announcements.
+func withoutOwners(previous *View, all []transport.Member) *View {
+	slices.SortFunc(all, byNode)
+
+	v := &View{All: all, err: errNoAnnouncements}
+	if v.Equal(previous) {
+		return previous
+	}
+	return v
+}
+
+func byNode(a, b transport.Member) int {
+	return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Instance, b.Instance))
 }
 
 // withoutReplaced removes the old instances of restarted nodes, which a peer may list a little
@@ -56,9 +72,8 @@ func withoutReplaced(all []transport.Member) []transport.Member {
 	return slices.DeleteFunc(all, func(m transport.Member) bool { return !m.Linked && linked[m.Node.Addr()] })
 }
 
-// completeIdentities gives each ready member a unique identity. Identities are missing if the transport
-// carries no announcements. Two members have the same identity if they share a name and became ready
-// without seeing each other.
+// completeIdentities gives each ready member a unique identity. The caller of NewView may have left them out.
+// Two members have the same identity if they share a name and became ready without seeing each other.
 func completeIdentities(all []transport.Member) {
 	users := map[string]int{}
 	for i, m := range all {
@@ -79,9 +94,6 @@ func completeIdentities(all []transport.Member) {
 func index(all []transport.Member) *View {
 	v := &View{All: all}
 	for _, m := range all {
-		if m.Node == "" { // the other nodes know its name, and would compute other owners
-			return &View{All: all, err: errNoSelf}
-		}
 		if m.State == transport.Ready {
 			v.ready = append(v.ready, m)
 		}
@@ -114,7 +126,7 @@ func (v *View) withRoles() *View {
 
 // WithRole returns the view of the members that have a role, or nil if none has it.
 func (v *View) WithRole(role string) *View {
-	if v.roles == nil && len(v.All) > 0 {
+	if v.roles == nil && (len(v.All) > 0 || v.err != nil) {
 		return v.Filter(func(m transport.Member) bool { return slices.Contains(m.Roles, role) })
 	}
 	return v.roles[role]
@@ -122,7 +134,11 @@ func (v *View) WithRole(role string) *View {
 
 // Filter returns the view of the members for which keep returns true.
 func (v *View) Filter(keep func(transport.Member) bool) *View {
-	return index(slices.DeleteFunc(slices.Clone(v.All), func(m transport.Member) bool { return !keep(m) })).withRoles()
+	kept := slices.DeleteFunc(slices.Clone(v.All), func(m transport.Member) bool { return !keep(m) })
+	if v.err != nil {
+		return &View{All: kept, err: v.err}
+	}
+	return index(kept).withRoles()
 }
 
 // Ready returns the number of ready members.

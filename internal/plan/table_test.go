@@ -422,7 +422,7 @@ func TestANodeThatListsOnlyItsOwnIPAddressIsAlone(t *testing.T) {
 
 	var st status.Topology
 	r.table.Describe(r.source, &st)
-	if !strings.Contains(st.Alone, "10.0.0.1:1") {
+	if !strings.Contains(st.Alone, "10.0.0.1:1") || !strings.Contains(st.Alone, "CLUSTER_ADVERTISE") {
 		t.Errorf("the status says %q", st.Alone)
 	}
 }

@@ -60,7 +60,8 @@ func (t *Table) whyAlone(s *Source) string {
 
 	first := names[0]
 	_, isIP := first.IP()
-	advice := "check that the source lists them, and that this isn't an address that every host has, such as a load balancer's"
+	advice := "check that the source lists them, and that they don't share this address, as containers on different " +
+		"hosts or nodes behind a load balancer may: then set CLUSTER_ADVERTISE on each to where the others reach it"
 	switch {
 	case len(names) > 1 && first.Addr() == names[1].Addr():
 		advice = "give each its own port: names before the @ don't distinguish nodes at one address"

@@ -21,6 +21,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
@@ -92,6 +93,9 @@ func NewGroup(cfg Config) *Group {
 	g := &Group{cfg: cfg, events: newBus(cfg.Log)}
 	if cfg.Transport != nil {
 		g.main = g.addReconciler(cfg.Transport, "")
+		if cfg.Transport.Snapshot().Records != nil { // the port of the three functions could be any
+			g.main.defaultPort = settings.DefaultPort
+		}
 	}
 	return g
 }
@@ -149,7 +153,7 @@ func (g *Group) Set(t Topology) bool {
 
 	next := &running{name: t.Name, source: g.sourceFor(t, before.source)}
 	next.runner = newRunner(runnerConfig{
-		name: t.Name, strategy: t.Strategy, sink: next.source,
+		name: t.Name, strategy: t.Strategy, sink: next.source, defaultPort: next.source.reconciler.defaultPort,
 		discovery: strategy.Discovery{Self: next.source.reconciler.transport.Self, Logger: g.cfg.StrategyLog},
 		calls:     g.cfg.Calls, publish: g.publish, log: g.cfg.Log,
 	})

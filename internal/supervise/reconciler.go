@@ -19,11 +19,12 @@ const hangsAfter = 30 * time.Second
 
 // A reconciler runs the table of one transport: the supervisor's, or the three functions of a topology.
 type reconciler struct {
-	group     *Group
-	transport transport.Transport
-	pool      string // the topology, if the transport is its three functions
-	wake      chan struct{}
-	changes   atomic.Uint64 // counts those of the transport
+	group       *Group
+	transport   transport.Transport
+	pool        string // the topology, if the transport is its three functions
+	defaultPort int    // of the nodes; zero if the transport has none
+	wake        chan struct{}
+	changes     atomic.Uint64 // counts those of the transport
 
 	connectPanics, disconnectPanics calls.PanicLog
 
@@ -155,7 +156,8 @@ func (r *reconciler) step(ctx context.Context, v plan.View) (actions plan.Action
 		log.Warn("can't connect to many nodes; the status lists them, but the log won't for up to ten minutes")
 	}
 	for _, d := range actions.Staying {
-		log.Warn("a dropped node stays a member; its own source or a peer may still list it, or one of its links is cut",
+		log.Warn("a node is no longer listed, but is still a member; stop it if it should leave, because DNS never "+
+			"removes a running node, and other sources only once no node lists it",
 			"node", d.Node, "topology", d.Topology)
 	}
 

@@ -36,6 +36,9 @@ type runnerConfig struct {
 	discovery strategy.Discovery // the runner sets Report, and adds name to Logger
 	calls     *calls.Calls
 
+	// defaultPort is for nodes that the strategy reports without a port. Zero makes them an error.
+	defaultPort int
+
 	// These are used under the runner's lock, so they must neither block nor run user code.
 	// publish is called after each change of the status, even one without an event.
 	sink    sink

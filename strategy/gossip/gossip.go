@@ -67,7 +67,7 @@ type Strategy struct {
 
 	// Interface names the network interfaces to use, separated by spaces. Each is a
 	// name, an IP address of the interface, or a go-sockaddr template that returns
-	// either, such as {{ GetPrivateInterfaces | attr "name" }}. Empty means all
+	// either, such as {{ GetPrivateInterfaces | attr "name" }}. Empty, 0.0.0.0 and :: mean all
 	// interfaces. The interfaces may come and go while the strategy runs.
 	Interface string `url:"interface"`
 
@@ -134,7 +134,8 @@ func (s Strategy) checkSecrets() error {
 	}
 	for i, text := range s.Secrets {
 		if err := secret.Check(text); err != nil {
-			return fmt.Errorf("gossip: Secrets[%d] %w; `openssl rand -base64 32` makes a good one", i, err)
+			origin := env.SecretOrigin(text, fmt.Sprintf("Secrets[%d]", i))
+			return fmt.Errorf("gossip: %s %w; `openssl rand -base64 32` makes a good one", origin, err)
 		}
 	}
 	return nil

@@ -61,8 +61,10 @@
 // A node registers the address that its transport advertises, and logs it. The mesh has
 // to guess that address before it has met a peer. Set CLUSTER_ADVERTISE if the nodes
 // don't reach each other through the interface of the default route; otherwise they
-// only log timeouts.
+// only log timeouts. Docker's containers on different hosts may even all register 172.17.0.2,
+// and each stays alone.
 //
+//	Docker         CLUSTER_ADVERTISE=HOST:PORT, with the host's address and the published port
 //	Fly.io         CLUSTER_ADVERTISE="[$FLY_PRIVATE_IP]:4370"
 //	Tailscale      CLUSTER_ADVERTISE='{{ GetInterfaceIP "tailscale0" }}'
 //	Docker Swarm   CLUSTER_ADVERTISE={{.Task.Name}}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/internal/test/suite"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
@@ -198,7 +199,7 @@ func (c *check) complete(a strategy.Answer) bool { return a.Complete && !c.isFai
 func canonical(self strategy.Node, nodes []strategy.Node) []strategy.Node {
 	var valid []strategy.Node
 	for _, n := range nodes {
-		if p, err := transport.ParseNode(string(n)); err == nil && p.Addr() != self.Addr() {
+		if p, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort); err == nil && p.Addr() != self.Addr() {
 			valid = append(valid, p)
 		}
 	}

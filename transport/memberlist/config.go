@@ -94,9 +94,14 @@ func defaultRouteSource() (string, error) {
 func readSecrets() ([]string, error) {
 	var secrets []string
 	for s := range strings.SplitSeq(os.Getenv("CLUSTER_SECRET"), ",") {
-		if s = strings.TrimSpace(s); s != "" {
-			secrets = append(secrets, s)
+		s = strings.TrimSpace(s)
+		if s == "" {
+			continue
 		}
+		if err := checkSecret(s); err != nil {
+			return nil, fmt.Errorf("a secret in CLUSTER_SECRET %w", err)
+		}
+		secrets = append(secrets, s)
 	}
 
 	if len(secrets) == 0 {

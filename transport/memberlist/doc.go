@@ -52,7 +52,7 @@
 // Members, states, roles, metadata, Drain and Owner work, but nodes agree on them only after the
 // gossip has spread; Drain doesn't wait for that. RunSingleton fails with [errors.ErrUnsupported],
 // because gossip can't confirm that all members have seen a claim. Nodes have no names, so they own
-// keys by address.
+// keys by address, and CLUSTER_NODE_NAME has no effect.
 //
 // CLUSTER_BIND and CLUSTER_ADVERTISE take IP addresses, but no host names or templates. Without
 // them, a node advertises the source address of its IPv4 default route. Set CLUSTER_ADVERTISE if

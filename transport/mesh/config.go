@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/config/env"
@@ -30,8 +31,8 @@ const Port = address.DefaultPort
 // field has a default that suits a data centre. New copies what it needs, and doesn't modify the
 // Config.
 //
-// If Secrets, Cluster, Bind or Advertise is empty, it is taken from the environment: CLUSTER_SECRET
-// (separated by commas, and only without TLS and Insecure), CLUSTER_NAME, CLUSTER_BIND and
+// If Secrets, Cluster, Name, Bind or Advertise is empty, it is taken from the environment: CLUSTER_SECRET
+// (separated by commas, and only without TLS and Insecure), CLUSTER_NAME, CLUSTER_NODE_NAME, CLUSTER_BIND and
 // CLUSTER_ADVERTISE.
 type Config struct {
 	// Cluster is the name of the cluster, at most 255 bytes. Nodes with different names refuse each
@@ -95,7 +96,8 @@ type Config struct {
 	// Toward, or the source address of the route to those nodes, or else the source address of the default
 	// route. The log reports the choice and the reason. The mesh chooses again when an interface or route
 	// appears, such as a VPN that starts late, or when connections with other nodes turn out to use another
-	// address. The links are then re-established. Behind NAT or a mapped port, set Advertise.
+	// address. The links are then re-established. A host that is listed with both IPv4 and IPv6 advertises
+	// IPv4. Behind NAT or a mapped port, set Advertise.
 	Advertise string
 
 	// Toward lists nodes that this one will talk to, and may include this node. It only helps to
@@ -103,7 +105,8 @@ type Config struct {
 	// seconds. Nil means that the nodes aren't known.
 	Toward []transport.Node
 
-	// Name goes before the @ in this node's name. Empty means none.
+	// Name goes before the @ in this node's name. A node with a unique name keeps its keys when it restarts at
+	// another address. Empty means none.
 	Name string
 
 	// Meta is sent to every peer, which sees it in [transport.Member]; SetMeta changes it later.
@@ -212,6 +215,7 @@ func (c *Config) complete() error {
 		c.Secrets, _ = env.Secrets() // checkSecurity reports that there are none
 	}
 	c.Cluster = env.Or(c.Cluster, env.Name)
+	c.Name = env.Or(c.Name, env.NodeName)
 	c.Advertise = env.Or(c.Advertise, env.Advertise)
 	c.Bind = cmp.Or(env.Or(c.Bind, env.Bind), fmt.Sprintf(":%d", Port))
 	c.Logger = cmp.Or(c.Logger, slog.Default())
@@ -267,9 +271,10 @@ func (c *Config) checkSecurity() (err error) {
 func (c *Config) checkRest() error {
 	switch _, err := transport.ParseNode(string(named(c.Name, "host:1"))); {
 	case err != nil:
-		return fmt.Errorf("mesh: Config.Name %q: %w", c.Name, err)
+		return fmt.Errorf("mesh: %s %q: %w", env.Origin(c.Name, "Config.Name", env.NodeName), c.Name, err)
 	case len(c.Cluster) > wire.MaxCluster:
-		return fmt.Errorf("mesh: Config.Cluster has %d bytes; want at most %d", len(c.Cluster), wire.MaxCluster)
+		return fmt.Errorf("mesh: %s has %d bytes; want at most %d",
+			env.Origin(c.Cluster, "Config.Cluster", env.Name), len(c.Cluster), wire.MaxCluster)
 	case c.MaxMessage > wire.MaxData:
 		return fmt.Errorf("mesh: Config.MaxMessage is %d; want at most %d", c.MaxMessage, wire.MaxData)
 	case c.ReceiveQueue > wire.MaxCredit:
@@ -282,11 +287,13 @@ func (c *Config) checkRest() error {
 
 func checkSecrets(field string, secrets []string) error {
 	if len(secrets) == 0 || len(secrets) > wire.MaxSecrets {
-		return fmt.Errorf("mesh: %s has %d secrets; want 1 to %d", field, len(secrets), wire.MaxSecrets)
+		origin := env.Origin(strings.Join(secrets, ","), field, env.Secret)
+		return fmt.Errorf("mesh: %s has %d secrets; want 1 to %d", origin, len(secrets), wire.MaxSecrets)
 	}
 	for i, s := range secrets {
 		if err := secret.Check(s); err != nil {
-			return fmt.Errorf("mesh: %s[%d] %w; mesh.NewSecret makes a good one", field, i, err)
+			origin := env.SecretOrigin(s, fmt.Sprintf("%s[%d]", field, i))
+			return fmt.Errorf("mesh: %s %w; `openssl rand -base64 32` makes a good one", origin, err)
 		}
 	}
 	return nil

@@ -44,3 +44,29 @@ func TestBadConfig(t *testing.T) {
 		})
 	}
 }
+
+func TestErrorsNameTheVariable(t *testing.T) {
+	busy, err := Listen(Config{Insecure: true, Bind: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+
+	for variable, value := range map[string]string{
+		"CLUSTER_SECRET": testSecret + ",short", "CLUSTER_BIND": busy.Self().Addr(), "CLUSTER_ADVERTISE": "a:x",
+		"CLUSTER_NODE_NAME": "a b", "CLUSTER_NAME": strings.Repeat("n", wire.MaxCluster+1),
+	} {
+		t.Run(variable, func(t *testing.T) {
+			t.Setenv("CLUSTER_SECRET", testSecret)
+			t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
+			t.Setenv(variable, value)
+			m, err := Listen(Config{})
+			if m != nil {
+				m.Close()
+			}
+			if err == nil || !strings.Contains(err.Error(), variable+" ") || strings.HasPrefix(err.Error(), "mesh: Config.") {
+				t.Errorf("got %v, want an error about the variable", err)
+			}
+		})
+	}
+}

@@ -118,6 +118,9 @@ func (m *Mesh) whileOpen(ctx context.Context, op string, n transport.Node, f fun
 // connectTo links with the node at one address.
 func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
 	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.move(m.address.Listed(t.Addr))
 		return transport.ErrSelf
 	}
 

@@ -19,6 +19,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
@@ -149,9 +150,10 @@ func (m *Mesh) listen(network network) error {
 	if err != nil {
 		advice := "want an address of this machine"
 		if socket.Is(err, syscall.EADDRINUSE) {
-			advice = "choose another port, or 0 for a free one"
+			advice = "set CLUSTER_BIND or Config.Bind to another port, or to 0 for a free one"
 		}
-		return fmt.Errorf("mesh: Config.Bind %q can't be listened on; %s: %w", m.cfg.Bind, advice, err)
+		origin := env.Origin(m.cfg.Bind, "Config.Bind", env.Bind)
+		return fmt.Errorf("mesh: %s %q can't be listened on; %s: %w", origin, m.cfg.Bind, advice, err)
 	}
 	m.gate = &socket.Gate{Listener: listener, Limit: m.cfg.MaxHandshakes}
 	m.address = &address.Advertiser{

@@ -5,6 +5,7 @@ package env
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 )
 
@@ -12,6 +13,7 @@ import (
 const (
 	Secret    = "CLUSTER_SECRET"
 	Name      = "CLUSTER_NAME"
+	NodeName  = "CLUSTER_NODE_NAME"
 	Bind      = "CLUSTER_BIND"
 	Advertise = "CLUSTER_ADVERTISE"
 )
@@ -22,6 +24,24 @@ func Or(setting, variable string) string {
 		return setting
 	}
 	return os.Getenv(variable)
+}
+
+// Origin returns the name under which the user has given a value, for errors: the variable if it has that
+// value, and otherwise the field.
+func Origin(value, field, variable string) string {
+	if value != "" && value == os.Getenv(variable) {
+		return variable
+	}
+	return field
+}
+
+// SecretOrigin is [Origin] for one of the secrets.
+func SecretOrigin(secret, field string) string {
+	all, _ := Secrets()
+	if slices.Contains(all, secret) {
+		return "a secret in " + Secret
+	}
+	return field
 }
 
 // Secrets returns the comma-separated secrets in [Secret]. If there are none, the error says

@@ -409,6 +409,11 @@ func TestSingletonThatCannotRunIsReported(t *testing.T) {
 		if len(all) != 1 || all[0].Name != "job" || all[0].Problem == "" || all[0].Offers != 1 || all[0].MinMembers != 3 {
 			t.Errorf("the status has %+v", all)
 		}
+
+		// This looks like the smaller side of a partition, where more nodes would run a second copy.
+		if !strings.Contains(log.String(), "cut off") {
+			t.Errorf("the warning doesn't say that other nodes may be cut off:\n%s", log)
+		}
 	})
 }
 

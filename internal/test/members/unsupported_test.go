@@ -53,11 +53,21 @@ func TestTransportWithoutStates(t *testing.T) {
 		b := start(t, plain(t, join(t, network, "app@b:1"), "app@b:1"), listing("a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, a.Members(), "ready ready")
-		wantSameOwners(t, a.Members(), b.Members())
 
 		for _, sup := range []*cluster.Supervisor{a, b} {
+			all := sup.Members()
+			for name, members := range map[string]cluster.Members{
+				"all": all, "WithRole": all.WithRole("worker"), "Filter": all.Filter(func(cluster.Member) bool { return true }),
+			} {
+				_, err := members.Owner("key")
+				wantUnsupported(t, name+": Owner", err)
+				_, err = members.Owners("key", 2)
+				wantUnsupported(t, name+": Owners", err)
+			}
 			wantUnsupported(t, "RunSingleton", sup.RunSingleton(t.Context(), idle()))
 		}
+		wantSameOwners(t, cluster.NewMembers(a.Members().All()), cluster.NewMembers(b.Members().All()))
+
 		wantUnsupported(t, "Drain", a.Drain(t.Context()))
 		wantStates(t, a.Members(), "stopping ready")
 	})
@@ -70,6 +80,26 @@ func TestTransportWithoutANameHasNoOwners(t *testing.T) {
 
 		_, err := sup.Owner("key")
 		wantUnsupported(t, "Owner", err)
+	})
+}
+
+// Without Self, the three functions may link a node with itself.
+func TestNodeWithoutANameCountsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		nothing := func(context.Context, cluster.Node) error { return nil }
+		sup, err := cluster.Start(t.Context(), []cluster.Topology{{
+			Name: "web", Strategy: listing("this:1"), Connect: nothing, Disconnect: nothing,
+			ListNodes: func(context.Context) ([]cluster.Node, error) { return []cluster.Node{"this:1"}, nil },
+		}})
+		must(t, err)
+		t.Cleanup(func() { _ = sup.Wait() })
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		must(t, sup.WaitMembers(ctx, 1))
+		if err := sup.WaitMembers(ctx, 2); err == nil || !strings.Contains(err.Error(), "Self is empty") {
+			t.Errorf("got %v for two members; want an error that names Self", err)
+		}
 	})
 }
 

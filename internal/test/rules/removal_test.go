@@ -360,12 +360,11 @@ func TestRule11_ADroppedNodeThatStaysIsLoggedOnce(t *testing.T) {
 
 		src.report(list(node1, node2, node3))
 		m.list("10.0.0", 1, 2, 3)
-		before := sup.Explain(node2)
 		src.report(list(node1, node3))
 		time.Sleep(time.Hour)
 
 		dropped := sup.Status().Dropped
-		if strings.Count(log.String(), warning) != 1 || len(dropped) != 1 || dropped[0].Node != node2 || sup.Explain(node2) == before {
+		if strings.Count(log.String(), warning) != 1 || len(dropped) != 1 || dropped[0].Node != node2 || !strings.Contains(log.String(), "DNS") {
 			m.Errorf("the status has %+v, and the log:\n%s", dropped, log)
 		}
 	})

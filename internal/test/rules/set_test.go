@@ -382,8 +382,8 @@ func TestTheFunctionsOfARemovedTopologyAreReleased(t *testing.T) {
 		released.Store(true)
 		time.Sleep(time.Minute)
 		w.wantPool(f, "foreign:1")
-		if n := w.sup.Members().Len(); n != 1 {
-			w.Errorf("there are %d members, want 1", n)
+		if n := w.sup.Members().Len(); n != 0 { // without Self, this node is none
+			w.Errorf("there are %d members, want 0", n)
 		}
 	})
 }

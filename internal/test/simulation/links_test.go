@@ -95,7 +95,7 @@ func (p *process) checkLinks() {
 			continue
 		}
 		if reason := p.reasonToLink(q); reason != "" {
-			w.failf("rule 4: %s isn't linked with %s, although %s\n%s", p, q, reason, p.sup.Explain(q.node))
+			w.failf("rule 4: %s isn't linked with %s, although %s\n%+v", p, q, reason, p.sup.Status())
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (p *pool) enter(n cluster.Node) (leave func()) {
 	}
 	p.busy[n] = true
 
-	w.unlocked(func() { p.sup.Explain(n) }) // hangs if the supervisor holds a lock (rule 10)
+	w.unlocked(func() { p.sup.Status() }) // hangs if the supervisor holds a lock (rule 10)
 	p.model.expire()
 	p.prune()
 
@@ -241,7 +241,7 @@ func (p *pool) checkSettled() {
 	}
 	for target, e := range p.model.wanted() {
 		if !e.keep && p.canReach(p.peerAt(target)) && !meansOneOf(target, open) {
-			w.failf("rule 4: %s has no connection to %s\n%s", p, target, p.sup.Explain(target))
+			w.failf("rule 4: %s has no connection to %s\n%+v", p, target, p.sup.Status())
 		}
 	}
 	isWanted := func(n cluster.Node) bool {
@@ -249,7 +249,7 @@ func (p *pool) checkSettled() {
 	}
 	for _, n := range open {
 		if !isWanted(n) {
-			w.failf("rule 2: %s still has a connection to %s, which it has dropped\n%s", p, n, p.sup.Explain(n))
+			w.failf("rule 2: %s still has a connection to %s, which it has dropped\n%+v", p, n, p.sup.Status())
 		}
 	}
 	for n := range p.given {

@@ -6,6 +6,9 @@
 //
 // A change of address ends the node's links. So an address that other hosts are linked with is
 // given up only if it is gone, or if the listed nodes call for another.
+//
+// The address is also the node's identity, unless the node has a name. So chance must not decide between the two
+// addresses of a dual-stack host: if its IPv4 address is listed, it advertises no IPv6 address ([Advertiser.Listed]).
 package address
 
 import (
@@ -38,9 +41,10 @@ type Advertiser struct {
 
 	latest atomic.Pointer[Survey]
 
-	current  Choice
-	lastUsed time.Time // when a handshake last had the current address
-	lastSeen *Machine  // the machine when it last had the current address
+	current    Choice
+	listedIPv4 netip.Addr // the latest address of this machine that Listed has seen
+	lastUsed   time.Time  // when a handshake last had the current address
+	lastSeen   *Machine   // the machine when it last had the current address
 }
 
 // A Survey is what the machine and the configuration suggest at one time.
@@ -199,7 +203,25 @@ func (a *Advertiser) Connected(local, remote netip.Addr, alone bool) Choice {
 	if local == a.current.ip {
 		a.lastUsed = time.Now()
 	}
+	a.preferListedIPv4()
 	return a.current.withPort(a.Listen.Port())
+}
+
+// Listed notes that this node was asked to dial one of its own addresses, which shows that a source lists the
+// address. It returns what to advertise now. A node dials all listed addresses before it becomes ready.
+func (a *Advertiser) Listed(addr string) Choice {
+	own, _ := netip.ParseAddrPort(addr)
+	if ip := own.Addr(); ip.Is4() && slices.Contains(a.latest.Load().machine.usable(), ip) {
+		a.listedIPv4 = ip
+	}
+	a.preferListedIPv4()
+	return a.current.withPort(a.Listen.Port())
+}
+
+func (a *Advertiser) preferListedIPv4() {
+	if a.current.ip.Is6() && a.current.evidence != configured && a.latest.Load().machine.has(a.listedIPv4) {
+		a.current = Choice{ip: a.listedIPv4, evidence: listed, Why: "IPv4 address of this host among the listed nodes"}
+	}
 }
 
 // Alternatives returns other addresses that the node could advertise, if its current one is only a

@@ -45,9 +45,10 @@ func (c Choice) withPort(port uint16) Choice {
 	return c
 }
 
-// choose returns the best address of the machine, given those of the listed nodes.
+// choose returns the best address of the machine, given those of the listed nodes. IPv4 comes first.
 func (m *Machine) choose(port uint16, nodes []netip.AddrPort) Choice {
 	if own := m.amongListed(nodes); len(own) > 0 {
+		slices.SortStableFunc(own, func(a, b netip.AddrPort) int { return a.Addr().BitLen() - b.Addr().BitLen() })
 		samePort := slices.IndexFunc(own, func(a netip.AddrPort) bool { return a.Port() == port })
 		return Choice{ip: own[max(samePort, 0)].Addr(), evidence: listed, Why: "address of this host among the listed nodes"}
 	}

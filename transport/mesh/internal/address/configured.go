@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/internal/config/hostaddr"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -19,9 +20,10 @@ const DefaultPort = 4370
 
 // Bind returns the "host:port" to listen on.
 func Bind(bind string) (string, error) {
+	given := fmt.Sprintf("%s %q", env.Origin(bind, "Config.Bind", env.Bind), bind)
 	s, err := expand(bind)
 	if err != nil {
-		return "", fmt.Errorf("mesh: Config.Bind %q %w", bind, err)
+		return "", fmt.Errorf("mesh: %s %w", given, err)
 	}
 
 	host, port, err := net.SplitHostPort(s)
@@ -29,23 +31,24 @@ func Bind(bind string) (string, error) {
 		if ip, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
 			return netip.AddrPortFrom(ip, DefaultPort).String(), nil
 		}
-		return "", fmt.Errorf("mesh: Config.Bind %q: want host:port, such as 10.0.0.1:%d or :%d: %w", bind, DefaultPort, DefaultPort, err)
+		return "", fmt.Errorf("mesh: %s: want host:port, such as 10.0.0.1:%d or :%d: %w", given, DefaultPort, DefaultPort, err)
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return "", fmt.Errorf("mesh: Config.Bind %q: port %q is not a number from 0 to 65535", bind, port)
+		return "", fmt.Errorf("mesh: %s: port %q is not a number from 0 to 65535", given, port)
 	}
 	return net.JoinHostPort(host, port), nil
 }
 
 // parseAdvertise returns the addresses that Config.Advertise names now.
 func parseAdvertise(advertise string, port uint16) (Choice, error) {
+	given := fmt.Sprintf("%s %q", env.Origin(advertise, "Config.Advertise", env.Advertise), advertise)
 	s, err := expand(advertise)
 	if err != nil {
-		return Choice{}, fmt.Errorf("mesh: Config.Advertise %q %w", advertise, err)
+		return Choice{}, fmt.Errorf("mesh: %s %w", given, err)
 	}
 	hosts := strings.Fields(strings.ReplaceAll(s, ",", " "))
 	if len(hosts) == 0 || len(hosts) > wire.MaxAddrs {
-		return Choice{}, fmt.Errorf("mesh: Config.Advertise %q names %d addresses; want at most %d, and at least one", advertise, len(hosts), wire.MaxAddrs)
+		return Choice{}, fmt.Errorf("mesh: %s names %d addresses; want at most %d, and at least one", given, len(hosts), wire.MaxAddrs)
 	}
 
 	c := Choice{Why: "Config.Advertise (CLUSTER_ADVERTISE)", evidence: configured}
@@ -58,10 +61,10 @@ func parseAdvertise(advertise string, port uint16) (Choice, error) {
 
 		n, err := transport.ParseNodeWithPort(host, int(port))
 		if err != nil {
-			return Choice{}, fmt.Errorf("mesh: Config.Advertise %q: want host or host:port: %w", advertise, err)
+			return Choice{}, fmt.Errorf("mesh: %s: want host or host:port: %w", given, err)
 		}
 		if n.Name() != "" {
-			return Choice{}, fmt.Errorf("mesh: Config.Advertise %q: the name before the @ belongs in Config.Name", advertise)
+			return Choice{}, fmt.Errorf("mesh: %s: the name before the @ belongs in CLUSTER_NODE_NAME or Config.Name", given)
 		}
 		c.Addrs = append(c.Addrs, n.Addr())
 	}

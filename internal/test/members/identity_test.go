@@ -1,0 +1,130 @@
+package members_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+)
+
+// These tests check that a node is the same after a restart, and so gets its keys back.
+
+// polling lists nodes as DNS does: the mesh doesn't know them in advance.
+func polling(nodes ...cluster.Node) cluster.Strategy {
+	return cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nodes, nil })
+}
+
+// startOn runs a node that listens on all addresses of a host, until the test ends.
+func startOn(t *testing.T, host *meshtest.Host, s cluster.Strategy) *cluster.Supervisor {
+	t.Helper()
+	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "test", Strategy: s}},
+		cluster.WithMesh(host.Config(mesh.Config{Bind: ":4370"})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+	must(t, err)
+	t.Cleanup(func() { _ = sup.Wait() })
+	return sup
+}
+
+// ownKeys returns the keys that a node owns once the cluster has n members.
+func ownKeys(t *testing.T, sup *cluster.Supervisor, n int) (keys []int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	must(t, sup.WaitMembers(ctx, n))
+	time.Sleep(5 * time.Second)
+
+	for key := range 100 {
+		owner, err := sup.Owner(fmt.Sprint(key))
+		must(t, err)
+		if owner.Self {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+func TestDualStackHostGetsItsKeysBack(t *testing.T) {
+	for name, listed := range map[string][]cluster.Node{
+		"addresses": {"10.0.0.1:4370", "[fd00::1]:4370", "10.0.0.2:4370", "[fd00::2]:4370"},
+		"a name":    {"web:4370"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := meshtest.NewNetwork(t)
+				network.SetName("web", "10.0.0.1", "fd00::1", "10.0.0.2", "fd00::2")
+				startOn(t, network.Boot("10.0.0.1", "fd00::1"), polling(listed...))
+
+				var want []int
+				for restart := range 9 {
+					// A host dials from its first address, so this decides the family of its first connection.
+					addrs := []string{"10.0.0.2", "fd00::2"}
+					sup := startOn(t, network.Boot(addrs[restart%2], addrs[1-restart%2]), polling(listed...))
+					got := ownKeys(t, sup, 2)
+					if restart == 0 {
+						want = got
+					}
+					if !slices.Equal(got, want) {
+						t.Fatalf("after restart %d, %s has the keys\n%v, want\n%v", restart, sup.Mesh().Self(), got, want)
+					}
+
+					sup.Stop()
+					must(t, sup.Wait())
+				}
+			})
+		})
+	}
+}
+
+func TestNamedNodeGetsItsKeysBackAtAnotherAddress(t *testing.T) {
+	t.Setenv("CLUSTER_NODE_NAME", "")
+	synctest.Test(t, func(t *testing.T) {
+		network, seed := meshtest.NewNetwork(t), listing("10.0.0.1")
+		startOn(t, network.Boot("10.0.0.1"), seed)
+		t.Setenv("CLUSTER_NODE_NAME", "web-1")
+
+		var want []int
+		for restart := range 9 {
+			host := network.Boot(fmt.Sprint("10.0.1.", restart+1))
+			sup := startOn(t, host, seed)
+			got := ownKeys(t, sup, 2)
+			if restart == 0 {
+				want = got
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("after restart %d, %s has the keys\n%v, want\n%v", restart, sup.Mesh().Self(), got, want)
+			}
+
+			if restart%2 == 1 {
+				host.Crash()
+			}
+			sup.Stop()
+			_ = sup.Wait() // a crashed mesh can't close in order
+		}
+	})
+}
+
+func TestDefaultPortOfACustomStrategy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, hosts := meshtest.NewNetwork(t), polling("10.0.0.1", "web@10.0.0.2")
+		startOn(t, network.Boot("10.0.0.1"), hosts)
+		ownKeys(t, startOn(t, network.Boot("10.0.0.2"), hosts), 2)
+
+		functions := start(t, plain(t, join(t, memory.New(), "a:1"), "a:1"), hosts)
+		time.Sleep(time.Second)
+		if source := functions.Status().Topologies[0]; source.LastError == "" {
+			t.Errorf("with the three functions, got %+v; want an error about the port", source)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		update := func(nodes []cluster.Node) { t.Errorf("Watch got %v, although the nodes have no port", nodes) }
+		must(t, cluster.Watch(ctx, hosts, update, cluster.WithLogger(slog.New(slog.DiscardHandler))))
+	})
+}
