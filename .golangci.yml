@@ -92,6 +92,7 @@ linters:
           allow:
             - $gostd
             - github.com/libcluster-go/cluster$
+            - github.com/libcluster-go/cluster/internal/async/ratelog$
             - github.com/libcluster-go/cluster/status$
             - github.com/libcluster-go/cluster/transport$
         plan:

@@ -14,6 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/logqueue"
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/supervise"
@@ -33,6 +34,8 @@ var ErrStopped = errors.New("cluster: the supervisor has stopped")
 
 // A Supervisor is one node of one cluster, and runs its topologies. [New] and [Start] make one.
 type Supervisor struct {
+	logPort // for package web
+
 	opts  options
 	log   *slog.Logger // queues lines, so it may be used anywhere
 	calls calls.Calls
@@ -51,6 +54,8 @@ type Supervisor struct {
 	err  error // set before done is closed
 }
 
+type logPort = ratelog.Port
+
 // running holds the context of the strategies and calls, which is a child of Start's.
 type running struct {
 	ctx    context.Context //nolint:containedctx // see above
@@ -60,6 +65,7 @@ type running struct {
 func newSupervisor(o options, own *mesh.Mesh) (*Supervisor, error) {
 	s := &Supervisor{opts: o, ownsMesh: own != nil, done: make(chan struct{})}
 	s.log = queuedLogger(o.log, &s.calls)
+	s.logPort = ratelog.New(s.log).Port()
 	s.group = supervise.NewGroup(supervise.Config{
 		Transport: o.transport, Timing: o.timing, ConnectTimeout: o.connectTimeout, Advice: mesh.Advice,
 		Calls: &s.calls, Log: s.log, StrategyLog: o.log,
@@ -153,6 +159,9 @@ func (s *Supervisor) Stop() {
 		run.cancel()
 	}
 }
+
+// Done returns a channel that is closed when the supervisor begins to stop. [Supervisor.Wait] waits for the end.
+func (s *Supervisor) Done() <-chan struct{} { return s.life.Done() }
 
 // stopped also checks Start's context, because s.life is cancelled a moment later than that context.
 func (s *Supervisor) stopped() bool {

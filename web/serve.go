@@ -7,108 +7,269 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
 )
 
-// stopTime limits Drain, and then the last HTTP requests. It is longer than a silent peer can delay Drain.
-const stopTime = 20 * time.Second
+const (
+	// stopTime is how long a stop waits after Options.Delay. It is longer than a silent peer can delay Drain.
+	stopTime = 20 * time.Second
+
+	// arrivalTime lets the requests that are on their way arrive, because Server.Shutdown drops a request
+	// that it hasn't read yet.
+	arrivalTime = 500 * time.Millisecond
+)
+
+// Options are the settings of [Serve]. The zero value suits a node without a load balancer.
+type Options struct {
+	// Delay is how long a stopping node still accepts connections. It must be longer than your load balancer
+	// needs to notice that /readyz fails, or that the pod is terminating. Five seconds usually suit
+	// Kubernetes; the guide to deploying has the settings for other balancers. Negative values are rejected.
+	Delay time.Duration
+
+	// Routes say which requests run on their key's owner. Without routes, each request runs where it arrives.
+	Routes []Route
+
+	// Listener accepts the server's connections, and is closed by Serve. Nil means TCP at the server's Addr.
+	Listener net.Listener
+}
 
 // Serve runs an HTTP server next to a supervisor, and starts the supervisor if necessary. When ctx is done,
-// it stops both in the order that fails no request, so don't give ctx to [cluster.Start]:
+// it stops both in this order, so don't give ctx to [cluster.Start]:
 //
-//  1. The node drains. Its keys and singletons move to other members, and /readyz fails.
-//  2. The server keeps serving until delay has passed, and asks its clients to close their connections.
-//  3. The last HTTP requests finish. They can still use the cluster.
+//  1. The node drains. Its keys and singletons move to other members, /readyz fails, and [Moved] tells long
+//     requests to end.
+//  2. The server keeps serving for Options.Delay, and asks its clients to close their connections.
+//  3. The last handlers return, including those of WebSockets and the mesh's responders. They can still use
+//     the cluster.
 //  4. The node leaves the cluster.
 //
-// Choose a delay longer than your load balancer needs to notice that /readyz fails or that the pod is
-// terminating. Five seconds usually suit Kubernetes; zero suits a node without a balancer. Steps 1 and 3
-// may take up to 20 seconds each. In step 4, requests from other members get 5 more seconds to finish. If
-// your responders take longer, add their time to the delay.
+// So a restart fails no request, if the load balancer stops using the node within the delay, and the handlers
+// return within 20 seconds after it. Handlers that take longer are cancelled. That is logged, but isn't an
+// error.
 //
-// The server listens at its Addr, and uses TLS if it has a TLSConfig. Serve wraps its Handler, but adds no
-// routes, so mount [Handler] yourself.
+// The server uses TLS if it has a TLSConfig. Serve wraps its Handler and BaseContext, but adds no pages, so
+// mount [Handler] yourself.
 //
 // Serve also ends if the server fails or is closed, or if the supervisor is stopped. When it returns, both have
 // stopped. The result is nil if nothing has failed.
-func Serve(ctx context.Context, sup *cluster.Supervisor, server *http.Server, delay time.Duration) error {
-	err := serve(ctx, sup, server, delay)
-	sup.Stop()
-	return errors.Join(err, sup.Wait())
+func Serve(ctx context.Context, sup *cluster.Supervisor, server *http.Server, options Options) error {
+	s := &service{sup: sup, server: server, delay: options.Delay, listener: options.Listener}
+	defer s.closeListeners()
+
+	if err := s.open(context.WithoutCancel(ctx), options.Routes); err != nil {
+		sup.Stop()
+		return errors.Join(err, sup.Wait())
+	}
+	return s.run(ctx)
 }
 
-func serve(ctx context.Context, sup *cluster.Supervisor, server *http.Server, delay time.Duration) error {
-	listen, run := cmp.Or(server.Addr, ":http"), server.Serve
-	if server.TLSConfig != nil {
-		listen, run = cmp.Or(server.Addr, ":https"), func(l net.Listener) error { return server.ServeTLS(l, "", "") }
+// A service is one call of Serve.
+type service struct {
+	sup   *cluster.Supervisor
+	delay time.Duration
+
+	server   *http.Server // the program's, for its clients
+	listener net.Listener
+	handler  http.Handler // the program's
+
+	router  *router      // nil without routes
+	streams net.Listener // accepts forwarded requests; nil without routes
+
+	stopping context.Context //nolint:containedctx // done once the stop begins
+	handlers atomic.Int64    // the running ones; Server.Shutdown doesn't know those of hijacked connections
+}
+
+// open checks the settings and starts the node. A node that can't serve must not get keys, so it listens first.
+func (s *service) open(ctx context.Context, routes []Route) (err error) {
+	if s.delay < 0 {
+		return fmt.Errorf("web: Options.Delay is %s; want zero or more", s.delay)
 	}
 
-	// A node that can't serve must not get keys, so it listens before it joins.
-	outlive := context.WithoutCancel(ctx)
-	listener, err := new(net.ListenConfig).Listen(outlive, "tcp", listen)
-	if err != nil {
-		return fmt.Errorf("web: %w", err)
-	}
-	defer func() { _ = listener.Close() }() // usually the server has closed it
-	if err := sup.Start(outlive); err != nil {
-		return err
+	if len(routes) > 0 {
+		if s.router, err = newRouter(s.sup, s.server, routes); err != nil {
+			return err
+		}
+		if s.streams, err = s.sup.Mesh().ListenService(serviceName); err != nil {
+			return fmt.Errorf("web: Options.Routes need the mesh's service %q: %w", serviceName, err)
+		}
 	}
 
-	ending, end := context.WithCancel(ctx)
-	defer end()
-	server.Handler = closeWhenDone(ending, server.Handler)
-	served := make(chan error, 1)
-	go func() {
-		defer end()
-		served <- run(listener)
-	}()
+	if s.listener == nil {
+		addr := cmp.Or(s.server.Addr, ":http")
+		if s.server.TLSConfig != nil {
+			addr = cmp.Or(s.server.Addr, ":https")
+		}
+		if s.listener, err = new(net.ListenConfig).Listen(ctx, "tcp", addr); err != nil {
+			return fmt.Errorf("web: %w", err)
+		}
+	}
+	return s.sup.Start(ctx)
+}
 
-	// Unlike the context, this sequence also ends when the supervisor stops.
-	for range sup.WatchMembers(ending) {
+func (s *service) closeListeners() {
+	for _, l := range []net.Listener{s.listener, s.streams} {
+		if l != nil {
+			_ = l.Close() // usually its server has closed it
+		}
+	}
+}
+
+// run serves until something ends the service, and then stops it.
+func (s *service) run(ctx context.Context) error {
+	stopping, stop := context.WithCancel(ctx)
+	defer stop()
+	s.stopping = stopping
+
+	base := context.Background()
+	if s.server.BaseContext != nil {
+		base = s.server.BaseContext(s.listener)
+	}
+	base, cancelHandlers := context.WithCancel(base)
+	defer cancelHandlers()
+
+	s.handler = s.server.Handler
+	if s.handler == nil {
+		s.handler = http.DefaultServeMux
+	}
+	s.server.BaseContext = func(net.Listener) context.Context { return base }
+	s.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handle(w, r, nil) })
+	private := privateServer(s.server, s.handle)
+
+	var serving sync.WaitGroup
+	var failure error
+	serving.Go(func() {
+		defer stop()
+		failure = s.accept()
+	})
+	if s.streams != nil {
+		serving.Go(func() { _ = private.Serve(s.streams) }) // ends with Shutdown, or with the mesh
+	}
+
+	select {
+	case <-stopping.Done():
+	case <-s.sup.Done():
+		stop()
 	}
 	if ctx.Err() == nil {
-		delay = 0 // one of the two has already stopped
+		s.delay = 0 // the server or the supervisor has already stopped
 	}
 
-	err = shutDown(outlive, sup, server, delay)
-	if failure := <-served; !errors.Is(failure, http.ErrServerClosed) {
-		err = errors.Join(fmt.Errorf("web: %w", failure), err)
+	limit, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.delay+stopTime)
+	defer cancel()
+	drainErr := s.finish(limit, private)
+	late, unfinished := limit.Err() != nil, s.handlers.Load()
+
+	cancelHandlers()
+	_, _ = s.server.Close(), private.Close() // they fail only because their listeners are closed
+	serving.Wait()
+	if s.router != nil {
+		s.router.pool.CloseIdleConnections()
+	}
+	return errors.Join(failure, s.leave(drainErr, late, unfinished))
+}
+
+// accept runs the program's server.
+func (s *service) accept() error {
+	var err error
+	if s.server.TLSConfig != nil {
+		err = s.server.ServeTLS(s.listener, "", "")
+	} else {
+		err = s.server.Serve(s.listener)
+	}
+
+	closedByStop := errors.Is(err, net.ErrClosed) && s.stopping.Err() != nil
+	if closedByStop || errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return fmt.Errorf("web: %w", err)
+}
+
+// handle gets every request of both servers. via are the instances that have forwarded it.
+func (s *service) handle(w http.ResponseWriter, r *http.Request, via []string) {
+	s.handlers.Add(1)
+	defer s.handlers.Add(-1)
+
+	// A balancer of connections, such as a Kubernetes service, moves only new ones. Server.SetKeepAlivesEnabled
+	// won't do: it closes idle connections immediately, which fails the requests that are on their way.
+	if s.stopping.Err() != nil && r.Header.Get("Upgrade") == "" {
+		w.Header().Set("Connection", "close")
+	}
+
+	var k key
+	if s.router != nil {
+		k = s.router.keyOf(r)
+	}
+	if k.name != "" && !s.router.route(w, r, k, via) {
+		return
+	}
+
+	r = withMoved(r, s, k, via)
+	defer func() {
+		if r.MultipartForm != nil {
+			_ = r.MultipartForm.RemoveAll() // as the server does, but it doesn't know this copy of the request
+		}
+	}()
+	s.handler.ServeHTTP(w, r)
+}
+
+// finish does steps 1 to 3 within ctx, and returns the error of Drain. The program's server doesn't wait for
+// Drain, so a slow responder or singleton takes no time away from the last HTTP requests.
+func (s *service) finish(ctx context.Context, private *http.Server) error {
+	var draining sync.WaitGroup
+	draining.Go(func() {
+		_ = s.sup.Drain(ctx)    // the second call reports what has failed
+		time.Sleep(arrivalTime) // a peer may have chosen this node just before it confirmed
+	})
+
+	time.Sleep(s.delay)
+	_ = s.listener.Close()
+	time.Sleep(arrivalTime)
+	_ = s.server.Shutdown(ctx) // the caller checks ctx
+	draining.Wait()
+
+	for s.handlers.Load() > 0 && ctx.Err() == nil {
+		time.Sleep(10 * time.Millisecond)
+	}
+	_ = private.Shutdown(ctx)
+
+	// This call waits for the responders that have started since the first.
+	err := s.sup.Drain(ctx)
+	if errors.Is(err, cluster.ErrStopped) || errors.Is(err, errors.ErrUnsupported) {
+		return nil // there is nobody to tell
 	}
 	return err
 }
 
-// closeWhenDone ends each connection after its next response, once ctx is done. A balancer of connections, such as
-// a Kubernetes service, moves only new ones. Server.SetKeepAlivesEnabled won't do: it closes idle connections
-// immediately, which fails the requests that are on their way.
-func closeWhenDone(ctx context.Context, next http.Handler) http.Handler {
-	if next == nil {
-		next = http.DefaultServeMux
+// leave does step 4. After the limit, the errors of Drain and Wait only repeat that some handler or responder
+// hasn't returned, so a warning replaces them. Errors about singletons stay, because a second copy may run.
+func (s *service) leave(drainErr error, late bool, unfinished int64) error {
+	if late {
+		ratelog.Of(s.sup).Warn("stopping without the handlers or responders that haven't returned; "+
+			"end WebSockets and event streams with web.Moved",
+			"waited", s.delay+stopTime, "http_handlers", unfinished, "drain_error", drainErr)
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if ctx.Err() != nil && r.Header.Get("Upgrade") == "" {
-			w.Header().Set("Connection", "close")
-		}
-		next.ServeHTTP(w, r)
-	})
+	singletonFailed := errors.Is(drainErr, cluster.ErrLost) || s.runsSingleton()
+
+	s.sup.Stop()
+	err := errors.Join(drainErr, s.sup.Wait())
+	if late && !singletonFailed {
+		return nil
+	}
+	return err
 }
 
-// shutDown does steps 1 to 3.
-func shutDown(ctx context.Context, sup *cluster.Supervisor, server *http.Server, delay time.Duration) error {
-	noticed := time.After(delay) // /readyz fails as soon as Drain begins
-	draining, cancel := context.WithTimeout(ctx, stopTime)
-	defer cancel()
-	drainErr := sup.Drain(draining)
-	if errors.Is(drainErr, cluster.ErrStopped) || errors.Is(drainErr, errors.ErrUnsupported) {
-		drainErr = nil // there is nobody to tell
+func (s *service) runsSingleton() bool {
+	self := s.sup.Members().Self().Node
+	for _, singleton := range s.sup.Status().Singletons {
+		if slices.Contains(singleton.RunsOn, self) {
+			return true
+		}
 	}
-	<-noticed
-
-	finishing, cancel := context.WithTimeout(ctx, stopTime)
-	defer cancel()
-	if err := server.Shutdown(finishing); err != nil {
-		return errors.Join(drainErr, fmt.Errorf("web: waiting for the last requests: %w", err), server.Close())
-	}
-	return drainErr
+	return false
 }

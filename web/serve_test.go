@@ -60,7 +60,7 @@ func (s *service) serve(ctx context.Context, delay time.Duration) {
 	s.Helper()
 	addr := make(chan net.Addr, 1)
 	s.server.BaseContext = func(l net.Listener) context.Context { addr <- l.Addr(); return context.Background() }
-	go func() { s.result <- web.Serve(ctx, s.sup, s.server, delay) }()
+	go func() { s.result <- web.Serve(ctx, s.sup, s.server, web.Options{Delay: delay}) }()
 	s.url += (<-addr).String()
 	s.must(s.peer.WaitMembers(s.Context(), 2))
 	s.must(s.sup.WaitReady(s.Context()))
@@ -158,7 +158,7 @@ func TestServeWithAPortInUse(t *testing.T) {
 	s := newService(t)
 	s.server.Addr = other.Listener.Addr().String()
 
-	if _, ok := errors.AsType[*net.OpError](web.Serve(t.Context(), s.sup, s.server, time.Hour)); !ok {
+	if _, ok := errors.AsType[*net.OpError](web.Serve(t.Context(), s.sup, s.server, web.Options{Delay: time.Hour})); !ok {
 		t.Error("want the error of Listen")
 	}
 	if err := s.sup.Start(t.Context()); err == nil {

@@ -1,5 +1,11 @@
-// Package web serves a cluster's status as a web page and as JSON. Mount its handler next
-// to pprof:
+// Package web makes an HTTP service a node of a cluster.
+//
+// [Serve] runs the node with its HTTP server, and stops both in the right order. A [Route] sends requests to
+// the node that owns their key. [Moved] tells WebSockets and event streams when to end.
+//
+// # The status page
+//
+// [Handler] serves the cluster's status as a web page and as JSON. Mount it next to pprof:
 //
 //	http.Handle("/debug/cluster/", web.Handler(sup))
 //
@@ -15,8 +21,6 @@
 //
 // There is one exception. A node that is not ready because it has too few links still answers 200 if it is
 // linked with all ready members. It can then pass each request to the key's owner.
-//
-// [Serve] runs a node with its HTTP server, and stops them in the order that fails no request.
 //
 // Anyone who can read the page learns the addresses and metadata of all nodes, so don't
 // expose it to the internet.

@@ -54,5 +54,5 @@ func run(addr string, hosts []string) error {
 	// Serve starts the node, so it gets keys only now that it can answer. After the signal, its keys move to
 	// other nodes, and the last requests finish, before it leaves.
 	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second}
-	return web.Serve(ctx, sup, server, balancerDelay)
+	return web.Serve(ctx, sup, server, web.Options{Delay: balancerDelay})
 }

@@ -70,7 +70,7 @@ func run(ctx context.Context, topologies []cluster.Topology) error {
 	mux := http.NewServeMux()
 	mux.Handle("/debug/cluster/", web.Handler(sup))
 	server := &http.Server{Addr: addr, Handler: mux, ReadHeaderTimeout: 10 * time.Second}
-	return web.Serve(ctx, sup, server, balancerDelay)
+	return web.Serve(ctx, sup, server, web.Options{Delay: balancerDelay})
 }
 
 func greet(ctx context.Context, m *mesh.Mesh, events <-chan cluster.Event) {

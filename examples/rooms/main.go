@@ -76,7 +76,7 @@ func run(addr string, delay time.Duration) error {
 	}()
 
 	server := &http.Server{Addr: addr, Handler: g.handler(), ReadHeaderTimeout: 5 * time.Second}
-	if err := web.Serve(serving, sup, server, delay); err != nil {
+	if err := web.Serve(serving, sup, server, web.Options{Delay: delay}); err != nil {
 		return err
 	}
 	return <-moved

@@ -19,6 +19,8 @@
 // Inside [testing/synctest.Test], time is virtual, so tests can keep the default timeouts.
 // Outside, everything works the same in real time.
 //
+// [Node.Serve] runs an HTTP server with its routes on each node, without a port.
+//
 // [Start] suits most tests. If your code calls cluster.Start itself, or you need host names or
 // load balancers, use [NewNetwork] and give your code the result of [Host.Config].
 //
@@ -29,6 +31,7 @@ package meshtest
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -38,6 +41,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
 )
 
 const (
@@ -70,6 +74,7 @@ type Cluster struct {
 	t       testing.TB
 	options Options
 	ips     []string
+	outside *Host // where HTTP clients run
 
 	mu    sync.Mutex
 	nodes []*Node
@@ -86,6 +91,14 @@ type Node struct {
 
 	cancel  context.CancelFunc
 	stopped <-chan struct{}
+	started bool // Setup has returned
+	outside *Host
+
+	// These are set only if Setup has called Serve.
+	server     *http.Server
+	webOptions web.Options
+	served     chan struct{}
+	serveErr   error // set before served is closed
 }
 
 // Start starts n nodes, and returns once all are linked with each other. They stop when the
@@ -93,6 +106,7 @@ type Node struct {
 func Start(t testing.TB, n int, options Options) *Cluster {
 	t.Helper()
 	c := &Cluster{Network: NewNetwork(t), t: t, options: options, nodes: make([]*Node, n)}
+	c.outside = c.Network.Boot("192.0.2.1")
 	for i := 1; i <= n; i++ {
 		c.ips = append(c.ips, fmt.Sprintf("10.0.%d.%d", i/256, i%256))
 	}
@@ -122,7 +136,7 @@ func (c *Cluster) start(i int) *Node {
 	})
 
 	ctx, cancel := context.WithCancel(c.t.Context())
-	node := &Node{Supervisor: supervisor, Index: i, Host: host, cancel: cancel, stopped: ctx.Done()}
+	node := &Node{Supervisor: supervisor, Index: i, Host: host, cancel: cancel, stopped: ctx.Done(), outside: c.outside}
 	c.mu.Lock()
 	c.nodes[i] = node
 	c.mu.Unlock()
@@ -130,7 +144,19 @@ func (c *Cluster) start(i int) *Node {
 	if c.options.Setup != nil {
 		c.options.Setup(ctx, node)
 	}
-	_ = supervisor.Start(ctx) // fails only if Setup has started or stopped the node
+	node.started = true
+
+	if node.server == nil {
+		_ = supervisor.Start(ctx) // fails only if Setup has started or stopped the node
+		return node
+	}
+	node.served = make(chan struct{})
+	go node.serve(ctx)
+	c.t.Cleanup(func() {
+		supervisor.Stop()
+		_ = node.server.Close() // nobody waits for the last requests
+		<-node.served
+	})
 	return node
 }
 
@@ -186,6 +212,10 @@ func (c *Cluster) Delay(oneWay time.Duration) { c.Network.Delay(oneWay) }
 func (c *Cluster) Stop(i int) error {
 	node := c.Node(i)
 	node.Stop()
+	if node.served != nil {
+		<-node.served
+		return node.serveErr
+	}
 	return node.Wait()
 }
 
@@ -195,6 +225,7 @@ func (c *Cluster) Crash(i int) {
 	node := c.Node(i)
 	node.Host.Crash()
 	node.Stop()
+	node.Supervisor.Stop() // without draining
 }
 
 // PowerOff is like Crash, but the node just falls silent. Its peers notice after DownAfter.
@@ -202,6 +233,7 @@ func (c *Cluster) PowerOff(i int) {
 	node := c.Node(i)
 	node.Host.PowerOff()
 	node.Stop()
+	node.Supervisor.Stop()
 }
 
 // Restart starts node i again at the same address, after stopping it if it still runs. It

@@ -79,7 +79,7 @@ func runNode(ctx context.Context, c nodeConfig) error {
 	offered := make(chan error, 1)
 	go func() { offered <- sup.RunSingleton(ctx, cluster.Singleton{Name: "job", MinMembers: 2, Run: job}) }()
 
-	err = web.Serve(ctx, sup, &http.Server{Addr: c.HTTP, Handler: mux, ReadHeaderTimeout: patience}, 0)
+	err = web.Serve(ctx, sup, &http.Server{Addr: c.HTTP, Handler: mux, ReadHeaderTimeout: patience}, web.Options{})
 	return errors.Join(err, <-offered)
 }
 

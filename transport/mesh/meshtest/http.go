@@ -1,0 +1,55 @@
+package meshtest
+
+import (
+	"context"
+	"net"
+	"net/http"
+
+	"github.com/libcluster-go/cluster/web"
+)
+
+// Serve makes the node run [web.Serve] on the network in memory, whatever the server's Addr is. Call it in
+// Options.Setup, and send requests with [Node.Client]:
+//
+//	c := meshtest.Start(t, 3, meshtest.Options{Setup: func(_ context.Context, n *meshtest.Node) {
+//		n.Serve(&http.Server{Handler: newApp(n.Supervisor)}, web.Options{Routes: routes})
+//	}})
+//	response, err := c.Node(0).Client().Get("http://example.com/rooms/lobby/")
+//
+// [Cluster.Stop] and [Cluster.Restart] then stop the node as a signal would, and Stop returns the result of
+// web.Serve. Leave options.Listener nil.
+func (n *Node) Serve(server *http.Server, options web.Options) {
+	t := n.Host.network.t
+	t.Helper()
+	if n.started || n.server != nil || options.Listener != nil {
+		t.Fatalf("meshtest: node %d: call Serve once, in Options.Setup, and without a Listener", n.Index)
+	}
+
+	var err error
+	if options.Listener, err = n.Host.host.Listen(t.Context(), n.httpAddr()); err != nil {
+		t.Fatalf("meshtest: node %d: %v", n.Index, err)
+	}
+	n.server, n.webOptions = server, options
+}
+
+func (n *Node) httpAddr() string { return net.JoinHostPort(n.Host.IP(), "80") }
+
+// serve runs the server until ctx is done.
+func (n *Node) serve(ctx context.Context) {
+	defer close(n.served)
+	defer n.cancel()
+	n.serveErr = web.Serve(ctx, n.Supervisor, n.server, n.webOptions)
+	if n.serveErr != nil && ctx.Err() == nil {
+		n.Host.network.t.Errorf("meshtest: node %d: %v", n.Index, n.serveErr)
+	}
+}
+
+// Client returns a new client whose requests all enter the cluster at this node, whatever host their URL
+// names; see [Node.Serve]. It keeps working after a restart, and no cut or partition affects it.
+func (n *Node) Client() *http.Client {
+	pool := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return n.outside.host.Dial(ctx, n.httpAddr())
+	}}
+	n.Host.network.t.Cleanup(pool.CloseIdleConnections)
+	return &http.Client{Transport: pool}
+}

@@ -1,0 +1,166 @@
+package web
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// A forwarded request is HTTP/1.1 on a stream of the mesh. The node that forwards it adds a last value to
+// envelopeHeader, with whatever the hop would lose. On the other node, a private server takes that value off
+// and restores the request. The program's own server never looks at the header, so a client gains nothing
+// by sending it.
+
+const (
+	serviceName    = "$http"
+	envelopeHeader = "Cluster-Forwarded"
+)
+
+// forward sends a request to another node, and answers it. After an error, it has done neither.
+func (rt *router) forward(w http.ResponseWriter, r *http.Request, to target, via []string) (unsent error) {
+	var connected bool
+	ctx := httptrace.WithClientTrace(context.WithValue(r.Context(), targetKey{}, to), &httptrace.ClientTrace{
+		GetConn: func(string) { connected = false }, // it is called again only if nothing was written
+		GotConn: func(httptrace.GotConnInfo) { connected = true },
+	})
+	body := &requestBody{from: r.Body}
+	body.ended.Store(r.ContentLength == 0)
+	out := r.WithContext(ctx)
+	out.Body = body
+
+	proxy := httputil.ReverseProxy{
+		Transport: rt.pool,
+		ErrorLog:  rt.errorLog,
+		Rewrite: func(p *httputil.ProxyRequest) {
+			p.Out.URL.Scheme, p.Out.URL.Host = "http", to.Instance // the pool's key
+			seal(p.Out, r, append(slices.Clip(via), rt.sup.Members().Self().Instance))
+			preventReplay(p.Out)
+		},
+		ModifyResponse: func(response *http.Response) error {
+			if response.Header["Content-Type"] == nil {
+				w.Header()["Content-Type"] = nil // or this server would guess one
+			}
+			if !body.ended.Load() && r.ProtoMajor == 1 {
+				// The owner answers early. This server must leave the rest of the body to the pool, which
+				// may still be reading it when the client's next request is due.
+				_ = http.NewResponseController(w).EnableFullDuplex() // never fails with HTTP/1
+				w.Header().Set("Connection", "close")
+			}
+			return nil
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			if connected {
+				rt.fail(w, r, http.StatusBadGateway, err)
+			} else {
+				unsent = err
+			}
+		},
+	}
+	proxy.ServeHTTP(w, out)
+	return unsent
+}
+
+// A requestBody stays open after a failed dial, for the next try. It also repeats io.EOF, because the server
+// closes the original when the response begins, and the pool would take that error for a broken upload.
+type requestBody struct {
+	from  io.Reader
+	ended atomic.Bool
+}
+
+func (b *requestBody) Read(p []byte) (int, error) {
+	if b.ended.Load() {
+		return 0, io.EOF
+	}
+	n, err := b.from.Read(p)
+	b.ended.Store(err == io.EOF)
+	return n, err
+}
+
+func (*requestBody) Close() error { return nil }
+
+// preventReplay keeps a Transport from sending a request again when its connection breaks. It does that with
+// requests that look idempotent and have no body, so they get an empty one.
+func preventReplay(r *http.Request) {
+	idempotent := slices.Contains([]string{"GET", "HEAD", "OPTIONS", "TRACE"}, r.Method) ||
+		r.Header["Idempotency-Key"] != nil || r.Header["X-Idempotency-Key"] != nil
+	if idempotent && r.Body == nil {
+		r.Body = io.NopCloser(http.NoBody)
+		r.TransferEncoding = []string{"identity"} // not chunked, so the handler sees no body
+	}
+}
+
+// seal gives out everything of the client's request that a ReverseProxy drops.
+func seal(out, in *http.Request, via []string) {
+	out.URL.RawQuery, out.Trailer = in.URL.RawQuery, in.Trailer
+	for name, values := range in.Header {
+		if name != "Connection" { // "close" would cost a new stream for each request
+			out.Header[name] = values
+		}
+	}
+
+	envelope := url.Values{"via": via, "remote": {in.RemoteAddr}, "host": {in.Host}, "connection": in.Header["Connection"]}
+	if in.TLS != nil {
+		envelope.Set("tls", in.TLS.ServerName)
+	}
+	out.Header[envelopeHeader] = append(slices.Clip(in.Header[envelopeHeader]), envelope.Encode())
+}
+
+// unseal restores the client's request, and returns the instances that have forwarded it.
+func unseal(r *http.Request) (via []string, ok bool) {
+	values := r.Header[envelopeHeader]
+	if len(values) == 0 {
+		return nil, false
+	}
+	envelope, err := url.ParseQuery(values[len(values)-1])
+	if err != nil {
+		return nil, false
+	}
+
+	r.RemoteAddr, r.Host = envelope.Get("remote"), envelope.Get("host")
+	if envelope.Has("tls") {
+		r.TLS = &tls.ConnectionState{HandshakeComplete: true, ServerName: envelope.Get("tls")}
+	}
+	setHeader(r.Header, "Connection", envelope["connection"])
+	setHeader(r.Header, envelopeHeader, values[:len(values)-1])
+	return envelope["via"], true
+}
+
+func setHeader(h http.Header, name string, values []string) {
+	h[name] = values
+	if len(values) == 0 {
+		delete(h, name)
+	}
+}
+
+// privateServer returns the server for forwarded requests. The program's own won't do: its hooks expect TCP,
+// its IdleTimeout would close streams on which a request is on its way, and serving a second listener can
+// switch off its HTTP/2.
+func privateServer(like *http.Server, handle func(http.ResponseWriter, *http.Request, []string)) *http.Server {
+	return &http.Server{
+		BaseContext:    like.BaseContext,
+		ErrorLog:       like.ErrorLog,
+		WriteTimeout:   like.WriteTimeout,
+		MaxHeaderBytes: 4*cmp.Or(like.MaxHeaderBytes, http.DefaultMaxHeaderBytes) + 4096, // with the envelope
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			via, ok := unseal(r)
+			if !ok {
+				http.Error(w, "the header "+envelopeHeader+" is missing or broken", http.StatusBadRequest)
+				return
+			}
+
+			// The field ReadTimeout would count from the dial, and a stream may wait long for its first request.
+			if like.ReadTimeout > 0 && r.ContentLength != 0 {
+				_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(like.ReadTimeout))
+			}
+			handle(w, r, via)
+		}),
+	}
+}

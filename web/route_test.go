@@ -1,0 +1,560 @@
+package web_test
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func rooms() []web.Route {
+	return []web.Route{{Pattern: "/rooms/{id}/", Key: func(r *http.Request) string { return r.PathValue("id") }}}
+}
+
+// A site is three nodes that serve one handler. Each response names its node in the header Node.
+type site struct {
+	*testing.T
+	*meshtest.Cluster
+
+	runs atomic.Int64 // of the handler
+	log  syncBuffer
+}
+
+type syncBuffer struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (b *syncBuffer) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.b.Write(p)
+}
+
+func (b *syncBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.b.String()
+}
+
+// newSite serves the route of rooms, unless change sets others.
+func newSite(t *testing.T, handler http.HandlerFunc, change ...func(*meshtest.Node, *http.Server, *web.Options)) *site {
+	t.Helper()
+	s := &site{T: t}
+	logger := slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	s.Cluster = meshtest.Start(t, 3, meshtest.Options{Mesh: mesh.Config{Logger: logger}, Setup: func(_ context.Context, n *meshtest.Node) {
+		server := &http.Server{ErrorLog: log.New(io.Discard, "", 0)}
+		server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			s.runs.Add(1)
+			w.Header().Set("Node", fmt.Sprint(n.Index))
+			handler(w, r)
+		})
+		options := web.Options{Routes: rooms()}
+		for _, f := range change {
+			f(n, server, &options)
+		}
+		n.Serve(server, options)
+	}})
+	return s
+}
+
+func nothing(http.ResponseWriter, *http.Request) {}
+
+// room returns the URL of a room that node i owns.
+func (s *site) room(i int) string {
+	for id := 0; ; id++ {
+		if owner, _ := s.Node(i).Owner(fmt.Sprint(id)); owner.Self {
+			return fmt.Sprintf("http://example.com/rooms/%d/", id)
+		}
+	}
+}
+
+type answer struct {
+	code       int // 0 after an error
+	node, body string
+	took       time.Duration
+}
+
+func request(method, url string, body io.Reader) *http.Request {
+	r, _ := http.NewRequest(method, url, body)
+	return r
+}
+
+func send(client *http.Client, r *http.Request) answer {
+	began := time.Now()
+	response, err := client.Do(r)
+	if err != nil {
+		return answer{body: err.Error()}
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return answer{body: err.Error(), took: time.Since(began)}
+	}
+	return answer{response.StatusCode, response.Header.Get("Node"), string(body), time.Since(began)}
+}
+
+func (s *site) get(entry int, url string) answer {
+	return send(s.Node(entry).Client(), request("GET", url, nil))
+}
+
+func (s *site) getLater(entry int, url string) <-chan answer {
+	result := make(chan answer, 1)
+	go func() { result <- s.get(entry, url) }()
+	synctest.Wait()
+	return result
+}
+
+func (s *site) expect(got answer, code int, node string) {
+	s.Helper()
+	if got.code != code || got.node != node {
+		s.Errorf("got %+v; want %d from node %q", got, code, node)
+	}
+}
+
+func (s *site) stop(i int) {
+	s.Helper()
+	if err := s.Stop(i); err != nil {
+		s.Errorf("Serve: %v", err)
+	}
+}
+
+func TestRoutesSelectRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Pattern, r.PostFormValue("text")) },
+			func(_ *meshtest.Node, _ *http.Server, o *web.Options) {
+				o.Routes = append(o.Routes, web.Route{Pattern: "POST /say", Key: func(r *http.Request) string { return r.FormValue("id") }})
+			})
+		room := s.room(1)
+		id := strings.Split(room, "/")[4]
+
+		for entry := range 3 {
+			here := fmt.Sprint(entry)
+			s.expect(s.get(entry, room), 200, "1")
+			s.expect(s.get(entry, "http://example.com/other"), 200, here)
+			s.expect(s.get(entry, strings.TrimSuffix(room, "/")), 200, here)
+			s.expect(s.get(entry, "http://example.com/say?id="+id), 200, here)
+
+			for query, node := range map[string]string{"id=" + id: "1", "id=": here} {
+				r := request("POST", "http://example.com/say?"+query, strings.NewReader("text=hello"))
+				r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+				got := send(s.Node(entry).Client(), r)
+				if s.expect(got, 200, node); got.body != "hello" {
+					t.Errorf("the handler saw %q; want the form, and no pattern", got.body)
+				}
+			}
+		}
+	})
+}
+
+// The client's bytes look the same to the handler, whether or not they are forwarded.
+func TestHandlerSeesTheClientsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			dump, _ := httputil.DumpRequest(r, true)
+			ip, _, _ := net.SplitHostPort(r.RemoteAddr)
+			fmt.Fprint(w, string(dump), r.URL, r.Trailer, r.ContentLength, ip, r.TLS)
+		})
+
+		for name, change := range map[string]func(*http.Request){
+			"plain":      func(*http.Request) {},
+			"odd URL":    func(r *http.Request) { r.URL, _ = r.URL.Parse("a%2Fb?x=1;y=%zz") },
+			"no agent":   func(r *http.Request) { r.Header.Set("User-Agent", "") },
+			"closing":    func(r *http.Request) { r.Close = true },
+			"empty POST": func(r *http.Request) { r.Method = "POST" },
+			"behind a proxy": func(r *http.Request) {
+				r.Header = http.Header{"X-Forwarded-For": {"a", "b"}, "X-Forwarded-Proto": {"https"}, "Forwarded": {"for=a"}}
+			},
+			"names a header in Connection": func(r *http.Request) {
+				r.Header = http.Header{"Connection": {"User, Cluster-Forwarded"}, "User": {"guest"}}
+			},
+			"claims to be forwarded": func(r *http.Request) {
+				r.Header.Set("Cluster-Forwarded", "remote=10.9.9.9%3A1&tls=a&host=b"+strings.Repeat("&via=c", 20))
+			},
+			"trailer": func(r *http.Request) {
+				r.Method, r.Body, r.Trailer = "PUT", io.NopCloser(strings.NewReader("data")), http.Header{"Sum": {"1"}}
+			},
+		} {
+			var got [2]answer
+			for entry := range got {
+				r := request("GET", s.room(1), nil)
+				change(r)
+				got[entry] = send(s.Node(entry).Client(), r)
+				s.expect(got[entry], 200, "1")
+			}
+			if got[0].body != got[1].body || !strings.HasSuffix(got[0].body, "192.0.2.1<nil>") {
+				t.Errorf("%s: forwarded:\n%s\ndirect:\n%s", name, got[0].body, got[1].body)
+			}
+		}
+	})
+}
+
+func TestResponseIsNotChanged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			w.Header()["Content-Type"] = nil
+			if r.URL.RawQuery == "" {
+				fmt.Fprint(w, "<html>")
+				return
+			}
+			w.Header().Set("Content-Encoding", "gzip")
+			z := gzip.NewWriter(w)
+			fmt.Fprint(z, "<html>")
+			z.Close()
+		})
+		for _, query := range []string{"", "?gzip"} {
+			response, err := s.Node(0).Client().Get(s.room(1) + query)
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, _ := io.ReadAll(response.Body)
+			response.Body.Close()
+			if string(body) != "<html>" || response.Header["Content-Type"] != nil {
+				t.Errorf("got %q with %v; want <html> without a type", body, response.Header)
+			}
+		}
+	})
+}
+
+func TestRouteKeepsTLSAndHTTP2(t *testing.T) {
+	certified := httptest.NewTLSServer(nil)
+	certified.Close()
+	certificates := certified.TLS.Certificates
+
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.TLS.ServerName) },
+			func(n *meshtest.Node, server *http.Server, _ *web.Options) {
+				server.TLSConfig = &tls.Config{Certificates: certificates}
+				if n.Index == 2 {
+					server.TLSConfig.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+						return &tls.Config{Certificates: certificates, ClientAuth: tls.RequireAnyClientCert}, nil
+					}
+				}
+			})
+		client := func(entry int) *http.Client {
+			c := s.Node(entry).Client()
+			pool := c.Transport.(*http.Transport)
+			pool.ForceAttemptHTTP2, pool.TLSClientConfig = true, &tls.Config{InsecureSkipVerify: true, Certificates: certificates}
+			return c
+		}
+		room := strings.Replace(s.room(1), "http", "https", 1)
+
+		response, err := client(0).Get(room)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		if name, _ := io.ReadAll(response.Body); string(name) != "example.com" || response.ProtoMajor != 2 {
+			t.Errorf("got the name %q over %s; want example.com over HTTP/2", name, response.Proto)
+		}
+		s.expect(send(client(2), request("GET", room, nil)), 503, "") // the handler would miss the certificate
+	})
+}
+
+func TestBodiesStreamInBothDirections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			control := http.NewResponseController(w)
+			control.EnableFullDuplex()
+			for lines := bufio.NewScanner(r.Body); lines.Scan(); control.Flush() {
+				fmt.Fprintln(w, lines.Text())
+			}
+		})
+		body, upload := io.Pipe()
+		defer upload.Close()
+		go fmt.Fprintln(upload, 0)
+		response, err := s.Node(0).Client().Post(s.room(1), "", body)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+
+		for i := range 3 {
+			var got int
+			if _, err := fmt.Fscanln(response.Body, &got); err != nil || got != i {
+				t.Fatalf("got line %d, %v; want %d", got, err, i)
+			}
+			fmt.Fprintln(upload, i+1)
+		}
+	})
+}
+
+func TestHandlerThatPanicsRunsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+			if r.URL.RawQuery == "panic" {
+				panic("a bug")
+			}
+			time.Sleep(time.Second)
+		})
+		for range 20 { // these leave idle streams
+			s.getLater(0, s.room(1))
+		}
+		time.Sleep(2 * time.Second)
+
+		post := request("POST", s.room(1)+"?panic", nil)
+		post.Header.Set("Idempotency-Key", "1")
+		for _, r := range []*http.Request{request("GET", s.room(1)+"?panic", nil), post} {
+			s.runs.Store(0)
+			s.expect(send(s.Node(0).Client(), r), 502, "")
+			if n := s.runs.Load(); n != 1 {
+				t.Errorf("%s ran %d times; want once", r.Method, n)
+			}
+		}
+	})
+}
+
+func TestOwnerFails(t *testing.T) {
+	for name, tt := range map[string]struct {
+		fault func(*meshtest.Cluster, int)
+		limit time.Duration
+	}{
+		"crash":     {(*meshtest.Cluster).Crash, 3 * time.Second},
+		"power off": {(*meshtest.Cluster).PowerOff, 15 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+					if r.Method == "GET" {
+						<-r.Context().Done()
+					}
+					io.Copy(w, r.Body)
+				})
+				room := s.room(1)
+				sent := s.getLater(0, room)
+				tt.fault(s.Cluster, 1)
+				time.Sleep(tt.limit / 2)
+
+				unsent := send(s.Node(0).Client(), request("POST", room, strings.NewReader("body")))
+				if unsent.code != 200 || unsent.body != "body" || unsent.took > tt.limit/2 {
+					t.Errorf("the request after the fault: %+v; want its body from the next owner within %s", unsent, tt.limit/2)
+				}
+				if got := <-sent; got.code != 502 || got.took > tt.limit {
+					t.Errorf("the request before the fault: %+v; want 502 within %s", got, tt.limit)
+				}
+			})
+		})
+	}
+}
+
+func TestRequestSurvivesAShortOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(http.ResponseWriter, *http.Request) { time.Sleep(time.Minute) })
+		result := s.getLater(0, s.room(1))
+		s.Cut(0, 1)
+		time.Sleep(5 * time.Second)
+		s.Heal()
+		s.expect(<-result, 200, "1")
+	})
+}
+
+func TestNoOwnerInReach(t *testing.T) {
+	for name, tt := range map[string]struct {
+		change func(*meshtest.Node, *http.Server, *web.Options)
+		cut    bool
+		cause  string
+	}{
+		"a cut link":          {func(*meshtest.Node, *http.Server, *web.Options) {}, true, "no link with the owner"},
+		"nobody has the role": {func(_ *meshtest.Node, _ *http.Server, o *web.Options) { o.Routes[0].Role = "store" }, false, "store"},
+		"the owner has no routes": {func(n *meshtest.Node, _ *http.Server, o *web.Options) {
+			if n.Index == 1 {
+				o.Routes = nil
+			}
+		}, false, "$http"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, nothing, tt.change)
+				if tt.cut {
+					s.Cut(0, 1)
+				}
+				for range 2 {
+					if got := s.get(0, s.room(1)); got.code != 503 || got.took != 15*time.Second || s.runs.Load() > 0 {
+						t.Errorf("got %+v after %d runs; want 503 after 15s and no run", got, s.runs.Load())
+					}
+				}
+				synctest.Wait()
+				if logged := s.log.String(); strings.Count(logged, "can't forward") != 1 || !strings.Contains(logged, tt.cause) {
+					t.Errorf("want one warning with %q:\n%s", tt.cause, logged)
+				}
+			})
+		})
+	}
+}
+
+func TestNodesThatDisagreePassARequestOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var keys [3]atomic.Value // what each node takes for the key
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) },
+			func(n *meshtest.Node, _ *http.Server, o *web.Options) {
+				o.Routes[0].Key = func(*http.Request) string { return keys[n.Index].Load().(string) }
+			})
+		post := func(owners ...int) answer {
+			for i, owner := range owners {
+				keys[i].Store(strings.Split(s.room(owner), "/")[4])
+			}
+			return send(s.Node(0).Client(), request("POST", s.room(0), strings.NewReader("body")))
+		}
+
+		if got := post(1, 2, 2); got.node != "2" || got.body != "body" || got.took == 0 {
+			t.Errorf("got %+v; want the body from node 2, after a pause", got)
+		}
+		if got := post(1, 2, 0); got.code != 503 || got.took > 5*time.Second || s.runs.Load() != 1 {
+			t.Errorf("in a circle: got %+v; want 503 within 5s, and no run", got)
+		}
+	})
+}
+
+func TestRouteWithARole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 2, meshtest.Options{
+			Supervisor: []cluster.Option{cluster.WithRoles("store")},
+			Setup: func(_ context.Context, n *meshtest.Node) {
+				routes := rooms()
+				routes[0].Role = "store"
+				n.Serve(&http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					fmt.Fprint(w, n.Mesh().Self())
+				})}, web.Options{Routes: routes})
+			},
+		})
+		owner, _ := c.Node(0).Members().WithRole("store").Owner("a")
+		for _, n := range c.Running() {
+			if got := send(n.Client(), request("GET", "http://example.com/rooms/a/", nil)); got.body != string(owner.Node) {
+				t.Errorf("got %+v; want %s", got, owner.Node)
+			}
+		}
+	})
+}
+
+func TestForwardedRequestsHaveTheServersSettings(t *testing.T) {
+	type name struct{}
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			if _, err := io.Copy(io.Discard, r.Body); err != nil {
+				w.WriteHeader(http.StatusRequestTimeout)
+			}
+			pause, _ := time.ParseDuration(r.URL.RawQuery)
+			time.Sleep(pause)
+			fmt.Fprint(w, r.Context().Value(name{}), r.Context().Err())
+		}, func(n *meshtest.Node, server *http.Server, _ *web.Options) {
+			server.BaseContext = func(net.Listener) context.Context { return context.WithValue(context.Background(), name{}, "base") }
+			if n.Index == 1 {
+				server.ReadTimeout, server.WriteTimeout = time.Second, 5*time.Second
+			}
+		})
+
+		if got := s.get(0, s.room(1)+"?3s"); got.body != "base<nil>" {
+			t.Errorf("got %+v; want the base context, not cancelled", got)
+		}
+		s.expect(s.get(0, s.room(1)+"?6s"), 502, "")
+
+		body, upload := io.Pipe()
+		go func() {
+			fmt.Fprint(upload, "slow")
+			time.Sleep(2 * time.Second)
+			upload.Close()
+		}()
+		s.expect(send(s.Node(0).Client(), request("POST", s.room(1), body)), 408, "1")
+		time.Sleep(2 * time.Second)
+	})
+}
+
+func TestRollingRestartFailsNoRoutedRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+			pause, _ := time.ParseDuration(r.URL.RawQuery)
+			time.Sleep(pause)
+		})
+		s.Delay(5 * time.Millisecond)
+
+		ctx, stop := context.WithCancel(t.Context())
+		var clients sync.WaitGroup
+		var sent atomic.Int64
+		for i := range 12 {
+			client, url := s.Node(0).Client(), fmt.Sprintf("http://example.com/rooms/%d/?%s", i, []string{"10ms", "2s"}[i%2])
+			clients.Go(func() {
+				for ; ctx.Err() == nil; sent.Add(1) {
+					if got := send(client, request("POST", url, strings.NewReader("body"))); got.code != 200 {
+						t.Errorf("got %+v", got)
+						return
+					}
+				}
+			})
+		}
+		for _, i := range []int{1, 2} {
+			time.Sleep(300 * time.Millisecond)
+			s.stop(i)
+			s.Restart(i)
+			s.WaitConverged()
+		}
+		stop()
+		clients.Wait()
+
+		if sent.Load() != s.runs.Load() || s.log.String() != "" {
+			t.Errorf("%d requests ran %d times; the warnings:\n%s", sent.Load(), s.runs.Load(), s.log.String())
+		}
+	})
+}
+
+func TestSlowClientGetsTheRestAfterTheOwnerHasLeft(t *testing.T) {
+	const size = 1 << 20
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) })
+		response, err := s.Node(0).Client().Get(s.room(1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+
+		var got int64
+		for s.Node(1).Stop(); err == nil; time.Sleep(time.Second) {
+			var n int64
+			n, err = io.CopyN(io.Discard, response.Body, size/16)
+			got += n
+		}
+		if got != size || !errors.Is(err, io.EOF) {
+			t.Errorf("got %d bytes and %v; want %d", got, err, size)
+		}
+	})
+}
+
+func TestInvalidOptions(t *testing.T) {
+	key := rooms()[0].Key
+	for want, change := range map[string]func(*http.Server, *web.Options){
+		"Options.Delay is -1s":         func(_ *http.Server, o *web.Options) { o.Delay = -time.Second },
+		"Routes[0]: the field Key":     func(_ *http.Server, o *web.Options) { o.Routes[0].Key = nil },
+		"Routes[0]: the field Pattern": func(_ *http.Server, o *web.Options) { o.Routes[0].Pattern = "rooms" },
+		"Routes[1]: the field Pattern": func(_ *http.Server, o *web.Options) {
+			o.Routes = append(o.Routes, web.Route{Pattern: "/rooms/{other}/", Key: key})
+		},
+		"client certificates": func(s *http.Server, _ *web.Options) { s.TLSConfig = &tls.Config{ClientAuth: tls.RequestClientCert} },
+	} {
+		s := newService(t)
+		options := web.Options{Routes: rooms()}
+		change(s.server, &options)
+		if err := web.Serve(t.Context(), s.sup, s.server, options); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v; want an error with %q", err, want)
+		}
+	}
+}

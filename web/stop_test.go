@@ -1,0 +1,214 @@
+package web_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func TestMoved(t *testing.T) {
+	drain := func(i int) func(*site) { return func(s *site) { s.Node(i).Drain(s.Context()) } }
+	for name, tt := range map[string]struct {
+		routed bool // from node 0 to node 1; otherwise the request stays on node 0
+		event  func(*site)
+		moves  bool
+	}{
+		"this node drains":          {false, drain(0), true},
+		"this node stops":           {false, func(s *site) { s.stop(0) }, true},
+		"another node drains":       {false, drain(1), false},
+		"not ready, without a key":  {false, func(s *site) { s.Node(0).SetReady(false) }, false},
+		"the owner drains":          {true, drain(1), true},
+		"the entry drains":          {true, drain(0), true},
+		"a third node drains":       {true, drain(2), false},
+		"the key has another owner": {true, func(s *site) { s.Node(1).SetReady(false) }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+					http.NewResponseController(w).Flush()
+					select {
+					case <-web.Moved(r):
+						fmt.Fprint(w, "moved")
+					case <-time.After(10 * time.Second):
+					}
+				})
+				url := "http://example.com/"
+				if tt.routed {
+					url = s.room(1)
+				}
+				result := s.getLater(0, url)
+				tt.event(s)
+				if got := <-result; got.code != 200 || (got.body == "moved") != tt.moves {
+					t.Errorf("got %+v; want it moved: %t", got, tt.moves)
+				}
+			})
+		})
+	}
+}
+
+// upgrade answers as a WebSocket library does.
+func upgrade(w http.ResponseWriter) io.ReadWriteCloser {
+	conn, _, _ := http.NewResponseController(w).Hijack()
+	fmt.Fprint(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: test\r\n\r\n")
+	return conn
+}
+
+func (s *site) connect(entry int, url string) io.ReadCloser {
+	s.Helper()
+	r := request("GET", url, nil)
+	r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"test"}}
+	response, err := s.Node(entry).Client().Do(r)
+	if err != nil || response.StatusCode != http.StatusSwitchingProtocols {
+		s.Fatalf("got %v, %v; want 101", response, err)
+	}
+	return response.Body
+}
+
+func TestStopWaitsForHijackedConnections(t *testing.T) {
+	for name, tt := range map[string]struct{ entry, stops int }{"direct": {1, 1}, "the owner": {0, 1}, "the entry": {0, 0}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var s *site
+				s = newSite(t, func(w http.ResponseWriter, r *http.Request) {
+					conn := upgrade(w)
+					defer conn.Close()
+					<-web.Moved(r)
+					time.Sleep(10 * time.Second)
+					fmt.Fprint(conn, s.Node(1).Mesh().Send(r.Context(), s.Node(2).Mesh().Self(), "left", nil))
+				})
+				conn := s.connect(tt.entry, s.room(1))
+				s.Node(tt.stops).Stop()
+				last, err := io.ReadAll(conn)
+				conn.Close()
+				if string(last) != "<nil>" || err != nil {
+					t.Errorf("got %q, %v; want the handler's last words, and no error from the mesh", last, err)
+				}
+				if s.stop(tt.stops); strings.Contains(s.log.String(), "web.Moved") {
+					t.Error(s.log.String())
+				}
+			})
+		})
+	}
+}
+
+func withDelay(d time.Duration) func(*meshtest.Node, *http.Server, *web.Options) {
+	return func(_ *meshtest.Node, _ *http.Server, o *web.Options) { o.Delay = d }
+}
+
+func TestStopWaitsForResponders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, nothing, withDelay(5*time.Second))
+		s.Node(1).Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
+			time.Sleep(15 * time.Second)
+			return nil, nil
+		})
+		s.Node(1).Stop()
+		time.Sleep(4 * time.Second) // Drain has long returned
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := s.Node(0).Mesh().Request(ctx, s.Node(1).Mesh().Self(), "slow", nil); err != nil {
+			t.Error(err)
+		}
+		s.stop(1)
+	})
+}
+
+func TestStopHasOneLimit(t *testing.T) {
+	for _, stuck := range []string{"handler", "hijacked", "responder", "handler hijacked responder", "singleton"} {
+		t.Run(stuck, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+					if r.Header.Get("Upgrade") != "" {
+						defer upgrade(w).Close()
+					}
+					<-r.Context().Done()
+				}, withDelay(5*time.Second))
+				node, release := s.Node(1), make(chan struct{})
+				defer close(release)
+
+				if strings.Contains(stuck, "handler") {
+					s.getLater(0, s.room(1))
+				}
+				if strings.Contains(stuck, "hijacked") {
+					defer s.connect(1, s.room(1)).Close()
+				}
+				if strings.Contains(stuck, "responder") {
+					node.Mesh().Respond("stuck", func(context.Context, mesh.Message) ([]byte, error) { <-release; return nil, nil })
+					ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+					defer cancel()
+					go s.Node(0).Mesh().Request(ctx, node.Mesh().Self(), "stuck", nil)
+				}
+				if stuck == "singleton" {
+					go node.RunSingleton(t.Context(), cluster.Singleton{Name: "job", Run: func(context.Context) error { <-release; return nil }})
+				}
+				time.Sleep(time.Second)
+
+				began := time.Now()
+				err := s.Stop(1)
+				if took := time.Since(began); took < 25*time.Second || took > 40*time.Second {
+					t.Errorf("the stop took %s; want 25s, and at most 15s to leave", took)
+				}
+				if (err != nil) != (stuck == "singleton") {
+					t.Errorf("Serve returned %v; want an error only for a singleton", err)
+				}
+				if !strings.Contains(s.log.String(), "web.Moved") {
+					t.Errorf("want a warning:\n%s", s.log.String())
+				}
+			})
+		})
+	}
+}
+
+func TestStopAnswersARequestOnItsWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, nothing)
+		conn, err := s.Node(0).Client().Transport.(*http.Transport).DialContext(t.Context(), "", "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		synctest.Wait()
+
+		s.Node(0).Stop()
+		time.Sleep(300 * time.Millisecond)
+		if got := s.get(0, "http://example.com/"); got.code != 0 {
+			t.Errorf("a new connection got %+v; want it refused", got)
+		}
+		request("GET", s.room(1), nil).Write(conn)
+		if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.Contains(line, "200") {
+			t.Errorf("got %q, %v; want 200", line, err)
+		}
+	})
+}
+
+func TestUploadedFilesAreRemoved(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+	t.Setenv("TMP", dir)
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			r.ParseMultipartForm(0)
+			files, _ := os.ReadDir(dir)
+			fmt.Fprint(w, len(files))
+		})
+		r := request("POST", s.room(1), strings.NewReader("--b\r\nContent-Disposition: form-data; name=a; filename=a\r\n\r\ndata\r\n--b--\r\n"))
+		r.Header.Set("Content-Type", "multipart/form-data; boundary=b")
+		got := send(s.Node(0).Client(), r)
+		if left, _ := os.ReadDir(dir); got.body != "1" || len(left) > 0 {
+			t.Errorf("got %+v, and %v are left; want one file while the handler runs, and none afterwards", got, left)
+		}
+	})
+}
