@@ -223,7 +223,7 @@ type Singleton struct {
 //
 // It fails if a field is invalid, if this node already offers that name, or if it offers 1,024 others.
 // The error wraps [errors.ErrUnsupported] if the transport carries no singletons, as with the three
-// functions, memberlist and mesh.Config.NoPeerExchange. The error is also logged, so RunSingleton may be
+// functions and memberlist. The error is also logged, so RunSingleton may be
 // called with a go statement.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128

@@ -35,7 +35,7 @@ type Status struct {
 	// lost. This node links with them, too.
 	Reported []Node `json:"reported,omitempty"`
 	// Agreed is true if the nodes compare their links, and all agree. Diverged is true once
-	// they have disagreed for some time; see mesh.Config.DivergedAfter.
+	// they have disagreed for 30 seconds.
 	Agreed   bool `json:"agreed,omitempty"`
 	Diverged bool `json:"diverged,omitempty"`
 	// Apart are the pairs of nodes that aren't linked with each other, as far as the

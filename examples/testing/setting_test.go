@@ -26,7 +26,8 @@ func NewSetting(m *mesh.Mesh) (*Setting, error) {
 }
 
 func (s *Setting) Set(ctx context.Context, value string) error {
-	return s.mesh.BroadcastAll(ctx, "set", []byte(value))
+	s.value.Store(value)
+	return s.mesh.Broadcast(ctx, "set", []byte(value))
 }
 
 func TestPartition(t *testing.T) {

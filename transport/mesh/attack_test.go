@@ -207,7 +207,7 @@ func TestInstanceCannotBeHijacked(t *testing.T) {
 	node := func(name string) *Mesh {
 		return listen(t, func(c *Config) {
 			withTLS(ca.config(t, name))(c)
-			c.Name, c.VerifyPeer, c.NoPeerExchange = name, verify, true
+			c.Name, c.VerifyPeer = name, verify
 		})
 	}
 

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -18,22 +18,7 @@ import (
 //
 // The error joins a [NodeError] for each peer that misses the message, or is [ErrClosed],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx if ctx was already done.
-func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) error {
-	return m.broadcast(ctx, subject, data, false, options)
-}
-
-// BroadcastAll is like [Mesh.Broadcast], but includes this node.
-func (m *Mesh) BroadcastAll(ctx context.Context, subject string, data []byte, options ...SendOption) error {
-	return m.broadcast(ctx, subject, data, true, options)
-}
-
-// A recipient is a node that a broadcast has to wait for.
-type recipient struct {
-	node transport.Node
-	link *link.Link
-}
-
-func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withSelf bool, options []SendOption) (err error) {
+func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) (err error) {
 	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
@@ -50,22 +35,11 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 		return err
 	}
 
-	var slow []recipient
-	try := func(n transport.Node, l *link.Link) {
-		if err := l.Send(ctx, flow.NoWait, msg); err != nil {
-			slow = append(slow, recipient{n, l})
-		}
-	}
-
-	if withSelf {
-		loopback, err := m.openLoopback()
-		if err != nil {
-			return err
-		}
-		try(m.Self(), loopback)
-	}
+	var slow []*peers.Peer
 	for _, p := range all {
-		try(p.Node, p.Link)
+		if err := p.Link.Send(ctx, flow.NoWait, msg); err != nil {
+			slow = append(slow, p)
+		}
 	}
 
 	if len(slow) == 0 {
@@ -74,16 +48,16 @@ func (m *Mesh) broadcast(ctx context.Context, subject string, data []byte, withS
 	return m.sendToSlow(ctx, slow, *msg)
 }
 
-// sendToSlow waits for all recipients at once.
-func (m *Mesh) sendToSlow(ctx context.Context, slow []recipient, msg wire.Message) error {
+// sendToSlow waits for all peers at once.
+func (m *Mesh) sendToSlow(ctx context.Context, slow []*peers.Peer, msg wire.Message) error {
 	errs := make([]error, len(slow))
 	send := func(i int) {
-		err := slow[i].link.Send(ctx, flow.Wait, &msg)
+		err := slow[i].Link.Send(ctx, flow.Wait, &msg)
 
 		// ErrQueueFull comes with the cause of ctx, which may be another call's ErrStopping.
 		closing := errors.Is(err, ErrStopping) && !errors.Is(err, ErrQueueFull)
 		if !closing {
-			errs[i] = m.sendError("send", slow[i].node, err)
+			errs[i] = m.sendError("send", slow[i].Node, err)
 		}
 	}
 

@@ -114,7 +114,7 @@ func (c *chaosCluster) injectFault(i int) {
 
 func (c *chaosCluster) start(i int) {
 	h := &c.hosts[i]
-	h.mesh = c.net.Listen(c.t, i, func(cfg *mesh.Config) { cfg.Resolver, cfg.NoPeerExchange = h.zone, i%2 == 0 })
+	h.mesh = c.net.Listen(c.t, i, func(cfg *mesh.Config) { cfg.Resolver = h.zone })
 	h.sup = superviseOn(c.t, h.mesh, h.topologies...)
 	h.events = h.sup.Events(c.t.Context())
 }

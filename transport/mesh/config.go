@@ -130,33 +130,15 @@ type Config struct {
 	// least twice as long once the other node has proved itself. Zero means 5 seconds.
 	HandshakeTimeout time.Duration
 
-	// MaxHandshakes limits the incoming handshakes in progress. At the limit, the mesh closes the
-	// oldest connection from the IPv4 address or IPv6 /64 that has the most. Zero means 512.
-	MaxHandshakes int
-
 	// MaxPeers limits the number of peers. Further nodes are refused with [CodeFull]. It also limits
 	// how many members each peer can report, and the memory for their records. Use the same value on
 	// all nodes: a member that a node has to ignore may run a singleton unnoticed. Zero means 4096.
 	MaxPeers int
 
-	// NoPeerExchange is for a mesh in which not all nodes are to be linked: this node
-	// doesn't tell its peers which nodes it is linked with, and ignores what they tell. Nodes with
-	// different links then have different members and owners of keys, and singletons fail.
-	NoPeerExchange bool
-
-	// DivergedAfter is how long nodes may disagree about which of them are linked before
-	// the log and the status report it. Zero means 30 seconds; the minimum is twice Heartbeat.
-	// Negative means never, for a mesh that isn't meant to be full.
-	DivergedAfter time.Duration
-
 	// MaxMessage limits the bytes of a message, request or reply, whether sent or
 	// received. Between two nodes the smaller limit holds, and the sender gets
 	// [ErrTooLarge]. Zero means 16 MiB, which is the maximum.
 	MaxMessage int
-
-	// SendQueue is how many bytes may be queued for one peer before [Mesh.Send] waits.
-	// Zero means 64 KiB.
-	SendQueue int
 
 	// ReceiveQueue is how many bytes from one peer may wait for one handler, or be on their
 	// way to it, before that peer's [Mesh.Send] waits. Each message counts 64 bytes more than
@@ -224,15 +206,10 @@ func (c *Config) complete() error {
 	err := errors.Join(
 		completeField("Heartbeat", &c.Heartbeat, 2*time.Second, shortest),
 		completeField("HandshakeTimeout", &c.HandshakeTimeout, 5*time.Second, shortest),
-		completeField("MaxHandshakes", &c.MaxHandshakes, 512, 1),
 		completeField("MaxPeers", &c.MaxPeers, 4096, 1),
 		completeField("MaxMessage", &c.MaxMessage, wire.MaxData, 1),
-		completeField("SendQueue", &c.SendQueue, 64<<10, 1),
 		completeField("ReceiveQueue", &c.ReceiveQueue, 0, 0),
 		completeField("MaxRequests", &c.MaxRequests, 4096, 1))
-	if c.DivergedAfter >= 0 {
-		err = errors.Join(err, completeField("DivergedAfter", &c.DivergedAfter, 30*time.Second, 2*c.Heartbeat))
-	}
 	return errors.Join(c.checkSecurity(), c.checkRest(), err,
 		completeField("DownAfter", &c.DownAfter, 10*time.Second, 2*c.Heartbeat),
 		completeField("ReceiveLarge", &c.ReceiveLarge, 256<<20, 2*c.MaxMessage))

@@ -3,7 +3,6 @@ package mesh
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -27,7 +26,6 @@ func TestBadConfig(t *testing.T) {
 		{"negative MaxMessage", Config{Insecure: true, MaxMessage: -1}, "Config.MaxMessage"},
 		{"ReceiveLarge too small", Config{Insecure: true, MaxMessage: 1000, ReceiveLarge: 1999}, "Config.ReceiveLarge"},
 		{"negative MaxRequests", Config{Insecure: true, MaxRequests: -1}, "Config.MaxRequests"},
-		{"DivergedAfter too short", Config{Insecure: true, DivergedAfter: 3 * time.Second}, "Config.DivergedAfter"},
 		{"meta", Config{Insecure: true, Meta: map[string]string{"k": strings.Repeat("v", wire.MaxMeta)}}, "Config.Meta"},
 		{"name", Config{Insecure: true, Bind: "127.0.0.1:0", Name: "a b"}, "Config.Name"},
 	}

@@ -21,7 +21,7 @@
 // A message that [Mesh.Send] or [Mesh.Broadcast] has accepted reaches its [Handler], in
 // order for each pair and subject, or else the link is reported as down. The only
 // exception is a subject without a handler. A slow handler makes its senders wait, and
-// delays nothing else; [Mesh.TrySend] fails instead. [Mesh.Close] delivers what
+// delays nothing else. [Mesh.Close] delivers what
 // was accepted, or returns an error. Supervisor.Status counts messages, waits and drops.
 //
 // [Mesh.Request] waits for the reply of a node's [Responder], whose context ends with the
@@ -57,7 +57,7 @@
 //
 // All methods may be called from any goroutine, including from a [Handler]. A handler gets one
 // message at a time per peer and subject; a [Responder] gets several requests at once. Neither runs
-// under a lock, and neither blocks the link unless it was registered as [Inline].
+// under a lock, and neither blocks the link.
 //
 // SPEC.md describes the protocol.
 package mesh
@@ -80,8 +80,8 @@ package mesh
 //  2. internal/flow waits for credit, and queues the message. A goroutine writes the queue for as
 //     long as there is something in it, and sends a large message in parts.
 //  3. The reader of the other side's link decodes it (internal/wire).
-//  4. internal/inbox calls the handler on another goroutine, or on the reader if it is
-//     inline. While the handler is busy, the message waits in a queue.
+//  4. internal/inbox calls the handler on another goroutine.
+//     While the handler is busy, the message waits in a queue.
 //  5. The inbox returns the credit, which also confirms the message when a node stops.
 //
 // None of the internal packages knows the Mesh.

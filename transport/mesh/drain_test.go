@@ -1,11 +1,8 @@
 package mesh
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -80,44 +77,6 @@ func TestCloseWaitsForRequests(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Inline functions run on the link's reader. They may panic, and their replies may exceed the send
-// queue, even in both directions at once.
-func TestInline(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		onReader := func() bool { return bytes.Contains(debug.Stack(), []byte("link.(*Link).Read")) }
-		ms := newFakeNet().listenAll(t, 2, func(c *Config) { c.SendQueue = 1 })
-		where := func(context.Context, Message) ([]byte, error) { return fmt.Append(nil, onReader()), nil }
-		panics := func(context.Context, Message) ([]byte, error) { panic("test panic") }
-		for _, m := range ms {
-			must(t, m.Respond("default", where))
-			for subject, r := range map[string]Responder{"echo": echo, "where": where, "panics": panics} {
-				must(t, m.Respond(subject, r, Inline()))
-			}
-		}
-		connect(t, ms[0], ms[1])
-		got := make(chan bool, 1)
-		must(t, ms[1].Handle("s", func(context.Context, Message) { got <- onReader() }, Inline()))
-		must(t, ms[0].Send(t.Context(), ms[1].Self(), "s", nil))
-		_, err := ms[0].Request(t.Context(), ms[1].Self(), "panics", nil)
-		inline, _ := ms[0].Request(t.Context(), ms[1].Self(), "where", nil)
-		other, _ := ms[0].Request(t.Context(), ms[1].Self(), "default", nil)
-		if !<-got || !errors.Is(err, ErrPanicked) || string(inline) != "true" || string(other) != "false" {
-			t.Errorf("got error %v, inline on the reader: %s, default on the reader: %s; want ErrPanicked, true, false, and the handler on the reader", err, inline, other)
-		}
-
-		var callers sync.WaitGroup
-		for i := range 40 {
-			callers.Go(func() {
-				data := bytes.Repeat([]byte{byte(i)}, 1<<(i/2))
-				if reply, err := ms[i%2].Request(t.Context(), ms[1-i%2].Self(), "echo", data); err != nil || !bytes.Equal(reply, data) {
-					t.Errorf("echo of %d bytes: got %d bytes, %v; want the same data", len(data), len(reply), err)
-				}
-			})
-		}
-		callers.Wait()
-	})
 }
 
 // A node that takes the address of a draining node waits instead of getting an address conflict.

@@ -18,6 +18,8 @@ const (
 	// The windows for nearby and for the most distant peers, if Config.ReceiveQueue is zero.
 	defaultWindow    = 1 << 20
 	defaultMaxWindow = 16 << 20
+	// sendQueue is how many bytes may be queued for one peer before senders wait.
+	sendQueue = 64 << 10
 	// maxLeftover is how many bytes from lost links may wait for handlers, unless a window is larger.
 	maxLeftover = 32 << 20
 )
@@ -30,7 +32,7 @@ func (m *Mesh) linkOptions() *link.Options {
 	}
 
 	return &link.Options{
-		Flow: flow.Options{Limit: cfg.SendQueue, StallTime: cfg.DownAfter, Tasks: m.tasks},
+		Flow: flow.Options{Limit: sendQueue, StallTime: cfg.DownAfter, Tasks: m.tasks},
 		Inbox: inbox.NewServer(inbox.Options{
 			Limits: limits, MaxLeftover: max(maxLeftover, limits.MaxWindow), Self: m.Self, Tasks: m.tasks, Log: m.log,
 			CodeOf: errorCode,

@@ -31,7 +31,7 @@ type Message struct {
 // handled concurrently. A slow handler delays only its peer and subject. Once Config.ReceiveQueue
 // is full, that peer's [Mesh.Send] waits. A handler may call any method of the mesh. ctx is done
 // when [Mesh.Close] has stopped waiting for handlers. A panic is logged, and the next message is
-// delivered. See [Inline] for an exception.
+// delivered.
 type Handler func(ctx context.Context, msg Message)
 
 // A Responder answers the requests of one subject. The mesh calls it concurrently and in no
@@ -49,24 +49,12 @@ type Handler func(ctx context.Context, msg Message)
 // deadlines, so give that context one.
 type Responder func(ctx context.Context, msg Message) (reply []byte, err error)
 
-// An Option changes how a [Handler] or a [Responder] is called.
-type Option func(*handlerOptions)
-
-type handlerOptions struct{ inline bool }
-
-// Inline runs a handler or a responder on the goroutine that reads the peer's link, which saves
-// waking another one. It is for short functions that never block: while one runs, nothing else
-// from that peer is read, and after some seconds the link is lost. So an inline function must not
-// call Request, Connect, Dial or Close, nor Send or Broadcast unless their context limits the wait.
-// The option doesn't apply to what a node sends to itself.
-func Inline() Option { return func(o *handlerOptions) { o.inline = true } }
-
 // Handle sets the handler of a subject's messages and replaces the previous one. Nil removes it.
 // Messages without a handler are dropped, counted and logged. An invalid subject fails with
 // [ErrSubject]. Subjects that begin with "$" are reserved for this library.
-func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
+func (m *Mesh) Handle(subject string, h Handler) error {
 	if h == nil {
-		return m.setHandler(wire.Key{Subject: subject}, nil, options)
+		return m.setHandler(wire.Key{Subject: subject}, nil)
 	}
 	return m.setHandler(wire.Key{Subject: subject}, func(ctx context.Context, msg *inbox.Message) ([]byte, error) {
 		if t := m.tracing.Load(); t != nil {
@@ -77,23 +65,23 @@ func (m *Mesh) Handle(subject string, h Handler, options ...Option) error {
 		}
 		h(ctx, Message(*msg))
 		return nil, nil
-	}, options)
+	})
 }
 
 // Respond sets the responder of a subject's requests and replaces the previous one. Nil removes it.
 // It is independent of the subject's [Handler]. An invalid subject fails with [ErrSubject]. Subjects that
 // begin with "$" are reserved for this library.
-func (m *Mesh) Respond(subject string, r Responder, options ...Option) error {
+func (m *Mesh) Respond(subject string, r Responder) error {
 	key := wire.Key{Subject: subject, Request: true}
 	if r == nil {
-		return m.setHandler(key, nil, options)
+		return m.setHandler(key, nil)
 	}
 	return m.setHandler(key, func(ctx context.Context, msg *inbox.Message) ([]byte, error) {
 		if t := m.tracing.Load(); t != nil {
 			return respondTraced(ctx, t, r, msg)
 		}
 		return r(ctx, Message(*msg))
-	}, options)
+	})
 }
 
 func respondTraced(ctx context.Context, t *link.Tracer, r Responder, msg *inbox.Message) (reply []byte, err error) {
@@ -108,18 +96,13 @@ func operation(kind string, msg *inbox.Message) link.Operation {
 	return link.Operation{Kind: kind, Node: msg.From, Subject: msg.Subject, Header: msg.Header}
 }
 
-func (m *Mesh) setHandler(key wire.Key, f func(context.Context, *inbox.Message) ([]byte, error), options []Option) error {
+func (m *Mesh) setHandler(key wire.Key, f func(context.Context, *inbox.Message) ([]byte, error)) error {
 	if m == nil {
 		return ErrNoMesh
 	}
 	if err := checkSubject(key.Subject); err != nil {
 		return err
 	}
-
-	var o handlerOptions
-	for _, option := range options {
-		option(&o)
-	}
-	m.links.Inbox.Handle(key, inbox.Handler{Func: f, Inline: o.inline})
+	m.links.Inbox.Handle(key, inbox.Handler{Func: f})
 	return nil
 }

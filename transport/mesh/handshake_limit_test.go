@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -34,7 +35,8 @@ func TestMaxHandshakes(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net := newFakeNet()
-				full := net.listen(t, 0, func(c *Config) { c.MaxHandshakes = limit })
+				full := net.listen(t, 0, nil)
+				full.gate.Limit = limit
 				node := net.listen(t, good, nil)
 				var s silentConns
 				defer s.closeAll()
@@ -126,7 +128,13 @@ func (c *slowConn) Write(b []byte) (int, error) {
 func TestStalledMembersDoNotBlockHandshakes(t *testing.T) {
 	t.Parallel()
 	const limit = 4
-	m, i := listen(t, func(c *Config) { c.MaxHandshakes = limit }), newIntruder(t)
+	m, err := New(Config{Secrets: []string{testSecret}, Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer m.Close()
+	m.gate.Limit = limit
+	m.Start()
+
+	i := newIntruder(t)
 	for range limit {
 		if _, err := i.prove(m); err != nil {
 			t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 
 func TestMaxPeers(t *testing.T) {
 	t.Parallel()
-	full := listen(t, func(c *Config) { c.MaxPeers, c.NoPeerExchange = 2, true })
+	full := listen(t, func(c *Config) { c.MaxPeers = 2 })
 	for range 2 {
 		connect(t, listen(t, nil), full)
 	}

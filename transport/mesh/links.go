@@ -33,13 +33,9 @@ const (
 
 // read runs a link's reader, and drops the peer when that ends.
 func (m *Mesh) read(p *peers.Peer) {
-	var err error
-	defer func() { m.readEnded(p, err) }() // also if an inline handler calls runtime.Goexit
-	err = p.Link.Read(func(t wire.Type, payload []byte) error { return m.handleFrame(p, t, payload) })
-}
-
-func (m *Mesh) readEnded(p *peers.Peer, err error) {
 	defer p.Session.Raw.Close() // last, so the peer is down here when its own Close returns
+	err := p.Link.Read(func(t wire.Type, payload []byte) error { return m.handleFrame(p, t, payload) })
+
 	why, answer := reasonLost, &RefusedError{}
 	switch refusal, told := errors.AsType[*wire.Refusal](err); {
 	case m.ctx.Err() != nil:
@@ -169,9 +165,7 @@ func (m *Mesh) checkLinks(interval time.Duration) {
 	m.tickCredit(interval)
 	m.streams.CutOrphans(ErrDown, func(id wire.Instance) bool { return m.peers.ByID[id] != nil })
 
-	if m.cfg.DivergedAfter > 0 {
-		m.checkAgreement()
-	}
+	m.checkAgreement()
 	if m.view.News(true) {
 		m.notify()
 	}
@@ -193,7 +187,7 @@ func (m *Mesh) probe(p *peers.Peer) {
 func (m *Mesh) checkAgreement() {
 	const most = 16 // keeps the line short
 
-	switch diverged, changed := m.view.Check(m.cfg.DivergedAfter); {
+	switch diverged, changed := m.view.Check(max(divergedAfter, 2*m.cfg.Heartbeat)); {
 	case !changed:
 	case diverged:
 		apart, differ := m.view.Apart(), m.view.Differ()

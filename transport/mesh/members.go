@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -79,8 +78,7 @@ func (m *Mesh) notifyOfView() {
 	}
 }
 
-// Announce is for the supervisor; see [transport.Transport]. With Config.NoPeerExchange, it accepts
-// no offers. After Close, it returns [ErrClosed].
+// Announce is for the supervisor; see [transport.Transport]. After Close, it returns [ErrClosed].
 func (m *Mesh) Announce(a transport.Announcement) error {
 	if m == nil {
 		return ErrNoMesh
@@ -89,10 +87,6 @@ func (m *Mesh) Announce(a transport.Announcement) error {
 	record := wire.Record{State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Offers: a.Offers}
 	if err := record.Check(); err != nil {
 		return fmt.Errorf("mesh: can't announce %w", err)
-	}
-	if len(a.Offers) > 0 && m.cfg.NoPeerExchange {
-		return fmt.Errorf("mesh: with Config.NoPeerExchange, both ends of a cut link would run a singleton; "+
-			"leave it unset: %w", errors.ErrUnsupported)
 	}
 
 	m.mu.Lock()

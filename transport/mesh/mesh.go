@@ -39,6 +39,11 @@ const (
 	maxTick = 500 * time.Millisecond
 	// addressCheck is how often a node looks at its interfaces and routes.
 	addressCheck = 2 * time.Second
+	// maxHandshakes limits the incoming handshakes in progress. At the limit, the mesh closes the
+	// oldest connection from the IPv4 address or IPv6 /64 that has the most.
+	maxHandshakes = 512
+	// divergedAfter is how long nodes may disagree about their links before the log and the status say so.
+	divergedAfter = 30 * time.Second
 	// lookUpTimeout limits the lookups of Config.Toward.
 	lookUpTimeout = 2 * time.Second
 )
@@ -155,7 +160,7 @@ func (m *Mesh) listen(network network) error {
 		origin := env.Origin(m.cfg.Bind, "Config.Bind", env.Bind)
 		return fmt.Errorf("mesh: %s %q can't be listened on; %s: %w", origin, m.cfg.Bind, advice, err)
 	}
-	m.gate = &socket.Gate{Listener: listener, Limit: m.cfg.MaxHandshakes}
+	m.gate = &socket.Gate{Listener: listener, Limit: maxHandshakes}
 	m.address = &address.Advertiser{
 		Configured: m.cfg.Advertise, Listen: socket.AddrPort(listener.Addr()), Toward: m.cfg.Toward,
 		Machine: network.machine, Watch: network.watch,
@@ -177,7 +182,7 @@ func (m *Mesh) listen(network network) error {
 	}
 	_, _ = rand.Read(self.Instance[:])
 	m.advertise(self, choice.Addrs)
-	m.view = view.New(m.self.Load(), view.Options{Exchange: !m.cfg.NoPeerExchange, MaxPeers: m.cfg.MaxPeers})
+	m.view = view.New(m.self.Load(), m.cfg.MaxPeers)
 	m.log.Info("mesh is listening", "listen", m.address.Listen.String(), "advertise", strings.Join(choice.Addrs, " "), "why", choice.Why,
 		"cluster", cmp.Or(m.cfg.Cluster, "not set; CLUSTER_NAME keeps clusters apart that share a secret"))
 	return nil

@@ -20,7 +20,7 @@ import (
 // fails, the message is never handled.
 //
 // Send returns once the message is queued; data may be used again then. If the handler is behind
-// by Config.ReceiveQueue, or the network by Config.SendQueue, it waits until ctx is done. If the
+// by Config.ReceiveQueue, or the network by 64 KiB, it waits until ctx is done. If the
 // handler takes nothing for Config.DownAfter, Send fails with [ErrStalled]. Later calls fail
 // without a wait while the queue stays full. So handlers that send to each other in a cycle can't block
 // forever.
@@ -30,20 +30,8 @@ import (
 //
 // The error is a [NodeError] with [ErrClosed], [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled],
 // [ErrTooLarge], [ErrSubject], or the cause of ctx, together with [ErrQueueFull] if Send has waited.
-func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error {
-	return m.send(ctx, n, flow.Wait, &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}, options)
-}
-
-// TrySend is like [Mesh.Send], but fails with [ErrQueueFull] instead of waiting. It can't wait
-// for parts either, so data of more than 1 MiB fails with [ErrTooLarge].
-func (m *Mesh) TrySend(n transport.Node, subject string, data []byte, options ...SendOption) error {
+func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) (err error) {
 	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Data: data}
-	return m.send(context.Background(), n, flow.Burst, msg, options)
-}
-
-func (m *Mesh) send(
-	ctx context.Context, n transport.Node, mode flow.Mode, msg *wire.Message, options []SendOption,
-) (err error) {
 	if t := m.tracer(); t != nil || len(options) > 0 {
 		var done func(error)
 		op := link.Operation{Kind: "send", Node: n, Subject: msg.Subject}
@@ -55,11 +43,8 @@ func (m *Mesh) send(
 	if err == nil {
 		l, err = m.prepare(ctx, n, msg.Subject, msg.Data)
 	}
-	if err == nil && mode == flow.Burst {
-		err = checkBurst(msg.Data)
-	}
 	if err == nil {
-		err = l.Send(ctx, mode, msg)
+		err = l.Send(ctx, flow.Wait, msg)
 	}
 	return m.sendError("send", n, err)
 }
@@ -191,13 +176,6 @@ func (m *Mesh) checkMessage(ctx context.Context, subject string, data []byte) er
 		return context.Cause(ctx)
 	}
 	return checkSubject(subject)
-}
-
-func checkBurst(data []byte) error {
-	if len(data) > wire.MaxBurst {
-		return fmt.Errorf("%w: %d bytes; at most %d can be sent without waiting, so use Send", ErrTooLarge, len(data), wire.MaxBurst)
-	}
-	return nil
 }
 
 // route returns the peer that a name refers to, or transport.ErrSelf if it refers to this node.

@@ -141,7 +141,7 @@ func TestSetMetaRacesWithLinks(t *testing.T) {
 		var others []*Mesh
 		var racing sync.WaitGroup
 		for i := range 40 {
-			b := net.listen(t, i+1, func(c *Config) { c.NoPeerExchange = true })
+			b := net.listen(t, i+1, nil)
 			others = append(others, b)
 			racing.Go(func() {
 				for j := range 3 {

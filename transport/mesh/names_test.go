@@ -63,7 +63,7 @@ func topology(name string, hosts ...string) cluster.Topology {
 // supervise runs topologies on the i-th host until the test ends.
 func supervise(t *testing.T, net mesh.FakeNet, i int, z *zone, topologies ...cluster.Topology) *cluster.Supervisor {
 	t.Helper()
-	return superviseOn(t, net.Listen(t, i, func(c *mesh.Config) { c.Resolver, c.NoPeerExchange = z, true }), topologies...)
+	return superviseOn(t, net.Listen(t, i, func(c *mesh.Config) { c.Resolver = z }), topologies...)
 }
 
 func superviseOn(t *testing.T, on cluster.Transport, topologies ...cluster.Topology) *cluster.Supervisor {

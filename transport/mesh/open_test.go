@@ -75,7 +75,8 @@ func TestBurstOfStreams(t *testing.T) {
 		net := newFakeNet()
 		net.SetBandwidth(1 << 20) // so that handshakes take time
 		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, func(c *Config) { c.MaxHandshakes = 2 * maxOpening })
+		b := net.listen(t, 1, nil)
+		b.gate.Limit = 2 * maxOpening
 		connect(t, a, b)
 		if _, err := b.ListenService("s"); err != nil {
 			t.Fatal(err)

@@ -258,7 +258,7 @@ func TestNilMesh(t *testing.T) {
 	var m *Mesh
 	ctx, second := t.Context(), func(_ any, err error) error { return err }
 	for i, err := range []error{
-		m.Send(ctx, "a:1", "s", nil), m.TrySend("a:1", "s", nil), m.Broadcast(ctx, "s", nil), second(m.Request(ctx, "a:1", "s", nil)),
+		m.Send(ctx, "a:1", "s", nil), m.Broadcast(ctx, "s", nil), second(m.Request(ctx, "a:1", "s", nil)),
 		m.Handle("s", nil), m.Respond("s", nil), second(m.Dial(ctx, "a:1", "s")), second(m.ListenService("s")),
 		m.Connect(ctx, "a:1"), m.Disconnect(ctx, "a:1"), m.Ban("a:1"), m.Unban("a:1"), m.SetMeta(nil), m.SetSecrets(nil),
 		m.Announce(claim()), second(m.Sync(ctx)), m.Snapshot().Err,

@@ -22,7 +22,7 @@ import (
 
 const (
 	// maxOpening limits the handshakes of streams to one peer, so that a burst doesn't exceed the
-	// peer's Config.MaxHandshakes.
+	// peer's maxHandshakes.
 	maxOpening = 32
 	// openBackoff is the initial retry delay for when many nodes together still exceed it.
 	openBackoff = 20 * time.Millisecond

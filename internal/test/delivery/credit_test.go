@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -200,25 +199,6 @@ func TestBroadcastWaitsAndNamesAStuckPeer(t *testing.T) {
 		w.wantElapsed(downAfter, downAfter+time.Second)
 		w.want("at the other peer", other.Snapshot().Traffic.Received, 100)
 		w.want("at the stuck peer", w.b.Snapshot().Traffic.Received, 100-failed)
-	})
-}
-
-func TestTrySendNeverWaits(t *testing.T) {
-	run(t, mesh.Config{}, func(w *world) {
-		other := w.join(w.a)
-		w.b.Handle("s", stuck)
-		w.fill(w.a, "s", 16*kib)
-
-		sizes := append(slices.Repeat([]int{kib}, 500), mib) // a burst beyond SendQueue
-		for _, size := range sizes {
-			w.must(w.a.TrySend(other.Self(), "s", make([]byte, size)))
-			w.wantError(w.a.TrySend(w.b.Self(), "s", make([]byte, size)), mesh.ErrQueueFull)
-		}
-		w.wantError(w.a.TrySend(other.Self(), "s", make([]byte, mib+1)), mesh.ErrTooLarge)
-
-		synctest.Wait()
-		w.wantElapsed(time.Second, time.Second)
-		w.want("at the other peer", other.Snapshot().Traffic.Received, len(sizes))
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -22,12 +23,15 @@ func TestHeadersArrive(t *testing.T) {
 
 		for name, send := range map[string]func([]byte, ...mesh.SendOption) error{
 			"send":      func(b []byte, o ...mesh.SendOption) error { return w.a.Send(ctx, to, "s", b, o...) },
-			"broadcast": func(b []byte, o ...mesh.SendOption) error { return w.a.BroadcastAll(ctx, "s", b, o...) },
+			"broadcast": func(b []byte, o ...mesh.SendOption) error { return w.a.Broadcast(ctx, "s", b, o...) },
 			"request": func(b []byte, o ...mesh.SendOption) error {
 				_, err := w.a.Request(ctx, to, "s", b, o...)
 				return err
 			},
 		} {
+			if name == "broadcast" && w.a == w.b {
+				continue // it leaves out the sender
+			}
 			for _, size := range []int{0, 60 * kib, 64 * kib, 2 * mib} {
 				data, long := make([]byte, size), strings.Repeat("v", maxHeader-8)
 				w.must(send(data, mesh.WithHeader("a", ""), mesh.WithHeader("b", long)))
@@ -57,9 +61,9 @@ func TestHeadersStayWithTheirMessage(t *testing.T) {
 		})
 		for i := range 300 {
 			if text := fmt.Sprint(i); i%3 == 0 {
-				w.must(w.a.TrySend(w.b.Self(), "s", []byte(text), mesh.WithHeader("k", text)))
+				w.must(w.a.Send(w.Context(), w.b.Self(), "s", []byte(text), mesh.WithHeader("k", text)))
 			} else {
-				w.must(w.a.TrySend(w.b.Self(), "s", nil))
+				w.must(w.a.Send(w.Context(), w.b.Self(), "s", nil))
 			}
 		}
 		synctest.Wait()
@@ -72,7 +76,7 @@ func TestHeadersNeedCredit(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		w.b.Handle("s", stuck)
 		header, accepted := mesh.WithHeader("k", strings.Repeat("v", 4*kib)), 0
-		for w.a.TrySend(w.b.Self(), "s", nil, header) == nil {
+		for w.a.Send(w.within(time.Millisecond), w.b.Self(), "s", nil, header) == nil {
 			accepted++
 			synctest.Wait()
 		}

@@ -6,26 +6,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
-
-// The handler changes while the reader is in the middle of messages that have arrived together.
-func TestOnlyInlineHandlersRunOnTheReader(t *testing.T) {
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so the messages share one write
-	run(t, mesh.Config{}, func(w *world) {
-		w.b.Respond("echo", echo)
-		var later atomic.Int64
-		slow := func(context.Context, mesh.Message) { later.Add(1); time.Sleep(time.Second) }
-		w.b.Handle("s", func(context.Context, mesh.Message) { w.b.Handle("s", slow) }, mesh.Inline())
-
-		w.send(w.a, w.b, 4, 8)
-		w.must(w.ask(w.within(time.Second/2), "echo", 0))
-		time.Sleep(4 * time.Second)
-		w.want("messages for the second handler", later.Load(), 3)
-	})
-}
 
 // On a busy node, each yield by the reader delays all subjects by several time slices. So it must
 // not yield to a handler that is behind. The test counts yields instead of measuring time.
@@ -45,9 +28,9 @@ func TestReaderDoesNotYieldToASlowHandler(t *testing.T) {
 		var arrived atomic.Bool
 		w.b.Handle("last", func(context.Context, mesh.Message) { arrived.Store(true) })
 		for i := range messages {
-			w.must(w.a.TrySend(w.b.Self(), subjects[i%2], nil))
+			w.must(w.a.Send(w.Context(), w.b.Self(), subjects[i%2], nil))
 		}
-		w.must(w.a.TrySend(w.b.Self(), "last", nil))
+		w.must(w.a.Send(w.Context(), w.b.Self(), "last", nil))
 
 		// A yield counts only if the reader has made progress, so the machine's load doesn't matter.
 		seen := map[int64]bool{}

@@ -53,14 +53,14 @@ func runGossiper(ctx context.Context, cfg gossiper) error {
 	cfg.Strategy.Secrets = []string{secret}
 	node, err := cluster.Start(ctx, []cluster.Topology{{Name: "e2e", Strategy: cfg.Strategy}},
 		cluster.WithLogger(slog.New(slog.NewTextHandler(io.MultiWriter(os.Stderr, &log), nil))),
-		cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: cfg.Bind, Advertise: cfg.Advertise, NoPeerExchange: true}))
+		cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: cfg.Bind, Advertise: cfg.Advertise}))
 	if err != nil {
 		return err
 	}
 	out := json.NewEncoder(os.Stdout)
 	var last gossipReport
 	for ctx.Err() == nil {
-		now := gossipReport{true, linkedNodes(node), log.String()}
+		now := gossipReport{true, heardAndLinked(node), log.String()}
 		if !last.Up || !slices.Equal(now.Linked, last.Linked) || now.Warnings != last.Warnings {
 			if err := out.Encode(now); err != nil {
 				return err
@@ -197,10 +197,12 @@ func TestGossipAfterAnInterfaceIsReplaced(t *testing.T) {
 	all.await(t, 10*time.Second)
 }
 
-// linkedNodes returns the nodes that a supervisor is linked with, sorted.
-func linkedNodes(sup *cluster.Supervisor) (nodes []cluster.Node) {
-	for _, link := range sup.Status().Links {
-		nodes = append(nodes, link.Node)
+// heardAndLinked leaves out the nodes that only a peer has introduced.
+func heardAndLinked(sup *cluster.Supervisor) (nodes []cluster.Node) {
+	for _, n := range sup.Status().Topologies[0].Nodes {
+		if n.Linked && !n.Self {
+			nodes = append(nodes, n.Node)
+		}
 	}
 	return nodes
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport/funcs"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // plain returns a transport with only the three functions of another. self may be empty.
@@ -137,23 +136,14 @@ func TestMeshOfASupervisorWithoutOne(t *testing.T) {
 	})
 }
 
-// Without peer exchange, the two ends of a cut link would both run the job.
-func TestSingletonsNeedPeerExchange(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		node := meshtest.Start(t, 1, meshtest.Options{Mesh: mesh.Config{NoPeerExchange: true}}).Node(0)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		wantUnsupported(t, "RunSingleton", node.RunSingleton(ctx, idle()))
-	})
-}
-
 func TestRefusedSingletonIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log buffer
-		c := meshtest.Start(t, 1, meshtest.Options{Mesh: mesh.Config{NoPeerExchange: true}, Supervisor: log.options()})
-		go c.Node(0).RunSingleton(t.Context(), idle()) //nolint:errcheck // as programs do
+		sup, err := cluster.Start(t.Context(), nil, append(log.options(), cluster.WithTransport(plain(t, join(t, memory.New(), "a:1"), "a:1")))...)
+		must(t, err)
+		go sup.RunSingleton(t.Context(), idle()) //nolint:errcheck // as programs do
 		time.Sleep(time.Second)
-		if got := log.String(); !strings.Contains(got, "can't offer a singleton") || !strings.Contains(got, "NoPeerExchange") {
+		if got := log.String(); !strings.Contains(got, "can't offer a singleton") || !strings.Contains(got, "use the mesh") {
 			t.Errorf("the log lacks the error:\n%s", got)
 		}
 	})

@@ -83,7 +83,7 @@ type Method[In, Out any] struct {
 //
 // The error code "$not_owner" is reserved for refusing a call of [Method.CallOwner]. If f returns it,
 // the caller gets only the error's text.
-func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, error), options ...mesh.Option) error {
+func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, error)) error {
 	if f == nil {
 		return c.Mesh().Respond(m.Name, nil)
 	}
@@ -98,7 +98,7 @@ func (m Method[In, Out]) Serve(c Cluster, f func(context.Context, In) (Out, erro
 			err = errors.New(err.Error())
 		}
 		return reply, err
-	}, options...)
+	})
 }
 
 // answer decodes a request, passes it to f, and encodes the reply.

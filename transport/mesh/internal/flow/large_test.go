@@ -63,7 +63,7 @@ func (r *rig) receive(t *testing.T) (m *Message) {
 }
 
 func (r *rig) reply(ctx context.Context, id int, data []byte) error {
-	return r.Reply(ctx, Wait, &wire.Message{Type: wire.TypeReply, ID: uint64(id), Data: data})
+	return r.Reply(ctx, &wire.Message{Type: wire.TypeReply, ID: uint64(id), Data: data})
 }
 
 // A sender stops when acks stop. When it gives up, the receiver frees the message's memory.

@@ -21,8 +21,6 @@ import (
 const (
 	// maxControl is how many bytes of control frames may wait before the peer counts as dead.
 	maxControl = 8 << 20
-	// maxBurst is how many bytes the mode Burst may queue beyond the limit.
-	maxBurst = 4 << 20
 )
 
 // A pool holds buffers.
@@ -91,7 +89,7 @@ func (o *outbox) add(mode Mode, head, data []byte) (*waitingFrame, error) {
 		o.merge(head)
 	case o.fits(mode):
 		o.queue(head, data)
-	case mode == NoWait || mode == Burst:
+	case mode == NoWait:
 		return nil, ErrFull
 	default:
 		w := &waitingFrame{append([]byte(nil), head...), data, make(chan error, 1)}
@@ -158,13 +156,7 @@ func (o *outbox) end(err error, last []byte) {
 // The callers of fits, queue, merge and startWriter hold mu.
 
 func (o *outbox) fits(mode Mode) bool {
-	switch {
-	case o.data == nil || mode == Force:
-		return true
-	case mode == Burst:
-		return o.data.Len()-maxBurst < o.options.Limit
-	}
-	return o.data.Len() < o.options.Limit
+	return o.data == nil || mode == Force || o.data.Len() < o.options.Limit
 }
 
 func (o *outbox) queue(head, data []byte) {

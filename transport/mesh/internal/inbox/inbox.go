@@ -53,9 +53,8 @@ func (i *Item) cost() int {
 type Link interface {
 	// Control sends a frame without waiting.
 	Control(t wire.Type, payload []byte)
-	// Reply sends a reply, or gives up when ctx is done. If mayWait is false, it returns false
-	// instead of blocking.
-	Reply(ctx context.Context, reply wire.Message, mayWait bool) bool
+	// Reply sends a reply, or gives up when ctx is done. With wire.StatusNoHandler, it never waits.
+	Reply(ctx context.Context, reply wire.Message)
 	// Certificate returns the peer's verified certificate, or nil.
 	Certificate() *x509.Certificate
 }
@@ -100,7 +99,7 @@ func (in *Inbox) Open() {
 	in.current = in
 }
 
-// Put passes an item to its handler or queues it. It waits only for an inline handler. It fails
+// Put passes an item to its handler or queues it. It never waits. It fails
 // if the peer has broken the protocol.
 func (in *Inbox) Put(i Item) error {
 	s := in.server
@@ -114,11 +113,9 @@ func (in *Inbox) Put(i Item) error {
 		return err
 	}
 
-	// Discarding an item without a handler needs no goroutine. The loopback's reader never runs
-	// user code, because that link couldn't be replaced if it were lost.
 	w.handler, w.changes = s.handler(i.Key)
-	if inline := w.handler.Inline && !in.loopback; inline || w.handler.Func == nil {
-		w.runInline()
+	if w.handler.Func == nil {
+		w.discard()
 	} else {
 		s.Tasks.Go(w.run)
 	}

@@ -78,9 +78,9 @@ func TestQueues(t *testing.T) {
 // discardLink is a link that discards everything.
 type discardLink struct{}
 
-func (discardLink) Certificate() *x509.Certificate                 { return nil }
-func (discardLink) Control(wire.Type, []byte)                      {}
-func (discardLink) Reply(context.Context, wire.Message, bool) bool { return true }
+func (discardLink) Certificate() *x509.Certificate      { return nil }
+func (discardLink) Control(wire.Type, []byte)           {}
+func (discardLink) Reply(context.Context, wire.Message) {}
 
 func TestAbandonedRequestsDoNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -2,10 +2,10 @@
 // receiver's half of credit; package flow has the sender's half.
 //
 // A node has one [Server] with its handlers, and opens an [Inbox] for each link. The link's
-// reader calls [Inbox.Put], which waits only for an inline handler. If the handler is free for that
+// reader calls [Inbox.Put], which never waits. If the handler is free for that
 // peer, Put starts a worker, which calls it. Otherwise the item waits in the queue of that peer and
 // subject. A queue has one worker for messages, which keeps them in order, and one for each
-// request. For an inline handler that is free, Put does the worker's job itself.
+// request.
 //
 // Credit keeps the queues short. A message's credit is due when it reaches its handler, and a
 // request's when it has been answered.
@@ -37,9 +37,8 @@ type Message struct {
 // A Handler handles messages or requests. What Func returns matters only for requests. It must not
 // keep the pointer.
 type Handler struct {
-	Func   func(context.Context, *Message) ([]byte, error)
-	Gap    func() func(from transport.Node) // only for wire.TopicSubject; see Item.Gap
-	Inline bool                             // see the option of package mesh
+	Func func(context.Context, *Message) ([]byte, error)
+	Gap  func() func(from transport.Node) // only for wire.TopicSubject; see Item.Gap
 }
 
 // Options set up a Server. All fields are required.

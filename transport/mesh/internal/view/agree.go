@@ -9,7 +9,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// This file compares the nodes' lists by their digests, which works even if they exchange no lists.
+// This file compares the nodes' lists by their digests.
 
 func (v *View) takeDigest(p *peer, payload []byte) {
 	if !p.introduced {

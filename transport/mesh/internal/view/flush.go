@@ -118,13 +118,10 @@ func (v *View) sendList(p *peer) {
 		return
 	}
 
-	if v.options.Exchange {
-		for _, payload := range v.changesSince(p.sentList) {
-			p.link.Control(wire.TypePeers, payload)
-		}
-		p.sentList = v.ownList()
+	for _, payload := range v.changesSince(p.sentList) {
+		p.link.Control(wire.TypePeers, payload)
 	}
-	p.sentDigest = v.digest
+	p.sentList, p.sentDigest = v.ownList(), v.digest
 	p.link.Control(wire.TypeDigest, v.digest[:])
 }
 
@@ -148,9 +145,6 @@ func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
 // sendRelays sends the records of this node's peers that p lacks, according to its sync or its list. It
 // reports whether it has sent all that the sync needs.
 func (v *View) sendRelays(p *peer) (complete bool) {
-	if !v.options.Exchange {
-		return true
-	}
 	candidates := maps.Keys(v.peers)
 	if p.question == nil && p.list != nil {
 		candidates = maps.Keys(p.list.differences)

@@ -125,10 +125,7 @@ func (v *View) ownList() *wire.Nodes {
 
 // takeChanges handles a peers frame.
 func (v *View) takeChanges(p *peer, payload []byte) error {
-	if !v.options.Exchange {
-		return nil
-	}
-	most := v.options.MaxPeers + 1
+	most := v.maxPeers + 1
 	changes, err := wire.DecodeNodes(payload, most)
 	if err != nil {
 		return err

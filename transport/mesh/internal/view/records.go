@@ -92,7 +92,7 @@ func (v *View) takeRelay(p *peer, payload []byte) error {
 	}
 
 	id, record := relay.Instance, relay.Record
-	if id == v.self || !v.options.Exchange || !p.lists(id) {
+	if id == v.self || !p.lists(id) {
 		return nil
 	}
 	if own := v.ownWord(id); own != nil && own.Revision >= record.Revision {
@@ -106,7 +106,7 @@ func (v *View) takeRelay(p *peer, payload []byte) error {
 	if old := p.relays[id]; old != nil {
 		size -= old.Size()
 	}
-	if (size-RelayBase)/RelayPerPeer >= v.options.MaxPeers {
+	if (size-RelayBase)/RelayPerPeer >= v.maxPeers {
 		return ErrRelayIgnored
 	}
 	v.setRelay(p, id, record)
@@ -202,7 +202,7 @@ func (v *View) Records() []transport.Record {
 		r := m.record.Describe(id, m.node)
 		r.Self, r.Linked, r.Reporters = id == v.self, v.own[id] != "", m.reporters
 		if p := v.peers[id]; p != nil {
-			r.Pending, r.OmitsSelf = v.options.Exchange && !p.introduced, p.omitsUs
+			r.Pending, r.OmitsSelf = !p.introduced, p.omitsUs
 		} else if f := v.former[id]; f != nil {
 			r.Redialling = !f.redialUntil.IsZero()
 		}

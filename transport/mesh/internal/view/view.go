@@ -42,24 +42,16 @@ type Link interface {
 	Congested() bool
 }
 
-// Options configure a [View].
-type Options struct {
-	// Exchange says whether lists and relays are sent and taken. Digests are always compared.
-	Exchange bool
-	// MaxPeers limits what a peer can make this node store.
-	MaxPeers int
-}
-
 // A View is what one node knows about the cluster.
 type View struct {
 	// Timer fires when Flush is due, and RedialTimer when ExpireRedials is.
 	Timer, RedialTimer *time.Timer
 
-	options Options
-	self    wire.Instance
-	record  *wire.Record // this node's; records are never changed
-	peers   map[wire.Instance]*peer
-	former  map[wire.Instance]*former
+	maxPeers int // limits what a peer can make this node store
+	self     wire.Instance
+	record   *wire.Record // this node's; records are never changed
+	peers    map[wire.Instance]*peer
+	former   map[wire.Instance]*former
 
 	own     wire.Nodes  // this node and its peers
 	digest  wire.Digest // of own
@@ -125,9 +117,9 @@ type former struct {
 }
 
 // New returns the view of a node without links.
-func New(self *wire.Hello, o Options) *View {
+func New(self *wire.Hello, maxPeers int) *View {
 	v := &View{
-		Timer: time.NewTimer(MaxDelay), RedialTimer: time.NewTimer(RedialTime), options: o, agreedAt: time.Now(),
+		Timer: time.NewTimer(MaxDelay), RedialTimer: time.NewTimer(RedialTime), maxPeers: maxPeers, agreedAt: time.Now(),
 		self: self.Instance, record: &self.Record, own: wire.Nodes{},
 		peers: map[wire.Instance]*peer{}, former: map[wire.Instance]*former{},
 		reports: map[report]int{},
@@ -158,10 +150,10 @@ func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 // or until EndRedial.
 func (v *View) RemovePeer(id wire.Instance, reset bool) {
 	p := v.peers[id]
-	if len(v.former) >= v.options.MaxPeers {
+	if len(v.former) >= v.maxPeers {
 		v.forget()
 	}
-	if len(v.former) < v.options.MaxPeers {
+	if len(v.former) < v.maxPeers {
 		f := &former{node: v.own[id], record: p.record, round: v.syncs.latest}
 		v.former[id] = f
 		if reset {

@@ -46,7 +46,7 @@ func newWorld(t *testing.T, size int) *world {
 	for i := range size {
 		h := &wire.Hello{Instance: wire.Instance{1, byte(i)}, Node: transport.Node(fmt.Sprintf("10.0.0.%d:4370", 100+i))}
 		h.Record = wire.Record{Revision: 1, State: transport.Ready}
-		w.hellos, w.views = append(w.hellos, h), append(w.views, New(h, Options{Exchange: true, MaxPeers: size}))
+		w.hellos, w.views = append(w.hellos, h), append(w.views, New(h, size))
 	}
 	return w
 }
@@ -187,7 +187,7 @@ func TestLongListTakesSeveralFrames(t *testing.T) {
 	w := newWorld(t, 2)
 	w.toggle(0, 1)
 	v := w.views[0]
-	v.options.MaxPeers = size
+	v.maxPeers = size
 	for _, step := range []struct{ before, after wire.Nodes }{{nil, long}, {long, nil}} {
 		for _, payload := range step.after.EncodeChanges(step.before) {
 			if err := v.Take(w.hellos[1].Instance, wire.TypePeers, payload); err != nil || len(payload) > wire.MaxFrame {

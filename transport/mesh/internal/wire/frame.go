@@ -77,7 +77,6 @@ const (
 	MaxHello   = MaxRecord + 16<<10
 	MaxWhole   = 65 << 10 // a Message in one frame; longer ones travel in parts
 	MaxFrame   = 512 << 10
-	MaxBurst   = 1 << 20               // the data of a Message in one frame, if its sender can't wait for parts
 	MaxHeader  = 8 << 10               // the Header of a Message
 	MaxHead    = maxFields + MaxHeader // what precedes the data of a Message
 	MaxData    = 16 << 20
@@ -99,9 +98,7 @@ func (t Type) Known() bool {
 // sizes returns the minimum and maximum length of a payload.
 func (t Type) sizes() (least, most int) {
 	switch t {
-	case TypeMessage:
-		return 0, MaxHead + MaxBurst
-	case TypeRequest, TypeReply:
+	case TypeMessage, TypeRequest, TypeReply:
 		return 0, MaxWhole
 	case TypePart:
 		return 4, MaxFrame
