@@ -183,9 +183,9 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 // A Singleton is a function that runs on one node of the cluster.
 //
 // It is not a lock. A node that is frozen or cut off may still run the function when another node takes
-// over. The overlap lasts up to mesh.Config.Heartbeat, plus the duration of the freeze, plus the time that
-// Run takes to return. If two copies must never run, take a lease inside Run, as examples/postgres does, or
-// use Raft.
+// over. The overlap lasts up to 2 seconds, or mesh.Config.Heartbeat if that is longer, plus the duration of the
+// freeze, plus the time that Run takes to return. If two copies must never run, take a lease inside Run, as
+// examples/postgres does, or use Raft.
 type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string

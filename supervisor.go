@@ -79,8 +79,13 @@ func newSupervisor(o options, own *mesh.Mesh) (*Supervisor, error) {
 		s.mesh, _ = o.transport.Snapshot().Origin.(*mesh.Mesh)
 	}
 
+	config := members.Config{Transport: s.transport, Roles: o.roles, Leave: s.group.Leave, Log: s.log}
+	if s.mesh != nil {
+		config.AwaitRequests = s.mesh.AwaitRequests
+	}
+
 	var err error
-	s.members, err = members.New(members.Config{Transport: s.transport, Roles: o.roles, Leave: s.group.Leave, Log: s.log})
+	s.members, err = members.New(config)
 	if err != nil {
 		return nil, fmt.Errorf("cluster: WithRoles(%q): %w", o.roles, err)
 	}

@@ -60,7 +60,7 @@ type Record struct {
 	// Pending is true for a peer whose first list of links has not arrived.
 	Pending bool
 
-	// Redialling is true for a member whose link was reset and may come back. It ends when the first
+	// Redialling is true for a member whose link was lost and may come back. It ends when the first
 	// Connect fails, or after 2 seconds. Linked is false meanwhile.
 	Redialling bool
 

@@ -125,13 +125,16 @@ func (t *Tracker) followRemoval(ctx context.Context) {
 
 // leave hands over the work of a removed node, which is no longer ready, and then ends its links. There
 // is no time limit: a singleton that doesn't return keeps the node linked, so that no other node starts a
-// second copy.
+// second copy. Nor is there one for requests, because the process isn't stopping.
 func (t *Tracker) leave(ctx context.Context) {
 	if !t.awaitSingletons(ctx) {
 		return
 	}
 	_, _ = t.cfg.Transport.Sync(ctx) // fails only if ctx is done or the transport is closed
 	timing.Sleep(ctx, lingerTime)
+	if t.cfg.AwaitRequests != nil {
+		_ = t.cfg.AwaitRequests(ctx) // fails like Sync
+	}
 
 	t.apply(ctx, func() { t.refuseLinks = t.refuseLinks || ctx.Err() == nil })
 	if ctx.Err() == nil {

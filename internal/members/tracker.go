@@ -29,6 +29,8 @@ type Config struct {
 	Transport Transport
 	// Roles are sorted.
 	Roles []string
+	// AwaitRequests waits for the requests that this node is answering. It is nil without a mesh.
+	AwaitRequests func(context.Context) error
 	// Leave ends the links of a removed node.
 	Leave func()
 	// Log must not block.

@@ -182,7 +182,7 @@ func (m *Mesh) admit(s *auth.Session, t socket.Target) error {
 	s.Raw.HoldLink(m.longestOutage(), m.retransmitPause(s.RTT))
 
 	if old := m.peers.ByID[h.Instance]; old != nil {
-		m.drop(old, reasonReset, refuse(codeDuplicate, "another connection replaces this one"))
+		m.drop(old, reasonLost, refuse(codeDuplicate, "another connection replaces this one"))
 	}
 	for _, addr := range h.Addrs {
 		if old := m.peers.ByAddr[addr]; old != nil {

@@ -26,9 +26,6 @@ const (
 	reasonClosed   reason = "closed"
 	reasonSecret   reason = "secret"
 	reasonExpired  reason = "expired"
-
-	// reasonReset is reported as reasonLost. The peer may well be alive, behind a proxy that was replaced.
-	reasonReset reason = "reset"
 )
 
 // read runs a link's reader, and drops the peer when that ends.
@@ -47,9 +44,6 @@ func (m *Mesh) read(p *peers.Peer) {
 	case errors.Is(err, wire.ErrProtocol):
 		m.log.Limited(slog.LevelWarn, "a peer broke the protocol", string(p.Node), "node", p.Node, "error", err)
 		answer = refuse(codeMalformed, "%v", err)
-	case p.Link.Stopping():
-	case !told || RefusalCode(refusal.Code) == codeDuplicate:
-		why = reasonReset
 	}
 
 	m.mu.Lock()
@@ -99,10 +93,9 @@ func (m *Mesh) drop(p *peers.Peer, why reason, refusal *RefusedError) {
 		cause = context.Cause(m.ctx)
 	}
 
-	m.view.RemovePeer(p.Instance, why == reasonReset)
-	if why == reasonReset {
-		why = reasonLost
-	}
+	// The peer of a lost link may well be alive: a proxy was replaced, or this node was frozen and the peer gave
+	// up on it. Without its peers, this node would own all keys, so they stay members while it redials.
+	m.view.RemovePeer(p.Instance, why == reasonLost && !p.Link.Stopping())
 	m.peers.Remove(p, transport.LinkEnd{OnPurpose: why == reasonLeft || why == reasonUnwanted, Reason: string(why)})
 
 	switch why {

@@ -350,6 +350,22 @@ func TestRule02_ARemovedNodeFinishesItsWork(t *testing.T) {
 	})
 }
 
+func TestRule02_ARemovedNodeAnswersALongRequest(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.list("10.0.0", 1, 2, 3)
+		must(m, m.sups[2].Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
+			time.Sleep(2 * time.Minute)
+			return nil, nil
+		}))
+
+		m.tell(list(node1, node2), 1, 2, 3)
+		_, err := m.sups[0].Mesh().Request(m.Context(), node3, "slow", nil)
+		must(m, err)
+		time.Sleep(time.Second)
+		m.wantRemoved("after the request", 3)
+	})
+}
+
 func TestRule11_ADroppedNodeThatStaysIsLoggedOnce(t *testing.T) {
 	withMeshes(t, 2, func(m *meshes) {
 		log, src := &texts.Buffer{}, newSource()

@@ -57,7 +57,7 @@ func (h *Host) newConn(local, remote netip.AddrPort, paths []path) *conn {
 func (c *conn) send(s segment) {
 	n := c.net
 	switch {
-	case n.isCut(c.paths) || n.isOff(c.peer.local.Addr()):
+	case c.host.muted || n.isCut(c.paths) || n.isOff(c.peer.local.Addr()):
 		if len(c.unsent) == 0 {
 			n.stalled = append(n.stalled, c)
 		}

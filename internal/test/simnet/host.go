@@ -19,6 +19,7 @@ type Host struct {
 	addrs     []netip.Addr // it dials from the first
 	crashed   bool
 	off       bool // it doesn't even refuse connections
+	muted     bool // what it sends is held up
 	lastPort  uint16
 	listeners map[uint16]*listener
 	conns     []*conn
@@ -60,6 +61,14 @@ func (h *Host) Crash() { h.halt(false) }
 // PowerOff stops the host silently. Once another host has booted at its address,
 // that one resets the old connections on which something is sent.
 func (h *Host) PowerOff() { h.halt(true) }
+
+// SetMuted holds up what the host sends on its connections, as a cut in one direction does.
+func (h *Host) SetMuted(muted bool) {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.muted = muted
+	h.net.retransmit()
+}
 
 func (h *Host) halt(off bool) {
 	h.net.mu.Lock()

@@ -17,7 +17,7 @@ import (
 // has the rule twice: when a node may be removed, and when it must be.
 
 // leaveTime is how long a removed node may wait for its singletons, a sync and requests.
-const leaveTime = 2*stopTime + noticeTime
+const leaveTime = 2*stopTime + noticeTime + longCallTime
 
 // updateRemoval follows the rule for when a node may be removed.
 func (p *process) updateRemoval() {

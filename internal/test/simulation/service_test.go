@@ -2,6 +2,7 @@ package simulation_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -50,7 +51,7 @@ type service struct {
 func (p *process) startService() {
 	w := p.world
 	p.hadLink, p.lostToReset = map[*process]bool{}, map[*process]time.Time{}
-	if err := p.mesh.Respond("get", lookUp); err != nil {
+	if err := errors.Join(p.mesh.Respond("get", lookUp), p.serveWait()); err != nil {
 		w.t.Fatal(err)
 	}
 	for _, j := range w.jobs {

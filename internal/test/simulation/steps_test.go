@@ -22,6 +22,7 @@ func (w *world) chooseSteps() (steps []func()) {
 	}
 	if w.kind == overMesh {
 		groups = append(groups, []func(){w.rollOut, w.changeOffer}, []func(){w.burstForSlowSubscribers, w.burstOnNarrowLinks})
+		groups = append(groups, []func(){w.callSlowly})
 	} else {
 		groups = append(groups, []func(){w.breakFunctions, w.breakFunctions})
 	}
@@ -29,7 +30,7 @@ func (w *world) chooseSteps() (steps []func()) {
 		groups = append(groups, []func(){w.changeNetwork, w.changeNetwork, w.changeNetwork}, []func(){w.crashLoop})
 	}
 	if !w.orderly && w.kind == overMesh {
-		groups = append(groups, []func(){w.resetLink, w.flap})
+		groups = append(groups, []func(){w.resetLink, w.flap}, []func(){w.freeze, w.freeze})
 	}
 
 	for _, i := range w.rand.Perm(len(groups))[:2+w.rand.IntN(len(groups)-1)] {
@@ -154,7 +155,7 @@ func (w *world) drain(p *process) {
 	if w.kind == overMesh {
 		w.notef("%s drains", p)
 		p.draining = true
-		ctx, cancel := context.WithTimeout(w.t.Context(), noticeTime+reaction)
+		ctx, cancel := context.WithTimeout(w.t.Context(), noticeTime+longCallTime+reaction)
 		defer cancel()
 
 		var err error

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/strategy/static"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
@@ -31,6 +32,7 @@ const (
 
 func TestMain(m *testing.M) {
 	process.Main(runNode)
+	child.Main(workerRole, runWorker)
 	os.Exit(m.Run())
 }
 

@@ -28,7 +28,7 @@ const (
 	// PauseTime is how long, per link, a node waits after a digest before it reports new links. Otherwise a
 	// node in a forming mesh would tell all its peers about each of its links separately.
 	PauseTime = 10 * time.Millisecond
-	// RedialTime is how long a peer whose link was reset stays a member at most.
+	// RedialTime is how long a peer whose link was lost stays a member at most.
 	RedialTime = 2 * time.Second
 	// MaxApart is how many pairs Apart returns at most: all pairs of 50 nodes.
 	MaxApart = 1225
@@ -146,9 +146,9 @@ func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 	v.dropOldRelays(p)
 }
 
-// RemovePeer notes that a link has ended. If it was reset, the peer stays a member for RedialTime
+// RemovePeer notes that a link has ended. If it may come back, the peer stays a member for RedialTime
 // or until EndRedial.
-func (v *View) RemovePeer(id wire.Instance, reset bool) {
+func (v *View) RemovePeer(id wire.Instance, mayReturn bool) {
 	p := v.peers[id]
 	if len(v.former) >= v.maxPeers {
 		v.forget()
@@ -156,7 +156,7 @@ func (v *View) RemovePeer(id wire.Instance, reset bool) {
 	if len(v.former) < v.maxPeers {
 		f := &former{node: v.own[id], record: p.record, round: v.syncs.latest}
 		v.former[id] = f
-		if reset {
+		if mayReturn {
 			f.redialUntil = time.Now().Add(RedialTime)
 			v.ExpireRedials()
 		}

@@ -1,0 +1,40 @@
+package members_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/simnet"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+)
+
+// A node that was frozen for 13 seconds finds that its peers have ended their links, although it has noticed
+// no silence itself. Goroutines can't be frozen, so this node is muted instead, and hears from its peers once.
+func TestThawedNodeKeepsItsMembersWhileItRedials(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshtest.Start(t, 3, meshtest.Options{})
+		c.Delay(5 * time.Millisecond)
+		frozen := c.Node(0)
+		host, before := frozen.Host.Config(mesh.Config{}).Network.(*simnet.Host), frozen.Members()
+
+		host.SetMuted(true)
+		time.Sleep(6 * time.Second)
+		for _, peer := range c.Running()[1:] {
+			must(t, peer.Mesh().Send(t.Context(), frozen.Host.Node(), "s", nil))
+		}
+		time.Sleep(time.Second)
+		c.Partition([]int{0}, []int{1, 2})
+		time.Sleep(6 * time.Second)
+		wantStates(t, c.Node(1).Members(), "ready ready")
+		c.Heal()
+		host.SetMuted(false)
+
+		for range 200 {
+			time.Sleep(time.Millisecond)
+			wantSameOwners(t, before, frozen.Members())
+		}
+		c.WaitConverged()
+	})
+}
