@@ -5,28 +5,30 @@
 // goroutine or lock. The caller passes answers to a [Source], calls [Table.Step] with what the
 // transport shows, and carries out the [Actions].
 //
-// # Records
+// To find out why a name is or isn't dialled, and when, read nextDial in dial.go.
 //
-// A node appears in three kinds of record:
+// # Words
 //
-//   - A listing is what one source says about a name (source.go).
-//   - A target is a name that is dialled. It may lead to no peer, one or many (target.go, dial.go).
-//   - A peer is another running instance of the service (peer.go).
+// A table has three kinds of entry:
+//
+//   - A listing is what one source says about a name (source.go). A name is "listed" while it has a listing,
+//     whatever that listing's state. Only sources list.
+//   - A peer is another running instance of the service (peer.go). It joins what the transport knows about that
+//     instance: its transport.Link, if it is linked, and its transport.Record, if it is a member.
+//   - A target is a name that may be dialled (target.go). It may lead to no peer, one or many.
 //
 // A target leads to a peer directly if it is the peer's own name or address. It is an alias if the
-// transport says that Connect reached the peer through it, as with a host name or a load balancer. A name
-// counts as listed while it has a listing, even one in the state missing. A peer counts as listed if a
-// listed name leads to it.
+// transport says that Connect reached the peer through it, as with a host name or a load balancer.
+// A peer is listed if a listed name leads to it.
 //
-// A peer without a link is dialled in two cases. It is "reported" while other peers are linked with it, and
-// "remembered" for the hint TTL after its link was lost.
+// A peer without a link is "reported" while other peers are linked with it, and "remembered" for the hint TTL
+// after its link was lost.
 //
-// # Dropped names
+// A source "drops" a name once its complete answers have lacked the name for the grace period. This node is
+// "removed" when no source lists it any more, and has "left" once it ends its links (standing.go). A source is
+// "retired" when its topology is gone.
 //
-// A source drops a name once its complete answers have lacked the name for the grace period. What follows
-// depends on the transport. If it carries announcements, as the mesh does, no node
-// disconnects another: a node that is removed leaves by itself (standing.go). Otherwise, as with
-// the three functions, this node calls Disconnect for each name that it drops (disconnect.go).
+// The mesh and the three functions follow the same rules, except for those in pool.go.
 //
 // # Invariants
 //

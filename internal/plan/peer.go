@@ -101,7 +101,7 @@ func (p *peer) continues(l *transport.Link) bool {
 
 // linkEnded handles the end of a peer's link. next is the link that has replaced it, or nil.
 func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) {
-	d := t.unwanted.get(p.link.Node)
+	d := t.disconnects.get(p.link.Node)
 	disconnected := d != nil && d.attempts > 0
 
 	cause := status.ErrLost
@@ -125,11 +125,11 @@ func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) 
 		if x == nil {
 			continue
 		}
-		x.left = end.OnPurpose
+		x.route.endedOnPurpose = end.OnPurpose
 
 		// An alias that still leads to other peers would otherwise not be dialled after this loss.
 		if t.now.Sub(p.linkedAt) >= stableLinkTime {
-			x.due = t.now
+			t.setCue(x, stableLinkEnded)
 		}
 	}
 }
@@ -177,12 +177,15 @@ func (t *Table) listedAs(p *peer) *target {
 	return nil
 }
 
-// listPeers notes which topology lists each peer. It also emits the events of new links, now that their
-// topology is known.
-func (t *Table) listPeers() {
+// matchPeersWithListings notes which topology lists each peer. It also emits the events of new links, now that
+// their topology is known.
+func (t *Table) matchPeersWithListings() {
+	t.unlistedLinkAt = time.Time{}
 	for _, p := range t.peers.values {
 		if x := t.listedAs(p); x != nil {
 			p.topology, p.droppedBy, p.warned = x.need.topology, "", false
+		} else if p.linked {
+			t.unlistedLinkAt = later(t.unlistedLinkAt, p.linkedAt)
 		}
 
 		if p.linked && !p.emitted {

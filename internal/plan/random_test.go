@@ -47,8 +47,8 @@ func (d *driver) link() transport.Link {
 }
 
 // act lets something happen, and returns the view after it.
-func (d *driver) act() View {
-	v := View{Snapshot: transport.Snapshot{Self: "me:1", Ended: map[string]transport.LinkEnd{d.name().Addr(): {OnPurpose: true}}}}
+func (d *driver) act() Input {
+	v := Input{Snapshot: transport.Snapshot{Self: "me:1", Ended: map[string]transport.LinkEnd{d.name().Addr(): {OnPurpose: true}}}}
 	failure := []error{nil, nil, context.Canceled}[d.IntN(3)]
 	switch s := d.table.sources[d.IntN(2)]; d.IntN(12) {
 	case 0, 1, 2:
@@ -129,8 +129,8 @@ func (d *driver) check(a Actions) {
 	}
 	for _, x := range d.table.targets.values {
 		ofPeer := slices.ContainsFunc(d.table.peers.values, func(p *peer) bool { return p.addr() == x.node })
-		d.require(ofPeer || x.dialling || d.table.Lists(x.node), 4, x)
-		d.require(x.dialling == slices.Contains(d.dials, x.node), 5, x)
+		d.require(ofPeer || x.dials.running || d.table.Lists(x.node), 4, x)
+		d.require(x.dials.running == slices.Contains(d.dials, x.node), 5, x)
 	}
 }
 

@@ -23,7 +23,7 @@ type Source struct {
 	believed  bool // some answer was neither provisional nor a failure
 	healthy   bool // the latest answer that wasn't provisional had no error
 	inherited bool // the listings are those of a previous strategy, so none expires
-	removed   bool // the topology is gone
+	retired   bool // the topology is gone
 
 	// These are from the latest believed answer.
 	readyOnly bool
@@ -41,9 +41,9 @@ type listing struct {
 	state   listingState
 	keep    bool          // the node takes no requests, and isn't dialled after joining
 	current bool          // the latest believed answer has it
-	own     bool          // the current strategy has named it, not just one that Set has replaced
+	renewed bool          // the current strategy has named it, not just one that Set has replaced
 	since   time.Time     // since when answers have named it; zero while it is missing
-	expires time.Time     // the end of the grace or hint TTL; zero if listed, or after a failure
+	expires time.Time     // the end of the grace or hint TTL; zero if confirmed, or after a failure
 	ttlLeft time.Duration // the rest of a hint's TTL, saved while the source fails
 }
 
@@ -52,9 +52,9 @@ type listing struct {
 type listingState int
 
 const (
-	hinted  listingState = iota // only partial answers have it
-	listed                      // the last complete answer has it
-	missing                     // the last complete answer lacks it
+	hinted    listingState = iota // only partial answers have it
+	confirmed                     // the last complete answer has it
+	missing                       // the last complete answer lacks it
 )
 
 // NewSource returns a source that has not answered yet.
@@ -102,14 +102,14 @@ func (s *Source) mention(now time.Time, n Node) *listing {
 		l = &listing{node: n}
 		s.listings.add(n, l)
 	}
-	l.own = true
-	if l.state != listed {
+	l.renewed = true
+	if l.state != confirmed {
 		s.markHinted(now, l)
 	}
 	return l
 }
 
-// believe applies a believed answer. Only such an answer can mark a listing as listed or missing.
+// believe applies a believed answer. Only such an answer can mark a listing as confirmed or missing.
 func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
 	for _, l := range s.listings.values {
 		wasCurrent := l.current
@@ -117,7 +117,7 @@ func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
 
 		switch {
 		case complete && l.current:
-			l.markListed()
+			l.markConfirmed()
 		case complete:
 			s.markMissing(now, l)
 		case l.state == hinted && wasCurrent: // the TTL counts from the first answer that omits it
@@ -130,7 +130,7 @@ func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
 	}
 }
 
-func (l *listing) markListed() { l.state, l.expires = listed, time.Time{} }
+func (l *listing) markConfirmed() { l.state, l.expires = confirmed, time.Time{} }
 
 func (s *Source) markHinted(now time.Time, l *listing) {
 	l.state, l.expires = hinted, now.Add(s.timing.HintTTL)
@@ -152,7 +152,7 @@ func (s *Source) markMissing(now time.Time, l *listing) {
 func (s *Source) Inherit(t Timing) {
 	s.timing, s.inherited, s.heard, s.healthy = t, true, false, false
 	for _, l := range s.listings.values {
-		l.own = false
+		l.renewed = false
 	}
 }
 
@@ -160,15 +160,15 @@ func (s *Source) Inherit(t Timing) {
 func (s *Source) Finish() {
 	s.asked = time.Time{} // no later lookup will come
 	for _, l := range s.listings.values {
-		if l.state == hinted && l.own {
-			l.markListed()
+		if l.state == hinted && l.renewed {
+			l.markConfirmed()
 		}
 	}
 }
 
-// Remove starts the grace period of every node, because the topology is gone.
-func (s *Source) Remove(now time.Time) {
-	s.removed, s.heard, s.healthy, s.inherited = true, true, false, false
+// Retire starts the grace period of every node, because the topology is gone.
+func (s *Source) Retire(now time.Time) {
+	s.retired, s.heard, s.healthy, s.inherited = true, true, false, false
 	for _, l := range s.listings.values {
 		s.markMissing(now, l)
 	}

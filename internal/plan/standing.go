@@ -58,7 +58,7 @@ func (t *Table) updateStanding() {
 		}
 
 		// A link that is about to end must not count towards joining.
-		leaving := slices.ContainsFunc(t.unwanted.values, func(d *disconnect) bool { return d.calling })
+		leaving := slices.ContainsFunc(t.disconnects.values, func(d *disconnect) bool { return d.calling })
 		if t.phase >= removed && !leaving {
 			t.joinAgain()
 		}
@@ -80,7 +80,7 @@ func (t *Table) updateStanding() {
 	standing.RemovedBy = t.remover
 
 	for _, p := range t.peers.values {
-		if t.announces && p.linked && t.listedAs(p) == nil {
+		if p.linked && t.listedAs(p) == nil {
 			standing.Unlisted = append(standing.Unlisted, p.link.Instance)
 		}
 	}
@@ -95,11 +95,11 @@ func (t *Table) joinAgain() {
 		s.joinBegan = time.Time{}
 	}
 	for _, x := range t.targets.values {
-		if x.route == noRoute {
+		if x.route.kind == noRoute {
 			// Forget the last dial. While this node refused links, it reached only itself, even by a name
 			// for all nodes.
-			x.tried, x.last = false, Result{}
-			x.outdated, x.idle = x.dialling, true
+			x.dials.tried, x.dials.last = false, Result{}
+			x.dials.void, x.cue = x.dials.running, cue{kind: atRest}
 		}
 	}
 	t.stepAt(t.now.Add(time.Nanosecond)) // the next step dials the nodes in Keep
@@ -114,7 +114,7 @@ func (t *Table) joinAgain() {
 // Because of 2, a source that is empty or names another cluster removes no node. The peer of condition 2
 // can't leave at the same time: this node lists it, so condition 3 fails there.
 func (t *Table) removingSource() *Source {
-	if !t.announces || !t.ready {
+	if !t.ready {
 		return nil
 	}
 
@@ -141,7 +141,7 @@ func (t *Table) listsReadyPeer(s *Source) bool {
 // listed name that hasn't been dialled may lead to this node.
 func (t *Table) mayBeListed() bool {
 	return slices.ContainsFunc(t.peers.values, func(p *peer) bool { return p.record != nil && !p.record.OmitsSelf }) ||
-		slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.need.requested && !x.tried })
+		slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.need.requested && !x.dials.tried })
 }
 
 // joinObstacle says why this node can't join yet, or returns "".
@@ -162,7 +162,7 @@ func (t *Table) joinObstacle() string {
 			"give all nodes the same CLUSTER_SECRET, or certificates that they accept", refusals, links)
 	}
 	for _, x := range t.targets.values {
-		if !x.tried && !t.isSelf(x.node) && t.isNamed(x.node) {
+		if !x.dials.tried && !t.isSelf(x.node) && t.mustTry(x.node) {
 			return fmt.Sprintf("it is dialling %s", x.node)
 		}
 	}
@@ -176,8 +176,8 @@ func (t *Table) joinObstacle() string {
 // refusals counts the listed nodes with which authentication has failed.
 func (t *Table) refusals() (n int) {
 	for _, x := range t.targets.values {
-		if x.hasListing() {
-			n += x.last.Refusals
+		if x.isListed() {
+			n += x.dials.last.Refusals
 		}
 	}
 	return n
@@ -198,7 +198,7 @@ func (t *Table) reportObstacle() string {
 	}
 
 	for _, x := range t.targets.values {
-		if !x.tried && !t.isSelf(x.node) && x.need.reported {
+		if !x.dials.tried && !t.isSelf(x.node) && x.isReported() {
 			return fmt.Sprintf("it is dialling %s", x.node)
 		}
 	}
@@ -211,18 +211,18 @@ func (t *Table) reportObstacle() string {
 	return ""
 }
 
-// isNamed reports whether a joining node has to try a name. It needn't try one that the latest
+// mustTry reports whether a joining node has to try a name. It needn't try one that the latest
 // complete answer lacks.
-func (t *Table) isNamed(n Node) bool {
+func (t *Table) mustTry(n Node) bool {
 	return slices.ContainsFunc(t.sources, func(s *Source) bool {
 		l := s.listings.get(n)
-		return l != nil && l.state != missing && (!l.keep || t.announces)
+		return l != nil && l.state != missing && t.requests(l)
 	})
 }
 
 // aloneObstacle says why this node, which has no peers, can't join alone yet, or returns "".
 func (t *Table) aloneObstacle() string {
-	if !slices.ContainsFunc(t.sources, func(s *Source) bool { return s.believed && !s.removed }) {
+	if !slices.ContainsFunc(t.sources, func(s *Source) bool { return s.believed && !s.retired }) {
 		return "no source has answered, and no peer is linked"
 	}
 

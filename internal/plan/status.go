@@ -36,25 +36,27 @@ func (t *Table) describeTarget(name Node) status.Node {
 		return n
 	}
 
-	n.Linked, n.Since = x.route != noRoute, x.since
-	if x.failures > 0 && !x.idle && !t.isComplete(x) {
-		n.Attempts, n.LastError, n.Advice, n.NextAttempt = x.failures, x.last.Text, x.last.Advice, x.due
+	n.Linked, n.Since = x.route.kind != noRoute, x.route.since
+	if d := x.dials; d.failures > 0 && x.cue.kind != atRest && !t.isFullyLinked(x) {
+		n.Attempts, n.LastError, n.Advice, n.NextAttempt = d.failures, d.last.Text, d.last.Advice, d.began
+		if verdict, at := t.nextDial(x); verdict == scheduled {
+			n.NextAttempt = at
+		}
 	}
 	return n
 }
 
-// isComplete reports whether every node that a target stands for is linked. An alias may stand for several
+// isFullyLinked reports whether every node that a target stands for is linked. An alias may stand for several
 // nodes, so its last dial has to show that, too.
-func (t *Table) isComplete(x *target) bool {
-	if x.route == alias {
-		return x.tried && !x.last.Partial
+func (t *Table) isFullyLinked(x *target) bool {
+	if x.route.kind == alias {
+		return x.dials.tried && !x.dials.last.Partial
 	}
-	return x.route == direct || t.isSelf(x.node)
+	return x.route.kind == direct || t.isSelf(x.node)
 }
 
-// Unlisted returns the nodes that no source lists under any name, but that are reported or
-// remembered.
-func (t *Table) Unlisted() []status.Node {
+// ReportedOrRemembered returns the nodes that are dialled although no source lists them under any name.
+func (t *Table) ReportedOrRemembered() []status.Node {
 	listings := map[Node]status.Listing{}
 	for _, p := range t.peers.values {
 		switch {
@@ -91,14 +93,14 @@ func (t *Table) Dropped() []status.Dropped {
 func (t *Table) Unlinked() []string {
 	mustLink := map[Node]bool{}
 	for _, x := range t.targets.values {
-		if x.need.reported {
+		if x.isReported() {
 			mustLink[x.node] = false
 		}
 	}
 	for _, s := range t.sources {
 		for _, l := range s.listings.values {
 			if !l.keep && l.state != missing {
-				mustLink[l.node] = mustLink[l.node] || l.current || l.state == listed
+				mustLink[l.node] = mustLink[l.node] || l.current || l.state == confirmed
 			}
 		}
 	}
@@ -107,38 +109,13 @@ func (t *Table) Unlinked() []string {
 	for n, must := range mustLink {
 		x := t.targets.get(n)
 		switch {
-		case x != nil && t.isComplete(x):
-		case x == nil || !x.tried:
+		case x != nil && t.isFullyLinked(x):
+		case x == nil || !x.dials.tried:
 			unlinked = append(unlinked, string(n)+" is not linked: it is being dialled")
 		case must:
-			unlinked = append(unlinked, string(n)+" is not linked: "+cmp.Or(x.last.Text, "its link has ended"))
+			unlinked = append(unlinked, string(n)+" is not linked: "+cmp.Or(x.dials.last.Text, "its link has ended"))
 		}
 	}
 	slices.Sort(unlinked)
 	return unlinked
-}
-
-// Lists reports whether a source has a listing for a node, or for its address.
-func (t *Table) Lists(n Node) bool {
-	return slices.ContainsFunc(t.sources, func(s *Source) bool {
-		return s.listings.get(n) != nil || s.listings.get(Node(n.Addr())) != nil
-	})
-}
-
-// Done reports whether the table has no source, no call under way and nobody to disconnect.
-func (t *Table) Done() bool {
-	return len(t.sources) == 0 && len(t.unwanted.values) == 0 &&
-		!slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.dialling })
-}
-
-// FinalEvents returns the events for a table that is done. The remaining links are not ours to
-// close; they just stop being reported.
-func (t *Table) FinalEvents() []status.Event {
-	var events []status.Event
-	for _, p := range t.peers.values {
-		if p.linked {
-			events = append(events, t.disconnected(p, status.ErrRemoved, ""))
-		}
-	}
-	return events
 }

@@ -1,7 +1,6 @@
 package plan
 
 import (
-	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/status"
@@ -22,36 +21,37 @@ type Config struct {
 	ConnectTimeout time.Duration
 	// Random returns a number from 0 to 1.
 	Random func() float64
-	// WantedElsewhere reports whether another table, which may share this one's
-	// connections, lists a node.
-	WantedElsewhere func(Node) bool
+	// ListedElsewhere reports whether another table, which may share this one's connections, lists a node.
+	// Nil means that there is no such table.
+	ListedElsewhere func(Node) bool
 }
 
 // A Table holds the sources, targets and peers of one transport.
 type Table struct {
-	cfg      Config
-	sources  []*Source
-	targets  sortedMap[Node, target]
-	peers    sortedMap[string, peer]
-	unwanted sortedMap[Node, disconnect]
-	phase    phase
-	remover  string // the topology that has removed this node
+	cfg         Config
+	sources     []*Source
+	targets     sortedMap[Node, target]
+	peers       sortedMap[string, peer]
+	disconnects sortedMap[Node, disconnect]
+	phase       phase
+	remover     string // the topology that has removed this node
 
 	warnings      int // of unreachable nodes
 	warningsSince time.Time
 	hadPeer       bool // there has been a link
 
 	// These belong to the latest step.
-	now       time.Time
-	self      Node
-	announces bool               // the transport carries announcements
-	ready     bool               // this node has announced that it is ready
-	listedAt  map[string]*target // the listed targets by address
-	actions   Actions
+	now            time.Time
+	self           Node
+	announces      bool               // the transport carries announcements
+	ready          bool               // this node has announced that it is ready; never without announcements
+	listedAt       map[string]*target // the listed targets by address
+	unlistedLinkAt time.Time          // when the newest link with an unlisted peer began
+	actions        Actions
 }
 
-// A View is the input of a step. The calls in it must have returned before the snapshot was taken.
-type View struct {
+// Input is what a step learns from the transport. The calls in it must have returned before the snapshot was taken.
+type Input struct {
 	transport.Snapshot
 
 	Connects    []Result
@@ -72,13 +72,14 @@ type Result struct {
 	Refusals int
 }
 
-// Actions are what a step asks for. Each call counts as under way until a [View] has its result.
+// Actions are what a step asks for. Each call counts as under way until an [Input] has its result.
 type Actions struct {
 	Standing   Standing // to be announced before any call
 	Connect    []Dial
 	Disconnect []Node
 	Events     []status.Event
 	Next       time.Time // when to step again; zero means when something happens
+	Done       bool      // the table of a pool has ended, and must not be stepped again
 
 	// These are to be logged.
 	Alone           []Alone
@@ -96,101 +97,53 @@ type Dial struct {
 // New returns an empty table.
 func New(cfg Config) *Table { return &Table{cfg: cfg, listedAt: map[string]*target{}} }
 
-// Add adds a source. It stays until it is removed and has no listings left.
+// Add adds a source. It stays until it is retired and has no listings left.
 func (t *Table) Add(s *Source) { t.sources = append(t.sources, s) }
 
-// Step compares what is wanted with what is linked.
-func (t *Table) Step(now time.Time, v View) Actions {
-	t.now, t.self, t.announces, t.actions = now, v.Self, v.Records != nil, Actions{}
+// Step compares what the sources list with what is linked. It first brings the table up to date, and then decides.
+func (t *Table) Step(now time.Time, in Input) Actions {
+	t.now, t.self, t.announces, t.actions = now, in.Self, in.Records != nil, Actions{}
 
-	// The facts: which peers there are, and what the sources list.
-	t.observeLinks(v.Links, v.Ended)
-	t.observeRecords(v.Records)
+	t.updatePeers(in.Snapshot)
 	t.expireListings()
-	t.listTargets()
-	t.listPeers()
-	t.forgetPeers()
+	t.updateTargets()
+	t.endCalls(in) // a dial has succeeded only if its target has a route by now
 
-	// The peers become targets too. A dial has succeeded only if there is a link, so the targets are
-	// matched with the links before the results are examined.
-	t.addPeerTargets()
-	t.matchTargets()
-	for _, r := range v.Connects {
-		t.connectEnded(r)
-	}
-	for _, r := range v.Disconnects {
-		t.disconnectEnded(r)
-	}
-	t.targets.deleteFunc(func(x *target) bool { return !x.needed() })
-
-	// What to do. Disconnects come before dials, because their addresses must not be dialled.
 	t.updateStanding()
-	t.disconnectUnwanted()
-	t.identifyPeers()
+	t.disconnectNodes() // before the dials, which avoid these addresses
 	t.dialTargets()
-	t.checkAlone()
-	t.checkStaying()
+	t.warn()
+
 	t.scheduleExpiry()
+	t.finishPool()
 	return t.actions
 }
 
-// expireListings ends the listings whose time is over, and the sources that are done.
-func (t *Table) expireListings() {
-	for _, s := range t.sources {
-		if t.announces && s.removed {
-			continue // removing a topology drops nobody
-		}
-		for _, l := range s.expire(t.now, t.deadline) {
-			t.listingEnded(s, l)
-		}
-	}
-	t.sources = slices.DeleteFunc(t.sources, func(s *Source) bool {
-		return s.removed && (t.announces || len(s.listings.values) == 0)
-	})
+// updatePeers takes over the transport's links and records.
+func (t *Table) updatePeers(s transport.Snapshot) {
+	t.observeLinks(s.Links, s.Ended)
+	t.observeRecords(s.Records)
 }
 
-// listingEnded handles a name that was dropped, or a hint that has expired.
-func (t *Table) listingEnded(s *Source, l *listing) {
-	if !t.announces {
-		t.disconnectName(s.name, l.node)
-	}
-	if l.state != missing {
-		return
-	}
-
-	if t.standsForSelf(l.node) && !s.readyOnly {
-		s.droppedSelf = l.node
-	}
-	for _, p := range t.peers.values {
-		if t.standsFor(l.node, p) {
-			p.drop(t.now, s.name)
-		}
-	}
+// updateTargets derives the targets from the listings and the peers. The listings come first, because a peer
+// needs no target of its own if it is listed, and is remembered for the hint TTL of the topology that lists it.
+func (t *Table) updateTargets() {
+	t.addListedTargets()
+	t.matchPeersWithListings()
+	t.forgetPeers()
+	t.addPeerTargets()
+	t.updateRoutes()
 }
 
-// deadline returns when a listing expires; zero means never. A hint lasts while it is linked,
-// and for the hint TTL after that.
-func (t *Table) deadline(s *Source, l *listing) time.Time {
-	x := t.targets.get(l.node)
-	switch {
-	case s.inherited || l.expires.IsZero():
-		return time.Time{}
-	case l.state == missing || x == nil:
-		return l.expires
-	case x.route != noRoute:
-		return time.Time{}
-	default:
-		return later(l.expires, x.since.Add(s.timing.HintTTL))
+// endCalls takes the results of calls, and deletes the targets that only waited for those.
+func (t *Table) endCalls(in Input) {
+	for _, r := range in.Connects {
+		t.connectEnded(r)
 	}
-}
-
-// scheduleExpiry asks for a step when the next listing ends.
-func (t *Table) scheduleExpiry() {
-	for _, s := range t.sources {
-		for _, l := range s.listings.values {
-			t.stepAt(t.deadline(s, l))
-		}
+	for _, r := range in.Disconnects {
+		t.disconnectEnded(r)
 	}
+	t.targets.deleteFunc(func(x *target) bool { return !x.mustStay() })
 }
 
 // stepAt asks for a step at a time, unless the time is zero or has passed.

@@ -19,14 +19,14 @@ import (
 func config() Config {
 	return Config{
 		Timing: Timing{30 * time.Second, 10 * time.Minute}, ConnectTimeout: 5 * time.Second,
-		Random: func() float64 { return 0 }, WantedElsewhere: func(Node) bool { return false },
+		Random: func() float64 { return 0 },
 	}
 }
 
 // A rig is a table with one source, and a transport that the test sets by hand.
 type rig struct {
 	*testing.T
-	View
+	Input
 
 	table  *Table
 	source *Source
@@ -36,7 +36,7 @@ type rig struct {
 
 func newRig(t *testing.T, nodes ...Node) *rig {
 	t.Helper()
-	r := &rig{T: t, View: View{Snapshot: transport.Snapshot{Self: "me:1", Records: []transport.Record{}}}, table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0)}
+	r := &rig{T: t, Input: Input{Snapshot: transport.Snapshot{Self: "me:1", Records: []transport.Record{}}}, table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0)}
 	r.table.Add(r.source)
 	r.source.Update(r.now, strategy.Answer{Nodes: nodes, Complete: true})
 	return r
@@ -61,7 +61,7 @@ func (r *rig) want(after, want string) {
 	r.Helper()
 	d, _ := time.ParseDuration(after)
 	for end := r.now.Add(d); ; {
-		a := r.table.Step(r.now, r.View)
+		a := r.table.Step(r.now, r.Input)
 		r.Connects, r.Disconnects, r.events = nil, nil, append(r.events, a.Events...)
 
 		var got strings.Builder
@@ -409,7 +409,7 @@ func TestAnAddressIsShownAsReportedRatherThanRemembered(t *testing.T) {
 		r.Links = nil
 		r.report("a:1", successor)
 		r.want("0s", "+a:1")
-		if got := r.table.Unlisted(); len(got) != 1 || got[0].Listing != status.Reported {
+		if got := r.table.ReportedOrRemembered(); len(got) != 1 || got[0].Listing != status.Reported {
 			t.Errorf("instance %s: got %+v", successor, got)
 		}
 	}

@@ -22,6 +22,12 @@ const (
 // Alone reports that a topology leads to no other node, and the likely cause.
 type Alone struct{ Topology, Cause string }
 
+// warn asks for the warnings that are due.
+func (t *Table) warn() {
+	t.checkAlone()
+	t.checkStaying()
+}
+
 // checkAlone finds the sources that work, yet leave this node with nobody to dial.
 func (t *Table) checkAlone() {
 	for _, s := range t.sources {

@@ -5,7 +5,8 @@
 //   - A runner runs one topology's strategy, and checks its answers (runner.go, answer.go).
 //   - A reconciler steps the table of one transport, and makes each call of Connect or Disconnect on a
 //     goroutine of its own (reconciler.go). There is one for the supervisor's transport, and one for
-//     each topology with the three functions, which is called a pool (pool.go).
+//     each topology with the three functions, which is called a pool. All that is special about pools is in
+//     pool.go.
 //   - A [Group] holds them all, and publishes their events (events.go) and their status (status.go).
 //
 // It never calls a transport or an error's methods while it holds a lock.
@@ -74,25 +75,25 @@ type Group struct {
 	closed     bool
 	topologies []*running // replaced, not changed
 
-	tables      sync.Mutex    // also guards the reconcilers' tables and results
-	reconcilers []*reconciler // replaced, not changed
-	poolJoined  bool
+	tables sync.Mutex // also guards the reconcilers' tables and results
+	pools  []pool
 
-	standing sync.Mutex // keeps calls of SetStanding in order
+	standing   sync.Mutex // keeps the pools' calls of SetStanding in order
+	poolJoined bool
 }
 
-// A running topology has a runner for its strategy, which feeds a source.
+// A running topology has a runner for its strategy, which feeds a sink.
 type running struct {
 	name   string
 	runner *runner
-	source source
+	sink   tableSink
 }
 
 // NewGroup returns a group without topologies, which runs nothing until Start.
 func NewGroup(cfg Config) *Group {
 	g := &Group{cfg: cfg, events: newBus(cfg.Log)}
 	if cfg.Transport != nil {
-		g.main = g.addReconciler(cfg.Transport, "")
+		g.main = g.startReconciler(cfg.Transport, plan.Config{}, cfg.SetStanding)
 		if cfg.Transport.Snapshot().Records != nil { // the port of the three functions could be any
 			g.main.defaultPort = settings.DefaultPort
 		}
@@ -151,10 +152,10 @@ func (g *Group) Set(t Topology) bool {
 		before.runner.stop()
 	}
 
-	next := &running{name: t.Name, source: g.sourceFor(t, before.source)}
+	next := &running{name: t.Name, sink: g.sinkFor(t, before.sink)}
 	next.runner = newRunner(runnerConfig{
-		name: t.Name, strategy: t.Strategy, sink: next.source, defaultPort: next.source.reconciler.defaultPort,
-		discovery: strategy.Discovery{Self: next.source.reconciler.transport.Self, Logger: g.cfg.StrategyLog},
+		name: t.Name, strategy: t.Strategy, sink: next.sink, defaultPort: next.sink.reconciler.defaultPort,
+		discovery: strategy.Discovery{Self: next.sink.reconciler.transport.Self, Logger: g.cfg.StrategyLog},
 		calls:     g.cfg.Calls, publish: g.publish, log: g.cfg.Log,
 	})
 	g.spawn(func(ctx context.Context) { next.runner.run(ctx, before.runner) })
@@ -164,9 +165,9 @@ func (g *Group) Set(t Topology) bool {
 	return true
 }
 
-// sourceFor returns the source of a topology. It reuses the previous source, if there is one, unless the
+// sinkFor returns the sink of a topology. It reuses the previous one, if there is one, unless the
 // topology switches between the transport and the three functions. The caller holds mu.
-func (g *Group) sourceFor(t Topology, previous source) source {
+func (g *Group) sinkFor(t Topology, previous tableSink) tableSink {
 	g.tables.Lock()
 	defer g.tables.Unlock()
 
@@ -177,16 +178,16 @@ func (g *Group) sourceFor(t Topology, previous source) source {
 	defer r.wakeUp()
 
 	if previous.reconciler == r {
-		previous.listings.Inherit(t.Timing)
+		previous.source.Inherit(t.Timing)
 		return previous
 	}
 	if previous.reconciler != nil {
-		previous.listings.Remove(time.Now())
+		previous.source.Retire(time.Now())
 		previous.reconciler.wakeUp()
 	}
 
-	s := source{r, plan.NewSource(t.Name, t.Timing)}
-	r.table.Add(s.listings)
+	s := tableSink{r, plan.NewSource(t.Name, t.Timing)}
+	r.table.Add(s.source)
 	return s
 }
 
@@ -203,7 +204,7 @@ func (g *Group) Remove(name string) bool {
 	r := g.topologies[i]
 	g.topologies = slices.Delete(slices.Clone(g.topologies), i, i+1)
 	r.runner.stop()
-	r.source.reconciler.change(func() { r.source.listings.Remove(time.Now()) })
+	r.sink.reconciler.change(func() { r.sink.source.Retire(time.Now()) })
 	g.publish()
 	return true
 }
@@ -211,49 +212,29 @@ func (g *Group) Remove(name string) bool {
 // Leave ends the links of this node if it is removed.
 func (g *Group) Leave() { g.main.change(g.main.table.Leave) }
 
-// addReconciler starts the reconciler of a transport. The caller holds both locks, unless nothing runs yet.
-func (g *Group) addReconciler(t transport.Transport, pool string) *reconciler {
-	r := &reconciler{group: g, transport: t, pool: pool, wake: make(chan struct{}, 1)}
-	r.standing.Joining = "no source has answered yet"
-	r.table = plan.New(plan.Config{
-		Pool: pool, Timing: g.cfg.Timing, ConnectTimeout: g.cfg.ConnectTimeout,
-		Random: rand.Float64, WantedElsewhere: r.wantedElsewhere,
-	})
-
-	g.reconcilers = append(slices.Clip(g.reconcilers), r)
+// startReconciler starts the reconciler of a transport. c has only the fields that are special to a pool. The
+// caller holds both locks, unless nothing runs yet.
+func (g *Group) startReconciler(t transport.Transport, c plan.Config, setStanding func(plan.Standing)) *reconciler {
+	c.Timing, c.ConnectTimeout, c.Random = g.cfg.Timing, g.cfg.ConnectTimeout, rand.Float64
+	r := &reconciler{group: g, transport: t, setStanding: setStanding, table: plan.New(c), wake: make(chan struct{}, 1)}
 	g.spawn(r.run)
 	return r
 }
 
-// holdsMembers reports whether a reconciler's nodes are members.
-func (g *Group) holdsMembers(r *reconciler) bool { return g.main == nil || g.main == r }
-
-// stepped passes on this node's standing after a step. Without a transport, the node has joined once
-// one of the pools has, and stays joined.
-func (g *Group) stepped(r *reconciler) {
-	if !g.holdsMembers(r) {
-		return
-	}
-
-	g.standing.Lock()
-	defer g.standing.Unlock()
-	g.tables.Lock()
-	standing := r.standing
-	g.poolJoined = g.main == nil && (g.poolJoined || standing.Joining == "")
-	if g.poolJoined {
-		standing = plan.Standing{}
-	}
-	g.tables.Unlock()
-
-	g.cfg.SetStanding(standing)
-}
-
-func (g *Group) current() ([]*running, []*reconciler) {
+// current returns the topologies, and all reconcilers.
+func (g *Group) current() (topologies []*running, reconcilers []*reconciler) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.tables.Lock()
 	defer g.tables.Unlock()
-	return g.topologies, g.reconcilers
+
+	if g.main != nil {
+		reconcilers = append(reconcilers, g.main)
+	}
+	for _, p := range g.pools {
+		reconcilers = append(reconcilers, p.reconciler)
+	}
+	return g.topologies, reconcilers
 }
 
 // publish sends events. It signals a change even if there are none, because some changes have no event.

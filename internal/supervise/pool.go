@@ -3,15 +3,26 @@ package supervise
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/funcs"
 )
 
-// Functions can't be compared, so all pools are assumed to share their connections. Their calls for one
-// address take turns, and none of them disconnects a node that another lists.
+// A pool is a topology with the three functions. Its reconciler differs from that of a transport in three ways:
+//
+//   - Functions can't be compared, so all pools are assumed to share their connections. Their calls for one
+//     address take turns, and none of them disconnects a node that another lists (poolFor).
+//   - Its nodes are members only if the supervisor has no transport (setStandingOfPool, [Pools]).
+//   - It ends once its topology is gone and its nodes are disconnected (forgetPool).
+type pool struct {
+	name       string
+	functions  *funcs.Transport
+	reconciler *reconciler
+}
 
 // poolFor returns the reconciler of a topology with the three functions. If there is one already, it calls
 // the new functions from now on. The caller holds both locks.
@@ -19,25 +30,46 @@ func (g *Group) poolFor(name string, c funcs.Config) *reconciler {
 	c.Connect, c.Disconnect = g.inTurn(c.Connect), g.inTurn(g.unlessListed(c.Disconnect))
 
 	// The topology is valid, so neither Reconfigure nor New fails.
-	for _, r := range g.reconcilers {
-		if t, ok := r.transport.(*funcs.Transport); ok && r.pool == name {
-			_ = t.Reconfigure(c)
-			return r
+	for _, p := range g.pools {
+		if p.name == name {
+			_ = p.functions.Reconfigure(c)
+			return p.reconciler
 		}
 	}
-	t, _ := funcs.New(c)
-	return g.addReconciler(t, name)
+	functions, _ := funcs.New(c)
+
+	r := g.startReconciler(functions, plan.Config{Pool: name, ListedElsewhere: g.listedInPool}, g.setStandingOfPool)
+	g.pools = append(g.pools, pool{name, functions, r})
+	return r
 }
 
-// retire forgets the pool of a topology that was removed. The caller holds tables.
-func (g *Group) retire(r *reconciler) {
-	g.reconcilers = slices.DeleteFunc(slices.Clone(g.reconcilers), func(other *reconciler) bool { return other == r })
+// setStandingOfPool lets the pools decide whether this node has joined, if there is no transport to do that. The
+// node has joined once one of the pools has, and stays joined.
+func (g *Group) setStandingOfPool(s plan.Standing) {
+	if g.main != nil {
+		return
+	}
+
+	g.standing.Lock()
+	defer g.standing.Unlock()
+	if s.Joining == "" {
+		g.poolJoined = true
+	}
+	if g.poolJoined {
+		s = plan.Standing{}
+	}
+	g.cfg.SetStanding(s)
+}
+
+// forgetPool forgets a pool whose table has ended. The caller holds tables.
+func (g *Group) forgetPool(r *reconciler) {
+	g.pools = slices.DeleteFunc(g.pools, func(p pool) bool { return p.reconciler == r })
 	g.cfg.TransportChanged()
 }
 
 // listedInPool reports whether a source of any pool lists a node. The caller holds tables.
 func (g *Group) listedInPool(n transport.Node) bool {
-	return slices.ContainsFunc(g.reconcilers, func(r *reconciler) bool { return r.pool != "" && r.table.Lists(n) })
+	return slices.ContainsFunc(g.pools, func(p pool) bool { return p.reconciler.table.Lists(n) })
 }
 
 type nodeFunc = func(context.Context, transport.Node) error
@@ -63,11 +95,16 @@ func (g *Group) unlessListed(disconnect nodeFunc) nodeFunc {
 }
 
 // Pools stands in for the transport of a supervisor that has none. Its links are those of all pools.
-type Pools struct {
-	*funcs.Transport // carries no announcements
+type Pools struct{ Group *Group }
 
-	Group *Group
-}
+var errNoAnnouncements = fmt.Errorf("the three functions carry no states, roles or singletons; use the mesh: %w",
+	errors.ErrUnsupported)
+
+// Announce fails with [errors.ErrUnsupported].
+func (Pools) Announce(transport.Announcement) error { return errNoAnnouncements }
+
+// Sync fails with [errors.ErrUnsupported].
+func (Pools) Sync(context.Context) ([]string, error) { return nil, errNoAnnouncements }
 
 // Snapshot returns the first name that a pool has for this node, and each linked node once.
 func (p Pools) Snapshot() (all transport.Snapshot) {

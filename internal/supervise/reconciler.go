@@ -3,6 +3,7 @@ package supervise
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
@@ -19,21 +20,23 @@ const hangsAfter = 30 * time.Second
 
 // A reconciler runs the table of one transport: the supervisor's, or the three functions of a topology.
 type reconciler struct {
-	group       *Group
-	transport   transport.Transport
-	pool        string // the topology, if the transport is its three functions
-	defaultPort int    // of the nodes; zero if the transport has none
-	wake        chan struct{}
-	changes     atomic.Uint64 // counts those of the transport
+	group     *Group
+	transport transport.Transport
+	// defaultPort is for nodes that a strategy reports without a port. Zero makes them an error.
+	defaultPort int
+	// setStanding is called after each step, before the step's calls.
+	setStanding func(plan.Standing)
+
+	wake    chan struct{}
+	changes atomic.Uint64 // counts those of the transport
 
 	connectPanics, disconnectPanics calls.PanicLog
 
 	// The group's tables mutex guards these.
 	table                 *plan.Table
-	connects, disconnects []plan.Result // for the next step
-	standing              plan.Standing
+	connects, disconnects []plan.Result        // for the next step
 	agreement             *transport.Agreement // at the last step
-	seen                  uint64               // the changes that the last step has seen; zero until it is complete
+	seen                  uint64               // the changes that the last step has seen; zero until it has ended
 }
 
 func (r *reconciler) wakeUp() {
@@ -49,11 +52,6 @@ func (r *reconciler) change(f func()) {
 	defer r.group.tables.Unlock()
 	f()
 	r.wakeUp()
-}
-
-// wantedElsewhere is called by the table, and so under the lock.
-func (r *reconciler) wantedElsewhere(n transport.Node) bool {
-	return r.pool != "" && r.group.listedInPool(n)
 }
 
 // monitor follows the transport until ctx is done.
@@ -76,14 +74,14 @@ func (r *reconciler) run(ctx context.Context) {
 
 	for ctx.Err() == nil {
 		began, seen := time.Now(), r.changes.Load()
-		view := r.view()
-		actions, retired := r.step(ctx, view)
+		in := r.input()
+		actions := r.step(ctx, in)
 		if ctx.Err() != nil {
 			return
 		}
-		r.group.stepped(r)
-		r.complete(seen)
-		if retired {
+		r.setStanding(actions.Standing)
+		r.endStep(seen)
+		if actions.Done {
 			return
 		}
 
@@ -94,7 +92,7 @@ func (r *reconciler) run(ctx context.Context) {
 		for _, n := range actions.Disconnect {
 			r.disconnect(ctx, n)
 		}
-		timing.Sleep(ctx, batchTime(time.Since(began), len(view.Links)))
+		timing.Sleep(ctx, batchTime(time.Since(began), len(in.Links)))
 
 		var due <-chan time.Time
 		if !actions.Next.IsZero() {
@@ -108,44 +106,50 @@ func (r *reconciler) run(ctx context.Context) {
 	}
 }
 
-// batchTime returns how long the loop sleeps after a step, so that changes share the next one. It is a
-// multiple of the step's duration that grows with the number of links, because a large cluster has
-// both more changes and slower steps. The curve was fitted to BenchmarkRestart and BenchmarkCluster.
+// batchTime returns how long the loop sleeps after a step, so that changes share the next one. In a larger
+// cluster there are more changes, and each makes all nodes step. So a node with n links sleeps 4n times as long
+// as its step took, and all nodes together spend at most a quarter of a CPU on steps.
 func batchTime(step time.Duration, links int) time.Duration {
-	const minFactor, maxFactor = 5, 400
-	links = min(links, 100) // keeps the cube from overflowing
-	factor := min(max(links*links*links/640, minFactor), maxFactor)
+	const longest = 400 * time.Millisecond
 
 	step = min(step, time.Millisecond) // a longer one was probably preempted
-	return time.Duration(factor) * step
+	return min(4*time.Duration(links)*step, longest)
 }
 
-// view collects the input of a step. It takes the results first, so that the links include the
+// input collects the input of a step. It takes the results first, so that the links include the
 // effects of those calls.
-func (r *reconciler) view() plan.View {
+func (r *reconciler) input() plan.Input {
 	r.group.tables.Lock()
-	v := plan.View{Connects: r.connects, Disconnects: r.disconnects}
+	in := plan.Input{Connects: r.connects, Disconnects: r.disconnects}
 	r.connects, r.disconnects = nil, nil
 	r.group.tables.Unlock()
 
 	defer r.group.cfg.Calls.Begin("the transport's Snapshot")()
-	v.Snapshot = r.transport.Snapshot()
-	return v
+	in.Snapshot = r.transport.Snapshot()
+	return in
 }
 
-// step steps the table and publishes its events. It retires a pool that has nothing left to do.
-func (r *reconciler) step(ctx context.Context, v plan.View) (actions plan.Actions, retired bool) {
+// step steps the table and publishes its events.
+func (r *reconciler) step(ctx context.Context, in plan.Input) plan.Actions {
 	g := r.group
 	g.tables.Lock()
 	defer g.tables.Unlock()
-	if ctx.Err() != nil { // the view may have calls and links that the stop has ended
-		return plan.Actions{}, true
+	if ctx.Err() != nil { // the input may have calls and links that the stop has ended
+		return plan.Actions{}
 	}
 
-	actions = r.table.Step(time.Now(), v)
-	r.standing, r.agreement, r.seen = actions.Standing, v.Agreement, 0
+	actions := r.table.Step(time.Now(), in)
+	r.agreement, r.seen = in.Agreement, 0
 
-	log := g.cfg.Log
+	logWarnings(g.cfg.Log, actions)
+	if actions.Done {
+		g.forgetPool(r)
+	}
+	g.publish(actions.Events...)
+	return actions
+}
+
+func logWarnings(log *slog.Logger, actions plan.Actions) {
 	for _, a := range actions.Alone {
 		log.Warn("this node is alone", "topology", a.Topology, "cause", a.Cause)
 	}
@@ -160,18 +164,10 @@ func (r *reconciler) step(ctx context.Context, v plan.View) (actions plan.Action
 			"removes a running node, and other sources only once no node lists it",
 			"node", d.Node, "topology", d.Topology)
 	}
-
-	retired = r.pool != "" && r.table.Done()
-	if retired {
-		actions.Events = append(actions.Events, r.table.FinalEvents()...)
-		g.retire(r)
-	}
-	g.publish(actions.Events...)
-	return actions, retired
 }
 
-// complete ends a step, once the members know its result.
-func (r *reconciler) complete(seen uint64) {
+// endStep ends a step, once the members know its result.
+func (r *reconciler) endStep(seen uint64) {
 	r.group.tables.Lock()
 	defer r.group.tables.Unlock()
 	r.seen = seen
@@ -236,14 +232,14 @@ func (r *reconciler) call(
 	}, ended)
 }
 
-// A source passes one topology's answers to its table.
-type source struct {
+// A tableSink passes one topology's answers to its table.
+type tableSink struct {
 	reconciler *reconciler
-	listings   *plan.Source
+	source     *plan.Source
 }
 
-func (s source) Update(a strategy.Answer) {
-	s.reconciler.change(func() { s.listings.Update(time.Now(), a) })
+func (s tableSink) Update(a strategy.Answer) {
+	s.reconciler.change(func() { s.source.Update(time.Now(), a) })
 }
 
-func (s source) Finish() { s.reconciler.change(s.listings.Finish) }
+func (s tableSink) Finish() { s.reconciler.change(s.source.Finish) }

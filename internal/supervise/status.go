@@ -34,7 +34,7 @@ func (g *Group) Status(members transport.Snapshot, stopped bool) status.Status {
 
 	if g.main != nil {
 		g.tables.Lock()
-		st.Reported, st.Dropped = g.main.table.Unlisted(), g.main.table.Dropped()
+		st.Reported, st.Dropped = g.main.table.ReportedOrRemembered(), g.main.table.Dropped()
 		g.tables.Unlock()
 	}
 	if stopped {
@@ -46,10 +46,10 @@ func (g *Group) Status(members transport.Snapshot, stopped bool) status.Status {
 func (g *Group) describe(r *running, stopped bool) status.Topology {
 	t := r.runner.currentStatus()
 	g.tables.Lock()
-	r.source.reconciler.table.Describe(r.source.listings, &t)
+	r.sink.reconciler.table.Describe(r.sink.source, &t)
 	g.tables.Unlock()
 
-	snapshot := r.source.reconciler.transport.Snapshot()
+	snapshot := r.sink.reconciler.transport.Snapshot()
 	t.ListError = calls.Text(snapshot.Err)
 	if stopped {
 		t.State = status.SourceStopped
@@ -102,7 +102,7 @@ func (r *reconciler) notConverged() []string {
 		}
 	}
 
-	// Monitor reports a change at its start, so even the first complete step has seen one.
+	// Monitor reports a change at its start, so even the first step has seen one.
 	if len(missing) == 0 && (seen == 0 || seen != r.changes.Load()) {
 		return []string{"the links have just changed"}
 	}

@@ -14,37 +14,37 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A list is the sink of a runner without a transport.
-type list struct {
+// A watchSink is the sink of a runner without a transport.
+type watchSink struct {
 	mu     sync.Mutex
 	source *plan.Source
 }
 
-func (l *list) Update(a strategy.Answer) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.source.Update(time.Now(), a)
+func (w *watchSink) Update(a strategy.Answer) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.source.Update(time.Now(), a)
 }
 
-func (l *list) Finish() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.source.Finish()
+func (w *watchSink) Finish() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.source.Finish()
 }
 
-func (l *list) nodes() (nodes []transport.Node, next time.Time) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.source.Serving(time.Now())
+func (w *watchSink) nodes() (nodes []transport.Node, next time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.source.Serving(time.Now())
 }
 
 // Watch runs a strategy without a transport, and calls update with each new list of nodes until
 // ctx is done. Of cfg, it uses Timing, Calls and the logs. The caller waits for cfg.Calls.
 func Watch(ctx context.Context, cfg Config, name string, s strategy.Strategy, update func([]transport.Node)) {
 	var changed signal.Signal
-	l := &list{source: plan.NewSource(name, cfg.Timing)}
+	w := &watchSink{source: plan.NewSource(name, cfg.Timing)}
 	r := newRunner(runnerConfig{
-		name: name, strategy: s, sink: l, calls: cfg.Calls, log: cfg.Log,
+		name: name, strategy: s, sink: w, calls: cfg.Calls, log: cfg.Log,
 		discovery: strategy.Discovery{Observer: true, Self: func() transport.Node { return "" }, Logger: cfg.StrategyLog},
 		publish:   func(...status.Event) { changed.Ring() },
 	})
@@ -55,7 +55,7 @@ func Watch(ctx context.Context, cfg Config, name string, s strategy.Strategy, up
 	for called := false; ctx.Err() == nil; {
 		wake := changed.Wait()
 		firstAnswer := !called && !r.currentStatus().LastAnswer.IsZero()
-		nodes, next := l.nodes()
+		nodes, next := w.nodes()
 		if firstAnswer || !slices.Equal(nodes, last) {
 			last, called = nodes, true
 			update(slices.Clone(nodes))

@@ -1,0 +1,119 @@
+package plan
+
+import "time"
+
+// A route says where a target leads.
+type route struct {
+	kind  routeKind
+	since time.Time // when it last gained its first link or lost its last
+
+	// These remember where it has led.
+	endedOnPurpose bool  // the last link that ended did so on purpose
+	toMember       bool  // it has been a member's own name or address
+	toSelf         bool  // it has led to this node
+	lastPeer       *peer // the last peer that it has led to as an alias
+	shared         bool  // it has led to several peers that ran at the same time
+}
+
+// A routeKind says how a target leads to linked peers.
+type routeKind int
+
+const (
+	noRoute routeKind = iota
+	alias             // the transport has reached peers through it, and might reach others
+	direct            // it is a peer's own name or address
+)
+
+// updateRoutes finds out which targets lead to links.
+func (t *Table) updateRoutes() {
+	kinds := make(map[Node]routeKind, len(t.targets.values))
+	for _, p := range t.peers.values {
+		if !p.linked {
+			continue
+		}
+		kinds[p.link.Node], kinds[p.addr()] = direct, direct
+		for _, n := range p.link.Names {
+			kinds[n] = max(kinds[n], alias)
+		}
+	}
+
+	for _, x := range t.targets.values {
+		before, now := x.route.kind, kinds[x.node]
+		x.route.kind = now
+		if now == direct || x.isReported() {
+			x.route.toMember = true
+		}
+		if now == direct {
+			x.dials.tried, x.dials.last = true, Result{}
+		}
+
+		switch {
+		case before == noRoute && now != noRoute:
+			t.routeGained(x)
+		case before != noRoute && now == noRoute:
+			t.routeLost(x)
+		}
+	}
+}
+
+func (t *Table) routeGained(x *target) {
+	x.dials.failures, x.dials.last.Unwanted = 0, false
+	x.route.since = t.now
+	t.setCue(x, linkBegan)
+}
+
+func (t *Table) routeLost(x *target) {
+	if t.now.Sub(x.route.since) < stableLinkTime {
+		x.dials.flaps++
+		t.setCue(x, shortLinkEnded)
+	} else {
+		x.dials.failures, x.dials.flaps = 0, 0
+		t.setCue(x, stableLinkEnded)
+	}
+	x.route.since = t.now
+}
+
+// isSelf reports whether a name has this node's address, or its last dial has led back here.
+func (t *Table) isSelf(n Node) bool {
+	if n.Addr() == t.self.Addr() {
+		return true
+	}
+	x := t.targets.get(n)
+	return x != nil && x.dials.last.Self
+}
+
+// standsForSelf reports whether a name leads to this node and to no other. Only then does dropping the name
+// drop this node. A load balancer's address, for example, can go while the nodes behind it stay.
+func (t *Table) standsForSelf(n Node) bool {
+	if n.Addr() == t.self.Addr() {
+		return true
+	}
+	x := t.targets.get(n)
+	return x != nil && x.route.toSelf && x.route.lastPeer == nil
+}
+
+// standsFor is like standsForSelf, for a peer.
+func (t *Table) standsFor(n Node, p *peer) bool {
+	if p.isAt(n) {
+		return true
+	}
+	x := t.targets.get(n)
+	return x != nil && x.route.lastPeer == p && !x.route.shared && !x.route.toSelf
+}
+
+// noteAliases records which peers each alias leads to.
+func (t *Table) noteAliases() {
+	for _, p := range t.peers.values {
+		for _, n := range p.link.Names {
+			x := t.targets.get(n)
+			if x == nil || !p.linked || p.isAt(n) {
+				continue
+			}
+
+			if x.route.lastPeer != nil && x.route.lastPeer != p && x.route.lastPeer.linked {
+				x.route.shared = true
+			}
+			x.route.lastPeer = p
+		}
+	}
+}

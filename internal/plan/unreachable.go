@@ -1,0 +1,84 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/status"
+)
+
+// Dials fail in every start and every rollout. This file decides which failures deserve a warning.
+
+const (
+	// A single failed dial is worth a warning if it has taken at least slowDial.
+	slowDial = 2 * time.Second
+
+	// outdatedFor is how long the answer of a polled source may be outdated. It covers a cache and the next poll.
+	outdatedFor = timing.CacheTime + 10*time.Second
+
+	// At most maxWarnings nodes are logged as unreachable in each warningPeriod.
+	maxWarnings   = 10
+	warningPeriod = 10 * time.Minute
+)
+
+// emitFailure emits the event of a failed dial, and asks for one warning per series of failures.
+func (t *Table) emitFailure(x *target) {
+	e := status.ConnectFailed{
+		Time: t.now, Node: x.node, Topology: x.need.topology, Attempt: x.dials.failures, Left: x.route.endedOnPurpose, Err: x.dials.last.Err,
+	}
+	t.emit(e)
+
+	if !x.dials.warned && x.mustStay() && x.deservesWarning() && !t.mayHaveStopped(x) {
+		x.dials.warned = true
+		t.warnUnreachable(e)
+	}
+}
+
+// warnUnreachable asks for a warning, unless there have been many. A source with hundreds of dead
+// addresses, or a peer that invents members, would otherwise fill the log.
+func (t *Table) warnUnreachable(e status.ConnectFailed) {
+	if t.now.Sub(t.warningsSince) >= warningPeriod {
+		t.warningsSince, t.warnings = t.now, 0
+	}
+
+	t.warnings++
+	if t.warnings <= maxWarnings {
+		t.actions.Unreachable = append(t.actions.Unreachable, e)
+	} else if t.warnings == maxWarnings+1 {
+		t.actions.MoreUnreachable = true
+	}
+}
+
+// deservesWarning reports whether a target has failed for longer than is normal while its node
+// starts, or during a planned restart.
+func (x *target) deservesWarning() bool {
+	if x.route.endedOnPurpose {
+		return x.dials.failures >= 10 // 25 to 50 seconds of refused dials
+	}
+	return x.dials.failures >= 5 || x.dials.took >= slowDial // about a second of refused dials, or one dial of a silent host
+}
+
+// mayHaveStopped reports whether a target may fail only because its node has stopped, as in every rollout.
+// That is ruled out if its link has broken, if peers reach it, or if it answers. Otherwise the sources decide.
+func (t *Table) mayHaveStopped(x *target) bool {
+	if !x.isListed() || x.need.ofPeer || x.isReported() || x.dials.last.Refusals > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(t.sources, func(s *Source) bool { return t.expects(s, x) })
+}
+
+// expects reports whether a source is sure that a target's node is running.
+func (t *Table) expects(s *Source, x *target) bool {
+	l := s.listings.get(x.node)
+	switch {
+	case l == nil || l.keep || l.state == missing:
+		return false
+	case s.asked.IsZero(): // its answers are never outdated
+		return l.current || !x.route.endedOnPurpose
+	case !t.hadPeer && t.listsSelf(s): // the answer is newer than this node, which reaches nobody
+		return l.current
+	default:
+		return l.current && t.now.Sub(x.route.since) >= outdatedFor
+	}
+}
