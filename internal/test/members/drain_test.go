@@ -40,11 +40,11 @@ func work(t *testing.T, c *meshtest.Cluster, from int, d time.Duration) (result 
 	return func() error { return <-done }
 }
 
-func wantDrainTakes(ctx context.Context, t *testing.T, n *meshtest.Node, want time.Duration) {
+func wantDrainTakesAMinute(ctx context.Context, t *testing.T, n *meshtest.Node) {
 	t.Helper()
 	began := time.Now()
-	if err := n.Drain(ctx); err != nil || time.Since(began).Round(time.Second) != want {
-		t.Errorf("Drain took %s and returned %v, want %s", time.Since(began), err, want)
+	if err := n.Drain(ctx); err != nil || time.Since(began).Round(time.Second) != time.Minute {
+		t.Errorf("Drain took %s and returned %v, want a minute", time.Since(began), err)
 	}
 }
 
@@ -54,7 +54,7 @@ func TestDrainWaitsForRequests(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, log := slowPair(t)
 				result := work(t, c, from, time.Minute)
-				wantDrainTakes(t.Context(), t, c.Node(0), time.Minute)
+				wantDrainTakesAMinute(t.Context(), t, c.Node(0))
 				must(t, c.Stop(0))
 				must(t, result())
 				if strings.Contains(log.String(), "level=WARN") {
@@ -71,7 +71,7 @@ func TestDrainWaitsForAResponderWhoseCallerIsGone(t *testing.T) {
 		work(t, c, 1, time.Minute)
 		c.Crash(1)
 		synctest.Wait()
-		wantDrainTakes(t.Context(), t, c.Node(0), time.Minute)
+		wantDrainTakesAMinute(t.Context(), t, c.Node(0))
 	})
 }
 
@@ -80,7 +80,7 @@ func TestDrainIgnoresLaterRequests(t *testing.T) {
 		c, _ := slowPair(t)
 		work(t, c, 1, time.Minute)
 		var draining sync.WaitGroup
-		draining.Go(func() { wantDrainTakes(t.Context(), t, c.Node(0), time.Minute) })
+		draining.Go(func() { wantDrainTakesAMinute(t.Context(), t, c.Node(0)) })
 		time.Sleep(time.Second)
 		must(t, work(t, c, 1, 2*time.Minute)())
 		draining.Wait()
@@ -91,7 +91,7 @@ func TestDrainFromAResponderWaitsOnlyForTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := slowPair(t)
 		must(t, c.Node(0).Mesh().Respond("drain", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
-			wantDrainTakes(ctx, t, c.Node(0), time.Minute)
+			wantDrainTakesAMinute(ctx, t, c.Node(0))
 			return nil, nil
 		}))
 		work(t, c, 1, time.Minute)

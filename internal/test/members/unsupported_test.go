@@ -141,7 +141,7 @@ func TestRefusedSingletonIsLogged(t *testing.T) {
 		var log buffer
 		sup, err := cluster.Start(t.Context(), nil, append(log.options(), cluster.WithTransport(plain(t, join(t, memory.New(), "a:1"), "a:1")))...)
 		must(t, err)
-		go sup.RunSingleton(t.Context(), idle()) //nolint:errcheck // as programs do
+		go sup.RunSingleton(t.Context(), idle())
 		time.Sleep(time.Second)
 		if got := log.String(); !strings.Contains(got, "can't offer a singleton") || !strings.Contains(got, "use the mesh") {
 			t.Errorf("the log lacks the error:\n%s", got)
