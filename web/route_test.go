@@ -22,7 +22,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/web"
@@ -422,27 +421,6 @@ func TestNodesThatDisagreePassARequestOn(t *testing.T) {
 		}
 		if got := post(1, 2, 0); got.code != 503 || got.took > 5*time.Second || s.runs.Load() != 1 {
 			t.Errorf("in a circle: got %+v; want 503 within 5s, and no run", got)
-		}
-	})
-}
-
-func TestRouteWithARole(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 2, meshtest.Options{
-			Supervisor: []cluster.Option{cluster.WithRoles("store")},
-			Setup: func(_ context.Context, n *meshtest.Node) {
-				routes := rooms()
-				routes[0].Role = "store"
-				n.Serve(&http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-					fmt.Fprint(w, n.Mesh().Self())
-				})}, web.Options{Routes: routes})
-			},
-		})
-		owner, _ := c.Node(0).Members().WithRole("store").Owner("a")
-		for _, n := range c.Running() {
-			if got := send(n.Client(), request("GET", "http://example.com/rooms/a/", nil)); got.body != string(owner.Node) {
-				t.Errorf("got %+v; want %s", got, owner.Node)
-			}
 		}
 	})
 }

@@ -1,0 +1,140 @@
+//go:build linux
+
+package balancers_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// fromGuide returns the group of a pattern in the guide to deploying.
+func fromGuide(t *testing.T, pattern string) string {
+	t.Helper()
+	guide, err := os.ReadFile("../../../../examples/deploying.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	match := regexp.MustCompile(pattern).FindSubmatch(guide)
+	if match == nil {
+		t.Fatalf("nothing in the guide matches %s", pattern)
+	}
+	return string(match[1])
+}
+
+// Three sites share the 30 restarts behind each balancer, because each restart takes its delay.
+func TestRestartsBehindBalancers(t *testing.T) {
+	t.Parallel()
+	for _, balancer := range []string{"nginx", "HAProxy"} {
+		delay, err := time.ParseDuration(fromGuide(t, `(?m)^\| `+balancer+` [\d.]+ \|.*\| (\d+) s \|$`) + "s")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for range 3 {
+			t.Run(balancer, func(t *testing.T) {
+				s := newSite(t, 3, delay)
+				s.startBalancer(strings.ToLower(balancer))
+				s.dialSocket(s.front, 0).conn.CloseNow()
+
+				stop := s.load()
+				defer stop()
+				for i := range 10 {
+					s.restart(i % 3)
+				}
+				sent := stop()
+
+				runs := s.allRuns()
+				for id, n := range runs {
+					if n != 1 {
+						t.Errorf("request %s ran %d times", id, n)
+					}
+				}
+				if len(runs) != sent {
+					t.Errorf("%d requests were sent, and %d ran", sent, len(runs))
+				}
+				t.Logf("%d requests in 10 restarts", sent)
+			})
+		}
+	}
+}
+
+// startBalancer runs a program with the guide's configuration, in which only the addresses are replaced.
+func (s *site) startBalancer(program string) {
+	s.Helper()
+	text := fromGuide(s.T, "(?s)```"+program+"\n(.*?)```")
+	for i, c := range s.configs {
+		text = strings.ReplaceAll(text, fmt.Sprintf("10.0.0.%d:8080", i+1), c.HTTP)
+	}
+	text = strings.NewReplacer("listen 80;", "listen "+s.front+";", "bind :80\n", "bind "+s.front+"\n").Replace(text)
+
+	dir := s.TempDir()
+	file := filepath.Join(dir, "config")
+	args := []string{"-db", "-f", file}
+	if program == "nginx" { // the guide shows a file that Debian's nginx.conf includes
+		var paths string
+		for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
+			paths += kind + "_temp_path " + kind + ";\n"
+		}
+		text = "daemon off; master_process off; pid pid; error_log stderr crit; events {}\n" +
+			"http {\naccess_log off;\n" + paths + text + "}\n"
+		args = []string{"-e", "stderr", "-p", dir, "-c", file}
+	}
+	s.must(os.WriteFile(file, []byte(text), 0o600))
+
+	cmd := exec.CommandContext(s.Context(), program, args...)
+	cmd.Stderr = &s.log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	s.must(cmd.Start())
+	s.Cleanup(func() { cmd.Wait() })
+
+	s.await(program, func() bool { return s.send(request("GET", "http://"+s.front+"/", nil)).code == http.StatusNotFound })
+	if got := s.send(request("GET", "http://"+s.front+"/debug/cluster/", nil)); got.code != http.StatusForbidden {
+		s.Errorf("the status page answers %d through %s; want 403", got.code, program)
+	}
+}
+
+// load sends requests to the balancer until stop is called, which returns their number.
+func (s *site) load() (stop func() int) {
+	ctx, cancel := context.WithCancel(s.Context())
+	var clients sync.WaitGroup
+	var sent atomic.Int64
+	client := func(method, query string, size int, pause time.Duration) {
+		body := make([]byte, size)
+		clients.Go(func() {
+			for ; ctx.Err() == nil; time.Sleep(pause) {
+				sent.Add(1)
+				r := s.newRequest(method, s.front, rand.N(100), query, bytes.NewReader(body))
+				if got := s.send(r); got.code != http.StatusOK || got.Bytes != int64(size) {
+					s.Errorf("%s: %s %s: %d %s", time.Now().Format(time.StampMilli), method, r.URL, got.code, got.text)
+				}
+			}
+		})
+	}
+
+	for range 2 {
+		client("GET", "", 0, 20*time.Millisecond)
+		client("POST", "", 1000, 20*time.Millisecond)
+		client("GET", "pause=2s", 0, 0)
+		client("POST", "pause=2s", 1000, 0)
+	}
+	client("PUT", "", 1<<20, 300*time.Millisecond)
+
+	return func() int {
+		cancel()
+		clients.Wait()
+		return int(sent.Load())
+	}
+}

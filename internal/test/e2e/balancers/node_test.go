@@ -1,0 +1,160 @@
+//go:build linux
+
+// Package balancers_test runs HTTP services with routes as processes on loopback, with real clients and
+// behind real load balancers. .ci/balancers runs it.
+package balancers_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os/signal"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/coder/websocket"
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func TestMain(m *testing.M) {
+	child.Main("node", runNode)
+	m.Run()
+}
+
+type config struct {
+	Bind, HTTP string
+	Hosts      []string
+	Secret     string
+	Delay      time.Duration
+	Observer   bool // it owns no rooms, hears who has left, and shows what a forwarded request looks like
+}
+
+// A report tells the test of one thing that has happened on a node.
+type report struct {
+	Ran      string // the ID of a request whose handler was called
+	NotOwner bool   // the node didn't own that request's key
+	Left     string // the ID of a WebSocket that has ended
+}
+
+// A reply is the handler's answer.
+type reply struct {
+	Node       string // its HTTP address
+	RemoteAddr string
+	Bytes      int64
+}
+
+func runNode(ctx context.Context, c config) error {
+	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
+	defer stop()
+
+	role := "rooms"
+	if c.Observer {
+		role = "observer"
+	}
+	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: c.Hosts}}},
+		cluster.WithMesh(mesh.Config{Bind: c.Bind, Secrets: []string{c.Secret}}), cluster.WithRoles(role))
+	if err != nil {
+		return err
+	}
+	topics, err := pubsub.New(sup.Mesh())
+	if err != nil {
+		return err
+	}
+
+	n := &node{config: c, sup: sup, topics: topics}
+	mux := http.NewServeMux()
+	mux.Handle("/debug/cluster/", web.Handler(sup))
+	mux.HandleFunc("/rooms/{room}/", n.work)
+	mux.HandleFunc("/rooms/{room}/socket", n.socket)
+
+	options := web.Options{Delay: c.Delay}
+	if c.Observer {
+		if err := n.observe(); err != nil {
+			return err
+		}
+	} else {
+		options.Routes = []web.Route{
+			{Pattern: "/rooms/{room}/", Role: "rooms", Key: n.key},
+			{Pattern: "/observer", Role: "observer", Key: func(*http.Request) string { return "any" }},
+		}
+	}
+	return web.Serve(ctx, sup, &http.Server{Addr: c.HTTP, Handler: mux, ReadHeaderTimeout: patience}, options)
+}
+
+type node struct {
+	config
+
+	sup    *cluster.Supervisor
+	topics *pubsub.PubSub
+	owned  sync.Map // by a request's ID: whether this node owned its key when it arrived
+}
+
+func (n *node) owns(r *http.Request) bool {
+	owner, err := n.sup.Members().WithRole("rooms").Owner(r.PathValue("room"))
+	return err == nil && owner.Self
+}
+
+func (n *node) key(r *http.Request) string {
+	n.owned.Store(r.URL.Query().Get("id"), n.owns(r))
+	return r.PathValue("room")
+}
+
+func (n *node) work(w http.ResponseWriter, r *http.Request) {
+	// The key may move between Serve's decision and this line, so the moment before the decision counts, too.
+	query := r.URL.Query()
+	ownedBefore, _ := n.owned.Load(query.Get("id"))
+	child.Report(report{Ran: query.Get("id"), NotOwner: !n.owns(r) && ownedBefore != true})
+	if query.Has("panic") {
+		panic("on purpose")
+	}
+
+	size, err := io.Copy(io.Discard, r.Body)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	pause, _ := time.ParseDuration(query.Get("pause"))
+	time.Sleep(pause)
+	json.NewEncoder(w).Encode(reply{Node: n.HTTP, RemoteAddr: r.RemoteAddr, Bytes: size})
+}
+
+// socket says on which node it runs, and waits until it has to move.
+func (n *node) socket(w http.ResponseWriter, r *http.Request) {
+	conn, err := websocket.Accept(w, r, nil)
+	if err != nil {
+		return
+	}
+	conn.Write(r.Context(), websocket.MessageText, []byte(n.HTTP))
+	select {
+	case <-web.Moved(r):
+	case <-conn.CloseRead(r.Context()).Done():
+	}
+	conn.Close(websocket.StatusServiceRestart, "")
+
+	time.Sleep(time.Second) // longer than Serve takes if it doesn't wait
+	if err := n.topics.Publish(context.Background(), "left", []byte(r.URL.Query().Get("id"))); err != nil {
+		panic(fmt.Sprint("publishing: ", err))
+	}
+}
+
+func (n *node) observe() error {
+	streams, err := n.sup.Mesh().ListenService("$http")
+	if err != nil {
+		return err
+	}
+	go http.Serve(streams, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(r.Header) }))
+
+	_, err = n.topics.Subscribe("left", pubsub.Subscriber{
+		Message: func(_ context.Context, m pubsub.Message) { child.Report(report{Left: string(m.Data)}) },
+	})
+	return err
+}
