@@ -3,33 +3,28 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/web"
 )
 
 func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var nodes [3]http.Handler
-		c := meshtest.Start(t, len(nodes), meshtest.Options{
-			Setup: func(_ context.Context, n *meshtest.Node) {
-				handler, err := newCache(n.Supervisor)
-				if err != nil {
-					t.Fatal(err)
-				}
-				nodes[n.Index] = handler
-			},
-		})
+		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(_ context.Context, n *meshtest.Node) {
+			n.Serve(&http.Server{Handler: newCache(n.Supervisor)}, web.Options{Routes: routes()})
+		}})
+		nodes := c.Running()
 		time.Sleep(time.Second)
 		before := getAll(t, nodes[0])
 
 		c.Partition([]int{0}, []int{1, 2})
-		getAll(t, nodes[1]) // until the cut is noticed, the second owners answer
+		getAll(t, nodes[1]) // these wait until the cut is noticed, and go to the new owners
 		time.Sleep(time.Minute)
 		if slices.Equal(getAll(t, nodes[0]), before) {
 			t.Error("the node that is alone has not loaded the others' keys")
@@ -49,15 +44,20 @@ func TestPartition(t *testing.T) {
 }
 
 // getAll asks a node for 20 keys.
-func getAll(t *testing.T, node http.Handler) (values []string) {
+func getAll(t *testing.T, node *meshtest.Node) (values []string) {
 	t.Helper()
+	client := node.Client()
 	for key := range 20 {
-		w := httptest.NewRecorder()
-		node.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, fmt.Sprint("/cache/", key), nil))
-		if w.Code != http.StatusOK {
-			t.Fatalf("key %d: %d %s", key, w.Code, w.Body)
+		response, err := client.Get(fmt.Sprint("http://example.com/cache/", key))
+		if err != nil {
+			t.Fatal(err)
 		}
-		values = append(values, w.Body.String())
+		value, err := io.ReadAll(response.Body)
+		response.Body.Close()
+		if err != nil || response.StatusCode != http.StatusOK {
+			t.Fatalf("key %d: %s, %s, %v", key, response.Status, value, err)
+		}
+		values = append(values, string(value))
 	}
 	return values
 }

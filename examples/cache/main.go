@@ -1,13 +1,14 @@
 // Command cache is a cache behind HTTP that is sharded over a cluster. Any node takes a request
-// and asks the key's owner, so a value is normally stored on one node. Nodes can be restarted
-// one by one without a failed request. The arguments are the hosts of all nodes:
+// and forwards it to the key's owner, so a value is normally stored on one node. The arguments are
+// the hosts of all nodes:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)
 //	CLUSTER_BIND=127.0.0.1:4371 go run ./examples/cache -http 127.0.0.1:8081 127.0.0.1:437{1,2} &
 //	CLUSTER_BIND=127.0.0.1:4372 go run ./examples/cache -http 127.0.0.1:8082 127.0.0.1:437{1,2} &
 //	curl 127.0.0.1:808{1,2}/cache/{apple,pear,plum}
 //
-// A load balancer should send requests only to the nodes whose /readyz answers 200.
+// Nodes can be restarted one by one without a failed request, if the load balancer stops using a node
+// within balancerDelay after its /readyz fails.
 package main
 
 import (
@@ -44,15 +45,9 @@ func run(addr string, hosts []string) error {
 	if err != nil {
 		return err
 	}
-	defer sup.Stop()
-
-	handler, err := newCache(sup)
-	if err != nil {
-		return err
-	}
 
 	// Serve starts the node, so it gets keys only now that it can answer. After the signal, its keys move to
 	// other nodes, and the last requests finish, before it leaves.
-	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second}
-	return web.Serve(ctx, sup, server, web.Options{Delay: balancerDelay})
+	server := &http.Server{Addr: addr, Handler: newCache(sup), ReadHeaderTimeout: 5 * time.Second}
+	return web.Serve(ctx, sup, server, web.Options{Delay: balancerDelay, Routes: routes()})
 }

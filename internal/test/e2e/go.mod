@@ -3,6 +3,7 @@ module github.com/libcluster-go/cluster/internal/test/e2e
 go 1.26.0
 
 require (
+	github.com/coder/websocket v1.8.16
 	github.com/libcluster-go/cluster v0.1.0
 	golang.org/x/mod v0.42.0
 	golang.org/x/sys v0.49.0
@@ -11,7 +12,6 @@ require (
 
 require (
 	filippo.io/edwards25519 v1.2.0 // indirect
-	github.com/coder/websocket v1.8.16 // indirect
 	github.com/dustin/go-humanize v1.1.0 // indirect
 	github.com/go-json-experiment/json v0.0.0-20260213210345-44df1a37e875 // indirect
 	github.com/google/uuid v1.6.0 // indirect

@@ -194,8 +194,8 @@ func (c *cacheCluster) restartUnderLoad(binary string, restarts int) {
 
 	c.t.Logf("%d of %d requests have failed in %d restarts", c.failures.Load(), c.requests.Load(), restarts)
 	for _, node := range c.all {
-		if strings.Contains(node.Log(), "owner") { // the example mentions owners only when one fails
-			c.t.Error("a request has needed the second owner")
+		if strings.Contains(node.Log(), "can't forward") {
+			c.t.Error("a node has failed to forward a request")
 		}
 	}
 }
