@@ -1,0 +1,16 @@
+module github.com/libcluster-go/cluster/examples/chat
+
+go 1.26.0
+
+replace github.com/libcluster-go/cluster => ../..
+
+require (
+	github.com/coder/websocket v1.8.16
+	github.com/libcluster-go/cluster v0.1.0
+)
+
+require (
+	github.com/hashicorp/errwrap v1.1.0 // indirect
+	github.com/hashicorp/go-sockaddr v1.0.7 // indirect
+	golang.org/x/sys v0.48.0 // indirect
+)
