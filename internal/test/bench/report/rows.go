@@ -34,6 +34,7 @@ func allRows(nodes int) []row {
 		{"p99 of small requests beside 4 MiB messages", "Beside", "p99-ms", " ms", "gRPC"},
 		{"a 2 MiB reply beside a slow peer's backlog", "SlowPeer", "beside/alone", " × alone", ""},
 		{"opening a stream", "OpenStream", rate, "/s", "gRPC"},
+		{"HTTP route, 48 clients, 1 kB", "Route", rate, "/s", "ReverseProxy"},
 		{"publishing 64 B to 4 nodes, deliveries", "Publish", rate, "/s", "NATS"},
 		{"owner of a key, 10 nodes", "Owner/10-nodes", "ns/op", " ns", "ckit"},
 		{"owner of a key, 100 nodes", "Owner/100-nodes", "ns/op", " ns", "ckit"},
