@@ -143,7 +143,7 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // node's singletons have returned. On a mesh, it also waits until the peers have confirmed the announcement,
 // and then for the requests that this node is answering at that moment. Later requests don't prolong the wait.
 //
-// Serve in package web stops an HTTP server without failing a request, in this order:
+// Serve in package web stops an HTTP server in the right order. In outline, it does this:
 //
 //	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // outlives the signal
 //	…

@@ -77,7 +77,7 @@ func TestDocumentedPathsExist(t *testing.T) {
 func TestDesignNamesExistingTests(t *testing.T) {
 	t.Parallel()
 	var code strings.Builder
-	for _, dir := range []string{"internal/test", "transport"} {
+	for _, dir := range []string{"internal/test", "transport", "web"} {
 		must(t, fs.WalkDir(repository(), dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, "_test.go") {
 				return err
