@@ -63,7 +63,9 @@ func (t *Table) isObsolete(d *disconnect) bool {
 }
 
 func (t *Table) isDisconnecting(addr string) bool {
-	return slices.ContainsFunc(t.disconnects.values, func(d *disconnect) bool { return d.calling && d.node.Addr() == addr })
+	return slices.ContainsFunc(t.disconnects.values, func(d *disconnect) bool {
+		return d.calling && d.node.Addr() == addr
+	})
 }
 
 // disconnectEnded handles the result of a Disconnect.

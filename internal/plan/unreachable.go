@@ -25,7 +25,8 @@ const (
 // emitFailure emits the event of a failed dial, and asks for one warning per series of failures.
 func (t *Table) emitFailure(x *target) {
 	e := status.ConnectFailed{
-		Time: t.now, Node: x.node, Topology: x.need.topology, Attempt: x.dials.failures, Left: x.route.endedOnPurpose, Err: x.dials.last.Err,
+		Time: t.now, Node: x.node, Topology: x.need.topology, Attempt: x.dials.failures,
+		Left: x.route.endedOnPurpose, Err: x.dials.last.Err,
 	}
 	t.emit(e)
 
@@ -56,7 +57,8 @@ func (x *target) deservesWarning() bool {
 	if x.route.endedOnPurpose {
 		return x.dials.failures >= 10 // 25 to 50 seconds of refused dials
 	}
-	return x.dials.failures >= 5 || x.dials.took >= slowDial // about a second of refused dials, or one dial of a silent host
+	// That is about a second of refused dials, or one dial of a silent host.
+	return x.dials.failures >= 5 || x.dials.took >= slowDial
 }
 
 // mayHaveStopped reports whether a target may fail only because its node has stopped, as in every rollout.

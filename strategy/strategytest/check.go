@@ -199,7 +199,8 @@ func (c *check) complete(a strategy.Answer) bool { return a.Complete && !c.isFai
 func canonical(self strategy.Node, nodes []strategy.Node) []strategy.Node {
 	var valid []strategy.Node
 	for _, n := range nodes {
-		if p, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort); err == nil && p.Addr() != self.Addr() {
+		p, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort)
+		if err == nil && p.Addr() != self.Addr() {
 			valid = append(valid, p)
 		}
 	}
