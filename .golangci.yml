@@ -85,6 +85,7 @@ linters:
           allow:
             - $gostd
             - github.com/libcluster-go/cluster/internal/async/timing$
+            - github.com/libcluster-go/cluster/internal/config/settings$
             - github.com/libcluster-go/cluster/transport$
         web:
           files: ["**/web/*.go", "!$test"]
@@ -119,6 +120,7 @@ linters:
           allow:
             - $gostd
             - github.com/libcluster-go/cluster/internal/async
+            - github.com/libcluster-go/cluster/internal/config/settings$
             - github.com/libcluster-go/cluster/internal/plan$
             - github.com/libcluster-go/cluster/transport/funcs$
             - github.com/libcluster-go/cluster/status$
