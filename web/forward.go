@@ -1,7 +1,6 @@
 package web
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"io"
@@ -12,6 +11,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/libcluster-go/cluster"
 )
 
 // A forwarded request is HTTP/1.1 on a stream of the mesh. The node that forwards it adds a last value to
@@ -25,9 +26,14 @@ const (
 )
 
 // forward sends a request to another node, and answers it. After an error, it has done neither.
-func (rt *router) forward(w http.ResponseWriter, r *http.Request, to target, via []string) (unsent error) {
+func (rt *router) forward(
+	w http.ResponseWriter, r *http.Request, to cluster.Member, via []string, deadline time.Time,
+) (unsent error) {
+	pool := rt.poolOf(to)
+	defer pool.release()
+
 	var connected bool
-	ctx := httptrace.WithClientTrace(context.WithValue(r.Context(), targetKey{}, to), &httptrace.ClientTrace{
+	ctx := httptrace.WithClientTrace(context.WithValue(r.Context(), dialDeadline{}, deadline), &httptrace.ClientTrace{
 		GetConn: func(string) { connected = false }, // it is called again only if nothing was written
 		GotConn: func(httptrace.GotConnInfo) { connected = true },
 	})
@@ -37,10 +43,10 @@ func (rt *router) forward(w http.ResponseWriter, r *http.Request, to target, via
 	out.Body = body
 
 	proxy := httputil.ReverseProxy{
-		Transport: rt.pool,
+		Transport: pool,
 		ErrorLog:  rt.errorLog,
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host = "http", to.Instance // the pool's key
+			p.Out.URL.Scheme, p.Out.URL.Host = "http", to.Instance
 			seal(p.Out, r, append(slices.Clip(via), rt.sup.Members().Self().Instance))
 			preventReplay(p.Out)
 		},
@@ -137,30 +143,5 @@ func setHeader(h http.Header, name string, values []string) {
 	h[name] = values
 	if len(values) == 0 {
 		delete(h, name)
-	}
-}
-
-// privateServer returns the server for forwarded requests. The program's own won't do: its hooks expect TCP,
-// its IdleTimeout would close streams on which a request is on its way, and serving a second listener can
-// switch off its HTTP/2.
-func privateServer(like *http.Server, handle func(http.ResponseWriter, *http.Request, []string)) *http.Server {
-	return &http.Server{
-		BaseContext:    like.BaseContext,
-		ErrorLog:       like.ErrorLog,
-		WriteTimeout:   like.WriteTimeout,
-		MaxHeaderBytes: 4*cmp.Or(like.MaxHeaderBytes, http.DefaultMaxHeaderBytes) + 4096, // with the envelope
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			via, ok := unseal(r)
-			if !ok {
-				http.Error(w, "the header "+envelopeHeader+" is missing or broken", http.StatusBadRequest)
-				return
-			}
-
-			// The field ReadTimeout would count from the dial, and a stream may wait long for its first request.
-			if like.ReadTimeout > 0 && r.ContentLength != 0 {
-				_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(like.ReadTimeout))
-			}
-			handle(w, r, via)
-		}),
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"net"
 	"net/http"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libcluster-go/cluster"
@@ -15,42 +15,81 @@ import (
 // unlinkedTime is how long a stream waits for data from an owner without a link. The link may return.
 const unlinkedTime = 2 * time.Second
 
-// A target is the node that a request goes to. It reaches the pool in the request's context.
-type target struct {
-	cluster.Member
+// A pool has the streams to one owner. Each carries one request at a time.
+//
+// Only the node that forwards knows that no request is on its way, so it is the one that closes idle streams.
+// It does that when the owner drains, and the owner waits for it.
+type pool struct {
+	http.Transport
 
-	deadline time.Time // for the dial
+	retired atomic.Bool // the owner is stopping or has no link
 }
 
-type targetKey struct{}
+// dialDeadline is the key of a time in a request's context.
+type dialDeadline struct{}
 
-func (t target) isLinked(members cluster.Members) bool {
-	return slices.ContainsFunc(members.All(), func(m cluster.Member) bool { return m.Instance == t.Instance && m.Linked })
-}
+// poolOf returns the pool of an owner, and makes one if necessary.
+func (rt *router) poolOf(owner cluster.Member) *pool {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if p := rt.pools[owner.Instance]; p != nil {
+		return p
+	}
 
-// newPool returns the streams to other nodes. Each carries one request at a time.
-func newPool(sup *cluster.Supervisor) *http.Transport {
-	return &http.Transport{
+	p := &pool{Transport: http.Transport{
 		DisableCompression:    true,
 		MaxIdleConnsPerHost:   256,
 		IdleConnTimeout:       time.Minute,
 		ExpectContinueTimeout: time.Second,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dial(ctx, sup, ctx.Value(targetKey{}).(target))
-		},
+		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, rt.sup, owner) },
+	}}
+	rt.pools[owner.Instance] = p
+	go rt.retire(p, owner)
+	return p
+}
+
+// retire waits until a pool is of no more use, and closes its idle streams.
+func (rt *router) retire(p *pool, owner cluster.Member) {
+	for members := range rt.sup.WatchMembers(context.Background()) {
+		if now := current(members, owner); !now.Linked || now.State == cluster.Stopping {
+			break
+		}
+	}
+
+	rt.mu.Lock()
+	delete(rt.pools, owner.Instance)
+	rt.mu.Unlock()
+	p.retired.Store(true)
+	p.CloseIdleConnections()
+}
+
+// release follows each request, whose stream may have become idle after the pool was retired.
+func (p *pool) release() {
+	if p.retired.Load() {
+		p.CloseIdleConnections()
 	}
 }
 
-// dial opens a stream. It gives up when the link is lost, because the key then has another owner.
-func dial(ctx context.Context, sup *cluster.Supervisor, to target) (net.Conn, error) {
-	dialling, giveUp := context.WithDeadline(ctx, to.deadline)
+// current returns what is known now about an instance. That is the zero Member if it has gone.
+func current(members cluster.Members, earlier cluster.Member) cluster.Member {
+	for _, m := range members.All() {
+		if m.Instance == earlier.Instance {
+			return m
+		}
+	}
+	return cluster.Member{}
+}
+
+// dial opens a stream. It gives up when the link is lost, because the key may then get another owner.
+func dial(ctx context.Context, sup *cluster.Supervisor, to cluster.Member) (net.Conn, error) {
+	dialling, giveUp := context.WithDeadline(ctx, ctx.Value(dialDeadline{}).(time.Time))
 	defer giveUp()
 
 	open, closed := context.WithCancel(context.Background())
 	s := &stream{closed: closed}
 	go func() {
 		for members := range sup.WatchMembers(open) {
-			linked := to.isLinked(members)
+			linked := current(members, to).Linked
 			if !linked {
 				giveUp()
 			}

@@ -7,6 +7,7 @@ import (
 	"log"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/libcluster-go/cluster"
@@ -72,8 +73,10 @@ func (k key) owner(members cluster.Members) (cluster.Member, error) {
 type router struct {
 	sup      *cluster.Supervisor
 	patterns http.ServeMux // its handlers write to a match
-	pool     *http.Transport
 	errorLog *log.Logger
+
+	mu    sync.Mutex
+	pools map[string]*pool // by instance
 }
 
 func newRouter(sup *cluster.Supervisor, server *http.Server, routes []Route) (*router, error) {
@@ -81,7 +84,7 @@ func newRouter(sup *cluster.Supervisor, server *http.Server, routes []Route) (*r
 		return nil, fmt.Errorf("web: the server's TLSConfig.ClientAuth is %s: %w", c.ClientAuth, errCertificates)
 	}
 
-	rt := &router{sup: sup, pool: newPool(sup), errorLog: server.ErrorLog}
+	rt := &router{sup: sup, pools: map[string]*pool{}, errorLog: server.ErrorLog}
 	for i, route := range routes {
 		if err := rt.add(route); err != nil {
 			return nil, fmt.Errorf("web: Options.Routes[%d]: %w", i, err)
@@ -152,7 +155,7 @@ func (rt *router) route(w http.ResponseWriter, r *http.Request, k key, via []str
 		case !owner.Linked:
 			err = fmt.Errorf("this node has no link with the owner %s", owner.Node)
 		case mayForward:
-			if err = rt.forward(w, r, target{owner, deadline}, via); err == nil {
+			if err = rt.forward(w, r, owner, via, deadline); err == nil {
 				return false
 			}
 		}

@@ -508,7 +508,7 @@ func TestSlowClientGetsTheRestAfterTheOwnerHasLeft(t *testing.T) {
 		var got int64
 		for s.Node(1).Stop(); err == nil; time.Sleep(time.Second) {
 			var n int64
-			n, err = io.CopyN(io.Discard, response.Body, size/16)
+			n, err = io.CopyN(io.Discard, response.Body, size/64)
 			got += n
 		}
 		if got != size || !errors.Is(err, io.EOF) {

@@ -139,7 +139,7 @@ func (s *service) run(ctx context.Context) error {
 	}
 	s.server.BaseContext = func(net.Listener) context.Context { return base }
 	s.server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.handle(w, r, nil) })
-	private := privateServer(s.server, s.handle)
+	private := newPrivateServer(s.server, s.handle)
 
 	var serving sync.WaitGroup
 	var failure error
@@ -168,9 +168,6 @@ func (s *service) run(ctx context.Context) error {
 	cancelHandlers()
 	_, _ = s.server.Close(), private.Close() // they fail only because their listeners are closed
 	serving.Wait()
-	if s.router != nil {
-		s.router.pool.CloseIdleConnections()
-	}
 	return errors.Join(failure, s.leave(drainErr, late, unfinished))
 }
 
@@ -220,12 +217,9 @@ func (s *service) handle(w http.ResponseWriter, r *http.Request, via []string) {
 
 // finish does steps 1 to 3 within ctx, and returns the error of Drain. The program's server doesn't wait for
 // Drain, so a slow responder or singleton takes no time away from the last HTTP requests.
-func (s *service) finish(ctx context.Context, private *http.Server) error {
+func (s *service) finish(ctx context.Context, private *privateServer) error {
 	var draining sync.WaitGroup
-	draining.Go(func() {
-		_ = s.sup.Drain(ctx)    // the second call reports what has failed
-		time.Sleep(arrivalTime) // a peer may have chosen this node just before it confirmed
-	})
+	draining.Go(func() { _ = s.sup.Drain(ctx) }) // the second call reports what has failed
 
 	time.Sleep(s.delay)
 	_ = s.listener.Close()
@@ -233,7 +227,7 @@ func (s *service) finish(ctx context.Context, private *http.Server) error {
 	_ = s.server.Shutdown(ctx) // the caller checks ctx
 	draining.Wait()
 
-	for s.handlers.Load() > 0 && ctx.Err() == nil {
+	for ctx.Err() == nil && (private.inUse(s.sup.Members()) || s.handlers.Load() > 0) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	_ = private.Shutdown(ctx)

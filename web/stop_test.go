@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"net/http/httptrace"
 	"os"
 	"strings"
 	"testing"
@@ -209,6 +211,30 @@ func TestUploadedFilesAreRemoved(t *testing.T) {
 		got := send(s.Node(0).Client(), r)
 		if left, _ := os.ReadDir(dir); got.body != "1" || len(left) > 0 {
 			t.Errorf("got %+v, and %v are left; want one file while the handler runs, and none afterwards", got, left)
+		}
+	})
+}
+
+// A busy node may take long between choosing an owner and writing to it.
+func TestStopAnswersAForwardedRequestOnItsWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		busy := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { time.Sleep(8 * time.Second) }}
+		s := newSite(t, nothing, func(n *meshtest.Node, server *http.Server, _ *web.Options) {
+			if n.Index == 0 {
+				server.BaseContext = func(net.Listener) context.Context { return httptrace.WithClientTrace(context.Background(), busy) }
+			}
+		})
+		s.getLater(0, s.room(1))
+		s.get(0, s.room(1)) // now there are two idle streams
+		synctest.Wait()
+
+		began, result := time.Now(), s.getLater(0, s.room(1))
+		s.stop(1)
+		if got := <-result; got.code != 200 || got.node == "1" {
+			t.Errorf("got %+v; want 200 from the key's next owner", got)
+		}
+		if took := time.Since(began); took > 9*time.Second {
+			t.Errorf("the stop took %s; want it to end with the request", took)
 		}
 	})
 }
