@@ -127,7 +127,7 @@ type commandLine struct {
 }
 
 func parseArgs(args []string) (commandLine, error) {
-	line := commandLine{url: os.Getenv(fromurl.EnvTopology)}
+	line := commandLine{url: os.Getenv("CLUSTER_TOPOLOGY")}
 	flags := flag.NewFlagSet("cluster", flag.ContinueOnError)
 	flags.SetOutput(io.Discard) // run prints the error
 	flags.BoolVar(&line.json, "json", false, "")

@@ -27,7 +27,7 @@ import (
 const balancerDelay = 5 * time.Second
 
 func main() {
-	topologies, err := fromurl.Topologies(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
+	topologies, err := fromurl.Topologies(os.Getenv("CLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
 		"kubernetes":     fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
 		"kubernetes-dns": fromurl.Fields(dns.Kubernetes{}),
 		"local":          fromurl.Fields(local.Strategy{}),

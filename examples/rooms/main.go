@@ -43,7 +43,7 @@ func run(addr string, delay time.Duration) error {
 	signalled, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	topologies, err := fromurl.Topologies(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
+	topologies, err := fromurl.Topologies(os.Getenv("CLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
 		"static":         fromurl.Fields(static.Strategy{}),
 		"kubernetes":     fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
 		"kubernetes-dns": fromurl.Fields(dns.Kubernetes{}),

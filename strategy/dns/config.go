@@ -33,7 +33,7 @@ type config struct {
 }
 
 // usesSystemConfig reports whether names are resolved with this host's own configuration.
-func (s Strategy) usesSystemConfig() bool { return s.Servers == nil && s.ResolvConf == "" }
+func (s Strategy) usesSystemConfig() bool { return s.Servers == nil && s.resolvConf == "" }
 
 // config combines the strategy's fields with resolv.conf.
 func (s Strategy) config() (config, error) {
@@ -47,12 +47,6 @@ func (s Strategy) config() (config, error) {
 	}
 
 	c.tcpOnly = c.tcpOnly || s.TCP
-	if s.Timeout != 0 {
-		c.timeout = s.Timeout
-	}
-	if s.Attempts != 0 {
-		c.attempts = s.Attempts
-	}
 	if s.Servers != nil {
 		c.servers, err = serverAddrs(s.Servers)
 	}
@@ -64,8 +58,8 @@ func (s Strategy) readResolvConf() (string, error) {
 	switch {
 	case s.Servers != nil:
 		return "", nil
-	case s.ResolvConf != "":
-		data, err := os.ReadFile(s.ResolvConf)
+	case s.resolvConf != "":
+		data, err := os.ReadFile(s.resolvConf)
 		return string(data), err
 	default:
 		return readSystemResolvConf()

@@ -17,7 +17,7 @@ import (
 
 const (
 	defaultInterval = 5 * time.Second
-	// minDuration is the shortest Interval and Timeout. A smaller value probably lacks its unit.
+	// minDuration is the shortest Interval. A smaller value probably lacks its unit.
 	minDuration = 10 * time.Millisecond
 )
 
@@ -60,12 +60,9 @@ type Strategy struct {
 
 	// Servers are asked instead of those in resolv.conf: "10.0.0.53" or
 	// "127.0.0.1:8600", with 53 as the default port. There is no search list then.
-	// Nil means the servers in resolv.conf.
+	// Nil means the servers in /etc/resolv.conf, which is read before each lookup. Windows has
+	// no such file, so set Servers there.
 	Servers []string `url:"servers"`
-
-	// ResolvConf is the file that names the servers. It is read before each lookup.
-	// Empty means /etc/resolv.conf. Windows has no such file; set Servers there.
-	ResolvConf string `url:"resolvconf"`
 
 	// TCP asks the servers over TCP. Set it for a server that shortens its answers over UDP without
 	// marking them as truncated, as Consul does. False means UDP, and TCP after a truncated answer.
@@ -76,19 +73,10 @@ type Strategy struct {
 	// several answers before it is dropped.
 	Interval time.Duration `url:"interval"`
 
-	// Timeout is how long a server may take to answer one question. Zero means the
-	// timeout in resolv.conf, or 5 s; less than 10 ms is rejected. The whole lookup is
-	// limited as well, see [strategy.Poller].
-	Timeout time.Duration `url:"timeout"`
-
-	// Attempts is how many times each server is asked before a lookup fails. Zero means the
-	// number in resolv.conf, or 2. Negative values are rejected.
-	Attempts int `url:"attempts"`
-
 	// Resolver replaces the DNS servers if it isn't nil. It is called with each of
 	// the Queries in turn and returns "host" or "host:port". An error
 	// means that the lookup failed; no hosts and no error mean that there are no
-	// nodes. SRV, Names, Network and Attempts have no effect then.
+	// nodes. SRV, Names and Network have no effect then.
 	//
 	// net.DefaultResolver.LookupHost can be used, but not with Complete: if it can look up
 	// only one address family, it returns that one without an error.
@@ -96,6 +84,8 @@ type Strategy struct {
 
 	// preferIPv4 makes AAAA records count only for a name that has no A records. Kubernetes sets it.
 	preferIPv4 bool
+	// resolvConf is the file that tests put in the place of /etc/resolv.conf.
+	resolvConf string
 }
 
 // Run implements [strategy.Strategy]. It fails only if Validate does.
@@ -153,11 +143,8 @@ func (s Strategy) checkServers(p *settings.Problems) {
 	if _, err := serverAddrs(s.Servers); err != nil {
 		p.Add("%w", err)
 	}
-	if s.Servers != nil && s.ResolvConf != "" {
-		p.Add("Servers is %q and ResolvConf is %q; set one of the two", s.Servers, s.ResolvConf)
-	}
-	if s.Resolver != nil && !s.usesSystemConfig() {
-		p.Add("Resolver is set, and so is Servers (%q) or ResolvConf (%q), which it doesn't use", s.Servers, s.ResolvConf)
+	if s.Resolver != nil && s.Servers != nil {
+		p.Add("Resolver is set, and so is Servers (%q), which it doesn't use", s.Servers)
 	}
 	if s.Resolver != nil && s.TCP {
 		p.Add("Resolver is set, and so is TCP, which it doesn't use")
@@ -165,12 +152,6 @@ func (s Strategy) checkServers(p *settings.Problems) {
 
 	if s.Interval != 0 && s.Interval < minDuration {
 		p.Add("Interval is %s; want at least %s, such as 5*time.Second, or 0 for %s", s.Interval, minDuration, defaultInterval)
-	}
-	if s.Timeout != 0 && s.Timeout < minDuration {
-		p.Add("Timeout is %s; want at least %s, such as 2*time.Second, or 0 for the one in resolv.conf", s.Timeout, minDuration)
-	}
-	if s.Attempts < 0 {
-		p.Add("Attempts is %d; want at least 1, or 0 for the number in resolv.conf", s.Attempts)
 	}
 }
 

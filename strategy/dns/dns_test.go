@@ -43,11 +43,8 @@ func TestValidate(t *testing.T) {
 		"an unknown network":       {good(func(s *Strategy) { s.Network = "tcp" }), `Network … "tcp" … "ip4", "ip6", or "ip"`},
 		"no servers":               {good(func(s *Strategy) { s.Servers = []string{} }), "Servers … empty"},
 		"a bad server":             {good(func(s *Strategy) { s.Servers = []string{"10.0.0.53", "10.0.0.53:dns"} }), `Servers[1] … "10.0.0.53:dns"`},
-		"servers and resolv.conf":  {good(func(s *Strategy) { s.Servers, s.ResolvConf = []string{"10.0.0.53"}, "/x" }), "Servers … ResolvConf"},
 		"servers and a resolver":   {good(func(s *Strategy) { s.Servers, s.Resolver = []string{"10.0.0.53"}, resolver }), "Resolver"},
 		"an interval without unit": {good(func(s *Strategy) { s.Interval = 5 }), "Interval … 5ns … 10ms … 5*time.Second … 0 … 5s"},
-		"a negative timeout":       {good(func(s *Strategy) { s.Timeout = -time.Second }), "Timeout … -1s … 10ms"},
-		"negative attempts":        {good(func(s *Strategy) { s.Attempts = -1 }), "Attempts … -1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := tt.strategy.Validate()
@@ -88,8 +85,8 @@ func TestKubernetes(t *testing.T) {
 		"a bad domain":                {k: Kubernetes{Service: "web", Port: 4370, Domain: "a b"}, account: account, says: `CLUSTER_DOMAIN … "a b"`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Setenv(EnvNamespace, tt.podNS)
-			t.Setenv(EnvDomain, tt.domain)
+			t.Setenv(envNamespace, tt.podNS)
+			t.Setenv(envDomain, tt.domain)
 			s, err := tt.k.strategy(tt.account)
 			if !matches(err, tt.says) || err == nil && (s.Queries[0] != tt.query || !s.Complete || s.Names != tt.k.SRV) {
 				t.Errorf("got %+v with the error %v; want the query %q, or the error %q", s, err, tt.query, tt.says)

@@ -52,7 +52,7 @@
 // a name that can't be looked up, because the next one may belong to other nodes; a failed
 // AAAA query alone doesn't end it. Aliases (CNAME) must be resolved by the server.
 //
-// If the servers find no address, /etc/hosts is consulted, unless Servers or ResolvConf is
+// If the servers find no address, /etc/hosts is consulted, unless Servers is
 // set. To use the system's other sources, such as mDNS or the resolvers of macOS and
 // Windows, set Strategy.Resolver to net.DefaultResolver.LookupHost.
 //

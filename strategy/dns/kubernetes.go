@@ -12,12 +12,9 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// Environment variables that describe a pod.
 const (
-	// EnvNamespace is the pod's namespace, for pods without a service account.
-	EnvNamespace = "POD_NAMESPACE"
-	// EnvDomain is the domain of the Kubernetes cluster if it isn't cluster.local.
-	EnvDomain = "CLUSTER_DOMAIN"
+	envNamespace = "POD_NAMESPACE" // for pods without a service account
+	envDomain    = "CLUSTER_DOMAIN"
 
 	namespaceFile = "/var/run/secrets/kubernetes.io/serviceaccount/namespace"
 )
@@ -129,14 +126,10 @@ type Kubernetes struct {
 	Network string `url:"network"`
 
 	// The other fields work as in [Strategy].
-	Basename   string        `url:"basename"`
-	Servers    []string      `url:"servers"`
-	ResolvConf string        `url:"resolvconf"`
-	TCP        bool          `url:"tcp"`
-	Interval   time.Duration `url:"interval"`
-	Timeout    time.Duration `url:"timeout"`
-	Attempts   int           `url:"attempts"`
-	Resolver   func(ctx context.Context, query string) (hosts []string, err error)
+	Basename string        `url:"basename"`
+	Servers  []string      `url:"servers"`
+	Interval time.Duration `url:"interval"`
+	Resolver func(ctx context.Context, query string) (hosts []string, err error)
 }
 
 // Run implements [strategy.Strategy]. It fails only if Validate does.
@@ -174,8 +167,8 @@ func (k Kubernetes) strategy(namespaceFile string) (Strategy, error) {
 
 	s := Strategy{
 		Queries: []string{name}, SRV: k.SRV, Names: k.SRV, Port: k.Port, Complete: k.Complete == nil || *k.Complete,
-		Basename: k.Basename, Network: k.Network, Servers: k.Servers, ResolvConf: k.ResolvConf, TCP: k.TCP,
-		Interval: k.Interval, Timeout: k.Timeout, Attempts: k.Attempts, Resolver: k.Resolver,
+		Basename: k.Basename, Network: k.Network, Servers: k.Servers,
+		Interval: k.Interval, Resolver: k.Resolver,
 		preferIPv4: k.Network == "",
 	}
 	return s, s.Validate()
@@ -193,19 +186,19 @@ func (k Kubernetes) serviceName(namespaceFile string, p *settings.Problems) stri
 
 	file, _ := os.ReadFile(namespaceFile) // missing if the pod has no service account
 	service := parts[1]
-	namespace := cmp.Or(parts[2], k.Namespace, strings.TrimSpace(string(file)), os.Getenv(EnvNamespace))
-	domain := strings.TrimSuffix(cmp.Or(parts[3], k.Domain, os.Getenv(EnvDomain), "cluster.local"), ".")
+	namespace := cmp.Or(parts[2], k.Namespace, strings.TrimSpace(string(file)), os.Getenv(envNamespace))
+	domain := strings.TrimSuffix(cmp.Or(parts[3], k.Domain, os.Getenv(envDomain), "cluster.local"), ".")
 
 	switch {
 	case namespace == "" && k.Servers == nil && k.Domain == "":
 		return service // the search list supplies the rest
 	case namespace == "":
-		p.Add("Namespace is empty, %s is missing or empty, and %s isn't set; with Servers or Domain, set one of them", namespaceFile, EnvNamespace)
+		p.Add("Namespace is empty, %s is missing or empty, and %s isn't set; with Servers or Domain, set one of them", namespaceFile, envNamespace)
 	case !isLabel(namespace):
-		p.Add(`Namespace (or %s) is %q; want a name such as "default"`, EnvNamespace, namespace)
+		p.Add(`Namespace (or %s) is %q; want a name such as "default"`, envNamespace, namespace)
 	}
 	if !isName(domain) {
-		p.Add(`Domain (or %s) is %q; want a name such as "cluster.local"`, EnvDomain, domain)
+		p.Add(`Domain (or %s) is %q; want a name such as "cluster.local"`, envDomain, domain)
 	}
 	return service + "." + namespace + ".svc." + domain + "."
 }

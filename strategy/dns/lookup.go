@@ -100,13 +100,8 @@ func spellSelf(nodes []strategy.Node, self strategy.Node) []strategy.Node {
 func (l *lookups) askResolver(ctx context.Context) []strategy.Answer {
 	answers := make([]strategy.Answer, len(l.Queries))
 	for i, text := range l.Queries {
-		timeout := share(ctx, len(l.Queries)-i)
-		if l.Timeout != 0 {
-			timeout = l.Timeout
-		}
-
 		q := l.query(text)
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		ctx, cancel := context.WithTimeout(ctx, share(ctx, len(l.Queries)-i))
 		hosts, err := l.Resolver(ctx, q.name)
 		cancel()
 

@@ -66,7 +66,7 @@ func resolvConf(t *testing.T, text string) Strategy {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "resolv.conf")
 	must(t, os.WriteFile(path, []byte(text), 0o600))
-	return Strategy{Queries: []string{"web"}, Port: 4370, Network: "ip4", ResolvConf: path, Complete: true}
+	return Strategy{Queries: []string{"web"}, Port: 4370, Network: "ip4", resolvConf: path, Complete: true}
 }
 
 // TestAsked checks which servers are asked for which names, in which order.
@@ -241,17 +241,17 @@ func TestManyHosts(t *testing.T) {
 	})
 }
 
-// TestMissingResolvConf checks that a missing ResolvConf is a failure, and that
+// TestMissingResolvConf checks that a missing resolv.conf is a failure, and that
 // its repair is noticed.
 func TestMissingResolvConf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := resolvConf(t, "search a\n")
 		f := &fake{says: map[string]string{"web. A": a2}}
-		must(t, os.Remove(s.ResolvConf))
+		must(t, os.Remove(s.resolvConf))
 		if reports, _ := watch(t, faked{s, f}, time.Second); !errors.Is(reports[0].Err, os.ErrNotExist) {
 			t.Errorf("the answer is %+v", reports[0])
 		}
-		time.AfterFunc(time.Second, func() { _ = os.WriteFile(s.ResolvConf, []byte("nameserver 10.0.0.1\n"), 0o600) })
+		time.AfterFunc(time.Second, func() { _ = os.WriteFile(s.resolvConf, []byte("nameserver 10.0.0.1\n"), 0o600) })
 		if reports, _ := watch(t, faked{s, f}, 10*time.Second); reports[len(reports)-1].String() != "[10.0.0.2]" {
 			t.Errorf("the answers are %s", reports)
 		}

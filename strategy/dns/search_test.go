@@ -114,7 +114,7 @@ func TestNodesOfQueries(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := tt.strategy
-				s.Complete, s.ResolvConf = true, resolvConf(t, tt.conf).ResolvConf
+				s.Complete, s.resolvConf = true, resolvConf(t, tt.conf).resolvConf
 				reports, _ := watch(t, faked{s, &fake{says: tt.says}}, time.Second)
 				if got := reports[0].String(); got != tt.want {
 					t.Errorf("got %s, want %s", got, tt.want)

@@ -1,7 +1,7 @@
 // Package fromurl makes strategies from URLs, so that the same program finds its
 // nodes in different ways on a laptop and in production:
 //
-//	topologies, err := fromurl.Topologies(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
+//	topologies, err := fromurl.Topologies(os.Getenv("CLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
 //		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
 //		"local":      fromurl.Fields(local.Strategy{}),
 //	})
@@ -66,9 +66,6 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy"
 )
-
-// EnvTopology is the environment variable that holds the URLs, by convention.
-const EnvTopology = "CLUSTER_TOPOLOGY"
 
 // A Parser makes a strategy from a whole URL. It gets the text, because package net/url
 // refuses lists such as static://a:4370,[::1].
@@ -168,7 +165,7 @@ func (e entry) parse(parsers map[string]Parser) (strategy.Strategy, error) {
 	if parse == nil {
 		valid := strings.Join(slices.Sorted(maps.Keys(parsers)), ":// or ") + "://"
 		if e.url == "" {
-			return nil, fmt.Errorf("the URL is empty, perhaps because %s isn't set; want one that begins with %s", EnvTopology, valid)
+			return nil, fmt.Errorf("the URL is empty, perhaps because CLUSTER_TOPOLOGY isn't set; want one that begins with %s", valid)
 		}
 		start := regexp.MustCompile(`^[^:]*:?/*`).FindString(e.url) // the rest may have a password
 		return nil, fmt.Errorf("the URL begins with %.20q; want %s", start, valid)

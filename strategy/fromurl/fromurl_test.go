@@ -70,7 +70,7 @@ func TestParse(t *testing.T) {
 		"kubernetes-dns://prod/web?srv=true&portname=cluster":       dns.Kubernetes{Namespace: "prod", Service: "web", SRV: true, PortName: "cluster"},
 		"kubernetes://prod/web-nodes":                               kubernetes.Strategy{Namespaces: []string{"prod"}, Service: "web-nodes", PortName: "cluster"},
 		"kubernetes://a,b?source=Pods&selector=app%3Dweb,tier!%3Dx": kubernetes.Strategy{Namespaces: []string{"a", "b"}, Source: kubernetes.Pods, Selector: "app=web,tier!=x", PortName: "cluster"},
-		"rancher://?service=web&states=running,none":                rancher.Strategy{Service: "web", States: []string{"running", "none"}},
+		"rancher://?service=web&health=healthy,none":                rancher.Strategy{Service: "web", Health: []string{"healthy", "none"}},
 		"dns://a.b?tcp=true":                                        dns.Strategy{Queries: []string{"a.b"}, TCP: true},
 		"dns://a.b":                                                 dns.Strategy{Queries: []string{"a.b"}},
 		"DNS://a.b:4371?Complete=tRUE&interval=5S":                  dns.Strategy{Queries: []string{"a.b:4371"}, Complete: true, Interval: 5 * time.Second},

@@ -13,13 +13,12 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// Defaults of the fields of [Strategy].
 const (
-	DefaultPort  = 45892
-	DefaultGroup = "233.252.1.32"
-	// DefaultGroup6 has link-local scope (RFC 4291, section 2.7) and an identifier from the
+	defaultPort  = 45892
+	defaultGroup = "233.252.1.32"
+	// defaultGroup6 has link-local scope (RFC 4291, section 2.7) and an identifier from the
 	// range for dynamically allocated groups (RFC 3307, section 4.3).
-	DefaultGroup6 = "ff12::8000:b344"
+	defaultGroup6 = "ff12::8000:b344"
 
 	defaultInterval = 5 * time.Second
 	minInterval     = 10 * time.Millisecond
@@ -93,7 +92,7 @@ func (s Strategy) Validate() error {
 		}
 	}
 	check(len(s.Cluster) <= maxCluster, "Cluster has %d bytes; want at most %d", len(s.Cluster), maxCluster)
-	check(s.Port >= 1 && s.Port <= 65535, "Port is %d; want 1 to 65535, or zero for %d", s.Port, DefaultPort)
+	check(s.Port >= 1 && s.Port <= 65535, "Port is %d; want 1 to 65535, or zero for %d", s.Port, defaultPort)
 	check(s.TTL >= 1 && s.TTL <= 255, "TTL is %d; want 1 to 255, or zero for 1", s.TTL)
 	check(s.Interval >= minInterval, "Interval is %s; want at least %s, or zero for %s", s.Interval, minInterval, defaultInterval)
 	_, groupErr := s.groups()
@@ -114,7 +113,7 @@ func (s Strategy) withDefaults() Strategy {
 		s.Secrets, _ = env.Secrets() // Validate reports it if there are none
 	}
 	if s.Port == 0 {
-		s.Port = DefaultPort
+		s.Port = defaultPort
 	}
 	if s.TTL == 0 {
 		s.TTL = 1
@@ -151,7 +150,7 @@ func (s Strategy) groups() ([]netip.Addr, error) {
 	}
 	texts := s.Groups
 	if texts == nil {
-		texts = []string{DefaultGroup, DefaultGroup6}
+		texts = []string{defaultGroup, defaultGroup6}
 	}
 	var groups []netip.Addr
 	for _, text := range texts {
@@ -162,7 +161,7 @@ func (s Strategy) groups() ([]netip.Addr, error) {
 		}
 	}
 	if len(groups) == 0 || len(groups) < len(texts) {
-		return nil, fmt.Errorf("gossip: Groups is %q; want an IPv4 multicast address such as %s, an IPv6 one such as %s, or both", texts, DefaultGroup, DefaultGroup6)
+		return nil, fmt.Errorf("gossip: Groups is %q; want an IPv4 multicast address such as %s, an IPv6 one such as %s, or both", texts, defaultGroup, defaultGroup6)
 	}
 	return groups, nil
 }

@@ -221,7 +221,7 @@ func TestRecordedPackets(t *testing.T) {
 		for i := range 10 {
 			time.Sleep(time.Second)
 			for _, packet := range old.recorded {
-				_ = l.send(netip.MustParseAddr(DefaultGroup), packet)
+				_ = l.send(netip.MustParseAddr(defaultGroup), packet)
 			}
 			if i == 5 {
 				newHost("10.0.0.2:4370", l).start(t)

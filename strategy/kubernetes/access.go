@@ -35,7 +35,7 @@ type dialFunc = func(ctx context.Context, network, address string) (net.Conn, er
 
 // connect returns a client. It reads the token, the certificates and the kubeconfig
 // each time, because they rotate. The client's connections are closed when life ends.
-func (s Strategy) connect(life context.Context, dial dialFunc) (*Client, error) {
+func (s Strategy) connect(life context.Context, dial dialFunc) (rest.Interface, error) {
 	if s.Client != nil {
 		return s.Client, nil
 	}
@@ -60,8 +60,7 @@ func (s Strategy) connect(life context.Context, dial dialFunc) (*Client, error) 
 	if err != nil {
 		return nil, err
 	}
-	client, err := rest.RESTClientForConfigAndClient(cfg, httpClient)
-	return fromREST(client), err
+	return rest.RESTClientForConfigAndClient(cfg, httpClient)
 }
 
 // newHTTPClient returns a client with its own connections. By default, client-go's
@@ -145,5 +144,5 @@ func (s Strategy) inCluster() (*rest.Config, error) {
 }
 
 func (s Strategy) serviceAccountFile(name string) string {
-	return filepath.Join(cmp.Or(s.ServiceAccountPath, DefaultServiceAccountPath), name)
+	return filepath.Join(cmp.Or(s.ServiceAccountPath, defaultServiceAccountPath), name)
 }

@@ -24,9 +24,6 @@ func (s Strategy) answer(pods []pod, self strategy.Node) (a strategy.Answer, wai
 	anyUsable, anyReady := false, false
 	for _, p := range merged(pods) {
 		node, err := s.node(p, self)
-		if err == nil && node == "" {
-			continue // it has no address of the wanted family
-		}
 		anyUsable = anyUsable || err == nil
 		anyReady = anyReady || p.ready
 
@@ -85,14 +82,11 @@ func (s Strategy) port(p pod) int {
 	return settings.Port(s.Port)
 }
 
-// node returns the node in a pod, or "" if the pod has no address of the wanted
-// family. The error completes a sentence that begins with the pod.
+// node returns the node in a pod. The error completes a sentence that begins with the pod.
 func (s Strategy) node(p pod, self strategy.Node) (strategy.Node, error) {
-	ip, port := s.address(p, self), s.port(p)
+	ip, port := p.address(self), s.port(p)
 	host := ip.String()
 	switch {
-	case !ip.IsValid():
-		return "", nil
 	case port == 0:
 		return "", fmt.Errorf("has no port called %q, which is PortName", s.PortName)
 	case s.Mode == Hostname && p.hostname == "":
@@ -110,17 +104,10 @@ func (s Strategy) node(p pod, self strategy.Node) (strategy.Node, error) {
 	return strategy.Node(node), nil
 }
 
-// address returns the address of a pod that Family chooses. It may be invalid.
-func (s Strategy) address(p pod, self strategy.Node) netip.Addr {
-	own, _ := self.IP()
-	switch {
-	case s.Family == OnlyIPv4:
-		return p.v4
-	case s.Family == OnlyIPv6:
-		return p.v6
-	case s.Family == PreferIPv6, s.Family != PreferIPv4 && own.Is6():
+// address returns the address of a pod in the family of self, or else its other one.
+func (p pod) address(self strategy.Node) netip.Addr {
+	if own, _ := self.IP(); own.Is6() {
 		return cmp.Or(p.v6, p.v4)
-	default:
-		return cmp.Or(p.v4, p.v6)
 	}
+	return cmp.Or(p.v4, p.v6)
 }

@@ -3,22 +3,17 @@ package kubernetes
 import (
 	"strings"
 	"time"
+
+	"k8s.io/client-go/rest"
 )
 
-// Defaults, and the environment variables that replace some of them.
 const (
-	// EnvNamespace names the variable with this pod's namespace. It is used only
-	// if the service account isn't mounted.
-	EnvNamespace = "POD_NAMESPACE"
-	// EnvDomain names the variable with the domain of the Kubernetes cluster.
-	EnvDomain = "CLUSTER_DOMAIN"
+	envNamespace = "POD_NAMESPACE" // used only if the service account isn't mounted
+	envDomain    = "CLUSTER_DOMAIN"
 
-	// DefaultRelist is the default of Strategy.Relist.
-	DefaultRelist = 10 * time.Minute
-	// DefaultServiceAccountPath is where Kubernetes mounts a pod's service account.
-	DefaultServiceAccountPath = "/var/run/secrets/kubernetes.io/serviceaccount"
-
-	defaultDomain = "cluster.local"
+	defaultRelist             = 10 * time.Minute
+	defaultServiceAccountPath = "/var/run/secrets/kubernetes.io/serviceaccount"
+	defaultDomain             = "cluster.local"
 )
 
 // A Source is the kind of API objects that pods are found in.
@@ -56,30 +51,13 @@ const (
 	Hostname Mode = "Hostname"
 )
 
-// A Family chooses among the IPv4 and IPv6 addresses of a pod. Each pod is one
-// node, even if it has both.
-type Family string
-
-// The families.
-const (
-	// SameFamily prefers the family of this node's own address, or IPv4 if that
-	// isn't known. A pod that has only the other family is found at that address.
-	SameFamily Family = "SameFamily"
-	// PreferIPv4 uses a pod's IPv6 address only if it has no IPv4 address.
-	PreferIPv4 Family = "PreferIPv4"
-	// PreferIPv6 uses a pod's IPv4 address only if it has no IPv6 address.
-	PreferIPv6 Family = "PreferIPv6"
-	// OnlyIPv4 ignores pods without an IPv4 address.
-	OnlyIPv4 Family = "OnlyIPv4"
-	// OnlyIPv6 ignores pods without an IPv6 address.
-	OnlyIPv6 Family = "OnlyIPv6"
-)
-
 // Strategy finds pods through the Kubernetes API. Service or Selector must be
 // set. Nothing else is needed in a pod whose service account has the right role.
 //
-// Case and underscores don't matter in Source, Mode and Family: "endpoint_slices" means
-// EndpointSlices.
+// A pod with an IPv4 and an IPv6 address is one node. It is found in the family of this node's
+// own address, or at its IPv4 address if that family isn't known.
+//
+// Case and underscores don't matter in Source and Mode: "endpoint_slices" means EndpointSlices.
 type Strategy struct {
 	// Service is the name of the service whose pods are the nodes. It must be empty
 	// if Source is Pods; set Selector there.
@@ -89,10 +67,6 @@ type Strategy struct {
 	// Source is Pods. Otherwise it selects slices or endpoints, which have the labels
 	// of their service. If Service is set too, both must match.
 	Selector string `url:"selector"`
-
-	// FieldSelector is a field selector such as "spec.nodeName=worker-1". It must
-	// be empty unless Source is Pods.
-	FieldSelector string `url:"fieldselector"`
 
 	// Namespaces are the namespaces to search. Empty means one: the namespace of
 	// Kubeconfig's context if Kubeconfig is set, otherwise this pod's own.
@@ -121,9 +95,6 @@ type Strategy struct {
 	// both be set.
 	PortName string `url:"portname"`
 
-	// Family chooses among the addresses of a pod. Empty means SameFamily.
-	Family Family `url:"family"`
-
 	// Domain is the domain of the Kubernetes cluster, for the modes DNS and Hostname.
 	// Empty means the variable CLUSTER_DOMAIN, or cluster.local if that isn't set.
 	// A final dot is kept, so that no search list applies to the names.
@@ -139,9 +110,10 @@ type Strategy struct {
 	// list at once. Zero means 10 minutes. Values under a second are rejected.
 	Relist time.Duration `url:"relist"`
 
-	// Client is your own clientset, wrapped by [FromClientset]. Nil means that the strategy
+	// Client makes the requests if the program already has a clientset of client-go. Set it
+	// to clientset.CoreV1().RESTClient(), whatever Source is. Nil means that the strategy
 	// connects by itself, using Kubeconfig or the service account.
-	Client *Client
+	Client rest.Interface
 
 	// Kubeconfig is the path of a kubeconfig file, for programs that run outside of
 	// the Kubernetes cluster. Empty means the pod's service account.
@@ -156,19 +128,17 @@ type Strategy struct {
 	APIServer string `url:"apiserver"`
 
 	// ServiceAccountPath is the directory with the service account's files token,
-	// ca.crt and namespace. Empty means DefaultServiceAccountPath.
+	// ca.crt and namespace. Empty means /var/run/secrets/kubernetes.io/serviceaccount.
 	ServiceAccountPath string `url:"serviceaccountpath"`
 }
 
-func sources() []Source  { return []Source{EndpointSlices, Pods, Endpoints} }
-func modes() []Mode      { return []Mode{IP, DNS, Hostname} }
-func families() []Family { return []Family{SameFamily, PreferIPv4, PreferIPv6, OnlyIPv4, OnlyIPv6} }
+func sources() []Source { return []Source{EndpointSlices, Pods, Endpoints} }
+func modes() []Mode     { return []Mode{IP, DNS, Hostname} }
 
-// canonical returns s with Source, Mode and Family spelt like their constants.
+// canonical returns s with Source and Mode spelt like their constants.
 func (s Strategy) canonical() Strategy {
 	s.Source = spell(s.Source, sources())
 	s.Mode = spell(s.Mode, modes())
-	s.Family = spell(s.Family, families())
 	return s
 }
 

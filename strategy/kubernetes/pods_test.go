@@ -89,10 +89,7 @@ func TestAnswer(t *testing.T) {
 		"no address, or a name":  {Strategy{}, []runtime.Object{slice("s", discoveryv1.Endpoint{}, of("a", "a.example.org", conditions{}))}, "[]"},
 
 		"two families":       {Strategy{}, []runtime.Object{slice("s", a), slice("t", a6)}, "[10.0.0.2:4370]"},
-		"IPv6 preferred":     {Strategy{Family: PreferIPv6}, []runtime.Object{slice("s", a, b), slice("t", a6)}, "[[fd00::2]:4370 10.0.0.3:4370]"},
-		"IPv4 preferred":     {Strategy{Family: PreferIPv4}, []runtime.Object{slice("t", a6)}, "[[fd00::2]:4370]"},
-		"only IPv4":          {Strategy{Family: OnlyIPv4}, []runtime.Object{slice("s", b), slice("t", a6)}, "[10.0.0.3:4370]"},
-		"only IPv6":          {Strategy{Family: OnlyIPv6}, []runtime.Object{slice("s", a, b), slice("t", a6)}, "[[fd00::2]:4370]"},
+		"the other family":   {Strategy{}, []runtime.Object{slice("t", a6)}, "[[fd00::2]:4370]"},
 		"port":               {Strategy{Port: 1}, []runtime.Object{slice("s", a)}, "[10.0.0.2:1]"},
 		"port's name":        {Strategy{PortName: "cluster"}, []runtime.Object{withPorts(slice("s", a))}, "[10.0.0.2:5000]"},
 		"on this pod's host": {Strategy{PortName: "cluster"}, []runtime.Object{withPorts(slice("s", of("a", "10.0.0.1", conditions{})))}, "[10.0.0.1:5000]"},

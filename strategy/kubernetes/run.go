@@ -41,7 +41,7 @@ func (s Strategy) run(ctx context.Context, d strategy.Discovery, dial dialFunc) 
 		return err
 	}
 	s = s.canonical()
-	s.Relist = cmp.Or(s.Relist, DefaultRelist)
+	s.Relist = cmp.Or(s.Relist, defaultRelist)
 
 	ctx, cancel := context.WithCancel(ctx)
 	r := &search{Strategy: s, ctx: ctx, dial: dial, wake: make(chan struct{}, 1)}
@@ -149,7 +149,7 @@ func (s *search) explainWaiting(log *slog.Logger, waits bool) {
 
 // options select the objects to list and to watch.
 func (s *search) options() metav1.ListOptions {
-	o := metav1.ListOptions{LabelSelector: s.Selector, FieldSelector: s.FieldSelector}
+	o := metav1.ListOptions{LabelSelector: s.Selector}
 	switch {
 	case s.Service == "":
 	case s.Source == Endpoints: // they have the name of their service

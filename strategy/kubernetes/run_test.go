@@ -209,9 +209,9 @@ func TestMissedEvents(t *testing.T) {
 		a.change(func() { a.slices["web-nodes-1"] = sliceOf("10.0.0.3:1") })
 		time.Sleep(time.Minute)
 		r.expect(repeated, "[10.0.0.2:4370]")
-		time.Sleep(DefaultRelist*4/5 - time.Minute)
+		time.Sleep(defaultRelist*4/5 - time.Minute)
 		r.expect("before the next list")
-		time.Sleep(DefaultRelist/5 + relistMin)
+		time.Sleep(defaultRelist/5 + relistMin)
 		r.expectLast("after the next list", "[10.0.0.3:4370]")
 	})
 }
@@ -232,7 +232,7 @@ func TestEmptyAnswersAreConfirmed(t *testing.T) {
 		r.expectLast("after a minute", "[]")
 		lists := a.listed()
 		time.Sleep(time.Hour)
-		if most := lists + int(time.Hour/DefaultRelist*5/4); a.listed() > most {
+		if most := lists + int(time.Hour/defaultRelist*5/4); a.listed() > most {
 			t.Errorf("without other pods, there were %d lists in an hour; want at most %d", a.listed()-lists, most-lists)
 		}
 	})

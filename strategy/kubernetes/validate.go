@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/client-go/rest"
 
 	"github.com/libcluster-go/cluster/internal/config/settings"
 )
@@ -38,9 +38,9 @@ func (s Strategy) check() (namespaces []string, err error) {
 	default:
 		file := s.serviceAccountFile("namespace")
 		content, _ := os.ReadFile(file) // the message below covers the error
-		own := cmp.Or(strings.TrimSpace(string(content)), os.Getenv(EnvNamespace))
+		own := cmp.Or(strings.TrimSpace(string(content)), os.Getenv(envNamespace))
 		if own == "" {
-			problems.Add("Namespaces is empty, and neither %s nor the variable %s names this pod's namespace; set one of them", file, EnvNamespace)
+			problems.Add("Namespaces is empty, and neither %s nor the variable %s names this pod's namespace; set one of them", file, envNamespace)
 		}
 		namespaces = []string{own}
 	}
@@ -62,7 +62,7 @@ func (s Strategy) checkSelection(problems *settings.Problems) {
 	if pods && s.Service != "" {
 		problems.Add("Service is %q and Source is Pods, which don't state their services; set Selector to the selector of the service", s.Service)
 	}
-	if pods && s.Selector+s.FieldSelector == "" {
+	if pods && s.Selector == "" {
 		problems.Add(`Selector is empty; want one for pods, such as "app=web"`)
 	}
 	if !pods && s.Selector+s.Service == "" {
@@ -71,21 +71,14 @@ func (s Strategy) checkSelection(problems *settings.Problems) {
 	if !pods && s.Service != "" && !isLabel(s.Service) {
 		problems.Add(`Service is %q; want the name of a service, such as "web-nodes"`, s.Service)
 	}
-	if !pods && s.FieldSelector != "" {
-		problems.Add("FieldSelector is %q; want none unless Source is Pods", s.FieldSelector)
-	}
 
 	if _, err := labels.Parse(s.Selector); err != nil {
 		problems.Add(`Selector is %q: %w; want one such as "app=web"`, s.Selector, err)
 	}
 
-	if _, err := fields.ParseSelector(s.FieldSelector); err != nil {
-		problems.Add(`FieldSelector is %q: %w; want one such as "spec.nodeName=worker-1"`, s.FieldSelector, err)
-	}
-
 	// A number without a unit would be nanoseconds.
 	if s.Relist != 0 && s.Relist < time.Second {
-		problems.Add("Relist is %s; want at least 1s, such as 10*time.Minute, or 0 for %s", s.Relist, DefaultRelist)
+		problems.Add("Relist is %s; want at least 1s, such as 10*time.Minute, or 0 for %s", s.Relist, defaultRelist)
 	}
 }
 
@@ -93,9 +86,6 @@ func (s Strategy) checkSelection(problems *settings.Problems) {
 func (s Strategy) checkNodes(problems *settings.Problems) {
 	if s.Mode != "" && !slices.Contains(modes(), s.Mode) {
 		problems.Add("Mode is %q; want IP, DNS or Hostname", s.Mode)
-	}
-	if s.Family != "" && !slices.Contains(families(), s.Family) {
-		problems.Add("Family is %q; want SameFamily, PreferIPv4, PreferIPv6, OnlyIPv4 or OnlyIPv6", s.Family)
 	}
 
 	problems.CheckBasename(s.Basename)
@@ -110,19 +100,19 @@ func (s Strategy) checkNodes(problems *settings.Problems) {
 	domain := strings.ToLower(strings.TrimSuffix(s.domain(), "."))
 	used := s.Domain != "" || s.Mode == DNS || s.Mode == Hostname
 	if used && len(validation.IsDNS1123Subdomain(domain)) > 0 {
-		problems.Add("Domain (or the variable %s) is %q; want one such as %q", EnvDomain, s.domain(), defaultDomain)
+		problems.Add("Domain (or the variable %s) is %q; want one such as %q", envDomain, s.domain(), defaultDomain)
 	}
 }
 
 func (s Strategy) domain() string {
-	return cmp.Or(s.Domain, os.Getenv(EnvDomain), defaultDomain)
+	return cmp.Or(s.Domain, os.Getenv(envDomain), defaultDomain)
 }
 
 // checkAccess checks how to reach the API server. It returns the namespace of the
 // kubeconfig's context, if there is one.
 func (s Strategy) checkAccess(problems *settings.Problems) (namespace string) {
-	if s.Client != nil && s.Client.open == nil {
-		problems.Add("Client is empty; want the result of FromClientset")
+	if c, ok := s.Client.(*rest.RESTClient); ok && c == nil {
+		problems.Add("Client is a nil pointer, as a fake clientset returns it; want the RESTClient of a real one")
 	}
 	if s.Client != nil && s.Kubeconfig+s.APIServer != "" {
 		problems.Add("Client is set, and so is Kubeconfig (%q) or APIServer (%q); set one of them", s.Kubeconfig, s.APIServer)

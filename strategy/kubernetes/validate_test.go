@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"k8s.io/client-go/rest"
+
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 )
@@ -33,16 +35,16 @@ contexts:
 	}
 	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
 	t.Setenv("KUBERNETES_SERVICE_PORT", "443")
-	variables := map[string][2]string{"variable": {EnvNamespace, "db"}, "not in a pod": {"KUBERNETES_SERVICE_HOST", ""}}
-	client := FromClientset(clientset{})
+	variables := map[string][2]string{"variable": {envNamespace, "db"}, "not in a pod": {"KUBERNETES_SERVICE_HOST", ""}}
+	client := &rest.RESTClient{}
 	for name, tt := range map[string]struct {
 		change func(s *Strategy)
 		want   string // namespaces, or parts of the error between "…"
 	}{
 		"service":                {func(*Strategy) {}, "app"},
 		"labels":                 {func(s *Strategy) { s.Service, s.Selector = "", "app=web,tier notin (db)" }, "app"},
-		"pods":                   {func(s *Strategy) { s.Service, s.Source, s.FieldSelector = "", Pods, "spec.nodeName!=a" }, "app"},
-		"any case":               {func(s *Strategy) { s.Source, s.Mode, s.Family = "endpoint_slices", "ip", "ONLYIPV4" }, "app"},
+		"pods":                   {func(s *Strategy) { s.Service, s.Source, s.Selector = "", Pods, "app=web" }, "app"},
+		"any case":               {func(s *Strategy) { s.Source, s.Mode = "endpoint_slices", "ip" }, "app"},
 		"namespaces":             {func(s *Strategy) { s.Namespaces = []string{"b", "a", "b"} }, "a b"},
 		"kubeconfig":             {func(s *Strategy) { s.Kubeconfig = kubeconfig }, "prod"},
 		"variable":               {func(s *Strategy) { s.ServiceAccountPath = "/nowhere" }, "db"},
@@ -51,10 +53,8 @@ contexts:
 		"service of pods":        {func(s *Strategy) { s.Source = Pods }, `Service … "web-nodes" … Source … Pods … Selector`},
 		"bad service":            {func(s *Strategy) { s.Service = "Web_Nodes" }, `Service … "Web_Nodes" … "web-nodes"`},
 		"bad selector":           {func(s *Strategy) { s.Selector = "app in" }, `Selector … "app in" … "app=web"`},
-		"bad field selector":     {func(s *Strategy) { s.FieldSelector = "spec" }, `FieldSelector … "spec" … Source … Pods … "spec.nodeName=worker-1"`},
 		"bad source":             {func(s *Strategy) { s.Source = "nodes" }, `Source … "nodes" … EndpointSlices, Pods or Endpoints`},
 		"bad mode":               {func(s *Strategy) { s.Mode = "srv" }, `Mode … "srv" … IP, DNS or Hostname`},
-		"bad family":             {func(s *Strategy) { s.Family = "ip4" }, `Family … "ip4" … SameFamily`},
 		"bad namespace":          {func(s *Strategy) { s.Namespaces = []string{"app", "App"} }, `Namespaces … "App"`},
 		"bad basename":           {func(s *Strategy) { s.Basename = "we b" }, `Basename … "we b"`},
 		"bad port":               {func(s *Strategy) { s.Port = 70000 }, "Port … 70000 … 1 to 65535"},
@@ -62,7 +62,7 @@ contexts:
 		"two ports":              {func(s *Strategy) { s.Port, s.PortName = 1, "cluster" }, `Port … 1 … PortName … "cluster"`},
 		"bad domain":             {func(s *Strategy) { s.Domain = "cluster_local" }, `CLUSTER_DOMAIN) … "cluster_local" … "cluster.local"`},
 		"no unit":                {func(s *Strategy) { s.Relist = 10 }, "Relist … 10ns … 1s"},
-		"empty client":           {func(s *Strategy) { s.Client = &Client{} }, "Client … empty … FromClientset"},
+		"fake client":            {func(s *Strategy) { s.Client = (*rest.RESTClient)(nil) }, "Client … nil … real"},
 		"two ways":               {func(s *Strategy) { s.Client, s.Kubeconfig = client, "kc" }, `Kubeconfig ("kc")`},
 		"two servers":            {func(s *Strategy) { s.Kubeconfig, s.APIServer = kubeconfig, "https://a" }, `APIServer … "https://a"`},
 		"context without a file": {func(s *Strategy) { s.Context = "prod" }, `Context … "prod" … Kubeconfig … empty`},

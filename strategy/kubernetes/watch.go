@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/rest"
 )
 
 const (
@@ -58,8 +59,8 @@ func (s *search) open(ctx context.Context, namespace string) (v *view, err error
 		return v, fmt.Errorf("kubernetes: %w", err)
 	}
 
-	api, options := client.open(s.Source, namespace), s.options()
-	version, err := s.list(ctx, api, options, v)
+	options := s.options()
+	version, err := s.list(ctx, client, options, v)
 	if err != nil {
 		return v, s.Source.explain("list", namespace, err)
 	}
@@ -68,8 +69,8 @@ func (s *search) open(ctx context.Context, namespace string) (v *view, err error
 	begin, cancel := context.WithTimeout(ctx, watchWithin)
 	defer cancel()
 	inTime := context.AfterFunc(begin, end)
-	options.ResourceVersion = version
-	events, err := api.watch(life, options)
+	options.ResourceVersion, options.Watch = version, true
+	events, err := s.Source.request(client, namespace, options).Watch(life)
 	if err == nil {
 		s.watches.Go(func() { s.follow(v, events) })
 	}
@@ -85,10 +86,10 @@ func (s *search) open(ctx context.Context, namespace string) (v *view, err error
 // list fills a view page by page, and returns the version of the list. If a page fails, the
 // next lookup starts again with the first. See
 // https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks.
-func (s *search) list(ctx context.Context, api objects, options metav1.ListOptions, v *view) (version string, err error) {
+func (s *search) list(ctx context.Context, client rest.Interface, options metav1.ListOptions, v *view) (string, error) {
 	options.Limit = pageSize
 	for {
-		page, err := api.list(ctx, options)
+		page, err := s.Source.request(client, v.namespace, options).Do(ctx).Get()
 		if err != nil {
 			return "", err
 		}

@@ -18,10 +18,7 @@ const none = "none"
 
 // answer sorts the containers into those to link and those to leave alone.
 func (s Strategy) answer(containers []container) strategy.Answer {
-	states, health := s.States, s.Health
-	if states == nil {
-		states = []string{"running", "starting", none}
-	}
+	states, health := []string{"running", "starting", none}, s.Health
 	if health == nil {
 		health = []string{"healthy", "updating-healthy", none}
 	}

@@ -38,11 +38,8 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// Defaults of Strategy's fields.
 const (
-	DefaultBaseURL = "http://rancher-metadata/latest"
-	DefaultPath    = "self/service"
-
+	defaultBaseURL  = "http://rancher-metadata/latest"
 	defaultInterval = 5 * time.Second
 )
 
@@ -50,7 +47,7 @@ const (
 // this container's own service.
 type Strategy struct {
 	// BaseURL is the address of the metadata, including its version: "latest" or a
-	// date, at least 2015-12-19. Empty means DefaultBaseURL.
+	// date, at least 2015-12-19. Empty means http://rancher-metadata/latest.
 	BaseURL string `url:"baseurl"`
 
 	// Service is the name of another service. It belongs to this container's stack
@@ -61,21 +58,12 @@ type Strategy struct {
 	// Service is empty.
 	Stack string `url:"stack"`
 
-	// Path is the metadata path of the service or stack, such as "self/stack" for all
-	// containers of this container's stack. It takes precedence over Service and Stack.
-	// Empty means DefaultPath if those are empty, too.
-	Path string `url:"path"`
-
 	// Basename is the name of every node: "web" results in "web@10.42.1.5:4370". Empty
 	// means nodes without a name.
 	Basename string `url:"basename"`
 
 	// Port is the port of all nodes. Zero means 4370.
 	Port int `url:"port"`
-
-	// States are the states of containers to link, ignoring case; "none" stands for a
-	// missing state. Nil means "running", "starting" and "none".
-	States []string `url:"states"`
 
 	// Health are the health states of containers to link, ignoring case; "none" stands for a
 	// container without a health check. Nil means "healthy", "updating-healthy" and "none".
@@ -85,15 +73,15 @@ type Strategy struct {
 	// reports no change. Zero means 5 s; less than 1 ms is rejected.
 	Interval time.Duration `url:"interval"`
 
-	// Client makes the requests. Nil means a client that uses no proxy.
-	Client *http.Client
+	// client is set by tests. Nil means a client that uses no proxy.
+	client *http.Client
 }
 
 // Validate implements [strategy.Validator].
 func (s Strategy) Validate() error {
 	problems := settings.Problems{Package: "rancher"}
 	if s.BaseURL != "" && !isHTTP(s.BaseURL) {
-		problems.Add("BaseURL is %q; want a URL such as %s", s.BaseURL, DefaultBaseURL)
+		problems.Add("BaseURL is %q; want a URL such as %s", s.BaseURL, defaultBaseURL)
 	}
 	problems.CheckBasename(s.Basename)
 	problems.CheckPort(s.Port)
@@ -115,7 +103,7 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 		return err
 	}
 
-	m := metadata{base: cmp.Or(s.BaseURL, DefaultBaseURL), client: s.Client}
+	m := metadata{base: cmp.Or(s.BaseURL, defaultBaseURL), client: s.client}
 	if m.client == nil {
 		m.client = &http.Client{Transport: &http.Transport{}}
 		defer m.client.CloseIdleConnections()
@@ -142,8 +130,6 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 func (s Strategy) path() string {
 	service, stack := url.PathEscape(s.Service), url.PathEscape(s.Stack)
 	switch {
-	case s.Path != "":
-		return s.Path
 	case s.Stack != "" && s.Service != "":
 		return "stacks/" + stack + "/services/" + service
 	case s.Stack != "":
@@ -151,6 +137,6 @@ func (s Strategy) path() string {
 	case s.Service != "":
 		return "self/stack/services/" + service
 	default:
-		return DefaultPath
+		return "self/service"
 	}
 }

@@ -70,7 +70,7 @@ func TestConformance(t *testing.T) {
 				faults[name] = strategytest.Fault{Break: func() { m.breakDown(broken) }, Mend: func() { m.breakDown(nil) }}
 			}
 			return strategytest.Source{
-				Strategy: Strategy{Client: &http.Client{Transport: m}},
+				Strategy: Strategy{client: &http.Client{Transport: m}},
 				Set:      func(now ...cluster.Node) { nodes = now; m.set(containers(now)...) },
 				Faults:   faults,
 			}
@@ -93,7 +93,7 @@ func TestChange(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := newServer(running("10.0.0.2"))
 				m.noWait = tt.noWait
-				answers := start(t, Strategy{Interval: 24 * time.Hour, Client: &http.Client{Transport: m}})
+				answers := start(t, Strategy{Interval: 24 * time.Hour, client: &http.Client{Transport: m}})
 				time.Sleep(time.Hour)
 				synctest.Wait()
 				if m.requests > tt.requestsHour {
@@ -135,8 +135,7 @@ func TestPaths(t *testing.T) {
 		"a service of another stack": {Strategy{Service: "db", Stack: "shop"}, []cluster.Node{"10.0.0.4:4370"}, ""},
 		"another stack":              {Strategy{Stack: "shop"}, []cluster.Node{"10.0.0.4:4370", "10.0.0.5:4370"}, ""},
 		"an empty stack":             {Strategy{Stack: "empty"}, nil, ""},
-		"a path":                     {Strategy{Path: "stacks/shop/services/db"}, []cluster.Node{"10.0.0.4:4370"}, ""},
-		"the host's network":         {Strategy{Path: "self/stack"}, nil, "/latest/self/stack: 404 Not Found … Stack … Service … Path"},
+		"the host's network":         {Strategy{Service: "web"}, nil, "/latest/self/stack/services/web: 404 Not Found … Stack … Service"},
 		"a misspelt stack":           {Strategy{Stack: "sohp"}, nil, "/latest/stacks/sohp: 404 Not Found"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -173,10 +172,8 @@ func TestContainers(t *testing.T) {
 		"healthy while updated":      {Strategy{}, health("updating-healthy"), one, nil},
 		"unhealthy":                  {Strategy{}, health("unhealthy"), nil, one},
 		"initializing":               {Strategy{}, health("initializing"), nil, one},
-		"a state in States":          {Strategy{States: []string{"stopped"}}, state("stopped"), one, nil},
-		"a state not in States":      {Strategy{States: []string{"stopped"}}, running(addr), nil, one},
 		"a health in Health":         {Strategy{Health: []string{"unhealthy"}}, health("unhealthy"), one, nil},
-		"upper case and none":        {Strategy{States: []string{"Running"}, Health: []string{"NONE"}}, running(addr), one, nil},
+		"upper case and none":        {Strategy{Health: []string{"NONE"}}, running(addr), one, nil},
 		"Port and Basename":          {Strategy{Port: 17, Basename: "app"}, running("2001:DB8::1"), []cluster.Node{"app@[2001:db8::1]:17"}, nil},
 		"no address yet":             {Strategy{}, sharing(""), nil, nil},
 		"a shared network":           {Strategy{}, sharing("uuid-10.0.0.2"), one, nil},
@@ -190,7 +187,7 @@ func TestContainers(t *testing.T) {
 				sharer := sharing("uuid-10.0.0.2")
 				sharer["uuid"] = "sharer"
 				m.load(object{"self/service": service("web", tt.container), "containers": []object{running(addr), sharer, tt.container}})
-				tt.strategy.Client = &http.Client{Transport: m}
+				tt.strategy.client = &http.Client{Transport: m}
 				a := <-start(t, tt.strategy)
 				if a.Err != nil || a.Skipped != nil || !slices.Equal(a.Nodes, tt.link) || !slices.Equal(a.Keep, tt.keep) {
 					t.Errorf("got %+v; want to link %q and to keep %q", a, tt.link, tt.keep)

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/strategy/fromurl"
 )
 
 func must(t *testing.T, err error) {
@@ -116,7 +115,7 @@ func TestDocumentedTables(t *testing.T) {
 		want          []string
 	}{
 		{"README.md", "(?m)^\\| `([a-z]+)` \\|", strategies},
-		{"README.md", "(?m)^\\| `(CLUSTER_\\w+)` \\|", []string{"CLUSTER_ADVERTISE", "CLUSTER_BIND", "CLUSTER_NAME", "CLUSTER_NODE_NAME", "CLUSTER_SECRET", fromurl.EnvTopology}},
+		{"README.md", "(?m)^\\| `(CLUSTER_\\w+)` \\|", []string{"CLUSTER_ADVERTISE", "CLUSTER_BIND", "CLUSTER_NAME", "CLUSTER_NODE_NAME", "CLUSTER_SECRET", "CLUSTER_TOPOLOGY"}},
 		{"DESIGN.md", "(?m)^\\| `(TestRule\\d+)` \\| \\S", slices.Compact(rules)},
 	} {
 		if got := matches(t, tt.file, tt.pattern); !slices.Equal(got, tt.want) {

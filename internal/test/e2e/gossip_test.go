@@ -144,8 +144,8 @@ func TestGossip(t *testing.T) {
 		setup    string                    // of host %[1]d
 	}{
 		{"defaults", gossip.Strategy{}, ipv4, ""},
-		{"IPv4 multicast", gossip.Strategy{Groups: []string{gossip.DefaultGroup}}, ipv4, ""},
-		{"IPv6 multicast", gossip.Strategy{Groups: []string{gossip.DefaultGroup6}}, ipv6, ""},
+		{"IPv4 multicast", gossip.Strategy{Groups: []string{"233.252.1.32"}}, ipv4, ""},
+		{"IPv6 multicast", gossip.Strategy{Groups: []string{"ff12::8000:b344"}}, ipv6, ""},
 		{"IPv4 broadcast", gossip.Strategy{BroadcastOnly: true, IfAddr: "0.0.0.0"}, ipv4, ""},
 		{"IPv6 all hosts", gossip.Strategy{BroadcastOnly: true, IfAddr: "::"}, ipv6, ""},
 		{

@@ -77,8 +77,7 @@ func testAnswers(s *space) {
 		{"slices, cached", kubernetes.Strategy{Service: service, UseCachedResources: true}, "", v4(0, 1), v4(2, 3)},
 
 		{"pods", kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods, PortName: adminName}, "", admin(0, 1), admin(2, 3)},
-		{"pods, by fields", kubernetes.Strategy{Source: kubernetes.Pods, FieldSelector: "spec.nodeName=machine,metadata.name!=web-0"}, "", v4(1), v4(2, 3)},
-		{"pods, IPv6 only", kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods, Family: kubernetes.OnlyIPv6}, "", v6(0, 1), v6(2, 3)},
+		{"pods, IPv6 like this node", kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods}, v6(0)[0], v6(0, 1), v6(2, 3)},
 
 		{"endpoints", kubernetes.Strategy{Source: kubernetes.Endpoints, Service: dual, PortName: adminName}, "", admin(0, 1), admin(2)},
 		// Endpoints list terminating pods like ready ones here.

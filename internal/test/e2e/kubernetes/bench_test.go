@@ -34,7 +34,7 @@ func BenchmarkLarge(b *testing.B) {
 		b.Fatal(err)
 	}
 	s := kubernetes.Strategy{
-		Service: service, Namespaces: []string{namespace}, Port: port, Client: kubernetes.FromClientset(clientset),
+		Service: service, Namespaces: []string{namespace}, Port: port, Client: clientset.CoreV1().RESTClient(),
 	}
 	before := retained()
 	b.ReportAllocs()

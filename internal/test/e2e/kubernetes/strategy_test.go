@@ -42,14 +42,14 @@ func ask(t *testing.T, k kubernetes.Strategy, self cluster.Node) *strategyRun {
 	return a
 }
 
-// fromConfig returns a Client that uses a clientset of client-go.
-func fromConfig(t *testing.T, cfg *rest.Config) *kubernetes.Client {
+// fromConfig returns the client of a clientset of client-go.
+func fromConfig(t *testing.T, cfg *rest.Config) rest.Interface {
 	t.Helper()
 	clientset, err := client.NewForConfig(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return kubernetes.FromClientset(clientset)
+	return clientset.CoreV1().RESTClient()
 }
 
 // await returns the first answer that meets the condition.

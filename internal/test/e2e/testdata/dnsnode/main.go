@@ -28,7 +28,7 @@ func main() {
 		go func() { log.Fatal(miekg.ListenAndServe(":53", network, miekg.HandlerFunc(answer))) }()
 	}
 
-	topologies, err := fromurl.Topologies(os.Getenv(fromurl.EnvTopology), map[string]fromurl.Parser{
+	topologies, err := fromurl.Topologies(os.Getenv("CLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
 		"dns":    fromurl.Fields(dns.Strategy{}),
 		"static": fromurl.Fields(static.Strategy{}),
 	})
