@@ -118,9 +118,10 @@ func (s *site) get(entry int, url string) answer {
 	return send(s.Node(entry).Client(), request("GET", url, nil))
 }
 
-func (s *site) getLater(entry int, url string) <-chan answer {
+// getLater sends a request through node 0.
+func (s *site) getLater(url string) <-chan answer {
 	result := make(chan answer, 1)
-	go func() { result <- s.get(entry, url) }()
+	go func() { result <- s.get(0, url) }()
 	synctest.Wait()
 	return result
 }
@@ -308,7 +309,7 @@ func TestHandlerThatPanicsRunsOnce(t *testing.T) {
 			time.Sleep(time.Second)
 		})
 		for range 20 { // these leave idle streams
-			s.getLater(0, s.room(1))
+			s.getLater(s.room(1))
 		}
 		time.Sleep(2 * time.Second)
 
@@ -341,7 +342,7 @@ func TestOwnerFails(t *testing.T) {
 					io.Copy(w, r.Body)
 				})
 				room := s.room(1)
-				sent := s.getLater(0, room)
+				sent := s.getLater(room)
 				tt.fault(s.Cluster, 1)
 				time.Sleep(tt.limit / 2)
 
@@ -360,7 +361,7 @@ func TestOwnerFails(t *testing.T) {
 func TestRequestSurvivesAShortOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, func(http.ResponseWriter, *http.Request) { time.Sleep(time.Minute) })
-		result := s.getLater(0, s.room(1))
+		result := s.getLater(s.room(1))
 		s.Cut(0, 1)
 		time.Sleep(5 * time.Second)
 		s.Heal()

@@ -50,7 +50,7 @@ func TestMoved(t *testing.T) {
 				if tt.routed {
 					url = s.room(1)
 				}
-				result := s.getLater(0, url)
+				result := s.getLater(url)
 				tt.event(s)
 				if got := <-result; got.code != 200 || (got.body == "moved") != tt.moves {
 					t.Errorf("got %+v; want it moved: %t", got, tt.moves)
@@ -142,7 +142,7 @@ func TestStopHasOneLimit(t *testing.T) {
 				defer close(release)
 
 				if strings.Contains(stuck, "handler") {
-					s.getLater(0, s.room(1))
+					s.getLater(s.room(1))
 				}
 				if strings.Contains(stuck, "hijacked") {
 					defer s.connect(1, s.room(1)).Close()
@@ -224,11 +224,11 @@ func TestStopAnswersAForwardedRequestOnItsWay(t *testing.T) {
 				server.BaseContext = func(net.Listener) context.Context { return httptrace.WithClientTrace(context.Background(), busy) }
 			}
 		})
-		s.getLater(0, s.room(1))
+		s.getLater(s.room(1))
 		s.get(0, s.room(1)) // now there are two idle streams
 		synctest.Wait()
 
-		began, result := time.Now(), s.getLater(0, s.room(1))
+		began, result := time.Now(), s.getLater(s.room(1))
 		s.stop(1)
 		if got := <-result; got.code != 200 || got.node == "1" {
 			t.Errorf("got %+v; want 200 from the key's next owner", got)
