@@ -497,7 +497,7 @@ func TestRollingRestartFailsNoRoutedRequest(t *testing.T) {
 }
 
 func TestSlowClientGetsTheRestAfterTheOwnerHasLeft(t *testing.T) {
-	const size = 1 << 20
+	const size = 2_000_000 // fills the buffers on both sides of node 0
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) })
 		response, err := s.Node(0).Client().Get(s.room(1))
