@@ -62,8 +62,7 @@ const (
 //	metadata:
 //	  name: web
 //	spec:
-//	  serviceName: web-nodes         # the headless service above
-//	  podManagementPolicy: Parallel  # otherwise each pod waits for the one before
+//	  serviceName: web-nodes # the headless service above
 //	  replicas: 3
 //	  selector:
 //	    matchLabels: {app: web}

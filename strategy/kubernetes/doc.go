@@ -56,8 +56,14 @@
 // tries again with a backoff of up to 30 seconds. The token, the certificates and the
 // kubeconfig are read again each time, so they can rotate.
 //
-// A pod's token ends with the pod. So if a deleted pod keeps running and loses its watch, its node
-// doesn't learn that it was dropped. It stays a member until it stops, and its peers warn of that.
+// A pod that starts while the API server is down finds no other, and isn't ready unless a running
+// pod dials it. So if all pods restart then, none serves until the API server returns. dns.Kubernetes
+// doesn't have that problem while the DNS servers keep running.
+//
+// A pod whose machine has lost only the API server keeps running after Kubernetes has evicted it. Its
+// node never learns that, so it stays a member, owns keys and runs singletons, even after a rollout. Its
+// peers don't warn while the pod is listed as terminating, only once the Pod object is gone. The same goes for
+// a deleted pod that keeps running and loses its watch, because its token ends with it. Stop such a process.
 //
 // When a watch ends, for whatever reason, everything is listed again up to a second
 // later, or up to three seconds if the watch was short. So nothing is missed if

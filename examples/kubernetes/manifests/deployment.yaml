@@ -24,6 +24,14 @@ spec:
     spec:
       serviceAccountName: web
       terminationGracePeriodSeconds: 50 # web.Serve may drain for 20 s, and finish requests for 20 s
+      topologySpreadConstraints: # losing one machine must not cost the majority of the pods
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              cluster: web
+          matchLabelKeys: [pod-template-hash] # in a Deployment's rollout, the old pods don't count
       securityContext:
         runAsNonRoot: true
         seccompProfile:

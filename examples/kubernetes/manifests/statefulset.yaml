@@ -5,8 +5,9 @@ metadata:
 spec:
   # Each pod keeps its name, such as web-0.web-nodes.
   serviceName: web-nodes
-  # Start all pods at once. By default, each waits until the one before is ready.
-  podManagementPolicy: Parallel
+  # Each pod starts when the one before is ready. Parallel starts faster, but since Kubernetes 1.37,
+  # it replaces every old pod that turns unready in a rollout, even if the new version is broken.
+  podManagementPolicy: OrderedReady
   replicas: 3
   selector:
     matchLabels:
@@ -24,6 +25,14 @@ spec:
     spec:
       serviceAccountName: web
       terminationGracePeriodSeconds: 50 # web.Serve may drain for 20 s, and finish requests for 20 s
+      topologySpreadConstraints: # losing one machine must not cost the majority of the pods
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              cluster: web
+          matchLabelKeys: [pod-template-hash] # in a Deployment's rollout, the old pods don't count
       securityContext:
         runAsNonRoot: true
         seccompProfile:

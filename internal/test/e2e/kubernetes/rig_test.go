@@ -67,6 +67,7 @@ func TestKubernetes(t *testing.T) {
 		{"deleted", testDeleted},
 		{"failing probes", testFailingProbes},
 		{"rolling restart", testRollingRestart},
+		{"halted rollout", testHaltedRollout},
 		{"a balancer in a rollout", testBalancer},
 		{"API server stopped", testStopped},
 		{"API server cut off", testCutOff},
