@@ -53,48 +53,45 @@ linters:
           files: ["**/transport/*.go", "!$test"]
           list-mode: strict
           allow: ["$gostd"]
-        memory:
-          files: ["**/internal/test/memory/*.go", "!$test"]
-          list-mode: strict
-          allow:
-            - $gostd
-            - github.com/libcluster-go/cluster/internal
-            - github.com/libcluster-go/cluster/transport$
-        mesh:
-          files: ["**/transport/mesh/**", "!**/meshtest/**", "!**/pubsub/**", "!**/rpc/**", "!$test"]
-          list-mode: strict
-          allow:
-            - $gostd
-            - github.com/hashicorp/go-sockaddr
-            - golang.org/x/sys/unix
-            - github.com/libcluster-go/cluster/internal
-            - github.com/libcluster-go/cluster/transport$
-            - github.com/libcluster-go/cluster/transport/mesh/internal
-        funcs:
-          files: ["**/transport/funcs/*.go", "!$test"]
-          list-mode: strict
-          allow:
-            - $gostd
-            - github.com/libcluster-go/cluster/internal/async/calls$
-            - github.com/libcluster-go/cluster/internal/async/signal$
-            - github.com/libcluster-go/cluster/internal/async/timing$
-            - github.com/libcluster-go/cluster/transport$
         contracts:
-          files: ["**/status/*.go", "**/strategy/*.go", "!$test", "!**/examples/**"]
+          files: ["**/internal/contract/*.go", "**/internal/status/*.go", "**/strategy/*.go", "!**/examples/**", "!$test"]
           list-mode: strict
           allow:
             - $gostd
             - github.com/libcluster-go/cluster/internal/async/timing$
             - github.com/libcluster-go/cluster/internal/config/settings$
+            - github.com/libcluster-go/cluster/internal/contract$
             - github.com/libcluster-go/cluster/transport$
-        web:
-          files: ["**/web/*.go", "!$test"]
+        mesh:
+          files: ["**/transport/mesh/*.go", "!$test"]
           list-mode: strict
           allow:
             - $gostd
-            - github.com/libcluster-go/cluster$
-            - github.com/libcluster-go/cluster/internal/async/ratelog$
-            - github.com/libcluster-go/cluster/status$
+            - github.com/libcluster-go/cluster/internal/contract$
+            - github.com/libcluster-go/cluster/internal/hidden$
+            - github.com/libcluster-go/cluster/internal/tcpmesh/wire$
+            - github.com/libcluster-go/cluster/transport$
+        tcpmesh:
+          files: ["**/internal/tcpmesh/**", "!**/specpeer/**", "!$test"]
+          list-mode: strict
+          allow:
+            - $gostd
+            - github.com/hashicorp/go-sockaddr
+            - golang.org/x/sys/unix
+            - github.com/libcluster-go/cluster/internal/async
+            - github.com/libcluster-go/cluster/internal/config
+            - github.com/libcluster-go/cluster/internal/contract$
+            - github.com/libcluster-go/cluster/internal/hidden$
+            - github.com/libcluster-go/cluster/internal/tcpmesh
+            - github.com/libcluster-go/cluster/transport$
+            - github.com/libcluster-go/cluster/transport/mesh$
+        funcs:
+          files: ["**/internal/funcs/*.go", "!$test"]
+          list-mode: strict
+          allow:
+            - $gostd
+            - github.com/libcluster-go/cluster/internal/async
+            - github.com/libcluster-go/cluster/internal/contract$
             - github.com/libcluster-go/cluster/transport$
         plan:
           files: ["**/internal/plan/*.go", "!$test"]
@@ -102,7 +99,8 @@ linters:
           allow:
             - $gostd
             - github.com/libcluster-go/cluster/internal/async/timing$
-            - github.com/libcluster-go/cluster/status$
+            - github.com/libcluster-go/cluster/internal/contract$
+            - github.com/libcluster-go/cluster/internal/status$
             - github.com/libcluster-go/cluster/strategy$
             - github.com/libcluster-go/cluster/transport$
         members:
@@ -111,8 +109,9 @@ linters:
           allow:
             - $gostd
             - github.com/libcluster-go/cluster/internal/async
+            - github.com/libcluster-go/cluster/internal/contract$
             - github.com/libcluster-go/cluster/internal/plan$
-            - github.com/libcluster-go/cluster/status$
+            - github.com/libcluster-go/cluster/internal/status$
             - github.com/libcluster-go/cluster/transport$
         supervise:
           files: ["**/internal/supervise/*.go", "!$test"]
@@ -121,11 +120,17 @@ linters:
             - $gostd
             - github.com/libcluster-go/cluster/internal/async
             - github.com/libcluster-go/cluster/internal/config/settings$
+            - github.com/libcluster-go/cluster/internal/contract$
+            - github.com/libcluster-go/cluster/internal/funcs$
             - github.com/libcluster-go/cluster/internal/plan$
-            - github.com/libcluster-go/cluster/transport/funcs$
-            - github.com/libcluster-go/cluster/status$
+            - github.com/libcluster-go/cluster/internal/status$
             - github.com/libcluster-go/cluster/strategy$
             - github.com/libcluster-go/cluster/transport$
+        programs: # they stand for what a user can write
+          files: ["**/examples/**", "**/metrics/*.go", "!**/examples/internal/**", "!$test"]
+          deny:
+            - pkg: github.com/libcluster-go/cluster/internal
+              desc: use the public API
         strategies:
           files: ["**/strategy/**", "!**/strategy/fromurl/*", "!$test", "!**/examples/**"] # fromurl makes topologies
           deny:
@@ -148,7 +153,7 @@ linters:
       exclude-functions:
         - (net.Conn).Close
         - (net.Listener).Close
-        - (*github.com/libcluster-go/cluster/transport/mesh.Mesh).Close
+        - (*github.com/libcluster-go/cluster/internal/tcpmesh.Mesh).Close
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln

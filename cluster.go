@@ -5,7 +5,7 @@
 //	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: hosts}})
 //
 // A [Topology] is a set of nodes that belong together. Its [Strategy] discovers them.
-// The [Supervisor] links them through a [Transport]: the encrypted TCP mesh of package
+// The [Supervisor] links them through a transport: the encrypted TCP mesh of package
 // transport/mesh by default. To use your own connections instead, set "the three functions" of a Topology:
 // Connect, Disconnect and ListNodes.
 //
@@ -43,70 +43,67 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/supervise"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// These aliases let most programs, including those with their own strategy, import only this
-// package.
-type (
-	// Node names an instance of a service: "host:port" or "name@host:port".
-	Node = transport.Node
-	// Transport holds the links to other nodes.
-	Transport = transport.Transport
+// Node names an instance of a service. It is a string: "host:port", or "name@host:port". If a strategy leaves
+// out the port, the mesh uses 4370. [transport.Node] has its methods.
+type Node = transport.Node
 
-	// Strategy discovers the nodes of one topology. [Poll] makes one from a function.
-	Strategy = strategy.Strategy
-	// Discovery connects a running strategy with its caller.
-	Discovery = strategy.Discovery
-	// Answer is everything that a source says at one moment.
-	Answer = strategy.Answer
-	// Poller is [Poll] for a lookup that returns a full [Answer].
-	Poller = strategy.Poller
+// A Strategy discovers the nodes of one topology. Use one from the directory strategy, make one from a function
+// with [Poll], or implement the interface:
+//
+//	type Strategy interface {
+//		Run(ctx context.Context, d Discovery) error
+//	}
+//
+// Run looks for nodes, and passes what it finds to d.Report, until ctx is done. It may return nil earlier if there
+// is nothing more to discover. After an error or a panic, Run is called again after a pause.
+type Strategy = strategy.Strategy
 
-	// Status is everything that a supervisor knows at one moment.
-	Status = status.Status
-)
+// Discovery connects a running [Strategy] with the supervisor:
+//
+//	type Discovery struct {
+//		Report   func(Answer) // passes on an answer; it never blocks, and any goroutine may call it
+//		Self     func() Node  // returns this node, in case the strategy has to register it
+//		Observer bool         // the caller is Watch, so register nothing
+//		Logger   *slog.Logger
+//	}
+type Discovery = strategy.Discovery
 
-// Event and its types come from [Supervisor.Events]. Package status documents them.
-type (
-	// Event is one of the types below.
-	Event = status.Event
-	// CurrentLinks is the first event.
-	CurrentLinks = status.CurrentLinks
-	// NodeConnected reports a new link.
-	NodeConnected = status.NodeConnected
-	// NodeDisconnected reports the end of a link.
-	NodeDisconnected = status.NodeDisconnected
-	// ConnectFailed reports a failed attempt to connect.
-	ConnectFailed = status.ConnectFailed
-	// DisconnectFailed reports a failed attempt to disconnect.
-	DisconnectFailed = status.DisconnectFailed
-	// StrategyFailed reports that a source can't be asked.
-	StrategyFailed = status.StrategyFailed
-	// StrategyRecovered reports that a source answers again.
-	StrategyRecovered = status.StrategyRecovered
-	// Lagged reports that the reader has missed events.
-	Lagged = status.Lagged
-)
+// An Answer is everything that a source says at one moment. Most strategies need only these fields:
+//
+//	type Answer struct {
+//		Nodes    []Node // to be linked; this node may be among them
+//		Complete bool   // there are no other nodes, so those that are missing are dropped
+//		Err      error  // the source can't be asked; no node is dropped
+//	}
+//
+// [strategy.Answer] has the others, for sources that know which nodes are ready.
+type Answer = strategy.Answer
 
-// The causes of a [NodeDisconnected]. Package status documents them.
-var (
-	ErrLost    = status.ErrLost
-	ErrLeft    = status.ErrLeft
-	ErrMoved   = status.ErrMoved
-	ErrRemoved = status.ErrRemoved
-)
-
-// Poll makes a strategy from a function that returns all nodes. It is called immediately and
-// then once per interval. See [strategy.Poll] for timeouts, errors and empty answers, and read its
-// warning if your source lists only healthy nodes.
+// Poll makes a strategy from a function that returns all nodes. lookup is called immediately, and then once
+// per interval. self is this node, in case lookup has to register it with the source.
+//
+// A node that lookup no longer returns is dropped after the time of [WithRemoveGrace]. An error drops no node.
+//
+// Don't use Poll for a source that lists only healthy nodes. A dropped node becomes not ready, fails its health
+// check, and is never listed again. For such a source, or for an incomplete list, use a [strategy.Poller].
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
-	return strategy.Poll(interval, lookup)
+	p := strategy.Poller{Interval: interval}
+	if lookup != nil {
+		p.Lookup = func(ctx context.Context, d Discovery) Answer {
+			nodes, err := lookup(ctx, d.Self())
+			return Answer{Nodes: nodes, Complete: err == nil, Err: err}
+		}
+	}
+	return p
 }
 
 // New builds a supervisor and binds its port, but links no node until [Supervisor.Start]. In between,
@@ -121,18 +118,12 @@ func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 		return nil, err
 	}
 
-	var own *mesh.Mesh
-	if needsMesh(topologies, o) {
-		own, err = newMesh(topologies, o)
-		if err != nil {
-			return nil, err
-		}
-		o.transport = own
+	if o.open == nil && needsMesh(topologies, o) {
+		o.open = meshOpener(topologies, o.mesh)
 	}
-
-	s, err := newSupervisor(o, own)
+	s, err := newSupervisor(o)
 	if err != nil {
-		return nil, errors.Join(err, own.Close())
+		return nil, err
 	}
 	for _, t := range topologies {
 		s.group.Set(t.withDefaults(o, s.log))
@@ -186,7 +177,7 @@ func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option)
 	if update == nil {
 		errs = append(errs, errors.New("cluster: Watch got a nil function"))
 	}
-	forSupervisors := o.transport != nil || o.mesh != nil || o.roles != nil ||
+	forSupervisors := o.open != nil || o.mesh != nil || o.roles != nil ||
 		o.timing.Grace != defaultRemoveGrace || o.connectTimeout != defaultConnectTimeout
 	if forSupervisors {
 		errs = append(errs, errors.New("cluster: Watch connects to no node; want only the options WithLogger and WithHintTTL"))
@@ -211,10 +202,16 @@ const (
 )
 
 // An Option changes how a supervisor works.
-type Option func(*options)
+type Option struct {
+	opener // set by package memberlist
+
+	apply func(*options)
+}
+
+type opener = hidden.Value[contract.Opener]
 
 type options struct {
-	transport      Transport
+	open           contract.Opener // nil without a transport
 	mesh           *mesh.Config
 	log            *slog.Logger
 	timing         plan.Timing
@@ -222,45 +219,52 @@ type options struct {
 	roles          []string
 }
 
-// WithTransport sets the supervisor's transport. The caller closes it. Without this option, New makes a
-// mesh, unless all topologies have the three functions and there is at least one. A mesh from mesh.New
-// accepts no peer before the supervisor starts, whereas one from mesh.Listen does.
-func WithTransport(t Transport) Option { return func(o *options) { o.transport = t } }
-
-// WithMesh sets up the mesh that New makes.
-func WithMesh(c mesh.Config) Option { return func(o *options) { o.mesh = &c } }
+// WithMesh sets up the mesh. Without it, the mesh takes its settings from the environment, and there is no mesh if
+// all topologies have the three functions.
+func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
 // WithRoles gives this node roles, such as "worker", which the other members see; see
 // [Members.WithRole]. A node may have up to 16, of 1 to 64 bytes each. Roles need a transport, such as the
 // mesh; the three functions can't carry them.
 func WithRoles(roles ...string) Option {
-	return func(o *options) { o.roles = append(o.roles, roles...) }
+	return Option{apply: func(o *options) { o.roles = append(o.roles, roles...) }}
 }
 
 // WithLogger sets where the supervisor logs. Without it, or with nil, that is
 // slog.Default.
-func WithLogger(l *slog.Logger) Option { return func(o *options) { o.log = l } }
+func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
 // WithRemoveGrace sets how long a node must be missing from a source's complete answers
 // before the source drops it. The default is 30 seconds; zero means immediately.
-func WithRemoveGrace(d time.Duration) Option { return func(o *options) { o.timing.Grace = d } }
+func WithRemoveGrace(d time.Duration) Option {
+	return Option{apply: func(o *options) { o.timing.Grace = d }}
+}
 
 // WithHintTTL sets how long to keep dialling a hint: a node that is known only from partial answers or from
 // a lost link. The time counts from when the node was last listed or linked. The default is 10 minutes.
-func WithHintTTL(d time.Duration) Option { return func(o *options) { o.timing.HintTTL = d } }
+func WithHintTTL(d time.Duration) Option {
+	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
+}
 
 // WithConnectTimeout limits each call of Connect and Disconnect. The default is 5 seconds.
 // After a slow Connect, the next call for that node gets twice as long as the slow one took, up to eight
 // times d.
-func WithConnectTimeout(d time.Duration) Option { return func(o *options) { o.connectTimeout = d } }
+func WithConnectTimeout(d time.Duration) Option {
+	return Option{apply: func(o *options) { o.connectTimeout = d }}
+}
 
 func newOptions(opts []Option) (options, error) {
 	o := options{
 		timing:         plan.Timing{Grace: defaultRemoveGrace, HintTTL: defaultHintTTL},
 		connectTimeout: defaultConnectTimeout,
 	}
-	for _, set := range opts {
-		set(&o)
+	for _, option := range opts {
+		if option.apply != nil {
+			option.apply(&o)
+		}
+		if open := hidden.Get(option); open != nil {
+			o.open = open
+		}
 	}
 	o.log = cmp.Or(o.log, slog.Default())
 	o.roles = slices.Compact(slices.Sorted(slices.Values(o.roles)))
@@ -270,12 +274,8 @@ func newOptions(opts []Option) (options, error) {
 	if o.timing.Grace != 0 {
 		errs = append(errs, checkDuration("WithRemoveGrace", o.timing.Grace))
 	}
-	if o.transport != nil && isNil(o.transport) {
-		errs = append(errs, fmt.Errorf("cluster: the argument of WithTransport is a nil %T; leave it out for the default",
-			o.transport))
-	}
-	if o.transport != nil && o.mesh != nil {
-		errs = append(errs, errors.New("cluster: both WithTransport and WithMesh are given; use one of them"))
+	if o.open != nil && o.mesh != nil {
+		errs = append(errs, errors.New("cluster: both memberlist.With and WithMesh are given; use one of them"))
 	}
 	return o, errors.Join(errs...)
 }

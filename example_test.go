@@ -10,11 +10,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
-	"github.com/libcluster-go/cluster/transport/mesh/rpc"
 )
 
 // joinWeb1 returns the transport of web1 on a network with web2.
@@ -55,7 +56,7 @@ func ExampleStart() {
 	sup, err := cluster.Start(ctx, []cluster.Topology{{
 		Name:     "web",
 		Strategy: static.Strategy{Hosts: []string{"web1", "web2"}}, // this node may be listed too
-	}}, cluster.WithTransport(web1), quiet())
+	}}, inside.WithTransport(web1), quiet())
 	if err != nil {
 		fmt.Println(err) // names each mistake
 		return
@@ -72,7 +73,7 @@ func ExampleStart() {
 func ExampleSupervisor_WaitConverged() {
 	web1 := joinWeb1()
 	hosts := static.Strategy{Hosts: []string{"web1", "web2", "web3"}}
-	sup, err := cluster.Start(context.Background(), []cluster.Topology{{Name: "web", Strategy: hosts}}, cluster.WithTransport(web1), quiet())
+	sup, err := cluster.Start(context.Background(), []cluster.Topology{{Name: "web", Strategy: hosts}}, inside.WithTransport(web1), quiet())
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -98,7 +99,7 @@ func ExamplePoll() {
 	strategy := cluster.Poll(5*time.Second, func(ctx context.Context, _ cluster.Node) ([]cluster.Node, error) {
 		return inventory.hosts(ctx, "web")
 	})
-	run(cluster.Topology{Name: "web", Strategy: strategy}, cluster.WithTransport(web1))
+	run(cluster.Topology{Name: "web", Strategy: strategy}, inside.WithTransport(web1))
 	// Output: <nil> [web2:4370]
 }
 
@@ -127,7 +128,7 @@ func ExampleStrategy() {
 	web1 := joinWeb1()
 	changes := make(watch, 1)
 	changes <- []cluster.Node{"web1:4370", "web2:4370"}
-	run(cluster.Topology{Name: "web", Strategy: changes}, cluster.WithTransport(web1))
+	run(cluster.Topology{Name: "web", Strategy: changes}, inside.WithTransport(web1))
 	// Output: <nil> [web2:4370]
 }
 
@@ -201,9 +202,9 @@ func quiet() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHan
 
 // Every node computes the same owners. A program gets its members from Supervisor.Members.
 func ExampleMembers_Owner() {
-	members := cluster.NewMembers([]cluster.Member{
-		{Node: "web1:4370", State: cluster.Ready},
-		{Node: "web2:4370", State: cluster.Stopping},
+	members := cluster.NewMembers([]transport.Member{
+		{Node: "web1:4370", State: transport.Ready},
+		{Node: "web2:4370", State: transport.Stopping},
 	})
 	owner, err := members.Owner("user:42")
 	fmt.Println(owner.Node, err)
@@ -236,9 +237,9 @@ func ExampleSupervisor_RunSingleton() {
 
 // A role limits the owners to some of the members.
 func ExampleMembers_WithRole() {
-	members := cluster.NewMembers([]cluster.Member{
-		{Node: "web1:4370", State: cluster.Ready},
-		{Node: "worker1:4370", State: cluster.Ready, Roles: []string{"worker"}}, // from cluster.WithRoles("worker")
+	members := cluster.NewMembers([]transport.Member{
+		{Node: "web1:4370", State: transport.Ready},
+		{Node: "worker1:4370", State: transport.Ready, Roles: []string{"worker"}}, // from cluster.WithRoles("worker")
 	})
 	owner, err := members.WithRole("worker").Owner("user:42")
 	fmt.Println(owner.Node, err)
@@ -325,18 +326,14 @@ func Example_topics() {
 	cache.Store("user:42", "stale")
 
 	invalidate := func() error {
-		topics, err := pubsub.New(sup.Mesh())
-		if err != nil {
-			return err
-		}
-		_, err = topics.Subscribe("changed", pubsub.Subscriber{
-			Message: func(_ context.Context, m pubsub.Message) { cache.Delete(string(m.Data)) },
-			Gap:     func(pubsub.Gap) { cache.Clear() },
+		_, err = sup.Mesh().Subscribe("changed", mesh.Subscriber{
+			Message: func(_ context.Context, m mesh.Message) { cache.Delete(string(m.Data)) },
+			Gap:     func(cluster.Node) { cache.Clear() },
 		})
 		if err != nil {
 			return err
 		}
-		return topics.Publish(ctx, "changed", []byte("user:42"))
+		return sup.Mesh().Publish(ctx, "changed", []byte("user:42"))
 	}
 
 	err = invalidate()

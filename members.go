@@ -12,17 +12,6 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A Member is one running instance in the cluster. It has the fields Node, Instance,
-// State, Reason, Identity, Roles, Meta, Self and Linked; see [transport.Member].
-type Member = transport.Member
-
-// The states of a [Member].
-const (
-	NotReady = transport.NotReady // it takes no work; see [Supervisor.WaitReady]
-	Ready    = transport.Ready    // it owns keys
-	Stopping = transport.Stopping // it finishes its work; see [Supervisor.Drain]
-)
-
 // ErrNoOwner means that a key has no owner because no member is ready.
 var ErrNoOwner = members.ErrNoOwner
 
@@ -35,7 +24,7 @@ type Members struct{ view *members.View }
 
 // NewMembers returns the given members, to compute owners without a mesh: from the nodes of [Watch], or in a
 // test. Each needs only Node and State. Programs agree on the owners as long as they give the same members.
-func NewMembers(all []Member) Members { return Members{members.NewView(slices.Clone(all))} }
+func NewMembers(all []transport.Member) Members { return Members{members.NewView(slices.Clone(all))} }
 
 func (m Members) get() *members.View {
 	if m.view == nil {
@@ -45,14 +34,14 @@ func (m Members) get() *members.View {
 }
 
 // All returns the members in every state, sorted by node. The caller owns the slice.
-func (m Members) All() []Member { return slices.Clone(m.get().All) }
+func (m Members) All() []transport.Member { return slices.Clone(m.get().All) }
 
 // Len returns the number of members in every state.
 func (m Members) Len() int { return len(m.get().All) }
 
 // Self returns this node. It is the zero Member if a filter has left this node out, or if the three functions
 // link the members and [Topology.Self] is empty.
-func (m Members) Self() Member { return m.get().Self() }
+func (m Members) Self() transport.Member { return m.get().Self() }
 
 // WithRole returns the members that have a role; see [WithRoles]. Call Owner on the result to divide keys
 // among only those members. WithRole is as cheap as [Supervisor.Members].
@@ -61,7 +50,9 @@ func (m Members) WithRole(role string) Members { return Members{m.get().WithRole
 // Filter returns the members for which keep returns true, such as those with a zone in their
 // metadata. It allocates, so keep the result for many keys. Nodes agree on owners only if
 // they keep the same members; don't filter by Linked or Self.
-func (m Members) Filter(keep func(Member) bool) Members { return Members{m.get().Filter(keep)} }
+func (m Members) Filter(keep func(transport.Member) bool) Members {
+	return Members{m.get().Filter(keep)}
+}
 
 // Owner returns the ready member that owns a key, which may be this node. It allocates nothing.
 //
@@ -81,10 +72,10 @@ func (m Members) Filter(keep func(Member) bool) Members { return Members{m.get()
 // The error is [ErrNoOwner] if no member is ready. It wraps [errors.ErrUnsupported] if the three functions link
 // the members, because they don't tell the nodes each other's names and states. Add a topology without them,
 // which makes a mesh, or give the nodes from [Watch] to [NewMembers].
-func (m Members) Owner(key string) (Member, error) {
+func (m Members) Owner(key string) (transport.Member, error) {
 	owner, err := m.get().Owner(key)
 	if err != nil {
-		return Member{}, err
+		return transport.Member{}, err
 	}
 	return *owner, nil
 }
@@ -92,7 +83,7 @@ func (m Members) Owner(key string) (Member, error) {
 // Owners returns n ready members for a key, or all if there are fewer. The first is the
 // owner, and each takes over when those before it leave. It fails like [Members.Owner], and
 // if n is less than 1.
-func (m Members) Owners(key string, n int) ([]Member, error) { return m.get().Owners(key, n) }
+func (m Members) Owners(key string, n int) ([]transport.Member, error) { return m.get().Owners(key, n) }
 
 // Members returns the current members. It is cheap enough to call for every request.
 //
@@ -124,10 +115,12 @@ func (s *Supervisor) WatchMembers(ctx context.Context) iter.Seq[Members] {
 }
 
 // Owner is [Members.Owner] of the current members.
-func (s *Supervisor) Owner(key string) (Member, error) { return s.Members().Owner(key) }
+func (s *Supervisor) Owner(key string) (transport.Member, error) { return s.Members().Owner(key) }
 
 // Owners is [Members.Owners] of the current members.
-func (s *Supervisor) Owners(key string, n int) ([]Member, error) { return s.Members().Owners(key, n) }
+func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
+	return s.Members().Owners(key, n)
+}
 
 // SetReady lets the program keep work away from this node. After SetReady(false), the node is not ready:
 // its keys and singletons move to other members, and /readyz fails. Call it between [New] and
@@ -163,17 +156,14 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // than that: 20 seconds with the default.
 //
 // The node is stopping even after an error. The error wraps the cause of ctx, [ErrStopped], or
-// [errors.ErrUnsupported] if the transport can't tell the peers. It wraps [ErrLost] if a link was lost
+// [errors.ErrUnsupported] if the transport can't tell the peers. Drain also fails if a link was lost
 // while a singleton was still running here, because a second copy may then have started.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, see context.WithoutCancel", ErrStopped)
 	}
 
-	err := s.members.Drain(ctx)
-	if s.mesh != nil {
-		err = errors.Join(err, s.mesh.AwaitRequests(ctx))
-	}
+	err := errors.Join(s.members.Drain(ctx), s.mesh.AwaitRequests(ctx))
 	if err != nil && s.stopped() {
 		return fmt.Errorf("%w during Drain: %w", ErrStopped, err)
 	}

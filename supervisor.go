@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -15,9 +13,13 @@ import (
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/logqueue"
 	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/supervise"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -34,7 +36,7 @@ var ErrStopped = errors.New("cluster: the supervisor has stopped")
 
 // A Supervisor is one node of one cluster, and runs its topologies. [New] and [Start] make one.
 type Supervisor struct {
-	logPort // for package web
+	internals
 
 	opts  options
 	log   *slog.Logger // queues lines, so it may be used anywhere
@@ -42,9 +44,10 @@ type Supervisor struct {
 
 	group     *supervise.Group
 	members   *members.Tracker
+	events    *eventBus
 	transport members.Transport // links the members
-	mesh      *mesh.Mesh        // nil if the transport is no mesh
-	ownsMesh  bool
+	mesh      *tcpmesh.Mesh     // closed from the start if the transport is no mesh
+	close     func() error      // of the transport; may be nil
 
 	life    context.Context //nolint:containedctx // done once it stops
 	endLife context.CancelFunc
@@ -54,7 +57,12 @@ type Supervisor struct {
 	err  error // set before done is closed
 }
 
-type logPort = ratelog.Port
+// internals is what the packages web and memberlist need.
+type internals = hidden.Value[struct {
+	Transport contract.Transport // nil without one
+	Status    func() status.Status
+	Log       *ratelog.Logger
+}]
 
 // running holds the context of the strategies and calls, which is a child of Start's.
 type running struct {
@@ -62,31 +70,39 @@ type running struct {
 	cancel context.CancelFunc
 }
 
-func newSupervisor(o options, own *mesh.Mesh) (*Supervisor, error) {
-	s := &Supervisor{opts: o, ownsMesh: own != nil, done: make(chan struct{})}
+func newSupervisor(o options) (_ *Supervisor, err error) {
+	s := &Supervisor{opts: o, events: newEventBus(), done: make(chan struct{})}
 	s.log = queuedLogger(o.log, &s.calls)
-	s.logPort = ratelog.New(s.log).Port()
+
+	var t contract.Transport
+	if o.open != nil {
+		if t, s.close, err = o.open(o.log); err != nil {
+			return nil, fmt.Errorf("cluster: %w", err)
+		}
+	}
+	if s.mesh, _ = t.(*tcpmesh.Mesh); s.mesh == nil {
+		s.mesh = tcpmesh.None()
+	}
+	in := hidden.Ref(s)
+	in.Transport, in.Status, in.Log = t, s.fullStatus, ratelog.New(s.log)
+
 	s.group = supervise.NewGroup(supervise.Config{
-		Transport: o.transport, Timing: o.timing, ConnectTimeout: o.connectTimeout, Advice: mesh.Advice,
-		Calls: &s.calls, Log: s.log, StrategyLog: o.log,
+		Transport: t, Timing: o.timing, ConnectTimeout: o.connectTimeout, Advice: tcpmesh.Advice,
+		Calls: &s.calls, Log: s.log, StrategyLog: o.log, Publish: s.events.publish,
 		TransportChanged: func() { s.members.TransportChanged() },
 		SetStanding:      func(standing plan.Standing) { s.members.SetStanding(standing) },
 	})
-
-	s.transport = supervise.Pools{Group: s.group}
-	if o.transport != nil {
-		s.transport = o.transport
-		s.mesh, _ = o.transport.Snapshot().Origin.(*mesh.Mesh)
+	if s.transport = t; t == nil {
+		s.transport = supervise.Pools{Group: s.group}
 	}
 
-	config := members.Config{Transport: s.transport, Roles: o.roles, Leave: s.group.Leave, Log: s.log}
-	if s.mesh != nil {
-		config.AwaitRequests = s.mesh.AwaitRequests
-	}
-
-	var err error
-	s.members, err = members.New(config)
+	s.members, err = members.New(members.Config{
+		Transport: s.transport, Roles: o.roles, Leave: s.group.Leave, AwaitRequests: s.mesh.AwaitRequests, Log: s.log,
+	})
 	if err != nil {
+		if s.close != nil {
+			err = errors.Join(err, s.close())
+		}
 		return nil, fmt.Errorf("cluster: WithRoles(%q): %w", o.roles, err)
 	}
 	s.life, s.endLife = context.WithCancel(context.Background())
@@ -129,9 +145,9 @@ func (s *Supervisor) Set(t Topology) error {
 	if err := validate([]Topology{t}); err != nil {
 		return err
 	}
-	if t.usesTransport() && s.opts.transport == nil {
+	if t.usesTransport() && s.opts.open == nil {
 		return fmt.Errorf("cluster: topology %q has no Connect, Disconnect and ListNodes, and New made no mesh because "+
-			"no topology needed one; give New WithMesh or WithTransport: %w", t.Name, errors.ErrUnsupported)
+			"no topology needed one; give New the option WithMesh: %w", t.Name, errors.ErrUnsupported)
 	}
 
 	if s.stopped() || !s.group.Set(t.withDefaults(s.opts, s.log)) {
@@ -155,9 +171,8 @@ func (s *Supervisor) Remove(name string) error {
 	return nil
 }
 
-// Stop stops the supervisor and returns immediately. Strategies and calls of the transport are
-// cancelled. If New made the mesh, the mesh is closed, which tells the other nodes that this one leaves.
-// Any other transport keeps its links.
+// Stop stops the supervisor and returns immediately. The strategies end, and the transport tells the other nodes
+// that this one leaves. To hand over work first, call [Supervisor.Drain]. To wait, call [Supervisor.Wait].
 func (s *Supervisor) Stop() {
 	s.endLife()
 	if run := s.started.Load(); run != nil {
@@ -188,15 +203,15 @@ func (s *Supervisor) run() {
 	s.group.Close()
 
 	closed := make(chan error, 1)
-	if s.ownsMesh {
-		s.calls.Start("closing the mesh", s.mesh.Close, func(err error) { closed <- err })
+	if s.close != nil {
+		s.calls.Start("closing the transport", s.close, func(err error) { closed <- err })
 	}
 	s.err = errors.Join(singletons, waitForCalls(&s.calls))
 	if len(closed) > 0 {
 		s.err = errors.Join(s.err, <-closed)
 	}
 
-	s.group.EndEvents()
+	s.events.hub.Close()
 	close(s.done)
 }
 
@@ -216,27 +231,9 @@ func waitForCalls(c *calls.Calls) error {
 	}
 }
 
-// Mesh returns the mesh that links the members, for its messages, requests and streams. It is the mesh that
-// New made, or the one given to [WithTransport], even inside a wrapper. If there is no mesh, the result is
-// nil, and its methods fail with [mesh.ErrNoMesh].
-func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh }
-
-// Events returns a channel of everything that happens from now on, after [CurrentLinks]. It is closed
-// when ctx is done or the supervisor has stopped. A reader that falls behind by more than 1024 events
-// gets [Lagged], and CurrentLinks again.
-func (s *Supervisor) Events(ctx context.Context) <-chan Event { return s.group.Events(ctx) }
-
-// Status returns what is known now. The caller owns the result.
-func (s *Supervisor) Status() Status {
-	st := s.group.Status(s.transport.Snapshot(), s.stopped())
-	st.NotReady, st.Singletons = s.members.Readiness().Text, s.members.Singletons()
-
-	st.Members = s.Members().All()
-	for i, m := range st.Members {
-		st.Members[i].Meta, st.Members[i].Roles = maps.Clone(m.Meta), slices.Clone(m.Roles)
-	}
-	return st
-}
+// Mesh returns the mesh that links the members, for its messages, requests, topics and streams. With memberlist,
+// or with only the three functions, its methods fail with [mesh.ErrNoMesh].
+func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 
 // WaitReady waits until this node is ready. A node is not ready
 //
@@ -258,9 +255,9 @@ func (s *Supervisor) Status() Status {
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
-		case Ready:
+		case transport.Ready:
 			return nil, nil
-		case Stopping:
+		case transport.Stopping:
 			return nil, stoppingError{}
 		default:
 			return []string{own.Text}, nil

@@ -10,10 +10,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/supervise"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/funcs"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -29,32 +32,34 @@ type Topology struct {
 	// Strategy discovers the nodes. It isn't copied, so don't change its slices or maps later.
 	Strategy Strategy
 
-	// Connect, Disconnect and ListNodes link this topology's nodes through your own connections. Set
-	// all three or none; package transport/funcs documents how they are called. Only ListNodes says
-	// what is linked, so it must leave out dead connections. Disconnect is called for each node that the
-	// source drops, even a dead one. If you hold no connections, use [Watch].
+	// Connect, Disconnect and ListNodes, "the three functions", link this topology's nodes through your own
+	// connections. Set all three or none. If you hold no connections, use [Watch].
 	//
-	// If the supervisor also has a transport, these nodes are a pool that your program uses, such as its
-	// databases. They appear under this topology in the status and in events, but aren't members. If the
-	// supervisor has no transport, they are the members, but keys have no owners; see [Members.Owner].
+	//   - Only ListNodes says what is linked, by the names that Connect got. It must leave out dead connections.
+	//   - Connect and Disconnect may return before their work is done. ListNodes must show the effect within
+	//     3 seconds, or else the call is repeated. Their context ends soon after they return.
+	//   - Connect should return nil if the node is linked already, and [transport.ErrSelf] if it is this node.
+	//   - Disconnect is called for each node that all sources have dropped, even a dead one.
+	//   - Calls for one address never overlap, nor do calls of ListNodes. A panic counts as an error.
+	//   - A supervisor that stops disconnects no node. Close your connections after [Supervisor.Wait].
 	//
-	// Functions can't be compared, so topologies that set them are assumed to share their
-	// connections. A node isn't disconnected while any of these topologies lists it. So the Disconnect of a
-	// removed topology may be called much later, when the others drop the node. For independent pools of
+	// If the supervisor also has a mesh, these nodes are a pool that your program uses, such as its databases,
+	// and aren't members. Otherwise they are the members, but keys have no owners; see [Members.Owner].
+	//
+	// All topologies with the three functions are assumed to share their connections. For independent pools of
 	// the same nodes, start a supervisor for each.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
 
+	// ListInterval is the pause between regular calls of ListNodes, and so how long a lost link may go
+	// unnoticed. Zero means 5 seconds; otherwise it must be at least 1 ms.
+	ListInterval time.Duration
+
 	// Self is this node, if the three functions are set. It is never connected.
 	// Strategies that announce this node (gossip, local, sqltable) need it. It may be
 	// empty if the source lists only other nodes; this node then isn't among its own members.
 	Self Node
-
-	// RemoveGrace and HintTTL replace [WithRemoveGrace] and [WithHintTTL] for this
-	// topology. Zero means the supervisor's; otherwise they must be at least 1 ms.
-	RemoveGrace time.Duration
-	HintTTL     time.Duration
 }
 
 func (t Topology) hasFuncs() bool {
@@ -64,14 +69,11 @@ func (t Topology) hasFuncs() bool {
 func (t Topology) usesTransport() bool { return !t.hasFuncs() }
 
 func (t Topology) withDefaults(o options, log *slog.Logger) supervise.Topology {
-	r := supervise.Topology{Name: t.Name, Strategy: t.Strategy}
-	r.Timing.Grace = cmp.Or(t.RemoveGrace, o.timing.Grace)
-	r.Timing.HintTTL = cmp.Or(t.HintTTL, o.timing.HintTTL)
-
+	r := supervise.Topology{Name: t.Name, Strategy: t.Strategy, Timing: o.timing}
 	if t.hasFuncs() {
 		r.Funcs = &funcs.Config{
 			Connect: t.Connect, Disconnect: t.Disconnect, ListNodes: t.ListNodes, Self: t.Self,
-			Logger: log.With("topology", t.Name),
+			Interval: t.ListInterval, Logger: log.With("topology", t.Name),
 		}
 	}
 	return r
@@ -92,9 +94,7 @@ func validate(topologies []Topology) error {
 		index[t.Name] = i
 
 		errs = append(errs, t.validateStrategy())
-		for _, err := range []error{
-			t.validateFuncs(), t.validateSelf(), checkOverride("RemoveGrace", t.RemoveGrace), checkOverride("HintTTL", t.HintTTL),
-		} {
+		for _, err := range []error{t.validateFuncs(), t.validateSelf()} {
 			if err != nil {
 				errs = append(errs, fmt.Errorf("cluster: topology %q: %w", t.Name, err))
 			}
@@ -120,21 +120,18 @@ func (t Topology) validateStrategy() error {
 func (t Topology) validateFuncs() error {
 	const lacks = "%s is nil; set all of Connect, Disconnect and ListNodes, or none"
 	switch {
+	case t.usesTransport() && t.ListInterval != 0:
+		return fmt.Errorf("ListInterval is %s, but ListNodes is nil; set it only next to the three functions", t.ListInterval)
 	case t.usesTransport():
 		return nil
+	case t.ListInterval != 0 && t.ListInterval < time.Millisecond:
+		return fmt.Errorf("ListInterval is %s; want at least 1ms, or 0 for 5s", t.ListInterval)
 	case t.Connect == nil:
 		return fmt.Errorf(lacks, "Connect")
 	case t.Disconnect == nil:
 		return fmt.Errorf(lacks, "Disconnect")
 	case t.ListNodes == nil:
 		return fmt.Errorf(lacks, "ListNodes")
-	}
-	return nil
-}
-
-func checkOverride(field string, d time.Duration) error {
-	if d != 0 && d < time.Millisecond {
-		return fmt.Errorf("%s is %s; want at least 1ms, or 0 for the supervisor's", field, d)
 	}
 	return nil
 }
@@ -164,35 +161,35 @@ func isNil(v any) bool {
 // needsMesh reports whether New has to make a mesh. A supervisor that starts without
 // topologies may get some later.
 func needsMesh(topologies []Topology, o options) bool {
-	if o.transport != nil {
-		return false
-	}
 	return o.mesh != nil || len(topologies) == 0 || slices.ContainsFunc(topologies, Topology.usesTransport)
 }
 
-// newMesh makes the mesh that the options describe. The nodes that
-// the topologies list help it to choose the address that it advertises.
-func newMesh(topologies []Topology, o options) (*mesh.Mesh, error) {
+// meshOpener returns the function that makes the mesh. config may be nil. The nodes that the topologies list
+// help the mesh to choose the address that it advertises.
+func meshOpener(topologies []Topology, config *mesh.Config) contract.Opener {
 	var c mesh.Config
-	if o.mesh != nil {
-		c = *o.mesh
+	if config != nil {
+		c = *config
 	}
 
+	toward := &hidden.Ref(&c).Toward
 	for _, t := range topologies {
 		if lists, ok := t.Strategy.(strategy.Lister); ok && t.usesTransport() {
 			nodes, _ := lists.Nodes() // Validate reports the error
 			for _, listed := range nodes {
 				if n, err := transport.ParseNodeWithPort(string(listed), mesh.Port); err == nil {
-					c.Toward = append(slices.Clip(c.Toward), n)
+					*toward = append(slices.Clip(*toward), n)
 				}
 			}
 		}
 	}
 
-	c.Logger = cmp.Or(c.Logger, o.log)
-	m, err := mesh.New(c)
-	if err != nil {
-		return nil, fmt.Errorf("cluster: %w", err)
+	return func(log *slog.Logger) (contract.Transport, func() error, error) {
+		c.Logger = cmp.Or(c.Logger, log)
+		m, err := tcpmesh.New(c)
+		if err != nil {
+			return nil, nil, err
+		}
+		return m, m.Close, nil
 	}
-	return m, nil
 }

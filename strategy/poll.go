@@ -29,24 +29,6 @@ const (
 	confirmPause  = 5 * time.Second
 )
 
-// Poll makes a strategy from a function that returns all nodes: a node that lookup no longer returns is
-// dropped after the time of cluster.WithRemoveGrace. self is this node, in case lookup has to register it
-// with the source. [Poller] describes when lookup is called.
-//
-// Don't use Poll for a source that lists only healthy nodes. A node that is dropped becomes not
-// ready, fails its health check, and is never listed again. Use a Poller and set
-// [Answer.ReadyOnly]. Use a Poller, too, if the list may be incomplete.
-func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
-	p := Poller{Interval: interval}
-	if lookup != nil {
-		p.Lookup = func(ctx context.Context, d Discovery) Answer {
-			nodes, err := lookup(ctx, d.Self())
-			return Answer{Nodes: nodes, Complete: err == nil, Err: err}
-		}
-	}
-	return p
-}
-
 // A Poller is a strategy that asks a source regularly. Other strategies can call its Run
 // from their own.
 //
@@ -164,7 +146,7 @@ func (p Poller) wait(ctx context.Context, pause time.Duration) {
 }
 
 // names reports whether the answer names this node, and whether it names others.
-func (a Answer) names(self Node) (hasSelf, hasOthers bool) {
+func (a Answer) names(self transport.Node) (hasSelf, hasOthers bool) {
 	for _, n := range slices.Concat(a.Nodes, a.Keep) {
 		canonical, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort)
 		if err == nil && canonical.Addr() == self.Addr() {

@@ -2,7 +2,7 @@
 // or the Kubernetes API, and reports each [Answer]. It never touches a connection.
 //
 // The packages below this one are the strategies that come with the library. To write your
-// own, pass a function to [Poll], or implement Strategy and run the suite of package
+// own, pass a function to cluster.Poll, or implement Strategy and run the suite of package
 // strategy/strategytest against it. [Validator] and [Lister] are optional; a line
 // such as
 //
@@ -18,9 +18,6 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 )
-
-// Node names an instance of a service: "host:port" or "name@host:port".
-type Node = transport.Node
 
 // A Strategy discovers the nodes of one topology.
 type Strategy interface {
@@ -44,7 +41,7 @@ type Validator interface {
 // advertises the address from which this host reaches them.
 type Lister interface {
 	// Nodes is called before Run, and must not block.
-	Nodes() ([]Node, error)
+	Nodes() ([]transport.Node, error)
 }
 
 // Discovery connects a running strategy with its caller. Tests of a strategy can build
@@ -52,7 +49,7 @@ type Lister interface {
 type Discovery struct {
 	// Self returns this node as others reach it now. It can change. Empty means
 	// that the transport doesn't know it.
-	Self func() Node
+	Self func() transport.Node
 
 	// Observer is true if the caller only wants the list, as with cluster.Watch. Self
 	// is empty then, and the strategy must not register or announce anything.
@@ -74,13 +71,13 @@ type Discovery struct {
 // have no default port, so there it can't be parsed.
 type Answer struct {
 	// Nodes are to be linked.
-	Nodes []Node
+	Nodes []transport.Node
 
 	// Keep are nodes that exist but take no requests, such as pods that are terminating. They count
 	// as listed, but on a mesh they are dialled only while this node joins, or if peers are linked with
 	// them. A topology's own Connect and Disconnect aren't called for them, and cluster.Watch leaves them
 	// out.
-	Keep []Node
+	Keep []transport.Node
 
 	// Complete means that the answer lists every node. A node that such answers no longer list is dropped
 	// after the time of cluster.WithRemoveGrace; "Removal" in DESIGN.md says what follows. Otherwise the

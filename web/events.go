@@ -13,25 +13,12 @@ const maxEvents = 200
 
 // An event is an entry in the page's history. Only the first of repeated failures is recorded.
 type event struct {
-	Time     time.Time    `json:"time"`
-	Type     eventType    `json:"type"`
-	Node     cluster.Node `json:"node,omitempty"`
-	Topology string       `json:"topology,omitempty"` // empty if no topology lists the node
-	Error    string       `json:"error,omitempty"`    // the error, or why a node was disconnected
+	Time     time.Time         `json:"time"`
+	Type     cluster.EventKind `json:"type"`
+	Node     cluster.Node      `json:"node,omitempty"`
+	Topology string            `json:"topology,omitempty"` // empty if no topology lists the node
+	Error    string            `json:"error,omitempty"`    // the error, or why a node was disconnected
 }
-
-// An eventType is the kind of an event.
-type eventType string
-
-// The types of events.
-const (
-	connected        eventType = "connected"
-	disconnected     eventType = "disconnected"
-	connectFailed    eventType = "connect_failed"
-	disconnectFailed eventType = "disconnect_failed"
-	discoveryFailed  eventType = "discovery_failed" // the topology's source can't be asked
-	missed           eventType = "missed"           // some events were lost, because there were too many
-)
 
 // recent is a list of the latest events.
 type recent struct {
@@ -41,10 +28,9 @@ type recent struct {
 
 func (r *recent) follow(events <-chan cluster.Event) {
 	for e := range events {
-		if e := describe(e); e.Type != "" {
-			e.Time = time.Now()
+		if shown, ok := describe(e); ok {
 			r.mu.Lock()
-			r.events = append(r.events[max(0, len(r.events)+1-maxEvents):], e)
+			r.events = append(r.events[max(0, len(r.events)+1-maxEvents):], shown)
 			r.mu.Unlock()
 		}
 	}
@@ -56,27 +42,27 @@ func (r *recent) list() []event {
 	return append([]event{}, r.events...)
 }
 
-// describe returns the event without its time, or nothing if it isn't worth showing.
-func describe(e cluster.Event) event {
-	switch e := e.(type) {
+// describe returns the entry for an event, and whether it is worth showing.
+func describe(e cluster.Event) (shown event, ok bool) {
+	shown = event{Time: time.Now(), Type: e.Kind, Node: e.Node, Topology: e.Topology}
+	switch e.Kind {
 	case cluster.NodeConnected:
-		return event{Type: connected, Node: e.Node, Topology: e.Topology}
+		return shown, true
 	case cluster.NodeDisconnected:
-		return event{Type: disconnected, Node: e.Node, Topology: e.Topology, Error: e.Cause.Error()}
-	case cluster.ConnectFailed:
-		if e.Attempt == 1 {
-			return event{Type: connectFailed, Node: e.Node, Topology: e.Topology, Error: e.Err.Error()}
-		}
-	case cluster.DisconnectFailed:
-		if e.Attempt == 1 {
-			return event{Type: disconnectFailed, Node: e.Node, Topology: e.Topology, Error: e.Err.Error()}
-		}
-	case cluster.StrategyFailed:
-		if e.Failures == 1 {
-			return event{Type: discoveryFailed, Topology: e.Topology, Error: e.Err.Error()}
-		}
-	case cluster.Lagged:
-		return event{Type: missed, Error: fmt.Sprintf("%d events were missed", e.N)}
+		shown.Error = map[cluster.Cause]string{
+			cluster.CauseLost:         "cluster: the link was lost",
+			cluster.CauseLeft:         "cluster: the node left",
+			cluster.CauseMoved:        "cluster: the node's address changed",
+			cluster.CauseDisconnected: "cluster: this node has disconnected it",
+		}[e.Cause]
+		return shown, true
+	case cluster.ConnectFailed, cluster.DisconnectFailed, cluster.StrategyFailed:
+		shown.Error = e.Err.Error()
+		return shown, e.Count == 1
+	case cluster.EventsMissed:
+		shown.Error = fmt.Sprintf("%d events were missed", e.Count)
+		return shown, true
+	default:
+		return shown, false
 	}
-	return event{}
 }

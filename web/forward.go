@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // A forwarded request is HTTP/1.1 on a stream of the mesh. The node that forwards it adds a last value to
@@ -27,7 +27,7 @@ const (
 
 // forward sends a request to another node, and answers it. After an error, it has done neither.
 func (rt *router) forward(
-	w http.ResponseWriter, r *http.Request, to cluster.Member, via []string, deadline time.Time,
+	w http.ResponseWriter, r *http.Request, to transport.Member, via []string, deadline time.Time,
 ) (unsent error) {
 	pool := rt.poolOf(to)
 	defer pool.release()

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // Moved tells a long request, such as a WebSocket or an event stream, when to end. Its client should then
@@ -51,8 +52,8 @@ func hasMoved(members cluster.Members, k key, via []string) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(members.All(), func(m cluster.Member) bool {
+	return slices.ContainsFunc(members.All(), func(m transport.Member) bool {
 		onTheWay := m.Self || slices.Contains(via, m.Instance)
-		return onTheWay && m.State == cluster.Stopping
+		return onTheWay && m.State == transport.Stopping
 	})
 }

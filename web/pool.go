@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // unlinkedTime is how long a stream waits for data from an owner without a link. The link may return.
@@ -29,7 +30,7 @@ type pool struct {
 type dialDeadline struct{}
 
 // poolOf returns the pool of an owner, and makes one if necessary.
-func (rt *router) poolOf(owner cluster.Member) *pool {
+func (rt *router) poolOf(owner transport.Member) *pool {
 	rt.mu.Lock()
 	defer rt.mu.Unlock()
 	if p := rt.pools[owner.Instance]; p != nil {
@@ -49,9 +50,9 @@ func (rt *router) poolOf(owner cluster.Member) *pool {
 }
 
 // retire waits until a pool is of no more use, and closes its idle streams.
-func (rt *router) retire(p *pool, owner cluster.Member) {
+func (rt *router) retire(p *pool, owner transport.Member) {
 	for members := range rt.sup.WatchMembers(context.Background()) {
-		if now := current(members, owner); !now.Linked || now.State == cluster.Stopping {
+		if now := current(members, owner); !now.Linked || now.State == transport.Stopping {
 			break
 		}
 	}
@@ -71,17 +72,17 @@ func (p *pool) release() {
 }
 
 // current returns what is known now about an instance. That is the zero Member if it has gone.
-func current(members cluster.Members, earlier cluster.Member) cluster.Member {
+func current(members cluster.Members, earlier transport.Member) transport.Member {
 	for _, m := range members.All() {
 		if m.Instance == earlier.Instance {
 			return m
 		}
 	}
-	return cluster.Member{}
+	return transport.Member{}
 }
 
 // dial opens a stream. It gives up when the link is lost, because the key may then get another owner.
-func dial(ctx context.Context, sup *cluster.Supervisor, to cluster.Member) (net.Conn, error) {
+func dial(ctx context.Context, sup *cluster.Supervisor, to transport.Member) (net.Conn, error) {
 	dialling, giveUp := context.WithDeadline(ctx, ctx.Value(dialDeadline{}).(time.Time))
 	defer giveUp()
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // A privateServer serves forwarded requests. The program's server won't do: its hooks expect TCP, its
@@ -55,7 +56,7 @@ func newPrivateServer(like *http.Server, handle func(http.ResponseWriter, *http.
 // inUse reports whether a peer still has a stream, on which a request may be on its way.
 func (s *privateServer) inUse(members cluster.Members) bool {
 	linked := map[string]bool{}
-	for _, m := range members.Filter(func(m cluster.Member) bool { return m.Linked }).All() {
+	for _, m := range members.Filter(func(m transport.Member) bool { return m.Linked }).All() {
 		linked[string(m.Node)] = true
 	}
 	for conn := range s.streams.Range {

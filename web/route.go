@@ -11,7 +11,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 const (
@@ -62,7 +63,7 @@ type Route struct {
 // A key is what a route makes of a request. Without a name, any node handles the request.
 type key struct{ name, role string }
 
-func (k key) owner(members cluster.Members) (cluster.Member, error) {
+func (k key) owner(members cluster.Members) (transport.Member, error) {
 	if k.role != "" {
 		members = members.WithRole(k.role)
 	}
@@ -184,7 +185,7 @@ func (rt *router) sleep(r *http.Request, d time.Duration) bool {
 // fail answers a request in place of its owner. The cause names nodes, so it goes only to the log.
 func (rt *router) fail(w http.ResponseWriter, r *http.Request, code int, cause error) {
 	if r.Context().Err() == nil {
-		ratelog.Of(rt.sup).Limited(slog.LevelWarn, "can't forward a request to its key's owner", http.StatusText(code),
+		hidden.Get(rt.sup).Log.Limited(slog.LevelWarn, "can't forward a request to its key's owner", http.StatusText(code),
 			"status", code, "error", cause)
 	}
 

@@ -22,8 +22,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -34,7 +34,7 @@ func rooms() []web.Route {
 // A site is three nodes that serve one handler. Each response names its node in the header Node.
 type site struct {
 	*testing.T
-	*meshtest.Cluster
+	*clustertest.Cluster
 
 	runs atomic.Int64 // of the handler
 	log  syncBuffer
@@ -58,11 +58,11 @@ func (b *syncBuffer) String() string {
 }
 
 // newSite serves the route of rooms, unless change sets others.
-func newSite(t *testing.T, handler http.HandlerFunc, change ...func(*meshtest.Node, *http.Server, *web.Options)) *site {
+func newSite(t *testing.T, handler http.HandlerFunc, change ...func(*clustertest.Node, *http.Server, *web.Options)) *site {
 	t.Helper()
 	s := &site{T: t}
 	logger := slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	s.Cluster = meshtest.Start(t, 3, meshtest.Options{Mesh: mesh.Config{Logger: logger}, Setup: func(_ context.Context, n *meshtest.Node) {
+	s.Cluster = clustertest.Start(t, 3, clustertest.Options{Mesh: mesh.Config{Logger: logger}, Setup: func(_ context.Context, n *clustertest.Node) {
 		server := &http.Server{ErrorLog: log.New(io.Discard, "", 0)}
 		server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.runs.Add(1)
@@ -143,7 +143,7 @@ func (s *site) stop(i int) {
 func TestRoutesSelectRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Pattern, r.PostFormValue("text")) },
-			func(_ *meshtest.Node, _ *http.Server, o *web.Options) {
+			func(_ *clustertest.Node, _ *http.Server, o *web.Options) {
 				o.Routes = append(o.Routes, web.Route{Pattern: "POST /say", Key: func(r *http.Request) string { return r.FormValue("id") }})
 			})
 		room := s.room(1)
@@ -244,7 +244,7 @@ func TestRouteKeepsTLSAndHTTP2(t *testing.T) {
 
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.TLS.ServerName) },
-			func(n *meshtest.Node, server *http.Server, _ *web.Options) {
+			func(n *clustertest.Node, server *http.Server, _ *web.Options) {
 				server.TLSConfig = &tls.Config{Certificates: certificates}
 				if n.Index == 2 {
 					server.TLSConfig.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
@@ -327,11 +327,11 @@ func TestHandlerThatPanicsRunsOnce(t *testing.T) {
 
 func TestOwnerFails(t *testing.T) {
 	for name, tt := range map[string]struct {
-		fault func(*meshtest.Cluster, int)
+		fault func(*clustertest.Cluster, int)
 		limit time.Duration
 	}{
-		"crash":     {(*meshtest.Cluster).Crash, 3 * time.Second},
-		"power off": {(*meshtest.Cluster).PowerOff, 15 * time.Second},
+		"crash":     {(*clustertest.Cluster).Crash, 3 * time.Second},
+		"power off": {(*clustertest.Cluster).PowerOff, 15 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -371,13 +371,13 @@ func TestRequestSurvivesAShortOutage(t *testing.T) {
 
 func TestNoOwnerInReach(t *testing.T) {
 	for name, tt := range map[string]struct {
-		change func(*meshtest.Node, *http.Server, *web.Options)
+		change func(*clustertest.Node, *http.Server, *web.Options)
 		cut    bool
 		cause  string
 	}{
-		"a cut link":          {func(*meshtest.Node, *http.Server, *web.Options) {}, true, "no link with the owner"},
-		"nobody has the role": {func(_ *meshtest.Node, _ *http.Server, o *web.Options) { o.Routes[0].Role = "store" }, false, "store"},
-		"the owner has no routes": {func(n *meshtest.Node, _ *http.Server, o *web.Options) {
+		"a cut link":          {func(*clustertest.Node, *http.Server, *web.Options) {}, true, "no link with the owner"},
+		"nobody has the role": {func(_ *clustertest.Node, _ *http.Server, o *web.Options) { o.Routes[0].Role = "store" }, false, "store"},
+		"the owner has no routes": {func(n *clustertest.Node, _ *http.Server, o *web.Options) {
 			if n.Index == 1 {
 				o.Routes = nil
 			}
@@ -407,7 +407,7 @@ func TestNodesThatDisagreePassARequestOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var keys [3]atomic.Value // what each node takes for the key
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) },
-			func(n *meshtest.Node, _ *http.Server, o *web.Options) {
+			func(n *clustertest.Node, _ *http.Server, o *web.Options) {
 				o.Routes[0].Key = func(*http.Request) string { return keys[n.Index].Load().(string) }
 			})
 		post := func(owners ...int) answer {
@@ -436,7 +436,7 @@ func TestForwardedRequestsHaveTheServersSettings(t *testing.T) {
 			pause, _ := time.ParseDuration(r.URL.RawQuery)
 			time.Sleep(pause)
 			fmt.Fprint(w, r.Context().Value(name{}), r.Context().Err())
-		}, func(n *meshtest.Node, server *http.Server, _ *web.Options) {
+		}, func(n *clustertest.Node, server *http.Server, _ *web.Options) {
 			server.BaseContext = func(net.Listener) context.Context { return context.WithValue(context.Background(), name{}, "base") }
 			if n.Index == 1 {
 				server.ReadTimeout, server.WriteTimeout = time.Second, 5*time.Second

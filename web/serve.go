@@ -13,7 +13,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/members"
 )
 
 const (
@@ -244,11 +245,11 @@ func (s *service) finish(ctx context.Context, private *privateServer) error {
 // hasn't returned, so a warning replaces them. Errors about singletons stay, because a second copy may run.
 func (s *service) leave(drainErr error, late bool, unfinished int64) error {
 	if late {
-		ratelog.Of(s.sup).Warn("stopping without the handlers or responders that haven't returned; "+
+		hidden.Get(s.sup).Log.Warn("stopping without the handlers or responders that haven't returned; "+
 			"end WebSockets and event streams with web.Moved",
 			"waited", s.delay+stopTime, "http_handlers", unfinished, "drain_error", drainErr)
 	}
-	singletonFailed := errors.Is(drainErr, cluster.ErrLost) || s.runsSingleton()
+	singletonFailed := errors.Is(drainErr, members.ErrLinkLost) || s.runsSingleton()
 
 	s.sup.Stop()
 	err := errors.Join(drainErr, s.sup.Wait())

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -31,12 +33,12 @@ type service struct {
 
 func newService(t *testing.T) *service {
 	t.Helper()
-	c := meshtest.Start(t, 1, meshtest.Options{})
+	c := clustertest.Start(t, 1, clustertest.Options{})
 	s := &service{T: t, peer: c.Node(0).Supervisor, mux: http.NewServeMux(), result: make(chan error, 1)}
 	s.must(s.peer.Mesh().Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }))
 
 	var err error
-	config := c.Network.Boot("10.0.0.2").Config(mesh.Config{})
+	config := hidden.Get(c).Boot("10.0.0.2").Config(mesh.Config{})
 	s.sup, err = cluster.New([]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: []string{"10.0.0.1"}}}},
 		cluster.WithMesh(config), cluster.WithLogger(config.Logger))
 	s.must(err)
@@ -111,7 +113,7 @@ func TestServeStopsInOrder(t *testing.T) {
 	signalled := time.Now()
 	cancel()
 	for members := range s.peer.WatchMembers(t.Context()) {
-		if members.Filter(func(m cluster.Member) bool { return m.State == cluster.Stopping }).Len() == 1 {
+		if members.Filter(func(m transport.Member) bool { return m.State == transport.Stopping }).Len() == 1 {
 			break
 		}
 	}

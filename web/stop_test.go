@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -105,8 +105,8 @@ func TestStopWaitsForHijackedConnections(t *testing.T) {
 	}
 }
 
-func withDelay(d time.Duration) func(*meshtest.Node, *http.Server, *web.Options) {
-	return func(_ *meshtest.Node, _ *http.Server, o *web.Options) { o.Delay = d }
+func withDelay(d time.Duration) func(*clustertest.Node, *http.Server, *web.Options) {
+	return func(_ *clustertest.Node, _ *http.Server, o *web.Options) { o.Delay = d }
 }
 
 func TestStopWaitsForResponders(t *testing.T) {
@@ -219,7 +219,7 @@ func TestUploadedFilesAreRemoved(t *testing.T) {
 func TestStopAnswersAForwardedRequestOnItsWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		busy := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { time.Sleep(8 * time.Second) }}
-		s := newSite(t, nothing, func(n *meshtest.Node, server *http.Server, _ *web.Options) {
+		s := newSite(t, nothing, func(n *clustertest.Node, server *http.Server, _ *web.Options) {
 			if n.Index == 0 {
 				server.BaseContext = func(net.Listener) context.Context { return httptrace.WithClientTrace(context.Background(), busy) }
 			}

@@ -13,8 +13,8 @@
 //
 //   - /debug/cluster/ is a page that updates live. It shows the nodes with their roles, why any of
 //     them isn't ready or linked, and where each singleton runs.
-//   - /debug/cluster/status.json is a [cluster.Status] as JSON. Its additional keys "cluster", "time" and
-//     "events" are for the page, and may change.
+//   - /debug/cluster/status.json has the same as JSON. The keys "self", "links" and "members", and each
+//     topology's "name" and "state", are stable; see [cluster.Status]. The rest is for people, and may change.
 //   - /debug/cluster/readyz answers 200 while this node is ready. Otherwise it answers 503 with the
 //     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it
 //     also answers 503 while fewer than two members are ready, counting this node.
@@ -48,15 +48,18 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
 )
 
 //go:embed page.html page.css page.js
 var files embed.FS
 
-// A report is the content of status.json: the fields of [cluster.Status], and three more.
+// A report is the content of status.json: the whole status, and three more.
 type report struct {
-	cluster.Status
+	status.Status
 
 	// Cluster is the name of the mesh's cluster. It is empty without a name or a mesh.
 	Cluster string `json:"cluster,omitempty"`
@@ -87,7 +90,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.ServeFileFS(w, r, files, "page.html")
 	case name == "status.json":
 		w.Header().Set("Content-Type", "application/json")
-		current := report{h.sup.Status(), h.sup.Mesh().Cluster(), time.Now(), h.recent.list()}
+		current := report{hidden.Get(h.sup).Status(), tcpmesh.Of(h.sup.Mesh()).Cluster(), time.Now(), h.recent.list()}
 		_ = json.NewEncoder(w).Encode(current) // fails if the client has gone
 	case name == "readyz":
 		h.ready(w, r)
@@ -127,7 +130,7 @@ func (h *handler) ready(w http.ResponseWriter, r *http.Request) {
 // canForward reports whether this node lacks links, but keys have owners, and it is linked with all of them.
 func canForward(members cluster.Members) bool {
 	_, err := members.Owner("")
-	outOfReach := func(m cluster.Member) bool { return m.State == cluster.Ready && !m.Linked }
+	outOfReach := func(m transport.Member) bool { return m.State == transport.Ready && !m.Linked }
 	return members.Self().Reason == transport.HalfConnected && err == nil &&
 		!slices.ContainsFunc(members.All(), outOfReach)
 }

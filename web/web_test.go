@@ -14,6 +14,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
@@ -33,7 +35,7 @@ func start(t *testing.T) (*memory.Network, *cluster.Supervisor, http.Handler) {
 	}
 	hosts := static.Strategy{Hosts: []string{"me:1", "a:1", "down:1"}}
 	sup, err := cluster.Start(t.Context(), nil,
-		cluster.WithTransport(network.Transport("me:1")), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+		inside.WithTransport(network.Transport("me:1")), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +65,7 @@ func TestReady(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		network, sup, h := start(t)
-		if err := network.Transport("a:1").Announce(transport.Announcement{State: cluster.Ready}); err != nil {
+		if err := network.Transport("a:1").Announce(contract.Announcement{State: transport.Ready}); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)

@@ -22,7 +22,10 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -35,12 +38,12 @@ const testSecret = "a secret of the tests"
 func start(t *testing.T, config mesh.Config, others ...string) string {
 	t.Helper()
 	config.Secrets, config.Bind, config.Logger = []string{testSecret}, "127.0.0.1:0", slog.New(slog.DiscardHandler)
-	m, err := mesh.Listen(config)
+	m, err := tcpmesh.Listen(config)
 	if err != nil {
 		t.Fatal(err)
 	}
 	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "test", Strategy: static.Strategy{Hosts: others}}},
-		cluster.WithTransport(m), cluster.WithLogger(config.Logger))
+		inside.WithTransport(m), cluster.WithLogger(config.Logger))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +84,7 @@ func TestDoctor(t *testing.T) {
 	alone, foreign := start(t, mesh.Config{}), start(t, mesh.Config{Cluster: "db"})
 	const closed = "127.0.0.1:1" // no test that listens on port 0 gets this one
 	web := other.Listener.Addr().String()
-	wrongSecret, wrongName := mesh.Advice(mesh.ErrProof), mesh.Advice(&mesh.RefusedError{Code: mesh.CodeCluster})
+	wrongSecret, wrongName := tcpmesh.Advice(tcpmesh.ErrProof), tcpmesh.Advice(&tcpmesh.RefusedError{Code: tcpmesh.CodeCluster})
 
 	type says = map[string]string // for some of the checks, what their texts have; see texts.Has
 	for _, tt := range []struct {
@@ -116,7 +119,7 @@ func TestDoctor(t *testing.T) {
 		{
 			"closed port", testSecret, "web", url + "," + closed,
 			[]string{"port " + closed},
-			says{"port " + closed: mesh.Advice(syscall.ECONNREFUSED)},
+			says{"port " + closed: tcpmesh.Advice(syscall.ECONNREFUSED)},
 			false,
 		},
 		{
@@ -187,11 +190,11 @@ func TestDoctorExplains(t *testing.T) {
 		{&net.DNSError{Err: "server misbehaving", Name: "web"}, "name", "DNS"},
 		{&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, "port", "firewall"},
 		{&net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}, "port", "firewall"},
-		{&mesh.RefusedError{Code: mesh.CodeUnwanted}, "handshake", "removed"},
-		{&mesh.RefusedError{Code: mesh.CodeTLS}, "handshake", "certificate"},
-		{&mesh.RefusedError{Code: mesh.CodeFull}, "handshake", "refuses"},
+		{&tcpmesh.RefusedError{Code: tcpmesh.CodeUnwanted}, "handshake", "removed"},
+		{&tcpmesh.RefusedError{Code: tcpmesh.CodeTLS}, "handshake", "certificate"},
+		{&tcpmesh.RefusedError{Code: tcpmesh.CodeFull}, "handshake", "refuses"},
 		{errLongPackets, "handshake", "MTU"},
-		{&mesh.NodeError{Op: "connect", Err: mesh.ErrHandshakeTime}, "handshake", "overloaded"},
+		{&mesh.NodeError{Op: "connect", Err: tcpmesh.ErrHandshakeTime}, "handshake", "overloaded"},
 	} {
 		c := explain(tt.err)
 		if c.Check != tt.kind || c.Error == "" || !strings.Contains(c.Fix, tt.says) {
@@ -283,7 +286,7 @@ func TestDiscover(t *testing.T) {
 // The early results of a slow lookup must not be taken for its answer.
 func TestAskWaitsForTheLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := cluster.Poller{Interval: time.Minute, Lookup: func(_ context.Context, d cluster.Discovery) cluster.Answer {
+		slow := strategy.Poller{Interval: time.Minute, Lookup: func(_ context.Context, d cluster.Discovery) cluster.Answer {
 			d.Report(cluster.Answer{Nodes: []cluster.Node{"a:1"}, Provisional: true})
 			time.Sleep(4 * time.Second)
 			return cluster.Answer{Nodes: []cluster.Node{"a:1", "b:1"}, Err: os.ErrDeadlineExceeded, Complete: true}

@@ -7,8 +7,9 @@ import (
 	"slices"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 var (
@@ -87,19 +88,19 @@ func otherFamily(addr string) string {
 // explain turns the error of an observation into a problem.
 func explain(err error) check {
 	var lookup *net.DNSError
-	var refusal *mesh.RefusedError
-	advice := mesh.Advice(err)
+	var refusal *tcpmesh.RefusedError
+	advice := tcpmesh.Advice(err)
 
 	switch {
-	case errors.As(err, &lookup) || errors.Is(err, transport.ErrUnresolved):
+	case errors.As(err, &lookup) || errors.Is(err, contract.ErrUnresolved):
 		return problem("name", err, advice)
 	case isDialError(err):
 		return problem("port", err, advice)
-	case errors.Is(err, mesh.ErrProof):
+	case errors.Is(err, tcpmesh.ErrProof):
 		c := problem("secret", err, advice)
 		c.Note = "a node doesn't join, and isn't ready, while more listed nodes refuse its secret than are linked with it"
 		return c
-	case errors.As(err, &refusal) && refusal.Code == mesh.CodeCluster:
+	case errors.As(err, &refusal) && refusal.Code == tcpmesh.CodeCluster:
 		return problem("cluster name", errors.New(refusal.Reason), advice)
 	case refusal != nil:
 		return problem("handshake", err, advice)

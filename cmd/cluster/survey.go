@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -37,7 +39,7 @@ type survey struct {
 
 // A node is the observation of one address.
 type node struct {
-	mesh.Observation
+	tcpmesh.Observation
 
 	name     cluster.Node // the name that was dialled
 	unlisted bool         // only a peer has named it
@@ -95,12 +97,12 @@ func (s *survey) settle(ctx context.Context) {
 func (s *survey) observe(ctx context.Context, name cluster.Node) []node {
 	ctx, cancel := context.WithTimeout(ctx, observeFor)
 	defer cancel()
-	found, err := mesh.Observe(ctx, s.config, name)
+	found, err := tcpmesh.Observe(ctx, s.config, name)
 	if err != nil {
-		found = []mesh.Observation{{Addr: name.Addr(), Err: err}}
+		found = []tcpmesh.Observation{{Addr: name.Addr(), Err: err}}
 	}
 
-	answered := slices.ContainsFunc(found, func(o mesh.Observation) bool { return o.Instance != "" })
+	answered := slices.ContainsFunc(found, func(o tcpmesh.Observation) bool { return o.Instance != "" })
 	var nodes []node
 	for _, o := range found {
 		ip, _ := cluster.Node(o.Addr).IP()
@@ -168,7 +170,7 @@ func (s *survey) tryAdvertised(ctx context.Context, n node) error {
 // linkedAt reports whether a member is linked with a node that advertises an address.
 func (s *survey) linkedAt(addr string) bool {
 	return slices.ContainsFunc(s.members(), func(n node) bool {
-		return slices.ContainsFunc(n.Links, func(l transport.Link) bool { return l.Node.Addr() == addr })
+		return slices.ContainsFunc(n.Links, func(l contract.Link) bool { return l.Node.Addr() == addr })
 	})
 }
 

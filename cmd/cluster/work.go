@@ -6,9 +6,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // checkReadiness describes a node of this cluster that can be reached. A state that passes, or that the
@@ -21,7 +22,7 @@ func (s *survey) checkReadiness(n node) check {
 	case n.Reason == transport.Joining && refusals > len(n.Links):
 		err := fmt.Errorf("it doesn't join, because %d listed nodes refuse its secret, and %d are linked with it",
 			refusals, len(n.Links))
-		return problem("readiness", err, mesh.Advice(mesh.ErrProof))
+		return problem("readiness", err, tcpmesh.Advice(tcpmesh.ErrProof))
 	case n.Reason == transport.Joining:
 		state = "is still joining; its /readyz says what it waits for"
 	case n.Reason == transport.HeldBack:
@@ -42,7 +43,7 @@ func (s *survey) checkReadiness(n node) check {
 // refusals counts the listed nodes that refuse the doctor's secret, and so that of each node that has answered.
 func (s *survey) refusals() (count int) {
 	for _, n := range s.nodes {
-		if !n.unlisted && errors.Is(n.Err, mesh.ErrProof) {
+		if !n.unlisted && errors.Is(n.Err, tcpmesh.ErrProof) {
 			count++
 		}
 	}
@@ -57,7 +58,7 @@ func (s *survey) checkSingletons() (checks []check) {
 		nodes = append(nodes, s.local) // its outside address can't be reached from here
 	}
 
-	var records []transport.Record
+	var records []contract.Record
 	for _, n := range nodes {
 		if hasLeft := n.Reason == transport.Removed && len(n.Links) == 0; !hasLeft {
 			records = append(records, n.Record)

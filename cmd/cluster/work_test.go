@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -73,7 +75,7 @@ func (g group) awaitReady(t *testing.T) {
 	t.Helper()
 	for _, sup := range g {
 		await(t, sup, func(m cluster.Members) bool {
-			return m.Filter(func(m cluster.Member) bool { return m.Linked && m.State == cluster.Ready }).Len() == len(g)
+			return m.Filter(func(m transport.Member) bool { return m.Linked && m.State == transport.Ready }).Len() == len(g)
 		})
 	}
 }
@@ -98,7 +100,7 @@ func offer(t *testing.T, sup *cluster.Supervisor, name string, minMembers int) {
 			t.Error(err)
 		}
 	}()
-	for !slices.ContainsFunc(sup.Status().Singletons, func(s status.Singleton) bool { return s.Name == name }) {
+	for !slices.ContainsFunc(hidden.Get(sup).Status().Singletons, func(s status.Singleton) bool { return s.Name == name }) {
 		time.Sleep(time.Millisecond)
 	}
 }
@@ -219,7 +221,7 @@ func TestDoctorFindsANodeWhoseSecretIsRefused(t *testing.T) {
 // On Kubernetes, a pod that doesn't join is in Keep. So is one that hasn't started yet, which is no problem.
 func TestDoctorLooksAtNodesInKeep(t *testing.T) {
 	a := startGroup(t, mesh.Config{}, "", "", "the secret of another node").addrs()
-	pods := cluster.Poller{Interval: time.Minute, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+	pods := strategy.Poller{Interval: time.Minute, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 		return cluster.Answer{
 			Nodes: []cluster.Node{cluster.Node(a[0]), cluster.Node(a[1])}, Complete: true,
 			Keep: []cluster.Node{cluster.Node(a[2]), "127.0.0.1:1"},

@@ -10,13 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/web"
 )
 
 func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(_ context.Context, n *meshtest.Node) {
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 			n.Serve(&http.Server{Handler: newCache(n.Supervisor)}, web.Options{Routes: routes()})
 		}})
 		nodes := c.Running()
@@ -44,7 +44,7 @@ func TestPartition(t *testing.T) {
 }
 
 // getAll asks a node for 20 keys.
-func getAll(t *testing.T, node *meshtest.Node) (values []string) {
+func getAll(t *testing.T, node *clustertest.Node) (values []string) {
 	t.Helper()
 	client := node.Client()
 	for key := range 20 {

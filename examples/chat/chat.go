@@ -11,7 +11,7 @@ import (
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -32,22 +32,17 @@ func routes() []web.Route {
 }
 
 type chat struct {
-	sup    *cluster.Supervisor
-	topics *pubsub.PubSub
-	rooms  rooms // those that this node owns
+	sup   *cluster.Supervisor
+	rooms rooms // those that this node owns
 }
 
 func newChat(sup *cluster.Supervisor) (http.Handler, error) {
-	topics, err := pubsub.New(sup.Mesh())
-	if err != nil {
-		return nil, err
-	}
-	c := &chat{sup: sup, topics: topics}
+	c := &chat{sup: sup}
 
 	// The rooms are spread over all nodes, so a line for all of them is published.
-	_, err = topics.Subscribe(allRooms, pubsub.Subscriber{
-		Message: func(_ context.Context, m pubsub.Message) { c.rooms.sayEverywhere(string(m.Data)) },
-		Gap:     func(pubsub.Gap) { c.rooms.sayEverywhere("You may have missed lines for all rooms.") },
+	_, err := sup.Mesh().Subscribe(allRooms, mesh.Subscriber{
+		Message: func(_ context.Context, m mesh.Message) { c.rooms.sayEverywhere(string(m.Data)) },
+		Gap:     func(cluster.Node) { c.rooms.sayEverywhere("You may have missed lines for all rooms.") },
 	})
 	if err != nil {
 		return nil, err
@@ -98,7 +93,7 @@ func (c *chat) read(ctx context.Context, conn *websocket.Conn, room, name string
 		text, toAll := strings.CutPrefix(string(line), "/all ")
 		if !toAll {
 			c.rooms.say(room, name+": "+text)
-		} else if err := c.topics.Publish(ctx, allRooms, []byte(name+" to all rooms: "+text)); err != nil {
+		} else if err := c.sup.Mesh().Publish(ctx, allRooms, []byte(name+" to all rooms: "+text)); err != nil {
 			log.Print(err)
 		}
 	}

@@ -11,13 +11,13 @@ import (
 
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/web"
 )
 
-func start(t *testing.T) *meshtest.Cluster {
+func start(t *testing.T) *clustertest.Cluster {
 	t.Helper()
-	return meshtest.Start(t, 3, meshtest.Options{Setup: func(_ context.Context, n *meshtest.Node) {
+	return clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 		handler, err := newChat(n.Supervisor)
 		if err != nil {
 			t.Fatal(err)
@@ -27,7 +27,7 @@ func start(t *testing.T) *meshtest.Cluster {
 }
 
 // roomOf returns a room that node i owns.
-func roomOf(c *meshtest.Cluster, i int) string {
+func roomOf(c *clustertest.Cluster, i int) string {
 	for room := 0; ; room++ {
 		if owner, _ := c.Node(i).Owner(fmt.Sprint(room)); owner.Self {
 			return fmt.Sprint(room)
@@ -43,7 +43,7 @@ type browser struct {
 	closed websocket.StatusCode
 }
 
-func join(t *testing.T, entry *meshtest.Node, room, name string) *browser {
+func join(t *testing.T, entry *clustertest.Node, room, name string) *browser {
 	t.Helper()
 	url := "ws://example.com/rooms/" + room + "/socket?name=" + name
 	conn, _, err := websocket.Dial(t.Context(), url, &websocket.DialOptions{HTTPClient: entry.Client()}) //nolint:bodyclose // conn has it

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/go-discover"
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -16,7 +17,7 @@ import (
 // Its answers are not Complete, so they drop no node. go-discover 1.4.0 can return a
 // part of the list without an error: mdns loses replies, and aliyun reads only one page. The
 // price is that a running node that loses its tag stays a member.
-func cloud(where string) cluster.Poller {
+func cloud(where string) strategy.Poller {
 	lookup := func(context.Context, cluster.Discovery) cluster.Answer {
 		hosts, err := new(discover.Discover).Addrs(where, log.New(io.Discard, "", 0))
 
@@ -31,5 +32,5 @@ func cloud(where string) cluster.Poller {
 		}
 		return answer
 	}
-	return cluster.Poller{Interval: 30 * time.Second, Lookup: lookup}
+	return strategy.Poller{Interval: 30 * time.Second, Lookup: lookup}
 }

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/clustertest"
 )
 
 func TestCallsFollowTheNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// Node 0 is the client, and node 3 doesn't offer the service.
-		c := meshtest.Start(t, 4, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+		c := clustertest.Start(t, 4, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 			if n.Index == 1 || n.Index == 2 {
 				go run(ctx, n.Supervisor)
 			}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // Nodes 0 to 2 are workers, and the other four are web nodes.
@@ -18,7 +18,7 @@ func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const workers = 3
 		hosts := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.7"}
-		network, log := meshtest.NewNetwork(t), &runs{nodes: map[int64][]int{}}
+		network, log := clustertest.NewNetwork(t), &runs{nodes: map[int64][]int{}}
 		var nodes sync.WaitGroup
 		t.Cleanup(nodes.Wait)
 		for i, host := range hosts {
@@ -33,7 +33,7 @@ func TestPartition(t *testing.T) {
 				log.add(due, i)
 			}
 
-			config := network.Boot(host).Config(mesh.Config{})
+			config := network.Host(host, mesh.Config{})
 			nodes.Go(func() {
 				if err := run(t.Context(), s, cluster.WithMesh(config), cluster.WithLogger(config.Logger)); err != nil {
 					t.Error(err)

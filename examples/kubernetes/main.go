@@ -75,8 +75,8 @@ func run(ctx context.Context, topologies []cluster.Topology) error {
 
 func greet(ctx context.Context, m *mesh.Mesh, events <-chan cluster.Event) {
 	for event := range events {
-		if connected, ok := event.(cluster.NodeConnected); ok {
-			if err := m.Send(ctx, connected.Node, "hello", []byte("hello")); err != nil {
+		if event.Kind == cluster.NodeConnected {
+			if err := m.Send(ctx, event.Node, "hello", []byte("hello")); err != nil {
 				log.Print(err) // the node may have left again
 			}
 		}

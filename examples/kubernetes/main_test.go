@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -21,7 +22,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestGreetsOtherNodes(t *testing.T) {
 	secret, greetings := mesh.NewSecret(), make(chan string, 1)
-	other, err := mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
+	other, err := tcpmesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}

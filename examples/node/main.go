@@ -45,8 +45,8 @@ func run(ctx context.Context, hosts []string) error {
 	}
 
 	for event := range events {
-		if connected, ok := event.(cluster.NodeConnected); ok {
-			greet(ctx, sup.Mesh(), connected.Node)
+		if event.Kind == cluster.NodeConnected {
+			greet(ctx, sup.Mesh(), event.Node)
 		}
 	}
 	return sup.Wait()

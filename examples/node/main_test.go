@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -18,7 +19,7 @@ func TestGreetsNodes(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", secret)
 	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 	greetings := make(chan string, 10)
-	other, err := mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
+	other, err := tcpmesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}

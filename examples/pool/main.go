@@ -49,8 +49,7 @@ func run(hosts, self string) error {
 	pool := NewPool()
 	defer pool.Close()
 
-	// The supervisor calls ListNodes every 5 seconds. To change that, or to share the pool
-	// between topologies, use package transport/funcs.
+	// The supervisor calls ListNodes every 5 seconds. ListInterval changes that.
 	sup, err := cluster.Start(ctx, []cluster.Topology{{
 		Name:       "pool",
 		Strategy:   hostsfile.Strategy{Path: hosts},
@@ -75,8 +74,8 @@ func run(hosts, self string) error {
 // greet sends a line to each node that connects.
 func greet(ctx context.Context, sup *cluster.Supervisor, pool *Pool, line string) {
 	for event := range sup.Events(ctx) {
-		var links []cluster.NodeConnected
-		switch event := event.(type) {
+		var links []cluster.Event
+		switch event.Kind {
 		case cluster.CurrentLinks:
 			links = event.Links
 		case cluster.NodeConnected:

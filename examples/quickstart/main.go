@@ -51,8 +51,8 @@ func runNode(ctx context.Context, d demo.Node) error {
 		}
 		d.ShowLinks(linked)
 
-		if connected, ok := event.(cluster.NodeConnected); ok {
-			if err := sup.Mesh().Send(ctx, connected.Node, "hello", nil); err != nil {
+		if event.Kind == cluster.NodeConnected {
+			if err := sup.Mesh().Send(ctx, event.Node, "hello", nil); err != nil {
 				slog.Warn("greeting failed", "error", err) // the node may have left again
 			}
 		}

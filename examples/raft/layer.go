@@ -8,7 +8,6 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // A streamLayer carries Raft over the mesh's streams. It implements [raft.StreamLayer].
@@ -21,9 +20,13 @@ type streamLayer struct {
 }
 
 // Addr returns this node's name.
-func (l streamLayer) Addr() net.Addr {
-	return mesh.NodeAddr{Node: cluster.Node(l.sup.Mesh().Self().Name())}
-}
+func (l streamLayer) Addr() net.Addr { return nameAddr(l.sup.Mesh().Self().Name()) }
+
+// A nameAddr is the name of a node as a [net.Addr].
+type nameAddr string
+
+func (nameAddr) Network() string  { return "mesh" }
+func (a nameAddr) String() string { return string(a) }
 
 // Dial opens a stream to the node with the given name.
 func (l streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.Conn, error) {

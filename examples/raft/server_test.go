@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // settleTime is virtual time, and enough for any backoff and many elections.
@@ -29,12 +29,12 @@ type node struct {
 	stop func()
 }
 
-func start(t *testing.T, network *meshtest.Network, ip, name, voters, dir string) node {
+func start(t *testing.T, network *clustertest.Network, ip, name, voters, dir string) node {
 	t.Helper()
 
 	sup, err := cluster.Start(context.Background(),
 		[]cluster.Topology{{Name: "raft", Strategy: static.Strategy{Hosts: addresses()}}},
-		cluster.WithMesh(network.Boot(ip).Config(mesh.Config{Name: name})),
+		cluster.WithMesh(network.Host(ip, mesh.Config{Name: name})),
 		cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func TestPartitionAtStartMakesOneCluster(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				network, dir, ips := meshtest.NewNetwork(t), t.TempDir(), addresses()
+				network, dir, ips := clustertest.NewNetwork(t), t.TempDir(), addresses()
 				for _, left := range ips[:tt.split] {
 					for _, right := range ips[tt.split:] {
 						network.Cut(left, right)
@@ -119,7 +119,7 @@ func TestPartitionAtStartMakesOneCluster(t *testing.T) {
 
 func TestNodesRestartAtNewAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, dir := meshtest.NewNetwork(t), t.TempDir()
+		network, dir := clustertest.NewNetwork(t), t.TempDir()
 		a := start(t, network, "10.0.0.1", "a", "a,b,c", dir)
 		wantNumbers(t, "-", a)
 
@@ -145,7 +145,7 @@ func TestNodesRestartAtNewAddresses(t *testing.T) {
 
 func TestDifferentVotersDoNotMix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, dir := meshtest.NewNetwork(t), t.TempDir()
+		network, dir := clustertest.NewNetwork(t), t.TempDir()
 		a := start(t, network, "10.0.0.1", "a", "a,b,c", dir)
 		b := start(t, network, "10.0.0.2", "b", "a,b,d", dir)
 		c := start(t, network, "10.0.0.3", "c", "a,b,c", dir)
@@ -155,12 +155,12 @@ func TestDifferentVotersDoNotMix(t *testing.T) {
 
 func TestChangedVotersMakeNoSecondCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, dir := meshtest.NewNetwork(t), t.TempDir()
+		network, dir := clustertest.NewNetwork(t), t.TempDir()
 		a := start(t, network, "10.0.0.1", "a", "a", dir)
 		wantNumbers(t, "1", a)
 		a.stop()
 
-		m := idle(t, network.Boot("10.0.0.1"), "a")
+		m := idle(t, network, "a")
 		_, err := openServer(m, []string{"a", "b", "c"}, filepath.Join(dir, "a"))
 		if err == nil || !strings.Contains(err.Error(), `want "a"`) {
 			t.Fatalf("got %v, want an error about the voters", err)
@@ -174,7 +174,7 @@ func TestChangedVotersMakeNoSecondCluster(t *testing.T) {
 
 func TestNodesWithoutTheirLogsMakeNoSecondCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, dir, emptyDir := meshtest.NewNetwork(t), t.TempDir(), t.TempDir()
+		network, dir, emptyDir := clustertest.NewNetwork(t), t.TempDir(), t.TempDir()
 		var nodes []node
 		for i, name := range []string{"a", "b", "c"} {
 			nodes = append(nodes, start(t, network, addresses()[i], name, "a,b,c", dir))
@@ -195,7 +195,7 @@ func TestNodesWithoutTheirLogsMakeNoSecondCluster(t *testing.T) {
 
 func TestNameMustBeAVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := idle(t, meshtest.NewNetwork(t).Boot("10.0.0.1"), "d")
+		m := idle(t, clustertest.NewNetwork(t), "d")
 		_, err := openServer(m, []string{"a", "b", "c"}, t.TempDir())
 		if err == nil || !strings.Contains(err.Error(), `"d"`) {
 			t.Errorf("got %v, want an error about the name", err)
@@ -204,9 +204,9 @@ func TestNameMustBeAVoter(t *testing.T) {
 }
 
 // idle returns a supervisor that never starts.
-func idle(t *testing.T, host *meshtest.Host, name string) *cluster.Supervisor {
+func idle(t *testing.T, network *clustertest.Network, name string) *cluster.Supervisor {
 	t.Helper()
-	sup, err := cluster.New(nil, cluster.WithMesh(host.Config(mesh.Config{Name: name})))
+	sup, err := cluster.New(nil, cluster.WithMesh(network.Host("10.0.0.1", mesh.Config{Name: name})))
 	if err != nil {
 		t.Fatal(err)
 	}

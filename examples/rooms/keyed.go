@@ -11,8 +11,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/rpc"
 )
 
 // This file keeps one value for each key on the key's owner. It knows nothing about rooms, so copy it.
@@ -110,7 +111,7 @@ func (s *store[V]) collect(ctx context.Context, members cluster.Members) bool {
 	s.mu.Lock()
 	s.collected = s.collected && slices.Equal(ready(members), ready(s.members))
 	s.members = members
-	done := s.collected || members.Self().State != cluster.Ready
+	done := s.collected || members.Self().State != transport.Ready
 	s.mu.Unlock()
 	if done {
 		return true
@@ -193,13 +194,13 @@ func (s *store[V]) give(_ context.Context, request collection) (map[string]json.
 func (s *store[V]) waitEmpty(ctx context.Context) error {
 	for {
 		s.mu.Lock()
-		left, collecting := len(s.values), s.members.Self().State != cluster.Stopping
+		left, collecting := len(s.values), s.members.Self().State != transport.Stopping
 		s.mu.Unlock()
 
 		if left == 0 && !collecting {
 			return nil
 		}
-		stays := func(m cluster.Member) bool { return m.State != cluster.Stopping }
+		stays := func(m transport.Member) bool { return m.State != transport.Stopping }
 		nobodyLeft := !collecting && !slices.ContainsFunc(s.sup.Members().All(), stays)
 		if nobodyLeft || !sleep(ctx, retryTime) {
 			return fmt.Errorf("no member has taken the values of %d keys, so they are lost", left)
@@ -210,7 +211,7 @@ func (s *store[V]) waitEmpty(ctx context.Context) error {
 // ready returns the instances of the ready members, which decide the owners.
 func ready(members cluster.Members) (instances []string) {
 	for _, m := range members.All() {
-		if m.State == cluster.Ready {
+		if m.State == transport.Ready {
 			instances = append(instances, m.Instance)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/rpc"
 	"github.com/libcluster-go/cluster/web"
 )
 

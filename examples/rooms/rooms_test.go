@@ -13,16 +13,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/clustertest"
 )
 
 const nodes = 4
 
 // startGames starts a cluster in memory. The array has the latest game of each node.
-func startGames(t *testing.T) (*meshtest.Cluster, *[nodes]atomic.Pointer[game]) {
+func startGames(t *testing.T) (*clustertest.Cluster, *[nodes]atomic.Pointer[game]) {
 	t.Helper()
 	games := new([nodes]atomic.Pointer[game])
-	c := meshtest.Start(t, nodes, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+	c := clustertest.Start(t, nodes, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 		g, err := newGame(n.Supervisor)
 		if err != nil {
 			t.Fatal(err)

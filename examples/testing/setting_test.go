@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // A Setting is a value that any node can change on all nodes.
@@ -33,8 +33,8 @@ func (s *Setting) Set(ctx context.Context, value string) error {
 func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var settings [3]*Setting
-		c := meshtest.Start(t, len(settings), meshtest.Options{
-			Setup: func(_ context.Context, n *meshtest.Node) { // also after each restart
+		c := clustertest.Start(t, len(settings), clustertest.Options{
+			Setup: func(_ context.Context, n *clustertest.Node) { // also after each restart
 				s, err := NewSetting(n.Mesh())
 				if err != nil {
 					t.Fatal(err)
@@ -66,14 +66,14 @@ func TestPartition(t *testing.T) {
 
 func TestOwnStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := meshtest.NewNetwork(t)
+		network := clustertest.NewNetwork(t)
 		ips := []string{"10.0.0.1", "10.0.0.2"}
 		network.SetName("web.internal", ips...)
 
 		for i, ip := range ips {
 			sup, err := cluster.Start(t.Context(),
 				[]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: []string{"web.internal"}}}},
-				cluster.WithMesh(network.Boot(ip).Config(mesh.Config{})))
+				cluster.WithMesh(network.Host(ip, mesh.Config{})))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -38,7 +39,7 @@ import (
 type contender struct {
 	instance   string
 	score      uint64 // of its identity for the singleton's name
-	stage      transport.Stage
+	stage      contract.Stage
 	linked     bool
 	redialling bool
 }
@@ -70,7 +71,7 @@ type contest struct {
 // eligible reports whether this node is ready and has enough links. A link that is being replaced is
 // enough to keep a singleton, but not to start one.
 func (c contest) eligible() bool {
-	running := c.self.stage == transport.Running
+	running := c.self.stage == contract.Running
 	return c.ready && c.enough(func(o contender) bool { return o.linked || running && o.redialling })
 }
 
@@ -87,32 +88,32 @@ func (c contest) enough(counts func(contender) bool) bool {
 
 // contested reports whether another node claims or runs the singleton.
 func (c contest) contested() bool {
-	return slices.ContainsFunc(c.others, func(o contender) bool { return o.stage >= transport.Claiming })
+	return slices.ContainsFunc(c.others, func(o contender) bool { return o.stage >= contract.Claiming })
 }
 
 // next returns the stage that this node should have. If it runs the singleton, any other result
 // means that the function is to be cancelled.
-func (c contest) next() transport.Stage {
+func (c contest) next() contract.Stage {
 	switch {
 	case !c.eligible() || c.steppedBack:
-		return transport.Offering
+		return contract.Offering
 
-	case c.self.stage < transport.Claiming:
+	case c.self.stage < contract.Claiming:
 		outranked := slices.ContainsFunc(c.others, func(o contender) bool {
-			return o.stage == transport.Candidate && o.outranks(c.self)
+			return o.stage == contract.Candidate && o.outranks(c.self)
 		})
 		if outranked && !c.overdue || c.contested() || !c.settled {
-			return transport.Candidate
+			return contract.Candidate
 		}
-		return transport.Claiming
+		return contract.Claiming
 
 	case slices.ContainsFunc(c.others, func(o contender) bool { return o.beats(c.self) }):
-		return transport.Candidate
+		return contract.Candidate
 
-	case c.self.stage == transport.Claiming && !c.confirmed():
-		return transport.Claiming
+	case c.self.stage == contract.Claiming && !c.confirmed():
+		return contract.Claiming
 	}
-	return transport.Running
+	return contract.Running
 }
 
 // confirmed is step 3. It waits even for a losing claim to be withdrawn, because the other node may have
@@ -130,13 +131,13 @@ type rivals struct {
 }
 
 type rival struct {
-	*transport.Record
+	*contract.Record
 
 	seed   uint64
-	offers []transport.Offer // those that contenders hasn't passed yet
+	offers []contract.Offer // those that contenders hasn't passed yet
 }
 
-func rivalsIn(records []transport.Record) (all rivals) {
+func rivalsIn(records []contract.Record) (all rivals) {
 	for i, r := range records {
 		if !r.Self && len(r.Offers) > 0 {
 			all.members = append(all.members, rival{&records[i], seedOf(r.Identity), r.Offers})
@@ -161,8 +162,8 @@ func (all *rivals) contenders(name string) []contender {
 		}
 
 		c := contender{r.Instance, score(key, r.seed, 0), r.offers[0].Stage, r.Linked, r.Redialling}
-		if c.stage == transport.Candidate && r.State != transport.Ready {
-			c.stage = transport.Offering
+		if c.stage == contract.Candidate && r.State != transport.Ready {
+			c.stage = contract.Offering
 		}
 		all.found = append(all.found, c)
 	}

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
 )
 
 const maxNodes = 5
 
-type stages [maxNodes]transport.Stage
+type stages [maxNodes]contract.Stage
 
 // A network is a set of ready nodes that all offer one singleton. Some of its links are cut.
 type network struct {
@@ -83,7 +83,7 @@ func peerLists() (all [1 << maxNodes][]string) {
 
 func (s stages) running() (nodes []int) {
 	for i, stage := range s {
-		if stage == transport.Running {
+		if stage == contract.Running {
 			nodes = append(nodes, i)
 		}
 	}
@@ -124,7 +124,7 @@ const (
 func (w *network) explore(t *testing.T, code int, visits *[1 << (2 * maxNodes)]visit) {
 	var now stages
 	for i := range now {
-		now[i] = transport.Stage(code >> (2 * i) & 3)
+		now[i] = contract.Stage(code >> (2 * i) & 3)
 	}
 	if visits[code] == onPath {
 		t.Fatalf("%s: the steps from %v go round in a circle", w, now[:w.n])
@@ -142,10 +142,10 @@ func (w *network) explore(t *testing.T, code int, visits *[1 << (2 * maxNodes)]v
 			continue
 		}
 
-		if now[i] == transport.Running && c.eligible() && len(now.running()) == 1 {
+		if now[i] == contract.Running && c.eligible() && len(now.running()) == 1 {
 			t.Fatalf("%s: in %v, node %d gives up the only copy", w, now[:w.n], i)
 		}
-		if next == transport.Running && slices.ContainsFunc(now.running(), func(j int) bool { return w.sees(i, j) }) {
+		if next == contract.Running && slices.ContainsFunc(now.running(), func(j int) bool { return w.sees(i, j) }) {
 			t.Fatalf("%s: in %v, node %d starts a second copy", w, now[:w.n], i)
 		}
 		atRest = false
@@ -165,7 +165,7 @@ func (w *network) checkRest(t *testing.T, now stages) {
 		eligible := len(w.peers[w.links[i]])+1 >= w.minMembers
 		anyEligible = anyEligible || eligible
 
-		if now[i] == transport.Claiming || now[i] == transport.Running && !eligible {
+		if now[i] == contract.Claiming || now[i] == contract.Running && !eligible {
 			t.Fatalf("%s: at rest in %v, node %d has the wrong stage", w, now[:w.n], i)
 		}
 	}
@@ -189,14 +189,14 @@ func (r race) next(w *network) (all []race) {
 	for i := range r.seen {
 		stepped := r
 		stepped.seen[i][i] = w.contest(i, r.seen[i], r.synced[i]).next()
-		stepped.synced[i] = r.synced[i] && stepped.seen[i][i] >= transport.Claiming
+		stepped.synced[i] = r.synced[i] && stepped.seen[i][i] >= contract.Claiming
 
 		returned := r
-		returned.seen[i][i], returned.synced[i] = transport.Offering, false
+		returned.seen[i][i], returned.synced[i] = contract.Offering, false
 
 		// A sync is only sure to reveal the claims whose own sync has come first.
 		synced := r
-		synced.synced[i] = r.seen[i][i] >= transport.Claiming
+		synced.synced[i] = r.seen[i][i] >= contract.Claiming
 		for j := range r.seen {
 			if w.sees(i, j) {
 				heard := r
@@ -235,15 +235,15 @@ func TestWhatCountsTowardsMinMembers(t *testing.T) {
 	redialling := []contender{{instance: "b", redialling: true}}
 	linked := []contender{{instance: "b", linked: true}}
 	for name, tt := range map[string]struct {
-		stage    transport.Stage
+		stage    contract.Stage
 		others   []contender
 		answered []string
-		want     transport.Stage
+		want     contract.Stage
 	}{
-		"a link that is being replaced keeps it": {transport.Running, redialling, nil, transport.Running},
-		"but doesn't start it":                   {transport.Claiming, redialling, []string{"b"}, transport.Offering},
-		"an answer starts it":                    {transport.Claiming, linked, []string{"b"}, transport.Running},
-		"unless that node doesn't offer":         {transport.Claiming, linked, []string{"c"}, transport.Claiming},
+		"a link that is being replaced keeps it": {contract.Running, redialling, nil, contract.Running},
+		"but doesn't start it":                   {contract.Claiming, redialling, []string{"b"}, contract.Offering},
+		"an answer starts it":                    {contract.Claiming, linked, []string{"b"}, contract.Running},
+		"unless that node doesn't offer":         {contract.Claiming, linked, []string{"c"}, contract.Claiming},
 	} {
 		c := contest{
 			self: contender{instance: "a", stage: tt.stage}, others: tt.others, minMembers: 2,

@@ -3,12 +3,13 @@ package members
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -39,7 +40,7 @@ func (t *Tracker) Drain(ctx context.Context) error {
 	defer t.mu.Unlock()
 	if len(t.lost) > 0 {
 		return fmt.Errorf("cluster: the links with %v were lost while this node's singletons were still running, "+
-			"so a second copy may have run: %w", t.lost, status.ErrLost)
+			"so a second copy may have run: %w", t.lost, ErrLinkLost)
 	}
 	return nil
 }
@@ -71,7 +72,7 @@ func (t *Tracker) awaitSingletons(ctx context.Context) bool {
 
 // noteLostPeers records the links that break while a stopping node's singletons are still running. A
 // link that is being replaced doesn't count yet. The caller holds mu.
-func (t *Tracker) noteLostPeers(s transport.Snapshot) {
+func (t *Tracker) noteLostPeers(s contract.Snapshot) {
 	before := t.peers
 	t.peers = nil
 	if !t.anyRunning() {
@@ -98,7 +99,7 @@ func (t *Tracker) noteLostPeers(s transport.Snapshot) {
 // anyRunning reports whether a singleton's function hasn't returned. The caller holds mu.
 func (t *Tracker) anyRunning() bool {
 	for _, s := range t.singletons {
-		if s.stage == transport.Running {
+		if s.stage == contract.Running {
 			return true
 		}
 	}
@@ -141,3 +142,6 @@ func (t *Tracker) leave(ctx context.Context) {
 		t.cfg.Leave()
 	}
 }
+
+// ErrLinkLost is wrapped by the error of a Drain during which a singleton may have run twice.
+var ErrLinkLost = errors.New("cluster: the link was lost")

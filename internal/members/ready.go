@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -57,7 +58,7 @@ type reach struct{ linked, members int }
 
 func (r reach) lessThanHalf() bool { return 2*r.linked < r.members }
 
-func reachOf(s transport.Snapshot) (r reach) {
+func reachOf(s contract.Snapshot) (r reach) {
 	for _, m := range s.Records {
 		if !m.Linked && 2*m.Reporters <= len(s.Links) {
 			continue

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -37,10 +38,10 @@ func TestReadiness(t *testing.T) {
 
 // One peer that reports many members must not make this node look half-connected.
 func TestReachCountsWhatMostPeersReport(t *testing.T) {
-	member := func(linked bool, reporters int) transport.Record {
-		return transport.Record{Member: transport.Member{Linked: linked}, Reporters: reporters}
+	member := func(linked bool, reporters int) contract.Record {
+		return contract.Record{Member: transport.Member{Linked: linked}, Reporters: reporters}
 	}
-	s := transport.Snapshot{Links: make([]transport.Link, 2), Records: []transport.Record{
+	s := contract.Snapshot{Links: make([]contract.Link, 2), Records: []contract.Record{
 		{Member: transport.Member{Self: true, Linked: true}},
 		member(true, 2), member(true, 1), member(false, 2), member(false, 1), member(false, 1), member(false, 1),
 	}}

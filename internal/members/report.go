@@ -8,7 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -55,10 +56,10 @@ func (t *Tracker) logReadiness(c *clock, before, now Readiness) {
 }
 
 // warnAbout logs what has been wrong with a singleton for too long.
-func (t *Tracker) warnAbout(c *clock, s *singleton, situation contest, records []transport.Record) {
+func (t *Tracker) warnAbout(c *clock, s *singleton, situation contest, records []contract.Record) {
 	log := t.cfg.Log
-	runs := s.stage == transport.Running ||
-		slices.ContainsFunc(situation.others, func(o contender) bool { return o.stage == transport.Running })
+	runs := s.stage == contract.Running ||
+		slices.ContainsFunc(situation.others, func(o contender) bool { return o.stage == contract.Running })
 	attended := s.attended.lasts(c, runs, time.Second) // a run that fails at once doesn't count
 
 	if s.unattended.fires(c, !attended && !s.returned, unattended) {
@@ -93,13 +94,13 @@ func (t *Tracker) Singletons() []status.Singleton {
 
 // A memberOffer is one member's offer of a singleton.
 type memberOffer struct {
-	transport.Offer
+	contract.Offer
 
-	member *transport.Record
+	member *contract.Record
 }
 
 // Singletons says where each singleton in the records runs, or why it doesn't, sorted by name.
-func Singletons(records []transport.Record) (all []status.Singleton) {
+func Singletons(records []contract.Record) (all []status.Singleton) {
 	byName := map[string][]memberOffer{}
 	for i, r := range records {
 		for _, o := range r.Offers {
@@ -113,9 +114,9 @@ func Singletons(records []transport.Record) (all []status.Singleton) {
 	return all
 }
 
-func offersOf(name string, records []transport.Record) (offers []memberOffer) {
+func offersOf(name string, records []contract.Record) (offers []memberOffer) {
 	for i, r := range records {
-		at, found := slices.BinarySearchFunc(r.Offers, name, func(o transport.Offer, name string) int {
+		at, found := slices.BinarySearchFunc(r.Offers, name, func(o contract.Offer, name string) int {
 			return cmp.Compare(o.Name, name)
 		})
 		if found {
@@ -133,10 +134,10 @@ func describe(name string, offers []memberOffer) status.Singleton {
 		if isReady {
 			ready++
 		}
-		if isReady && o.Stage >= transport.Candidate {
+		if isReady && o.Stage >= contract.Candidate {
 			s.Candidates++
 		}
-		if o.Stage == transport.Running {
+		if o.Stage == contract.Running {
 			s.RunsOn, ending = append(s.RunsOn, o.member.Node), !isReady
 		}
 		s.MinMembers = min(cmp.Or(s.MinMembers, o.MinMembers), o.MinMembers)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
 )
 
 // This file carries out what claim.go decides. The tracker's loop moves each singleton through its
@@ -52,7 +52,7 @@ type singleton struct {
 
 	returned  bool // RunSingleton has returned; the offer stays if the node is stopping
 	announced bool // the transport has accepted the offer
-	stage     transport.Stage
+	stage     contract.Stage
 	claims    int                // numbers the claims, so that a sync can't confirm a later one
 	cancel    context.CancelFunc // of the running function
 
@@ -135,7 +135,7 @@ func (t *Tracker) call(ctx context.Context, s *singleton) {
 	defer t.mu.Unlock()
 	defer t.wakeUp()
 	s.cancel()
-	s.stage, s.cancel, s.cancelled = transport.Offering, nil, timer{}
+	s.stage, s.cancel, s.cancelled = contract.Offering, nil, timer{}
 
 	if time.Since(began) >= timing.MaxBackoff {
 		s.failures = 0
@@ -159,16 +159,16 @@ func (t *Tracker) call(ctx context.Context, s *singleton) {
 }
 
 // stepSingletons moves each singleton to its next stage, and returns the offers. The caller holds mu.
-func (t *Tracker) stepSingletons(c *clock, snapshot transport.Snapshot, ready bool) (offers []transport.Offer) {
+func (t *Tracker) stepSingletons(c *clock, snapshot contract.Snapshot, ready bool) (offers []contract.Offer) {
 	t.releaseEnded()
 	if len(t.singletons) == 0 {
 		return nil
 	}
 
-	offers = make([]transport.Offer, 0, len(t.singletons))
+	offers = make([]contract.Offer, 0, len(t.singletons))
 	rivals, seed := rivalsIn(snapshot.Records), seedOf(t.identity)
 	self := contender{}
-	if i := slices.IndexFunc(snapshot.Records, func(r transport.Record) bool { return r.Self }); i >= 0 {
+	if i := slices.IndexFunc(snapshot.Records, func(r contract.Record) bool { return r.Self }); i >= 0 {
 		self.instance = snapshot.Records[i].Instance
 	}
 
@@ -179,7 +179,7 @@ func (t *Tracker) stepSingletons(c *clock, snapshot transport.Snapshot, ready bo
 		}
 		t.advance(c, s, situation)
 		t.warnAbout(c, s, situation, snapshot.Records)
-		offers = append(offers, transport.Offer{Name: s.Name, Stage: s.stage, MinMembers: s.MinMembers})
+		offers = append(offers, contract.Offer{Name: s.Name, Stage: s.stage, MinMembers: s.MinMembers})
 	}
 	return offers
 }
@@ -189,7 +189,7 @@ func (t *Tracker) stepSingletons(c *clock, snapshot transport.Snapshot, ready bo
 func (t *Tracker) releaseEnded() {
 	for _, s := range t.singletons {
 		ended := s.ctx.Err() != nil || t.conditions.stopping
-		if ended && s.stage != transport.Running {
+		if ended && s.stage != contract.Running {
 			s.release()
 		}
 	}
@@ -209,7 +209,7 @@ func (s *singleton) release() {
 // advance moves one singleton to its next stage.
 func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
 	situation.settled = s.eligible.lasts(c, situation.eligible(), settleTime)
-	waits := s.stage < transport.Claiming && situation.settled && !c.await(s.backoffEnds) && !situation.contested()
+	waits := s.stage < contract.Claiming && situation.settled && !c.await(s.backoffEnds) && !situation.contested()
 	situation.overdue = s.waiting.lasts(c, waits, 2*t.conditions.downAfter) && t.conditions.downAfter > 0
 	s.updateStepBack(c, situation)
 	situation.steppedBack = s.steppedBack
@@ -219,24 +219,24 @@ func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
 	next := situation.next()
 
 	switch {
-	case s.stage == transport.Running:
-		stop := next != transport.Running || s.Rebalance && s.shouldMove(c, situation)
+	case s.stage == contract.Running:
+		stop := next != contract.Running || s.Rebalance && s.shouldMove(c, situation)
 		if stop && s.cancelled.since.IsZero() {
 			s.cancelled.since = c.now
 			s.cancel()
 		}
 		return // it is running until the function has returned
-	case next == transport.Running:
+	case next == contract.Running:
 		var ctx context.Context
 		ctx, s.cancel = context.WithCancel(s.ctx)
 		s.betterSince = nil
 		s.start <- ctx
-	case next == transport.Claiming && s.stage != next:
+	case next == contract.Claiming && s.stage != next:
 		s.claims++
 	}
 
 	s.stage = next
-	if next == transport.Claiming && !situation.contested() {
+	if next == contract.Claiming && !situation.contested() {
 		t.unconfirmed[s] = s.claims
 	}
 }
@@ -245,7 +245,7 @@ func (t *Tracker) advance(c *clock, s *singleton, situation contest) {
 // If the backoff alone ended it, two faulty nodes would pass the singleton back and forth, and Rebalance
 // would keep taking it from a healthy one.
 func (s *singleton) updateStepBack(c *clock, situation contest) {
-	isCandidate := func(o contender) bool { return o.stage == transport.Candidate }
+	isCandidate := func(o contender) bool { return o.stage == contract.Candidate }
 	willClaim := slices.ContainsFunc(situation.others, isCandidate) && !situation.overdue
 
 	if !c.await(s.backoffEnds) && situation.settled && !situation.contested() && !willClaim {
@@ -259,7 +259,7 @@ func (s *singleton) shouldMove(c *clock, situation contest) (move bool) {
 	s.betterSince = map[string]time.Time{}
 
 	for _, o := range situation.others {
-		if o.stage != transport.Candidate || !o.outranks(situation.self) {
+		if o.stage != contract.Candidate || !o.outranks(situation.self) {
 			continue
 		}
 		better := timer{since: before[o.instance]}
@@ -297,7 +297,7 @@ func (t *Tracker) confirm(ctx context.Context) {
 }
 
 // refuseNewOffers ends the calls whose offers the transport has refused. The caller holds mu.
-func (t *Tracker) refuseNewOffers(offers []transport.Offer, err error) {
+func (t *Tracker) refuseNewOffers(offers []contract.Offer, err error) {
 	for _, o := range offers {
 		at, _ := t.findSingleton(o.Name)
 		if s := t.singletons[at]; !s.announced && !s.returned {
@@ -313,7 +313,7 @@ func (t *Tracker) running() (names []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range t.singletons {
-		if s.stage == transport.Running {
+		if s.stage == contract.Running {
 			names = append(names, s.Name)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -89,12 +90,12 @@ func (t *Tracker) step(ctx context.Context) time.Time {
 }
 
 // decide returns what this node should announce.
-func (t *Tracker) decide(ctx context.Context, c *clock, s transport.Snapshot) (transport.Announcement, Readiness) {
+func (t *Tracker) decide(ctx context.Context, c *clock, s contract.Snapshot) (contract.Announcement, Readiness) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	// A transport that is closed says so in this node's record. Its peers then take over the singletons.
-	if slices.ContainsFunc(s.Records, func(r transport.Record) bool { return r.Self && r.State == transport.Stopping }) {
+	if slices.ContainsFunc(s.Records, func(r contract.Record) bool { return r.Self && r.State == transport.Stopping }) {
 		t.conditions.stopping = true
 	}
 
@@ -112,7 +113,7 @@ func (t *Tracker) decide(ctx context.Context, c *clock, s transport.Snapshot) (t
 	t.noteLostPeers(s)
 	t.followRemoval(ctx)
 	t.unconfirmed = map[*singleton]int{}
-	return transport.Announcement{
+	return contract.Announcement{
 		State: readiness.State, Reason: readiness.Reason, Identity: t.identity, Roles: t.cfg.Roles,
 		Offers:   t.stepSingletons(c, s, ready),
 		Unlisted: t.conditions.Unlisted, RefuseLinks: t.refuseLinks,
@@ -120,7 +121,7 @@ func (t *Tracker) decide(ctx context.Context, c *clock, s transport.Snapshot) (t
 }
 
 // announce calls the transport.
-func (t *Tracker) announce(a transport.Announcement) {
+func (t *Tracker) announce(a contract.Announcement) {
 	err := t.cfg.Transport.Announce(a)
 	refusesOffers := len(a.Offers) > 0 && errors.Is(err, errors.ErrUnsupported)
 
@@ -143,7 +144,7 @@ func (t *Tracker) announce(a transport.Announcement) {
 	}
 }
 
-func sameAnnouncement(a, b transport.Announcement) bool {
+func sameAnnouncement(a, b contract.Announcement) bool {
 	return a.State == b.State && a.Reason == b.Reason && a.Identity == b.Identity && a.RefuseLinks == b.RefuseLinks &&
 		slices.Equal(a.Offers, b.Offers) && slices.Equal(a.Unlisted, b.Unlisted)
 }

@@ -13,14 +13,15 @@ import (
 	"sync/atomic"
 
 	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// Transport is the part of a transport.Transport that a tracker uses.
+// Transport is the part of a contract.Transport that a tracker uses.
 type Transport interface {
-	Snapshot() transport.Snapshot
-	Announce(transport.Announcement) error
+	Snapshot() contract.Snapshot
+	Announce(contract.Announcement) error
 	Sync(context.Context) (answered []string, err error)
 }
 
@@ -59,7 +60,7 @@ type Tracker struct {
 	begun, finished uint64           // steps
 
 	// Only the loop uses these.
-	announced     transport.Announcement
+	announced     contract.Announcement
 	announceErr   error
 	identity      string
 	peers         []transport.Member // linked or being redialled
@@ -82,7 +83,7 @@ func New(c Config) (*Tracker, error) {
 	t := &Tracker{cfg: c, wake: make(chan struct{}, 1)}
 	t.conditions.Joining = "the supervisor has not started"
 	t.readiness = t.conditions.readiness()
-	t.announced = transport.Announcement{State: t.readiness.State, Reason: t.readiness.Reason, Roles: c.Roles}
+	t.announced = contract.Announcement{State: t.readiness.State, Reason: t.readiness.Reason, Roles: c.Roles}
 
 	if err := c.Transport.Announce(t.announced); err != nil && len(c.Roles) > 0 {
 		return nil, err
@@ -190,7 +191,7 @@ func (t *Tracker) View() *View {
 
 // viewOf returns the members in a snapshot. If the transport carries no announcements, every linked node counts
 // as ready. If it doesn't know this node's name, this node is left out, because it may be one of the linked nodes.
-func (t *Tracker) viewOf(s transport.Snapshot, previous *View) *View {
+func (t *Tracker) viewOf(s contract.Snapshot, previous *View) *View {
 	all := make([]transport.Member, 0, max(len(s.Records), len(s.Links)+1))
 	if s.Records != nil {
 		for _, r := range s.Records {

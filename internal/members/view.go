@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -196,9 +197,9 @@ func sameMember(a, b transport.Member) bool {
 
 // chooseIdentity returns this node's name, or its address if it has no name or shares it. A
 // member that is stopping doesn't count, so its replacement gets the same keys.
-func chooseIdentity(s transport.Snapshot) string {
+func chooseIdentity(s contract.Snapshot) string {
 	self := s.Self
-	shared := slices.ContainsFunc(s.Records, func(m transport.Record) bool {
+	shared := slices.ContainsFunc(s.Records, func(m contract.Record) bool {
 		isOther := m.Node.Addr() != self.Addr() // and not this node's previous instance
 		return isOther && m.State != transport.Stopping && m.Node.Name() == self.Name()
 	})

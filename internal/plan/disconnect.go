@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/status"
 )
 
 // recheckElsewhere is how often a Disconnect that waits for another pool looks at that pool again.
@@ -77,7 +77,7 @@ func (t *Table) disconnectEnded(r Result) {
 	switch {
 	case r.Err != nil && !r.Unsupported:
 		d.due = t.now.Add(timing.Backoff(d.attempts, t.cfg.Random()))
-		t.emit(status.DisconnectFailed{Time: t.now, Node: r.Node, Topology: d.topology, Attempt: d.attempts, Err: r.Err})
+		t.emit(status.Event{Kind: status.DisconnectFailed, Time: t.now, Node: r.Node, Topology: d.topology, Count: d.attempts, Err: r.Err})
 	case t.phase == left && stillLinked: // the transport can't leave, so the next step must not try again
 		d.due = t.now.Add(timing.MaxBackoff)
 	default:

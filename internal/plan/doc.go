@@ -14,7 +14,7 @@
 //   - A listing is what one source says about a name (source.go). A name is "listed" while it has a listing,
 //     whatever that listing's state. Only sources list.
 //   - A peer is another running instance of the service (peer.go). It joins what the transport knows about that
-//     instance: its transport.Link, if it is linked, and its transport.Record, if it is a member.
+//     instance: its contract.Link, if it is linked, and its contract.Record, if it is a member.
 //   - A target is a name that may be dialled (target.go). It may lead to no peer, one or many.
 //
 // A target leads to a peer directly if it is the peer's own name or address. It is an alias if the

@@ -4,20 +4,21 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
 // A peer is another running instance of the service. It is forgotten once it is neither linked,
 // reported nor remembered.
 type peer struct {
-	link     transport.Link // the current or last one; only Node and Instance if there was none
+	link     contract.Link // the current or last one; only Node and Instance if there was none
 	linked   bool
-	linkedAt time.Time         // when a step first saw that link
-	emitted  bool              // NodeConnected was emitted for it
-	lostAt   time.Time         // when the link broke; zero unless the peer is remembered
-	record   *transport.Record // nil unless it is a member
-	topology string            // the first that lists it, or the last that did
+	linkedAt time.Time        // when a step first saw that link
+	emitted  bool             // NodeConnected was emitted for it
+	lostAt   time.Time        // when the link broke; zero unless the peer is remembered
+	record   *contract.Record // nil unless it is a member
+	topology string           // the first that lists it, or the last that did
 
 	// These are set when a source drops the peer, and count until it is listed again.
 	droppedBy string
@@ -26,7 +27,7 @@ type peer struct {
 }
 
 // key identifies the peer at the other end of a link.
-func key(l transport.Link) string { return cmp.Or(l.Instance, string(l.Node)) }
+func key(l contract.Link) string { return cmp.Or(l.Instance, string(l.Node)) }
 
 func (p *peer) addr() Node { return Node(p.link.Node.Addr()) }
 
@@ -56,7 +57,7 @@ func (p *peer) drop(now time.Time, topology string) {
 }
 
 // ensurePeer returns the peer at the other end of a link, which it adds if necessary.
-func (t *Table) ensurePeer(l transport.Link) *peer {
+func (t *Table) ensurePeer(l contract.Link) *peer {
 	p := t.peers.get(key(l))
 	if p == nil {
 		p = &peer{link: l, topology: t.cfg.Pool}
@@ -66,8 +67,8 @@ func (t *Table) ensurePeer(l transport.Link) *peer {
 }
 
 // observeLinks compares the links with those of the last step.
-func (t *Table) observeLinks(links []transport.Link, ended map[string]transport.LinkEnd) {
-	current := make(map[*peer]*transport.Link, len(links))
+func (t *Table) observeLinks(links []contract.Link, ended map[string]contract.LinkEnd) {
+	current := make(map[*peer]*contract.Link, len(links))
 	for i, l := range links {
 		current[t.ensurePeer(l)] = &links[i]
 	}
@@ -92,7 +93,7 @@ func (t *Table) observeLinks(links []transport.Link, ended map[string]transport.
 
 // continues reports whether l, which may be nil, is the link that the peer had at the last step.
 // A replaced link may have lost messages, so it counts as new even if no step saw the gap.
-func (p *peer) continues(l *transport.Link) bool {
+func (p *peer) continues(l *contract.Link) bool {
 	if l == nil || l.Node != p.link.Node {
 		return false
 	}
@@ -100,18 +101,18 @@ func (p *peer) continues(l *transport.Link) bool {
 }
 
 // linkEnded handles the end of a peer's link. next is the link that has replaced it, or nil.
-func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) {
+func (t *Table) linkEnded(p *peer, next *contract.Link, end contract.LinkEnd) {
 	d := t.disconnects.get(p.link.Node)
 	disconnected := d != nil && d.attempts > 0
 
-	cause := status.ErrLost
+	cause := status.CauseLost
 	switch {
 	case disconnected:
-		cause = status.ErrRemoved
+		cause = status.CauseDisconnected
 	case next != nil && next.Node != p.link.Node:
-		cause = status.ErrMoved
+		cause = status.CauseMoved
 	case end.OnPurpose:
-		cause = status.ErrLeft
+		cause = status.CauseLeft
 	}
 	t.emit(t.disconnected(p, cause, end.Reason))
 
@@ -134,15 +135,15 @@ func (t *Table) linkEnded(p *peer, next *transport.Link, end transport.LinkEnd) 
 	}
 }
 
-func (t *Table) disconnected(p *peer, cause error, reason string) status.Event {
-	return status.NodeDisconnected{
-		Time: t.now, Node: p.link.Node, Instance: p.link.Instance, Topology: p.topology, Pool: t.cfg.Pool != "",
+func (t *Table) disconnected(p *peer, cause status.Cause, reason string) status.Event {
+	return status.Event{
+		Kind: status.NodeDisconnected, Time: t.now, Node: p.link.Node, Instance: p.link.Instance, Topology: p.topology, Pool: t.cfg.Pool != "",
 		Cause: cause, Reason: reason, Duration: t.now.Sub(p.link.Since),
 	}
 }
 
 // observeRecords notes which peers are members, and what they have announced.
-func (t *Table) observeRecords(records []transport.Record) {
+func (t *Table) observeRecords(records []contract.Record) {
 	for _, p := range t.peers.values {
 		p.record = nil
 	}
@@ -153,7 +154,7 @@ func (t *Table) observeRecords(records []transport.Record) {
 			continue
 		}
 
-		p := t.ensurePeer(transport.Link{Node: r.Node, Instance: r.Instance})
+		p := t.ensurePeer(contract.Link{Node: r.Node, Instance: r.Instance})
 		p.record = &records[i]
 		if !p.linked {
 			p.link.Node = r.Node
@@ -190,8 +191,8 @@ func (t *Table) matchPeersWithListings() {
 
 		if p.linked && !p.emitted {
 			p.emitted = true
-			t.emit(status.NodeConnected{
-				Time: t.now, Node: p.link.Node, Instance: p.link.Instance, Topology: p.topology, Pool: t.cfg.Pool != "",
+			t.emit(status.Event{
+				Kind: status.NodeConnected, Time: t.now, Node: p.link.Node, Instance: p.link.Instance, Topology: p.topology, Pool: t.cfg.Pool != "",
 			})
 		}
 	}

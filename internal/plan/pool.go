@@ -3,8 +3,8 @@ package plan
 import (
 	"slices"
 
-	"github.com/libcluster-go/cluster/status"
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/status"
 )
 
 // This file has all that differs between the mesh, or memberlist, and the three functions:
@@ -38,7 +38,7 @@ func (t *Table) finishPool() {
 	t.actions.Done = true
 	for _, p := range t.peers.values {
 		if p.linked {
-			t.emit(t.disconnected(p, status.ErrRemoved, ""))
+			t.emit(t.disconnected(p, status.CauseDisconnected, ""))
 		}
 	}
 }
@@ -73,7 +73,7 @@ func (t *Table) isStillUsed(n Node) bool {
 			return t.listedAs(p) != nil
 		}
 	}
-	if t.listedAs(&peer{link: transport.Link{Node: n}}) != nil {
+	if t.listedAs(&peer{link: contract.Link{Node: n}}) != nil {
 		return true
 	}
 

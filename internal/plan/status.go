@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/status"
 )
 
 // Describe fills in what the table knows about a source.

@@ -3,7 +3,8 @@ package plan
 import (
 	"time"
 
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -52,7 +53,7 @@ type Table struct {
 
 // Input is what a step learns from the transport. The calls in it must have returned before the snapshot was taken.
 type Input struct {
-	transport.Snapshot
+	contract.Snapshot
 
 	Connects    []Result
 	Disconnects []Result
@@ -83,7 +84,7 @@ type Actions struct {
 
 	// These are to be logged.
 	Alone           []Alone
-	Unreachable     []status.ConnectFailed
+	Unreachable     []status.Event
 	MoreUnreachable bool // further ones aren't logged for a while
 	Staying         []status.Dropped
 }
@@ -120,7 +121,7 @@ func (t *Table) Step(now time.Time, in Input) Actions {
 }
 
 // updatePeers takes over the transport's links and records.
-func (t *Table) updatePeers(s transport.Snapshot) {
+func (t *Table) updatePeers(s contract.Snapshot) {
 	t.observeLinks(s.Links, s.Ended)
 	t.observeRecords(s.Records)
 }

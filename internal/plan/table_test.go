@@ -1,15 +1,14 @@
 package plan
 
 import (
-	"errors"
 	"fmt"
 	"os"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -36,19 +35,19 @@ type rig struct {
 
 func newRig(t *testing.T, nodes ...Node) *rig {
 	t.Helper()
-	r := &rig{T: t, Input: Input{Snapshot: transport.Snapshot{Self: "me:1", Records: []transport.Record{}}}, table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0)}
+	r := &rig{T: t, Input: Input{Snapshot: contract.Snapshot{Self: "me:1", Records: []contract.Record{}}}, table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0)}
 	r.table.Add(r.source)
 	r.source.Update(r.now, strategy.Answer{Nodes: nodes, Complete: true})
 	return r
 }
 
 func (r *rig) link(n Node, aliases ...Node) {
-	r.Links = append(r.Links, transport.Link{Node: n, Instance: "1" + n.Addr(), Since: r.now, Names: aliases})
+	r.Links = append(r.Links, contract.Link{Node: n, Instance: "1" + n.Addr(), Since: r.now, Names: aliases})
 }
 
 // report makes a node the only member that peers report.
 func (r *rig) report(n Node, instance string) {
-	r.Records = []transport.Record{{Member: transport.Member{Node: n, Instance: instance}, Reporters: 1}}
+	r.Records = []contract.Record{{Member: transport.Member{Node: n, Instance: instance}, Reporters: 1}}
 }
 
 func (r *rig) succeed(n Node) { r.Connects = append(r.Connects, Result{Node: n}) }
@@ -89,7 +88,7 @@ func (r *rig) wantEvents(want string) {
 	r.Helper()
 	var got []string
 	for _, e := range r.events {
-		got = append(got, reflect.TypeOf(e).Name())
+		got = append(got, string(e.Kind))
 	}
 	if strings.Join(got, " ") != want {
 		r.Errorf("got %s, want %s", got, want)
@@ -155,7 +154,7 @@ func TestAnAliasIsCheckedAgain(t *testing.T) {
 	r.want("1s", "")
 	r.Links = r.Links[1:]
 	r.want("0s", "+a:1+web:1")
-	r.wantEvents("NodeConnected NodeConnected NodeConnected NodeDisconnected")
+	r.wantEvents("connected connected connected disconnected")
 }
 
 func TestOnlyAnUnlistedLinkEndsABackoff(t *testing.T) {
@@ -192,7 +191,7 @@ func TestDisconnectIsRepeated(t *testing.T) {
 	r.want("1m", "")
 	r.Disconnects = []Result{{Node: "a:1", Err: os.ErrClosed}}
 	r.want("0s", "+a:1")
-	r.wantEvents("NodeDisconnected DisconnectFailed")
+	r.wantEvents("disconnected disconnect_failed")
 }
 
 // A source has switched from "a:1" to "x@a:1". The program's connection for the old name comes up late.
@@ -200,12 +199,12 @@ func TestADroppedAddressIsDisconnectedBesideAListedName(t *testing.T) {
 	r := newRig(t, "a:1")
 	r.Records = nil
 	r.want("0s", "+a:1")
-	r.Links = []transport.Link{{Node: "x@a:1"}}
+	r.Links = []contract.Link{{Node: "x@a:1"}}
 	r.succeed("a:1")
 	r.source.Update(r.now, strategy.Answer{Nodes: []Node{"x@a:1"}, Complete: true})
 	r.want("1m", "")
 
-	r.Links = append(r.Links, transport.Link{Node: "a:1"})
+	r.Links = append(r.Links, contract.Link{Node: "a:1"})
 	r.want("0s", "-a:1")
 
 	// The address still leads to a link, so the transport reports a failure.
@@ -221,7 +220,7 @@ func TestADroppedAddressIsDisconnectedBesideAListedName(t *testing.T) {
 func TestADroppedAddressIsDisconnectedAfterItsNamedLink(t *testing.T) {
 	r := newRig(t, "a:1")
 	r.Records = nil
-	r.Links = []transport.Link{{Node: "x@a:1"}}
+	r.Links = []contract.Link{{Node: "x@a:1"}}
 	r.want("1s", "")
 	r.source.Update(r.now, strategy.Answer{Complete: true})
 	r.want("30s", "-x@a:1")
@@ -235,22 +234,22 @@ func TestADroppedAddressIsDisconnectedIfItsNamedLinkComesLate(t *testing.T) {
 	r.want("0s", "+a:1")
 	r.source.Update(r.now, strategy.Answer{Complete: true})
 	r.want("1m", "")
-	r.Links = []transport.Link{{Node: "x@a:1"}}
+	r.Links = []contract.Link{{Node: "x@a:1"}}
 	r.succeed("a:1")
 	r.want("0s", "-a:1")
 }
 
 func TestAReplacedLinkIsReported(t *testing.T) {
-	for instance, want := range map[string]string{"1": "NodeConnected NodeDisconnected NodeConnected", "": "NodeConnected"} {
+	for instance, want := range map[string]string{"1": "connected disconnected connected", "": "connected"} {
 		r := newRig(t)
 		for range 2 {
-			r.Links = []transport.Link{{Node: "a:1", Instance: instance, Since: r.now}}
+			r.Links = []contract.Link{{Node: "a:1", Instance: instance, Since: r.now}}
 			r.want("1m", "")
 		}
 		r.wantEvents(want)
 		for _, e := range r.events {
-			if e, ok := e.(status.NodeDisconnected); ok && !errors.Is(e.Cause, status.ErrLost) {
-				t.Errorf("the cause is %q, want %q", e.Cause, status.ErrLost)
+			if e.Kind == status.NodeDisconnected && e.Cause != status.CauseLost {
+				t.Errorf("the cause is %q, want %q", e.Cause, status.CauseLost)
 			}
 		}
 	}
@@ -263,7 +262,7 @@ func TestPeersThatHaveLeftAreForgotten(t *testing.T) {
 		n := Node(fmt.Sprintf("pod%d:1", i))
 		r.link(n, "web:1")
 		r.want("1m", "")
-		r.Links, r.Ended = nil, map[string]transport.LinkEnd{string(n): {OnPurpose: true}}
+		r.Links, r.Ended = nil, map[string]contract.LinkEnd{string(n): {OnPurpose: true}}
 	}
 	if peers, targets := len(r.table.peers.byKey), len(r.table.targets.byKey); peers != 1 || targets != 2 {
 		t.Errorf("%d peers and %d targets, want 1 and 2", peers, targets)
@@ -275,7 +274,7 @@ func TestAnAliasStandsForTheSuccessorOfItsPeer(t *testing.T) {
 	r.want("0s", "+web:1")
 	r.link("old:1", "web:1")
 	r.want("1m", "")
-	r.Links, r.Ended = nil, map[string]transport.LinkEnd{"old:1": {OnPurpose: true}}
+	r.Links, r.Ended = nil, map[string]contract.LinkEnd{"old:1": {OnPurpose: true}}
 	r.link("new:1", "web:1")
 	r.report("new:1", "1new:1")
 	r.source.Update(r.now, strategy.Answer{Complete: true})
@@ -328,7 +327,7 @@ func TestAReportDoesNotRenameALinkedPeer(t *testing.T) {
 	r.link("a:1")
 	r.report("old:1", r.Links[0].Instance)
 	r.want("1m", "")
-	r.wantEvents("NodeConnected")
+	r.wantEvents("connected")
 }
 
 func TestAReportedPeerIsDialledOnlyByItsListedName(t *testing.T) {
@@ -450,7 +449,7 @@ func TestADisconnectThatTakesEffectLateHasNotFailed(t *testing.T) {
 	r.want("30s", "-a:1")
 	r.Disconnects = []Result{{Node: "a:1"}}
 	r.want("500ms", "")
-	r.Links, r.Ended = nil, map[string]transport.LinkEnd{"a:1": {OnPurpose: true}}
+	r.Links, r.Ended = nil, map[string]contract.LinkEnd{"a:1": {OnPurpose: true}}
 	r.want("1m", "")
-	r.wantEvents("NodeConnected NodeDisconnected")
+	r.wantEvents("connected disconnected")
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/status"
 )
 
 // This file finds situations that are normal for a moment, but deserve a warning if they last.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -121,14 +121,14 @@ func (r *runner) failed(err error, text string) {
 
 	s.Failures++
 	s.State, s.LastError = status.SourceFailing, text
-	r.cfg.publish(status.StrategyFailed{Time: now, Topology: s.Name, Failures: s.Failures, Err: err})
+	r.cfg.publish(status.Event{Kind: status.StrategyFailed, Time: now, Topology: s.Name, Count: s.Failures, Err: err})
 }
 
 func (r *runner) answered(complete bool) {
 	s, now := &r.status, time.Now()
 	if s.Failures > 0 {
 		r.cfg.log.Info("discovery works again", "topology", s.Name, "failures", s.Failures)
-		r.cfg.publish(status.StrategyRecovered{Time: now, Topology: s.Name, Failures: s.Failures})
+		r.cfg.publish(status.Event{Kind: status.StrategyRecovered, Time: now, Topology: s.Name, Count: s.Failures})
 	}
 
 	s.State, s.LastAnswer = status.SourceOK, now

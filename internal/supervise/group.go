@@ -23,17 +23,17 @@ import (
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/internal/config/settings"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/funcs"
 	"github.com/libcluster-go/cluster/internal/plan"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/strategy"
-	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/funcs"
 )
 
 // Config sets up a [Group].
 type Config struct {
 	// Transport is the supervisor's. If it is nil, the nodes of the pools are the members.
-	Transport transport.Transport
+	Transport contract.Transport
 	// Timing applies to peers that no source lists.
 	Timing plan.Timing
 	// ConnectTimeout limits Connect and Disconnect.
@@ -45,6 +45,8 @@ type Config struct {
 
 	// TransportChanged is called after each change of a transport, and must not block.
 	TransportChanged func()
+	// Publish is called for each event, and must not block.
+	Publish func(status.Event)
 	// SetStanding is called after each step that concerns the members, before the step's calls.
 	SetStanding func(plan.Standing)
 
@@ -64,7 +66,6 @@ type Topology struct {
 type Group struct {
 	cfg     Config
 	main    *reconciler // of cfg.Transport; nil without one
-	events  *bus
 	changed signal.Signal
 	turns   calls.Turns // pools may have the same functions
 
@@ -91,7 +92,7 @@ type running struct {
 
 // NewGroup returns a group without topologies, which runs nothing until Start.
 func NewGroup(cfg Config) *Group {
-	g := &Group{cfg: cfg, events: newBus(cfg.Log)}
+	g := &Group{cfg: cfg}
 	if cfg.Transport != nil {
 		g.main = g.startReconciler(cfg.Transport, plan.Config{}, cfg.SetStanding)
 		if cfg.Transport.Snapshot().Records != nil { // the port of the three functions could be any
@@ -214,7 +215,7 @@ func (g *Group) Leave() { g.main.change(g.main.table.Leave) }
 
 // startReconciler starts the reconciler of a transport. c has only the fields that are special to a pool. The
 // caller holds both locks, unless nothing runs yet.
-func (g *Group) startReconciler(t transport.Transport, c plan.Config, setStanding func(plan.Standing)) *reconciler {
+func (g *Group) startReconciler(t contract.Transport, c plan.Config, setStanding func(plan.Standing)) *reconciler {
 	c.Timing, c.ConnectTimeout, c.Random = g.cfg.Timing, g.cfg.ConnectTimeout, rand.Float64
 	r := &reconciler{group: g, transport: t, setStanding: setStanding, table: plan.New(c), wake: make(chan struct{}, 1)}
 	g.spawn(r.run)
@@ -240,17 +241,11 @@ func (g *Group) current() (topologies []*running, reconcilers []*reconciler) {
 // publish sends events. It signals a change even if there are none, because some changes have no event.
 func (g *Group) publish(all ...status.Event) {
 	for _, e := range all {
-		g.events.publish(e)
+		g.cfg.Publish(e)
+		logEvent(g.cfg.Log, e)
 	}
 	g.changed.Ring()
 }
 
 // Changed returns a channel that is closed when the status may have changed.
 func (g *Group) Changed() <-chan struct{} { return g.changed.Wait() }
-
-// Events returns a channel with the current links and all later events. It is closed when ctx is done,
-// or by EndEvents.
-func (g *Group) Events(ctx context.Context) <-chan status.Event { return g.events.hub.Subscribe(ctx) }
-
-// EndEvents ends all subscriptions.
-func (g *Group) EndEvents() { g.events.hub.Close() }

@@ -7,9 +7,10 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/funcs"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/funcs"
 )
 
 // A pool is a topology with the three functions. Its reconciler differs from that of a transport in three ways:
@@ -101,13 +102,13 @@ var errNoAnnouncements = fmt.Errorf("the three functions carry no states, roles 
 	errors.ErrUnsupported)
 
 // Announce fails with [errors.ErrUnsupported].
-func (Pools) Announce(transport.Announcement) error { return errNoAnnouncements }
+func (Pools) Announce(contract.Announcement) error { return errNoAnnouncements }
 
 // Sync fails with [errors.ErrUnsupported].
 func (Pools) Sync(context.Context) ([]string, error) { return nil, errNoAnnouncements }
 
 // Snapshot returns the first name that a pool has for this node, and each linked node once.
-func (p Pools) Snapshot() (all transport.Snapshot) {
+func (p Pools) Snapshot() (all contract.Snapshot) {
 	_, reconcilers := p.Group.current()
 	for _, r := range reconcilers {
 		s := r.transport.Snapshot()
@@ -115,8 +116,8 @@ func (p Pools) Snapshot() (all transport.Snapshot) {
 	}
 
 	slices.SortStableFunc(all.Links, byNode)
-	all.Links = slices.CompactFunc(all.Links, func(a, b transport.Link) bool { return a.Node == b.Node })
+	all.Links = slices.CompactFunc(all.Links, func(a, b contract.Link) bool { return a.Node == b.Node })
 	return all
 }
 
-func byNode(a, b transport.Link) int { return cmp.Compare(a.Node, b.Node) }
+func byNode(a, b contract.Link) int { return cmp.Compare(a.Node, b.Node) }

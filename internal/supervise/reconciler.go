@@ -10,6 +10,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
@@ -21,7 +22,7 @@ const hangsAfter = 30 * time.Second
 // A reconciler runs the table of one transport: the supervisor's, or the three functions of a topology.
 type reconciler struct {
 	group     *Group
-	transport transport.Transport
+	transport contract.Transport
 	// defaultPort is for nodes that a strategy reports without a port. Zero makes them an error.
 	defaultPort int
 	// setStanding is called after each step, before the step's calls.
@@ -34,9 +35,9 @@ type reconciler struct {
 
 	// The group's tables mutex guards these.
 	table                 *plan.Table
-	connects, disconnects []plan.Result        // for the next step
-	agreement             *transport.Agreement // at the last step
-	seen                  uint64               // the changes that the last step has seen; zero until it has ended
+	connects, disconnects []plan.Result       // for the next step
+	agreement             *contract.Agreement // at the last step
+	seen                  uint64              // the changes that the last step has seen; zero until it has ended
 }
 
 func (r *reconciler) wakeUp() {
@@ -182,8 +183,8 @@ func (r *reconciler) connect(ctx context.Context, d plan.Dial) {
 			Node: d.Node, Err: err, Text: calls.Text(err), Advice: r.group.cfg.Advice(err),
 
 			Self:     errors.Is(err, transport.ErrSelf),
-			Partial:  errors.Is(err, transport.ErrPartial),
-			Unwanted: errors.Is(err, transport.ErrUnwanted),
+			Partial:  errors.Is(err, contract.ErrPartial),
+			Unwanted: errors.Is(err, contract.ErrUnwanted),
 			Refusals: refusals(err),
 		}
 		r.change(func() { r.connects = append(r.connects, result) })
@@ -192,7 +193,7 @@ func (r *reconciler) connect(ctx context.Context, d plan.Dial) {
 
 // refusals counts the failures of authentication that an error joins.
 func refusals(err error) (n int) {
-	if !errors.Is(err, transport.ErrAuthentication) {
+	if !errors.Is(err, contract.ErrAuthentication) {
 		return 0
 	}
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/strategy"
 )
 

@@ -6,14 +6,14 @@ import (
 	"slices"
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
-	"github.com/libcluster-go/cluster/status"
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/status"
 )
 
 // Status returns what is known about the topologies and their links. members is a snapshot of the transport
 // that links the members. stopped says that the tables no longer follow their transports.
-func (g *Group) Status(members transport.Snapshot, stopped bool) status.Status {
-	st := status.Status{Self: members.Self, Links: []transport.Link{}, Topologies: []status.Topology{}}
+func (g *Group) Status(members contract.Snapshot, stopped bool) status.Status {
+	st := status.Status{Self: members.Self, Links: []contract.Link{}, Topologies: []status.Topology{}}
 	for _, l := range members.Links {
 		l.Names = slices.Clone(l.Names)
 		st.Links = append(st.Links, l)
@@ -58,13 +58,13 @@ func (g *Group) describe(r *running, stopped bool) status.Topology {
 	return t
 }
 
-func correctLinked(nodes []status.Node, links []transport.Link) {
+func correctLinked(nodes []status.Node, links []contract.Link) {
 	for i, n := range nodes {
-		nodes[i].Linked = slices.ContainsFunc(links, func(l transport.Link) bool { return l.HasName(n.Node) })
+		nodes[i].Linked = slices.ContainsFunc(links, func(l contract.Link) bool { return l.HasName(n.Node) })
 	}
 }
 
-func apart(a *transport.Agreement) []transport.Pair {
+func apart(a *contract.Agreement) []contract.Pair {
 	if a.Agreed || a.Apart == nil {
 		return nil
 	}

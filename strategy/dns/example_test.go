@@ -6,6 +6,7 @@ import (
 	"log"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/dns"
 )
@@ -27,7 +28,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	ctx := context.Background()
-	supervisor, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: strategy}}, cluster.WithTransport(self))
+	supervisor, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: strategy}}, inside.WithTransport(self))
 	if err != nil {
 		log.Fatal(err)
 	}

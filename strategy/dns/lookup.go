@@ -12,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // lookups is the state of a running Strategy.
@@ -86,7 +87,7 @@ func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy
 
 // spellSelf returns a copy of nodes in which this node appears under its advertised name.
 // The targets of SRV records have a final dot, which an advertised name usually lacks.
-func spellSelf(nodes []strategy.Node, self strategy.Node) []strategy.Node {
+func spellSelf(nodes []transport.Node, self transport.Node) []transport.Node {
 	nodes = slices.Clone(nodes)
 	for i, n := range nodes {
 		if n.Host() == self.Host()+"." && n.Port() == self.Port() {
@@ -181,10 +182,10 @@ func share(ctx context.Context, n int) time.Duration {
 // progress collects the nodes that a running lookup has found so far.
 type progress struct {
 	mu    sync.Mutex
-	nodes []strategy.Node // sorted; replaced, never modified
+	nodes []transport.Node // sorted; replaced, never modified
 }
 
-func (p *progress) add(nodes []strategy.Node) {
+func (p *progress) add(nodes []transport.Node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -193,7 +194,7 @@ func (p *progress) add(nodes []strategy.Node) {
 	p.nodes = slices.Compact(all)
 }
 
-func (p *progress) all() []strategy.Node {
+func (p *progress) all() []transport.Node {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.nodes

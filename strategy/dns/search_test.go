@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // TestSlowServers checks that nodes are found wherever the C library would find them, and
@@ -125,8 +125,8 @@ func TestNodesOfQueries(t *testing.T) {
 }
 
 func TestSelfIsRecognizedWithFinalDot(t *testing.T) {
-	got := spellSelf([]strategy.Node{"a.:1", "a.:2", "b.:1"}, "a:1")
-	if want := []strategy.Node{"a:1", "a.:2", "b.:1"}; !slices.Equal(got, want) {
+	got := spellSelf([]transport.Node{"a.:1", "a.:2", "b.:1"}, "a:1")
+	if want := []transport.Node{"a:1", "a.:2", "b.:1"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

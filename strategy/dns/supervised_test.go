@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
@@ -107,7 +108,7 @@ func supervise(t *testing.T, s cluster.Strategy, during func()) string {
 
 	var log bytes.Buffer
 	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: s}},
-		cluster.WithTransport(network.Transport("10.0.0.1:4370")), cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		inside.WithTransport(network.Transport("10.0.0.1:4370")), cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 	must(t, err)
 
 	during()

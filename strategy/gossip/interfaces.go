@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/libcluster-go/cluster/internal/config/hostaddr"
-	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // An iface is a network interface with its addresses.
@@ -105,12 +105,12 @@ type path struct {
 	name      string
 	loopback  bool
 	group     netip.Addr
-	broadcast netip.Addr    // of the interface's subnet; may be zero
-	node      strategy.Node // where those hosts reach this node
+	broadcast netip.Addr     // of the interface's subnet; may be zero
+	node      transport.Node // where those hosts reach this node
 }
 
 // paths returns the paths that the strategy's fields allow.
-func (s Strategy) paths(all []iface, self strategy.Node) ([]path, error) {
+func (s Strategy) paths(all []iface, self transport.Node) ([]path, error) {
 	groups, err := s.groups()
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (s Strategy) paths(all []iface, self strategy.Node) ([]path, error) {
 		node := self
 		if onHost(all, ip) {
 			name := strings.TrimSuffix(string(self), self.Addr())
-			node = strategy.Node(name + netip.AddrPortFrom(here, uint16(self.Port())).String())
+			node = transport.Node(name + netip.AddrPortFrom(here, uint16(self.Port())).String())
 		}
 		for _, group := range groups {
 			if i.reaches(group) && allowed(i, group) {

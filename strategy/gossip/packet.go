@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -28,11 +27,11 @@ var errNoKey = errors.New("gossip: the packet was encrypted with another secret"
 
 // A message is the content of a heartbeat. FORMAT.md describes its fields.
 type message struct {
-	Cluster string        `json:"cluster"`
-	ID      string        `json:"id"`
-	Node    strategy.Node `json:"node"`
-	Self    strategy.Node `json:"self"`
-	New     bool          `json:"new,omitempty"`
+	Cluster string         `json:"cluster"`
+	ID      string         `json:"id"`
+	Node    transport.Node `json:"node"`
+	Self    transport.Node `json:"self"`
+	New     bool           `json:"new,omitempty"`
 }
 
 // rank is lower for better addresses. Private addresses beat public ones, which firewalls

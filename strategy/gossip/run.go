@@ -13,6 +13,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 const (
@@ -66,7 +67,7 @@ type gossiper struct {
 
 // A peer is a node that was heard recently.
 type peer struct {
-	node strategy.Node
+	node transport.Node
 	rank int       // of node
 	at   time.Time // when it was last reported
 }
@@ -141,7 +142,7 @@ func (g *gossiper) heartbeat(ctx context.Context, now time.Time) {
 
 // send sends a heartbeat on each path, and fails if none was sent. Loopback paths count
 // only if there are no others.
-func (g *gossiper) send(ctx context.Context, self strategy.Node) error {
+func (g *gossiper) send(ctx context.Context, self transport.Node) error {
 	paths := g.sockets.paths
 	onlyLoopback := !slices.ContainsFunc(paths, func(p path) bool { return !p.loopback })
 	failed := fmt.Errorf("gossip: no network interface is up that can be used (Interface is %q, IfAddr is %q)", g.Interface, g.IfAddr)
@@ -196,7 +197,7 @@ func (g *gossiper) hear(now time.Time, batch []message) {
 		case known && p.node == m.Node && now.Sub(p.at) < g.Interval/2: // the same heartbeat on another path
 		default:
 			g.heard[m.ID] = peer{m.Node, m.rank(), now}
-			g.d.Report(strategy.Answer{Nodes: []strategy.Node{m.Node}, Provisional: true, Err: g.err})
+			g.d.Report(strategy.Answer{Nodes: []transport.Node{m.Node}, Provisional: true, Err: g.err})
 		}
 	}
 }
@@ -219,7 +220,7 @@ func (g *gossiper) reportRound(now time.Time) {
 		return
 	}
 
-	var nodes []strategy.Node
+	var nodes []transport.Node
 	for _, p := range g.heard {
 		if now.Sub(p.at) <= g.Interval {
 			nodes = append(nodes, p.node)

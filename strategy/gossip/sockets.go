@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 const (
@@ -46,7 +46,7 @@ type sockets struct {
 
 // refresh finds the current paths, and closes the sockets of paths that are gone. It
 // reports whether the paths have changed.
-func (s *sockets) refresh(self strategy.Node) (changed bool, err error) {
+func (s *sockets) refresh(self transport.Node) (changed bool, err error) {
 	if now := time.Now(); now.Sub(s.looked) >= lookInterval {
 		found, err := s.network.interfaces()
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
 )
@@ -24,7 +25,7 @@ func Example() {
 	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
 		Name:     "web",
 		Strategy: hostsfile.Strategy{Path: path},
-	}}, cluster.WithTransport(self))
+	}}, inside.WithTransport(self))
 	if err != nil {
 		log.Panic(err)
 	}

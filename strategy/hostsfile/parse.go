@@ -6,19 +6,18 @@ import (
 	"strings"
 
 	"github.com/libcluster-go/cluster/internal/config/settings"
-	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
 
 // parse returns the nodes in text. Its error describes the first bad line and
 // counts the others.
-func parse(text string, port int, erlang bool) ([]strategy.Node, error) {
+func parse(text string, port int, erlang bool) ([]transport.Node, error) {
 	text = strings.TrimPrefix(text, "\uFEFF") // some editors write a byte order mark
 
 	// A percent sign directly after an IPv6 address starts its zone, not a comment.
 	comment := regexp.MustCompile(`#.*|(^|[\s.'"])%.*`)
 
-	var nodes []strategy.Node
+	var nodes []transport.Node
 	var errs []error
 	for i, line := range strings.Split(text, "\n") {
 		for _, host := range hostsOn(comment.ReplaceAllString(line, "$1"), erlang) {

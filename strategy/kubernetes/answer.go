@@ -11,6 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // maxSkipped limits how many skipped pods one answer names.
@@ -19,7 +20,7 @@ const maxSkipped = 10
 // answer turns the pods that the API server lists into an answer for the node self. This
 // pod is listed as self. waits reports whether all pods, including this one, are unready,
 // in which case none of them dials.
-func (s Strategy) answer(pods []pod, self strategy.Node) (a strategy.Answer, waits bool) {
+func (s Strategy) answer(pods []pod, self transport.Node) (a strategy.Answer, waits bool) {
 	a.Complete = true
 	anyUsable, anyReady := false, false
 	for _, p := range merged(pods) {
@@ -66,7 +67,7 @@ func merged(pods []pod) []pod {
 
 // isSelf reports whether self is the node in a pod. Pods on the network of their host
 // share its address, so that only their ports differ.
-func (s Strategy) isSelf(p pod, self strategy.Node) bool {
+func (s Strategy) isSelf(p pod, self transport.Node) bool {
 	ip, ok := self.IP()
 	port := s.port(p)
 	sameHost := ip == p.v4 || ip == p.v6
@@ -83,7 +84,7 @@ func (s Strategy) port(p pod) int {
 }
 
 // node returns the node in a pod. The error completes a sentence that begins with the pod.
-func (s Strategy) node(p pod, self strategy.Node) (strategy.Node, error) {
+func (s Strategy) node(p pod, self transport.Node) (transport.Node, error) {
 	ip, port := p.address(self), s.port(p)
 	host := ip.String()
 	switch {
@@ -101,11 +102,11 @@ func (s Strategy) node(p pod, self strategy.Node) (strategy.Node, error) {
 	if s.Basename != "" {
 		node = s.Basename + "@" + node
 	}
-	return strategy.Node(node), nil
+	return transport.Node(node), nil
 }
 
 // address returns the address of a pod in the family of self, or else its other one.
-func (p pod) address(self strategy.Node) netip.Addr {
+func (p pod) address(self transport.Node) netip.Addr {
 	if own, _ := self.IP(); own.Is6() {
 		return cmp.Or(p.v6, p.v4)
 	}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 )
@@ -28,7 +29,7 @@ func Example() {
 	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
 		Name:     "web",
 		Strategy: kubernetes.Strategy{Service: "web-nodes", APIServer: api.URL, ServiceAccountPath: account},
-	}}, cluster.WithTransport(self))
+	}}, inside.WithTransport(self))
 	if err != nil {
 		log.Panic(err)
 	}

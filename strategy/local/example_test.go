@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/local"
 )
@@ -20,7 +21,7 @@ func Example() {
 	for _, n := range []cluster.Node{"127.0.0.1:4370", "127.0.0.1:4371"} {
 		self, _ := network.Join(n)
 		topologies := []cluster.Topology{{Name: "web", Strategy: local.Strategy{Dir: dir}}}
-		supervisor, err := cluster.Start(ctx, topologies, cluster.WithTransport(self))
+		supervisor, err := cluster.Start(ctx, topologies, inside.WithTransport(self))
 		if err != nil {
 			log.Panic(err)
 		}

@@ -48,7 +48,7 @@ func tempDir() string {
 
 // scan registers self, removes the files of processes that have ended, and returns
 // the nodes of the others.
-func scan(path string, own *entry, self strategy.Node) strategy.Answer {
+func scan(path string, own *entry, self transport.Node) strategy.Answer {
 	dir, err := openRegistry(path)
 	if err != nil {
 		return strategy.Answer{Err: fmt.Errorf("local: %w", err)}
@@ -123,14 +123,14 @@ func read(dir *os.Root, name string) ([]byte, error) {
 type entry struct {
 	name string
 	file *os.File // locked; nil while it isn't registered
-	node strategy.Node
+	node transport.Node
 }
 
 func newEntry() *entry { return &entry{name: rand.Text() + suffix} }
 
 // register creates the file unless it exists and contains node. The others see it
 // under its name only once it is complete and locked.
-func (e *entry) register(dir *os.Root, node strategy.Node) error {
+func (e *entry) register(dir *os.Root, node transport.Node) error {
 	if _, err := dir.Stat(e.name); err == nil && e.file != nil && e.node == node {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/rancher"
 )
@@ -24,7 +25,7 @@ func Example() {
 	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
 		Name:     "web",
 		Strategy: rancher.Strategy{BaseURL: metadata.URL + "/latest"},
-	}}, cluster.WithTransport(self))
+	}}, inside.WithTransport(self))
 	if err != nil {
 		fmt.Println(err)
 		return

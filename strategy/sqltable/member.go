@@ -12,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 const (
@@ -41,15 +42,15 @@ type member struct {
 	observer  bool // it only reads
 	connector connector
 
-	id         string        // of this node's row
-	registered strategy.Node // the value last written to the row
-	tableSeen  bool          // the table has been read at least once
-	cleaned    bool          // expired rows were deleted after the start
-	expired    []row         // as of the last read
-	unseen     int           // reads since this node's row was last seen
+	id         string         // of this node's row
+	registered transport.Node // the value last written to the row
+	tableSeen  bool           // the table has been read at least once
+	cleaned    bool           // expired rows were deleted after the start
+	expired    []row          // as of the last read
+	unseen     int            // reads since this node's row was last seen
 
 	mu    sync.Mutex
-	nodes []strategy.Node // read by the current refresh
+	nodes []transport.Node // read by the current refresh
 }
 
 func newMember(s Strategy, d strategy.Discovery) *member {
@@ -64,20 +65,20 @@ func newMember(s Strategy, d strategy.Discovery) *member {
 }
 
 // found returns the nodes that the current or latest refresh has read.
-func (m *member) found() []strategy.Node {
+func (m *member) found() []transport.Node {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.nodes
 }
 
-func (m *member) setFound(nodes []strategy.Node) {
+func (m *member) setFound(nodes []transport.Node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.nodes = nodes
 }
 
 // refresh registers this node and reads the table.
-func (m *member) refresh(ctx context.Context, self strategy.Node) error {
+func (m *member) refresh(ctx context.Context, self transport.Node) error {
 	m.setFound(nil)
 	s, err := m.connector.open(ctx)
 	if err != nil {
@@ -132,7 +133,7 @@ func (m *member) readOrCreate(ctx context.Context, s *session) error {
 }
 
 // register writes this node's row.
-func (m *member) register(ctx context.Context, s *session, self strategy.Node) error {
+func (m *member) register(ctx context.Context, s *session, self transport.Node) error {
 	if self == "" {
 		return settings.ErrNoSelf
 	}
@@ -163,7 +164,7 @@ func (m *member) read(ctx context.Context, s *session) error {
 		m.unseen++
 	}
 
-	var nodes []strategy.Node
+	var nodes []transport.Node
 	for _, r := range rows {
 		if r.isExpired(max(minExpiry, expiryIntervals*m.Interval)) {
 			m.expired = append(m.expired, r)
@@ -172,7 +173,7 @@ func (m *member) read(ctx context.Context, s *session) error {
 		if r.id == m.id {
 			m.unseen = 0
 		}
-		nodes = append(nodes, strategy.Node(r.node))
+		nodes = append(nodes, transport.Node(r.node))
 	}
 
 	slices.Sort(nodes)

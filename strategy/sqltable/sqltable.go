@@ -12,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 const (
@@ -108,7 +109,7 @@ type worker struct {
 }
 
 // start begins a refresh unless the previous one is still pending.
-func (w *worker) start(ctx context.Context, self strategy.Node) {
+func (w *worker) start(ctx context.Context, self transport.Node) {
 	if w.pending != nil {
 		return
 	}

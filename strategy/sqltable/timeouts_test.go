@@ -14,6 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // A fakeServer is a database with an empty table, for faults that take too long in real time.
@@ -96,7 +97,7 @@ func runFor(t *testing.T, server *fakeServer, d time.Duration) (lastErr string) 
 
 	began := time.Now()
 	err := sqltable.Strategy{DB: db}.Run(ctx, strategy.Discovery{
-		Self:   func() strategy.Node { return "10.0.0.1:4370" },
+		Self:   func() transport.Node { return "10.0.0.1:4370" },
 		Logger: slog.New(slog.DiscardHandler),
 		Report: func(a strategy.Answer) {
 			lastErr = ""

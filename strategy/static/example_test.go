@@ -6,6 +6,7 @@ import (
 	"log"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
@@ -19,7 +20,7 @@ func Example() {
 	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
 		Name:     "web",
 		Strategy: static.Strategy{Hosts: []string{"10.0.0.1", "10.0.0.2"}},
-	}}, cluster.WithTransport(self))
+	}}, inside.WithTransport(self))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -34,11 +34,11 @@ type Strategy struct {
 
 // Nodes returns the listed nodes in canonical form. Its error names each host that
 // is wrong.
-func (s Strategy) Nodes() ([]strategy.Node, error) {
+func (s Strategy) Nodes() ([]transport.Node, error) {
 	problems := settings.Problems{Package: "static"}
 	problems.CheckPort(s.Port)
 
-	var nodes []strategy.Node
+	var nodes []transport.Node
 	for i, host := range s.Hosts {
 		// A blank first item is an error: it usually comes from a variable that isn't set.
 		host = strings.TrimSpace(host)

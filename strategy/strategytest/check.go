@@ -19,7 +19,7 @@ const (
 	// supervisor starts the strategy that replaces it.
 	returnWithin = 5 * time.Second
 
-	// confirmWithin is how long strategy.Poll may need to confirm an empty answer.
+	// confirmWithin is how long cluster.Poll may need to confirm an empty answer.
 	confirmWithin = 10 * time.Second
 )
 
@@ -29,15 +29,15 @@ type check struct {
 	testing.TB
 
 	h             Harness
-	self, a, b, c strategy.Node
+	self, a, b, c transport.Node
 	source        Source
-	fault         Fault           // the one to check, if any
-	now, then     []strategy.Node // the current and previous nodes of the source, canonical and without this node
+	fault         Fault            // the one to check, if any
+	now, then     []transport.Node // the current and previous nodes of the source, canonical and without this node
 	runs          []*run
 }
 
 // open makes a source that lists nodes.
-func (c *check) open(fault string, nodes ...strategy.Node) {
+func (c *check) open(fault string, nodes ...transport.Node) {
 	c.Helper()
 	c.source = c.h.New(c, nodes...)
 	c.fault = c.source.Faults[fault]
@@ -51,7 +51,7 @@ func (c *check) open(fault string, nodes ...strategy.Node) {
 }
 
 // start runs the strategy until the check ends.
-func (c *check) start(self strategy.Node) *run {
+func (c *check) start(self transport.Node) *run {
 	c.Helper()
 	r := start(c, c.source.Strategy, self)
 	c.runs = append(c.runs, r)
@@ -95,7 +95,7 @@ func (c *check) close() {
 
 // set makes the source list nodes, and waits until all runs have reported them. Partial
 // answers needn't repeat earlier nodes.
-func (c *check) set(nodes []strategy.Node, runs ...*run) {
+func (c *check) set(nodes []transport.Node, runs ...*run) {
 	c.Helper()
 	marks := make([]int, len(runs))
 	for i, r := range runs {
@@ -113,12 +113,12 @@ func (c *check) set(nodes []strategy.Node, runs ...*run) {
 // awaitNodes waits until the answers since mark match the source's current nodes.
 func (c *check) awaitNodes(r *run, mark int) {
 	c.Helper()
-	var heard []strategy.Node // in partial answers
+	var heard []transport.Node // in partial answers
 	c.await(r, mark, fmt.Sprintf("answer with exactly the nodes %q", c.now), func(a strategy.Answer) bool {
 		nodes := canonical(c.self, a.Nodes)
 		if c.h.NeverComplete {
 			heard = append(heard, nodes...)
-			return !slices.ContainsFunc(c.now, func(n strategy.Node) bool { return !slices.Contains(heard, n) })
+			return !slices.ContainsFunc(c.now, func(n transport.Node) bool { return !slices.Contains(heard, n) })
 		}
 		return c.complete(a) && len(a.Keep) == 0 && slices.Equal(nodes, c.now)
 	})
@@ -196,8 +196,8 @@ func (c *check) isFailure(a strategy.Answer) bool {
 func (c *check) complete(a strategy.Answer) bool { return a.Complete && !c.isFailure(a) }
 
 // canonical returns the valid nodes other than self, sorted and without duplicates.
-func canonical(self strategy.Node, nodes []strategy.Node) []strategy.Node {
-	var valid []strategy.Node
+func canonical(self transport.Node, nodes []transport.Node) []transport.Node {
+	var valid []transport.Node
 	for _, n := range nodes {
 		p, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort)
 		if err == nil && p.Addr() != self.Addr() {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // A rule is one statement of the contract.
@@ -43,7 +43,7 @@ func (r rule) verify(t testing.TB, h Harness, fault string) {
 }
 
 // reports checks that the strategy reports exactly what a healthy source lists.
-func (c *check) reports(nodes ...strategy.Node) {
+func (c *check) reports(nodes ...transport.Node) {
 	c.Helper()
 	c.open("", nodes...)
 	r := c.start(c.self)
@@ -63,7 +63,7 @@ func observes(c *check, _ string) {
 
 func changes(c *check, _ string) {
 	r := c.startHealthy("")
-	for _, nodes := range [][]strategy.Node{{c.a, c.b, c.c}, {c.a, c.b}, {c.a, c.c}} {
+	for _, nodes := range [][]transport.Node{{c.a, c.b, c.c}, {c.a, c.b}, {c.a, c.c}} {
 		c.set(nodes, r)
 	}
 }
@@ -71,7 +71,7 @@ func changes(c *check, _ string) {
 func becomesEmpty(c *check, _ string) {
 	r := c.startHealthy("")
 	c.set(nil, r)
-	c.set([]strategy.Node{c.b, c.c}, r)
+	c.set([]transport.Node{c.b, c.c}, r)
 }
 
 // fails breaks and repairs the source twice, and leaves it broken while Run returns.
@@ -86,7 +86,7 @@ func fails(c *check, fault string) {
 		c.mend(r)
 	}
 	if c.source.Set != nil {
-		c.set([]strategy.Node{c.a, c.c}, r)
+		c.set([]transport.Node{c.a, c.c}, r)
 	}
 	c.fault.Break()
 }
@@ -150,7 +150,7 @@ func stops(c *check, _ string) {
 		c.stop(r)
 	}
 	if c.source.Set != nil {
-		c.set([]strategy.Node{c.a, c.c})
+		c.set([]transport.Node{c.a, c.c})
 	}
 	c.awaitNodes(c.start(c.self), 0)
 }
@@ -161,8 +161,8 @@ func runsTwice(c *check, _ string) {
 	first, second := c.startHealthy(""), c.start(c.self)
 	c.awaitNodes(second, 0)
 	if c.source.Set != nil {
-		c.set([]strategy.Node{c.a, c.b, c.c}, first, second)
+		c.set([]transport.Node{c.a, c.b, c.c}, first, second)
 		c.stop(first)
-		c.set([]strategy.Node{c.a, c.b}, second)
+		c.set([]transport.Node{c.a, c.b}, second)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/test/suite"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // restartAfter is a supervisor's shortest pause before it calls Run again.
@@ -28,13 +29,13 @@ type run struct {
 }
 
 // start runs s. Its goroutines belong to the group of t's name.
-func start(t testing.TB, s strategy.Strategy, self strategy.Node) *run {
+func start(t testing.TB, s strategy.Strategy, self transport.Node) *run {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &run{done: make(chan struct{}), more: make(chan struct{})}
 	r.cancel = func() { suite.Do(t.Name(), cancel) } // context.AfterFunc may start goroutines
 	d := strategy.Discovery{
-		Self:     func() strategy.Node { return self },
+		Self:     func() transport.Node { return self },
 		Observer: self == "",
 		Logger:   slog.New(slog.NewTextHandler(t.Output(), nil)),
 	}

@@ -1,6 +1,6 @@
 // Package strategytest checks that a [strategy.Strategy] follows its contract.
 //
-//	strategytest.Test(t, strategytest.Harness{New: func(t testing.TB, nodes ...strategy.Node) strategytest.Source {
+//	strategytest.Test(t, strategytest.Harness{New: func(t testing.TB, nodes ...transport.Node) strategytest.Source {
 //		f := newFile(t, nodes)
 //		return strategytest.Source{
 //			Strategy: hostsfile.Strategy{Path: f.Path, Interval: 10 * time.Millisecond},
@@ -20,7 +20,7 @@
 //
 // If neither the source nor the strategy does any I/O, set [Harness.Bubble]: each
 // check then runs in virtual time. Otherwise the suite waits in real time, for at
-// most [Harness.Within], so give the strategy a short interval. [strategy.Poll]
+// most [Harness.Within], so give the strategy a short interval. [cluster.Poll]
 // confirms an empty answer with two more lookups before it reports it. They are up
 // to five seconds apart if the interval is long.
 package strategytest
@@ -34,6 +34,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // A Harness describes how to test one kind of strategy. Only New is required.
@@ -41,11 +42,11 @@ type Harness struct {
 	// New makes a source that lists nodes, and a strategy that asks it. It is
 	// called once per check, and t ends with that check. The nodes may include
 	// this node, and may contain duplicates.
-	New func(t testing.TB, nodes ...strategy.Node) Source
+	New func(t testing.TB, nodes ...transport.Node) Source
 
 	// Nodes are four nodes that the source can list. The first is this node. Nil
 	// means 10.0.0.1:4370 to 10.0.0.4:4370.
-	Nodes []strategy.Node
+	Nodes []transport.Node
 
 	// NeverComplete says that no answer of the strategy is Complete.
 	NeverComplete bool
@@ -81,7 +82,7 @@ type Source struct {
 
 	// Set makes the source list exactly these nodes, in one step if it can. It isn't called
 	// during a fault. If it is nil, Cannot.Change must give a reason.
-	Set func(nodes ...strategy.Node)
+	Set func(nodes ...transport.Node)
 
 	// Faults are the ways in which the source can fail, by name. New must return the same
 	// names each time. If there are none, Cannot.Fail must give a reason.
@@ -147,7 +148,7 @@ func Test(t *testing.T, h Harness) {
 
 func (h Harness) withDefaults() Harness {
 	if h.Nodes == nil {
-		h.Nodes = []strategy.Node{"10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370", "10.0.0.4:4370"}
+		h.Nodes = []transport.Node{"10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370", "10.0.0.4:4370"}
 	}
 	h.Within = cmp.Or(h.Within, 30*time.Second)
 	h.Quiet = cmp.Or(h.Quiet, 100*time.Millisecond)

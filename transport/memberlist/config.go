@@ -18,11 +18,11 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// Config sets up a [Transport]. The zero value works if CLUSTER_SECRET is set.
+// Config sets up a node; see [With]. The zero value works if CLUSTER_SECRET is set.
 type Config struct {
 	// Secrets encrypt everything that nodes send. The rules are the same as for a mesh: each
 	// has at least 16 bytes, of which 8 are different. A node encrypts with the first, and
-	// accepts all. See [Transport.SetSecrets] for how to change them. Empty means the
+	// accepts all. See [SetSecrets] for how to change them. Empty means the
 	// environment variable CLUSTER_SECRET.
 	Secrets []string
 
@@ -33,7 +33,7 @@ type Config struct {
 	// Name, Keyring, Delegate and Events are overwritten. Nil changes nothing.
 	Settings func(c *swim.Config)
 
-	// Meta is shown to all members in [transport.Member]; [Transport.SetMeta] changes it
+	// Meta is shown to all members in [transport.Member]; [SetMeta] changes it
 	// later. At most 400 bytes with the keys, counting 4 bytes more for each key, because
 	// memberlist gossips at most 512 bytes about a node. The node's roles count toward that
 	// limit, with 1 byte more each.
@@ -43,7 +43,7 @@ type Config struct {
 	// [net.DefaultResolver].
 	LookUp func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
-	// Logger receives the log. memberlist's own lines have level Debug. Nil means [slog.Default].
+	// Logger receives the log. memberlist's own lines have level Debug. Nil means the supervisor's.
 	Logger *slog.Logger
 }
 
@@ -131,10 +131,8 @@ func readAddress(variable string, ip *string, port *int) error {
 	return nil
 }
 
-// SetSecrets replaces [Config.Secrets] while the node runs. All nodes encrypt with their
-// first secret, so changing it takes three steps, each on every node before the next one:
-// [old, new], [new, old], [new]. A mesh needs only the last two.
-func (t *Transport) SetSecrets(secrets []string) error {
+// SetSecrets does the work of the package's [SetSecrets].
+func (t *swimTransport) SetSecrets(secrets []string) error {
 	t.rotation.Lock()
 	defer t.rotation.Unlock()
 

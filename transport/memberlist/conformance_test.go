@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/transporttest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/transporttest"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
 )
@@ -27,7 +27,7 @@ func TestConformance(t *testing.T) {
 			w := newNetwork(t)
 			w.put("10.0.9.9:4370", 9)
 			return transporttest.Network{
-				Start: func(i int) (transport.Transport, func()) {
+				Start: func(i int) (contract.Transport, func()) {
 					m := w.start(t, i, func(c *memberlist.Config) { c.LookUp = lookUp })
 					return m, func() { _ = m.Close(); time.Sleep(lastProbe) }
 				},

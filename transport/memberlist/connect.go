@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -20,14 +21,14 @@ const joinInterval, joinSpread = 200 * time.Millisecond, time.Second
 // Connect joins the cluster of n, which links all nodes of both clusters. It returns once n
 // itself is a member. A name must lead to the addresses that the nodes advertise, not to a
 // load balancer.
-func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
+func (t *swimTransport) Connect(ctx context.Context, n transport.Node) error {
 	if t.ctx.Err() != nil {
 		return errClosed
 	}
 
 	nodes, err := t.resolve(ctx, n)
 	if err != nil {
-		return fmt.Errorf("memberlist: %s: %w: %w", n, transport.ErrUnresolved, err)
+		return fmt.Errorf("memberlist: %s: %w: %w", n, contract.ErrUnresolved, err)
 	}
 	nodes = slices.DeleteFunc(nodes, func(to transport.Node) bool { return to == t.self })
 
@@ -46,14 +47,14 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	case len(nodes) == 0:
 		return fmt.Errorf("memberlist: %s: %w", n, transport.ErrSelf)
 	case err != nil && len(linked) > 0 && len(linked) < len(nodes):
-		return errors.Join(err, transport.ErrPartial)
+		return errors.Join(err, contract.ErrPartial)
 	}
 	return err
 }
 
 // resolve returns the addresses that a node stands for. Those of the other IP version are
 // left out, because this node can't reach them.
-func (t *Transport) resolve(ctx context.Context, n transport.Node) (nodes []transport.Node, err error) {
+func (t *swimTransport) resolve(ctx context.Context, n transport.Node) (nodes []transport.Node, err error) {
 	if _, ok := n.IP(); ok {
 		return []transport.Node{transport.Node(n.Addr())}, nil
 	}
@@ -75,7 +76,7 @@ func (t *Transport) resolve(ctx context.Context, n transport.Node) (nodes []tran
 
 // join returns once the node with an address is a member. A join exchanges everything that
 // both clusters know, and usually makes the waiting joins unnecessary.
-func (t *Transport) join(ctx context.Context, to transport.Node) error {
+func (t *swimTransport) join(ctx context.Context, to transport.Node) error {
 	ahead := t.joining.Add(1) - 1
 	defer t.joining.Add(-1)
 	pause := min(time.Duration(ahead)*joinInterval, joinSpread+rand.N(2*joinSpread))
@@ -102,7 +103,7 @@ func (t *Transport) join(ctx context.Context, to transport.Node) error {
 }
 
 // exchange exchanges the lists of members with a node, unless gossip has made it a member.
-func (t *Transport) exchange(ctx context.Context, to transport.Node) error {
+func (t *swimTransport) exchange(ctx context.Context, to transport.Node) error {
 	if t.linked(to) {
 		return nil
 	}
@@ -136,7 +137,7 @@ func do(ctx context.Context, f func() error) error {
 // Disconnect returns nil if n is down. It returns an error that wraps [errors.ErrUnsupported]
 // while n, or a node that Connect has reached by that name, is a member: memberlist can't
 // exclude a live node.
-func (t *Transport) Disconnect(_ context.Context, n transport.Node) error {
+func (t *swimTransport) Disconnect(_ context.Context, n transport.Node) error {
 	if _, ok := t.route(n); ok {
 		return fmt.Errorf("memberlist: %s remains a member until it stops: %w", n, errors.ErrUnsupported)
 	}

@@ -6,19 +6,20 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
 // A delegate has the methods that memberlist calls. It may hold its own lock then, so they must
 // not call memberlist.
-type delegate struct{ *Transport }
+type delegate struct{ *swimTransport }
 
 func (t delegate) NotifyJoin(n *swim.Node) {
 	if n.Name == t.instance {
 		return
 	}
 
-	link := transport.Link{Node: transport.Node(n.Address()), Instance: n.Name, Since: time.Now()}
+	link := contract.Link{Node: transport.Node(n.Address()), Instance: n.Name, Since: time.Now()}
 	t.change(func() { t.table.add(&member{Link: link, profile: decodeProfile(n.Meta)}) })
 }
 
@@ -49,7 +50,7 @@ func (delegate) MergeRemoteState([]byte, bool)   {}
 // checkReplaced pings the instances that seem to be replaced, about once per second, until
 // memberlist drops them. Instances are ordered by their own clocks, so the one that looks older
 // may be the one that runs.
-func (t *Transport) checkReplaced() {
+func (t *swimTransport) checkReplaced() {
 	changed := t.subscribe(t.ctx)
 	for t.ctx.Err() == nil {
 		t.mu.Lock()
@@ -79,7 +80,7 @@ func (t *Transport) checkReplaced() {
 
 // restoreIfAlive makes m the latest instance at its address if it answers a ping. A node answers
 // only pings that have its own name.
-func (t *Transport) restoreIfAlive(m *member) {
+func (t *swimTransport) restoreIfAlive(m *member) {
 	addr := &net.UDPAddr{IP: net.ParseIP(m.Node.Host()), Port: m.Node.Port()}
 	if _, err := t.list.Ping(m.Instance, addr); err == nil {
 		t.change(func() { t.table.setLatest(m) })

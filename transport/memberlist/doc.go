@@ -1,11 +1,7 @@
-// Package memberlist links the nodes of clusters that outgrow a full mesh. It is a
-// [transport.Transport] on github.com/hashicorp/memberlist, the engine of Consul and Nomad.
-// Any strategy works with it:
+// Package memberlist links the nodes of clusters that outgrow a full mesh. It uses
+// github.com/hashicorp/memberlist, the engine of Consul and Nomad. Any strategy works with it:
 //
-//	node, err := memberlist.Listen(memberlist.Config{}) // reads CLUSTER_SECRET
-//	...
-//	defer node.Close()
-//	err = cluster.Run(ctx, topologies, cluster.WithTransport(node))
+//	sup, err := cluster.Start(ctx, topologies, memberlist.With(memberlist.Config{})) // reads CLUSTER_SECRET
 //
 // # When to choose it
 //
@@ -58,6 +54,6 @@
 // them, a node advertises the source address of its IPv4 default route. Set CLUSTER_ADVERTISE if
 // there is no such route, or if the strategy lists the node by another address.
 //
-// Changing the secret takes one more step; see [Transport.SetSecrets]. The command "cluster
+// Changing the secret takes one more step; see [SetSecrets]. The command "cluster
 // doctor" speaks only the mesh's protocol, so it can't check these nodes.
 package memberlist

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/strategy/static"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -17,7 +18,7 @@ func supervise(t *testing.T, n *memberlist.Transport) *cluster.Supervisor {
 	t.Helper()
 	seed := static.Strategy{Hosts: []string{string(node(0))}}
 	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "all", Strategy: seed}},
-		cluster.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+		inside.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	must(t, err)
 	t.Cleanup(func() { _ = sup.Wait() }) // t.Context is done then
 	return sup
@@ -32,7 +33,7 @@ func (w *network) kill(n *memberlist.Transport) {
 
 // A node is killed, restarts, and ends again while memberlist still lists its first instance.
 func TestKilledInstanceStaysGone(t *testing.T) {
-	for name, cause := range map[string]error{"the second leaves": cluster.ErrLeft, "the second is killed": cluster.ErrLost} {
+	for name, cause := range map[string]cluster.Cause{"the second leaves": cluster.CauseLeft, "the second is killed": cluster.CauseLost} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newNetwork(t)
@@ -59,16 +60,18 @@ func TestKilledInstanceStaysGone(t *testing.T) {
 	}
 }
 
-func wantOneDisconnect(t *testing.T, events <-chan cluster.Event, cause error) {
+func wantOneDisconnect(t *testing.T, events <-chan cluster.Event, cause cluster.Cause) {
 	t.Helper()
 	disconnects := 0
 	for len(events) > 0 {
-		switch e := (<-events).(type) {
+		switch e := <-events; e.Kind {
 		case cluster.NodeConnected:
 			t.Errorf("got %+v; want no new link", e)
 		case cluster.NodeDisconnected:
 			disconnects++
-			wantError(t, e.Cause, cause)
+			if e.Cause != cause {
+				t.Errorf("the cause is %s, want %s", e.Cause, cause)
+			}
 		}
 	}
 	if disconnects != 1 {

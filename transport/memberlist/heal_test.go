@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 
@@ -99,7 +101,7 @@ func (w *network) startCluster(t *testing.T, size int, supervised bool) (nodes [
 	for _, n := range nodes {
 		if supervised {
 			sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "all", Strategy: seeds}},
-				cluster.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+				inside.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 			must(t, err)
 			t.Cleanup(func() { _ = sup.Wait() }) // t.Context is done then
 		} else {
@@ -136,7 +138,7 @@ func wantApart(t *testing.T, when string, a, b []*memberlist.Transport) {
 
 // linksTo counts the links from one part to another.
 func linksTo(from, to []*memberlist.Transport) (count int) {
-	outside := func(l transport.Link) bool {
+	outside := func(l contract.Link) bool {
 		return !slices.ContainsFunc(to, func(n *memberlist.Transport) bool { return n.Self() == l.Node })
 	}
 	for _, n := range from {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -23,13 +24,13 @@ const (
 // SetMeta replaces [Config.Meta] while the node runs. Each call sends a packet to every member,
 // so it suits data that rarely changes. The error says what is too large, or wraps
 // [net.ErrClosed]; nothing is changed then.
-func (t *Transport) SetMeta(meta map[string]string) error {
+func (t *swimTransport) SetMeta(meta map[string]string) error {
 	return t.updateProfile(func(p *profile) { p.meta = maps.Clone(meta) })
 }
 
-// Announce implements [transport.Transport]. It refuses offers with [errors.ErrUnsupported], and
+// Announce implements [contract.Transport]. It refuses offers with [errors.ErrUnsupported], and
 // ignores Unlisted and RefuseLinks.
-func (t *Transport) Announce(a transport.Announcement) error {
+func (t *swimTransport) Announce(a contract.Announcement) error {
 	if len(a.Offers) > 0 {
 		return fmt.Errorf("memberlist: gossip can't confirm that all members have seen a singleton's claim; "+
 			"use a mesh, or a lease in a database: %w", errors.ErrUnsupported)
@@ -39,16 +40,16 @@ func (t *Transport) Announce(a transport.Announcement) error {
 	})
 }
 
-func (p profile) record(n transport.Node, instance string) transport.Record {
-	return transport.Record{Member: transport.Member{
+func (p profile) record(n transport.Node, instance string) contract.Record {
+	return contract.Record{Member: transport.Member{
 		Node: n, Instance: instance, State: p.state, Reason: p.reason, Identity: p.identity,
 		Roles: p.roles, Meta: p.meta, Linked: true,
 	}}
 }
 
-// Sync implements [transport.Transport]. It sends the announcement to each member, and returns them
+// Sync implements [contract.Transport]. It sends the announcement to each member, and returns them
 // all without waiting for a confirmation.
-func (t *Transport) Sync(ctx context.Context) (answered []string, err error) {
+func (t *swimTransport) Sync(ctx context.Context) (answered []string, err error) {
 	if t.ctx.Err() != nil {
 		return nil, errClosed
 	}
@@ -59,7 +60,7 @@ func (t *Transport) Sync(ctx context.Context) (answered []string, err error) {
 }
 
 // updateProfile changes this node's profile, unless the result is too large.
-func (t *Transport) updateProfile(update func(*profile)) (err error) {
+func (t *swimTransport) updateProfile(update func(*profile)) (err error) {
 	t.change(func() {
 		if t.ctx.Err() != nil {
 			err = errClosed
@@ -99,7 +100,7 @@ func (p profile) checkSize() error {
 }
 
 // publishProfile tells the members of each change of the profile, until the node is closed.
-func (t *Transport) publishProfile() {
+func (t *swimTransport) publishProfile() {
 	for {
 		select {
 		case <-t.updated:
@@ -114,7 +115,7 @@ func (t *Transport) publishProfile() {
 // sendProfile sends the profile straight to each member, and returns their instances. Gossip alone
 // takes several rounds, and a member that it misses waits half a minute or more for the next exchange
 // of whole lists.
-func (t *Transport) sendProfile() (instances []string) {
+func (t *swimTransport) sendProfile() (instances []string) {
 	t.mu.Lock()
 	packet := encodeFields(kindProfile, t.instance, string(t.profile.encode()))
 	peers := slices.Collect(t.table.peers(t.self))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -22,12 +23,12 @@ func TestStatesAndOwners(t *testing.T) {
 		sups := []*cluster.Supervisor{supervise(t, nodes[0]), supervise(t, nodes[1]), supervise(t, nodes[2])}
 		sups[2].SetReady(false)
 		time.Sleep(settle)
-		wantStates(t, sups, cluster.Ready, cluster.Ready, cluster.NotReady)
+		wantStates(t, sups, transport.Ready, transport.Ready, transport.NotReady)
 
 		sups[2].SetReady(true)
 		must(t, sups[0].Drain(t.Context()))
 		time.Sleep(10 * time.Millisecond) // less than a round of gossip
-		wantStates(t, sups, cluster.Stopping, cluster.Ready, cluster.Ready)
+		wantStates(t, sups, transport.Stopping, transport.Ready, transport.Ready)
 	})
 }
 
@@ -46,7 +47,7 @@ func wantStates(t *testing.T, sups []*cluster.Supervisor, want ...transport.Stat
 		for key := range 20 {
 			first, _ := sups[0].Owner(fmt.Sprint(key))
 			owner, err := sup.Owner(fmt.Sprint(key))
-			if err != nil || owner.Node != first.Node || owner.State != cluster.Ready {
+			if err != nil || owner.Node != first.Node || owner.State != transport.Ready {
 				t.Errorf("node %d: the owner of %d is %+v, %v; want %s", i, key, owner, err, first.Node)
 			}
 		}
@@ -93,17 +94,17 @@ func TestCallersCannotChangeMeta(t *testing.T) {
 func TestAnnouncementReachesThePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t)
-		want := transport.Announcement{State: transport.NotReady, Reason: transport.Removed, Roles: []string{"web", "worker"}}
+		want := contract.Announcement{State: transport.NotReady, Reason: transport.Removed, Roles: []string{"web", "worker"}}
 		must(t, a.Announce(want))
 
-		wantError(t, a.Announce(transport.Announcement{Offers: []transport.Offer{{Name: "job"}}}), errors.ErrUnsupported)
+		wantError(t, a.Announce(contract.Announcement{Offers: []contract.Offer{{Name: "job"}}}), errors.ErrUnsupported)
 		if err := a.SetMeta(map[string]string{"zone": strings.Repeat("x", 392)}); err == nil {
 			t.Error("the metadata and the roles together are too large, but SetMeta returned nil")
 		}
 		time.Sleep(settle)
 
 		records := b.Snapshot().Records
-		got := records[slices.IndexFunc(records, func(r transport.Record) bool { return r.Node == a.Self() })]
+		got := records[slices.IndexFunc(records, func(r contract.Record) bool { return r.Node == a.Self() })]
 		if got.State != want.State || got.Reason != want.Reason || !slices.Equal(got.Roles, want.Roles) || len(got.Meta) > 0 {
 			t.Errorf("got %+v; want %+v", got, want)
 		}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -18,7 +19,7 @@ const maxEarly = 1024
 
 // A member is one instance of another node.
 type member struct {
-	transport.Link
+	contract.Link
 	profile     profile
 	ended       time.Time // when memberlist dropped it; zero until then
 	predecessor *member   // the previous instance at this address, if there was one
@@ -108,8 +109,8 @@ func (t *table) linked(addr transport.Node) bool {
 }
 
 // ended says how the last link with each address has ended.
-func (t *table) ended() map[string]transport.LinkEnd {
-	ended := map[string]transport.LinkEnd{}
+func (t *table) ended() map[string]contract.LinkEnd {
+	ended := map[string]contract.LinkEnd{}
 	for addr, m := range t.latest {
 		last := m
 		if m.running() {
@@ -119,9 +120,9 @@ func (t *table) ended() map[string]transport.LinkEnd {
 		switch {
 		case last == nil:
 		case last.profile.state == left:
-			ended[string(addr)] = transport.LinkEnd{OnPurpose: true, Reason: "left"}
+			ended[string(addr)] = contract.LinkEnd{OnPurpose: true, Reason: "left"}
 		default:
-			ended[string(addr)] = transport.LinkEnd{Reason: "silent"}
+			ended[string(addr)] = contract.LinkEnd{Reason: "silent"}
 		}
 	}
 	return ended

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -20,8 +21,8 @@ const leaveTimeout = 1500 * time.Millisecond
 
 var errClosed = fmt.Errorf("memberlist: %w", net.ErrClosed)
 
-// A Transport is one node of a cluster. Its methods may be called from any goroutine.
-type Transport struct {
+// A swimTransport is one node of a cluster. Its methods may be called from any goroutine.
+type swimTransport struct {
 	config   Config
 	instance string // this node's name in memberlist; it begins with the time of the start
 	self     transport.Node
@@ -43,8 +44,8 @@ type Transport struct {
 	notifying   bool // the subscribers are about to get a token
 }
 
-// Listen starts a node, which is alone until it or another one calls Connect.
-func Listen(c Config) (*Transport, error) {
+// listen starts a node, which is alone until it or another one calls Connect.
+func listen(c Config) (*swimTransport, error) {
 	t := newTransport(c)
 	s, err := t.configure()
 	if err != nil {
@@ -63,7 +64,7 @@ func Listen(c Config) (*Transport, error) {
 	return t, nil
 }
 
-func newTransport(c Config) *Transport {
+func newTransport(c Config) *swimTransport {
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}
@@ -71,7 +72,7 @@ func newTransport(c Config) *Transport {
 		c.LookUp = net.DefaultResolver.LookupNetIP
 	}
 
-	t := &Transport{
+	t := &swimTransport{
 		config:      c,
 		instance:    fmt.Sprintf("%012x-%08x", time.Now().UnixMilli(), rand.Uint32()),
 		keys:        &swim.Keyring{},
@@ -86,7 +87,7 @@ func newTransport(c Config) *Transport {
 }
 
 // configure applies the Config, and returns the settings for memberlist.
-func (t *Transport) configure() (*swim.Config, error) {
+func (t *swimTransport) configure() (*swim.Config, error) {
 	secrets := t.config.Secrets
 	if len(secrets) == 0 {
 		var err error
@@ -112,12 +113,12 @@ func (t *Transport) configure() (*swim.Config, error) {
 // Close tells the other members that this node leaves, which takes up to 3 seconds, and stops it.
 // memberlist may keep probing another node for a few seconds. Afterwards, the errors of the other
 // methods wrap [net.ErrClosed].
-func (t *Transport) Close() error {
+func (t *swimTransport) Close() error {
 	t.close()
 	return nil
 }
 
-func (t *Transport) leave() {
+func (t *swimTransport) leave() {
 	t.cancel()
 	t.loops.Wait()
 
@@ -134,25 +135,25 @@ func (t *Transport) leave() {
 	_ = t.list.Shutdown() // it only logs its errors
 }
 
-// Self implements [transport.Transport].
-func (t *Transport) Self() transport.Node { return t.self }
+// Self implements [contract.Transport].
+func (t *swimTransport) Self() transport.Node { return t.self }
 
-// Snapshot implements [transport.Transport]. All other members count as linked, whether this node
+// Snapshot implements [contract.Transport]. All other members count as linked, whether this node
 // has ever talked with them or not. After Close, there are none.
-func (t *Transport) Snapshot() transport.Snapshot {
+func (t *swimTransport) Snapshot() contract.Snapshot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	self := t.profile.record(t.self, t.instance)
 	self.Self = true
-	s := transport.Snapshot{Self: t.self, Origin: t}
+	s := contract.Snapshot{Self: t.self}
 	if t.ctx.Err() != nil {
 		self.State, self.Reason = transport.Stopping, ""
-		s.Records = []transport.Record{self}
+		s.Records = []contract.Record{self}
 		return s
 	}
 
-	s.Records, s.Ended = []transport.Record{self}, t.table.ended()
+	s.Records, s.Ended = []contract.Record{self}, t.table.ended()
 	for m := range t.table.peers(t.self) {
 		link := m.Link
 		link.Names = slices.Clone(link.Names)
@@ -165,8 +166,8 @@ func (t *Transport) Snapshot() transport.Snapshot {
 	return s
 }
 
-// Monitor implements [transport.Transport].
-func (t *Transport) Monitor(ctx context.Context, changed func()) {
+// Monitor implements [contract.Transport].
+func (t *swimTransport) Monitor(ctx context.Context, changed func()) {
 	tokens := t.subscribe(ctx)
 	for ctx.Err() == nil {
 		changed()
@@ -178,21 +179,21 @@ func (t *Transport) Monitor(ctx context.Context, changed func()) {
 }
 
 // linked reports whether there is a member at an address.
-func (t *Transport) linked(addr transport.Node) bool {
+func (t *swimTransport) linked(addr transport.Node) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.table.linked(addr)
 }
 
 // route returns the address of the member that a name refers to.
-func (t *Transport) route(n transport.Node) (addr transport.Node, ok bool) {
+func (t *swimTransport) route(n transport.Node) (addr transport.Node, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.table.route(n)
 }
 
 // subscribe returns a channel that gets a token after each change, until ctx is done.
-func (t *Transport) subscribe(ctx context.Context) <-chan struct{} {
+func (t *swimTransport) subscribe(ctx context.Context) <-chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -209,7 +210,7 @@ func (t *Transport) subscribe(ctx context.Context) <-chan struct{} {
 // change runs f under the lock, and notifies the subscribers after a millisecond per member.
 // While a large cluster forms, nodes join all the time, and each notification makes the
 // supervisor look at all members.
-func (t *Transport) change(f func()) {
+func (t *swimTransport) change(f func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
@@ -220,7 +221,7 @@ func (t *Transport) change(f func()) {
 	}
 }
 
-func (t *Transport) notify() {
+func (t *swimTransport) notify() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 

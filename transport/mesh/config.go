@@ -1,40 +1,29 @@
 package mesh
 
 import (
-	"cmp"
-	"context"
 	"crypto/rand"
 	"crypto/tls"
 	"encoding/base64"
-	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
-	"net"
-	"net/netip"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/config/env"
-	"github.com/libcluster-go/cluster/internal/config/secret"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Port is the port that a mesh listens on by default: 4370.
-const Port = address.DefaultPort
+// Port is the port that a mesh listens on by default.
+const Port = 4370
 
 // Config sets up a [Mesh]. Only Secrets or TLS (or an explicit Insecure) is required; every other
-// field has a default that suits a data centre. New copies what it needs, and doesn't modify the
-// Config.
+// field has a default that suits a data centre. Pass it to cluster.WithMesh.
 //
 // If Secrets, Cluster, Name, Bind or Advertise is empty, it is taken from the environment: CLUSTER_SECRET
 // (separated by commas, and only without TLS and Insecure), CLUSTER_NAME, CLUSTER_NODE_NAME, CLUSTER_BIND and
 // CLUSTER_ADVERTISE.
 type Config struct {
+	surroundings
+
 	// Cluster is the name of the cluster, at most 255 bytes. Nodes with different names refuse each
 	// other, which separates clusters that share a secret. An empty name matches only another empty
 	// name.
@@ -92,18 +81,11 @@ type Config struct {
 	// may be given, separated by spaces or commas (dual stack); the first one names the node. Each
 	// may be a go-sockaddr template, as in Bind. The port defaults to the listening port.
 	//
-	// Empty means the address of Bind. If Bind means all interfaces, the mesh picks this host's address in
-	// Toward, or the source address of the route to those nodes, or else the source address of the default
-	// route. The log reports the choice and the reason. The mesh chooses again when an interface or route
-	// appears, such as a VPN that starts late, or when connections with other nodes turn out to use another
-	// address. The links are then re-established. A host that is listed with both IPv4 and IPv6 advertises
-	// IPv4. Behind NAT or a mapped port, set Advertise.
+	// Empty means the address of Bind. If Bind means all interfaces, the mesh picks the address from which this
+	// host reaches the nodes of a static list, or else the one of the default route. It prefers IPv4, and logs
+	// its choice. It chooses again when the network changes, for example when a VPN starts late. Behind NAT or
+	// a mapped port, set Advertise.
 	Advertise string
-
-	// Toward lists nodes that this one will talk to, and may include this node. It only helps to
-	// choose the advertised address if Advertise is empty. Host name lookups are limited to two
-	// seconds. Nil means that the nodes aren't known.
-	Toward []transport.Node
 
 	// Name goes before the @ in this node's name. A node with a unique name keeps its keys when it restarts at
 	// another address. Empty means none.
@@ -130,7 +112,7 @@ type Config struct {
 	// least twice as long once the other node has proved itself. Zero means 5 seconds.
 	HandshakeTimeout time.Duration
 
-	// MaxPeers limits the number of peers. Further nodes are refused with [CodeFull]. It also limits
+	// MaxPeers limits the number of peers. Further nodes are refused. It also limits
 	// how many members each peer can report, and the memory for their records. Use the same value on
 	// all nodes: a member that a node has to ignore may run a singleton unnoticed. Zero means 4096.
 	MaxPeers int
@@ -159,14 +141,6 @@ type Config struct {
 	// context, have the same limit again at each of three levels. Zero means 4096; the maximum is 1<<20.
 	MaxRequests int
 
-	// Resolver looks up host names at every attempt to connect. A slow lookup may outlast the
-	// attempt by up to two minutes; its answer then serves the next one. Nil means
-	// [net.DefaultResolver].
-	Resolver Resolver
-
-	// Network carries the connections. Package meshtest sets it. Nil means this machine's TCP.
-	Network Network
-
 	// Logger receives problems, such as refusals, at level Warn, and peers going up and down at
 	// level Debug. The first line, at level Info, has the listening address, the advertised address
 	// and why it was chosen, and the cluster's name. The handler runs on a separate goroutine. Nil
@@ -174,115 +148,11 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// A Resolver looks up host names, like [net.Resolver]. It must be safe for concurrent use, and
-// should return soon after ctx is done.
-type Resolver interface {
-	// LookupNetIP returns the addresses of a host. The network is "ip". If that
-	// takes over half a second, the mesh also asks for "ip4" and "ip6".
-	LookupNetIP(ctx context.Context, network, host string) ([]netip.Addr, error)
-}
+type surroundings = hidden.Value[contract.Surroundings]
 
 // NewSecret returns a value for Config.Secrets: 32 random bytes in base64.
 func NewSecret() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // never fails: crypto/rand ends the program instead
 	return base64.RawStdEncoding.EncodeToString(b[:])
-}
-
-// complete fills in the defaults, and copies the data that the mesh reads later. Its error names
-// each invalid field, its value, and the valid values.
-func (c *Config) complete() error {
-	const shortest = 10 * time.Millisecond
-	if len(c.Secrets) == 0 && c.TLS == nil && !c.Insecure {
-		c.Secrets, _ = env.Secrets() // checkSecurity reports that there are none
-	}
-	c.Cluster = env.Or(c.Cluster, env.Name)
-	c.Name = env.Or(c.Name, env.NodeName)
-	c.Advertise = env.Or(c.Advertise, env.Advertise)
-	c.Bind = cmp.Or(env.Or(c.Bind, env.Bind), fmt.Sprintf(":%d", Port))
-	c.Logger = cmp.Or(c.Logger, slog.Default())
-	c.Resolver = cmp.Or[Resolver](c.Resolver, net.DefaultResolver)
-	c.Meta, c.Toward = maps.Clone(c.Meta), slices.Clone(c.Toward)
-	err := errors.Join(
-		completeField("Heartbeat", &c.Heartbeat, 2*time.Second, shortest),
-		completeField("HandshakeTimeout", &c.HandshakeTimeout, 5*time.Second, shortest),
-		completeField("MaxPeers", &c.MaxPeers, 4096, 1),
-		completeField("MaxMessage", &c.MaxMessage, wire.MaxData, 1),
-		completeField("ReceiveQueue", &c.ReceiveQueue, 0, 0),
-		completeField("MaxRequests", &c.MaxRequests, 4096, 1))
-	return errors.Join(c.checkSecurity(), c.checkRest(), err,
-		completeField("DownAfter", &c.DownAfter, 10*time.Second, 2*c.Heartbeat),
-		completeField("ReceiveLarge", &c.ReceiveLarge, 256<<20, 2*c.MaxMessage))
-}
-
-// completeField sets a zero field to its default, and rejects a value below the minimum.
-func completeField[T int | time.Duration](name string, field *T, byDefault, minimum T) error {
-	*field = cmp.Or(*field, max(byDefault, minimum))
-	if *field < minimum {
-		return fmt.Errorf("mesh: Config.%s is %v; want at least %v, or zero for the default", name, *field, minimum)
-	}
-	return nil
-}
-
-func (c *Config) checkSecurity() (err error) {
-	switch {
-	case c.Insecure && len(c.Secrets) > 0:
-		return fmt.Errorf("mesh: Config.Insecure is true and Config.Secrets has %d: set one of the two", len(c.Secrets))
-	case c.Insecure && c.TLS != nil:
-		return errors.New("mesh: Config.Insecure is true and Config.TLS is set: set one of the two")
-	case !c.Insecure && len(c.Secrets) == 0 && c.TLS == nil:
-		return errors.New("mesh: CLUSTER_SECRET is not set and Config.Secrets is empty: " +
-			"give every node the same secret, such as the output of `openssl rand -base64 32`, " +
-			"or set Config.TLS, or Config.Insecure for a mesh that anyone may join")
-	case c.VerifyPeer != nil && c.TLS == nil:
-		return errors.New("mesh: Config.VerifyPeer is set and Config.TLS is not, so there are no certificates to verify: set TLS, too")
-	case c.TLS != nil:
-		err = auth.CheckTLS(c.TLS)
-	}
-	if len(c.Secrets) > 0 {
-		err = errors.Join(err, checkSecrets("Config.Secrets", c.Secrets))
-	}
-	return err
-}
-
-func (c *Config) checkRest() error {
-	switch _, err := transport.ParseNode(string(named(c.Name, "host:1"))); {
-	case err != nil:
-		return fmt.Errorf("mesh: %s %q: %w", env.Origin(c.Name, "Config.Name", env.NodeName), c.Name, err)
-	case len(c.Cluster) > wire.MaxCluster:
-		return fmt.Errorf("mesh: %s has %d bytes; want at most %d",
-			env.Origin(c.Cluster, "Config.Cluster", env.Name), len(c.Cluster), wire.MaxCluster)
-	case c.MaxMessage > wire.MaxData:
-		return fmt.Errorf("mesh: Config.MaxMessage is %d; want at most %d", c.MaxMessage, wire.MaxData)
-	case c.ReceiveQueue > wire.MaxCredit:
-		return fmt.Errorf("mesh: Config.ReceiveQueue is %d; want at most %d", c.ReceiveQueue, wire.MaxCredit)
-	case c.MaxRequests > wire.MaxRequests:
-		return fmt.Errorf("mesh: Config.MaxRequests is %d; want at most %d", c.MaxRequests, wire.MaxRequests)
-	}
-	return checkMeta("Config.Meta", c.Meta)
-}
-
-func checkSecrets(field string, secrets []string) error {
-	if len(secrets) == 0 || len(secrets) > wire.MaxSecrets {
-		origin := env.Origin(strings.Join(secrets, ","), field, env.Secret)
-		return fmt.Errorf("mesh: %s has %d secrets; want 1 to %d", origin, len(secrets), wire.MaxSecrets)
-	}
-	for i, s := range secrets {
-		if err := secret.Check(s); err != nil {
-			origin := env.SecretOrigin(s, fmt.Sprintf("%s[%d]", field, i))
-			return fmt.Errorf("mesh: %s %w; `openssl rand -base64 32` makes a good one", origin, err)
-		}
-	}
-	return nil
-}
-
-func checkMeta(what string, meta map[string]string) error {
-	size := 0
-	for k, v := range meta {
-		size += len(k) + len(v) + 4
-	}
-	if size > wire.MaxMeta {
-		return fmt.Errorf("mesh: %s has %d bytes; want at most %d", what, size, wire.MaxMeta)
-	}
-	return nil
 }

@@ -1,314 +1,61 @@
 package mesh
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
-	"fmt"
-	"maps"
 	"net"
-	"net/netip"
-	"strings"
-	"sync"
-	"sync/atomic"
-	"syscall"
-	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/logqueue"
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
-	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/internal/async/tasks"
-	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/view"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-const (
-	// drainTime is how long Close waits for requests and handlers.
-	drainTime = 5 * time.Second
-	// maxTick is the longest pause between two checks of the links, however long a heartbeat is.
-	maxTick = 500 * time.Millisecond
-	// addressCheck is how often a node looks at its interfaces and routes.
-	addressCheck = 2 * time.Second
-	// maxHandshakes limits the incoming handshakes in progress. At the limit, the mesh closes the
-	// oldest connection from the IPv4 address or IPv6 /64 that has the most.
-	maxHandshakes = 512
-	// divergedAfter is how long nodes may disagree about their links before the log and the status say so.
-	divergedAfter = 30 * time.Second
-	// lookUpTimeout limits the lookups of Config.Toward.
-	lookUpTimeout = 2 * time.Second
-)
+// A Mesh is this node's links with all other nodes. Supervisor.Mesh of package cluster returns it. Its methods
+// may be called from any goroutine, including from handlers.
+type Mesh struct{ face }
 
-// A Mesh holds this node's links with all other nodes. Create one with [New] or [Listen]. Its
-// methods may be called from any goroutine, including from handlers. Those of a nil Mesh fail with
-// [ErrNoMesh], or do nothing.
-type Mesh struct {
-	logPort
-	topicsPort
+type face = hidden.Value[implementation]
 
-	cfg   Config
-	log   *ratelog.Logger // queues lines, so it may be used under a lock
-	ctx   context.Context //nolint:containedctx // done once Close is called
-	stop  context.CancelCauseFunc
-	tasks *tasks.Group
+// implementation does the work of a Mesh. It is in internal/tcpmesh.
+type implementation interface {
+	Self() transport.Node
+	SetSecrets(secrets []string) error
+	SetMeta(meta map[string]string) error
+	SetTracer(t Tracer)
+	Ban(n transport.Node) error
+	Unban(n transport.Node) error
 
-	address *address.Advertiser
-	names   *socket.Resolver
-	auth    *auth.Authenticator
-	gate    *socket.Gate
-	dialer  *socket.Dialer
-	links   *link.Options
-	streams *stream.Set
-	topics  *topics.Hub
-	tracing link.Tracing
+	Handle(subject string, h Handler) error
+	Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error
+	Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) error
 
-	changed signal.Signal // rung when a peer comes, goes or answers a sync, or a slot becomes free
-	started sync.Once
+	Respond(subject string, r Responder) error
+	Request(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) ([]byte, error)
 
-	unsent atomic.Int64 // see traffic
+	Subscribe(topic string, s Subscriber) (unsubscribe func(), err error)
+	Publish(ctx context.Context, topic string, data []byte, options ...SendOption) error
 
-	mu          sync.Mutex
-	self        atomic.Pointer[wire.Hello] // may be read without mu
-	peers       *peers.Table
-	slots       map[wire.Instance]slot
-	view        *view.View
-	monitors    map[*func()]bool // of the calls of Monitor
-	refuseLinks bool             // from Announce
-
-	loopback   atomic.Pointer[link.Link] // to this node itself, from its first use; may be read without mu
-	noLoopback bool                      // it is too late to start one
-}
-
-// logPort is embedded in Mesh under this name, which keeps the field unexported.
-type logPort = ratelog.Port
-
-// New returns a mesh that has bound its port, but accepts nothing until [Mesh.Start]. So you can
-// register handlers first; nodes that dial meanwhile wait. If cfg is invalid, the error names the
-// field, its value, and the valid values.
-func New(cfg Config) (*Mesh, error) { return newOn(networkOf(cfg.Network), cfg) }
-
-// Listen is [New] followed by [Mesh.Start].
-func Listen(cfg Config) (*Mesh, error) {
-	m, err := New(cfg)
-	m.Start()
-	return m, err
-}
-
-// Start makes the mesh accept peers. It may be called again. Connect and Monitor call it, and so does
-// a supervisor when it starts.
-func (m *Mesh) Start() {
-	if m != nil && m.ctx.Err() == nil {
-		m.started.Do(func() { m.tasks.Go(m.serve) })
-	}
-}
-
-func newOn(network network, cfg Config) (m *Mesh, err error) {
-	if err := cfg.complete(); err != nil {
-		return nil, err
-	}
-
-	m = newMesh(network, cfg)
-	m.auth, err = auth.New(cfg.Secrets, cfg.TLS)
-	if err != nil {
-		return nil, err
-	}
-	if err := m.listen(network); err != nil {
-		return nil, err
-	}
-	m.tasks.Go(m.watchLinks)
-	m.tasks.Go(m.watchAddress)
-	return m, nil
-}
-
-// newMesh returns a mesh without a port, a name or goroutines.
-func newMesh(network network, cfg Config) *Mesh {
-	m := &Mesh{cfg: cfg, dialer: socket.NewDialer(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
-	m.monitors = map[*func()]bool{}
-	m.ctx, m.stop = context.WithCancelCause(context.Background())
-	m.tasks = tasks.New()
-	m.names = socket.NewResolver(m.ctx, lookUpWith(cfg.Resolver), func(f func()) { m.tasks.GoNamed("Config.Resolver", f) })
-	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
-	m.logPort = m.log.Port()
-	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
-	m.links = m.linkOptions()
-	m.topics = m.newTopics()
-	m.topicsPort = topics.NewPort(m.topics)
-	return m
-}
-
-// listen opens the port, and sets this node's addresses and instance.
-func (m *Mesh) listen(network network) error {
-	bind, err := address.Bind(m.cfg.Bind)
-	if err != nil {
-		return err
-	}
-	listener, err := network.listen(m.ctx, bind)
-	if err != nil {
-		advice := "want an address of this machine"
-		if socket.Is(err, syscall.EADDRINUSE) {
-			advice = "set CLUSTER_BIND or Config.Bind to another port, or to 0 for a free one"
-		}
-		origin := env.Origin(m.cfg.Bind, "Config.Bind", env.Bind)
-		return fmt.Errorf("mesh: %s %q can't be listened on; %s: %w", origin, m.cfg.Bind, advice, err)
-	}
-	m.gate = &socket.Gate{Listener: listener, Limit: maxHandshakes}
-	m.address = &address.Advertiser{
-		Configured: m.cfg.Advertise, Listen: socket.AddrPort(listener.Addr()), Toward: m.cfg.Toward,
-		Machine: network.machine, Watch: network.watch,
-	}
-	m.address.LookUp = func(host string) []netip.Addr {
-		ctx, cancel := context.WithTimeout(m.ctx, lookUpTimeout)
-		defer cancel()
-		ips, _ := m.names.LookUp(ctx, host) // the name may not exist yet
-		return ips
-	}
-	choice, err := m.address.Choose()
-	if err != nil {
-		return errors.Join(err, listener.Close())
-	}
-	self := wire.Hello{Min: wire.Version, Max: wire.Version, Cluster: m.cfg.Cluster, Limits: m.links.Inbox.Limits}
-	self.Record = wire.Record{State: transport.NotReady, Meta: m.cfg.Meta}
-	if len(self.Meta) > 0 {
-		self.Revision = 1
-	}
-	_, _ = rand.Read(self.Instance[:])
-	m.advertise(self, choice.Addrs)
-	m.view = view.New(m.self.Load(), m.cfg.MaxPeers)
-	m.log.Info("mesh is listening", "listen", m.address.Listen.String(), "advertise", strings.Join(choice.Addrs, " "), "why", choice.Why,
-		"cluster", cmp.Or(m.cfg.Cluster, "not set; CLUSTER_NAME keeps clusters apart that share a secret"))
-	return nil
-}
-
-// advertise sets this node's addresses. The caller holds mu, unless nothing runs yet.
-func (m *Mesh) advertise(self wire.Hello, addrs []string) {
-	self.Node, self.Addrs = named(m.cfg.Name, addrs[0]), addrs
-	m.self.Store(&self)
-}
-
-// named joins a name, which may be empty, and an address.
-func named(name, addr string) transport.Node {
-	if name != "" {
-		name += "@"
-	}
-	return transport.Node(name + addr)
-}
-
-// move switches to other addresses. The links end, and the next handshakes tell the peers the new
-// ones. The caller holds mu.
-func (m *Mesh) move(to address.Choice) {
-	before := m.Self()
-	if to.Addrs[0] == before.Addr() {
-		return
-	}
-	m.advertise(*m.self.Load(), to.Addrs)
-	m.view.Rename(m.Self())
-	m.log.Info("this node has another address", "before", before, "advertise", m.Self(), "why", to.Why)
-	for _, p := range m.peers.ByID {
-		m.drop(p, reasonLost, refuse(codeNone, "the address of %s has changed to %s", before, m.Self()))
-	}
-	m.notify()
-}
-
-// watchLinks runs the timers of all links.
-func (m *Mesh) watchLinks() {
-	interval := min(m.cfg.Heartbeat/4, maxTick)
-	for tick := time.Tick(interval); m.ctx.Err() == nil; {
-		select {
-		case <-tick:
-			m.checkLinks(interval)
-			m.tickTopics()
-		case <-m.view.Timer.C:
-			m.changeView(m.view.Flush)
-		case <-m.view.RedialTimer.C:
-			m.changeView(m.view.ExpireRedials)
-		case <-m.ctx.Done():
-		}
-	}
-	m.tickWhileDraining(interval)
-}
-
-// sleep waits for d. If ctx ends first, it returns the cause.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return context.Cause(ctx)
+	ListenService(service string) (net.Listener, error)
+	Dial(ctx context.Context, n transport.Node, service string) (net.Conn, error)
 }
 
 // Self returns this node's name, with the address that it currently advertises.
-func (m *Mesh) Self() transport.Node {
-	if m == nil {
-		return ""
-	}
-	return m.self.Load().Node
-}
+func (m *Mesh) Self() transport.Node { return hidden.Get(m).Self() }
 
-// Cluster returns Config.Cluster, or the name that was taken from the environment.
-func (m *Mesh) Cluster() string {
-	if m == nil {
-		return ""
-	}
-	return m.cfg.Cluster
-}
+// SetSecrets changes the secret without a restart. To keep all links, set [new, old] on every node, and then
+// [new] on every node. A peer that can't prove a remaining secret within 10 seconds loses its link and streams.
+//
+// It fails if the secrets break the rules of Config.Secrets, or if the mesh was started without any.
+func (m *Mesh) SetSecrets(secrets []string) error { return hidden.Get(m).SetSecrets(secrets) }
 
-// Addr returns the address that the mesh listens on.
-func (m *Mesh) Addr() net.Addr {
-	if m == nil {
-		return &net.TCPAddr{}
-	}
-	return m.gate.Addr()
-}
+// SetMeta replaces Config.Meta. Peers see the change within about a second. It fails if meta is too large, and
+// with [ErrClosed].
+func (m *Mesh) SetMeta(meta map[string]string) error { return hidden.Get(m).SetMeta(meta) }
 
-// SetSecrets replaces Config.Secrets while the mesh runs, under the same rules. A peer that
-// authenticated with a removed secret must prove a current one within 10 seconds, or its link and
-// streams are closed. To keep all links, set [new, old] on every node, and then [new] on every
-// node. SetSecrets fails on a mesh that has no secrets.
-func (m *Mesh) SetSecrets(secrets []string) error {
-	if m == nil {
-		return ErrNoMesh
-	}
-	if len(m.cfg.Secrets) == 0 {
-		return errors.New("mesh: SetSecrets can't be used on a mesh without Config.Secrets")
-	}
-	if err := checkSecrets("SetSecrets", secrets); err != nil {
-		return err
-	}
-	return m.auth.SetSecrets(secrets) // checkLinks does the rest
-}
+// Ban keeps a node away from this one. It cuts the link and the streams with n immediately, and refuses new
+// ones until [Mesh.Unban] is called with the same name. It fails if n is invalid.
+//
+// The ban is for n's addresses, so it outlasts a restart of n, but not a move. It applies only to this node:
+// n stays a member while other nodes are linked with it.
+func (m *Mesh) Ban(n transport.Node) error { return hidden.Get(m).Ban(n) }
 
-// SetMeta replaces Config.Meta while the mesh runs, under the same rules. Peers see the change
-// within about a second; several calls in that time may be merged into one. If meta is too
-// large or the mesh is closed ([ErrClosed]), SetMeta fails and changes nothing.
-func (m *Mesh) SetMeta(meta map[string]string) error {
-	if m == nil {
-		return ErrNoMesh
-	}
-	if err := checkMeta("SetMeta", meta); err != nil {
-		return err
-	}
-	if err := context.Cause(m.ctx); err != nil {
-		return err
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	record := m.self.Load().Record
-	if maps.Equal(record.Meta, meta) {
-		return nil
-	}
-
-	record.Meta = maps.Clone(meta)
-	m.setRecord(record)
-	return nil
-}
-
-var _ transport.Transport = (*Mesh)(nil)
+// Unban lifts the ban of n, if there is one. It fails if n is invalid.
+func (m *Mesh) Unban(n transport.Node) error { return hidden.Get(m).Unban(n) }

@@ -3,22 +3,11 @@ package mesh
 import (
 	"context"
 
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 
-// A SendOption changes one message, request or publication.
-type SendOption func(*Operation)
-
-// WithHeader adds a header, which the receiver finds in [Message.Header]. A key has 1 to 255 bytes,
-// and case matters. All headers together may have 8 KiB, counting 3 extra bytes for each; they
-// don't count toward Config.MaxMessage. If a header breaks these limits, the call fails with [ErrTooLarge].
-// Keys that begin with "$" are reserved for this library.
-func WithHeader(key, value string) SendOption {
-	return func(op *Operation) { op.Header[key] = value }
-}
-
-// A Tracer follows messages, requests and publications from node to node. Package status/metrics
+// A Tracer follows messages, requests and publications from node to node. Package metrics
 // has one for OpenTelemetry. Its methods are called from many goroutines at once, and must not
 // block. Each returns a function that is called once, with the result of the operation.
 type Tracer interface {
@@ -43,29 +32,4 @@ type Operation struct {
 }
 
 // SetTracer sets the tracer of all later operations, and replaces the previous one. Nil removes it.
-func (m *Mesh) SetTracer(t Tracer) {
-	if m == nil {
-		return
-	}
-	if t == nil {
-		m.tracing.Store(nil)
-		return
-	}
-
-	m.tracing.Store(&link.Tracer{
-		Sending: func(ctx context.Context, op link.Operation) func(error) {
-			return t.Sending(ctx, Operation(op))
-		},
-		Handling: func(ctx context.Context, op link.Operation) (context.Context, func(error)) {
-			return t.Handling(ctx, Operation(op))
-		},
-	})
-}
-
-// tracer returns nil if there is none.
-func (m *Mesh) tracer() *link.Tracer {
-	if m == nil {
-		return nil
-	}
-	return m.tracing.Load()
-}
+func (m *Mesh) SetTracer(t Tracer) { hidden.Get(m).SetTracer(t) }

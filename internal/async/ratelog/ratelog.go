@@ -33,18 +33,6 @@ type entry struct {
 // New returns a logger that writes to another, which must not block.
 func New(to *slog.Logger) *Logger { return &Logger{Logger: to, seen: map[string]map[string]entry{}} }
 
-// A Port lets our own packages reach the logger of a mesh or a supervisor, which have no exported method for
-// that. Each embeds a Port, and so gets its unexported method.
-type Port struct{ l *Logger }
-
-// Port returns the logger's port.
-func (l *Logger) Port() Port { return Port{l} }
-
-func (p Port) logger() *Logger { return p.l }
-
-// Of returns the logger of a mesh or a supervisor, which must not be nil.
-func Of(owner interface{ logger() *Logger }) *Logger { return owner.logger() }
-
 // Limited logs a line at most every ten minutes for each message and key. The attribute
 // "repeated" counts the lines that were left out.
 func (l *Logger) Limited(level slog.Level, msg, key string, args ...any) {

@@ -190,12 +190,8 @@ func runMember(ctx context.Context, config memberConfig) error {
 	child.Report(memberReport{})
 	<-signals
 
-	t, err := listen(config)
-	if err != nil {
-		return err
-	}
 	topologies := []cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: config.Hosts}}}
-	sup, err := cluster.Start(ctx, topologies, cluster.WithTransport(t))
+	sup, err := cluster.Start(ctx, topologies, transportOf(config))
 	if err != nil {
 		return err
 	}
@@ -219,7 +215,7 @@ func followLinks(events <-chan cluster.Event, enough int, lost *atomic.Int64) <-
 		defer reached()
 		var made int64
 		for event := range events {
-			switch event.(type) {
+			switch event.Kind {
 			case cluster.NodeConnected:
 				made++
 			case cluster.NodeDisconnected:
@@ -233,15 +229,15 @@ func followLinks(events <-chan cluster.Event, enough int, lost *atomic.Int64) <-
 	return linked.Done()
 }
 
-func listen(config memberConfig) (cluster.Transport, error) {
+func transportOf(config memberConfig) cluster.Option {
 	if config.Transport == "memberlist" {
 		port := cluster.Node(config.Bind).Port()
-		return memberlist.Listen(memberlist.Config{
+		return memberlist.With(memberlist.Config{
 			Secrets:  []string{secret},
 			Settings: func(c *swim.Config) { c.BindAddr, c.BindPort = "127.0.0.1", port },
 		})
 	}
-	return mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: config.Bind})
+	return cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: config.Bind})
 }
 
 // liveMemory returns the bytes of reachable objects and of stacks.

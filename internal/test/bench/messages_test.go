@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -206,8 +207,8 @@ type serverConfig struct {
 }
 
 // listenMesh returns a mesh with default settings.
-func listenMesh() (*mesh.Mesh, error) {
-	return mesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: loopback})
+func listenMesh() (*tcpmesh.Mesh, error) {
+	return tcpmesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: loopback})
 }
 
 func serveMesh(ctx context.Context, config serverConfig) error {

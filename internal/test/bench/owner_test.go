@@ -12,6 +12,7 @@ import (
 	"github.com/grafana/ckit/peer"
 	"github.com/grafana/ckit/shard"
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // An ownerFunc returns the node that owns a key.
@@ -99,9 +100,9 @@ func nodeNames(n int) []string {
 }
 
 func membersOwner(nodes []string) ownerFunc {
-	var all []cluster.Member
+	var all []transport.Member
 	for _, node := range nodes {
-		all = append(all, cluster.Member{Node: cluster.Node(node), State: cluster.Ready})
+		all = append(all, transport.Member{Node: cluster.Node(node), State: transport.Ready})
 	}
 	members := cluster.NewMembers(all)
 

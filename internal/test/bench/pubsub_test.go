@@ -10,7 +10,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 )
@@ -26,11 +26,7 @@ func BenchmarkPublish(b *testing.B) {
 		must(b, err)
 		defer m.Close()
 
-		topics, err := pubsub.New(m)
-		must(b, err)
-		defer topics.Close()
-
-		l := load{senders: 1, size: 64, send: func(data []byte) error { return topics.Publish(ctx, subject, data) }}
+		l := load{senders: 1, size: 64, send: func(data []byte) error { return m.Publish(ctx, subject, data) }}
 		for range subscribers {
 			p := start(b, "mesh subscriber", nil)
 			must(b, m.Connect(ctx, receive[transport.Node](b, p)))
@@ -60,16 +56,12 @@ func subscribeMesh(ctx context.Context, _ struct{}) error {
 	if err != nil {
 		return err
 	}
-	topics, err := pubsub.New(m)
-	if err != nil {
-		return err
-	}
 
 	var count counter
-	_, err = topics.Subscribe(subject, pubsub.Subscriber{
-		Message: func(_ context.Context, msg pubsub.Message) { count.handle(msg.Data) },
+	_, err = m.Subscribe(subject, mesh.Subscriber{
+		Message: func(_ context.Context, msg mesh.Message) { count.handle(msg.Data) },
 		// The end of the batch may be among the dropped messages, so the benchmark would wait in vain.
-		Gap: func(pubsub.Gap) {
+		Gap: func(transport.Node) {
 			log.Fatal("this subscriber's backlog was dropped; the machine has probably paused for 500 ms")
 		},
 	})

@@ -13,9 +13,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 const (
@@ -29,8 +30,8 @@ const (
 // A world has two linked meshes. Usually a sends and b receives.
 type world struct {
 	*testing.T
-	net   *meshtest.Network
-	a, b  *mesh.Mesh
+	net   *testnet.Network
+	a, b  *tcpmesh.Mesh
 	hosts int
 	began time.Time
 }
@@ -39,7 +40,7 @@ type world struct {
 func run(t *testing.T, cfg mesh.Config, test func(w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{T: t, net: meshtest.NewNetwork(t), began: time.Now()}
+		w := &world{T: t, net: testnet.NewNetwork(t), began: time.Now()}
 		w.b = w.listen(cfg)
 		w.a = w.join(w.b)
 		test(w)
@@ -53,13 +54,13 @@ func runBoth(t *testing.T, cfg mesh.Config, test func(w *world)) {
 	t.Run("self", func(t *testing.T) { run(t, cfg, func(w *world) { w.a = w.b; test(w) }) })
 }
 
-func (w *world) listen(cfg mesh.Config) *mesh.Mesh {
+func (w *world) listen(cfg mesh.Config) *tcpmesh.Mesh {
 	w.hosts++
 	return w.net.Boot(fmt.Sprint("10.0.0.", w.hosts)).Listen(cfg)
 }
 
 // join returns a new mesh that is linked with another.
-func (w *world) join(to *mesh.Mesh) *mesh.Mesh {
+func (w *world) join(to *tcpmesh.Mesh) *tcpmesh.Mesh {
 	m := w.listen(mesh.Config{})
 	w.must(m.Connect(w.Context(), to.Self()))
 	synctest.Wait()
@@ -102,7 +103,7 @@ func (w *world) within(d time.Duration) context.Context {
 }
 
 // send sends n numbered messages to the subject "s".
-func (w *world) send(from, to *mesh.Mesh, n, size int) {
+func (w *world) send(from, to *tcpmesh.Mesh, n, size int) {
 	w.Helper()
 	data := make([]byte, size)
 	for i := range n {
@@ -115,7 +116,7 @@ func (w *world) send(from, to *mesh.Mesh, n, size int) {
 }
 
 // count handles the messages of send, checks their order, and counts those that it has finished.
-func (w *world) count(m *mesh.Mesh, work time.Duration) *atomic.Uint64 {
+func (w *world) count(m *tcpmesh.Mesh, work time.Duration) *atomic.Uint64 {
 	var handled atomic.Uint64
 	m.Handle("s", func(_ context.Context, msg mesh.Message) {
 		time.Sleep(work)
@@ -127,7 +128,7 @@ func (w *world) count(m *mesh.Mesh, work time.Duration) *atomic.Uint64 {
 }
 
 // fill sends to b until it has no room, and returns the bytes that were accepted.
-func (w *world) fill(from *mesh.Mesh, subject string, size int) (bytes int) {
+func (w *world) fill(from *tcpmesh.Mesh, subject string, size int) (bytes int) {
 	w.Helper()
 	ctx, data := w.within(time.Second), make([]byte, size)
 	for ; bytes < 64*mib; bytes += size {
@@ -146,11 +147,11 @@ func (w *world) ask(ctx context.Context, subject string, size int) error {
 }
 
 // linkEnd waits until m has no link with peer, and returns the reason.
-func linkEnd(m, peer *mesh.Mesh) string {
+func linkEnd(m, peer *tcpmesh.Mesh) string {
 	for {
 		synctest.Wait()
 		s := m.Snapshot()
-		if !slices.ContainsFunc(s.Links, func(l transport.Link) bool { return l.Node == peer.Self() }) {
+		if !slices.ContainsFunc(s.Links, func(l contract.Link) bool { return l.Node == peer.Self() }) {
 			return s.Ended[peer.Self().Addr()].Reason
 		}
 		time.Sleep(time.Millisecond)

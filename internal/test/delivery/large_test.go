@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -90,7 +93,7 @@ func TestSlowTransferIsProgress(t *testing.T) {
 }
 
 // A slowNetwork dials connections that send 2 MB/s.
-type slowNetwork struct{ mesh.Network }
+type slowNetwork struct{ contract.Network }
 
 func (n slowNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	conn, err := n.Network.Dial(ctx, addr)
@@ -136,8 +139,8 @@ func TestSlowPeersDoNotHoldUpLargeReplies(t *testing.T) {
 				for i := range slowPeers {
 					host := w.net.Boot(fmt.Sprint("10.0.1.", i+1))
 					cfg := host.Config(mesh.Config{})
-					cfg.Network = slowNetwork{cfg.Network}
-					slow, err := mesh.Listen(cfg)
+					hidden.Ref(&cfg).Network = slowNetwork{hidden.Get(cfg).Network}
+					slow, err := tcpmesh.Listen(cfg)
 					w.must(err)
 					defer slow.Close()
 					slow.Respond("get", replyWith(8*mib))
@@ -167,7 +170,7 @@ func TestSlowPeerKeepsItsRoom(t *testing.T) {
 	run(t, mesh.Config{MaxMessage: 100 * kib, ReceiveQueue: kib, ReceiveLarge: 200 * kib}, func(w *world) {
 		var handled atomic.Int64
 		w.b.Handle("s", func(context.Context, mesh.Message) { handled.Add(1) })
-		nodes := []*mesh.Mesh{w.a, w.join(w.b)}
+		nodes := []*tcpmesh.Mesh{w.a, w.join(w.b)}
 		w.net.Bandwidth(4 * kib)
 
 		var senders sync.WaitGroup

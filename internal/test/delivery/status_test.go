@@ -7,14 +7,15 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/web"
 )
 
 func TestCountersAppearInTheJSON(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 2, meshtest.Options{})
-		w := &world{T: t, a: c.Node(0).Mesh(), b: c.Node(1).Mesh()}
+		c := clustertest.Start(t, 2, clustertest.Options{})
+		w := &world{T: t, a: tcpmesh.Of(c.Node(0).Mesh()), b: tcpmesh.Of(c.Node(1).Mesh())}
 		w.send(w.a, w.b, 2, 8)
 		w.send(w.b, w.a, 3, 8)
 		synctest.Wait()

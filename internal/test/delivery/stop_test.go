@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -38,7 +39,7 @@ func TestCloseDeliversInBothDirections(t *testing.T) {
 func TestBothCloseDuringFloods(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		var all sync.WaitGroup
-		for from, to := range map[*mesh.Mesh]*mesh.Mesh{w.a: w.b, w.b: w.a} {
+		for from, to := range map[*tcpmesh.Mesh]*tcpmesh.Mesh{w.a: w.b, w.b: w.a} {
 			handled := make(chan bool, 1000)
 			to.Handle("s", func(context.Context, mesh.Message) { time.Sleep(time.Millisecond); handled <- true })
 			all.Go(func() {
@@ -59,7 +60,7 @@ func TestHandlersCanSendDuringClose(t *testing.T) {
 	runBoth(t, mesh.Config{}, func(w *world) {
 		other := w.join(w.b)
 		handled := w.count(other, 0)
-		forward := func(to *mesh.Mesh, subject string) mesh.Handler {
+		forward := func(to *tcpmesh.Mesh, subject string) mesh.Handler {
 			return func(ctx context.Context, msg mesh.Message) {
 				time.Sleep(time.Millisecond)
 				w.must(w.b.Send(ctx, to.Self(), subject, msg.Data))
@@ -77,7 +78,7 @@ func TestHandlersCanSendDuringClose(t *testing.T) {
 
 func (w *world) wantStopError(err error, unhandled int, unconfirmed ...any) {
 	w.Helper()
-	stop, ok := errors.AsType[*mesh.StopError](err)
+	stop, ok := errors.AsType[*tcpmesh.StopError](err)
 	if !ok {
 		w.Fatalf("got %v, want a StopError", err)
 	}
@@ -140,7 +141,7 @@ func TestBothCloseDuringAHandshake(t *testing.T) {
 				w.net.Delay(10 * time.Millisecond)
 
 				var all sync.WaitGroup
-				for _, m := range []*mesh.Mesh{dialler, w.b} {
+				for _, m := range []*tcpmesh.Mesh{dialler, w.b} {
 					w.count(m, 0)
 					all.Go(func() { time.Sleep(after); w.must(m.Close()) })
 				}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -199,7 +200,7 @@ func TestGossipAfterAnInterfaceIsReplaced(t *testing.T) {
 
 // heardAndLinked leaves out the nodes that only a peer has introduced.
 func heardAndLinked(sup *cluster.Supervisor) (nodes []cluster.Node) {
-	for _, n := range sup.Status().Topologies[0].Nodes {
+	for _, n := range hidden.Get(sup).Status().Topologies[0].Nodes {
 		if n.Linked && !n.Self {
 			nodes = append(nodes, n.Node)
 		}

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/transport"
 )
 
 // A hookedTransport calls a function at the start of each Announce.
@@ -17,7 +17,7 @@ type hookedTransport struct {
 	hook atomic.Pointer[func()]
 }
 
-func (h *hookedTransport) Announce(a transport.Announcement) error {
+func (h *hookedTransport) Announce(a contract.Announcement) error {
 	if hook := h.hook.Load(); hook != nil {
 		(*hook)()
 	}

@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/clustertest"
 )
 
 // BenchmarkStartSingletons offers 1,000 singletons on each of five nodes, and waits until all run.
 func BenchmarkStartSingletons(b *testing.B) {
 	const singletons = 1000
 	for b.Loop() {
-		c := meshtest.Start(b, 5, meshtest.Options{})
+		c := clustertest.Start(b, 5, clustertest.Options{})
 		var running atomic.Int64
 		run := func(ctx context.Context) error {
 			running.Add(1)

@@ -10,16 +10,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // slowPair returns two nodes. Node 0 answers "work" after the time that the request names, whether or not
 // the caller still waits.
-func slowPair(t *testing.T) (*meshtest.Cluster, *buffer) {
+func slowPair(t *testing.T) (*clustertest.Cluster, *buffer) {
 	t.Helper()
 	log := &buffer{}
-	c := meshtest.Start(t, 2, meshtest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}})
+	c := clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}})
 	must(t, c.Node(0).Mesh().Respond("work", func(_ context.Context, msg mesh.Message) ([]byte, error) {
 		d, err := time.ParseDuration(string(msg.Data))
 		time.Sleep(d)
@@ -29,18 +29,18 @@ func slowPair(t *testing.T) (*meshtest.Cluster, *buffer) {
 }
 
 // work sends node 0 a request that takes d, and returns a function that waits for the result.
-func work(t *testing.T, c *meshtest.Cluster, from int, d time.Duration) (result func() error) {
+func work(t *testing.T, c *clustertest.Cluster, from int, d time.Duration) (result func() error) {
 	t.Helper()
 	done := make(chan error, 1)
 	go func() {
-		_, err := c.Node(from).Mesh().Request(t.Context(), c.Node(0).Host.Node(), "work", []byte(d.String()))
+		_, err := c.Node(from).Mesh().Request(t.Context(), c.Node(0).Mesh().Self(), "work", []byte(d.String()))
 		done <- err
 	}()
 	synctest.Wait()
 	return func() error { return <-done }
 }
 
-func wantDrainTakesAMinute(ctx context.Context, t *testing.T, n *meshtest.Node) {
+func wantDrainTakesAMinute(ctx context.Context, t *testing.T, n *clustertest.Node) {
 	t.Helper()
 	began := time.Now()
 	if err := n.Drain(ctx); err != nil || time.Since(began).Round(time.Second) != time.Minute {
@@ -97,7 +97,7 @@ func TestDrainFromAResponderWaitsOnlyForTheOthers(t *testing.T) {
 		work(t, c, 1, time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		_, err := c.Node(1).Mesh().Request(ctx, c.Node(0).Host.Node(), "drain", nil)
+		_, err := c.Node(1).Mesh().Request(ctx, c.Node(0).Mesh().Self(), "drain", nil)
 		must(t, err)
 	})
 }

@@ -5,24 +5,23 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/simnet"
-	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
 )
 
 // A node that was frozen for 13 seconds finds that its peers have ended their links, although it has noticed
 // no silence itself. Goroutines can't be frozen, so this node is muted instead, and hears from its peers once.
 func TestThawedNodeKeepsItsMembersWhileItRedials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 3, meshtest.Options{})
+		c := clustertest.Start(t, 3, clustertest.Options{})
 		c.Delay(5 * time.Millisecond)
 		frozen := c.Node(0)
-		host, before := frozen.Host.Config(mesh.Config{}).Network.(*simnet.Host), frozen.Members()
+		host, before := hidden.Get(c).Host(frozen.Mesh().Self().Host()), frozen.Members()
 
 		host.SetMuted(true)
 		time.Sleep(6 * time.Second)
 		for _, peer := range c.Running()[1:] {
-			must(t, peer.Mesh().Send(t.Context(), frozen.Host.Node(), "s", nil))
+			must(t, peer.Mesh().Send(t.Context(), frozen.Mesh().Self(), "s", nil))
 		}
 		time.Sleep(time.Second)
 		c.Partition([]int{0}, []int{1, 2})

@@ -13,10 +13,13 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // noticed is long enough for all nodes to notice a cut.
@@ -30,10 +33,10 @@ func must(t *testing.T, err error) {
 }
 
 // start runs a supervisor until the test ends.
-func start(t *testing.T, tr cluster.Transport, s cluster.Strategy, more ...cluster.Topology) *cluster.Supervisor {
+func start(t *testing.T, tr contract.Transport, s cluster.Strategy, more ...cluster.Topology) *cluster.Supervisor {
 	t.Helper()
 	topologies := append([]cluster.Topology{{Name: "test", Strategy: s}}, more...)
-	sup, err := cluster.Start(t.Context(), topologies, cluster.WithTransport(tr), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+	sup, err := cluster.Start(t.Context(), topologies, inside.WithTransport(tr), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	must(t, err)
 	t.Cleanup(func() { _ = sup.Wait() })
 	return sup
@@ -49,7 +52,7 @@ func join(t *testing.T, network *memory.Network, node cluster.Node) *memory.Tran
 func listing(hosts ...string) cluster.Strategy { return static.Strategy{Hosts: hosts} }
 
 // holdBack is a Setup that keeps a node from becoming ready.
-func holdBack(_ context.Context, n *meshtest.Node) { n.SetReady(false) }
+func holdBack(_ context.Context, n *clustertest.Node) { n.SetReady(false) }
 
 // A buffer is the log of a test's supervisors.
 type buffer struct{ texts.Buffer }
@@ -120,7 +123,7 @@ type job struct {
 	longestPause time.Duration
 }
 
-func (j *job) setup(ctx context.Context, n *meshtest.Node) { j.runOn(ctx, n.Supervisor, n.Index) }
+func (j *job) setup(ctx context.Context, n *clustertest.Node) { j.runOn(ctx, n.Supervisor, n.Index) }
 
 func (j *job) runOn(ctx context.Context, sup *cluster.Supervisor, index int) {
 	var call sync.WaitGroup
@@ -207,21 +210,21 @@ func (j *job) wantSmooth(pause time.Duration) {
 	}
 }
 
-// rank returns the nodes of a meshtest cluster in the order in which they own the job.
+// rank returns the nodes of a clustertest cluster in the order in which they own the job.
 func rank(nodes int) (indexes []int) {
 	members := numbered(nodes)
 	owners, _ := members.Owners("job", nodes)
 	for _, owner := range owners {
-		indexes = append(indexes, slices.IndexFunc(members.All(), func(m cluster.Member) bool { return m.Node == owner.Node }))
+		indexes = append(indexes, slices.IndexFunc(members.All(), func(m transport.Member) bool { return m.Node == owner.Node }))
 	}
 	return indexes
 }
 
-// numbered returns ready members with the addresses of meshtest.
+// numbered returns ready members with the addresses of clustertest.
 func numbered(n int) cluster.Members {
-	var all []cluster.Member
+	var all []transport.Member
 	for i := range n {
-		all = append(all, cluster.Member{Node: cluster.Node(fmt.Sprintf("10.0.0.%d:4370", i+1)), State: cluster.Ready})
+		all = append(all, transport.Member{Node: cluster.Node(fmt.Sprintf("10.0.0.%d:4370", i+1)), State: transport.Ready})
 	}
 	return cluster.NewMembers(all)
 }

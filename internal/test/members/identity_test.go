@@ -11,8 +11,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // These tests check that a node is the same after a restart, and so gets its keys back.
@@ -23,7 +23,7 @@ func polling(nodes ...cluster.Node) cluster.Strategy {
 }
 
 // startOn runs a node that listens on all addresses of a host, until the test ends.
-func startOn(t *testing.T, host *meshtest.Host, s cluster.Strategy) *cluster.Supervisor {
+func startOn(t *testing.T, host *testnet.Host, s cluster.Strategy) *cluster.Supervisor {
 	t.Helper()
 	sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "test", Strategy: s}},
 		cluster.WithMesh(host.Config(mesh.Config{Bind: ":4370"})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
@@ -57,7 +57,7 @@ func TestDualStackHostGetsItsKeysBack(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				network := meshtest.NewNetwork(t)
+				network := testnet.NewNetwork(t)
 				network.SetName("web", "10.0.0.1", "fd00::1", "10.0.0.2", "fd00::2")
 				startOn(t, network.Boot("10.0.0.1", "fd00::1"), polling(listed...))
 
@@ -85,7 +85,7 @@ func TestDualStackHostGetsItsKeysBack(t *testing.T) {
 func TestNamedNodeGetsItsKeysBackAtAnotherAddress(t *testing.T) {
 	t.Setenv("CLUSTER_NODE_NAME", "")
 	synctest.Test(t, func(t *testing.T) {
-		network, seed := meshtest.NewNetwork(t), listing("10.0.0.1")
+		network, seed := testnet.NewNetwork(t), listing("10.0.0.1")
 		startOn(t, network.Boot("10.0.0.1"), seed)
 		t.Setenv("CLUSTER_NODE_NAME", "web-1")
 
@@ -112,7 +112,7 @@ func TestNamedNodeGetsItsKeysBackAtAnotherAddress(t *testing.T) {
 
 func TestDefaultPortOfACustomStrategy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network, hosts := meshtest.NewNetwork(t), polling("10.0.0.1", "web@10.0.0.2")
+		network, hosts := testnet.NewNetwork(t), polling("10.0.0.1", "web@10.0.0.2")
 		startOn(t, network.Boot("10.0.0.1"), hosts)
 		ownKeys(t, startOn(t, network.Boot("10.0.0.2"), hosts), 2)
 

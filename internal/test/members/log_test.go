@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // A reasonWatcher is a log handler that notes whether a record has had the wanted reason.
@@ -35,7 +35,7 @@ func (w *reasonWatcher) Handle(_ context.Context, r slog.Record) error {
 func TestLogSaysWhyANodeIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &reasonWatcher{want: string(transport.HeldBack)}
-		c := meshtest.Start(t, 2, meshtest.Options{Supervisor: []cluster.Option{cluster.WithLogger(slog.New(w))}})
+		c := clustertest.Start(t, 2, clustertest.Options{Supervisor: []cluster.Option{cluster.WithLogger(slog.New(w))}})
 		time.Sleep(time.Minute)
 		if w.seen.Load() {
 			t.Fatalf("the reason %s was logged too early", w.want)

@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // Never change these vectors: nodes of different releases must agree. They were computed in
@@ -25,9 +26,9 @@ func TestOwnersNeverChange(t *testing.T) {
 		"日本語":    "[fd00::5]:4370 10.0.0.4:4370 größe web-0 web-1",
 		"a key that is longer than thirty-two bytes": "10.0.0.4:4370 größe [fd00::5]:4370 web-1 web-0",
 	}
-	all := []cluster.Member{{Node: "new:1", State: cluster.NotReady}, {Node: "old:1", State: cluster.Stopping}}
+	all := []transport.Member{{Node: "new:1", State: transport.NotReady}, {Node: "old:1", State: transport.Stopping}}
 	for _, n := range []cluster.Node{"web-1@b:1", "web-0@a:1", "größe@c:1", "10.0.0.4:4370", "[fd00::5]:4370"} {
-		all = append(all, cluster.Member{Node: n, State: cluster.Ready})
+		all = append(all, transport.Member{Node: n, State: transport.Ready})
 	}
 
 	for key, want := range vectors {
@@ -46,7 +47,7 @@ func TestOwnersNeverChange(t *testing.T) {
 func TestKeysAreBalancedAndMoveOnlyToTheSecondOwner(t *testing.T) {
 	const keys, leaver = 50_000, "10.0.0.4:4370"
 	before := numbered(10)
-	after := before.Filter(func(m cluster.Member) bool { return m.Node != leaver })
+	after := before.Filter(func(m transport.Member) bool { return m.Node != leaver })
 
 	load := map[cluster.Node]int{}
 	for i := range keys {
@@ -71,7 +72,7 @@ func TestKeysAreBalancedAndMoveOnlyToTheSecondOwner(t *testing.T) {
 }
 
 func TestOwnerErrors(t *testing.T) {
-	for _, members := range []cluster.Members{{}, cluster.NewMembers([]cluster.Member{{Node: "a:1", State: cluster.NotReady}})} {
+	for _, members := range []cluster.Members{{}, cluster.NewMembers([]transport.Member{{Node: "a:1", State: transport.NotReady}})} {
 		_, one := members.Owner("key")
 		_, many := members.Owners("key", 2)
 		if !errors.Is(one, cluster.ErrNoOwner) || !errors.Is(many, cluster.ErrNoOwner) {
@@ -98,7 +99,7 @@ func TestOwnerDoesNotAllocate(t *testing.T) {
 // The newcomer has only its peers' word for the node that it can't reach.
 func TestNewcomerWithACutLinkSeesAllOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 4, meshtest.Options{})
+		c := clustertest.Start(t, 4, clustertest.Options{})
 		c.Delay(10 * time.Millisecond)
 		c.Stop(3)
 		c.Cut(0, 3)
@@ -106,7 +107,7 @@ func TestNewcomerWithACutLinkSeesAllOwners(t *testing.T) {
 
 		newcomer := c.Restart(3)
 		must(t, newcomer.WaitReady(t.Context()))
-		ready := newcomer.Members().Filter(func(m cluster.Member) bool { return m.State == cluster.Ready })
+		ready := newcomer.Members().Filter(func(m transport.Member) bool { return m.State == transport.Ready })
 		if ready.Len() != 4 {
 			t.Errorf("got the members %v, want four ready ones", newcomer.Members().All())
 		}

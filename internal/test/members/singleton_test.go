@@ -15,16 +15,20 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 func TestSingletonInARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 1, cleanup: 2 * time.Second}
-		c := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup})
+		c := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup})
 		c.Delay(5 * time.Millisecond)
 
 		for i := range 10 {
@@ -43,7 +47,7 @@ func TestSingletonInARollingRestart(t *testing.T) {
 func TestSingletonIsHandedOverAcrossACut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3, cleanup: 2 * time.Second}
-		c, r := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup}), rank(5)
+		c, r := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup}), rank(5)
 		time.Sleep(noticed)
 		c.Cut(r[0], r[1])
 		time.Sleep(noticed)
@@ -65,7 +69,7 @@ func TestSimultaneousClaims(t *testing.T) {
 	for _, cut := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			j := &job{t: t, minMembers: 1, cleanup: time.Second}
-			c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+			c := clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 				n.SetReady(false)
 				j.setup(ctx, n)
 			}})
@@ -101,7 +105,7 @@ func TestSingletonUnderRandomFaults(t *testing.T) {
 func randomFaults(t *testing.T, random *rand.Rand) {
 	t.Helper()
 	j := &job{t: t, minMembers: 3, cleanup: time.Duration(random.IntN(3000)) * time.Millisecond}
-	c, r := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup}), rank(5)
+	c, r := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup}), rank(5)
 	c.Delay(time.Duration(random.IntN(40)) * time.Millisecond)
 
 	for range 25 {
@@ -132,7 +136,7 @@ func TestSingletonInAPartition(t *testing.T) {
 	for minMembers, want := range map[int][]int{2: {r[0], r[2]}, 3: {r[2]}, 4: nil} {
 		synctest.Test(t, func(t *testing.T) {
 			j := &job{t: t, minMembers: minMembers}
-			c := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup})
+			c := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup})
 			time.Sleep(time.Second)
 
 			c.Partition(r[:2], r[2:])
@@ -149,7 +153,7 @@ func TestSingletonInAPartition(t *testing.T) {
 func TestSingletonAfterACrashAndWithAHostDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 2}
-		c, r := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup}), rank(5)
+		c, r := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup}), rank(5)
 		time.Sleep(time.Second)
 
 		c.Crash(r[0])
@@ -171,7 +175,7 @@ func TestSingletonAfterACrashAndWithAHostDown(t *testing.T) {
 func TestSingletonIsCancelledWhenItsOnlyPeerCrashes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 2, cleanup: 100 * time.Millisecond}
-		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}), rank(3)
 		time.Sleep(time.Second)
 		c.Cut(r[0], r[1])
 		time.Sleep(time.Minute)
@@ -205,7 +209,7 @@ func TestSingletonIsRestartedWithBackoff(t *testing.T) {
 		defer cancel()
 		runs := []func(){func() {}, func() { panic("boom") }, runtime.Goexit, func() { time.Sleep(time.Minute) }, cancel}
 
-		node := meshtest.Start(t, 1, meshtest.Options{}).Node(0)
+		node := clustertest.Start(t, 1, clustertest.Options{}).Node(0)
 		var pauses []time.Duration
 		var ended time.Time
 		must(t, node.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error {
@@ -224,7 +228,7 @@ func TestSingletonIsRestartedWithBackoff(t *testing.T) {
 func TestSlowSingleton(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 2, cleanup: time.Minute}
-		c, r := meshtest.Start(t, 2, meshtest.Options{Setup: j.setup}), rank(2)
+		c, r := clustertest.Start(t, 2, clustertest.Options{Setup: j.setup}), rank(2)
 		time.Sleep(2 * time.Minute)
 
 		must(t, c.Node(r[0]).Drain(t.Context()))
@@ -241,7 +245,7 @@ func TestSlowSingleton(t *testing.T) {
 func TestManySingletons(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var running [200]atomic.Int32
-		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 			for key := range running {
 				go n.RunSingleton(ctx, cluster.Singleton{Name: fmt.Sprint(key), MinMembers: 2, Run: func(ctx context.Context) error {
 					if running[key].Add(1) > 1 {
@@ -256,10 +260,10 @@ func TestManySingletons(t *testing.T) {
 		}})
 		time.Sleep(time.Second)
 		perNode := map[cluster.Node]int{}
-		for _, s := range c.Node(0).Status().Singletons {
+		for _, s := range hidden.Get(c.Node(0)).Status().Singletons {
 			perNode[s.RunsOn[0]]++
 		}
-		if n := perNode[c.Node(0).Host.Node()]; n < 40 || n > 100 {
+		if n := perNode[c.Node(0).Mesh().Self()]; n < 40 || n > 100 {
 			t.Errorf("nodes that start together share the singletons as %v", perNode)
 		}
 
@@ -277,7 +281,7 @@ func TestManySingletons(t *testing.T) {
 func TestRunSingletonErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 1}
-		node := meshtest.Start(t, 1, meshtest.Options{Setup: j.setup}).Node(0)
+		node := clustertest.Start(t, 1, clustertest.Options{Setup: j.setup}).Node(0)
 		synctest.Wait()
 		run := func(context.Context) error { t.Error("the function was called"); return nil }
 
@@ -299,7 +303,7 @@ func TestRunSingletonErrors(t *testing.T) {
 func TestSingletonWhileAPartitionHeals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3, cleanup: time.Second}
-		c, r := meshtest.Start(t, 5, meshtest.Options{}), rank(5)
+		c, r := clustertest.Start(t, 5, clustertest.Options{}), rank(5)
 		c.Partition(r[:2], r[2:])
 		time.Sleep(noticed)
 		for _, n := range c.Running() {
@@ -310,8 +314,8 @@ func TestSingletonWhileAPartitionHeals(t *testing.T) {
 
 		for _, i := range []int{r[1], r[0]} {
 			from, to := c.Node(i), c.Node(r[3])
-			c.Network.Restore(from.Host.IP(), to.Host.IP())
-			must(t, from.Mesh().Connect(t.Context(), to.Host.Node()))
+			hidden.Get(c).Restore(from.Mesh().Self().Host(), to.Mesh().Self().Host())
+			must(t, tcpmesh.Of(from.Mesh()).Connect(t.Context(), to.Mesh().Self()))
 			time.Sleep(time.Second)
 		}
 		time.Sleep(time.Second)
@@ -326,7 +330,7 @@ func TestSingletonStaysWhenAPartitionHealsRightAfterItMoved(t *testing.T) {
 	for range 20 { // the instances are random, and decide which claim wins
 		synctest.Test(t, func(t *testing.T) {
 			j := &job{t: t, minMembers: 3}
-			c, r := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup}), rank(5)
+			c, r := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup}), rank(5)
 			time.Sleep(time.Second)
 			c.Partition(r[:1], r[1:])
 			for end := time.Now().Add(noticed); !j.runsOn(r[1]) && time.Now().Before(end); {
@@ -334,8 +338,8 @@ func TestSingletonStaysWhenAPartitionHealsRightAfterItMoved(t *testing.T) {
 			}
 
 			from, to := c.Node(r[0]), c.Node(r[2])
-			c.Network.Restore(from.Host.IP(), to.Host.IP())
-			must(t, to.Mesh().Connect(t.Context(), from.Host.Node()))
+			hidden.Get(c).Restore(from.Mesh().Self().Host(), to.Mesh().Self().Host())
+			must(t, tcpmesh.Of(to.Mesh()).Connect(t.Context(), from.Mesh().Self()))
 			time.Sleep(noticed)
 			j.wantOn(r[1])
 			j.wantStarts(2)
@@ -346,7 +350,7 @@ func TestSingletonStaysWhenAPartitionHealsRightAfterItMoved(t *testing.T) {
 func TestOnlyLinkedNodesThatOfferCountTowardsTheMinimum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3}
-		c, r := meshtest.Start(t, 4, meshtest.Options{}), rank(4)
+		c, r := clustertest.Start(t, 4, clustertest.Options{}), rank(4)
 		c.Cut(r[0], r[1])
 		time.Sleep(noticed)
 
@@ -364,7 +368,7 @@ func TestOnlyLinkedNodesThatOfferCountTowardsTheMinimum(t *testing.T) {
 // A node that is left alone has to run all singletons, so the limit is on the calls.
 func TestTooManySingletonsFailImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 2, meshtest.Options{})
+		c := clustertest.Start(t, 2, clustertest.Options{})
 		var running atomic.Int64
 		run := func(ctx context.Context, key int) error {
 			return c.Node(0).RunSingleton(ctx, cluster.Singleton{Name: fmt.Sprintf("%0128d", key), Run: func(ctx context.Context) error {
@@ -395,7 +399,7 @@ func TestTooManySingletonsFailImmediately(t *testing.T) {
 func TestSingletonThatCannotRunIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, j := &buffer{}, &job{t: t, minMembers: 3}
-		c := meshtest.Start(t, 2, meshtest.Options{Supervisor: log.options()})
+		c := clustertest.Start(t, 2, clustertest.Options{Supervisor: log.options()})
 		j.setup(t.Context(), c.Node(0))
 		time.Sleep(29 * time.Second)
 		early := log.warnings()
@@ -405,7 +409,7 @@ func TestSingletonThatCannotRunIsReported(t *testing.T) {
 		}
 
 		// A node that doesn't offer it knows, too.
-		all := c.Node(1).Status().Singletons
+		all := hidden.Get(c.Node(1)).Status().Singletons
 		if len(all) != 1 || all[0].Name != "job" || all[0].Problem == "" || all[0].Offers != 1 || all[0].MinMembers != 3 {
 			t.Errorf("the status has %+v", all)
 		}
@@ -427,11 +431,11 @@ func TestSingletonStaysOffTheSmallerSide(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					j, r := &job{t: t, minMembers: 3}, rank(5)
 					config := mesh.Config{Heartbeat: heartbeat, DownAfter: 5 * heartbeat}
-					c := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup, Mesh: config})
+					c := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup, Mesh: config})
 					time.Sleep(delay)
 
 					// Traffic makes this link the last one to end.
-					must(t, c.Node(r[2]).Mesh().Send(t.Context(), c.Node(r[4]).Host.Node(), "any", nil))
+					must(t, c.Node(r[2]).Mesh().Send(t.Context(), c.Node(r[4]).Mesh().Self(), "any", nil))
 					synctest.Wait()
 					c.Partition([]int{r[1], r[4]}, []int{r[0], r[2], r[3]})
 					time.Sleep(2 * config.DownAfter)
@@ -449,9 +453,9 @@ func TestSingletonStaysOffTheSmallerSideAfterAnEarlierCut(t *testing.T) {
 	atEachPhase(t, func(t *testing.T, delay time.Duration) {
 		t.Helper()
 		j, r := &job{t: t, minMembers: 3}, rank(5)
-		c := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup})
+		c := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup})
 		send := func(from, to int) {
-			must(t, c.Node(r[from]).Mesh().Send(t.Context(), c.Node(r[to]).Host.Node(), "any", nil))
+			must(t, c.Node(r[from]).Mesh().Send(t.Context(), c.Node(r[to]).Mesh().Self(), "any", nil))
 		}
 		time.Sleep(delay)
 		c.Cut(r[0], r[2])
@@ -479,9 +483,9 @@ func TestSingletonStaysOffTheSmallerSideAfterAnEarlierCut(t *testing.T) {
 func TestSingletonWaitsForALinkThatKeepsFailing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3}
-		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}), rank(3)
 		awaitLinks := func(want int) {
-			for len(c.Node(r[1]).Status().Links) != want {
+			for len(hidden.Get(c.Node(r[1])).Status().Links) != want {
 				time.Sleep(2 * time.Millisecond)
 			}
 		}
@@ -507,13 +511,13 @@ func TestSingletonRunsOnlyWhereItIsOffered(t *testing.T) {
 	for worker := range 4 {
 		synctest.Test(t, func(t *testing.T) {
 			j := &job{t: t}
-			c := meshtest.Start(t, 4, meshtest.Options{})
+			c := clustertest.Start(t, 4, clustertest.Options{})
 			j.setup(t.Context(), c.Node(worker))
 			time.Sleep(time.Second)
 			j.wantOn(worker)
 
-			s := c.Node((worker + 1) % 4).Status().Singletons[0]
-			if len(s.RunsOn) != 1 || s.RunsOn[0] != c.Node(worker).Host.Node() || s.Problem != "" {
+			s := hidden.Get(c.Node((worker + 1) % 4)).Status().Singletons[0]
+			if len(s.RunsOn) != 1 || s.RunsOn[0] != c.Node(worker).Mesh().Self() || s.Problem != "" {
 				t.Errorf("the status has %+v", s)
 			}
 		})
@@ -524,7 +528,7 @@ func TestSingletonStaysWhileABetterNodeCrashLoops(t *testing.T) {
 	for _, rebalance := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			j := &job{t: t, minMembers: 2, rebalance: rebalance}
-			c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+			c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}), rank(3)
 			time.Sleep(time.Second)
 			for range 10 {
 				c.Crash(r[0])
@@ -545,13 +549,13 @@ func TestSingletonThatFailsOnOneNodeRunsOnAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rank(3)
 		j := &job{t: t, minMembers: 2, failsOn: r[:1]}
-		c := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup})
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup})
 		time.Sleep(time.Second)
 		j.wantOn(r[1])
 		time.Sleep(time.Hour)
 		j.wantStarts(1)
 
-		if s := c.Node(r[0]).Status().Singletons[0]; s.LastError != errors.ErrUnsupported.Error() {
+		if s := hidden.Get(c.Node(r[0])).Status().Singletons[0]; s.LastError != errors.ErrUnsupported.Error() {
 			t.Errorf("the status has %+v", s)
 		}
 	})
@@ -560,7 +564,7 @@ func TestSingletonThatFailsOnOneNodeRunsOnAnother(t *testing.T) {
 func TestSingletonMovesWhenItsCallEndsOrItsNodeIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, cleanup: time.Second}
-		c, r := meshtest.Start(t, 3, meshtest.Options{}), rank(3)
+		c, r := clustertest.Start(t, 3, clustertest.Options{}), rank(3)
 		ctx, cancel := context.WithCancel(t.Context())
 		j.setup(ctx, c.Node(r[0]))
 		j.setup(t.Context(), c.Node(r[1]))
@@ -580,12 +584,12 @@ func TestSingletonMovesWhenItsCallEndsOrItsNodeIsNotReady(t *testing.T) {
 func TestSingletonSurvivesAReplacedProxy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 2, cleanup: 2 * time.Second}
-		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}), rank(3)
 		c.Delay(20 * time.Millisecond)
 		for range 5 {
 			time.Sleep(5 * time.Second)
 			for _, i := range r[1:] {
-				c.Network.Reset(c.Node(r[0]).Host.IP(), c.Node(i).Host.IP())
+				hidden.Get(c).Reset(c.Node(r[0]).Mesh().Self().Host(), c.Node(i).Mesh().Self().Host())
 			}
 		}
 		time.Sleep(5 * time.Second)
@@ -598,14 +602,14 @@ func TestDrainFailsIfAPeerIsLostWhileASingletonRuns(t *testing.T) {
 	for _, lost := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			log, j := &buffer{}, &job{t: t, cleanup: time.Minute}
-			c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup, Supervisor: log.options()}), rank(3)
+			c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup, Supervisor: log.options()}), rank(3)
 			time.Sleep(time.Second)
 
 			time.AfterFunc(time.Second, c.Node(r[2]).Stop) // leaving in good order is no loss
 			if lost {
 				c.Cut(r[0], r[1])
 			}
-			if err := c.Node(r[0]).Drain(t.Context()); errors.Is(err, cluster.ErrLost) != lost || (err == nil) == lost {
+			if err := c.Node(r[0]).Drain(t.Context()); errors.Is(err, members.ErrLinkLost) != lost || (err == nil) == lost {
 				t.Errorf("with a loss: %t; Drain returns %v", lost, err)
 			}
 			if n := log.warnings(); n != 1 {
@@ -619,7 +623,7 @@ func TestMinMembersThatIsNoMajorityIsLogged(t *testing.T) {
 	for minMembers, want := range map[int]int{1: 0, 2: 4, 3: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			log, j := &buffer{}, &job{t: t, minMembers: minMembers}
-			meshtest.Start(t, 4, meshtest.Options{Setup: j.setup, Supervisor: log.options()})
+			clustertest.Start(t, 4, clustertest.Options{Setup: j.setup, Supervisor: log.options()})
 			time.Sleep(299 * time.Second)
 			early := log.warnings()
 			time.Sleep(10 * time.Minute)
@@ -634,8 +638,8 @@ func TestSingletonDoesNotWaitForeverForACandidateThatNeverClaims(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network, r, nodes := memory.New(), rank(2), numbered(2).All()
 		best, j := nodes[r[0]].Node, &job{t: t}
-		must(t, join(t, network, best).Announce(transport.Announcement{
-			State: cluster.Ready, Identity: string(best), Offers: []transport.Offer{{Name: "job", Stage: transport.Candidate, MinMembers: 1}},
+		must(t, join(t, network, best).Announce(contract.Announcement{
+			State: transport.Ready, Identity: string(best), Offers: []contract.Offer{{Name: "job", Stage: contract.Candidate, MinMembers: 1}},
 		}))
 
 		j.runOn(t.Context(), start(t, join(t, network, nodes[r[1]].Node), listing(string(best))), r[1])
@@ -650,7 +654,7 @@ func TestSingletonDoesNotWaitForeverForACandidateThatNeverClaims(t *testing.T) {
 func TestStoppingNodeDoesNotKeepADeadOneAMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j, r := &job{t: t}, rank(3)
-		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 			must(t, n.Mesh().Handle("any", func(context.Context, mesh.Message) {}))
 			j.setup(ctx, n)
 		}})
@@ -668,7 +672,7 @@ func TestTwoSickNodesDoNotPassASingletonBackAndForth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rank(3)
 		j := &job{t: t, failsOn: r[:2], failsAfter: 30 * time.Second}
-		meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}).Delay(120 * time.Millisecond)
+		clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}).Delay(120 * time.Millisecond)
 		time.Sleep(65 * time.Second)
 		j.wantOn(r[2])
 	})
@@ -678,7 +682,7 @@ func TestRebalanceDoesNotReturnASingletonToASickNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rank(2)
 		j := &job{t: t, failsOn: r[:1], rebalance: true}
-		c := meshtest.Start(t, 2, meshtest.Options{Setup: j.setup})
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: j.setup})
 		time.Sleep(time.Hour)
 		j.wantOn(r[1])
 		j.wantStarts(1)
@@ -695,9 +699,9 @@ func TestRebalanceDoesNotReturnASingletonToASickNode(t *testing.T) {
 func TestClosingTheMeshEndsTheSingletons(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j, r := &job{t: t}, rank(2)
-		c := meshtest.Start(t, 2, meshtest.Options{Setup: j.setup})
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: j.setup})
 		time.Sleep(time.Second)
-		must(t, c.Node(r[0]).Mesh().Close())
+		must(t, tcpmesh.Of(c.Node(r[0]).Mesh()).Close())
 		time.Sleep(time.Second)
 		j.wantOn(r[1])
 		wantReadyz(t, c.Node(r[0]).Supervisor, http.StatusServiceUnavailable)
@@ -705,7 +709,7 @@ func TestClosingTheMeshEndsTheSingletons(t *testing.T) {
 }
 
 // A slowSync transport returns from Sync ten seconds after its peers have answered.
-type slowSync struct{ cluster.Transport }
+type slowSync struct{ contract.Transport }
 
 func (s slowSync) Sync(ctx context.Context) ([]string, error) {
 	defer time.Sleep(10 * time.Second)
@@ -746,7 +750,7 @@ func TestRemovedNodeSyncsAndLingersBeforeItLeaves(t *testing.T) {
 func TestSingletonThatFailsEverywhereBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+		clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 			go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error {
 				runs.Add(1)
 				time.Sleep(10 * time.Millisecond)
@@ -767,7 +771,7 @@ func TestSickNodeStaysBackThroughAPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rank(3)
 		var starts atomic.Int32
-		c := meshtest.Start(t, 3, meshtest.Options{Setup: func(ctx context.Context, n *meshtest.Node) {
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 			job := cluster.Singleton{Name: "job", MinMembers: 2, Rebalance: true, Run: func(ctx context.Context) error {
 				starts.Add(1)
 				if n.Index == r[0] {

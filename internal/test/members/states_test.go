@@ -14,10 +14,13 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -32,7 +35,7 @@ func wantReadyz(t *testing.T, sup *cluster.Supervisor, code int) {
 
 func TestLifeOfAMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 2, meshtest.Options{Setup: holdBack})
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: holdBack})
 		a, b := c.Node(0), c.Node(1)
 		first := a.Members()
 		history := make(chan []string)
@@ -79,7 +82,7 @@ func TestLifeOfAMember(t *testing.T) {
 func TestDrainedNodeStillSendsAndAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		echo := func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }
-		c := meshtest.Start(t, 2, meshtest.Options{Setup: func(_ context.Context, n *meshtest.Node) {
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 			must(t, n.Mesh().Respond("echo", echo))
 		}})
 		c.Delay(100 * time.Millisecond)
@@ -87,7 +90,7 @@ func TestDrainedNodeStillSendsAndAnswers(t *testing.T) {
 		must(t, c.Node(1).Drain(t.Context()))
 		wantStates(t, c.Node(0).Members(), "ready stopping")
 		for i := range 2 {
-			_, err := c.Node(i).Mesh().Request(t.Context(), c.Node(1-i).Host.Node(), "echo", nil)
+			_, err := c.Node(i).Mesh().Request(t.Context(), c.Node(1-i).Mesh().Self(), "echo", nil)
 			must(t, err)
 		}
 	})
@@ -95,7 +98,7 @@ func TestDrainedNodeStillSendsAndAnswers(t *testing.T) {
 
 func TestDrainWaitsForASilentPeerUntilItIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 3, meshtest.Options{})
+		c := clustertest.Start(t, 3, clustertest.Options{})
 		c.PowerOff(2)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -113,7 +116,7 @@ func TestDrainWaitsForASilentPeerUntilItIsLost(t *testing.T) {
 func TestClosingMeshIsSeenAsStopping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := func(context.Context, mesh.Message) ([]byte, error) { time.Sleep(3 * time.Second); return nil, nil }
-		network := meshtest.NewNetwork(t)
+		network := testnet.NewNetwork(t)
 		a := network.Boot("10.0.0.1").Listen(mesh.Config{})
 		b := network.Boot("10.0.0.2").Listen(mesh.Config{})
 		must(t, b.Respond("slow", slow))
@@ -124,7 +127,7 @@ func TestClosingMeshIsSeenAsStopping(t *testing.T) {
 		go func() { _ = b.Close() }()
 
 		time.Sleep(time.Millisecond)
-		stopping := func(r transport.Record) bool { return r.Linked && r.State == cluster.Stopping }
+		stopping := func(r contract.Record) bool { return r.Linked && r.State == transport.Stopping }
 		if records := a.Snapshot().Records; !slices.ContainsFunc(records, stopping) {
 			t.Errorf("got %+v", records)
 		}
@@ -133,7 +136,7 @@ func TestClosingMeshIsSeenAsStopping(t *testing.T) {
 
 func TestBothEndsOfACutSeeTheSameMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 3, meshtest.Options{})
+		c := clustertest.Start(t, 3, clustertest.Options{})
 		c.Cut(0, 1)
 		for range 2 * noticed / (100 * time.Millisecond) {
 			time.Sleep(100 * time.Millisecond)
@@ -162,7 +165,7 @@ func TestBothEndsOfACutSeeTheSameMembers(t *testing.T) {
 
 func TestNewNodeKnowsThePeersStatesWhenItIsReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 3, meshtest.Options{})
+		c := clustertest.Start(t, 3, clustertest.Options{})
 		c.Delay(20 * time.Millisecond)
 		must(t, c.Restart(0).WaitReady(t.Context()))
 		wantStates(t, c.Node(0).Members(), "ready ready ready")
@@ -228,7 +231,7 @@ func TestFilterByMetadata(t *testing.T) {
 		wantStates(t, sup.Members(), "ready ready")
 
 		network.Transport("a:1").SetMeta(map[string]string{"role": "worker"})
-		owners, err := sup.Members().Filter(func(m cluster.Member) bool { return m.Meta["role"] == "worker" }).Owners("key", 2)
+		owners, err := sup.Members().Filter(func(m transport.Member) bool { return m.Meta["role"] == "worker" }).Owners("key", 2)
 		if len(owners) != 1 || owners[0].Node != "a:1" {
 			t.Errorf("got %v, %v; want a:1", owners, err)
 		}
@@ -248,7 +251,7 @@ func TestKeysHaveOwnersRightAfterWaitConverged(t *testing.T) {
 
 func TestStopDuringDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 3, meshtest.Options{})
+		c := clustertest.Start(t, 3, clustertest.Options{})
 		(&job{t: t, cleanup: time.Minute}).setup(t.Context(), c.Node(1))
 		time.Sleep(time.Second)
 		c.PowerOff(2)
@@ -264,7 +267,7 @@ func TestStopDuringDrain(t *testing.T) {
 
 func TestChangingAStatusDoesNotChangeTheMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := meshtest.Start(t, 1, meshtest.Options{Mesh: mesh.Config{Meta: map[string]string{"role": "worker"}}}).Node(0)
+		node := clustertest.Start(t, 1, clustertest.Options{Mesh: mesh.Config{Meta: map[string]string{"role": "worker"}}}).Node(0)
 		time.Sleep(time.Second)
 		clear(node.Status().Members[0].Meta)
 		if meta := node.Members().Self().Meta; meta["role"] != "worker" {
@@ -275,7 +278,7 @@ func TestChangingAStatusDoesNotChangeTheMembers(t *testing.T) {
 
 func TestRoles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := meshtest.NewNetwork(t)
+		network := testnet.NewNetwork(t)
 		var all []*cluster.Supervisor
 		for i, roles := range [][]string{{"web"}, {"worker", "web", "worker"}, {"worker"}, {"worker"}} {
 			sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "test", Strategy: listing("10.0.0.1")}}, cluster.WithRoles(roles...),
@@ -311,7 +314,7 @@ func TestRoles(t *testing.T) {
 
 func TestHalfConnectedNodeIsNotReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 5, meshtest.Options{})
+		c := clustertest.Start(t, 5, clustertest.Options{})
 		c.Partition([]int{0}, []int{2, 3, 4})
 		time.Sleep(17 * time.Second) // the links have been down for less than DownAfter
 		wantStates(t, c.Node(2).Members(), "(ready) ready ready ready ready")
@@ -330,7 +333,7 @@ func TestHalfConnectedNodeIsNotReady(t *testing.T) {
 			t.Errorf("the reason is %q", reason)
 		}
 
-		c.Network.Restore("10.0.0.1", "10.0.0.3")
+		hidden.Get(c).Restore("10.0.0.1", "10.0.0.3")
 		time.Sleep(noticed)
 		must(t, c.Node(0).WaitMembers(t.Context(), 2))
 	})
@@ -338,7 +341,7 @@ func TestHalfConnectedNodeIsNotReady(t *testing.T) {
 
 func TestSilentPeerDoesNotKeepACrashedNodeAMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 4, meshtest.Options{})
+		c := clustertest.Start(t, 4, clustertest.Options{})
 		time.Sleep(time.Minute)
 		c.PowerOff(2)
 		c.Crash(3)
@@ -350,7 +353,7 @@ func TestSilentPeerDoesNotKeepACrashedNodeAMember(t *testing.T) {
 // Containers on two hosts without hairpinning reach only those on the other host.
 func TestNodesThatReachMostOthersStayReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 6, meshtest.Options{})
+		c := clustertest.Start(t, 6, clustertest.Options{})
 		c.Partition([]int{0}, []int{1}, []int{2})
 		c.Partition([]int{3}, []int{4}, []int{5})
 		time.Sleep(time.Minute)
@@ -360,7 +363,7 @@ func TestNodesThatReachMostOthersStayReady(t *testing.T) {
 
 func TestHalfConnectedNodeFailsReadyzIfNoMemberIsReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := meshtest.Start(t, 5, meshtest.Options{Setup: holdBack})
+		c := clustertest.Start(t, 5, clustertest.Options{Setup: holdBack})
 		c.Partition([]int{0}, []int{2, 3, 4})
 		time.Sleep(time.Minute)
 		c.Node(0).SetReady(true)

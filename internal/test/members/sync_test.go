@@ -9,12 +9,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
-func offers(m *mesh.Mesh) (all []transport.Offer) {
+func offers(m *tcpmesh.Mesh) (all []contract.Offer) {
 	for _, r := range m.Snapshot().Records {
 		all = append(all, r.Offers...)
 	}
@@ -24,8 +26,8 @@ func offers(m *mesh.Mesh) (all []transport.Offer) {
 // a still believes that it is linked with b, so only the third node's answer can bring the claim.
 func TestSyncRevealsAClaimThatWasLostWithItsLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := meshtest.NewNetwork(t)
-		var all []*mesh.Mesh
+		network := testnet.NewNetwork(t)
+		var all []*tcpmesh.Mesh
 		for i := range 3 {
 			m := network.Boot(fmt.Sprint("10.0.0.", i+1)).Listen(mesh.Config{})
 			for _, other := range all {
@@ -37,8 +39,8 @@ func TestSyncRevealsAClaimThatWasLostWithItsLink(t *testing.T) {
 		time.Sleep(time.Second)
 
 		network.Cut("10.0.0.1", "10.0.0.2")
-		claim := transport.Offer{Name: "job", Stage: transport.Claiming, MinMembers: 1}
-		must(t, b.Announce(transport.Announcement{State: transport.Ready, Offers: []transport.Offer{claim}}))
+		claim := contract.Offer{Name: "job", Stage: contract.Claiming, MinMembers: 1}
+		must(t, b.Announce(contract.Announcement{State: transport.Ready, Offers: []contract.Offer{claim}}))
 		time.Sleep(time.Second)
 
 		answered, err := a.Sync(t.Context())
@@ -51,17 +53,17 @@ func TestSyncRevealsAClaimThatWasLostWithItsLink(t *testing.T) {
 
 func TestLimitsOfAnAnnouncement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := meshtest.NewNetwork(t)
+		network := testnet.NewNetwork(t)
 		a := network.Boot("10.0.0.1").Listen(mesh.Config{Meta: map[string]string{"k": strings.Repeat("x", 16<<10-5)}})
 		b := network.Boot("10.0.0.2").Listen(mesh.Config{})
 
-		var many []transport.Offer
+		var many []contract.Offer
 		for i := range 1025 {
-			many = append(many, transport.Offer{Name: fmt.Sprintf("%0128d", i), MinMembers: 1})
+			many = append(many, contract.Offer{Name: fmt.Sprintf("%0128d", i), MinMembers: 1})
 		}
-		largest := transport.Announcement{State: transport.Ready, Identity: strings.Repeat("x", 512), Offers: many[:1024]}
+		largest := contract.Announcement{State: transport.Ready, Identity: strings.Repeat("x", 512), Offers: many[:1024]}
 		must(t, a.Announce(largest))
-		for name, wrong := range map[string]transport.Announcement{
+		for name, wrong := range map[string]contract.Announcement{
 			"state":    {State: "resting"},
 			"identity": {State: transport.Ready, Identity: largest.Identity + "x"},
 			"offers":   {State: transport.Ready, Offers: many},
@@ -86,9 +88,9 @@ func TestLimitsOfAnAnnouncement(t *testing.T) {
 func TestSyncRelaysAllRecordsHoweverLarge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		config := mesh.Config{Meta: map[string]string{"large": strings.Repeat("x", 16_000)}}
-		network := meshtest.NewNetwork(t)
+		network := testnet.NewNetwork(t)
 		hub := network.Boot("10.0.1.1").Listen(config)
-		var last *mesh.Mesh
+		var last *tcpmesh.Mesh
 		for i := range 12 {
 			last = network.Boot(fmt.Sprint("10.0.0.", i+1)).Listen(config)
 			must(t, last.Connect(t.Context(), hub.Self()))
@@ -96,7 +98,7 @@ func TestSyncRelaysAllRecordsHoweverLarge(t *testing.T) {
 
 		_, err := last.Sync(t.Context())
 		must(t, err)
-		lacksMeta := func(r transport.Record) bool { return len(r.Meta) == 0 }
+		lacksMeta := func(r contract.Record) bool { return len(r.Meta) == 0 }
 		if n := len(slices.DeleteFunc(slices.Clone(last.Snapshot().Records), lacksMeta)); n != 13 {
 			t.Errorf("%d members have their metadata, want 13", n)
 		}
@@ -106,9 +108,9 @@ func TestSyncRelaysAllRecordsHoweverLarge(t *testing.T) {
 // What a peer has relayed ends with its link, so its answer no longer vouches for anything.
 func TestSyncLeavesOutAPeerThatIsLostAfterItsAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := meshtest.NewNetwork(t)
+		network := testnet.NewNetwork(t)
 		a, crashes, silent := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2"), network.Boot("10.0.0.3")
-		for _, h := range []*meshtest.Host{crashes, silent} {
+		for _, h := range []*testnet.Host{crashes, silent} {
 			must(t, a.Connect(t.Context(), h.Listen(mesh.Config{}).Self()))
 		}
 		time.Sleep(time.Second)

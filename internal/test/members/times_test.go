@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // These tests measure times of DESIGN.md with default settings.
@@ -30,7 +32,7 @@ func TestKeysAndSingletonsLeaveASilentHost(t *testing.T) {
 	atEachPhase(t, func(t *testing.T, delay time.Duration) {
 		t.Helper()
 		j := &job{t: t, minMembers: 2}
-		c, r := meshtest.Start(t, 3, meshtest.Options{Setup: j.setup}), rank(3)
+		c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}), rank(3)
 		time.Sleep(delay)
 		j.wantOn(r[0])
 
@@ -47,7 +49,7 @@ func TestSilentPeerDelaysSingletonsAndDrainForElevenSeconds(t *testing.T) {
 	atEachPhase(t, func(t *testing.T, delay time.Duration) {
 		t.Helper()
 		j := &job{t: t, minMembers: 2}
-		c, r := meshtest.Start(t, 3, meshtest.Options{}), rank(3)
+		c, r := clustertest.Start(t, 3, clustertest.Options{}), rank(3)
 		time.Sleep(delay)
 
 		c.PowerOff(r[2])
@@ -68,7 +70,7 @@ func TestSilentPeerDelaysSingletonsAndDrainForElevenSeconds(t *testing.T) {
 func TestSplitOfTwoNodesHeals(t *testing.T) {
 	atEachPhase(t, func(t *testing.T, delay time.Duration) {
 		t.Helper()
-		c := meshtest.Start(t, 2, meshtest.Options{})
+		c := clustertest.Start(t, 2, clustertest.Options{})
 		c.Cut(0, 1)
 		time.Sleep(5*time.Minute + delay)
 		wantStates(t, c.Node(0).Members(), "ready")
@@ -83,13 +85,13 @@ func TestSplitOfTwoNodesHeals(t *testing.T) {
 func TestSingletonInAPartlyHealedPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j := &job{t: t, minMembers: 3}
-		c, r := meshtest.Start(t, 5, meshtest.Options{Setup: j.setup}), rank(5)
+		c, r := clustertest.Start(t, 5, clustertest.Options{Setup: j.setup}), rank(5)
 		c.Partition([]int{r[0], r[4]}, r[1:4])
 		time.Sleep(time.Minute)
 
 		from, to := c.Node(r[4]), c.Node(r[3])
-		c.Network.Restore(from.Host.IP(), to.Host.IP())
-		must(t, from.Mesh().Connect(t.Context(), to.Host.Node()))
+		hidden.Get(c).Restore(from.Mesh().Self().Host(), to.Mesh().Self().Host())
+		must(t, tcpmesh.Of(from.Mesh()).Connect(t.Context(), to.Mesh().Self()))
 		time.Sleep(10 * time.Minute)
 		j.wantOn(r[1])
 	})
@@ -99,7 +101,7 @@ func TestPausesOfASingletonThatPanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		logged := cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))
-		c := meshtest.Start(t, 1, meshtest.Options{Supervisor: []cluster.Option{logged}})
+		c := clustertest.Start(t, 1, clustertest.Options{Supervisor: []cluster.Option{logged}})
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 
@@ -133,7 +135,7 @@ func TestStopWaitsForSingletonsAndThenForRequests(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				j := &job{t: t, cleanup: tt.singleton}
-				c, r := meshtest.Start(t, 2, meshtest.Options{}), rank(2)
+				c, r := clustertest.Start(t, 2, clustertest.Options{}), rank(2)
 				owner, caller := c.Node(r[0]), c.Node(r[1])
 				j.setup(t.Context(), owner)
 				owner.Mesh().Respond("s", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
@@ -144,7 +146,7 @@ func TestStopWaitsForSingletonsAndThenForRequests(t *testing.T) {
 					return nil, nil
 				})
 				time.Sleep(time.Second)
-				go func() { _, _ = caller.Mesh().Request(t.Context(), owner.Host.Node(), "s", nil) }()
+				go func() { _, _ = caller.Mesh().Request(t.Context(), owner.Mesh().Self(), "s", nil) }()
 				synctest.Wait()
 
 				began := time.Now()

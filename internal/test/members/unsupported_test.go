@@ -10,13 +10,16 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/transport/funcs"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // plain returns a transport with only the three functions of another. self may be empty.
-func plain(t *testing.T, tr *memory.Transport, self cluster.Node) cluster.Transport {
+func plain(t *testing.T, tr *memory.Transport, self cluster.Node) contract.Transport {
 	t.Helper()
 	f, err := funcs.New(funcs.Config{
 		Self: self, Connect: tr.Connect, Disconnect: tr.Disconnect, Interval: 100 * time.Millisecond,
@@ -56,7 +59,7 @@ func TestTransportWithoutStates(t *testing.T) {
 		for _, sup := range []*cluster.Supervisor{a, b} {
 			all := sup.Members()
 			for name, members := range map[string]cluster.Members{
-				"all": all, "WithRole": all.WithRole("worker"), "Filter": all.Filter(func(cluster.Member) bool { return true }),
+				"all": all, "WithRole": all.WithRole("worker"), "Filter": all.Filter(func(transport.Member) bool { return true }),
 			} {
 				_, err := members.Owner("key")
 				wantUnsupported(t, name+": Owner", err)
@@ -139,7 +142,7 @@ func TestMeshOfASupervisorWithoutOne(t *testing.T) {
 func TestRefusedSingletonIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log buffer
-		sup, err := cluster.Start(t.Context(), nil, append(log.options(), cluster.WithTransport(plain(t, join(t, memory.New(), "a:1"), "a:1")))...)
+		sup, err := cluster.Start(t.Context(), nil, append(log.options(), inside.WithTransport(plain(t, join(t, memory.New(), "a:1"), "a:1")))...)
 		must(t, err)
 		go sup.RunSingleton(t.Context(), idle())
 		time.Sleep(time.Second)

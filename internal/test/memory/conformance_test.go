@@ -4,9 +4,10 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/transporttest"
 	"github.com/libcluster-go/cluster/transport"
-	"github.com/libcluster-go/cluster/transport/transporttest"
 )
 
 func TestConformance(t *testing.T) {
@@ -19,7 +20,7 @@ func TestConformance(t *testing.T) {
 		w.Name("unresolved:1")
 		w.Hang("silent:1")
 		return transporttest.Network{
-			Start: func(i int) (transport.Transport, func()) {
+			Start: func(i int) (contract.Transport, func()) {
 				n, err := w.Join(transport.Node(fmt.Sprintf("node%d:1", i)))
 				if err != nil {
 					t.Fatal(err)

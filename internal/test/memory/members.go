@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -26,9 +27,9 @@ func (t *Transport) SetSecret(secret string) {
 	t.secret = secret
 }
 
-// Announce implements [transport.Transport]. A node without a supervisor stays not ready,
+// Announce implements [contract.Transport]. A node without a supervisor stays not ready,
 // unless the test calls Announce for it.
-func (t *Transport) Announce(a transport.Announcement) error {
+func (t *Transport) Announce(a contract.Announcement) error {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
 	if t.closed() {
@@ -41,7 +42,7 @@ func (t *Transport) Announce(a transport.Announcement) error {
 }
 
 // records describes this node, its peers and their peers. The caller holds the network's mu.
-func (t *Transport) records() (records []transport.Record) {
+func (t *Transport) records() (records []contract.Record) {
 	reporters := map[*Transport]int{t: 0}
 	for peer := range t.links {
 		reporters[peer]++
@@ -52,7 +53,7 @@ func (t *Transport) records() (records []transport.Record) {
 
 	for n, count := range reporters {
 		a, isPeer := n.announced, !t.links[n].IsZero()
-		records = append(records, transport.Record{
+		records = append(records, contract.Record{
 			Member: transport.Member{
 				Node: n.self, Instance: n.instance, Self: n == t, Linked: n == t || isPeer,
 				State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Meta: n.meta,
@@ -63,7 +64,7 @@ func (t *Transport) records() (records []transport.Record) {
 	return records
 }
 
-// Sync implements [transport.Transport]. It never waits, because all nodes see an
+// Sync implements [contract.Transport]. It never waits, because all nodes see an
 // announcement immediately.
 func (t *Transport) Sync(ctx context.Context) (answered []string, err error) {
 	t.net.mu.Lock()

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -44,8 +45,8 @@ func New() *Network {
 func (w *Network) Join(node transport.Node) (*Transport, error) {
 	t := &Transport{
 		net: w, instance: rand.Text(), links: map[*Transport]time.Time{},
-		names: map[transport.Node][]*Transport{}, ended: map[string]transport.LinkEnd{},
-		announced: transport.Announcement{State: transport.NotReady},
+		names: map[transport.Node][]*Transport{}, ended: map[string]contract.LinkEnd{},
+		announced: contract.Announcement{State: transport.NotReady},
 	}
 	if err := t.Move(node); err != nil {
 		return nil, err
@@ -107,7 +108,7 @@ func (w *Network) unlink(a, b *Transport, onPurpose bool) {
 	}
 	delete(a.links, b)
 	delete(b.links, a)
-	end := transport.LinkEnd{OnPurpose: onPurpose}
+	end := contract.LinkEnd{OnPurpose: onPurpose}
 	a.ended[b.self.Addr()], b.ended[a.self.Addr()] = end, end
 	w.changes.Notify()
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -22,14 +23,14 @@ type Transport struct {
 	self  transport.Node
 	links map[*Transport]time.Time        // when each link came up
 	names map[transport.Node][]*Transport // the nodes that Connect reached through an alias
-	ended map[string]transport.LinkEnd    // by address
+	ended map[string]contract.LinkEnd     // by address
 
-	announced transport.Announcement
+	announced contract.Announcement
 	meta      map[string]string
 	secret    string
 }
 
-// Self implements [transport.Transport].
+// Self implements [contract.Transport].
 func (t *Transport) Self() transport.Node {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
@@ -54,7 +55,7 @@ func (t *Transport) Move(to transport.Node) error {
 	return nil
 }
 
-// Connect implements [transport.Transport].
+// Connect implements [contract.Transport].
 func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	n = canonical(n)
 	t.net.mu.Lock()
@@ -64,7 +65,7 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	if !named {
 		nodes = []transport.Node{n}
 	} else if len(nodes) == 0 {
-		return fmt.Errorf("%w: %s", transport.ErrUnresolved, n)
+		return fmt.Errorf("%w: %s", contract.ErrUnresolved, n)
 	}
 
 	var reached []*Transport
@@ -88,7 +89,7 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 	case len(reached) == 0 && len(failed) == 0:
 		return fmt.Errorf("%w: %s", transport.ErrSelf, n)
 	case len(reached) > 0 && len(failed) > 0:
-		failed = append(failed, transport.ErrPartial)
+		failed = append(failed, contract.ErrPartial)
 	}
 	return errors.Join(failed...)
 }
@@ -121,9 +122,9 @@ func (t *Transport) dial(ctx context.Context, addr string) (*Transport, error) {
 	case peer == nil:
 		return nil, fmt.Errorf("memory: connection refused: %s", addr)
 	case peer.secret != t.secret:
-		return nil, fmt.Errorf("%w: %s", transport.ErrAuthentication, addr)
+		return nil, fmt.Errorf("%w: %s", contract.ErrAuthentication, addr)
 	case t.links[peer].IsZero() && (t.announced.RefuseLinks || peer.announced.RefuseLinks):
-		return nil, fmt.Errorf("%w: %s", transport.ErrUnwanted, addr)
+		return nil, fmt.Errorf("%w: %s", contract.ErrUnwanted, addr)
 	case t.links[peer].IsZero():
 		t.links[peer], peer.links[t] = time.Now(), time.Now()
 		t.net.changes.Notify()
@@ -131,7 +132,7 @@ func (t *Transport) dial(ctx context.Context, addr string) (*Transport, error) {
 	return peer, nil
 }
 
-// Disconnect implements [transport.Transport].
+// Disconnect implements [contract.Transport].
 func (t *Transport) Disconnect(_ context.Context, n transport.Node) error {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
@@ -141,23 +142,23 @@ func (t *Transport) Disconnect(_ context.Context, n transport.Node) error {
 	return nil
 }
 
-// Snapshot implements [transport.Transport]. The links are sorted by node.
-func (t *Transport) Snapshot() transport.Snapshot {
+// Snapshot implements [contract.Transport]. The links are sorted by node.
+func (t *Transport) Snapshot() contract.Snapshot {
 	t.net.mu.Lock()
 	defer t.net.mu.Unlock()
-	return transport.Snapshot{
+	return contract.Snapshot{
 		Self: t.self, Links: t.sortedLinks(), Ended: maps.Clone(t.ended), Records: t.records(),
-		DownAfter: 10 * time.Second, Origin: t,
+		DownAfter: 10 * time.Second,
 	}
 }
 
 // Links returns those of a snapshot.
-func (t *Transport) Links() []transport.Link { return t.Snapshot().Links }
+func (t *Transport) Links() []contract.Link { return t.Snapshot().Links }
 
-func (t *Transport) sortedLinks() []transport.Link {
-	var links []transport.Link
+func (t *Transport) sortedLinks() []contract.Link {
+	var links []contract.Link
 	for peer, since := range t.links {
-		l := transport.Link{Node: peer.self, Instance: peer.instance, Since: since}
+		l := contract.Link{Node: peer.self, Instance: peer.instance, Since: since}
 		for name, peers := range t.names {
 			if name != peer.self && slices.Contains(peers, peer) {
 				l.Names = append(l.Names, name)
@@ -165,11 +166,11 @@ func (t *Transport) sortedLinks() []transport.Link {
 		}
 		links = append(links, l)
 	}
-	slices.SortFunc(links, func(a, b transport.Link) int { return cmp.Compare(a.Node, b.Node) })
+	slices.SortFunc(links, func(a, b contract.Link) int { return cmp.Compare(a.Node, b.Node) })
 	return links
 }
 
-// Monitor implements [transport.Transport].
+// Monitor implements [contract.Transport].
 func (t *Transport) Monitor(ctx context.Context, changed func()) {
 	defer t.net.changes.Add(changed)()
 	<-ctx.Done()

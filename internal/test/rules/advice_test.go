@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -22,13 +23,13 @@ func TestStatusSaysWhatTheErrorMeans(t *testing.T) {
 	}
 	secret := mesh.NewSecret()
 	for want, n := range map[string]cluster.Node{
-		"CLUSTER_SECRET": start(mesh.NewSecret(), "web").Status().Self,
-		"CLUSTER_NAME":   start(secret, "billing").Status().Self,
+		"CLUSTER_SECRET": hidden.Get(start(mesh.NewSecret(), "web")).Status().Self,
+		"CLUSTER_NAME":   hidden.Get(start(secret, "billing")).Status().Self,
 		"CLUSTER_BIND":   "127.0.0.1:1",
 	} {
 		sup := start(secret, "web", string(n))
 		advice := func() (all string) {
-			for _, listed := range sup.Status().Topologies[0].Nodes {
+			for _, listed := range hidden.Get(sup).Status().Topologies[0].Nodes {
 				all += listed.Advice
 			}
 			return all

@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // newMesh makes a node of the cluster "web" that has no supervisor.
-func newMesh(t *testing.T) *mesh.Mesh {
+func newMesh(t *testing.T) *tcpmesh.Mesh {
 	t.Helper()
-	m, err := mesh.Listen(mesh.Config{
+	m, err := tcpmesh.Listen(mesh.Config{
 		Secrets: []string{goodSecret}, Cluster: "web", Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
 	})
 	must(t, err)
@@ -43,18 +44,5 @@ func TestWithMesh(t *testing.T) {
 	case <-handled:
 	case <-ctx.Done():
 		t.Error("the first message was not handled")
-	}
-}
-
-func TestMeshReturnsTheCallersMesh(t *testing.T) {
-	t.Parallel()
-	m, w := newMesh(t), newWorld(t)
-	w.start(nil, cluster.WithTransport(m))
-	if w.sup.Mesh() != m {
-		t.Error("Mesh doesn't return the argument of WithTransport")
-	}
-	w.start(nil, cluster.WithTransport(struct{ cluster.Transport }{m}))
-	if w.sup.Mesh() != m {
-		t.Error("Mesh doesn't look into a wrapper")
 	}
 }

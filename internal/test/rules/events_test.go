@@ -2,14 +2,17 @@ package rules_test
 
 import (
 	"context"
-	"errors"
+	"log/slog"
 	"reflect"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 )
 
@@ -24,39 +27,33 @@ func (w *world) wantEvents(when string, events <-chan cluster.Event, want ...clu
 	if !reflect.DeepEqual(got, want) {
 		w.Errorf("%s: got %d events, want %d", when, len(got), len(want))
 		for _, e := range got {
-			w.Errorf("got %T%+v", e, e)
+			w.Errorf("got %+v", e)
 		}
 		for _, e := range want {
-			w.Errorf("want %T%+v", e, e)
+			w.Errorf("want %+v", e)
 		}
 	}
 }
 
 // essentials clears the fields that TestEventsIdentifyTheirLink checks.
 func essentials(e cluster.Event) cluster.Event {
-	v := reflect.New(reflect.TypeOf(e)).Elem()
-	v.Set(reflect.ValueOf(e))
-	for _, name := range []string{"Time", "Instance", "Links"} {
-		if field := v.FieldByName(name); field.IsValid() {
-			field.SetZero()
-		}
-	}
-	return v.Interface().(cluster.Event)
+	e.Time, e.Instance, e.Links = time.Time{}, "", nil
+	return e
 }
 
 func TestEventsIdentifyTheirLink(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1"))
-		up := cluster.NodeConnected{Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance, Topology: "test"}
+		up := cluster.Event{Kind: cluster.NodeConnected, Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance, Topology: "test"}
 		time.Sleep(time.Minute)
 
 		events := w.sup.Events(w.Context())
 		w.net.Transport("a:1").Crash()
-		if s := (<-events).(cluster.CurrentLinks); len(s.Links) != 1 || s.Links[0] != up {
+		if s := <-events; len(s.Links) != 1 || !reflect.DeepEqual(s.Links[0], up) {
 			w.Errorf("got %+v, want %+v", s, up)
 		}
-		if e := (<-events).(cluster.NodeDisconnected); !e.Time.Equal(time.Now()) || e.Instance != up.Instance {
+		if e := <-events; !e.Time.Equal(time.Now()) || e.Instance != up.Instance {
 			w.Errorf("got %+v after %+v", e, up)
 		}
 	})
@@ -77,19 +74,18 @@ func TestEventsOfNodes(t *testing.T) {
 		events := w.sup.Events(w.Context())
 		src.report(list("a:1"))
 		failing.Store(false)
-		w.wantEvents("a failed attempt", events, cluster.CurrentLinks{},
-			cluster.ConnectFailed{Node: "a:1", Topology: "test", Attempt: 1, Err: errSource})
+		w.wantEvents("a failed attempt", events, cluster.Event{Kind: cluster.CurrentLinks},
+			cluster.Event{Kind: cluster.ConnectFailed, Node: "a:1", Topology: "test", Count: 1, Err: errSource})
 		time.Sleep(100 * time.Millisecond)
-		w.wantEvents("a link", events, cluster.NodeConnected{Node: "a:1", Topology: "test", Pool: true})
+		w.wantEvents("a link", events, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test", Pool: true})
 		time.Sleep(time.Minute)
 		failing.Store(true)
-		linked := w.sup.Status().Topologies[0].Nodes[0].Since
 		src.report(list())
 		failing.Store(false)
 		w.wantEvents("a failed Disconnect", events,
-			cluster.DisconnectFailed{Node: "a:1", Topology: "test", Attempt: 1, Err: errSource})
-		e, ok := (<-events).(cluster.NodeDisconnected)
-		if !ok || e.Node != "a:1" || e.Topology != "test" || !errors.Is(e.Cause, cluster.ErrRemoved) || e.Duration != time.Since(linked) {
+			cluster.Event{Kind: cluster.DisconnectFailed, Node: "a:1", Topology: "test", Count: 1, Err: errSource})
+		e := <-events
+		if e.Kind != cluster.NodeDisconnected || e.Node != "a:1" || e.Topology != "test" || e.Cause != cluster.CauseDisconnected {
 			w.Errorf("disconnected: %+v", e)
 		}
 	})
@@ -100,15 +96,15 @@ func TestCausesOfADisconnect(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		end  func(w *world, src *source)
-		want error
+		want cluster.Cause
 		back cluster.Node // linked afterwards
 	}{
-		{"broken", func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, cluster.ErrLost, "a:1"},
-		{"crashed", func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, cluster.ErrLost, ""},
-		{"closed", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, cluster.ErrLeft, ""},
-		{"restarted", func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, cluster.ErrLost, "a:1"},
-		{"moved", func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, cluster.ErrMoved, "b:1"},
-		{"removed", func(_ *world, src *source) { src.report(list()) }, cluster.ErrRemoved, ""},
+		{"broken", func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, cluster.CauseLost, "a:1"},
+		{"crashed", func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, cluster.CauseLost, ""},
+		{"closed", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, cluster.CauseLeft, ""},
+		{"restarted", func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, cluster.CauseLost, "a:1"},
+		{"moved", func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, cluster.CauseMoved, "b:1"},
+		{"removed", func(_ *world, src *source) { src.report(list()) }, cluster.CauseDisconnected, ""},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			src := w.startPlain(cluster.WithRemoveGrace(0))
@@ -117,8 +113,8 @@ func TestCausesOfADisconnect(t *testing.T) {
 			events := w.sup.Events(w.Context())
 			<-events
 			tt.end(w, src)
-			e, ok := (<-events).(cluster.NodeDisconnected)
-			if !ok || !errors.Is(e.Cause, tt.want) || e.Node != "a:1" || e.Topology != "test" || e.Duration != time.Minute {
+			e := <-events
+			if e.Kind != cluster.NodeDisconnected || e.Cause != tt.want || e.Node != "a:1" || e.Topology != "test" {
 				w.Errorf("got %+v, want the cause %v", e, tt.want)
 			}
 			if tt.back != "" {
@@ -133,10 +129,10 @@ func TestEventsOfStrategies(t *testing.T) {
 		src := w.startOne()
 		events := w.sup.Events(w.Context())
 		src.report(failure(), failure(), hint(), hint())
-		w.wantEvents("after two failures and two answers", events, cluster.CurrentLinks{},
-			cluster.StrategyFailed{Topology: "test", Failures: 1, Err: errSource},
-			cluster.StrategyFailed{Topology: "test", Failures: 2, Err: errSource},
-			cluster.StrategyRecovered{Topology: "test", Failures: 2})
+		w.wantEvents("after two failures and two answers", events, cluster.Event{Kind: cluster.CurrentLinks},
+			cluster.Event{Kind: cluster.StrategyFailed, Topology: "test", Count: 1, Err: errSource},
+			cluster.Event{Kind: cluster.StrategyFailed, Topology: "test", Count: 2, Err: errSource},
+			cluster.Event{Kind: cluster.StrategyRecovered, Topology: "test", Count: 2})
 	})
 }
 
@@ -148,8 +144,8 @@ func TestEventsOfANodeThatIsAMemberAndInAPool(t *testing.T) {
 		w.net.Transport("a:1").Crash()
 		synctest.Wait()
 
-		before, e := (<-events).(cluster.CurrentLinks), (<-events).(cluster.NodeDisconnected)
-		after := (<-w.sup.Events(w.Context())).(cluster.CurrentLinks)
+		before, e := <-events, <-events
+		after := <-w.sup.Events(w.Context())
 		if len(before.Links) != 2 || e.Topology != "one" || e.Pool || len(after.Links) != 1 || !after.Links[0].Pool {
 			w.Errorf("got %+v, then %+v, and then %+v", before, e, after)
 		}
@@ -164,10 +160,10 @@ func TestASlowReaderOfEvents(t *testing.T) {
 		for range 1030 {
 			src.report(failure())
 		}
-		if first, ok := (<-slow).(cluster.Lagged); !ok || first.N < 1000 {
-			w.Errorf("the first event is %+v, want Lagged with the number of events that were missed", first)
+		if first := <-slow; first.Kind != cluster.EventsMissed || first.Count < 1000 {
+			w.Errorf("the first event is %+v, want EventsMissed with the number of events that were missed", first)
 		}
-		if s, ok := (<-slow).(cluster.CurrentLinks); !ok || len(s.Links) != 1 || s.Links[0].Node != "a:1" {
+		if s := <-slow; s.Kind != cluster.CurrentLinks || len(s.Links) != 1 || s.Links[0].Node != "a:1" {
 			w.Errorf("the second event is %+v, want a snapshot with a:1", s)
 		}
 	})
@@ -180,7 +176,7 @@ func (unnoticed) Monitor(context.Context, func()) {}
 
 func TestARestartBetweenTwoStepsIsReportedAsALeave(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		src := w.startOne(cluster.WithTransport(unnoticed{w.me}))
+		src := w.startOne(inside.WithTransport(unnoticed{w.me}))
 		src.report(list("a:1"))
 		time.Sleep(time.Minute)
 		events := w.sup.Events(w.Context())
@@ -189,9 +185,9 @@ func TestARestartBetweenTwoStepsIsReportedAsALeave(t *testing.T) {
 		w.join("a:1")
 		w.link("a:1", "me:1")
 		src.report(list("a:1"))
-		w.wantEvents("its link was replaced", events, cluster.CurrentLinks{},
-			cluster.NodeDisconnected{Node: "a:1", Topology: "test", Cause: cluster.ErrLeft, Duration: time.Minute},
-			cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("its link was replaced", events, cluster.Event{Kind: cluster.CurrentLinks},
+			cluster.Event{Kind: cluster.NodeDisconnected, Node: "a:1", Topology: "test", Cause: cluster.CauseLeft},
+			cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
 	})
 }
 
@@ -206,9 +202,22 @@ func TestAPartialConnectIsNoFailureEvenIfItsLinkHasEnded(t *testing.T) {
 
 		events := w.sup.Events(w.Context())
 		w.net.Heal()
-		w.wantEvents("the dial has ended", events, cluster.CurrentLinks{})
-		if n := w.sup.Status().Topologies[0].Nodes[0]; n.Attempts != 1 {
+		w.wantEvents("the dial has ended", events, cluster.Event{Kind: cluster.CurrentLinks})
+		if n := hidden.Get(w.sup).Status().Topologies[0].Nodes[0]; n.Attempts != 1 {
 			w.Errorf("the status has %+v, want one attempt", n)
+		}
+	})
+}
+
+func TestTheLogSaysHowLongALinkHasLived(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		var log strings.Builder
+		w.startOne(cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))).report(list("a:1"))
+		time.Sleep(time.Minute)
+		w.net.Transport("a:1").Crash()
+		synctest.Wait()
+		if !strings.Contains(log.String(), "connected_for=1m0s") {
+			w.Errorf("the log lacks the duration:\n%s", &log)
 		}
 	})
 }

@@ -13,7 +13,10 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -29,7 +32,7 @@ func TestRule01_SkippedRecords(t *testing.T) {
 			w.startPlain().report(list("a:1", "b:1"), cluster.Answer{Nodes: tt.nodes, Keep: tt.keep, Skipped: []error{errSource}, Complete: true})
 			time.Sleep(time.Minute)
 			w.wantLinked("after the grace", tt.want...)
-			if failing := w.sup.Status().Topologies[0].State == status.SourceFailing; failing != (len(tt.want) == 2) {
+			if failing := hidden.Get(w.sup).Status().Topologies[0].State == status.SourceFailing; failing != (len(tt.want) == 2) {
 				w.Errorf("the source is failing: %t", failing)
 			}
 		})
@@ -81,7 +84,7 @@ func TestPollWithAClosedWake(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		wake, lookups := make(chan struct{}), make(chan time.Time, 2)
 		close(wake)
-		w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poller{Interval: time.Minute, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+		w.start([]cluster.Topology{{Name: "test", Strategy: strategy.Poller{Interval: time.Minute, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 			lookups <- time.Now()
 			return list("me:1", "a:1")
 		}}}})
@@ -124,7 +127,7 @@ func TestRule07_AnErrorThatIsANilPointer(t *testing.T) {
 			w.start([]cluster.Topology{f.topology("test", src)})
 			web.Handler(w.sup)
 			src.report(cluster.Answer{Nodes: nodes("a:1"), Err: err, Skipped: []error{err}})
-			st := w.sup.Status().Topologies[0]
+			st := hidden.Get(w.sup).Status().Topologies[0]
 			for _, text := range []string{st.LastError, st.Skipped, st.ListError, st.Nodes[0].LastError} {
 				if !strings.Contains(text, "nil pointer") {
 					w.Errorf("got %q in %+v", text, st)
@@ -159,7 +162,7 @@ func TestRule11_CodeThatDoesNotReturn(t *testing.T) {
 			d.Report(list("a:1"))
 			time.Sleep(time.Minute)
 			return nil
-		})}}, cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Minute}))
+		})}}, inside.WithTransport(&dialRecorder{Transport: w.me, delay: time.Minute}))
 		synctest.Wait()
 		w.set(cluster.Topology{Name: "test", Strategy: hosts{"a:1"}})
 
@@ -297,7 +300,7 @@ func TestRule02_ASilentStrategyStartsTheGraceAgain(t *testing.T) {
 func TestSkippedRecordsDoNotHideTheErrorOfAnAnswer(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.startOne().report(cluster.Answer{Err: errSource, Skipped: []error{errors.New("a bad record")}})
-		if st := w.sup.Status().Topologies[0]; st.LastError != errSource.Error() || st.Skipped != "a bad record" {
+		if st := hidden.Get(w.sup).Status().Topologies[0]; st.LastError != errSource.Error() || st.Skipped != "a bad record" {
 			w.Errorf("status: %+v", st)
 		}
 	})

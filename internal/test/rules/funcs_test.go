@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
 // functions are the three functions of a topology, which link nodes in a set.
@@ -72,7 +74,7 @@ func TestFunctionsAreATransport(t *testing.T) {
 		src := newSource()
 		top := x.topology("x", src)
 		top.Self = "ME:1"
-		w.start([]cluster.Topology{top, y.topology("y", hosts{"a:1"})}, cluster.WithTransport(nil))
+		w.start([]cluster.Topology{top, y.topology("y", hosts{"a:1"})}, inside.WithTransport(nil))
 		src.report(list("a:1", "b:1", "me:1"))
 		if got := linked(w.sup); !slices.Equal(x.nodes(), nodes("a:1", "b:1")) || !slices.Equal(got, x.nodes()) {
 			w.Errorf("linked with %v, and the status has %v; want a:1 and b:1", x.nodes(), got)
@@ -100,12 +102,12 @@ func TestAnOldListChangesNothing(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		f := &functions{slow: time.Second}
 		src := newSource()
-		w.start([]cluster.Topology{f.topology("test", src)}, cluster.WithTransport(nil), cluster.WithRemoveGrace(0))
+		w.start([]cluster.Topology{f.topology("test", src)}, inside.WithTransport(nil), cluster.WithRemoveGrace(0))
 		events := w.sup.Events(w.Context())
 		time.Sleep(100 * time.Millisecond)
 		src.report(list("a:1")) // while the first list is under way
 		time.Sleep(time.Minute)
-		w.wantEvents("linked once", events, cluster.CurrentLinks{}, cluster.NodeConnected{Node: "a:1", Topology: "test", Pool: true})
+		w.wantEvents("linked once", events, cluster.Event{Kind: cluster.CurrentLinks}, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test", Pool: true})
 		time.Sleep(4500 * time.Millisecond) // while another list is under way
 		src.report(list())
 		time.Sleep(time.Minute)
@@ -124,17 +126,17 @@ func TestAListThatFails(t *testing.T) {
 			}
 			return nil
 		}}
-		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})}, cluster.WithTransport(nil))
+		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})}, inside.WithTransport(nil))
 		time.Sleep(time.Minute)
 		failing.Store(true)
 		time.Sleep(time.Minute)
-		if st := w.sup.Status().Topologies[0]; st.ListError != "can't list" || !st.Nodes[0].Linked {
+		if st := hidden.Get(w.sup).Status().Topologies[0]; st.ListError != "can't list" || !st.Nodes[0].Linked {
 			w.Errorf("the links stay as they were, and the status says why: %+v", st)
 		}
 		w.wantLogged("while it fails", map[string]int{warning: 1})
 		failing.Store(false)
 		time.Sleep(time.Minute)
-		if st := w.sup.Status().Topologies[0]; st.ListError != "" {
+		if st := hidden.Get(w.sup).Status().Topologies[0]; st.ListError != "" {
 			w.Errorf("it works again: %+v", st)
 		}
 	})
@@ -155,7 +157,7 @@ func TestFunctionsThatPanicOrExit(t *testing.T) {
 					return nil
 				}}
 				src := newSource()
-				w.start([]cluster.Topology{f.topology("test", src)}, cluster.WithTransport(nil))
+				w.start([]cluster.Topology{f.topology("test", src)}, inside.WithTransport(nil))
 				src.report(list("a:1", "b:1"))
 				time.Sleep(time.Minute)
 				src.drop("b:1")

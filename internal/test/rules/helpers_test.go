@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -14,10 +15,12 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
-	"github.com/libcluster-go/cluster/status"
-	"github.com/libcluster-go/cluster/transport"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -159,7 +162,11 @@ func (w *world) join(n cluster.Node) *memory.Transport {
 // start runs topologies until the test ends.
 func (w *world) start(topologies []cluster.Topology, opts ...cluster.Option) {
 	w.Helper()
-	defaults := []cluster.Option{cluster.WithTransport(w.me), cluster.WithLogger(slog.New(slog.NewTextHandler(w.log, nil)))}
+	defaults := []cluster.Option{cluster.WithLogger(slog.New(slog.NewTextHandler(w.log, nil)))}
+	isNilTransport := func(o cluster.Option) bool { return reflect.ValueOf(o).IsZero() }
+	if !slices.ContainsFunc(opts, isNilTransport) {
+		defaults = append(defaults, inside.WithTransport(w.me))
+	}
 	sup, err := cluster.Start(w.Context(), topologies, append(defaults, opts...)...)
 	must(w, err)
 	w.sup = sup
@@ -181,20 +188,20 @@ func (w *world) startOne(opts ...cluster.Option) *source {
 
 // A plain transport carries no announcements, like the three functions. So this node disconnects the
 // nodes that it drops, which shows when it does.
-type plain struct{ cluster.Transport }
+type plain struct{ contract.Transport }
 
-func (p plain) Snapshot() transport.Snapshot {
+func (p plain) Snapshot() contract.Snapshot {
 	s := p.Transport.Snapshot()
 	s.Records = nil
 	return s
 }
 
-func (plain) Announce(transport.Announcement) error { return errors.ErrUnsupported }
+func (plain) Announce(contract.Announcement) error { return errors.ErrUnsupported }
 
 // startPlain is startOne on a plain transport.
 func (w *world) startPlain(opts ...cluster.Option) *source {
 	w.Helper()
-	return w.startOne(append([]cluster.Option{cluster.WithTransport(plain{w.me})}, opts...)...)
+	return w.startOne(append([]cluster.Option{inside.WithTransport(plain{w.me})}, opts...)...)
 }
 
 func (w *world) set(topologies ...cluster.Topology) {
@@ -213,7 +220,7 @@ func (w *world) remove(name string) {
 
 // linked returns the members that a supervisor is linked with.
 func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
-	for _, l := range sup.Status().Links {
+	for _, l := range hidden.Get(sup).Status().Links {
 		nodes = append(nodes, l.Node)
 	}
 	return nodes
@@ -223,7 +230,7 @@ func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
 func (w *world) wantListing(n cluster.Node, want status.Listing) {
 	w.Helper()
 	synctest.Wait()
-	st := w.sup.Status()
+	st := hidden.Get(w.sup).Status()
 	known := st.Reported
 	for _, t := range st.Topologies {
 		known = append(known, t.Nodes...)

@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 // These tests check which peers a name stands for, and what happens when they are dropped
@@ -47,7 +48,7 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 			w.join("a:1")
 			time.Sleep(maxBackoff)
 			w.wantLinked("back", tt.want...)
-			if left := w.sup.Status().Reported; len(left) > len(tt.want) || len(left) > 0 && left[0].Listing == status.Remembered {
+			if left := hidden.Get(w.sup).Status().Reported; len(left) > len(tt.want) || len(left) > 0 && left[0].Listing == status.Remembered {
 				w.Errorf("still remembered: %+v", left)
 			}
 		})
@@ -69,7 +70,7 @@ func TestRule02_APeerThatIsKeptByAnAliasIsNotDialled(t *testing.T) {
 type meshes struct {
 	*testing.T
 
-	net     *meshtest.Network
+	net     *testnet.Network
 	sups    []*cluster.Supervisor
 	sources []*source
 }
@@ -78,7 +79,7 @@ func withMeshes(t *testing.T, n int, test func(m *meshes)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		m := &meshes{T: t, net: meshtest.NewNetwork(t)}
+		m := &meshes{T: t, net: testnet.NewNetwork(t)}
 		for range n {
 			m.add()
 		}
@@ -146,7 +147,7 @@ func TestStatusHasAttemptsOnlyForFailingDials(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.net.Hang("hangs:1")
 		w.startPlain().report(list("down:1", "hangs:1"), cluster.Answer{Keep: nodes("down:1")})
-		for _, n := range w.sup.Status().Topologies[0].Nodes {
+		for _, n := range hidden.Get(w.sup).Status().Topologies[0].Nodes {
 			if n.Attempts > 0 || !n.NextAttempt.IsZero() {
 				w.Errorf("got %+v", n)
 			}

@@ -9,6 +9,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -24,7 +28,7 @@ func wantReadyAfter(t *testing.T, sup *cluster.Supervisor, least, most time.Dura
 }
 
 func polls(a cluster.Answer) cluster.Strategy {
-	return cluster.Poller{Interval: time.Minute, Lookup: func(context.Context, cluster.Discovery) cluster.Answer { return a }}
+	return strategy.Poller{Interval: time.Minute, Lookup: func(context.Context, cluster.Discovery) cluster.Answer { return a }}
 }
 
 func TestWhenANodeJoins(t *testing.T) {
@@ -35,7 +39,7 @@ func TestWhenANodeJoins(t *testing.T) {
 	keeps := func(keep cluster.Node, n ...cluster.Node) cluster.Answer {
 		return cluster.Answer{Nodes: n, Keep: nodes(keep), Complete: true}
 	}
-	authoritative := polls(list("me:1")).(cluster.Poller)
+	authoritative := polls(list("me:1")).(strategy.Poller)
 	authoritative.Authoritative = true
 
 	for _, tt := range []struct {
@@ -84,8 +88,8 @@ func (w *world) wantReason(when string, want transport.Reason) {
 	w.Helper()
 	synctest.Wait()
 	self := w.sup.Members().Self()
-	if self.Reason != want || (self.State == cluster.Ready) != (want == "") || (w.sup.Status().NotReady == "") != (want == "") {
-		w.Errorf("%s: this node is %s (%s: %s), want the reason %q", when, self.State, self.Reason, w.sup.Status().NotReady, want)
+	if self.Reason != want || (self.State == transport.Ready) != (want == "") || (hidden.Get(w.sup).Status().NotReady == "") != (want == "") {
+		w.Errorf("%s: this node is %s (%s: %s), want the reason %q", when, self.State, self.Reason, hidden.Get(w.sup).Status().NotReady, want)
 	}
 }
 
@@ -111,7 +115,7 @@ func TestANodeWithoutAnAnswerJoinsOnlyThroughAPeer(t *testing.T) {
 func TestANodeWaitsForALookupThatOutlastsTheCache(t *testing.T) {
 	inWorld(t, nodes("new:1"), func(w *world) {
 		began := time.Now()
-		w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poller{Interval: time.Hour, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+		w.start([]cluster.Topology{{Name: "test", Strategy: strategy.Poller{Interval: time.Hour, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 			if time.Since(began) < 30*time.Second {
 				return list("old:1")
 			}
@@ -162,24 +166,24 @@ func TestJoiningThroughASeed(t *testing.T) {
 
 func TestJoiningWithAPeerThatNeverReports(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		o := &fakeAgreement{Transport: w.me, agree: transport.Agreement{Diverged: true}}
+		o := &fakeAgreement{Transport: w.me, agree: contract.Agreement{Diverged: true}}
 		o.pending.Store(true)
-		w.startOne(cluster.WithTransport(o)).report(list("a:1"))
+		w.startOne(inside.WithTransport(o)).report(list("a:1"))
 		wantReadyAfter(w.T, w.sup, 5*time.Second, 5*time.Second)
 		w.wantMissing("joined")
-		if st := w.sup.Status(); st.Agreed || !st.Diverged {
+		if st := hidden.Get(w.sup).Status(); st.Agreed || !st.Diverged {
 			w.Errorf("status: %+v", st)
 		}
 
-		o.set(transport.Agreement{Agreed: true})
+		o.set(contract.Agreement{Agreed: true})
 		must(w, w.converged(time.Second))
 	})
 }
 
 // A slowSnapshot transport takes a second to return the snapshot that it has taken.
-type slowSnapshot struct{ cluster.Transport }
+type slowSnapshot struct{ contract.Transport }
 
-func (s slowSnapshot) Snapshot() transport.Snapshot {
+func (s slowSnapshot) Snapshot() contract.Snapshot {
 	defer time.Sleep(time.Second)
 	return s.Transport.Snapshot()
 }
@@ -193,7 +197,7 @@ func TestWaitingDoesNotTrustAnOldStep(t *testing.T) {
 		"a new report":    func(w *world) { w.link("b:1", "a:1") },
 	} {
 		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
-			w.startOne(cluster.WithTransport(slowSnapshot{w.me})).report(list("a:1"))
+			w.startOne(inside.WithTransport(slowSnapshot{w.me})).report(list("a:1"))
 			time.Sleep(time.Minute)
 			must(w, w.converged(time.Minute))
 
@@ -250,7 +254,7 @@ func TestBeingAloneIsReported(t *testing.T) {
 
 			time.Sleep(time.Nanosecond)
 			synctest.Wait()
-			if got := w.sup.Status().Topologies[0].Alone; got == "" || !strings.Contains(got, cause) {
+			if got := hidden.Get(w.sup).Status().Topologies[0].Alone; got == "" || !strings.Contains(got, cause) {
 				w.Errorf("the status says %q", got)
 			}
 			time.Sleep(5 * time.Minute)
@@ -258,7 +262,7 @@ func TestBeingAloneIsReported(t *testing.T) {
 
 			w.link("a:1", "me:1")
 			synctest.Wait()
-			if got := w.sup.Status().Topologies[0].Alone; got != "" {
+			if got := hidden.Get(w.sup).Status().Topologies[0].Alone; got != "" {
 				w.Errorf("with a link, the status says %q", got)
 			}
 		})
@@ -271,7 +275,7 @@ func TestNothingIsLinkedOnAMeshThatWasClosed(t *testing.T) {
 		sup := m.sups[0]
 		sup.Stop()
 		must(m, sup.Wait())
-		if st := sup.Status(); len(st.Links) > 0 || st.Topologies[0].Nodes[0].Linked || st.Reported[0].Linked {
+		if st := hidden.Get(sup).Status(); len(st.Links) > 0 || st.Topologies[0].Nodes[0].Linked || st.Reported[0].Linked {
 			m.Errorf("the status is %+v", st)
 		}
 	})

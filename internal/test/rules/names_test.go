@@ -3,6 +3,8 @@ package rules_test
 import (
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/hidden"
 )
 
 // The rules also hold for nodes that a strategy lists by a name other than their address.
@@ -50,7 +52,7 @@ func TestStatusDoesNotCallListedNodesReported(t *testing.T) {
 		w.link("a:1", "b:1")
 		w.link("a:1", "c:1")
 		w.startOne().report(list("db:1", "web@b:1"))
-		if got := w.sup.Status().Reported; len(got) != 1 || got[0].Node != "c:1" {
+		if got := hidden.Get(w.sup).Status().Reported; len(got) != 1 || got[0].Node != "c:1" {
 			w.Errorf("got %+v, want only c:1", got)
 		}
 	})

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/strategy"
 )
 
 // ask runs Poll for a while with a lookup that gets the number of its call, starting at
@@ -19,7 +21,7 @@ func (w *world) ask(interval, during time.Duration, lookup func(ctx context.Cont
 		}
 		at = append(at, time.Now())
 		return lookup(ctx, len(at))
-	})}}, cluster.WithTransport(plain{w.me}))
+	})}}, inside.WithTransport(plain{w.me}))
 	time.Sleep(during)
 	w.sup.Stop()
 	must(w, w.sup.Wait())
@@ -107,14 +109,15 @@ func TestPollConfirmsAnEmptyAnswer(t *testing.T) {
 					return answer, nil
 				}
 				return nil, errSource
-			})}}, cluster.WithTransport(plain{w.me}))
+			})}}, inside.WithTransport(plain{w.me}))
 			events := w.sup.Events(w.Context())
 			began := time.Now()
 			time.Sleep(time.Hour)
 			w.sup.Stop()
 			for e := range events {
-				if e, ok := e.(cluster.NodeDisconnected); ok && (e.Duration > tt.removed || e.Duration < tt.removed-time.Minute-4*time.Second) {
-					w.Errorf("disconnected after %s, want %s or a little less", e.Duration, tt.removed)
+				lived := e.Time.Sub(began)
+				if e.Kind == cluster.NodeDisconnected && (lived > tt.removed || lived < tt.removed-time.Minute-4*time.Second) {
+					w.Errorf("disconnected after %s, want %s or a little less", lived, tt.removed)
 				}
 			}
 			if stays := slices.Contains(linked(w.sup), "a:1"); stays != (tt.removed == 0) {
@@ -128,7 +131,7 @@ func TestWakeTriggersALookup(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		wake := make(chan struct{})
 		answer := list()
-		w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poller{Interval: time.Hour, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+		w.start([]cluster.Topology{{Name: "test", Strategy: strategy.Poller{Interval: time.Hour, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 			return answer
 		}}}})
 		w.wantLinked("at first")

@@ -10,7 +10,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/funcs"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
 // These tests use realistic versions of the three functions: shared, asynchronous and imperfect.
@@ -23,7 +26,7 @@ func (w *world) wantPool(f *functions, want ...cluster.Node) {
 	}
 }
 
-func (w *world) transportOf(f *functions) cluster.Transport {
+func (w *world) transportOf(f *functions) contract.Transport {
 	top := f.topology("", nil)
 	tr, err := funcs.New(funcs.Config{Connect: top.Connect, Disconnect: top.Disconnect, ListNodes: top.ListNodes})
 	must(w, err)
@@ -68,7 +71,7 @@ func TestRule06_TheTransportAndAPoolAreIndependent(t *testing.T) {
 		tr := w.transportOf(own)
 		w.start([]cluster.Topology{
 			{Name: "x", Strategy: x}, {Name: "shares", Strategy: hosts{"c:1"}}, shorthand.topology("y", y),
-		}, cluster.WithTransport(tr), cluster.WithRemoveGrace(0))
+		}, inside.WithTransport(tr), cluster.WithRemoveGrace(0))
 		y.report(list("a:1", "b:1"))
 		x.report(list("a:1", "b:1", "c:1"), list("b:1"))
 		y.report(list("a:1"))
@@ -91,7 +94,7 @@ func TestFunctionsThatReturnEarly(t *testing.T) {
 			time.AfterFunc(2*time.Second, func() { _ = f.set("", n, false) })
 			return nil
 		}
-		w.start([]cluster.Topology{top}, cluster.WithTransport(nil))
+		w.start([]cluster.Topology{top}, inside.WithTransport(nil))
 		src.report(list("a:1"))
 		time.Sleep(time.Minute)
 		w.wantLogged("never listed", map[string]int{warning: 1, "node=a:1": 1})
@@ -182,7 +185,7 @@ func TestAPoolNextToATransportHasNoMembers(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 		defer cancel()
-		st := w.sup.Status()
+		st := hidden.Get(w.sup).Status()
 		if err := w.sup.WaitMembers(ctx, 2); err == nil || len(st.Members) != 1 || len(st.Links) != 0 {
 			w.Errorf("WaitMembers(2) returns %v, and the status is %+v", err, st)
 		}
@@ -218,12 +221,12 @@ func TestRule09_ASelfThatIsGivenLater(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		f, src := &functions{}, newSource()
 		top := f.topology("test", src)
-		w.start([]cluster.Topology{top}, cluster.WithTransport(nil))
+		w.start([]cluster.Topology{top}, inside.WithTransport(nil))
 		top.Self = "own:1"
 		w.set(top)
 		src.report(list("own:1", "a:1"))
 		w.wantPool(f, "a:1")
-		if self := w.sup.Status().Self; self != "own:1" {
+		if self := hidden.Get(w.sup).Status().Self; self != "own:1" {
 			w.Errorf("Self is %q", self)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -34,8 +35,8 @@ func (m *meshes) tell(a cluster.Answer, nodes ...int) {
 func (m *meshes) wantCluster(when string, nodes ...int) {
 	m.Helper()
 	for _, i := range nodes {
-		st := m.sups[i-1].Status()
-		notReady := slices.ContainsFunc(st.Members, func(m cluster.Member) bool { return m.State != cluster.Ready })
+		st := hidden.Get(m.sups[i-1]).Status()
+		notReady := slices.ContainsFunc(st.Members, func(m transport.Member) bool { return m.State != transport.Ready })
 		if !st.Agreed || len(st.Members) != len(nodes) || notReady {
 			m.Errorf("%s: node %d has the members %+v, want the nodes %v", when, i, st.Members, nodes)
 		}
@@ -56,7 +57,7 @@ func (m *meshes) wantRemoved(when string, i int) {
 func (m *meshes) wantOldLinks(since time.Time) {
 	m.Helper()
 	for i, sup := range m.sups {
-		for _, l := range sup.Status().Links {
+		for _, l := range hidden.Get(sup).Status().Links {
 			if l.Since.After(since) {
 				m.Errorf("the link of node %d with %s was replaced", i+1, l.Node)
 			}
@@ -138,7 +139,7 @@ func TestRule02_ARemovedNodeBehindABalancerRemovesNoOther(t *testing.T) {
 
 				for end := time.Now().Add(2 * removeGrace); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
 					for _, sup := range m.sups[:2] {
-						if self := sup.Members().Self(); self.State != cluster.Ready {
+						if self := sup.Members().Self(); self.State != transport.Ready {
 							m.Fatalf("%s is not ready: %s", self.Node, self.Reason)
 						}
 					}
@@ -379,7 +380,7 @@ func TestRule11_ADroppedNodeThatStaysIsLoggedOnce(t *testing.T) {
 		src.report(list(node1, node3))
 		time.Sleep(time.Hour)
 
-		dropped := sup.Status().Dropped
+		dropped := hidden.Get(sup).Status().Dropped
 		if strings.Count(log.String(), warning) != 1 || len(dropped) != 1 || dropped[0].Node != node2 || !strings.Contains(log.String(), "DNS") {
 			m.Errorf("the status has %+v, and the log:\n%s", dropped, log)
 		}

@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
 // The rules about user code, stopping and logging.
@@ -94,7 +96,7 @@ func TestRule08_WaitNamesWhatIsStuck(t *testing.T) {
 			<-release
 			return nil
 		})
-		sup, err := cluster.Start(w.Context(), []cluster.Topology{f.topology("web", stuck)}, cluster.WithTransport(w.me))
+		sup, err := cluster.Start(w.Context(), []cluster.Topology{f.topology("web", stuck)}, inside.WithTransport(w.me))
 		must(w, err)
 		time.Sleep(time.Second)
 		sup.Stop()
@@ -110,7 +112,7 @@ func TestRule08_WaitNamesWhatIsStuck(t *testing.T) {
 
 // A reentrant is a transport and a strategy that calls the supervisor from each of its methods.
 type reentrant struct {
-	cluster.Transport
+	contract.Transport
 	*source
 
 	ask func(what string)
@@ -121,7 +123,7 @@ func (n *reentrant) Self() cluster.Node {
 	return n.Transport.Self()
 }
 
-func (n *reentrant) Snapshot() transport.Snapshot {
+func (n *reentrant) Snapshot() contract.Snapshot {
 	n.ask("Snapshot")
 	return n.Transport.Snapshot()
 }
@@ -187,7 +189,7 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 				return // the calls below may call this function again
 			}
 			defer busy.Store(false)
-			_, _, _ = s.Status(), s.Members(), s.Mesh()
+			_, _, _ = hidden.Get(s).Status(), s.Members(), s.Mesh()
 			ctx, cancel := context.WithCancel(w.Context())
 			cancel()
 			s.Events(ctx)
@@ -197,7 +199,7 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 				_ = s.Set(cluster.Topology{Name: "other", Strategy: hosts{}})
 			}
 		}
-		s, err := cluster.Start(w.Context(), nil, cluster.WithTransport(n), cluster.WithLogger(slog.New(reentrantHandler{slog.DiscardHandler, n})))
+		s, err := cluster.Start(w.Context(), nil, inside.WithTransport(n), cluster.WithLogger(slog.New(reentrantHandler{slog.DiscardHandler, n})))
 		must(w, err)
 		sup.Store(s)
 		w.sup = s
@@ -253,11 +255,11 @@ func TestRule11_ErrorsOfAStoppedStrategyAreIgnored(t *testing.T) {
 				d.Report(failure())
 				d.Report(list())
 				return ctx.Err()
-			})}}, cluster.WithTransport(plain{w.me}), cluster.WithRemoveGrace(0))
+			})}}, inside.WithTransport(plain{w.me}), cluster.WithRemoveGrace(0))
 			synctest.Wait()
 			stop(w)
 			time.Sleep(time.Second)
-			if st := w.sup.Status().Topologies[0]; st.LastError != "" {
+			if st := hidden.Get(w.sup).Status().Topologies[0]; st.LastError != "" {
 				w.Errorf("status: %+v", st)
 			}
 			w.wantLinked("and nothing changes", "a:1")

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/status"
-	"github.com/libcluster-go/cluster/transport"
 )
 
 // The rules about which nodes are dialled when, and which are disconnected.
@@ -18,7 +20,7 @@ import (
 func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		tr := &dialRecorder{Transport: w.me}
-		src := w.startOne(cluster.WithTransport(tr))
+		src := w.startOne(inside.WithTransport(tr))
 		src.report(list("a:1"))
 		const day = 24 * time.Hour
 		time.Sleep(day)
@@ -51,7 +53,7 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			tr := &dialRecorder{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
-			src := w.startOne(cluster.WithTransport(tr))
+			src := w.startOne(inside.WithTransport(tr))
 			src.report(list("a:1"))
 			time.Sleep(tt.lived)
 			lost := time.Now()
@@ -87,7 +89,7 @@ func TestRule04_AFlappingLinkCausesNoBusyLoop(t *testing.T) {
 	for _, after := range []time.Duration{0, 10 * time.Millisecond} {
 		runInWorld(t, after.String(), nodes("a:1"), func(w *world) {
 			tr := &flapping{&dialRecorder{Transport: w.me}, w.net, after}
-			src := w.startOne(cluster.WithTransport(tr))
+			src := w.startOne(inside.WithTransport(tr))
 			src.report(list("a:1"))
 			time.Sleep(time.Hour)
 			if n, most := len(tr.since(time.Time{}, "a:1")), int(time.Hour/maxBackoff*4); n > most {
@@ -101,7 +103,7 @@ func TestRule04_AFlappingLinkCausesNoBusyLoop(t *testing.T) {
 func TestRule04_ANodeThatPeersReport(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		tr := &dialRecorder{Transport: w.me}
-		src := w.startOne(cluster.WithTransport(tr))
+		src := w.startOne(inside.WithTransport(tr))
 		src.report(list("a:1", "b:1"))
 		time.Sleep(time.Hour)
 		back := func() time.Time {
@@ -124,7 +126,7 @@ func TestRule04_ANodeThatPeersReport(t *testing.T) {
 		time.Sleep(4 * time.Second) // an attempt every 2 s, and time for its link to settle
 		w.wantLinked("healed", "a:1", "b:1")
 		time.Sleep(time.Minute)
-		must(w, w.net.Transport("b:1").Announce(transport.Announcement{RefuseLinks: true}))
+		must(w, w.net.Transport("b:1").Announce(contract.Announcement{RefuseLinks: true}))
 		w.net.Break("b:1", "me:1")
 		refused := time.Now()
 		time.Sleep(10*maxBackoff - time.Second)
@@ -167,13 +169,13 @@ func TestRule05_ASourceThatHangs(t *testing.T) {
 		},
 	} {
 		runInWorld(t, name, nodes("a:1"), func(w *world) {
-			w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, cluster.WithTransport(plain{w.me}))
+			w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, inside.WithTransport(plain{w.me}))
 			synctest.Wait()
 			release := make(chan struct{})
 			defer close(release)
 			w.set(cluster.Topology{Name: "web", Strategy: strategy(release)})
 			time.Sleep(time.Minute)
-			st := w.sup.Status().Topologies[0]
+			st := hidden.Get(w.sup).Status().Topologies[0]
 			if st.State != status.SourceFailing || st.FailingSince.IsZero() || st.LastError == "" {
 				w.Errorf("after a minute: %+v", st)
 			}
@@ -188,7 +190,7 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1", "in:1"), func(w *world) {
 		w.net.Name("web:1", "a:1")
 		x, y := newSource(), newSource()
-		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}}, cluster.WithTransport(plain{w.me}))
+		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}}, inside.WithTransport(plain{w.me}))
 		x.report(list("a:1", "b:1", "c:1"))
 		y.report(cluster.Answer{Nodes: nodes("web:1"), Keep: nodes("c:1"), Complete: true}) // web:1 is a:1
 		w.link("in:1", "me:1")
@@ -203,7 +205,7 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 // A dial may succeed after the last topology has dropped the node.
 func TestRule06_DroppedWhileItIsDialled(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		src := w.startOne(cluster.WithTransport(plain{&dialRecorder{Transport: w.me, delay: time.Second}}), cluster.WithRemoveGrace(0))
+		src := w.startOne(inside.WithTransport(plain{&dialRecorder{Transport: w.me, delay: time.Second}}), cluster.WithRemoveGrace(0))
 		src.report(list("a:1"), list())
 		time.Sleep(time.Minute)
 		w.wantLinked("after the attempt")
@@ -215,11 +217,11 @@ func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
 		w.net.Name("myself:1", "me:1")
 		w.net.Name("web:1", "me:1", "a:1")
 		tr := &dialRecorder{Transport: w.me}
-		src := w.startOne(cluster.WithTransport(tr))
+		src := w.startOne(inside.WithTransport(tr))
 		events := w.sup.Events(w.Context())
 		src.report(list("me:1", "other-name@me:1", "myself:1", "web:1"))
 		time.Sleep(time.Hour)
-		w.wantEvents("dialling itself is not a failure", events, cluster.CurrentLinks{}, cluster.NodeConnected{Node: "a:1", Topology: "test"})
+		w.wantEvents("dialling itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks}, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
 		if n := len(tr.since(time.Time{}, "me:1")) + len(tr.since(time.Time{}, "other-name@me:1")); n > 0 {
 			w.Errorf("dialled itself %d times", n)
 		}

@@ -65,7 +65,7 @@ func TestRule02_WithoutAGrace(t *testing.T) {
 		for range 3 {
 			src.report(list("web:1", "a:1"), list("web:1"), list("a:1"))
 		}
-		w.wantEvents("a node that is listed by another name stays linked", events, cluster.CurrentLinks{})
+		w.wantEvents("a node that is listed by another name stays linked", events, cluster.Event{Kind: cluster.CurrentLinks})
 	})
 }
 

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -19,12 +21,12 @@ func TestInvalidSetChangesNothing(t *testing.T) {
 		src, added := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: src}})
 		src.report(list("a:1"))
-		if err := w.sup.Set(cluster.Topology{Name: "web", Strategy: added, HintTTL: -1}); err == nil {
+		if err := w.sup.Set(cluster.Topology{Name: "web", Strategy: added, ListInterval: -1}); err == nil {
 			w.Fatal("Set accepted an invalid topology")
 		}
 		time.Sleep(time.Hour)
 		w.wantLinked("the old topologies keep running", "a:1")
-		if st := w.sup.Status().Topologies; len(st) != 1 || st[0].Name != "web" || src.ran() != 1 || added.ran() != 0 {
+		if st := hidden.Get(w.sup).Status().Topologies; len(st) != 1 || st[0].Name != "web" || src.ran() != 1 || added.ran() != 0 {
 			w.Errorf("%+v; run %d and %d times", st, src.ran(), added.ran())
 		}
 	})
@@ -33,7 +35,7 @@ func TestInvalidSetChangesNothing(t *testing.T) {
 func TestSetOfAnotherStrategyKeepsTheNodes(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		old, src := newSource(), newSource()
-		w.start([]cluster.Topology{{Name: "web", Strategy: old}}, cluster.WithTransport(plain{w.me}))
+		w.start([]cluster.Topology{{Name: "web", Strategy: old}}, inside.WithTransport(plain{w.me}))
 		old.report(list("a:1", "b:1"))
 		w.set(cluster.Topology{Name: "web", Strategy: src})
 		old.drop()
@@ -83,7 +85,7 @@ func TestSetStartsAStrategyAfterTheOldOne(t *testing.T) {
 func TestRemoveDisconnectsOnAPlainTransport(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		web, db := newSource(), newSource()
-		w.start([]cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: db}}, cluster.WithTransport(plain{w.me}))
+		w.start([]cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: db}}, inside.WithTransport(plain{w.me}))
 		web.report(list("a:1", "b:1"), hint("c:1"))
 		db.report(list("b:1"))
 		w.remove("web")
@@ -91,7 +93,7 @@ func TestRemoveDisconnectsOnAPlainTransport(t *testing.T) {
 		w.wantLinked("during the grace", "a:1", "b:1", "c:1")
 		time.Sleep(time.Nanosecond)
 		w.wantLinked("after it", "b:1")
-		if st := w.sup.Status(); len(st.Topologies) != 1 || db.ran() != 1 {
+		if st := hidden.Get(w.sup).Status(); len(st.Topologies) != 1 || db.ran() != 1 {
 			w.Errorf("status: %+v; the other was run %d times", st, db.ran())
 		}
 		w.set(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}})
@@ -112,7 +114,7 @@ func TestSetFromManyGoroutines(t *testing.T) {
 			}
 		}
 		w.wantLinked("at the end", "a:1")
-		if st := w.sup.Status(); len(st.Topologies) != 1 {
+		if st := hidden.Get(w.sup).Status(); len(st.Topologies) != 1 {
 			w.Errorf("%+v", st)
 		}
 	})
@@ -125,10 +127,10 @@ func TestStartWithADoneContext(t *testing.T) {
 		cancel(why)
 		src := newSource()
 		topologies := []cluster.Topology{{Name: "test", Strategy: src}}
-		if err := cluster.Run(ctx, topologies, cluster.WithTransport(w.me)); err != nil {
+		if err := cluster.Run(ctx, topologies, inside.WithTransport(w.me)); err != nil {
 			w.Errorf("Run: %v", err)
 		}
-		if _, err := cluster.Start(ctx, topologies, cluster.WithTransport(w.me)); !errors.Is(err, why) || !errors.Is(err, cluster.ErrStopped) {
+		if _, err := cluster.Start(ctx, topologies, inside.WithTransport(w.me)); !errors.Is(err, why) || !errors.Is(err, cluster.ErrStopped) {
 			w.Errorf("Start: %v", err)
 		}
 		if err := cluster.Run(ctx, []cluster.Topology{{}}); err == nil {
@@ -146,7 +148,7 @@ func TestRunReturnsNil(t *testing.T) {
 		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 		defer cancel()
 		began := time.Now()
-		if err := cluster.Run(ctx, []cluster.Topology{{Name: "test", Strategy: hosts{"a:1"}}}, cluster.WithTransport(w.me), quiet()); err != nil || time.Since(began) != time.Minute {
+		if err := cluster.Run(ctx, []cluster.Topology{{Name: "test", Strategy: hosts{"a:1"}}}, inside.WithTransport(w.me), quiet()); err != nil || time.Since(began) != time.Minute {
 			w.Errorf("%v after %s", err, time.Since(began))
 		}
 	})
@@ -156,7 +158,7 @@ func TestRunReturnsNil(t *testing.T) {
 func TestRemoveWhileItDials(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		own := &dialRecorder{Transport: w.join("own:1"), delay: time.Second}
-		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, cluster.WithTransport(plain{own}), cluster.WithRemoveGrace(0))
+		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, inside.WithTransport(plain{own}), cluster.WithRemoveGrace(0))
 		synctest.Wait()
 		w.remove("web")
 		time.Sleep(time.Minute)
@@ -186,7 +188,7 @@ func TestRemoveStopsTheStrategy(t *testing.T) {
 func TestAReaddedTopologyWithFunctionsStartsWithoutLinks(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		old := &functions{linked: map[cluster.Node]bool{"unlisted:1": true}}
-		w.start([]cluster.Topology{old.topology("web", hosts{})}, cluster.WithTransport(nil))
+		w.start([]cluster.Topology{old.topology("web", hosts{})}, inside.WithTransport(nil))
 		synctest.Wait()
 		w.remove("web")
 		time.Sleep(time.Minute)
@@ -258,7 +260,7 @@ func TestStrategiesGetTheValuesOfStartsContext(t *testing.T) {
 			}
 			cancel()
 			return nil
-		})}}, cluster.WithTransport(w.me), quiet()))
+		})}}, inside.WithTransport(w.me), quiet()))
 	})
 }
 
@@ -344,22 +346,6 @@ func TestAFinishedStrategyDoesNotAdoptTheNodesOfTheOldOne(t *testing.T) {
 	}
 }
 
-func TestATopologyHasItsOwnTimes(t *testing.T) {
-	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
-		src := w.startPlain()
-		w.set(cluster.Topology{Name: "test", Strategy: src, RemoveGrace: time.Second, HintTTL: time.Minute})
-		src.report(list("a:1"), list(), hint("b:1"))
-		time.Sleep(time.Second)
-		w.wantLinked("after its grace", "b:1")
-
-		w.net.Transport("b:1").Crash()
-		time.Sleep(time.Minute - 1)
-		w.wantListing("b:1", status.Hinted)
-		time.Sleep(time.Nanosecond)
-		w.wantListing("b:1", "")
-	})
-}
-
 func TestTheFunctionsOfARemovedTopologyAreReleased(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		var released atomic.Bool
@@ -369,15 +355,14 @@ func TestTheFunctionsOfARemovedTopologyAreReleased(t *testing.T) {
 			}
 			return nil
 		}}
-		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})}, cluster.WithTransport(nil))
+		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})}, inside.WithTransport(nil))
 		time.Sleep(time.Second)
 		events := w.sup.Events(w.Context())
 		w.remove("test")
 		time.Sleep(removeGrace)
-		const lived = removeGrace + time.Second
-		w.wantEvents("after the grace", events, cluster.CurrentLinks{},
-			cluster.NodeDisconnected{Node: "a:1", Topology: "test", Pool: true, Cause: cluster.ErrRemoved, Duration: lived},
-			cluster.NodeDisconnected{Node: "foreign:1", Topology: "test", Pool: true, Cause: cluster.ErrRemoved, Duration: lived})
+		w.wantEvents("after the grace", events, cluster.Event{Kind: cluster.CurrentLinks},
+			cluster.Event{Kind: cluster.NodeDisconnected, Node: "a:1", Topology: "test", Pool: true, Cause: cluster.CauseDisconnected},
+			cluster.Event{Kind: cluster.NodeDisconnected, Node: "foreign:1", Topology: "test", Pool: true, Cause: cluster.CauseDisconnected})
 
 		released.Store(true)
 		time.Sleep(time.Minute)

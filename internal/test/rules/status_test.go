@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status"
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
 // This is the part of the JSON that is stable.
@@ -28,7 +30,7 @@ func TestStatusAsJSON(t *testing.T) {
 			Links, Members json.RawMessage
 			Topologies     []struct{ Name, State string }
 		}
-		b, err := json.Marshal(w.sup.Status())
+		b, err := json.Marshal(hidden.Get(w.sup).Status())
 		must(w, errors.Join(err, json.Unmarshal(b, &stable)))
 
 		got := regexp.MustCompile(`"instance":"\w+"`).ReplaceAllString(fmt.Sprintf("%s", stable), `"instance":"I"`)
@@ -51,7 +53,7 @@ func TestStatusOfNodes(t *testing.T) {
 		t1 := time.Now()
 		src.report(cluster.Answer{Nodes: nodes("a:1", "down:1", "myself:1"), Keep: nodes("k:1"), Complete: true}, hint("c:1"))
 
-		got := w.sup.Status().Topologies[0].Nodes
+		got := hidden.Get(w.sup).Status().Topologies[0].Nodes
 		want := []status.Node{
 			{Node: "a:1", Listing: status.Listed, ListedSince: t0, Linked: true, Since: t0},
 			{Node: "b:1", Listing: status.Missing, Linked: true, Since: t0, DropAt: t1.Add(removeGrace)},
@@ -75,7 +77,7 @@ func TestStatusOfStrategies(t *testing.T) {
 		want := func(when string, state status.SourceState, failures int, lastError string) {
 			w.Helper()
 			synctest.Wait()
-			st := w.sup.Status().Topologies[0]
+			st := hidden.Get(w.sup).Status().Topologies[0]
 			if st.State != state || st.Failures != failures || st.LastError != lastError || st.FailingSince.IsZero() != (failures == 0) {
 				w.Errorf("%s: %+v, want it %s after %d failures, the last one %q", when, st, state, failures, lastError)
 			}
@@ -104,7 +106,7 @@ func TestStatusSaysWhenTheLastCompleteAnswerCame(t *testing.T) {
 		src.report(list())
 		time.Sleep(time.Second)
 		src.report(hint())
-		if st := w.sup.Status().Topologies[0]; !st.LastComplete.Equal(began) || !st.LastAnswer.Equal(time.Now()) {
+		if st := hidden.Get(w.sup).Status().Topologies[0]; !st.LastComplete.Equal(began) || !st.LastAnswer.Equal(time.Now()) {
 			w.Errorf("got %+v, want a complete answer at the start and another answer now", st)
 		}
 	})
@@ -113,7 +115,7 @@ func TestStatusSaysWhenTheLastCompleteAnswerCame(t *testing.T) {
 func TestStatusHasSelfWithoutTopologies(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.start(nil)
-		if got := w.sup.Status().Self; got != "me:1" {
+		if got := hidden.Get(w.sup).Status().Self; got != "me:1" {
 			w.Errorf("got %q, want me:1", got)
 		}
 	})
@@ -121,12 +123,12 @@ func TestStatusHasSelfWithoutTopologies(t *testing.T) {
 
 // A fixedTraffic transport always reports the same counts.
 type fixedTraffic struct {
-	cluster.Transport
+	contract.Transport
 
-	counts transport.Traffic
+	counts contract.Traffic
 }
 
-func (f fixedTraffic) Snapshot() transport.Snapshot {
+func (f fixedTraffic) Snapshot() contract.Snapshot {
 	s := f.Transport.Snapshot()
 	s.Traffic = &f.counts
 	return s
@@ -134,9 +136,9 @@ func (f fixedTraffic) Snapshot() transport.Snapshot {
 
 func TestStatusHasTheTraffic(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		want := transport.Traffic{Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8}
-		w.start(nil, cluster.WithTransport(fixedTraffic{w.me, want}))
-		if got := w.sup.Status().Traffic; got == nil || *got != want {
+		want := contract.Traffic{Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8}
+		w.start(nil, inside.WithTransport(fixedTraffic{w.me, want}))
+		if got := hidden.Get(w.sup).Status().Traffic; got == nil || *got != want {
 			w.Errorf("got %+v, want %+v", got, want)
 		}
 	})
@@ -144,9 +146,9 @@ func TestStatusHasTheTraffic(t *testing.T) {
 
 func TestStatusAgreesEvenIfAPoolDoesNotCompare(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
-		agreeing := &fakeAgreement{Transport: w.me, agree: transport.Agreement{Agreed: true}}
-		w.start([]cluster.Topology{(&functions{}).topology("test", hosts{})}, cluster.WithTransport(agreeing))
-		if st := w.sup.Status(); !st.Agreed {
+		agreeing := &fakeAgreement{Transport: w.me, agree: contract.Agreement{Agreed: true}}
+		w.start([]cluster.Topology{(&functions{}).topology("test", hosts{})}, inside.WithTransport(agreeing))
+		if st := hidden.Get(w.sup).Status(); !st.Agreed {
 			w.Errorf("status: %+v", st)
 		}
 	})

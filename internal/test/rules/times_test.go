@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
 // These tests check lower and upper bounds for the times in DESIGN.md, with default settings.
@@ -29,7 +31,7 @@ func TestRule04_AReportedNodeIsDialledWhileItsReporterIsLinked(t *testing.T) {
 		w.link("a:1", "b:1")
 		w.net.Cut("me:1", "b:1")
 		tr := &dialRecorder{Transport: w.me}
-		w.startOne(cluster.WithTransport(tr)).report(list("a:1"))
+		w.startOne(inside.WithTransport(tr)).report(list("a:1"))
 		dialsInAMinute := func() int {
 			began := time.Now()
 			time.Sleep(time.Minute)
@@ -80,7 +82,7 @@ func TestPollConfirmsAnEmptyAnswerInTenSeconds(t *testing.T) {
 			}
 			return nil, nil
 		})
-		w.start([]cluster.Topology{{Name: "test", Strategy: source}}, cluster.WithTransport(plain{w.me}))
+		w.start([]cluster.Topology{{Name: "test", Strategy: source}}, inside.WithTransport(plain{w.me}))
 
 		<-firstEmpty
 		time.Sleep(10*time.Second + removeGrace - 1)
@@ -109,7 +111,7 @@ func TestTheLongestDurationMeansNever(t *testing.T) {
 		})})
 		answered := time.Now()
 		time.Sleep(24 * time.Hour)
-		if last := w.sup.Status().Topologies[0].LastAnswer; !last.Equal(answered) {
+		if last := hidden.Get(w.sup).Status().Topologies[0].LastAnswer; !last.Equal(answered) {
 			w.Errorf("the last lookup was at %s, want only one at %s", last, answered)
 		}
 	})

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -43,15 +45,15 @@ func TestInvalidTopologies(t *testing.T) {
 		{"two with one name", tops{{Name: "web", Strategy: src}, {Name: "db", Strategy: src}, {Name: "web", Strategy: src}}, []string{`"web"`}},
 		{"wrong settings", tops{{Name: "web", Strategy: &wrong{Port: 70000}}}, []string{"Port is 70000"}},
 		{"Poll without arguments", tops{{Name: "web", Strategy: cluster.Poll(0, nil)}}, []string{"0s", "lookup"}},
-		{"Poll without a unit", tops{{Name: "web", Strategy: cluster.Poller{Interval: 5, Lookup: polls(list()).(cluster.Poller).Lookup}}}, []string{"5ns"}},
+		{"Poll without a unit", tops{{Name: "web", Strategy: strategy.Poller{Interval: 5, Lookup: polls(list()).(strategy.Poller).Lookup}}}, []string{"5ns"}},
 		{"two functions of three", tops{{Name: "web", Strategy: src, Connect: connect, ListNodes: listNodes}}, []string{`"web": Disconnect`}},
-		{"times without a unit", tops{{Name: "web", Strategy: src, RemoveGrace: 30, HintTTL: -1}}, []string{"RemoveGrace", "HintTTL"}},
+		{"ListInterval without ListNodes", tops{{Name: "web", Strategy: src, ListInterval: time.Second}}, []string{"ListInterval"}},
 		{"Self next to a transport", tops{{Name: "web", Strategy: src, Self: "me:1"}}, []string{`"me:1"`}},
 		{"an invalid Self", tops{{Name: "web", Strategy: src, Self: "me", Connect: connect, Disconnect: connect, ListNodes: listNodes}}, []string{`"me"`}},
 		{"several mistakes", tops{{Name: "web"}, {Name: "db", Strategy: &wrong{}, Connect: connect}}, []string{`"web"`, "Port is 0", `"db": Disconnect`}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			_, err := cluster.Start(t.Context(), tt.topologies, cluster.WithTransport(tr))
+			_, err := cluster.Start(t.Context(), tt.topologies, inside.WithTransport(tr))
 			wantLines(t, err, tt.want)
 		})
 	}
@@ -77,7 +79,6 @@ func wantLines(t *testing.T, err error, want []string) {
 func TestInvalidOptions(t *testing.T) {
 	t.Parallel()
 	type opts = []cluster.Option
-	tr := (*memory.Transport)(nil)
 	for _, tt := range []struct {
 		name string
 		opts opts
@@ -86,8 +87,7 @@ func TestInvalidOptions(t *testing.T) {
 		{"a negative grace", opts{cluster.WithRemoveGrace(-time.Second)}, []string{"WithRemoveGrace(-1s)"}},
 		{"a grace without a unit", opts{cluster.WithRemoveGrace(30)}, []string{"WithRemoveGrace(30ns)"}},
 		{"zeros", opts{cluster.WithHintTTL(0), cluster.WithConnectTimeout(0)}, []string{"WithHintTTL(0s)", "WithConnectTimeout(0s)"}},
-		{"a nil transport", opts{cluster.WithTransport(tr)}, []string{"*memory.Transport"}},
-		{"a transport and a mesh", opts{cluster.WithTransport(&fakeAgreement{}), cluster.WithMesh(mesh.Config{})}, []string{"WithMesh"}},
+		{"a transport and a mesh", opts{inside.WithTransport(&fakeAgreement{}), cluster.WithMesh(mesh.Config{})}, []string{"WithMesh"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web"}}, tt.opts...)
@@ -139,7 +139,7 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 	defer cancel()
 	start := func(h hosts) *cluster.Supervisor {
 		w := &world{T: t, log: &texts.Buffer{}}
-		w.start([]cluster.Topology{{Name: "web", Strategy: h}}, cluster.WithTransport(nil))
+		w.start([]cluster.Topology{{Name: "web", Strategy: h}}, inside.WithTransport(nil))
 		return w.sup
 	}
 	a := start(nil)
@@ -149,9 +149,9 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 	b.Stop()
 	must(t, b.Wait())
 	for e := range events {
-		if e, ok := e.(cluster.NodeDisconnected); ok {
-			if !errors.Is(e.Cause, cluster.ErrLeft) {
-				t.Errorf("the stop is reported as %v, want %v", e.Cause, cluster.ErrLeft)
+		if e.Kind == cluster.NodeDisconnected {
+			if e.Cause != cluster.CauseLeft {
+				t.Errorf("the stop is reported as %v, want %v", e.Cause, cluster.CauseLeft)
 			}
 			return
 		}
@@ -162,8 +162,8 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 func TestNoMeshWhereNoneIsNeeded(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", "")
 	w := &world{T: t, log: &texts.Buffer{}}
-	w.start([]cluster.Topology{(&functions{}).topology("web", hosts{})}, cluster.WithTransport(nil))
-	if m := w.sup.Mesh(); m != nil {
+	w.start([]cluster.Topology{(&functions{}).topology("web", hosts{})}, inside.WithTransport(nil))
+	if m := w.sup.Mesh(); m.Self() != "" {
 		t.Errorf("Mesh is %v", m.Self())
 	}
 	err := w.sup.Set(cluster.Topology{Name: "new", Strategy: hosts{}})

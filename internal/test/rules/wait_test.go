@@ -14,6 +14,9 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -34,7 +37,7 @@ func TestWaitMembersCountsReadyMembersAndThisNode(t *testing.T) {
 
 		later := make(chan error)
 		go func() { later <- w.sup.WaitMembers(w.Context(), 2) }()
-		must(w, w.net.Transport("a:1").Announce(transport.Announcement{State: cluster.Ready}))
+		must(w, w.net.Transport("a:1").Announce(contract.Announcement{State: transport.Ready}))
 		must(w, <-later)
 		want(2)
 		w.sup.SetReady(false)
@@ -106,7 +109,7 @@ func TestWaitConvergedWaitsForListedNodes(t *testing.T) {
 // Joining waits for one dial of each node in a partial answer.
 func TestJoiningDialsHints(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
-		src := w.startOne(cluster.WithTransport(&dialRecorder{Transport: w.me, delay: time.Second}))
+		src := w.startOne(inside.WithTransport(&dialRecorder{Transport: w.me, delay: time.Second}))
 		done := make(chan error)
 		go func() { done <- w.sup.WaitReady(w.Context()) }()
 		began := time.Now()
@@ -131,7 +134,7 @@ type fakeAgreement struct {
 	changed signal.Listeners
 
 	mu    sync.Mutex
-	agree transport.Agreement
+	agree contract.Agreement
 }
 
 func (o *fakeAgreement) Monitor(ctx context.Context, changed func()) {
@@ -139,7 +142,7 @@ func (o *fakeAgreement) Monitor(ctx context.Context, changed func()) {
 	<-ctx.Done()
 }
 
-func (o *fakeAgreement) Snapshot() transport.Snapshot {
+func (o *fakeAgreement) Snapshot() contract.Snapshot {
 	s := o.Transport.Snapshot()
 	for i := range s.Records {
 		s.Records[i].Pending = o.pending.Load()
@@ -151,34 +154,34 @@ func (o *fakeAgreement) Snapshot() transport.Snapshot {
 	return s
 }
 
-func (o *fakeAgreement) set(a transport.Agreement) {
+func (o *fakeAgreement) set(a contract.Agreement) {
 	o.mu.Lock()
 	o.agree = a
 	o.mu.Unlock()
 	o.changed.Notify()
 }
 
-func apartAB() []transport.Pair { return []transport.Pair{{"a:1", "b:1"}} }
+func apartAB() []contract.Pair { return []contract.Pair{{"a:1", "b:1"}} }
 
 func TestWaitConvergedWaitsForAgreement(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		o := &fakeAgreement{Transport: w.me}
-		w.start([]cluster.Topology{{Name: "test", Strategy: hosts{}}}, cluster.WithTransport(o))
+		w.start([]cluster.Topology{{Name: "test", Strategy: hosts{}}}, inside.WithTransport(o))
 		w.wantMissing("not yet")
-		o.set(transport.Agreement{Apart: apartAB})
+		o.set(contract.Agreement{Apart: apartAB})
 		w.wantMissing("they disagree", "a:1", "b:1")
-		if st := w.sup.Status(); fmt.Sprint(st.Apart) != "[a:1 and b:1]" {
+		if st := hidden.Get(w.sup).Status(); fmt.Sprint(st.Apart) != "[a:1 and b:1]" {
 			w.Errorf("status: %+v", st)
 		}
 		done := make(chan error)
 		go func() { done <- w.converged(time.Hour) }()
 		synctest.Wait()
-		o.set(transport.Agreement{Agreed: true})
+		o.set(contract.Agreement{Agreed: true})
 		began := time.Now()
 		if err := <-done; err != nil || time.Since(began) > 0 {
 			w.Errorf("%v, %s after they agree", err, time.Since(began))
 		}
-		o.set(transport.Agreement{})
+		o.set(contract.Agreement{})
 		go func() { done <- w.converged(time.Hour) }()
 		synctest.Wait()
 		w.sup.Stop()
@@ -201,7 +204,7 @@ func TestJoiningDialsTheNodesOfAReportThatHasJustCome(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		o := &fakeAgreement{Transport: w.me}
 		o.pending.Store(true)
-		w.startOne(cluster.WithTransport(o)).report(list("a:1"))
+		w.startOne(inside.WithTransport(o)).report(list("a:1"))
 
 		w.link("b:1", "a:1")
 		o.pending.Store(false)
@@ -216,7 +219,7 @@ func TestJoiningDialsTheNodesOfAReportThatHasJustCome(t *testing.T) {
 func TestWaitConvergedNamesAMissingNodeWhileLinksChange(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.net.Hang("hangs:1")
-		w.startOne(cluster.WithTransport(&fakeAgreement{Transport: w.me})).report(list("hangs:1"))
+		w.startOne(inside.WithTransport(&fakeAgreement{Transport: w.me})).report(list("hangs:1"))
 		w.link("a:1", "me:1") // the transport doesn't signal it
 		w.wantMissing("a new link", "hangs:1")
 	})

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 

@@ -33,6 +33,13 @@ func (n *Network) Boot(addrs ...netip.Addr) *Host {
 	return h
 }
 
+// Host returns the host that has an address, or nil.
+func (n *Network) Host(ip netip.Addr) *Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.hosts[ip]
+}
+
 // SetAddrs replaces the host's addresses. Existing connections keep theirs.
 func (h *Host) SetAddrs(addrs ...netip.Addr) {
 	h.net.mu.Lock()

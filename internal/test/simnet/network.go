@@ -1,4 +1,4 @@
-// Package simnet is a TCP network in memory. Package meshtest and the mesh's own tests run on it.
+// Package simnet is a TCP network in memory. Package clustertest and the mesh's own tests run on it.
 //
 // It starts no goroutines and waits only for channels and timers, so it works in the virtual
 // time of testing/synctest. Like TCP, it neither loses nor reorders bytes: what is written

@@ -2,13 +2,11 @@ package simulation_test
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/funcs"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -48,25 +46,8 @@ func (p *process) startSupervisor() (err error) {
 	// The model never forgets a hint, so the TTL has to outlast the longest seed.
 	options := []cluster.Option{cluster.WithLogger(log), cluster.WithHintTTL(time.Hour)}
 
-	var own cluster.Transport
-	switch pool := p.pool; {
-	case pool == nil && p.wrapped:
-		own, err = mesh.Listen(p.meshConfig())
-	case pool == nil:
+	if p.pool == nil {
 		options = append(options, cluster.WithMesh(p.meshConfig()))
-	case p.world.sharesFuncs:
-		own, err = funcs.New(funcs.Config{
-			Self: p.node, Connect: pool.connect, Disconnect: pool.disconnect, ListNodes: pool.list, Logger: log,
-		})
-	}
-	if err != nil {
-		return err
-	}
-	if own != nil && p.wrapped {
-		own = struct{ cluster.Transport }{own}
-	}
-	if own != nil {
-		options = append(options, cluster.WithTransport(own))
 	}
 
 	var topologies []cluster.Topology
@@ -78,24 +59,15 @@ func (p *process) startSupervisor() (err error) {
 	}
 
 	if p.pool == nil {
-		p.mesh = p.sup.Mesh() // which finds it inside a wrapper, too
+		p.mesh = p.sup.Mesh()
 		p.startService()
 	}
 	return p.sup.Start(p.ctx)
 }
 
-// waitStopped waits for the supervisor, and closes a mesh that it doesn't own.
-func (p *process) waitStopped() error {
-	err := p.sup.Wait()
-	if p.pool == nil && p.wrapped {
-		err = errors.Join(err, p.mesh.Close())
-	}
-	return err
-}
-
 func (p *process) configure(t *topology) cluster.Topology {
 	c := cluster.Topology{Name: t.name, Strategy: watcher{p, t}}
-	if p.pool != nil && !p.world.sharesFuncs {
+	if p.pool != nil {
 		c.Self, c.Connect, c.Disconnect, c.ListNodes = p.node, p.pool.connect, p.pool.disconnect, p.pool.list
 	}
 	return c
@@ -143,7 +115,7 @@ func (p *process) observe(event cluster.Event) {
 		return
 	}
 
-	switch e := event.(type) {
+	switch e := event; e.Kind {
 	case cluster.CurrentLinks:
 		for _, l := range e.Links {
 			p.connected(newLink(l.Node, l.Topology, l.Pool))

@@ -7,9 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/simnet"
-	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/rpc"
+	"github.com/libcluster-go/cluster/rpc"
 )
 
 // This file has two steps that check calls of CallOwner: those that take long, and those that have
@@ -107,7 +105,7 @@ func (w *world) freeze() {
 // their last frames only at the end. A message halfway keeps p from ending the links itself.
 func (w *world) suspend(p *process, peers []*process) {
 	w.faultf("%s freezes", p)
-	host := p.host.Config(mesh.Config{}).Network.(*simnet.Host)
+	host := p.host.TCP()
 	host.SetMuted(true)
 	for _, q := range peers {
 		w.cut(p.machine, q.machine)

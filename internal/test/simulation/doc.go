@@ -20,7 +20,4 @@
 //
 // With -v, -seed prints the nodes' logs between the steps. CLUSTER_FULL=1 runs 10,000 seeds; -seeds
 // sets any number. With -cpu 1, a seed takes about 60 ms.
-//
-// A third of the processes hide their transport in a wrapper, which must change
-// nothing; with CLUSTER_WRAP=1, all do.
 package simulation

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 // This file checks the links of a mesh: that none ends without a reason, and that those come up that
@@ -67,7 +68,7 @@ func (p *process) hasSteadyLink(q *process) bool {
 	return p.isLinked(q) && time.Since(p.linked[q.node]) > reaction && !p.mayLose(q)
 }
 
-func (p *process) checkDisconnect(n cluster.Node, cause error) {
+func (p *process) checkDisconnect(n cluster.Node, cause cluster.Cause) {
 	w, q := p.world, p.world.processAt(n)
 	w.update()
 
@@ -145,7 +146,7 @@ func (p *process) checkMembers() {
 	for _, m := range p.sup.Members().All() {
 		nodes = append(nodes, m.Node)
 		q := w.processAt(m.Node)
-		if (m.State == cluster.Ready) != q.ready {
+		if (m.State == transport.Ready) != q.ready {
 			w.failf("members: %s sees %s as %s", p, q, m.State)
 		}
 		if m.Linked != (m.Self || p.isLinked(q)) {

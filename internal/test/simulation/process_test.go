@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"os"
 	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 )
 
 // stopTime is the 5 seconds of rule 8, and the time to close the links.
@@ -21,12 +20,11 @@ type process struct {
 	world          *world
 	machine        *machine
 	index          int // in world.processes
-	host           *meshtest.Host
+	host           *testnet.Host
 	node           cluster.Node
 	addrs          []cluster.Node // node and its aliases
 	started, ended time.Time
 	killed, silent bool
-	wrapped        bool
 	ctx            context.Context // ends with the process
 	cancel         context.CancelFunc
 	sup            *cluster.Supervisor
@@ -56,10 +54,9 @@ func (w *world) start(m *machine) {
 		links: map[link]bool{}, linked: map[cluster.Node]time.Time{}, logged: map[string]int{},
 	}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
-	p.wrapped = w.oneIn(3) || os.Getenv("CLUSTER_WRAP") != ""
 	m.process = p
 	w.updateNetwork()
-	w.notef("%s starts (wrapped: %t)", p, p.wrapped)
+	w.notef("%s starts", p)
 
 	if w.kind != overMesh {
 		p.pool = newPool(p)
@@ -91,7 +88,7 @@ func (p *process) stop() <-chan struct{} {
 
 	w.tasks.Go(func() {
 		defer close(stopped)
-		err := p.waitStopped() // a cut may keep peers from confirming the end
+		err := p.sup.Wait() // a cut may keep peers from confirming the end
 
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -136,7 +133,7 @@ func (p *process) connected(l link) {
 	p.hasFoundOthers = p.ready
 }
 
-func (p *process) disconnected(l link, cause error) {
+func (p *process) disconnected(l link, cause cluster.Cause) {
 	if !p.links[l] {
 		p.world.failf("events: %s lost %s, which wasn't connected", p, l.node)
 	}

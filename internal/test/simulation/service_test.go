@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 )
 
 // This file has what a node does with its mesh, and checks requests and owners.
@@ -42,7 +42,6 @@ type service struct {
 
 	clients   sync.WaitGroup
 	requests  int
-	topics    *pubsub.PubSub
 	ownGaps   int                // the gaps from this node itself
 	published []time.Time        // when each message was published
 	feeds     map[*process]*feed // by publisher
@@ -70,7 +69,7 @@ func (p *process) startService() {
 			case changed <- struct{}{}:
 			default:
 			}
-			if members.Self().State == cluster.Stopping {
+			if members.Self().State == transport.Stopping {
 				return
 			}
 		}
@@ -99,7 +98,7 @@ func (p *process) observeMembers(members cluster.Members) {
 	defer w.mu.Unlock()
 
 	w.lastEvent = time.Now()
-	if ready := members.Self().State == cluster.Ready; ready != p.ready && p.running() {
+	if ready := members.Self().State == transport.Ready; ready != p.ready && p.running() {
 		if ready && len(members.All()) == 1 {
 			p.checkJoinsAlone()
 		}
@@ -140,7 +139,7 @@ func (p *process) work(slow bool) {
 // get asks the owner of a key, once. It returns nil if this node is not ready. The caller doesn't hold mu.
 func (p *process) get(key string) error {
 	members := p.sup.Members()
-	if members.Self().State != cluster.Ready {
+	if members.Self().State != transport.Ready {
 		return nil
 	}
 	owner, err := members.Owner(key)

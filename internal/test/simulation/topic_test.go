@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // Each node publishes numbered messages to one topic, and subscribes to it.
@@ -53,14 +53,9 @@ func (p *process) beginFeeds() {
 func (p *process) subscribe() {
 	w := p.world
 	p.feeds = map[*process]*feed{}
-	topics, err := pubsub.New(p.mesh)
-	if err != nil {
+	if _, err := p.mesh.Subscribe(topic, mesh.Subscriber{Message: p.receive, Gap: p.noteGap}); err != nil {
 		w.t.Fatal(err)
 	}
-	if _, err := topics.Subscribe(topic, pubsub.Subscriber{Message: p.receive, Gap: p.noteGap}); err != nil {
-		w.t.Fatal(err)
-	}
-	p.topics = topics
 }
 
 // publishNext publishes the next message, with some padding, and with the milliseconds that its subscribers
@@ -75,7 +70,7 @@ func (p *process) publishNext(padding int, millis byte) {
 	}
 
 	data := binary.BigEndian.AppendUint32([]byte{byte(p.index), millis}, uint32(len(p.published)))
-	if err := p.topics.Publish(w.t.Context(), topic, append(data, make([]byte, padding)...)); err != nil {
+	if err := p.mesh.Publish(w.t.Context(), topic, append(data, make([]byte, padding)...)); err != nil {
 		w.failf("topics: %s can't publish: %v", p, err)
 	}
 }
@@ -128,7 +123,7 @@ func (w *world) burst(count, size int, millis byte, takes time.Duration) {
 	}
 }
 
-func (p *process) receive(_ context.Context, msg pubsub.Message) {
+func (p *process) receive(_ context.Context, msg mesh.Message) {
 	w := p.world
 	time.Sleep(time.Duration(msg.Data[1]) * time.Millisecond)
 	w.mu.Lock()
@@ -148,23 +143,23 @@ func (p *process) receive(_ context.Context, msg pubsub.Message) {
 	f.last, f.gap = number, false
 }
 
-func (p *process) noteGap(gap pubsub.Gap) {
+func (p *process) noteGap(from cluster.Node) {
 	w := p.world
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if gap.From == p.node && p.running() {
+	if from == p.node && p.running() {
 		p.ownGaps++
 		return
 	}
 
 	// A gap names only the address, which several processes may have had.
 	for _, q := range w.processes {
-		if q.node == gap.From {
+		if q.node == from {
 			p.feed(q).gap = true
 		}
 	}
-	if q := w.processAt(gap.From); q != nil && p.running() {
+	if q := w.processAt(from); q != nil && p.running() {
 		w.notef("    %s gets a gap from %s", p, q)
 		p.feed(q).gaps++
 	}

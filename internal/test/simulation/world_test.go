@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 )
 
 const (
@@ -44,7 +44,7 @@ type world struct {
 	seed    uint64
 	rand    *rand.Rand // only for the test's goroutine, so that the seed fixes the steps
 	kind    kind
-	network *meshtest.Network
+	network *testnet.Network
 	began   time.Time
 	verbose bool
 	tasks   sync.WaitGroup
@@ -52,7 +52,6 @@ type world struct {
 	usuallyListed int  // how many machines the sources list at first: one, or all
 	orderly       bool // no step is a fault
 	hasSecrets    bool // otherwise the meshes are insecure, which is much faster
-	sharesFuncs   bool // the topologies of a node share a funcs.Transport instead of setting their fields
 
 	// mu guards the fields below and all that they point to. The test's goroutine holds it
 	// except while it waits or calls a supervisor.
@@ -94,13 +93,12 @@ func (w *world) oneIn(n int) bool { return w.rand.IntN(n) == 0 }
 func newWorld(t *testing.T, seed uint64, kinds []kind) *world {
 	t.Helper()
 	w := &world{
-		t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), network: meshtest.NewNetwork(t), began: time.Now(),
+		t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), network: testnet.NewNetwork(t), began: time.Now(),
 		outages: map[[2]int]outage{}, resets: map[[2]int]time.Time{}, stepped: make(chan struct{}),
 	}
 	w.kind = pick(w, kinds...)
 	w.orderly = w.kind == overMesh && w.oneIn(3)
 	w.hasSecrets = w.kind == overMesh && !w.orderly && w.oneIn(6)
-	w.sharesFuncs = w.kind != overMesh && w.oneIn(2)
 
 	delay := pick(w, 0, time.Millisecond, 20*time.Millisecond)
 	w.network.Delay(delay)
@@ -108,8 +106,8 @@ func newWorld(t *testing.T, seed uint64, kinds []kind) *world {
 	for i := range pick(w, 3, 3, 3, 4, 4, 5) {
 		w.machines = append(w.machines, &machine{index: i, ip: w.freeIP()})
 	}
-	w.notef("%d nodes over %s, delay %s, orderly %t, funcs.Transport %t",
-		len(w.machines), w.kind, delay, w.orderly, w.sharesFuncs)
+	w.notef("%d nodes over %s, delay %s, orderly %t",
+		len(w.machines), w.kind, delay, w.orderly)
 
 	w.usuallyListed = pick(w, 1, len(w.machines), len(w.machines))
 	for i := range pick(w, 1, 1, 2) {

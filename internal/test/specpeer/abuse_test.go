@@ -12,10 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive // the frames read like SPEC.md
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 )
 
 const (
@@ -44,7 +46,7 @@ func heap() int {
 
 // abuse lets a member misbehave. It checks that the other nodes keep working within their bounds, and
 // that nothing remains once they have banned the member.
-func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *meshtest.Cluster, p *Peer)) {
+func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *clustertest.Cluster, p *Peer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		var log logMeter
@@ -82,10 +84,10 @@ func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *meshtest.Cl
 }
 
 // checkOthers checks that the good nodes have kept their links, answer, and are seen as they are.
-func checkOthers(t *testing.T, c *meshtest.Cluster) {
+func checkOthers(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
 	for _, from := range c.Running() {
-		snapshot := from.Mesh().Snapshot()
+		snapshot := tcpmesh.Of(from.Mesh()).Snapshot()
 		for _, to := range c.Running() {
 			node := to.Mesh().Self()
 			if _, err := from.Mesh().Request(t.Context(), node, "echo", nil); err != nil {
@@ -105,10 +107,10 @@ func checkOthers(t *testing.T, c *meshtest.Cluster) {
 }
 
 // checkGone checks that only the good nodes are members, and that they agree on the owners.
-func checkGone(t *testing.T, c *meshtest.Cluster) {
+func checkGone(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
 	for _, n := range c.Running() {
-		if s := n.Mesh().Snapshot(); len(s.Records) != 3 || !s.Agreement.Agreed {
+		if s := tcpmesh.Of(n.Mesh()).Snapshot(); len(s.Records) != 3 || !s.Agreement.Agreed {
 			t.Errorf(
 				"node %d has %d members, and agreed is %t; want 3 that agree",
 				n.Index,
@@ -145,7 +147,7 @@ func forge(state int, value string) string {
 }
 
 func TestForgedRecord(t *testing.T) {
-	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
+	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		const stopping = 2
 		victim := p.Members()[1]
@@ -188,7 +190,7 @@ func TestBorrowedInstance(t *testing.T) {
 	for _, name := range []string{"bad@10.0.1.2:4370", "10.0.0.2:4370"} {
 		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, mesh.Config{})
-			c.Network.Cut("10.0.1.1", "10.0.0.2")
+			hidden.Get(c).Cut("10.0.1.1", "10.0.0.2")
 			far := join(t, c, Config{Node: "far@10.0.1.1:4370"}) // knows the victim only from relays
 			victim := far.Members()[1]
 			c.Cut(0, 1)
@@ -202,7 +204,7 @@ func TestBorrowedInstance(t *testing.T) {
 			}
 			bad.Close()
 
-			c.Network.Restore("10.0.0.1", "10.0.0.2")
+			hidden.Get(c).Restore("10.0.0.1", "10.0.0.2")
 			time.Sleep(time.Minute)
 			must(t, c.Node(1).Mesh().SetMeta(map[string]string{"own": "word"}))
 			time.Sleep(time.Second)
@@ -238,7 +240,7 @@ func TestMemberWithTwoNames(t *testing.T) {
 }
 
 func TestInventedMembers(t *testing.T) {
-	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
+	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		var entries []string
 		for i := range 10_000 {
@@ -256,28 +258,28 @@ func TestInventedMembers(t *testing.T) {
 			synctest.Wait()
 		}
 
-		if got := len(c.Node(0).Mesh().Snapshot().Records); got != maxPeers+1 {
+		if got := len(tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Records); got != maxPeers+1 {
 			t.Errorf("got %d members; want as many as one list may have", got)
 		}
 	})
 }
 
 func TestPeerWithoutSync(t *testing.T) {
-	abuse(t, Sync, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
+	abuse(t, Sync, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		starts := runJob(t, c, "job")
 		time.Sleep(12 * time.Second)
 		if len(starts) != 1 {
 			t.Fatalf("got %d starts within DownAfter, want 1", len(starts))
 		}
-		if end := c.Node(<-starts).Mesh().Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
+		if end := tcpmesh.Of(c.Node(<-starts).Mesh()).Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
 			t.Errorf("the link's end is %+v, want silent", end)
 		}
 	})
 }
 
 func TestFloodOfNews(t *testing.T) {
-	abuse(t, 0, func(t *testing.T, _ *meshtest.Cluster, p *Peer) {
+	abuse(t, 0, func(t *testing.T, _ *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for i := range uint64(300) {
 			p.SendAll(Record, U64(1+i)+forge(0, "")[8:]+strings.Repeat("x", 100<<10))
@@ -290,7 +292,7 @@ func TestFloodOfNews(t *testing.T) {
 }
 
 func TestLongTexts(t *testing.T) {
-	abuse(t, 0, func(t *testing.T, _ *meshtest.Cluster, p *Peer) {
+	abuse(t, 0, func(t *testing.T, _ *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for range 5 {
 			p.SendAll(Digest, strings.Repeat("x", 16))
@@ -308,7 +310,7 @@ func TestLongTexts(t *testing.T) {
 
 // The member sends requests that stay unanswered, far beyond its credit.
 func TestIgnoredCredit(t *testing.T) {
-	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
+	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for _, n := range c.Running() {
 			must(t, n.Mesh().Respond("slow", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
@@ -318,7 +320,7 @@ func TestIgnoredCredit(t *testing.T) {
 		}
 
 		request := U64(0) + U8(0) + Short("slow") + String("") + strings.Repeat("x", 60_000)
-		for id := uint64(0); len(c.Node(0).Mesh().Snapshot().Ended) == 0; id++ {
+		for id := uint64(0); len(tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Ended) == 0; id++ {
 			p.SendAll(Request, U64(id)+request)
 			if synctest.Wait(); id*60_000 > 81<<20 {
 				t.Fatal("the member still has its link after 81 MiB of requests")
@@ -334,7 +336,7 @@ func announce(p *Peer, number, kind int, subject string) {
 }
 
 // timeEcho returns how long a request and a reply of 2 MiB take between two good nodes.
-func timeEcho(t *testing.T, c *meshtest.Cluster) time.Duration {
+func timeEcho(t *testing.T, c *clustertest.Cluster) time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -346,7 +348,7 @@ func timeEcho(t *testing.T, c *meshtest.Cluster) time.Duration {
 }
 
 func TestAnnouncedMessagesThatNeverCome(t *testing.T) {
-	abuse(t, 0, func(t *testing.T, c *meshtest.Cluster, p *Peer) {
+	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		announce(p, 0, Reply, "")
 		for i := 1; i < 100; i++ {
@@ -373,7 +375,7 @@ func TestUnusedRoomCostsTheLink(t *testing.T) {
 		if took := timeEcho(t, c); took < 8*time.Second || took > 10*time.Second {
 			t.Errorf("an echo of 2 MiB took %s, want the rest of DownAfter", took)
 		}
-		if end := m.Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
+		if end := tcpmesh.Of(m).Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
 			t.Errorf("the link's end is %+v, want silent", end)
 		}
 	})

@@ -14,12 +14,14 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/specpeer"
+	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
-	"github.com/libcluster-go/cluster/transport/mesh/rpc"
 )
 
 const secret = "correct horse battery staple"
@@ -31,16 +33,16 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func startCluster(t *testing.T, config mesh.Config) *meshtest.Cluster {
+func startCluster(t *testing.T, config mesh.Config) *clustertest.Cluster {
 	t.Helper()
 	config.Secrets = []string{secret}
-	return meshtest.Start(t, 3, meshtest.Options{Mesh: config})
+	return clustertest.Start(t, 3, clustertest.Options{Mesh: config})
 }
 
 // start starts a peer without links on a new host.
-func start(t *testing.T, c *meshtest.Cluster, ip string, config specpeer.Config) *specpeer.Peer {
+func start(t *testing.T, c *clustertest.Cluster, ip string, config specpeer.Config) *specpeer.Peer {
 	t.Helper()
-	network := c.Network.Boot(ip).Config(mesh.Config{}).Network
+	network := hidden.Get(c).Boot(ip).TCP()
 	listener, err := network.Listen(t.Context(), ip+":4370")
 	must(t, err)
 
@@ -52,7 +54,7 @@ func start(t *testing.T, c *meshtest.Cluster, ip string, config specpeer.Config)
 }
 
 // join starts a peer that knows only the cluster's first node.
-func join(t *testing.T, c *meshtest.Cluster, config specpeer.Config) *specpeer.Peer {
+func join(t *testing.T, c *clustertest.Cluster, config specpeer.Config) *specpeer.Peer {
 	t.Helper()
 	p := start(t, c, transport.Node(config.Node).Host(), config)
 	must(t, p.Connect(c.Node(0).Mesh().Self().Addr()))
@@ -61,17 +63,17 @@ func join(t *testing.T, c *meshtest.Cluster, config specpeer.Config) *specpeer.P
 }
 
 // recordOf returns what a node knows about a peer. Its Node is empty if that is no member.
-func recordOf(n *meshtest.Node, p *specpeer.Peer) transport.Record {
-	for _, r := range n.Mesh().Snapshot().Records {
+func recordOf(n *clustertest.Node, p *specpeer.Peer) contract.Record {
+	for _, r := range tcpmesh.Of(n.Mesh()).Snapshot().Records {
 		if r.Instance == hex.EncodeToString([]byte(p.Instance)) {
 			return r
 		}
 	}
-	return transport.Record{}
+	return contract.Record{}
 }
 
 // runJob offers a singleton on all nodes. The channel receives the node of each start.
-func runJob(t *testing.T, c *meshtest.Cluster, name string) <-chan int {
+func runJob(t *testing.T, c *clustertest.Cluster, name string) <-chan int {
 	t.Helper()
 	starts := make(chan int, 100)
 	for _, n := range c.Running() {
@@ -87,7 +89,7 @@ func runJob(t *testing.T, c *meshtest.Cluster, name string) <-chan int {
 }
 
 // forBothReleases runs a test with a peer of this release, and with one whose frames have grown.
-func forBothReleases(t *testing.T, test func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer)) {
+func forBothReleases(t *testing.T, test func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer)) {
 	t.Helper()
 	for name, growth := range map[string]string{"this release": "", "a later release": "\xff a field of a later release"} {
 		t.Run(name, func(t *testing.T) {
@@ -104,11 +106,11 @@ func forBothReleases(t *testing.T, test func(t *testing.T, c *meshtest.Cluster, 
 }
 
 func TestBecomesAReadyMember(t *testing.T) {
-	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
 		time.Sleep(time.Minute)
 		for _, n := range c.Running() {
-			r, s := recordOf(n, p), n.Mesh().Snapshot()
+			r, s := recordOf(n, p), tcpmesh.Of(n.Mesh()).Snapshot()
 			if !r.Linked || r.State != transport.Ready || r.Meta["language"] != "other" ||
 				!slices.Equal(r.Roles, []string{"worker"}) {
 				t.Errorf("node %d sees %+v; want a ready peer with its role and metadata", n.Index, r)
@@ -129,7 +131,7 @@ func TestComputesTheSameOwners(t *testing.T) {
 		t.Errorf("got the score %#x, which isn't that of SPEC.md's example", got)
 	}
 
-	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
 		twin := join(t, c, specpeer.Config{Node: "guest@10.0.1.2:4370"})
 		for _, identities := range []string{"distinct", "equal"} {
@@ -166,7 +168,7 @@ func TestComputesTheSameOwners(t *testing.T) {
 
 // Both loops need more credit than a link begins with.
 func TestAnswersRequestsAndGetsTopics(t *testing.T) {
-	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
 		m, node := c.Node(1).Mesh(), transport.Node(p.Node)
 		for i := range 200 {
@@ -181,8 +183,7 @@ func TestAnswersRequestsAndGetsTopics(t *testing.T) {
 			}
 		}
 
-		topics, err := pubsub.New(m)
-		must(t, err)
+		topics := m
 		var want []string
 		for i := range 100 {
 			data := fmt.Sprintf("%20000d", i)
@@ -196,7 +197,7 @@ func TestAnswersRequestsAndGetsTopics(t *testing.T) {
 }
 
 func TestTakesPartInSingletons(t *testing.T) {
-	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
 		ours, theirs := runJob(t, c, "ours"), runJob(t, c, "theirs")
 		time.Sleep(2 * time.Second)
@@ -251,10 +252,10 @@ func expectRuns(t *testing.T, when string, tallies []*tally, minOnPeer, maxOnPee
 // The offers are spread over time, and the network is slow, so that claims meet. One of the two
 // supervisors has no link with the peer.
 func TestSingletonsAreHandedOver(t *testing.T) {
-	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
 		const jobs = 40
-		c.Network.Cut("10.0.1.1", "10.0.0.2")
+		hidden.Get(c).Cut("10.0.1.1", "10.0.0.2")
 		time.Sleep(15 * time.Second)
 		p.Disconnect("10.0.0.2:4370")
 		c.Delay(250 * time.Millisecond)
@@ -295,14 +296,13 @@ func TestSingletonsAreHandedOver(t *testing.T) {
 
 // The publications need more credit than a link begins with.
 func TestPublishes(t *testing.T) {
-	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
-		topics, err := pubsub.New(c.Node(1).Mesh())
-		must(t, err)
+		topics := c.Node(1).Mesh()
 		events := make(chan string, 1000)
-		_, err = topics.Subscribe("news", pubsub.Subscriber{
-			Message: func(_ context.Context, m pubsub.Message) { events <- fmt.Sprint(m.From, " ", len(m.Data)) },
-			Gap:     func(g pubsub.Gap) { events <- fmt.Sprint(g.From, " gap") },
+		_, err := topics.Subscribe("news", mesh.Subscriber{
+			Message: func(_ context.Context, m mesh.Message) { events <- fmt.Sprint(m.From, " ", len(m.Data)) },
+			Gap:     func(from transport.Node) { events <- fmt.Sprint(from, " gap") },
 		})
 		must(t, err)
 
@@ -373,9 +373,9 @@ func TestSendsRequests(t *testing.T) {
 }
 
 func TestRelaysKeepUnknownFields(t *testing.T) {
-	forBothReleases(t, func(t *testing.T, c *meshtest.Cluster, p *specpeer.Peer) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
-		c.Network.Cut("10.0.1.1", "10.0.1.2")
+		hidden.Get(c).Cut("10.0.1.1", "10.0.1.2")
 		far := join(t, c, specpeer.Config{Node: "far@10.0.1.2:4370"})
 		p.SetReady("other role")
 		time.Sleep(2 * time.Second)

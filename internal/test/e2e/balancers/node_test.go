@@ -21,7 +21,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -65,10 +64,7 @@ func runNode(ctx context.Context, c config) error {
 	if err != nil {
 		return err
 	}
-	topics, err := pubsub.New(sup.Mesh())
-	if err != nil {
-		return err
-	}
+	topics := sup.Mesh()
 
 	n := &node{config: c, sup: sup, topics: topics}
 	mux := http.NewServeMux()
@@ -94,7 +90,7 @@ type node struct {
 	config
 
 	sup    *cluster.Supervisor
-	topics *pubsub.PubSub
+	topics *mesh.Mesh
 	owned  sync.Map // by a request's ID: whether this node owned its key when it arrived
 }
 
@@ -153,8 +149,8 @@ func (n *node) observe() error {
 	}
 	go http.Serve(streams, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(r.Header) }))
 
-	_, err = n.topics.Subscribe("left", pubsub.Subscriber{
-		Message: func(_ context.Context, m pubsub.Message) { child.Report(report{Left: string(m.Data)}) },
+	_, err = n.topics.Subscribe("left", mesh.Subscriber{
+		Message: func(_ context.Context, m mesh.Message) { child.Report(report{Left: string(m.Data)}) },
 	})
 	return err
 }

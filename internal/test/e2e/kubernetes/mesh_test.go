@@ -110,8 +110,8 @@ func testDeleted(s *space) {
 		s.Errorf("the node of a deleted pod is disconnected after %s, want %s", took, grace)
 	}
 	for _, m := range rest {
-		if cuts := m.cuts(); cuts[len(cuts)-1].Cause != cluster.ErrLeft.Error() {
-			s.Errorf("%s has lost its link with %s: %s; want %s", m.Node, stays.Node, cuts[len(cuts)-1].Cause, cluster.ErrLeft)
+		if cuts := m.cuts(); cuts[len(cuts)-1].Cause != string(cluster.CauseLeft) {
+			s.Errorf("%s has lost its link with %s: %s; want %s", m.Node, stays.Node, cuts[len(cuts)-1].Cause, cluster.CauseLeft)
 		}
 	}
 	checkNoLinkEnded(s.T, rest, ends.Node, stays.Node)

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -49,7 +51,7 @@ type report struct {
 }
 
 type node struct {
-	mesh *mesh.Mesh
+	mesh *tcpmesh.Mesh
 
 	mu     sync.Mutex
 	report report
@@ -73,7 +75,7 @@ func run(ctx context.Context, cfg config) error {
 	checkNow := make(chan os.Signal, 1)
 	signal.Notify(checkNow, syscall.SIGUSR1)
 
-	m, err := mesh.New(mesh.Config{
+	m, err := tcpmesh.New(mesh.Config{
 		Secrets:   []string{"the secret of these tests"},
 		DownAfter: cfg.DownAfter,
 	})
@@ -91,7 +93,7 @@ func run(ctx context.Context, cfg config) error {
 	go n.serve(listener)
 
 	topologies := []cluster.Topology{{Name: "all", Strategy: static.Strategy{Hosts: cfg.Hosts}}}
-	sup, err := cluster.Start(ctx, topologies, cluster.WithTransport(m))
+	sup, err := cluster.Start(ctx, topologies, inside.WithTransport(m))
 	if err != nil {
 		return err
 	}
@@ -116,7 +118,7 @@ func run(ctx context.Context, cfg config) error {
 
 func (n *node) watch(events <-chan cluster.Event) {
 	for e := range events {
-		if _, down := e.(cluster.NodeDisconnected); down {
+		if e.Kind == cluster.NodeDisconnected {
 			n.update(func(r *report) { r.Lost = append(r.Lost, time.Now()) })
 		}
 	}

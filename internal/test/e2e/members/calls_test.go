@@ -14,8 +14,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/mesh/rpc"
 	"github.com/libcluster-go/cluster/web"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"

@@ -16,6 +16,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 )
@@ -60,8 +61,8 @@ type run struct{ Began, Ended time.Time }
 func (r *report) running() bool { return len(r.Runs) > 0 && r.Runs[len(r.Runs)-1].Ended.IsZero() }
 
 func (r *report) describe(members cluster.Members) {
-	r.Ready = members.Filter(func(m cluster.Member) bool { return m.State == cluster.Ready }).Len()
-	r.Linked = members.Filter(func(m cluster.Member) bool { return m.Linked }).Len()
+	r.Ready = members.Filter(func(m transport.Member) bool { return m.State == transport.Ready }).Len()
+	r.Linked = members.Filter(func(m transport.Member) bool { return m.Linked }).Len()
 
 	r.Owners, r.Rank = nil, nil
 	for key := range 50 {

@@ -18,10 +18,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -120,7 +121,7 @@ func run(ctx context.Context, cfg config) error {
 	}
 	for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
 		self, linked := sup.Mesh().Self(), linkedNodes(sup)
-		aliased := slices.DeleteFunc(sup.Status().Links, func(l transport.Link) bool { return len(l.Names) == 0 })
+		aliased := slices.DeleteFunc(hidden.Get(sup).Status().Links, func(l contract.Link) bool { return len(l.Names) == 0 })
 		rec.update(func(r *report) {
 			r.Self, r.Linked, r.Aliased = self, linked, len(aliased)
 			_ = json.NewEncoder(os.Stdout).Encode(r)
@@ -163,7 +164,7 @@ func (rec *recorder) awaitConvergence(ctx context.Context, sup *cluster.Supervis
 func (rec *recorder) countEvents(ctx context.Context, sup *cluster.Supervisor) {
 	for e := range sup.Events(ctx) {
 		rec.update(func(r *report) {
-			switch e := e.(type) {
+			switch e.Kind {
 			case cluster.CurrentLinks:
 				r.Ups += len(e.Links)
 			case cluster.NodeConnected:

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/internal/contract"
 )
 
 // A fault happens to nodes that are linked and talk to each other.
@@ -213,7 +213,7 @@ func (w *world) move(i int, address string) {
 
 // awaitApart waits until every node names a pair that isn't linked.
 func (w *world) awaitApart(i, j int) {
-	want := transport.Pair{w.node(i), w.node(j)}
+	want := contract.Pair{w.node(i), w.node(j)}
 	for _, n := range w.nodes {
 		n.Await(time.Now().Add(37*time.Second), fmt.Sprint("that these are apart: ", want), func(r report) bool { return slices.Contains(r.Apart, want) })
 	}

@@ -26,8 +26,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
@@ -65,7 +67,7 @@ type report struct {
 	Failed     map[cluster.Node]string    // the first message that didn't arrive, or request that failed
 	Wrong      string                     // the first message that arrived twice, out of order or damaged
 	Bulk       int                        // the messages of 16 MiB that arrived
-	Apart      []transport.Pair
+	Apart      []contract.Pair
 	Goroutines int
 	Heap       uint64 // bytes that were in use at the latest garbage collection
 }
@@ -122,7 +124,7 @@ func run(ctx context.Context, cfg config) error {
 // wait waits for the node to stop, and ignores missing confirmations of unstable hosts.
 func (n *node) wait() error {
 	err := n.sup.Wait()
-	stop, ok := errors.AsType[*mesh.StopError](err)
+	stop, ok := errors.AsType[*tcpmesh.StopError](err)
 	if !ok || stop.Unhandled > 0 {
 		return err
 	}
@@ -166,7 +168,7 @@ func (n *node) sendReports(ctx context.Context) error {
 				return err
 			}
 		}
-		status := n.sup.Status()
+		status := hidden.Get(n.sup).Status()
 		n.mu.Lock()
 		n.report.At, n.report.Secrets, n.report.Apart = time.Now(), string(secrets), status.Apart
 		metrics.Read(heap)
@@ -209,7 +211,7 @@ func (n *node) follow(ctx context.Context) {
 		hush[to] = func() { cancel(); work.Wait() }
 	}
 	for e := range n.sup.Events(ctx) {
-		switch e := e.(type) {
+		switch e.Kind {
 		case cluster.CurrentLinks:
 			for _, link := range e.Links {
 				talk(link.Node)

@@ -16,7 +16,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/mesh/pubsub"
+	"github.com/libcluster-go/cluster/transport/mesh"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
@@ -56,12 +56,9 @@ func run(ctx context.Context, ips []string) error {
 	if err := sup.WaitReady(ctx); err != nil { // which spares the gap of joining
 		return err
 	}
-	ps, err := pubsub.New(sup.Mesh())
-	if err != nil {
-		return err
-	}
+	ps := sup.Mesh()
 	c := &counter{publisher: ips[0]}
-	if _, err := ps.Subscribe("numbers", pubsub.Subscriber{Message: c.message, Gap: c.gap}); err != nil {
+	if _, err := ps.Subscribe("numbers", mesh.Subscriber{Message: c.message, Gap: c.gap}); err != nil {
 		return err
 	}
 
@@ -107,7 +104,7 @@ type counter struct {
 	report
 }
 
-func (c *counter) message(_ context.Context, m pubsub.Message) {
+func (c *counter) message(_ context.Context, m mesh.Message) {
 	number := binary.BigEndian.Uint64(m.Data)
 	for pause := number%20 == 0; pause || c.stuck.Load(); pause = false {
 		time.Sleep(2 * time.Millisecond) // slower than the publisher
@@ -123,10 +120,10 @@ func (c *counter) message(_ context.Context, m pubsub.Message) {
 	c.Last, c.InGap = number, false
 }
 
-func (c *counter) gap(g pubsub.Gap) {
+func (c *counter) gap(from cluster.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if g.From.Host() == c.publisher {
+	if from.Host() == c.publisher {
 		c.InGap = true
 	}
 }

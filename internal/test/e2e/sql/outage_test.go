@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
 )
 
@@ -40,7 +42,7 @@ func (n *nodes) add() {
 	sup, err := cluster.Start(context.Background(), []cluster.Topology{{
 		Name:     "web",
 		Strategy: sqltable.Strategy{DB: db, CreateTable: true, Interval: n.interval},
-	}}, cluster.WithTransport(transport), cluster.WithRemoveGrace(0))
+	}}, inside.WithTransport(transport), cluster.WithRemoveGrace(0))
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -48,7 +50,7 @@ func (n *nodes) add() {
 	events := sup.Events(n.ctx)
 	n.watching.Go(func() {
 		for e := range events {
-			switch e := e.(type) {
+			switch e.Kind {
 			case cluster.NodeDisconnected:
 				n.t.Errorf("%s was disconnected: %v", e.Node, e.Cause)
 			case cluster.ConnectFailed:
@@ -70,7 +72,7 @@ func (n *nodes) add() {
 func (n *nodes) await(what string, met func(status.Topology) bool) {
 	n.t.Helper()
 	for _, sup := range n.sups {
-		await(n.t, what, func() bool { return met(sup.Status().Topologies[0]) })
+		await(n.t, what, func() bool { return met(hidden.Get(sup).Status().Topologies[0]) })
 	}
 }
 
@@ -113,7 +115,7 @@ func TestNoNodeIsDisconnected(t *testing.T) {
 						t.Fatal(err)
 					}
 					s.stop()
-					first := func() status.Topology { return n.sups[0].Status().Topologies[0] }
+					first := func() status.Topology { return hidden.Get(n.sups[0]).Status().Topologies[0] }
 					await(t, "the database is down", func() bool { return first().Failures >= 2 })
 					run(t, s.dir, "rm", "-r", "data")
 					run(t, s.dir, "mv", "backup", "data")

@@ -13,8 +13,9 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/transport/mesh/meshtest"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -22,21 +23,21 @@ import (
 // the role worker.
 type shop struct {
 	t       *testing.T
-	network *meshtest.Network
+	network *testnet.Network
 	browser context.Context
 	nodes   map[int]*cluster.Supervisor
 	urls    map[int]string
 }
 
 // advice returns what the page says about an error, without the first letter, which the page capitalizes.
-func advice(err error) string { return mesh.Advice(err)[1:] }
+func advice(err error) string { return tcpmesh.Advice(err)[1:] }
 
 func ip(i int) string { return node(i).Host() }
 
 // startShop gives the node wrong, if there is one, another secret.
 func startShop(t *testing.T, wrong int) *shop {
 	t.Helper()
-	s := &shop{t, meshtest.NewNetwork(t), launch(t), map[int]*cluster.Supervisor{}, map[int]string{}}
+	s := &shop{t, testnet.NewNetwork(t), launch(t), map[int]*cluster.Supervisor{}, map[int]string{}}
 	secret := mesh.NewSecret()
 	for i := 1; i <= 5; i++ {
 		config := mesh.Config{Cluster: "shop", Secrets: []string{secret}, Heartbeat: time.Second, DownAfter: 3 * time.Second}
@@ -161,5 +162,5 @@ func TestHalfConnectedNode(t *testing.T) {
 func TestRefusedSecret(t *testing.T) {
 	s := startShop(t, 5)
 	s.expect("refused", 5, "bad", "This node hasn’t joined", " 4 … CLUSTER_SECRET")
-	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", advice(mesh.ErrProof))
+	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", advice(tcpmesh.ErrProof))
 }

@@ -12,7 +12,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -36,7 +39,7 @@ func (w world) join(t *testing.T, network *memory.Network, n cluster.Node) {
 	t.Helper()
 	joined, err := network.Join(n)
 	if err == nil {
-		err = joined.Announce(transport.Announcement{State: cmp.Or(w.state, cluster.Ready)})
+		err = joined.Announce(contract.Announcement{State: cmp.Or(w.state, transport.Ready)})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +70,7 @@ func (w world) serve(t *testing.T) string {
 	if w.unready {
 		answer = cluster.Answer{Nodes: all[:1], Keep: all, Complete: true}
 	}
-	source := cluster.Poller{Interval: time.Second, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+	source := strategy.Poller{Interval: time.Second, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 		last := answer
 		if w.failing {
 			answer = cluster.Answer{Err: errors.New("dns: web.default.svc.cluster.local: the server 10.96.0.10:53 answered SERVFAIL")}
@@ -75,7 +78,7 @@ func (w world) serve(t *testing.T) string {
 		return last
 	}}
 	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: source}},
-		cluster.WithTransport(&observed{network.Transport(node(1)), w.apart}), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+		inside.WithTransport(&observed{network.Transport(node(1)), w.apart}), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +86,7 @@ func (w world) serve(t *testing.T) string {
 	if err := sup.Start(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	if w.state == cluster.Stopping {
+	if w.state == transport.Stopping {
 		_ = sup.Drain(t.Context()) // can't fail in memory
 	}
 	server := httptest.NewServer(web.Handler(sup))
@@ -104,23 +107,23 @@ type observed struct {
 	apart [][2]int
 }
 
-func (o *observed) Snapshot() transport.Snapshot {
+func (o *observed) Snapshot() contract.Snapshot {
 	s := o.Transport.Snapshot()
 	s.Links = slices.Clone(s.Links)
 	for i := range s.Links {
 		s.Links[i].RTT = time.Duration(1+i%7) * 300 * time.Microsecond
 	}
-	s.Agreement = &transport.Agreement{Apart: o.pairs}
-	s.Traffic = &transport.Traffic{
+	s.Agreement = &contract.Agreement{Apart: o.pairs}
+	s.Traffic = &contract.Traffic{
 		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
 	}
 	return s
 }
 
-func (o *observed) pairs() (apart []transport.Pair) {
+func (o *observed) pairs() (apart []contract.Pair) {
 	for _, p := range o.apart {
-		apart = append(apart, transport.Pair{node(p[0]), node(p[1])})
+		apart = append(apart, contract.Pair{node(p[0]), node(p[1])})
 	}
-	slices.SortFunc(apart, func(x, y transport.Pair) int { return slices.Compare(x[:], y[:]) })
+	slices.SortFunc(apart, func(x, y contract.Pair) int { return slices.Compare(x[:], y[:]) })
 	return apart
 }

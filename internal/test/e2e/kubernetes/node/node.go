@@ -21,8 +21,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
-	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	"github.com/libcluster-go/cluster/strategy/static"
@@ -103,18 +107,18 @@ type Cut struct {
 func Main() { process.Main(run) }
 
 // quiet hides what the mesh's peers report, so that only the strategy finds nodes.
-type quiet struct{ cluster.Transport }
+type quiet struct{ contract.Transport }
 
 // run runs a node until ctx is done.
 func run(ctx context.Context, cfg Config) error {
 	net.DefaultResolver = cfg.resolver() // the test hosts share the machine's resolv.conf
-	m, err := mesh.Listen(mesh.Config{Secrets: []string{cfg.Secret}, Bind: cfg.Bind, Advertise: cfg.Bind})
+	m, err := tcpmesh.Listen(mesh.Config{Secrets: []string{cfg.Secret}, Bind: cfg.Bind, Advertise: cfg.Bind})
 	if err != nil {
 		return err
 	}
 	defer m.Close()
 	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "e2e", Strategy: cfg.strategy()}},
-		cluster.WithTransport(&quiet{m}), cluster.WithRemoveGrace(cfg.RemoveGrace))
+		inside.WithTransport(&quiet{m}), cluster.WithRemoveGrace(cfg.RemoveGrace))
 	if err != nil {
 		return err
 	}
@@ -132,7 +136,7 @@ func report(ctx context.Context, sup *cluster.Supervisor) error {
 	defer look.Stop()
 	var now Report
 	for changed := true; ; {
-		if state := sup.Status().Topologies[0].State; state != now.State {
+		if state := hidden.Get(sup).Status().Topologies[0].State; state != now.State {
 			now.State, changed = state, true
 		}
 		if changed {
@@ -154,17 +158,17 @@ func report(ctx context.Context, sup *cluster.Supervisor) error {
 
 // add adds an event, and reports whether it matters.
 func (r *Report) add(e cluster.Event) bool {
-	switch e := e.(type) {
+	switch e.Kind {
 	case cluster.NodeConnected:
 	case cluster.NodeDisconnected:
-		r.Cuts = append(r.Cuts, Cut{e.Node, e.Cause.Error()})
+		r.Cuts = append(r.Cuts, Cut{e.Node, string(e.Cause)})
 	case cluster.StrategyFailed:
 		if slices.Contains(r.Failures, e.Err.Error()) {
 			return false
 		}
 		r.Failures = append(r.Failures, e.Err.Error())
-	case cluster.Lagged: // links may have ended unseen
-		r.Cuts = append(r.Cuts, Cut{Cause: fmt.Sprintf("%d events were missed", e.N)})
+	case cluster.EventsMissed: // links may have ended unseen
+		r.Cuts = append(r.Cuts, Cut{Cause: fmt.Sprintf("%d events were missed", e.Count)})
 	default:
 		return false
 	}

@@ -1,0 +1,307 @@
+// Package clustertest runs a whole cluster inside a test: real meshes under real supervisors, on a
+// network in memory that the test can cut, heal and slow down.
+//
+//	func TestPartition(t *testing.T) {
+//		synctest.Test(t, func(t *testing.T) {
+//			c := clustertest.Start(t, 3, clustertest.Options{})
+//
+//			c.Partition([]int{0}, []int{1, 2})
+//			time.Sleep(time.Minute) // takes no real time
+//			if links := c.Node(0).Status().Links; len(links) > 0 {
+//				t.Errorf("still linked with %v", links)
+//			}
+//
+//			c.Heal()
+//			c.WaitConverged()
+//		})
+//	}
+//
+// Inside [testing/synctest.Test], time is virtual, so tests can keep the default timeouts.
+// Outside, everything works the same in real time.
+//
+// [Node.Serve] runs an HTTP server with its routes on each node, without a port.
+//
+// [Start] suits most tests. If your code calls cluster.Start itself, or you need host names,
+// use [NewNetwork] and give your code the result of [Network.Host].
+//
+// The network has no packet loss and no retransmission timers. After a real outage, TCP
+// takes up to as long as the outage lasted to resume; here it resumes immediately.
+package clustertest
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
+)
+
+const (
+	convergeTimeout = 2 * time.Minute // several times the longest pause between two dials
+	pollInterval    = 50 * time.Millisecond
+)
+
+// Options apply to all nodes of a [Cluster]. The zero value works.
+type Options struct {
+	// Mesh configures the meshes, with the defaults of [Network.Host]. The supervisors use its
+	// Logger too. Leave Bind and Advertise empty.
+	Mesh mesh.Config
+
+	// Supervisor holds extra options for [cluster.New], other than WithMesh.
+	Supervisor []cluster.Option
+
+	// Setup starts your service on a node. Start and Restart call it before the node's
+	// supervisor starts, so it can register handlers, but must not wait for peers. ctx ends when the
+	// node stops or crashes. Nil means no service.
+	Setup func(ctx context.Context, n *Node)
+}
+
+// A Cluster is a set of nodes that all list each other. Node 0 has the address 10.0.0.1,
+// node 1 has 10.0.0.2, and so on. Call Restart and WaitConverged from the test's goroutine,
+// because they may fail the test; the other methods may be called from any goroutine.
+type Cluster struct {
+	network
+
+	t       testing.TB
+	options Options
+	ips     []string
+	outside *testnet.Host // where HTTP clients run
+
+	mu    sync.Mutex
+	nodes []*Node
+}
+
+// A Node is one run of a node. A restart makes a new one.
+type Node struct {
+	*cluster.Supervisor
+
+	// Index is the node's number in the cluster, from 0.
+	Index int
+
+	t    testing.TB
+	host *testnet.Host
+
+	cancel  context.CancelFunc
+	stopped <-chan struct{}
+	started bool // Setup has returned
+	outside *testnet.Host
+
+	// These are set only if Setup has called Serve.
+	server     *http.Server
+	webOptions web.Options
+	served     chan struct{}
+	serveErr   error // set before served is closed
+}
+
+// Start starts n nodes, and returns once all are linked with each other. They stop when the
+// test ends. An error in the options fails the test.
+func Start(t testing.TB, n int, options Options) *Cluster {
+	t.Helper()
+	c := &Cluster{t: t, options: options, nodes: make([]*Node, n)}
+	*hidden.Ref(c) = testnet.NewNetwork(t)
+	c.outside = hidden.Get(c).Boot("192.0.2.1")
+	for i := 1; i <= n; i++ {
+		c.ips = append(c.ips, fmt.Sprintf("10.0.%d.%d", i/256, i%256))
+	}
+
+	for i := range n {
+		c.start(i)
+	}
+	c.WaitConverged()
+	return c
+}
+
+func (c *Cluster) start(i int) *Node {
+	c.t.Helper()
+	host := hidden.Get(c).Boot(c.ips[i])
+	config := host.Config(c.options.Mesh)
+	config.Advertise = host.IP() // or else it would be taken from the environment
+	options := append([]cluster.Option{cluster.WithMesh(config), cluster.WithLogger(config.Logger)}, c.options.Supervisor...)
+	topology := cluster.Topology{Name: "clustertest", Strategy: static.Strategy{Hosts: c.ips}}
+
+	supervisor, err := cluster.New([]cluster.Topology{topology}, options...)
+	if err != nil {
+		c.t.Fatalf("clustertest: starting node %d: %v", i, err)
+	}
+	c.t.Cleanup(func() {
+		supervisor.Stop()
+		_ = supervisor.Wait() // a test that cares about the error calls Stop
+	})
+
+	ctx, cancel := context.WithCancel(c.t.Context())
+	node := &Node{Supervisor: supervisor, Index: i, t: c.t, host: host, cancel: cancel, stopped: ctx.Done(), outside: c.outside}
+	c.mu.Lock()
+	c.nodes[i] = node
+	c.mu.Unlock()
+
+	if c.options.Setup != nil {
+		c.options.Setup(ctx, node)
+	}
+	node.started = true
+
+	if node.server == nil {
+		_ = supervisor.Start(ctx) // fails only if Setup has started or stopped the node
+		return node
+	}
+	node.served = make(chan struct{})
+	go node.serve(ctx)
+	c.t.Cleanup(func() {
+		supervisor.Stop()
+		_ = node.server.Close() // nobody waits for the last requests
+		<-node.served
+	})
+	return node
+}
+
+// Stop stops the node's supervisor and ends the context of Options.Setup. It doesn't wait.
+func (n *Node) Stop() { n.cancel() }
+
+func (n *Node) isStopped() bool {
+	select {
+	case <-n.stopped:
+		return true
+	default:
+		return false
+	}
+}
+
+// Node returns the latest run of node i, even if that has ended.
+func (c *Cluster) Node(i int) *Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodes[i]
+}
+
+// Running returns the nodes that have neither stopped nor crashed, in order.
+func (c *Cluster) Running() []*Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(c.nodes), (*Node).isStopped)
+}
+
+// Cut silently stops all traffic between two nodes until Heal. They notice after DownAfter.
+func (c *Cluster) Cut(i, j int) { hidden.Get(c).Cut(c.ips[i], c.ips[j]) }
+
+// Partition cuts each node off from the nodes of the other groups. A node that is in no group
+// still reaches all others.
+func (c *Cluster) Partition(groups ...[]int) {
+	for g, group := range groups {
+		others := slices.Concat(groups[g+1:]...)
+		for _, i := range group {
+			for _, j := range others {
+				c.Cut(i, j)
+			}
+		}
+	}
+}
+
+// Heal undoes all cuts and partitions. It doesn't wait for the nodes to link again.
+func (c *Cluster) Heal() { hidden.Get(c).Heal() }
+
+// Delay sets the one-way latency between any two nodes. A round trip takes twice as long.
+func (c *Cluster) Delay(oneWay time.Duration) { hidden.Get(c).Delay(oneWay) }
+
+// Stop stops node i in an orderly way, and returns the result of its supervisor's Wait.
+func (c *Cluster) Stop(i int) error {
+	node := c.Node(i)
+	node.Stop()
+	if node.served != nil {
+		<-node.served
+		return node.serveErr
+	}
+	return node.Wait()
+}
+
+// Crash kills node i: its peers lose their links immediately. Goroutines can't be killed, so
+// the node is taken off the network and then told to stop.
+func (c *Cluster) Crash(i int) {
+	node := c.Node(i)
+	node.host.Crash()
+	node.Stop()
+	node.Supervisor.Stop() // without draining
+}
+
+// PowerOff is like Crash, but the node just falls silent. Its peers notice after DownAfter.
+func (c *Cluster) PowerOff(i int) {
+	node := c.Node(i)
+	node.host.PowerOff()
+	node.Stop()
+	node.Supervisor.Stop()
+}
+
+// Restart starts node i again at the same address, after stopping it if it still runs. It
+// doesn't wait for the node to link.
+func (c *Cluster) Restart(i int) *Node {
+	c.t.Helper()
+	_ = c.Stop(i) // a test that cares about the error calls Stop itself
+	return c.start(i)
+}
+
+// WaitConverged waits until the running nodes are linked with each other and with no other
+// node, agree on that, and know each other's states. After two minutes, it fails the test and
+// says what is missing.
+func (c *Cluster) WaitConverged() {
+	c.t.Helper()
+	deadline := time.Now().Add(convergeTimeout)
+	for {
+		time.Sleep(pollInterval) // first, so that the nodes can react to what the test has just done
+
+		problems := c.problems()
+		if len(problems) == 0 { // nodes that have only just agreed are about to become ready
+			time.Sleep(pollInterval)
+			problems = c.problems()
+		}
+		if len(problems) == 0 {
+			return
+		}
+		if time.Now().After(deadline) {
+			c.t.Fatalf("clustertest: not converged after %s:\n%s", convergeTimeout, strings.Join(problems, "\n"))
+		}
+	}
+}
+
+// problems returns what keeps the cluster from being converged.
+func (c *Cluster) problems() (problems []string) {
+	running := c.Running()
+	for _, node := range running {
+		var want []cluster.Node
+		for _, other := range running {
+			if other != node {
+				want = append(want, other.Mesh().Self())
+			}
+		}
+		slices.Sort(want)
+
+		var linked []cluster.Node
+		st := hidden.Get(node.Supervisor).Status()
+		for _, l := range st.Links {
+			linked = append(linked, l.Node)
+		}
+
+		switch {
+		case !slices.Equal(linked, want):
+			problems = append(problems, fmt.Sprintf("node %d is linked with %v; want %v", node.Index, linked, want))
+		case !st.Agreed:
+			problems = append(problems, fmt.Sprintf("node %d doesn't agree with its peers on who is linked", node.Index))
+		}
+	}
+
+	sameState := func(a, b transport.Member) bool { return a.Instance == b.Instance && a.State == b.State }
+	for _, node := range running {
+		if !slices.EqualFunc(node.Members().All(), running[0].Members().All(), sameState) {
+			problems = append(problems, fmt.Sprintf("nodes %d and %d see different members or states", running[0].Index, node.Index))
+		}
+	}
+	return problems
+}

@@ -1,0 +1,188 @@
+package clustertest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func TestFaults(t *testing.T) {
+	type cluster = clustertest.Cluster
+	restart := func(c *cluster) { c.Restart(2) }
+
+	for name, tt := range map[string]struct {
+		fault, repair func(*cluster)
+		soon, later   []int // the links of each running node, before and after DownAfter
+	}{
+		"cut":       {func(c *cluster) { c.Cut(0, 1) }, (*cluster).Heal, []int{2, 2, 2}, []int{1, 1, 2}},
+		"partition": {func(c *cluster) { c.Partition([]int{0}, []int{1, 2}) }, (*cluster).Heal, []int{2, 2, 2}, []int{0, 1, 1}},
+		"crash":     {func(c *cluster) { c.Crash(2) }, restart, []int{1, 1}, []int{1, 1}},
+		"stop":      {func(c *cluster) { _ = c.Stop(2) }, restart, []int{1, 1}, []int{1, 1}},
+		"power off": {func(c *cluster) { c.PowerOff(2) }, restart, []int{2, 2}, []int{1, 1}},
+		"reboot":    {func(c *cluster) { c.PowerOff(2); c.Restart(2) }, restart, []int{2, 2, 2}, []int{2, 2, 2}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := clustertest.Start(t, 3, clustertest.Options{Mesh: mesh.Config{Secrets: []string{mesh.NewSecret()}}})
+
+				tt.fault(c)
+				time.Sleep(time.Second)
+				wantLinks(t, c, tt.soon)
+				time.Sleep(time.Minute)
+				wantLinks(t, c, tt.later)
+
+				tt.repair(c)
+				c.WaitConverged()
+				wantLinks(t, c, []int{2, 2, 2})
+
+				tt.fault(c) // a test may end in the middle of a fault
+			})
+		})
+	}
+}
+
+func TestResetBreaksOneLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 3, clustertest.Options{})
+		time.Sleep(time.Minute)
+		hidden.Get(c).Reset(c.Node(0).Mesh().Self().Host(), c.Node(1).Mesh().Self().Host())
+		time.Sleep(time.Second)
+
+		wantLinks(t, c, []int{2, 2, 2})
+		for _, p := range tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Links {
+			if isNew := time.Since(p.Since) < time.Minute; isNew != (p.Node == c.Node(1).Mesh().Self()) {
+				t.Errorf("the link with %s is %s old", p.Node, time.Since(p.Since))
+			}
+		}
+	})
+}
+
+func wantLinks(t *testing.T, c *clustertest.Cluster, want []int) {
+	t.Helper()
+	var got []int
+	for _, n := range c.Running() {
+		got = append(got, len(n.Status().Links))
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the nodes have %v links, want %v", got, want)
+	}
+}
+
+func TestCrashIsNotALeave(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var runs []context.Context
+		setup := func(ctx context.Context, _ *clustertest.Node) { runs = append(runs, ctx) }
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: setup})
+		events := c.Node(0).Events(t.Context())
+		<-events // the current links
+
+		c.Crash(1)
+		if down := <-events; down.Cause != cluster.CauseLost {
+			t.Errorf("the cause is %v, want %v", down.Cause, cluster.CauseLost)
+		}
+
+		c.Restart(1)
+		if len(runs) != 3 || runs[1].Err() == nil || runs[2].Err() != nil {
+			t.Errorf("Setup got %v; want three contexts, of which the second has ended", runs)
+		}
+	})
+}
+
+func TestRequestTimes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		echo := func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }
+		c := clustertest.Start(t, 2, clustertest.Options{})
+		if err := c.Node(1).Mesh().Respond("echo", echo); err != nil {
+			t.Fatal(err)
+		}
+		wantTime := func(want time.Duration) {
+			t.Helper()
+			began := time.Now()
+			_, err := c.Node(0).Mesh().Request(t.Context(), c.Node(1).Mesh().Self(), "echo", make([]byte, 10_000))
+			if took := time.Since(began); err != nil || took < want || took > want+want/20 {
+				t.Errorf("the request took %s (%v), want %s", took, err, want)
+			}
+		}
+
+		c.Cut(0, 1)
+		time.AfterFunc(3*time.Second, func() { hidden.Get(c).Restore("10.0.0.2", "10.0.0.1") })
+		wantTime(3 * time.Second)
+
+		c.Delay(40 * time.Millisecond)
+		wantTime(80 * time.Millisecond)
+
+		hidden.Get(c).Bandwidth(100_000)
+		wantTime(280 * time.Millisecond)
+	})
+}
+
+func TestAddresses(t *testing.T) {
+	for target, want := range map[transport.Node]struct {
+		peers int
+		err   error
+	}{
+		"web:4370":      {2, nil},
+		"unknown:4370":  {0, contract.ErrUnresolved},
+		"10.1.0.2:4370": {1, nil}, // an alias
+		"10.2.0.1:4370": {2, nil}, // a balancer
+		"10.9.9.9:4370": {0, syscall.ECONNREFUSED},
+		"10.1.0.4:4370": {0, tcpmesh.ErrHandshakeTime}, // the alias of a host that is cut off
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := testnet.NewNetwork(t)
+			m := n.Boot("10.0.0.1").Listen(mesh.Config{})
+			n.Boot("10.0.0.2", "10.1.0.2").Listen(mesh.Config{})
+			n.Boot("10.0.0.3").Listen(mesh.Config{Bind: ":4370"})
+			n.Boot("10.0.0.4", "10.1.0.4").Listen(mesh.Config{})
+			n.SetName("web", "10.0.0.2", "10.0.0.3")
+			n.Balance("10.2.0.1", "10.0.0.2", "10.0.0.3")
+			n.Cut("10.0.0.1", "10.0.0.4")
+
+			err := errors.Join(m.Connect(t.Context(), target), m.Connect(t.Context(), target))
+			if !errors.Is(err, want.err) || len(m.Snapshot().Links) != want.peers {
+				t.Errorf("%s: %d peers and %v, want %d and %v", target, len(m.Snapshot().Links), err, want.peers, want.err)
+			}
+		})
+	}
+}
+
+// A recorder catches the failure of a test.
+type recorder struct {
+	testing.TB
+	failure chan string
+}
+
+func (r recorder) Fatalf(format string, args ...any) {
+	r.failure <- fmt.Sprintf(format, args...)
+	runtime.Goexit()
+}
+
+func TestWaitConvergedReportsMissingLinks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := recorder{t, make(chan string)}
+		c := clustertest.Start(r, 2, clustertest.Options{})
+		c.Cut(0, 1)
+		time.Sleep(time.Minute)
+
+		go c.WaitConverged()
+		if got := <-r.failure; !strings.Contains(got, "10.0.0.2:4370") {
+			t.Errorf("got failure %q, want it to name node 0's missing link", got)
+		}
+	})
+}

@@ -1,0 +1,36 @@
+package clustertest
+
+import (
+	"testing"
+
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// A Network is a network in memory, for code that calls cluster.Start itself. Addresses are IPs without a
+// port, such as "10.0.0.1"; anything else fails the test. An address without a host refuses connections.
+type Network struct{ network }
+
+type network = hidden.Value[*testnet.Network]
+
+// NewNetwork returns a network without hosts.
+func NewNetwork(t testing.TB) *Network {
+	t.Helper()
+	n := &Network{}
+	*hidden.Ref(n) = testnet.NewNetwork(t)
+	return n
+}
+
+// Host adds a host, and returns c for a mesh on that host. Pass the result to cluster.WithMesh. Unless c says
+// otherwise, the mesh logs nothing and is Insecure, because TLS would be most of a test's work.
+func (n *Network) Host(ip string, c mesh.Config) mesh.Config { return hidden.Get(n).Boot(ip).Config(c) }
+
+// SetName sets what a host name resolves to. Without addresses, the name doesn't exist.
+func (n *Network) SetName(name string, ips ...string) { hidden.Get(n).SetName(name, ips...) }
+
+// Cut silently stops all traffic between two addresses until Heal.
+func (n *Network) Cut(a, b string) { hidden.Get(n).Cut(a, b) }
+
+// Heal undoes all cuts. As with TCP, data that was sent in the meantime arrives now.
+func (n *Network) Heal() { hidden.Get(n).Heal() }

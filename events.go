@@ -1,0 +1,125 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/feed"
+	"github.com/libcluster-go/cluster/internal/status"
+)
+
+// An Event reports a change of this node's links or sources. Kind says which of the other fields are set.
+type Event struct {
+	Kind EventKind
+	// Time is when it happened.
+	Time time.Time
+
+	// Node is the other node. Instance is new each time that node starts; the three functions don't know it.
+	Node     Node
+	Instance string
+	// Topology is the topology of the strategy, or the first one that lists Node. It is empty if none does,
+	// because the other side has dialled, or peers have reported the node.
+	Topology string
+	// Pool is true if the three functions of Topology hold the link. A node may have one link through the
+	// supervisor's transport, and one in each such topology.
+	Pool bool
+
+	// Cause says why a link has ended. Reason adds the transport's own word, such as "silent", for people to read.
+	Cause  Cause
+	Reason string
+
+	// Err is the error of a failure. Count is the number of failures in a row, or of missed events.
+	Err   error
+	Count int
+
+	// Links has the NodeConnected event of each current link, oldest first. Don't change it.
+	Links []Event
+}
+
+// An EventKind says what an [Event] reports. Later releases may add kinds.
+type EventKind string
+
+// The kinds of events. Whatever has failed is tried again after a pause.
+const (
+	// CurrentLinks is the first event, and follows each EventsMissed. It has Links.
+	CurrentLinks EventKind = "current_links"
+	// NodeConnected reports a new link with Node.
+	NodeConnected EventKind = "connected"
+	// NodeDisconnected reports the end of a link with Node, and its Cause. A restarted node is reported as
+	// disconnected and then connected, even if its absence was never observed.
+	NodeDisconnected EventKind = "disconnected"
+	// ConnectFailed reports a failed attempt to connect to Node, with Err and Count.
+	ConnectFailed EventKind = "connect_failed"
+	// DisconnectFailed reports a failed attempt to disconnect Node, with Err and Count.
+	DisconnectFailed EventKind = "disconnect_failed"
+	// StrategyFailed reports that the source of Topology can't be asked, with Err and Count. No link ends.
+	StrategyFailed EventKind = "discovery_failed"
+	// StrategyRecovered reports the first good answer after Count failures.
+	StrategyRecovered EventKind = "discovery_recovered"
+	// EventsMissed reports that the reader was too slow, and has missed Count events.
+	EventsMissed EventKind = "missed"
+)
+
+// A Cause says why a link has ended.
+type Cause string
+
+// The causes.
+const (
+	CauseLost         Cause = "lost"         // the link broke, or the node died or was restarted
+	CauseLeft         Cause = "left"         // the node has left the cluster in good order
+	CauseMoved        Cause = "moved"        // the node's address has changed, and it is linked at the new one
+	CauseDisconnected Cause = "disconnected" // this node has ended the link, because a source dropped one of the two
+)
+
+// Events returns a channel of everything that happens from now on, after one event of the kind [CurrentLinks].
+// The channel is closed when ctx is done or the supervisor has stopped. A reader that falls behind by more than
+// 1,024 events gets [EventsMissed]. To follow only who is in the cluster, use [Supervisor.WatchMembers].
+func (s *Supervisor) Events(ctx context.Context) <-chan Event { return s.events.hub.Subscribe(ctx) }
+
+// An eventBus passes events to their readers. Its methods never block or run user code.
+type eventBus struct {
+	hub *feed.Hub[Event]
+
+	mu    sync.Mutex
+	links []Event // oldest first
+}
+
+func newEventBus() *eventBus {
+	const queueSize = 1024
+
+	b := &eventBus{}
+	missed := func(n int) Event { return Event{Kind: EventsMissed, Time: time.Now(), Count: n} }
+	b.hub = feed.NewHub(queueSize, b.currentLinks, missed)
+	return b
+}
+
+func (b *eventBus) publish(from status.Event) {
+	e := Event{
+		Kind: EventKind(from.Kind), Time: from.Time, Node: from.Node, Instance: from.Instance, Topology: from.Topology,
+		Pool: from.Pool, Cause: Cause(from.Cause), Reason: from.Reason, Err: from.Err, Count: from.Count,
+	}
+	b.hub.Publish(func() { b.updateLinks(e) }, e)
+}
+
+func (b *eventBus) updateLinks(e Event) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch e.Kind {
+	case NodeConnected:
+		b.links = append(b.links, e)
+	case NodeDisconnected:
+		b.links = slices.DeleteFunc(b.links, func(l Event) bool {
+			samePool := l.Pool == e.Pool && (!l.Pool || l.Topology == e.Topology)
+			return samePool && l.Node == e.Node && l.Instance == e.Instance
+		})
+	default:
+	}
+}
+
+func (b *eventBus) currentLinks() Event {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return Event{Kind: CurrentLinks, Time: time.Now(), Links: slices.Clone(b.links)}
+}

@@ -1,0 +1,46 @@
+package contract
+
+import "github.com/libcluster-go/cluster/transport"
+
+// A Stage says how close a node is to running a singleton. Each stage includes those before it.
+type Stage uint8
+
+// The stages.
+const (
+	Offering  Stage = iota // the node has called RunSingleton
+	Candidate              // it could run the singleton now
+	Claiming               // it is about to start the singleton
+	Running                // the singleton's function has not returned
+)
+
+// An Offer says that a node is willing to run a singleton.
+type Offer struct {
+	// Name is the singleton's name, 1 to 128 bytes.
+	Name  string
+	Stage Stage
+	// MinMembers is how many linked nodes must offer the singleton, from 1 to 65,535.
+	MinMembers int
+}
+
+// An Announcement is what a node tells the other members about itself. The transport may keep its
+// slices, so the caller must not change them later.
+type Announcement struct {
+	// These become the fields of the node's [transport.Member]. There are at most 16 roles, of 1 to 64 bytes
+	// each.
+	State    transport.State
+	Reason   transport.Reason
+	Identity string
+	Roles    []string
+
+	// Offers are the singletons that this node is willing to run, sorted by name. There are at most 1,024.
+	Offers []Offer
+
+	// Unlisted has the instances of the peers that none of this node's sources lists. A peer learns only
+	// whether its own instance is in the list; see [Record.OmitsSelf].
+	Unlisted []string
+
+	// RefuseLinks makes the transport refuse new links, whichever side dials. Connect then fails
+	// with [ErrUnwanted], or with [transport.ErrSelf] if any address of the name is this node. Links that exist
+	// stay.
+	RefuseLinks bool
+}

@@ -1,0 +1,132 @@
+// Package contract is what a supervisor and its transport know of each other. There are three transports:
+// the mesh in internal/tcpmesh, the three functions in internal/funcs, and transport/memberlist. The suite in
+// internal/test/transporttest checks them all.
+package contract
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A Transport holds the links to other nodes. The supervisor calls its methods from several
+// goroutines at once, never while it holds a lock. An operation that a transport doesn't support
+// fails with an error that wraps [errors.ErrUnsupported].
+//
+// Snapshot and Announce must not block, so they must not call the supervisor's SetReady or Drain.
+type Transport interface {
+	// Self returns this node as others reach it now. It can change while the
+	// transport runs, for example when a laptop joins another network. Empty
+	// means that the transport doesn't know its own name.
+	Self() transport.Node
+
+	// Connect links this node with n. It returns nil once every node that n
+	// stands for is linked, including when they already were; a host name can
+	// stand for several nodes. Connect returns soon after ctx is done, and may be
+	// called again after any outcome. Its error may wrap [transport.ErrSelf], [ErrPartial],
+	// [ErrUnresolved], [ErrUnwanted] or [ErrAuthentication].
+	Connect(ctx context.Context, n transport.Node) error
+
+	// Disconnect closes the link with n. It returns nil if there was none. Either
+	// side may link the two nodes again. Work in progress may finish until ctx is done.
+	Disconnect(ctx context.Context, n transport.Node) error
+
+	// Snapshot returns what the transport knows now. It must not block. The supervisor calls it
+	// after each change, so it should take no more than linear time.
+	Snapshot() Snapshot
+
+	// Monitor calls changed once at its start, and then after each change of the snapshot, until
+	// ctx is done. Traffic, round-trip times and the pairs that are apart don't count as changes.
+	// changed never blocks and calls no method of the transport, so it may be called from any
+	// goroutine, and under a lock.
+	//
+	// The supervisor runs Monitor on a goroutine of its own, from its start to its stop. So a transport
+	// that has to poll does it here. A transport may wait for the first call before it accepts links. Calls
+	// may overlap. Monitor returns when ctx is done, and doesn't call changed afterwards.
+	Monitor(ctx context.Context, changed func())
+
+	// Announce replaces this node's announcement, which is [transport.NotReady] until the first call. The
+	// next snapshot has it. Announce must not block, and calls don't overlap. After an error, the
+	// previous announcement stays. A transport that carries no announcements, or no offers, refuses
+	// them with an error that wraps [errors.ErrUnsupported].
+	Announce(a Announcement) error
+
+	// Sync waits until each current peer has confirmed this node's announcement or has lost its link. It
+	// returns the instances of the peers that have confirmed. With its confirmation, a peer passes on the
+	// offers of its own peers, and the next snapshot includes them. So if two nodes that are
+	// linked, or have a peer in common, each announce a claim and then call Sync, at least one of
+	// them sees the other's claim.
+	//
+	// Sync fails if ctx is done or the transport is closed. If a transport doesn't support offers, Sync
+	// only has to send the announcement. If it doesn't support announcements, Sync returns
+	// [errors.ErrUnsupported].
+	Sync(ctx context.Context) (answered []string, err error)
+}
+
+// An Opener makes the transport of a new supervisor, which calls closeTransport when it stops. That may be nil.
+type Opener func(log *slog.Logger) (t Transport, closeTransport func() error, err error)
+
+// A Link is the connection with one node.
+type Link struct {
+	// Node is the name that the peer advertises.
+	Node transport.Node `json:"node"`
+	// Names are the other names by which Connect has reached the peer, such as a host name.
+	// Names that now lead to another node are left out.
+	Names []transport.Node `json:"names,omitempty"`
+	// Instance is new each time the peer starts, and stays the same when its
+	// address changes. Empty means that the transport can't tell.
+	Instance string `json:"instance,omitempty"`
+	// Since is when the link was established.
+	Since time.Time `json:"since,omitzero"`
+	// RTT is the latest round-trip time. Zero means that it is unknown.
+	RTT time.Duration `json:"rtt_ns,omitempty"`
+}
+
+// HasName reports whether n is the peer's own name, its address, or one of Names.
+func (l Link) HasName(n transport.Node) bool {
+	return n == l.Node || string(n) == l.Node.Addr() || slices.Contains(l.Names, n)
+}
+
+// An Agreement reports how far this node and its peers see the same cluster. Peers
+// that can't compare are left out.
+type Agreement struct {
+	// Agreed is true if all peers are linked with the same nodes as this one, according to their latest
+	// digests. A node without links agrees.
+	Agreed bool
+
+	// Diverged is true once the digests have differed for long enough to be
+	// reported, and until they match again.
+	Diverged bool
+
+	// Apart returns the pairs of nodes that aren't linked with each other, sorted. Pairs with this
+	// node are included. The list is bounded and may be incomplete. Apart is never nil, may be called
+	// from any goroutine, and may take more than linear time. Its result may be newer than the snapshot.
+	Apart func() []Pair
+}
+
+// A Pair is two different nodes, the smaller one first.
+type Pair [2]transport.Node
+
+func (p Pair) String() string { return string(p[0]) + " and " + string(p[1]) }
+
+// Errors that Connect may wrap, in addition to the transport's own.
+var (
+	// ErrPartial means that the name stands for several nodes, of which some
+	// are linked and some could not be reached.
+	ErrPartial = errors.New("transport: some addresses of the name are linked and some are not")
+
+	// ErrUnresolved means that the name could not be resolved.
+	ErrUnresolved = errors.New("transport: the name can't be resolved")
+
+	// ErrUnwanted means that the other node refuses the link, so dialling that
+	// node again soon won't help.
+	ErrUnwanted = errors.New("transport: the other node doesn't want this link")
+
+	// ErrAuthentication means that one of the two nodes has refused the other's secret or
+	// certificate. If a name stands for several such nodes, the error joins one for each.
+	ErrAuthentication = errors.New("transport: the secret or certificate was refused")
+)

@@ -1,0 +1,69 @@
+package contract
+
+import (
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A Snapshot is everything that a [Transport] knows at one moment. Nobody may modify it, or
+// anything that it refers to, so a transport can share memory between snapshots. Later releases may
+// add fields; the zero value of each means that the transport can't tell.
+type Snapshot struct {
+	// Self is what [Transport.Self] returns.
+	Self transport.Node
+
+	// Links has one link for each linked node, without this node, in any order.
+	Links []Link
+
+	// Ended says how the last link with each address, "host:port", has ended. It may leave out
+	// links that ended long ago.
+	Ended map[string]LinkEnd
+
+	// Records describes the members: this node, its peers, and their peers. It has each instance once, in
+	// any order. It is nil if the transport carries no announcements.
+	Records []Record
+
+	// Agreement is nil unless the nodes compare their links.
+	Agreement *Agreement
+
+	// Traffic is nil unless the transport carries messages and counts them.
+	Traffic *Traffic
+
+	// DownAfter is how long a link may be silent before the transport ends it.
+	DownAfter time.Duration
+
+	// Err says why Links may be out of date, for example because ListNodes has failed.
+	Err error
+}
+
+// A LinkEnd says how a link has ended.
+type LinkEnd struct {
+	// OnPurpose is true if the peer has shut down cleanly, or if either side has disconnected.
+	OnPurpose bool
+	// Reason is one lower-case word. Those of the mesh are listed at cluster.Event.
+	Reason string
+}
+
+// A Record is what a transport knows about one member.
+type Record struct {
+	transport.Member
+
+	// Offers are those of the member's latest [Announcement].
+	Offers []Offer
+
+	// Reporters is how many peers have this member in their latest list of links. A peer's list
+	// includes the peer itself. The supervisor dials the members that peers report, so one common
+	// node is enough for a full mesh.
+	Reporters int
+
+	// Pending is true for a peer whose first list of links has not arrived.
+	Pending bool
+
+	// Redialling is true for a member whose link was lost and may come back. It ends when the first
+	// Connect fails, or after 2 seconds. Linked is false meanwhile.
+	Redialling bool
+
+	// OmitsSelf is true for a peer whose sources don't list this node; see [Announcement.Unlisted].
+	OmitsSelf bool
+}

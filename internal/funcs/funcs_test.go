@@ -1,0 +1,284 @@
+package funcs_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+func newTransport(t testing.TB, c funcs.Config) *funcs.Transport {
+	t.Helper()
+	f, err := funcs.New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+func nothing(context.Context, transport.Node) error { return nil }
+
+// listing returns a configuration in which only ListNodes does something.
+func listing(list func(ctx context.Context) ([]transport.Node, error)) funcs.Config {
+	return funcs.Config{Connect: nothing, Disconnect: nothing, ListNodes: list, Logger: slog.New(slog.DiscardHandler)}
+}
+
+func pollFor(t *testing.T, f *funcs.Transport, d time.Duration) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	f.Monitor(ctx, func() {})
+}
+
+func wantError(t *testing.T, err error, want ...string) {
+	t.Helper()
+	for _, text := range want {
+		if !texts.Has(fmt.Sprint(err), text) {
+			t.Errorf("got %v, want %q", err, text)
+		}
+	}
+}
+
+func TestConfig(t *testing.T) {
+	_, err := funcs.New(funcs.Config{Self: "me", Interval: 5, ListTimeout: -1})
+	wantError(t, err, "Config.Connect", "Config.Disconnect", "Config.ListNodes", "Config.Self",
+		"Config.Interval … 5ns", "Config.ListTimeout … -1ns")
+
+	c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
+	c.Interval, c.ListTimeout = time.Millisecond, time.Millisecond
+	f := newTransport(t, c)
+	changed := make(chan struct{}, 2)
+	go f.Monitor(t.Context(), func() { changed <- struct{}{} })
+	<-changed
+	c.Self = "ME:1"
+	wantError(t, f.Reconfigure(c), "<nil>")
+	c.Self = "other"
+	wantError(t, f.Reconfigure(c), "missing port")
+	if f.Self() != "me:1" || len(changed) != 1 {
+		t.Errorf("Self is %q after %d tokens, want me:1 and 1", f.Self(), len(changed))
+	}
+
+	if err := f.Connect(t.Context(), "x@me:1"); !errors.Is(err, transport.ErrSelf) {
+		t.Errorf("got %v, want ErrSelf", err)
+	}
+	wantError(t, f.Connect(t.Context(), "a"), "missing port")
+	wantError(t, f.Disconnect(t.Context(), "a"), "missing port")
+}
+
+func TestCallsWaitForTheList(t *testing.T) {
+	for _, tt := range []struct {
+		name                  string
+		connect               bool
+		effect, timeout, took time.Duration
+		want                  string
+	}{
+		{"Connect is immediate", true, 0, time.Hour, 0, "<nil>"},
+		{"Connect is quick", true, 20 * time.Millisecond, time.Hour, 30 * time.Millisecond, "<nil>"},
+		{"Connect has no effect", true, time.Hour, time.Hour, 3 * time.Second, "Connect … ListNodes … a:1"},
+		{"Connect times out", true, time.Hour, time.Second, time.Second, "Connect … ListNodes … a:1"},
+		{"Disconnect is graceful", false, 2 * time.Second, time.Hour, 2130 * time.Millisecond, "<nil>"},
+		{"Disconnect has no effect", false, time.Hour, time.Hour, 3 * time.Second, "Disconnect … ListNodes … a:1"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				began := time.Now()
+				f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) {
+					if done := time.Since(began) >= tt.effect; done == tt.connect {
+						return []transport.Node{"web@A:1", "b:1"}, nil
+					}
+					return []transport.Node{"b:1"}, nil
+				}))
+				call := f.Disconnect
+				if tt.connect {
+					call = f.Connect
+				}
+
+				ctx, cancel := context.WithTimeout(t.Context(), tt.timeout)
+				defer cancel()
+				wantError(t, call(ctx, "a:1"), tt.want)
+				if took := time.Since(began); took != tt.took {
+					t.Errorf("it took %s, want %s", took, tt.took)
+				}
+			})
+		})
+	}
+}
+
+func TestCallsForOneAddressTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
+		c.Connect = func(context.Context, transport.Node) error { time.Sleep(time.Minute); return errors.New("refused") }
+		f, began := newTransport(t, c), time.Now()
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { wantError(t, f.Connect(t.Context(), "new@a:1"), "refused") })
+		synctest.Wait()
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		wantError(t, f.Disconnect(ctx, "b:1"), "<nil>")
+		wantError(t, f.Disconnect(ctx, "old@a:1"), "a:1 … "+context.DeadlineExceeded.Error())
+		wantError(t, f.Disconnect(t.Context(), "old@a:1"), "<nil>")
+		if took := time.Since(began); took != time.Minute {
+			t.Errorf("Disconnect returned after %s, want a minute", took)
+		}
+	})
+}
+
+func TestConcurrentCallsShareAList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lists := 0
+		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) {
+			lists++
+			time.Sleep(time.Second)
+			return nil, nil
+		}))
+
+		var wg sync.WaitGroup
+		for i := range 50 {
+			wg.Go(func() { _ = f.Disconnect(t.Context(), transport.Node(fmt.Sprintf("a:%d", i+1))) })
+			synctest.Wait()
+		}
+		wg.Wait()
+		if lists != 2 {
+			t.Errorf("%d lists, want one for the first call and one for the rest", lists)
+		}
+	})
+}
+
+func TestPoll(t *testing.T) {
+	for interval, want := range map[time.Duration]int{0: 13, time.Second: 61} {
+		synctest.Test(t, func(t *testing.T) {
+			var log bytes.Buffer
+			lists, began := 0, time.Now()
+			c := listing(func(context.Context) ([]transport.Node, error) {
+				lists++
+				switch lists {
+				case 1:
+					return []transport.Node{"no port", "a:1"}, nil
+				case 2, 3:
+					panic("test panic")
+				}
+				return []transport.Node{"a:1", "x@me:1"}, nil
+			})
+			c.Self, c.Interval, c.Logger = "me:1", interval, slog.New(slog.NewTextHandler(&log, nil))
+			f := newTransport(t, c)
+			pollFor(t, f, time.Minute+1)
+
+			if l := f.Snapshot().Links; len(l) != 1 || !l[0].Since.Equal(began) || lists != want || f.Snapshot().Err != nil {
+				t.Errorf("links %v and error %v after %d lists; want a:1 since the first of %d", l, f.Snapshot().Err, lists, want)
+			}
+			for _, text := range []string{"level=WARN", "no port", "stack=", "level=INFO"} {
+				if strings.Count(log.String(), text) != 1 {
+					t.Errorf("want %q once in\n%s", text, &log)
+				}
+			}
+		})
+	}
+}
+
+func TestASlowListGetsMoreTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var timeouts []time.Duration
+		f := newTransport(t, listing(func(ctx context.Context) ([]transport.Node, error) {
+			deadline, _ := ctx.Deadline()
+			timeouts = append(timeouts, time.Until(deadline))
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}))
+		pollFor(t, f, time.Second)
+		wantError(t, f.Snapshot().Err, "<nil>") // the caller gave up
+
+		pollFor(t, f, 138*time.Second)
+		wantError(t, f.Snapshot().Err, "deadline exceeded")
+		if got, want := fmt.Sprint(timeouts), "[1s 5s 10s 20s 40s 40s]"; got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	})
+}
+
+func TestAListThatHangsIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		defer close(release)
+		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) { <-release; return nil, nil }))
+		go f.Monitor(t.Context(), func() {})
+
+		time.Sleep(9 * time.Second)
+		wantError(t, f.Snapshot().Err, "<nil>")
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		wantError(t, f.Connect(ctx, "a:1"), "ListNodes … context")
+	})
+}
+
+func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
+	var pool []transport.Node
+	c := listing(func(context.Context) ([]transport.Node, error) { return pool, nil })
+	c.Connect = func(_ context.Context, n transport.Node) error {
+		pool = append(pool, n)
+		return errors.New("no greeting")
+	}
+
+	f := newTransport(t, c)
+	wantError(t, f.Connect(t.Context(), "a:1"), "no greeting")
+	if links := f.Snapshot().Links; len(links) != 1 {
+		t.Errorf("got the links %v, want a:1", links)
+	}
+}
+
+func TestCallsForANodeWithAName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
+		wantError(t, f.Connect(t.Context(), "web@a:1"), "<nil>")
+		wantError(t, f.Connect(t.Context(), "db@a:1"), "Connect … ListNodes … db@a:1")
+		wantError(t, f.Disconnect(t.Context(), "web@a:1"), "Disconnect … ListNodes … web@a:1")
+	})
+}
+
+func TestTheLoggerIsOptional(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := listing(func(context.Context) ([]transport.Node, error) { return nil, errors.New("can't list") })
+		c.Logger = nil
+		f := newTransport(t, c)
+		pollFor(t, f, time.Second)
+		wantError(t, f.Snapshot().Err, "can't list")
+	})
+}
+
+func TestNoListFollowsACancelledCall(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	c := listing(func(context.Context) ([]transport.Node, error) {
+		t.Error("ListNodes was called")
+		return nil, nil
+	})
+	c.Connect = func(context.Context, transport.Node) error { cancel(); return ctx.Err() }
+	wantError(t, newTransport(t, c).Connect(ctx, "a:1"), "canceled")
+}
+
+func TestAListThatOutlastsItsCallerCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) {
+			time.Sleep(2 * time.Second)
+			return []transport.Node{"a:1"}, nil
+		}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		wantError(t, f.Connect(ctx, "a:1"), "<nil>")
+	})
+}

@@ -1,0 +1,144 @@
+package funcs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+const (
+	// maxTimeoutFactor limits how far slow calls stretch Config.ListTimeout.
+	maxTimeoutFactor = 8
+	// hangsAfter is how long after its timeout a call of ListNodes is reported as hanging.
+	hangsAfter = 5 * time.Second
+)
+
+// Snapshot implements [contract.Transport]. It has the last list, sorted, and what was wrong with it.
+func (t *Transport) Snapshot() contract.Snapshot {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	s := contract.Snapshot{Self: t.Self(), Err: t.listErr}
+	for _, n := range slices.Sorted(maps.Keys(t.linked)) {
+		s.Links = append(s.Links, contract.Link{Node: n, Since: t.linked[n]})
+	}
+	return s
+}
+
+// isLinked reports whether the last list has n. A bare address matches any name before the @.
+func (t *Transport) isLinked(n transport.Node) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for listed := range t.linked {
+		if listed == n || listed.Addr() == string(n) {
+			return true
+		}
+	}
+	return false
+}
+
+// Monitor implements [contract.Transport]. It calls ListNodes regularly until ctx is done.
+func (t *Transport) Monitor(ctx context.Context, changed func()) {
+	defer t.changed.Add(changed)()
+
+	for ctx.Err() == nil {
+		t.refresh(ctx, t.lists.Load())
+		timing.Sleep(ctx, t.cfg.Load().Interval)
+	}
+}
+
+// refresh returns once a call of ListNodes with a number above seen has ended, or ctx is done.
+// Concurrent callers share such a call.
+func (t *Transport) refresh(ctx context.Context, seen uint64) {
+	_ = t.turns.Do(ctx, "ListNodes", func() error { // fails only if ctx is done
+		if t.lastList <= seen && ctx.Err() == nil {
+			t.list(ctx)
+		}
+		return nil
+	})
+}
+
+// list calls ListNodes and keeps its result.
+func (t *Transport) list(ctx context.Context) {
+	number, began := t.lists.Add(1), time.Now()
+	nodes, err := t.callListNodes(ctx)
+	t.panics.Log(t.cfg.Load().Logger, err)
+	if err != nil && ctx.Err() != nil {
+		return // the caller gave up, which says nothing about ListNodes
+	}
+
+	t.lastList, t.listTook = number, time.Since(began)
+	if err == nil {
+		err = t.setLinked(nodes)
+	}
+	t.setError(err)
+}
+
+func (t *Transport) callListNodes(ctx context.Context) (nodes []transport.Node, err error) {
+	c := t.cfg.Load()
+	timeout := timing.NextTimeout(t.listTook, c.ListTimeout, maxTimeoutFactor*c.ListTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	stop := timing.After(timeout+hangsAfter, func() {
+		t.setError(fmt.Errorf("funcs: ListNodes has not returned, though its context ended after %s", timeout))
+	})
+	defer stop()
+
+	err = new(calls.Calls).Do("ListNodes", func() (err error) {
+		nodes, err = c.ListNodes(ctx)
+		return err
+	})
+	return nodes, err
+}
+
+// setLinked replaces the list. Its error names the entries that it has skipped.
+func (t *Transport) setLinked(nodes []transport.Node) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	var skipped []error
+	linked := make(map[transport.Node]time.Time, len(nodes))
+	for _, entry := range nodes {
+		n, err := transport.ParseNode(string(entry))
+		if err != nil {
+			skipped = append(skipped, fmt.Errorf("funcs: an entry of ListNodes was skipped: %w", err))
+		} else if n.Addr() != t.Self().Addr() {
+			linked[n] = cmp.Or(t.linked[n], time.Now())
+		}
+	}
+
+	if !maps.Equal(linked, t.linked) {
+		t.linked = linked
+		t.changed.Notify()
+	}
+	return errors.Join(skipped...)
+}
+
+// setError keeps the outcome of a list, and logs transitions.
+func (t *Transport) setError(err error) {
+	t.mu.Lock()
+	before := t.listErr
+	t.listErr = err
+	t.mu.Unlock()
+
+	if calls.Text(err) != calls.Text(before) {
+		t.changed.Notify()
+	}
+
+	log := t.cfg.Load().Logger
+	if err != nil && before == nil {
+		log.Warn("ListNodes failed, so the list of links may be wrong", "error", err)
+	} else if err == nil && before != nil {
+		log.Info("ListNodes works again")
+	}
+}

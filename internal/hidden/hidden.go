@@ -1,0 +1,21 @@
+// Package hidden is the one way in which the packages of this library reach what a public type hides.
+//
+// The public type embeds a [Value] under an unexported name. That adds no exported field or method:
+//
+//	type Mesh struct{ face }
+//	type face = hidden.Value[implementation]
+//
+// [Get] and [Ref] then work on the public type. Programs can't call them, because this package is internal.
+package hidden
+
+// A Value holds the hidden part of the struct that embeds it.
+type Value[T any] struct{ value T } //nolint:recvcheck // Get must work on values
+
+func (v Value[T]) get() T   { return v.value }
+func (v *Value[T]) ref() *T { return &v.value }
+
+// Get returns the hidden part of a public value.
+func Get[T any](public interface{ get() T }) T { return public.get() }
+
+// Ref returns a pointer to the hidden part of a public value, for setting it.
+func Ref[T any](public interface{ ref() *T }) *T { return public.ref() }

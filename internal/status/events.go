@@ -1,0 +1,47 @@
+package status
+
+import (
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// An Event becomes a cluster.Event, which documents the fields, the kinds and the causes.
+type Event struct {
+	Kind     Kind
+	Time     time.Time
+	Node     transport.Node
+	Instance string
+	Topology string
+	Pool     bool
+	Cause    Cause
+	Reason   string
+	Err      error
+	Count    int
+
+	Duration time.Duration // of a link that has ended; only the log shows it
+}
+
+// A Kind is a cluster.EventKind.
+type Kind string
+
+// The kinds.
+const (
+	NodeConnected     Kind = "connected"
+	NodeDisconnected  Kind = "disconnected"
+	ConnectFailed     Kind = "connect_failed"
+	DisconnectFailed  Kind = "disconnect_failed"
+	StrategyFailed    Kind = "discovery_failed"
+	StrategyRecovered Kind = "discovery_recovered"
+)
+
+// A Cause is a cluster.Cause.
+type Cause string
+
+// The causes.
+const (
+	CauseLost         Cause = "lost"
+	CauseLeft         Cause = "left"
+	CauseMoved        Cause = "moved"
+	CauseDisconnected Cause = "disconnected"
+)

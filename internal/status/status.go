@@ -1,0 +1,154 @@
+// Package status defines all that a supervisor reports: its [Status] at one moment, and an [Event] for each
+// change. Package web shows the whole status. Programs get a part of it from the root package.
+package status
+
+import (
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A Status is everything that a supervisor knows at one moment. It can be served as JSON.
+//
+// These parts of the JSON are stable: self, links, members, and the name and state of each
+// topology. The rest is for people, and may change in any release.
+type Status struct {
+	// Self is this node as others reach it now. It is empty if the transport doesn't know it.
+	Self transport.Node `json:"self,omitempty"`
+	// NotReady says in a sentence why this node is not ready. It is empty in the other states.
+	NotReady string `json:"not_ready,omitempty"`
+	// Links are the links with members, sorted by node. If the supervisor has a transport, links made by a
+	// topology's own Connect aren't here, but under that topology.
+	Links []contract.Link `json:"links"`
+	// Members are those of Supervisor.Members, including this node, with their states.
+	Members []transport.Member `json:"members"`
+	// Singletons are those that any member offers, sorted by name.
+	Singletons []Singleton `json:"singletons,omitempty"`
+	// Topologies are in the order in which they were added.
+	Topologies []Topology `json:"topologies"`
+	// Dropped are the members that one of this node's sources has dropped, but that haven't left.
+	Dropped []Dropped `json:"dropped,omitempty"`
+	// Reported are the nodes that no topology lists, but that peers report or whose link was
+	// lost. This node links with them, too.
+	Reported []Node `json:"reported,omitempty"`
+	// Agreed is true if the nodes compare their links, and all agree. Diverged is true once
+	// they have disagreed for 30 seconds.
+	Agreed   bool `json:"agreed,omitempty"`
+	Diverged bool `json:"diverged,omitempty"`
+	// Apart are the pairs of nodes that aren't linked with each other, as far as the
+	// transport knows. It is empty while all nodes agree.
+	Apart []contract.Pair `json:"apart,omitempty"`
+	// Traffic counts the transport's messages. It is nil if the transport doesn't count them.
+	Traffic *contract.Traffic `json:"traffic,omitempty"`
+}
+
+// A Dropped is a member that one of this node's sources has dropped. The member stays until its own source
+// has dropped it too, and no node lists it.
+type Dropped struct {
+	Node     transport.Node `json:"node"`
+	Topology string         `json:"topology"`
+}
+
+// A Singleton says where a singleton runs, or why it doesn't, as far as this node knows.
+type Singleton struct {
+	Name string `json:"name"`
+	// RunsOn are the members on which its function hasn't returned, sorted. There is more than one
+	// only for a moment, after a partition.
+	RunsOn []transport.Node `json:"runs_on,omitempty"`
+	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
+	// while the singleton runs on one ready member.
+	Problem string `json:"problem,omitempty"`
+	// Offers counts the members that offer the singleton. Candidates counts those that could run it now:
+	// they are ready, have enough links, and aren't leaving it to others after a failure.
+	Offers     int `json:"offers"`
+	Candidates int `json:"candidates"`
+	// MinMembers is the smallest value that an offering member has set.
+	MinMembers int `json:"min_members"`
+	// LastError is why the function last ended early on this node. It is empty if it never did.
+	LastError string `json:"last_error,omitempty"`
+}
+
+// A SourceState says how a topology's strategy is doing.
+type SourceState string
+
+// The states of a strategy.
+const (
+	SourceStarting SourceState = "starting" // it has not answered yet
+	SourceOK       SourceState = "ok"       // its last answer was good
+	SourceFailing  SourceState = "failing"  // it can't ask its source; the last good answer stays valid
+	SourceStopped  SourceState = "stopped"  // the supervisor has stopped
+)
+
+// A Topology is the status of one topology.
+type Topology struct {
+	Name     string      `json:"name"`
+	Strategy string      `json:"strategy"` // its Go type, for people to read; it may change
+	State    SourceState `json:"state"`
+
+	// LastAnswer is when the source last answered without an error, and LastComplete
+	// when it last listed all of its nodes. Zero means never.
+	LastAnswer   time.Time `json:"last_answer,omitzero"`
+	LastComplete time.Time `json:"last_complete,omitzero"`
+
+	// FailingSince is when the current series of Failures began. A good answer resets it to
+	// zero, but leaves LastError set.
+	FailingSince time.Time `json:"failing_since,omitzero"`
+	Failures     int       `json:"failures,omitempty"`
+	LastError    string    `json:"last_error,omitempty"`
+
+	// Skipped has the errors of the records that the last answer skipped.
+	Skipped string `json:"skipped,omitempty"`
+
+	// Alone is set if, for 15 seconds, this node has had no link and the source has listed no other node.
+	// It names the likely cause. With DNS and other ReadyOnly sources, it is set only after 45 seconds,
+	// because their answers may be cached.
+	Alone string `json:"alone,omitempty"`
+
+	// ListError is the error of the latest ListNodes, or names its malformed entries.
+	ListError string `json:"list_error,omitempty"`
+
+	// Nodes are those that the topology knows, sorted.
+	Nodes []Node `json:"nodes"`
+}
+
+// A Listing says why a node is known.
+type Listing string
+
+// The reasons why a node is known.
+const (
+	Listed     Listing = "listed"     // a complete answer has listed it, so it is dialled forever
+	Hinted     Listing = "hinted"     // only partial answers have listed it
+	Kept       Listing = "kept"       // the source has it in Keep
+	Missing    Listing = "missing"    // it isn't listed any more, and is dropped at DropAt
+	Reported   Listing = "reported"   // no topology lists it, but peers are linked with it
+	Remembered Listing = "remembered" // no topology lists it, but its link was lost recently
+)
+
+// A Node is the status of one node, under the name that its topology uses.
+type Node struct {
+	Node    transport.Node `json:"node"`
+	Listing Listing        `json:"listing"`
+	// ListedSince is when the topology began to list the node. It is zero if the node isn't listed.
+	ListedSince time.Time `json:"listed_since,omitzero"`
+
+	// Self is true if the name is this node's own, or leads back to it.
+	Self bool `json:"self,omitempty"`
+	// Linked says whether the node is linked, and Since when that last changed.
+	Linked bool      `json:"linked"`
+	Since  time.Time `json:"since,omitzero"`
+
+	// Attempts counts the failed attempts to connect since the node was last linked.
+	// LastError is the latest one's error, and NextAttempt when the next one is due.
+	// They are also set for a linked name if some of its nodes can't be reached.
+	Attempts    int       `json:"attempts,omitempty"`
+	LastError   string    `json:"last_error,omitempty"`
+	NextAttempt time.Time `json:"next_attempt,omitzero"`
+	// Advice says what LastError usually means, and what to do about it. It is empty for
+	// errors that tcpmesh.Advice doesn't know, which includes most errors of other transports.
+	Advice string `json:"advice,omitempty"`
+
+	// DropAt is when a missing node is dropped. It is zero while the source
+	// fails.
+	DropAt time.Time `json:"drop_at,omitzero"`
+}

@@ -1,0 +1,204 @@
+package tcpmesh
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// This file decides whether an authenticated connection becomes a link. Both sides call approve,
+// which may wait, and then admit, which doesn't.
+// slot.go has the rules for two nodes that dial each other.
+
+// approve returns a refusal unless the session may become a link. It may take the pair's slot, so
+// the caller must call releaseSlot. t is zero for an incoming connection.
+func (m *Mesh) approve(ctx context.Context, s *auth.Session, t socket.Target) error {
+	if err := m.verifyPeer(ctx, s); err != nil { // first, because a hello may cost another node its link
+		return err
+	}
+	self, h := m.self.Load(), s.Peer
+	switch {
+	case h.Instance == self.Instance:
+		if !h.SameNode(self) {
+			m.logCopies(self, h)
+		}
+		return refuse(codeSelf, "%s has this node's own instance", h.Node)
+	case self.CommonVersion(h) == 0:
+		return refuse(CodeProtocol, "%s speaks protocol versions %d to %d, %s %d to %d", h.Node, h.Min, h.Max, self.Node, self.Min, self.Max)
+	case h.Cluster != self.Cluster:
+		ours, theirs := cmp.Or(self.Cluster, "(not set)"), cmp.Or(h.Cluster, "(not set)")
+		m.log.Once("refused a node of another cluster; nodes that belong together need the same CLUSTER_NAME", h.Cluster,
+			"node", h.Node, "its_cluster", wire.Printable(theirs), "this_cluster", ours)
+		return refuse(CodeCluster, "the cluster of %s is %s", self.Node, ours)
+	}
+	if err := locked(m, func() error { return m.checkWanted(h, t) }); err != nil {
+		return err
+	}
+	if err := m.checkAddrs(ctx, s, t); err != nil {
+		return err
+	}
+	old := m.peer(h.Instance)
+	if err := m.checkOldLink(ctx, s, old); err != nil {
+		return err
+	}
+	return m.takeSlot(s, old)
+}
+
+// verifyPeer refuses an expired certificate, and asks Config.VerifyPeer about each address that
+// the peer claims.
+func (m *Mesh) verifyPeer(ctx context.Context, s *auth.Session) error {
+	if s.Expired() { // a VerifyConnection may ignore dates, but the link would end immediately
+		return refuseExpired(s)
+	}
+	if m.cfg.VerifyPeer == nil {
+		return nil
+	}
+	return m.tasks.Call(ctx, "Config.VerifyPeer", func() error {
+		for _, addr := range s.Peer.Addrs {
+			n := named(s.Peer.Node.Name(), addr)
+			if err := m.cfg.VerifyPeer(s.State(), n); err != nil {
+				return refuse(CodeTLS, "VerifyPeer refused the certificate of %s: %v", n, err)
+			}
+		}
+		return nil
+	})
+}
+
+func refuseExpired(s *auth.Session) *RefusedError {
+	return refuse(CodeTLS, "the certificate of %s expired at %s", s.Peer.Node, s.NotAfter().Format(time.RFC3339))
+}
+
+// checkWanted runs the checks whose result can change during a handshake. The caller holds mu.
+func (m *Mesh) checkWanted(h *wire.Hello, t socket.Target) error {
+	switch {
+	case m.ctx.Err() != nil:
+		return refuse(codeLeft, "%s is leaving", m.Self())
+	case m.peers.Banned(h, t):
+		return refuse(CodeUnwanted, "%s has banned %s", m.Self(), h.Node)
+	case m.refuseLinks && m.peers.ByID[h.Instance] == nil:
+		return m.refuseAll()
+	case m.peers.ByID[h.Instance] == nil && len(m.peers.ByID) >= m.cfg.MaxPeers:
+		return refuse(CodeFull, "%s has %d peers, as many as Config.MaxPeers allows", m.Self(), m.cfg.MaxPeers)
+	}
+	return nil
+}
+
+// refuseAll is the refusal of a node that has announced RefuseLinks.
+func (m *Mesh) refuseAll() error {
+	return refuse(CodeUnwanted, "%s was removed, and links with no node until its source lists it again", m.Self())
+}
+
+// checkAddrs refuses a node that advertises an address of this one, or of a peer that answers a
+// ping. A peer that doesn't answer has restarted, and admit replaces it.
+func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session, t socket.Target) error {
+	conflict := func(holder *wire.Hello, addr string) error {
+		return refuse(CodeAddressConflict, "%s (instance %s) and %s (instance %s) both advertise %s; %s",
+			holder.Node, holder.Instance, s.Peer.Node, s.Peer.Instance, addr, m.conflictAdvice(ctx, s, t, addr))
+	}
+	var dead *peers.Peer
+	for _, addr := range s.Peer.Addrs {
+		if self := m.self.Load(); self.Has(addr) {
+			return conflict(self, addr)
+		}
+		if p := m.peerAt(addr); p != nil && p != dead && p.Instance != s.Peer.Instance {
+			// A peer that is draining has given up its port, but still answers.
+			tasks.Await(ctx, &m.changed, drainTime, func() bool { return !p.Link.Stopping() || m.peerAt(addr) != p })
+
+			alive, err := p.Link.Probe(ctx)
+			if err != nil {
+				return err
+			}
+			if alive {
+				return conflict(p.Hello, addr)
+			}
+			dead = p
+		}
+	}
+	return nil
+}
+
+// checkOldLink refuses an instance whose existing link answers a ping. If the peer asks for a new
+// link and the old one is silent, the peer has lost the old one, and admit replaces it.
+func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Peer) error {
+	if old == nil {
+		return nil
+	}
+
+	deciderDialled := !s.Dialled && !m.decides(old.Instance)
+	if deciderDialled && old.SameNode(s.Peer) {
+		return nil // the decider sends a hello only after giving up the old link
+	}
+
+	// Both sides have dialled at once. A ping would prove nothing, because a busy peer may not answer in time.
+	if old.Link.Since.After(s.Began) && old.SameNode(s.Peer) {
+		return refuse(codeDuplicate, "another connection between the two was faster")
+	}
+
+	alive, err := old.Link.Probe(ctx)
+	// To a dialler, silence proves nothing: an outage may have begun during this handshake.
+	mayRecover := s.Dialled && old.SameNode(s.Peer) && !old.Link.Closed()
+	switch {
+	case err != nil:
+		return err
+	case !alive && !mayRecover:
+		return nil
+	case old.SameNode(s.Peer):
+		return refuse(codeDuplicate, "already linked")
+	}
+	m.logCopies(old.Hello, s.Peer)
+	return refuse(CodeAddressConflict, "%s claims instance %s, which belongs to %s", s.Peer.Node, old.Instance, old.Node)
+}
+
+func (m *Mesh) logCopies(a, b *wire.Hello) {
+	const msg = "two nodes have the same instance, like copies of a virtual machine that were restored from one snapshot; restart the program on one of them"
+	m.log.Limited(slog.LevelWarn, msg, a.Instance.String(), "instance", a.Instance.String(), "node", a.Node, "other", b.Node)
+}
+
+// admit turns an approved session into a link, unless something has changed since the approval. The
+// acceptor's welcome is the link's first frame.
+func (m *Mesh) admit(s *auth.Session, t socket.Target) error {
+	h := s.Peer
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch err := m.checkWanted(h, t); {
+	case err != nil:
+		return err
+	case m.lostSlot(s):
+		return refuse(codeDuplicate, "another connection between the two was faster")
+	case s.Sent.Node != m.Self():
+		return refuse(codeNone, "the address of %s has changed to %s", s.Sent.Node, m.Self())
+	}
+	if err := s.Raw.Detach(); err != nil {
+		return err
+	}
+	s.Raw.HoldLink(m.longestOutage(), m.retransmitPause(s.RTT))
+
+	if old := m.peers.ByID[h.Instance]; old != nil {
+		m.drop(old, reasonLost, refuse(codeDuplicate, "another connection replaces this one"))
+	}
+	for _, addr := range h.Addrs {
+		if old := m.peers.ByAddr[addr]; old != nil {
+			m.drop(old, reasonReplaced, refuse(CodeAddressConflict, "another instance has taken the address %s", addr))
+		}
+		m.streams.CutUnlessLeft(mesh.ErrDown, func(old *wire.Hello) bool { return old.Instance != h.Instance && old.Has(addr) })
+	}
+	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t}
+	p.Opening = make(chan struct{}, maxOpening)
+	m.topics.LinkUp(h, p.Link)
+	m.peers.Add(p)
+	m.view.AddPeer(h, s.Sent, p.Link)
+	m.log.Debug("peer up", "node", h.Node, "dialled", s.Dialled)
+	m.changed.Ring()
+	m.notify()
+	m.tasks.Go(func() { m.read(p) })
+	return nil
+}

@@ -1,0 +1,71 @@
+package tcpmesh
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func TestBadConfig(t *testing.T) {
+	tests := []struct {
+		name string
+		cfg  mesh.Config
+		want string
+	}{
+		{"no secret", mesh.Config{}, "Config.Secrets"},
+		{"short secret", mesh.Config{Secrets: []string{"short"}}, "Config.Secrets[0]"},
+		{"weak secret", mesh.Config{Secrets: []string{strings.Repeat("ab", 20)}}, "Config.Secrets[0]"},
+		{"secret and Insecure", mesh.Config{Secrets: []string{testSecret}, Insecure: true}, "Config.Insecure"},
+		{"no such address", mesh.Config{Insecure: true, Bind: "192.0.2.1:0"}, `Config.Bind "192.0.2.1:0"`},
+		{"no port", mesh.Config{Insecure: true, Bind: "localhost"}, `Config.Bind "localhost"`},
+		{"template", mesh.Config{Insecure: true, Bind: "{{ nonsense }}"}, "Config.Bind"},
+		{"advertise", mesh.Config{Insecure: true, Bind: "127.0.0.1:0", Advertise: "a b c:x"}, "Config.Advertise"},
+		{"heartbeat", mesh.Config{Insecure: true, Heartbeat: -1}, "Config.Heartbeat"},
+		{"MaxMessage too large", mesh.Config{Insecure: true, MaxMessage: 16<<20 + 1}, "Config.MaxMessage"},
+		{"negative MaxMessage", mesh.Config{Insecure: true, MaxMessage: -1}, "Config.MaxMessage"},
+		{"ReceiveLarge too small", mesh.Config{Insecure: true, MaxMessage: 1000, ReceiveLarge: 1999}, "Config.ReceiveLarge"},
+		{"negative MaxRequests", mesh.Config{Insecure: true, MaxRequests: -1}, "Config.MaxRequests"},
+		{"meta", mesh.Config{Insecure: true, Meta: map[string]string{"k": strings.Repeat("v", wire.MaxMeta)}}, "Config.Meta"},
+		{"name", mesh.Config{Insecure: true, Bind: "127.0.0.1:0", Name: "a b"}, "Config.Name"},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			m, err := Listen(tt.cfg)
+			if m != nil {
+				m.Close()
+			}
+			if err == nil || !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("got %v, want an error with %q", err, tt.want)
+			}
+		})
+	}
+}
+
+func TestErrorsNameTheVariable(t *testing.T) {
+	busy, err := Listen(mesh.Config{Insecure: true, Bind: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+
+	for variable, value := range map[string]string{
+		"CLUSTER_SECRET": testSecret + ",short", "CLUSTER_BIND": busy.Self().Addr(), "CLUSTER_ADVERTISE": "a:x",
+		"CLUSTER_NODE_NAME": "a b", "CLUSTER_NAME": strings.Repeat("n", wire.MaxCluster+1),
+	} {
+		t.Run(variable, func(t *testing.T) {
+			t.Setenv("CLUSTER_SECRET", testSecret)
+			t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
+			t.Setenv(variable, value)
+			m, err := Listen(mesh.Config{})
+			if m != nil {
+				m.Close()
+			}
+			if err == nil || !strings.Contains(err.Error(), variable+" ") || strings.HasPrefix(err.Error(), "mesh: Config.") {
+				t.Errorf("got %v, want an error about the variable", err)
+			}
+		})
+	}
+}

@@ -1,0 +1,302 @@
+package tcpmesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// balancerDials is how many times Connect dials an address that leads to this node or to a peer,
+// although neither advertises it. It may be a load balancer that picks another node next time.
+const balancerDials = 4
+
+// Connect links this node with n, and returns when messages can be sent. A host name is
+// resolved at every call and stands for all its addresses. Connect dials those that aren't
+// linked yet, except this node's own. It calls [Mesh.Start].
+//
+// Its error is a [mesh.NodeError] with the cause: [mesh.ErrClosed], [ErrProof], [ErrHandshakeTime], a
+// [RefusedError], a network error or another failure of the handshake (see [Advice]),
+// [transport.ErrSelf] if n leads back here, or [contract.ErrPartial] if only some of a
+// name's addresses are linked. For localhost, one of the two addresses is enough.
+//
+// With more than 20 dials at a time, they queue. One whose turn comes too late for the deadline of ctx
+// fails early, with [context.DeadlineExceeded]. If the deadline passes when the handshake is nearly
+// over, the link may still come up.
+func (m *Mesh) Connect(ctx context.Context, n transport.Node) error {
+	return m.whileOpen(ctx, "connect", n, func(ctx context.Context) error {
+		n, err := transport.ParseNode(string(n))
+		if err != nil {
+			return err
+		}
+
+		m.Start()
+		return m.connectFailed(ctx, n.Addr(), m.connectAll(ctx, n))
+	})
+}
+
+// connectAll links with the nodes at all addresses of a canonical name.
+func (m *Mesh) connectAll(ctx context.Context, n transport.Node) error {
+	targets, err := socket.Targets(ctx, n, m.names.LookUp)
+	if err != nil {
+		return err
+	}
+	if targets[0].Resolved() {
+		m.mu.Lock()
+		m.peers.Resolved(n, targets)
+		m.notify()
+		m.mu.Unlock()
+	}
+
+	var foundSelf atomic.Bool
+	err = socket.DialAll(targets, func(t socket.Target) error {
+		err := m.connectTo(ctx, t)
+		if errors.Is(err, transport.ErrSelf) {
+			foundSelf.Store(true)
+		}
+		return m.connectFailed(ctx, t.Addr, err)
+	})
+
+	// A removed node only wants to know whether the name lists it.
+	if foundSelf.Load() && m.refusesLinks() {
+		return transport.ErrSelf
+	}
+	return err
+}
+
+func (m *Mesh) refusesLinks() bool { return locked(m, func() bool { return m.refuseLinks }) }
+
+// connectFailed notes that the node at an address can't be reached, unless err is nil. It returns
+// the error for the caller of Connect.
+func (m *Mesh) connectFailed(ctx context.Context, addr string, err error) error {
+	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
+		return err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.view.EndRedial(addr)
+	m.notifyOfView()
+
+	if m.refuseLinks && !errors.Is(err, transport.ErrSelf) && !errors.Is(err, contract.ErrUnwanted) {
+		return m.refuseAll()
+	}
+	return err
+}
+
+// whileOpen runs an operation that makes connections. Close cancels it and waits for it.
+func (m *Mesh) whileOpen(ctx context.Context, op string, n transport.Node, f func(context.Context) error) error {
+	m.tasks.Add("", 1)
+	defer m.tasks.Add("", -1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.ctx, cancel)()
+	if m.ctx.Err() != nil {
+		return nodeError(op, n, context.Cause(m.ctx))
+	}
+
+	err := f(ctx)
+	if err != nil && m.ctx.Err() != nil {
+		err = context.Cause(m.ctx)
+	}
+	return nodeError(op, n, err)
+}
+
+// connectTo links with the node at one address.
+func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
+	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.move(m.address.Listed(t.Addr))
+		return transport.ErrSelf
+	}
+
+	if p := m.peerAt(t.Addr); p != nil {
+		return m.found(t, p)
+	}
+
+	done, err := m.dialer.Wait(ctx, t.Addr, socket.DialsFirst(m.Self().Addr(), t.Addr))
+	if err != nil {
+		if p := m.peerAt(t.Addr); p != nil { // the other side has dialled meanwhile
+			return m.found(t, p)
+		}
+		return err
+	}
+	linked := false
+	defer func() { done(linked) }()
+
+	// The loop ends once a peer advertises the address. A dial that reaches a known node that
+	// doesn't advertise it may have gone through a load balancer, so it is repeated.
+	result := transport.ErrSelf // unless one of them reaches another node
+	for known := 0; known < balancerDials; {
+		if p := m.peerAt(t.Addr); p != nil {
+			return m.found(t, p)
+		}
+		switch s, err := m.dialLink(ctx, t); {
+		case errors.Is(err, transport.ErrSelf) && m.refusesLinks(): // another dial could only be refused
+			return err
+		case errors.Is(err, transport.ErrSelf):
+			known++
+		case codeOf(err) == codeDuplicate:
+			if p := m.awaitWinner(ctx, s); p != nil {
+				known++
+				result = m.found(t, p)
+			}
+		default:
+			linked = err == nil
+			return err
+		}
+	}
+	return result
+}
+
+// found records that a target leads to an existing peer. Like a dial, it refuses a certificate that
+// isn't valid for the host name.
+func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
+	if t.Resolved() && !p.Session.Certifies(t.Name.Host()) {
+		return refuse(CodeTLS, "the certificate of %s isn't valid for %q", t.Addr, t.Name.Host())
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.Found(t, p) {
+		m.notify()
+	}
+	return nil
+}
+
+// dialLink tries once to make a link. It returns the session if a member has answered.
+//
+// Our hello makes a link on the other side, which would be lost if we then gave up. So once a member has
+// answered, the handshake gets more time. It also goes on in the background if the deadline of ctx passes.
+func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, error) {
+	var answered atomic.Pointer[auth.Session]
+	timedOut := func() error { return fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx)) }
+	result := make(chan error, 1)
+	m.tasks.Go(func() {
+		result <- m.dial(ctx, t, auth.Link, func(handshake context.Context, s *auth.Session) error {
+			answered.Store(s)
+			if ctx.Err() != nil { // the handshake may have been interrupted already
+				return timedOut()
+			}
+			if handshake.Err() != nil {
+				return context.Cause(handshake)
+			}
+			return m.askForLink(handshake, s, t)
+		})
+	})
+
+	var err error
+	select {
+	case err = <-result:
+	case <-ctx.Done():
+		if answered.Load() != nil && pastDeadline(ctx) {
+			return nil, timedOut()
+		}
+		err = <-result // comes immediately, and says more
+	}
+	return answered.Load(), err
+}
+
+// askForLink is the dialler's second half of the handshake.
+func (m *Mesh) askForLink(ctx context.Context, s *auth.Session, t socket.Target) error {
+	m.dialer.Handshakes.Add(1)
+	self := m.hello(s.Raw, auth.Link)
+	defer m.releaseSlot(s)
+
+	// A node of another cluster is asked anyway, so that it can log both names, too.
+	refusal := m.approve(ctx, s, t)
+	if refusal != nil && codeOf(refusal) != CodeCluster {
+		return refusal
+	}
+	if err := s.AskForLink(self); err != nil {
+		return err
+	}
+	if refusal != nil {
+		return refusal
+	}
+	return m.admit(s, t)
+}
+
+// dial connects and authenticates, trying each secret in turn. Then finish does the rest of the
+// handshake. If anything fails, the connection is closed.
+func (m *Mesh) dial(ctx context.Context, t socket.Target, kind auth.Kind, finish func(context.Context, *auth.Session) error) (err error) {
+	for _, key := range m.auth.Keys() {
+		if err = m.dialWith(ctx, t, kind, key, finish); !errors.Is(err, ErrProof) {
+			break
+		}
+	}
+	return err
+}
+
+// dialWith is dial with one secret.
+func (m *Mesh) dialWith(
+	ctx context.Context, t socket.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error,
+) error {
+	// The dial has a real deadline, so that package net reports a timeout and not a cancellation.
+	dialCtx, cancel := context.WithTimeoutCause(ctx, m.cfg.HandshakeTimeout, ErrHandshakeTime)
+	defer cancel()
+	handshake, timer := m.timeHandshake(m.ctx)
+	defer timer.stop()
+	defer timer.follow(ctx)()
+
+	conn, timedOut, err := m.dialer.Dial(dialCtx, t.Addr)
+	if err != nil {
+		m.warnOfGuess(t.Addr, err)
+		return err
+	}
+	timer.allowFor(timer.elapsed())
+
+	began := time.Now()
+	s, err := m.auth.Client(handshake, socket.NewConn(handshake, conn), kind, t.Name.Host(), key)
+	if err != nil && timer.stalled(ctx, time.Since(began)) {
+		timedOut()
+		return fmt.Errorf("%w (the node may be frozen, or the path may lose long packets: check the MTU)",
+			abort(handshake, conn, nil, err))
+	}
+	if err != nil {
+		return abort(handshake, conn, s, err)
+	}
+
+	timer.allowFor(s.RTT) // a proxy nearby may have answered the dial
+	if kind == auth.Link {
+		timer.commit() // see dialLink
+	}
+	if err := finish(handshake, s); err != nil {
+		return abort(handshake, conn, s, err)
+	}
+	return nil
+}
+
+// abort ends a handshake that has failed, and returns the error for the user. If this node
+// refuses a member, it tells that member why.
+func abort(ctx context.Context, conn net.Conn, s *auth.Session, err error) error {
+	defer conn.Close()
+	if own, ok := errors.AsType[*RefusedError](err); ok {
+		_ = conn.SetDeadline(time.Now().Add(link.CloseTime))
+		_ = s.Send(wire.TypeRefuse, own.wire().Encode())
+		return err
+	}
+	if r, ok := errors.AsType[*wire.Refusal](err); ok {
+		return &RefusedError{Code: RefusalCode(r.Code), Reason: r.Reason, ByPeer: true}
+	}
+	if c, ok := errors.AsType[*auth.CertificateError](err); ok {
+		return &RefusedError{Code: CodeTLS, Reason: c.Reason, ByPeer: c.ByPeer}
+	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("mesh: handshake with %s: %w", conn.RemoteAddr(), context.Cause(ctx))
+	}
+	if auth.HungUp(err) {
+		return fmt.Errorf("%w: %w", errHungUp, err)
+	}
+	return err
+}

@@ -1,0 +1,98 @@
+package tcpmesh
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// Disconnect ends the link and the streams with n in good order, as [Mesh.Close] does with all peers.
+// n's new messages and requests to this node fail with [mesh.ErrStopping]. Those that were accepted, in
+// either direction, get until ctx is done to be handled, and at most 5 seconds. Then the link ends in
+// any case, and Disconnect returns nil. If no message was lost, n reports that this node has left.
+//
+// Either side may link the two nodes again, and a supervisor does so while n is listed or other
+// members are linked with it. A handshake that is under way may do so, too. To keep n away, use
+// [Mesh.Ban].
+func (m *Mesh) Disconnect(ctx context.Context, n transport.Node) error {
+	n = peers.Canonical(n)
+	m.mu.Lock()
+	linked, addrs := m.peers.Find(n), m.peers.Addrs(n)
+	m.mu.Unlock()
+
+	var links sync.WaitGroup
+	for _, p := range linked {
+		links.Go(func() { m.leave(ctx, p) })
+	}
+	links.Wait()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cutStreams(addrs)
+	return nil
+}
+
+// leave ends one link in good order.
+func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
+	end := sync.OnceFunc(func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		code := CodeUnwanted
+		if p.Link.Confirmed() {
+			code = codeLeft
+		}
+		if m.peers.ByID[p.Instance] == p {
+			m.drop(p, reasonUnwanted, refuse(code, "disconnected by %s", m.Self()))
+		}
+	})
+	defer end()
+	defer context.AfterFunc(ctx, end)() // which ends the waits below
+
+	deadline := time.Now().Add(drainTime)
+	p.Link.Drain(deadline)
+	m.finish(p.Link, deadline, mesh.ErrDown)
+}
+
+// cutStreams cuts the streams that have outlived their links with some addresses. The caller holds mu.
+func (m *Mesh) cutStreams(addrs []string) {
+	m.streams.Cut(mesh.ErrDown, func(h *wire.Hello) bool {
+		return m.peers.ByID[h.Instance] == nil && slices.ContainsFunc(addrs, h.Has)
+	})
+}
+
+// Ban implements [mesh.Mesh.Ban].
+func (m *Mesh) Ban(n transport.Node) error {
+	return m.changeBan(n, func(n transport.Node) {
+		m.peers.Ban(n)
+		addrs := m.peers.Addrs(n)
+		for _, p := range m.peers.Find(n) {
+			m.drop(p, reasonUnwanted, refuse(CodeUnwanted, "banned by %s", m.Self()))
+		}
+		m.cutStreams(addrs)
+	})
+}
+
+// Unban implements [mesh.Mesh.Unban].
+func (m *Mesh) Unban(n transport.Node) error {
+	return m.changeBan(n, func(n transport.Node) { m.peers.Unban(n) })
+}
+
+// changeBan calls f with the canonical form of n, and with mu held.
+func (m *Mesh) changeBan(n transport.Node, f func(transport.Node)) error {
+	n, err := transport.ParseNode(string(n))
+	if err := errors.Join(m.ended(), err); err != nil {
+		return err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f(n)
+	return nil
+}

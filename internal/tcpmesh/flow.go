@@ -1,0 +1,104 @@
+package tcpmesh
+
+import (
+	"context"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/flow"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/inbox"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+// This file has the parts of flow control that all links share.
+
+const (
+	// The windows for nearby and for the most distant peers, if Config.ReceiveQueue is zero.
+	defaultWindow    = 1 << 20
+	defaultMaxWindow = 16 << 20
+	// sendQueue is how many bytes may be queued for one peer before senders wait.
+	sendQueue = 64 << 10
+	// maxLeftover is how many bytes from lost links may wait for handlers, unless a window is larger.
+	maxLeftover = 32 << 20
+)
+
+func (m *Mesh) linkOptions() *link.Options {
+	cfg := &m.cfg
+	limits := wire.Limits{MaxMessage: cfg.MaxMessage, Window: defaultWindow, MaxWindow: defaultMaxWindow, MaxRequests: cfg.MaxRequests}
+	if cfg.ReceiveQueue > 0 {
+		limits.Window, limits.MaxWindow = cfg.ReceiveQueue, cfg.ReceiveQueue
+	}
+
+	return &link.Options{
+		Flow: flow.Options{Limit: sendQueue, StallTime: cfg.DownAfter, Tasks: m.tasks},
+		Inbox: inbox.NewServer(inbox.Options{
+			Limits: limits, MaxLeftover: max(maxLeftover, limits.MaxWindow), Self: m.Self, Tasks: m.tasks, Log: m.log,
+			CodeOf: errorCode,
+		}),
+		Budget: flow.NewBudget(cfg.ReceiveLarge),
+	}
+}
+
+// openLoopback returns the link to this node itself.
+func (m *Mesh) openLoopback() (*link.Link, error) {
+	if l := m.loopback.Load(); l != nil {
+		return l, nil
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.startLoopback()
+}
+
+// startLoopback is openLoopback for a caller that holds mu.
+func (m *Mesh) startLoopback() (*link.Link, error) {
+	if m.noLoopback {
+		return nil, context.Cause(m.ctx)
+	}
+	if m.loopback.Load() == nil {
+		m.loopback.Store(link.Loopback(m.links, m.self.Load()))
+	}
+	return m.loopback.Load(), nil
+}
+
+// tickCredit advances the flow control timers. The caller holds mu.
+func (m *Mesh) tickCredit(interval time.Duration) {
+	m.links.Budget.Tick()
+	for _, p := range m.peers.ByID {
+		p.Link.TickCredit(interval)
+	}
+	if l := m.loopback.Load(); l != nil {
+		l.TickCredit(interval)
+	}
+}
+
+// tickWhileDraining keeps credit flowing during Close, because it confirms the peers' messages.
+func (m *Mesh) tickWhileDraining(interval time.Duration) {
+	for tick := time.Tick(interval); ; {
+		select {
+		case <-tick:
+			m.mu.Lock()
+			for _, p := range m.peers.ByID {
+				m.checkLink(p, interval) // or else this node would keep a dead peer a member for the others
+			}
+			m.tickCredit(interval)
+			m.mu.Unlock()
+		case <-m.view.Timer.C:
+			m.changeView(m.view.Flush)
+		case <-m.links.Inbox.Done():
+			return
+		}
+	}
+}
+
+func (m *Mesh) traffic() contract.Traffic {
+	out, in := m.links, m.links.Inbox
+	late := in.Late.Load()
+	return contract.Traffic{
+		Sent: out.Messages.Load(), Received: in.Messages.Received.Load() + in.Publications.Received.Load() + late,
+		RequestsSent: out.Requests.Load(), RequestsReceived: in.Requests.Load(),
+		Waits: out.Flow.Waits.Load(), Unsent: m.unsent.Load(),
+		Unhandled: in.Messages.Unhandled.Load() + in.Publications.Unhandled.Load(), Dropped: in.Messages.Dropped.Load() + in.Publications.Dropped.Load() + late,
+	}
+}

@@ -1,0 +1,260 @@
+package flow
+
+import (
+	"container/list"
+	"context"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// This file is the sender's half of credit. Package inbox is the receiver's half.
+//
+// A [Ledger] counts, for each handler of one peer, the credit that was spent and hasn't come
+// back. While that is below the window, a message of any size may go. Otherwise senders wait,
+// and are served in the order in which they came. A handler whose credit has all come back takes
+// no memory here.
+
+// Senders that can wait get 1/openingShare of the window until the peer has reported its backlog.
+const openingShare = 16
+
+// A Ledger has the credit of one link. Its methods may be called from any goroutine.
+type Ledger struct {
+	options *Options
+	limits  wire.Limits // of the peer
+	rtt     func() time.Duration
+
+	mu       sync.Mutex
+	accounts map[wire.Key]*account
+	last     *account // the one that was used last, which saves a lookup
+	opened   bool     // the peer has reported its backlog
+	err      error    // given to close
+}
+
+type account struct {
+	key       wire.Key
+	used      int
+	waiters   list.List     // of *waiter
+	transfers int           // large messages on their way, which can't earn credit yet
+	waited    time.Duration // for how long senders have waited since credit last came back
+	stalled   bool
+}
+
+type waiter struct {
+	cost int
+	done chan error
+}
+
+// messageWindow returns how much credit the messages to one subject may use now.
+func (l *Ledger) messageWindow() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.window(wire.Key{}, l.opened)
+}
+
+func (l *Ledger) window(key wire.Key, whole bool) (n int) {
+	if key.Request {
+		n = l.limits.RequestWindow()
+	} else {
+		n = min(l.limits.Window+inFlightAt(l.rtt()), l.limits.MaxWindow)
+	}
+
+	if !whole {
+		return max(1, n/openingShare)
+	}
+	return n
+}
+
+// spend takes credit, and waits for it if mayWait is set. Its error is the one given to close,
+// mesh.ErrStalled, or mesh.ErrQueueFull, with the cause of ctx if that ended the wait.
+func (l *Ledger) spend(ctx context.Context, key wire.Key, cost int, mayWait bool) error {
+	a, place, err := l.spendOrQueue(key, cost, mayWait)
+	if place == nil {
+		return err
+	}
+
+	l.options.Waits.Add(1)
+	done := place.Value.(*waiter).done
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		err = gaveUp(ctx)
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(done) > 0 { // it was decided meanwhile
+		return <-done
+	}
+	a.waiters.Remove(place)
+	return err
+}
+
+// spendOrQueue returns the sender's place among the waiters, if it has to wait.
+func (l *Ledger) spendOrQueue(key wire.Key, cost int, mayWait bool) (*account, *list.Element, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.err != nil {
+		return nil, nil, l.err
+	}
+
+	// A sender that can't wait gets the whole window, or bursts would fail on every new link.
+	a, whole := l.account(key), l.opened || !mayWait
+	fitsAnyWindow := whole && !key.Request && a.used < min(l.limits.Window, l.limits.MaxWindow) // the quick test
+	fits := fitsAnyWindow || a.used < l.window(key, whole)
+	switch {
+	case fits && a.waiters.Len() == 0:
+		a.used += cost
+		return nil, nil, nil
+	case a.stalled:
+		return nil, nil, mesh.ErrStalled
+	case !mayWait:
+		return nil, nil, mesh.ErrQueueFull
+	}
+	return a, a.waiters.PushBack(&waiter{cost, make(chan error, 1)}), nil
+}
+
+// transfer calls send, which sends a large message whose credit was spent. The senders behind it
+// don't count as stalled however long that takes, unless send itself returns mesh.ErrStalled.
+func (l *Ledger) transfer(key wire.Key, send func() error) error {
+	l.mu.Lock()
+	a := l.account(key)
+	a.transfers++
+	l.mu.Unlock()
+
+	err := send()
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a.transfers--
+	if err == mesh.ErrStalled { //nolint:errorlint // a wrapped one is the cause of the sender's context
+		a.fail(err)
+	}
+	return err
+}
+
+// Return takes back credit, from the peer or from a sender that has failed.
+func (l *Ledger) Return(c wire.Credit) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if a := l.accounts[c.Key]; a != nil {
+		a.used = max(0, a.used-c.Amount)
+		a.waited, a.stalled = 0, false
+		l.serve(a)
+	}
+}
+
+// Open takes the peer's backlog, and makes the whole window available. Only the first call counts.
+func (l *Ledger) Open(backlog wire.Backlog) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.opened {
+		return
+	}
+
+	l.opened = true
+	for _, c := range backlog {
+		l.account(c.Key).used += c.Amount
+	}
+	for _, a := range l.accounts {
+		l.serve(a)
+	}
+}
+
+// Tick advances the stall timers, and reports whether messages are waiting for credit. Messages
+// fail if they have waited for longer than StallTime without any credit coming back. Later ones fail
+// too, until credit arrives; otherwise a cycle of handlers would move by one message per StallTime.
+// Requests keep waiting, because their responders may take as long as their callers allow. So do
+// publications, which have a limit of their own.
+func (l *Ledger) Tick(interval time.Duration) (waiting bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for key, a := range l.accounts {
+		if key.Request || a.waiters.Len() == 0 || a.transfers > 0 {
+			continue
+		}
+
+		waiting = true
+		a.waited += interval
+		if a.waited > l.options.StallTime && key.Subject != wire.TopicSubject {
+			a.stalled = true
+			a.fail(mesh.ErrStalled)
+		}
+	}
+
+	if len(l.accounts) == 0 {
+		l.accounts = nil // a map never shrinks
+	}
+	return waiting
+}
+
+// Settled reports whether the credit of all messages has come back, which means that they have
+// reached their handlers. Publications don't count, because their loss is a gap and no error.
+func (l *Ledger) Settled() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for key := range l.accounts {
+		if key.IsMessage() {
+			return false
+		}
+	}
+	return true
+}
+
+// Delivering reports whether some publications haven't reached the peer's subscribers.
+func (l *Ledger) Delivering() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.accounts[wire.Key{Subject: wire.TopicSubject}] != nil
+}
+
+// close fails waiting and future senders with err. Credit may still come back.
+func (l *Ledger) close(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.err = err
+	for _, a := range l.accounts {
+		a.fail(err)
+	}
+}
+
+// The callers of account, serve and fail hold mu.
+
+// account finds or creates an account.
+func (l *Ledger) account(key wire.Key) *account {
+	if l.last != nil && l.last.key == key {
+		return l.last
+	}
+
+	if l.accounts == nil {
+		l.accounts = map[wire.Key]*account{}
+	}
+	if l.accounts[key] == nil {
+		l.accounts[key] = &account{key: key}
+	}
+	l.last = l.accounts[key]
+	return l.last
+}
+
+// serve gives free credit to the waiters, and forgets an account that is unused.
+func (l *Ledger) serve(a *account) {
+	for a.waiters.Len() > 0 && a.used < l.window(a.key, l.opened) {
+		w := a.waiters.Remove(a.waiters.Front()).(*waiter)
+		a.used += w.cost
+		w.done <- nil
+	}
+
+	if a.used == 0 {
+		delete(l.accounts, a.key)
+		l.last = nil
+	}
+}
+
+func (a *account) fail(err error) {
+	for a.waiters.Len() > 0 {
+		a.waiters.Remove(a.waiters.Front()).(*waiter).done <- err
+	}
+}

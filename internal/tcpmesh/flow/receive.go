@@ -1,0 +1,157 @@
+package flow
+
+import (
+	"encoding/binary"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+// A Receiver joins the parts that arrive on one link. One goroutine may call Tick, and one other the
+// remaining methods.
+type Receiver struct {
+	Budget  *Budget
+	Limits  wire.Limits                       // of this node
+	Control func(t wire.Type, payload []byte) // sends a frame without waiting, from any goroutine
+
+	announced map[uint32]*Message
+	open      int // messages without room of which a part has arrived
+	coming    int // its rooms in Budget.coming; the budget's mu guards it
+
+	filled atomic.Bool   // bytes have arrived in some room since the last Tick
+	unused time.Duration // for how long the peer has had room without sending such bytes
+}
+
+// A Message is a large message that arrives in parts.
+type Message struct {
+	wire.Large
+	Payload []byte
+	Room    *Room // the caller of Part releases it
+}
+
+// Begin handles the payload of a large frame.
+func (r *Receiver) Begin(payload []byte) error {
+	large, err := wire.DecodeLarge(payload)
+	length := int(large.Length)
+	switch {
+	case err != nil:
+		return err
+	case r.announced[large.Number] != nil || len(r.announced) >= MaxAnnounced:
+		return wire.Malformed("large message %d is announced already, or too many others are", large.Number)
+	case length > wire.MaxHead+r.Limits.MaxMessage:
+		return wire.Malformed("a message of %d bytes; want at most %d", length, r.Limits.MaxMessage)
+	case length > r.Limits.MaxWindow && !large.NeedsRoom:
+		return wire.Malformed("a message of %d bytes that asks for no room", length)
+	}
+
+	m := &Message{Large: large}
+	if large.NeedsRoom {
+		m.Room = &Room{from: r, number: large.Number, key: large.Key(), size: length}
+		r.Budget.reserve(m.Room)
+	}
+
+	if r.announced == nil {
+		r.announced = map[uint32]*Message{}
+	}
+	r.announced[large.Number] = m
+	return nil
+}
+
+// Part reads the payload of a part frame, which has the given length. It returns the message if that
+// is complete.
+func (r *Receiver) Part(conn io.Reader, length int) (*Message, error) {
+	number := make([]byte, 4)
+	if _, err := io.ReadFull(conn, number); err != nil {
+		return nil, err
+	}
+
+	m, size := r.announced[binary.BigEndian.Uint32(number)], length-len(number)
+	switch {
+	case m == nil || len(m.Payload)+size > int(m.Length):
+		return nil, wire.Malformed("a part that large message %d didn't announce", binary.BigEndian.Uint32(number))
+	case size == 0: // the sender has given up
+		m.Room.Release()
+		r.forget(m)
+		return nil, nil
+	case m.Payload == nil:
+		if err := r.allocate(m); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := r.fill(m, conn, size); err != nil {
+		return nil, err
+	}
+	r.Control(wire.TypeAck, nil)
+	if len(m.Payload) < int(m.Length) {
+		return nil, nil
+	}
+
+	if m.NeedsRoom {
+		m.Room.arrived()
+	}
+	r.forget(m)
+	return m, nil
+}
+
+// allocate makes the payload of a message whose first part is arriving.
+func (r *Receiver) allocate(m *Message) error {
+	switch {
+	case m.NeedsRoom && !m.Room.isGranted():
+		return wire.Malformed("a part before its grant")
+	case !m.NeedsRoom && r.open == MaxOpen:
+		return wire.Malformed("parts of more than %d messages without room at once", MaxOpen)
+	case !m.NeedsRoom:
+		r.open++
+	}
+	m.Payload = make([]byte, 0, m.Length)
+	return nil
+}
+
+// fill appends size bytes to a message. Each read counts as progress, so a path may be very slow.
+func (r *Receiver) fill(m *Message, conn io.Reader, size int) error {
+	for end := len(m.Payload) + size; len(m.Payload) < end; {
+		n, err := io.ReadAtLeast(conn, m.Payload[len(m.Payload):end], 1)
+		if err != nil {
+			return err
+		}
+		m.Payload = m.Payload[:len(m.Payload)+n]
+		if m.NeedsRoom {
+			r.filled.Store(true)
+		}
+	}
+	return nil
+}
+
+func (r *Receiver) forget(m *Message) {
+	delete(r.announced, m.Number)
+	if m.Payload != nil && !m.NeedsRoom {
+		r.open--
+	}
+}
+
+// Tick records that interval has passed. If a message of another link waits for room, it returns for
+// how long the peer has left its own room unused, and otherwise zero. Unused room that nobody waits
+// for does no harm.
+func (r *Receiver) Tick(interval time.Duration) (unused time.Duration) {
+	holds, othersWait := r.Budget.awaited(r)
+	r.unused += interval
+	if r.filled.Swap(false) || !holds {
+		r.unused = 0
+	}
+
+	if !othersWait {
+		return 0
+	}
+	return r.unused
+}
+
+// Close drops the unfinished messages. It may be called once.
+func (r *Receiver) Close() {
+	for _, m := range r.announced {
+		m.Room.Release()
+	}
+	r.announced = nil
+}

@@ -1,0 +1,185 @@
+package flow
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+// maxGrants is how many messages of one link may have room before they have arrived. More wouldn't
+// arrive any sooner, since they share the path.
+const maxGrants = 4
+
+// A Budget divides the memory for large messages among all links of a node. Its methods may be
+// called from any goroutine.
+//
+// A message holds room from its grant until its handler is done with it. So either a handler or a
+// peer can be slow to give room back. A handler therefore gets only about half of what the others leave.
+// A link gets room for one message at a time, and for up to maxGrants while half of the budget is spare.
+type Budget struct {
+	limit int
+
+	mu      sync.Mutex
+	used    int
+	held    map[wire.Key]int
+	moved   map[wire.Key]bool // the handlers that have given room back since the last Tick
+	waiting []*Room
+	coming  []*Room // granted, but their messages haven't arrived
+}
+
+// NewBudget returns a budget of limit bytes.
+func NewBudget(limit int) *Budget {
+	return &Budget{limit: limit, held: map[wire.Key]int{}, moved: map[wire.Key]bool{}}
+}
+
+// A Room is the part of a budget that one message holds or waits for. Nil stands for a message
+// that needs none.
+type Room struct {
+	from    *Receiver
+	number  uint32
+	key     wire.Key
+	size    int
+	granted bool // the budget's mu guards it
+}
+
+// Used returns the bytes that are granted now.
+func (b *Budget) Used() int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+// Tick tells waiting senders if the messages ahead of theirs are moving, so they don't give up.
+func (b *Budget) Tick() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, r := range b.coming { // it moves, or its link will end; see Receiver.Tick
+		b.moved[r.key] = true
+	}
+
+	for _, r := range b.waiting {
+		behindOthers := b.held[r.key] == 0 && len(b.moved) > 0
+		behindItsLink := r.from.coming > 0 && b.fits(r, 0)
+		if b.moved[r.key] || behindOthers || behindItsLink {
+			r.answer()
+		}
+	}
+	clear(b.moved)
+}
+
+// reserve asks for room. It never waits; the sender gets a grant once there is some.
+func (b *Budget) reserve(r *Room) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.waiting = append(b.waiting, r)
+	b.grant()
+}
+
+// awaited reports whether a link has room for messages that haven't arrived, and whether a message
+// of another link waits for room.
+func (b *Budget) awaited(from *Receiver) (holds, othersWait bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	holds = from.coming > 0
+	return holds, holds && slices.ContainsFunc(b.waiting, func(r *Room) bool { return r.from != from && !b.fits(r, 0) })
+}
+
+// The callers of grant, fits, exempt, endComing and answer hold mu.
+
+// grant gives room to waiting messages, in order of arrival per handler. A message that has to wait
+// for those of its own link lets the other links go first.
+func (b *Budget) grant() {
+	blockedKeys, blockedLinks := map[wire.Key]bool{}, map[*Receiver]bool{}
+	for _, r := range b.waiting {
+		link := r.from
+		linkHasEnough := link.coming == maxGrants || link.coming > 0 && !b.fits(r, b.limit/2)
+		switch {
+		case blockedKeys[r.key] || blockedLinks[link]:
+		case linkHasEnough:
+			blockedLinks[link] = true
+		case !b.fits(r, 0):
+			blockedKeys[r.key] = true
+		default:
+			r.granted = true
+			b.used += r.size
+			b.held[r.key] += r.size
+			b.coming = append(b.coming, r)
+			link.coming++
+			r.answer()
+		}
+	}
+	b.waiting = slices.DeleteFunc(b.waiting, func(r *Room) bool { return r.granted })
+}
+
+// fits reports whether a message would leave as much free as its handler holds, plus spare bytes.
+func (b *Budget) fits(r *Room, spare int) bool {
+	return b.held[r.key]+spare+r.size <= b.limit-b.used || b.exempt(r.key)
+}
+
+// exempt reports whether a message fits regardless of the limit. That holds for one reply, and for one
+// forwarded request of each depth, because the responders that hold all the room may be waiting for them.
+func (b *Budget) exempt(key wire.Key) bool {
+	if key.Depth == 0 {
+		return key == wire.Key{} && b.held[key] == 0
+	}
+
+	for other := range b.held {
+		if other.Depth == key.Depth {
+			return false
+		}
+	}
+	return true
+}
+
+// endComing takes a room out of coming, if it is in there.
+func (b *Budget) endComing(r *Room) {
+	if i := slices.Index(b.coming, r); i >= 0 {
+		b.coming = slices.Delete(b.coming, i, i+1)
+		r.from.coming--
+	}
+}
+
+func (r *Room) answer() {
+	r.from.Control(wire.TypeGrant, wire.Grant{Number: r.number, Granted: r.granted}.Encode())
+}
+
+func (r *Room) isGranted() bool {
+	b := r.from.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return r.granted
+}
+
+// arrived notes that the message is complete. From now on, its handler holds the room.
+func (r *Room) arrived() {
+	b := r.from.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.endComing(r)
+	b.moved[r.key] = true
+	b.grant()
+}
+
+// Release gives the room back, or stops waiting for it. It may be called once.
+func (r *Room) Release() {
+	if r == nil {
+		return
+	}
+
+	b := r.from.Budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if r.granted {
+		b.endComing(r)
+		b.used -= r.size
+		b.held[r.key] -= r.size
+		b.moved[r.key] = true
+	}
+	if b.held[r.key] == 0 {
+		delete(b.held, r.key)
+	}
+
+	b.waiting = slices.DeleteFunc(b.waiting, func(other *Room) bool { return other == r })
+	b.grant()
+}

@@ -1,0 +1,136 @@
+package flow
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// gaveUp returns the error of a sender whose context ended while it waited.
+func gaveUp(ctx context.Context) error {
+	return fmt.Errorf("%w: %w", mesh.ErrQueueFull, context.Cause(ctx))
+}
+
+// A Mode says what happens to a frame if the queue is full.
+type Mode int
+
+// The modes. The last two are only for [Sender.Queue].
+const (
+	Wait   Mode = iota // wait
+	NoWait             // return mesh.ErrQueueFull
+	Force              // ignore the limit
+	Merge              // like Force, but skips a duplicate of the Merge frames that end the queue
+)
+
+// Options are shared by the links of a node.
+type Options struct {
+	Limit     int           // bytes that may be queued on a link; one frame may exceed it
+	StallTime time.Duration // how long a message waits for a handler that takes nothing
+	Tasks     *tasks.Group
+	Waits     atomic.Int64 // counts the senders that had to wait
+
+	frames, records pool // apart, or each buffer would grow to the size of a part
+}
+
+// A Path is what a Sender needs from its link.
+type Path struct {
+	Conn    io.Writer // either Raw, or TLS on top of it
+	Raw     *socket.Conn
+	Limits  wire.Limits          // of the peer
+	RTT     func() time.Duration // without the time in queues, as far as possible
+	Crowded func() bool          // reports whether several goroutines are about to send
+}
+
+// A Sender is the writing side of a link. Its methods may be called from any goroutine.
+type Sender struct {
+	outbox
+	Credit Ledger
+
+	accepting context.Context //nolint:containedctx // ends with Refuse
+	refuse    context.CancelCauseFunc
+	alive     context.Context //nolint:containedctx // ends with Close
+	close     context.CancelCauseFunc
+
+	announced chan struct{} // a token for each unfinished large message
+	open      chan struct{} // a token for each of them that needs no room
+	grants    grants
+}
+
+// NewSender takes over the writing side of a connection.
+func NewSender(o *Options, p Path) *Sender {
+	s := &Sender{
+		outbox:    outbox{options: o, path: p},
+		Credit:    Ledger{options: o, limits: p.Limits, rtt: p.RTT},
+		announced: make(chan struct{}, MaxAnnounced),
+		open:      make(chan struct{}, MaxOpen),
+	}
+	s.accepting, s.refuse = context.WithCancelCause(context.Background())
+	s.alive, s.close = context.WithCancelCause(context.Background())
+	return s
+}
+
+// Send sends a message or a request, and no longer uses its data when it returns. The error
+// wraps mesh.ErrQueueFull, or is the one given to Refuse or Close. After an error, the peer never handles m.
+func (s *Sender) Send(ctx context.Context, mode Mode, m *wire.Message) (err error) {
+	inParts := m.Size() > wire.MaxSmall
+	if inParts && mode == NoWait {
+		return mesh.ErrQueueFull
+	}
+
+	key := m.Key()
+	spent := wire.Credit{Key: key, Amount: s.path.Limits.Cost(key, m.Size())}
+	if err := s.Credit.spend(ctx, key, spent.Amount, mode == Wait); err != nil {
+		return err
+	}
+	if key.Request {
+		m.SetDeadline(ctx.Deadline()) // only now, after the wait for credit
+	}
+
+	switch {
+	case !inParts:
+		err = s.queueFrame(ctx, mode, m.Head(make([]byte, 0, 64)), m.Data)
+	case m.Type == wire.TypeMessage:
+		// An unfinished message hasn't been accepted, so a stop doesn't wait for it.
+		err = s.Credit.transfer(key, func() error { return s.sendLarge(ctx, s.accepting, m) })
+	default:
+		err = s.sendLarge(ctx, s.alive, m)
+	}
+
+	if err != nil {
+		s.Credit.Return(spent)
+	}
+	return err
+}
+
+// Reply is like Send for a reply, which needs no credit. It runs on a new goroutine for each request, so
+// keep its frames small: if that goroutine's stack has to grow, requests are a fifth slower.
+func (s *Sender) Reply(ctx context.Context, m *wire.Message) error {
+	if m.Size() <= wire.MaxSmall {
+		return s.queueFrame(ctx, Wait, m.Head(make([]byte, 0, 16)), m.Data)
+	}
+	return s.sendLarge(ctx, s.alive, m)
+}
+
+// Queue queues a frame behind the messages, without credit and without waiting. mode is Force or
+// Merge. The frame is dropped if the link has ended.
+func (s *Sender) Queue(mode Mode, frame []byte) { _, _ = s.add(mode, frame, nil) }
+
+// Refuse fails new messages and requests with err, and also unfinished messages. The first error stays.
+func (s *Sender) Refuse(err error) {
+	s.refuse(err)
+	s.Credit.close(context.Cause(s.accepting))
+}
+
+// Close queues a last frame, and fails all waiting and future senders. It never waits.
+func (s *Sender) Close(err error, last []byte) {
+	s.close(err)
+	s.Refuse(err)
+	s.end(err, last)
+}

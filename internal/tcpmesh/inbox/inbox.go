@@ -1,0 +1,248 @@
+package inbox
+
+import (
+	"context"
+	"crypto/x509"
+	"log/slog"
+	"maps"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/flow"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// An Item is a request, a gap, or messages to one subject that have arrived together.
+type Item struct {
+	wire.Key
+	// Gap is set where publications may be missing. It tells the subscribers that existed when it was
+	// queued, because later ones have missed nothing.
+	Gap func(from transport.Node)
+
+	ID      uint64        // of a request
+	Timeout time.Duration // of a request; zero means none
+	Header  wire.Header
+	Data    []byte
+	More    wire.Run   // the messages after the first
+	Room    *flow.Room // the inbox releases it
+
+	in       *Inbox
+	request  *request
+	spent    int  // its cost when it arrived
+	leftover bool // it counts toward Options.MaxLeftover
+}
+
+// messages returns how many one-way messages the item has.
+func (i *Item) messages() int64 {
+	if i.Request || i.Gap != nil {
+		return 0
+	}
+	return int64(1 + i.More.Count)
+}
+
+// cost returns the credit that the sender has spent on the item.
+func (i *Item) cost() int {
+	if i.Gap != nil {
+		return 0
+	}
+	return i.in.server.Limits.Cost(i.Key, len(i.Header)+len(i.Data)) + i.More.Cost(i.Subject)
+}
+
+// A Link sends frames back to the peer.
+type Link interface {
+	// Control sends a frame without waiting.
+	Control(t wire.Type, payload []byte)
+	// Reply sends a reply, or gives up when ctx is done. With wire.StatusNoHandler, it never waits.
+	Reply(ctx context.Context, reply wire.Message)
+	// Certificate returns the peer's verified certificate, or nil.
+	Certificate() *x509.Certificate
+}
+
+// An Inbox receives the items of one link. Its methods may be called from any goroutine.
+type Inbox struct {
+	*sender
+	from     *wire.Hello
+	link     Link
+	loopback bool         // the peer is this node
+	running  atomic.Int64 // len(requests)
+
+	// The sender's mu guards the rest.
+	requests map[uint64]*request // the unfinished ones
+	stopping bool                // one end is stopping, so the peer waits for all its credit
+}
+
+// NewInbox returns the inbox of a new link. The instance's previous inbox must be closed.
+func (s *Server) NewInbox(from *wire.Hello, link Link, loopback bool) *Inbox {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	in := &Inbox{sender: s.gone[from.Instance], from: from, link: link, loopback: loopback}
+	s.inboxes[in] = true
+	delete(s.gone, from.Instance)
+	if in.sender == nil {
+		in.sender = &sender{server: s}
+	}
+	return in
+}
+
+// Open tells the peer its backlog, and begins to take items.
+func (in *Inbox) Open() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	var backlog wire.Backlog
+	for _, q := range in.queues {
+		in.returnCredit(q) // sends nothing, because the link that spent it has ended
+		q.inherited = q.held
+		backlog = append(backlog, wire.Credit{Key: q.Key, Amount: q.held})
+	}
+	in.link.Control(wire.TypeBacklog, backlog.Encode())
+	in.current = in
+}
+
+// Put passes an item to its handler or queues it. It never waits. It fails
+// if the peer has broken the protocol.
+func (in *Inbox) Put(i Item) error {
+	s := in.server
+	i.in = in
+	if i.Request {
+		s.Requests.Add(1)
+	}
+
+	w, err := in.place(i)
+	if w == nil {
+		return err
+	}
+
+	w.handler, w.changes = s.handler(i.Key)
+	if w.handler.Func == nil {
+		w.discard()
+	} else {
+		s.Tasks.Go(w.run)
+	}
+	return nil
+}
+
+// place returns a new worker for an item, or nil if the item was queued or dropped.
+func (in *Inbox) place(i Item) (*worker, error) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if in.current != in {
+		in.server.Late.Add(i.messages())
+		i.Room.Release()
+		return nil, nil
+	}
+	in.server.counts(i.Key).Received.Add(i.messages())
+
+	q := in.queue(i.Key)
+	reusesID := i.Request && in.requests[i.ID] != nil
+	if in.overdrawn(q) || reusesID {
+		in.drop(i)
+		return nil, wire.Malformed("subject %q was sent more than its credit, or the same request twice", i.Subject)
+	}
+
+	i.spent = i.cost()
+	q.held += i.spent
+	if i.Request {
+		i.request = in.beginRequest(i.ID, i.Key, i.Timeout)
+	}
+	w := in.enqueue(q, i)
+	in.returnIfScarce(q)
+	return w, nil
+}
+
+// Flush returns all credit that is due. The owner calls it regularly, so that the peer can tell a
+// slow handler from one that is stuck.
+func (in *Inbox) Flush() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, q := range in.queues {
+		in.returnCredit(q)
+	}
+
+	if len(in.queues) == 0 {
+		in.queues, in.requests = nil, nil // maps never shrink
+	}
+}
+
+// Stop makes the inbox return credit whenever a handler has caught up.
+func (in *Inbox) Stop() {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.stopping = true
+	for _, q := range in.queues {
+		if q.workers == 0 {
+			in.returnCredit(q)
+		}
+	}
+}
+
+// Close cancels the requests with cause, and drops whatever arrives later. Waiting messages are
+// still handled, up to MaxLeftover.
+func (in *Inbox) Close(cause error) {
+	s := in.server
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.gone, func(_ wire.Instance, o *sender) bool { return o.empty() })
+	s.gone[in.from.Instance] = in.sender
+	maps.DeleteFunc(s.inboxes, func(o *Inbox, open bool) bool { return !open && o.Requests() == 0 })
+	s.inboxes[in] = false
+
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, r := range in.requests {
+		r.cancel(cause)
+	}
+	for _, q := range in.queues {
+		in.returnCredit(q)
+		in.trim(q)
+	}
+	in.current = nil
+}
+
+// trim drops what can't stay in a queue when the link ends. The caller holds mu.
+func (in *Inbox) trim(q *queue) {
+	s, waiting := in.server, q.waiting
+	q.waiting = nil
+	for _, i := range waiting {
+		bounded := i.leftover || i.Room != nil || i.Gap != nil
+		switch {
+		case q.Request:
+			q.held -= i.cost()
+			in.endRequest(i.ID)
+			in.drop(i)
+		case bounded:
+			q.push(i)
+		case s.leftover.Load() < int64(s.MaxLeftover):
+			i.leftover = true
+			s.leftover.Add(int64(i.cost()))
+			q.push(i)
+		default:
+			q.held -= i.cost()
+			in.drop(i)
+			if gap := in.newGap(); q.Subject == wire.TopicSubject && gap.Gap != nil {
+				q.push(gap)
+			}
+			in.log(slog.LevelWarn, "too many messages from lost links wait for their handlers, dropping more", q.Key)
+		}
+	}
+}
+
+func (in *Inbox) drop(i Item) {
+	i.Room.Release()
+	in.server.counts(i.Key).Dropped.Add(i.messages())
+}
+
+// Loopback reports whether the peer is this node.
+func (in *Inbox) Loopback() bool { return in.loopback }
+
+// node returns the peer's name. On the loopback, that is this node's name, which can change.
+func (in *Inbox) node() transport.Node {
+	if in.loopback {
+		return in.server.Self()
+	}
+	return in.from.Node
+}
+
+func (in *Inbox) log(level slog.Level, msg string, key wire.Key, args ...any) {
+	in.server.Log.Limited(level, msg, key.Subject, append(args, "subject", key.Subject, "node", in.node())...)
+}

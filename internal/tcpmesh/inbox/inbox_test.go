@@ -1,0 +1,109 @@
+package inbox
+
+import (
+	"context"
+	"crypto/x509"
+	"log/slog"
+	"runtime"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// TestQueues runs scripts while the handler is blocked. A word is an item with a message for each
+// letter. The handler panics at p and ends its goroutine at x. "-" closes the inbox, and a digit
+// opens one for that instance.
+func TestQueues(t *testing.T) {
+	for name, tt := range map[string]struct {
+		script, want string
+		dropped      int64
+		logged       string
+	}{
+		"credit is ignored":          {"1 a b " + strings.Repeat("c", 131) + " d ij", "ab" + strings.Repeat("c", 131) + "d", 2, ""},
+		"handlers that don't return": {"1 apbxcp d", "apbxcpd", 0, `panic="test panic"`},
+		"reconnect":                  {"1 a b - c 1 d", "abd", 1, ""},
+		"many instances":             {"1 a b - 2 c d - 3 e f -", "abce", 2, "level=WARN"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log strings.Builder
+			s := NewServer(Options{Limits: wire.Limits{MaxMessage: 1, Window: 6 * 65, MaxWindow: 6 * 65}, MaxLeftover: 65, Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil)))})
+			calls, began := make(chan byte, 999), time.Now()
+			s.Handle(wire.Key{Subject: "s"}, Handler{Func: func(_ context.Context, m *mesh.Message) ([]byte, error) {
+				time.Sleep(time.Until(began.Add(time.Duration(m.From[0]))))
+				switch calls <- m.Data[0]; m.Data[0] {
+				case 'p':
+					panic("test panic")
+				case 'x':
+					runtime.Goexit()
+				}
+				return nil, nil
+			}})
+			var in *Inbox
+			for word := range strings.FieldsSeq(tt.script) {
+				switch {
+				case word == "-":
+					in.Close(nil)
+				case word <= "9":
+					in = s.NewInbox(&wire.Hello{Instance: wire.Instance{word[0]}, Node: transport.Node(word)}, discardLink{}, false)
+					in.Open()
+				default:
+					var frames []byte
+					for _, letter := range word[1:] {
+						frames = wire.Append(frames, wire.TypeMessage, []byte{1, 's', 0, 0, byte(letter)})
+					}
+					in.Put(Item{Key: wire.Key{Subject: "s"}, Data: []byte(word[:1]), More: wire.CopyRun(frames, "s", 1)})
+				}
+			}
+
+			s.Tasks.Wait(time.Second)
+			var got []byte
+			for len(calls) > 0 {
+				got = append(got, <-calls)
+			}
+			dropped := s.Messages.Dropped.Load() + s.Late.Load()
+			if string(got) != tt.want || dropped != tt.dropped || s.leftover.Load() != 0 || strings.Count(log.String(), tt.logged) != 1 {
+				t.Errorf("%s: handled %q, dropped %d, holds %d bytes, logged %q; want %q, %d, 0, %q",
+					name, got, dropped, s.leftover.Load(), &log, tt.want, tt.dropped, tt.logged)
+			}
+		})
+	}
+}
+
+// discardLink is a link that discards everything.
+type discardLink struct{}
+
+func (discardLink) Certificate() *x509.Certificate      { return nil }
+func (discardLink) Control(wire.Type, []byte)           {}
+func (discardLink) Reply(context.Context, wire.Message) {}
+
+func TestAbandonedRequestsDoNotStart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(Options{Limits: wire.Limits{MaxRequests: 1}, Tasks: tasks.New()})
+		key, started := wire.Key{Subject: "s", Request: true}, 0
+		s.Handle(key, Handler{Func: func(context.Context, *mesh.Message) ([]byte, error) {
+			started++
+			time.Sleep(time.Second)
+			return nil, nil
+		}})
+		in := s.NewInbox(&wire.Hello{}, discardLink{}, false)
+		in.Open()
+
+		for id, timeout := range []time.Duration{0, 0, time.Millisecond} {
+			if err := in.Put(Item{Key: key, ID: uint64(id), Timeout: timeout}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		in.Cancel(wire.Cancel{ID: 1})
+		s.Tasks.Wait(time.Minute)
+		if started != 1 || in.Requests() != 0 {
+			t.Errorf("got %d started and %d unfinished requests, want 1 and 0", started, in.Requests())
+		}
+	})
+}

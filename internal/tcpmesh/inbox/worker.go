@@ -1,0 +1,179 @@
+package inbox
+
+import (
+	"log/slog"
+	"runtime/debug"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// A worker handles one item after the other, until its queue is empty. All its progress is in its
+// fields, so another goroutine can take over at any step.
+type worker struct {
+	Item         // the current one
+	taken   bool // Data has been passed to the handler
+	queue   *queue
+	msg     mesh.Message // of the current item; only its data and headers change within the item
+	handler Handler
+	changes uint64 // the server's count when handler was looked up
+
+	status wire.Status // of the reply to the current request
+	result []byte
+}
+
+func (w *worker) run() {
+	for more := true; more; more = w.next() {
+		w.handle(false)
+		w.free() // before the reply, which the peer can hold up
+		w.reply()
+	}
+}
+
+// free lets go of the current item's memory.
+func (w *worker) free() {
+	w.Room.Release()
+	w.Room, w.Data, w.msg.Data = nil, nil, nil
+}
+
+// discard disposes of an item without a handler on the link's reader, so that made-up subjects cost no
+// goroutines. It leaves the rest to one if a handler has appeared meanwhile.
+func (w *worker) discard() {
+	finished := w.handle(true)
+	if finished {
+		w.reply()
+	}
+	if !finished || w.next() {
+		w.in.server.Tasks.Go(w.run)
+	}
+}
+
+// handle calls the handler for the rest of the current item. On the link's reader, it stops and
+// reports false if the handlers have changed, because a new one may block.
+func (w *worker) handle(onReader bool) bool {
+	s := w.in.server
+	for (!w.taken || w.More.Count > 0) && s.ctx.Err() == nil {
+		if s.changes.Load() != w.changes { // the handler may be replaced at any time
+			if onReader {
+				return false
+			}
+			w.handler, w.changes = s.handler(w.Key)
+		}
+
+		if w.taken {
+			w.Header, w.Data = "", w.More.Next()
+			w.msg.Header, w.msg.Data = nil, w.Data
+		} else if w.Gap == nil {
+			w.msg = mesh.Message{
+				From: w.in.node(), Subject: w.Subject, Data: w.Data,
+				Header: w.Header.Decode(), Certificate: w.in.link.Certificate(),
+			}
+		}
+		w.taken = true
+
+		if w.Request {
+			w.respond()
+		} else {
+			w.deliver()
+		}
+	}
+	return true
+}
+
+func (w *worker) deliver() {
+	if w.Gap != nil {
+		w.protect(func() { w.Gap(w.in.node()) })
+		return
+	}
+
+	w.count()
+	if w.handler.Func != nil {
+		w.protect(func() { _, _ = w.handler.Func(w.in.server.ctx, &w.msg) })
+	}
+}
+
+// count notes that the current message has left the queue.
+func (w *worker) count() {
+	in, s := w.in, w.in.server
+	if w.handler.Func != nil {
+		s.counts(w.Key).Delivered.Add(1)
+	} else {
+		s.counts(w.Key).Unhandled.Add(1)
+		in.log(slog.LevelWarn, "no handler for a message, dropping it", w.Key)
+	}
+
+	due := w.queue.due.Add(int64(s.Limits.Cost(w.Key, len(w.Header)+len(w.Data))))
+	if int(due) >= s.Limits.Window/returnShare {
+		in.mu.Lock()
+		in.returnCredit(w.queue)
+		in.mu.Unlock()
+	}
+}
+
+func (w *worker) respond() {
+	if w.request.abandoned() {
+		return
+	}
+	if w.handler.Func == nil {
+		w.status = wire.StatusNoHandler
+		return
+	}
+
+	w.status = wire.StatusPanicked // unless it returns
+	w.protect(func() {
+		data, err := w.handler.Func(w.request, &w.msg)
+		if err != nil {
+			w.status, w.result = wire.StatusError, wire.Failure{Code: w.in.server.CodeOf(err), Text: err.Error()}.Encode()
+		} else {
+			w.status, w.result = wire.StatusOK, data
+		}
+	})
+}
+
+// protect calls user code. It logs a panic. If the code ends the goroutine with runtime.Goexit,
+// as t.FailNow does, another one takes over.
+func (w *worker) protect(f func()) {
+	returned := false
+	defer func() {
+		if returned {
+			return
+		}
+		if r := recover(); r != nil {
+			w.in.log(slog.LevelError, "a handler panicked", w.Key, "panic", r, "stack", string(debug.Stack()))
+		} else {
+			w.in.server.Tasks.Go(w.run)
+		}
+	}()
+
+	f()
+	returned = true
+}
+
+// reply answers the current item if a caller is waiting for it.
+func (w *worker) reply() {
+	if w.Request && w.taken && !w.request.abandoned() {
+		w.in.link.Reply(w.request, wire.Message{Type: wire.TypeReply, ID: w.ID, Status: w.status, Data: w.result})
+	}
+}
+
+// next moves on to the next waiting item. If there is none, it retires the worker and reports
+// false.
+func (w *worker) next() bool {
+	in, q := w.in, w.queue
+	w.Room.Release()
+	in.mu.Lock()
+	defer in.mu.Unlock()
+
+	if w.Request {
+		in.endRequest(w.ID)
+		q.due.Add(int64(w.spent))
+		in.returnIfScarce(q)
+	}
+
+	if len(q.waiting) == 0 {
+		in.retire(q)
+		return false
+	}
+	w.Item, w.taken, w.result = q.pop(), false, nil
+	return true
+}

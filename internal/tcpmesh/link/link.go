@@ -1,0 +1,111 @@
+// Package link is the connection with one peer after the handshake.
+//
+// [Link.Send] and [Link.Request] pass messages to package flow, which decides when they may go.
+//
+// [Link.Read] runs on its own goroutine. It puts messages and requests
+// into the link's inbox, hands replies to the callers that wait for them, answers pings, and
+// passes all other frames to its owner.
+//
+// A link has no timers for its heartbeat: the owner calls [Link.Tick]. The owner also calls
+// [Link.Close], at the latest when Read has returned.
+package link
+
+import (
+	"context"
+	"crypto/x509"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/flow"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/inbox"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+const (
+	// CloseTime is how long a closed link may take to send what is queued.
+	CloseTime = time.Second
+)
+
+// Options are shared by the links of a node.
+type Options struct {
+	Flow   flow.Options
+	Inbox  *inbox.Server
+	Budget *flow.Budget
+
+	Messages, Requests atomic.Int64 // count what was sent
+
+	readers sync.Pool
+}
+
+// A Link is a connection with a peer. Its methods may be called from any goroutine.
+type Link struct {
+	// Since is when the link was made.
+	Since time.Time
+
+	options    *Options
+	session    *auth.Session
+	maxMessage int // of the peer
+	in         *inbox.Inbox
+	out        *flow.Sender
+	parts      flow.Receiver
+	ctx        context.Context //nolint:containedctx // ends with Close
+	cancel     context.CancelCauseFunc
+	changed    signal.Signal // rung at a pong, at each step of draining, and by Close
+
+	callers      atomic.Int64 // running calls of Request
+	ending       atomic.Bool  // one of the two nodes is stopping
+	unresponsive atomic.Bool  // Drain has given up on the peer
+
+	taken       atomic.Int64 // see Taken
+	reads       atomic.Int64 // counts the reads that have returned bytes
+	rtt         atomic.Int64
+	previousRTT atomic.Int64
+	lastReads   int64         // only Tick uses it
+	silence     time.Duration // only Tick uses it
+
+	mu             sync.Mutex
+	lastID         uint64
+	pending        map[uint64]chan Reply // requests that wait for a reply
+	sent, received markers
+}
+
+// New turns a session into a link. On the acceptor, it sends the welcome that ends the handshake.
+func New(o *Options, s *auth.Session) *Link { return newLink(o, s, false) }
+
+func newLink(o *Options, s *auth.Session, loopback bool) *Link {
+	l := &Link{Since: time.Now(), options: o, session: s, pending: map[uint64]chan Reply{}}
+	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	l.maxMessage = s.Peer.Limits.MaxMessage
+	l.rtt.Store(int64(s.RTT))
+
+	l.in = o.Inbox.NewInbox(s.Peer, l, loopback)
+	l.out = flow.NewSender(&o.Flow, flow.Path{
+		Conn: s.Conn, Raw: s.Raw, Limits: s.Peer.Limits, RTT: l.steadyRTT, Crowded: l.crowded,
+	})
+	l.parts = flow.Receiver{Budget: o.Budget, Limits: o.Inbox.Limits, Control: l.Control}
+
+	if !s.Dialled {
+		l.Control(wire.TypeWelcome, nil)
+	}
+	l.in.Open()
+	return l
+}
+
+// Control sends a frame ahead of the queued messages. It never waits.
+func (l *Link) Control(t wire.Type, payload []byte) { l.out.Control(wire.Append(nil, t, payload)) }
+
+// Certificate implements inbox.Link.
+func (l *Link) Certificate() *x509.Certificate { return l.session.Certificate() }
+
+// await waits until ready, which is called with mu held, returns true or the link is closed.
+func (l *Link) await(ctx context.Context, timeout time.Duration, ready func() bool) {
+	tasks.Await(ctx, &l.changed, timeout, func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.ctx.Err() != nil || ready()
+	})
+}

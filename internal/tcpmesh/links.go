@@ -1,0 +1,221 @@
+package tcpmesh
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// This file manages links after admit.
+
+// A reason says why a link has ended. The comment of Snapshot explains each.
+type reason string
+
+const (
+	reasonLeft     reason = "left"
+	reasonLost     reason = "lost"
+	reasonSilent   reason = "silent"
+	reasonUnwanted reason = "unwanted"
+	reasonReplaced reason = "replaced"
+	reasonClosed   reason = "closed"
+	reasonSecret   reason = "secret"
+	reasonExpired  reason = "expired"
+)
+
+// read runs a link's reader, and drops the peer when that ends.
+func (m *Mesh) read(p *peers.Peer) {
+	defer p.Session.Raw.Close() // last, so the peer is down here when its own Close returns
+	err := p.Link.Read(func(t wire.Type, payload []byte) error { return m.handleFrame(p, t, payload) })
+
+	why, answer := reasonLost, &RefusedError{}
+	switch refusal, told := errors.AsType[*wire.Refusal](err); {
+	case m.ctx.Err() != nil:
+		why = reasonClosed
+	case told && RefusalCode(refusal.Code) == CodeUnwanted:
+		why = reasonUnwanted
+	case told && RefusalCode(refusal.Code) == codeLeft && p.Link.Settled():
+		why = reasonLeft
+	case errors.Is(err, wire.ErrProtocol):
+		m.log.Limited(slog.LevelWarn, "a peer broke the protocol", string(p.Node), "node", p.Node, "error", err)
+		answer = refuse(codeMalformed, "%v", err)
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.ByID[p.Instance] == p {
+		m.drop(p, why, answer)
+	}
+}
+
+// handleFrame handles the frames that are about the cluster and not about one link.
+func (m *Mesh) handleFrame(p *peers.Peer, t wire.Type, payload []byte) (err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.ByID[p.Instance] != p {
+		return nil
+	}
+
+	switch t {
+	case wire.TypeChallenge:
+		p.Link.Control(wire.TypeReproof, p.Session.Prove(payload))
+	case wire.TypeReproof:
+		p.Session.Verify(payload)
+	case wire.TypeRenew:
+		if p.Session.Dialled {
+			m.renew(p)
+		}
+	default:
+		err = m.view.Take(p.Instance, t, payload)
+		m.notifyOfView()
+	}
+
+	if t == wire.TypeSynced {
+		m.changed.Ring()
+	}
+	if errors.Is(err, view.ErrRelayIgnored) {
+		const msg = "a peer relays more about other nodes than Config.MaxPeers leaves room for; ignoring the rest"
+		m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node)
+		return nil
+	}
+	return err
+}
+
+// drop is the only way in which a peer goes down. The peer is told the refusal. The caller holds mu.
+func (m *Mesh) drop(p *peers.Peer, why reason, refusal *RefusedError) {
+	cause := mesh.ErrDown
+	if m.ctx.Err() != nil {
+		cause = context.Cause(m.ctx)
+	}
+
+	// The peer of a lost link may well be alive: a proxy was replaced, or this node was frozen and the peer gave
+	// up on it. Without its peers, this node would own all keys, so they stay members while it redials.
+	m.view.RemovePeer(p.Instance, why == reasonLost && !p.Link.Stopping())
+	m.peers.Remove(p, contract.LinkEnd{OnPurpose: why == reasonLeft || why == reasonUnwanted, Reason: string(why)})
+
+	switch why {
+	case reasonLost, reasonSilent, reasonClosed: // its streams may still work
+	case reasonLeft:
+		m.streams.Left(p.Instance)
+	default:
+		m.streams.Cut(cause, func(h *wire.Hello) bool { return h.Instance == p.Instance })
+	}
+	p.Link.Close(cause, refusal.wire(), m.topics.EndBacklog(p.Link))
+	m.topics.LinkDown(p.Hello, why == reasonLeft || why == reasonClosed)
+	m.log.Debug("peer down", "node", p.Node, "reason", string(why))
+	m.changed.Ring()
+	m.notify()
+}
+
+// checkLink drops a peer that is silent or whose credentials have expired. The caller holds mu.
+func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
+	if p.Session.RenewalDue() {
+		m.renew(p)
+	}
+	proofOverdue := p.Session.Challenge(p.Link.Control)
+	unanswered := m.view.TickSync(p.Instance, interval)
+	unusedRoom := p.Link.TickRoom(interval)
+	silence := p.Link.Tick(interval, m.cfg.Heartbeat)
+
+	switch {
+	case proofOverdue:
+		m.drop(p, reasonSecret, refuse(codeSecret, "the secret that you have proved is no longer valid"))
+	case p.Session.Expired():
+		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired", string(p.Node),
+			"node", p.Node, "not_after", p.Session.NotAfter())
+		m.drop(p, reasonExpired, refuseExpired(p.Session))
+	case silence >= m.cfg.DownAfter:
+		m.drop(p, reasonSilent, refuse(codeSilent, "nothing was heard from you"))
+	case unanswered >= m.cfg.DownAfter:
+		m.log.Limited(slog.LevelWarn, "ending a link whose peer doesn't answer a sync", string(p.Node), "node", p.Node)
+		m.drop(p, reasonSilent, refuse(codeSilent, "you haven't answered a sync"))
+	case unusedRoom >= m.cfg.DownAfter:
+		const msg = "ending a link whose peer doesn't send the large messages that it has room for, while others wait"
+		m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node)
+		m.drop(p, reasonSilent, refuse(codeSilent, "you haven't sent the large messages that you have room for"))
+	case silence == 0:
+		m.view.SetSilent(p.Instance, false)
+	}
+}
+
+// checkLinks checks all links and streams, and reports lasting disagreement.
+func (m *Mesh) checkLinks(interval time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.peers.ByID {
+		m.checkLink(p, interval)
+	}
+	for _, id := range m.view.Doubts() {
+		p := m.peers.ByID[id]
+		m.tasks.Go(func() { m.probe(p) })
+	}
+	m.peers.RefreshLinks()
+	m.tickCredit(interval)
+	m.streams.CutOrphans(mesh.ErrDown, func(id wire.Instance) bool { return m.peers.ByID[id] != nil })
+
+	m.checkAgreement()
+	if m.view.News(true) {
+		m.notify()
+	}
+}
+
+// probe finds out whether a peer's list of links can still be believed.
+func (m *Mesh) probe(p *peers.Peer) {
+	alive, err := p.Link.Probe(m.ctx)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil && m.peers.ByID[p.Instance] == p {
+		m.view.SetSilent(p.Instance, !alive)
+		m.notifyOfView()
+	}
+}
+
+// checkAgreement logs when lasting disagreement begins and ends. The caller holds mu.
+func (m *Mesh) checkAgreement() {
+	const most = 16 // keeps the line short
+
+	switch diverged, changed := m.view.Check(max(divergedAfter, 2*m.cfg.Heartbeat)); {
+	case !changed:
+	case diverged:
+		apart, differ := m.view.Apart(), m.view.Differ()
+		m.log.Warn("the nodes don't agree about which of them are linked",
+			"apart", apart[:min(len(apart), most)], "differ", differ[:min(len(differ), most)])
+	case len(m.peers.ByID) > 0: // a node without peers agrees trivially
+		m.log.Info("the nodes agree again about which of them are linked")
+	}
+}
+
+// changeView calls f with mu held, and reports what it has changed.
+func (m *Mesh) changeView(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f()
+	m.notifyOfView()
+}
+
+// locked calls f with the mesh's mu held.
+func locked[T any](m *Mesh, f func() T) T {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return f()
+}
+
+func (m *Mesh) peer(id wire.Instance) *peers.Peer {
+	return locked(m, func() *peers.Peer { return m.peers.ByID[id] })
+}
+
+func (m *Mesh) peerAt(addr string) *peers.Peer {
+	return locked(m, func() *peers.Peer { return m.peers.ByAddr[addr] })
+}
+
+// allPeers returns a slice that must not be changed.
+func (m *Mesh) allPeers() []*peers.Peer {
+	return locked(m, m.peers.All)
+}

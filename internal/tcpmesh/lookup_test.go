@@ -1,0 +1,91 @@
+package tcpmesh_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// A slowResolver maps a network to the delay after which it answers 10.0.0.2. Lookups for other
+// networks hang.
+type slowResolver map[string]time.Duration
+
+func (r slowResolver) LookupNetIP(ctx context.Context, network, _ string) ([]netip.Addr, error) {
+	var answer <-chan time.Time
+	if delay, ok := r[network]; ok {
+		answer = timing.Due(delay)
+	}
+	select {
+	case <-answer:
+		return []netip.Addr{netip.MustParseAddr("10.0.0.2")}, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func TestSlowLookups(t *testing.T) {
+	for name, tt := range map[string]struct {
+		resolver slowResolver
+		failures int
+	}{
+		"AAAA queries are dropped":            {slowResolver{"ip4": time.Millisecond}, 0},
+		"the first server is dead":            {slowResolver{"ip": 5100 * time.Millisecond}, 1},
+		"dead server and five search domains": {slowResolver{"ip": 26 * time.Second}, 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := testnet.NewNetwork(t)
+				var c mesh.Config
+				hidden.Ref(&c).Resolver = tt.resolver
+				m := network.Boot("10.0.0.1").Listen(c)
+				network.Boot("10.0.0.2").Listen(mesh.Config{})
+
+				for attempt := range 20 {
+					ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+					err := m.Connect(ctx, "web:4370")
+					cancel()
+
+					blamesDNS := errors.Is(err, contract.ErrUnresolved) && tcpmesh.Advice(err) == tcpmesh.Advice(&net.DNSError{IsTimeout: true})
+					if attempt < tt.failures && !blamesDNS {
+						t.Errorf("attempt %d returned %v; want a lookup that timed out", attempt, err)
+					}
+					if attempt >= tt.failures && err != nil {
+						t.Errorf("attempt %d: %v", attempt, err)
+					}
+					time.Sleep(10 * time.Second)
+				}
+			})
+		})
+	}
+}
+
+func TestDialWaitsForAKnownGoodAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := testnet.NewNetwork(t)
+		a := network.Boot("10.0.0.1").Listen(mesh.Config{})
+		b := network.Boot("10.0.0.2").Listen(mesh.Config{Advertise: "172.17.0.2"})
+		_, err := b.ListenService("s")
+		if err := errors.Join(err, a.Connect(t.Context(), "10.0.0.2:4370")); err != nil {
+			t.Fatal(err)
+		}
+
+		network.Cut("10.0.0.1", "10.0.0.2")
+		time.AfterFunc(4*time.Second, network.Heal)
+		conn, err := a.Dial(t.Context(), b.Self(), "s")
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn.Close()
+	})
+}

@@ -1,0 +1,161 @@
+package tcpmesh
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// Snapshot returns this node's links, the members with their states and metadata, and the counts of
+// messages. Don't modify the result. It is for the supervisor; programs use Supervisor.Status.
+//
+// A link ends for one of these reasons:
+//
+//	left      the peer called Close or Disconnect, and no message was lost
+//	lost      the connection broke, or the peer stopped before all messages were confirmed
+//	silent    nothing was received for Config.DownAfter, or in that time a sync wasn't answered
+//	          or an announced large message didn't move while other peers waited for its memory
+//	unwanted  this node called Disconnect or Ban, or the peer cut the link on purpose
+//	replaced  another node has taken the peer's address
+//	closed    this mesh was closed
+//	secret    after SetSecrets, the peer didn't prove a valid secret in time
+//	expired   the peer's certificate has expired, and it has shown no new one
+//
+// Traffic counts a message as dropped only if its link has ended, or if a [StopError] reports it.
+func (m *Mesh) Snapshot() contract.Snapshot {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	agreement := &contract.Agreement{Apart: func() []contract.Pair { return locked(m, m.view.Apart) }}
+	agreement.Agreed, agreement.Diverged = m.view.Agreement()
+	return contract.Snapshot{
+		Self: m.Self(), Links: m.peers.Links(), Ended: m.peers.Ended(), Records: m.view.Records(),
+		Agreement: agreement, Traffic: new(m.traffic()), DownAfter: m.cfg.DownAfter,
+	}
+}
+
+// Monitor calls [Mesh.Start]. Then it calls changed once, and again after each change of the
+// snapshot, until ctx is done. A change of Reporters alone may be reported half a second late.
+//
+// changed runs under the mesh's lock. It must not block or call the mesh, so it should only wake
+// another goroutine, which calls [Mesh.Snapshot].
+func (m *Mesh) Monitor(ctx context.Context, changed func()) {
+	m.mu.Lock()
+	m.monitors[&changed] = true
+	changed()
+	m.mu.Unlock()
+
+	m.Start()
+	<-ctx.Done()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.monitors, &changed)
+}
+
+// notify tells the callers of Monitor that the snapshot has changed. The caller holds mu.
+func (m *Mesh) notify() {
+	m.view.News(true)
+	for changed := range m.monitors {
+		(*changed)()
+	}
+}
+
+// notifyOfView calls notify if the view has changed. The caller holds mu.
+func (m *Mesh) notifyOfView() {
+	if m.view.News(false) {
+		m.notify()
+	}
+}
+
+// Announce is for the supervisor; see [contract.Transport]. After Close, it returns [mesh.ErrClosed].
+func (m *Mesh) Announce(a contract.Announcement) error {
+	record := wire.Record{State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Offers: a.Offers}
+	if err := record.Check(); err != nil {
+		return fmt.Errorf("mesh: can't announce %w", err)
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() != nil {
+		return context.Cause(m.ctx)
+	}
+	m.refuseLinks = a.RefuseLinks
+	m.view.SetUnlisted(a.Unlisted)
+	if a.State != transport.Stopping {
+		m.setJoining(a.State == transport.NotReady && (a.Reason == "" || a.Reason == transport.Joining))
+	}
+
+	old := m.self.Load().Record
+	sameState := old.State == a.State && old.Reason == a.Reason && old.Identity == a.Identity
+	if sameState && slices.Equal(old.Roles, a.Roles) && slices.Equal(old.Offers, a.Offers) {
+		return nil
+	}
+	record.Meta = old.Meta
+
+	// If a digest is already scheduled, the end of joining is sent with it. Hurrying would send
+	// that digest while links are still changing, and another would have to follow.
+	joins := old.Identity == "" && old.State == transport.NotReady && a.State == transport.Ready
+	canWait := joins && m.view.Scheduled()
+	m.setRecord(record)
+	if !canWait {
+		m.view.Hurry()
+	}
+	return nil
+}
+
+// Sync is for the supervisor; see [contract.Transport]. It takes one round trip. A peer that doesn't
+// answer within Config.DownAfter loses its link. The error is [mesh.ErrClosed] or the cause of ctx.
+func (m *Mesh) Sync(ctx context.Context) (answered []string, err error) {
+	s := locked(m, m.view.BeginSync)
+	for {
+		changed := m.changed.Wait()
+		if err = context.Cause(m.ctx); err == nil {
+			err = context.Cause(ctx)
+		}
+
+		m.mu.Lock()
+		if err != nil || m.view.Synced(s) {
+			break
+		}
+		m.mu.Unlock()
+
+		select {
+		case <-changed:
+		case <-m.ctx.Done():
+		case <-ctx.Done():
+		}
+	}
+	defer m.mu.Unlock()
+
+	if answered = m.view.EndSync(s); err != nil {
+		return nil, err
+	}
+	return answered, context.Cause(m.ctx) // a closed mesh has no peers to wait for
+}
+
+// setRecord replaces this node's record. The caller holds mu.
+func (m *Mesh) setRecord(record wire.Record) {
+	self := *m.self.Load()
+	record.Revision = self.Revision + 1
+	self.Record = record
+
+	m.self.Store(&self)
+	m.view.SetRecord(&self.Record)
+	m.notify()
+}
+
+// announceStopping tells the peers immediately that this node is stopping.
+func (m *Mesh) announceStopping() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if record := m.self.Load().Record; record.State != transport.Stopping {
+		record.State, record.Reason = transport.Stopping, ""
+		m.setRecord(record)
+	}
+	m.view.Flush()
+}

@@ -1,0 +1,8 @@
+//go:build !race
+
+package tcpmesh
+
+const raceEnabled = false
+
+// rounds returns the number of iterations for a randomised test.
+func rounds(n int) int { return n }

@@ -1,0 +1,170 @@
+package tcpmesh
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"slices"
+	"sync"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// An Observation is what [Observe] has found at one address.
+type Observation struct {
+	// Addr is the "ip:port" that was dialled.
+	Addr string
+	// Err is one of the causes that [Mesh.Connect] lists. If it isn't nil, the
+	// fields below may be empty.
+	Err error
+
+	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
+	// and offers. The fields that depend on who looks, such as Linked, are zero.
+	contract.Record
+	// Links are the node's links, sorted. Only Node and Instance are set.
+	Links []contract.Link
+	// ShortPackets means that the handshake timed out with packets of full size,
+	// but worked with short ones. The path's MTU is probably too small.
+	ShortPackets bool
+}
+
+// Observe asks the nodes at n for their identities and links. It returns one observation for each
+// address of n, sorted by address.
+//
+// An observer proves the secret or its certificate like a node, but makes no link and listens on
+// no port. So it is in no list, event, digest or broadcast, and it can't introduce nodes to each
+// other. From cfg, it uses Cluster, Secrets, TLS, Insecure, HandshakeTimeout, Resolver and Network.
+// Empty Secrets and Cluster are taken from the environment, as by [New].
+// A node with Config.VerifyPeer refuses observers, because they have no address to verify.
+//
+// The error says that cfg or n is invalid, or wraps [contract.ErrUnresolved].
+func Observe(ctx context.Context, cfg mesh.Config, n transport.Node) ([]Observation, error) {
+	n, err := transport.ParseNode(string(n))
+	if err != nil {
+		return nil, err
+	}
+	if cfg.VerifyPeer != nil {
+		return nil, errors.New("mesh: Config.VerifyPeer is set, but nodes that use it can't be observed")
+	}
+	if err := complete(&cfg); err != nil {
+		return nil, err
+	}
+	authenticator, err := auth.New(cfg.Secrets, cfg.TLS)
+	if err != nil {
+		return nil, err
+	}
+
+	var lookups, dials sync.WaitGroup
+	defer lookups.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	targets, err := socket.Targets(ctx, n, socket.NewResolver(ctx, lookUpWith(hidden.Get(cfg).Resolver), lookups.Go).LookUp)
+	if err != nil {
+		return nil, err
+	}
+
+	o := observer{cfg: cfg, auth: authenticator, connect: networkOf(hidden.Get(cfg).Network).dial}
+	all := make([]Observation, len(targets))
+	for i, t := range targets {
+		dials.Go(func() { all[i] = o.observe(ctx, t) })
+	}
+	dials.Wait()
+
+	slices.SortFunc(all, func(a, b Observation) int { return cmp.Compare(a.Addr, b.Addr) })
+	return all, nil
+}
+
+// An observer dials nodes without linking with them.
+type observer struct {
+	cfg     mesh.Config
+	auth    *auth.Authenticator
+	connect func(ctx context.Context, addr string, short bool) (net.Conn, error)
+}
+
+// observe tries each secret, and short packets after a timeout, as a node would.
+func (o observer) observe(ctx context.Context, t socket.Target) (found Observation) {
+	for _, key := range o.auth.Keys() {
+		found = o.ask(ctx, t, key, false)
+		if errors.Is(found.Err, ErrHandshakeTime) {
+			found = o.ask(ctx, t, key, true)
+		}
+		if !errors.Is(found.Err, ErrProof) {
+			break
+		}
+	}
+	return found
+}
+
+// ask makes one connection.
+func (o observer) ask(ctx context.Context, t socket.Target, key []byte, short bool) Observation {
+	ctx, cancel := context.WithTimeoutCause(ctx, o.cfg.HandshakeTimeout, ErrHandshakeTime)
+	defer cancel()
+	conn, err := o.connect(ctx, t.Addr, short)
+	if err != nil {
+		return Observation{Addr: t.Addr, Err: err}
+	}
+	defer conn.Close()
+
+	s, err := o.auth.Client(ctx, socket.NewConn(ctx, conn), auth.Observer, t.Name.Host(), key)
+	if err != nil {
+		return Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err)}
+	}
+
+	h := s.Peer
+	found := Observation{Addr: t.Addr, Record: h.Describe(h.Instance, h.Node), ShortPackets: short}
+	found.Links, err = readLinks(s)
+	switch {
+	case err != nil:
+		found.Err = abort(ctx, conn, s, err)
+	case h.Cluster != o.cfg.Cluster:
+		found.Err = refuse(CodeCluster, "the node's cluster is %q, not %q", h.Cluster, o.cfg.Cluster)
+	}
+	return found
+}
+
+// readLinks reads what answerObserver sends.
+func readLinks(s *auth.Session) ([]contract.Link, error) {
+	t, payload, err := wire.Read(s.Conn, wire.MaxFrame)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("mesh: reading the links of %s: %w", s.Peer.Node, err)
+	case t == wire.TypeRefuse:
+		return nil, wire.DecodeRefusal(payload)
+	case t != wire.TypePeers:
+		return nil, wire.Malformed("type %d for an observer; want %d", t, wire.TypePeers)
+	}
+
+	nodes, err := wire.DecodeNodes(payload, math.MaxInt)
+	var links []contract.Link
+	for id, n := range nodes {
+		if n != "" {
+			links = append(links, contract.Link{Node: n, Instance: id.String()})
+		}
+	}
+	slices.SortFunc(links, func(a, b contract.Link) int { return cmp.Compare(a.Node, b.Node) })
+	return links, err
+}
+
+// answerObserver sends this node's links, and hangs up.
+func (m *Mesh) answerObserver(s *auth.Session) error {
+	if m.cfg.VerifyPeer != nil {
+		return refuse(CodeTLS, "%s has Config.VerifyPeer, so it answers no observers", m.Self())
+	}
+
+	nodes := wire.Nodes{}
+	for _, p := range m.allPeers() {
+		nodes[p.Instance] = p.Node
+	}
+	_ = s.Send(wire.TypePeers, nodes.Encode()) // an observer that has gone is no problem
+	_ = s.Raw.Close()
+	return nil
+}

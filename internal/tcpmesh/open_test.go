@@ -1,0 +1,284 @@
+package tcpmesh
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func TestDialRefusals(t *testing.T) {
+	t.Parallel()
+	a, b, l := servicePair(t, nil)
+	unlinked := listen(t, nil)
+	tests := []struct {
+		name    string
+		node    transport.Node
+		service string
+		prepare func()
+		check   func(error) bool
+	}{
+		{"no such service", b.Self(), "other", nil, refusedWith(CodeNoService)},
+		{"no link", unlinked.Self(), "s", nil, is(mesh.ErrNoNode)},
+		{"itself", a.Self(), "s", nil, is(transport.ErrSelf)},
+		{"empty service name", b.Self(), "", nil, is(mesh.ErrSubject)},
+		{"another instance", b.Self(), "s", func() { impersonate(b, wire.Instance{1}) }, refusedWith(codeOtherInstance)},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			if tt.prepare != nil {
+				tt.prepare()
+			}
+			conn, err := a.Dial(t.Context(), tt.node, tt.service)
+			var ne *mesh.NodeError
+			if conn != nil || !tt.check(err) || !errors.As(err, &ne) || ne.Op != "dial" || ne.Node != tt.node {
+				t.Errorf("got %v, %v; want a NodeError with the matching cause", conn, err)
+			}
+		})
+	}
+	_ = l.Close()
+}
+
+// A stream from an instance without a link is refused within a second.
+func TestDialNoLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		connect(t, a, b)
+		impersonate(a, wire.Instance{1})
+		began := time.Now()
+		if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(codeNoLink)(err) || time.Since(began) > link.ProbeTime {
+			t.Errorf("got %v after %s, want code %s within a second", err, time.Since(began), codeNoLink)
+		}
+	})
+}
+
+// Opening more streams at once than the peer has handshake slots fails none of them.
+func TestBurstOfStreams(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const burst = 4 * maxOpening
+		net := newFakeNet()
+		net.SetBandwidth(1 << 20) // so that handshakes take time
+		a := net.listen(t, 0, nil)
+		b := net.listen(t, 1, nil)
+		b.gate.Limit = 2 * maxOpening
+		connect(t, a, b)
+		if _, err := b.ListenService("s"); err != nil {
+			t.Fatal(err)
+		}
+		var dials sync.WaitGroup
+		for range burst {
+			dials.Go(func() {
+				if _, err := a.Dial(t.Context(), b.Self(), "s"); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		dials.Wait()
+	})
+}
+
+// A node with too many handshakes closes the connection. Dial retries for a limited time.
+func TestDialRetriesABusyNode(t *testing.T) {
+	for _, tt := range []struct {
+		name  string
+		times int32
+		want  error
+	}{{"a few times", 3, nil}, {"always", math.MaxInt32, errHungUp}} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fake := newFakeNet()
+				b := fake.listen(t, 1, withoutTLS)
+				if _, err := b.ListenService("s"); err != nil {
+					t.Fatal(err)
+				}
+				var hangUps atomic.Int32
+				host := fake.host(hostIP(0))
+				dial := host.dial
+				host.dial = func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
+					conn, err := dial(ctx, addr, false)
+					if hangUps.Add(-1) >= 0 {
+						conn = hungUpConn{conn}
+					}
+					return conn, err
+				}
+
+				a, err := listenOn(host, quiet(mesh.Config{Insecure: true, Bind: "10.0.0.0:4370"}))
+				must(t, err)
+				defer a.Close()
+				connect(t, a, b)
+				hangUps.Store(tt.times)
+				began := time.Now()
+				_, err = a.Dial(t.Context(), b.Self(), "s")
+				if took := time.Since(began); !errors.Is(err, tt.want) || took > a.cfg.HandshakeTimeout {
+					t.Errorf("got %v after %s, want %v", err, took, tt.want)
+				}
+			})
+		})
+	}
+}
+
+// A hungUpConn behaves as if the other end had closed it.
+type hungUpConn struct{ net.Conn }
+
+func (hungUpConn) Read([]byte) (int, error) { return 0, io.EOF }
+
+// Queued dials keep their callers' deadlines, and end with the link.
+func TestStreamsToASilentNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		other := net.listen(t, 2, nil)
+		connect(t, a, b)
+		connect(t, a, other)
+		connect(t, b, other)
+		if _, err := other.ListenService("s"); err != nil {
+			t.Fatal(err)
+		}
+		net.split([]*Mesh{a}, []*Mesh{b})
+		defer net.heal()
+		errs := make(chan error, 10*maxOpening)
+		began := time.Now()
+		for range cap(errs) {
+			go func() { _, err := a.Dial(t.Context(), b.Self(), "s"); errs <- err }()
+		}
+		synctest.Wait()
+		if _, err := a.Dial(t.Context(), other.Self(), "s"); err != nil || time.Since(began) > 0 {
+			t.Errorf("Dial to a healthy node: got %v after %s, want immediate success", err, time.Since(began))
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := a.Dial(ctx, b.Self(), "s"); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != time.Second {
+			t.Errorf("Dial with a deadline: got %v after %s, want DeadlineExceeded after 1s", err, time.Since(began))
+		}
+		for range cap(errs) {
+			if err := <-errs; err == nil {
+				t.Error("Dial across the cut succeeded, want an error")
+			}
+		}
+		if took, limit := time.Since(began), a.cfg.DownAfter+a.cfg.HandshakeTimeout+time.Second; took > limit {
+			t.Errorf("the last Dial returned after %s, want at most %s", took, limit)
+		}
+	})
+}
+
+// An address that has worked before gets more than an equal share of the timeout.
+func TestDialWaitsForASlowAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		net.SetDelay(200 * time.Millisecond)
+		addrs := []string{nodeAt(1).Addr()}
+		for _, hole := range net.blackHoles(0, 7) {
+			addrs = append(addrs, hole.Addr())
+		}
+		defer net.heal()
+		a := net.listen(t, 0, nil)
+		b := net.listen(t, 1, func(c *mesh.Config) { c.Advertise = strings.Join(addrs, ",") })
+		connect(t, a, b)
+		l, err := b.ListenService("s")
+		must(t, err)
+		began := time.Now()
+		c, accepted := openStream(t, a, b, l)
+		if took := time.Since(began); took < a.cfg.HandshakeTimeout/8 {
+			t.Errorf("setup: Dial took %s, want at least an eighth of HandshakeTimeout", took)
+		}
+		_, _ = c.Close(), accepted.Close()
+	})
+}
+
+// An unresponsive address leaves time for the others, and the next Dial skips it.
+func TestDialSkipsADeadAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		hole := net.blackHoles(0, 1)[0]
+		defer net.heal()
+		a := net.listen(t, 0, nil)
+		b := net.listen(t, 1, func(c *mesh.Config) { c.Advertise = hole.Addr() + "," + nodeAt(1).Addr() })
+		connect(t, b, a) // so a knows only the advertised addresses
+		l, err := b.ListenService("s")
+		must(t, err)
+		for _, limit := range []time.Duration{a.cfg.HandshakeTimeout / 2, 0} {
+			ctx, cancel := context.WithTimeout(t.Context(), a.cfg.HandshakeTimeout-time.Second)
+			began := time.Now()
+			c, err := a.Dial(ctx, b.Self(), "s")
+			cancel()
+			if took := time.Since(began); err != nil || took > limit {
+				t.Fatalf("got %v after %s, want a stream within %s", err, took, limit)
+			}
+
+			accepted, err := l.Accept()
+			must(t, err)
+			_, _ = c.Close(), accepted.Close()
+		}
+	})
+}
+
+// A member can't open a stream in another's name, although it knows all instances.
+func TestStreamsCannotBeImpersonated(t *testing.T) {
+	t.Parallel()
+	a, b, thief := listen(t, nil), listen(t, nil), listen(t, nil)
+	connect(t, a, b)
+	connect(t, thief, a)
+	if _, err := a.ListenService("db"); err != nil {
+		t.Fatal(err)
+	}
+	open := func(from *Mesh, link *auth.Session) error {
+		return thief.dial(t.Context(), socket.Target{Addr: a.Self().Addr()}, auth.Stream, func(_ context.Context, s *auth.Session) error {
+			defer s.Raw.Close()
+			return s.Ask(wire.TypeOpen, wire.Open{From: from.id(), To: a.id(), Proof: s.OpenProof(link), Service: "db"}.Encode())
+		})
+	}
+
+	link := thief.peer(a.id()).Session
+	for _, tt := range []struct {
+		name string
+		from *Mesh
+		link *auth.Session
+		ok   bool
+	}{
+		{"own instance", thief, link, true},
+		{"another member's instance", b, link, false},
+		{"no proof", b, &auth.Session{}, false},
+	} {
+		if err := open(tt.from, tt.link); tt.ok && err != nil || !tt.ok && !refusedWith(codeNoLink)(err) {
+			t.Errorf("%s: got %v, want success: %t (or else code %s)", tt.name, err, tt.ok, codeNoLink)
+		}
+	}
+}
+
+// The advertised address doesn't answer, but the address of the link does.
+func TestDialUsesTheLinkAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		a := n.listen(t, 0, nil)
+		h := n.blackHoles(0, 1)
+		defer n.heal()
+		b := n.listen(t, 1, func(c *mesh.Config) { c.Advertise = string(h[0]) })
+		b.ListenService("s")
+		must(t, a.Connect(t.Context(), nodeAt(1)))
+		for range 3 {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			if _, err := a.Dial(ctx, nodeAt(1), "s"); err != nil {
+				t.Error(err)
+			}
+			cancel()
+		}
+	})
+}

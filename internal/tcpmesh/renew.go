@@ -1,0 +1,45 @@
+package tcpmesh
+
+import (
+	"log/slog"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+// TLS can't change the certificates of a connection. So a link's dialler opens a stream without a
+// service, which is only a handshake. It verifies both certificates as any other handshake does,
+// and shows that it belongs to the link. The link then takes over those certificates.
+//
+// Each side watches the other's certificate. The acceptor may be unable to dial, so it asks the
+// dialler with a renew frame.
+
+// renew starts a renewal of a link's certificates. The caller holds mu.
+func (m *Mesh) renew(p *peers.Peer) {
+	if !p.Session.Dialled {
+		p.Link.Control(wire.TypeRenew, nil)
+		return
+	}
+	if p.Session.Certificate() == nil || !p.Renewing.CompareAndSwap(false, true) {
+		return
+	}
+
+	m.tasks.Go(func() {
+		defer p.Renewing.Store(false)
+		_, err := m.retryStream(m.ctx, p.Instance, "")
+		if err != nil && m.ctx.Err() == nil && !p.Link.Closed() && !p.Link.Stopping() {
+			const msg = "can't check for renewed certificates; if that goes on, the link ends when one of them expires"
+			m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node, "error", err)
+		}
+		_ = sleep(m.ctx, auth.MinRenewalPause/2) // so that a peer can't ask for handshakes without pause
+	})
+}
+
+// takeCertificate ends a renewal, on either side.
+func (m *Mesh) takeCertificate(s *auth.Session) {
+	m.mu.Lock()
+	s.Link.Renew(s)
+	m.mu.Unlock()
+	_ = s.Raw.Close()
+}

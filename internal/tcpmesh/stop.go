@@ -1,0 +1,167 @@
+package tcpmesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// A StopError means that [Mesh.Close] couldn't make sure that all accepted messages were
+// delivered. The mesh is closed anyway.
+type StopError struct {
+	// Unhandled counts the messages that this node had received, and that never reached their
+	// handlers.
+	Unhandled int
+	// Unconfirmed are the peers to or from which messages may have been lost, sorted. They report
+	// the link as lost.
+	Unconfirmed []transport.Node
+}
+
+func (e *StopError) Error() string {
+	var problems []string
+	if e.Unhandled > 0 {
+		problems = append(problems, fmt.Sprintf("%d received messages were not handled", e.Unhandled))
+	}
+	if len(e.Unconfirmed) > 0 {
+		problems = append(problems, fmt.Sprintf("messages to or from %v were not confirmed", e.Unconfirmed))
+	}
+	return fmt.Sprintf("mesh: stopped, but %s within %s", strings.Join(problems, " and "), drainTime)
+}
+
+// AwaitRequests is for the supervisor, whose Drain calls it. It waits for the requests that this node
+// has received so far, except the one from whose context ctx is derived. The error names a subject, and
+// wraps [mesh.ErrClosed] or the cause of ctx.
+func (m *Mesh) AwaitRequests(ctx context.Context) error {
+	for _, r := range m.links.Inbox.Unfinished(ctx) {
+		var cause error
+		select {
+		case <-r.Ended:
+			continue
+		case <-m.ctx.Done():
+			cause = context.Cause(m.ctx)
+		case <-ctx.Done():
+			cause = context.Cause(ctx)
+		}
+		return fmt.Errorf("mesh: a responder of %q has not returned: %w", r.Subject, cause)
+	}
+	return nil
+}
+
+// Close leaves the cluster without losing a message or failing a request. It stops dialling and
+// accepting, and tells the peers, whose new messages and requests to this node then fail with
+// [mesh.ErrStopping]. Messages and requests that were already accepted, in either direction, get 5 seconds to be
+// handled. Handlers can still send meanwhile. Then Close ends the links and streams, and cancels the
+// handlers' context. It logs a warning if that cuts a request. To wait longer, call the supervisor's Drain first.
+//
+// The error is a [StopError] if messages are left over, or if a peer doesn't confirm that all were handled.
+// A peer that has just died can't confirm. Close ignores such a peer only if no message can have been lost:
+// this node has no [mesh.Handler], and the peer had confirmed everything sent to it.
+//
+// Publications never make Close fail. Their backlog is sent during the same 5 seconds, and the rest is a gap.
+//
+// When Close returns, all goroutines of the mesh have ended. If a handler or a function of Config
+// is still running after 5 to 8 seconds, for example because it has called Close, the error
+// names it. Close may be called again.
+func (m *Mesh) Close() error {
+	deadline := time.Now().Add(drainTime)
+	in := m.links.Inbox
+	droppedBefore := in.Messages.Dropped.Load()
+	m.stop(mesh.ErrClosed)
+	m.announceStopping()
+	_ = m.gate.Close() // fails only the second time
+
+	all := m.allPeers()
+	m.drain(all, deadline)
+	unconfirmed := m.closeLinks(all)
+	in.Close()
+	busy := m.tasks.Wait(max(time.Until(deadline), 2*link.CloseTime))
+	in.DropRest()
+
+	var err error
+	if unhandled := int(in.Messages.Dropped.Load() - droppedBefore); unhandled > 0 || len(unconfirmed) > 0 {
+		err = &StopError{Unhandled: unhandled, Unconfirmed: unconfirmed}
+	}
+	if len(busy) > 0 {
+		err = errors.Join(err, fmt.Errorf("%w: %q", errHandlerBusy, busy))
+	}
+	return err
+}
+
+// drain finishes incoming work first, because its handlers may send. Only then does it refuse new
+// outgoing work, and wait for the rest of that.
+func (m *Mesh) drain(all []*peers.Peer, deadline time.Time) {
+	var links sync.WaitGroup
+	for _, p := range all {
+		links.Go(func() { p.Link.Drain(deadline) })
+	}
+	links.Wait()
+
+	m.drainLocal(deadline)
+
+	m.topics.Close(mesh.ErrClosed)
+	for _, p := range all {
+		links.Go(func() { m.finish(p.Link, deadline, mesh.ErrClosed) })
+	}
+	links.Wait()
+}
+
+// finish sends a link's backlog of publications, and then fails new work on the link with err.
+func (m *Mesh) finish(l *link.Link, deadline time.Time, err error) {
+	m.topics.Flush(l, deadline)
+	l.Finish(deadline, err)
+}
+
+// drainLocal waits for this node's handlers, and for what it has sent to itself.
+func (m *Mesh) drainLocal(deadline time.Time) {
+	// Handlers may send to this node, which starts further handlers. This loop gets only half of
+	// the time, because other goroutines may go on sending until they are refused.
+	halfway := time.Now().Add(time.Until(deadline) / 2)
+	for time.Now().Before(halfway) {
+		m.links.Inbox.Drain(halfway)
+		l := m.loopback.Load()
+		if l == nil || l.Delivered() {
+			break
+		}
+		l.Settle(halfway)
+	}
+
+	m.mu.Lock()
+	m.noLoopback = true
+	m.mu.Unlock()
+	if l := m.loopback.Load(); l != nil {
+		m.finish(l, deadline, mesh.ErrClosed)
+	}
+	m.links.Inbox.Drain(deadline)
+}
+
+// closeLinks ends all links and streams, and returns the peers that haven't confirmed the stop.
+func (m *Mesh) closeLinks(all []*peers.Peer) (unconfirmed []transport.Node) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.streams.Close(mesh.ErrClosed)
+	for _, p := range all {
+		why := refuse(codeLeft, "the node is leaving")
+		if !p.Link.Confirmed() {
+			why = refuse(codeNone, "the node is leaving, and messages may have been lost")
+			unconfirmed = append(unconfirmed, p.Node)
+		}
+		if m.peers.ByID[p.Instance] == p {
+			m.drop(p, reasonClosed, why)
+		}
+	}
+
+	if l := m.loopback.Swap(nil); l != nil {
+		l.Close(mesh.ErrClosed, new(RefusedError).wire(), false)
+	}
+	slices.Sort(unconfirmed)
+	return unconfirmed
+}

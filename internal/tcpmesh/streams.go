@@ -1,0 +1,282 @@
+package tcpmesh
+
+import (
+	"context"
+	"crypto/hmac"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/stream"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+const (
+	// maxOpening limits the handshakes of streams to one peer, so that a burst doesn't exceed the
+	// peer's maxHandshakes.
+	maxOpening = 32
+	// openBackoff is the initial retry delay for when many nodes together still exceed it.
+	openBackoff = 20 * time.Millisecond
+)
+
+// A NodeAddr is the address of an end of a stream: the node itself.
+type NodeAddr struct{ Node transport.Node }
+
+// Network returns "mesh".
+func (NodeAddr) Network() string { return "mesh" }
+
+// String returns the node.
+func (a NodeAddr) String() string { return string(a.Node) }
+
+// ListenService implements [mesh.Mesh.ListenService].
+func (m *Mesh) ListenService(service string) (net.Listener, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := checkSubject(service); err != nil {
+		return nil, err
+	}
+	if err := context.Cause(m.ctx); err != nil {
+		return nil, err
+	}
+	return m.streams.Listen(service)
+}
+
+// Dial implements [mesh.Mesh.Dial]. Data written before Close still arrives, if the other end reads it within a
+// minute (5 seconds on systems other than Linux). A renewed certificate counts only while the stream's
+// original link lasts.
+func (m *Mesh) Dial(ctx context.Context, n transport.Node, service string) (conn net.Conn, err error) {
+	err = m.whileOpen(ctx, "dial", n, func(ctx context.Context) error {
+		if err := checkSubject(service); err != nil {
+			return err
+		}
+		p, err := m.route(n)
+		if err != nil {
+			return err
+		}
+
+		select {
+		case p.Opening <- struct{}{}:
+			defer func() { <-p.Opening }()
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		conn, err = m.retryStream(ctx, p.Instance, service)
+		if isUnreachable(err) && !p.Session.Dialled {
+			return fmt.Errorf("%w (the node has dialled the link, but a stream needs a connection to it: open its port, or dial the stream from there)", err)
+		}
+		return err
+	})
+	return conn, err
+}
+
+// retryStream dials again if the peer is too busy, or if its link has just been replaced. With an
+// empty service, it renews the link's certificates and returns no stream.
+func (m *Mesh) retryStream(ctx context.Context, id wire.Instance, service string) (net.Conn, error) {
+	deadline := time.Now().Add(m.cfg.HandshakeTimeout)
+	for backoff := openBackoff; ; backoff *= 2 {
+		p := m.peer(id)
+		if p == nil {
+			return nil, mesh.ErrDown
+		}
+		if p.Link.Stopping() {
+			return nil, mesh.ErrStopping
+		}
+
+		remembered := p.Reached.Load()
+		conn, err := m.dialStream(ctx, p, service)
+		replaced := codeOf(err) == codeNoLink && m.peer(id) != p
+		retry := replaced || errors.Is(err, errHungUp)
+		if remembered != nil && leadsElsewhere(err) {
+			p.Reached.CompareAndSwap(remembered, nil)
+			retry = true
+		}
+
+		pause := 1 + rand.N(backoff)
+		if !retry || time.Until(deadline) < pause || sleep(ctx, pause) != nil {
+			return conn, err
+		}
+	}
+}
+
+// leadsElsewhere reports whether an address has led to another node or to none. A load balancer's
+// address can do that even if it worked before.
+func leadsElsewhere(err error) bool {
+	return isUnreachable(err) || codeOf(err) == codeOtherInstance
+}
+
+// isUnreachable reports whether TCP has failed to connect.
+func isUnreachable(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "dial"
+}
+
+// dialStream tries the addresses at which a peer may be, until one answers.
+func (m *Mesh) dialStream(ctx context.Context, p *peers.Peer, service string) (conn net.Conn, errs error) {
+	known := locked(m, func() []socket.Target { return m.peers.Targets(p) })
+	targets := m.streamTargets(ctx, p, known)
+	for _, t := range targets {
+		if p.Session.Raw.ShortPackets() {
+			m.dialer.Shorten(t.Addr) // the link's connection needed short packets
+		}
+
+		// An address that has worked gets the whole timeout. The others share one.
+		timeout := m.cfg.HandshakeTimeout
+		if !slices.Contains(known, t) {
+			timeout /= time.Duration(len(targets))
+		}
+		share, cancel := context.WithTimeoutCause(ctx, p.Link.ExtendTimeout(timeout), ErrHandshakeTime)
+		err := m.dial(share, t, auth.Stream, func(ctx context.Context, s *auth.Session) (err error) {
+			conn, err = m.openStream(ctx, s, p, service)
+			return err
+		})
+		cancel()
+		if err == nil {
+			p.Reached.Store(&t)
+			return conn, nil
+		}
+
+		errs = errors.Join(err, errs)
+		refused := codeOf(err) != codeNone && codeOf(err) != codeOtherInstance
+		if refused || ctx.Err() != nil {
+			break
+		}
+	}
+	return nil, errs
+}
+
+// streamTargets returns the addresses at which a peer may be. First come the known
+// ones, then those that it advertises, and then the one that it has dialled from.
+func (m *Mesh) streamTargets(ctx context.Context, p *peers.Peer, known []socket.Target) []socket.Target {
+	if t := p.Reached.Load(); t != nil {
+		return []socket.Target{*t}
+	}
+	if p.Has(p.Target.Addr) {
+		return []socket.Target{p.Target}
+	}
+
+	all := slices.Clone(known)
+	if len(all) > 0 { // the rest is needed only behind a load balancer, and isn't worth a long wait
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, probeTime)
+		defer cancel()
+	}
+	for _, addr := range p.Addrs {
+		found, _ := socket.Targets(ctx, transport.Node(addr), m.names.LookUp) // another address may work
+		all = append(all, found...)
+	}
+	if !p.Session.Dialled {
+		all = append(all, origin(p.Session))
+	}
+
+	var distinct []socket.Target
+	for _, t := range all {
+		if !slices.ContainsFunc(distinct, func(earlier socket.Target) bool { return earlier.Addr == t.Addr }) {
+			distinct = append(distinct, t)
+		}
+	}
+	return distinct
+}
+
+// openStream is the dialler's second half of a stream's handshake.
+func (m *Mesh) openStream(ctx context.Context, s *auth.Session, p *peers.Peer, service string) (conn net.Conn, err error) {
+	if err := checkInstance(s.Peer, p.Instance); err != nil {
+		return nil, err
+	}
+	s.Peer = p.Hello
+	if err := m.verifyPeer(ctx, s); err != nil {
+		return nil, err
+	}
+
+	open := wire.Open{From: m.self.Load().Instance, To: p.Instance, Proof: s.OpenProof(p.Session), Service: service}
+	err = s.Ask(wire.TypeOpen, open.Encode())
+	s.Link = p.Session
+	switch {
+	case err != nil:
+	case service == "":
+		m.takeCertificate(s)
+	default:
+		conn, err = m.addStream(s, service)
+	}
+	if err != nil {
+		s.Raw.Reset() // the peer may have a stream by now, and must not read io.EOF
+	}
+	return conn, err
+}
+
+// acceptStream is the acceptor's second half of a stream's handshake.
+func (m *Mesh) acceptStream(ctx context.Context, c *socket.Accepted, s *auth.Session) error {
+	payload, err := s.Expect(wire.TypeOpen)
+	if err != nil {
+		return err
+	}
+	open, err := wire.DecodeOpen(payload)
+	if err != nil {
+		return err
+	}
+	if err := checkInstance(s.Sent, open.To); err != nil {
+		return err
+	}
+
+	var p *peers.Peer
+	linked := func() bool {
+		p = m.peer(open.From)
+		return p != nil && hmac.Equal(open.Proof, s.OpenProof(p.Session))
+	}
+	if !tasks.Await(ctx, &m.changed, link.ExtendTimeout(slotTime, s.RTT), linked) { // the link may come up here a moment later
+		return refuse(codeNoLink, "%s has no such link with instance %s", m.Self(), open.From)
+	}
+	s.Peer = p.Hello
+	if err := m.verifyPeer(ctx, s); err != nil {
+		return err
+	}
+
+	s.Link = p.Session
+	if open.Service == "" {
+		defer m.takeCertificate(s)
+		return s.Send(wire.TypeWelcome, nil)
+	}
+
+	m.gate.Release(c)
+	switch conn, err := m.addStream(s, open.Service); {
+	case errors.Is(err, stream.ErrNoService):
+		return refuse(CodeNoService, "service %q on %s: %v", open.Service, m.Self(), err)
+	case errors.Is(err, stream.ErrBacklog):
+		return refuse(CodeOverloaded, "service %q on %s: %v", open.Service, m.Self(), err)
+	case err != nil:
+		return err
+	default:
+		return conn.Welcome()
+	}
+}
+
+func checkInstance(h *wire.Hello, want wire.Instance) error {
+	if h.Instance != want {
+		return refuse(codeOtherInstance, "%s is instance %s, not %s", h.Node, h.Instance, want)
+	}
+	return nil
+}
+
+// addStream turns a session into a stream, if its peer is still linked.
+func (m *Mesh) addStream(s *auth.Session, service string) (*stream.Conn, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := s.Raw.Detach(); err != nil {
+		return nil, err
+	}
+	if m.peers.ByID[s.Peer.Instance] == nil {
+		return nil, mesh.ErrDown
+	}
+
+	s.Raw.HoldStream(m.longestOutage())
+	return m.streams.Add(s, NodeAddr{s.Peer.Node}, service)
+}

@@ -1,0 +1,120 @@
+package view
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// This file compares the nodes' lists by their digests.
+
+func (v *View) takeDigest(p *peer, payload []byte) {
+	if !p.introduced {
+		v.takeOwnWord(p)
+		p.introduced = true
+		v.noteNews()
+	}
+
+	agreed := v.differ == 0
+	if p.digest != v.digest {
+		v.differ--
+	}
+	p.digest = wire.Digest(payload)
+	if p.digest != v.digest {
+		v.differ++
+	}
+
+	if agreed != (v.differ == 0) {
+		v.noteNews()
+	}
+	if p.digest != v.digest {
+		v.ensureScheduled() // the peer may need relays
+	}
+}
+
+// Check is called regularly. It returns whether the nodes have disagreed for the given time, and
+// whether that has changed.
+func (v *View) Check(after time.Duration) (diverged, changed bool) {
+	if v.differ == 0 {
+		v.agreedAt = time.Now()
+	}
+
+	diverged = time.Since(v.agreedAt) >= after
+	changed, v.diverged = diverged != v.diverged, diverged
+	if changed {
+		v.noteNews()
+	}
+	return diverged, changed
+}
+
+// Agreement reports whether all peers have this node's digest, and if not, whether Check has found that
+// to last.
+func (v *View) Agreement() (agreed, diverged bool) { return v.differ == 0, v.differ > 0 && v.diverged }
+
+// Differ returns the peers whose digests differ from this node's, sorted.
+func (v *View) Differ() (nodes []transport.Node) {
+	for id, p := range v.peers {
+		if p.digest != v.digest {
+			nodes = append(nodes, v.own[id])
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// Apart returns pairs of nodes that aren't linked, sorted. If there are many, it leaves some out.
+func (v *View) Apart() (pairs []contract.Pair) {
+	trim := func() {
+		slices.SortFunc(pairs, func(x, y contract.Pair) int { return slices.Compare(x[:], y[:]) })
+		pairs = slices.Compact(pairs)
+		pairs = pairs[:min(len(pairs), MaxApart)]
+	}
+	add := func(a, b transport.Node) {
+		if a != b { // two instances of one node
+			pairs = append(pairs, contract.Pair{min(a, b), max(a, b)})
+		}
+		if len(pairs) > 8*MaxApart {
+			trim()
+		}
+	}
+
+	unlinked := v.unlinked()
+	for _, r := range unlinked {
+		add(v.own[v.self], r.node)
+	}
+
+	for _, p := range v.peers {
+		if p.list == nil {
+			continue
+		}
+		for id, n := range p.list.differences {
+			if n == "" {
+				add(v.own[p.id], v.own[id])
+			}
+		}
+		for _, r := range unlinked {
+			if !p.lists(r.id) {
+				add(v.own[p.id], r.node)
+			}
+		}
+	}
+	trim()
+	return pairs
+}
+
+// unlinked returns the first members that only peers are linked with. The limit keeps Apart fast if a peer
+// invents thousands.
+func (v *View) unlinked() (all []report) {
+	const most = 128
+	for r := range v.reports {
+		if v.own[r.id] == "" {
+			all = append(all, r)
+		}
+	}
+	slices.SortFunc(all, func(a, b report) int { return cmp.Compare(a.node, b.node) })
+	return all[:min(len(all), most)]
+}

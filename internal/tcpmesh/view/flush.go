@@ -1,0 +1,196 @@
+package view
+
+import (
+	"maps"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// hurryTime is how long an urgent change waits, so that a burst of them shares one frame.
+const hurryTime = time.Millisecond
+
+// Scheduled reports whether a change waits for the next Flush.
+func (v *View) Scheduled() bool { return !v.flushBy.IsZero() }
+
+// Schedule sets the timer after a change.
+func (v *View) Schedule() {
+	if !v.Scheduled() {
+		v.flushBy = time.Now().Add(MaxDelay)
+	}
+
+	wait := max(QuietTime, time.Until(v.pauseEnds))
+	if left := time.Until(v.flushBy); left > 0 {
+		v.Timer.Reset(min(wait, left))
+	}
+}
+
+// ensureScheduled is like Schedule, but doesn't postpone a Flush that is scheduled already.
+func (v *View) ensureScheduled() {
+	if !v.Scheduled() {
+		v.Schedule()
+	}
+}
+
+// pause returns how long this node waits after a digest before it reports further new links.
+func (v *View) pause() time.Duration { return min(PauseTime*time.Duration(len(v.peers)), MaxDelay) }
+
+// endPause schedules a change that is more urgent than a new link.
+func (v *View) endPause() {
+	v.pauseEnds = time.Time{}
+	v.Schedule()
+}
+
+// Hurry sets the timer after a change that can't wait until the links are quiet.
+func (v *View) Hurry() {
+	soon := time.Now().Add(hurryTime)
+	if !v.Scheduled() || soon.Before(v.flushBy) {
+		v.flushBy = soon
+		v.Timer.Reset(hurryTime)
+	}
+}
+
+// Flush sends the frames that are due.
+func (v *View) Flush() {
+	v.flushBy = time.Time{}
+	if v.flushed != v.digest {
+		v.flushed, v.pauseEnds = v.digest, time.Now().Add(v.pause())
+	}
+
+	for _, p := range v.peers {
+		v.update(p)
+	}
+}
+
+// update sends one peer the frames that are due. They describe a state, not its history. So if the
+// link is congested, they can wait, and the peer later gets only the latest.
+func (v *View) update(p *peer) {
+	if v.mustWait(p) {
+		return
+	}
+
+	v.sendRecord(p)
+	v.sendListed(p)
+	v.sendList(p)
+	if complete := v.sendRelays(p); complete {
+		v.sendSyncs(p)
+	}
+}
+
+// mustWait reports whether a peer's link is congested, and then sets the timer to try again.
+func (v *View) mustWait(p *peer) bool {
+	congested := p.link.Congested()
+	if congested {
+		v.ensureScheduled()
+	}
+	return congested
+}
+
+func (v *View) sendRecord(p *peer) {
+	if v.record.Revision <= p.sentRevision {
+		return
+	}
+
+	if v.encodedRecord == nil {
+		v.encodedRecord = v.record.Encode()
+	}
+	p.sentRevision = v.record.Revision
+	p.link.Control(wire.TypeRecord, v.encodedRecord)
+}
+
+func (v *View) sendListed(p *peer) {
+	if p.sentUnlisted == v.unlisted[p.id] {
+		return
+	}
+
+	p.sentUnlisted = !p.sentUnlisted
+	listed := byte(1)
+	if p.sentUnlisted {
+		listed = 0
+	}
+	p.link.Control(wire.TypeListed, []byte{listed})
+}
+
+// sendList sends the changes of this node's list, and its digest.
+func (v *View) sendList(p *peer) {
+	if p.sentDigest == v.digest {
+		return
+	}
+
+	for _, payload := range v.changesSince(p.sentList) {
+		p.link.Control(wire.TypePeers, payload)
+	}
+	p.sentList, p.sentDigest = v.ownList(), v.digest
+	p.link.Control(wire.TypeDigest, v.digest[:])
+}
+
+// changesSince returns the payloads that turn an earlier list, which may be nil, into the present one.
+func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
+	if payloads, ok := v.encodedChanges[earlier]; ok {
+		return payloads
+	}
+
+	var before wire.Nodes
+	if earlier != nil {
+		before = *earlier
+	}
+	if v.encodedChanges == nil {
+		v.encodedChanges = map[*wire.Nodes][][]byte{}
+	}
+	v.encodedChanges[earlier] = v.own.EncodeChanges(before)
+	return v.encodedChanges[earlier]
+}
+
+// sendRelays sends the records of this node's peers that p lacks, according to its sync or its list. It
+// reports whether it has sent all that the sync needs.
+func (v *View) sendRelays(p *peer) (complete bool) {
+	candidates := maps.Keys(v.peers)
+	if p.question == nil && p.list != nil {
+		candidates = maps.Keys(p.list.differences)
+	}
+
+	for id := range candidates {
+		other := v.peers[id]
+		if other == nil || other == p || other.record.Revision <= p.sentRelays[id] {
+			continue
+		}
+
+		asked := p.question != nil && p.question.Known[id] < other.record.Revision
+		switch {
+		case asked:
+		case p.lists(id):
+			continue
+		case other.record.State == transport.Stopping: // it takes no new links, and p may be its successor
+		case p.list == nil:
+			continue
+		case p.sentRelays[id] == 0 && v.mayLinkSoon(p, other):
+			v.retryRelays()
+			continue
+		}
+
+		if v.mustWait(p) {
+			return false
+		}
+		if p.sentRelays == nil {
+			p.sentRelays = map[wire.Instance]uint64{}
+		}
+		p.sentRelays[id] = other.record.Revision
+		p.link.Control(wire.TypeRelay, wire.Relay{Instance: id, Record: other.record}.Encode())
+	}
+	return true
+}
+
+// mayLinkSoon reports whether two peers are probably about to link, or to report their link: one of them is
+// new here, and lists are still growing. Otherwise a forming mesh would relay nearly every record.
+func (v *View) mayLinkSoon(a, b *peer) bool {
+	isNew := min(time.Since(a.linkedAt), time.Since(b.linkedAt)) < 20*v.pause()
+	return isNew && time.Since(v.grewAt) < 2*v.pause()
+}
+
+// retryRelays makes sure of another Flush, without making the next change wait for it.
+func (v *View) retryRelays() {
+	if !v.Scheduled() {
+		v.Timer.Reset(max(QuietTime, v.pause()/2))
+	}
+}

@@ -1,0 +1,242 @@
+package view
+
+import (
+	"errors"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// The memory for one peer's relays is RelayBase, plus RelayPerPeer for each of Options.MaxPeers.
+const (
+	RelayBase    = 4 << 20
+	RelayPerPeer = 8 << 10
+)
+
+// ErrRelayIgnored means that a peer's relays have used up their memory. The link is still good.
+var ErrRelayIgnored = errors.New("mesh: no room for a relayed record")
+
+// SetRecord replaces this node's record. The caller may call Hurry.
+func (v *View) SetRecord(r *wire.Record) {
+	v.record, v.encodedRecord = r, nil
+	v.noteNews()
+	v.endPause()
+}
+
+// SetUnlisted replaces the peers that this node's sources don't list.
+func (v *View) SetUnlisted(instances []string) {
+	v.unlisted = map[wire.Instance]bool{}
+	for _, s := range instances {
+		if id, ok := wire.ParseInstance(s); ok {
+			v.unlisted[id] = true
+		}
+	}
+
+	for id, p := range v.peers {
+		if p.sentUnlisted != v.unlisted[id] {
+			v.ensureScheduled()
+		}
+	}
+}
+
+func (v *View) takeListed(p *peer, payload []byte) {
+	if omits := payload[0] == 0; omits != p.omitsUs {
+		p.omitsUs = omits
+		v.noteNews()
+	}
+}
+
+func (v *View) takeRecord(p *peer, payload []byte) error {
+	record, err := wire.DecodeRecord(payload)
+	if err != nil || record.Revision <= p.latest.Revision {
+		return err
+	}
+
+	p.latest = record
+	if record.Revision >= p.record.Revision {
+		v.setPeerRecord(p)
+	}
+	return nil
+}
+
+// takeOwnWord is called at a link's first digest. From then on, only this link's records count. An
+// earlier link proves nothing, because any member may have used that instance for it.
+func (v *View) takeOwnWord(p *peer) {
+	if v.bestRecord(p.id) != p.latest {
+		v.setPeerRecord(p)
+	}
+}
+
+// setPeerRecord makes the latest record of a peer's link the one that counts.
+func (v *View) setPeerRecord(p *peer) {
+	if p.latest != p.record && p.latest.Revision <= p.record.Revision {
+		for _, other := range v.peers {
+			delete(other.sentRelays, p.id) // the revision doesn't show that they need another relay
+		}
+	}
+
+	p.record, v.encodedSync = p.latest, nil
+	v.dropOldRelays(p)
+	v.noteNews()
+
+	// A peer that disagrees may not be linked with that member.
+	if v.differ > 0 {
+		v.ensureScheduled()
+	}
+}
+
+func (v *View) takeRelay(p *peer, payload []byte) error {
+	relay, err := wire.DecodeRelay(payload)
+	if err != nil {
+		return err
+	}
+
+	id, record := relay.Instance, relay.Record
+	if id == v.self || !p.lists(id) {
+		return nil
+	}
+	if own := v.ownWord(id); own != nil && own.Revision >= record.Revision {
+		if p.relays[id] != nil { // a sender's new relay always ends its old one
+			v.setRelay(p, id, nil)
+		}
+		return nil
+	}
+
+	size := p.relaySize + record.Size()
+	if old := p.relays[id]; old != nil {
+		size -= old.Size()
+	}
+	if (size-RelayBase)/RelayPerPeer >= v.maxPeers {
+		return ErrRelayIgnored
+	}
+	v.setRelay(p, id, record)
+	return nil
+}
+
+// setRelay replaces what a peer has relayed about an instance. Nil deletes it.
+func (v *View) setRelay(p *peer, id wire.Instance, record *wire.Record) {
+	before, old := v.bestRecord(id), p.relays[id]
+	if old != nil {
+		p.relaySize -= old.Size()
+		delete(p.relays, id)
+	}
+
+	if record != nil {
+		if p.relays == nil {
+			p.relays = map[wire.Instance]*wire.Record{}
+		}
+		p.relays[id] = record
+		p.relaySize += record.Size()
+	}
+
+	// Several peers relay the same revision, and only the first one is news.
+	if after := v.bestRecord(id); after.Revision != before.Revision || after != before && before == old {
+		v.noteNews()
+	}
+}
+
+// dropOldRelays frees the relays about a peer that say no more than the peer itself has.
+func (v *View) dropOldRelays(about *peer) {
+	for _, p := range v.peers {
+		if r := p.relays[about.id]; r != nil && r.Revision <= about.record.Revision {
+			p.relaySize -= r.Size()
+			delete(p.relays, about.id)
+		}
+	}
+}
+
+// ownWord returns the latest record that an instance has sent to this node itself, or nil.
+func (v *View) ownWord(id wire.Instance) *wire.Record {
+	if p := v.peers[id]; p != nil {
+		return p.record
+	}
+	if f := v.former[id]; f != nil {
+		return f.record
+	}
+	return nil
+}
+
+// speaksForItself reports whether relays about an instance don't count. The record in a hello may
+// be older than a relay, so that begins with the link's first digest, which follows any newer one.
+func (v *View) speaksForItself(id wire.Instance) bool {
+	p := v.peers[id]
+	return p != nil && p.introduced
+}
+
+// bestRecord returns the record that counts for another member.
+func (v *View) bestRecord(id wire.Instance) *wire.Record {
+	best := v.ownWord(id)
+	if best == nil { // a list has named the node, and its record is on the way
+		best = &wire.Record{State: transport.NotReady}
+	}
+	if v.speaksForItself(id) {
+		return best
+	}
+
+	for _, p := range v.peers {
+		if r := p.relays[id]; r != nil && r.Revision > best.Revision {
+			best = r
+		}
+	}
+	return best
+}
+
+// Records returns the members. The result must not be modified.
+func (v *View) Records() []contract.Record {
+	if v.members != nil {
+		return v.members
+	}
+
+	members := v.gather()
+	for _, p := range v.peers {
+		for id, r := range p.relays {
+			if m, ok := members[id]; ok && r.Revision > m.record.Revision && !v.speaksForItself(id) {
+				m.record = r
+				members[id] = m
+			}
+		}
+	}
+
+	v.members = make([]contract.Record, 0, len(members))
+	for id, m := range members {
+		r := m.record.Describe(id, m.node)
+		r.Self, r.Linked, r.Reporters = id == v.self, v.own[id] != "", m.reporters
+		if p := v.peers[id]; p != nil {
+			r.Pending, r.OmitsSelf = !p.introduced, p.omitsUs
+		} else if f := v.former[id]; f != nil {
+			r.Redialling = !f.redialUntil.IsZero()
+		}
+		v.members = append(v.members, r)
+	}
+	return v.members
+}
+
+type member struct {
+	node      transport.Node
+	record    *wire.Record
+	reporters int
+}
+
+// gather returns the members, each with the last record that it has sent to this node itself.
+func (v *View) gather() map[wire.Instance]member {
+	members := make(map[wire.Instance]member, len(v.own))
+	unknown := &wire.Record{State: transport.NotReady}
+	for r, lists := range v.reports {
+		m := members[r.id] // max picks one of a moved node's two names deterministically
+		members[r.id] = member{max(m.node, r.node), unknown, m.reporters + lists}
+	}
+
+	for id, f := range v.former {
+		if m, reported := members[id]; reported {
+			members[id] = member{m.node, f.record, m.reporters}
+		} else if !f.redialUntil.IsZero() {
+			members[id] = member{f.node, f.record, 0}
+		}
+	}
+	for id, p := range v.peers {
+		members[id] = member{v.own[id], p.record, members[id].reporters}
+	}
+	members[v.self] = member{v.own[v.self], v.record, members[v.self].reporters}
+	return members
+}

@@ -1,0 +1,128 @@
+package view
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+// A sync is a round trip to every peer. Each side sends its pending updates first, and the answer
+// also has the records of all of the answerer's peers. So if two nodes claim a singleton and are
+// linked, or have a peer in common, the later one learns of the earlier.
+//
+// The asker has most of those records already. It names their revisions, and the answerer leaves
+// them out. If the asker loses one of those links meanwhile, it keeps the record (see forget).
+//
+// Rounds are numbered, and an answer counts for earlier rounds, too. A peer is asked again only
+// after it has answered, so a burst of syncs shares its frames.
+
+type syncs struct {
+	latest  uint64 // the round to ask for
+	waiting int    // syncs that haven't ended
+}
+
+// A Sync is one call that waits for answers.
+type Sync struct {
+	round uint64
+	peers []*peer // those that it began with
+	done  int     // how many of the first peers need no more waiting
+}
+
+// BeginSync starts a sync. The caller must call EndSync.
+func (v *View) BeginSync() *Sync {
+	v.syncs.waiting++
+	v.syncs.latest++
+	v.encodedSync = nil
+	v.Hurry()
+
+	s := &Sync{round: v.syncs.latest, peers: make([]*peer, 0, len(v.peers))}
+	for _, p := range v.peers {
+		s.peers = append(s.peers, p)
+	}
+	return s
+}
+
+// Synced reports whether each peer of a sync has answered, or has lost its link.
+func (v *View) Synced(s *Sync) bool {
+	for ; s.done < len(s.peers); s.done++ {
+		if p := s.peers[s.done]; p.answered < s.round && v.peers[p.id] == p {
+			return false
+		}
+	}
+	return true
+}
+
+// EndSync ends a sync, whether it is complete or not. It returns the instances that have answered,
+// sorted. One whose link has ended since is left out, because its relays have ended, too.
+func (v *View) EndSync(s *Sync) (answered []string) {
+	v.syncs.waiting--
+	for _, p := range s.peers {
+		if p.answered >= s.round && v.peers[p.id] == p {
+			answered = append(answered, p.id.String())
+		}
+	}
+	slices.Sort(answered)
+	return answered
+}
+
+// TickSync records that interval has passed, and returns for how long a peer has owed an answer.
+// Like silence, that is counted in ticks, so a node that was suspended blames nobody.
+func (v *View) TickSync(id wire.Instance, interval time.Duration) time.Duration {
+	p := v.peers[id]
+	if p.answered == p.asked && !v.mustAsk(p) {
+		p.waited = 0
+		return 0
+	}
+
+	p.waited += interval
+	return p.waited - interval // the first tick may have come immediately
+}
+
+func (v *View) takeSync(p *peer, payload []byte) error {
+	question, err := wire.DecodeSync(payload)
+	if err != nil {
+		return err
+	}
+
+	p.question = &question
+	v.update(p)
+	return nil
+}
+
+func (v *View) takeSynced(p *peer, payload []byte) {
+	if binary.BigEndian.Uint64(payload) != p.asked || p.answered == p.asked {
+		return
+	}
+
+	p.answered, p.waited = p.asked, 0
+	if v.mustAsk(p) {
+		v.update(p)
+	}
+}
+
+// mustAsk reports whether a sync waits for a round that the peer can be asked for now.
+func (v *View) mustAsk(p *peer) bool {
+	return v.syncs.waiting > 0 && p.asked < v.syncs.latest && p.answered == p.asked
+}
+
+// sendSyncs sends the sync and synced frames that are due. All other frames must have been sent.
+func (v *View) sendSyncs(p *peer) {
+	if v.mustAsk(p) {
+		if v.encodedSync == nil {
+			known := make(map[wire.Instance]uint64, len(v.peers))
+			for id, other := range v.peers {
+				known[id] = other.record.Revision
+			}
+			v.encodedSync = wire.Sync{Round: v.syncs.latest, Known: known}.Encode()
+		}
+		p.asked = v.syncs.latest
+		p.link.Control(wire.TypeSync, v.encodedSync)
+	}
+
+	if p.question != nil {
+		p.link.Control(wire.TypeSynced, binary.BigEndian.AppendUint64(nil, p.question.Round))
+		p.question = nil
+	}
+}

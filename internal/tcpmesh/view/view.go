@@ -1,0 +1,253 @@
+// Package view keeps track of the members, and of which nodes each peer is linked with. It does no I/O.
+//
+// Shortly after a node's links have changed, it tells its peers what has changed in its list (lists.go),
+// and sends a digest of the whole list (agree.go). The members are this node, its peers, and the nodes
+// in their lists.
+//
+// Each member has a record with its state, metadata and offers. A node sends its own to its peers,
+// and relays those of its peers to the nodes that aren't linked with them (records.go). Whatever a
+// peer has said about others is kept with that peer, so it ends with the link.
+//
+// The owner guards a View with a lock, and calls [View.Flush] whenever its Timer fires.
+package view
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+const (
+	// QuietTime is how long after the last change a digest is sent.
+	QuietTime = 50 * time.Millisecond
+	// MaxDelay is how long after the first change it is sent at the latest.
+	MaxDelay = time.Second
+	// PauseTime is how long, per link, a node waits after a digest before it reports new links. Otherwise a
+	// node in a forming mesh would tell all its peers about each of its links separately.
+	PauseTime = 10 * time.Millisecond
+	// RedialTime is how long a peer whose link was lost stays a member at most.
+	RedialTime = 2 * time.Second
+	// MaxApart is how many pairs Apart returns at most: all pairs of 50 nodes.
+	MaxApart = 1225
+)
+
+// A Link carries frames to a peer. Its methods must not wait.
+type Link interface {
+	// Control queues a frame.
+	Control(t wire.Type, payload []byte)
+	// Congested reports whether so many frames are queued that further ones should wait.
+	Congested() bool
+}
+
+// A View is what one node knows about the cluster.
+type View struct {
+	// Timer fires when Flush is due, and RedialTimer when ExpireRedials is.
+	Timer, RedialTimer *time.Timer
+
+	maxPeers int // limits what a peer can make this node store
+	self     wire.Instance
+	record   *wire.Record // this node's; records are never changed
+	peers    map[wire.Instance]*peer
+	former   map[wire.Instance]*former
+
+	own     wire.Nodes  // this node and its peers
+	digest  wire.Digest // of own
+	flushed wire.Digest // of own at the last Flush
+	ownCopy *wire.Nodes // a copy of own that never changes; nil until it is needed
+	differ  int         // how many peers have another digest
+	reports map[report]int
+
+	unlisted map[wire.Instance]bool // the peers that this node's sources don't list
+	syncs    syncs
+
+	// Payloads that all peers get. They are nil until they are needed.
+	encodedRecord, encodedSync []byte
+	encodedChanges             map[*wire.Nodes][][]byte // the key is a peer's sentList
+
+	news, newCounts bool              // see News
+	members         []contract.Record // caches Records until the next change
+
+	diverged bool
+	agreedAt time.Time
+	grewAt   time.Time // when any list last gained a node
+
+	flushBy   time.Time // the latest time for the next Flush; zero if none is scheduled
+	pauseEnds time.Time // see PauseTime
+}
+
+type peer struct {
+	id       wire.Instance
+	link     Link
+	linkedAt time.Time
+	latest   *wire.Record // the latest that it has sent about itself on this link
+	record   *wire.Record // the same, or until the first digest a higher revision from its former link
+	omitsUs  bool         // its sources don't list this node
+
+	digest     wire.Digest
+	introduced bool // its first digest has arrived, which follows its list
+	list       *list
+	doubted    bool // its list has a node that this one has lost since the last call of Doubts
+	silent     bool // it hasn't answered a ping since then, so its list doesn't count
+
+	relays    map[wire.Instance]*wire.Record // what it has relayed
+	relaySize int                            // of relays, in bytes
+
+	// The state that was last sent to the peer.
+	sentRevision uint64
+	sentUnlisted bool
+	sentDigest   wire.Digest
+	sentList     *wire.Nodes
+	sentRelays   map[wire.Instance]uint64 // revisions
+
+	asked, answered uint64        // rounds of this node's syncs
+	waited          time.Duration // for its answer
+	question        *wire.Sync    // its sync that waits for an answer
+}
+
+// A former is a node whose link has ended. While it is still a member, its last record stays, so
+// that it doesn't vanish until a relay arrives.
+type former struct {
+	node        transport.Node
+	record      *wire.Record
+	redialUntil time.Time // zero unless it is being redialled
+	round       uint64    // the last round of a sync that may have named its record as known
+}
+
+// New returns the view of a node without links.
+func New(self *wire.Hello, maxPeers int) *View {
+	v := &View{
+		Timer: time.NewTimer(MaxDelay), RedialTimer: time.NewTimer(RedialTime), maxPeers: maxPeers, agreedAt: time.Now(),
+		self: self.Instance, record: &self.Record, own: wire.Nodes{},
+		peers: map[wire.Instance]*peer{}, former: map[wire.Instance]*former{},
+		reports: map[report]int{},
+	}
+	v.Rename(self.Node)
+	return v
+}
+
+// Rename sets this node's name.
+func (v *View) Rename(n transport.Node) { v.setOwn(v.self, n) }
+
+// AddPeer notes a new link. sent is the hello that the peer has got from this node.
+func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
+	p := &peer{id: h.Instance, link: l, linkedAt: time.Now(), latest: &h.Record, record: &h.Record}
+	p.sentRevision = sent.Revision
+	if f := v.former[p.id]; f != nil && f.record.Revision > h.Revision {
+		p.record = f.record // the old link has overtaken the handshake
+	}
+	delete(v.former, p.id)
+	v.EndRedial(h.Addrs...) // of an instance that this one has replaced
+
+	v.peers[p.id], v.grewAt = p, p.linkedAt
+	v.setOwn(p.id, h.Node)
+	v.dropOldRelays(p)
+}
+
+// RemovePeer notes that a link has ended. If it may come back, the peer stays a member for RedialTime
+// or until EndRedial.
+func (v *View) RemovePeer(id wire.Instance, mayReturn bool) {
+	p := v.peers[id]
+	if len(v.former) >= v.maxPeers {
+		v.forget()
+	}
+	if len(v.former) < v.maxPeers {
+		f := &former{node: v.own[id], record: p.record, round: v.syncs.latest}
+		v.former[id] = f
+		if mayReturn {
+			f.redialUntil = time.Now().Add(RedialTime)
+			v.ExpireRedials()
+		}
+	}
+
+	v.countList(p, -1)
+	delete(v.peers, id)
+	for _, other := range v.peers {
+		delete(other.sentRelays, id)
+		other.doubted = other.doubted || other.lists(id)
+	}
+	v.setOwn(id, "")
+	v.endPause()
+}
+
+// EndRedial notes that the former peers at some addresses can't be reached.
+func (v *View) EndRedial(addrs ...string) {
+	for _, f := range v.former {
+		if !f.redialUntil.IsZero() && slices.Contains(addrs, f.node.Addr()) {
+			f.redialUntil = time.Time{}
+			v.noteNews()
+		}
+	}
+}
+
+// ExpireRedials ends the redials whose time is up, and sets RedialTimer for the next one.
+func (v *View) ExpireRedials() {
+	next := RedialTime + 1
+	for _, f := range v.former {
+		switch left := time.Until(f.redialUntil); {
+		case f.redialUntil.IsZero():
+		case left > 0:
+			next = min(next, left)
+		default:
+			f.redialUntil = time.Time{}
+			v.noteNews()
+		}
+	}
+
+	if next <= RedialTime {
+		v.RedialTimer.Reset(next)
+	}
+}
+
+// forget deletes the former peers that are no longer members, unless a sync may need their records.
+func (v *View) forget() {
+	maps.DeleteFunc(v.former, func(id wire.Instance, f *former) bool {
+		for _, p := range v.peers {
+			if p.lists(id) || p.answered < p.asked && p.asked <= f.round {
+				return false
+			}
+		}
+		return f.redialUntil.IsZero()
+	})
+}
+
+// Take handles a peer's frame. It ignores types that aren't about the view.
+func (v *View) Take(from wire.Instance, t wire.Type, payload []byte) error {
+	v.SetSilent(from, false)
+
+	switch p := v.peers[from]; t {
+	case wire.TypeDigest:
+		v.takeDigest(p, payload)
+	case wire.TypePeers:
+		return v.takeChanges(p, payload)
+	case wire.TypeRecord:
+		return v.takeRecord(p, payload)
+	case wire.TypeRelay:
+		return v.takeRelay(p, payload)
+	case wire.TypeListed:
+		v.takeListed(p, payload)
+	case wire.TypeSync:
+		return v.takeSync(p, payload)
+	case wire.TypeSynced:
+		v.takeSynced(p, payload)
+	default:
+	}
+	return nil
+}
+
+// noteNews notes that Records or Agreement has changed.
+func (v *View) noteNews() { v.news, v.members = true, nil }
+
+// News reports whether Records or Agreement has changed since it last returned true. After each new
+// link in the cluster, the number of a member's reporters changes once for every peer. So those
+// numbers count only if withCounts is set.
+func (v *View) News(withCounts bool) bool {
+	if !v.news && (!withCounts || !v.newCounts) {
+		return false
+	}
+	v.news, v.newCounts = false, false
+	return true
+}

@@ -1,0 +1,20 @@
+// Package inside gives tests what programs can't have.
+package inside
+
+import (
+	"log/slog"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+)
+
+// WithTransport makes a supervisor use a transport that the test has made. The test closes it. For nil, it
+// returns the zero Option.
+func WithTransport(t contract.Transport) (o cluster.Option) {
+	if t == nil {
+		return o
+	}
+	*hidden.Ref(&o) = func(*slog.Logger) (contract.Transport, func() error, error) { return t, nil, nil }
+	return o
+}

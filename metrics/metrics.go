@@ -1,0 +1,160 @@
+// Package metrics reports a cluster's metrics to OpenTelemetry, and from there to
+// Prometheus, for example:
+//
+//	err := metrics.Start(sup, otel.GetMeterProvider())
+//
+// [Trace] adds spans for messages, requests and publications.
+//
+// Next to the code, dashboard.json is a dashboard for Grafana with a Prometheus data source.
+//
+//	cluster.self.state                  1 for this node's state, else 0: ready, stopping, or why it is not ready
+//	cluster.member.count                members, including this node, by that state
+//	cluster.role.ready.count            ready members with each role
+//	cluster.singleton.running           for each singleton, 1 if it runs on this node, else 0
+//	cluster.singleton.copies            members that run it; should be 1
+//	cluster.singleton.candidates        members that could run it, without those that stepped back
+//	cluster.singleton.missing_offers    how many more members must offer it to reach MinMembers
+//	cluster.link.count                  links of this node
+//	cluster.node.count                  other nodes that a topology knows, by state: linked or unlinked
+//	cluster.unlinked_pair.count         pairs of nodes that aren't linked with each other
+//	cluster.disconnects                 links that ended, by cause: lost, left, moved or removed
+//	cluster.connect.errors              failed attempts to connect
+//	cluster.discovery.errors            failures of a topology's source
+//	cluster.discovery.failure.duration  for how long it has been failing, 0 while it works
+//	cluster.messages                    one-way messages, by direction: sent or received
+//	cluster.requests                    requests, by direction
+//	cluster.send.waits                  times that a sender waited for a handler or the network
+//	cluster.message.drops               by cause: unsent, unhandled or dropped; see cluster.Traffic
+//
+// A singleton that no member offers has no series. So an alert needs absent() as well as a comparison.
+package metrics
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/metric"
+)
+
+const (
+	topologyKey = attribute.Key("cluster.topology") // the topology's name; empty if peers reported the node
+	stateKey    = attribute.Key("cluster.node.state")
+	causeKey    = attribute.Key("cluster.disconnect.cause")
+)
+
+type instruments struct {
+	links, nodes, pairs metric.Int64ObservableUpDownCounter
+	failing             metric.Float64ObservableGauge
+
+	disconnects, connectErrors, discoveryErrors metric.Int64Counter
+
+	traffic traffic
+	work    work
+}
+
+// Start begins to report. It uses a goroutine that ends when sup has stopped.
+func Start(sup *cluster.Supervisor, provider metric.MeterProvider) error {
+	meter := provider.Meter("github.com/libcluster-go/cluster/metrics")
+	i, err := newInstruments(meter)
+	if err != nil {
+		return err
+	}
+	registration, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
+		i.observe(o, sup.Status())
+		return nil
+	}, i.links, i.nodes, i.pairs, i.failing, i.traffic.messages, i.traffic.requests, i.traffic.waits, i.traffic.drops,
+		i.work.state, i.work.members, i.work.roles, i.work.running, i.work.copies, i.work.candidates, i.work.missing)
+	if err != nil {
+		return err
+	}
+	i.begin(sup.Status())
+	events := sup.Events(context.Background())
+	go func() {
+		for e := range events {
+			i.count(e)
+		}
+		_ = registration.Unregister() // fails only if the provider has ended
+	}()
+	return nil
+}
+
+func newInstruments(m metric.Meter) (*instruments, error) {
+	var i instruments
+	errs := make([]error, 9)
+	i.links, errs[0] = m.Int64ObservableUpDownCounter("cluster.link.count", metric.WithUnit("{link}"),
+		metric.WithDescription("Links of this node."))
+	i.nodes, errs[1] = m.Int64ObservableUpDownCounter("cluster.node.count", metric.WithUnit("{node}"),
+		metric.WithDescription("Other nodes that a topology knows."))
+	i.pairs, errs[2] = m.Int64ObservableUpDownCounter("cluster.unlinked_pair.count", metric.WithUnit("{pair}"),
+		metric.WithDescription("Pairs of nodes that are not linked with each other."))
+	i.failing, errs[3] = m.Float64ObservableGauge("cluster.discovery.failure.duration", metric.WithUnit("s"),
+		metric.WithDescription("For how long discovery has been failing, 0 while it works."))
+	i.connectErrors, errs[4] = m.Int64Counter("cluster.connect.errors", metric.WithUnit("{error}"),
+		metric.WithDescription("Failed attempts to connect to a node."))
+	i.discoveryErrors, errs[5] = m.Int64Counter("cluster.discovery.errors", metric.WithUnit("{error}"),
+		metric.WithDescription("Failures of the source that lists the nodes."))
+	i.disconnects, errs[6] = m.Int64Counter("cluster.disconnects", metric.WithUnit("{link}"),
+		metric.WithDescription("Links that ended."))
+	i.traffic, errs[7] = newTraffic(m)
+	i.work, errs[8] = newWork(m)
+	return &i, errors.Join(errs...)
+}
+
+// begin sets the counters to 0, because Prometheus misses the first increase of a new series.
+func (i *instruments) begin(s cluster.Status) {
+	ctx := context.Background()
+	for _, cause := range []string{"lost", "left", "moved", "removed"} {
+		i.disconnects.Add(ctx, 0, metric.WithAttributes(causeKey.String(cause)))
+	}
+	for _, t := range s.Topologies {
+		i.connectErrors.Add(ctx, 0, metric.WithAttributes(topologyKey.String(t.Name)))
+		i.discoveryErrors.Add(ctx, 0, metric.WithAttributes(topologyKey.String(t.Name)))
+	}
+}
+
+// observe reports the current state at each collection.
+func (i *instruments) observe(o metric.Observer, s cluster.Status) {
+	if s.Traffic != nil {
+		i.traffic.observe(o, *s.Traffic)
+	}
+
+	i.work.observeMembers(o, s.Members)
+	i.work.observeSingletons(o, s)
+
+	o.ObserveInt64(i.links, int64(len(s.Links)))
+	o.ObserveInt64(i.pairs, int64(s.UnlinkedPairs))
+	for _, t := range append(s.Topologies, cluster.TopologyStatus{Nodes: s.Reported}) {
+		topology := topologyKey.String(t.Name)
+		o.ObserveInt64(i.nodes, int64(t.Nodes.Linked), metric.WithAttributes(topology, stateKey.String("linked")))
+		o.ObserveInt64(i.nodes, int64(t.Nodes.Unlinked), metric.WithAttributes(topology, stateKey.String("unlinked")))
+		if t.Name == "" {
+			continue
+		}
+		var failing time.Duration
+		if !t.FailingSince.IsZero() {
+			failing = time.Since(t.FailingSince)
+		}
+		o.ObserveFloat64(i.failing, failing.Seconds(), metric.WithAttributes(topology))
+	}
+}
+
+// count updates the counters from events.
+func (i *instruments) count(e cluster.Event) {
+	ctx := context.Background()
+	switch e.Kind {
+	case cluster.ConnectFailed:
+		i.connectErrors.Add(ctx, 1, metric.WithAttributes(topologyKey.String(e.Topology)))
+	case cluster.StrategyFailed:
+		i.discoveryErrors.Add(ctx, 1, metric.WithAttributes(topologyKey.String(e.Topology)))
+	case cluster.NodeDisconnected:
+		cause := string(e.Cause)
+		if e.Cause == cluster.CauseDisconnected {
+			cause = "removed"
+		}
+		i.disconnects.Add(ctx, 1, metric.WithAttributes(causeKey.String(cause)))
+	default:
+	}
+}

@@ -1,0 +1,219 @@
+package metrics_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	exporter "go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/sdk/metric"
+
+	"github.com/libcluster-go/cluster/metrics"
+)
+
+// serve returns the URL of a Prometheus endpoint that has the metrics of a supervisor.
+func serve(t *testing.T, sup *cluster.Supervisor) string {
+	t.Helper()
+	registry := prometheus.NewRegistry()
+	reader, err := exporter.New(exporter.WithRegisterer(registry), exporter.WithoutScopeInfo(), exporter.WithoutTargetInfo())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := metrics.Start(sup, metric.NewMeterProvider(metric.WithReader(reader))); err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+// start starts a node that is linked with peer, can't reach another host, and whose second
+// topology fails.
+func start(t *testing.T) (sup *cluster.Supervisor, peer *testnet.Host) {
+	t.Helper()
+	network := testnet.NewNetwork(t)
+	me, peer, down := network.Boot("10.0.0.1"), network.Boot("10.0.0.2"), network.Boot("10.0.0.3")
+	list := func(nodes []cluster.Node, err error) cluster.Strategy {
+		return cluster.Poll(time.Hour, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nodes, err })
+	}
+
+	supervise(t, peer.Listen(mesh.Config{}), cluster.Topology{Name: "web", Strategy: list(nil, nil)})
+	sup = supervise(t, counting{me.Listen(mesh.Config{})},
+		cluster.Topology{Name: "web", Strategy: list([]cluster.Node{me.Node(), peer.Node(), down.Node()}, nil)},
+		cluster.Topology{Name: "db", Strategy: list(nil, errors.New("no database"))})
+	return sup, peer
+}
+
+func supervise(t *testing.T, tr contract.Transport, topologies ...cluster.Topology) *cluster.Supervisor {
+	t.Helper()
+	sup, err := cluster.Start(t.Context(), topologies, inside.WithTransport(tr), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		sup.Stop()
+		if err := sup.Wait(); err != nil {
+			t.Error(err)
+		}
+	})
+	return sup
+}
+
+type counting struct{ contract.Transport }
+
+func (c counting) Snapshot() contract.Snapshot {
+	s := c.Transport.Snapshot()
+	s.Traffic = &contract.Traffic{
+		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
+	}
+	return s
+}
+
+// scrape returns the endpoint's text once it matches all patterns.
+func scrape(t *testing.T, url string, want []string) string {
+	t.Helper()
+	for deadline := time.Now().Add(10 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+		r, err := http.Get(url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := io.ReadAll(r.Body)
+		r.Body.Close()
+		if err != nil {
+			t.Fatal(err)
+		}
+		missing := ""
+		for _, w := range want {
+			if !regexp.MustCompile("(?m)^" + w + "$").Match(text) {
+				missing += w + "\n"
+			}
+		}
+		if missing == "" {
+			return string(text)
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("there is no\n%sin\n%s", missing, text)
+		}
+	}
+}
+
+func TestPrometheus(t *testing.T) {
+	sup, peer := start(t)
+	url := serve(t, sup)
+	scrape(t, url, []string{
+		`cluster_link_count 1`,
+		`cluster_messages_total\{cluster_direction="sent"\} 1`,
+		`cluster_messages_total\{cluster_direction="received"\} 2`,
+		`cluster_requests_total\{cluster_direction="sent"\} 3`,
+		`cluster_requests_total\{cluster_direction="received"\} 4`,
+		`cluster_send_waits_total 5`,
+		`cluster_message_drops_total\{cluster_drop_cause="unsent"\} 6`,
+		`cluster_message_drops_total\{cluster_drop_cause="unhandled"\} 7`,
+		`cluster_message_drops_total\{cluster_drop_cause="dropped"\} 8`,
+		`cluster_unlinked_pair_count 0`,
+		`cluster_node_count\{cluster_node_state="linked",cluster_topology="web"\} 1`,
+		`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`,
+		`cluster_discovery_failure_duration_seconds\{cluster_topology="web"\} 0`,
+		`cluster_discovery_failure_duration_seconds\{cluster_topology="db"\} 0\.\d+`,
+		`cluster_discovery_errors_total\{cluster_topology="db"\} [1-9]\d*`,
+		`cluster_connect_errors_total\{cluster_topology="web"\} [1-9]\d*`,
+	})
+	peer.Crash()
+	scrape(t, url, []string{
+		`cluster_link_count 0`,
+		`cluster_disconnects_total\{cluster_disconnect_cause="left"\} 0`,
+		`cluster_disconnects_total\{cluster_disconnect_cause="lost"\} 1`,
+	})
+
+	// After scaling down, the other host doesn't count, although its grace isn't over.
+	if err := sup.Set(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{string(peer.Node())}}}); err != nil {
+		t.Fatal(err)
+	}
+	scrape(t, url, []string{`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`})
+}
+
+func TestRolesReadinessAndSingletons(t *testing.T) {
+	c := clustertest.Start(t, 2, clustertest.Options{Supervisor: []cluster.Option{cluster.WithRoles("worker")}})
+	for name, minMembers := range map[string]int{"report": 1, "billing": 3} {
+		go func() {
+			run := func(ctx context.Context) error { <-ctx.Done(); return nil }
+			singleton := cluster.Singleton{Name: name, MinMembers: minMembers, Run: run}
+			if err := c.Node(0).RunSingleton(t.Context(), singleton); err != nil {
+				t.Error(err)
+			}
+		}()
+	}
+	c.Node(1).SetReady(false)
+
+	text := scrape(t, serve(t, c.Node(0).Supervisor), []string{
+		`cluster_self_state\{cluster_member_state="ready"\} 1`,
+		`cluster_self_state\{cluster_member_state="held_back"\} 0`,
+		`cluster_member_count\{cluster_member_state="ready"\} 1`,
+		`cluster_member_count\{cluster_member_state="held_back"\} 1`,
+		`cluster_member_count\{cluster_member_state="removed"\} 0`,
+		`cluster_role_ready_count\{cluster_role="worker"\} 1`,
+		`cluster_singleton_running\{cluster_singleton="report"\} 1`,
+		`cluster_singleton_candidates\{cluster_singleton="report"\} 1`,
+		`cluster_singleton_missing_offers\{cluster_singleton="report"\} 0`,
+		`cluster_singleton_copies\{cluster_singleton="billing"\} 0`,
+		`cluster_singleton_candidates\{cluster_singleton="billing"\} 0`,
+		`cluster_singleton_missing_offers\{cluster_singleton="billing"\} 2`,
+	})
+	checkDashboard(t, text)
+
+	scrape(t, serve(t, c.Node(1).Supervisor), []string{
+		`cluster_self_state\{cluster_member_state="ready"\} 0`,
+		`cluster_self_state\{cluster_member_state="held_back"\} 1`,
+		`cluster_singleton_running\{cluster_singleton="report"\} 0`,
+		`cluster_singleton_copies\{cluster_singleton="report"\} 1`,
+	})
+}
+
+// checkDashboard checks that every metric of the dashboard exists.
+func checkDashboard(t *testing.T, text string) {
+	t.Helper()
+	b, err := os.ReadFile("dashboard.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var dashboard struct {
+		Panels []struct {
+			Title   string
+			Targets []struct{ Expr string }
+		}
+	}
+	if err := json.Unmarshal(b, &dashboard); err != nil {
+		t.Fatal(err)
+	}
+	found := 0
+	for _, p := range dashboard.Panels {
+		for _, target := range p.Targets {
+			for _, name := range regexp.MustCompile(`\bcluster_\w+\b`).FindAllString(target.Expr, -1) {
+				if found++; !strings.Contains(text, name) {
+					t.Errorf("panel %q: there is no %s", p.Title, name)
+				}
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("the dashboard shows nothing")
+	}
+}

@@ -1,0 +1,75 @@
+package metrics
+
+import (
+	"context"
+	"errors"
+
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
+	"go.opentelemetry.io/otel/trace"
+)
+
+const (
+	subjectKey   = attribute.Key("cluster.subject") // or the topic of a publication
+	peerKey      = attribute.Key("cluster.peer")    // the other node, unless there are several
+	errorCodeKey = attribute.Key("cluster.error.code")
+)
+
+// Trace gives the messages, requests and publications of a mesh a span on each side:
+//
+//	metrics.Trace(sup.Mesh(), otel.GetTracerProvider())
+//
+// The sender's span is a child of the one in its context, and the handler's context has a child of
+// the sender's span. The two are joined by the headers of W3C Trace Context. A node that doesn't trace
+// ends the trace.
+//
+// Spans are named like "request play" and "send greet". Those of publications are all named "publish",
+// because a program may have a topic for each user.
+func Trace(m *mesh.Mesh, provider trace.TracerProvider) {
+	m.SetTracer(tracer{provider.Tracer("github.com/libcluster-go/cluster/metrics")})
+}
+
+type tracer struct{ otel trace.Tracer }
+
+func (t tracer) Sending(ctx context.Context, op mesh.Operation) func(error) {
+	kind := trace.SpanKindProducer
+	if op.Kind == "request" {
+		kind = trace.SpanKindClient
+	}
+
+	ctx, done := t.start(ctx, op, kind)
+	propagation.TraceContext{}.Inject(ctx, propagation.MapCarrier(op.Header))
+	return done
+}
+
+func (t tracer) Handling(ctx context.Context, op mesh.Operation) (context.Context, func(error)) {
+	kind := trace.SpanKindConsumer
+	if op.Kind == "request" {
+		kind = trace.SpanKindServer
+	}
+	return t.start(propagation.TraceContext{}.Extract(ctx, propagation.MapCarrier(op.Header)), op, kind)
+}
+
+func (t tracer) start(ctx context.Context, op mesh.Operation, kind trace.SpanKind) (context.Context, func(error)) {
+	name := op.Kind
+	if op.Kind != "publish" {
+		name += " " + op.Subject
+	}
+	attributes := []attribute.KeyValue{subjectKey.String(op.Subject)}
+	if op.Node != "" {
+		attributes = append(attributes, peerKey.String(string(op.Node)))
+	}
+
+	ctx, span := t.otel.Start(ctx, name, trace.WithSpanKind(kind), trace.WithAttributes(attributes...))
+	return ctx, func(err error) { //nolint:spancheck // the mesh calls this function
+		if err != nil {
+			span.SetStatus(codes.Error, err.Error())
+		}
+		if code, ok := errors.AsType[mesh.ErrorCode](err); ok {
+			span.SetAttributes(errorCodeKey.String(string(code)))
+		}
+		span.End()
+	}
+}

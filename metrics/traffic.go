@@ -1,0 +1,51 @@
+package metrics
+
+import (
+	"errors"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/metric"
+
+	"github.com/libcluster-go/cluster"
+)
+
+const (
+	directionKey = attribute.Key("cluster.direction")
+	dropKey      = attribute.Key("cluster.drop.cause")
+)
+
+// traffic has the instruments for a [cluster.Traffic].
+type traffic struct {
+	messages, requests, waits, drops metric.Int64ObservableCounter
+}
+
+func newTraffic(m metric.Meter) (traffic, error) {
+	var errs error
+	counter := func(name, unit, description string) metric.Int64ObservableCounter {
+		c, err := m.Int64ObservableCounter(name, metric.WithUnit(unit), metric.WithDescription(description))
+		errs = errors.Join(errs, err)
+		return c
+	}
+
+	t := traffic{
+		messages: counter("cluster.messages", "{message}", "One-way messages."),
+		requests: counter("cluster.requests", "{request}", "Requests."),
+		waits:    counter("cluster.send.waits", "{wait}", "Times that a sender waited for a handler or the network."),
+		drops:    counter("cluster.message.drops", "{message}", "Messages that reached no handler."),
+	}
+	return t, errs
+}
+
+func (t traffic) observe(o metric.Observer, counts cluster.Traffic) {
+	sent := metric.WithAttributes(directionKey.String("sent"))
+	received := metric.WithAttributes(directionKey.String("received"))
+	o.ObserveInt64(t.messages, counts.Sent, sent)
+	o.ObserveInt64(t.messages, counts.Received, received)
+	o.ObserveInt64(t.requests, counts.RequestsSent, sent)
+	o.ObserveInt64(t.requests, counts.RequestsReceived, received)
+	o.ObserveInt64(t.waits, counts.Waits)
+
+	o.ObserveInt64(t.drops, counts.Unsent, metric.WithAttributes(dropKey.String("unsent")))
+	o.ObserveInt64(t.drops, counts.Unhandled, metric.WithAttributes(dropKey.String("unhandled")))
+	o.ObserveInt64(t.drops, counts.Dropped, metric.WithAttributes(dropKey.String("dropped")))
+}

@@ -1,0 +1,134 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+const (
+	// The header and the code are part of the protocol; see SPEC.md of package mesh.
+	ownerHeader     = "$owner-of"
+	errNotOwnerCode = mesh.ErrorCode("$not_owner")
+
+	// The pause between two attempts doubles. Nodes usually agree again within a round trip.
+	firstPause = 2 * time.Millisecond
+	maxPause   = 250 * time.Millisecond
+
+	// warnAfter is how long a call goes to owners that don't serve the method before that is logged. An owner
+	// that has only just started may be about to call Serve.
+	warnAfter = time.Second
+	// roleAdvice is for a method that some owners don't serve.
+	roleAdvice = "if only some nodes serve it, as in the rollout of a new method, " +
+		"give them a role with cluster.WithRoles, and set Method.Role"
+)
+
+// ErrNotOwner means that a node has refused a call of [Method.CallOwner], because, according to that node's
+// list of members, another node owns the key.
+var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's owner")
+
+// CallOwner calls the method on the owner of a key, which may be this node. The function runs at
+// most once, and only on a node that considers itself the owner when the request arrives. Ownership is
+// still not a lock; see [cluster.Members.Owner]. The key travels as a header, which limits its length.
+//
+// CallOwner tries again, with the current members, while the key has no owner, or the owner isn't
+// linked, is stopping, doesn't serve the method, or refuses with [ErrNotOwner]. It keeps trying until ctx
+// is done, so set a deadline. The error then wraps the cause of ctx and the reason for the last attempt's
+// failure.
+//
+// Every member that can own a key must serve the method. If owners keep refusing because they don't, the
+// mesh's logger gets one warning. So give a new method a Role that only the new release has.
+//
+// Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly
+// hasn't run. If the owner crashes or loses power, the call fails with [mesh.ErrDown], at the latest after
+// about mesh.Config.DownAfter. The function may have run then. If it is safe to run twice, repeat the call,
+// with a deadline well beyond DownAfter:
+//
+//	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+//	defer cancel()
+//	out, err := method.CallOwner(ctx, sup, key, in)
+//	for errors.Is(err, mesh.ErrDown) && ctx.Err() == nil {
+//		out, err = method.CallOwner(ctx, sup, key, in)
+//	}
+func (m Method[In, Out]) CallOwner(
+	ctx context.Context, c Cluster, key string, in In, options ...mesh.SendOption,
+) (Out, error) {
+	options = append(slices.Clip(options), mesh.WithHeader(ownerHeader, key))
+	return m.call(in, func(data []byte) ([]byte, error) {
+		began := time.Now()
+		for pause := firstPause; ; pause = min(2*pause, maxPause) {
+			reply, err := m.askOwner(ctx, c, key, data, options)
+			if !mayPass(err) {
+				return reply, err
+			}
+
+			cause := sleep(ctx, pause/2+rand.N(pause/2)) //nolint:gosec // only spreads the attempts
+			expired := errors.Is(ctx.Err(), context.DeadlineExceeded)
+			if errors.Is(err, mesh.ErrNoHandler) && (expired || time.Since(began) >= warnAfter) {
+				tcpmesh.Of(c.Mesh()).Log().Once("the owner of a key doesn't serve a method", m.Name, "method", m.Name, "error", err)
+			}
+			if cause != nil {
+				return nil, unhandledError{fmt.Errorf("rpc: calling %s on the owner of %q: %w; last attempt: %w",
+					m.Name, key, cause, err)}
+			}
+		}
+	})
+}
+
+// askOwner makes one attempt.
+func (m Method[In, Out]) askOwner(
+	ctx context.Context, c Cluster, key string, data []byte, options []mesh.SendOption,
+) ([]byte, error) {
+	owner, err := m.owner(c, key)
+	if err != nil && m.Role != "" {
+		err = fmt.Errorf("among the members with the role %q: %w", m.Role, err)
+	}
+	if err != nil {
+		return nil, unhandledError{err}
+	}
+
+	reply, err := c.Mesh().Request(ctx, owner.Node, m.Name, data, options...)
+	if errors.Is(err, errNotOwnerCode) {
+		return nil, unhandledError{fmt.Errorf("%w: %s", ErrNotOwner, owner.Node)}
+	}
+	if errors.Is(err, mesh.ErrNoHandler) {
+		return nil, fmt.Errorf("%w; %s", err, roleAdvice)
+	}
+	return reply, err
+}
+
+func (m Method[In, Out]) owner(c Cluster, key string) (transport.Member, error) {
+	members := c.Members()
+	if m.Role != "" {
+		members = members.WithRole(m.Role)
+	}
+	return members.Owner(key)
+}
+
+func (m Method[In, Out]) owns(c Cluster, key string) bool {
+	owner, err := m.owner(c, key)
+	return err == nil && owner.Self
+}
+
+// mayPass reports whether a request wasn't handled, for a temporary reason, such as a change of members.
+func mayPass(err error) bool {
+	passing := []error{cluster.ErrNoOwner, ErrNotOwner, mesh.ErrNoNode, mesh.ErrDown, mesh.ErrStopping, mesh.ErrNoHandler}
+	return mesh.NotHandled(err) && slices.ContainsFunc(passing, func(e error) bool { return errors.Is(err, e) })
+}
+
+// sleep waits for d. If ctx ends first, it returns the cause.
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return context.Cause(ctx)
+}

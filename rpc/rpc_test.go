@@ -1,0 +1,369 @@
+package rpc_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func within(t *testing.T, d time.Duration) context.Context {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// A node is a mesh whose members the test decides.
+type node struct {
+	host    *testnet.Host
+	mesh    *tcpmesh.Mesh
+	members atomic.Pointer[cluster.Members]
+}
+
+func (n *node) Mesh() *mesh.Mesh         { return n.mesh.Public() }
+func (n *node) Members() cluster.Members { return *n.members.Load() }
+
+// sees makes the given nodes the ready members, and the first of them the only worker.
+func (n *node) sees(ready ...*node) {
+	var all []transport.Member
+	for _, other := range ready {
+		all = append(all, transport.Member{Node: other.mesh.Self(), State: transport.Ready, Self: other == n})
+	}
+	if len(all) > 0 {
+		all[0].Roles = []string{"worker"}
+	}
+	n.members.Store(new(cluster.NewMembers(all)))
+}
+
+// pair returns two linked nodes. Both see b as the only member.
+func pair(t *testing.T, config mesh.Config) (a, b *node) {
+	t.Helper()
+	net := testnet.NewNetwork(t)
+	a, b = &node{host: net.Boot("10.0.0.1")}, &node{host: net.Boot("10.0.0.2")}
+	a.mesh, b.mesh = a.host.Listen(config), b.host.Listen(config)
+	must(t, a.mesh.Connect(t.Context(), b.mesh.Self()))
+	synctest.Wait()
+	a.sees(b)
+	b.sees(b)
+	return a, b
+}
+
+// answer returns a function for Serve that always returns text.
+func answer(text string) func(context.Context, int) (string, error) {
+	return func(context.Context, int) (string, error) { return text, nil }
+}
+
+// rawCodec sends strings as they are.
+type rawCodec struct{}
+
+func (rawCodec) Marshal(v any) ([]byte, error)      { return []byte(*v.(*string)), nil }
+func (rawCodec) Unmarshal(data []byte, v any) error { *v.(*string) = string(data); return nil }
+
+func TestCall(t *testing.T) {
+	for wantData, codec := range map[string]rpc.Codec{`"in"`: nil, "in": rawCodec{}} {
+		synctest.Test(t, func(t *testing.T) {
+			a, b := pair(t, mesh.Config{})
+			method := rpc.Method[string, string]{Name: "m", Codec: codec}
+			must(t, method.Serve(b, func(ctx context.Context, in string) (string, error) {
+				r := rpc.Incoming(ctx)
+				return fmt.Sprintln(in, r.From, r.Header["k"], string(r.Data)), nil
+			}))
+
+			got, err := method.Call(t.Context(), a, b.mesh.Self(), "in", mesh.WithHeader("k", "v"))
+			if want := fmt.Sprintln("in", a.mesh.Self(), "v", wantData); err != nil || got != want {
+				t.Errorf("got %q, %v; want %q", got, err, want)
+			}
+
+			must(t, method.Serve(b, nil))
+			if _, err := method.Call(t.Context(), a, b.mesh.Self(), ""); !errors.Is(err, mesh.ErrNoHandler) {
+				t.Errorf("without a function: %v", err)
+			}
+		})
+	}
+}
+
+// Generated messages, such as those of Protocol Buffers, are pointers, and their codecs expect just that.
+func TestCodecGetsAPointerTypeAsItIs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{})
+		echo := func(_ context.Context, in *string) (*string, error) { return in, nil }
+		method := rpc.Method[*string, *string]{Name: "m", Codec: rawCodec{}}
+		must(t, method.Serve(b, echo))
+		if got, err := method.CallOwner(t.Context(), a, "key", new("in")); err != nil || *got != "in" {
+			t.Errorf("got %v, %v; want the request", got, err)
+		}
+
+		method.Codec = nil
+		must(t, method.Serve(b, echo))
+		if got, err := method.CallOwner(t.Context(), a, "key", nil); err != nil || got != nil {
+			t.Errorf("as JSON, nil became %v, %v", got, err)
+		}
+	})
+}
+
+func TestOwnersThatDoNotServeAreReported(t *testing.T) {
+	for name, tt := range map[string]struct {
+		servedAfter, deadline time.Duration
+		warnings              int
+	}{
+		"a moment late":  {100 * time.Millisecond, time.Minute, 0},
+		"much too late":  {30 * time.Second, time.Minute, 1},
+		"never":          {time.Hour, time.Minute, 1},
+		"short deadline": {time.Hour, 100 * time.Millisecond, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log texts.Buffer
+			a, b := pair(t, mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			method := rpc.Method[int, string]{Name: "new"}
+			defer time.AfterFunc(tt.servedAfter, func() { _ = method.Serve(b, answer("b")) }).Stop()
+
+			for range 3 {
+				_, err := method.CallOwner(within(t, tt.deadline), a, "key", 0)
+				advised := errors.Is(err, mesh.ErrNoHandler) && strings.Contains(err.Error(), "Method.Role")
+				if advised != (tt.servedAfter > tt.deadline) {
+					t.Errorf("%s: got %v", name, err)
+				}
+			}
+			synctest.Wait()
+			if got := strings.Count(log.String(), "method=new"); got != tt.warnings {
+				t.Errorf("%s: got %d warnings, want %d:\n%s", name, got, tt.warnings, &log)
+			}
+		})
+	}
+}
+
+// This is the loop in the comment of CallOwner.
+func TestRepeatedCallSurvivesALossOfPower(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		method := rpc.Method[int, string]{Name: "m"}
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			must(t, method.Serve(n, answer("ok")))
+		}})
+		c.PowerOff(2)
+
+		var callers sync.WaitGroup
+		var repeats atomic.Int64
+		for key := range 20 {
+			callers.Go(func() {
+				ctx := within(t, 30*time.Second)
+				_, err := method.CallOwner(ctx, c.Node(0), strconv.Itoa(key), 0)
+				for errors.Is(err, mesh.ErrDown) && ctx.Err() == nil {
+					repeats.Add(1)
+					_, err = method.CallOwner(ctx, c.Node(0), strconv.Itoa(key), 0)
+				}
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		if callers.Wait(); repeats.Load() == 0 {
+			t.Error("no call went to the dead host")
+		}
+	})
+}
+
+func TestValuesThatDoNotFit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{})
+		calls := 0
+		must(t, rpc.Method[int, any]{Name: "m"}.Serve(b, func(_ context.Context, in int) (any, error) {
+			calls++
+			return []any{"text", make(chan int)}[in], nil
+		}))
+
+		for _, tt := range []struct {
+			name       string
+			in         any
+			calls      int
+			notHandled bool
+		}{
+			{"request can't be encoded", make(chan int), 0, true},
+			{"request can't be decoded", "text", 0, false},
+			{"reply can't be decoded", 0, 1, false},
+			{"reply can't be encoded", 1, 2, false},
+		} {
+			_, err := rpc.Method[any, int]{Name: "m"}.CallOwner(t.Context(), a, "key", tt.in)
+			if err == nil || calls != tt.calls || mesh.NotHandled(err) != tt.notHandled {
+				t.Errorf("%s: got %v after %d calls", tt.name, err, calls)
+			}
+		}
+	})
+}
+
+func TestCallOwnerRepeatsUntilTheOwnerTakesIt(t *testing.T) {
+	method := rpc.Method[int, string]{Name: "m"}
+	for want, spoil := range map[error]func(a, b *node){
+		cluster.ErrNoOwner: func(a, _ *node) { a.sees() },
+		rpc.ErrNotOwner:    func(a, b *node) { b.sees(a) },
+		mesh.ErrNoHandler:  func(_, b *node) { _ = method.Serve(b, nil) },
+		mesh.ErrNoNode:     func(_, b *node) { _ = b.mesh.Close() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, b := pair(t, mesh.Config{})
+			must(t, errors.Join(method.Serve(a, answer("a")), method.Serve(b, answer("b"))))
+			spoil(a, b)
+			synctest.Wait()
+
+			_, err := method.CallOwner(within(t, time.Minute), a, "", 0)
+			if !errors.Is(err, want) || !errors.Is(err, context.DeadlineExceeded) || !mesh.NotHandled(err) {
+				t.Errorf("got %v, want %v at the deadline", err, want)
+			}
+
+			time.AfterFunc(time.Minute, func() { a.sees(a) })
+			if got, err := method.CallOwner(within(t, 61*time.Second), a, "", 0); got != "a" {
+				t.Errorf("after %v: got %q, %v; want the new owner's answer", want, got, err)
+			}
+		})
+	}
+}
+
+func TestCallOwnerNeverRunsTwice(t *testing.T) {
+	const errOwn = mesh.ErrorCode("not_owner")
+	method, inner := rpc.Method[int, string]{Name: "m"}, rpc.Method[int, string]{Name: "inner"}
+	for name, tt := range map[string]struct {
+		do   func(ctx context.Context, a, b *node) error
+		want error
+	}{
+		"it fails":      {func(context.Context, *node, *node) error { return errOwn }, errOwn},
+		"it panics":     {func(context.Context, *node, *node) error { panic("test panic") }, mesh.ErrPanicked},
+		"its link ends": {func(ctx context.Context, _, b *node) error { b.host.Crash(); return ctx.Err() }, mesh.ErrDown},
+		"it returns the reserved code": {func(context.Context, *node, *node) error {
+			return fmt.Errorf("wrapped: %w", mesh.ErrorCode("$not_owner"))
+		}, nil},
+		"its own call is refused": {func(ctx context.Context, a, b *node) error {
+			b.sees(a)
+			defer b.sees(b)
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			_, err := inner.CallOwner(ctx, b, "key", 0)
+			return err
+		}, nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, b := pair(t, mesh.Config{})
+			var calls atomic.Int64
+			must(t, inner.Serve(a, answer("a")))
+			must(t, method.Serve(b, func(ctx context.Context, _ int) (string, error) {
+				calls.Add(1)
+				return "", tt.do(ctx, a, b)
+			}))
+
+			_, err := method.CallOwner(within(t, time.Minute), a, "key", 0)
+			if err == nil || tt.want != nil && !errors.Is(err, tt.want) || mesh.NotHandled(err) || calls.Load() != 1 {
+				t.Errorf("%s: got %v after %d calls, want %v after one", name, err, calls.Load(), tt.want)
+			}
+		})
+	}
+}
+
+func TestOwnerAmongARole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{})
+		a.sees(b, a)
+		b.sees(b, a)
+
+		for role, want := range map[string]string{"": "map[a:true b:true]", "worker": "map[b:true]"} {
+			method := rpc.Method[int, string]{Name: "m", Role: role}
+			must(t, errors.Join(method.Serve(a, answer("a")), method.Serve(b, answer("b"))))
+			owners := map[string]bool{}
+			for key := range 50 {
+				owner, err := method.CallOwner(within(t, time.Second), a, strconv.Itoa(key), 0)
+				must(t, err)
+				owners[owner] = true
+			}
+			if fmt.Sprint(owners) != want {
+				t.Errorf("role %q: got the owners %v, want %s", role, owners, want)
+			}
+		}
+
+		_, err := rpc.Method[int, string]{Name: "m", Role: "wroker"}.CallOwner(within(t, time.Second), a, "key", 0)
+		if !errors.Is(err, cluster.ErrNoOwner) || !strings.Contains(err.Error(), "wroker") {
+			t.Errorf("got %v, want ErrNoOwner with the role", err)
+		}
+	})
+}
+
+func TestForwardingUnderABurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{MaxRequests: 10})
+		b.sees(a) // so each takes the other for the owner
+		method := rpc.Method[bool, string]{Name: "m"}
+
+		var callers sync.WaitGroup
+		for from, to := range map[*node]*node{a: b, b: a} {
+			self := &node{mesh: from.mesh}
+			self.sees(self)
+			must(t, method.Serve(self, func(ctx context.Context, forward bool) (string, error) {
+				time.Sleep(time.Millisecond)
+				if forward {
+					return method.CallOwner(ctx, from, "key", false)
+				}
+				return "", nil
+			}))
+			for range 100 {
+				callers.Go(func() {
+					time.Sleep(time.Millisecond)
+					if _, err := method.Call(within(t, 3*time.Second), from, to.mesh.Self(), true); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+		}
+		callers.Wait()
+	})
+}
+
+func TestRolloutFailsNoCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		method := rpc.Method[int, string]{Name: "m"}
+		var handled atomic.Int64
+		c := clustertest.Start(t, 4, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			must(t, method.Serve(n, func(context.Context, int) (string, error) { handled.Add(1); return "", nil }))
+		}})
+		c.Delay(5 * time.Millisecond)
+
+		const calls = 2000
+		var callers sync.WaitGroup
+		for i := range calls {
+			callers.Go(func() {
+				time.Sleep(time.Duration(i) * 2 * time.Millisecond)
+				if _, err := method.CallOwner(within(t, 5*time.Second), c.Node(0), strconv.Itoa(i), 0); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		for i := 1; i < 4; i++ {
+			time.Sleep(time.Second)
+			c.Restart(i)
+		}
+
+		callers.Wait()
+		if handled.Load() != calls {
+			t.Errorf("%d of %d calls were handled", handled.Load(), calls)
+		}
+	})
+}

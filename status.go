@@ -1,0 +1,151 @@
+package cluster
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A Status is what a supervisor knows at one moment, for health checks and metrics. The status page of package
+// web shows more, such as why a node isn't linked.
+type Status struct {
+	// Self is this node as others reach it now. It is empty if the transport doesn't know it.
+	Self Node `json:"self,omitempty"`
+	// NotReady says in a sentence why this node is not ready. It is empty in the other states.
+	NotReady string `json:"not_ready,omitempty"`
+	// Links are the links with members, sorted by node.
+	Links []Link `json:"links"`
+	// Members are those of [Supervisor.Members], including this node.
+	Members []transport.Member `json:"members"`
+	// Singletons are those that any member offers, sorted by name.
+	Singletons []SingletonStatus `json:"singletons,omitempty"`
+	// Topologies are in the order in which they were added.
+	Topologies []TopologyStatus `json:"topologies"`
+	// Reported counts the nodes that no topology lists, but that peers are linked with.
+	Reported NodeCount `json:"reported_count"`
+	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
+	UnlinkedPairs int `json:"unlinked_pairs"`
+	// Traffic counts the messages of the mesh. It is nil without a mesh.
+	Traffic *Traffic `json:"traffic,omitempty"`
+}
+
+// A Link is this node's connection with a peer.
+type Link struct {
+	// Node is the name that the peer advertises.
+	Node Node `json:"node"`
+	// Instance is new each time the peer starts. The three functions don't know it.
+	Instance string `json:"instance,omitempty"`
+	// Since is when the link was established.
+	Since time.Time `json:"since,omitzero"`
+	// RTT is the latest round-trip time. Zero means that it is unknown.
+	RTT time.Duration `json:"rtt_ns,omitempty"`
+}
+
+// A SingletonStatus says where a [Singleton] runs, or why it doesn't, as far as this node knows.
+type SingletonStatus struct {
+	Name string `json:"name"`
+	// RunsOn are the members that run it, sorted. There is more than one only for a moment, after a partition.
+	RunsOn []Node `json:"runs_on,omitempty"`
+	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
+	// while the singleton runs on one ready member.
+	Problem string `json:"problem,omitempty"`
+	// Offers counts the members that have called RunSingleton. Candidates counts those that could run it now:
+	// they are ready, have enough links, and aren't pausing after a failure.
+	Offers     int `json:"offers"`
+	Candidates int `json:"candidates"`
+	// MinMembers is the smallest value that an offering member has set.
+	MinMembers int `json:"min_members"`
+	// LastError is why the function last ended early on this node. It is empty if it never did.
+	LastError string `json:"last_error,omitempty"`
+}
+
+// A TopologyStatus says how a topology's strategy is doing, and how many of its nodes are linked.
+type TopologyStatus struct {
+	Name string `json:"name"`
+	// State is "starting" until the source has answered, then "ok" or "failing", and finally "stopped".
+	State string `json:"state"`
+	// FailingSince is when the source began to fail. It is zero while the source works.
+	FailingSince time.Time `json:"failing_since,omitzero"`
+	// LastError is the source's latest error, even if it has recovered since.
+	LastError string `json:"last_error,omitempty"`
+	// Nodes counts the other nodes that the source lists.
+	Nodes NodeCount `json:"node_count"`
+}
+
+// A NodeCount counts other nodes. Unlinked has only those that should be linked, so it leaves out a node
+// that is terminating or no longer listed.
+type NodeCount struct {
+	Linked   int `json:"linked"`
+	Unlinked int `json:"unlinked"`
+}
+
+// Traffic counts the messages of a mesh since it started. Publications count as messages.
+type Traffic struct {
+	// Sent counts the messages that were accepted, once for each receiver.
+	Sent int64 `json:"sent"`
+	// Received counts the messages that have arrived.
+	Received int64 `json:"received"`
+	// RequestsSent counts the requests that were sent.
+	RequestsSent int64 `json:"requests_sent"`
+	// RequestsReceived counts the requests that have arrived.
+	RequestsReceived int64 `json:"requests_received"`
+	// Waits counts how often a sender had to wait for a handler or for the network.
+	Waits int64 `json:"waits"`
+	// Unsent counts the messages and requests whose sender gave up waiting for room, and the publications
+	// that were dropped for a slow or lost node.
+	Unsent int64 `json:"unsent"`
+	// Unhandled counts the received messages that were dropped because they had no handler.
+	Unhandled int64 `json:"unhandled"`
+	// Dropped counts the received messages that were dropped for any other reason.
+	Dropped int64 `json:"dropped"`
+}
+
+// Status returns what is known now. The caller owns the result.
+func (s *Supervisor) Status() Status {
+	all := s.fullStatus()
+	st := Status{
+		Self: all.Self, NotReady: all.NotReady, Links: []Link{}, Members: all.Members, Topologies: []TopologyStatus{},
+		Reported: countNodes(all.Reported), UnlinkedPairs: len(all.Apart), Traffic: (*Traffic)(all.Traffic),
+	}
+
+	for _, l := range all.Links {
+		st.Links = append(st.Links, Link{Node: l.Node, Instance: l.Instance, Since: l.Since, RTT: l.RTT})
+	}
+	for _, singleton := range all.Singletons {
+		st.Singletons = append(st.Singletons, SingletonStatus(singleton))
+	}
+	for _, t := range all.Topologies {
+		st.Topologies = append(st.Topologies, TopologyStatus{
+			Name: t.Name, State: string(t.State), FailingSince: t.FailingSince, LastError: t.LastError, Nodes: countNodes(t.Nodes),
+		})
+	}
+	return st
+}
+
+func countNodes(nodes []status.Node) (count NodeCount) {
+	for _, n := range nodes {
+		switch {
+		case n.Self:
+		case n.Linked:
+			count.Linked++
+		case n.Listing == status.Listed, n.Listing == status.Hinted, n.Listing == status.Reported:
+			count.Unlinked++
+		}
+	}
+	return count
+}
+
+// fullStatus returns everything that the status page shows.
+func (s *Supervisor) fullStatus() status.Status {
+	st := s.group.Status(s.transport.Snapshot(), s.stopped())
+	st.NotReady, st.Singletons = s.members.Readiness().Text, s.members.Singletons()
+
+	st.Members = s.Members().All()
+	for i, m := range st.Members {
+		st.Members[i].Meta, st.Members[i].Roles = maps.Clone(m.Meta), slices.Clone(m.Roles)
+	}
+	return st
+}

@@ -1,0 +1,59 @@
+package memberlist
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+)
+
+// With makes a supervisor link its nodes with memberlist instead of the mesh. cluster.New fails if c is invalid,
+// or if the port is taken. When the supervisor stops, it tells the other members, which takes up to 3 seconds.
+func With(c Config) (o cluster.Option) {
+	*hidden.Ref(&o) = func(log *slog.Logger) (contract.Transport, func() error, error) {
+		c := c // the option may serve several supervisors
+		c.Logger = cmp.Or(c.Logger, log)
+		t, err := listen(c)
+		if err != nil {
+			return nil, nil, err
+		}
+		return t, t.Close, nil
+	}
+	return o
+}
+
+// SetSecrets replaces [Config.Secrets] while a node runs. All nodes encrypt with their first secret, so changing
+// it takes three steps, each on every node before the next one: [old, new], [new, old], [new].
+//
+// It fails if a secret is invalid, and with [errors.ErrUnsupported] if sup wasn't started with [With].
+func SetSecrets(sup *cluster.Supervisor, secrets []string) error {
+	t, err := transportOf(sup)
+	if err != nil {
+		return err
+	}
+	return t.SetSecrets(secrets)
+}
+
+// SetMeta replaces [Config.Meta] while a node runs. The other members see it once the gossip has spread.
+//
+// It fails if meta is too large, and with [errors.ErrUnsupported] if sup wasn't started with [With].
+func SetMeta(sup *cluster.Supervisor, meta map[string]string) error {
+	t, err := transportOf(sup)
+	if err != nil {
+		return err
+	}
+	return t.SetMeta(meta)
+}
+
+func transportOf(sup *cluster.Supervisor) (*swimTransport, error) {
+	t, ok := hidden.Get(sup).Transport.(*swimTransport)
+	if !ok {
+		return nil, fmt.Errorf("memberlist: this supervisor uses another transport; start it with memberlist.With: %w",
+			errors.ErrUnsupported)
+	}
+	return t, nil
+}

@@ -1,0 +1,59 @@
+package memberlist_test
+
+import (
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	swim "github.com/hashicorp/memberlist"
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/memberlist"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func TestSupervisorMakesAndClosesTheNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newNetwork(t)
+		start := func(i int, secrets ...string) *cluster.Supervisor {
+			seed := cluster.Topology{Name: "all", Strategy: static.Strategy{Hosts: []string{string(node(0))}}}
+			sup, err := cluster.Start(t.Context(), []cluster.Topology{seed}, cluster.WithLogger(slog.New(slog.DiscardHandler)),
+				memberlist.With(memberlist.Config{
+					Secrets: secrets, Settings: func(c *swim.Config) { c.Transport = w.host(string(node(i))) },
+				}))
+			must(t, err)
+			t.Cleanup(func() { _ = sup.Wait() })
+			return sup
+		}
+
+		const other = "the other secret of these tests"
+		a, b := start(0, secret), start(1, other)
+		must(t, memberlist.SetSecrets(b, []string{secret}))
+		must(t, memberlist.SetMeta(b, map[string]string{"zone": "north"}))
+		time.Sleep(time.Minute)
+		if all := a.Members().All(); len(all) != 2 || all[1].Meta["zone"] != "north" {
+			t.Errorf("the members are %+v", all)
+		}
+		wantError(t, a.Mesh().Broadcast(t.Context(), "s", nil), mesh.ErrNoMesh)
+
+		events := a.Events(t.Context())
+		<-events
+		b.Stop()
+		must(t, b.Wait())
+		if e := <-events; e.Cause != cluster.CauseLeft {
+			t.Errorf("after the stop, got %+v", e)
+		}
+	})
+}
+
+func TestWrongUseOfTheOption(t *testing.T) {
+	if _, err := cluster.New(nil, memberlist.With(memberlist.Config{}), cluster.WithMesh(mesh.Config{})); err == nil {
+		t.Error("two transports are accepted")
+	}
+	onMesh := clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor
+	wantError(t, memberlist.SetMeta(onMesh, nil), errors.ErrUnsupported)
+	wantError(t, memberlist.SetSecrets(onMesh, []string{secret}), errors.ErrUnsupported)
+}

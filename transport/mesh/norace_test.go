@@ -1,8 +1,0 @@
-//go:build !race
-
-package mesh
-
-const raceEnabled = false
-
-// rounds returns the number of iterations for a randomised test.
-func rounds(n int) int { return n }

@@ -1,0 +1,52 @@
+package mesh
+
+import (
+	"context"
+
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A Subscriber receives what is published to a topic. Its functions are called like a [Handler]: one call at a
+// time and in order for each publishing node, but for several nodes at once.
+type Subscriber struct {
+	// Message is called for each message. It is required.
+	Message func(ctx context.Context, msg Message)
+
+	// Gap is called where messages from a node may be missing, so that the subscriber can reload its data. It
+	// isn't known which topics those messages had, so all subscribers of this node get the gap. Nil ignores gaps.
+	Gap func(from transport.Node)
+}
+
+// Subscribe passes the messages of a topic to s. From now until this node begins to stop, s gets each message
+// that any member publishes, or a gap in its place. Nothing is stored or sent again. There is a gap
+//
+//   - when this node has joined the cluster, if the subscription was made before that;
+//   - when the link with a publisher is lost or doesn't come up, and again when it is back;
+//   - when a publisher has dropped messages, because this node was too slow; see [Mesh.Publish].
+//
+// All topics of a publisher share one backlog, so a slow subscriber delays the other subscribers on its node.
+// Hand slow work to another goroutine. A subscriber that publishes into a full backlog may wait for itself, and
+// then gets a gap.
+//
+// Topics match exactly. Subscribing causes no traffic, so a topic for each of 100,000 users is fine.
+// unsubscribe ends the subscription, and doesn't wait for calls that are under way.
+//
+// Subscribe fails with [ErrSubject], with [ErrClosed], or if s.Message is nil.
+func (m *Mesh) Subscribe(topic string, s Subscriber) (unsubscribe func(), err error) {
+	return hidden.Get(m).Subscribe(topic, s)
+}
+
+// Publish sends data to the topic's subscribers on all nodes, including this one. Nil means that the message was
+// accepted, and data may be used again. An error means that no node gets the message.
+//
+// Publish keeps a backlog of 32 MiB for the nodes that are behind, and waits only when that is full. ctx limits
+// the wait. A node that takes 256 KiB within half a second then sets the pace. A slower node loses its backlog:
+// its subscribers get a gap, and a warning is logged here.
+//
+// Every message goes to every node, whatever it subscribes to. A topic has 1 to 255 bytes, and data at most
+// 1 MiB. For larger messages, or to wait for slow nodes, use [Mesh.Broadcast]. The error wraps [ErrSubject],
+// [ErrTooLarge], [ErrClosed], or the cause of ctx.
+func (m *Mesh) Publish(ctx context.Context, topic string, data []byte, options ...SendOption) error {
+	return hidden.Get(m).Publish(ctx, topic, data, options...)
+}

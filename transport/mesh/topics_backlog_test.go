@@ -1,0 +1,416 @@
+package mesh_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+const (
+	mib = 1 << 20
+	// tooMuch is more than the backlog and a subscriber's queue hold.
+	tooMuch = 40 * mib
+	// tenMbit is in bytes per second.
+	tenMbit = 1_250_000
+)
+
+// A source publishes numbered messages.
+type source struct {
+	*mesh.Mesh
+	count int64
+}
+
+// publish returns how long the calls took together.
+func (s *source) publish(t *testing.T, count, size int) time.Duration {
+	t.Helper()
+	began, data := time.Now(), make([]byte, size)
+	for range count {
+		s.count++
+		binary.BigEndian.PutUint64(data, uint64(s.count))
+		must(t, s.Publish(t.Context(), "t", data))
+	}
+	return time.Since(began)
+}
+
+// A tally counts the messages of a source. It fails the test if one is missing without a gap in its place.
+type tally struct {
+	messages, gaps, last atomic.Int64
+	inGap                atomic.Bool
+}
+
+func count(t *testing.T, ps *mesh.Mesh, work func(context.Context)) *tally {
+	t.Helper()
+	c := &tally{}
+	_, err := ps.Subscribe("t", mesh.Subscriber{
+		Message: func(ctx context.Context, m mesh.Message) {
+			number := int64(binary.BigEndian.Uint64(m.Data))
+			last, inGap := c.last.Swap(number), c.inGap.Swap(false)
+			if number <= last || number > last+1 && !inGap {
+				t.Errorf("message %d follows message %d", number, last)
+			}
+			c.messages.Add(1)
+			work(ctx)
+		},
+		Gap: func(transport.Node) {
+			c.gaps.Add(1)
+			c.inGap.Store(true)
+		},
+	})
+	must(t, err)
+	return c
+}
+
+func needs(d time.Duration) func(context.Context) { return func(context.Context) { time.Sleep(d) } }
+
+func stuckUntil(release <-chan struct{}) func(context.Context) {
+	return func(ctx context.Context) {
+		select {
+		case <-release:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (c *tally) wantAll(t *testing.T, s *source) {
+	t.Helper()
+	synctest.Wait()
+	if c.messages.Load() != s.count || c.gaps.Load() > 0 {
+		t.Errorf("got %d of %d messages, and %d gaps", c.messages.Load(), s.count, c.gaps.Load())
+	}
+}
+
+// logging returns a configuration whose warnings are counted.
+func logging() (mesh.Config, func() int) {
+	var log bytes.Buffer
+	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	return mesh.Config{Logger: logger}, func() int {
+		synctest.Wait()
+		return strings.Count(log.String(), "publications")
+	}
+}
+
+func TestOrdinaryUseLosesNothing(t *testing.T) {
+	for name, tt := range map[string]struct {
+		nodes, count, size, bandwidth int
+		work, roundTrip               time.Duration
+		long                          bool
+	}{
+		"slow subscriber, one node":   {nodes: 1, count: 10_000, size: 1000, work: 5 * time.Millisecond},
+		"slow subscriber, five nodes": {nodes: 5, count: 10_000, size: 1000, work: 5 * time.Millisecond},
+		"more than the backlog":       {nodes: 2, count: 1000, size: 50_000, work: 40 * time.Millisecond},
+		"long burst":                  {nodes: 2, count: 100_000, size: 1000, work: 300 * time.Microsecond, long: true},
+		"distant peers":               {nodes: 21, count: 1, size: mib, roundTrip: 100 * time.Millisecond},
+		"narrow link":                 {nodes: 2, count: 45, size: mib, bandwidth: 100 * tenMbit / 20},
+		"peers that share a gigabit":  {nodes: 21, count: 45, size: mib, bandwidth: 100 * tenMbit / 20, long: true},
+	} {
+		if tt.long && os.Getenv("CLUSTER_FULL") == "" {
+			continue
+		}
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, ps := start(t, tt.nodes, mesh.Config{})
+				c.Delay(tt.roundTrip / 2)
+				hidden.Get(c).Bandwidth(tt.bandwidth)
+				var tallies []*tally
+				for _, p := range ps {
+					tallies = append(tallies, count(t, p, needs(tt.work)))
+				}
+
+				s := &source{Mesh: ps[0]}
+				s.publish(t, tt.count, tt.size)
+				time.Sleep(time.Minute)
+				for _, got := range tallies {
+					got.wantAll(t, s)
+				}
+			})
+		})
+	}
+}
+
+func TestSubscriberThatPublishesLosesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const orders = 20_000
+		_, ps := start(t, 1, mesh.Config{})
+		var invoices atomic.Int64
+		_, err := ps[0].Subscribe("invoices", mesh.Subscriber{Message: func(context.Context, mesh.Message) { invoices.Add(1) }})
+		must(t, err)
+		release := make(chan struct{})
+		got := count(t, ps[0], func(ctx context.Context) {
+			<-release
+			_ = ps[0].Publish(ctx, "invoices", make([]byte, 100)) // counted below
+		})
+
+		s := &source{Mesh: ps[0]}
+		s.publish(t, orders, 100)
+		close(release)
+		time.Sleep(time.Second)
+		got.wantAll(t, s)
+		if invoices.Load() != orders {
+			t.Errorf("got %d invoices for %d orders", invoices.Load(), orders)
+		}
+	})
+}
+
+func TestRequestsOvertakeTheBacklog(t *testing.T) {
+	for _, size := range []int{1000, mib} {
+		synctest.Test(t, func(t *testing.T) {
+			c, ps := start(t, 2, mesh.Config{})
+			hidden.Get(c).Bandwidth(tenMbit)
+			got := count(t, ps[1], needs(0))
+			must(t, c.Node(1).Mesh().Respond("ping", func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }))
+
+			s := &source{Mesh: ps[0]}
+			s.publish(t, 15*mib/size, size)
+			for range 50 {
+				began := time.Now()
+				_, err := c.Node(0).Mesh().Request(t.Context(), c.Node(1).Mesh().Self(), "ping", nil)
+				if took := time.Since(began); err != nil || took > 200*time.Millisecond {
+					t.Errorf("behind publications of %d bytes, a request took %s: %v", size, took, err)
+				}
+				time.Sleep(123 * time.Millisecond)
+			}
+			time.Sleep(time.Minute)
+			got.wantAll(t, s)
+		})
+	}
+}
+
+func TestStopWithABacklogIsALeave(t *testing.T) {
+	for name, tt := range map[string]struct {
+		size, bandwidth int
+		work            time.Duration
+	}{
+		"small ones on a narrow link": {size: 4000, bandwidth: tenMbit},
+		"large ones on a narrow link": {size: mib, bandwidth: tenMbit},
+		"slow subscriber":             {size: 10_000, work: 100 * time.Millisecond},
+	} {
+		for stopped, who := range []string{"publisher", "subscriber"} {
+			t.Run(name+", the "+who+" stops", func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					config, warnings := logging()
+					c, ps := start(t, 2, config)
+					hidden.Get(c).Bandwidth(tt.bandwidth)
+					got := count(t, ps[1], needs(tt.work))
+					events := c.Node(1 - stopped).Events(t.Context())
+
+					s := &source{Mesh: ps[0]}
+					s.publish(t, 15*mib/tt.size, tt.size)
+					time.Sleep(time.Second)
+					must(t, c.Stop(stopped))
+					for e := range events {
+						if e.Kind == cluster.NodeDisconnected {
+							if e.Cause != cluster.CauseLeft {
+								t.Errorf("the other node sees %v", e.Cause)
+							}
+							break
+						}
+					}
+
+					time.Sleep(time.Minute)
+					if dropped := stopped == 0; got.inGap.Load() != dropped || (warnings() > 0) != dropped {
+						t.Errorf("got %d gaps and %d warnings", got.gaps.Load(), warnings())
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestStuckSubscriberLosesItsBacklog(t *testing.T) {
+	for stuckNode, where := range []string{"local", "remote"} {
+		t.Run(where, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const size = 65_000
+				config, warnings := logging()
+				_, ps := start(t, 2, config)
+				release := make(chan struct{})
+				stuck, healthy := count(t, ps[stuckNode], stuckUntil(release)), count(t, ps[1-stuckNode], needs(0))
+
+				s := &source{Mesh: ps[0]}
+				if took := s.publish(t, 30*mib/size, size); took > 0 || warnings() > 0 {
+					t.Errorf("while the backlog has room, publishing took %s, with %d warnings", took, warnings())
+				}
+				if took := s.publish(t, 10*mib/size, size); took == 0 || warnings() == 0 {
+					t.Errorf("beyond the backlog, publishing took %s, with %d warnings", took, warnings())
+				}
+
+				close(release) // it goes on with the publications since the drop
+				time.Sleep(time.Second)
+				healthy.wantAll(t, s)
+				if stuck.gaps.Load() != 1 || stuck.last.Load() != s.count {
+					t.Errorf("got %d gaps, and message %d of %d", stuck.gaps.Load(), stuck.last.Load(), s.count)
+				}
+			})
+		})
+	}
+}
+
+func TestSickNodeDelaysPublishOnce(t *testing.T) {
+	for name, sicken := range map[string]func(*testing.T, *clustertest.Cluster, *mesh.Mesh){
+		"dead host": func(_ *testing.T, c *clustertest.Cluster, _ *mesh.Mesh) { c.PowerOff(2) },
+		"stuck subscriber": func(t *testing.T, _ *clustertest.Cluster, ps *mesh.Mesh) {
+			t.Helper()
+			count(t, ps, stuckUntil(nil))
+		},
+	} {
+		for _, size := range []int{50_000, mib} {
+			t.Run(fmt.Sprint(name, " ", size), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c, ps := start(t, 3, mesh.Config{})
+					healthy := count(t, ps[1], needs(0))
+					sicken(t, c, ps[2])
+
+					s := &source{Mesh: ps[0]}
+					if took := s.publish(t, 2*tooMuch/size, size); took == 0 || took > 600*time.Millisecond {
+						t.Errorf("publishing took %s", took)
+					}
+					healthy.wantAll(t, s)
+				})
+			})
+		}
+	}
+}
+
+func liveHeap() int64 {
+	var stats runtime.MemStats
+	runtime.GC()
+	runtime.GC() // which empties the pools
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
+}
+
+func TestStuckPeersShareTheBacklogAndTheWait(t *testing.T) {
+	peers, sizes := 4, []int{20_000}
+	if os.Getenv("CLUSTER_FULL") != "" {
+		peers, sizes = 20, []int{8, 20_000, mib}
+	}
+
+	for _, size := range sizes {
+		synctest.Test(t, func(t *testing.T) {
+			c, ps := start(t, peers+1, mesh.Config{})
+			s, before, perMiB := &source{Mesh: ps[0]}, liveHeap(), max(1, mib/(size+100))
+			var took time.Duration
+			var grown int64
+			for step := range 100 {
+				if step < peers { // each stops at another place
+					s.publish(t, 1, 100_000)
+					synctest.Wait()
+					c.Cut(0, 1+step)
+				} else {
+					took += s.publish(t, perMiB, size)
+				}
+				if step%10 == 0 {
+					grown = max(grown, liveHeap()-before)
+				}
+			}
+
+			if took > 600*time.Millisecond || grown > 100*mib || grown < 16*mib {
+				t.Errorf("with messages of %d bytes, publishing took %s, and the heap grew by %d MiB", size, took, grown/mib)
+			}
+			t.Logf("with messages of %d bytes, the heap grew by %d MiB", size, grown/mib)
+		})
+	}
+}
+
+func TestFailedPublishReachesNoNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 2, mesh.Config{})
+		release := make(chan struct{})
+		local, remote := count(t, ps[0], needs(0)), count(t, ps[1], stuckUntil(release))
+		if err := ps[0].Publish(t.Context(), "t", make([]byte, mib+1)); !errors.Is(err, mesh.ErrTooLarge) {
+			t.Errorf("got %v, want ErrTooLarge", err)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		s, data := &source{Mesh: ps[0]}, make([]byte, mib)
+		for {
+			binary.BigEndian.PutUint64(data, uint64(s.count+1))
+			if err := s.Publish(ctx, "t", data); err != nil {
+				break
+			}
+			s.count++
+		}
+
+		close(release)
+		s.publish(t, 1, 8)
+		local.wantAll(t, s)
+		remote.wantAll(t, s)
+	})
+}
+
+func TestNodeThatSetsThePaceIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		config, warnings := logging()
+		_, ps := start(t, 2, config)
+		slow, s := count(t, ps[1], needs(40*time.Millisecond)), &source{Mesh: ps[0]}
+
+		for began := time.Now(); time.Since(began) < 25*time.Second; {
+			s.publish(t, 1, 50_000)
+		}
+		time.Sleep(time.Minute)
+		slow.wantAll(t, s)
+		if warnings() == 0 {
+			t.Error("there is no warning")
+		}
+	})
+}
+
+func TestBurstOfManyPublishersIsNotLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		config, warnings := logging()
+		c, ps := start(t, 2, config)
+		c.Delay(time.Millisecond)
+
+		var burst sync.WaitGroup
+		for range 500 {
+			burst.Go(func() { _ = ps[0].Publish(t.Context(), "t", make([]byte, tooMuch/500)) })
+		}
+		burst.Wait()
+		time.Sleep(time.Minute)
+		if n := warnings(); n > 0 {
+			t.Errorf("got %d warnings", n)
+		}
+	})
+}
+
+func TestDisconnectSendsTheBacklogOrAGap(t *testing.T) {
+	for _, within := range []time.Duration{time.Millisecond, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			network := testnet.NewNetwork(t)
+			a, b := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2").Listen(mesh.Config{})
+			must(t, a.Connect(t.Context(), b.Self()))
+			got, s := count(t, b.Public(), needs(10*time.Millisecond)), &source{Mesh: a.Public()}
+
+			s.publish(t, 100, 50_000)
+			ctx, cancel := context.WithTimeout(t.Context(), within)
+			defer cancel()
+			must(t, a.Disconnect(ctx, b.Self()))
+			time.Sleep(time.Minute)
+
+			if within == time.Minute {
+				got.wantAll(t, s)
+			} else if !got.inGap.Load() {
+				t.Errorf("got %d messages, and no gap", got.messages.Load())
+			}
+		})
+	}
+}
