@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "279e8b567f1d2e06643a3c24a07bf5b6214b5fea"
+const compatibleCommit = "16dc1443306bfb1db1726f97510df57bb959a49c"
 
 const (
 	repository  = "../../../.."
