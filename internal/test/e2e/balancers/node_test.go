@@ -64,9 +64,7 @@ func runNode(ctx context.Context, c config) error {
 	if err != nil {
 		return err
 	}
-	topics := sup.Mesh()
-
-	n := &node{config: c, sup: sup, topics: topics}
+	n := &node{config: c, sup: sup}
 	mux := http.NewServeMux()
 	mux.Handle("/debug/cluster/", web.Handler(sup))
 	mux.HandleFunc("/rooms/{room}/", n.work)
@@ -89,9 +87,8 @@ func runNode(ctx context.Context, c config) error {
 type node struct {
 	config
 
-	sup    *cluster.Supervisor
-	topics *mesh.Mesh
-	owned  sync.Map // by a request's ID: whether this node owned its key when it arrived
+	sup   *cluster.Supervisor
+	owned sync.Map // by a request's ID: whether this node owned its key when it arrived
 }
 
 func (n *node) owns(r *http.Request) bool {
@@ -137,7 +134,7 @@ func (n *node) socket(w http.ResponseWriter, r *http.Request) {
 	conn.Close(websocket.StatusServiceRestart, "")
 
 	time.Sleep(time.Second) // longer than Serve takes if it doesn't wait
-	if err := n.topics.Publish(context.Background(), "left", []byte(r.URL.Query().Get("id"))); err != nil {
+	if err := n.sup.Mesh().Publish(context.Background(), "left", []byte(r.URL.Query().Get("id"))); err != nil {
 		panic(fmt.Sprint("publishing: ", err))
 	}
 }
@@ -149,7 +146,7 @@ func (n *node) observe() error {
 	}
 	go http.Serve(streams, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(r.Header) }))
 
-	_, err = n.topics.Subscribe("left", mesh.Subscriber{
+	_, err = n.sup.Mesh().Subscribe("left", mesh.Subscriber{
 		Message: func(_ context.Context, m mesh.Message) { child.Report(report{Left: string(m.Data)}) },
 	})
 	return err
