@@ -26,7 +26,7 @@ func joinWeb1() *memory.Transport {
 	return web1
 }
 
-func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
+func peersOf(sup *cluster.Supervisor) (nodes []cluster.Node) {
 	for _, l := range sup.Status().Links {
 		nodes = append(nodes, l.Node)
 	}
@@ -37,12 +37,12 @@ func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
 func run(topology cluster.Topology, opts ...cluster.Option) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	sup, err := cluster.Start(ctx, []cluster.Topology{topology}, append(opts, quiet())...)
+	sup, err := cluster.Start(ctx, []cluster.Topology{topology}, append(opts, noLog())...)
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	fmt.Println(sup.WaitConverged(ctx), linked(sup))
+	fmt.Println(sup.WaitConverged(ctx), peersOf(sup))
 	sup.Stop()
 	if err := sup.Wait(); err != nil {
 		fmt.Println(err)
@@ -56,12 +56,12 @@ func ExampleStart() {
 	sup, err := cluster.Start(ctx, []cluster.Topology{{
 		Name:     "web",
 		Strategy: static.Strategy{Hosts: []string{"web1", "web2"}}, // this node may be listed too
-	}}, inside.WithTransport(web1), quiet())
+	}}, inside.WithTransport(web1), noLog())
 	if err != nil {
 		fmt.Println(err) // names each mistake
 		return
 	}
-	fmt.Println(sup.WaitReady(ctx), linked(sup))
+	fmt.Println(sup.WaitReady(ctx), peersOf(sup))
 	sup.Stop()
 	fmt.Println(sup.Wait())
 	// Output:
@@ -73,7 +73,7 @@ func ExampleStart() {
 func ExampleSupervisor_WaitConverged() {
 	web1 := joinWeb1()
 	hosts := static.Strategy{Hosts: []string{"web1", "web2", "web3"}}
-	sup, err := cluster.Start(context.Background(), []cluster.Topology{{Name: "web", Strategy: hosts}}, inside.WithTransport(web1), quiet())
+	sup, err := cluster.Start(context.Background(), []cluster.Topology{{Name: "web", Strategy: hosts}}, inside.WithTransport(web1), noLog())
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -180,7 +180,7 @@ func ExampleNew() {
 	var others []string
 	heard := make(chan string, 2)
 	for range 2 {
-		sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: nobody()}}, quiet())
+		sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: nobody()}}, noLog())
 		if err != nil {
 			fmt.Println(err)
 			return
@@ -198,7 +198,7 @@ func ExampleNew() {
 	// hello hello
 }
 
-func quiet() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHandler)) }
+func noLog() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHandler)) }
 
 // Every node computes the same owners. A program gets its members from Supervisor.Members.
 func ExampleMembers_Owner() {
@@ -250,7 +250,7 @@ func ExampleMembers_WithRole() {
 func startAlone(ctx context.Context, roles ...string) (*cluster.Supervisor, error) {
 	config := mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"}
 	topologies := []cluster.Topology{{Name: "web", Strategy: nobody()}}
-	sup, err := cluster.New(topologies, cluster.WithMesh(config), cluster.WithRoles(roles...), quiet())
+	sup, err := cluster.New(topologies, cluster.WithMesh(config), cluster.WithRoles(roles...), noLog())
 	if err != nil {
 		return nil, err
 	}

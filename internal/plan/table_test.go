@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// These tests pin exact times. Package internal/test/rules checks the rules from outside.
+// These tests pin exact times. The root package's tests check the rules from outside.
 
 func config() Config {
 	return Config{

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Package internal/test/rules tests the rest of this package. There, a step takes no time.
+// The root package's tests cover the rest of this package. There, a step takes no time.
 func TestBatchTime(t *testing.T) {
 	for _, tt := range []struct {
 		step  time.Duration

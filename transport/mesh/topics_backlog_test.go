@@ -25,7 +25,6 @@ import (
 )
 
 const (
-	mib = 1 << 20
 	// tooMuch is more than the backlog and a subscriber's queue hold.
 	tooMuch = 40 * mib
 	// tenMbit is in bytes per second.

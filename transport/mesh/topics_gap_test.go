@@ -21,7 +21,7 @@ import (
 )
 
 // burst is several times as many messages as fit into smallQueues.
-const burst = 500
+const burstSize = 500
 
 func smallQueues() mesh.Config { return mesh.Config{ReceiveQueue: 4 << 10} }
 

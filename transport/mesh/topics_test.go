@@ -153,9 +153,9 @@ func TestStopDeliversTheBacklog(t *testing.T) {
 			c, ps := start(t, 2, smallQueues())
 			r := record(t, ps[slowNode], "t", func() { time.Sleep(time.Millisecond) })
 
-			publish(t, ps[0], "t", numbers(burst)...)
+			publish(t, ps[0], "t", numbers(burstSize)...)
 			must(t, c.Stop(0))
-			r.want(t, numbers(burst)...)
+			r.want(t, numbers(burstSize)...)
 		})
 	}
 }

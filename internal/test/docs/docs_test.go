@@ -105,7 +105,7 @@ func TestDocumentedTables(t *testing.T) {
 			strategies = append(strategies, name)
 		}
 	}
-	files, _ := fs.Glob(repository(), "internal/test/rules/rules_*_test.go")
+	files, _ := fs.Glob(repository(), "*_test.go")
 	for _, file := range files {
 		rules = append(rules, matches(t, file, `(?m)^func (TestRule\d+)_\w+\(t \*testing\.T\)`)...)
 	}

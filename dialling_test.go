@@ -1,0 +1,290 @@
+package cluster_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/memory"
+)
+
+// The rules about which nodes are dialled when, and which are disconnected.
+
+func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		tr := &dialRecorder{Transport: w.me}
+		src := w.startOne(inside.WithTransport(tr))
+		src.report(list("a:1"))
+		const day = 24 * time.Hour
+		time.Sleep(day)
+		dials := tr.since(time.Time{}, "a:1")
+		for i := 1; i < len(dials); i++ {
+			if d := dials[i].Sub(dials[i-1]); d > maxBackoff || i == 1 && d > 100*time.Millisecond {
+				w.Errorf("%s between attempts %d and %d", d, i, i+1)
+			}
+		}
+		if most := int(day / maxBackoff * 4); len(dials) > most {
+			w.Errorf("%d attempts in a day, more than %d", len(dials), most)
+		}
+		w.join("a:1")
+		time.Sleep(maxBackoff)
+		w.wantLinked("after a day", "a:1")
+	})
+}
+
+func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name   string
+		lived  time.Duration
+		lose   func(w *world)
+		within time.Duration
+	}{
+		{"lost", 50 * time.Second, func(w *world) { w.net.Break("me:1", "a:1") }, 0},
+		{"restarted", 50 * time.Second, func(w *world) { w.net.Transport("a:1").Crash(); w.join("a:1") }, 0},
+		{"a link that breaks again and again", 10 * time.Millisecond, func(w *world) { w.net.Break("me:1", "a:1") }, 100 * time.Millisecond},
+	} {
+		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
+			tr := &dialRecorder{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
+			src := w.startOne(inside.WithTransport(tr))
+			src.report(list("a:1"))
+			time.Sleep(tt.lived)
+			lost := time.Now()
+			tt.lose(w)
+			time.Sleep(time.Second)
+			if at := tr.since(lost, "a:1"); len(at) != 1 || at[0].Sub(lost) > tt.within {
+				w.Errorf("lost at %s and dialled at %s, want one attempt within %s", lost, at, tt.within)
+			}
+		})
+	}
+}
+
+// A flapping transport loses each link some time after Connect.
+type flapping struct {
+	*dialRecorder
+
+	net   *memory.Network
+	after time.Duration
+}
+
+func (f *flapping) Connect(ctx context.Context, n cluster.Node) error {
+	err := f.dialRecorder.Connect(ctx, n)
+	if f.after == 0 {
+		f.net.Break(f.Self(), n)
+	} else {
+		time.AfterFunc(f.after, func() { f.net.Break(f.Self(), n) })
+	}
+	return err
+}
+
+func TestRule04_AFlappingLinkCausesNoBusyLoop(t *testing.T) {
+	t.Parallel()
+	for _, after := range []time.Duration{0, 10 * time.Millisecond} {
+		runInWorld(t, after.String(), nodes("a:1"), func(w *world) {
+			tr := &flapping{&dialRecorder{Transport: w.me}, w.net, after}
+			src := w.startOne(inside.WithTransport(tr))
+			src.report(list("a:1"))
+			time.Sleep(time.Hour)
+			if n, most := len(tr.since(time.Time{}, "a:1")), int(time.Hour/maxBackoff*4); n > most {
+				w.Errorf("links break %s after Connect: %d attempts in an hour, more than %d", after, n, most)
+			}
+		})
+	}
+}
+
+// A node is dialled as soon as peers report it, and then frequently while it is unreachable.
+func TestRule04_ANodeThatPeersReport(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		tr := &dialRecorder{Transport: w.me}
+		src := w.startOne(inside.WithTransport(tr))
+		src.report(list("a:1", "b:1"))
+		time.Sleep(time.Hour)
+		back := func() time.Time {
+			w.join("b:1")
+			w.link("b:1", "a:1")
+			synctest.Wait()
+			return time.Now()
+		}
+		back()
+		w.wantLinked("reported back", "a:1", "b:1")
+		w.net.Transport("b:1").Crash()
+		w.net.Cut("me:1", "b:1")
+		time.Sleep(time.Hour)
+		began := back()
+		time.Sleep(time.Minute)
+		if at := tr.since(began, "b:1"); len(at) < 30 || !at[0].Equal(began) {
+			w.Errorf("reported at %s and dialled at %s; want an attempt immediately, and one every 2 s", began, at)
+		}
+		w.net.Heal()
+		time.Sleep(4 * time.Second) // an attempt every 2 s, and time for its link to settle
+		w.wantLinked("healed", "a:1", "b:1")
+		time.Sleep(time.Minute)
+		must(w, w.net.Transport("b:1").Announce(contract.Announcement{RefuseLinks: true}))
+		w.net.Break("b:1", "me:1")
+		refused := time.Now()
+		time.Sleep(10*maxBackoff - time.Second)
+		if n := len(tr.since(refused, "b:1")); n != 10 {
+			w.Errorf("a node that refuses this one was dialled %d times in 5 minutes, want once and then every %s", n, maxBackoff)
+		}
+	})
+}
+
+// The rule also holds for many bad nodes.
+func TestRule05_OneBadNodeNeverDelaysTheOthers(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		var all []cluster.Node
+		for i := range 600 {
+			n := cluster.Node(fmt.Sprintf("hangs%d:1", i))
+			w.net.Hang(n)
+			all = append(all, n)
+		}
+		src := w.startOne()
+		src.report(list(append(all, "a:1")...))
+		w.wantLinked("a good node among them", "a:1")
+		time.Sleep(12 * time.Second) // so that half of all attempts are retries
+		src.report(list(append(all, "a:1", "b:1")...))
+		w.wantLinked("one that is listed later", "a:1", "b:1")
+		w.net.Break("me:1", "a:1")
+		w.wantLinked("one that is lost", "a:1", "b:1")
+	})
+}
+
+// A source that hangs is reported within a minute, and its nodes stay linked.
+func TestRule05_ASourceThatHangs(t *testing.T) {
+	t.Parallel()
+	for name, strategy := range map[string]func(release chan struct{}) cluster.Strategy{
+		"a strategy": func(chan struct{}) cluster.Strategy { return newSource() },
+		"a lookup": func(release chan struct{}) cluster.Strategy {
+			return cluster.Poll(time.Minute, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+				<-release
+				return nodes("a:1"), nil
+			})
+		},
+	} {
+		runInWorld(t, name, nodes("a:1"), func(w *world) {
+			w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, inside.WithTransport(plain{w.me}))
+			synctest.Wait()
+			release := make(chan struct{})
+			defer close(release)
+			w.set(cluster.Topology{Name: "web", Strategy: strategy(release)})
+			time.Sleep(time.Minute)
+			st := hidden.Get(w.sup).Status().Topologies[0]
+			if st.State != status.SourceFailing || st.FailingSince.IsZero() || st.LastError == "" {
+				w.Errorf("after a minute: %+v", st)
+			}
+			time.Sleep(time.Hour)
+			w.wantLinked("after an hour", "a:1")
+			w.wantLogged("after an hour", map[string]int{warning: 1})
+		})
+	}
+}
+
+func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1", "c:1", "in:1"), func(w *world) {
+		w.net.Name("web:1", "a:1")
+		x, y := newSource(), newSource()
+		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}}, inside.WithTransport(plain{w.me}))
+		x.report(list("a:1", "b:1", "c:1"))
+		y.report(cluster.Answer{Nodes: nodes("web:1"), Keep: nodes("c:1"), Complete: true}) // web:1 is a:1
+		w.link("in:1", "me:1")
+		w.wantLinked("both want a:1", "a:1", "b:1", "c:1", "in:1")
+		x.drop()
+		w.wantLinked("y wants a:1 and keeps c:1", "a:1", "c:1", "in:1")
+		y.drop()
+		w.wantLinked("in:1 has dialled, and no topology has ever listed it", "in:1")
+	})
+}
+
+// A dial may succeed after the last topology has dropped the node.
+func TestRule06_DroppedWhileItIsDialled(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src := w.startOne(inside.WithTransport(plain{&dialRecorder{Transport: w.me, delay: time.Second}}), cluster.WithRemoveGrace(0))
+		src.report(list("a:1"), list())
+		time.Sleep(time.Minute)
+		w.wantLinked("after the attempt")
+	})
+}
+
+func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		w.net.Name("myself:1", "me:1")
+		w.net.Name("web:1", "me:1", "a:1")
+		tr := &dialRecorder{Transport: w.me}
+		src := w.startOne(inside.WithTransport(tr))
+		events := w.sup.Events(w.Context())
+		src.report(list("me:1", "other-name@me:1", "myself:1", "web:1"))
+		time.Sleep(time.Hour)
+		w.wantEvents("dialling itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks}, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
+		if n := len(tr.since(time.Time{}, "me:1")) + len(tr.since(time.Time{}, "other-name@me:1")); n > 0 {
+			w.Errorf("dialled itself %d times", n)
+		}
+		w.net.Name("myself:1", "b:1")
+		time.Sleep(maxBackoff)
+		w.wantLinked("a name that led here may lead to another node later", "a:1", "b:1")
+	})
+}
+
+func TestRule04_AConnectThatTimedOutGetsMoreTime(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		timeouts := make(chan time.Duration, 100)
+		top := (&functions{}).topology("test", hosts{"a:1"})
+		top.Connect = func(ctx context.Context, _ cluster.Node) error {
+			deadline, _ := ctx.Deadline()
+			timeouts <- time.Until(deadline)
+			return slowCall(ctx, time.Hour)
+		}
+		began := time.Now()
+		w.start([]cluster.Topology{top})
+		for _, seconds := range []int{5, 10, 20, 40, 40, 40, 40} {
+			if got := <-timeouts; got != time.Duration(seconds)*time.Second {
+				w.Errorf("got %s, want %ds", got, seconds)
+			}
+		}
+		if pauses := time.Since(began) - 155*time.Second; pauses > 700*time.Millisecond {
+			w.Errorf("paused for %s, want no pause after a long attempt", pauses)
+		}
+	})
+}
+
+func TestRule04_ALinkMustLastASecondToBeDialledImmediately(t *testing.T) {
+	t.Parallel()
+	for lasted, want := range map[time.Duration][]cluster.Node{time.Second - 1: nil, time.Second: nodes("a:1")} {
+		runInWorld(t, lasted.String(), nodes("a:1"), func(w *world) {
+			w.startOne().report(list("a:1"))
+			time.Sleep(lasted)
+			w.net.Break("me:1", "a:1")
+			w.wantLinked("right after the loss", want...)
+		})
+	}
+}
+
+func TestRule04_AReportedNodeIsDialledWhileItsReporterIsLinked(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		w.link("a:1", "b:1")
+		w.net.Cut("me:1", "b:1")
+		tr := &dialRecorder{Transport: w.me}
+		w.startOne(inside.WithTransport(tr)).report(list("a:1"))
+		dialsInAMinute := func() int {
+			began := time.Now()
+			time.Sleep(time.Minute)
+			return len(tr.since(began, "b:1"))
+		}
+
+		time.Sleep(2 * hintTTL)
+		if dialsInAMinute() == 0 {
+			w.Error("it is no longer dialled")
+		}
+		w.net.Transport("a:1").Crash()
+		time.Sleep(time.Second)
+		if n := dialsInAMinute(); n > 0 {
+			w.Errorf("it was dialled %d times after the reporter's crash", n)
+		}
+	})
+}

@@ -1,0 +1,203 @@
+package cluster_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// This is the part of the JSON that is stable.
+func TestStatusAsJSON(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		x, y := newSource(), newSource()
+		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}, {Name: "z", Strategy: newSource()}}, cluster.WithRoles("web"))
+		x.report(list("a:1"))
+		y.report(failure())
+
+		var stable struct {
+			Self           string
+			Links, Members json.RawMessage
+			Topologies     []struct{ Name, State string }
+		}
+		b, err := json.Marshal(hidden.Get(w.sup).Status())
+		must(w, errors.Join(err, json.Unmarshal(b, &stable)))
+
+		got := regexp.MustCompile(`"instance":"\w+"`).ReplaceAllString(fmt.Sprintf("%s", stable), `"instance":"I"`)
+		want := `{me:1 [{"node":"a:1","instance":"I","since":"2000-01-01T00:00:00Z"}] ` +
+			`[{"node":"a:1","instance":"I","state":"not_ready","linked":true},` +
+			`{"node":"me:1","instance":"I","state":"not_ready","reason":"joining","roles":["web"],"self":true,"linked":true}] ` +
+			`[{x ok} {y failing} {z starting}]}`
+		if got != want {
+			w.Errorf("got\n%s, want\n%s", got, want)
+		}
+	})
+}
+
+func TestStatusOfNodes(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
+		w.net.Name("myself:1", "me:1")
+		src, t0 := w.startOne(), time.Now()
+		src.report(list("a:1", "b:1", "down:1", "myself:1"))
+		time.Sleep(time.Second)
+		t1 := time.Now()
+		src.report(cluster.Answer{Nodes: nodes("a:1", "down:1", "myself:1"), Keep: nodes("k:1"), Complete: true}, hint("c:1"))
+
+		got := hidden.Get(w.sup).Status().Topologies[0].Nodes
+		want := []status.Node{
+			{Node: "a:1", Listing: status.Listed, ListedSince: t0, Linked: true, Since: t0},
+			{Node: "b:1", Listing: status.Missing, Linked: true, Since: t0, DropAt: t1.Add(removeGrace)},
+			{Node: "c:1", Listing: status.Hinted, ListedSince: t1, Linked: true, Since: t1},
+			{
+				Node: "down:1", Listing: status.Listed, ListedSince: t0, Since: t0, LastError: "memory: connection refused: down:1",
+				Attempts: max(got[3].Attempts, 1), NextAttempt: got[3].NextAttempt,
+			},
+			{Node: "k:1", Listing: status.Kept, ListedSince: t1, Since: t1},
+			{Node: "myself:1", Listing: status.Listed, ListedSince: t0, Self: true, Since: t0},
+		}
+		if !slices.Equal(got, want) || !got[3].NextAttempt.After(t1) {
+			w.Errorf("got\n%+v, want\n%+v", got, want)
+		}
+	})
+}
+
+func TestStatusOfStrategies(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src := w.startOne()
+		want := func(when string, state status.SourceState, failures int, lastError string) {
+			w.Helper()
+			synctest.Wait()
+			st := hidden.Get(w.sup).Status().Topologies[0]
+			if st.State != state || st.Failures != failures || st.LastError != lastError || st.FailingSince.IsZero() != (failures == 0) {
+				w.Errorf("%s: %+v, want it %s after %d failures, the last one %q", when, st, state, failures, lastError)
+			}
+		}
+		want("at first", status.SourceStarting, 0, "")
+		src.report(failure())
+		time.Sleep(time.Minute)
+		src.end <- errors.New("another error")
+		want("failures", status.SourceFailing, 2, "another error")
+		time.Sleep(time.Second)
+		want("run again", status.SourceFailing, 2, "another error")
+		src.report(list("a:1"))
+		want("an answer", status.SourceOK, 0, "another error")
+		src.end <- nil
+		want("Run has returned nil", status.SourceOK, 0, "another error")
+		w.set(cluster.Topology{Name: "test", Strategy: newSource()})
+		want("another strategy", status.SourceStarting, 0, "")
+		w.sup.Stop()
+		want("stopped", status.SourceStopped, 0, "")
+	})
+}
+
+func TestStatusSaysWhenTheLastCompleteAnswerCame(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		src, began := w.startOne(), time.Now()
+		src.report(list())
+		time.Sleep(time.Second)
+		src.report(hint())
+		if st := hidden.Get(w.sup).Status().Topologies[0]; !st.LastComplete.Equal(began) || !st.LastAnswer.Equal(time.Now()) {
+			w.Errorf("got %+v, want a complete answer at the start and another answer now", st)
+		}
+	})
+}
+
+func TestStatusHasSelfWithoutTopologies(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.start(nil)
+		if got := hidden.Get(w.sup).Status().Self; got != "me:1" {
+			w.Errorf("got %q, want me:1", got)
+		}
+	})
+}
+
+// A fixedTraffic transport always reports the same counts.
+type fixedTraffic struct {
+	contract.Transport
+
+	counts contract.Traffic
+}
+
+func (f fixedTraffic) Snapshot() contract.Snapshot {
+	s := f.Transport.Snapshot()
+	s.Traffic = &f.counts
+	return s
+}
+
+func TestStatusHasTheTraffic(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		want := contract.Traffic{Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8}
+		w.start(nil, inside.WithTransport(fixedTraffic{w.me, want}))
+		if got := hidden.Get(w.sup).Status().Traffic; got == nil || *got != want {
+			w.Errorf("got %+v, want %+v", got, want)
+		}
+	})
+}
+
+func TestStatusAgreesEvenIfAPoolDoesNotCompare(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		agreeing := &fakeAgreement{Transport: w.me, agree: contract.Agreement{Agreed: true}}
+		w.start([]cluster.Topology{(&functions{}).topology("test", hosts{})}, inside.WithTransport(agreeing))
+		if st := hidden.Get(w.sup).Status(); !st.Agreed {
+			w.Errorf("status: %+v", st)
+		}
+	})
+}
+
+func TestStatusSaysWhatTheErrorMeans(t *testing.T) {
+	t.Parallel()
+	start := func(secret, name string, hosts ...string) *cluster.Supervisor {
+		sup, err := cluster.Start(t.Context(), []cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: hosts}}},
+			cluster.WithLogger(slog.New(slog.DiscardHandler)), cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Cluster: name, Bind: "127.0.0.1:0"}))
+		must(t, err)
+		t.Cleanup(func() { must(t, sup.Wait()) })
+		return sup
+	}
+	secret := mesh.NewSecret()
+	for want, n := range map[string]cluster.Node{
+		"CLUSTER_SECRET": hidden.Get(start(mesh.NewSecret(), "web")).Status().Self,
+		"CLUSTER_NAME":   hidden.Get(start(secret, "billing")).Status().Self,
+		"CLUSTER_BIND":   "127.0.0.1:1",
+	} {
+		sup := start(secret, "web", string(n))
+		advice := func() (all string) {
+			for _, listed := range hidden.Get(sup).Status().Topologies[0].Nodes {
+				all += listed.Advice
+			}
+			return all
+		}
+
+		// This polls, because real sockets don't work in virtual time.
+		for began := time.Now(); !strings.Contains(advice(), want); time.Sleep(5 * time.Millisecond) {
+			if time.Since(began) > 20*time.Second {
+				t.Fatalf("the advice is %q; want %q in it", advice(), want)
+			}
+		}
+	}
+}
+
+func TestStatusHasAttemptsOnlyForFailingDials(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.net.Hang("hangs:1")
+		w.startPlain().report(list("down:1", "hangs:1"), cluster.Answer{Keep: nodes("down:1")})
+		for _, n := range hidden.Get(w.sup).Status().Topologies[0].Nodes {
+			if n.Attempts > 0 || !n.NextAttempt.IsZero() {
+				w.Errorf("got %+v", n)
+			}
+		}
+	})
+}

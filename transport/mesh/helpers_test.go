@@ -1,0 +1,166 @@
+package mesh_test
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+const (
+	kib = 1 << 10
+	mib = 1 << 20
+
+	downAfter = 10 * time.Second
+	drainTime = 5 * time.Second
+)
+
+// A world has two linked meshes. Usually a sends and b receives.
+type world struct {
+	*testing.T
+	net   *testnet.Network
+	a, b  *tcpmesh.Mesh
+	hosts int
+	began time.Time
+}
+
+// run runs a test in which b has the given settings.
+func run(t *testing.T, cfg mesh.Config, test func(w *world)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{T: t, net: testnet.NewNetwork(t), began: time.Now()}
+		w.b = w.listen(cfg)
+		w.a = w.join(w.b)
+		test(w)
+	})
+}
+
+// runBoth runs a test with a peer as the sender, and again with b sending to itself.
+func runBoth(t *testing.T, cfg mesh.Config, test func(w *world)) {
+	t.Helper()
+	t.Run("peer", func(t *testing.T) { run(t, cfg, test) })
+	t.Run("self", func(t *testing.T) { run(t, cfg, func(w *world) { w.a = w.b; test(w) }) })
+}
+
+func (w *world) listen(cfg mesh.Config) *tcpmesh.Mesh {
+	w.hosts++
+	return w.net.Boot(fmt.Sprint("10.0.0.", w.hosts)).Listen(cfg)
+}
+
+// join returns a new mesh that is linked with another.
+func (w *world) join(to *tcpmesh.Mesh) *tcpmesh.Mesh {
+	m := w.listen(mesh.Config{})
+	w.must(m.Connect(w.Context(), to.Self()))
+	synctest.Wait()
+	return m
+}
+
+func (w *world) cut() { w.net.Cut(w.a.Self().Host(), w.b.Self().Host()) }
+
+func (w *world) must(err error) {
+	w.Helper()
+	w.wantError(err, nil)
+}
+
+func (w *world) wantError(got, want error) {
+	w.Helper()
+	if !errors.Is(got, want) {
+		w.Errorf("got error %v, want %v", got, want)
+	}
+}
+
+func (w *world) want(what string, got, want any) {
+	w.Helper()
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		w.Errorf("%s: got %v, want %v", what, got, want)
+	}
+}
+
+// wantElapsed checks the time since the test began.
+func (w *world) wantElapsed(least, most time.Duration) {
+	w.Helper()
+	if took := time.Since(w.began); took < least || took > most {
+		w.Errorf("took %s, want %s to %s", took, least, most)
+	}
+}
+
+func (w *world) within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(w.Context(), d)
+	w.Cleanup(cancel)
+	return ctx
+}
+
+// send sends n numbered messages to the subject "s".
+func (w *world) send(from, to *tcpmesh.Mesh, n, size int) {
+	w.Helper()
+	data := make([]byte, size)
+	for i := range n {
+		binary.BigEndian.PutUint64(data, uint64(i))
+		if err := from.Send(w.Context(), to.Self(), "s", data); err != nil {
+			w.Errorf("message %d: %v", i, err)
+			return
+		}
+	}
+}
+
+// count handles the messages of send, checks their order, and counts those that it has finished.
+func (w *world) count(m *tcpmesh.Mesh, work time.Duration) *atomic.Uint64 {
+	var handled atomic.Uint64
+	m.Handle("s", func(_ context.Context, msg mesh.Message) {
+		time.Sleep(work)
+		if got, want := binary.BigEndian.Uint64(msg.Data), handled.Add(1)-1; got != want {
+			w.Errorf("got message %d, want %d", got, want)
+		}
+	})
+	return &handled
+}
+
+// fill sends to b until it has no room, and returns the bytes that were accepted.
+func (w *world) fill(from *tcpmesh.Mesh, subject string, size int) (bytes int) {
+	w.Helper()
+	ctx, data := w.within(time.Second), make([]byte, size)
+	for ; bytes < 64*mib; bytes += size {
+		if err := from.Send(ctx, w.b.Self(), subject, data); err != nil {
+			w.wantError(err, mesh.ErrQueueFull)
+			return bytes
+		}
+	}
+	w.Fatal("Send never waits")
+	return bytes
+}
+
+func (w *world) ask(ctx context.Context, subject string, size int) error {
+	_, err := w.a.Request(ctx, w.b.Self(), subject, make([]byte, size))
+	return err
+}
+
+// linkEnd waits until m has no link with peer, and returns the reason.
+func linkEnd(m, peer *tcpmesh.Mesh) string {
+	for {
+		synctest.Wait()
+		s := m.Snapshot()
+		if !slices.ContainsFunc(s.Links, func(l contract.Link) bool { return l.Node == peer.Self() }) {
+			return s.Ended[peer.Self().Addr()].Reason
+		}
+		time.Sleep(time.Millisecond)
+	}
+}
+
+func stuck(ctx context.Context, _ mesh.Message) { <-ctx.Done() }
+
+func echo(_ context.Context, msg mesh.Message) ([]byte, error) { return msg.Data, nil }
+
+func neverAnswer(ctx context.Context, _ mesh.Message) ([]byte, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
