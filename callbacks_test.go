@@ -36,15 +36,15 @@ func TestRule10_UserCodeMayCallEverything(t *testing.T) {
 			s.Events(ctx)
 			_, _ = s.WaitReady(ctx), s.WaitMembers(ctx, 99)
 			_ = s.WaitConverged(ctx)
-			if _, again := called.LoadOrStore("Set from "+what, true); !again { // each Set causes more calls
-				_ = s.Set(cluster.Topology{Name: "other", Strategy: hosts{}})
+			if _, again := called.LoadOrStore("SetTopology from "+what, true); !again { // each SetTopology causes more calls
+				_ = s.SetTopology(cluster.Topology{Name: "other", Strategy: hosts{}})
 			}
 		}
 		s, err := cluster.Start(w.Context(), nil, inside.WithTransport(n), cluster.WithLogger(slog.New(reentrantHandler{slog.DiscardHandler, n})))
 		must(w, err)
 		sup.Store(s)
 		w.sup = s
-		must(w, s.Set(topology))
+		must(w, s.SetTopology(topology))
 		n.report(cluster.Answer{Nodes: nodes("a:1", "b:1", "down:1"), Err: reentrantError{errSource, n}, Skipped: []error{reentrantError{errSource, n}}, Complete: true})
 		time.Sleep(time.Minute)
 		n.drop("b:1")

@@ -110,7 +110,7 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 // register handlers with [Supervisor.Mesh]; they may use the supervisor. If you don't start the supervisor,
 // call [Supervisor.Stop] to release the port.
 //
-// The list may be empty, because [Supervisor.Set] can add topologies later. If an option or a topology
+// The list may be empty, because [Supervisor.SetTopology] can add topologies later. If an option or a topology
 // is wrong, the error names every mistake with its value and what would be right.
 func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 	o, err := newOptions(opts)
@@ -163,7 +163,7 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // update is slow, it gets only the latest list. To follow the members of a cluster, use
 // [Supervisor.WatchMembers].
 //
-// A node leaves the list as soon as it appears in an answer's Keep, or is missing from a complete answer.
+// A node leaves the list as soon as it appears in an answer's Unready, or is missing from a complete answer.
 // If answers are partial, a node leaves once they have lacked it for the time of [WithHintTTL], which is
 // one minute by default here. A failure removes no node. Watch announces nothing, so gossip, local and
 // sqltable find only nodes that run a supervisor.

@@ -192,7 +192,7 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 		x, y := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "x", Strategy: x}, {Name: "y", Strategy: y}}, inside.WithTransport(plain{w.me}))
 		x.report(list("a:1", "b:1", "c:1"))
-		y.report(cluster.Answer{Nodes: nodes("web:1"), Keep: nodes("c:1"), Complete: true}) // web:1 is a:1
+		y.report(cluster.Answer{Nodes: nodes("web:1"), Unready: nodes("c:1"), Complete: true}) // web:1 is a:1
 		w.link("in:1", "me:1")
 		w.wantLinked("both want a:1", "a:1", "b:1", "c:1", "in:1")
 		x.drop()

@@ -72,7 +72,7 @@ func TestRule02_WithoutAGrace(t *testing.T) {
 func TestRule02_KeptNodesAreLeftAlone(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		src := w.startPlain()
-		src.report(list("a:1", "b:1"), cluster.Answer{Nodes: nodes("a:1"), Keep: nodes("b:1", "c:1"), Complete: true})
+		src.report(list("a:1", "b:1"), cluster.Answer{Nodes: nodes("a:1"), Unready: nodes("b:1", "c:1"), Complete: true})
 		time.Sleep(time.Hour)
 		w.wantLinked("neither disconnected nor dialled", "a:1", "b:1")
 		w.net.Break("me:1", "b:1")
@@ -123,7 +123,7 @@ func TestRule03_AMemberThatPeersReportIsAlwaysDialled(t *testing.T) {
 	for name, last := range map[string]cluster.Answer{
 		"never listed": {},
 		"dropped":      list("a:1"),
-		"kept":         {Nodes: nodes("a:1"), Keep: nodes("web@b:1")},
+		"kept":         {Nodes: nodes("a:1"), Unready: nodes("web@b:1")},
 	} {
 		runInWorld(t, name, nodes("a:1", "web@b:1"), func(w *world) {
 			w.link("a:1", "b:1")
@@ -193,7 +193,7 @@ func TestReadyNodeHasNoBackoff(t *testing.T) {
 		src := w.startOne()
 		src.report(list("a:1"))
 		time.Sleep(time.Minute)
-		src.report(cluster.Answer{Keep: nodes("a:1"), Complete: true})
+		src.report(cluster.Answer{Unready: nodes("a:1"), Complete: true})
 		w.net.Heal()
 		src.report(list("a:1"))
 		w.wantLinked("ready again, after a long backoff", "a:1")

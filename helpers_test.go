@@ -207,14 +207,14 @@ func (w *world) startPlain(opts ...cluster.Option) *source {
 func (w *world) set(topologies ...cluster.Topology) {
 	w.Helper()
 	for _, t := range topologies {
-		must(w, w.sup.Set(t))
+		must(w, w.sup.SetTopology(t))
 	}
 	synctest.Wait()
 }
 
 func (w *world) remove(name string) {
 	w.Helper()
-	must(w, w.sup.Remove(name))
+	must(w, w.sup.RemoveTopology(name))
 	synctest.Wait()
 }
 

@@ -33,11 +33,11 @@ func polls(a cluster.Answer) cluster.Strategy {
 
 func TestWhenANodeJoins(t *testing.T) {
 	t.Parallel()
-	readyOnly := func(n ...cluster.Node) cluster.Answer {
-		return cluster.Answer{Nodes: n, Complete: true, ReadyOnly: true}
+	hidesUnready := func(n ...cluster.Node) cluster.Answer {
+		return cluster.Answer{Nodes: n, Complete: true, HidesUnready: true}
 	}
 	keeps := func(keep cluster.Node, n ...cluster.Node) cluster.Answer {
-		return cluster.Answer{Nodes: n, Keep: nodes(keep), Complete: true}
+		return cluster.Answer{Nodes: n, Unready: nodes(keep), Complete: true}
 	}
 	authoritative := polls(list("me:1")).(strategy.Poller)
 	authoritative.Authoritative = true
@@ -63,12 +63,12 @@ func TestWhenANodeJoins(t *testing.T) {
 
 		{"others that are down", hosts{"me:1", "down:1"}, 10},
 		{"others that are kept", polls(keeps("down:1", "me:1")), 10},
-		{"this node, from a source that hides the unready", polls(readyOnly("me:1", "down:1")), 10},
+		{"this node, from a source that hides the unready", polls(hidesUnready("me:1", "down:1")), 10},
 
 		{"only others", hosts{"down:1"}, 35},
 		{"only others that are kept", polls(keeps("down:1")), 35},
 		{"only others, polled rarely", polls(list("down:1")), 35},
-		{"nobody, from a source that hides the unready", polls(readyOnly()), 35},
+		{"nobody, from a source that hides the unready", polls(hidesUnready()), 35},
 	} {
 		runInWorld(t, tt.name, nodes("a:1", "b:1", "hangs:1"), func(w *world) {
 			w.link("a:1", "hangs:1")

@@ -43,7 +43,7 @@ func TestRule11_CodeThatDoesNotReturn(t *testing.T) {
 		w.set(cluster.Topology{Name: "test", Strategy: hosts{"a:1"}})
 
 		time.Sleep(34 * time.Second)
-		w.wantLogged("at first", map[string]int{"hello topology=test": 1, "strategy=rules_test.runFunc": 1, "Connect(a:1)": 0})
+		w.wantLogged("at first", map[string]int{"hello topology=test": 1, "strategy=cluster_test.runFunc": 1, "Connect(a:1)": 0})
 		time.Sleep(time.Minute)
 		w.wantLogged("later", map[string]int{"Connect(a:1)": 1})
 	})
@@ -68,7 +68,7 @@ func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
 		a.Asked = time.Unix(1, 0)
 		return a
 	}
-	withKeep := cluster.Answer{Nodes: nodes("me:1", "a:1"), Keep: nodes("gone:1"), Complete: true}
+	withUnready := cluster.Answer{Nodes: nodes("me:1", "a:1"), Unready: nodes("gone:1"), Complete: true}
 	for _, tt := range []struct {
 		name        string
 		first, then cluster.Answer
@@ -77,7 +77,7 @@ func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
 	}{
 		{"dropped", list("me:1", "a:1"), list("me:1", "b:1"), time.Second, 0},
 		{"no longer hinted", hint("me:1", "a:1"), hint("me:1", "b:1"), time.Second, 0},
-		{"kept", withKeep, list("me:1", "b:1"), 10 * time.Second, 0},
+		{"kept", withUnready, list("me:1", "b:1"), 10 * time.Second, 0},
 		{"cached", polled(list("me:1", "a:1", "gone:1")), polled(list("me:1", "b:1")), 40 * time.Second, 0},
 		{"cached hints", polled(hint("me:1", "a:1", "gone:1")), polled(hint("me:1", "b:1")), 40 * time.Second, 0},
 		{"outlasts a cache", polled(list("me:1", "a:1", "gone:1")), list("me:1", "b:1"), 2 * time.Minute, 2},

@@ -58,7 +58,7 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 func TestRule02_APeerThatIsKeptByAnAliasIsNotDialled(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.net.Name("pod:1", "a:1")
-		w.startOne().report(list("pod:1"), cluster.Answer{Keep: nodes("pod:1")})
+		w.startOne().report(list("pod:1"), cluster.Answer{Unready: nodes("pod:1")})
 		w.net.Break("me:1", "a:1")
 		time.Sleep(time.Minute)
 		w.wantLinked("after a loss")

@@ -121,9 +121,9 @@ func TestRule02_DisconnectIsCalledForEveryDroppedNode(t *testing.T) {
 		"it has died":                  {list("a:1"), list(), false, false, 1},
 		"it was never reached":         {list("a:1"), list(), true, false, 1},
 		"its hint has expired":         {hint("a:1"), hint(), false, false, 1},
-		"only ListNodes has shown it":  {cluster.Answer{Keep: nodes("a:1")}, list(), false, true, 1},
-		"it was only kept":             {cluster.Answer{Keep: nodes("a:1")}, list(), false, false, 0},
-		"the source hides the unready": {list("a:1"), cluster.Answer{Complete: true, ReadyOnly: true}, false, false, 1},
+		"only ListNodes has shown it":  {cluster.Answer{Unready: nodes("a:1")}, list(), false, true, 1},
+		"it was only kept":             {cluster.Answer{Unready: nodes("a:1")}, list(), false, false, 0},
+		"the source hides the unready": {list("a:1"), cluster.Answer{Complete: true, HidesUnready: true}, false, false, 1},
 		"the source fails":             {list("a:1"), failure(), false, false, 0},
 	} {
 		runInWorld(t, name, nil, func(w *world) {

@@ -195,24 +195,24 @@ func TestRule02_WhatRemovesNobody(t *testing.T) {
 			m.tell(without, 1)
 		},
 		"the answers hide the unready": func(m *meshes) {
-			m.tell(cluster.Answer{Nodes: without.Nodes, Complete: true, ReadyOnly: true}, 1, 2, 3)
+			m.tell(cluster.Answer{Nodes: without.Nodes, Complete: true, HidesUnready: true}, 1, 2, 3)
 		},
 		"a peer keeps it": func(m *meshes) {
 			m.tell(without, 2, 3)
-			m.tell(cluster.Answer{Nodes: without.Nodes, Keep: nodes(node3), Complete: true}, 1)
+			m.tell(cluster.Answer{Nodes: without.Nodes, Unready: nodes(node3), Complete: true}, 1)
 		},
 		"another topology of its own lists it": func(m *meshes) {
-			must(m, m.sups[2].Set(cluster.Topology{Name: "other", Strategy: hosts{node3}}))
+			must(m, m.sups[2].SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node3}}))
 			m.tell(without, 1, 2, 3)
 		},
 		"all remove their topology": func(m *meshes) {
 			for _, sup := range m.sups {
-				must(m, sup.Remove("web"))
+				must(m, sup.RemoveTopology("web"))
 			}
 		},
 		"it removes the topology that lists it": func(m *meshes) {
-			must(m, m.sups[2].Set(cluster.Topology{Name: "other", Strategy: hosts{node1}}))
-			must(m, m.sups[2].Remove("web"))
+			must(m, m.sups[2].SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node1}}))
+			must(m, m.sups[2].RemoveTopology("web"))
 			m.tell(without, 1, 2)
 		},
 	} {
@@ -248,11 +248,11 @@ func TestRule02_OnlyAReadyNodeWithAReadyPeerIsRemoved(t *testing.T) {
 }
 
 // A kept name isn't dialled, so no dial shows that it leads to this node.
-func TestRule02_ANameThatComesBackInKeepCountsAsListed(t *testing.T) {
+func TestRule02_ANameThatComesBackInUnreadyCountsAsListed(t *testing.T) {
 	withMeshes(t, 2, func(m *meshes) {
 		m.list("10.1.0", 1, 2)
 		m.list("10.1.0")
-		m.tell(cluster.Answer{Nodes: nodes(node1), Keep: nodes("10.1.0.2:4370"), Complete: true}, 2)
+		m.tell(cluster.Answer{Nodes: nodes(node1), Unready: nodes("10.1.0.2:4370"), Complete: true}, 2)
 		time.Sleep(time.Minute)
 		m.wantCluster("it is kept", 1, 2)
 	})

@@ -13,13 +13,13 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
-func TestInvalidSetChangesNothing(t *testing.T) {
+func TestInvalidSetTopologyChangesNothing(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src, added := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: src}})
 		src.report(list("a:1"))
-		if err := w.sup.Set(cluster.Topology{Name: "web", Strategy: added, ListInterval: -1}); err == nil {
-			w.Fatal("Set accepted an invalid topology")
+		if err := w.sup.SetTopology(cluster.Topology{Name: "web", Strategy: added, ListInterval: -1}); err == nil {
+			w.Fatal("SetTopology accepted an invalid topology")
 		}
 		time.Sleep(time.Hour)
 		w.wantLinked("the old topologies keep running", "a:1")
@@ -29,7 +29,7 @@ func TestInvalidSetChangesNothing(t *testing.T) {
 	})
 }
 
-func TestSetOfAnotherStrategyKeepsTheNodes(t *testing.T) {
+func TestSetTopologyOfAnotherStrategyKeepsTheNodes(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		old, src := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: old}}, inside.WithTransport(plain{w.me}))
@@ -50,7 +50,7 @@ func TestSetOfAnotherStrategyKeepsTheNodes(t *testing.T) {
 	})
 }
 
-func TestSetStartsAStrategyAfterTheOldOne(t *testing.T) {
+func TestSetTopologyStartsAStrategyAfterTheOldOne(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct{ returns, starts time.Duration }{
 		{time.Second, time.Second},
@@ -79,7 +79,7 @@ func TestSetStartsAStrategyAfterTheOldOne(t *testing.T) {
 	}
 }
 
-func TestRemoveDisconnectsOnAPlainTransport(t *testing.T) {
+func TestRemoveTopologyDisconnectsOnAPlainTransport(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1", "c:1"), func(w *world) {
 		web, db := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: db}}, inside.WithTransport(plain{w.me}))
@@ -98,12 +98,12 @@ func TestRemoveDisconnectsOnAPlainTransport(t *testing.T) {
 	})
 }
 
-func TestSetFromManyGoroutines(t *testing.T) {
+func TestSetTopologyFromManyGoroutines(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.start(nil)
 		done := make(chan error)
 		for range 20 {
-			go func() { done <- w.sup.Set(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}}) }()
+			go func() { done <- w.sup.SetTopology(cluster.Topology{Name: "web", Strategy: hosts{"a:1"}}) }()
 		}
 		for range 20 {
 			if err := <-done; err != nil {
@@ -118,7 +118,7 @@ func TestSetFromManyGoroutines(t *testing.T) {
 }
 
 // A dial that succeeds after its topology was removed must not leave a link.
-func TestRemoveWhileItDials(t *testing.T) {
+func TestRemoveTopologyWhileItDials(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		own := &dialRecorder{Transport: w.join("own:1"), delay: time.Second}
 		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"a:1"}}}, inside.WithTransport(plain{own}), cluster.WithRemoveGrace(0))
@@ -131,7 +131,7 @@ func TestRemoveWhileItDials(t *testing.T) {
 	})
 }
 
-func TestRemoveStopsTheStrategy(t *testing.T) {
+func TestRemoveTopologyStopsTheStrategy(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		var stopped atomic.Bool
 		w.start([]cluster.Topology{{Name: "web", Strategy: runFunc(func(ctx context.Context, _ cluster.Discovery) error {
@@ -163,7 +163,7 @@ func TestAReaddedTopologyWithFunctionsStartsWithoutLinks(t *testing.T) {
 	})
 }
 
-func TestSetAlwaysRestartsOnlyItsStrategy(t *testing.T) {
+func TestSetTopologyAlwaysRestartsOnlyItsStrategy(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		web, db := newSource(), newSource()
 		w.start([]cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: db}})
@@ -172,13 +172,13 @@ func TestSetAlwaysRestartsOnlyItsStrategy(t *testing.T) {
 		if web.ran() != 2 || db.ran() != 1 {
 			w.Errorf("run %d and %d times, want 2 and 1", web.ran(), db.ran())
 		}
-		if w.sup.Remove("other") == nil {
-			w.Error("Remove accepts an unknown name")
+		if w.sup.RemoveTopology("other") == nil {
+			w.Error("RemoveTopology accepts an unknown name")
 		}
 	})
 }
 
-func TestSetMovesATopologyFromTheFunctionsToTheTransport(t *testing.T) {
+func TestSetTopologyMovesATopologyFromTheFunctionsToTheTransport(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		f := &functions{}
 		w.start([]cluster.Topology{f.topology("web", hosts{"a:1"})})
@@ -203,7 +203,7 @@ func TestFrequentSetsPostponeNoDrop(t *testing.T) {
 	})
 }
 
-func TestSetInheritsUntilTheFirstGoodAnswer(t *testing.T) {
+func TestSetTopologyInheritsUntilTheFirstGoodAnswer(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.startPlain().report(list("a:1", "down:1"), list("down:1"))
 		src := newSource()
@@ -275,7 +275,7 @@ func TestTheFunctionsOfARemovedTopologyAreReleased(t *testing.T) {
 func TestRemovingASilentTopologyEndsTheWait(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.start([]cluster.Topology{{Name: "silent", Strategy: newSource()}, {Name: "web", Strategy: hosts{}}})
-		time.AfterFunc(time.Second, func() { _ = w.sup.Remove("silent") })
+		time.AfterFunc(time.Second, func() { _ = w.sup.RemoveTopology("silent") })
 		wantReadyAfter(w.T, w.sup, time.Second, time.Second)
 	})
 }

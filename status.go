@@ -108,7 +108,7 @@ func (s *Supervisor) Status() Status {
 	all := s.fullStatus()
 	st := Status{
 		Self: all.Self, NotReady: all.NotReady, Links: []Link{}, Members: all.Members, Topologies: []TopologyStatus{},
-		Reported: countNodes(all.Reported), UnlinkedPairs: len(all.Apart), Traffic: (*Traffic)(all.Traffic),
+		Reported: countNodes(all.Reported), UnlinkedPairs: len(all.UnlinkedPairs), Traffic: (*Traffic)(all.Traffic),
 	}
 
 	for _, l := range all.Links {

@@ -55,7 +55,7 @@ func TestStatusOfNodes(t *testing.T) {
 		src.report(list("a:1", "b:1", "down:1", "myself:1"))
 		time.Sleep(time.Second)
 		t1 := time.Now()
-		src.report(cluster.Answer{Nodes: nodes("a:1", "down:1", "myself:1"), Keep: nodes("k:1"), Complete: true}, hint("c:1"))
+		src.report(cluster.Answer{Nodes: nodes("a:1", "down:1", "myself:1"), Unready: nodes("k:1"), Complete: true}, hint("c:1"))
 
 		got := hidden.Get(w.sup).Status().Topologies[0].Nodes
 		want := []status.Node{
@@ -193,7 +193,7 @@ func TestStatusSaysWhatTheErrorMeans(t *testing.T) {
 func TestStatusHasAttemptsOnlyForFailingDials(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.net.Hang("hangs:1")
-		w.startPlain().report(list("down:1", "hangs:1"), cluster.Answer{Keep: nodes("down:1")})
+		w.startPlain().report(list("down:1", "hangs:1"), cluster.Answer{Unready: nodes("down:1")})
 		for _, n := range hidden.Get(w.sup).Status().Topologies[0].Nodes {
 			if n.Attempts > 0 || !n.NextAttempt.IsZero() {
 				w.Errorf("got %+v", n)

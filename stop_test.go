@@ -36,11 +36,11 @@ func TestRule08_StopEndsEverythingAndKeepsLinks(t *testing.T) {
 		src.drop()
 		time.Sleep(time.Hour)
 		w.wantLinked("a late answer does nothing", "a:1")
-		if err := w.sup.Set(cluster.Topology{Name: "late", Strategy: src}); !errors.Is(err, cluster.ErrStopped) {
-			w.Errorf("Set: %v", err)
+		if err := w.sup.SetTopology(cluster.Topology{Name: "late", Strategy: src}); !errors.Is(err, cluster.ErrStopped) {
+			w.Errorf("SetTopology: %v", err)
 		}
-		if err := w.sup.Remove("test"); !errors.Is(err, cluster.ErrStopped) {
-			w.Errorf("Remove: %v", err)
+		if err := w.sup.RemoveTopology("test"); !errors.Is(err, cluster.ErrStopped) {
+			w.Errorf("RemoveTopology: %v", err)
 		}
 	})
 }

@@ -136,12 +136,12 @@ func (s *Supervisor) Start(ctx context.Context) error {
 	return nil
 }
 
-// Set adds a topology, or replaces the one of that name. If it fails, nothing has changed.
+// SetTopology adds a topology, or replaces the one of that name. If it fails, nothing has changed.
 //
-// Set always restarts the strategy, so don't call it for settings that haven't changed. The new strategy
+// SetTopology always restarts the strategy, so don't call it for settings that haven't changed. The new strategy
 // starts once the old one has returned, or after 5 seconds. The topology keeps its nodes until the new
 // strategy has answered.
-func (s *Supervisor) Set(t Topology) error {
+func (s *Supervisor) SetTopology(t Topology) error {
 	if err := validate([]Topology{t}); err != nil {
 		return err
 	}
@@ -156,17 +156,17 @@ func (s *Supervisor) Set(t Topology) error {
 	return nil
 }
 
-// Remove stops a topology. It fails if there is none of that name, or with [ErrStopped].
+// RemoveTopology stops a topology. It fails if there is none of that name, or with [ErrStopped].
 //
 // On a mesh, no link ends; to leave the cluster, call [Supervisor.Stop]. With the three functions, the
 // topology's nodes are disconnected after the time of [WithRemoveGrace], unless another topology lists
 // them.
-func (s *Supervisor) Remove(name string) error {
+func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
 	}
 	if !s.group.Remove(name) {
-		return fmt.Errorf("cluster: Remove(%q): there is no topology of that name; Status lists them", name)
+		return fmt.Errorf("cluster: RemoveTopology(%q): there is no topology of that name; Status lists them", name)
 	}
 	return nil
 }

@@ -188,7 +188,7 @@ func TestAListWithOtherNames(t *testing.T) {
 	})
 }
 
-func TestSetOfOtherFunctions(t *testing.T) {
+func TestSetTopologyOfOtherFunctions(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		old, latest := &functions{}, &functions{linked: map[cluster.Node]bool{"a:1": true}}
 		src := newSource()

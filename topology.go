@@ -25,8 +25,8 @@ import (
 // Topologies aren't groups: all nodes that the supervisor's transport links are members of one
 // cluster, and share the keys. Use [WithRoles] for groups, or a second supervisor for a second cluster.
 type Topology struct {
-	// Name identifies the topology in logs, events and the status, and to [Supervisor.Set] and
-	// [Supervisor.Remove].
+	// Name identifies the topology in logs, events and the status, and to [Supervisor.SetTopology] and
+	// [Supervisor.RemoveTopology].
 	Name string
 
 	// Strategy discovers the nodes. It isn't copied, so don't change its slices or maps later.

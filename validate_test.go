@@ -41,7 +41,7 @@ func TestInvalidTopologies(t *testing.T) {
 		want       []string // the field or value that each line of the error names
 	}{
 		{"nothing", tops{{}}, []string{"Name"}},
-		{"no name", tops{{Strategy: src}}, []string{"*rules_test.source"}},
+		{"no name", tops{{Strategy: src}}, []string{"*cluster_test.source"}},
 		{"no strategy", tops{{Name: "web"}}, []string{"Strategy"}},
 		{"a nil strategy", tops{{Name: "web", Strategy: (*source)(nil)}}, []string{"Strategy"}},
 		{"two with one name", tops{{Name: "web", Strategy: src}, {Name: "db", Strategy: src}, {Name: "web", Strategy: src}}, []string{`"web"`}},
@@ -168,9 +168,9 @@ func TestNoMeshWhereNoneIsNeeded(t *testing.T) {
 	if m := w.sup.Mesh(); m.Self() != "" {
 		t.Errorf("Mesh is %v", m.Self())
 	}
-	err := w.sup.Set(cluster.Topology{Name: "new", Strategy: hosts{}})
+	err := w.sup.SetTopology(cluster.Topology{Name: "new", Strategy: hosts{}})
 	if !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("Set of a topology that needs a transport: %v", err)
+		t.Errorf("SetTopology of a topology that needs a transport: %v", err)
 	}
 }
 

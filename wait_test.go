@@ -95,7 +95,7 @@ func TestWaitConvergedWaitsForListedNodes(t *testing.T) {
 		w.net.Name("myself:1", "me:1")
 		w.net.Hang("hangs:1")
 		src := w.startOne()
-		src.report(cluster.Answer{Nodes: nodes("a:1", "down:1", "hangs:1", "me:1", "myself:1", "web:1"), Keep: nodes("kept:1"), Complete: true})
+		src.report(cluster.Answer{Nodes: nodes("a:1", "down:1", "hangs:1", "me:1", "myself:1", "web:1"), Unready: nodes("kept:1"), Complete: true})
 		w.wantMissing("two are down", "down:1", "hangs:1")
 		w.net.Heal()
 		w.join("down:1")
@@ -168,9 +168,9 @@ func TestWaitConvergedWaitsForAgreement(t *testing.T) {
 		o := &fakeAgreement{Transport: w.me}
 		w.start([]cluster.Topology{{Name: "test", Strategy: hosts{}}}, inside.WithTransport(o))
 		w.wantMissing("not yet")
-		o.set(contract.Agreement{Apart: apartAB})
+		o.set(contract.Agreement{UnlinkedPairs: apartAB})
 		w.wantMissing("they disagree", "a:1", "b:1")
-		if st := hidden.Get(w.sup).Status(); fmt.Sprint(st.Apart) != "[a:1 and b:1]" {
+		if st := hidden.Get(w.sup).Status(); fmt.Sprint(st.UnlinkedPairs) != "[a:1 and b:1]" {
 			w.Errorf("status: %+v", st)
 		}
 		done := make(chan error)
@@ -229,7 +229,7 @@ func TestWaitConvergedNamesATopologyThatWasAddedMeanwhile(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		web := cluster.Topology{Name: "web", Strategy: newSource()}
 		w.start([]cluster.Topology{web})
-		time.AfterFunc(time.Millisecond, func() { _ = w.sup.Set(cluster.Topology{Name: "db", Strategy: newSource()}) })
+		time.AfterFunc(time.Millisecond, func() { _ = w.sup.SetTopology(cluster.Topology{Name: "db", Strategy: newSource()}) })
 		w.wantMissing("both are silent", `"web"`, `"db"`)
 	})
 }

@@ -23,7 +23,7 @@ func TestWatch(t *testing.T) {
 		{"nobody", answers{failure(), {Provisional: true}, list(), list()}, "20s[]"},
 		{"a failure", answers{list("a:1"), failure()}, "0s[a:1]"},
 		{"missing", answers{list("a:1"), list(), list()}, "0s[a:1]10s[]"},
-		{"missing from DNS", answers{list("a:1"), {Complete: true, ReadyOnly: true}}, "0s[a:1]10s[]"},
+		{"missing from DNS", answers{list("a:1"), {Complete: true, HidesUnready: true}}, "0s[a:1]10s[]"},
 		{"hints expire", answers{hint("a:1", "b:1"), hint("b:1"), hint("b:1")}, "0s[a:1 b:1]1m10s[b:1]"},
 		{"hints outlast a failure", answers{hint("a:1"), hint(), failure()}, "0s[a:1]"},
 		{"hints expire after a failure", answers{hint("a:1"), hint(), failure(), hint()}, "0s[a:1]1m20s[]"},
@@ -32,8 +32,8 @@ func TestWatch(t *testing.T) {
 		{"a hint of a missing node", answers{list("a:1"), list(), hint("a:1")}, "0s[a:1]10s[]20s[a:1]"},
 		{"the zero answer", answers{list("a:1"), {}}, "0s[a:1]"},
 		{"a provisional answer", answers{list("a:1"), {Complete: true, Provisional: true}}, "0s[a:1]"},
-		{"kept", answers{list("a:1"), {Keep: nodes("a:1", "b:1"), Complete: true}, list("a:1")}, "0s[a:1]10s[]20s[a:1]"},
-		{"Nodes beats Keep", answers{{Nodes: nodes("a:1"), Keep: nodes("a:1")}}, "0s[a:1]"},
+		{"kept", answers{list("a:1"), {Unready: nodes("a:1", "b:1"), Complete: true}, list("a:1")}, "0s[a:1]10s[]20s[a:1]"},
+		{"Nodes beats Unready", answers{{Nodes: nodes("a:1"), Unready: nodes("a:1")}}, "0s[a:1]"},
 	} {
 		runInWorld(t, tt.name, nil, func(w *world) {
 			ctx, cancel := context.WithTimeout(w.Context(), time.Hour)

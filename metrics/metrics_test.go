@@ -144,7 +144,7 @@ func TestPrometheus(t *testing.T) {
 	})
 
 	// After scaling down, the other host doesn't count, although its grace isn't over.
-	if err := sup.Set(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{string(peer.Node())}}}); err != nil {
+	if err := sup.SetTopology(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{string(peer.Node())}}}); err != nil {
 		t.Fatal(err)
 	}
 	scrape(t, url, []string{`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`})

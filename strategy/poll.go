@@ -147,7 +147,7 @@ func (p Poller) wait(ctx context.Context, pause time.Duration) {
 
 // names reports whether the answer names this node, and whether it names others.
 func (a Answer) names(self transport.Node) (hasSelf, hasOthers bool) {
-	for _, n := range slices.Concat(a.Nodes, a.Keep) {
+	for _, n := range slices.Concat(a.Nodes, a.Unready) {
 		canonical, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort)
 		if err == nil && canonical.Addr() == self.Addr() {
 			hasSelf = true

@@ -64,7 +64,7 @@ type Discovery struct {
 }
 
 // An Answer is everything that a source says at one moment. The zero value drops no node. If a node
-// is in both lists, Nodes overrides Keep. This node may be listed like any other. A node that can't
+// is in both lists, Nodes overrides Unready. This node may be listed like any other. A node that can't
 // be parsed makes the answer a failure.
 //
 // On the mesh and on memberlist, a node without a port has the port 4370. The three functions and cluster.Watch
@@ -73,11 +73,11 @@ type Answer struct {
 	// Nodes are to be linked.
 	Nodes []transport.Node
 
-	// Keep are nodes that exist but take no requests, such as pods that are terminating. They count
+	// Unready are nodes that exist but take no requests, such as pods that are terminating. They count
 	// as listed, but on a mesh they are dialled only while this node joins, or if peers are linked with
 	// them. A topology's own Connect and Disconnect aren't called for them, and cluster.Watch leaves them
 	// out.
-	Keep []transport.Node
+	Unready []transport.Node
 
 	// Complete means that the answer lists every node. A node that such answers no longer list is dropped
 	// after the time of cluster.WithRemoveGrace; "Removal" in DESIGN.md says what follows. Otherwise the
@@ -85,10 +85,10 @@ type Answer struct {
 	// Complete is ignored if Provisional or Err is set.
 	Complete bool
 
-	// ReadyOnly means that the source may hide nodes that aren't ready, as DNS and most service
+	// HidesUnready means that the source may hide nodes that aren't ready, as DNS and most service
 	// catalogues do. Such an answer removes no node from a mesh: a removed node isn't ready, so it
 	// could never be listed again.
-	ReadyOnly bool
+	HidesUnready bool
 
 	// Asked is when the lookup began. [Poller] sets it. Zero means that the strategy watches its source, so
 	// the answer is always current.

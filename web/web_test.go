@@ -40,7 +40,7 @@ func start(t *testing.T) (*memory.Network, *cluster.Supervisor, http.Handler) {
 		t.Fatal(err)
 	}
 	h := web.Handler(sup) // before the first dial, so that it sees every event
-	if err := sup.Set(cluster.Topology{Name: "web", Strategy: hosts}); err != nil {
+	if err := sup.SetTopology(cluster.Topology{Name: "web", Strategy: hosts}); err != nil {
 		t.Fatal(err)
 	}
 	return network, sup, h

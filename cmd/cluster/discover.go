@@ -117,14 +117,14 @@ func (s source) watch(ctx context.Context, p *printer) (ok bool) {
 type answer struct {
 	Source   string         `json:"source,omitempty"`
 	Nodes    []cluster.Node `json:"nodes"`
-	Keep     []cluster.Node `json:"keep,omitempty"`
+	Unready  []cluster.Node `json:"keep,omitempty"`
 	Complete bool           `json:"complete,omitempty"`
 	Skipped  []string       `json:"skipped,omitempty"`
 	Error    string         `json:"error,omitempty"`
 }
 
 func newAnswer(s source, a cluster.Answer) answer {
-	r := answer{Source: s.name, Nodes: append([]cluster.Node{}, a.Nodes...), Keep: a.Keep, Complete: a.Complete}
+	r := answer{Source: s.name, Nodes: append([]cluster.Node{}, a.Nodes...), Unready: a.Unready, Complete: a.Complete}
 	for _, err := range a.Skipped {
 		r.Skipped = append(r.Skipped, err.Error())
 	}
@@ -146,7 +146,7 @@ func (a answer) print(p *printer) (ok bool) {
 		for _, n := range a.Nodes {
 			fmt.Fprintln(p.out, n)
 		}
-		for _, n := range a.Keep {
+		for _, n := range a.Unready {
 			fmt.Fprintln(p.notes, n, "isn't ready or is terminating, so it is neither dialled nor disconnected")
 		}
 		for _, text := range a.Skipped {

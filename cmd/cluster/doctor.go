@@ -41,7 +41,7 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 		c := checkSource(s, answer)
 		c.Source = s.name
 		report(c)
-		listed, kept = append(listed, answer.Nodes...), append(kept, answer.Keep...)
+		listed, kept = append(listed, answer.Nodes...), append(kept, answer.Unready...)
 	}
 	if len(listed)+len(kept) == 0 {
 		return false
@@ -134,8 +134,9 @@ func checkSource(s source, a cluster.Answer) check {
 	switch {
 	case a.Err != nil:
 		return problem("source", a.Err, "")
-	case len(a.Nodes) == 0 && len(a.Keep) > 0:
-		return problem("source", fmt.Errorf("it lists %s, but none is ready", count(a.Keep)), "ask their /readyz why")
+	case len(a.Nodes) == 0 && len(a.Unready) > 0:
+		err := fmt.Errorf("it lists %s, but none is ready", count(a.Unready))
+		return problem("source", err, "ask their /readyz why")
 	case len(a.Nodes) == 0:
 		err := errors.Join(errors.New("it lists no nodes"), errors.Join(a.Skipped...))
 		return problem("source", err, "start a node; if one is running, "+fixUnlisted(s))

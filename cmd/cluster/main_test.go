@@ -84,7 +84,7 @@ func TestDoctor(t *testing.T) {
 	alone, foreign := start(t, mesh.Config{}), start(t, mesh.Config{Cluster: "db"})
 	const closed = "127.0.0.1:1" // no test that listens on port 0 gets this one
 	web := other.Listener.Addr().String()
-	wrongSecret, wrongName := tcpmesh.Advice(tcpmesh.ErrProof), tcpmesh.Advice(&tcpmesh.RefusedError{Code: tcpmesh.CodeCluster})
+	wrongSecret, wrongName := tcpmesh.Advice(tcpmesh.ErrWrongSecret), tcpmesh.Advice(&tcpmesh.RefusedError{Code: tcpmesh.CodeCluster})
 
 	type says = map[string]string // for some of the checks, what their texts have; see texts.Has
 	for _, tt := range []struct {

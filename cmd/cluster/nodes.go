@@ -96,7 +96,7 @@ func explain(err error) check {
 		return problem("name", err, advice)
 	case isDialError(err):
 		return problem("port", err, advice)
-	case errors.Is(err, tcpmesh.ErrProof):
+	case errors.Is(err, tcpmesh.ErrWrongSecret):
 		c := problem("secret", err, advice)
 		c.Note = "a node doesn't join, and isn't ready, while more listed nodes refuse its secret than are linked with it"
 		return c

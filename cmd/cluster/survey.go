@@ -46,9 +46,9 @@ type node struct {
 	addrErr  error        // why the address that it advertises doesn't lead to it
 }
 
-// run observes the listed nodes, those in Keep, and the nodes that any of them is linked with.
+// run observes the listed nodes, those in Unready, and the nodes that any of them is linked with.
 func (s *survey) run(ctx context.Context, listed, kept []cluster.Node) {
-	// A node in Keep may be about to start or have stopped. But if it runs, it can say why it isn't ready.
+	// A node in Unready may be about to start or have stopped. But if it runs, it can say why it isn't ready.
 	running := slices.DeleteFunc(s.observeAll(ctx, kept), func(n node) bool { return isDialError(n.Err) })
 	s.nodes = append(s.observeAll(ctx, listed), running...)
 	for _, n := range s.observeAll(ctx, s.unlistedPeers()) {

@@ -22,7 +22,7 @@ func (s *survey) checkReadiness(n node) check {
 	case n.Reason == transport.Joining && refusals > len(n.Links):
 		err := fmt.Errorf("it doesn't join, because %d listed nodes refuse its secret, and %d are linked with it",
 			refusals, len(n.Links))
-		return problem("readiness", err, tcpmesh.Advice(tcpmesh.ErrProof))
+		return problem("readiness", err, tcpmesh.Advice(tcpmesh.ErrWrongSecret))
 	case n.Reason == transport.Joining:
 		state = "is still joining; its /readyz says what it waits for"
 	case n.Reason == transport.HeldBack:
@@ -43,7 +43,7 @@ func (s *survey) checkReadiness(n node) check {
 // refusals counts the listed nodes that refuse the doctor's secret, and so that of each node that has answered.
 func (s *survey) refusals() (count int) {
 	for _, n := range s.nodes {
-		if !n.unlisted && errors.Is(n.Err, tcpmesh.ErrProof) {
+		if !n.unlisted && errors.Is(n.Err, tcpmesh.ErrWrongSecret) {
 			count++
 		}
 	}

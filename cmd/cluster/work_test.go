@@ -64,7 +64,7 @@ func (g group) addrs() (addrs []string) {
 func (g group) list(t *testing.T, listed group) {
 	t.Helper()
 	for _, sup := range g {
-		if err := sup.Set(cluster.Topology{Name: "test", Strategy: static.Strategy{Hosts: listed.addrs()}}); err != nil {
+		if err := sup.SetTopology(cluster.Topology{Name: "test", Strategy: static.Strategy{Hosts: listed.addrs()}}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -218,13 +218,13 @@ func TestDoctorFindsANodeWhoseSecretIsRefused(t *testing.T) {
 	g.examine(t, "secret "+a[0])
 }
 
-// On Kubernetes, a pod that doesn't join is in Keep. So is one that hasn't started yet, which is no problem.
-func TestDoctorLooksAtNodesInKeep(t *testing.T) {
+// On Kubernetes, a pod that doesn't join is in Unready. So is one that hasn't started yet, which is no problem.
+func TestDoctorLooksAtNodesInUnready(t *testing.T) {
 	a := startGroup(t, mesh.Config{}, "", "", "the secret of another node").addrs()
 	pods := strategy.Poller{Interval: time.Minute, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 		return cluster.Answer{
 			Nodes: []cluster.Node{cluster.Node(a[0]), cluster.Node(a[1])}, Complete: true,
-			Keep: []cluster.Node{cluster.Node(a[2]), "127.0.0.1:1"},
+			Unready: []cluster.Node{cluster.Node(a[2]), "127.0.0.1:1"},
 		}
 	}}
 

@@ -102,10 +102,10 @@ type Agreement struct {
 	// reported, and until they match again.
 	Diverged bool
 
-	// Apart returns the pairs of nodes that aren't linked with each other, sorted. Pairs with this
-	// node are included. The list is bounded and may be incomplete. Apart is never nil, may be called
+	// UnlinkedPairs returns the pairs of nodes that aren't linked with each other, sorted. Pairs with this
+	// node are included. The list is bounded and may be incomplete. UnlinkedPairs is never nil, may be called
 	// from any goroutine, and may take more than linear time. Its result may be newer than the snapshot.
-	Apart func() []Pair
+	UnlinkedPairs func() []Pair
 }
 
 // A Pair is two different nodes, the smaller one first.

@@ -738,7 +738,7 @@ func TestRemovedNodeSyncsAndLingersBeforeItLeaves(t *testing.T) {
 		start(t, join(t, network, "a:1"), listing("a:1"))
 		sup := start(t, slowSync{join(t, network, "b:1")}, listing("a:1", "b:1"))
 		time.Sleep(time.Second)
-		must(t, sup.Set(cluster.Topology{Name: "test", Strategy: listing("a:1")}))
+		must(t, sup.SetTopology(cluster.Topology{Name: "test", Strategy: listing("a:1")}))
 
 		time.Sleep(30*time.Second + 10*time.Second + 900*time.Millisecond) // the grace, the sync, and most of a second
 		wantStates(t, sup.Members(), "ready not_ready")

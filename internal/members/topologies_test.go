@@ -35,7 +35,7 @@ func TestRemovingAllTopologiesKeepsTheOwners(t *testing.T) {
 		sup := start(t, join(t, memory.New(), "a:1"), listing("a:1"))
 		must(t, sup.WaitReady(t.Context()))
 
-		must(t, sup.Remove("test"))
+		must(t, sup.RemoveTopology("test"))
 		time.Sleep(time.Hour)
 		_, err := sup.Owner("key")
 		must(t, err)

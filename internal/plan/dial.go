@@ -44,7 +44,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	case t.phase == left && !x.isListed():
 		return unrequired, never // this node only wants to know whether a listed name leads to itself
 	case t.phase != left && x.isListed() && !x.need.requested && !x.isReported():
-		return unrequired, never // the sources have it only in Keep, and no peer is linked with it
+		return unrequired, never // the sources have it only in Unready, and no peer is linked with it
 	case addr == t.self.Addr():
 		return blocked, never // it is this node
 	case x.route.kind == direct:

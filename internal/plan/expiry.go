@@ -26,7 +26,7 @@ func (t *Table) expireListings() {
 
 // drop notes that a source has dropped the nodes that a name stands for.
 func (t *Table) drop(s *Source, n Node) {
-	if t.standsForSelf(n) && !s.readyOnly {
+	if t.standsForSelf(n) && !s.hidesUnready {
 		s.droppedSelf = n
 	}
 	for _, p := range t.peers.values {

@@ -53,7 +53,7 @@ func (d *driver) act() Input {
 	failure := []error{nil, nil, context.Canceled}[d.IntN(3)]
 	switch s := d.table.sources[d.IntN(2)]; d.IntN(12) {
 	case 0, 1, 2:
-		s.Update(d.now, strategy.Answer{Nodes: []Node{d.name()}, Keep: []Node{d.name()}, Complete: d.IntN(3) > 0, Err: failure})
+		s.Update(d.now, strategy.Answer{Nodes: []Node{d.name()}, Unready: []Node{d.name()}, Complete: d.IntN(3) > 0, Err: failure})
 	case 3:
 		s.Inherit(s.timing)
 	case 4:

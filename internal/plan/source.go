@@ -26,8 +26,8 @@ type Source struct {
 	retired   bool // the topology is gone
 
 	// These are from the latest believed answer.
-	readyOnly bool
-	asked     time.Time
+	hidesUnready bool
+	asked        time.Time
 
 	joinBegan   time.Time // when this node began to wait for this source in order to join
 	droppedSelf Node      // this node's name, if it was dropped here and no source has listed it since
@@ -41,7 +41,7 @@ type listing struct {
 	state   listingState
 	keep    bool          // the node takes no requests, and isn't dialled after joining
 	current bool          // the latest believed answer has it
-	renewed bool          // the current strategy has named it, not just one that Set has replaced
+	renewed bool          // the current strategy has named it, not just one that SetTopology has replaced
 	since   time.Time     // since when answers have named it; zero while it is missing
 	expires time.Time     // the end of the grace or hint TTL; zero if confirmed, or after a failure
 	ttlLeft time.Duration // the rest of a hint's TTL, saved while the source fails
@@ -63,7 +63,7 @@ func NewSource(name string, t Timing) *Source { return &Source{name: name, timin
 // Update applies an answer whose nodes are in canonical form.
 func (s *Source) Update(now time.Time, a strategy.Answer) {
 	named := map[Node]bool{}
-	for _, n := range a.Keep {
+	for _, n := range a.Unready {
 		named[n] = true
 		s.mention(now, n).keep = true
 	}
@@ -79,7 +79,7 @@ func (s *Source) Update(now time.Time, a strategy.Answer) {
 	case !a.Provisional:
 		s.believe(now, named, a.Complete)
 		s.heard, s.believed, s.healthy, s.inherited = true, true, true, false
-		s.readyOnly, s.asked = a.ReadyOnly, a.Asked
+		s.hidesUnready, s.asked = a.HidesUnready, a.Asked
 	}
 }
 

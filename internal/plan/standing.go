@@ -102,7 +102,7 @@ func (t *Table) joinAgain() {
 			x.dials.void, x.cue = x.dials.running, cue{kind: atRest}
 		}
 	}
-	t.stepAt(t.now.Add(time.Nanosecond)) // the next step dials the nodes in Keep
+	t.stepAt(t.now.Add(time.Nanosecond)) // the next step dials the nodes in Unready
 }
 
 // removingSource returns the source that removes this node, or nil. A ready node is removed when
@@ -121,7 +121,7 @@ func (t *Table) removingSource() *Source {
 	for _, s := range t.sources {
 		// The dropped name may be listed again before a dial has shown that it leads to this node.
 		dropped := s.droppedSelf != "" && s.listings.get(s.droppedSelf) == nil
-		if dropped && s.healthy && !s.readyOnly && t.listsReadyPeer(s) && !t.mayBeListed() {
+		if dropped && s.healthy && !s.hidesUnready && t.listsReadyPeer(s) && !t.mayBeListed() {
 			return s
 		}
 	}
@@ -231,7 +231,7 @@ func (t *Table) aloneObstacle() string {
 		lacksSelf := s.believed && !namesSelf && t.self != ""
 
 		// The answer may come from a cache that predates this node. Other new nodes are then missing, too.
-		if lacksSelf && (namesOthers || s.readyOnly) {
+		if lacksSelf && (namesOthers || s.hidesUnready) {
 			fresh := s.joinBegan.Add(timing.CacheTime)
 			if t.await(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
 				return fmt.Sprintf("no peer is linked, and the answer of topology %q lacks this node, so it may be "+

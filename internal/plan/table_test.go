@@ -299,7 +299,7 @@ func TestTheLastDialOfADroppedNameCausesNoWarning(t *testing.T) {
 func TestSetDoesNotProlongAHint(t *testing.T) {
 	r := newRig(t)
 	r.Records = nil
-	r.source.Update(r.now, strategy.Answer{Keep: []Node{"a:1"}})
+	r.source.Update(r.now, strategy.Answer{Unready: []Node{"a:1"}})
 	r.source.Update(r.now, strategy.Answer{})
 	r.want("9m", "")
 	r.source.Inherit(r.source.timing)

@@ -90,7 +90,7 @@ func (t *Table) addPeerTargets() {
 }
 
 // targetOf returns the target through which a peer is dialled. It prefers a listed target that has the
-// peer's own name or address, or that is in Keep. Otherwise it returns the target of the peer's address.
+// peer's own name or address, or that is in Unready. Otherwise it returns the target of the peer's address.
 func (t *Table) targetOf(p *peer) *target {
 	x := t.listedAs(p)
 	if x != nil && (p.isAt(x.node) || !x.need.requested) {

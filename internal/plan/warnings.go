@@ -44,7 +44,7 @@ func (t *Table) checkAlone() {
 			s.aloneSince = t.now
 		}
 		wait := aloneAfter
-		if s.readyOnly {
+		if s.hidesUnready {
 			wait = outdatedFor // the answer may have been cached before the other nodes were listed
 		}
 		if !t.await(s.aloneSince.Add(wait)) && s.alone != cause {

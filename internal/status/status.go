@@ -36,9 +36,9 @@ type Status struct {
 	// they have disagreed for 30 seconds.
 	Agreed   bool `json:"agreed,omitempty"`
 	Diverged bool `json:"diverged,omitempty"`
-	// Apart are the pairs of nodes that aren't linked with each other, as far as the
+	// UnlinkedPairs are the pairs of nodes that aren't linked with each other, as far as the
 	// transport knows. It is empty while all nodes agree.
-	Apart []contract.Pair `json:"apart,omitempty"`
+	UnlinkedPairs []contract.Pair `json:"apart,omitempty"`
 	// Traffic counts the transport's messages. It is nil if the transport doesn't count them.
 	Traffic *contract.Traffic `json:"traffic,omitempty"`
 }
@@ -101,7 +101,7 @@ type Topology struct {
 	Skipped string `json:"skipped,omitempty"`
 
 	// Alone is set if, for 15 seconds, this node has had no link and the source has listed no other node.
-	// It names the likely cause. With DNS and other ReadyOnly sources, it is set only after 45 seconds,
+	// It names the likely cause. With DNS and other HidesUnready sources, it is set only after 45 seconds,
 	// because their answers may be cached.
 	Alone string `json:"alone,omitempty"`
 
@@ -119,7 +119,7 @@ type Listing string
 const (
 	Listed     Listing = "listed"     // a complete answer has listed it, so it is dialled forever
 	Hinted     Listing = "hinted"     // only partial answers have listed it
-	Kept       Listing = "kept"       // the source has it in Keep
+	Kept       Listing = "kept"       // the source has it in Unready
 	Missing    Listing = "missing"    // it isn't listed any more, and is dropped at DropAt
 	Reported   Listing = "reported"   // no topology lists it, but peers are linked with it
 	Remembered Listing = "remembered" // no topology lists it, but its link was lost recently

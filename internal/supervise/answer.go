@@ -29,7 +29,7 @@ func check(a strategy.Answer, self transport.Node, defaultPort int) strategy.Ans
 		}
 		return parsed
 	}
-	a.Nodes, a.Keep = canonical(a.Nodes), canonical(a.Keep)
+	a.Nodes, a.Unready = canonical(a.Nodes), canonical(a.Unready)
 
 	a.Err = calls.Safe(a.Err)
 	if len(malformed) > 0 {
@@ -38,7 +38,7 @@ func check(a strategy.Answer, self transport.Node, defaultPort int) strategy.Ans
 
 	// This node's own record proves nothing, since it may have written the record itself.
 	isOther := func(n transport.Node) bool { return n.Addr() != self.Addr() }
-	hasOthers := slices.ContainsFunc(a.Nodes, isOther) || slices.ContainsFunc(a.Keep, isOther)
+	hasOthers := slices.ContainsFunc(a.Nodes, isOther) || slices.ContainsFunc(a.Unready, isOther)
 	if skipped := skippedError(a); skipped != nil && !hasOthers && a.Err == nil {
 		a.Err = fmt.Errorf("all records of other nodes were skipped: %w", skipped)
 	}

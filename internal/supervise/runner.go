@@ -46,7 +46,7 @@ type runnerConfig struct {
 	log     *slog.Logger
 }
 
-// A runner runs one strategy, and runs it again after a failure. Set replaces it with a new runner.
+// A runner runs one strategy, and runs it again after a failure. Group.Set replaces it with a new runner.
 type runner struct {
 	cfg    runnerConfig
 	done   chan struct{} // closed when the strategy has returned for the last time

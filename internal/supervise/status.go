@@ -24,7 +24,7 @@ func (g *Group) Status(members contract.Snapshot, stopped bool) status.Status {
 		st.Traffic = new(*members.Traffic)
 	}
 	if a := members.Agreement; a != nil {
-		st.Agreed, st.Diverged, st.Apart = a.Agreed, a.Diverged, apart(a)
+		st.Agreed, st.Diverged, st.UnlinkedPairs = a.Agreed, a.Diverged, apart(a)
 	}
 
 	topologies, _ := g.current()
@@ -65,10 +65,10 @@ func correctLinked(nodes []status.Node, links []contract.Link) {
 }
 
 func apart(a *contract.Agreement) []contract.Pair {
-	if a.Agreed || a.Apart == nil {
+	if a.Agreed || a.UnlinkedPairs == nil {
 		return nil
 	}
-	return a.Apart()
+	return a.UnlinkedPairs()
 }
 
 // NotConverged describes the sources that have no answer, the nodes that aren't linked, and what the peers

@@ -68,7 +68,7 @@ func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
 		return // a health check
 	case code != codeNone:
 		msg += ": " + code.String()
-	case errors.Is(err, ErrProof):
+	case errors.Is(err, ErrWrongSecret):
 		// The dialler may have another secret to try. Only it can know, so its supervisor warns.
 		level, msg = slog.LevelInfo, msg+": wrong secret, which is normal while the secret is being changed"
 	case errors.Is(err, ErrHandshakeTime):

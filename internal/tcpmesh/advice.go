@@ -26,7 +26,7 @@ func Advice(err error) string {
 		return "the DNS lookup fails, so the name may be right: check this host's DNS servers"
 	case lookingUp || errors.Is(err, contract.ErrUnresolved):
 		return "DNS gives no address for the name: correct the name in the source, or make this host's DNS servers know it"
-	case errors.Is(err, ErrProof):
+	case errors.Is(err, ErrWrongSecret):
 		return "the secrets differ: set CLUSTER_SECRET to the same value on all nodes"
 	case errors.Is(err, contract.ErrUnwanted):
 		return "one of the two nodes was removed, or has banned the other: " +

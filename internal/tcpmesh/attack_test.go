@@ -97,8 +97,8 @@ func TestManInTheMiddleIsRefused(t *testing.T) {
 			_ = pair[1].Close()
 		})
 	}
-	if err := <-dialled; !errors.Is(err, ErrProof) {
-		t.Errorf("the dialler: got %v, want ErrProof", err)
+	if err := <-dialled; !errors.Is(err, ErrWrongSecret) {
+		t.Errorf("the dialler: got %v, want ErrWrongSecret", err)
 	}
 	relay.Wait()
 	if peerCount(a)+peerCount(b) > 0 {
@@ -140,8 +140,8 @@ func TestReflectedProofIsRefused(t *testing.T) {
 	fromA, dialled := evil.accept(a)
 	proof := readProof(t, fromA)
 	must(t, writeFrame(fromA, wire.TypeAnswer, proof[1:], a.self.Load().Encode()))
-	if err := <-dialled; !errors.Is(err, ErrProof) {
-		t.Errorf("the dialler: got %v, want ErrProof", err)
+	if err := <-dialled; !errors.Is(err, ErrWrongSecret) {
+		t.Errorf("the dialler: got %v, want ErrWrongSecret", err)
 	}
 
 	toA := evil.dial(a)

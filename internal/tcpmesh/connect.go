@@ -25,7 +25,7 @@ const balancerDials = 4
 // resolved at every call and stands for all its addresses. Connect dials those that aren't
 // linked yet, except this node's own. It calls [Mesh.Start].
 //
-// Its error is a [mesh.NodeError] with the cause: [mesh.ErrClosed], [ErrProof], [ErrHandshakeTime], a
+// Its error is a [mesh.NodeError] with the cause: [mesh.ErrClosed], [ErrWrongSecret], [ErrHandshakeTime], a
 // [RefusedError], a network error or another failure of the handshake (see [Advice]),
 // [transport.ErrSelf] if n leads back here, or [contract.ErrPartial] if only some of a
 // name's addresses are linked. For localhost, one of the two addresses is enough.
@@ -231,7 +231,7 @@ func (m *Mesh) askForLink(ctx context.Context, s *auth.Session, t socket.Target)
 // handshake. If anything fails, the connection is closed.
 func (m *Mesh) dial(ctx context.Context, t socket.Target, kind auth.Kind, finish func(context.Context, *auth.Session) error) (err error) {
 	for _, key := range m.auth.Keys() {
-		if err = m.dialWith(ctx, t, kind, key, finish); !errors.Is(err, ErrProof) {
+		if err = m.dialWith(ctx, t, kind, key, finish); !errors.Is(err, ErrWrongSecret) {
 			break
 		}
 	}

@@ -13,9 +13,9 @@ import (
 
 // Errors that only a person can act on.
 var (
-	// ErrProof means that the two nodes have no secret in common, or that one
+	// ErrWrongSecret means that the two nodes have no secret in common, or that one
 	// of them isn't a node at all. It wraps [contract.ErrAuthentication].
-	ErrProof = auth.ErrProof
+	ErrWrongSecret = auth.ErrWrongSecret
 	// ErrHandshakeTime means that a handshake took longer than Config.HandshakeTimeout.
 	ErrHandshakeTime = errors.New("mesh: the handshake took too long")
 	// errHungUp means that the other end closed the connection during the handshake. It may have

@@ -197,8 +197,8 @@ func TestImpostorLearnsOnlyTheProof(t *testing.T) {
 	}
 
 	must(t, writeFrame(conn, wire.TypeAnswer, make([]byte, wire.ProofSize), m.self.Load().Encode()))
-	if err := <-dialled; !errors.Is(err, ErrProof) {
-		t.Errorf("the dialler: got %v, want ErrProof", err)
+	if err := <-dialled; !errors.Is(err, ErrWrongSecret) {
+		t.Errorf("the dialler: got %v, want ErrWrongSecret", err)
 	}
 	if more, _ := io.ReadAll(conn); len(more) > 0 {
 		t.Errorf("the dialler sent %q after its proof, want nothing", more)

@@ -165,7 +165,7 @@ func (m *Mesh) checkLinks(interval time.Duration) {
 	}
 }
 
-// probe finds out whether a peer's list of links can still be believed.
+// probe finds out whether a peer's link set can still be believed.
 func (m *Mesh) probe(p *peers.Peer) {
 	alive, err := p.Link.Probe(m.ctx)
 
@@ -184,7 +184,7 @@ func (m *Mesh) checkAgreement() {
 	switch diverged, changed := m.view.Check(max(divergedAfter, 2*m.cfg.Heartbeat)); {
 	case !changed:
 	case diverged:
-		apart, differ := m.view.Apart(), m.view.Differ()
+		apart, differ := m.view.UnlinkedPairs(), m.view.Differ()
 		m.log.Warn("the nodes don't agree about which of them are linked",
 			"apart", apart[:min(len(apart), most)], "differ", differ[:min(len(differ), most)])
 	case len(m.peers.ByID) > 0: // a node without peers agrees trivially

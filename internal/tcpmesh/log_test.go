@@ -95,7 +95,7 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	// A refusal is logged after its connection is closed, and not at all once Close is called.
 	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection", "error=") >= 2 })
 	must(t, a.Close())
-	for cause, level := range map[error]string{ErrProof: "level=INFO", wire.ErrProtocol: "level=WARN"} {
+	for cause, level := range map[error]string{ErrWrongSecret: "level=INFO", wire.ErrProtocol: "level=WARN"} {
 		if n := logs.lines(level, cause.Error()); n != 1 {
 			t.Errorf("%q was logged %d times, want once:\n%s", cause, n, logs.out)
 		}

@@ -29,7 +29,7 @@ import (
 func (m *Mesh) Snapshot() contract.Snapshot {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	agreement := &contract.Agreement{Apart: func() []contract.Pair { return locked(m, m.view.Apart) }}
+	agreement := &contract.Agreement{UnlinkedPairs: func() []contract.Pair { return locked(m, m.view.UnlinkedPairs) }}
 	agreement.Agreed, agreement.Diverged = m.view.Agreement()
 	return contract.Snapshot{
 		Self: m.Self(), Links: m.peers.Links(), Ended: m.peers.Ended(), Records: m.view.Records(),

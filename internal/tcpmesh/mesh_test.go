@@ -145,7 +145,7 @@ func TestRefusals(t *testing.T) {
 		change func(*mesh.Config)
 		check  func(error) bool
 	}{
-		{"another secret", func(c *mesh.Config) { c.Secrets = []string{"another horse battery staple"} }, is(ErrProof)},
+		{"another secret", func(c *mesh.Config) { c.Secrets = []string{"another horse battery staple"} }, is(ErrWrongSecret)},
 		{"another cluster", func(c *mesh.Config) { c.Cluster = "other" }, refusedWith(CodeCluster)},
 		{"no TLS", func(c *mesh.Config) { c.Secrets, c.Insecure = nil, true }, func(err error) bool { return err != nil }},
 	}

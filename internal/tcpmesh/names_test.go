@@ -99,7 +99,7 @@ func linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
 func set(t *testing.T, sup *cluster.Supervisor, topologies ...cluster.Topology) {
 	t.Helper()
 	for _, topology := range topologies {
-		if err := sup.Set(topology); err != nil {
+		if err := sup.SetTopology(topology); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -291,7 +291,7 @@ func TestTwoNamesOfOneNode(t *testing.T) {
 		time.Sleep(time.Minute)
 		set(t, other, topology("own", string(node(0)))) // now it stays only while the first node lists it
 		remove := func(topology cluster.Topology) {
-			if err := sup.Remove(topology.Name); err != nil {
+			if err := sup.RemoveTopology(topology.Name); err != nil {
 				t.Fatal(err)
 			}
 			time.Sleep(2 * time.Minute)

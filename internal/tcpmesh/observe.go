@@ -41,7 +41,7 @@ type Observation struct {
 // address of n, sorted by address.
 //
 // An observer proves the secret or its certificate like a node, but makes no link and listens on
-// no port. So it is in no list, event, digest or broadcast, and it can't introduce nodes to each
+// no port. So it is in no link set, event, digest or broadcast, and it can't introduce nodes to each
 // other. From cfg, it uses Cluster, Secrets, TLS, Insecure, HandshakeTimeout, Resolver and Network.
 // Empty Secrets and Cluster are taken from the environment, as by [New].
 // A node with Config.VerifyPeer refuses observers, because they have no address to verify.
@@ -97,7 +97,7 @@ func (o observer) observe(ctx context.Context, t socket.Target) (found Observati
 		if errors.Is(found.Err, ErrHandshakeTime) {
 			found = o.ask(ctx, t, key, true)
 		}
-		if !errors.Is(found.Err, ErrProof) {
+		if !errors.Is(found.Err, ErrWrongSecret) {
 			break
 		}
 	}

@@ -37,8 +37,8 @@ func TestObserve(t *testing.T) {
 		if o := observe(mesh.Config{Secrets: []string{wrong, secret}}); o.Err != nil || o.Node != "10.0.0.1:4370" || len(o.Links) != 2 || o.Meta["v"] != "1" {
 			t.Errorf("got %+v; want the node with its links and metadata", o)
 		}
-		if o := observe(mesh.Config{Secrets: []string{wrong}}); !errors.Is(o.Err, tcpmesh.ErrProof) || o.Node != "" {
-			t.Errorf("with a wrong secret, got %+v; want only ErrProof", o)
+		if o := observe(mesh.Config{Secrets: []string{wrong}}); !errors.Is(o.Err, tcpmesh.ErrWrongSecret) || o.Node != "" {
+			t.Errorf("with a wrong secret, got %+v; want only ErrWrongSecret", o)
 		}
 		if o := observe(mesh.Config{Secrets: []string{secret}, Cluster: "other"}); !strings.Contains(tcpmesh.Advice(o.Err), "CLUSTER_NAME") {
 			t.Errorf("with another cluster's name, got %+v; want advice about CLUSTER_NAME", o)
@@ -57,7 +57,7 @@ func TestAdviceNamesWhatToChange(t *testing.T) {
 		err  error
 		want string
 	}{
-		{tcpmesh.ErrProof, "CLUSTER_SECRET"},
+		{tcpmesh.ErrWrongSecret, "CLUSTER_SECRET"},
 		{&tcpmesh.RefusedError{Code: tcpmesh.CodeCluster}, "CLUSTER_NAME"},
 		{&tcpmesh.RefusedError{Code: tcpmesh.CodeAddressConflict}, "CLUSTER_ADVERTISE"},
 		{syscall.ECONNREFUSED, "CLUSTER_BIND"},

@@ -83,13 +83,13 @@ func TestChainReportsItsEnds(t *testing.T) {
 		for _, m := range ms {
 			s := m.Snapshot()
 			if a := s.Agreement; len(s.Records) != 3 || a.Agreed || !a.Diverged ||
-				!slices.Equal(a.Apart(), []contract.Pair{{nodeAt(0), nodeAt(2)}}) {
+				!slices.Equal(a.UnlinkedPairs(), []contract.Pair{{nodeAt(0), nodeAt(2)}}) {
 				t.Errorf(
 					"%s: got %d members, %+v and %v apart; want 3, and the two ends apart",
 					m.Self(),
 					len(s.Records),
 					a,
-					a.Apart(),
+					a.UnlinkedPairs(),
 				)
 			}
 		}

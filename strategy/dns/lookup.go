@@ -58,7 +58,7 @@ func (l *lookups) next(ctx context.Context, d strategy.Discovery) strategy.Answe
 // finding nothing, even if the others find nodes. For a while that is normal: the first instance
 // of a service looks for itself before it is listed, and a cache repeats that answer.
 func (l *lookups) merge(d strategy.Discovery, servers string, answers []strategy.Answer) strategy.Answer {
-	all := strategy.Answer{Complete: l.Complete, ReadyOnly: true}
+	all := strategy.Answer{Complete: l.Complete, HidesUnready: true}
 	for i, a := range answers {
 		all.Nodes = append(all.Nodes, a.Nodes...)
 		all.Skipped = append(all.Skipped, a.Skipped...)

@@ -40,7 +40,7 @@ func (s Strategy) answer(pods []pod, self transport.Node) (a strategy.Answer, wa
 		case eligible && !p.terminating:
 			a.Nodes = append(a.Nodes, node)
 		default:
-			a.Keep = append(a.Keep, node)
+			a.Unready = append(a.Unready, node)
 		}
 	}
 

@@ -76,7 +76,7 @@ type Strategy struct {
 	Source Source `url:"source"`
 
 	// IncludeNotReady also connects pods that aren't ready. By default, such pods
-	// are in Answer.Keep. See "Readiness" in the package
+	// are in Answer.Unready. See "Readiness" in the package
 	// documentation.
 	IncludeNotReady bool `url:"includenotready"`
 

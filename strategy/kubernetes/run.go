@@ -111,7 +111,7 @@ func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answ
 	answer.Err = errors.Join(append(errs, answer.Err)...)
 	s.explainWaiting(d.Logger, waits)
 
-	s.empty = answer.Err == nil && len(answer.Nodes)+len(answer.Keep) == 0
+	s.empty = answer.Err == nil && len(answer.Nodes)+len(answer.Unready) == 0
 	s.last = time.Now()
 	return answer
 }

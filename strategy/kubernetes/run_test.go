@@ -76,8 +76,8 @@ func show(a cluster.Answer) string {
 	if !a.Complete {
 		s += " partial"
 	}
-	if len(a.Keep) > 0 {
-		s += fmt.Sprintf(" keep %s", a.Keep)
+	if len(a.Unready) > 0 {
+		s += fmt.Sprintf(" keep %s", a.Unready)
 	}
 	for _, err := range a.Skipped {
 		s += " skipped: " + err.Error()

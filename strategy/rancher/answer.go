@@ -41,7 +41,7 @@ func (s Strategy) answer(containers []container) strategy.Answer {
 		case includes(states, c.State) && includes(health, c.HealthState):
 			answer.Nodes = append(answer.Nodes, n)
 		default:
-			answer.Keep = append(answer.Keep, n)
+			answer.Unready = append(answer.Unready, n)
 		}
 	}
 	return answer

@@ -9,7 +9,7 @@
 // # What an answer means
 //
 // Containers that run or are starting are linked if they are healthy or have no health check.
-// The others are in Answer.Keep. Containers without an address are ignored.
+// The others are in Answer.Unready. Containers without an address are ignored.
 // A container that shares the network of another one has the address of that one.
 // A change is noticed within a second.
 //

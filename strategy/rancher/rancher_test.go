@@ -189,7 +189,7 @@ func TestContainers(t *testing.T) {
 				m.load(object{"self/service": service("web", tt.container), "containers": []object{running(addr), sharer, tt.container}})
 				tt.strategy.client = &http.Client{Transport: m}
 				a := <-start(t, tt.strategy)
-				if a.Err != nil || a.Skipped != nil || !slices.Equal(a.Nodes, tt.link) || !slices.Equal(a.Keep, tt.keep) {
+				if a.Err != nil || a.Skipped != nil || !slices.Equal(a.Nodes, tt.link) || !slices.Equal(a.Unready, tt.keep) {
 					t.Errorf("got %+v; want to link %q and to keep %q", a, tt.link, tt.keep)
 				}
 			})

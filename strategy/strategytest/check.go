@@ -120,7 +120,7 @@ func (c *check) awaitNodes(r *run, mark int) {
 			heard = append(heard, nodes...)
 			return !slices.ContainsFunc(c.now, func(n transport.Node) bool { return !slices.Contains(heard, n) })
 		}
-		return c.complete(a) && len(a.Keep) == 0 && slices.Equal(nodes, c.now)
+		return c.complete(a) && len(a.Unready) == 0 && slices.Equal(nodes, c.now)
 	})
 }
 

@@ -83,7 +83,7 @@ func wrongAnswers() []mistake {
 				}
 				for n := range ever {
 					if !slices.Contains(a.Nodes, n) {
-						a.Keep = append(a.Keep, n)
+						a.Unready = append(a.Unready, n)
 					}
 				}
 			})(s)

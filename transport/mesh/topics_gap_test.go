@@ -20,7 +20,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// burst is several times as many messages as fit into smallQueues.
+// burstSize is several times as many messages as fit into smallQueues.
 const burstSize = 500
 
 func smallQueues() mesh.Config { return mesh.Config{ReceiveQueue: 4 << 10} }

@@ -27,8 +27,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 )
 
-// ErrProof means that the two ends have no secret in common.
-var ErrProof error = secretError{}
+// ErrWrongSecret means that the two ends have no secret in common.
+var ErrWrongSecret error = secretError{}
 
 type secretError struct{}
 
@@ -111,7 +111,7 @@ func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind,
 	_, refused := errors.AsType[*wire.Refusal](err)
 	switch {
 	case refused || err == nil && !hmac.Equal(answer[:wire.ProofSize], s.proof(key, "A", proof)):
-		return nil, ErrProof
+		return nil, ErrWrongSecret
 	case err != nil:
 		return nil, a.explain(err) // in TLS 1.3, the refusal of our certificate arrives only now
 	}
@@ -139,7 +139,7 @@ func (a *Authenticator) Server(ctx context.Context, raw *socket.Conn, hello func
 		}
 	}
 	_ = s.Send(wire.TypeRefuse, new(wire.Refusal).Encode()) // the same, whatever was wrong
-	return nil, ErrProof
+	return nil, ErrWrongSecret
 }
 
 // secure does the TLS handshake, unless the mesh is insecure.

@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// This file compares the nodes' lists by their digests.
+// This file compares the nodes' link sets by their digests.
 
 func (v *View) takeDigest(p *peer, payload []byte) {
 	if !p.introduced {
@@ -66,18 +66,18 @@ func (v *View) Differ() (nodes []transport.Node) {
 	return nodes
 }
 
-// Apart returns pairs of nodes that aren't linked, sorted. If there are many, it leaves some out.
-func (v *View) Apart() (pairs []contract.Pair) {
+// UnlinkedPairs returns pairs of nodes that aren't linked, sorted. If there are many, it leaves some out.
+func (v *View) UnlinkedPairs() (pairs []contract.Pair) {
 	trim := func() {
 		slices.SortFunc(pairs, func(x, y contract.Pair) int { return slices.Compare(x[:], y[:]) })
 		pairs = slices.Compact(pairs)
-		pairs = pairs[:min(len(pairs), MaxApart)]
+		pairs = pairs[:min(len(pairs), MaxUnlinkedPairs)]
 	}
 	add := func(a, b transport.Node) {
 		if a != b { // two instances of one node
 			pairs = append(pairs, contract.Pair{min(a, b), max(a, b)})
 		}
-		if len(pairs) > 8*MaxApart {
+		if len(pairs) > 8*MaxUnlinkedPairs {
 			trim()
 		}
 	}
@@ -88,16 +88,16 @@ func (v *View) Apart() (pairs []contract.Pair) {
 	}
 
 	for _, p := range v.peers {
-		if p.list == nil {
+		if p.links == nil {
 			continue
 		}
-		for id, n := range p.list.differences {
+		for id, n := range p.links.differences {
 			if n == "" {
 				add(v.own[p.id], v.own[id])
 			}
 		}
 		for _, r := range unlinked {
-			if !p.lists(r.id) {
+			if !p.linkedWith(r.id) {
 				add(v.own[p.id], r.node)
 			}
 		}
@@ -106,7 +106,7 @@ func (v *View) Apart() (pairs []contract.Pair) {
 	return pairs
 }
 
-// unlinked returns the first members that only peers are linked with. The limit keeps Apart fast if a peer
+// unlinked returns the first members that only peers are linked with. The limit keeps UnlinkedPairs fast if a peer
 // invents thousands.
 func (v *View) unlinked() (all []report) {
 	const most = 128

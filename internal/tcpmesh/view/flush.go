@@ -72,7 +72,7 @@ func (v *View) update(p *peer) {
 
 	v.sendRecord(p)
 	v.sendListed(p)
-	v.sendList(p)
+	v.sendLinks(p)
 	if complete := v.sendRelays(p); complete {
 		v.sendSyncs(p)
 	}
@@ -112,20 +112,20 @@ func (v *View) sendListed(p *peer) {
 	p.link.Control(wire.TypeListed, []byte{listed})
 }
 
-// sendList sends the changes of this node's list, and its digest.
-func (v *View) sendList(p *peer) {
+// sendLinks sends the changes of this node's link set, and its digest.
+func (v *View) sendLinks(p *peer) {
 	if p.sentDigest == v.digest {
 		return
 	}
 
-	for _, payload := range v.changesSince(p.sentList) {
+	for _, payload := range v.changesSince(p.sentLinks) {
 		p.link.Control(wire.TypePeers, payload)
 	}
-	p.sentList, p.sentDigest = v.ownList(), v.digest
+	p.sentLinks, p.sentDigest = v.ownLinks(), v.digest
 	p.link.Control(wire.TypeDigest, v.digest[:])
 }
 
-// changesSince returns the payloads that turn an earlier list, which may be nil, into the present one.
+// changesSince returns the payloads that turn an earlier link set, which may be nil, into the present one.
 func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
 	if payloads, ok := v.encodedChanges[earlier]; ok {
 		return payloads
@@ -142,12 +142,12 @@ func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
 	return v.encodedChanges[earlier]
 }
 
-// sendRelays sends the records of this node's peers that p lacks, according to its sync or its list. It
+// sendRelays sends the records of this node's peers that p lacks, according to its sync or its link set. It
 // reports whether it has sent all that the sync needs.
 func (v *View) sendRelays(p *peer) (complete bool) {
 	candidates := maps.Keys(v.peers)
-	if p.question == nil && p.list != nil {
-		candidates = maps.Keys(p.list.differences)
+	if p.question == nil && p.links != nil {
+		candidates = maps.Keys(p.links.differences)
 	}
 
 	for id := range candidates {
@@ -159,10 +159,10 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		asked := p.question != nil && p.question.Known[id] < other.record.Revision
 		switch {
 		case asked:
-		case p.lists(id):
+		case p.linkedWith(id):
 			continue
 		case other.record.State == transport.Stopping: // it takes no new links, and p may be its successor
-		case p.list == nil:
+		case p.links == nil:
 			continue
 		case p.sentRelays[id] == 0 && v.mayLinkSoon(p, other):
 			v.retryRelays()
@@ -182,7 +182,7 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 }
 
 // mayLinkSoon reports whether two peers are probably about to link, or to report their link: one of them is
-// new here, and lists are still growing. Otherwise a forming mesh would relay nearly every record.
+// new here, and link sets are still growing. Otherwise a forming mesh would relay nearly every record.
 func (v *View) mayLinkSoon(a, b *peer) bool {
 	isNew := min(time.Since(a.linkedAt), time.Since(b.linkedAt)) < 20*v.pause()
 	return isNew && time.Since(v.grewAt) < 2*v.pause()

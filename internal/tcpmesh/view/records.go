@@ -93,7 +93,7 @@ func (v *View) takeRelay(p *peer, payload []byte) error {
 	}
 
 	id, record := relay.Instance, relay.Record
-	if id == v.self || !p.lists(id) {
+	if id == v.self || !p.linkedWith(id) {
 		return nil
 	}
 	if own := v.ownWord(id); own != nil && own.Revision >= record.Revision {
@@ -167,7 +167,7 @@ func (v *View) speaksForItself(id wire.Instance) bool {
 // bestRecord returns the record that counts for another member.
 func (v *View) bestRecord(id wire.Instance) *wire.Record {
 	best := v.ownWord(id)
-	if best == nil { // a list has named the node, and its record is on the way
+	if best == nil { // a link set has named the node, and its record is on the way
 		best = &wire.Record{State: transport.NotReady}
 	}
 	if v.speaksForItself(id) {
@@ -222,9 +222,9 @@ type member struct {
 func (v *View) gather() map[wire.Instance]member {
 	members := make(map[wire.Instance]member, len(v.own))
 	unknown := &wire.Record{State: transport.NotReady}
-	for r, lists := range v.reports {
+	for r, reporters := range v.reports {
 		m := members[r.id] // max picks one of a moved node's two names deterministically
-		members[r.id] = member{max(m.node, r.node), unknown, m.reporters + lists}
+		members[r.id] = member{max(m.node, r.node), unknown, m.reporters + reporters}
 	}
 
 	for id, f := range v.former {

@@ -1,8 +1,8 @@
 // Package view keeps track of the members, and of which nodes each peer is linked with. It does no I/O.
 //
-// Shortly after a node's links have changed, it tells its peers what has changed in its list (lists.go),
-// and sends a digest of the whole list (agree.go). The members are this node, its peers, and the nodes
-// in their lists.
+// Shortly after a node's links have changed, it tells its peers what has changed in its link set (links.go),
+// and sends a digest of the whole link set (agree.go). The members are this node, its peers, and the nodes
+// in their link sets.
 //
 // Each member has a record with its state, metadata and offers. A node sends its own to its peers,
 // and relays those of its peers to the nodes that aren't linked with them (records.go). Whatever a
@@ -31,8 +31,8 @@ const (
 	PauseTime = 10 * time.Millisecond
 	// RedialTime is how long a peer whose link was lost stays a member at most.
 	RedialTime = 2 * time.Second
-	// MaxApart is how many pairs Apart returns at most: all pairs of 50 nodes.
-	MaxApart = 1225
+	// MaxUnlinkedPairs is how many pairs UnlinkedPairs returns at most: all pairs of 50 nodes.
+	MaxUnlinkedPairs = 1225
 )
 
 // A Link carries frames to a peer. Its methods must not wait.
@@ -66,14 +66,14 @@ type View struct {
 
 	// Payloads that all peers get. They are nil until they are needed.
 	encodedRecord, encodedSync []byte
-	encodedChanges             map[*wire.Nodes][][]byte // the key is a peer's sentList
+	encodedChanges             map[*wire.Nodes][][]byte // the key is a peer's sentLinks
 
 	news, newCounts bool              // see News
 	members         []contract.Record // caches Records until the next change
 
 	diverged bool
 	agreedAt time.Time
-	grewAt   time.Time // when any list last gained a node
+	grewAt   time.Time // when any link set last gained a node
 
 	flushBy   time.Time // the latest time for the next Flush; zero if none is scheduled
 	pauseEnds time.Time // see PauseTime
@@ -88,10 +88,10 @@ type peer struct {
 	omitsUs  bool         // its sources don't list this node
 
 	digest     wire.Digest
-	introduced bool // its first digest has arrived, which follows its list
-	list       *list
-	doubted    bool // its list has a node that this one has lost since the last call of Doubts
-	silent     bool // it hasn't answered a ping since then, so its list doesn't count
+	introduced bool // its first digest has arrived, which follows its link set
+	links      *linkSet
+	doubted    bool // its link set has a node that this one has lost since the last call of Doubts
+	silent     bool // it hasn't answered a ping since then, so its link set doesn't count
 
 	relays    map[wire.Instance]*wire.Record // what it has relayed
 	relaySize int                            // of relays, in bytes
@@ -100,7 +100,7 @@ type peer struct {
 	sentRevision uint64
 	sentUnlisted bool
 	sentDigest   wire.Digest
-	sentList     *wire.Nodes
+	sentLinks    *wire.Nodes
 	sentRelays   map[wire.Instance]uint64 // revisions
 
 	asked, answered uint64        // rounds of this node's syncs
@@ -163,11 +163,11 @@ func (v *View) RemovePeer(id wire.Instance, mayReturn bool) {
 		}
 	}
 
-	v.countList(p, -1)
+	v.countLinks(p, -1)
 	delete(v.peers, id)
 	for _, other := range v.peers {
 		delete(other.sentRelays, id)
-		other.doubted = other.doubted || other.lists(id)
+		other.doubted = other.doubted || other.linkedWith(id)
 	}
 	v.setOwn(id, "")
 	v.endPause()
@@ -206,7 +206,7 @@ func (v *View) ExpireRedials() {
 func (v *View) forget() {
 	maps.DeleteFunc(v.former, func(id wire.Instance, f *former) bool {
 		for _, p := range v.peers {
-			if p.lists(id) || p.answered < p.asked && p.asked <= f.round {
+			if p.linkedWith(id) || p.answered < p.asked && p.asked <= f.round {
 				return false
 			}
 		}

@@ -78,7 +78,7 @@ func (w *world) deliver(from, to int) {
 	}
 }
 
-// settle lets the nodes exchange their lists, and then their relays.
+// settle lets the nodes exchange their link sets, and then their relays.
 func (w *world) settle() {
 	for range 3 {
 		for _, v := range w.views {
@@ -92,7 +92,7 @@ func (w *world) settle() {
 }
 
 // Links change at random while frames are under way. In the end, each node knows its peers' links exactly.
-func TestListsFollowTheLinks(t *testing.T) {
+func TestLinkSetsFollowTheLinks(t *testing.T) {
 	const size = 6
 	synctest.Test(t, func(t *testing.T) {
 		w, random := newWorld(t, size), rand.New(rand.NewPCG(1, 2))
@@ -148,12 +148,12 @@ func (w *world) checkView(self int) {
 			}
 		}
 	}
-	if got := w.views[self].Apart(); !slices.Equal(got, apart) {
+	if got := w.views[self].UnlinkedPairs(); !slices.Equal(got, apart) {
 		w.t.Fatalf("node %d has the unlinked pairs %v, want %v", self, got, apart)
 	}
 }
 
-// The newcomer makes only one link a second, so the lists differ for a long time.
+// The newcomer makes only one link a second, so the link sets differ for a long time.
 func TestSlowJoinCostsLinearBytes(t *testing.T) {
 	const bytesPerPeer = 200 // a change, a digest and a relay for the peer; its entry and record for the newcomer
 	for _, size := range []int{15, 60} {
@@ -178,7 +178,7 @@ func TestSlowJoinCostsLinearBytes(t *testing.T) {
 	}
 }
 
-func TestLongListTakesSeveralFrames(t *testing.T) {
+func TestLargeLinkSetTakesSeveralFrames(t *testing.T) {
 	const size = 3000
 	long := wire.Nodes{}
 	for i := range size {
@@ -261,7 +261,7 @@ func TestOtherLinksDontStarveARelay(t *testing.T) {
 	})
 }
 
-// The lists are out of date while the links come up.
+// The link sets are out of date while the links come up.
 func TestFormingNeedsNoRelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 30)
@@ -285,7 +285,7 @@ func TestFormingNeedsNoRelays(t *testing.T) {
 }
 
 // A successor takes the name of a node that is stopping, so it needs that record before it becomes ready.
-func TestStoppingRecordComesWithTheFirstList(t *testing.T) {
+func TestStoppingRecordComesWithTheFirstLinkSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
 		w.hellos[1].State = transport.Stopping

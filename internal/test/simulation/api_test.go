@@ -74,12 +74,12 @@ func (p *process) configure(t *topology) cluster.Topology {
 }
 
 func (p *process) set(t *topology) {
-	p.call("Set", func() error { return p.sup.Set(p.configure(t)) })
+	p.call("SetTopology", func() error { return p.sup.SetTopology(p.configure(t)) })
 }
 
 func (p *process) remove(t *topology) {
 	p.removeTopology(t)
-	p.call("Remove", func() error { return p.sup.Remove(t.name) })
+	p.call("RemoveTopology", func() error { return p.sup.RemoveTopology(t.name) })
 }
 
 func (p *process) call(name string, f func() error) {

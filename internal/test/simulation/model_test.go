@@ -53,11 +53,11 @@ func (m *model) answered(t *topology, a cluster.Answer) {
 	if a.Complete {
 		t.startGrace()
 	}
-	if named := slices.Concat(a.Nodes, a.Keep); a.Complete || len(named) > 0 {
+	if named := slices.Concat(a.Nodes, a.Unready); a.Complete || len(named) > 0 {
 		t.lastList = named
 	}
 	t.list(a.Nodes, false)
-	t.list(a.Keep, true)
+	t.list(a.Unready, true)
 }
 
 func (t *topology) list(targets []cluster.Node, keep bool) {

@@ -132,7 +132,7 @@ func (s *source) target(m *machine) cluster.Node {
 }
 
 func (s *source) answer(machines []*machine) cluster.Answer {
-	a := cluster.Answer{Complete: s.complete, ReadyOnly: s.hidesUnready}
+	a := cluster.Answer{Complete: s.complete, HidesUnready: s.hidesUnready}
 	switch s.condition {
 	case working:
 		s.list(machines, &a)
@@ -163,7 +163,7 @@ func (s *source) list(machines []*machine, a *cluster.Answer) {
 		case listed:
 			a.Nodes = append(a.Nodes, s.target(m))
 		case kept:
-			a.Keep = append(a.Keep, s.target(m))
+			a.Unready = append(a.Unready, s.target(m))
 		case unlisted:
 		}
 	}

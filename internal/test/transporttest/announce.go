@@ -173,8 +173,8 @@ func agrees(c *check) {
 
 	c.await(a, "node 2 as reported", func() bool { return c.record(a, third).Reporters == 1 })
 	apart := contract.Pair{min(a.name, third.name), max(a.name, third.name)}
-	if got := agreement(); got.Agreed || !slices.Equal(got.Apart(), []contract.Pair{apart}) {
-		c.Fatalf("Agreed is %t, and Apart returns %v; want false and %v", got.Agreed, got.Apart(), apart)
+	if got := agreement(); got.Agreed || !slices.Equal(got.UnlinkedPairs(), []contract.Pair{apart}) {
+		c.Fatalf("Agreed is %t, UnlinkedPairs %v; want false and %v", got.Agreed, got.UnlinkedPairs(), apart)
 	}
 
 	c.connect(a, third)

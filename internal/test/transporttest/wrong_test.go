@@ -179,7 +179,7 @@ func TestMistakes(t *testing.T) {
 		}},
 		{"the nodes always agree", []string{"Agreement names the nodes that are apart"}, func(w *wrong, _ *memory.Network) {
 			distort(w, func(s *contract.Snapshot) {
-				s.Agreement = &contract.Agreement{Agreed: true, Apart: func() []contract.Pair { return nil }}
+				s.Agreement = &contract.Agreement{Agreed: true, UnlinkedPairs: func() []contract.Pair { return nil }}
 			})
 		}},
 	} {

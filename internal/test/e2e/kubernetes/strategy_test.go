@@ -75,6 +75,6 @@ func (a *strategyRun) awaitAnswer(nodes, keep []cluster.Node) {
 	a.t.Helper()
 	a.await("complete answer", func(got cluster.Answer) bool {
 		return got.Err == nil && slices.Equal(slices.Sorted(slices.Values(got.Nodes)), nodes) &&
-			slices.Equal(slices.Sorted(slices.Values(got.Keep)), keep)
+			slices.Equal(slices.Sorted(slices.Values(got.Unready)), keep)
 	})
 }

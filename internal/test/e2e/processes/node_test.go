@@ -59,17 +59,17 @@ type config struct {
 
 // A report is what a node has seen so far.
 type report struct {
-	At         time.Time
-	Secrets    string                     // the file's content that is in use
-	Linked     map[cluster.Node]time.Time // since when
-	Heard      map[cluster.Node]time.Time // when the latest message arrived
-	Lost       map[cluster.Node]int       // how often the link ended
-	Failed     map[cluster.Node]string    // the first message that didn't arrive, or request that failed
-	Wrong      string                     // the first message that arrived twice, out of order or damaged
-	Bulk       int                        // the messages of 16 MiB that arrived
-	Apart      []contract.Pair
-	Goroutines int
-	Heap       uint64 // bytes that were in use at the latest garbage collection
+	At            time.Time
+	Secrets       string                     // the file's content that is in use
+	Linked        map[cluster.Node]time.Time // since when
+	Heard         map[cluster.Node]time.Time // when the latest message arrived
+	Lost          map[cluster.Node]int       // how often the link ended
+	Failed        map[cluster.Node]string    // the first message that didn't arrive, or request that failed
+	Wrong         string                     // the first message that arrived twice, out of order or damaged
+	Bulk          int                        // the messages of 16 MiB that arrived
+	UnlinkedPairs []contract.Pair
+	Goroutines    int
+	Heap          uint64 // bytes that were in use at the latest garbage collection
 }
 
 type node struct {
@@ -170,7 +170,7 @@ func (n *node) sendReports(ctx context.Context) error {
 		}
 		status := hidden.Get(n.sup).Status()
 		n.mu.Lock()
-		n.report.At, n.report.Secrets, n.report.Apart = time.Now(), string(secrets), status.Apart
+		n.report.At, n.report.Secrets, n.report.UnlinkedPairs = time.Now(), string(secrets), status.UnlinkedPairs
 		metrics.Read(heap)
 		n.report.Goroutines, n.report.Heap = runtime.NumGoroutine(), heap[0].Value.Uint64()
 		n.report.Linked = map[cluster.Node]time.Time{}

@@ -83,7 +83,7 @@ func (s *shop) list(i, n int) {
 	}
 	topology := topologies(hosts)[0]
 	topology.Name = "shop"
-	if err := s.nodes[i].Set(topology); err != nil {
+	if err := s.nodes[i].SetTopology(topology); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -162,5 +162,5 @@ func TestHalfConnectedNode(t *testing.T) {
 func TestRefusedSecret(t *testing.T) {
 	s := startShop(t, 5)
 	s.expect("refused", 5, "bad", "This node hasn’t joined", " 4 … CLUSTER_SECRET")
-	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", advice(tcpmesh.ErrProof))
+	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", advice(tcpmesh.ErrWrongSecret))
 }

@@ -68,7 +68,7 @@ func (w world) serve(t *testing.T) string {
 		answer.Nodes = []cluster.Node{"web:4370"}
 	}
 	if w.unready {
-		answer = cluster.Answer{Nodes: all[:1], Keep: all, Complete: true}
+		answer = cluster.Answer{Nodes: all[:1], Unready: all, Complete: true}
 	}
 	source := strategy.Poller{Interval: time.Second, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
 		last := answer
@@ -113,7 +113,7 @@ func (o *observed) Snapshot() contract.Snapshot {
 	for i := range s.Links {
 		s.Links[i].RTT = time.Duration(1+i%7) * 300 * time.Microsecond
 	}
-	s.Agreement = &contract.Agreement{Apart: o.pairs}
+	s.Agreement = &contract.Agreement{UnlinkedPairs: o.pairs}
 	s.Traffic = &contract.Traffic{
 		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
 	}

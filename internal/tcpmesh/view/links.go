@@ -9,37 +9,37 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A node's list has the node itself and its peers. A new peer gets the whole list, and from then on only
+// A node's link set has the node itself and its peers. A new peer gets the whole link set, and from then on only
 // the changes. So when a node joins or leaves, each other node sends and receives one entry per peer, however
 // slow they are.
 //
-// In a healthy cluster, all lists are the same. So a peer's list is stored as its differences from this
-// node's own, and View.reports counts the lists that have each node.
+// In a healthy cluster, all link sets are the same. So a peer's link set is stored as its differences from this
+// node's own, and View.reports counts the link sets that have each node.
 
-// A list is a peer's list. A nil list is empty: the peer hasn't sent one.
-type list struct {
-	own         wire.Nodes // this node's list
+// A linkSet is a peer's links. A nil one is empty: the peer hasn't sent one.
+type linkSet struct {
+	own         wire.Nodes // this node's link set
 	differences wire.Nodes // the peer's entry wherever it differs from own; empty if the peer lacks the node
 	size        int
 }
 
-// A report is a node in a list. A node whose address has changed may briefly have two reports.
+// A report is a node in a link set. A node whose address has changed may briefly have two reports.
 type report struct {
 	id   wire.Instance
 	node transport.Node
 }
 
-// newList returns an empty list.
-func newList(own wire.Nodes) *list {
-	l := &list{own: own, differences: make(wire.Nodes, len(own))}
+// newLinkSet returns an empty link set.
+func newLinkSet(own wire.Nodes) *linkSet {
+	l := &linkSet{own: own, differences: make(wire.Nodes, len(own))}
 	for id := range own {
 		l.differences[id] = ""
 	}
 	return l
 }
 
-// get returns the name under which the list has an instance, or the empty name.
-func (l *list) get(id wire.Instance) transport.Node {
+// get returns the name under which the link set has an instance, or the empty name.
+func (l *linkSet) get(id wire.Instance) transport.Node {
 	if l == nil {
 		return ""
 	}
@@ -49,8 +49,8 @@ func (l *list) get(id wire.Instance) transport.Node {
 	return l.own[id]
 }
 
-// store records the list's entry for an instance, given this node's own entry.
-func (l *list) store(id wire.Instance, entry, own transport.Node) {
+// store records the link set's entry for an instance, given this node's own entry.
+func (l *linkSet) store(id wire.Instance, entry, own transport.Node) {
 	if entry == own {
 		delete(l.differences, id)
 		if len(l.differences) == 0 {
@@ -65,8 +65,8 @@ func (l *list) store(id wire.Instance, entry, own transport.Node) {
 	l.differences[id] = entry
 }
 
-// all yields the nodes in the list.
-func (l *list) all() iter.Seq2[wire.Instance, transport.Node] {
+// all yields the nodes in the link set.
+func (l *linkSet) all() iter.Seq2[wire.Instance, transport.Node] {
 	return func(yield func(wire.Instance, transport.Node) bool) {
 		if l == nil {
 			return
@@ -84,10 +84,10 @@ func (l *list) all() iter.Seq2[wire.Instance, transport.Node] {
 	}
 }
 
-// lists reports whether a node is in the peer's list.
-func (p *peer) lists(id wire.Instance) bool { return p.list.get(id) != "" }
+// linkedWith reports whether a node is in the peer's link set.
+func (p *peer) linkedWith(id wire.Instance) bool { return p.links.get(id) != "" }
 
-// setOwn changes this node's list. An empty name removes the instance.
+// setOwn changes this node's link set. An empty name removes the instance.
 func (v *View) setOwn(id wire.Instance, n transport.Node) {
 	if old, ok := v.own[id]; ok {
 		v.digest.Toggle(id, old)
@@ -101,8 +101,8 @@ func (v *View) setOwn(id wire.Instance, n transport.Node) {
 		if p.digest != v.digest {
 			v.differ++
 		}
-		if p.list != nil {
-			p.list.store(id, p.list.get(id), n)
+		if p.links != nil {
+			p.links.store(id, p.links.get(id), n)
 		}
 	}
 
@@ -115,8 +115,8 @@ func (v *View) setOwn(id wire.Instance, n transport.Node) {
 	v.Schedule()
 }
 
-// ownList returns a copy of this node's list that never changes.
-func (v *View) ownList() *wire.Nodes {
+// ownLinks returns a copy of this node's link set that never changes.
+func (v *View) ownLinks() *wire.Nodes {
 	if v.ownCopy == nil {
 		v.ownCopy = new(maps.Clone(v.own))
 	}
@@ -131,21 +131,21 @@ func (v *View) takeChanges(p *peer, payload []byte) error {
 		return err
 	}
 
-	if p.list == nil {
-		p.list = newList(v.own)
+	if p.links == nil {
+		p.links = newLinkSet(v.own)
 	}
 
-	v.forget() // or else a node that this list brings back would have its outdated record
+	v.forget() // or else a node that this link set brings back would have its outdated record
 
 	// Removals come first, because they make room.
 	for id := range changes {
-		if p.lists(id) && changes[id] == "" {
+		if p.linkedWith(id) && changes[id] == "" {
 			v.setEntry(p, id, "")
 		}
 	}
 	now := time.Now()
 	for id, n := range changes {
-		if n != "" && (p.list.size < most || p.lists(id)) {
+		if n != "" && (p.links.size < most || p.linkedWith(id)) {
 			v.setEntry(p, id, n)
 			v.grewAt = now
 		}
@@ -153,17 +153,17 @@ func (v *View) takeChanges(p *peer, payload []byte) error {
 	return nil
 }
 
-// setEntry changes a peer's list. An empty name removes the instance, and the peer's relay about it.
+// setEntry changes a peer's link set. An empty name removes the instance, and the peer's relay about it.
 func (v *View) setEntry(p *peer, id wire.Instance, n transport.Node) {
-	old := p.list.get(id)
-	p.list.store(id, n, v.own[id])
+	old := p.links.get(id)
+	p.links.store(id, n, v.own[id])
 
 	if n != "" {
-		p.list.size++
+		p.links.size++
 		v.countReport(p, report{id, n}, 1)
 	}
 	if old != "" {
-		p.list.size--
+		p.links.size--
 		v.countReport(p, report{id, old}, -1)
 	}
 	if n == "" && p.relays[id] != nil {
@@ -189,14 +189,14 @@ func (v *View) countReport(p *peer, r report, n int) {
 	}
 }
 
-// countList calls countReport for each node in a peer's list.
-func (v *View) countList(p *peer, n int) {
-	for id, node := range p.list.all() {
+// countLinks calls countReport for each node in a peer's link set.
+func (v *View) countLinks(p *peer, n int) {
+	for id, node := range p.links.all() {
 		v.countReport(p, report{id, node}, n)
 	}
 }
 
-// Doubts returns the peers that still list a node which this one has lost since the last call.
+// Doubts returns the peers that are still linked with a node which this one has lost since the last call.
 // Either only one link was cut, or the node has crashed and the peer is dead, too. The owner finds
 // out with a ping, and calls SetSilent.
 func (v *View) Doubts() (peers []wire.Instance) {
@@ -208,7 +208,7 @@ func (v *View) Doubts() (peers []wire.Instance) {
 
 		p.doubted = false
 		for id := range v.former {
-			if p.lists(id) {
+			if p.linkedWith(id) {
 				peers = append(peers, p.id)
 				break
 			}
@@ -217,16 +217,16 @@ func (v *View) Doubts() (peers []wire.Instance) {
 	return peers
 }
 
-// SetSilent notes whether a peer has failed to answer a ping. While it is silent, its list makes
+// SetSilent notes whether a peer has failed to answer a ping. While it is silent, its link set makes
 // nobody a member.
 func (v *View) SetSilent(id wire.Instance, silent bool) {
 	switch p := v.peers[id]; {
 	case p.silent == silent:
 	case silent:
-		v.countList(p, -1)
+		v.countLinks(p, -1)
 		p.silent = true
 	default:
 		p.silent = false
-		v.countList(p, 1)
+		v.countLinks(p, 1)
 	}
 }
