@@ -14,6 +14,9 @@ type Value[T any] struct{ value T } //nolint:recvcheck // Get must work on value
 func (v Value[T]) get() T   { return v.value }
 func (v *Value[T]) ref() *T { return &v.value }
 
+// New returns the hidden part for a new public value.
+func New[T any](value T) Value[T] { return Value[T]{value} }
+
 // Get returns the hidden part of a public value.
 func Get[T any](public interface{ get() T }) T { return public.get() }
 

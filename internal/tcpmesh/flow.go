@@ -65,6 +65,7 @@ func (m *Mesh) startLoopback() (*link.Link, error) {
 // tickCredit advances the flow control timers. The caller holds mu.
 func (m *Mesh) tickCredit(interval time.Duration) {
 	m.links.Budget.Tick()
+	m.links.Inbox.EndSpares()
 	for _, p := range m.peers.ByID {
 		p.Link.TickCredit(interval)
 	}

@@ -28,22 +28,32 @@ func (m *Mesh) begin(
 	if t == nil && len(options) == 0 {
 		return "", done, nil
 	}
-
-	op.Header = map[string]string{}
-	for _, option := range options {
-		header := hidden.Get(option)
-		op.Header[header.Key] = header.Value
-	}
-	if t != nil {
-		done = (*t).Sending(ctx, op)
+	if t == nil {
+		h, err = encodeHeader(withOptions(map[string]string{}, options)) // this map stays on the stack
+		return h, done, err
 	}
 
-	h, ok := wire.EncodeHeader(op.Header)
+	op.Header = withOptions(map[string]string{}, options)
+	done = (*t).Sending(ctx, op)
+	h, err = encodeHeader(op.Header)
+	return h, done, err
+}
+
+func withOptions(header map[string]string, options []mesh.SendOption) map[string]string {
+	for i := range options {
+		h := hidden.Get(&options[i])
+		header[h.Key] = h.Value
+	}
+	return header
+}
+
+func encodeHeader(header map[string]string) (wire.Header, error) {
+	h, ok := wire.EncodeHeader(header)
 	if !ok {
-		err = fmt.Errorf("%w: want headers of at most %d bytes, with keys of 1 to %d bytes",
+		return "", fmt.Errorf("%w: want headers of at most %d bytes, with keys of 1 to %d bytes",
 			mesh.ErrTooLarge, wire.MaxHeader, wire.MaxSubject)
 	}
-	return h, done, err
+	return h, nil
 }
 
 // traced returns a handler that calls f, and tells the tracer about it if there is one.

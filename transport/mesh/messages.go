@@ -93,8 +93,6 @@ type header = hidden.Value[struct{ Key, Value string }]
 // WithHeader adds a header, which the receiver finds in [Message.Header]. A key has 1 to 255 bytes, and case
 // matters. Keys that begin with "$" are reserved for this library. All headers together may have 8 KiB, counting
 // 3 more bytes for each. Beyond these limits, the call fails with [ErrTooLarge].
-func WithHeader(key, value string) (o SendOption) {
-	h := hidden.Ref(&o)
-	h.Key, h.Value = key, value
-	return o
+func WithHeader(key, value string) SendOption {
+	return SendOption{hidden.New(struct{ Key, Value string }{key, value})}
 }

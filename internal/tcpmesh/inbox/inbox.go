@@ -117,7 +117,7 @@ func (in *Inbox) Put(i Item) error {
 	if w.handler.Func == nil {
 		w.discard()
 	} else {
-		s.Tasks.Go(w.run)
+		s.start(w)
 	}
 	return nil
 }

@@ -3,8 +3,10 @@ package inbox
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"log/slog"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -34,6 +36,7 @@ func TestQueues(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
 			s := NewServer(Options{Limits: wire.Limits{MaxMessage: 1, Window: 6 * 65, MaxWindow: 6 * 65}, MaxLeftover: 65, Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil)))})
+			defer s.Close()
 			calls, began := make(chan byte, 999), time.Now()
 			s.Handle(wire.Key{Subject: "s"}, Handler{Func: func(_ context.Context, m *mesh.Message) ([]byte, error) {
 				time.Sleep(time.Until(began.Add(time.Duration(m.From[0]))))
@@ -86,6 +89,7 @@ func (discardLink) Reply(context.Context, wire.Message) {}
 func TestAbandonedRequestsDoNotStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(Options{Limits: wire.Limits{MaxRequests: 1}, Tasks: tasks.New()})
+		defer s.Close()
 		key, started := wire.Key{Subject: "s", Request: true}, 0
 		s.Handle(key, Handler{Func: func(context.Context, *mesh.Message) ([]byte, error) {
 			started++
@@ -104,6 +108,56 @@ func TestAbandonedRequestsDoNotStart(t *testing.T) {
 		s.Tasks.Wait(time.Minute)
 		if started != 1 || in.Requests() != 0 {
 			t.Errorf("got %d started and %d unfinished requests, want 1 and 0", started, in.Requests())
+		}
+	})
+}
+
+// A context that is first looked at late must behave like one that was there from the start.
+func TestContextOfARequest(t *testing.T) {
+	errLink := errors.New("the link has ended")
+	for _, early := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			expires, isCut := &request{deadline: time.Now().Add(time.Second)}, &request{deadline: time.Now().Add(time.Second)}
+			if early && (expires.Err() != nil || isCut.Err() != nil) {
+				t.Error("a new context has ended")
+			}
+			isCut.cancel(errLink)
+			time.Sleep(time.Minute)
+
+			for r, want := range map[*request][2]error{
+				expires: {context.DeadlineExceeded, context.DeadlineExceeded}, isCut: {context.Canceled, errLink},
+			} {
+				child, cancel := context.WithCancel(r)
+				defer cancel()
+				for _, ctx := range []context.Context{r, child} {
+					if <-ctx.Done(); !errors.Is(ctx.Err(), want[0]) || !errors.Is(context.Cause(ctx), want[1]) {
+						t.Errorf("got %v with the cause %v, want %v", ctx.Err(), context.Cause(ctx), want)
+					}
+				}
+			}
+		})
+	}
+}
+
+func TestSpareGoroutinesAreReusedAndEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(Options{Limits: wire.Limits{MaxRequests: 10}, Tasks: tasks.New()})
+		key := wire.Key{Subject: "s", Request: true}
+		goroutines := map[string]bool{}
+		s.Handle(key, Handler{Func: func(context.Context, *mesh.Message) ([]byte, error) {
+			goroutines[strings.Fields(string(debug.Stack()))[1]] = true
+			return nil, nil
+		}})
+		in := s.NewInbox(&wire.Hello{}, discardLink{}, false)
+		in.Open()
+
+		for id := range uint64(5) {
+			_ = in.Put(Item{Key: key, ID: id})
+			synctest.Wait()
+		}
+		s.EndSpares()
+		if busy := s.Tasks.Wait(time.Second); len(goroutines) != 1 || len(busy) > 0 {
+			t.Errorf("five requests in a row ran on %d goroutines, and %q remain", len(goroutines), busy)
 		}
 	})
 }

@@ -72,6 +72,8 @@ type Server struct {
 	busy     atomic.Int64  // queues of messages that have a worker
 	idle     signal.Signal // rung when busy becomes zero
 
+	spare chan *worker // goroutines that have finished their worker wait here; nil ends one
+
 	joined atomic.Pointer[time.Time] // see SetJoined
 
 	handlersMu sync.RWMutex
@@ -87,6 +89,7 @@ type Server struct {
 func NewServer(o Options) *Server {
 	s := &Server{Options: o, handlers: map[wire.Key]Handler{}, gone: map[wire.Instance]*sender{}}
 	s.inboxes = map[*Inbox]bool{}
+	s.spare = make(chan *worker)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }

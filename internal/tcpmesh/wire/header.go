@@ -1,9 +1,6 @@
 package wire
 
-import (
-	"maps"
-	"slices"
-)
+import "slices"
 
 // A Header is the encoded headers of a message or a request: pairs of a name and a string. It is
 // empty if there are none. It stays encoded until a handler needs it.
@@ -12,8 +9,13 @@ type Header string
 // EncodeHeader encodes headers, sorted by key. It reports false unless each key has 1 to 255 bytes,
 // and the result at most MaxHeader.
 func EncodeHeader(values map[string]string) (h Header, ok bool) {
-	var b []byte
-	for _, key := range slices.Sorted(maps.Keys(values)) {
+	b, keys := make([]byte, 0, 128), make([]string, 0, 4) // on the stack, unless they grow
+	for key := range values {
+		keys = append(keys, key)
+	}
+	slices.Sort(keys)
+
+	for _, key := range keys {
 		b = appendString(appendName(b, key), values[key])
 		if key == "" || len(key) > MaxSubject || len(b) > MaxHeader {
 			return "", false

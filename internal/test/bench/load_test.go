@@ -22,8 +22,10 @@ type totals struct {
 	CPU      time.Duration // since the process started
 }
 
-func (c *counter) handle(data []byte) {
-	if len(data) == 0 {
+func (c *counter) handle(data []byte) { c.count(len(data)) }
+
+func (c *counter) count(size int) {
+	if size == 0 {
 		child.Report(totals{Messages: c.messages.Swap(0), CPU: cpuTime()})
 		return
 	}

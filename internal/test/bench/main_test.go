@@ -40,6 +40,8 @@ func TestMain(m *testing.M) {
 	child.Main("mesh", serveMesh)
 	child.Main("replier", serveReplies)
 	child.Main("gRPC", serveGRPC)
+	child.Main("shop", serveShop)
+	child.Main("gRPC shop", serveGRPCShop)
 	child.Main("proxy", serveProxy)
 	child.Main("mesh subscriber", subscribeMesh)
 	child.Main("NATS subscriber", subscribeNATS)

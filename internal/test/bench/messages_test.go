@@ -32,6 +32,7 @@ func BenchmarkRequests(b *testing.B) {
 		{name: "64-callers-1-proc", callers: 64, size: 64, procs: 1},
 		{name: "1000-callers-50ms", callers: 1000, size: 64, work: 50 * time.Millisecond},
 		{name: "256KiB", callers: 1, size: 256 << 10},
+		{name: "256KiB-8-callers", callers: 8, size: 256 << 10},
 	} {
 		for _, s := range systems() {
 			b.Run(tt.name+"/system="+s.name, func(b *testing.B) {

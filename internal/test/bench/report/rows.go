@@ -21,11 +21,15 @@ func allRows(nodes int) []row {
 	cluster := fmt.Sprintf("%d processes: ", nodes)
 
 	return []row{
+		{"CallOwner with JSON, 64 callers", "Call/JSON-64-callers", rate, "/s", "gRPC"},
+		{"CallOwner with Protocol Buffers, 64 callers", "Call/protobuf-64-callers", rate, "/s", "gRPC"},
+		{"CallOwner with JSON, 1 caller", "Call/JSON-1-caller", rate, "/s", "gRPC"},
 		{"requests, 1 caller", "Requests/1-caller", rate, "/s", "gRPC"},
 		{"requests, 64 callers", "Requests/64-callers", rate, "/s", "gRPC"},
 		{"requests, 64 callers, GOMAXPROCS=1", "Requests/64-callers-1-proc", rate, "/s", "gRPC"},
 		{"requests that take 50 ms, 1,000 callers", "Requests/1000-callers-50ms", rate, "/s", "gRPC"},
 		{"requests of 256 KiB", "Requests/256KiB", rate, "/s", "gRPC"},
+		{"requests of 256 KiB, 8 callers", "Requests/256KiB-8-callers", rate, "/s", "gRPC"},
 		{"one way, 64 B", "OneWay/64B", rate, "/s", "gRPC"},
 		{"one way, 1 KiB", "OneWay/1KiB", rate, "/s", "gRPC"},
 		{"one way, 1 KiB, 100 ms round trip", "OneWay/1KiB-100ms", rate, "/s", "gRPC"},

@@ -1,0 +1,93 @@
+package inbox
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+// A request is the context of a responder. Quick responders rarely look at it, and a context with a deadline is
+// a tenth of their cost. So a request makes the real context only when it is asked.
+type request struct {
+	key      wire.Key
+	deadline time.Time     // zero if there is none
+	ended    chan struct{} // nil until somebody waits for it; the sender's mu guards it
+
+	mu          sync.Mutex
+	cause       error           // of the first call of cancel
+	inner       context.Context //nolint:containedctx // nil until it is needed
+	cancelInner func(cause error)
+}
+
+func (r *request) context() context.Context {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.inner != nil {
+		return r.inner
+	}
+
+	parent, stopTimer := context.Background(), func() {}
+	if !r.deadline.IsZero() && r.cause == nil {
+		parent, stopTimer = context.WithDeadline(parent, r.deadline)
+	}
+	ctx, cancel := context.WithCancelCause(parent)
+	r.inner, r.cancelInner = ctx, func(cause error) { cancel(cause); stopTimer() }
+	if r.cause != nil {
+		r.cancelInner(r.cause)
+	}
+	return ctx
+}
+
+func (r *request) cancel(cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.cause == nil {
+		r.cause = cause
+	}
+	if r.inner != nil {
+		r.cancelInner(cause)
+	}
+}
+
+// abandoned reports whether the caller has stopped waiting.
+func (r *request) abandoned() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	expired := !r.deadline.IsZero() && time.Until(r.deadline) <= 0
+	return expired || r.cause != nil
+}
+
+func (r *request) Deadline() (time.Time, bool) { return r.deadline, !r.deadline.IsZero() }
+func (r *request) Done() <-chan struct{}       { return r.context().Done() }
+
+// Err returns the same error whether this node's timer or the caller's is the first to report
+// the deadline.
+func (r *request) Err() error {
+	ctx := r.context()
+	err := ctx.Err()
+	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+		return context.DeadlineExceeded
+	}
+	return err
+}
+
+type requestKey struct{}
+
+// Value lets NextDepth find the request.
+func (r *request) Value(key any) any {
+	if _, ok := key.(requestKey); ok {
+		return r
+	}
+	return r.context().Value(key)
+}
+
+// NextDepth returns the depth of a request that is made with ctx; see [wire.Key].
+func NextDepth(ctx context.Context) uint8 {
+	if r, ok := ctx.Value(requestKey{}).(*request); ok {
+		return min(r.key.Depth+1, wire.MaxDepth)
+	}
+	return 0
+}
