@@ -145,14 +145,23 @@ func (p Poller) wait(ctx context.Context, pause time.Duration) {
 	}
 }
 
-// names reports whether the answer names this node, and whether it names others.
+// names reports whether the answer names this node, and whether it names others. It parses
+// only as many nodes as it must, because an answer may have thousands.
 func (a Answer) names(self transport.Node) (hasSelf, hasOthers bool) {
-	for _, n := range slices.Concat(a.Nodes, a.Unready) {
-		canonical, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort)
-		if err == nil && canonical.Addr() == self.Addr() {
-			hasSelf = true
-		} else {
-			hasOthers = true
+	hasSelf = self != "" && (slices.Contains(a.Nodes, self) || slices.Contains(a.Unready, self))
+	for _, nodes := range [][]transport.Node{a.Nodes, a.Unready} {
+		for _, n := range nodes {
+			canonical, err := transport.ParseNodeWithPort(string(n), settings.DefaultPort)
+			if err == nil && canonical.Addr() == self.Addr() {
+				hasSelf = true
+			} else {
+				hasOthers = true
+			}
+
+			selfIsSettled := hasSelf || self == ""
+			if selfIsSettled && hasOthers {
+				return hasSelf, true
+			}
 		}
 	}
 	return hasSelf, hasOthers

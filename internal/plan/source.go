@@ -18,6 +18,7 @@ type Source struct {
 	name     string
 	timing   Timing
 	listings sortedMap[Node, listing]
+	answers  uint64 // the number of the latest answer, of any kind
 
 	heard     bool // the present strategy has answered or failed
 	believed  bool // some answer was neither provisional nor a failure
@@ -40,6 +41,7 @@ type listing struct {
 	node    Node
 	state   listingState
 	keep    bool          // the node takes no requests, and isn't dialled after joining
+	answer  uint64        // the number of the latest answer that has it
 	current bool          // the latest believed answer has it
 	renewed bool          // the current strategy has named it, not just one that SetTopology has replaced
 	since   time.Time     // since when answers have named it; zero while it is missing
@@ -62,13 +64,11 @@ func NewSource(name string, t Timing) *Source { return &Source{name: name, timin
 
 // Update applies an answer whose nodes are in canonical form.
 func (s *Source) Update(now time.Time, a strategy.Answer) {
-	named := map[Node]bool{}
+	s.answers++
 	for _, n := range a.Unready {
-		named[n] = true
 		s.mention(now, n).keep = true
 	}
 	for _, n := range a.Nodes {
-		named[n] = true
 		s.mention(now, n).keep = false
 	}
 
@@ -77,7 +77,7 @@ func (s *Source) Update(now time.Time, a strategy.Answer) {
 		s.heard, s.healthy = true, false
 		s.stopClocks(now)
 	case !a.Provisional:
-		s.believe(now, named, a.Complete)
+		s.believe(now, a.Complete)
 		s.heard, s.believed, s.healthy, s.inherited = true, true, true, false
 		s.hidesUnready, s.asked = a.HidesUnready, a.Asked
 	}
@@ -102,7 +102,7 @@ func (s *Source) mention(now time.Time, n Node) *listing {
 		l = &listing{node: n}
 		s.listings.add(n, l)
 	}
-	l.renewed = true
+	l.answer, l.renewed = s.answers, true
 	if l.state != confirmed {
 		s.markHinted(now, l)
 	}
@@ -110,10 +110,10 @@ func (s *Source) mention(now time.Time, n Node) *listing {
 }
 
 // believe applies a believed answer. Only such an answer can mark a listing as confirmed or missing.
-func (s *Source) believe(now time.Time, named map[Node]bool, complete bool) {
+func (s *Source) believe(now time.Time, complete bool) {
 	for _, l := range s.listings.values {
 		wasCurrent := l.current
-		l.current = named[l.node]
+		l.current = l.answer == s.answers
 
 		switch {
 		case complete && l.current:
@@ -186,9 +186,9 @@ func (s *Source) expire(now time.Time, deadline func(*Source, *listing) time.Tim
 	return ended
 }
 
-// Serving is [Table.Step] for a source without a transport. It returns the nodes that can take
-// requests, sorted, and when to call it again; zero means after the next answer.
-func (s *Source) Serving(now time.Time) (nodes []Node, next time.Time) {
+// Serving is [Table.Step] for a source without a transport. It appends the nodes that can take
+// requests, sorted, and returns when to call it again; zero means after the next answer.
+func (s *Source) Serving(now time.Time, nodes []Node) (_ []Node, next time.Time) {
 	// Without links, only the latest answer shows that a hint is alive.
 	deadline := func(_ *Source, l *listing) time.Time {
 		if l.current {

@@ -14,22 +14,10 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// check returns a copy of an answer with canonical nodes and errors that are safe to use.
+// check returns the answer with canonical nodes and errors that are safe to use.
 // A malformed node makes the answer a failure, because that entry may have been meant for any node.
-func check(a strategy.Answer, self transport.Node, defaultPort int) strategy.Answer {
-	var malformed []error
-	canonical := func(nodes []transport.Node) (parsed []transport.Node) {
-		for _, entry := range nodes {
-			n, err := transport.ParseNodeWithPort(string(entry), defaultPort)
-			if err != nil {
-				malformed = append(malformed, err)
-				continue
-			}
-			parsed = append(parsed, n)
-		}
-		return parsed
-	}
-	a.Nodes, a.Unready = canonical(a.Nodes), canonical(a.Unready)
+func (p *parser) check(a strategy.Answer, self transport.Node) strategy.Answer {
+	a, malformed := p.parse(a)
 
 	a.Err = calls.Safe(a.Err)
 	if len(malformed) > 0 {
@@ -68,7 +56,7 @@ func (r *runner) update(ctx context.Context, change func()) {
 // report checks an answer, passes it to the sink, and updates the status.
 func (r *runner) report(ctx context.Context, a strategy.Answer) {
 	// The methods of errors are user code, so they run before the lock is taken.
-	a = check(a, r.cfg.discovery.Self(), r.cfg.defaultPort)
+	a = r.parser.check(a, r.cfg.discovery.Self())
 	failure, skipped := calls.Text(a.Err), calls.Text(skippedError(a))
 
 	r.update(ctx, func() {

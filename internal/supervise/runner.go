@@ -23,7 +23,8 @@ const (
 	healthyRun = timing.MaxBackoff
 )
 
-// A sink takes the answers of a runner, with their nodes in canonical form.
+// A sink takes the answers of a runner, with their nodes in canonical form. It must not keep
+// their slices, which may be the strategy's.
 type sink interface {
 	Update(strategy.Answer)
 	// Finish is called when the strategy has given its final answer.
@@ -51,6 +52,7 @@ type runner struct {
 	cfg    runnerConfig
 	done   chan struct{} // closed when the strategy has returned for the last time
 	panics calls.PanicLog
+	parser parser
 
 	mu      sync.Mutex
 	stopped bool
@@ -60,7 +62,7 @@ type runner struct {
 
 func newRunner(cfg runnerConfig) *runner {
 	return &runner{
-		cfg: cfg, done: make(chan struct{}),
+		cfg: cfg, done: make(chan struct{}), parser: parser{defaultPort: cfg.defaultPort},
 		status: status.Topology{Name: cfg.name, Strategy: fmt.Sprintf("%T", cfg.strategy), State: status.SourceStarting},
 	}
 }

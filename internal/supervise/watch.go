@@ -32,10 +32,10 @@ func (w *watchSink) Finish() {
 	w.source.Finish()
 }
 
-func (w *watchSink) nodes() (nodes []transport.Node, next time.Time) {
+func (w *watchSink) appendNodes(to []transport.Node) (nodes []transport.Node, next time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.source.Serving(time.Now())
+	return w.source.Serving(time.Now(), to)
 }
 
 // Watch runs a strategy without a transport, and calls update with each new list of nodes until
@@ -51,14 +51,15 @@ func Watch(ctx context.Context, cfg Config, name string, s strategy.Strategy, up
 	cfg.Calls.Go(func() { r.run(ctx, nil) })
 	defer r.stop()
 
-	var last []transport.Node
+	var nodes, last []transport.Node // each is overwritten in place, since it may be large
 	for called := false; ctx.Err() == nil; {
 		wake := changed.Wait()
 		firstAnswer := !called && !r.currentStatus().LastAnswer.IsZero()
-		nodes, next := w.nodes()
+		var next time.Time
+		nodes, next = w.appendNodes(nodes[:0])
 		if firstAnswer || !slices.Equal(nodes, last) {
-			last, called = nodes, true
 			update(slices.Clone(nodes))
+			nodes, last, called = last, nodes, true
 		}
 
 		var due <-chan time.Time

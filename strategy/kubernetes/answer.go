@@ -17,18 +17,37 @@ import (
 // maxSkipped limits how many skipped pods one answer names.
 const maxSkipped = 10
 
+// resolved is what a pod means to the node self.
+type resolved struct {
+	self   transport.Node
+	isSelf bool
+	node   transport.Node
+	err    error // why the pod has no node
+}
+
+func (s Strategy) resolve(p pod, self transport.Node) *resolved {
+	node, err := s.node(p, self)
+	if err != nil {
+		err = fmt.Errorf("kubernetes: pod %s in namespace %q %w", cmp.Or(p.name, p.id), p.namespace, err)
+	}
+	return &resolved{self: self, isSelf: s.isSelf(p, self), node: node, err: err}
+}
+
 // answer turns the pods that the API server lists into an answer for the node self. This
 // pod is listed as self. waits reports whether all pods, including this one, are unready,
 // in which case none of them dials.
-func (s Strategy) answer(pods []pod, self transport.Node) (a strategy.Answer, waits bool) {
-	a.Complete = true
+func (s Strategy) answer(pods []*entry, self transport.Node) (a strategy.Answer, waits bool) {
+	a.Complete, a.Nodes = true, make([]transport.Node, 0, len(pods))
 	anyUsable, anyReady := false, false
-	for _, p := range merged(pods) {
-		node, err := s.node(p, self)
+	for _, p := range pods {
+		if p.resolved == nil || p.resolved.self != self {
+			p.resolved = s.resolve(p.pod, self)
+		}
+		node, err := p.resolved.node, p.resolved.err
 		anyUsable = anyUsable || err == nil
 		anyReady = anyReady || p.ready
 
-		if s.isSelf(p, self) {
+		if p.resolved.isSelf {
 			node, err = self, nil
 			waits = !p.terminating && !s.IncludeNotReady
 		}
@@ -36,7 +55,7 @@ func (s Strategy) answer(pods []pod, self transport.Node) (a strategy.Answer, wa
 		eligible := p.ready || s.IncludeNotReady
 		switch {
 		case err != nil:
-			a.Skipped = append(a.Skipped, fmt.Errorf("kubernetes: pod %s in namespace %q %w", cmp.Or(p.name, p.id), p.namespace, err))
+			a.Skipped = append(a.Skipped, err)
 		case eligible && !p.terminating:
 			a.Nodes = append(a.Nodes, node)
 		default:
@@ -49,20 +68,6 @@ func (s Strategy) answer(pods []pod, self transport.Node) (a strategy.Answer, wa
 	}
 	a.Skipped = a.Skipped[:min(len(a.Skipped), maxSkipped)]
 	return a, waits && !anyReady
-}
-
-// merged returns each pod once, in order of first appearance.
-func merged(pods []pod) []pod {
-	all, index := make([]pod, 0, len(pods)), make(map[string]int, len(pods))
-	for _, p := range pods {
-		if i, known := index[p.id]; known {
-			all[i] = all[i].merge(p)
-			continue
-		}
-		index[p.id] = len(all)
-		all = append(all, p)
-	}
-	return all
 }
 
 // isSelf reports whether self is the node in a pod. Pods on the network of their host

@@ -46,6 +46,9 @@
 //   - It keeps listing the deleted pods of a service that has lost its selector.
 //   - It drops a live pod whose Node object was deleted.
 //
+// A single change is reported at once. Changes that follow it closely share the next answer, which comes 20 ms
+// after the last one. In a large service, that takes half a millisecond for each pod, up to half a second.
+//
 // Pods without the port PortName, or without a hostname if Mode is Hostname, are
 // skipped and reported.
 //

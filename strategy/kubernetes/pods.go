@@ -61,6 +61,8 @@ func podsOfSlice(s *discoveryv1.EndpointSlice, portName string) (pods []pod) {
 		}
 	}
 
+	service := s.Labels[discoveryv1.LabelServiceName]
+	pods = make([]pod, 0, len(s.Endpoints))
 	for _, e := range s.Endpoints {
 		if len(e.Addresses) == 0 {
 			continue
@@ -83,7 +85,7 @@ func podsOfSlice(s *discoveryv1.EndpointSlice, portName string) (pods []pod) {
 		} else {
 			p.v6 = ip
 		}
-		if service := s.Labels[discoveryv1.LabelServiceName]; service != "" && deref(e.Hostname, "") != "" {
+		if service != "" && deref(e.Hostname, "") != "" {
 			p.hostname = *e.Hostname + "." + service
 		}
 		pods = append(pods, p)

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
@@ -121,11 +122,11 @@ func TestAnswer(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			var pods []pod
-			for _, o := range tt.objects {
-				pods = append(pods, podsOf(o, tt.strategy.PortName)...)
+			pods := newRoster()
+			for i, o := range tt.objects {
+				pods.set(strconv.Itoa(i), podsOf(o, tt.strategy.PortName))
 			}
-			answer, _ := tt.strategy.answer(pods, "10.0.0.1:4370")
+			answer, _ := tt.strategy.answer(pods.entries, "10.0.0.1:4370")
 			if got := show(answer); !strings.HasPrefix(got, tt.want) || tt.want == "[]" && got != "[]" {
 				t.Errorf("the answer is\n%s, want\n%s", got, tt.want)
 			}

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,12 +14,16 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/strategy"
 )
 
 const (
-	// spacing is the minimum time between two answers, since changes come in bursts.
-	spacing = 20 * time.Millisecond
+	// spacing is the minimum time between two answers, since changes come in bursts. Every answer
+	// names all pods, so a service of more than 40 gets perPod for each, up to maxSpacing.
+	spacing    = 20 * time.Millisecond
+	perPod     = 500 * time.Microsecond
+	maxSpacing = 500 * time.Millisecond
 	// readyWithin is how long all pods may be unready before a warning explains the
 	// likely cause.
 	readyWithin = 30 * time.Second
@@ -68,6 +70,9 @@ type search struct {
 	watches sync.WaitGroup
 	wake    chan struct{} // receives a token at each change
 
+	mu sync.Mutex // guards the pods of all views
+
+	all     []*entry  // the pods of the last answer
 	last    time.Time // when the last answer was made
 	empty   bool      // the last answer named no node
 	waiting time.Time // when all pods became unready; zero if one is ready
@@ -85,29 +90,30 @@ func (s *search) notify() {
 // lookup combines all views into an answer. It lists a namespace again only if its watch
 // has ended, or to confirm an empty answer.
 func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answer {
-	time.Sleep(spacing - time.Since(s.last))
+	pause := min(max(spacing, time.Duration(len(s.all))*perPod), maxSpacing)
+	timing.Sleep(ctx, pause-time.Since(s.last))
 
-	var all []pod
-	var errs []error
+	errs := make([]error, len(s.views))
 	for i, v := range s.views {
-		var err error
 		if s.empty || v.life.Err() != nil {
 			v.end()
 			v.replaced.Store(true)
-			v, err = s.open(ctx, v.namespace)
-			s.views[i] = v
+			s.views[i], errs[i] = s.open(ctx, v.namespace)
 		}
-
-		pods, incomplete := s.read(v)
-		if err == nil {
-			err = incomplete
-		}
-		all = append(all, pods...)
-		errs = append(errs, err)
 	}
 
 	self := d.Self()
-	answer, waits := s.answer(all, self)
+	s.mu.Lock()
+	s.all = s.all[:0]
+	for i, v := range s.views {
+		s.all = append(s.all, v.pods.entries...)
+		if errs[i] == nil {
+			errs[i] = s.incomplete(v)
+		}
+	}
+	answer, waits := s.answer(s.all, self)
+	s.mu.Unlock()
+
 	answer.Err = errors.Join(append(errs, answer.Err)...)
 	s.explainWaiting(d.Logger, waits)
 
@@ -116,20 +122,15 @@ func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answ
 	return answer
 }
 
-// read returns the pods of a view. Its error says why the list may be incomplete.
-func (s *search) read(v *view) (pods []pod, err error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(v.objects)) {
-		pods = append(pods, v.objects[name]...)
-	}
+// incomplete returns why a view may lack pods, or nil.
+func (s *search) incomplete(v *view) (err error) {
 	switch {
-	case s.Service != "" && len(v.objects) == 0: // even a service without pods has one
+	case s.Service != "" && len(v.pods.objects) == 0: // even a service without pods has one
 		err = fmt.Errorf("kubernetes: namespace %q has no endpoints of a service %q; check both names, and that the service has a selector", v.namespace, s.Service)
-	case s.Source == Endpoints && len(pods) >= maxEndpoints:
+	case s.Source == Endpoints && v.pods.mentions() >= maxEndpoints:
 		err = fmt.Errorf("kubernetes: the endpoints in namespace %q are truncated after %d addresses; set Source to EndpointSlices", v.namespace, maxEndpoints)
 	}
-	return pods, err
+	return err
 }
 
 // explainWaiting logs once why pods may wait for each other forever.

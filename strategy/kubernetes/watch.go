@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,9 +34,7 @@ type view struct {
 	life      context.Context    //nolint:containedctx // done when the watch has ended
 	end       context.CancelFunc // ends the watch and closes its connection
 	replaced  atomic.Bool        // a newer view has taken its place
-
-	mu      sync.Mutex
-	objects map[string][]pod // the pods that each object names, by its name
+	pods      roster             // guarded by the search's mutex
 }
 
 // open lists the objects of a namespace, and watches them from there on. It returns
@@ -53,7 +49,7 @@ func (s *search) open(ctx context.Context, namespace string) (v *view, err error
 			end()
 		}
 	}()
-	v = &view{namespace: namespace, life: life, end: end, objects: map[string][]pod{}}
+	v = &view{namespace: namespace, life: life, end: end, pods: newRoster()}
 	client, err := s.connect(life, s.dial)
 	if err != nil {
 		return v, fmt.Errorf("kubernetes: %w", err)
@@ -98,7 +94,7 @@ func (s *search) list(ctx context.Context, client rest.Interface, options metav1
 			return "", err
 		}
 		err = meta.EachListItem(page, func(o runtime.Object) error {
-			v.apply(watch.Event{Type: watch.Added, Object: o}, s.PortName)
+			s.apply(v, watch.Event{Type: watch.Added, Object: o})
 			return nil
 		})
 		if err != nil {
@@ -124,7 +120,7 @@ func (s *search) follow(v *view, events watch.Interface) {
 		if e.Type == watch.Error {
 			break
 		}
-		if v.apply(e, s.PortName) {
+		if s.apply(v, e) {
 			s.notify()
 		}
 	}
@@ -142,23 +138,19 @@ func (s *search) follow(v *view, events watch.Interface) {
 	})
 }
 
-// apply updates the view with an event, and reports whether the view has changed.
-func (v *view) apply(e watch.Event, portName string) bool {
+// apply updates a view with an event, and reports whether the view has changed.
+func (s *search) apply(v *view, e watch.Event) bool {
 	m, err := meta.Accessor(e.Object)
 	if err != nil {
 		return false
 	}
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	before, known := v.objects[m.GetName()]
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	switch e.Type { //nolint:exhaustive // the others change nothing
 	case watch.Added, watch.Modified:
-		after := podsOf(e.Object, portName)
-		v.objects[m.GetName()] = after
-		return !known || !slices.Equal(after, before)
+		return v.pods.set(m.GetName(), podsOf(e.Object, s.PortName))
 	case watch.Deleted:
-		delete(v.objects, m.GetName())
-		return known
+		return v.pods.delete(m.GetName())
 	}
 	return false
 }
