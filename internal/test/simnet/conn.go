@@ -152,6 +152,7 @@ func (c *conn) put(b []byte) int {
 	}
 
 	c.unread += n
+	c.net.written += int64(n)
 	c.send(segment{data: bytes.Clone(b[:n])})
 	return n
 }

@@ -34,6 +34,7 @@ type Network struct {
 	stalled   []*conn // have written across a cut
 	delay     time.Duration
 	bandwidth int
+	written   int64
 }
 
 // A path is a pair of addresses, in sorted order.
@@ -107,6 +108,13 @@ func (n *Network) retransmit() {
 		}
 	}
 	n.changed.Ring()
+}
+
+// Written returns how many bytes all hosts have written so far.
+func (n *Network) Written() int64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.written
 }
 
 // SetDelay sets the one-way latency.

@@ -142,3 +142,6 @@ func (h *Host) TCP() *simnet.Host { return h.host }
 
 // Host returns the sockets of the host that was last booted at an address.
 func (n *Network) Host(ip string) *simnet.Host { return n.net.Host(n.parse(ip)) }
+
+// Written returns how many bytes all hosts have written so far.
+func (n *Network) Written() int64 { return n.net.Written() }
