@@ -9,7 +9,7 @@ import (
 )
 
 func TestDocsURLs(t *testing.T) {
-	guide, err := os.ReadFile("../../examples/deploying.md")
+	guide, err := os.ReadFile("../../docs/deploying.md")
 	urls := regexp.MustCompile("(dns|static)://[^\\s\"`]+").FindAllString(string(guide), -1)
 	if len(urls) == 0 {
 		t.Fatal("the guide has no URLs:", err)

@@ -3,11 +3,12 @@
 //	go install ./cmd/cluster # in a checkout
 //	cluster discover dns://web.internal?port=4370
 //	cluster doctor dns://web.internal?port=4370
+//	cluster doctor 10.0.0.1 10.0.0.2 10.0.0.3
 //
 // The URL stands for a discovery strategy. Package strategy/fromurl describes it. Its
 // scheme is static, hostsfile, local, gossip, dns, kubernetes-dns, kubernetes or rancher.
 // Without a URL, the environment variable CLUSTER_TOPOLOGY is used. Like that variable,
-// the argument may hold several URLs.
+// the argument may hold several URLs. Plain addresses are a static list.
 //
 // # discover
 //
@@ -49,6 +50,8 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -71,11 +74,12 @@ const (
 	exitUsage   = 2
 )
 
-const usage = `usage: cluster discover [-watch] [-json] [URL]
-       cluster doctor [-json] [URL]
+const usage = `usage: cluster discover [-watch] [-json] [URL | ADDRESS...]
+       cluster doctor [-json] [URL | ADDRESS...]
 
 URL is a source of nodes, such as dns://web.internal?port=4370, and $CLUSTER_TOPOLOGY
-by default. See https://pkg.go.dev/github.com/libcluster-go/cluster/cmd/cluster.
+by default. Addresses, such as 10.0.0.1 10.0.0.2:4371, are a static list.
+See https://pkg.go.dev/github.com/libcluster-go/cluster/cmd/cluster.
 
 discover prints the nodes that the source lists. doctor finds out why they aren't
 linked, without joining them. It judges only a mesh that uses $CLUSTER_SECRET, not
@@ -145,13 +149,19 @@ func parseArgs(args []string) (commandLine, error) {
 		operands, args = append(operands, flags.Arg(0)), flags.Args()[1:]
 	}
 
-	switch len(operands) {
-	case 1:
-		line.command = operands[0]
-	case 2:
-		line.command, line.url = operands[0], operands[1]
+	if len(operands) == 0 {
+		return line, errors.New("got no command; want discover or doctor")
+	}
+	line.command = operands[0]
+	isURL := func(s string) bool { return strings.Contains(s, "://") }
+	switch rest := operands[1:]; {
+	case len(rest) == 0:
+	case !slices.ContainsFunc(rest, isURL):
+		line.url = "static://" + strings.Join(rest, ",")
+	case len(rest) == 1:
+		line.url = rest[0]
 	default:
-		return line, fmt.Errorf("got %d arguments; want a command and at most one URL", len(operands))
+		return line, fmt.Errorf("got %q; want one URL, or the addresses of nodes", rest)
 	}
 
 	if line.command != "discover" && line.command != "doctor" {

@@ -351,3 +351,11 @@ func TestDoctorAdvisesOneAddressFamily(t *testing.T) {
 		}
 	}
 }
+
+func TestPlainAddressesAreAStaticList(t *testing.T) {
+	var stdout, stderr strings.Builder
+	code := run(t.Context(), []string{"discover", "127.0.0.1", "127.0.0.2:4371", "[::1]:4372"}, &stdout, &stderr)
+	if want := "127.0.0.1:4370\n127.0.0.2:4371\n[::1]:4372\n"; code != exitOK || stdout.String() != want {
+		t.Errorf("got %q and the status %d, want %q: %s", &stdout, code, want, &stderr)
+	}
+}
