@@ -18,7 +18,7 @@ func TestDocsShowThisCode(t *testing.T) {
 		return string(b)
 	}
 
-	blocks := regexp.MustCompile("(?s)```go(.*?)```").FindAllStringSubmatch(read("../testing.md"), -1)
+	blocks := regexp.MustCompile("(?s)```go(.*?)```").FindAllStringSubmatch(read("../../docs/testing.md"), -1)
 	if len(blocks) == 0 {
 		t.Error("the guide has no code")
 	}

@@ -1,4 +1,4 @@
-// These are the service and the tests of ../testing.md.
+// These are the service and the tests of docs/testing.md.
 package setting_test
 
 import (

@@ -16,7 +16,7 @@ import (
 func TestDocsLibclusterGuide(t *testing.T) {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
 	t.Setenv("KUBERNETES_SERVICE_PORT", "443")
-	guide, err := os.ReadFile("../../examples/libcluster.md")
+	guide, err := os.ReadFile("../../docs/libcluster.md")
 	if err != nil {
 		t.Fatal(err)
 	}

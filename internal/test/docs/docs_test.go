@@ -4,14 +4,15 @@
 package docs_test
 
 import (
+	"cmp"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
-
 )
 
 func must(t *testing.T, err error) {
@@ -40,25 +41,58 @@ func matches(t *testing.T, file, pattern string) []string {
 	return slices.Compact(all)
 }
 
-// Each fragment of the README is copied from an example. internal/test/e2e runs the program.
-func TestReadmeCode(t *testing.T) {
+// Each fragment of the README and the guide is copied from a test. internal/test/e2e runs the two programs.
+func TestDocumentedCodeIsTested(t *testing.T) {
 	t.Parallel()
 	unindent := func(code string) string { return regexp.MustCompile(`(?m)^\t+`).ReplaceAllString(code, "") }
-	examples := unindent(matches(t, "example_test.go", `(?s)(.+)`)[0])
-	for _, code := range matches(t, "README.md", "(?s)```go\n(.*?)```") {
-		if !strings.HasPrefix(code, "package ") && !strings.Contains(examples, unindent(code)) {
-			t.Errorf("example_test.go doesn't have:\n%s", code)
+	tests := unindent(matches(t, "docs/code_test.go", `(?s)(.+)`)[0])
+	for _, doc := range []string{"README.md", "docs/sharing-work.md"} {
+		for _, code := range matches(t, doc, "(?s)```go\n(.*?)```") {
+			if !strings.HasPrefix(code, "package ") && !strings.Contains(tests, unindent(code)) {
+				t.Errorf("docs/code_test.go doesn't have this code of %s:\n%s", doc, code)
+			}
 		}
 	}
 }
 
+func TestLinksLeadSomewhere(t *testing.T) {
+	t.Parallel()
+	link := regexp.MustCompile(`\]\(([^):#]*)(?:#([\w-]+))?\)`)
+	must(t, fs.WalkDir(repository(), ".", func(doc string, _ fs.DirEntry, err error) error {
+		if err != nil || path.Ext(doc) != ".md" {
+			return err
+		}
+		for _, m := range link.FindAllStringSubmatch(matches(t, doc, `(?s)(.+)`)[0], -1) {
+			target := path.Join(path.Dir(doc), cmp.Or(m[1], path.Base(doc)))
+			if _, err := fs.Stat(repository(), target); err != nil {
+				t.Errorf("%s: %v", doc, err)
+			} else if m[2] != "" && !slices.Contains(anchors(t, target), m[2]) {
+				t.Errorf("%s: %s has no section %q", doc, target, m[2])
+			}
+		}
+		return nil
+	}))
+}
+
+// anchors returns the names that GitHub gives to the sections of a document.
+func anchors(t *testing.T, doc string) (all []string) {
+	t.Helper()
+	for _, title := range matches(t, doc, `(?m)^#+ (.*)$`) {
+		title = regexp.MustCompile(`[^\w -]`).ReplaceAllString(strings.ToLower(title), "")
+		all = append(all, strings.ReplaceAll(title, " ", "-"))
+	}
+	return all
+}
+
 func TestReadmeIsShort(t *testing.T) {
 	t.Parallel()
-	if n := len(strings.Fields(matches(t, "README.md", `(?s)(.+)`)[0])); n > 1400 {
-		t.Errorf("the README has %d words, want at most 1400", n)
+	if n := len(strings.Fields(matches(t, "README.md", `(?s)(.+)`)[0])); n > 1300 {
+		t.Errorf("the README has %d words, want at most 1300", n)
 	}
-	if n := strings.Count(matches(t, "README.md", "(?s)```go\npackage main.*?(func main.*?)```")[0], "\n"); n > 35 {
-		t.Errorf("its program has %d lines after the imports, want at most 35", n)
+	for _, program := range matches(t, "README.md", "(?s)```go\npackage main.*?(func main.*?)```") {
+		if n := strings.Count(program, "\n"); n > 25 {
+			t.Errorf("a program has %d lines after the imports, want at most 25", n)
+		}
 	}
 }
 
@@ -115,7 +149,7 @@ func TestDocumentedTables(t *testing.T) {
 		want          []string
 	}{
 		{"README.md", "(?m)^\\| `([a-z]+)` \\|", strategies},
-		{"README.md", "(?m)^\\| `(CLUSTER_\\w+)` \\|", []string{"CLUSTER_ADVERTISE", "CLUSTER_BIND", "CLUSTER_NAME", "CLUSTER_NODE_NAME", "CLUSTER_SECRET", "CLUSTER_TOPOLOGY"}},
+		{"README.md", "(?m)^\\| `(CLUSTER_\\w+)` \\|", []string{"CLUSTER_ADVERTISE", "CLUSTER_BIND", "CLUSTER_NAME", "CLUSTER_NODE_NAME", "CLUSTER_SECRET"}},
 		{"DESIGN.md", "(?m)^\\| `(TestRule\\d+)` \\| \\S", slices.Compact(rules)},
 	} {
 		if got := matches(t, tt.file, tt.pattern); !slices.Equal(got, tt.want) {

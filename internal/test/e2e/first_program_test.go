@@ -35,10 +35,10 @@ const (
 		"bridge docker0 172.17.0.1/16; bridge cni0 10.42.0.1/24; bridge virbr0 192.168.122.1/24\n"
 )
 
-// TestFirstProgram runs the README's first program, as it is printed, on three hosts of
+// TestReadmeOnThreeHosts runs the README's HTTP program, as it is printed, on three hosts of
 // several kinds. Without any configuration but the secret and the list of hosts, they
 // form a full mesh. No other programs are available, as in a scratch image.
-func TestFirstProgram(t *testing.T) {
+func TestReadmeOnThreeHosts(t *testing.T) {
 	t.Parallel()
 	source := readme.Program(t)
 	static := readme.Build(t, source)
@@ -83,19 +83,34 @@ func TestFirstProgram(t *testing.T) {
 	}
 }
 
-// TestLaptop runs the README's three lines for one machine.
-func TestLaptop(t *testing.T) {
-	t.Parallel()
-	host := hosts.New(t, 1).Hosts[0] // in a namespace, the ports are free
-	path := readme.Build(t, readme.Program(t))
-	var nodes []*program.Program
-	for _, port := range []string{"4371", "4372", "4373"} {
-		line := readme.Find(t, `(?m)^    (CLUSTER_SECRET=\S+ CLUSTER_NAME=\S+ CLUSTER_BIND=127.0.0.1:`+port+` PORT=\d+ \./node .*)$`)
-		nodes = append(nodes, run(t, host, port, "/usr/bin/env", nil, strings.Fields(strings.Replace(line, "./node", path, 1))...))
+// onLaptop runs a program with the README's three lines for one machine.
+func onLaptop(t *testing.T, source string) (host *hosts.Host, nodes []*program.Program) {
+	t.Helper()
+	host = hosts.New(t, 1).Hosts[0] // in a namespace, the ports are free
+	path := readme.Build(t, source)
+	for _, n := range []string{"1", "2", "3"} {
+		line := readme.Find(t, `(?m)^    (CLUSTER_SECRET=\S+ CLUSTER_BIND=127.0.0.1:437`+n+` \./node .*)$`)
+		args := strings.Fields(strings.Replace(line, "./node", path, 1))
+		nodes = append(nodes, run(t, host, n, "/usr/bin/env", []string{"PORT=808" + n}, args...))
 	}
 	for _, n := range nodes {
 		n.Await(time.Now().Add(15*time.Second), "(?s)"+program.Connected+".*"+program.Connected)
 	}
+	return host, nodes
+}
+
+func TestFirstProgramPrintsTheMembers(t *testing.T) {
+	t.Parallel()
+	_, nodes := onLaptop(t, readme.FirstProgram(t))
+	const all = `(?s)members: 3\n.*:4371 ready\n.*:4372 ready\n.*:4373 ready\n`
+	nodes[0].Await(time.Now().Add(15*time.Second), all)
+	nodes[2].Kill()
+	nodes[0].Await(time.Now().Add(15*time.Second), all+`.*members: 2\n`)
+}
+
+func TestLaptop(t *testing.T) {
+	t.Parallel()
+	host, nodes := onLaptop(t, readme.Program(t))
 
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: host.Dial, DisableKeepAlives: true}}
 	for _, n := range nodes {

@@ -23,7 +23,7 @@ import (
 // fromGuide returns the group of a pattern in the guide to deploying.
 func fromGuide(t *testing.T, pattern string) string {
 	t.Helper()
-	guide, err := os.ReadFile("../../../../examples/deploying.md")
+	guide, err := os.ReadFile("../../../../docs/deploying.md")
 	if err != nil {
 		t.Fatal(err)
 	}

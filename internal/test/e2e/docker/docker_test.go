@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package docker_test runs the recipes of examples/deploying.md on a real engine. Only names
+// Package docker_test runs the recipes of docs/deploying.md on a real engine. Only names
 // and addresses are changed.
 package docker_test
 

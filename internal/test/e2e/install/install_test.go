@@ -37,7 +37,7 @@ func TestPublished(t *testing.T) {
 }
 
 func (u *user) testProgram(t *testing.T) {
-	dir := u.newModule(t, readme.Program(t))
+	dir := u.newModule(t, readme.FirstProgram(t))
 	u.run(t, dir, "go", "mod", "tidy")
 	u.run(t, dir, "go", "build")
 
@@ -90,7 +90,7 @@ func TestCheckout(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(parent, "node")
-	write(t, dir, "main.go", readme.Program(t))
+	write(t, dir, "main.go", readme.FirstProgram(t))
 
 	u := &user{env: []string{"GOFLAGS=-trimpath -buildvcs=false", "CGO_ENABLED=0"}}
 	u.run(t, dir, "sh", "-ec", readme.Find(t, `(?s)(    go mod init .*?)\n\n`))

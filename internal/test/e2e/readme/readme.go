@@ -32,7 +32,7 @@ func Find(tb testing.TB, pattern string) string {
 // Recipe is like Find, for the guide to deploying.
 func Recipe(tb testing.TB, pattern string) string {
 	tb.Helper()
-	return find(tb, "examples/deploying.md", pattern)
+	return find(tb, "docs/deploying.md", pattern)
 }
 
 // Kubernetes is like Find, for the README of the example for Kubernetes.
@@ -54,10 +54,16 @@ func find(tb testing.TB, file, pattern string) string {
 	return string(found[1])
 }
 
-// Program returns the source of the README's first program.
-func Program(tb testing.TB) string {
+// FirstProgram returns the source of the README's program that prints the members.
+func FirstProgram(tb testing.TB) string {
 	tb.Helper()
 	return Find(tb, "(?s)```go\n(package main\n.*?)```")
+}
+
+// Program returns the source of the README's HTTP program.
+func Program(tb testing.TB) string {
+	tb.Helper()
+	return Find(tb, "(?s).*```go\n(package main\n.*?)```")
 }
 
 // Build builds a program that uses the library and returns the path of the executable,

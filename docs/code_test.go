@@ -1,0 +1,298 @@
+// Package docs_test runs the code of the README and of sharing-work.md. .ci/lint checks that those documents
+// show exactly this code.
+package docs_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func quiet() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHandler)) }
+
+type services map[string][]cluster.Node
+
+func (s services) hosts(_ context.Context, name string) ([]cluster.Node, error) { return s[name], nil }
+
+func polling(inventory services) cluster.Strategy {
+	strategy := cluster.Poll(5*time.Second, func(ctx context.Context, _ cluster.Node) ([]cluster.Node, error) {
+		return inventory.hosts(ctx, "web") // such as "10.0.0.1" or "web-1:4370"
+	})
+	return strategy
+}
+
+// serve runs a node until ctx is done.
+func serve(ctx context.Context, topologies []cluster.Topology, options ...cluster.Option) error {
+	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies, options...) // outlives the signal
+	if err != nil {
+		return err
+	}
+	<-ctx.Done()
+
+	stopping, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	err = sup.Drain(stopping) // moves keys and singletons away, and waits for running calls
+	sup.Stop()
+	return errors.Join(err, sup.Wait())
+}
+
+func TestOwnStrategyAndStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := clustertest.NewNetwork(t)
+		network.SetName("web-1", "10.0.0.2")
+		topologies := []cluster.Topology{{Name: "web", Strategy: polling(services{"web": {"10.0.0.1", "web-1:4370"}})}}
+		stays, err := cluster.Start(t.Context(), topologies, cluster.WithMesh(network.Host("10.0.0.1", mesh.Config{})), quiet())
+		must(t, err)
+		t.Cleanup(func() { must(t, stays.Wait()) })
+		events := stays.Events(t.Context())
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		must(t, serve(ctx, topologies, cluster.WithMesh(network.Host("10.0.0.2", mesh.Config{})), quiet()))
+		for e := range events {
+			if e.Kind == cluster.NodeDisconnected {
+				if e.Cause != cluster.CauseLeft {
+					t.Errorf("the stop is reported as %q", e.Cause)
+				}
+				return
+			}
+		}
+	})
+}
+
+type connections struct {
+	mu    sync.Mutex
+	nodes map[cluster.Node]bool
+}
+
+func (c *connections) Connect(_ context.Context, n cluster.Node) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodes[n] = true
+	return nil
+}
+
+func (c *connections) Disconnect(_ context.Context, n cluster.Node) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.nodes, n)
+	return nil
+}
+
+func (c *connections) ListNodes(context.Context) ([]cluster.Node, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Sorted(maps.Keys(c.nodes)), nil
+}
+
+func TestOwnConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool, strategy := &connections{nodes: map[cluster.Node]bool{}}, polling(services{"web": {"10.0.0.1:8080", "10.0.0.2:8080"}})
+		topology := cluster.Topology{
+			Name:       "web",
+			Strategy:   strategy,
+			Self:       "10.0.0.1:8080", // as the strategy lists it; never connected
+			Connect:    pool.Connect,    // func(context.Context, cluster.Node) error
+			Disconnect: pool.Disconnect, // the same, for a node that is no longer listed
+			ListNodes:  pool.ListNodes,  // func(context.Context) ([]cluster.Node, error): the live connections
+		}
+
+		sup, err := cluster.Start(t.Context(), []cluster.Topology{topology}, quiet())
+		must(t, err)
+		t.Cleanup(func() { must(t, sup.Wait()) })
+		must(t, sup.WaitMembers(t.Context(), 2))
+		if got, _ := pool.ListNodes(t.Context()); !slices.Equal(got, []cluster.Node{"10.0.0.2:8080"}) {
+			t.Errorf("connected with %v", got)
+		}
+	})
+}
+
+func refresh(ctx context.Context, sup *cluster.Supervisor) (err error) {
+	err = sup.RunSingleton(ctx, cluster.Singleton{
+		Name:       "refresh",
+		MinMembers: 2, // a majority of three nodes, so only one side of a split runs it
+		Run: func(ctx context.Context) error { // must keep running until ctx ends
+			for tick := time.Tick(time.Minute); ; {
+				select {
+				case <-tick:
+					if err := sup.Mesh().Publish(ctx, "changed", []byte("prices")); err != nil {
+						return err
+					}
+				case <-ctx.Done():
+					return nil
+				}
+			}
+		},
+	})
+	return err
+}
+
+func invalidate(t *testing.T, sup *cluster.Supervisor, cache *sync.Map) {
+	t.Helper()
+	unsubscribe, err := sup.Mesh().Subscribe("changed", mesh.Subscriber{
+		Message: func(_ context.Context, m mesh.Message) { cache.Delete(string(m.Data)) },
+		Gap:     func(cluster.Node) { cache.Clear() },
+	})
+	must(t, err)
+	t.Cleanup(unsubscribe)
+}
+
+func TestSingletonAndTopic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var caches [3]sync.Map
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
+			invalidate(t, n.Supervisor, &caches[n.Index])
+			go refresh(ctx, n.Supervisor)
+		}})
+		has := func(i int, key string) bool { _, ok := caches[i].Load(key); return ok }
+		fill := func() {
+			for i := range caches {
+				caches[i].Store("prices", 1)
+				caches[i].Store("other", 1)
+			}
+		}
+
+		fill()
+		time.Sleep(70 * time.Second)
+		for i := range caches {
+			if has(i, "prices") || !has(i, "other") {
+				t.Errorf("node %d hasn't deleted just the prices", i)
+			}
+		}
+
+		c.Partition([]int{0}, []int{1, 2})
+		time.Sleep(15 * time.Second)
+		if has(0, "other") {
+			t.Error("the split hasn't cleared the cache")
+		}
+		fill()
+		time.Sleep(70 * time.Second)
+		if !has(0, "prices") || has(1, "prices") {
+			t.Error("the singleton doesn't run on just the larger side")
+		}
+	})
+}
+
+func TestRoute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		room := web.Route{Pattern: "/rooms/{id}/", Key: func(r *http.Request) string { return r.PathValue("id") }}
+		options := web.Options{Delay: 5 * time.Second, Routes: []web.Route{room}}
+
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			n.Serve(&http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				lines := make(chan int, 1)
+				for lines <- n.Index; ; http.NewResponseController(w).Flush() {
+					select {
+					case line := <-lines:
+						fmt.Fprintln(w, line)
+					case <-web.Moved(r): // a node on the way is stopping, or the key has another owner
+						return
+					}
+				}
+			})}, options)
+		}})
+
+		owner := ownerOf(t, c, "42")
+		response, err := c.Node(1 - owner).Client().Get("http://example.com/rooms/42/events")
+		must(t, err)
+		defer response.Body.Close()
+		must(t, c.Stop(owner))
+		if body, err := io.ReadAll(response.Body); err != nil || string(body) != fmt.Sprintln(owner) {
+			t.Errorf("got %q, %v; want a line from node %d, and a clean end", body, err, owner)
+		}
+	})
+}
+
+func ownerOf(t *testing.T, c *clustertest.Cluster, key string) int {
+	t.Helper()
+	return slices.IndexFunc(c.Running(), func(n *clustertest.Node) bool {
+		owner, err := n.Owner(key)
+		return err == nil && owner.Self
+	})
+}
+
+func TestOneOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 3, clustertest.Options{})
+		for _, sup := range c.Running() {
+			owner, err := sup.Owner("room:42") // owner.Self is true if that is this node
+			if err != nil || owner.Self != (sup.Index == ownerOf(t, c, "room:42")) {
+				t.Errorf("node %d: got %+v, %v", sup.Index, owner, err)
+			}
+		}
+	})
+}
+
+type (
+	Order struct {
+		Product string
+		Count   int
+	}
+	Receipt struct{ Count int }
+)
+
+const ErrSoldOut = mesh.ErrorCode("sold_out")
+
+// openShop serves the method, and returns a function that calls it.
+func openShop(sup *cluster.Supervisor) (_ func(context.Context, Order) (Receipt, error), err error) {
+	buy := rpc.Method[Order, Receipt]{Name: "buy"}
+	err = buy.Serve(sup, func(_ context.Context, o Order) (Receipt, error) {
+		if o.Count > 10 {
+			return Receipt{}, ErrSoldOut
+		}
+		return Receipt{Count: o.Count}, nil
+	})
+
+	return func(ctx context.Context, order Order) (Receipt, error) {
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		receipt, err := buy.CallOwner(ctx, sup, order.Product, order)
+		for errors.Is(err, mesh.ErrDown) && ctx.Err() == nil {
+			receipt, err = buy.CallOwner(ctx, sup, order.Product, order)
+		}
+		return receipt, err
+	}, err
+}
+
+func TestTypedCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var buyAt [2]func(context.Context, Order) (Receipt, error)
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			var err error
+			buyAt[n.Index], err = openShop(n.Supervisor)
+			must(t, err)
+		}})
+		owner := ownerOf(t, c, "apples")
+		buy := buyAt[1-owner]
+
+		if _, err := buy(t.Context(), Order{"apples", 11}); !errors.Is(err, ErrSoldOut) {
+			t.Errorf("got %v, want ErrSoldOut", err)
+		}
+		c.PowerOff(owner)
+		if receipt, err := buy(t.Context(), Order{"apples", 3}); err != nil || receipt.Count != 3 {
+			t.Errorf("after the owner has lost power, got %+v, %v", receipt, err)
+		}
+	})
+}
