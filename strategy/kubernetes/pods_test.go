@@ -5,12 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/libcluster-go/cluster"
 )
 
 // slice returns a slice of the service web-nodes.

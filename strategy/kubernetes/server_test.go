@@ -24,10 +24,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/libcluster-go/cluster"
 )
 
 // An apiServer is an API server in memory, which speaks HTTP/2 over TLS. It serves the
