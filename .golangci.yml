@@ -127,15 +127,33 @@ linters:
             - github.com/libcluster-go/cluster/strategy$
             - github.com/libcluster-go/cluster/transport$
         programs: # they stand for what a user can write
-          files: ["**/examples/**", "**/metrics/*.go", "!**/examples/internal/**", "!$test"]
+          files: ["**/examples/**", "!**/examples/internal/**", "!$test"]
           deny:
             - pkg: github.com/libcluster-go/cluster/internal
               desc: use the public API
+        metrics: # its tests, too, because users may run them with a later root
+          files: ["**/metrics/*.go"]
+          deny:
+            - pkg: github.com/libcluster-go/cluster/internal
+              desc: use the public API
+        below: # the root and the packages beside it build on these
+          files:
+            - "**/strategy/**"
+            - "**/transport/**"
+            - "**/internal/**"
+            - "!**/strategy/fromurl/*" # makes topologies
+            - "!**/transport/memberlist/*" # returns an option
+            - "!**/internal/test/**"
+            - "!**/examples/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/libcluster-go/cluster$, desc: the root builds on this package}
+            - {pkg: github.com/libcluster-go/cluster/clustertest, desc: it builds on the root}
+            - {pkg: github.com/libcluster-go/cluster/rpc, desc: it builds on the root}
+            - {pkg: github.com/libcluster-go/cluster/web, desc: it builds on the root}
         strategies:
           files: ["**/strategy/**", "!**/strategy/fromurl/*", "!$test", "!**/examples/**"] # fromurl makes topologies
           deny:
-            - pkg: github.com/libcluster-go/cluster$
-              desc: a strategy needs only package strategy
             - pkg: github.com/libcluster-go/cluster/strategy/
               desc: a strategy must not import another
             - pkg: github.com/libcluster-go/cluster/transport/

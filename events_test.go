@@ -12,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 )
@@ -220,4 +221,26 @@ func TestTheLogSaysHowLongALinkHasLived(t *testing.T) {
 			w.Errorf("the log lacks the duration:\n%s", &log)
 		}
 	})
+}
+
+// The supervisor has its own copy of these names, and the status page shows them.
+func TestKindsAndCausesMatchTheSupervisors(t *testing.T) {
+	t.Parallel()
+	for public, own := range map[cluster.EventKind]status.Kind{
+		cluster.NodeConnected: status.NodeConnected, cluster.NodeDisconnected: status.NodeDisconnected,
+		cluster.ConnectFailed: status.ConnectFailed, cluster.DisconnectFailed: status.DisconnectFailed,
+		cluster.StrategyFailed: status.StrategyFailed, cluster.StrategyRecovered: status.StrategyRecovered,
+	} {
+		if string(public) != string(own) {
+			t.Errorf("the kind %q is %q in package status", public, own)
+		}
+	}
+	for public, own := range map[cluster.Cause]status.Cause{
+		cluster.CauseLost: status.CauseLost, cluster.CauseLeft: status.CauseLeft,
+		cluster.CauseMoved: status.CauseMoved, cluster.CauseDisconnected: status.CauseDisconnected,
+	} {
+		if string(public) != string(own) {
+			t.Errorf("the cause %q is %q in package status", public, own)
+		}
+	}
 }

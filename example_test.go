@@ -4,86 +4,106 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"log/slog"
 	"os"
 	"sync"
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// joinWeb1 returns the transport of web1 on a network with web2.
-func joinWeb1() *memory.Transport {
-	network := memory.New()
-	web1, _ := network.Join("web1:4370")
-	_, _ = network.Join("web2:4370")
-	return web1
-}
-
-func peersOf(sup *cluster.Supervisor) (nodes []cluster.Node) {
-	for _, l := range sup.Status().Links {
-		nodes = append(nodes, l.Node)
-	}
-	return nodes
-}
-
-// run starts a topology, waits until the cluster is complete, and stops it.
-func run(topology cluster.Topology, opts ...cluster.Option) {
+// Two nodes in one process link with each other. A program usually has one node, and needs no options:
+// its mesh listens on port 4370, and takes the secret from CLUSTER_SECRET.
+func ExampleStart() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	sup, err := cluster.Start(ctx, []cluster.Topology{topology}, append(opts, noLog())...)
-	if err != nil {
-		fmt.Println(err)
-		return
+	config := cluster.WithMesh(mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"})
+	start := func(hosts ...string) *cluster.Supervisor {
+		topology := cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: hosts}}
+		sup, err := cluster.Start(ctx, []cluster.Topology{topology}, config, noLog())
+		if err != nil {
+			log.Panic(err) // names each mistake
+		}
+		return sup
 	}
-	fmt.Println(sup.WaitConverged(ctx), peersOf(sup))
-	sup.Stop()
-	if err := sup.Wait(); err != nil {
-		fmt.Println(err)
-	}
+
+	one := start()
+	two := start(string(one.Mesh().Self()))
+	fmt.Println(two.WaitMembers(ctx, 2), len(two.Members().All()))
+
+	cancel() // stops both
+	fmt.Println(one.Wait(), two.Wait())
+	// Output:
+	// <nil> 2
+	// <nil> <nil>
 }
 
-// These examples use a network in memory. Without WithTransport, Start makes a mesh.
-func ExampleStart() {
-	ctx := context.Background()
-	web1 := joinWeb1()
-	sup, err := cluster.Start(ctx, []cluster.Topology{{
-		Name:     "web",
-		Strategy: static.Strategy{Hosts: []string{"web1", "web2"}}, // this node may be listed too
-	}}, inside.WithTransport(web1), noLog())
+// Three functions replace the mesh.
+func ExampleTopology() {
+	var conns sync.Map // your own connections
+	sup, err := cluster.Start(context.Background(), []cluster.Topology{{
+		Name:       "databases",
+		Strategy:   static.Strategy{Hosts: []string{"db1:5432", "db2:5432"}},
+		Connect:    func(_ context.Context, n cluster.Node) error { conns.Store(n, true); return nil },
+		Disconnect: func(_ context.Context, n cluster.Node) error { conns.Delete(n); return nil },
+		ListNodes: func(context.Context) (nodes []cluster.Node, err error) {
+			conns.Range(func(n, _ any) bool { nodes = append(nodes, n.(cluster.Node)); return true })
+			return nodes, nil
+		},
+	}}, noLog())
 	if err != nil {
-		fmt.Println(err) // names each mistake
-		return
+		log.Panic(err)
 	}
-	fmt.Println(sup.WaitReady(ctx), peersOf(sup))
-	sup.Stop()
-	fmt.Println(sup.Wait())
+	defer sup.Wait()
+	defer sup.Stop()
+
+	fmt.Println(sup.WaitConverged(context.Background()))
+	for _, link := range sup.Status().Links {
+		fmt.Println(link.Node)
+	}
 	// Output:
-	// <nil> [web2:4370]
 	// <nil>
+	// db1:5432
+	// db2:5432
 }
 
 // A listed host that is down keeps WaitConverged waiting, and its error says why.
 func ExampleSupervisor_WaitConverged() {
-	web1 := joinWeb1()
-	hosts := static.Strategy{Hosts: []string{"web1", "web2", "web3"}}
-	sup, err := cluster.Start(context.Background(), []cluster.Topology{{Name: "web", Strategy: hosts}}, inside.WithTransport(web1), noLog())
+	refuse := func(context.Context, cluster.Node) error { return errors.New("connection refused") }
+	sup, err := cluster.Start(context.Background(), []cluster.Topology{{
+		Name:     "databases",
+		Strategy: static.Strategy{Hosts: []string{"db1:5432"}},
+		Connect:  refuse, Disconnect: refuse,
+		ListNodes: func(context.Context) ([]cluster.Node, error) { return nil, nil },
+	}}, noLog())
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Panic(err)
 	}
+	defer sup.Wait()
+	defer sup.Stop()
+
 	ctx, cancel := context.WithTimeout(context.Background(), 500*time.Millisecond)
 	defer cancel()
 	fmt.Println(sup.WaitConverged(ctx))
-	sup.Stop()
-	_ = sup.Wait()
-	// Output: cluster: not converged: web3:4370 is not linked: memory: connection refused: web3:4370: context deadline exceeded
+	// Output: cluster: not converged: db1:5432 is not linked: connection refused: context deadline exceeded
+}
+
+// show prints the first nodes that a strategy finds. To link them, give it to cluster.Start in a Topology.
+func show(s cluster.Strategy) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	err := cluster.Watch(ctx, s, func(nodes []cluster.Node) {
+		fmt.Println(nodes)
+		cancel()
+	})
+	if err != nil {
+		fmt.Println(err)
+	}
 }
 
 // inventory stands for your own list of hosts.
@@ -94,13 +114,12 @@ func (i inventory) hosts(_ context.Context, service string) ([]cluster.Node, err
 }
 
 func ExamplePoll() {
-	web1 := joinWeb1()
 	inventory := inventory{"web": {"web1:4370", "web2:4370"}}
 	strategy := cluster.Poll(5*time.Second, func(ctx context.Context, _ cluster.Node) ([]cluster.Node, error) {
 		return inventory.hosts(ctx, "web")
 	})
-	run(cluster.Topology{Name: "web", Strategy: strategy}, inside.WithTransport(web1))
-	// Output: <nil> [web2:4370]
+	show(strategy)
+	// Output: [web1:4370 web2:4370]
 }
 
 // watch is a strategy that is notified of changes.
@@ -125,27 +144,10 @@ func nobody() cluster.Strategy {
 }
 
 func ExampleStrategy() {
-	web1 := joinWeb1()
 	changes := make(watch, 1)
 	changes <- []cluster.Node{"web1:4370", "web2:4370"}
-	run(cluster.Topology{Name: "web", Strategy: changes}, inside.WithTransport(web1))
-	// Output: <nil> [web2:4370]
-}
-
-// Three functions replace the mesh.
-func ExampleTopology() {
-	var conns sync.Map // your own connections
-	run(cluster.Topology{
-		Name:       "databases",
-		Strategy:   static.Strategy{Hosts: []string{"db1:5432", "db2:5432"}},
-		Connect:    func(_ context.Context, n cluster.Node) error { conns.Store(n, true); return nil },
-		Disconnect: func(_ context.Context, n cluster.Node) error { conns.Delete(n); return nil },
-		ListNodes: func(context.Context) (nodes []cluster.Node, err error) {
-			conns.Range(func(n, _ any) bool { nodes = append(nodes, n.(cluster.Node)); return true })
-			return nodes, nil
-		},
-	})
-	// Output: <nil> [db1:5432 db2:5432]
+	show(changes)
+	// Output: [web1:4370 web2:4370]
 }
 
 // greet says hello to all other nodes, once there is a quorum.

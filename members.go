@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,7 +14,7 @@ import (
 )
 
 // ErrNoOwner means that a key has no owner because no member is ready.
-var ErrNoOwner = members.ErrNoOwner
+var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is ready")
 
 // Members are the members of the cluster at one moment: this node, its peers, and their peers. So the two
 // ends of one cut link see the same members, although they can't send to each other.
@@ -74,8 +75,8 @@ func (m Members) Filter(keep func(transport.Member) bool) Members {
 // which makes a mesh, or give the nodes from [Watch] to [NewMembers].
 func (m Members) Owner(key string) (transport.Member, error) {
 	owner, err := m.get().Owner(key)
-	if err != nil {
-		return transport.Member{}, err
+	if owner == nil {
+		return transport.Member{}, cmp.Or(err, ErrNoOwner)
 	}
 	return *owner, nil
 }
@@ -83,7 +84,13 @@ func (m Members) Owner(key string) (transport.Member, error) {
 // Owners returns n ready members for a key, or all if there are fewer. The first is the
 // owner, and each takes over when those before it leave. It fails like [Members.Owner], and
 // if n is less than 1.
-func (m Members) Owners(key string, n int) ([]transport.Member, error) { return m.get().Owners(key, n) }
+func (m Members) Owners(key string, n int) ([]transport.Member, error) {
+	owners, err := m.get().Owners(key, n)
+	if len(owners) == 0 {
+		return nil, cmp.Or(err, ErrNoOwner)
+	}
+	return owners, nil
+}
 
 // Members returns the current members. It is cheap enough to call for every request.
 //

@@ -26,11 +26,9 @@ func (w *world) wantPool(f *functions, want ...cluster.Node) {
 	}
 }
 
-func (w *world) transportOf(f *functions) contract.Transport {
+func transportOf(f *functions) contract.Transport {
 	top := f.topology("", nil)
-	tr, err := funcs.New(funcs.Config{Connect: top.Connect, Disconnect: top.Disconnect, ListNodes: top.ListNodes})
-	must(w, err)
-	return tr
+	return funcs.New(funcs.Config{Connect: top.Connect, Disconnect: top.Disconnect, ListNodes: top.ListNodes})
 }
 
 func TestRule06_TopologiesWithTheSameFunctions(t *testing.T) {
@@ -68,7 +66,7 @@ func TestRule06_TopologiesWithTheSameFunctions(t *testing.T) {
 func TestRule06_TheTransportAndAPoolAreIndependent(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		own, shorthand, x, y := &functions{}, &functions{}, newSource(), newSource()
-		tr := w.transportOf(own)
+		tr := transportOf(own)
 		w.start([]cluster.Topology{
 			{Name: "x", Strategy: x}, {Name: "shares", Strategy: hosts{"c:1"}}, shorthand.topology("y", y),
 		}, inside.WithTransport(tr), cluster.WithRemoveGrace(0))

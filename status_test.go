@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/status"
@@ -198,6 +199,46 @@ func TestStatusHasAttemptsOnlyForFailingDials(t *testing.T) {
 			if n.Attempts > 0 || !n.NextAttempt.IsZero() {
 				w.Errorf("got %+v", n)
 			}
+		}
+	})
+}
+
+func TestStatusCountsNodes(t *testing.T) {
+	inWorld(t, nodes("a:1", "missing:1", "hinted:1", "far:1", "cut:1"), func(w *world) {
+		w.link("a:1", "far:1")
+		w.link("a:1", "cut:1")
+		w.net.Hang("cut:1")
+		src := w.startOne()
+		src.report(list("a:1", "missing:1", "gone:1"))
+		src.report(cluster.Answer{Nodes: nodes("me:1", "a:1", "down:1"), Unready: nodes("unready:1"), Complete: true})
+		src.report(hint("hinted:1", "hinted-down:1"))
+		time.Sleep(time.Second)
+
+		// This node doesn't count, nor do gone:1 and unready:1, which needn't be linked.
+		st := w.sup.Status()
+		if got, want := st.Topologies[0].Nodes, (cluster.NodeCount{Linked: 3, Unlinked: 2}); got != want {
+			w.Errorf("the topology has %+v, want %+v", got, want)
+		}
+		if want := (cluster.NodeCount{Linked: 1, Unlinked: 1}); st.Reported != want {
+			w.Errorf("peers report %+v, want %+v", st.Reported, want)
+		}
+	})
+}
+
+func TestStatusCountsUnlinkedPairsAndTraffic(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 4, clustertest.Options{})
+		c.Cut(1, 2)
+		c.Cut(1, 3)
+		must(t, c.Node(0).Mesh().Broadcast(t.Context(), "unknown", nil))
+		time.Sleep(time.Minute)
+
+		if st := c.Node(0).Status(); st.UnlinkedPairs != 2 || *st.Traffic != (cluster.Traffic{Sent: 3}) {
+			t.Errorf("the sender has %d unlinked pairs and %+v; want 2, and 3 messages sent", st.UnlinkedPairs, st.Traffic)
+		}
+		if got, want := *c.Node(1).Status().Traffic, (cluster.Traffic{Received: 1, Unhandled: 1}); got != want {
+			t.Errorf("a receiver has %+v, want %+v", got, want)
 		}
 	})
 }

@@ -215,3 +215,23 @@ func TestAListCancelledByStopIsNotAFailure(t *testing.T) {
 		w.wantLogged("after the stop", map[string]int{warning: 0})
 	})
 }
+
+func TestListIntervalIsHowLongALostLinkGoesUnnoticed(t *testing.T) {
+	t.Parallel()
+	for interval, want := range map[time.Duration]time.Duration{0: 5 * time.Second, time.Second: time.Second, time.Minute: time.Minute} {
+		runInWorld(t, interval.String(), nil, func(w *world) {
+			f := &functions{}
+			top := f.topology("test", hosts{"a:1"})
+			top.ListInterval = interval
+			w.start([]cluster.Topology{top}, inside.WithTransport(nil))
+			synctest.Wait()
+			events, began := w.sup.Events(w.Context()), time.Now()
+			<-events
+
+			must(w, f.set("", "a:1", false))
+			if e := <-events; e.Kind != cluster.NodeDisconnected || e.Time.Sub(began) > want || e.Time.Sub(began) < want*4/5 {
+				w.Errorf("got %s after %s, want the end of the link after %s", e.Kind, e.Time.Sub(began), want)
+			}
+		})
+	}
+}

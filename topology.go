@@ -41,6 +41,7 @@ type Topology struct {
 	//   - Connect should return nil if the node is linked already, and [transport.ErrSelf] if it is this node.
 	//   - Disconnect is called for each node that all sources have dropped, even a dead one.
 	//   - Calls for one address never overlap, nor do calls of ListNodes. A panic counts as an error.
+	//   - ListNodes gets 5 seconds, and more after a slow call. If it fails, its previous list stays valid.
 	//   - A supervisor that stops disconnects no node. Close your connections after [Supervisor.Wait].
 	//
 	// If the supervisor also has a mesh, these nodes are a pool that your program uses, such as its databases,

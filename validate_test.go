@@ -50,6 +50,8 @@ func TestInvalidTopologies(t *testing.T) {
 		{"Poll without a unit", tops{{Name: "web", Strategy: strategy.Poller{Interval: 5, Lookup: polls(list()).(strategy.Poller).Lookup}}}, []string{"5ns"}},
 		{"two functions of three", tops{{Name: "web", Strategy: src, Connect: connect, ListNodes: listNodes}}, []string{`"web": Disconnect`}},
 		{"ListInterval without ListNodes", tops{{Name: "web", Strategy: src, ListInterval: time.Second}}, []string{"ListInterval"}},
+		{"ListInterval without a unit", tops{{Name: "web", Strategy: src, ListInterval: 5, Connect: connect, Disconnect: connect, ListNodes: listNodes}}, []string{"ListInterval is 5ns"}},
+		{"a negative ListInterval", tops{{Name: "web", Strategy: src, ListInterval: -time.Second, Connect: connect, Disconnect: connect, ListNodes: listNodes}}, []string{"ListInterval is -1s"}},
 		{"Self next to a transport", tops{{Name: "web", Strategy: src, Self: "me:1"}}, []string{`"me:1"`}},
 		{"an invalid Self", tops{{Name: "web", Strategy: src, Self: "me", Connect: connect, Disconnect: connect, ListNodes: listNodes}}, []string{`"me"`}},
 		{"several mistakes", tops{{Name: "web"}, {Name: "db", Strategy: &wrong{}, Connect: connect}}, []string{`"web"`, "Port is 0", `"db": Disconnect`}},

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -14,77 +13,54 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/testnet"
-	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
 	"go.opentelemetry.io/otel/sdk/metric"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/metrics"
+	"github.com/libcluster-go/cluster/strategy/static"
 )
 
 // serve returns the URL of a Prometheus endpoint that has the metrics of a supervisor.
 func serve(t *testing.T, sup *cluster.Supervisor) string {
+	t.Helper()
+	provider, url := export(t)
+	if err := metrics.Start(sup, provider); err != nil {
+		t.Fatal(err)
+	}
+	return url
+}
+
+// export returns a provider, and the URL of its Prometheus endpoint.
+func export(t *testing.T) (*metric.MeterProvider, string) {
 	t.Helper()
 	registry := prometheus.NewRegistry()
 	reader, err := exporter.New(exporter.WithRegisterer(registry), exporter.WithoutScopeInfo(), exporter.WithoutTargetInfo())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := metrics.Start(sup, metric.NewMeterProvider(metric.WithReader(reader))); err != nil {
-		t.Fatal(err)
-	}
 	server := httptest.NewServer(promhttp.HandlerFor(registry, promhttp.HandlerOpts{}))
 	t.Cleanup(server.Close)
-	return server.URL
+	return metric.NewMeterProvider(metric.WithReader(reader)), server.URL
 }
 
-// start starts a node that is linked with peer, can't reach another host, and whose second
-// topology fails.
-func start(t *testing.T) (sup *cluster.Supervisor, peer *testnet.Host) {
+// start starts a node that is linked with one node, can't reach another, and has a topology that fails.
+func start(t *testing.T) *clustertest.Cluster {
 	t.Helper()
-	network := testnet.NewNetwork(t)
-	me, peer, down := network.Boot("10.0.0.1"), network.Boot("10.0.0.2"), network.Boot("10.0.0.3")
-	list := func(nodes []cluster.Node, err error) cluster.Strategy {
-		return cluster.Poll(time.Hour, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nodes, err })
-	}
-
-	supervise(t, peer.Listen(mesh.Config{}), cluster.Topology{Name: "web", Strategy: list(nil, nil)})
-	sup = supervise(t, counting{me.Listen(mesh.Config{})},
-		cluster.Topology{Name: "web", Strategy: list([]cluster.Node{me.Node(), peer.Node(), down.Node()}, nil)},
-		cluster.Topology{Name: "db", Strategy: list(nil, errors.New("no database"))})
-	return sup, peer
-}
-
-func supervise(t *testing.T, tr contract.Transport, topologies ...cluster.Topology) *cluster.Supervisor {
-	t.Helper()
-	sup, err := cluster.Start(t.Context(), topologies, inside.WithTransport(tr), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		sup.Stop()
-		if err := sup.Wait(); err != nil {
-			t.Error(err)
-		}
+	c := clustertest.Start(t, 2, clustertest.Options{})
+	failing := cluster.Poll(time.Hour, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+		return nil, errors.New("no database")
 	})
-	return sup
-}
-
-type counting struct{ contract.Transport }
-
-func (c counting) Snapshot() contract.Snapshot {
-	s := c.Transport.Snapshot()
-	s.Traffic = &contract.Traffic{
-		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
+	web := static.Strategy{Hosts: []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}}
+	for _, topology := range []cluster.Topology{{Name: "web", Strategy: web}, {Name: "db", Strategy: failing}} {
+		if err := c.Node(0).SetTopology(topology); err != nil {
+			t.Fatal(err)
+		}
 	}
-	return s
+	return c
 }
 
 // scrape returns the endpoint's text once it matches all patterns.
@@ -116,18 +92,12 @@ func scrape(t *testing.T, url string, want []string) string {
 }
 
 func TestPrometheus(t *testing.T) {
-	sup, peer := start(t)
+	c := start(t)
+	sup := c.Node(0).Supervisor
 	url := serve(t, sup)
 	scrape(t, url, []string{
 		`cluster_link_count 1`,
-		`cluster_messages_total\{cluster_direction="sent"\} 1`,
-		`cluster_messages_total\{cluster_direction="received"\} 2`,
-		`cluster_requests_total\{cluster_direction="sent"\} 3`,
-		`cluster_requests_total\{cluster_direction="received"\} 4`,
-		`cluster_send_waits_total 5`,
-		`cluster_message_drops_total\{cluster_drop_cause="unsent"\} 6`,
-		`cluster_message_drops_total\{cluster_drop_cause="unhandled"\} 7`,
-		`cluster_message_drops_total\{cluster_drop_cause="dropped"\} 8`,
+		`cluster_messages_total\{cluster_direction="sent"\} 0`,
 		`cluster_unlinked_pair_count 0`,
 		`cluster_node_count\{cluster_node_state="linked",cluster_topology="web"\} 1`,
 		`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`,
@@ -136,7 +106,7 @@ func TestPrometheus(t *testing.T) {
 		`cluster_discovery_errors_total\{cluster_topology="db"\} [1-9]\d*`,
 		`cluster_connect_errors_total\{cluster_topology="web"\} [1-9]\d*`,
 	})
-	peer.Crash()
+	c.Crash(1)
 	scrape(t, url, []string{
 		`cluster_link_count 0`,
 		`cluster_disconnects_total\{cluster_disconnect_cause="left"\} 0`,
@@ -144,10 +114,30 @@ func TestPrometheus(t *testing.T) {
 	})
 
 	// After scaling down, the other host doesn't count, although its grace isn't over.
-	if err := sup.SetTopology(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{string(peer.Node())}}}); err != nil {
+	if err := sup.SetTopology(cluster.Topology{Name: "web", Strategy: static.Strategy{Hosts: []string{"10.0.0.2"}}}); err != nil {
 		t.Fatal(err)
 	}
 	scrape(t, url, []string{`cluster_node_count\{cluster_node_state="unlinked",cluster_topology="web"\} 1`})
+}
+
+func TestTraffic(t *testing.T) {
+	provider, url := export(t)
+	err := metrics.ReportTraffic(provider, cluster.Traffic{
+		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	scrape(t, url, []string{
+		`cluster_messages_total\{cluster_direction="sent"\} 1`,
+		`cluster_messages_total\{cluster_direction="received"\} 2`,
+		`cluster_requests_total\{cluster_direction="sent"\} 3`,
+		`cluster_requests_total\{cluster_direction="received"\} 4`,
+		`cluster_send_waits_total 5`,
+		`cluster_message_drops_total\{cluster_drop_cause="unsent"\} 6`,
+		`cluster_message_drops_total\{cluster_drop_cause="unhandled"\} 7`,
+		`cluster_message_drops_total\{cluster_drop_cause="dropped"\} 8`,
+	})
 }
 
 func TestRolesReadinessAndSingletons(t *testing.T) {

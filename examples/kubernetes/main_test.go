@@ -13,7 +13,6 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -22,11 +21,13 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func TestGreetsOtherNodes(t *testing.T) {
 	secret, greetings := mesh.NewSecret(), make(chan string, 1)
-	other, err := tcpmesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
+	sup, err := cluster.Start(t.Context(), nil, cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer other.Close()
+	defer sup.Wait()
+	defer sup.Stop()
+	other := sup.Mesh()
 	onHello := func(_ context.Context, m mesh.Message) { greetings <- string(m.Data) }
 	if err := other.Handle("hello", onHello); err != nil {
 		t.Fatal(err)

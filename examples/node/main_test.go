@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -19,11 +19,13 @@ func TestGreetsNodes(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", secret)
 	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 	greetings := make(chan string, 10)
-	other, err := tcpmesh.Listen(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"})
+	sup, err := cluster.Start(t.Context(), nil, cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: "127.0.0.1:0"}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer other.Close()
+	defer sup.Wait()
+	defer sup.Stop()
+	other := sup.Mesh()
 	onHello := func(_ context.Context, msg mesh.Message) { greetings <- string(msg.Data) }
 	if err := other.Handle("hello", onHello); err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ type Transport interface {
 	Snapshot() Snapshot
 
 	// Monitor calls changed once at its start, and then after each change of the snapshot, until
-	// ctx is done. Traffic, round-trip times and the pairs that are apart don't count as changes.
+	// ctx is done. Traffic, round-trip times and the unlinked pairs don't count as changes.
 	// changed never blocks and calls no method of the transport, so it may be called from any
 	// goroutine, and under a lock.
 	//

@@ -30,7 +30,7 @@ func TestFuncsConformance(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					f := newTransport(t, funcs.Config{Connect: n.Connect, Disconnect: n.Disconnect, Self: n.Self(), ListNodes: func(context.Context) (nodes []transport.Node, err error) {
+					f := funcs.New(funcs.Config{Connect: n.Connect, Disconnect: n.Disconnect, Self: n.Self(), ListNodes: func(context.Context) (nodes []transport.Node, err error) {
 						for _, l := range n.Links() {
 							nodes = append(nodes, l.Node)
 						}

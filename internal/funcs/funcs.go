@@ -1,32 +1,8 @@
-// Package funcs makes a transport from three functions, for programs that hold their own
-// connections, such as a pool of gRPC clients:
+// Package funcs makes a transport from the three functions of a cluster.Topology, whose comment says what they
+// can rely on.
 //
-//	t, err := funcs.New(funcs.Config{Connect: pool.Dial, Disconnect: pool.Close, ListNodes: pool.Healthy})
-//	…
-//	sup, err := cluster.Start(ctx, topologies, inside.WithTransport(t))
-//
-// The fields of the same names in cluster.Topology are shorthand for this. A program that needs
-// only the list of nodes should use cluster.Watch instead.
-//
-// # What the functions can rely on
-//
-//   - Only ListNodes says what is linked. It must leave out nodes whose connection is dead: a
-//     node that it keeps listing is never dialled again, and never expires as a hint.
-//   - Connect and Disconnect may return before their work is done. If ListNodes doesn't show
-//     the effect within 3 seconds, the call counts as failed and is repeated after a backoff.
-//   - Calls of Connect and Disconnect for one address never overlap, nor do calls of ListNodes.
-//     All others are concurrent.
-//   - Connect may be called for a node that is linked or still connecting, and should then
-//     return nil.
-//   - Disconnect is called for each node that a source has dropped, or whose hint has expired, if
-//     Connect was given that node or ListNodes has shown it. That includes a node that has died, so
-//     Disconnect can release whatever Connect has made. It should return nil if there is nothing to
-//     release. If a source switches from "host:1" to "name@host:1", Disconnect gets the old name only
-//     when ListNodes shows that name, or once the new one is dropped, too.
-//   - When the supervisor stops, it disconnects no node. Close the remaining connections after
-//     Supervisor.Wait has returned.
-//   - The context of a call ends soon after the call returns. Don't tie a connection to that context.
-//   - The supervisor treats a panic as an error, and logs its stack.
+// Only ListNodes says what is linked. So Connect and Disconnect call the program's function, and then call
+// ListNodes until it shows the effect.
 package funcs
 
 import (
@@ -47,8 +23,7 @@ import (
 )
 
 const (
-	defaultInterval    = 5 * time.Second
-	defaultListTimeout = 5 * time.Second
+	defaultInterval = 5 * time.Second
 
 	// settleTime is how long ListNodes may take to show the effect of a call. Meanwhile it is
 	// called after pauses that double from firstPause to lastPause.
@@ -57,42 +32,22 @@ const (
 	lastPause  = 500 * time.Millisecond
 )
 
-var errNoAnnouncements = fmt.Errorf("funcs: the three functions carry no states, roles or singletons; "+
+var errNoAnnouncements = fmt.Errorf("the three functions carry no states, roles or singletons; "+
 	"use the mesh: %w", errors.ErrUnsupported)
 
-// Config sets up a [Transport]. The three functions are required.
+// Config has the fields of a valid cluster.Topology, which documents them.
 type Config struct {
-	// Connect links this node with n. If n turns out to be this node, it should return
-	// [transport.ErrSelf].
-	Connect func(ctx context.Context, n transport.Node) error
-
-	// Disconnect closes the link with n.
+	Connect    func(ctx context.Context, n transport.Node) error
 	Disconnect func(ctx context.Context, n transport.Node) error
-
-	// ListNodes returns the nodes that are linked, by the names that Connect got. After an
-	// error, the previous list stays valid. An entry that isn't a node is logged and skipped.
-	ListNodes func(ctx context.Context) ([]transport.Node, error)
-
-	// Self is this node as others reach it. It is never connected. Strategies that announce
-	// this node (gossip, local, sqltable) need it. It may be empty if the source lists only
-	// other nodes.
-	Self transport.Node
-
-	// Interval is the pause between regular calls of ListNodes, and so how long a lost link
-	// may go unnoticed. Zero means 5 seconds; otherwise it must be at least a millisecond.
-	Interval time.Duration
-
-	// ListTimeout limits each call of ListNodes. After slow calls it grows, up to eightfold.
-	// Zero means 5 seconds; otherwise it must be at least a millisecond.
-	ListTimeout time.Duration
+	ListNodes  func(ctx context.Context) ([]transport.Node, error)
+	Self       transport.Node
+	Interval   time.Duration // Topology.ListInterval
 
 	// Logger gets the failures of ListNodes. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// A Transport links nodes through three functions. Topologies may share it; a node is then
-// disconnected only when none of them wants it. Separate transports are independent. It runs
-// nothing by itself, so there is nothing to close.
+// A Transport links nodes through three functions. It runs nothing by itself, so there is nothing to close.
 type Transport struct {
 	cfg     atomic.Pointer[Config]
 	turns   calls.Turns // by address, and one for ListNodes
@@ -109,47 +64,25 @@ type Transport struct {
 	listErr error
 }
 
-// New returns a transport. Its error names every field that is wrong.
-func New(c Config) (*Transport, error) {
+// New returns a transport without links.
+func New(c Config) *Transport {
 	t := &Transport{}
-	if err := t.Reconfigure(c); err != nil {
-		return nil, err
-	}
-	return t, nil
+	t.Reconfigure(c)
+	return t
 }
 
 // Reconfigure replaces the configuration for all later calls, for example when Self has changed.
-// It fails like [New], and then changes nothing.
-func (t *Transport) Reconfigure(c Config) error {
+func (t *Transport) Reconfigure(c Config) {
 	c.Interval = cmp.Or(c.Interval, defaultInterval)
-	c.ListTimeout = cmp.Or(c.ListTimeout, defaultListTimeout)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-
-	var errs []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			errs = append(errs, fmt.Errorf("funcs: Config."+format, args...))
-		}
-	}
-	check(c.Connect != nil, "Connect is nil; want all three functions")
-	check(c.Disconnect != nil, "Disconnect is nil; want all three functions")
-	check(c.ListNodes != nil, "ListNodes is nil; want all three functions")
-	check(c.Interval >= time.Millisecond, "Interval is %s; want at least 1ms, or 0 for %s", c.Interval, defaultInterval)
-	check(c.ListTimeout >= time.Millisecond, "ListTimeout is %s; want at least 1ms, or 0 for %s", c.ListTimeout, defaultListTimeout)
-	if c.Self != "" {
-		var err error
-		c.Self, err = transport.ParseNode(string(c.Self))
-		check(err == nil, "Self: %w", err)
-	}
-	if len(errs) > 0 {
-		return errors.Join(errs...)
+	if canonical, err := transport.ParseNode(string(c.Self)); err == nil { // Self may be empty
+		c.Self = canonical
 	}
 
 	before := t.cfg.Swap(&c)
 	if before != nil && before.Self != c.Self {
 		t.changed.Notify()
 	}
-	return nil
 }
 
 // Self implements [contract.Transport].
@@ -175,7 +108,7 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 		return err
 	}
 	if !t.await(ctx, n, true) {
-		return errors.Join(fmt.Errorf("funcs: Connect returned nil, but ListNodes doesn't list %s", n), t.Snapshot().Err)
+		return errors.Join(fmt.Errorf("Connect returned nil, but ListNodes doesn't list %s", n), t.Snapshot().Err)
 	}
 	return nil
 }
@@ -191,7 +124,7 @@ func (t *Transport) Disconnect(ctx context.Context, n transport.Node) error {
 		return err
 	}
 	if !t.await(ctx, n, false) {
-		return errors.Join(fmt.Errorf("funcs: Disconnect returned nil, but ListNodes still lists %s", n), t.Snapshot().Err)
+		return errors.Join(fmt.Errorf("Disconnect returned nil, but ListNodes still lists %s", n), t.Snapshot().Err)
 	}
 	return nil
 }

@@ -21,15 +21,6 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func newTransport(t testing.TB, c funcs.Config) *funcs.Transport {
-	t.Helper()
-	f, err := funcs.New(c)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return f
-}
-
 func nothing(context.Context, transport.Node) error { return nil }
 
 // listing returns a configuration in which only ListNodes does something.
@@ -53,21 +44,14 @@ func wantError(t *testing.T, err error, want ...string) {
 	}
 }
 
-func TestConfig(t *testing.T) {
-	_, err := funcs.New(funcs.Config{Self: "me", Interval: 5, ListTimeout: -1})
-	wantError(t, err, "Config.Connect", "Config.Disconnect", "Config.ListNodes", "Config.Self",
-		"Config.Interval … 5ns", "Config.ListTimeout … -1ns")
-
+func TestSelfCanChange(t *testing.T) {
 	c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
-	c.Interval, c.ListTimeout = time.Millisecond, time.Millisecond
-	f := newTransport(t, c)
+	f := funcs.New(c)
 	changed := make(chan struct{}, 2)
 	go f.Monitor(t.Context(), func() { changed <- struct{}{} })
 	<-changed
 	c.Self = "ME:1"
-	wantError(t, f.Reconfigure(c), "<nil>")
-	c.Self = "other"
-	wantError(t, f.Reconfigure(c), "missing port")
+	f.Reconfigure(c)
 	if f.Self() != "me:1" || len(changed) != 1 {
 		t.Errorf("Self is %q after %d tokens, want me:1 and 1", f.Self(), len(changed))
 	}
@@ -96,7 +80,7 @@ func TestCallsWaitForTheList(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) {
+				f := funcs.New(listing(func(context.Context) ([]transport.Node, error) {
 					if done := time.Since(began) >= tt.effect; done == tt.connect {
 						return []transport.Node{"web@A:1", "b:1"}, nil
 					}
@@ -122,7 +106,7 @@ func TestCallsForOneAddressTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
 		c.Connect = func(context.Context, transport.Node) error { time.Sleep(time.Minute); return errors.New("refused") }
-		f, began := newTransport(t, c), time.Now()
+		f, began := funcs.New(c), time.Now()
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		wg.Go(func() { wantError(t, f.Connect(t.Context(), "new@a:1"), "refused") })
@@ -142,7 +126,7 @@ func TestCallsForOneAddressTakeTurns(t *testing.T) {
 func TestConcurrentCallsShareAList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lists := 0
-		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) {
+		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) {
 			lists++
 			time.Sleep(time.Second)
 			return nil, nil
@@ -176,7 +160,7 @@ func TestPoll(t *testing.T) {
 				return []transport.Node{"a:1", "x@me:1"}, nil
 			})
 			c.Self, c.Interval, c.Logger = "me:1", interval, slog.New(slog.NewTextHandler(&log, nil))
-			f := newTransport(t, c)
+			f := funcs.New(c)
 			pollFor(t, f, time.Minute+1)
 
 			if l := f.Snapshot().Links; len(l) != 1 || !l[0].Since.Equal(began) || lists != want || f.Snapshot().Err != nil {
@@ -194,7 +178,7 @@ func TestPoll(t *testing.T) {
 func TestASlowListGetsMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var timeouts []time.Duration
-		f := newTransport(t, listing(func(ctx context.Context) ([]transport.Node, error) {
+		f := funcs.New(listing(func(ctx context.Context) ([]transport.Node, error) {
 			deadline, _ := ctx.Deadline()
 			timeouts = append(timeouts, time.Until(deadline))
 			<-ctx.Done()
@@ -215,7 +199,7 @@ func TestAListThatHangsIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		defer close(release)
-		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) { <-release; return nil, nil }))
+		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) { <-release; return nil, nil }))
 		go f.Monitor(t.Context(), func() {})
 
 		time.Sleep(9 * time.Second)
@@ -234,7 +218,7 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 		return errors.New("no greeting")
 	}
 
-	f := newTransport(t, c)
+	f := funcs.New(c)
 	wantError(t, f.Connect(t.Context(), "a:1"), "no greeting")
 	if links := f.Snapshot().Links; len(links) != 1 {
 		t.Errorf("got the links %v, want a:1", links)
@@ -243,7 +227,7 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 
 func TestCallsForANodeWithAName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
+		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
 		wantError(t, f.Connect(t.Context(), "web@a:1"), "<nil>")
 		wantError(t, f.Connect(t.Context(), "db@a:1"), "Connect … ListNodes … db@a:1")
 		wantError(t, f.Disconnect(t.Context(), "web@a:1"), "Disconnect … ListNodes … web@a:1")
@@ -254,7 +238,7 @@ func TestTheLoggerIsOptional(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := listing(func(context.Context) ([]transport.Node, error) { return nil, errors.New("can't list") })
 		c.Logger = nil
-		f := newTransport(t, c)
+		f := funcs.New(c)
 		pollFor(t, f, time.Second)
 		wantError(t, f.Snapshot().Err, "can't list")
 	})
@@ -268,12 +252,12 @@ func TestNoListFollowsACancelledCall(t *testing.T) {
 		return nil, nil
 	})
 	c.Connect = func(context.Context, transport.Node) error { cancel(); return ctx.Err() }
-	wantError(t, newTransport(t, c).Connect(ctx, "a:1"), "canceled")
+	wantError(t, funcs.New(c).Connect(ctx, "a:1"), "canceled")
 }
 
 func TestAListThatOutlastsItsCallerCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newTransport(t, listing(func(context.Context) ([]transport.Node, error) {
+		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) {
 			time.Sleep(2 * time.Second)
 			return []transport.Node{"a:1"}, nil
 		}))

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// maxTimeoutFactor limits how far slow calls stretch Config.ListTimeout.
-	maxTimeoutFactor = 8
+	// listTimeout limits each call of ListNodes. After slow calls, the limit grows up to maxListTimeout.
+	listTimeout    = 5 * time.Second
+	maxListTimeout = 40 * time.Second
 	// hangsAfter is how long after its timeout a call of ListNodes is reported as hanging.
 	hangsAfter = 5 * time.Second
 )
@@ -85,12 +86,12 @@ func (t *Transport) list(ctx context.Context) {
 
 func (t *Transport) callListNodes(ctx context.Context) (nodes []transport.Node, err error) {
 	c := t.cfg.Load()
-	timeout := timing.NextTimeout(t.listTook, c.ListTimeout, maxTimeoutFactor*c.ListTimeout)
+	timeout := timing.NextTimeout(t.listTook, listTimeout, maxListTimeout)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	stop := timing.After(timeout+hangsAfter, func() {
-		t.setError(fmt.Errorf("funcs: ListNodes has not returned, though its context ended after %s", timeout))
+		t.setError(fmt.Errorf("ListNodes has not returned, though its context ended after %s", timeout))
 	})
 	defer stop()
 
@@ -111,7 +112,7 @@ func (t *Transport) setLinked(nodes []transport.Node) error {
 	for _, entry := range nodes {
 		n, err := transport.ParseNode(string(entry))
 		if err != nil {
-			skipped = append(skipped, fmt.Errorf("funcs: an entry of ListNodes was skipped: %w", err))
+			skipped = append(skipped, fmt.Errorf("an entry of ListNodes was skipped: %w", err))
 		} else if n.Addr() != t.Self().Addr() {
 			linked[n] = cmp.Or(t.linked[n], time.Now())
 		}

@@ -19,9 +19,8 @@ import (
 )
 
 // plain returns a transport with only the three functions of another. self may be empty.
-func plain(t *testing.T, tr *memory.Transport, self cluster.Node) contract.Transport {
-	t.Helper()
-	f, err := funcs.New(funcs.Config{
+func plain(tr *memory.Transport, self cluster.Node) contract.Transport {
+	return funcs.New(funcs.Config{
 		Self: self, Connect: tr.Connect, Disconnect: tr.Disconnect, Interval: 100 * time.Millisecond,
 		ListNodes: func(context.Context) (nodes []cluster.Node, _ error) {
 			for _, l := range tr.Links() {
@@ -30,8 +29,6 @@ func plain(t *testing.T, tr *memory.Transport, self cluster.Node) contract.Trans
 			return nodes, nil
 		},
 	})
-	must(t, err)
-	return f
 }
 
 func idle() cluster.Singleton {
@@ -48,11 +45,11 @@ func wantUnsupported(t *testing.T, what string, err error) {
 func TestTransportWithoutStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := memory.New()
-		a := start(t, plain(t, join(t, network, "app@a:1"), "app@a:1"), listing("a:1"))
+		a := start(t, plain(join(t, network, "app@a:1"), "app@a:1"), listing("a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, a.Members(), "ready")
 
-		b := start(t, plain(t, join(t, network, "app@b:1"), "app@b:1"), listing("a:1"))
+		b := start(t, plain(join(t, network, "app@b:1"), "app@b:1"), listing("a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, a.Members(), "ready ready")
 
@@ -77,7 +74,7 @@ func TestTransportWithoutStates(t *testing.T) {
 
 func TestTransportWithoutANameHasNoOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sup := start(t, plain(t, join(t, memory.New(), "a:1"), ""), listing("a:1"))
+		sup := start(t, plain(join(t, memory.New(), "a:1"), ""), listing("a:1"))
 		must(t, sup.WaitReady(t.Context()))
 
 		_, err := sup.Owner("key")
@@ -142,7 +139,7 @@ func TestMeshOfASupervisorWithoutOne(t *testing.T) {
 func TestRefusedSingletonIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log buffer
-		sup, err := cluster.Start(t.Context(), nil, append(log.options(), inside.WithTransport(plain(t, join(t, memory.New(), "a:1"), "a:1")))...)
+		sup, err := cluster.Start(t.Context(), nil, append(log.options(), inside.WithTransport(plain(join(t, memory.New(), "a:1"), "a:1")))...)
 		must(t, err)
 		go sup.RunSingleton(t.Context(), idle())
 		time.Sleep(time.Second)

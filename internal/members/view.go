@@ -11,9 +11,6 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// ErrNoOwner means that a key has no owner because no member is ready.
-var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is ready")
-
 // errNoAnnouncements is why keys have no owners with the three functions. Each node would see other names
 // and states, and so compute other owners, without any of them noticing.
 var errNoAnnouncements = fmt.Errorf("cluster: keys have no owners, because the three functions don't tell the nodes "+
@@ -162,10 +159,11 @@ func (v *View) Self() transport.Member {
 	return transport.Member{}
 }
 
-// Owner returns the ready member that owns a key. The result points into the view.
+// Owner returns the ready member that owns a key, or nil if none is ready. The result points into the view.
+// The error means that keys can't have owners.
 func (v *View) Owner(key string) (*transport.Member, error) {
 	if len(v.ready) == 0 {
-		return nil, cmp.Or(v.err, ErrNoOwner)
+		return nil, v.err
 	}
 	return &v.ready[v.table.first(key)], nil
 }
@@ -176,7 +174,7 @@ func (v *View) Owners(key string, n int) ([]transport.Member, error) {
 		return nil, fmt.Errorf("cluster: Owners(%q, %d): want at least 1 owner", key, n)
 	}
 	if len(v.ready) == 0 {
-		return nil, cmp.Or(v.err, ErrNoOwner)
+		return nil, v.err
 	}
 
 	owners := make([]transport.Member, 0, min(n, len(v.ready)))

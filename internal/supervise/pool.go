@@ -30,14 +30,13 @@ type pool struct {
 func (g *Group) poolFor(name string, c funcs.Config) *reconciler {
 	c.Connect, c.Disconnect = g.inTurn(c.Connect), g.inTurn(g.unlessListed(c.Disconnect))
 
-	// The topology is valid, so neither Reconfigure nor New fails.
 	for _, p := range g.pools {
 		if p.name == name {
-			_ = p.functions.Reconfigure(c)
+			p.functions.Reconfigure(c)
 			return p.reconciler
 		}
 	}
-	functions, _ := funcs.New(c)
+	functions := funcs.New(c)
 
 	r := g.startReconciler(functions, plan.Config{Pool: name, ListedElsewhere: g.listedInPool}, g.setStandingOfPool)
 	g.pools = append(g.pools, pool{name, functions, r})

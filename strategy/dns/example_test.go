@@ -3,38 +3,32 @@ package dns_test
 import (
 	"context"
 	"fmt"
-	"log"
+	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/dns"
 )
 
-// Here, a function replaces the DNS servers, and an in-memory network replaces the mesh.
-// Without Resolver and WithTransport, this is a real program.
+// Here, a function replaces the DNS servers.
+//
+// Watch shows what the strategy finds. To link those nodes, give it to cluster.Start in a Topology.
 func Example() {
-	strategy := dns.Strategy{
+	source := dns.Strategy{
 		Queries:  []string{"web.internal."},
 		Port:     4370,
 		Resolver: func(context.Context, string) ([]string, error) { return []string{"10.0.0.1", "10.0.0.2"}, nil },
 	}
-	network := memory.New()
-	self, err := network.Join("10.0.0.1:4370")
+
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	err := cluster.Watch(ctx, source, func(nodes []cluster.Node) {
+		fmt.Println(nodes)
+		cancel()
+	})
 	if err != nil {
-		log.Fatal(err)
+		fmt.Println(err)
 	}
-	if _, err := network.Join("10.0.0.2:4370"); err != nil {
-		log.Fatal(err)
-	}
-	ctx := context.Background()
-	supervisor, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: strategy}}, inside.WithTransport(self))
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(supervisor.WaitConverged(ctx), supervisor.Status().Links[0].Node)
-	supervisor.Stop()
-	// Output: <nil> 10.0.0.2:4370
+	// Output: [10.0.0.1:4370 10.0.0.2:4370]
 }
 
 // The pods of a StatefulSet are found by their stable names.

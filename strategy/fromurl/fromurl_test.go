@@ -2,7 +2,6 @@ package fromurl_test
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"reflect"
 	"strings"
@@ -20,16 +19,6 @@ import (
 	"github.com/libcluster-go/cluster/strategy/rancher"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
-
-func ExampleParse() {
-	// Production sets CLUSTER_TOPOLOGY=kubernetes://prod/web-nodes instead.
-	nodes, err := fromurl.Parse("local://web", map[string]fromurl.Parser{
-		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
-		"local":      fromurl.Fields(local.Strategy{Interval: 2 * time.Second}),
-	})
-	fmt.Printf("%+v %v\n", nodes, err)
-	// Output: {Cluster:web Dir: Interval:2s} <nil>
-}
 
 // own is an example of a user-defined strategy.
 type own struct {

@@ -9,36 +9,32 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 )
 
-// Two pods are behind the service web-nodes. In a pod, the strategy needs neither
-// APIServer nor ServiceAccountPath. The memory transport stands in for the default, an
-// encrypted mesh.
+// Two pods are behind the service web-nodes. In a pod, the strategy needs neither APIServer nor
+// ServiceAccountPath.
+//
+// Watch shows what the strategy finds. To link those nodes, give it to cluster.Start in a Topology.
 func Example() {
-	ctx, network := context.Background(), memory.New()
-	self, _ := network.Join("10.244.1.5:4370")
-	_, _ = network.Join("10.244.2.7:4370")
 	api, account := startAPIServer("10.244.1.5", "10.244.2.7")
 	defer api.Close()
 	defer os.RemoveAll(account)
-	supervisor, err := cluster.Start(ctx, []cluster.Topology{{
-		Name:     "web",
-		Strategy: kubernetes.Strategy{Service: "web-nodes", APIServer: api.URL, ServiceAccountPath: account},
-	}}, inside.WithTransport(self))
+	source := kubernetes.Strategy{Service: "web-nodes", APIServer: api.URL, ServiceAccountPath: account}
+
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	err := cluster.Watch(ctx, source, func(nodes []cluster.Node) {
+		fmt.Println(nodes)
+		cancel()
+	})
 	if err != nil {
-		log.Panic(err)
-	}
-	defer supervisor.Stop()
-	if err := supervisor.WaitConverged(ctx); err != nil {
 		fmt.Println(err)
 	}
-	fmt.Println(supervisor.Status().Links[0].Node)
-	// Output: 10.244.2.7:4370
+	// Output: [10.244.1.5:4370 10.244.2.7:4370]
 }
 
 // startAPIServer starts a server that lists one EndpointSlice with two pods, and

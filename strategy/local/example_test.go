@@ -5,30 +5,35 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/local"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// Two nodes, which would normally be two processes, find each other. The memory
-// transport stands in for the default, an encrypted mesh.
+// Two nodes, which would normally be two processes, find each other.
 func Example() {
-	ctx, network := context.Background(), memory.New()
 	dir, _ := os.MkdirTemp("", "")
 	defer os.RemoveAll(dir)
-	for _, n := range []cluster.Node{"127.0.0.1:4370", "127.0.0.1:4371"} {
-		self, _ := network.Join(n)
-		topologies := []cluster.Topology{{Name: "web", Strategy: local.Strategy{Dir: dir}}}
-		supervisor, err := cluster.Start(ctx, topologies, inside.WithTransport(self))
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+
+	topologies := []cluster.Topology{{Name: "web", Strategy: local.Strategy{Dir: dir}}}
+	config := cluster.WithMesh(mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"})
+	start := func() *cluster.Supervisor {
+		node, err := cluster.Start(ctx, topologies, config)
 		if err != nil {
 			log.Panic(err)
 		}
-		defer supervisor.Stop()
-		if n == "127.0.0.1:4371" {
-			fmt.Println(supervisor.WaitMembers(ctx, 2), supervisor.Status().Links[0].Node)
-		}
+		return node
 	}
-	// Output: <nil> 127.0.0.1:4370
+
+	one, two := start(), start()
+	fmt.Println(one.WaitMembers(ctx, 2), two.WaitMembers(ctx, 2))
+	cancel()
+	fmt.Println(one.Wait(), two.Wait())
+	// Output:
+	// <nil> <nil>
+	// <nil> <nil>
 }

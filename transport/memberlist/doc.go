@@ -11,7 +11,7 @@
 // measured with up to 100 nodes. Choose the mesh up to that size, or if you need messages or
 // singletons. Consider memberlist beyond that.
 //
-// internal/test/bench/README.md in the repository compares the two at 100 nodes.
+// The benchmarks, to which the README links, compare the two at 100 nodes.
 //
 // With the default settings, 250 nodes formed a cluster in 11 s. That was on a simulated network
 // without delay, in virtual time, where CPU is no limit. Repeating it takes minutes of CPU time

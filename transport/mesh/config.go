@@ -144,7 +144,7 @@ type Config struct {
 	// Logger receives problems, such as refusals, at level Warn, and peers going up and down at
 	// level Debug. The first line, at level Info, has the listening address, the advertised address
 	// and why it was chosen, and the cluster's name. The handler runs on a separate goroutine. Nil
-	// means [slog.Default].
+	// means the supervisor's logger.
 	Logger *slog.Logger
 }
 

@@ -5,6 +5,7 @@ package docs_test
 
 import (
 	"cmp"
+	"go/ast"
 	"io/fs"
 	"os"
 	"path"
@@ -110,15 +111,12 @@ func TestDocumentedPathsExist(t *testing.T) {
 func TestDesignNamesExistingTests(t *testing.T) {
 	t.Parallel()
 	var code strings.Builder
-	for _, dir := range []string{"internal/test", "transport", "web"} {
-		must(t, fs.WalkDir(repository(), dir, func(path string, _ fs.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(path, "_test.go") {
-				return err
-			}
-			b, err := fs.ReadFile(repository(), path)
+	for _, file := range goFiles(t) {
+		if strings.HasSuffix(file, "_test.go") {
+			b, err := fs.ReadFile(repository(), file)
+			must(t, err)
 			code.Write(b)
-			return err
-		}))
+		}
 	}
 
 	// A name such as TestRule01 stands for a group of tests.
@@ -141,7 +139,12 @@ func TestDocumentedTables(t *testing.T) {
 	}
 	files, _ := fs.Glob(repository(), "*_test.go")
 	for _, file := range files {
-		rules = append(rules, matches(t, file, `(?m)^func (TestRule\d+)_\w+\(t \*testing\.T\)`)...)
+		for _, decl := range parse(t, file).Decls {
+			if f, ok := decl.(*ast.FuncDecl); ok && strings.HasPrefix(f.Name.Name, "TestRule") {
+				rule, _, _ := strings.Cut(f.Name.Name, "_")
+				rules = append(rules, rule)
+			}
+		}
 	}
 	slices.Sort(rules)
 	for _, tt := range []struct {

@@ -1,0 +1,30 @@
+package sqltable_test
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"log"
+	"os"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy/sqltable"
+)
+
+// Each node registers in a table, and links with the others that it finds there.
+func Example() {
+	db, err := sql.Open("pgx", os.Getenv("DATABASE_URL")) // import the driver, too
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	table := sqltable.Strategy{DB: db, Cluster: "web", CreateTable: true}
+	err = cluster.Run(context.Background(), []cluster.Topology{{Name: "web", Strategy: table}})
+	fmt.Println(err, db.Close())
+}
+
+// Settings are checked without contacting the database. cluster.Start makes this call, too.
+func ExampleStrategy_Validate() {
+	fmt.Println(sqltable.Strategy{Table: "app.nodes"}.Validate())
+	// Output: sqltable: DB is nil; want a database that sql.Open returned
+}
