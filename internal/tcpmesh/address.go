@@ -1,7 +1,9 @@
 package tcpmesh
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -10,39 +12,98 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/address"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// This file keeps the advertised address up to date, and gives advice when only the user can fix
-// it.
+// This file chooses the advertised address, keeps it up to date, and gives advice when only the user can fix it.
 
-// probeTime limits the test of an address before it is recommended.
-const probeTime = time.Second
+const (
+	// addressCheck is how often a node looks at its interfaces and routes.
+	addressCheck = 2 * time.Second
+	// lookUpTimeout limits the lookup of each listed host that helps to choose the address.
+	lookUpTimeout = 2 * time.Second
+	// probeTime limits the test of an address before it is recommended.
+	probeTime = time.Second
+)
 
-// lookUpWith adapts Config.Resolver.
-func lookUpWith(r contract.Resolver) socket.LookupFunc {
-	if r == nil {
-		r = net.DefaultResolver
+// listen opens the port, and sets this node's addresses and instance.
+func (m *Mesh) listen(network network) error {
+	bind, err := address.Bind(m.cfg.Bind)
+	if err != nil {
+		return err
 	}
-	return func(ctx context.Context, network, host string) ([]netip.Addr, error) {
-		system, ok := r.(*net.Resolver)
-		if !ok || network != "ip" {
-			return r.LookupNetIP(ctx, network, host)
+	listener, err := network.listen(m.ctx, bind)
+	if err != nil {
+		advice := "want an address of this machine"
+		if socket.Is(err, syscall.EADDRINUSE) {
+			advice = "set CLUSTER_BIND or Config.Bind to another port, or to 0 for a free one"
 		}
-
-		// LookupNetIP would drop the zones of link-local addresses.
-		addrs, err := system.LookupIPAddr(ctx, host)
-		var ips []netip.Addr
-		for _, a := range addrs {
-			ip, _ := netip.AddrFromSlice(a.IP)
-			ips = append(ips, ip.WithZone(a.Zone))
-		}
-		return ips, err
+		origin := env.Origin(m.cfg.Bind, "Config.Bind", env.Bind)
+		return fmt.Errorf("mesh: %s %q can't be listened on; %s: %w", origin, m.cfg.Bind, advice, err)
 	}
+	m.gate = &socket.Gate{Listener: listener, Limit: maxHandshakes}
+	m.address = &address.Advertiser{
+		Configured: m.cfg.Advertise, Listen: socket.AddrPort(listener.Addr()), Toward: hidden.Get(m.cfg).Toward,
+		Machine: network.machine, Watch: network.watch,
+	}
+	m.address.LookUp = func(host string) []netip.Addr {
+		ctx, cancel := context.WithTimeout(m.ctx, lookUpTimeout)
+		defer cancel()
+		ips, _ := m.names.LookUp(ctx, host) // the name may not exist yet
+		return ips
+	}
+	choice, err := m.address.Choose()
+	if err != nil {
+		return errors.Join(err, listener.Close())
+	}
+	self := wire.Hello{Min: wire.Version, Max: wire.Version, Cluster: m.cfg.Cluster, Limits: m.links.Inbox.Limits}
+	self.Record = wire.Record{State: transport.NotReady, Meta: m.cfg.Meta}
+	if len(self.Meta) > 0 {
+		self.Revision = 1
+	}
+	_, _ = rand.Read(self.Instance[:])
+	m.advertise(self, choice.Addrs)
+	m.view = view.New(m.self.Load(), m.cfg.MaxPeers)
+	m.log.Info("mesh is listening", "listen", m.address.Listen.String(), "advertise", strings.Join(choice.Addrs, " "), "why", choice.Why,
+		"cluster", cmp.Or(m.cfg.Cluster, "not set; CLUSTER_NAME keeps clusters apart that share a secret"))
+	return nil
+}
+
+// advertise sets this node's addresses. The caller holds mu, unless nothing runs yet.
+func (m *Mesh) advertise(self wire.Hello, addrs []string) {
+	self.Node, self.Addrs = named(m.cfg.Name, addrs[0]), addrs
+	m.self.Store(&self)
+}
+
+// named joins a name, which may be empty, and an address.
+func named(name, addr string) transport.Node {
+	if name != "" {
+		name += "@"
+	}
+	return transport.Node(name + addr)
+}
+
+// move switches to other addresses. The links end, and the next handshakes tell the peers the new
+// ones. The caller holds mu.
+func (m *Mesh) move(to address.Choice) {
+	before := m.Self()
+	if to.Addrs[0] == before.Addr() {
+		return
+	}
+	m.advertise(*m.self.Load(), to.Addrs)
+	m.view.Rename(m.Self())
+	m.log.Info("this node has another address", "before", before, "advertise", m.Self(), "why", to.Why)
+	for _, p := range m.peers.ByID {
+		m.drop(p, reasonLost, refuse(codeNone, "the address of %s has changed to %s", before, m.Self()))
+	}
+	m.notify()
 }
 
 // watchAddress follows the machine's interfaces and routes.

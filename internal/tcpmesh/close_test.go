@@ -55,7 +55,7 @@ func TestCallbacksMayCallClose(t *testing.T) {
 		name string
 		set  func(c *mesh.Config, f func())
 	}{
-		{"Config.Resolver", func(c *mesh.Config, f func()) {
+		{"a DNS lookup", func(c *mesh.Config, f func()) {
 			hidden.Ref(c).Resolver = resolverFunc(func(string) ([]netip.Addr, error) { f(); return nil, errors.New("closed") })
 		}},
 		{"Config.VerifyPeer", func(c *mesh.Config, f func()) {

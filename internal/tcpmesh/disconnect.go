@@ -19,8 +19,7 @@ import (
 // any case, and Disconnect returns nil. If no message was lost, n reports that this node has left.
 //
 // Either side may link the two nodes again, and a supervisor does so while n is listed or other
-// members are linked with it. A handshake that is under way may do so, too. To keep n away, use
-// [Mesh.Ban].
+// members are linked with it. A handshake that is under way may do so, too. Only [Mesh.Ban] keeps n away.
 func (m *Mesh) Disconnect(ctx context.Context, n transport.Node) error {
 	n = peers.Canonical(n)
 	m.mu.Lock()

@@ -14,7 +14,7 @@ package tcpmesh
 //  2. package auth does TLS and the proofs, and returns a session.
 //  3. The dialler, and then the acceptor, approve the other's hello (admit.go). A hello has a
 //     node's addresses and its instance, an ID that is random for each run. If two nodes have several
-//     handshakes with each other, the one with the smaller instance refuses all but one (slot.go).
+//     handshakes with each other, the one with the smaller instance refuses all but one.
 //  4. Both admit the session, the acceptor first, which sends a welcome. It is now a link
 //     (package link) in the table of peers (package peers), with a goroutine that reads it.
 //  5. package view tells the other peers. Whatever ends the link calls drop (links.go).
@@ -28,5 +28,15 @@ package tcpmesh
 //  4. package inbox calls the handler on another goroutine.
 //     While the handler is busy, the message waits in a queue.
 //  5. The inbox returns the credit, which also confirms the message when a node stops.
+//
+// The other files can be read on their own:
+//
+//	mesh.go, config.go, errors.go   the Mesh, and how it is made
+//	supervisor.go                   snapshots and announcements
+//	address.go, network.go          the address that this node advertises
+//	credentials.go                  new secrets and certificates for existing links
+//	disconnect.go, stop.go          leaving one peer, or all of them
+//	streams.go, topics.go           what programs use besides messages and requests
+//	observe.go                      the connection of `cluster doctor`
 //
 // None of the packages below this one knows the Mesh.

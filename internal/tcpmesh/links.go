@@ -8,6 +8,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/stream"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -218,4 +219,16 @@ func (m *Mesh) peerAt(addr string) *peers.Peer {
 // allPeers returns a slice that must not be changed.
 func (m *Mesh) allPeers() []*peers.Peer {
 	return locked(m, m.peers.All)
+}
+
+// longestOutage is the silence after which the mesh has ended a peer's link and streams itself.
+func (m *Mesh) longestOutage() time.Duration {
+	return max(m.cfg.DownAfter, m.cfg.DownAfter+stream.OrphanTime) // the sum may overflow
+}
+
+// retransmitPause limits TCP's retransmission backoff, so that a link resumes soon after an outage.
+// It grows with DownAfter, because Linux also gives up after 15 unanswered probes of a closed
+// window.
+func (m *Mesh) retransmitPause(rtt time.Duration) time.Duration {
+	return max(m.cfg.DownAfter/5, 2*rtt)
 }

@@ -1,26 +1,17 @@
 package tcpmesh
 
 import (
-	"cmp"
 	"context"
-	"crypto/rand"
-	"errors"
-	"fmt"
 	"log/slog"
-	"maps"
 	"net"
-	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/logqueue"
 	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/internal/async/signal"
 	"github.com/libcluster-go/cluster/internal/async/tasks"
-	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/address"
@@ -41,15 +32,11 @@ const (
 	drainTime = 5 * time.Second
 	// maxTick is the longest pause between two checks of the links, however long a heartbeat is.
 	maxTick = 500 * time.Millisecond
-	// addressCheck is how often a node looks at its interfaces and routes.
-	addressCheck = 2 * time.Second
 	// maxHandshakes limits the incoming handshakes in progress. At the limit, the mesh closes the
 	// oldest connection from the IPv4 address or IPv6 /64 that has the most.
 	maxHandshakes = 512
 	// divergedAfter is how long nodes may disagree about their links before the log and the status say so.
 	divergedAfter = 30 * time.Second
-	// lookUpTimeout limits the lookups of Config.Toward.
-	lookUpTimeout = 2 * time.Second
 )
 
 // A Mesh holds this node's links with all other nodes. It is the supervisor's [contract.Transport], and does the
@@ -90,9 +77,8 @@ type Mesh struct {
 	noLoopback bool                      // it is too late to start one
 }
 
-// New returns a mesh that has bound its port, but accepts nothing until [Mesh.Start]. So you can
-// register handlers first; nodes that dial meanwhile wait. If cfg is invalid, the error names the
-// field, its value, and the valid values.
+// New returns a mesh that has bound its port, but accepts nothing until [Mesh.Start]. So a program can register
+// its handlers first; nodes that dial meanwhile wait.
 func New(cfg mesh.Config) (*Mesh, error) { return newOn(networkOf(hidden.Get(cfg).Network), cfg) }
 
 // None returns the mesh of a supervisor that has none. It is closed from the start, with [mesh.ErrNoMesh].
@@ -115,7 +101,7 @@ func Of(public *mesh.Mesh) *Mesh { return hidden.Get(public).(*Mesh) }
 // Log returns the logger of Config. It may be used under a lock.
 func (m *Mesh) Log() *ratelog.Logger { return m.log }
 
-// Listen is [New] followed by [Mesh.Start].
+// Listen is [New] followed by [Mesh.Start]. Tests use it for a mesh that dials only when they say so.
 func Listen(cfg mesh.Config) (*Mesh, error) {
 	m, err := New(cfg)
 	if err == nil {
@@ -156,86 +142,13 @@ func newMesh(network network, cfg mesh.Config) *Mesh {
 	m.monitors = map[*func()]bool{}
 	m.ctx, m.stop = context.WithCancelCause(context.Background())
 	m.tasks = tasks.New()
-	m.names = socket.NewResolver(m.ctx, lookUpWith(hidden.Get(cfg).Resolver), func(f func()) { m.tasks.GoNamed("Config.Resolver", f) })
+	m.names = socket.NewResolver(m.ctx, lookUpWith(hidden.Get(cfg).Resolver), func(f func()) { m.tasks.GoNamed("a DNS lookup", f) })
 	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return NodeAddr{m.Self()} }})
 	m.links = m.linkOptions()
 	m.topics = m.newTopics()
 	*hidden.Ref(&m.public) = m
 	return m
-}
-
-// listen opens the port, and sets this node's addresses and instance.
-func (m *Mesh) listen(network network) error {
-	bind, err := address.Bind(m.cfg.Bind)
-	if err != nil {
-		return err
-	}
-	listener, err := network.listen(m.ctx, bind)
-	if err != nil {
-		advice := "want an address of this machine"
-		if socket.Is(err, syscall.EADDRINUSE) {
-			advice = "set CLUSTER_BIND or Config.Bind to another port, or to 0 for a free one"
-		}
-		origin := env.Origin(m.cfg.Bind, "Config.Bind", env.Bind)
-		return fmt.Errorf("mesh: %s %q can't be listened on; %s: %w", origin, m.cfg.Bind, advice, err)
-	}
-	m.gate = &socket.Gate{Listener: listener, Limit: maxHandshakes}
-	m.address = &address.Advertiser{
-		Configured: m.cfg.Advertise, Listen: socket.AddrPort(listener.Addr()), Toward: hidden.Get(m.cfg).Toward,
-		Machine: network.machine, Watch: network.watch,
-	}
-	m.address.LookUp = func(host string) []netip.Addr {
-		ctx, cancel := context.WithTimeout(m.ctx, lookUpTimeout)
-		defer cancel()
-		ips, _ := m.names.LookUp(ctx, host) // the name may not exist yet
-		return ips
-	}
-	choice, err := m.address.Choose()
-	if err != nil {
-		return errors.Join(err, listener.Close())
-	}
-	self := wire.Hello{Min: wire.Version, Max: wire.Version, Cluster: m.cfg.Cluster, Limits: m.links.Inbox.Limits}
-	self.Record = wire.Record{State: transport.NotReady, Meta: m.cfg.Meta}
-	if len(self.Meta) > 0 {
-		self.Revision = 1
-	}
-	_, _ = rand.Read(self.Instance[:])
-	m.advertise(self, choice.Addrs)
-	m.view = view.New(m.self.Load(), m.cfg.MaxPeers)
-	m.log.Info("mesh is listening", "listen", m.address.Listen.String(), "advertise", strings.Join(choice.Addrs, " "), "why", choice.Why,
-		"cluster", cmp.Or(m.cfg.Cluster, "not set; CLUSTER_NAME keeps clusters apart that share a secret"))
-	return nil
-}
-
-// advertise sets this node's addresses. The caller holds mu, unless nothing runs yet.
-func (m *Mesh) advertise(self wire.Hello, addrs []string) {
-	self.Node, self.Addrs = named(m.cfg.Name, addrs[0]), addrs
-	m.self.Store(&self)
-}
-
-// named joins a name, which may be empty, and an address.
-func named(name, addr string) transport.Node {
-	if name != "" {
-		name += "@"
-	}
-	return transport.Node(name + addr)
-}
-
-// move switches to other addresses. The links end, and the next handshakes tell the peers the new
-// ones. The caller holds mu.
-func (m *Mesh) move(to address.Choice) {
-	before := m.Self()
-	if to.Addrs[0] == before.Addr() {
-		return
-	}
-	m.advertise(*m.self.Load(), to.Addrs)
-	m.view.Rename(m.Self())
-	m.log.Info("this node has another address", "before", before, "advertise", m.Self(), "why", to.Why)
-	for _, p := range m.peers.ByID {
-		m.drop(p, reasonLost, refuse(codeNone, "the address of %s has changed to %s", before, m.Self()))
-	}
-	m.notify()
 }
 
 // watchLinks runs the timers of all links.
@@ -275,43 +188,9 @@ func (m *Mesh) Cluster() string {
 	return m.cfg.Cluster
 }
 
-// Addr returns the address that the mesh listens on.
+// Addr returns the address that the mesh listens on, for tests.
 func (m *Mesh) Addr() net.Addr {
 	return m.gate.Addr()
-}
-
-// SetSecrets implements [mesh.Mesh.SetSecrets].
-func (m *Mesh) SetSecrets(secrets []string) error {
-	if err := m.ended(); err != nil {
-		return err
-	}
-	if len(m.cfg.Secrets) == 0 {
-		return errors.New("mesh: SetSecrets can't be used on a mesh without Config.Secrets")
-	}
-	if err := checkSecrets("SetSecrets", secrets); err != nil {
-		return err
-	}
-	return m.auth.SetSecrets(secrets) // checkLinks does the rest
-}
-
-// SetMeta implements [mesh.Mesh.SetMeta].
-func (m *Mesh) SetMeta(meta map[string]string) error {
-	if err := checkMeta("SetMeta", meta); err != nil {
-		return err
-	}
-	if err := context.Cause(m.ctx); err != nil {
-		return err
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	record := m.self.Load().Record
-	if maps.Equal(record.Meta, meta) {
-		return nil
-	}
-
-	record.Meta = maps.Clone(meta)
-	m.setRecord(record)
-	return nil
 }
 
 var _ contract.Transport = (*Mesh)(nil)

@@ -18,7 +18,7 @@ type network struct {
 	dial    func(ctx context.Context, addr string, short bool) (net.Conn, error)
 }
 
-// networkOf adapts Config.Network.
+// networkOf adapts the network of a test. Nil means this machine's.
 func networkOf(n contract.Network) network {
 	if n == nil {
 		return network{machine: address.ThisMachine, watch: address.Watch, listen: socket.Listen, dial: socket.Dial}
@@ -40,5 +40,27 @@ func machineWith(addrs []netip.Addr) *address.Machine {
 	return &address.Machine{
 		Interfaces: []address.Interface{{Name: "eth0", Addrs: addrs}},
 		Route:      func(netip.Addr) netip.Addr { return source },
+	}
+}
+
+// lookUpWith adapts a resolver. Nil means the system's.
+func lookUpWith(r contract.Resolver) socket.LookupFunc {
+	if r == nil {
+		r = net.DefaultResolver
+	}
+	return func(ctx context.Context, network, host string) ([]netip.Addr, error) {
+		system, ok := r.(*net.Resolver)
+		if !ok || network != "ip" {
+			return r.LookupNetIP(ctx, network, host)
+		}
+
+		// LookupNetIP would drop the zones of link-local addresses.
+		addrs, err := system.LookupIPAddr(ctx, host)
+		var ips []netip.Addr
+		for _, a := range addrs {
+			ip, _ := netip.AddrFromSlice(a.IP)
+			ips = append(ips, ip.WithZone(a.Zone))
+		}
+		return ips, err
 	}
 }

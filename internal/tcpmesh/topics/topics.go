@@ -67,7 +67,7 @@ type Hub struct {
 	absent    map[wire.Instance]*absence
 }
 
-// New returns the hub of a node that counts as joined, as one without a supervisor does.
+// New returns a hub. Its node counts as joined until SetJoining says otherwise.
 func New(o Options) *Hub {
 	h := &Hub{options: o, periodBegan: time.Now(), absent: map[wire.Instance]*absence{}}
 	o.Inbox.SetJoined(new(time.Now()))

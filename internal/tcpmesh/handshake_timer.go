@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
-	"github.com/libcluster-go/cluster/internal/tcpmesh/stream"
 )
 
 // A handshakeTimer limits a handshake to Config.HandshakeTimeout and a few round trips, until commit. A
@@ -75,16 +74,4 @@ func (h *handshakeTimer) stop() {
 // pastDeadline reports whether ctx has ended because of its deadline.
 func pastDeadline(ctx context.Context) bool {
 	return errors.Is(ctx.Err(), context.DeadlineExceeded)
-}
-
-// longestOutage is the silence after which the mesh has ended a peer's link and streams itself.
-func (m *Mesh) longestOutage() time.Duration {
-	return max(m.cfg.DownAfter, m.cfg.DownAfter+stream.OrphanTime) // the sum may overflow
-}
-
-// retransmitPause limits TCP's retransmission backoff, so that a link resumes soon after an outage.
-// It grows with DownAfter, because Linux also gives up after 15 unanswered probes of a closed
-// window.
-func (m *Mesh) retransmitPause(rtt time.Duration) time.Duration {
-	return max(m.cfg.DownAfter/5, 2*rtt)
 }

@@ -3,6 +3,7 @@ package tcpmesh
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/libcluster-go/cluster/internal/contract"
@@ -10,8 +11,11 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
+// This file has what the supervisor reads and announces. Its other calls are Connect, Disconnect and those
+// in stop.go.
+
 // Snapshot returns this node's links, the members with their states and metadata, and the counts of
-// messages. Don't modify the result. It is for the supervisor; programs use Supervisor.Status.
+// messages. Don't modify the result.
 //
 // A link ends for one of these reasons:
 //
@@ -71,7 +75,7 @@ func (m *Mesh) notifyOfView() {
 	}
 }
 
-// Announce is for the supervisor; see [contract.Transport]. After Close, it returns [mesh.ErrClosed].
+// Announce implements [contract.Transport]. After Close, it returns [mesh.ErrClosed].
 func (m *Mesh) Announce(a contract.Announcement) error {
 	record := wire.Record{State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Offers: a.Offers}
 	if err := record.Check(); err != nil {
@@ -107,7 +111,7 @@ func (m *Mesh) Announce(a contract.Announcement) error {
 	return nil
 }
 
-// Sync is for the supervisor; see [contract.Transport]. It takes one round trip. A peer that doesn't
+// Sync implements [contract.Transport]. It takes one round trip. A peer that doesn't
 // answer within Config.DownAfter loses its link. The error is [mesh.ErrClosed] or the cause of ctx.
 func (m *Mesh) Sync(ctx context.Context) (answered []string, err error) {
 	s := locked(m, m.view.BeginSync)
@@ -158,4 +162,24 @@ func (m *Mesh) announceStopping() {
 		m.setRecord(record)
 	}
 	m.view.Flush()
+}
+
+// SetMeta implements [mesh.Mesh.SetMeta].
+func (m *Mesh) SetMeta(meta map[string]string) error {
+	if err := checkMeta("SetMeta", meta); err != nil {
+		return err
+	}
+	if err := context.Cause(m.ctx); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	record := m.self.Load().Record
+	if maps.Equal(record.Meta, meta) {
+		return nil
+	}
+
+	record.Meta = maps.Clone(meta)
+	m.setRecord(record)
+	return nil
 }

@@ -1,6 +1,7 @@
 package tcpmesh
 
 import (
+	"errors"
 	"log/slog"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
@@ -42,4 +43,18 @@ func (m *Mesh) takeCertificate(s *auth.Session) {
 	s.Link.Renew(s)
 	m.mu.Unlock()
 	_ = s.Raw.Close()
+}
+
+// SetSecrets implements [mesh.Mesh.SetSecrets].
+func (m *Mesh) SetSecrets(secrets []string) error {
+	if err := m.ended(); err != nil {
+		return err
+	}
+	if len(m.cfg.Secrets) == 0 {
+		return errors.New("mesh: SetSecrets can't be used on a mesh without Config.Secrets")
+	}
+	if err := checkSecrets("SetSecrets", secrets); err != nil {
+		return err
+	}
+	return m.auth.SetSecrets(secrets) // checkLinks does the rest
 }
