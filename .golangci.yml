@@ -159,7 +159,7 @@ linters:
             - pkg: github.com/libcluster-go/cluster/transport/
               desc: a strategy never touches a connection
         root:
-          files: ["$all", "!$test", "!**/strategy/**", "!**/transport/**", "!**/cmd/**", "!**/examples/**", "!**/internal/**"]
+          files: ["$all", "!$test", "!**/strategy/**", "!**/transport/**", "!**/cmd/**", "!**/clustertest/**", "!**/examples/**", "!**/internal/**"]
           deny:
             - pkg: github.com/libcluster-go/cluster/strategy/
               desc: the root must not import a strategy
@@ -227,6 +227,10 @@ linters:
       # There, functions that take a testing.TB are the checks themselves, not helpers.
       - path: ^strategy/strategytest/
         linters: [thelper]
+      # The linter doesn't see that hidden.Get and hidden.Ref use these embedded types.
+      - linters: [unused]
+        path: ^(cluster.go|supervisor.go|clustertest/|transport/mesh/)
+        text: (field|type) (face|implementation|internals|network|notHandled|opener|surroundings) is unused
       # Examples may use the shorter calls that take no context.
       - path: ^examples/
         linters: [noctx]

@@ -25,7 +25,7 @@ func (w *world) wantEvents(when string, events <-chan cluster.Event, want ...clu
 	for len(events) > 0 {
 		got = append(got, essentials(<-events))
 	}
-	if !reflect.DeepEqual(got, want) {
+	if !reflect.DeepEqual(got, want) { //nolint:govet // the errors are the very ones that the test has returned
 		w.Errorf("%s: got %d events, want %d", when, len(got), len(want))
 		for _, e := range got {
 			w.Errorf("got %+v", e)
@@ -51,7 +51,7 @@ func TestEventsIdentifyTheirLink(t *testing.T) {
 
 		events := w.sup.Events(w.Context())
 		w.net.Transport("a:1").Crash()
-		if s := <-events; len(s.Links) != 1 || !reflect.DeepEqual(s.Links[0], up) {
+		if s := <-events; len(s.Links) != 1 || !reflect.DeepEqual(s.Links[0], up) { //nolint:govet // it has no error
 			w.Errorf("got %+v, want %+v", s, up)
 		}
 		if e := <-events; !e.Time.Equal(time.Now()) || e.Instance != up.Instance {

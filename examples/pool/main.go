@@ -80,6 +80,7 @@ func greet(ctx context.Context, sup *cluster.Supervisor, pool *Pool, line string
 			links = event.Links
 		case cluster.NodeConnected:
 			links = append(links, event)
+		default:
 		}
 
 		for _, link := range links {

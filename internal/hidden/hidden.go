@@ -9,7 +9,7 @@
 package hidden
 
 // A Value holds the hidden part of the struct that embeds it.
-type Value[T any] struct{ value T } //nolint:recvcheck // Get must work on values
+type Value[T any] struct{ value T }
 
 func (v Value[T]) get() T   { return v.value }
 func (v *Value[T]) ref() *T { return &v.value }

@@ -110,6 +110,7 @@ func (d *driver) check(a Actions) {
 		case status.NodeDisconnected:
 			d.require(d.up[string(e.Node)], 1, e)
 			delete(d.up, string(e.Node))
+		default:
 		}
 	}
 	d.require(len(d.up) == len(d.links), 1, d.up)

@@ -205,7 +205,7 @@ func (w *world) work() (stop func() (calls, published int64)) {
 	for _, n := range w.nodes[:clients] {
 		running.Go(func() {
 			for round := 0; !stopped.Load(); round++ {
-				if _, err := w.call(n, fmt.Sprint("key", calls.Add(1))); err != nil {
+				if err := w.call(n, fmt.Sprint("key", calls.Add(1))); err != nil {
 					w.Error(err)
 				}
 				if round%100 == 0 {
@@ -226,11 +226,12 @@ func (w *world) work() (stop func() (calls, published int64)) {
 	}
 }
 
-func (w *world) call(from *node, key string) (cluster.Node, error) {
+func (w *world) call(from *node, key string) error {
 	ctx, cancel := context.WithTimeout(w.Context(), 5*time.Second)
 	defer cancel()
 	time.Sleep(time.Millisecond) // a call to the node itself would take no time
-	return whoOwns().CallOwner(ctx, from, key, key)
+	_, err := whoOwns().CallOwner(ctx, from, key, key)
+	return err
 }
 
 func (w *world) kill() {
@@ -245,7 +246,7 @@ func (w *world) kill() {
 	victim.host.Crash()
 	victim.Stop()
 	took := w.await("a key of a killed process", time.Second, func() bool {
-		_, err := w.call(w.nodes[0], key)
+		err := w.call(w.nodes[0], key)
 		return err == nil
 	})
 	w.Logf("a killed process's key works again after %s", took)
@@ -279,7 +280,7 @@ func (w *world) split() {
 		return formOneCluster(minority) && formOneCluster(majority) && onlyTheMajorityRuns()
 	})
 	for _, side := range [][]*node{minority, majority} {
-		_, err := w.call(side[0], "key")
+		err := w.call(side[0], "key")
 		w.must(err)
 		if side[0].gaps.Load() == 0 {
 			w.Error("the split is no gap")
