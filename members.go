@@ -167,7 +167,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // while a singleton was still running here, because a second copy may then have started.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
-		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, see context.WithoutCancel", ErrStopped)
+		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
+			"context.WithoutCancel(ctx)", ErrStopped)
 	}
 
 	err := errors.Join(s.members.Drain(ctx), s.mesh.AwaitRequests(ctx))

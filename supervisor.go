@@ -146,8 +146,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 		return err
 	}
 	if t.usesTransport() && s.opts.open == nil {
-		return fmt.Errorf("cluster: topology %q has no Connect, Disconnect and ListNodes, and New made no mesh because "+
-			"no topology needed one; give New the option WithMesh: %w", t.Name, errors.ErrUnsupported)
+		return fmt.Errorf("cluster: topology %q needs a mesh, but this supervisor has none; "+
+			"give New the option WithMesh, or set Connect, Disconnect and ListNodes: %w", t.Name, errors.ErrUnsupported)
 	}
 
 	if s.stopped() || !s.group.Set(t.withDefaults(s.opts, s.log)) {

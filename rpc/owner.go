@@ -27,8 +27,7 @@ const (
 	// that has only just started may be about to call Serve.
 	warnAfter = time.Second
 	// roleAdvice is for a method that some owners don't serve.
-	roleAdvice = "if only some nodes serve it, as in the rollout of a new method, " +
-		"give them a role with cluster.WithRoles, and set Method.Role"
+	roleAdvice = "if only some nodes serve it, give them a role with cluster.WithRoles, and set Method.Role"
 )
 
 // ErrNotOwner means that a node has refused a call of [Method.CallOwner], because, according to that node's

@@ -123,7 +123,8 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 // failure and keeps waiting.
 func (p Poller) ask(ctx context.Context, d Discovery, timeout time.Duration) Answer {
 	stop := timing.After(timeout+hangsAfter, func() {
-		d.Report(Answer{Err: fmt.Errorf("a lookup has not returned for %s, though its context ended after %s; there is no other until it does", timeout+hangsAfter, timeout)})
+		d.Report(Answer{Err: fmt.Errorf("a lookup has not returned for %s, though its context ended after %s; "+
+			"make it return when its context ends", timeout+hangsAfter, timeout)})
 	})
 	defer stop()
 

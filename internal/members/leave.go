@@ -39,8 +39,8 @@ func (t *Tracker) Drain(ctx context.Context) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.lost) > 0 {
-		return fmt.Errorf("cluster: the links with %v were lost while this node's singletons were still running, "+
-			"so a second copy may have run: %w", t.lost, ErrLinkLost)
+		return fmt.Errorf("cluster: the links with %v were lost while singletons ran here, so a second copy may have "+
+			"run: %w", t.lost, ErrLinkLost)
 	}
 	return nil
 }

@@ -43,11 +43,11 @@ func (c conditions) readiness() Readiness {
 	case c.heldBack:
 		return notReady(transport.HeldBack, "the program has called SetReady(false)")
 	case c.RemovedBy != "":
-		return notReady(transport.Removed, "it is removed: topology %q has dropped it, and no node lists it; "+
+		return notReady(transport.Removed, "it is removed, because topology %q has dropped it and no node lists it; "+
 			"stop it, or list it again in its own source", c.RemovedBy)
 	case c.reach.lessThanHalf() && (!c.wasReady || c.halfConnected >= c.downAfter):
-		return notReady(transport.HalfConnected, "it is linked with only %d of the %d members that it knows of, "+
-			"counting itself; check the network and the firewalls between them", c.reach.linked, c.reach.members)
+		return notReady(transport.HalfConnected, "it is linked with only %d of the %d members, counting itself; "+
+			"check the network and the firewalls between them", c.reach.linked, c.reach.members)
 	}
 	return Readiness{State: transport.Ready}
 }

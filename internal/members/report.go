@@ -67,13 +67,14 @@ func (t *Tracker) warnAbout(c *clock, s *singleton, situation contest, records [
 		log.Warn("no member that this node sees runs a singleton", "name", s.Name, "for", unattended, "detail", problem)
 	}
 	if s.cancelled.fires(c, !s.cancelled.since.IsZero(), slowToReturn) {
-		log.Warn("a singleton has not returned, though its context has ended; no other node can start it",
+		log.Warn("a singleton has not returned, so no other node can start it; make Run return when its context ends",
 			"name", s.Name, "after", slowToReturn)
 	}
 
 	offers := len(situation.others) + 1
 	if s.minority.fires(c, s.MinMembers > 1 && 2*s.MinMembers <= offers, minority) {
-		log.Warn("a singleton's MinMembers is no majority, so both sides of a partition could run it",
+		log.Warn("a singleton's MinMembers is no majority, so both sides of a partition could run it; "+
+			"set it to more than half of the offers",
 			"name", s.Name, "min_members", s.MinMembers, "offers", offers)
 	}
 }
@@ -148,18 +149,18 @@ func describe(name string, offers []memberOffer) status.Singleton {
 	case len(s.RunsOn) > 1:
 		s.Problem = "several members run it; all but one have been told to return"
 	case ending:
-		s.Problem = "its member is no longer ready, and no other can start it before the function has returned"
+		s.Problem = "its member is no longer ready, and the others are waiting for the function to return"
 	case len(s.RunsOn) == 1:
 	case s.Offers < s.MinMembers:
-		s.Problem = fmt.Sprintf("MinMembers is %d, but only %d of the members seen from here offer it; others may be "+
-			"cut off by the network and run it, so check that before you add nodes", s.MinMembers, s.Offers)
+		s.Problem = fmt.Sprintf("MinMembers is %d, but only %d of the members seen from here offer it; "+
+			"before you add nodes, check that no others are cut off", s.MinMembers, s.Offers)
 	case ready == 0:
 		s.Problem = "no member that offers it is ready"
 	case s.Candidates == 0:
-		s.Problem = "each ready member that offers it lacks links, or has stepped back because the function " +
-			"ended early; see their logs"
+		s.Problem = "each ready member that offers it lacks links, or is pausing because the function ended early; " +
+			"see their logs"
 	default:
-		s.Problem = "it is about to start; a silent member delays that until its link has ended"
+		s.Problem = "it is about to start, once every peer has answered or timed out"
 	}
 	return s
 }

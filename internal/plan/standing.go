@@ -234,7 +234,7 @@ func (t *Table) aloneObstacle() string {
 		if lacksSelf && (namesOthers || s.hidesUnready) {
 			fresh := s.joinBegan.Add(timing.CacheTime)
 			if t.await(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
-				return fmt.Sprintf("no peer is linked, and the answer of topology %q lacks this node, so it may be "+
+				return fmt.Sprintf("no peer is linked, and the answer of topology %q lacks this node and may be "+
 					"outdated; the node joins alone after %s and a new answer", s.name, timing.CacheTime)
 			}
 		}

@@ -66,15 +66,14 @@ func (t *Table) whyAlone(s *Source) string {
 
 	first := names[0]
 	_, isIP := first.IP()
-	advice := "check that the source lists them, and that they don't share this address, as containers on different " +
-		"hosts or nodes behind a load balancer may: then set CLUSTER_ADVERTISE on each to where the others reach it"
+	advice := "check that the source lists them, and give each its own address in CLUSTER_ADVERTISE"
 	switch {
 	case len(names) > 1 && first.Addr() == names[1].Addr():
-		advice = "give each its own port: names before the @ don't distinguish nodes at one address"
+		advice = "give each its own port, not only its own name before the @"
 	case !isIP && first.Addr() == t.self.Addr():
-		advice = "don't advertise a name that they share: set CLUSTER_ADVERTISE to each node's own address, or leave it unset"
+		advice = "set CLUSTER_ADVERTISE to each node's own address instead of a name that they share"
 	case !isIP:
-		advice = "check whether /etc/hosts has the name, as it does if that is this container's hostname: change the hostname, or use the dns strategy"
+		advice = "check that the name isn't this container's hostname or in /etc/hosts, or use the dns strategy"
 	}
 	return fmt.Sprintf("the source lists only %s, which leads to this node itself; if others are running, %s", names, advice)
 }

@@ -158,11 +158,11 @@ func logWarnings(log *slog.Logger, actions plan.Actions) {
 		log.Warn("can't connect, will keep trying", "node", e.Node, "topology", e.Topology, "error", e.Err)
 	}
 	if actions.MoreUnreachable {
-		log.Warn("can't connect to many nodes; the status lists them, but the log won't for up to ten minutes")
+		log.Warn("can't connect to many nodes; see the status for all of them")
 	}
 	for _, d := range actions.Staying {
-		log.Warn("a node is no longer listed, but is still a member; stop it if it should leave, because DNS never "+
-			"removes a running node, and other sources only once no node lists it",
+		log.Warn("a node is no longer listed, but is still a member; "+
+			"stop it, or take it out of every node's list (DNS never removes a running node)",
 			"node", d.Node, "topology", d.Topology)
 	}
 }
@@ -223,7 +223,8 @@ func (r *reconciler) call(
 ) {
 	r.group.cfg.Calls.Start(what, func() error {
 		stop := timing.After(timeout+hangsAfter, func() {
-			r.group.cfg.Log.Warn("a call of the transport has not returned, though its context has ended", "call", what)
+			r.group.cfg.Log.Warn("a call of the transport has not returned, though its context has ended; "+
+				"make it return when its context ends", "call", what)
 		})
 		defer stop()
 

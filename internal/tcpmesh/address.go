@@ -158,7 +158,8 @@ func (m *Mesh) warnOfGuess(addr string, err error) {
 	}
 
 	if others := locked(m, m.address.Alternatives); len(others) > 0 {
-		const msg = "this node has guessed its address and reached no other host yet; if the nodes meet in another network, advertise the address in that one"
+		const msg = "this node has guessed its address and reached no other host yet; " +
+			"if the guess is wrong, set CLUSTER_ADVERTISE"
 		m.log.Once(msg, string(m.Self()), "advertise", m.Self().Addr(), "unreachable", addr,
 			"try", "CLUSTER_ADVERTISE="+strings.Join(others, " or CLUSTER_ADVERTISE="))
 	}

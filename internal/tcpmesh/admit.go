@@ -159,7 +159,7 @@ func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Pee
 }
 
 func (m *Mesh) logCopies(a, b *wire.Hello) {
-	const msg = "two nodes have the same instance, like copies of a virtual machine that were restored from one snapshot; restart the program on one of them"
+	const msg = "two nodes have the same instance, perhaps from one VM snapshot; restart the program on one of them"
 	m.log.Limited(slog.LevelWarn, msg, a.Instance.String(), "instance", a.Instance.String(), "node", a.Node, "other", b.Node)
 }
 

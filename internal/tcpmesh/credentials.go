@@ -30,7 +30,8 @@ func (m *Mesh) renew(p *peers.Peer) {
 		defer p.Renewing.Store(false)
 		_, err := m.retryStream(m.ctx, p.Instance, "")
 		if err != nil && m.ctx.Err() == nil && !p.Link.Closed() && !p.Link.Stopping() {
-			const msg = "can't check for renewed certificates; if that goes on, the link ends when one of them expires"
+			const msg = "can't check for renewed certificates, so the link may end when one expires; " +
+				"check that the node's port is open"
 			m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node, "error", err)
 		}
 		_ = sleep(m.ctx, auth.MinRenewalPause/2) // so that a peer can't ask for handshakes without pause

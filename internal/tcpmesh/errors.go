@@ -24,7 +24,8 @@ var (
 	ErrHandshakeTime = errors.New("mesh: the handshake took too long")
 	// errHungUp means that the other end closed the connection during the handshake. It may have
 	// reached its limit of handshakes, or may not be a node.
-	errHungUp = errors.New("mesh: the other end hung up during the handshake; it may be overloaded or another program, or only one of the two nodes is Insecure")
+	errHungUp = errors.New("mesh: the other end hung up during the handshake; " +
+		"check that it is a node, is not overloaded, and has the same Config.Insecure")
 	// errHandlerBusy means that Close gave up waiting for a handler or a callback of Config.
 	errHandlerBusy = errors.New("mesh: a handler has not returned")
 )

@@ -81,7 +81,8 @@ func (m *Mesh) handleFrame(p *peers.Peer, t wire.Type, payload []byte) (err erro
 		m.changed.Ring()
 	}
 	if errors.Is(err, view.ErrRelayIgnored) {
-		const msg = "a peer relays more about other nodes than Config.MaxPeers leaves room for; ignoring the rest"
+		const msg = "a peer relays more about other nodes than Config.MaxPeers allows; " +
+			"raise it if the cluster is that large"
 		m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node)
 		return nil
 	}
@@ -128,16 +129,19 @@ func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
 	case proofOverdue:
 		m.drop(p, reasonSecret, refuse(codeSecret, "the secret that you have proved is no longer valid"))
 	case p.Session.Expired():
-		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired", string(p.Node),
+		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired; renew certificates earlier",
+			string(p.Node),
 			"node", p.Node, "not_after", p.Session.NotAfter())
 		m.drop(p, reasonExpired, refuseExpired(p.Session))
 	case silence >= m.cfg.DownAfter:
 		m.drop(p, reasonSilent, refuse(codeSilent, "nothing was heard from you"))
 	case unanswered >= m.cfg.DownAfter:
-		m.log.Limited(slog.LevelWarn, "ending a link whose peer doesn't answer a sync", string(p.Node), "node", p.Node)
+		m.log.Limited(slog.LevelWarn, "ending a link whose peer doesn't answer a sync; "+
+			"check whether that node is overloaded", string(p.Node), "node", p.Node)
 		m.drop(p, reasonSilent, refuse(codeSilent, "you haven't answered a sync"))
 	case unusedRoom >= m.cfg.DownAfter:
-		const msg = "ending a link whose peer doesn't send the large messages that it has room for, while others wait"
+		const msg = "ending a link whose peer doesn't send the large messages that it has announced; " +
+			"check that node and its network"
 		m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node)
 		m.drop(p, reasonSilent, refuse(codeSilent, "you haven't sent the large messages that you have room for"))
 	case silence == 0:
@@ -186,7 +190,7 @@ func (m *Mesh) checkAgreement() {
 	case !changed:
 	case diverged:
 		apart, differ := m.view.UnlinkedPairs(), m.view.Differ()
-		m.log.Warn("the nodes don't agree about which of them are linked",
+		m.log.Warn("the nodes don't agree about which of them are linked; run `cluster doctor`",
 			"apart", apart[:min(len(apart), most)], "differ", differ[:min(len(differ), most)])
 	case len(m.peers.ByID) > 0: // a node without peers agrees trivially
 		m.log.Info("the nodes agree again about which of them are linked")

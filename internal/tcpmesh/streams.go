@@ -72,7 +72,8 @@ func (m *Mesh) Dial(ctx context.Context, n transport.Node, service string) (conn
 		}
 		conn, err = m.retryStream(ctx, p.Instance, service)
 		if isUnreachable(err) && !p.Session.Dialled {
-			return fmt.Errorf("%w (the node has dialled the link, but a stream needs a connection to it: open its port, or dial the stream from there)", err)
+			return fmt.Errorf("%w (a stream needs its own connection; "+
+				"open that node's port, or dial the stream from there)", err)
 		}
 		return err
 	})

@@ -133,7 +133,9 @@ func (g *gossiper) heartbeat(ctx context.Context, now time.Time) {
 	}
 	if g.alone && g.err == nil && now.Sub(g.started) >= aloneFor {
 		g.alone = false // log it once
-		g.d.Logger.Warn("gossip has heard no other node of this cluster yet; a firewall may block its UDP port, and clouds often drop multicast: try BroadcastOnly or another strategy", "cluster", g.Cluster, "port", g.Port)
+		g.d.Logger.Warn("gossip has heard no other node of this cluster yet; "+
+			"open its UDP port in the firewall, or use BroadcastOnly or another strategy if the network drops "+
+			"multicast", "cluster", g.Cluster, "port", g.Port)
 	}
 	maps.DeleteFunc(g.heard, func(_ string, p peer) bool { return now.Sub(p.at) > forgetAfter*g.Interval })
 	g.last, g.next = now, now.Add(g.pause-mathrand.N(g.pause/5+1))

@@ -37,7 +37,7 @@ func (s Source) explain(verb, namespace string, err error) error {
 	case apierrors.IsForbidden(err):
 		advice = fmt.Sprintf(`; its Role in namespace %q needs the rule {apiGroups: [%q], resources: [%q], verbs: ["list", "watch"]}`, namespace, group, resource)
 	case apierrors.IsUnauthorized(err):
-		advice = "; the API server doesn't accept the token or certificate; files are read again at the next attempt"
+		advice = "; the API server doesn't accept the token or certificate, so check or renew it"
 	}
 	return fmt.Errorf("kubernetes: %s %s in namespace %q: %w%s", verb, resource, namespace, err, advice)
 }

@@ -143,8 +143,8 @@ func (s *search) explainWaiting(log *slog.Logger, waits bool) {
 		time.AfterFunc(readyWithin, s.notify)
 	case !s.warned && time.Since(s.waiting) >= readyWithin:
 		s.warned = true
-		log.Warn("no pod is ready, and pods that aren't ready don't connect to each other; if readiness waits for the cluster, " +
-			"set publishNotReadyAddresses: true on the headless service, or don't let readiness wait")
+		log.Warn("no pod is ready, so none connects to another; " +
+			"set publishNotReadyAddresses: true on the headless service, or don't let readiness wait for the cluster")
 	}
 }
 

@@ -138,7 +138,8 @@ func (m metadata) get(ctx context.Context, path string, v any) error {
 
 	switch {
 	case resp.StatusCode == http.StatusNotFound && strings.HasPrefix(path, "self/"):
-		err = errors.New("404 Not Found: the metadata service doesn't know this container, which is always so on the host's network; set Stack and Service")
+		err = errors.New("404 Not Found: the metadata service doesn't know this container; " +
+			"on the host's network, set Stack and Service")
 	case resp.StatusCode != http.StatusOK:
 		err = errors.New(resp.Status)
 	default:

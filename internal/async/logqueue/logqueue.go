@@ -100,7 +100,8 @@ func (q *queue) run() {
 		}
 
 		if dropped > 0 {
-			r := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were left out, because they came faster than they could be written", 0)
+			r := slog.NewRecord(time.Now(), slog.LevelWarn, "log lines were left out, because the handler is too "+
+				"slow; check where the log is written", 0)
 			r.AddAttrs(slog.Int("lines", dropped))
 			lines = append(lines, line{lines[0].to, r})
 		}

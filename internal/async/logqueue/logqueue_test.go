@@ -56,9 +56,10 @@ func TestNeverWaitsForTheHandler(t *testing.T) {
 	}
 	mu.Unlock()
 	wg.Wait()
+	const leftOut = "log lines were left out, because the handler is too slow; check where the log is written lines="
 	written, left := 0, 0
 	for _, text := range got {
-		if n, ok := strings.CutPrefix(text, "log lines were left out, because they came faster than they could be written lines="); ok {
+		if n, ok := strings.CutPrefix(text, leftOut); ok {
 			var more int
 			if _, err := fmt.Sscan(n, &more); err != nil {
 				t.Fatal(err)

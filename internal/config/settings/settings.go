@@ -15,7 +15,8 @@ import (
 const DefaultPort = 4370
 
 // ErrNoSelf is the failure of a strategy that registers this node, but has no address for it.
-var ErrNoSelf = errors.New("this node can't register, because its transport doesn't know its address; set Self next to Connect, Disconnect and ListNodes")
+var ErrNoSelf = errors.New("this node can't register, because its address is unknown; " +
+	"set Self next to Connect, Disconnect and ListNodes")
 
 // Port returns port, or DefaultPort if port is zero.
 func Port(port int) int {
@@ -75,8 +76,8 @@ func CheckNames(nodes []transport.Node) error {
 			continue
 		}
 		if other, ok := byAddr[n.Addr()]; ok && other != n {
-			return fmt.Errorf("%s and %s have the same address, but only one node can listen there; "+
-				"give each node its own port, in this list and in CLUSTER_BIND, or use strategy/local for nodes on one machine", other, n)
+			return fmt.Errorf("%s and %s have the same address; "+
+				"give each node its own port, here and in CLUSTER_BIND, or use strategy/local", other, n)
 		}
 		byAddr[n.Addr()] = n
 	}

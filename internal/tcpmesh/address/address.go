@@ -93,7 +93,9 @@ func (a *Advertiser) Survey() *Survey {
 
 	s.best = s.machine.choose(a.Listen.Port(), s.nodes)
 	if s.best.evidence == none {
-		s.err = errors.New("mesh: this machine has no address to advertise: set Config.Advertise (CLUSTER_ADVERTISE), or Config.Bind (CLUSTER_BIND) to 127.0.0.1 for nodes on this machine only")
+		s.err = errors.New("mesh: this machine has no address to advertise; " +
+			"set Config.Advertise (CLUSTER_ADVERTISE), or Config.Bind (CLUSTER_BIND) to 127.0.0.1 for a cluster on " +
+			"one machine")
 	}
 	return s
 }

@@ -103,7 +103,8 @@ func evaluate(template string) (string, error) {
 		return "", fmt.Errorf("is not a go-sockaddr template: %w", err)
 	}
 	if found == "" {
-		return "", errors.New("finds no address on this machine; if the interface comes up later, as that of a VPN may, leave the setting empty")
+		return "", errors.New("finds no address on this machine; " +
+			"if the interface comes up later, leave the setting empty")
 	}
 	return found, nil
 }

@@ -66,8 +66,8 @@ func checkAccepting(name string, c *tls.Config) error {
 func checkVerifying(name string, c *tls.Config, field string, authorities *x509.CertPool) error {
 	switch {
 	case c.InsecureSkipVerify && c.VerifyConnection == nil && c.VerifyPeerCertificate == nil:
-		return fmt.Errorf("mesh: %s.InsecureSkipVerify is true and VerifyConnection is nil, "+
-			"which would let everybody in: leave it false, or set VerifyConnection or VerifyPeerCertificate", name)
+		return fmt.Errorf("mesh: %s.InsecureSkipVerify is true, so any peer could join; "+
+			"leave it false, or set VerifyConnection or VerifyPeerCertificate", name)
 	case !c.InsecureSkipVerify && authorities == nil:
 		return fmt.Errorf("mesh: %s.%s is nil, which would trust every public authority: set it to the authority of the cluster's certificates", name, field)
 	}

@@ -222,7 +222,8 @@ func (in *Inbox) trim(q *queue) {
 			if gap := in.newGap(); q.Subject == wire.TopicSubject && gap.Gap != nil {
 				q.push(gap)
 			}
-			in.log(slog.LevelWarn, "too many messages from lost links wait for their handlers, dropping more", q.Key)
+			in.log(slog.LevelWarn, "too many messages from lost links wait for their handlers, dropping more; "+
+				"make the handlers faster", q.Key)
 		}
 	}
 }

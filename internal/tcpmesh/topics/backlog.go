@@ -226,7 +226,8 @@ func (h *Hub) Flush(l *link.Link, deadline time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !isSent() {
-		h.options.Log.Warn("this node is leaving, and drops the publications that a slow node hasn't taken",
+		h.options.Log.Warn("this node is leaving, and drops the publications that a slow node hasn't taken; "+
+			"make its subscribers faster",
 			"node", r.node, "publications", h.drop(r))
 	}
 }
