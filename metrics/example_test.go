@@ -6,13 +6,13 @@ import (
 	"log"
 	"time"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/mesh"
 	"go.opentelemetry.io/otel/sdk/metric"
 	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/metrics"
-	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // A program gives Start the provider of its exporter. This one reads the metrics by hand.

@@ -3,9 +3,8 @@ package metrics
 import (
 	"context"
 
-	"go.opentelemetry.io/otel/metric"
-
 	"github.com/libcluster-go/cluster"
+	"go.opentelemetry.io/otel/metric"
 )
 
 // ReportTraffic reports fixed counts, because a real mesh can't be made to count a different number of each.

@@ -13,15 +13,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
 	"go.opentelemetry.io/otel/sdk/metric"
 
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/metrics"
-	"github.com/libcluster-go/cluster/strategy/static"
 )
 
 // serve returns the URL of a Prometheus endpoint that has the metrics of a supervisor.

@@ -3,10 +3,9 @@ package metrics
 import (
 	"errors"
 
+	"github.com/libcluster-go/cluster"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
-
-	"github.com/libcluster-go/cluster"
 )
 
 const (

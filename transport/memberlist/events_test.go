@@ -72,6 +72,7 @@ func wantOneDisconnect(t *testing.T, events <-chan cluster.Event, cause cluster.
 			if e.Cause != cause {
 				t.Errorf("the cause is %s, want %s", e.Cause, cause)
 			}
+		default:
 		}
 	}
 	if disconnects != 1 {

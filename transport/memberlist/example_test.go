@@ -7,11 +7,11 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/memberlist"
 	"github.com/libcluster-go/cluster/transport/mesh"
+
+	"github.com/libcluster-go/cluster/transport/memberlist"
 )
 
 // One option replaces the mesh. With CLUSTER_SECRET set, the zero Config is enough.

@@ -11,8 +11,9 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/memberlist"
 	"github.com/libcluster-go/cluster/transport/mesh"
+
+	"github.com/libcluster-go/cluster/transport/memberlist"
 )
 
 func TestSupervisorMakesAndClosesTheNode(t *testing.T) {

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -23,9 +25,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer/protobuf"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/watch"
-
-	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/strategy/kubernetes"
 )
 
 // perSlice is the default size of Kubernetes' EndpointSlices.

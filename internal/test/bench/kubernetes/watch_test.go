@@ -13,6 +13,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -20,10 +23,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
-
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/strategy/kubernetes"
 )
 
 const (
