@@ -181,19 +181,30 @@ func TestEveryMessageOrAGap(t *testing.T) {
 		await(healthy, "every message", func(r report) bool { return r.Received == bursts*burst && !r.InGap })
 		await(nodes[:1], "the end of the burst", func(r report) bool { return r.Published == bursts*burst })
 	}
+
+	// The sick node goes on with what was published after the drop. A loss without a gap would count as Wrong.
+	var lost uint64
+	awaitLoss := func() {
+		t.Helper()
+		before := lost
+		await(nodes[4:], "a gap, and then the last message", func(r report) bool {
+			lost = r.Last - r.Received
+			return r.Last == bursts*burst && lost > before
+		})
+	}
 	nodes[4].Signal(syscall.SIGUSR2)
 	publishBeside(nodes[:4])
 	nodes[4].Signal(syscall.SIGUSR2)
-	await(nodes[4:], "a gap", func(r report) bool { return r.InGap })
+	awaitLoss()
 
 	time.Sleep(2 * time.Second) // it returns its credit, and is waited for again
 	publishBeside(nodes[:4])
-	await(nodes[4:], "the last message", func(r report) bool { return r.Last == bursts*burst && !r.InGap })
+	await(nodes[4:], "the whole burst", func(r report) bool { return r.Received+lost == bursts*burst && !r.InGap })
 
 	nodes[4].Signal(syscall.SIGSTOP)
 	publishBeside(nodes[:4])
 	nodes[4].Signal(syscall.SIGCONT)
-	await(nodes[4:], "a gap", func(r report) bool { return r.InGap })
+	awaitLoss()
 
 	net.Isolate(net.Hosts[3])
 	publishBeside(nodes[:3])
