@@ -109,7 +109,8 @@ func (m *Mesh) drop(p *peers.Peer, why reason, refusal *RefusedError) {
 		m.streams.Cut(cause, func(h *wire.Hello) bool { return h.Instance == p.Instance })
 	}
 	p.Link.Close(cause, refusal.wire(), m.topics.EndBacklog(p.Link))
-	m.topics.LinkDown(p.Hello, why == reasonLeft || why == reasonClosed)
+	disconnecting := p.Link.Draining() && m.ctx.Err() == nil // so even a peer that leaves has dropped publications
+	m.topics.LinkDown(p.Hello, !disconnecting && (why == reasonLeft || why == reasonClosed))
 	m.log.Debug("peer down", "node", p.Node, "reason", string(why))
 	m.changed.Ring()
 	m.notify()

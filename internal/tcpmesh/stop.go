@@ -67,6 +67,7 @@ func (m *Mesh) AwaitRequests(ctx context.Context) error {
 // this node has no [mesh.Handler], and the peer had confirmed everything sent to it.
 //
 // Publications never make Close fail. Their backlog is sent during the same 5 seconds, and the rest is a gap.
+// But this node's subscribers count as handlers: while they run, the node accepts new messages for its peers.
 //
 // When Close returns, all goroutines of the mesh have ended. If a handler or a function of Config
 // is still running after 5 to 8 seconds, for example because it has called Close, the error
@@ -114,8 +115,10 @@ func (m *Mesh) drain(all []*peers.Peer, deadline time.Time) {
 	links.Wait()
 }
 
-// finish sends a link's backlog of publications, and then fails new work on the link with err.
+// finish fails new work on a link with err, and sends its backlog of publications. The backlog may take
+// until the deadline, and a message that was accepted so late couldn't be confirmed.
 func (m *Mesh) finish(l *link.Link, deadline time.Time, err error) {
+	l.RefuseMessages(err)
 	m.topics.Flush(l, deadline)
 	l.Finish(deadline, err)
 }

@@ -233,6 +233,41 @@ func TestStopWithABacklogIsALeave(t *testing.T) {
 	}
 }
 
+func TestBacklogLeavesMessagesTheirTimeInAStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 2, mesh.Config{})
+		count(t, ps[1], needs(100*time.Millisecond))
+		(&source{Mesh: ps[0]}).publish(t, 300, 10_000)
+
+		// The handler's queue holds a second of work, and stays full until Send fails.
+		must(t, ps[1].Handle("m", func(context.Context, mesh.Message) { time.Sleep(10 * time.Millisecond) }))
+		go func() {
+			for err := error(nil); err == nil; {
+				err = ps[0].Send(t.Context(), ps[1].Self(), "m", make([]byte, 10_000))
+			}
+		}()
+		time.Sleep(time.Second)
+		must(t, c.Stop(0))
+	})
+}
+
+func TestSubscriberJustAboveThePaceKeepsItsBacklog(t *testing.T) {
+	const size, perSecond = 20_000, 30 // the pace is 26 a second
+	for _, queue := range []int{0, 4 * mib} {
+		synctest.Test(t, func(t *testing.T) {
+			config, warnings := logging()
+			config.ReceiveQueue = queue
+			_, ps := start(t, 2, config)
+			count(t, ps[1], needs(time.Second/perSecond))
+
+			took := (&source{Mesh: ps[0]}).publish(t, (35*mib+queue)/size, size)
+			if took < 2*time.Second || warnings() > 0 {
+				t.Errorf("with a queue of %d bytes, publishing took %s, with %d warnings", queue, took, warnings())
+			}
+		})
+	}
+}
+
 func TestStuckSubscriberLosesItsBacklog(t *testing.T) {
 	for stuckNode, where := range []string{"local", "remote"} {
 		t.Run(where, func(t *testing.T) {
@@ -412,4 +447,29 @@ func TestDisconnectSendsTheBacklogOrAGap(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPublisherThatLeavesDuringADisconnectIsAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := testnet.NewNetwork(t)
+		a, b := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2").Listen(mesh.Config{})
+		must(t, a.Connect(t.Context(), b.Self()))
+		got, s := count(t, b.Public(), needs(100*time.Millisecond)), &source{Mesh: a.Public()}
+		s.publish(t, 100, 50_000)
+
+		// An open request makes Disconnect wait, so that the publisher ends the link.
+		must(t, b.Public().Respond("r", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}))
+		go func() { _, _ = a.Public().Request(t.Context(), b.Self(), "r", nil) }()
+		synctest.Wait()
+		time.AfterFunc(time.Second, func() { _ = b.Disconnect(t.Context(), a.Self()) })
+		must(t, a.Close())
+
+		time.Sleep(time.Minute)
+		if !got.inGap.Load() {
+			t.Errorf("got %d of %d messages, and no gap", got.messages.Load(), s.count)
+		}
+	})
 }

@@ -31,6 +31,7 @@ type Ledger struct {
 	last     *account // the one that was used last, which saves a lookup
 	opened   bool     // the peer has reported its backlog
 	err      error    // given to close
+	refused  error    // given to RefuseMessages
 }
 
 type account struct {
@@ -67,8 +68,8 @@ func (l *Ledger) window(key wire.Key, whole bool) (n int) {
 	return n
 }
 
-// spend takes credit, and waits for it if mayWait is set. Its error is the one given to close,
-// mesh.ErrStalled, or mesh.ErrQueueFull, with the cause of ctx if that ended the wait.
+// spend takes credit, and waits for it if mayWait is set. Its error is the one given to close or
+// RefuseMessages, mesh.ErrStalled, or mesh.ErrQueueFull, with the cause of ctx if that ended the wait.
 func (l *Ledger) spend(ctx context.Context, key wire.Key, cost int, mayWait bool) error {
 	a, place, err := l.spendOrQueue(key, cost, mayWait)
 	if place == nil {
@@ -99,6 +100,9 @@ func (l *Ledger) spendOrQueue(key wire.Key, cost int, mayWait bool) (*account, *
 	defer l.mu.Unlock()
 	if l.err != nil {
 		return nil, nil, l.err
+	}
+	if l.refused != nil && key.Subject != wire.TopicSubject {
+		return nil, nil, l.refused
 	}
 
 	// A sender that can't wait gets the whole window, or bursts would fail on every new link.
@@ -209,6 +213,18 @@ func (l *Ledger) Delivering() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.accounts[wire.Key{Subject: wire.TopicSubject}] != nil
+}
+
+// RefuseMessages fails waiting and future senders with err, except those of publications.
+func (l *Ledger) RefuseMessages(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.refused = err
+	for key, a := range l.accounts {
+		if key.Subject != wire.TopicSubject {
+			a.fail(err)
+		}
+	}
 }
 
 // close fails waiting and future senders with err. Credit may still come back.

@@ -10,6 +10,8 @@ import (
 const (
 	// Credit is returned in batches of 1/returnShare of a window, and the rest at the next Flush.
 	returnShare = 4
+	// The batches of publications are at most this large, because a publisher judges the pace by them.
+	topicBatch = 32 << 10
 	// If a peer has more than maxIdle queues, idle ones are removed without waiting for Flush.
 	maxIdle = 1024
 )

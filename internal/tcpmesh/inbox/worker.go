@@ -104,7 +104,8 @@ func (w *worker) count() {
 	}
 
 	due := w.queue.due.Add(int64(s.Limits.Cost(w.Key, len(w.Header)+len(w.Data))))
-	if int(due) >= s.Limits.Window/returnShare {
+	fullTopicBatch := due >= topicBatch && w.Subject == wire.TopicSubject
+	if fullTopicBatch || int(due) >= s.Limits.Window/returnShare {
 		in.mu.Lock()
 		in.returnCredit(w.queue)
 		in.mu.Unlock()

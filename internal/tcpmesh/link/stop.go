@@ -47,7 +47,10 @@ func (l *Link) nothingAtStake() bool {
 	return l.callers.Load() == 0 && l.in.Requests() == 0 && l.out.Credit.Settled() && !l.options.Inbox.HandlesMessages()
 }
 
-// Finish fails this node's new messages and requests with err. It waits until the deadline for
+// RefuseMessages fails this node's new messages and requests with err. Publications still pass.
+func (l *Link) RefuseMessages(err error) { l.out.Credit.RefuseMessages(err) }
+
+// Finish fails all that this node sends from now on with err. It waits until the deadline for
 // pending replies, and for the confirmation of sent messages.
 func (l *Link) Finish(deadline time.Time, err error) {
 	l.out.Refuse(err)
@@ -93,6 +96,13 @@ func (l *Link) Stopping() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.received.drain
+}
+
+// Draining reports whether this node has called Drain, after which the peer drops its publications.
+func (l *Link) Draining() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.sent.drain
 }
 
 // takeMarker handles a frame of a stop.

@@ -57,8 +57,8 @@ func (h *Hub) LinkUp(peer *wire.Hello, l *link.Link) {
 	h.recipients = append(h.recipients, &recipient{node: peer.Node, link: l})
 }
 
-// LinkDown is called when a link has been closed. left is true if the peer has left in good order, or
-// if this node is stopping.
+// LinkDown is called when a link has been closed. left is true if the peer has left in good order and
+// has reported its own gaps, or if this node is stopping.
 func (h *Hub) LinkDown(peer *wire.Hello, left bool) {
 	h.absent[peer.Instance] = &absence{from: peer, since: time.Now(), left: left}
 	if !left {

@@ -9,7 +9,7 @@
 // The subscriber's node reports a gap by itself
 //
 //   - when it has joined;
-//   - when a link ends, unless the peer has left or this node stops;
+//   - when a link ends, unless this node stops, or the peer has left without being disconnected;
 //   - in the place of the publications that it has dropped after the end of their link;
 //   - when a member hasn't been linked for UnlinkedTime, and again when it is linked or gone;
 //   - when a member that has been ready is gone without ever having been linked.
