@@ -171,6 +171,7 @@ func (rec *recorder) countEvents(ctx context.Context, sup *cluster.Supervisor) {
 				r.Ups++
 			case cluster.NodeDisconnected:
 				r.Downs++
+			default:
 			}
 		})
 	}

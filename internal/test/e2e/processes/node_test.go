@@ -224,6 +224,7 @@ func (n *node) follow(ctx context.Context) {
 			n.mu.Lock()
 			n.report.Lost[e.Node]++
 			n.mu.Unlock()
+		default:
 		}
 	}
 	for _, stop := range hush {

@@ -55,6 +55,7 @@ func (n *nodes) add() {
 				n.t.Errorf("%s was disconnected: %v", e.Node, e.Cause)
 			case cluster.ConnectFailed:
 				n.t.Errorf("%s was dialled, but isn't there", e.Node)
+			default:
 			}
 		}
 	})
