@@ -1,20 +1,29 @@
-// Package cluster makes the instances of a service find each other, connect, and
-// stay connected.
+// Package cluster makes the instances of a service find each other, connect, and stay connected.
 //
 //	hosts := static.Strategy{Hosts: []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"}}
-//	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: hosts}})
+//	sup, err := cluster.Start(ctx, []cluster.Topology{{Name: "web", Strategy: hosts}}) // needs CLUSTER_SECRET
+//	…
+//	for members := range sup.WatchMembers(ctx) {
+//		fmt.Println(members.All())
+//	}
 //
-// A [Topology] is a set of nodes that belong together. Its [Strategy] discovers them.
-// The [Supervisor] links them through a transport: the encrypted TCP mesh of package
-// transport/mesh by default. To use your own connections instead, set "the three functions" of a Topology:
-// Connect, Disconnect and ListNodes.
+// Each instance is a [Node], and runs a [Supervisor]. A [Strategy] finds the other nodes by asking a source, such
+// as DNS. A [Topology] gives that strategy a name. The supervisor connects to the nodes, and reconnects after a
+// failure. A failed lookup never disconnects a node. We call a connection a link, and the node at its other end a
+// peer.
 //
-// A failed lookup never disconnects a node, and a listed node is dialled forever.
-// DESIGN.md lists everything that always holds.
+// By default, the links form the mesh: one encrypted TCP connection between each pair of nodes. To use your own
+// connections instead, give the Topology "the three functions": Connect, Disconnect and ListNodes.
 //
-// A supervisor is one node of one cluster, however many topologies find its [Members].
-// [Supervisor.Owner] and [Supervisor.RunSingleton] divide work among them. [Watch] is discovery
-// alone, for programs that only want a list of nodes.
+// # Where to go next
+//
+//   - To find nodes, pick a package below strategy, such as strategy/dns, or write a function for [Poll].
+//   - To divide work among the [Members], use [Supervisor.Owner] and [Supervisor.RunSingleton].
+//   - To talk to other nodes, use [Supervisor.Mesh] or package rpc. To serve HTTP, use package web.
+//   - To get only the list of nodes, without any links, use [Watch].
+//   - To test your program on a cluster in memory, use package clustertest.
+//
+// DESIGN.md in the repository has the exact rules, and the reasons for them.
 //
 // # Environment
 //
@@ -22,15 +31,14 @@
 //
 //	CLUSTER_SECRET     the secret that all nodes share; while it changes, "new,old"
 //	CLUSTER_NAME       the cluster's name; nodes with different names refuse each other
-//	CLUSTER_NODE_NAME  this node's own name on a mesh, with which it keeps its keys at a new address
+//	CLUSTER_NODE_NAME  a name that identifies this node even if its address changes
 //	CLUSTER_BIND       where to listen; ":4370" by default
 //	CLUSTER_ADVERTISE  where other nodes reach this one; detected by default
 //
 // # Concurrency
 //
-// All functions and methods may be called from any goroutine, including from strategies and
-// transports. User code is never called while a lock is held. But don't call [Supervisor.Wait] from
-// code that the supervisor runs, or [Supervisor.Drain] from a singleton: the call would wait for itself.
+// All functions and methods may be called from any goroutine, including from your own callbacks. The exceptions are
+// noted at [Supervisor.Wait] and [Supervisor.Drain].
 package cluster
 
 import (
@@ -52,19 +60,20 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// Node names an instance of a service. It is a string: "host:port", or "name@host:port". If a strategy leaves
-// out the port, the mesh uses 4370. [transport.Node] has its methods.
+// A Node is the address of one instance of a service, as a string: "host:port" or "name@host:port". A strategy may
+// leave out the port if the mesh is used, which then dials 4370. See [transport.Node] for its methods.
 type Node = transport.Node
 
-// A Strategy discovers the nodes of one topology. Use one from the directory strategy, make one from a function
-// with [Poll], or implement the interface:
+// A Strategy finds the nodes of one topology. Use a package below strategy, make one from a function with [Poll],
+// or implement the interface:
 //
 //	type Strategy interface {
 //		Run(ctx context.Context, d Discovery) error
 //	}
 //
-// Run looks for nodes, and passes what it finds to d.Report, until ctx is done. It may return nil earlier if there
-// is nothing more to discover. After an error or a panic, Run is called again after a pause.
+// Run calls d.Report with all the nodes that it knows: once at the start, and again after each change. It returns
+// when ctx is done, or earlier with nil if the list will never change. After an error or a panic, the supervisor
+// pauses and calls Run again.
 type Strategy = strategy.Strategy
 
 // Discovery connects a running [Strategy] with the supervisor:
@@ -80,21 +89,22 @@ type Discovery = strategy.Discovery
 // An Answer is everything that a source says at one moment. Most strategies need only these fields:
 //
 //	type Answer struct {
-//		Nodes    []Node // to be linked; this node may be among them
-//		Complete bool   // there are no other nodes, so those that are missing are dropped
-//		Err      error  // the source can't be asked; no node is dropped
+//		Nodes    []Node // the nodes to connect to; this node may be among them
+//		Complete bool   // Nodes lists every node; if false, the answer only adds nodes
+//		Err      error  // the lookup has failed; no node is dropped
 //	}
 //
-// [strategy.Answer] has the others, for sources that know which nodes are ready.
+// A node that is missing from complete answers for 30 seconds is dropped: the supervisor stops dialling it; see
+// [WithRemoveGrace]. If your source lists only healthy nodes, also set HidesUnready; see [strategy.Answer].
 type Answer = strategy.Answer
 
-// Poll makes a strategy from a function that returns all nodes. lookup is called immediately, and then once
-// per interval. self is this node, in case lookup has to register it with the source.
+// Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
+// interval. self is this node, in case lookup has to register it with the source.
 //
-// A node that lookup no longer returns is dropped after the time of [WithRemoveGrace]. An error drops no node.
+// A node that lookup no longer returns is dropped after 30 seconds; see [WithRemoveGrace]. An error drops no node.
 //
-// Don't use Poll for a source that lists only healthy nodes. A dropped node becomes not ready, fails its health
-// check, and is never listed again. For such a source, or for an incomplete list, use a [strategy.Poller].
+// Don't use Poll for a source that lists only healthy nodes: a dropped node fails its health check, so it would
+// never be listed again. For such a source, or one that lists only some nodes, use a [strategy.Poller].
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {
@@ -106,12 +116,12 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 	return p
 }
 
-// New builds a supervisor and binds its port, but links no node until [Supervisor.Start]. In between,
-// register handlers with [Supervisor.Mesh]; they may use the supervisor. If you don't start the supervisor,
-// call [Supervisor.Stop] to release the port.
+// New makes a supervisor and opens its port, but connects to no node until [Supervisor.Start]. Use it instead of
+// [Start] to register handlers before the first message arrives. If you never start the supervisor, call
+// [Supervisor.Stop] to close the port.
 //
-// The list may be empty, because [Supervisor.SetTopology] can add topologies later. If an option or a topology
-// is wrong, the error names every mistake with its value and what would be right.
+// The list may be empty; [Supervisor.SetTopology] adds topologies later. The error names every option and topology
+// that is wrong.
 func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 	o, err := newOptions(opts)
 	if err := errors.Join(err, validate(topologies)); err != nil {
@@ -132,7 +142,8 @@ func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 	return s, nil
 }
 
-// Start is [New] followed by [Supervisor.Start]. After an error, nothing runs.
+// Start makes this process a node of a cluster, until ctx is done. It returns immediately, and connects to the
+// other nodes in the background. It is [New] followed by [Supervisor.Start]. After an error, nothing runs.
 func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervisor, error) {
 	sup, err := New(topologies, opts...)
 	if err != nil {
@@ -144,8 +155,7 @@ func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervi
 	return sup, nil
 }
 
-// Run is [Start] followed by [Supervisor.Wait]. It returns nil after ctx is done and
-// everything has ended.
+// Run is like [Start], but blocks until ctx is done and the supervisor has stopped; see [Supervisor.Wait].
 func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 	sup, err := Start(ctx, topologies, opts...)
 	switch {
@@ -157,19 +167,18 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 	return sup.Wait()
 }
 
-// Watch runs a strategy without a transport, for load balancers and peer pickers. It calls update with
-// the sorted nodes that can take requests, after the first answer and after each change. The list
-// includes this node if the source lists it. update runs on the caller's goroutine and owns the slice. If
-// update is slow, it gets only the latest list. To follow the members of a cluster, use
-// [Supervisor.WatchMembers].
+// Watch follows the nodes that a strategy finds, without connecting to them. Use it for load balancers and clients.
+// To follow the members of a running cluster, use [Supervisor.WatchMembers].
 //
-// A node leaves the list as soon as it appears in an answer's Unready, or is missing from a complete answer.
-// If answers are partial, a node leaves once they have lacked it for the time of [WithHintTTL], which is
-// one minute by default here. A failure removes no node. Watch announces nothing, so gossip, local and
-// sqltable find only nodes that run a supervisor.
+// Watch calls update with the sorted nodes, after the first answer and after each change. update runs on the
+// caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// The options may be [WithLogger] and [WithHintTTL]. Watch returns nil after ctx is done and the
-// strategy has returned. It fails like [New] and [Supervisor.Wait].
+// A node leaves the list as soon as a complete answer lacks it, or an answer says that it is unready. If answers
+// aren't complete, a node leaves after it has been missing for a minute; see [WithHintTTL]. A failed lookup removes
+// no node. Watch doesn't register this process with the source.
+//
+// The only options allowed are [WithLogger] and [WithHintTTL]. Watch returns nil once ctx is done and the strategy
+// has returned. It fails like [New] and [Supervisor.Wait].
 func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option) error {
 	const name = "watch"
 	o, err := newOptions(append([]Option{WithHintTTL(time.Minute)}, opts...))
@@ -219,36 +228,38 @@ type options struct {
 	roles          []string
 }
 
-// WithMesh sets up the mesh. Without it, the mesh takes its settings from the environment, and there is no mesh if
-// all topologies have the three functions.
+// WithMesh configures the mesh. Without this option, the mesh takes its settings from the environment. A supervisor
+// whose topologies all have the three functions has a mesh only with this option.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
-// WithRoles gives this node roles, such as "worker", which the other members see; see
-// [Members.WithRole]. A node may have up to 16, of 1 to 64 bytes each. Roles need a transport, such as the
-// mesh; the three functions can't carry them.
+// WithRoles gives this node roles, such as "worker", so that work can go to only some members; see
+// [Members.WithRole]. A node may have up to 16 roles, of 1 to 64 bytes each. Roles don't work with only the three
+// functions.
 func WithRoles(roles ...string) Option {
 	return Option{apply: func(o *options) { o.roles = append(o.roles, roles...) }}
 }
 
-// WithLogger sets where the supervisor logs. Without it, or with nil, that is
-// slog.Default.
+// WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long a node must be missing from a source's complete answers
-// before the source drops it. The default is 30 seconds; zero means immediately.
+// WithRemoveGrace sets how long a node must be missing from complete answers before it is dropped. The wait keeps a
+// brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
+//
+// With the three functions, a dropped node is disconnected. On the mesh, no node disconnects another. Instead, a
+// node leaves by itself once its own source has dropped it and no member lists it. DNS never makes a node leave.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long to keep dialling a hint: a node that is known only from partial answers or from
-// a lost link. The time counts from when the node was last listed or linked. The default is 10 minutes.
+// WithHintTTL sets how long to keep dialling a node that may be gone for good: one that is known only from an
+// incomplete answer, or from a lost link. The time counts from when the node was last listed or linked. The default
+// is 10 minutes.
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }
 
-// WithConnectTimeout limits each call of Connect and Disconnect. The default is 5 seconds.
-// After a slow Connect, the next call for that node gets twice as long as the slow one took, up to eight
-// times d.
+// WithConnectTimeout limits each attempt to connect to a node, or to disconnect it. The default is 5 seconds. After
+// a slow attempt to connect, the next one gets more time, up to eight times d.
 func WithConnectTimeout(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.connectTimeout = d }}
 }

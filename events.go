@@ -19,14 +19,13 @@ type Event struct {
 	// Node is the other node. Instance is new each time that node starts; the three functions don't know it.
 	Node     Node
 	Instance string
-	// Topology is the topology of the strategy, or the first one that lists Node. It is empty if none does,
-	// because the other side has dialled, or peers have reported the node.
+	// Topology names the topology whose strategy the event is about, or the first one that lists Node. It is empty
+	// if none lists Node.
 	Topology string
-	// Pool is true if the three functions of Topology hold the link. A node may have one link through the
-	// supervisor's transport, and one in each such topology.
+	// Pool is true if the link was made by the three functions of Topology.
 	Pool bool
 
-	// Cause says why a link has ended. Reason adds the transport's own word, such as "silent", for people to read.
+	// Cause says why a link has ended. Reason adds a detail for people to read, such as "silent".
 	Cause  Cause
 	Reason string
 
@@ -43,7 +42,7 @@ type EventKind string
 
 // The kinds of events. Whatever has failed is tried again after a pause.
 const (
-	// CurrentLinks is the first event, and follows each EventsMissed. It has Links.
+	// CurrentLinks lists the existing links in Links. It is the first event, and is repeated after EventsMissed.
 	CurrentLinks EventKind = "current_links"
 	// NodeConnected reports a new link with Node.
 	NodeConnected EventKind = "connected"
@@ -70,12 +69,14 @@ const (
 	CauseLost         Cause = "lost"         // the link broke, or the node died or was restarted
 	CauseLeft         Cause = "left"         // the node has left the cluster in good order
 	CauseMoved        Cause = "moved"        // the node's address has changed, and it is linked at the new one
-	CauseDisconnected Cause = "disconnected" // this node has ended the link, because a source dropped one of the two
+	CauseDisconnected Cause = "disconnected" // this node has ended the link, because either node was dropped
 )
 
-// Events returns a channel of everything that happens from now on, after one event of the kind [CurrentLinks].
+// Events reports what happens to this node's links and sources, starting with [CurrentLinks]. To follow only who is
+// in the cluster, use [Supervisor.WatchMembers].
+//
 // The channel is closed when ctx is done or the supervisor has stopped. A reader that falls behind by more than
-// 1,024 events gets [EventsMissed]. To follow only who is in the cluster, use [Supervisor.WatchMembers].
+// 1,024 events gets [EventsMissed].
 func (s *Supervisor) Events(ctx context.Context) <-chan Event { return s.events.hub.Subscribe(ctx) }
 
 // An eventBus passes events to their readers. Its methods never block or run user code.

@@ -16,15 +16,15 @@ import (
 // ErrNoOwner means that a key has no owner because no member is ready.
 var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is ready")
 
-// Members are the members of the cluster at one moment: this node, its peers, and their peers. So the two
-// ends of one cut link see the same members, although they can't send to each other.
+// Members are the nodes of the cluster at one moment: this node, its peers, and their peers. So a node stays a
+// member when one of its links breaks.
 //
-// A Members value never changes, and may be shared between goroutines. The zero value has
-// no members.
+// A Members value never changes, and may be shared between goroutines. The zero value has no members.
 type Members struct{ view *members.View }
 
-// NewMembers returns the given members, to compute owners without a mesh: from the nodes of [Watch], or in a
-// test. Each needs only Node and State. Programs agree on the owners as long as they give the same members.
+// NewMembers makes Members from a list, so that you can compute owners without a mesh: in a test, or from the nodes
+// of [Watch]. Set each member's Node, and set its State to [transport.Ready]. The same list gives the same owners
+// in every process.
 func NewMembers(all []transport.Member) Members { return Members{members.NewView(slices.Clone(all))} }
 
 func (m Members) get() *members.View {
@@ -40,39 +40,31 @@ func (m Members) All() []transport.Member { return slices.Clone(m.get().All) }
 // Len returns the number of members in every state.
 func (m Members) Len() int { return len(m.get().All) }
 
-// Self returns this node. It is the zero Member if a filter has left this node out, or if the three functions
-// link the members and [Topology.Self] is empty.
+// Self returns this node, or the zero Member if this node isn't among m.
 func (m Members) Self() transport.Member { return m.get().Self() }
 
 // WithRole returns the members that have a role; see [WithRoles]. Call Owner on the result to divide keys
 // among only those members. WithRole is as cheap as [Supervisor.Members].
 func (m Members) WithRole(role string) Members { return Members{m.get().WithRole(role)} }
 
-// Filter returns the members for which keep returns true, such as those with a zone in their
-// metadata. It allocates, so keep the result for many keys. Nodes agree on owners only if
-// they keep the same members; don't filter by Linked or Self.
+// Filter returns the members for which keep returns true, such as those of one zone. It allocates, so reuse the
+// result. Nodes agree on owners only if they keep the same members, so don't filter by Linked or Self.
 func (m Members) Filter(keep func(transport.Member) bool) Members {
 	return Members{m.get().Filter(keep)}
 }
 
-// Owner returns the ready member that owns a key, which may be this node. It allocates nothing.
+// Owner returns the ready member that is responsible for a key, which may be this node. Nodes that see the same
+// members compute the same owner. Keys are spread evenly, and when a member comes or goes, no key moves between the
+// others. Owner allocates nothing.
 //
-// The result depends only on the key and on the identities of the ready members, and is the
-// same in every release. Keys are spread evenly by rendezvous hashing. When a member comes or
-// goes, no key moves between the others.
+// A node that restarts at the same address gets its keys back. If its address may change, give it a unique
+// CLUSTER_NODE_NAME.
 //
-// A member's identity is its address, unless it has a unique name: CLUSTER_NODE_NAME, or mesh.Config.Name. So
-// set a name if a node should keep its keys when it restarts at another address. The name is free once the
-// previous instance is stopping or gone, which takes 11 seconds after a loss of power. If the name is still taken
-// when the new instance becomes ready, that instance uses its address until it restarts.
+// Owning a key is not a lock. Nodes disagree for a moment after each change, and each side of a network partition
+// has its own owners. So discard cached state when a link is lost: another node may have owned your keys meanwhile.
 //
-// Owning a key is not exclusive. Nodes disagree for a moment after each change, and each side
-// of a partition has its own owners. A node that is cut off isn't told that another has owned its keys in
-// the meantime. So discard cached state when a link is lost.
-//
-// The error is [ErrNoOwner] if no member is ready. It wraps [errors.ErrUnsupported] if the three functions link
-// the members, because they don't tell the nodes each other's names and states. Add a topology without them,
-// which makes a mesh, or give the nodes from [Watch] to [NewMembers].
+// The error is [ErrNoOwner] if no member is ready. With only the three functions, it wraps [errors.ErrUnsupported];
+// use the mesh, or [NewMembers].
 func (m Members) Owner(key string) (transport.Member, error) {
 	owner, err := m.get().Owner(key)
 	if owner == nil {
@@ -81,9 +73,8 @@ func (m Members) Owner(key string) (transport.Member, error) {
 	return *owner, nil
 }
 
-// Owners returns n ready members for a key, or all if there are fewer. The first is the
-// owner, and each takes over when those before it leave. It fails like [Members.Owner], and
-// if n is less than 1.
+// Owners returns n ready members for a key, for example to hold its replicas, or all if there are fewer. The first
+// is the owner, and the next takes over when it leaves. Owners fails like [Members.Owner], or if n is less than 1.
 func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 	owners, err := m.get().Owners(key, n)
 	if len(owners) == 0 {
@@ -94,8 +85,8 @@ func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 
 // Members returns the current members. It is cheap enough to call for every request.
 //
-// The nodes of a topology with the three functions are members only if the supervisor has no
-// transport. Every linked node then counts as ready, and keys have no owners.
+// With only the three functions, the members are [Topology.Self] and the nodes of ListNodes. Each of those peers
+// counts as ready.
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. A slow
@@ -129,42 +120,35 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 	return s.Members().Owners(key, n)
 }
 
-// SetReady lets the program keep work away from this node. After SetReady(false), the node is not ready:
-// its keys and singletons move to other members, and /readyz fails. Call it between [New] and
-// [Supervisor.Start] if the program has to load its data first, or later to take a faulty node out of
-// service.
+// SetReady(false) keeps work away from this node: its keys and singletons move to other members, and the /readyz
+// page of package web fails. Call it before [Supervisor.Start] if the program has to load data first, or later to
+// take a faulty node out of service.
 //
-// SetReady(true) only undoes SetReady(false); [Supervisor.WaitReady] lists what else a node needs. When
-// SetReady returns, Members has the new state, but the peers may not know it yet.
+// SetReady(true) undoes that, but doesn't force the node to be ready; see [Supervisor.WaitReady]. SetReady doesn't
+// wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
-// Drain announces that this node is stopping, which can't be undone. Its keys and singletons
-// move to other members, and /readyz fails, but the node can still send and answer. Drain returns once this
-// node's singletons have returned. On a mesh, it also waits until the peers have confirmed the announcement,
-// and then for the requests that this node is answering at that moment. Later requests don't prolong the wait.
+// Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
+// It returns once the singletons here have returned, the peers know, and the mesh's current requests are answered.
+// The node can still send and answer afterwards, but never becomes ready again.
 //
-// Serve in package web stops an HTTP server in the right order. In outline, it does this:
+// Serve in package web calls Drain for you. Otherwise, stop like this:
 //
-//	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // outlives the signal
+//	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // must outlive the signal
 //	…
 //	<-ctx.Done()
 //	stopCtx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 //	defer cancel()
-//	sup.Drain(stopCtx)
-//	time.Sleep(delay) // until the load balancer has noticed
-//	server.Shutdown(stopCtx)
+//	err = sup.Drain(stopCtx)
 //	sup.Stop()
-//	sup.Wait()
+//	err = errors.Join(err, sup.Wait())
 //
-// A responder may call Drain if it passes its own context, or one derived from it. Don't call Drain from a
-// singleton's function, because it would wait for itself.
+// A peer that has just died can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
+// singleton: it would wait for itself. A [mesh.Responder] may call Drain, but must pass its own context.
 //
-// A peer that has just gone silent delays Drain by up to mesh.Config.DownAfter, so allow more
-// than that: 20 seconds with the default.
-//
-// The node is stopping even after an error. The error wraps the cause of ctx, [ErrStopped], or
-// [errors.ErrUnsupported] if the transport can't tell the peers. Drain also fails if a link was lost
-// while a singleton was still running here, because a second copy may then have started.
+// The node is stopping even after an error. The error wraps the cause of ctx, or [ErrStopped]. With only the three
+// functions, it wraps [errors.ErrUnsupported]. Drain also fails if a link was lost while a singleton still ran
+// here, because a second copy may have started.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
@@ -180,49 +164,40 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 
 // A Singleton is a function that runs on one node of the cluster.
 //
-// It is not a lock. A node that is frozen or cut off may still run the function when another node takes
-// over. The overlap lasts up to 2 seconds, or mesh.Config.Heartbeat if that is longer, plus the duration of the
-// freeze, plus the time that Run takes to return. If two copies must never run, take a lease inside Run, as
-// examples/postgres does, or use Raft.
+// It is not a lock. A node that is frozen or cut off may still run the function when another node takes over. If
+// two copies must never run, take a lease inside Run, as examples/postgres does.
 type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers is a quorum: a node runs the singleton only while it is linked with this many nodes that
-	// offer it, counting itself. Every side of a partition with that many runs its own copy. So choose more
-	// than half of the largest number of nodes that ever offer the singleton, including the extra ones of a
-	// rollout. With a smaller value, the singleton survives more crashes; see the table in examples/job.
-	// Give all nodes the same value. Zero means 1; the maximum is 65,535.
+	// MinMembers keeps both sides of a network partition from running the singleton. It is how many nodes must
+	// offer the singleton and be linked with the one that runs it, counting that one. Choose a majority of your
+	// cluster at its largest, such as during a rollout. The singleton doesn't run while fewer nodes are up. Give
+	// all nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
-	// Rebalance spreads many singletons evenly. Nodes are ranked by a hash of the singleton's name, and the
-	// singleton moves once a node with a higher rank has been able to run it for a minute. By default, a
-	// singleton stays where it runs.
+	// Rebalance spreads many singletons evenly, by moving some to a new node after it has been ready for a minute.
+	// By default, a singleton stays where it runs.
 	Rebalance bool
 
-	// Run should work until ctx ends, and then return soon. No other node starts the singleton until Run
-	// has returned, or this node is no longer a member.
+	// Run does the work until ctx ends, and must then return soon, because the next node waits for that. For a job
+	// on a schedule, loop inside Run, as examples/job does.
 	//
-	// Run is not a job that is done once: to run one on a schedule, loop inside Run, as examples/job does.
-	// If Run returns before ctx ends, with or without an error, or panics, that is logged, and another node
-	// takes over. Even with Rebalance, this node calls Run again only if no other node can. It first pauses,
-	// for a time that doubles from 100 ms to 30 seconds.
+	// If Run returns early or panics, that is logged, and another node takes over. If no other node can, Run is
+	// called again here, after a pause that grows from 100 ms to 30 seconds.
 	Run func(ctx context.Context) error
 }
 
-// RunSingleton offers to run a singleton on this node. Call it on each node that can do the work. The
-// singleton runs on one of those nodes that is ready. [Supervisor.Status] shows where it runs, or why it
-// doesn't. It may be called before [Supervisor.Start].
+// RunSingleton offers to run a singleton on this node. Call it on each node that can do the work, and one of the
+// ready ones runs it. [Supervisor.Status] shows which, or why none does. RunSingleton may be called before
+// [Supervisor.Start].
 //
-// RunSingleton blocks. It returns nil once ctx is done or this node drains or stops, and Run has
-// returned. Stop waits 5 seconds for Run, and Drain as long as its context allows. A draining node counts
-// towards MinMembers until it stops, unless ctx ended before Drain was called. So if you drain on a
-// signal, don't pass the signal's context here.
+// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. If you call
+// Drain on a signal, don't pass the signal's context here: the node would stop counting towards MinMembers too
+// early.
 //
-// It fails if a field is invalid, if this node already offers that name, or if it offers 1,024 others.
-// The error wraps [errors.ErrUnsupported] if the transport carries no singletons, as with the three
-// functions and memberlist. The error is also logged, so RunSingleton may be
-// called with a go statement.
+// It fails if a field is invalid, or if this node already offers that name or 1,024 others. Without the mesh, the
+// error wraps [errors.ErrUnsupported]. Errors are also logged, so you can call it with a go statement.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

@@ -12,9 +12,9 @@ import (
 // A Status is what a supervisor knows at one moment, for health checks and metrics. The status page of package
 // web shows more, such as why a node isn't linked.
 type Status struct {
-	// Self is this node as others reach it now. It is empty if the transport doesn't know it.
+	// Self is the address at which others reach this node. It is empty if that is unknown.
 	Self Node `json:"self,omitempty"`
-	// NotReady says in a sentence why this node is not ready. It is empty in the other states.
+	// NotReady says in a sentence why this node is not ready. It is empty if the node is ready or stopping.
 	NotReady string `json:"not_ready,omitempty"`
 	// Links are the links with members, sorted by node.
 	Links []Link `json:"links"`
@@ -75,8 +75,7 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount counts other nodes. Unlinked has only those that should be linked, so it leaves out a node
-// that is terminating or no longer listed.
+// A NodeCount counts other nodes. Unlinked leaves out those that need no link: terminating or no longer listed.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`

@@ -34,7 +34,7 @@ const (
 // ErrStopped means that the supervisor has stopped.
 var ErrStopped = errors.New("cluster: the supervisor has stopped")
 
-// A Supervisor is one node of one cluster, and runs its topologies. [New] and [Start] make one.
+// A Supervisor keeps this node connected to the other nodes of one cluster. [Start] and [New] make one.
 type Supervisor struct {
 	internals
 
@@ -116,9 +116,10 @@ func queuedLogger(log *slog.Logger, c *calls.Calls) *slog.Logger {
 	})
 }
 
-// Start runs the topologies until ctx is done or [Supervisor.Stop] is called, and returns immediately.
-// A second call starts nothing, but its ctx stops the supervisor, too. If ctx is already done or the
-// supervisor has stopped, the error wraps [ErrStopped] and the context's cause.
+// Start begins to find nodes and connect to them, and returns immediately. The supervisor runs until ctx is done or
+// [Supervisor.Stop] is called. If you call Start twice, either context stops it.
+//
+// The error wraps [ErrStopped] if ctx is already done or the supervisor has stopped.
 func (s *Supervisor) Start(ctx context.Context) error {
 	run := &running{}
 	run.ctx, run.cancel = context.WithCancel(ctx)
@@ -138,9 +139,8 @@ func (s *Supervisor) Start(ctx context.Context) error {
 
 // SetTopology adds a topology, or replaces the one of that name. If it fails, nothing has changed.
 //
-// SetTopology always restarts the strategy, so don't call it for settings that haven't changed. The new strategy
-// starts once the old one has returned, or after 5 seconds. The topology keeps its nodes until the new
-// strategy has answered.
+// It always restarts the strategy, so call it only when the settings have changed. The topology keeps its nodes
+// until the new strategy has answered.
 func (s *Supervisor) SetTopology(t Topology) error {
 	if err := validate([]Topology{t}); err != nil {
 		return err
@@ -156,11 +156,10 @@ func (s *Supervisor) SetTopology(t Topology) error {
 	return nil
 }
 
-// RemoveTopology stops a topology. It fails if there is none of that name, or with [ErrStopped].
+// RemoveTopology stops a topology's strategy. It fails if there is no such topology, or with [ErrStopped].
 //
-// On a mesh, no link ends; to leave the cluster, call [Supervisor.Stop]. With the three functions, the
-// topology's nodes are disconnected after the time of [WithRemoveGrace], unless another topology lists
-// them.
+// The mesh keeps its links; to leave the cluster, call [Supervisor.Stop]. With the three functions, nodes that no
+// other topology lists are disconnected after the time of [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -171,8 +170,8 @@ func (s *Supervisor) RemoveTopology(name string) error {
 	return nil
 }
 
-// Stop stops the supervisor and returns immediately. The strategies end, and the transport tells the other nodes
-// that this one leaves. To hand over work first, call [Supervisor.Drain]. To wait, call [Supervisor.Wait].
+// Stop makes this node leave the cluster, and returns immediately. To hand over its work first, call
+// [Supervisor.Drain]. To wait until it has stopped, call [Supervisor.Wait].
 func (s *Supervisor) Stop() {
 	s.endLife()
 	if run := s.started.Load(); run != nil {
@@ -189,9 +188,11 @@ func (s *Supervisor) stopped() bool {
 	return s.life.Err() != nil || run != nil && run.ctx.Err() != nil
 }
 
-// Wait returns once the supervisor has stopped and everything that it started has ended.
-// It waits up to 5 seconds for singletons, and then up to 10 seconds for other user code. The error names
-// the calls that haven't returned.
+// Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code
+// that the supervisor runs, such as a strategy or a handler: it would wait for itself.
+//
+// After the stop, singletons get 5 seconds to return, and your other functions get 10 more. The error names those
+// that haven't returned.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err
@@ -235,23 +236,14 @@ func waitForCalls(c *calls.Calls) error {
 // or with only the three functions, its methods fail with [mesh.ErrNoMesh].
 func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 
-// WaitReady waits until this node is ready. A node is not ready
+// WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node becomes
+// ready once it has tried to connect to all the nodes that it has found.
 //
-//   - until it has joined,
-//   - after SetReady(false),
-//   - while it is removed, because its own source has dropped it and no member lists it,
-//   - and while it is linked with fewer than half of the members, once that has lasted for
-//     mesh.Config.DownAfter.
+// A node that finds no other becomes ready on its own, usually within 35 seconds, so that a single instance can
+// serve. It then owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
-// A node joins once each source has answered or failed, and the node has dialled every address that a
-// source or a peer has named. It doesn't join while the listed nodes that refuse its secret or certificate
-// outnumber its peers.
-//
-// A node that reaches no other joins alone, and owns all keys. It first waits up to 35 seconds if the
-// source's answer lacks this node, or else 10 seconds if the answer names other nodes. If owning all keys
-// would do harm, call [Supervisor.WaitMembers], too. DESIGN.md has the details.
-//
-// If ctx ends first, the error gives the reason. After Drain or Stop, it wraps [ErrStopped].
+// A node can stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason.
+// After Drain or Stop, the error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
@@ -271,12 +263,10 @@ type stoppingError struct{}
 func (stoppingError) Error() string { return "cluster: this node is stopping or has stopped" }
 func (stoppingError) Unwrap() error { return ErrStopped }
 
-// WaitMembers waits until at least n members are ready. This node counts if it is ready itself. So don't
-// call WaitMembers between SetReady(false) and SetReady(true): all nodes would wait for each other.
+// WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
+// stops first, the error says how many are ready.
 //
-// If the three functions link the members and [Topology.Self] is empty, only the nodes of ListNodes count.
-//
-// If ctx ends or the supervisor stops first, the error says how many are ready.
+// Don't call it between SetReady(false) and SetReady(true): all nodes would wait for each other.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()
@@ -292,14 +282,11 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	})
 }
 
-// WaitConverged waits until no source is failing, every node of each source's latest answer is linked,
-// and all peers agree on who is linked, if the transport compares that. So it keeps waiting while a listed
-// host is down, or while any address of a listed name can't be reached. Behind a NAT without hairpinning,
-// that includes this node's own public address, unless the node advertises that address.
+// WaitConverged waits until every source works, every listed node is linked, and all peers on the mesh agree on who
+// is linked. Use it in tests, or to check a deployment. To wait for a quorum, use [Supervisor.WaitMembers]:
+// WaitConverged keeps waiting while a single listed host is down, and succeeds if the source lists too few.
 //
-// Success doesn't prove that there are no other nodes: a source may list too few. Use
-// [Supervisor.WaitMembers] for a quorum. If ctx ends or the supervisor stops first, the error says
-// what is missing and why; [Supervisor.Status] has the details.
+// If ctx ends or the supervisor stops first, the error says what is missing and why.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
 	err := s.wait(ctx, "not converged", func() ([]string, error) { return s.group.NotConverged(), nil })
 	if err == nil && s.members.Readiness().Reason == transport.Joining {

@@ -20,46 +20,47 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// A Topology is a way to discover nodes, and optionally to link them.
+// A Topology says how to find nodes, and optionally how to connect to them. Name and Strategy are required.
 //
-// Topologies aren't groups: all nodes that the supervisor's transport links are members of one
-// cluster, and share the keys. Use [WithRoles] for groups, or a second supervisor for a second cluster.
+// A supervisor may have several topologies, but the mesh joins all their nodes into one cluster. To form groups
+// within a cluster, use [WithRoles]. For a second cluster, start a second supervisor.
 type Topology struct {
-	// Name identifies the topology in logs, events and the status, and to [Supervisor.SetTopology] and
-	// [Supervisor.RemoveTopology].
+	// Name identifies the topology in logs, events and the status. It must be unique within the supervisor.
 	Name string
 
 	// Strategy discovers the nodes. It isn't copied, so don't change its slices or maps later.
 	Strategy Strategy
 
-	// Connect, Disconnect and ListNodes, "the three functions", link this topology's nodes through your own
-	// connections. Set all three or none. If you hold no connections, use [Watch].
+	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. Set all
+	// three or none, and set Self too. The strategy must return nodes with their ports.
 	//
-	//   - Only ListNodes says what is linked, by the names that Connect got. It must leave out dead connections.
-	//   - Connect and Disconnect may return before their work is done. ListNodes must show the effect within
-	//     3 seconds, or else the call is repeated. Their context ends soon after they return.
-	//   - Connect should return nil if the node is linked already, and [transport.ErrSelf] if it is this node.
-	//   - Disconnect is called for each node that all sources have dropped, even a dead one.
-	//   - Calls for one address never overlap, nor do calls of ListNodes. A panic counts as an error.
-	//   - ListNodes gets 5 seconds, and more after a slow call. If it fails, its previous list stays valid.
-	//   - A supervisor that stops disconnects no node. Close your connections after [Supervisor.Wait].
+	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if
+	//     n turns out to be this node. After an error, it is called again later.
+	//   - Disconnect closes the connection to n, which may be dead already. It is called once every topology has
+	//     dropped n; see [WithRemoveGrace].
+	//   - ListNodes returns the nodes with a live connection, named as Connect got them. Leave out dead
+	//     connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
 	//
-	// If the supervisor also has a mesh, these nodes are a pool that your program uses, such as its databases,
-	// and aren't members. Otherwise they are the members, but keys have no owners; see [Members.Owner].
+	// The functions are called concurrently, but two calls for one address never overlap, nor do two of ListNodes.
+	// ctx is only for the call, so don't tie a connection to it. A panic counts as an error. Connect and Disconnect
+	// may finish in the background, but are called again unless ListNodes shows the effect within 3 seconds.
 	//
-	// All topologies with the three functions are assumed to share their connections. For independent pools of
-	// the same nodes, start a supervisor for each.
+	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
+	//
+	// Owners, singletons and messages need the mesh. If the supervisor has a mesh too, the nodes of this topology
+	// aren't members; they are just a pool of connections, for example to your databases. All topologies with the
+	// three functions must share one set of connections.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
 
-	// ListInterval is the pause between regular calls of ListNodes, and so how long a lost link may go
-	// unnoticed. Zero means 5 seconds; otherwise it must be at least 1 ms.
+	// ListInterval is how often ListNodes is called, and so how long a lost connection may go unnoticed. Zero means
+	// 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
-	// Self is this node, if the three functions are set. It is never connected.
-	// Strategies that announce this node (gossip, local, sqltable) need it. It may be
-	// empty if the source lists only other nodes; this node then isn't among its own members.
+	// Self is this node's address as the strategy lists it, so that the node doesn't connect to itself. Set it only
+	// with the three functions. It may be empty if the strategy neither lists nor registers this node; this node is
+	// then left out of [Members].
 	Self Node
 }
 

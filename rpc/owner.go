@@ -30,21 +30,20 @@ const (
 	roleAdvice = "if only some nodes serve it, give them a role with cluster.WithRoles, and set Method.Role"
 )
 
-// ErrNotOwner means that a node has refused a call of [Method.CallOwner], because, according to that node's
-// list of members, another node owns the key.
+// ErrNotOwner means that a node has refused a call of [Method.CallOwner], because it thinks that another node owns
+// the key.
 var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's owner")
 
 // CallOwner calls the method on the owner of a key, which may be this node. The function runs at
 // most once, and only on a node that considers itself the owner when the request arrives. Ownership is
 // still not a lock; see [cluster.Members.Owner]. The key travels as a header, which limits its length.
 //
-// CallOwner tries again, with the current members, while the key has no owner, or the owner isn't
-// linked, is stopping, doesn't serve the method, or refuses with [ErrNotOwner]. It keeps trying until ctx
-// is done, so set a deadline. The error then wraps the cause of ctx and the reason for the last attempt's
-// failure.
+// CallOwner tries again if the key has no owner, or if the owner isn't linked, is stopping, doesn't serve the
+// method, or refuses with [ErrNotOwner]. It keeps trying until ctx is done, so set a deadline. The error then wraps
+// the cause of ctx and the last failure.
 //
-// Every member that can own a key must serve the method. If owners keep refusing because they don't, the
-// mesh's logger gets one warning. So give a new method a Role that only the new release has.
+// Every member that can own a key must serve the method. So to roll out a new method, give it a Role that only the
+// new release has.
 //
 // Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly
 // hasn't run. If the owner crashes or loses power, the call fails with [mesh.ErrDown], at the latest after

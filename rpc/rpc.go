@@ -33,9 +33,9 @@ type Cluster interface {
 	Members() cluster.Members
 }
 
-// A Codec turns values into bytes and back. It is called from many goroutines at once. Both
-// functions get a pointer to a Method's In or Out. If that type is a pointer itself, as with Protocol Buffers,
-// they get it as it is; for Unmarshal, it points to a new zero value.
+// A Codec turns values into bytes and back. It is called from many goroutines at once. Both methods get a pointer
+// to a Method's In or Out. If that type is already a pointer, as with Protocol Buffers, they get that pointer, and
+// not a pointer to it.
 type Codec interface {
 	Marshal(v any) ([]byte, error)
 	Unmarshal(data []byte, v any) error

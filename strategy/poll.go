@@ -29,18 +29,14 @@ const (
 	confirmPause  = 5 * time.Second
 )
 
-// A Poller is a strategy that asks a source regularly. Other strategies can call its Run
-// from their own.
+// A Poller is a strategy that asks a source regularly. Unlike cluster.Poll, it lets you set every field of the
+// [Answer]. Other strategies can call its Run from their own.
 //
-// Each lookup times out after Interval, clamped to between 5 and 30 seconds. After a slow lookup, the next
-// one gets twice as long as the slow one took, up to 2 minutes. After an error,
-// the next lookup comes sooner, with a backoff that starts at 100 ms.
+// Each lookup times out after Interval, but no sooner than 5 and no later than 30 seconds. After a slow lookup, the
+// next one gets more time, up to 2 minutes. After an error, the next one comes sooner.
 //
-// An empty answer is reported as provisional until two more lookups, at most 5 seconds apart, have
-// confirmed it. A complete answer that names only this node counts as empty.
-//
-// If answers lack this node, one lookup begins 35 seconds after the first, however long Interval
-// is. A node without peers waits for that lookup before it joins alone.
+// An empty answer is often a passing fault, so it is believed only after two more lookups confirm it. The same goes
+// for a complete answer that lists only this node.
 type Poller struct {
 	// Interval is the pause between lookups, at least a millisecond. Each pause is up to a
 	// fifth shorter, so that the nodes don't all ask at the same moment.
@@ -49,9 +45,8 @@ type Poller struct {
 	// Wake triggers a lookup with each value. If it is nil or closed, only Interval does.
 	Wake <-chan struct{}
 
-	// Authoritative means that an answer that lists this node needs no confirmation, even if it
-	// lists no other. Set it if there is no cache in front of the source, and nodes don't register there
-	// themselves.
+	// Authoritative skips the confirmation of an answer that lists only this node. Set it if the source has no
+	// cache, and nodes don't register there themselves.
 	Authoritative bool
 
 	// Lookup asks the source, the first time immediately. Within one Run, calls never overlap.

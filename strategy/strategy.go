@@ -1,14 +1,11 @@
 // Package strategy defines how nodes are discovered. A [Strategy] asks a source, such as DNS
 // or the Kubernetes API, and reports each [Answer]. It never touches a connection.
 //
-// The packages below this one are the strategies that come with the library. To write your
-// own, pass a function to cluster.Poll, or implement Strategy and run the suite of package
-// strategy/strategytest against it. [Validator] and [Lister] are optional; a line
-// such as
+// The packages below this one are the strategies that come with the library. To write your own, pass a function to
+// cluster.Poll, or implement Strategy. Package strategy/strategytest can test it. [Validator] and [Lister] are
+// optional, so let the compiler check their signatures:
 //
 //	var _ strategy.Validator = MyStrategy{}
-//
-// makes the compiler check the signature.
 package strategy
 
 import (
@@ -21,12 +18,11 @@ import (
 
 // A Strategy discovers the nodes of one topology.
 type Strategy interface {
-	// Run looks for nodes and reports what it finds until ctx is done. It returns
-	// once every goroutine that it started has ended. Nil means that there is
-	// nothing more to discover, and the last answer stays valid. After an error or
-	// a panic, Run is called again after a random backoff of at most 30 s. The
-	// supervisor calls Run from a goroutine of its own. A value that serves several
-	// topologies is run by all of them at once.
+	// Run looks for nodes and reports them until ctx is done. Before it returns, it waits for the goroutines that
+	// it has started. It may return nil early if the list will never change; the last answer then stays valid.
+	//
+	// After an error or a panic, Run is called again after a pause of at most 30 seconds. Each topology calls Run
+	// on its own goroutine, so a value that several topologies share runs concurrently.
 	Run(ctx context.Context, d Discovery) error
 }
 
@@ -37,8 +33,8 @@ type Validator interface {
 	Validate() error
 }
 
-// A Lister is a [Strategy] that knows its nodes in advance. The mesh that cluster.Start makes
-// advertises the address from which this host reaches them.
+// A Lister is a [Strategy] that knows its nodes in advance. They help the mesh to choose which of this host's
+// addresses to advertise.
 type Lister interface {
 	// Nodes is called before Run, and must not block.
 	Nodes() ([]transport.Node, error)
@@ -47,8 +43,7 @@ type Lister interface {
 // Discovery connects a running strategy with its caller. Tests of a strategy can build
 // one themselves.
 type Discovery struct {
-	// Self returns this node as others reach it now. It can change. Empty means
-	// that the transport doesn't know it.
+	// Self returns the address at which others reach this node. It can change, and is empty if it is unknown.
 	Self func() transport.Node
 
 	// Observer is true if the caller only wants the list, as with cluster.Watch. Self
@@ -63,31 +58,27 @@ type Discovery struct {
 	Report func(Answer)
 }
 
-// An Answer is everything that a source says at one moment. The zero value drops no node. If a node
-// is in both lists, Nodes overrides Unready. This node may be listed like any other. A node that can't
-// be parsed makes the answer a failure.
+// An Answer is everything that a source says at one moment. It may list this node like any other. The zero value
+// drops no node.
 //
-// On the mesh and on memberlist, a node without a port has the port 4370. The three functions and cluster.Watch
-// have no default port, so there it can't be parsed.
+// A node without a port gets 4370, except with the three functions and cluster.Watch, which require a port. A node
+// that can't be parsed makes the answer a failure.
 type Answer struct {
-	// Nodes are to be linked.
+	// Nodes are the nodes to connect to.
 	Nodes []transport.Node
 
-	// Unready are nodes that exist but take no requests, such as pods that are terminating. They count
-	// as listed, but on a mesh they are dialled only while this node joins, or if peers are linked with
-	// them. A topology's own Connect and Disconnect aren't called for them, and cluster.Watch leaves them
-	// out.
+	// Unready are nodes that exist but take no requests, such as terminating pods. They keep their links, but
+	// usually aren't dialled, and cluster.Watch leaves them out. A node in both lists counts as in Nodes.
 	Unready []transport.Node
 
-	// Complete means that the answer lists every node. A node that such answers no longer list is dropped
-	// after the time of cluster.WithRemoveGrace; "Removal" in DESIGN.md says what follows. Otherwise the
-	// answer is partial: its nodes are hints, and no node is dropped. So a list of seeds should be partial.
-	// Complete is ignored if Provisional or Err is set.
+	// Complete means that the answer lists every node, so those that stay missing are dropped; see
+	// cluster.WithRemoveGrace. Leave it false for a list of seeds, or any other partial answer, which only adds
+	// nodes. Complete is ignored if Provisional or Err is set.
 	Complete bool
 
-	// HidesUnready means that the source may hide nodes that aren't ready, as DNS and most service
-	// catalogues do. Such an answer removes no node from a mesh: a removed node isn't ready, so it
-	// could never be listed again.
+	// HidesUnready means that the source may list only healthy nodes, as DNS and most service catalogues do. Such
+	// an answer never makes a running node leave the mesh. Otherwise that node would fail its health check, and
+	// never be listed again.
 	HidesUnready bool
 
 	// Asked is when the lookup began. [Poller] sets it. Zero means that the strategy watches its source, so
@@ -103,7 +94,6 @@ type Answer struct {
 	// count as not listed. If no other node is left, the answer is a failure.
 	Skipped []error
 
-	// Err means that the source, or a part of it, could not be asked. Nodes are
-	// linked as usual, and nothing counts as missing.
+	// Err means that the lookup has failed, wholly or in part. Nodes are still dialled, and no node is dropped.
 	Err error
 }

@@ -34,9 +34,8 @@ type Member struct {
 	// Reason says why the member is not ready. It is empty in the other states, and if the member
 	// has announced nothing.
 	Reason Reason `json:"reason,omitempty"`
-	// Identity decides which keys the member owns. It is the part of Node before
-	// the @, or the address if the member has no name or shares it. It is empty
-	// until the member first becomes ready, and doesn't change afterwards.
+	// Identity decides which keys the member owns. It is the member's name if that is unique, and otherwise its
+	// address. It is set when the member first becomes ready, and never changes.
 	Identity string `json:"identity,omitempty"`
 	// Roles are the member's roles, sorted. Don't change them.
 	Roles []string `json:"roles,omitempty"`

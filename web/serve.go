@@ -40,8 +40,8 @@ type Options struct {
 	Listener net.Listener
 }
 
-// Serve runs an HTTP server next to a supervisor, and starts the supervisor if necessary. When ctx is done,
-// it stops both in this order, so don't give ctx to [cluster.Start]:
+// Serve runs an HTTP server and a supervisor. Make the supervisor with [cluster.New], and Serve starts it. If you
+// start it yourself, give it a context that outlives ctx. When ctx is done, Serve stops both in this order:
 //
 //  1. The node drains. Its keys and singletons move to other members, /readyz fails, and [Moved] tells long
 //     requests to end.

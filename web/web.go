@@ -19,8 +19,8 @@
 //     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it
 //     also answers 503 while fewer than two members are ready, counting this node.
 //
-// There is one exception. A node that is not ready because it has too few links still answers 200 if it is
-// linked with all ready members. It can then pass each request to the key's owner.
+// A node that is not ready only because it has too few links still answers 200 if it can reach every ready member,
+// because it can forward each request to its owner.
 //
 // Anyone who can read the page learns the addresses and metadata of all nodes, so don't
 // expose it to the internet.

@@ -24,11 +24,9 @@
 //	SERVFAIL, REFUSED and other codes        a failure    a failure
 //	no server, no answer, a broken answer    a failure    a failure
 //
-// A failure never removes a node. Its error names the name, the record type, the server, and what
-// to check. A single record that doesn't describe a valid node, such as the address 0.0.0.0 or an
-// SRV record whose host doesn't exist, is skipped and logged; if no other record is left, that is
-// a failure. If the first lookup finds nothing for a name, that is logged at level Info. A warning
-// follows only after 35 seconds without nodes, because servers also cache that a name doesn't exist.
+// A failure never removes a node. Its error names the query, the server, and what to check. A record that isn't a
+// valid node, such as the address 0.0.0.0, is skipped and logged; if no other record is left, that is a failure. A
+// name that has no nodes for 35 seconds causes a warning.
 //
 // If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked
 // immediately, but no answer is complete. Set Strategy.Network to "ip4" then.
@@ -43,14 +41,8 @@
 // the default server is this host, the default search domain is that of the host's name,
 // and the variables LOCALDOMAIN and RES_OPTIONS apply.
 //
-// All queries for a name go to the same server, for both address families. The next server
-// is asked as well if anything fails, or after a second. After a lookup times out, the
-// next one gets more time. With rotate, each lookup begins with the next server; a node
-// that only one of two servers knows is then in every other answer, and stays linked.
-//
-// The search list ends at the first name that has records. With Complete, it also ends at
-// a name that can't be looked up, because the next one may belong to other nodes; a failed
-// AAAA query alone doesn't end it. Aliases (CNAME) must be resolved by the server.
+// The next server is asked after a failure, or after a second. The search list ends at the first name that has
+// records. Aliases (CNAME) must be resolved by the server.
 //
 // If the servers find no address, /etc/hosts is consulted, unless Servers is
 // set. To use the system's other sources, such as mDNS or the resolvers of macOS and

@@ -14,9 +14,8 @@
 //
 // # What an answer means
 //
-// A node whose heartbeat is heard is reported in a partial answer: it is dialled, and
-// no node is removed. A node that falls silent stays linked as long as its link works.
-// After that, it is dialled until cluster.WithHintTTL is over.
+// Answers only add nodes. A node whose heartbeats stop stays linked as long as its link works. After that, it is
+// dialled for 10 more minutes; see cluster.WithHintTTL.
 //
 // # Which address is dialled
 //

@@ -46,9 +46,6 @@
 //   - It keeps listing the deleted pods of a service that has lost its selector.
 //   - It drops a live pod whose Node object was deleted.
 //
-// A single change is reported at once. Changes that follow it closely share the next answer, which comes 20 ms
-// after the last one. In a large service, that takes half a millisecond for each pod, up to half a second.
-//
 // Pods without the port PortName, or without a hostname if Mode is Hostname, are
 // skipped and reported.
 //
@@ -63,25 +60,14 @@
 // pod dials it. So if all pods restart then, none serves until the API server returns. dns.Kubernetes
 // doesn't have that problem while the DNS servers keep running.
 //
-// A pod whose machine has lost only the API server keeps running after Kubernetes has evicted it. Its
-// node never learns that, so it stays a member, owns keys and runs singletons, even after a rollout. Its
-// peers don't warn while the pod is listed as terminating, only once the Pod object is gone. The same goes for
-// a deleted pod that keeps running and loses its watch, because its token ends with it. Stop such a process.
+// A pod that keeps running after Kubernetes has evicted or deleted it may never learn that, for example if its
+// machine can't reach the API server. It stays a member, owns keys and runs singletons, even after a rollout. Stop
+// such a process.
 //
-// When a watch ends, for whatever reason, everything is listed again up to a second
-// later, or up to three seconds if the watch was short. So nothing is missed if
-// the API server's data was restored from a backup meanwhile. The price is one list
-// from every pod whenever the API server restarts or a proxy closes idle connections;
-// for 5,000 endpoints, that is 640 kB each.
+// Whenever a watch ends, every pod lists everything again, so that nothing is missed. That happens when the API
+// server restarts or a proxy closes idle connections. For 5,000 endpoints, each list has 640 kB.
 //
 // An API server that vanishes is noticed by HTTP/2 pings after 15 seconds. Behind a
 // proxy that speaks only HTTP/1.1, it is noticed at the next regular list; set a shorter
 // Strategy.Relist there.
-//
-// # Why there are no informers
-//
-// The strategy uses client-go's client directly. Behind one kind of proxy, the
-// informers of client-go 0.37.2 stayed empty for 8 minutes and reported no error, while
-// this package found every node in 0.03 seconds. Informers wait for a bookmark event
-// before they show anything; this package needs none.
 package kubernetes

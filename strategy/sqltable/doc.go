@@ -73,10 +73,9 @@
 //
 // # What an answer means
 //
-// No answer is complete: the nodes in the table are dialled, and no node is disconnected
-// because its row is missing. A healthy node may be unable to reach the database, and a
-// restored backup lacks the nodes that started later. A node whose link and row are both
-// gone is dialled until the hint TTL is over.
+// Answers only add nodes. No node is disconnected because its row is missing: a healthy node may be unable to reach
+// the database, and a restored backup lacks the nodes that started later. A node whose link and row are both gone
+// is dialled for 10 more minutes; see cluster.WithHintTTL.
 //
 // # When the database is in trouble
 //
@@ -84,19 +83,12 @@
 // the others once the table can be read. If it can be read but not written, as on a
 // standby server, the node links but discovery counts as failing, so WaitConverged waits.
 //
-// A node uses one connection, for one statement at a time. It reports a failure if a
-// statement is late, but keeps waiting for it: a server may keep the session of a client
-// that gave up, so retries would use up its connections. If a timeout in the driver or in a
-// proxy closes the connection anyway, the node waits until the server no longer lists the
-// statement; behind a balancer, it sees only the server that it reaches next. Without such a
-// timeout, a server that vanishes in the middle of a statement pauses discovery until TCP
-// gives up, which can take 15 minutes on Linux.
+// A node uses one connection, for one statement at a time. If a statement is late, the node reports a failure but
+// keeps waiting, because retries could use up the server's connections. So set a timeout in the driver: without
+// one, a server that vanishes during a statement can pause discovery for 15 minutes.
 //
-// A connection that died between two lookups is replaced after 5 seconds. A connection is
-// also replaced after a failed write, because its server may have been demoted.
-// Connecting may take 15 seconds, and four times as long after each timeout, up to 16
-// minutes. Put a connect timeout into a URL with several hosts, or the driver waits for
-// a dead first host as long as the kernel does.
+// Put a connect timeout into a URL with several hosts. Otherwise the driver waits for a dead first host as long as
+// the kernel does.
 //
 // # Databases and proxies
 //

@@ -34,16 +34,9 @@
 // memberlist can't exclude a node. Nodes don't tell each other whom they list, so a node's own
 // sources decide that alone.
 //
-// Don't count members to decide whether a node has a quorum. An isolated node hears no gossip, so
-// it drops members one by one as its own probes fail. Failures also slow its probes down (see
-// AwarenessMaxMultiplier in memberlist's Config). With memberlist 0.7.0, an isolated node in a
-// cluster of 100 still listed 92 members after 100 seconds.
-//
-// For the same reason, dead nodes stay listed for long if many die at once. With memberlist 0.7.0,
-// the list was wrong for 15 s after 8 of 24 nodes were killed, and for 109 s after 21 were. Of 500
-// short-lived nodes, two per second, 199 were still listed 100 s later. A killed node is dropped
-// immediately only if another one starts at its address. Conversely, when a partition of about
-// 10 s heals, suspicions from the other side can briefly disconnect nodes that were never apart.
+// Don't count members to decide whether a node has a quorum. A node that is cut off, or that has lost many peers at
+// once, drops them slowly: in a cluster of 100, an isolated node still listed 92 after 100 seconds. And when a
+// short partition heals, nodes that were never apart may be disconnected briefly.
 //
 // Members, states, roles, metadata, Drain and Owner work, but nodes agree on them only after the
 // gossip has spread; Drain doesn't wait for that. RunSingleton fails with [errors.ErrUnsupported],

@@ -29,32 +29,24 @@ type Config struct {
 	// name.
 	Cluster string
 
-	// Secrets authenticate both ends of a connection, and are never sent. A dialler tries them in
-	// order, and an acceptor accepts any of them. So a secret is changed in two steps: [new, old]
-	// everywhere, then [new]. Each must be at least 16 bytes long and contain 8 distinct bytes;
-	// [NewSecret] generates a suitable one.
+	// Secrets admit nodes to the cluster, and are never sent. Two nodes link if they have one in common. So change
+	// a secret in two steps: [new, old] on every node, then [new]. Each needs at least 16 bytes, of which 8 are
+	// different; [NewSecret] makes a good one.
 	Secrets []string
 
-	// TLS authenticates nodes by certificates, instead of Secrets or in addition. The mesh
-	// uses a copy that allows only TLS 1.3 and has both sides verify, so RootCAs and
-	// ClientCAs are required. A dialler verifies the host that it has dialled, or ServerName if that is
-	// set.
+	// TLS admits nodes by their certificates, instead of Secrets or in addition. Both sides verify, so RootCAs and
+	// ClientCAs are required. A dialler verifies the host that it has dialled, or ServerName if that is set. Only
+	// TLS 1.3 is used.
 	//
-	// InsecureSkipVerify requires VerifyConnection or VerifyPeerCertificate. That callback then
-	// replaces RootCAs, and also ClientCAs if ClientCAs is nil.
+	// Without VerifyPeer, any certificate from these authorities admits its holder. So don't use an authority that
+	// also signs for other services.
 	//
-	// To change certificates at run time, use GetCertificate, GetClientCertificate and
-	// GetConfigForClient. To change authorities at run time, verify in VerifyConnection.
+	// To renew certificates at run time, use GetCertificate, GetClientCertificate or GetConfigForClient. A link
+	// ends if the peer's certificate expires without having been renewed.
 	//
-	// go-spiffe's tlsconfig.MTLSClientConfig and MTLSServerConfig both work unchanged. If only
-	// GetClientCertificate provides a certificate, the mesh also uses it when accepting. With
-	// RequireAnyClientCert and neither RootCAs nor ClientCAs, the callback also verifies when dialling.
-	//
-	// Without VerifyPeer, every certificate of these authorities makes its holder a member. Don't
-	// name an authority that also signs for other services.
-	//
-	// Linked nodes check for renewed certificates, more often as expiry approaches. A link and its streams
-	// end only if the peer's certificate expires without having been renewed.
+	// To verify certificates yourself, or to change authorities at run time, set InsecureSkipVerify and either
+	// VerifyConnection or VerifyPeerCertificate. The callback replaces RootCAs, and ClientCAs if that is nil. The
+	// MTLSClientConfig and MTLSServerConfig of go-spiffe both work unchanged.
 	TLS *tls.Config
 
 	// VerifyPeer ties a certificate to a node. Both sides call it for each address that
@@ -71,24 +63,21 @@ type Config struct {
 	// go-sockaddr template such as {{ GetInterfaceIP "eth1" }}, or empty for all
 	// interfaces; port 0 takes a free one. Empty means ":4370".
 	//
-	// A template that finds no address is an error. Unlike in go-sockaddr 1.0.7,
-	// GetInterfaceIP "eth1" doesn't match eth10 (write "^eth" for a pattern),
-	// 2001::/16 isn't private, and the Get…IP functions skip link-local addresses
-	// and interfaces that are down.
+	// A template that finds no address is an error. GetInterfaceIP matches the whole name of an interface; write
+	// "^eth" for a pattern.
 	Bind string
 
 	// Advertise is the address at which other nodes reach this one: "host" or "host:port". Several
 	// may be given, separated by spaces or commas (dual stack); the first one names the node. Each
 	// may be a go-sockaddr template, as in Bind. The port defaults to the listening port.
 	//
-	// Empty means the address of Bind. If Bind means all interfaces, the mesh picks the address from which this
-	// host reaches the nodes of a static list, or else the one of the default route. It prefers IPv4, and logs
-	// its choice. It chooses again when the network changes, for example when a VPN starts late. Behind NAT or
-	// a mapped port, set Advertise.
+	// Empty means the address of Bind. If that is all interfaces, the mesh picks an address and logs it: the one
+	// that leads to the nodes of a static list, or else that of the default route. Behind NAT or a mapped port,
+	// that guess is wrong, so set Advertise.
 	Advertise string
 
-	// Name goes before the @ in this node's name. A node with a unique name keeps its keys when it restarts at
-	// another address. Empty means none.
+	// Name lets this node keep its keys when it restarts at another address. It must be unique, and goes before the
+	// @ in the node's name. Empty means none.
 	Name string
 
 	// Meta is sent to every peer, which sees it in [transport.Member]; SetMeta changes it later.
@@ -100,21 +89,17 @@ type Config struct {
 	// is 10 ms.
 	Heartbeat time.Duration
 
-	// DownAfter is how long a link may be silent before it is closed, which happens within
-	// another half second. TCP doubles its pause after each retransmission, so a link
-	// survives a network outage of about (DownAfter - Heartbeat) / 2. With the defaults, in a
-	// data centre, it survives 5 seconds: reliably on Linux 6.15 and later, and usually on older
-	// kernels. Zero means 10 seconds; the minimum is twice Heartbeat.
+	// DownAfter is how long a link may be silent before it is closed. A shorter time notices dead hosts sooner, but
+	// a link survives only a network outage of about (DownAfter - Heartbeat) / 2. Zero means 10 seconds; the
+	// minimum is twice Heartbeat.
 	DownAfter time.Duration
 
-	// HandshakeTimeout limits the time from dialling or accepting until the link or stream
-	// is established. Four round trips are added for a distant node, and the dialler of a link waits at
-	// least twice as long once the other node has proved itself. Zero means 5 seconds.
+	// HandshakeTimeout limits the time to establish a link or a stream. Distant nodes get some more. Zero means 5
+	// seconds.
 	HandshakeTimeout time.Duration
 
-	// MaxPeers limits the number of peers. Further nodes are refused. It also limits
-	// how many members each peer can report, and the memory for their records. Use the same value on
-	// all nodes: a member that a node has to ignore may run a singleton unnoticed. Zero means 4096.
+	// MaxPeers limits the number of peers, and of the members that each peer can report. Further nodes are refused
+	// or ignored, and could run a singleton unnoticed, so use the same value on all nodes. Zero means 4096.
 	MaxPeers int
 
 	// MaxMessage limits the bytes of a message, request or reply, whether sent or
@@ -122,29 +107,22 @@ type Config struct {
 	// [ErrTooLarge]. Zero means 16 MiB, which is the maximum.
 	MaxMessage int
 
-	// ReceiveQueue is how many bytes from one peer may wait for one handler, or be on their
-	// way to it, before that peer's [Mesh.Send] waits. Each message counts 64 bytes more than
-	// its data, and the last may exceed the limit. Zero means 1 MiB, plus 128 KiB for each
-	// millisecond of the round trip, up to 16 MiB. The maximum is 512 MiB.
+	// ReceiveQueue is how many bytes from one peer may wait for one handler before that peer's [Mesh.Send] waits.
+	// Zero means 1 MiB, and up to 16 MiB for distant peers. The maximum is 512 MiB.
 	ReceiveQueue int
 
-	// ReceiveLarge limits the memory for messages, requests and replies that are larger than
-	// ReceiveQueue, in bytes, for all peers together. Senders wait until memory is free. One subject gets
-	// about half of the memory that other subjects don't use, and one peer can reserve memory for at most
-	// four messages. To avoid deadlocks, the limit may be exceeded by one reply, and by one request at each
-	// of the three levels of nested requests (see [Responder]). Replies that wait to be sent don't count.
-	// Zero means 256 MiB; the minimum is twice MaxMessage.
+	// ReceiveLarge limits the memory for received messages, requests and replies that are larger than ReceiveQueue,
+	// in bytes, for all peers together. Senders wait until memory is free. To avoid deadlocks, up to four messages
+	// may exceed the limit. Zero means 256 MiB; the minimum is twice MaxMessage.
 	ReceiveLarge int
 
-	// MaxRequests is how many requests from one peer to one subject are handled at once, as long
-	// as their data fits in 64 MiB. Further callers wait. Nested requests, which responders make with their
-	// context, have the same limit again at each of three levels. Zero means 4096; the maximum is 1<<20.
+	// MaxRequests is how many requests from one peer to one subject are handled at once, as long as their data fits
+	// in 64 MiB. Further callers wait. Requests that a [Responder] makes with its context are counted separately.
+	// Zero means 4096; the maximum is 1<<20.
 	MaxRequests int
 
-	// Logger receives problems, such as refusals, at level Warn, and peers going up and down at
-	// level Debug. The first line, at level Info, has the listening address, the advertised address
-	// and why it was chosen, and the cluster's name. The handler runs on a separate goroutine. Nil
-	// means the supervisor's logger.
+	// Logger receives the mesh's addresses at level Info, problems at level Warn, and links that come and go at
+	// level Debug. Nil means the supervisor's logger.
 	Logger *slog.Logger
 }
 

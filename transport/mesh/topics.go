@@ -18,8 +18,8 @@ type Subscriber struct {
 	Gap func(from transport.Node)
 }
 
-// Subscribe passes the messages of a topic to s. From now until this node begins to stop, s gets each message
-// that any member publishes, or a gap in its place. Nothing is stored or sent again. There is a gap
+// Subscribe passes the messages of a topic to s, until unsubscribe is called or this node begins to stop. Nothing
+// is stored or sent again. Where messages may be missing, s.Gap is called:
 //
 //   - when this node has joined the cluster, if the subscription was made before that;
 //   - when the link with a publisher is lost or doesn't come up, and again when it is back;
@@ -40,9 +40,9 @@ func (m *Mesh) Subscribe(topic string, s Subscriber) (unsubscribe func(), err er
 // Publish sends data to the topic's subscribers on all nodes, including this one. Nil means that the message was
 // accepted, and data may be used again. An error means that no node gets the message.
 //
-// Publish keeps a backlog of 32 MiB for the nodes that are behind, and waits only when that is full. ctx limits
-// the wait. A node that takes 256 KiB within half a second then sets the pace. A slower node loses its backlog:
-// its subscribers get a gap, and a warning is logged here.
+// Publish waits only when slow nodes have filled its backlog of 32 MiB; ctx limits that wait. A node that is stuck,
+// or takes less than about 512 KiB per second, loses its backlog instead. Its subscribers then get a gap; see
+// [Subscriber].
 //
 // Every message goes to every node, whatever it subscribes to. A topic has 1 to 255 bytes, and data at most
 // 1 MiB. For larger messages, or to wait for slow nodes, use [Mesh.Broadcast]. The error wraps [ErrSubject],
