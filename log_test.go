@@ -11,6 +11,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/long"
 )
 
 func TestRule11_APanicIsLoggedOnceWithItsStack(t *testing.T) {
@@ -147,6 +148,7 @@ func TestRule11_RecordsInAnotherOrderAreNoNews(t *testing.T) {
 }
 
 func TestRule11_ManyDeadAddressesDoNotFillTheLog(t *testing.T) {
+	long.Test(t)
 	inWorld(t, nil, func(w *world) {
 		all := nodes("me:1")
 		for i := range 600 {

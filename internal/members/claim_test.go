@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/long"
 )
 
 const maxNodes = 5
@@ -213,6 +214,7 @@ func (r race) next(w *network) (all []race) {
 }
 
 func TestLateAnnouncementsStartNoSecondCopy(t *testing.T) {
+	long.Test(t)
 	eachNetwork(3, 2, func(w *network) {
 		visited, todo := map[race]bool{{}: true}, []race{{}}
 		for len(todo) > 0 {

@@ -20,6 +20,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -91,6 +92,7 @@ func TestSimultaneousClaims(t *testing.T) {
 
 // As long as all nodes have one peer in common, no mix of faults makes the job run twice.
 func TestSingletonUnderRandomFaults(t *testing.T) {
+	long.Test(t)
 	seeds := uint64(5)
 	if os.Getenv("CLUSTER_FULL") == "1" {
 		seeds = 300

@@ -18,11 +18,13 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 )
 
 // During a flood of silent connections, random bytes and corrupted handshakes, a member can still
 // connect. No link breaks, and no goroutine leaks.
 func TestFlood(t *testing.T) {
+	long.Test(t)
 	const each = 1000
 	attacks := rounds(each) // of each kind
 	before := goleak.IgnoreCurrent()

@@ -11,6 +11,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/long"
 )
 
 // superviseAll runs n nodes that list these hosts, until the test ends.
@@ -100,6 +101,7 @@ func handshakes(all []*cluster.Supervisor) (n int64) {
 // Whether the nodes list each other or only a seed, they form a full mesh within a second, with
 // little more than one handshake per pair.
 func TestLargeMeshForms(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	tests := []struct {
 		name  string
@@ -192,6 +194,7 @@ func (s manualStrategy) Run(ctx context.Context, d cluster.Discovery) error {
 // Two nodes can't reach each other, while all others report both. The two keep dialling at a
 // moderate rate, no other link flaps, and every node reports the pair.
 func TestUnreachablePair(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, n := tcpmesh.NewFakeNet(), tcpmesh.ClusterSize(100)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -215,6 +216,7 @@ func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 
 // TLS quotes the protocols that a client has offered, and the names in a server's certificate.
 func TestStrangersCannotFillTheLog(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		logs, fake, ca := newLogRecorder(nil), newFakeNet(), newAuthority(t)
 		ours := ca.config(t, "node")

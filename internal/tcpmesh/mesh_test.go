@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/testmain"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -335,6 +336,7 @@ func TestAddressConflict(t *testing.T) {
 
 // Many nodes dial each other at the same time.
 func TestOneHandshakePerPair(t *testing.T) {
+	long.Test(t)
 	n := ClusterSize(100)
 	meshes := make([]*Mesh, n)
 	for i := range meshes {

@@ -10,12 +10,14 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // Two nodes dial each other at the same moment, and send as soon as Connect returns. No message is
 // lost or reordered, and neither node goes down.
 func TestSimultaneousDials(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()

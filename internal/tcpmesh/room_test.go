@@ -15,6 +15,7 @@ import (
 	"weak"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -23,6 +24,7 @@ func roomForOne(c *mesh.Config) { c.MaxMessage, c.ReceiveLarge = 2<<20, 4<<20 }
 
 // Each node's responders hold all its room, and forward their requests to the other node.
 func TestForwardedRequestsFindRoom(t *testing.T) {
+	long.Test(t)
 	for _, subjects := range []int{1, 15} {
 		t.Run(fmt.Sprint(subjects, " subjects"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { forwardWithoutRoom(t, subjects) })

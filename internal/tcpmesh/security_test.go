@@ -16,6 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -67,6 +68,7 @@ func TestDefaultLimitsOfHandshakes(t *testing.T) {
 // A good node loses its handshake slot only if the other 511 slots all belong to different
 // addresses.
 func TestFloodFromManyAddresses(t *testing.T) {
+	long.Test(t)
 	for addresses, wantBlocked := range map[int]bool{510: false, 511: true} {
 		t.Run(fmt.Sprint(addresses), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

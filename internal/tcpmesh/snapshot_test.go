@@ -18,6 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -417,6 +418,7 @@ func TestSyncIgnoresLaterPeers(t *testing.T) {
 // Links come and go, and nodes change their records. A sync must reveal what its peers knew when it
 // began, and in the end each node must know exactly the nodes within two hops, with their last records.
 func TestRandomLinksAndRecords(t *testing.T) {
+	long.Test(t)
 	const n = 6
 	for seed := range uint64(rounds(40)) {
 		synctest.Test(t, func(t *testing.T) {

@@ -20,6 +20,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/stream"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -365,6 +366,7 @@ func TestDataWrittenBeforeLeavingArrives(t *testing.T) {
 // One goroutine writes, while another reads to EOF and closes. All data has arrived by then, so the
 // stream ends cleanly even if Write hasn't returned yet.
 func TestCloseRacesWithACompletedWrite(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	a, b, l := servicePair(t, nil)
 	for range rounds(600) {

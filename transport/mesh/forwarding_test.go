@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -82,6 +83,7 @@ func (b burst) run(w *world, onward func(context.Context) context.Context) (answ
 func (b burst) total() int { return 2 * b.n * (1 + b.others) }
 
 func TestForwardingWorksUnderABurst(t *testing.T) {
+	long.Test(t)
 	for _, b := range bursts() {
 		t.Run(b.String(), func(t *testing.T) {
 			run(t, b.config, func(w *world) {

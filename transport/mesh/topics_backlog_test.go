@@ -19,6 +19,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -107,6 +108,7 @@ func logging() (mesh.Config, func() int) {
 }
 
 func TestOrdinaryUseLosesNothing(t *testing.T) {
+	long.Test(t)
 	for name, tt := range map[string]struct {
 		nodes, count, size, bandwidth int
 		work, roundTrip               time.Duration
@@ -298,6 +300,7 @@ func TestStuckSubscriberLosesItsBacklog(t *testing.T) {
 }
 
 func TestSickNodeDelaysPublishOnce(t *testing.T) {
+	long.Test(t)
 	for name, sicken := range map[string]func(*testing.T, *clustertest.Cluster, *mesh.Mesh){
 		"dead host": func(_ *testing.T, c *clustertest.Cluster, _ *mesh.Mesh) { c.PowerOff(2) },
 		"stuck subscriber": func(t *testing.T, _ *clustertest.Cluster, ps *mesh.Mesh) {

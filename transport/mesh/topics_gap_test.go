@@ -16,6 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -55,6 +56,7 @@ func TestMemberWithoutALinkIsAGap(t *testing.T) {
 
 // Each node publishes from when it is ready until it stops.
 func TestRolloutHasNoGap(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 10
 		var messages, gaps, losses atomic.Int64

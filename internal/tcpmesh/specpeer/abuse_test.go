@@ -16,6 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	. "github.com/libcluster-go/cluster/internal/tcpmesh/specpeer" //nolint:revive // the frames read like SPEC.md
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -240,6 +241,7 @@ func TestMemberWithTwoNames(t *testing.T) {
 }
 
 func TestInventedMembers(t *testing.T) {
+	long.Test(t)
 	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		var entries []string
@@ -279,6 +281,7 @@ func TestPeerWithoutSync(t *testing.T) {
 }
 
 func TestFloodOfNews(t *testing.T) {
+	long.Test(t)
 	abuse(t, 0, func(t *testing.T, _ *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for i := range uint64(300) {
@@ -310,6 +313,7 @@ func TestLongTexts(t *testing.T) {
 
 // The member sends requests that stay unanswered, far beyond its credit.
 func TestIgnoredCredit(t *testing.T) {
+	long.Test(t)
 	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for _, n := range c.Running() {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -155,6 +156,7 @@ func (w *world) checkView(self int) {
 
 // The newcomer makes only one link a second, so the link sets differ for a long time.
 func TestSlowJoinCostsLinearBytes(t *testing.T) {
+	long.Test(t)
 	const bytesPerPeer = 200 // a change, a digest and a relay for the peer; its entry and record for the newcomer
 	for _, size := range []int{15, 60} {
 		synctest.Test(t, func(t *testing.T) {

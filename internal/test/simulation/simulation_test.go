@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"testing"
 	"testing/synctest"
+
+	"github.com/libcluster-go/cluster/internal/test/long"
 )
 
 //nolint:gochecknoglobals // flags
@@ -23,8 +25,10 @@ func seeds() (first, count uint64) {
 		return *firstSeed, 1
 	case os.Getenv("CLUSTER_FULL") != "":
 		return 1, 10_000
-	default:
+	case long.Enabled():
 		return 1, 30
+	default:
+		return 1, 8
 	}
 }
 
