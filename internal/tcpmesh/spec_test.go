@@ -3,16 +3,12 @@
 package tcpmesh
 
 import (
-	"errors"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"os"
-	"path/filepath"
 	"reflect"
-	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -109,7 +105,7 @@ func numbered(t *testing.T, heading string) map[string]int {
 
 func TestDocsSpecFrames(t *testing.T) {
 	code := map[string]int{}
-	for name, n := range constants(t, "internal/wire/frame.go", "Type", "Type") {
+	for name, n := range constants(t, "wire/frame.go", "Type", "Type") {
 		code[strings.ToLower(name)] = n
 		if !wire.Type(n).Known() {
 			t.Errorf("Type.Known lacks %s", name)
@@ -132,7 +128,7 @@ func TestDocsSpecCodes(t *testing.T) {
 
 func TestDocsSpecStatuses(t *testing.T) {
 	code := map[string]int{}
-	for name, n := range constants(t, "internal/wire/message.go", "Status", "Status") {
+	for name, n := range constants(t, "wire/message.go", "Status", "Status") {
 		code[strings.ReplaceAll(strings.ToLower(name), "_", "")] = n
 	}
 	spec := map[string]int{}
@@ -233,33 +229,6 @@ func TestDocsSpecStrings(t *testing.T) {
 	} {
 		if !strings.Contains(spec, s) {
 			t.Errorf("SPEC.md doesn't have %q", s)
-		}
-	}
-}
-
-// Every test that SECURITY.md names exists.
-func TestDocsNameExistingTests(t *testing.T) {
-	files, err := filepath.Glob("*_test.go")
-	inside, err2 := filepath.Glob("internal/*/*_test.go")
-	rules, err3 := filepath.Glob("../../internal/test/*/*_test.go")
-	must(t, errors.Join(err, err2, err3))
-	var code strings.Builder
-	for _, f := range slices.Concat(files, inside, rules) {
-		b, err := os.ReadFile(f)
-		must(t, err)
-		code.Write(b)
-	}
-
-	b, err := os.ReadFile("../../.github/SECURITY.md")
-	must(t, err)
-	names := regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`).FindAllString(string(b), -1)
-	if len(names) == 0 {
-		t.Error("SECURITY.md names no test")
-	}
-
-	for _, name := range names {
-		if !strings.Contains(code.String(), "\nfunc "+name+"(") {
-			t.Errorf("SECURITY.md names %s, which doesn't exist", name)
 		}
 	}
 }

@@ -108,7 +108,7 @@ func TestDocumentedPathsExist(t *testing.T) {
 	}
 }
 
-func TestDesignNamesExistingTests(t *testing.T) {
+func TestDocumentsNameExistingTests(t *testing.T) {
 	t.Parallel()
 	var code strings.Builder
 	for _, file := range goFiles(t) {
@@ -123,6 +123,11 @@ func TestDesignNamesExistingTests(t *testing.T) {
 	for _, name := range matches(t, "DESIGN.md", "`(Test\\w+)`") {
 		if !regexp.MustCompile(`\nfunc ` + name + `[(_]`).MatchString(code.String()) {
 			t.Errorf("DESIGN.md names %s, which doesn't exist", name)
+		}
+	}
+	for _, name := range matches(t, ".github/SECURITY.md", `\b((?:Test|Fuzz)[A-Z]\w+)`) {
+		if !strings.Contains(code.String(), "\nfunc "+name+"(") {
+			t.Errorf("SECURITY.md names %s, which doesn't exist", name)
 		}
 	}
 }
