@@ -220,6 +220,7 @@ func followLinks(events <-chan cluster.Event, enough int, lost *atomic.Int64) <-
 				made++
 			case cluster.NodeDisconnected:
 				lost.Add(1)
+			default:
 			}
 			if made-lost.Load() >= int64(enough) {
 				reached()
