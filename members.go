@@ -120,9 +120,9 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 	return s.Members().Owners(key, n)
 }
 
-// SetReady(false) keeps work away from this node: its keys and singletons move to other members, and the /readyz
-// page of package web fails. Call it before [Supervisor.Start] if the program has to load data first, or later to
-// take a faulty node out of service.
+// SetReady lets the program keep work away from this node. After SetReady(false), its keys and singletons move to
+// other members, and the /readyz page of package web fails. Call it before [Supervisor.Start] if the program has to
+// load data first, or later to take a faulty node out of service.
 //
 // SetReady(true) undoes that, but doesn't force the node to be ready; see [Supervisor.WaitReady]. SetReady doesn't
 // wait for the peers to learn of the change.
