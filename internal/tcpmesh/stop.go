@@ -67,7 +67,6 @@ func (m *Mesh) AwaitRequests(ctx context.Context) error {
 // this node has no [mesh.Handler], and the peer had confirmed everything sent to it.
 //
 // Publications never make Close fail. Their backlog is sent during the same 5 seconds, and the rest is a gap.
-// But this node's subscribers count as handlers: while they run, the node accepts new messages for its peers.
 //
 // When Close returns, all goroutines of the mesh have ended. If a handler or a function of Config
 // is still running after 5 to 8 seconds, for example because it has called Close, the error
@@ -112,7 +111,11 @@ func (m *Mesh) drain(all []*peers.Peer, deadline time.Time) {
 	for _, p := range all {
 		links.Go(func() { m.finish(p.Link, deadline, mesh.ErrClosed) })
 	}
+	if l := m.loopback.Load(); l != nil {
+		m.finish(l, deadline, mesh.ErrClosed)
+	}
 	links.Wait()
+	m.links.Inbox.Drain(deadline)
 }
 
 // finish fails new work on a link with err, and sends its backlog of publications. The backlog may take
@@ -123,7 +126,8 @@ func (m *Mesh) finish(l *link.Link, deadline time.Time, err error) {
 	l.Finish(deadline, err)
 }
 
-// drainLocal waits for this node's handlers, and for what it has sent to itself.
+// drainLocal waits for this node's handlers, and for what it has sent to itself. Subscribers get only the
+// first half of the time. Until drainLocal returns, the node accepts messages for its peers, and those need time, too.
 func (m *Mesh) drainLocal(deadline time.Time) {
 	// Handlers may send to this node, which starts further handlers. This loop gets only half of
 	// the time, because other goroutines may go on sending until they are refused.
@@ -141,9 +145,10 @@ func (m *Mesh) drainLocal(deadline time.Time) {
 	m.noLoopback = true
 	m.mu.Unlock()
 	if l := m.loopback.Load(); l != nil {
-		m.finish(l, deadline, mesh.ErrClosed)
+		l.RefuseMessages(mesh.ErrClosed)
+		l.AwaitMessages(deadline)
 	}
-	m.links.Inbox.Drain(deadline)
+	m.links.Inbox.DrainMessages(deadline)
 }
 
 // closeLinks ends all links and streams, and returns the peers that haven't confirmed the stop.

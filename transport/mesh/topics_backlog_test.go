@@ -236,9 +236,16 @@ func TestStopWithABacklogIsALeave(t *testing.T) {
 }
 
 func TestBacklogLeavesMessagesTheirTimeInAStop(t *testing.T) {
+	for slowNode := range 2 {
+		stopBesideASlowSubscriber(t, slowNode)
+	}
+}
+
+func stopBesideASlowSubscriber(t *testing.T, slowNode int) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		c, ps := start(t, 2, mesh.Config{})
-		count(t, ps[1], needs(100*time.Millisecond))
+		count(t, ps[slowNode], needs(100*time.Millisecond))
 		(&source{Mesh: ps[0]}).publish(t, 300, 10_000)
 
 		// The handler's queue holds a second of work, and stays full until Send fails.

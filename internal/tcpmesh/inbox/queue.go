@@ -101,7 +101,7 @@ func (o *sender) enqueue(q *queue, i Item) *worker {
 		s.Tasks.Add(q.Subject, 1)
 	}
 	if !q.Request {
-		s.busy.Add(1)
+		s.counts(q.Key).busy.Add(1)
 	}
 	return &worker{Item: i, queue: q}
 }
@@ -118,7 +118,7 @@ func (o *sender) retire(q *queue) {
 		o.returnCredit(q)
 	}
 	s.Tasks.Add(q.Subject, -1)
-	if !q.Request && s.busy.Add(-1) == 0 {
+	if !q.Request && s.counts(q.Key).busy.Add(-1) == 0 {
 		s.idle.Ring()
 	}
 }

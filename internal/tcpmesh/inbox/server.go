@@ -46,7 +46,11 @@ type Options struct {
 
 // Counts say what became of the messages. Each that is Received ends up as Delivered, Unhandled (it has
 // no handler) or Dropped.
-type Counts struct{ Received, Delivered, Unhandled, Dropped atomic.Int64 }
+type Counts struct {
+	Received, Delivered, Unhandled, Dropped atomic.Int64
+
+	busy atomic.Int64 // the queues that have a worker
+}
 
 func (s *Server) counts(key wire.Key) *Counts {
 	if key.Subject == wire.TopicSubject {
@@ -69,8 +73,7 @@ type Server struct {
 	ctx      context.Context //nolint:containedctx // for the handlers
 	cancel   context.CancelFunc
 	leftover atomic.Int64  // see MaxLeftover
-	busy     atomic.Int64  // queues of messages that have a worker
-	idle     signal.Signal // rung when busy becomes zero
+	idle     signal.Signal // rung when a Counts.busy becomes zero
 
 	spare chan *worker // goroutines that have finished their worker wait here; nil ends one
 
@@ -126,9 +129,15 @@ func (s *Server) HandlesMessages() bool {
 	return false
 }
 
-// Drain returns when no message waits or is being handled, or at the deadline.
+// Drain returns when no message or publication waits or is being handled, or at the deadline.
 func (s *Server) Drain(deadline time.Time) {
-	tasks.Await(s.ctx, &s.idle, time.Until(deadline), func() bool { return s.busy.Load() == 0 })
+	isIdle := func() bool { return s.Messages.busy.Load() == 0 && s.Publications.busy.Load() == 0 }
+	tasks.Await(s.ctx, &s.idle, time.Until(deadline), isIdle)
+}
+
+// DrainMessages is like Drain, but doesn't wait for subscribers.
+func (s *Server) DrainMessages(deadline time.Time) {
+	tasks.Await(s.ctx, &s.idle, time.Until(deadline), func() bool { return s.Messages.busy.Load() == 0 })
 }
 
 // Close cancels the handlers' context. No handler is called afterwards.

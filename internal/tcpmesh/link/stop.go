@@ -50,6 +50,12 @@ func (l *Link) nothingAtStake() bool {
 // RefuseMessages fails this node's new messages and requests with err. Publications still pass.
 func (l *Link) RefuseMessages(err error) { l.out.Credit.RefuseMessages(err) }
 
+// AwaitMessages waits until the deadline for pending replies, and for the confirmation of sent messages.
+func (l *Link) AwaitMessages(deadline time.Time) {
+	l.beginStop()
+	l.await(l.ctx, time.Until(deadline), func() bool { return l.callers.Load() == 0 && l.Settled() })
+}
+
 // Finish fails all that this node sends from now on with err. It waits until the deadline for
 // pending replies, and for the confirmation of sent messages.
 func (l *Link) Finish(deadline time.Time, err error) {
