@@ -15,7 +15,7 @@ type Mesh struct{ face }
 type face = hidden.Value[implementation]
 
 // implementation does the work of a Mesh. It is in internal/tcpmesh.
-type implementation interface {
+type implementation interface { //nolint:interfacebloat // it has every method of Mesh
 	Self() transport.Node
 	SetSecrets(secrets []string) error
 	SetMeta(meta map[string]string) error
