@@ -32,25 +32,27 @@ func (rt *router) forward(
 	pool := rt.poolOf(to)
 	defer pool.release()
 
-	var connected bool
+	var dialling bool // only a failed dial is worth another try
 	ctx := httptrace.WithClientTrace(context.WithValue(r.Context(), dialDeadline{}, deadline), &httptrace.ClientTrace{
-		GetConn: func(string) { connected = false }, // it is called again only if nothing was written
-		GotConn: func(httptrace.GotConnInfo) { connected = true },
+		GetConn: func(string) { dialling = true }, // it is called again only if nothing was written
+		GotConn: func(httptrace.GotConnInfo) { dialling = false },
 	})
 	body := &requestBody{from: r.Body}
 	body.ended.Store(r.ContentLength == 0)
 	out := r.WithContext(ctx)
 	out.Body = body
+	connection := w.Header()["Connection"] // "close" during a stop; the proxy clears it after a 100 Continue
 
 	proxy := httputil.ReverseProxy{
 		Transport: pool,
 		ErrorLog:  rt.errorLog,
 		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host = "http", to.Instance
+			p.Out.URL = &url.URL{Scheme: "http", Host: to.Instance, Path: "/"} // the client's is in the envelope
 			seal(p.Out, r, append(slices.Clip(via), rt.sup.Members().Self().Instance))
 			preventReplay(p.Out)
 		},
 		ModifyResponse: func(response *http.Response) error {
+			setHeader(w.Header(), "Connection", connection)
 			if response.Header["Content-Type"] == nil {
 				w.Header()["Content-Type"] = nil // or this server would guess one
 			}
@@ -63,10 +65,10 @@ func (rt *router) forward(
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			if connected {
-				rt.fail(w, r, http.StatusBadGateway, err)
-			} else {
+			if dialling {
 				unsent = err
+			} else {
+				rt.fail(w, r, http.StatusBadGateway, err)
 			}
 		},
 	}
@@ -103,16 +105,19 @@ func preventReplay(r *http.Request) {
 	}
 }
 
-// seal gives out everything of the client's request that a ReverseProxy drops.
+// seal gives out everything of the client's request that a ReverseProxy drops or encodes again.
 func seal(out, in *http.Request, via []string) {
-	out.URL.RawQuery, out.Trailer = in.URL.RawQuery, in.Trailer
+	out.Trailer = in.Trailer
 	for name, values := range in.Header {
 		if name != "Connection" { // "close" would cost a new stream for each request
 			out.Header[name] = values
 		}
 	}
 
-	envelope := url.Values{"via": via, "remote": {in.RemoteAddr}, "host": {in.Host}, "connection": in.Header["Connection"]}
+	envelope := url.Values{
+		"via": via, "remote": {in.RemoteAddr}, "host": {in.Host}, "uri": {in.RequestURI},
+		"connection": in.Header["Connection"],
+	}
 	if in.TLS != nil {
 		envelope.Set("tls", in.TLS.ServerName)
 	}
@@ -130,7 +135,10 @@ func unseal(r *http.Request) (via []string, ok bool) {
 		return nil, false
 	}
 
-	r.RemoteAddr, r.Host = envelope.Get("remote"), envelope.Get("host")
+	r.RemoteAddr, r.Host, r.RequestURI = envelope.Get("remote"), envelope.Get("host"), envelope.Get("uri")
+	if r.URL, err = url.ParseRequestURI(r.RequestURI); err != nil {
+		return nil, false
+	}
 	if envelope.Has("tls") {
 		r.TLS = &tls.ConnectionState{HandshakeComplete: true, ServerName: envelope.Get("tls")}
 	}

@@ -210,6 +210,34 @@ func TestHandlerSeesTheClientsRequest(t *testing.T) {
 	})
 }
 
+// Encoding a URL again can change it, and a key with it: %2F becomes a slash if the path also has a |.
+func TestURLIsNotEncodedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "%s %#v", r.RequestURI, r.URL) })
+		path := strings.TrimPrefix(s.room(1), "http://example.com")
+		for _, target := range []string{path + "a%2Fb|c", path + "?a;b=%zz", "//example.com" + path} {
+			r := request("GET", s.room(1), nil)
+			r.URL.Opaque = target // sent as it is
+			direct, forwarded := send(s.Node(1).Client(), r), send(s.Node(0).Client(), r)
+			if s.expect(forwarded, 200, "1"); forwarded.body != direct.body {
+				t.Errorf("the handler saw\n%s\nwant\n%s", forwarded.body, direct.body)
+			}
+		}
+	})
+}
+
+func TestRequestThatCannotBeForwardedIsNotTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, nothing)
+		r := request("GET", s.room(1), nil)
+		r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"é"}} // a ReverseProxy wants ASCII
+		got := send(s.Node(0).Client(), r)
+		if s.expect(got, 502, ""); got.took > time.Second {
+			t.Errorf("the answer took %s; want it immediately", got.took)
+		}
+	})
+}
+
 func TestResponseIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {

@@ -10,6 +10,7 @@ import (
 	"net/http/httptrace"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -192,6 +193,29 @@ func TestStopAnswersARequestOnItsWay(t *testing.T) {
 		request("GET", s.room(1), nil).Write(conn)
 		if line, err := bufio.NewReader(conn).ReadString('\n'); !strings.Contains(line, "200") {
 			t.Errorf("got %q, %v; want 200", line, err)
+		}
+	})
+}
+
+func TestStopClosesConnectionsAfter100Continue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) }, withDelay(5*time.Second))
+		r := request("POST", s.room(1), strings.NewReader("upload"))
+		r.Header.Set("Expect", "100-continue")
+		client := s.Node(0).Client()
+
+		var stopping sync.WaitGroup
+		defer stopping.Wait()
+		stopping.Go(func() { s.stop(0) })
+		time.Sleep(time.Second)
+
+		response, err := client.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		if response.StatusCode != http.StatusOK || !response.Close {
+			t.Errorf("got %s, Close = %t; want 200 with Connection: close", response.Status, response.Close)
 		}
 	})
 }
