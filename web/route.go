@@ -41,6 +41,11 @@ const (
 //   - The server's ConnContext and ConnState aren't called on the owner.
 //   - The server's ReadTimeout and WriteTimeout also apply on the node that forwards, where the handler
 //     can't extend them.
+//   - Its response loses hop-by-hop headers, such as Connection. If the response has a Content-Length, Flush
+//     doesn't hurry its parts to the client.
+//
+// For HTTP/2 without TLS, set the server's Protocols. Don't use h2c.NewHandler from golang.org/x/net: it takes
+// over the connection, so its requests bypass the routes.
 //
 // A node that can't reach the owner keeps trying for 15 seconds, and then answers 503: the handler hasn't
 // run. If the owner fails after the request was sent, or is unlinked and silent for 2 seconds, the answer is

@@ -24,7 +24,7 @@ spec:
         config.linkerd.io/skip-outbound-ports: "4370"
     spec:
       serviceAccountName: web
-      terminationGracePeriodSeconds: 50 # web.Serve may drain for 20 s, and finish requests for 20 s
+      terminationGracePeriodSeconds: 50 # at least web.Options.Delay and 35 s more
       topologySpreadConstraints: # losing one machine must not cost the majority of the pods
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
