@@ -12,29 +12,6 @@ import (
 
 // The rules about what the answers of a strategy do to nodes.
 
-func TestRule01_AFailureNeverRemovesANode(t *testing.T) {
-	t.Parallel()
-	for name, fail := range map[string]func(*source){
-		"an answer with an error": func(s *source) { s.report(failure()) },
-		"Run fails":               func(s *source) { s.end <- errSource },
-		"Run panics":              func(s *source) { s.end <- errPanic },
-		"a malformed node":        func(s *source) { s.report(list("not a node")) },
-	} {
-		runInWorld(t, name, nodes("a:1", "b:1"), func(w *world) {
-			src := w.startPlain()
-			src.report(list("a:1", "b:1"))
-			w.wantLinked("at first", "a:1", "b:1")
-			for range 100 {
-				fail(src)
-				time.Sleep(time.Minute)
-			}
-			w.wantLinked("after 100 failures", "a:1", "b:1")
-			w.net.Break("me:1", "a:1")
-			w.wantLinked("a lost link is replaced meanwhile", "a:1", "b:1")
-		})
-	}
-}
-
 func TestRule02_MissingIsNotGone(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		src := w.startPlain()

@@ -25,7 +25,7 @@
 // node and says how to fix it. With -json, each check is a JSON object on a line.
 //
 // Run it where a node runs, with the environment of that node. It is safe in production:
-// it only observes (see tcpmesh.Observe), so your program sees no node come or go. A removed
+// it only observes, and makes no link, so your program sees no node come or go. A removed
 // node is in no list, so the doctor finds it only on that node's host, or if static:// names it.
 //
 // It can check the default transport, the mesh, if the mesh uses CLUSTER_SECRET. With

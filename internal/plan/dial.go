@@ -33,6 +33,8 @@ const (
 
 // nextDial says whether a name is dialled, and when. The first case that applies decides. A name that no source
 // lists, and that no linked, reported or remembered peer has, isn't a target, and so is never dialled.
+//
+// A removed node dials as usual until it has left. After that it dials only the listed names, and gets no link.
 func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	var never time.Time
 	addr, cue := x.node.Addr(), x.cue
@@ -46,7 +48,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	case t.phase != left && x.isListed() && !x.need.requested && !x.isReported():
 		return unrequired, never // the sources have it only in Unready, and no peer is linked with it
 	case addr == t.self.Addr():
-		return blocked, never // it is this node
+		return blocked, never // it is this node's own address; for its other names, see dialSucceeded
 	case x.route.kind == direct:
 		return blocked, never // it is linked, and can't lead to another node
 	case t.isDisconnecting(addr):
@@ -55,7 +57,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	// When.
 	case x.need.requested && x.dials.failures > 0 && x.dials.began.Before(t.unlistedLinkAt):
 		return scheduled, t.now // a peer that seems unlisted has linked since; this name may lead to that peer
-	case cue.kind == dialFailed:
+	case cue.kind == dialFailed: // whatever the reason, even a ban; see backoff
 		// The time of a slow dial counts towards the longest pause.
 		return scheduled, earlier(cue.at.Add(cue.backoff), x.dials.began.Add(timing.MaxBackoff))
 	case cue.kind == shortLinkEnded:
@@ -63,7 +65,8 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	case cue.kind == linkBegan:
 		return scheduled, cue.at.Add(stableLinkTime) // it is an alias, which may lead to more nodes
 	case cue.kind == dialSucceeded:
-		// So may this one. The pauses double, so that the nodes behind a load balancer soon find each other.
+		// The name has led to a peer or to this node itself, but may be a load balancer with more nodes behind it.
+		// The pauses double, so that those nodes soon find each other.
 		age := cue.at.Sub(x.route.since)
 		return scheduled, cue.at.Add(min(max(age, stableLinkTime), recheckInterval))
 	default: // atRest, firstRequired, newlyReported or stableLinkEnded
@@ -71,9 +74,11 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	}
 }
 
-// backoff returns how long to wait after a failed dial or a short link.
+// backoff returns how long to wait after a failed dial or a short link. That is 100 ms at first, and doubles each
+// time up to 30 s, less a random part of up to half.
 func (t *Table) backoff(x *target) time.Duration {
-	// Only a member's own name will be refused again. Another name may be a balancer with other nodes.
+	// A member that has banned this node, or has been removed, will refuse again. That holds only for its own
+	// name. Another name may be a balancer with other nodes.
 	if x.dials.last.Unwanted && x.route.toMember {
 		return timing.MaxBackoff
 	}

@@ -67,8 +67,10 @@ type Result struct {
 	Text   string // of Err
 	Advice string // what Err usually means
 
-	// These say whether Err wraps transport.ErrSelf, ErrPartial or ErrUnwanted, or errors.ErrUnsupported.
-	Self, Partial, Unwanted, Unsupported bool
+	Self        bool // transport.ErrSelf: the name leads to this node
+	Partial     bool // contract.ErrPartial: only some of the nodes behind the name were reached
+	Unwanted    bool // contract.ErrUnwanted: one of the two nodes has banned the other, or was removed
+	Unsupported bool // errors.ErrUnsupported
 	// Refusals counts the nodes behind the name with which authentication has failed.
 	Refusals int
 }

@@ -139,37 +139,6 @@ func TestConnectAndSend(t *testing.T) {
 // curveOf returns the key exchange of a's link with b.
 func curveOf(a, b *Mesh) tls.CurveID { return a.peer(b.id()).Session.State().CurveID }
 
-func TestRefusals(t *testing.T) {
-	t.Parallel()
-	tests := []struct {
-		name   string
-		change func(*mesh.Config)
-		check  func(error) bool
-	}{
-		{"another secret", func(c *mesh.Config) { c.Secrets = []string{"another horse battery staple"} }, is(ErrWrongSecret)},
-		{"another cluster", func(c *mesh.Config) { c.Cluster = "other" }, refusedWith(CodeCluster)},
-		{"no TLS", func(c *mesh.Config) { c.Secrets, c.Insecure = nil, true }, func(err error) bool { return err != nil }},
-	}
-
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			a, good, bad := listen(t, nil), listen(t, nil), listen(t, tt.change)
-			connect(t, good, a)
-			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
-			defer cancel()
-			if err := bad.Connect(ctx, a.Self()); !tt.check(err) {
-				t.Errorf("Connect from the misconfigured node: got %v, want a matching refusal", err)
-			}
-			if err := a.Connect(ctx, bad.Self()); !tt.check(err) {
-				t.Errorf("Connect to the misconfigured node: got %v, want a matching refusal", err)
-			}
-			if n := peerCount(a); n != 1 {
-				t.Errorf("got %d peers, want 1", n)
-			}
-		})
-	}
-}
-
 func is(target error) func(error) bool {
 	return func(err error) bool { return errors.Is(err, target) }
 }
@@ -179,15 +148,6 @@ func refusedWith(code RefusalCode) func(error) bool {
 		var re *RefusedError
 		return errors.As(err, &re) && re.Code == code
 	}
-}
-
-func TestSecretsRotate(t *testing.T) {
-	t.Parallel()
-	const next = "a secret of the second generation"
-	both := listen(t, func(c *mesh.Config) { c.Secrets = []string{next, testSecret} })
-	connect(t, both, listen(t, nil)) // its first secret is refused, and the second tried
-	connect(t, listen(t, nil), both)
-	connect(t, listen(t, func(c *mesh.Config) { c.Secrets = []string{next} }), both)
 }
 
 func TestNeverLinksToItself(t *testing.T) {

@@ -126,8 +126,9 @@ func (m *Mesh) finish(l *link.Link, deadline time.Time, err error) {
 	l.Finish(deadline, err)
 }
 
-// drainLocal waits for this node's handlers, and for what it has sent to itself. Subscribers get only the
-// first half of the time. Until drainLocal returns, the node accepts messages for its peers, and those need time, too.
+// drainLocal waits for this node's handlers, and for what it has sent to itself. It waits for subscribers only
+// in the first half of the time, because the node accepts messages for its peers until drainLocal returns, and those
+// need time, too. Subscribers may run on until the deadline, but can then no longer send.
 func (m *Mesh) drainLocal(deadline time.Time) {
 	// Handlers may send to this node, which starts further handlers. This loop gets only half of
 	// the time, because other goroutines may go on sending until they are refused.

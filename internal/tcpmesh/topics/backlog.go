@@ -178,6 +178,7 @@ func (h *Hub) feed(r *recipient) {
 		}
 
 		h.mu.Unlock()
+		// Only drop interrupts a send, and it sets gapDue. So a batch that is cut short is always covered by a gap.
 		for e := first; h.send(ctx, r, flow.Wait, e) && e != last; {
 			e = e.next
 		}

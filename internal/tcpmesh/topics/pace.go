@@ -92,7 +92,7 @@ func (h *Hub) dropSlow(now time.Time) (wait time.Duration) {
 		switch left := r.pace.deadline.Sub(now); {
 		case h.behind(r) < maxBacklog:
 		case left <= 0:
-			r.pace.taken = r.link.Taken()
+			r.pace.taken = r.link.Taken() // its deadline stays in the past until it has taken paceBytes from now on
 			h.options.Log.Limited(slog.LevelWarn, "a node is too slow for publications, so its backlog is dropped; "+
 				"make its subscribers faster", string(r.node), "node", r.node, "publications", h.drop(r))
 		case wait == 0 || left < wait:
