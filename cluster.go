@@ -136,7 +136,7 @@ func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 		return nil, err
 	}
 	for _, t := range topologies {
-		s.group.Set(t.withDefaults(o, s.log))
+		s.group.Set(t.withDefaults(s.log))
 	}
 	go s.run()
 	return s, nil

@@ -150,7 +150,7 @@ func (s *Supervisor) SetTopology(t Topology) error {
 			"give New the option WithMesh, or set Connect, Disconnect and ListNodes: %w", t.Name, errors.ErrUnsupported)
 	}
 
-	if s.stopped() || !s.group.Set(t.withDefaults(s.opts, s.log)) {
+	if s.stopped() || !s.group.Set(t.withDefaults(s.log)) {
 		return ErrStopped
 	}
 	return nil

@@ -70,8 +70,8 @@ func (t Topology) hasFuncs() bool {
 
 func (t Topology) usesTransport() bool { return !t.hasFuncs() }
 
-func (t Topology) withDefaults(o options, log *slog.Logger) supervise.Topology {
-	r := supervise.Topology{Name: t.Name, Strategy: t.Strategy, Timing: o.timing}
+func (t Topology) withDefaults(log *slog.Logger) supervise.Topology {
+	r := supervise.Topology{Name: t.Name, Strategy: t.Strategy}
 	if t.hasFuncs() {
 		r.Funcs = &funcs.Config{
 			Connect: t.Connect, Disconnect: t.Disconnect, ListNodes: t.ListNodes, Self: t.Self,

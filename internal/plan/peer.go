@@ -209,21 +209,11 @@ func (t *Table) forgetPeers() {
 	}
 
 	t.peers.deleteFunc(func(p *peer) bool {
-		if p.isRemembered() && (taken[p.addr()] || !t.await(p.lostAt.Add(t.hintTTL(p.topology)))) {
+		if p.isRemembered() && (taken[p.addr()] || !t.await(p.lostAt.Add(t.cfg.Timing.HintTTL))) {
 			p.lostAt = time.Time{}
 		}
 		return !p.linked && p.record == nil && !p.isRemembered()
 	})
-}
-
-// hintTTL returns the hint TTL of a topology, or the table's own if there is no such topology.
-func (t *Table) hintTTL(topology string) time.Duration {
-	for _, s := range t.sources {
-		if s.name == topology {
-			return s.timing.HintTTL
-		}
-	}
-	return t.cfg.Timing.HintTTL
 }
 
 // links returns the number of linked peers.

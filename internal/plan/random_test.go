@@ -55,7 +55,7 @@ func (d *driver) act() Input {
 	case 0, 1, 2:
 		s.Update(d.now, strategy.Answer{Nodes: []Node{d.name()}, Unready: []Node{d.name()}, Complete: d.IntN(3) > 0, Err: failure})
 	case 3:
-		s.Inherit(s.timing)
+		s.Inherit()
 	case 4:
 		s.Finish()
 		d.table.Leave()

@@ -149,8 +149,8 @@ func (s *Source) markMissing(now time.Time, l *listing) {
 
 // Inherit hands the listings to another strategy. Their clocks keep running, but none expires
 // before the new strategy has answered.
-func (s *Source) Inherit(t Timing) {
-	s.timing, s.inherited, s.heard, s.healthy = t, true, false, false
+func (s *Source) Inherit() {
+	s.inherited, s.heard, s.healthy = true, false, false
 	for _, l := range s.listings.values {
 		l.renewed = false
 	}

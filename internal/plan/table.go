@@ -16,7 +16,7 @@ type Config struct {
 	// Pool is the topology whose three functions are the transport. It is empty for the
 	// supervisor's transport.
 	Pool string
-	// Timing applies to peers that no source lists.
+	// Timing is that of the sources. A lost peer is remembered for its HintTTL.
 	Timing Timing
 	// ConnectTimeout is the time for a Connect, unless the previous one was slow.
 	ConnectTimeout time.Duration
@@ -129,7 +129,7 @@ func (t *Table) updatePeers(s contract.Snapshot) {
 }
 
 // updateTargets derives the targets from the listings and the peers. The listings come first, because a peer
-// needs no target of its own if it is listed, and is remembered for the hint TTL of the topology that lists it.
+// needs no target of its own if it is listed.
 func (t *Table) updateTargets() {
 	t.addListedTargets()
 	t.matchPeersWithListings()

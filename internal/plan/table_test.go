@@ -302,7 +302,7 @@ func TestSetDoesNotProlongAHint(t *testing.T) {
 	r.source.Update(r.now, strategy.Answer{Unready: []Node{"a:1"}})
 	r.source.Update(r.now, strategy.Answer{})
 	r.want("9m", "")
-	r.source.Inherit(r.source.timing)
+	r.source.Inherit()
 	r.source.Update(r.now, strategy.Answer{})
 	r.want("1m", "")
 	if r.table.Lists("a:1") {

@@ -34,7 +34,7 @@ import (
 type Config struct {
 	// Transport is the supervisor's. If it is nil, the nodes of the pools are the members.
 	Transport contract.Transport
-	// Timing applies to peers that no source lists.
+	// Timing applies to all topologies.
 	Timing plan.Timing
 	// ConnectTimeout limits Connect and Disconnect.
 	ConnectTimeout time.Duration
@@ -58,7 +58,6 @@ type Config struct {
 type Topology struct {
 	Name     string
 	Strategy strategy.Strategy
-	Timing   plan.Timing
 	Funcs    *funcs.Config // nil if it uses the supervisor's transport
 }
 
@@ -179,7 +178,7 @@ func (g *Group) sinkFor(t Topology, previous tableSink) tableSink {
 	defer r.wakeUp()
 
 	if previous.reconciler == r {
-		previous.source.Inherit(t.Timing)
+		previous.source.Inherit()
 		return previous
 	}
 	if previous.reconciler != nil {
@@ -187,7 +186,7 @@ func (g *Group) sinkFor(t Topology, previous tableSink) tableSink {
 		previous.reconciler.wakeUp()
 	}
 
-	s := tableSink{r, plan.NewSource(t.Name, t.Timing)}
+	s := tableSink{r, plan.NewSource(t.Name, g.cfg.Timing)}
 	r.table.Add(s.source)
 	return s
 }
