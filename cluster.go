@@ -103,8 +103,9 @@ type Answer = strategy.Answer
 //
 // A node that lookup no longer returns is dropped after 30 seconds; see [WithRemoveGrace]. An error drops no node.
 //
-// Don't use Poll for a source that lists only healthy nodes: a dropped node fails its health check, so it would
-// never be listed again. For such a source, or one that lists only some nodes, use a [strategy.Poller].
+// Don't use Poll for a source that lists only healthy nodes. A node that is missing from the list leaves the
+// cluster. It then fails its health check, so it is never listed again. For such a source, or for one that lists
+// only some nodes, use a [strategy.Poller].
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {
@@ -245,8 +246,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // WithRemoveGrace sets how long a node must be missing from complete answers before it is dropped. The wait keeps a
 // brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
 //
-// With the three functions, a dropped node is disconnected. On the mesh, no node disconnects another. Instead, a
-// node leaves by itself once its own source has dropped it and no member lists it. DNS never makes a node leave.
+// With the three functions, a dropped node is disconnected. On the mesh, a node leaves by itself once no member's
+// source lists it, including its own. A DNS answer never makes a node leave, because DNS may hide running nodes.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -171,9 +171,9 @@ type Singleton struct {
 	Name string
 
 	// MinMembers keeps both sides of a network partition from running the singleton. It is how many nodes must
-	// offer the singleton and be linked with the one that runs it, counting that one. Choose a majority of your
-	// cluster at its largest, such as during a rollout. The singleton doesn't run while fewer nodes are up. Give
-	// all nodes the same value. Zero means 1; the maximum is 65,535.
+	// offer the singleton and be linked with the one that runs it, counting that one. Choose a majority of the
+	// most nodes that ever run: if a rollout grows 3 nodes to 4, choose 3. The singleton doesn't run while fewer
+	// nodes are up. Give all nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance spreads many singletons evenly, by moving some to a new node after it has been ready for a minute.

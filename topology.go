@@ -48,8 +48,8 @@ type Topology struct {
 	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
 	//
 	// Owners, singletons and messages need the mesh. If the supervisor has a mesh too, the nodes of this topology
-	// aren't members; they are just a pool of connections, for example to your databases. All topologies with the
-	// three functions must share one set of connections.
+	// aren't members; they are just a pool of connections, for example to your databases. If several topologies have
+	// the three functions, give them the functions of the same pool.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)

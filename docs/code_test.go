@@ -134,9 +134,10 @@ func refresh(ctx context.Context, sup *cluster.Supervisor) (err error) {
 		Name:       "refresh",
 		MinMembers: 2, // a majority of three nodes, so only one side of a split runs it
 		Run: func(ctx context.Context) error { // must keep running until ctx ends
-			for tick := time.Tick(time.Minute); ; {
+			for {
+				next := time.Now().Truncate(time.Minute).Add(time.Minute) // the same on every node
 				select {
-				case <-tick:
+				case <-time.After(time.Until(next)):
 					if err := sup.Mesh().Publish(ctx, "changed", []byte("prices")); err != nil {
 						return err
 					}

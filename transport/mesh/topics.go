@@ -21,7 +21,7 @@ type Subscriber struct {
 // Subscribe passes the messages of a topic to s, until unsubscribe is called or this node begins to stop. Nothing
 // is stored or sent again. Where messages may be missing, s.Gap is called:
 //
-//   - when this node has joined the cluster, if the subscription was made before that;
+//   - with this node itself as the sender, when it joins the cluster after the subscription was made;
 //   - when the link with a publisher is lost or doesn't come up, and again when it is back;
 //   - when a publisher has dropped messages, because this node was too slow; see [Mesh.Publish].
 //
