@@ -107,11 +107,14 @@ func (r *reconciler) run(ctx context.Context) {
 	}
 }
 
-// batchTime returns how long the loop sleeps after a step, so that changes share the next one. In a larger
-// cluster there are more changes, and each makes all nodes step. So a node with n links sleeps 4n times as long
-// as its step took, and all nodes together spend at most a quarter of a CPU on steps.
+// batchTime returns how long the loop sleeps after a step, so that changes share the next one. A small cluster
+// doesn't need that. In a large one, each change makes all nodes step. So a node with n links sleeps 4n times as
+// long as its step took, and all nodes together spend at most a quarter of a CPU on steps.
 func batchTime(step time.Duration, links int) time.Duration {
-	const longest = 400 * time.Millisecond
+	const small, longest = 32, 400 * time.Millisecond
+	if links <= small {
+		return 0
+	}
 
 	step = min(step, time.Millisecond) // a longer one was probably preempted
 	return min(4*time.Duration(links)*step, longest)

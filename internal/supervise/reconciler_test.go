@@ -12,9 +12,9 @@ func TestBatchTime(t *testing.T) {
 		links int
 		want  time.Duration
 	}{
-		{time.Microsecond, 0, 0},
-		{time.Microsecond, 20, 80 * time.Microsecond},
-		{time.Second, 20, 80 * time.Millisecond},
+		{time.Second, 20, 0},
+		{time.Microsecond, 50, 200 * time.Microsecond},
+		{time.Second, 50, 200 * time.Millisecond},
 		{time.Second, 500, 400 * time.Millisecond},
 	} {
 		if got := batchTime(tt.step, tt.links); got != tt.want {
