@@ -5,11 +5,13 @@ import (
 	"time"
 )
 
-// This file is an optimisation. It gains about a fifth with one request in flight.
+// This file is an optimisation, and can be deleted without harm to anything but speed. Two plainer rules were
+// measured. Never yielding loses a fifth of the row "requests, 1 caller" in internal/test/bench. Always yielding
+// doubles the time of a request on a node whose processors are busy.
 
 // yield is called when a frame arrives. It has the runtime wake a second thread early, which shortens
-// the handover to a handler or a caller. On a busy processor it would only delay the reader, so a
-// slow yield turns it off for a while.
+// the handover to a handler or a caller. A yield that takes long shows that the processors are busy. The reader
+// then doesn't yield for a hundred times as long, so it loses at most a hundredth of its time.
 func (r *reader) yield() {
 	if began := time.Now(); began.After(r.yieldAfter) {
 		runtime.Gosched()
