@@ -65,6 +65,7 @@ func (rt *router) forward(
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			setHeader(w.Header(), "Connection", connection)
 			if dialling {
 				unsent = err
 			} else {

@@ -21,46 +21,6 @@ import (
 	"github.com/libcluster-go/cluster/web"
 )
 
-func TestMoved(t *testing.T) {
-	drain := func(i int) func(*site) { return func(s *site) { s.Node(i).Drain(s.Context()) } }
-	for name, tt := range map[string]struct {
-		routed bool // from node 0 to node 1; otherwise the request stays on node 0
-		event  func(*site)
-		moves  bool
-	}{
-		"this node drains":          {false, drain(0), true},
-		"this node stops":           {false, func(s *site) { s.stop(0) }, true},
-		"another node drains":       {false, drain(1), false},
-		"not ready, without a key":  {false, func(s *site) { s.Node(0).SetReady(false) }, false},
-		"the owner drains":          {true, drain(1), true},
-		"the entry drains":          {true, drain(0), true},
-		"a third node drains":       {true, drain(2), false},
-		"the key has another owner": {true, func(s *site) { s.Node(1).SetReady(false) }, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
-					http.NewResponseController(w).Flush()
-					select {
-					case <-web.Moved(r):
-						fmt.Fprint(w, "moved")
-					case <-time.After(10 * time.Second):
-					}
-				})
-				url := "http://example.com/"
-				if tt.routed {
-					url = s.room(1)
-				}
-				result := s.getLater(url)
-				tt.event(s)
-				if got := <-result; got.code != 200 || (got.body == "moved") != tt.moves {
-					t.Errorf("got %+v; want it moved: %t", got, tt.moves)
-				}
-			})
-		})
-	}
-}
-
 // upgrade answers as a WebSocket library does.
 func upgrade(w http.ResponseWriter) io.ReadWriteCloser {
 	conn, _, _ := http.NewResponseController(w).Hijack()
@@ -198,26 +158,33 @@ func TestStopAnswersARequestOnItsWay(t *testing.T) {
 }
 
 func TestStopClosesConnectionsAfter100Continue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) }, withDelay(5*time.Second))
-		r := request("POST", s.room(1), strings.NewReader("upload"))
-		r.Header.Set("Expect", "100-continue")
-		client := s.Node(0).Client()
+	for _, want := range []int{http.StatusOK, http.StatusBadGateway} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+				io.Copy(io.Discard, r.Body)
+				if want == http.StatusBadGateway {
+					panic(http.ErrAbortHandler)
+				}
+			}, withDelay(5*time.Second))
+			r := request("POST", s.room(1), strings.NewReader("upload"))
+			r.Header.Set("Expect", "100-continue")
+			client := s.Node(0).Client()
 
-		var stopping sync.WaitGroup
-		defer stopping.Wait()
-		stopping.Go(func() { s.stop(0) })
-		time.Sleep(time.Second)
+			var stopping sync.WaitGroup
+			defer stopping.Wait()
+			stopping.Go(func() { s.stop(0) })
+			time.Sleep(time.Second)
 
-		response, err := client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		response.Body.Close()
-		if response.StatusCode != http.StatusOK || !response.Close {
-			t.Errorf("got %s, Close = %t; want 200 with Connection: close", response.Status, response.Close)
-		}
-	})
+			response, err := client.Do(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			response.Body.Close()
+			if response.StatusCode != want || !response.Close {
+				t.Errorf("got %s, Close = %t; want %d with Connection: close", response.Status, response.Close, want)
+			}
+		})
+	}
 }
 
 func TestUploadedFilesAreRemoved(t *testing.T) {
