@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "16dc1443306bfb1db1726f97510df57bb959a49c"
+const compatibleCommit = "9da87582a05c4e69d9a270461f812d7f2bc8f56e"
 
 const (
 	repository  = "../../../.."
