@@ -74,6 +74,9 @@ type Node = transport.Node
 // Run calls d.Report with all the nodes that it knows: once at the start, and again after each change. It returns
 // when ctx is done, or earlier with nil if the list will never change. After an error or a panic, the supervisor
 // pauses and calls Run again.
+//
+// If a lookup fails and Run carries on, report an [Answer] with Err. Once the source works again, report its nodes,
+// even if they haven't changed.
 type Strategy = strategy.Strategy
 
 // Discovery connects a running [Strategy] with the supervisor:
@@ -179,7 +182,7 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // no node. Watch doesn't register this process with the source.
 //
 // The only options allowed are [WithLogger] and [WithHintTTL]. Watch returns nil once ctx is done and the strategy
-// has returned. It fails like [New] and [Supervisor.Wait].
+// has returned. It fails if an argument is invalid, or if the strategy doesn't return in time.
 func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option) error {
 	const name = "watch"
 	o, err := newOptions(append([]Option{WithHintTTL(time.Minute)}, opts...))
@@ -246,8 +249,9 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // WithRemoveGrace sets how long a node must be missing from complete answers before it is dropped. The wait keeps a
 // brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
 //
-// With the three functions, a dropped node is disconnected. On the mesh, a node leaves by itself once no member's
-// source lists it, including its own. A DNS answer never makes a node leave, because DNS may hide running nodes.
+// With the three functions, a dropped node is disconnected. On the mesh, a node stays while any member's source
+// lists it, even its own. Otherwise it leaves by itself. A DNS answer never makes a node leave, because DNS may hide
+// running nodes.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -16,7 +16,7 @@ type Event struct {
 	// Time is when it happened.
 	Time time.Time
 
-	// Node is the other node. Instance is new each time that node starts; the three functions don't know it.
+	// Node is the other node. Instance changes each time that node starts. With the three functions, it is empty.
 	Node     Node
 	Instance string
 	// Topology names the topology whose strategy the event is about, or the first one that lists Node. It is empty

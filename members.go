@@ -170,10 +170,10 @@ type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers keeps both sides of a network partition from running the singleton. It is how many nodes must
-	// offer the singleton and be linked with the one that runs it, counting that one. Choose a majority of the
-	// most nodes that ever run: if a rollout grows 3 nodes to 4, choose 3. The singleton doesn't run while fewer
-	// nodes are up. Give all nodes the same value. Zero means 1; the maximum is 65,535.
+	// MinMembers keeps both sides of a network partition from running the singleton. The singleton runs only
+	// while this many linked nodes offer it, including the one that runs it. Choose a majority of your largest
+	// cluster: if a rollout grows 3 nodes to 4, choose 3. Give all nodes the same value. Zero means 1; the maximum
+	// is 65,535.
 	MinMembers int
 
 	// Rebalance spreads many singletons evenly, by moving some to a new node after it has been ready for a minute.

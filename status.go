@@ -36,7 +36,7 @@ type Status struct {
 type Link struct {
 	// Node is the name that the peer advertises.
 	Node Node `json:"node"`
-	// Instance is new each time the peer starts. The three functions don't know it.
+	// Instance changes each time the peer starts. With the three functions, it is empty.
 	Instance string `json:"instance,omitempty"`
 	// Since is when the link was established.
 	Since time.Time `json:"since,omitzero"`

@@ -35,11 +35,13 @@ type Topology struct {
 	// three or none, and set Self too. The strategy must return nodes with their ports.
 	//
 	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if
-	//     n turns out to be this node. After an error, it is called again later.
+	//     n turns out to be this node. After an error, it is called again, with pauses of up to 30 seconds.
 	//   - Disconnect closes the connection to n, which may be dead already. It is called once every topology has
 	//     dropped n; see [WithRemoveGrace].
 	//   - ListNodes returns the nodes with a live connection, named as Connect got them. Leave out dead
 	//     connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
+	//
+	// Each node connects to all others, so a pair gets two connections unless ListNodes includes accepted ones.
 	//
 	// The functions are called concurrently, but two calls for one address never overlap, nor do two of ListNodes.
 	// ctx is only for the call, so don't tie a connection to it. A panic counts as an error. Connect and Disconnect

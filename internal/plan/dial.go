@@ -75,7 +75,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 }
 
 // backoff returns how long to wait after a failed dial or a short link. That is 100 ms at first, and doubles each
-// time up to 30 s, less a random part of up to half.
+// time up to 30 s, less a random part of up to half. While a peer reports the node, it is at most 2 s.
 func (t *Table) backoff(x *target) time.Duration {
 	// A member that has banned this node, or has been removed, will refuse again. That holds only for its own
 	// name. Another name may be a balancer with other nodes.
