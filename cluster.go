@@ -106,9 +106,9 @@ type Answer = strategy.Answer
 //
 // A node that lookup no longer returns is dropped after 30 seconds; see [WithRemoveGrace]. An error drops no node.
 //
-// Don't use Poll for a source that lists only healthy nodes. A node that is missing from the list leaves the
-// cluster. It then fails its health check, so it is never listed again. For such a source, or for one that lists
-// only some nodes, use a [strategy.Poller].
+// Don't use Poll for a source that lists only healthy nodes. A node that is unhealthy for a while would be dropped,
+// and leave the cluster. Outside the cluster, it would keep failing its health check, and so never return. For such a
+// source, or for one that lists only some nodes, use a [strategy.Poller].
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {
@@ -232,8 +232,8 @@ type options struct {
 	roles          []string
 }
 
-// WithMesh configures the mesh. Without this option, the mesh takes its settings from the environment. A supervisor
-// whose topologies all have the three functions has a mesh only with this option.
+// WithMesh configures the mesh. Without this option, the mesh takes its settings from the environment. If every
+// topology uses the three functions, no mesh starts unless you pass this option.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
 // WithRoles gives this node roles, such as "worker", so that work can go to only some members; see
@@ -249,9 +249,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // WithRemoveGrace sets how long a node must be missing from complete answers before it is dropped. The wait keeps a
 // brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
 //
-// With the three functions, a dropped node is disconnected. On the mesh, a node stays while any member's source
-// lists it, even its own. Otherwise it leaves by itself. A DNS answer never makes a node leave, because DNS may hide
-// running nodes.
+// With the three functions, a dropped node is disconnected. On the mesh, a node stays until every member has dropped
+// it, and then leaves by itself. A DNS answer never makes a node leave, because DNS may hide running nodes.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

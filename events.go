@@ -16,11 +16,11 @@ type Event struct {
 	// Time is when it happened.
 	Time time.Time
 
-	// Node is the other node. Instance changes each time that node starts. With the three functions, it is empty.
+	// Node is the other node. Instance changes each time that node starts. The three functions leave Instance empty.
 	Node     Node
 	Instance string
-	// Topology names the topology whose strategy the event is about, or the first one that lists Node. It is empty
-	// if none lists Node.
+	// Topology names the first topology that lists Node, if there is one. In an event about a strategy, it names that
+	// strategy's topology.
 	Topology string
 	// Pool is true if the link was made by the three functions of Topology.
 	Pool bool
@@ -69,7 +69,7 @@ const (
 	CauseLost         Cause = "lost"         // the link broke, or the node died or was restarted
 	CauseLeft         Cause = "left"         // the node has left the cluster in good order
 	CauseMoved        Cause = "moved"        // the node's address has changed, and it is linked at the new one
-	CauseDisconnected Cause = "disconnected" // this node has ended the link, because either node was dropped
+	CauseDisconnected Cause = "disconnected" // this node closed the link, because it or the peer is no longer listed
 )
 
 // Events reports what happens to this node's links and sources, starting with [CurrentLinks]. To follow only who is

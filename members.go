@@ -129,8 +129,8 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
-// It returns once the singletons here have returned, the peers know, and the mesh's current requests are answered.
-// The node can still send and answer afterwards, but never becomes ready again.
+// It returns once the peers know that this node is draining, its singletons have returned, and it has answered the
+// mesh's current requests. The node can still send and answer afterwards, but never becomes ready again.
 //
 // Serve in package web calls Drain for you. Otherwise, stop like this:
 //
@@ -144,7 +144,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	err = errors.Join(err, sup.Wait())
 //
 // A peer that has just died can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
-// singleton: it would wait for itself. A [mesh.Responder] may call Drain, but must pass its own context.
+// singleton: it would wait for itself. A [mesh.Responder] may call Drain, but must pass the context that it was called
+// with.
 //
 // The node is stopping even after an error. The error wraps the cause of ctx, or [ErrStopped]. With only the three
 // functions, it wraps [errors.ErrUnsupported]. Drain also fails if a link was lost while a singleton still ran
@@ -170,10 +171,10 @@ type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers keeps both sides of a network partition from running the singleton. The singleton runs only
-	// while this many linked nodes offer it, including the one that runs it. Choose a majority of your largest
-	// cluster: if a rollout grows 3 nodes to 4, choose 3. Give all nodes the same value. Zero means 1; the maximum
-	// is 65,535.
+	// MinMembers lets only the larger side of a network partition run the singleton. A node runs it only while at
+	// least this many connected nodes have called RunSingleton. The node counts itself. Choose a majority of your
+	// largest cluster: if a rollout grows 3 nodes to 4, choose 3. Give all nodes the same value. Zero means 1; the
+	// maximum is 65,535.
 	MinMembers int
 
 	// Rebalance spreads many singletons evenly, by moving some to a new node after it has been ready for a minute.
@@ -192,12 +193,13 @@ type Singleton struct {
 // ready ones runs it. [Supervisor.Status] shows which, or why none does. RunSingleton may be called before
 // [Supervisor.Start].
 //
-// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. If you call
-// Drain on a signal, don't pass the signal's context here: the node would stop counting towards MinMembers too
-// early.
+// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. If a signal
+// triggers Drain, pass a context that outlives the signal. Otherwise this node stops counting towards MinMembers
+// before the handover is complete.
 //
-// It fails if a field is invalid, or if this node already offers that name or 1,024 others. Without the mesh, the
-// error wraps [errors.ErrUnsupported]. Errors are also logged, so you can call it with a go statement.
+// It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
+// singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you can call it
+// with a go statement.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

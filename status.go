@@ -36,7 +36,7 @@ type Status struct {
 type Link struct {
 	// Node is the name that the peer advertises.
 	Node Node `json:"node"`
-	// Instance changes each time the peer starts. With the three functions, it is empty.
+	// Instance changes each time the peer starts. The three functions leave it empty.
 	Instance string `json:"instance,omitempty"`
 	// Since is when the link was established.
 	Since time.Time `json:"since,omitzero"`
@@ -75,7 +75,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount counts other nodes. Unlinked leaves out those that need no link: terminating or no longer listed.
+// A NodeCount counts other nodes. Unlinked leaves out nodes that are terminating or no longer listed, because they
+// need no link.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`

@@ -283,8 +283,8 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 }
 
 // WaitConverged waits until every source works, every listed node is linked, and all peers on the mesh agree on who
-// is linked. Use it in tests, or to check a deployment. To wait for a quorum, use [Supervisor.WaitMembers]:
-// WaitConverged keeps waiting while a single listed host is down, and succeeds if the source lists too few.
+// is linked. Use it in tests, or to check a deployment. It blocks if even one listed host is down, and doesn't check
+// how many are listed. So to wait for a quorum, use [Supervisor.WaitMembers].
 //
 // If ctx ends or the supervisor stops first, the error says what is missing and why.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {

@@ -41,11 +41,12 @@ type Topology struct {
 	//   - ListNodes returns the nodes with a live connection, named as Connect got them. Leave out dead
 	//     connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
 	//
-	// Each node connects to all others, so a pair gets two connections unless ListNodes includes accepted ones.
+	// Two nodes each call Connect for the other. To share one connection, include incoming ones in ListNodes.
 	//
 	// The functions are called concurrently, but two calls for one address never overlap, nor do two of ListNodes.
 	// ctx is only for the call, so don't tie a connection to it. A panic counts as an error. Connect and Disconnect
-	// may finish in the background, but are called again unless ListNodes shows the effect within 3 seconds.
+	// may return before their work is done. If ListNodes doesn't show the change within 3 seconds, they are called
+	// again.
 	//
 	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
 	//
@@ -61,8 +62,8 @@ type Topology struct {
 	ListInterval time.Duration
 
 	// Self is this node's address as the strategy lists it, so that the node doesn't connect to itself. Set it only
-	// with the three functions. It may be empty if the strategy neither lists nor registers this node; this node is
-	// then left out of [Members].
+	// with the three functions. You may leave it empty if the strategy neither lists nor registers this node. This
+	// node is then missing from [Members].
 	Self Node
 }
 

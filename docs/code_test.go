@@ -208,7 +208,7 @@ func TestRoute(t *testing.T) {
 					select {
 					case line := <-lines:
 						fmt.Fprintln(w, line)
-					case <-web.Moved(r): // a node on the way is stopping, or the key has another owner
+					case <-web.Moved(r): // the key has moved, or the owner or the forwarding node is stopping
 						return
 					}
 				}
