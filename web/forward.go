@@ -32,9 +32,10 @@ func (rt *router) forward(
 	pool := rt.poolOf(to)
 	defer pool.release()
 
+	var valid bool    // the proxy and the pool have accepted the request
 	var dialling bool // only a failed dial is worth another try
 	ctx := httptrace.WithClientTrace(context.WithValue(r.Context(), dialDeadline{}, deadline), &httptrace.ClientTrace{
-		GetConn: func(string) { dialling = true }, // it is called again only if nothing was written
+		GetConn: func(string) { valid, dialling = true, true }, // it is called again only if nothing was written
 		GotConn: func(httptrace.GotConnInfo) { dialling = false },
 	})
 	body := &requestBody{from: r.Body}
@@ -66,9 +67,12 @@ func (rt *router) forward(
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			setHeader(w.Header(), "Connection", connection)
-			if dialling {
+			switch {
+			case !valid && r.Context().Err() == nil:
+				http.Error(w, "this request can't be forwarded: "+err.Error(), http.StatusBadRequest)
+			case dialling:
 				unsent = err
-			} else {
+			default:
 				rt.fail(w, r, http.StatusBadGateway, err)
 			}
 		},

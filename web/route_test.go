@@ -232,7 +232,7 @@ func TestRequestThatCannotBeForwardedIsNotTriedAgain(t *testing.T) {
 		r := request("GET", s.room(1), nil)
 		r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"é"}} // a ReverseProxy wants ASCII
 		got := send(s.Node(0).Client(), r)
-		if s.expect(got, 502, ""); got.took > time.Second {
+		if s.expect(got, 400, ""); got.took > time.Second {
 			t.Errorf("the answer took %s; want it immediately", got.took)
 		}
 	})
