@@ -69,7 +69,7 @@ const (
 	CauseLost         Cause = "lost"         // the link broke, or the node died or was restarted
 	CauseLeft         Cause = "left"         // the node has left the cluster in good order
 	CauseMoved        Cause = "moved"        // the node's address has changed, and it is linked at the new one
-	CauseDisconnected Cause = "disconnected" // this node closed the link, because it or the peer is no longer listed
+	CauseDisconnected Cause = "disconnected" // this node closed the link, because one of the two nodes is no longer listed
 )
 
 // Events reports what happens to this node's links and sources, starting with [CurrentLinks]. To follow only who is

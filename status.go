@@ -24,7 +24,7 @@ type Status struct {
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Reported counts the nodes that are known only through peers.
+	// Reported counts the nodes that no topology lists, but that peers report or this node remembers.
 	Reported NodeCount `json:"reported_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`

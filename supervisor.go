@@ -239,7 +239,7 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node becomes
 // ready once it has tried to connect to all the nodes that it has found.
 //
-// A node that finds no other becomes ready on its own, usually within 35 seconds, so that a single instance can
+// A node that reaches no other becomes ready on its own, usually within 35 seconds, so that a single instance can
 // serve. It then owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
 // A node can stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason.

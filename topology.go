@@ -51,8 +51,8 @@ type Topology struct {
 	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
 	//
 	// Owners, singletons and messages need the mesh. If the supervisor has a mesh too, the nodes of this topology
-	// aren't members; they are just a pool of connections, for example to your databases. If several topologies have
-	// the three functions, give them the functions of the same pool.
+	// aren't members; they are just a pool of connections, for example to your databases. A supervisor manages only
+	// one such pool, so all topologies that set the three functions must use the same ones.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)

@@ -11,7 +11,7 @@ import (
 
 // yield is called when a frame arrives. It has the runtime wake a second thread early, which shortens
 // the handover to a handler or a caller. A yield that takes long shows that the processors are busy. The reader
-// then doesn't yield for a hundred times as long, so it loses at most a hundredth of its time.
+// then doesn't yield for a hundred times as long, so slow yields cost at most a hundredth of its time.
 func (r *reader) yield() {
 	if began := time.Now(); began.After(r.yieldAfter) {
 		runtime.Gosched()
