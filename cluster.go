@@ -29,7 +29,7 @@
 //
 // In all packages, a setting that is empty is taken from its variable:
 //
-//	CLUSTER_SECRET     the secret that all nodes share; to change it, set both, as "new,old"
+//	CLUSTER_SECRET     the secret that all nodes share; to change it, list both secrets: "new,old"
 //	CLUSTER_NAME       the cluster's name; nodes with different names refuse each other
 //	CLUSTER_NODE_NAME  a name that identifies this node even if its address changes
 //	CLUSTER_BIND       where to listen; ":4370" by default
@@ -249,9 +249,9 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // WithRemoveGrace sets how long a node must be missing from complete answers before it is dropped. The wait keeps a
 // brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
 //
-// With the three functions, a dropped node is disconnected. On the mesh, the dropped node closes its links itself. It
-// stays if any member's source still lists it, or if its own source lists no ready peer. A DNS answer never makes a
-// node leave, because DNS may hide running nodes.
+// With the three functions, a dropped node is disconnected. On the mesh, a dropped node closes its links itself, but
+// only if no member's source lists it any more. As a guard against empty answers, its source must also still list a
+// ready peer. A DNS answer never makes a node leave, because DNS may hide running nodes.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -22,7 +22,7 @@ type Event struct {
 	// Topology names the first topology that lists Node, if there is one. In an event about a strategy, it names that
 	// strategy's topology.
 	Topology string
-	// Pool is true if the link was made by the three functions of Topology.
+	// Pool is true if your own Connect function made the link.
 	Pool bool
 
 	// Cause says why a link has ended. Reason adds a detail for people to read, such as "silent".

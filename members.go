@@ -147,9 +147,9 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // singleton: it would wait for itself. A [mesh.Responder] may call Drain, but must pass the context that it was called
 // with.
 //
-// The node is stopping even after an error. The error wraps [context.Cause] if ctx ends first, or [ErrStopped] if the
-// supervisor stops first. With only the three functions, it wraps [errors.ErrUnsupported]. Drain also fails if a link
-// was lost while a singleton still ran here, because a second copy may have started.
+// Even if Drain fails, the node never becomes ready again. The error wraps [context.Cause] if ctx ends first, or
+// [ErrStopped] if the supervisor stops first. With only the three functions, it wraps [errors.ErrUnsupported]. Drain
+// also fails if a link was lost while a singleton still ran here, because a second copy may have started.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
@@ -193,9 +193,9 @@ type Singleton struct {
 // ready ones runs it. [Supervisor.Status] shows which, or why none does. RunSingleton may be called before
 // [Supervisor.Start].
 //
-// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. If a signal
-// triggers Drain, pass a context that outlives the signal. Once ctx ends, this node no longer counts towards
-// MinMembers, so the others may be too few to take over.
+// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. This node counts
+// towards MinMembers only until ctx ends, and the next node may need that count to take over. So if a signal triggers
+// Drain, pass a context that outlives the signal.
 //
 // It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
 // singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you can call it

@@ -24,7 +24,7 @@ type Status struct {
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Reported counts the nodes that no topology lists, but that peers report or this node remembers.
+	// Reported counts unlisted nodes, which are known only from peers or from earlier links.
 	Reported NodeCount `json:"reported_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`
@@ -94,8 +94,8 @@ type Traffic struct {
 	RequestsReceived int64 `json:"requests_received"`
 	// Waits counts how often a sender had to wait for a handler or for the network.
 	Waits int64 `json:"waits"`
-	// Unsent counts the messages and requests whose sender gave up waiting for room, and the publications
-	// that were dropped for a slow or lost node.
+	// Unsent counts the messages and requests whose sender gave up waiting for buffer space, and the publications that
+	// were dropped for a slow or lost node.
 	Unsent int64 `json:"unsent"`
 	// Unhandled counts the received messages that were dropped because they had no handler.
 	Unhandled int64 `json:"unhandled"`

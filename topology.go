@@ -41,12 +41,11 @@ type Topology struct {
 	//   - ListNodes returns the nodes with a live connection, named as Connect got them. Leave out dead
 	//     connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
 	//
-	// Two nodes each call Connect for the other. To share one connection, include incoming ones in ListNodes.
+	// Both nodes of a pair call Connect. To get only one connection, include incoming ones in ListNodes.
 	//
-	// The functions are called concurrently, but two calls for one address never overlap, nor do two of ListNodes.
-	// ctx is only for the call, so don't tie a connection to it. A panic counts as an error. Connect and Disconnect
-	// may return before their work is done. If ListNodes doesn't show the change within 3 seconds, they are called
-	// again.
+	// The functions run concurrently. But there is only one call at a time for each address, and one of ListNodes. ctx
+	// is only for the call, so don't tie a connection to it. A panic counts as an error. Connect and Disconnect may
+	// return before their work is done. If ListNodes doesn't show the change within 3 seconds, they are called again.
 	//
 	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
 	//
