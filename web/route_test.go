@@ -527,7 +527,11 @@ func TestRollingRestartFailsNoRoutedRequest(t *testing.T) {
 func TestSlowClientGetsTheRestAfterTheOwnerHasLeft(t *testing.T) {
 	const size = 2_000_000 // fills the buffers on both sides of node 0
 	synctest.Test(t, func(t *testing.T) {
-		s := newSite(t, func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) })
+		s := newSite(t, func(w http.ResponseWriter, _ *http.Request) {
+			// Without a length, a ReverseProxy's timer may wait for the mutex of a blocked write, which stops the clock.
+			w.Header().Set("Content-Length", fmt.Sprint(size))
+			w.Write(make([]byte, size))
+		})
 		response, err := s.Node(0).Client().Get(s.room(1))
 		if err != nil {
 			t.Fatal(err)
