@@ -68,7 +68,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		// The name has led to a peer or to this node itself, but may be a load balancer with more nodes behind it.
 		// The pauses double, so that those nodes soon find each other.
 		age := cue.at.Sub(x.route.since)
-		return scheduled, cue.at.Add(min(max(age, stableLinkTime), recheckInterval))
+		return scheduled, cue.at.Add(min(max(age, stableLinkTime), cue.backoff))
 	default: // atRest, firstRequired, newlyReported or stableLinkEnded
 		return scheduled, t.now
 	}
@@ -93,7 +93,7 @@ func (t *Table) backoff(x *target) time.Duration {
 type cue struct {
 	kind    cueKind
 	at      time.Time
-	backoff time.Duration // after dialFailed and shortLinkEnded; it is random, so it is drawn only once
+	backoff time.Duration // the pause, or its limit after dialSucceeded; it is random, so it is drawn only once
 }
 
 type cueKind int
@@ -116,8 +116,13 @@ func (t *Table) setCue(x *target, kind cueKind) {
 	}
 
 	x.cue = cue{kind: kind, at: t.now}
-	if kind == dialFailed || kind == shortLinkEnded {
+	switch kind {
+	case dialFailed, shortLinkEnded:
 		x.cue.backoff = t.backoff(x)
+	case dialSucceeded:
+		// With equal pauses, two nodes could take turns at a round-robin balancer, and each reach itself forever.
+		x.cue.backoff = recheckInterval - time.Duration(t.cfg.Random()*float64(recheckInterval/2))
+	default:
 	}
 }
 

@@ -374,6 +374,15 @@ func TestANameThatLeadsToThisNodeIsCheckedLikeAnAlias(t *testing.T) {
 	}
 }
 
+func TestTheLongestPauseOfAnAliasIsRandom(t *testing.T) {
+	r := newRig(t, "web:1")
+	r.table.cfg.Random = func() float64 { return 1 }
+	for pause := range strings.FieldsSeq("0s 1s 1s 2s 4s 8s 15s 15s") {
+		r.want(pause, "+web:1")
+		r.Connects = []Result{{Node: "web:1", Err: transport.ErrSelf, Self: true}}
+	}
+}
+
 func TestOnlyTheFifthRefusedDialIsLogged(t *testing.T) {
 	r := newRig(t, "a:1")
 	for i, pause := range strings.Fields("0s 100ms 200ms 400ms 800ms 1.6s") {
