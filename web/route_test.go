@@ -353,7 +353,7 @@ func TestHandlerThatPanicsRunsOnce(t *testing.T) {
 	})
 }
 
-func TestOwnerFails(t *testing.T) {
+func TestRequestGets502WhenItsOwnerFails(t *testing.T) {
 	for name, tt := range map[string]struct {
 		fault func(*clustertest.Cluster, int)
 		limit time.Duration

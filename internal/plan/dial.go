@@ -25,16 +25,17 @@ const (
 type verdict int
 
 const (
-	scheduled  verdict = iota // yes, at a known time
-	underWay                  // it is being dialled
-	blocked                   // not now; when that changes, its schedule goes on
-	unrequired                // no; when that changes, it starts afresh
+	scheduled verdict = iota // yes, at a known time
+	underWay                 // it is being dialled
+	blocked                  // not now; afterwards its cue says when, so it keeps its backoff
+	unneeded                 // no; if it is needed again, it is dialled immediately
 )
 
-// nextDial says whether a name is dialled, and when. The first case that applies decides. A name that no source
-// lists, and that no linked, reported or remembered peer has, isn't a target, and so is never dialled.
+// nextDial says whether a name is dialled, and when. The first case that applies decides. Each step asks again.
 //
-// A removed node dials as usual until it has left. After that it dials only the listed names, and gets no link.
+// Only a target gets here. A name is a target while a source lists it, or while it is the address of a peer that is
+// linked, reported or remembered. Any other name is never dialled. So dialling stops when the name is no longer
+// listed, no peer is linked with that node, and a link that this node has lost was lost over a hint TTL ago.
 func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	var never time.Time
 	addr, cue := x.node.Addr(), x.cue
@@ -44,32 +45,37 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	case x.dials.running:
 		return underWay, never
 	case t.phase == left && !x.isListed():
-		return unrequired, never // this node only wants to know whether a listed name leads to itself
-	case t.phase != left && x.isListed() && !x.need.requested && !x.isReported():
-		return unrequired, never // the sources have it only in Unready, and no peer is linked with it
+		// This node was removed, and refuses links. It dials only to learn whether a listed name leads to itself.
+		return unneeded, never
+	case t.phase != left && x.isListed() && !x.need.ofSource && !x.isReported():
+		// The sources list it only as unready, such as a terminating pod. It is dialled once it is ready, or once
+		// a peer reports it. A node that is still joining a mesh dials it anyway; see needsDial.
+		return unneeded, never
 	case addr == t.self.Addr():
-		return blocked, never // it is this node's own address; for its other names, see dialSucceeded
+		return blocked, never // it is this node's own address; for its other names, see the case dialSucceeded
 	case x.route.kind == direct:
-		return blocked, never // it is linked, and can't lead to another node
+		return blocked, never // it is linked, and can't lead to another node; the end of the link is its next cue
 	case t.isDisconnecting(addr):
-		return blocked, never // Connect and Disconnect must not overlap
+		// Connect must not overlap Disconnect. Once that call has returned and the link is gone, a name that is
+		// listed again gets to the cases below, usually to the last.
+		return blocked, never
 
 	// When.
-	case x.need.requested && x.dials.failures > 0 && x.dials.began.Before(t.unlistedLinkAt):
-		return scheduled, t.now // a peer that seems unlisted has linked since; this name may lead to that peer
-	case cue.kind == dialFailed: // whatever the reason, even a ban; see backoff
-		// The time of a slow dial counts towards the longest pause.
-		return scheduled, earlier(cue.at.Add(cue.backoff), x.dials.began.Add(timing.MaxBackoff))
+	case x.need.ofSource && x.dials.failures > 0 && x.dials.began.Before(t.unlistedLinkAt):
+		// Since the failed dial, a peer has linked that no name seems to lead to. Perhaps this name does.
+		return scheduled, t.now
+	case cue.kind == dialFailed:
+		// The pause grows from 100 ms to 30 s; see backoff. The time of a slow dial counts towards those 30 s.
+		return scheduled, earlier(cue.at.Add(cue.pause), x.dials.began.Add(timing.MaxBackoff))
 	case cue.kind == shortLinkEnded:
-		return scheduled, cue.at.Add(cue.backoff)
-	case cue.kind == linkBegan:
-		return scheduled, cue.at.Add(stableLinkTime) // it is an alias, which may lead to more nodes
-	case cue.kind == dialSucceeded:
-		// The name has led to a peer or to this node itself, but may be a load balancer with more nodes behind it.
-		// The pauses double, so that those nodes soon find each other.
-		age := cue.at.Sub(x.route.since)
-		return scheduled, cue.at.Add(min(max(age, stableLinkTime), cue.backoff))
-	default: // atRest, firstRequired, newlyReported or stableLinkEnded
+		return scheduled, cue.at.Add(cue.pause) // as after a failed dial
+	case cue.kind == linkBegan, cue.kind == dialSucceeded:
+		// It is an alias, such as a host name, that has led to a peer or to this node. It may be a load balancer
+		// with more nodes behind it, so it is dialled again: 1, 2, 4, 8, … seconds after its first link, and
+		// finally every 15 to 30 seconds.
+		return scheduled, cue.at.Add(cue.pause)
+	default:
+		// It has just been listed or reported, or has lost a link that had lasted.
 		return scheduled, t.now
 	}
 }
@@ -91,16 +97,16 @@ func (t *Table) backoff(x *target) time.Duration {
 
 // A cue is the latest thing that has happened to a target. Its next dial counts from there.
 type cue struct {
-	kind    cueKind
-	at      time.Time
-	backoff time.Duration // the pause, or its limit after dialSucceeded; it is random, so it is drawn only once
+	kind  cueKind
+	at    time.Time
+	pause time.Duration // until the next dial; it is random, so it is drawn only once
 }
 
 type cueKind int
 
 const (
-	atRest          cueKind = iota // it is new or unrequired, and whatever happens to it doesn't count
-	firstRequired                  // it has been at rest
+	atRest          cueKind = iota // it is new or unneeded; setCue leaves it so
+	newlyNeeded                    // it was at rest until now
 	newlyReported                  // peers have begun to report an instance at its address
 	linkBegan                      // it has gained its first link
 	stableLinkEnded                // one of its links has ended after at least stableLinkTime
@@ -118,10 +124,14 @@ func (t *Table) setCue(x *target, kind cueKind) {
 	x.cue = cue{kind: kind, at: t.now}
 	switch kind {
 	case dialFailed, shortLinkEnded:
-		x.cue.backoff = t.backoff(x)
+		x.cue.pause = t.backoff(x)
+	case linkBegan:
+		x.cue.pause = stableLinkTime
 	case dialSucceeded:
 		// With equal pauses, two nodes could take turns at a round-robin balancer, and each reach itself forever.
-		x.cue.backoff = recheckInterval - time.Duration(t.cfg.Random()*float64(recheckInterval/2))
+		longest := recheckInterval - time.Duration(t.cfg.Random()*float64(recheckInterval/2))
+		age := t.now.Sub(x.route.since) // waiting as long again doubles the pauses
+		x.cue.pause = min(max(age, stableLinkTime), longest)
 	default:
 	}
 }
@@ -147,10 +157,10 @@ func (t *Table) dialTargets() {
 	for _, x := range t.targets.values {
 		verdict, at := t.nextDial(x)
 		switch {
-		case verdict == unrequired:
+		case verdict == unneeded:
 			x.cue = cue{kind: atRest}
 		case verdict != underWay && x.cue.kind == atRest: // a pod that becomes ready starts without a backoff
-			x.cue = cue{kind: firstRequired, at: t.now}
+			x.cue = cue{kind: newlyNeeded, at: t.now}
 			x.dials.failures, x.dials.flaps = 0, 0
 		}
 

@@ -39,12 +39,12 @@ func (t *Table) disconnectNodes() {
 	for _, d := range t.disconnects.values {
 		x := t.targets.get(d.node)
 		switch {
-		case t.isDisconnecting(d.node.Addr()):
-		case !d.leaving && t.isStillUsed(d.node):
+		case t.isDisconnecting(d.node.Addr()): // one call at a time for each address
+		case !d.leaving && t.isStillUsed(d.node): // the call might close a listed node's connection
 		case !d.leaving && x != nil && x.dials.running: // that dial may yet make a link
 		case t.cfg.ListedElsewhere != nil && t.cfg.ListedElsewhere(d.node):
 			t.stepAt(t.now.Add(recheckElsewhere))
-		case t.await(d.due):
+		case t.await(d.due): // the last call has failed
 		default:
 			d.calling = true
 			d.attempts++

@@ -21,14 +21,17 @@
 // transport says that Connect reached the peer through it, as with a host name or a load balancer.
 // A peer is listed if a listed name leads to it.
 //
-// A peer without a link is "reported" while other peers are linked with it, and "remembered" for the hint TTL
-// after its link was lost.
+// A "hint" is a name that only incomplete answers have. It expires after the hint TTL, 10 minutes by default.
 //
-// A source "drops" a name once its complete answers have lacked the name for the grace period. This node is
-// "removed" when no source lists it any more, and has "left" once it ends its links (standing.go). A source is
-// "retired" when its topology is gone.
+// A peer without a link is "reported" while other peers are linked with it, or while the transport expects its link
+// back. It is "remembered" for the hint TTL after its link was lost.
 //
-// The mesh and the three functions follow the same rules, except for those in pool.go.
+// A source "drops" a name once its complete answers have lacked the name for the grace period, 30 seconds by default.
+// This node is "removed" when its own source has dropped it and no member lists it. It has "left" once it ends its
+// links (standing.go). A source is "retired" when its topology is gone.
+//
+// A "pool" is a topology with the user's own Connect, Disconnect and ListNodes, "the three functions". It has a table
+// of its own. Pools follow the same rules as the mesh, except for those in pool.go.
 //
 // # Invariants
 //

@@ -51,7 +51,8 @@ func (p *peer) isReady() bool {
 	return p.linked && p.record != nil && p.record.State == transport.Ready
 }
 
-// drop notes that a source has dropped the peer. If its link was lost, it is no longer dialled.
+// drop notes that a source has dropped the peer. A peer that is already lost is no longer remembered. One that loses
+// its link later is remembered as usual.
 func (p *peer) drop(now time.Time, topology string) {
 	p.droppedBy, p.droppedAt, p.lostAt = topology, now, time.Time{}
 }

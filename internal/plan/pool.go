@@ -11,7 +11,7 @@ import (
 //
 //	                     with announcements                 the three functions
 //	a dropped node       leaves by itself                   is disconnected        disconnectsDropped
-//	a node in Unready    is dialled while this one joins    is never dialled       requests
+//	a node in Unready    is dialled while this one joins    is never dialled       needsDial
 //	without topologies   the table goes on                  a pool's table ends    finishPool
 //
 // The rest follows from the facts. The three functions give no records and no instances, so no peer is reported
@@ -21,9 +21,9 @@ import (
 // each node decides for itself whether to leave; see removingSource.
 func (t *Table) disconnectsDropped() bool { return !t.announces }
 
-// requests reports whether a listing asks for its name to be dialled. A node in Unready takes no requests, but may
+// needsDial reports whether a listing asks for its name to be dialled. A node in Unready takes no requests, but may
 // still run singletons, and a joining node has to know that before it claims them.
-func (t *Table) requests(l *listing) bool { return !l.keep || t.announces && t.phase == joining }
+func (t *Table) needsDial(l *listing) bool { return !l.unready || t.announces && t.phase == joining }
 
 // finishPool ends the table of a pool that has no source, no call under way and nobody to disconnect. The
 // remaining links are not ours to close; they just get their last event.

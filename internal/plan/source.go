@@ -40,7 +40,7 @@ type Source struct {
 type listing struct {
 	node    Node
 	state   listingState
-	keep    bool          // the node takes no requests, and isn't dialled after joining
+	unready bool          // it is in Answer.Unready
 	answer  uint64        // the number of the latest answer that has it
 	current bool          // the latest believed answer has it
 	renewed bool          // the current strategy has named it, not just one that SetTopology has replaced
@@ -66,10 +66,10 @@ func NewSource(name string, t Timing) *Source { return &Source{name: name, timin
 func (s *Source) Update(now time.Time, a strategy.Answer) {
 	s.answers++
 	for _, n := range a.Unready {
-		s.mention(now, n).keep = true
+		s.mention(now, n).unready = true
 	}
 	for _, n := range a.Nodes {
-		s.mention(now, n).keep = false
+		s.mention(now, n).unready = false
 	}
 
 	switch {
@@ -200,7 +200,7 @@ func (s *Source) Serving(now time.Time, nodes []Node) (_ []Node, next time.Time)
 
 	for _, l := range s.listings.values {
 		next = earlier(next, deadline(s, l))
-		if !l.keep && l.state != missing {
+		if !l.unready && l.state != missing {
 			nodes = append(nodes, l.node)
 		}
 	}

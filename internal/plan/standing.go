@@ -141,7 +141,7 @@ func (t *Table) listsReadyPeer(s *Source) bool {
 // listed name that hasn't been dialled may lead to this node.
 func (t *Table) mayBeListed() bool {
 	return slices.ContainsFunc(t.peers.values, func(p *peer) bool { return p.record != nil && !p.record.OmitsSelf }) ||
-		slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.need.requested && !x.dials.tried })
+		slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.need.ofSource && !x.dials.tried })
 }
 
 // joinObstacle says why this node can't join yet, or returns "".
@@ -216,7 +216,7 @@ func (t *Table) reportObstacle() string {
 func (t *Table) mustTry(n Node) bool {
 	return slices.ContainsFunc(t.sources, func(s *Source) bool {
 		l := s.listings.get(n)
-		return l != nil && l.state != missing && t.requests(l)
+		return l != nil && l.state != missing && t.needsDial(l)
 	})
 }
 

@@ -18,7 +18,7 @@ func (t *Table) Describe(s *Source, st *status.Topology) {
 		switch {
 		case l.state == missing:
 			n.Listing, n.DropAt = status.Missing, t.deadline(s, l)
-		case l.keep:
+		case l.unready:
 			n.Listing = status.Kept
 		case l.state == hinted:
 			n.Listing = status.Hinted
@@ -99,7 +99,7 @@ func (t *Table) Unlinked() []string {
 	}
 	for _, s := range t.sources {
 		for _, l := range s.listings.values {
-			if !l.keep && l.state != missing {
+			if !l.unready && l.state != missing {
 				mustLink[l.node] = mustLink[l.node] || l.current || l.state == confirmed
 			}
 		}

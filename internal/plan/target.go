@@ -12,10 +12,10 @@ type target struct {
 
 // A need says why a target exists. Each step derives it from the listings and the peers.
 type need struct {
-	topology  string // the first that lists it; empty if none does
-	requested bool   // a source wants it dialled, and doesn't just keep it
-	ofPeer    bool   // a linked or remembered peer has this address
-	reports   string // the keys of the reported peers that have this address
+	topology string // the first that lists it; empty if none does
+	ofSource bool   // a source lists it as ready, or as unready while this node joins; see needsDial
+	ofPeer   bool   // a linked or remembered peer has this address
+	reports  string // the keys of the reported peers that have this address
 }
 
 func (x *target) isListed() bool   { return x.need.topology != "" }
@@ -55,8 +55,8 @@ func (t *Table) addListedTargets() {
 			if !x.isListed() {
 				x.need.topology = s.name
 			}
-			if t.requests(l) {
-				x.need.requested = true
+			if t.needsDial(l) {
+				x.need.ofSource = true
 			}
 
 			// Of several names at one address, the bare address matches any peer there.
@@ -93,7 +93,7 @@ func (t *Table) addPeerTargets() {
 // peer's own name or address, or that is in Unready. Otherwise it returns the target of the peer's address.
 func (t *Table) targetOf(p *peer) *target {
 	x := t.listedAs(p)
-	if x != nil && (p.isAt(x.node) || !x.need.requested) {
+	if x != nil && (p.isAt(x.node) || !x.need.ofSource) {
 		return x
 	}
 	return t.ensureTarget(p.addr())

@@ -74,7 +74,7 @@ func (t *Table) mayHaveStopped(x *target) bool {
 func (t *Table) expects(s *Source, x *target) bool {
 	l := s.listings.get(x.node)
 	switch {
-	case l == nil || l.keep || l.state == missing:
+	case l == nil || l.unready || l.state == missing:
 		return false
 	case s.asked.IsZero(): // its answers are never outdated
 		return l.current || !x.route.endedOnPurpose
