@@ -1,13 +1,18 @@
 // Package strategytest checks that a [strategy.Strategy] follows its contract.
 //
-//	strategytest.Test(t, strategytest.Harness{New: func(t testing.TB, nodes ...transport.Node) strategytest.Source {
-//		f := newFile(t, nodes)
-//		return strategytest.Source{
-//			Strategy: hostsfile.Strategy{Path: f.Path, Interval: 10 * time.Millisecond},
-//			Set:      f.Write,
-//			Faults:   map[string]strategytest.Fault{"missing": {Break: f.Remove, Mend: f.Restore}},
-//		}
-//	}})
+//	func TestInventory(t *testing.T) {
+//		strategytest.Test(t, strategytest.Harness{
+//			Bubble: true,
+//			New: func(_ testing.TB, nodes ...cluster.Node) strategytest.Source {
+//				fake := &inventory{nodes: nodes} // your source, or a fake of it
+//				return strategytest.Source{
+//					Strategy: cluster.Poll(10*time.Millisecond, fake.Lookup),
+//					Set:      fake.Set,
+//					Faults:   map[string]strategytest.Fault{"down": {Break: fake.Stop, Mend: fake.Start}},
+//				}
+//			},
+//		})
+//	}
 //
 // Every rule is a sub-test named after it. Rules about failures have another
 // sub-test for each fault. A rule that doesn't apply is skipped with the reason

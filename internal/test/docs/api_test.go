@@ -296,8 +296,15 @@ func TestEachPackageHasAPublicExample(t *testing.T) {
 	}
 
 	for dir, ok := range runs {
-		// An example has no testing.T to give to these two. Their package comments show a test instead.
-		if !ok && dir != "clustertest" && dir != "strategy/strategytest" {
+		switch {
+		case ok:
+		case strings.HasSuffix(dir, "test"): // an Example has no testing.T, so the package's comment shows a test
+			comment := matches(t, dir+"/"+path.Base(dir)+".go", `(?ms)^(//\tfunc Test.*?^//\t}$)`)[0]
+			code := regexp.MustCompile(`(?m)^//\t?`).ReplaceAllString(comment, "")
+			if !strings.Contains(matches(t, dir+"/example_test.go", `(?s)(.+)`)[0], code) {
+				t.Errorf("%s/example_test.go doesn't have the test in the package's comment:\n%s", dir, code)
+			}
+		default:
 			t.Errorf("the package in %s has no example with an output", dir)
 		}
 	}
