@@ -27,7 +27,7 @@
 //
 // # Environment
 //
-// In all packages, a setting that is empty is taken from its variable:
+// Settings that your code leaves empty are read from these variables:
 //
 //	CLUSTER_SECRET     the secret that all nodes share; to change it, list both secrets: "new,old"
 //	CLUSTER_NAME       the cluster's name; nodes with different names refuse each other
@@ -60,36 +60,36 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// A Node is the address of one instance of a service, as a string: "host:port" or "name@host:port". A strategy may
-// leave out the port if the mesh is used, which then dials 4370. See [transport.Node] for its methods.
+// A Node is the address of one instance of a service, as a string: "host:port" or "name@host:port". If a strategy
+// leaves out the port, the mesh dials port 4370. See [transport.Node] for the methods.
 type Node = transport.Node
 
-// A Strategy finds the nodes of one topology. Use a package below strategy, make one from a function with [Poll],
-// or implement the interface:
+// A Strategy finds the nodes of one topology. Use a package below strategy, make one from a function with [Poll], or
+// implement the interface:
 //
 //	type Strategy interface {
 //		Run(ctx context.Context, d Discovery) error
 //	}
 //
-// Run calls d.Report with all the nodes that it knows: once at the start, and again after each change. It returns
-// when ctx is done, or earlier with nil if the list will never change. After an error or a panic, the supervisor
+// Run calls d.Report with all the nodes that it knows: once at the start, and again after each change. It returns when
+// ctx is done. If the list will never change, Run may return nil earlier. After an error or a panic, the supervisor
 // pauses and calls Run again.
 //
-// If a lookup fails and Run carries on, report an [Answer] with Err. Once the source works again, report its nodes,
-// even if they haven't changed.
+// Run may also keep going after a failed lookup. It then reports an [Answer] with Err set. Once the source works again,
+// Run must report the nodes, even if they haven't changed.
 type Strategy = strategy.Strategy
 
 // Discovery connects a running [Strategy] with the supervisor:
 //
 //	type Discovery struct {
 //		Report   func(Answer) // passes on an answer; it never blocks, and any goroutine may call it
-//		Self     func() Node  // returns this node, in case the strategy has to register it
-//		Observer bool         // the caller is Watch, so register nothing
+//		Self     func() Node  // returns this node's address
+//		Observer bool         // true under Watch: look for nodes, but don't announce this one
 //		Logger   *slog.Logger
 //	}
 type Discovery = strategy.Discovery
 
-// An Answer is everything that a source says at one moment. Most strategies need only these fields:
+// An Answer is the result of one lookup. Most strategies need only these fields:
 //
 //	type Answer struct {
 //		Nodes    []Node // the nodes to connect to; this node may be among them
@@ -97,18 +97,17 @@ type Discovery = strategy.Discovery
 //		Err      error  // the lookup has failed; no node is dropped
 //	}
 //
-// A node that is missing from complete answers for 30 seconds is dropped: the supervisor stops dialling it; see
-// [WithRemoveGrace]. If your source lists only healthy nodes, also set HidesUnready; see [strategy.Answer].
+// If a node is missing from complete answers for 30 seconds, the supervisor drops it from the topology; see
+// [WithRemoveGrace]. If your source lists only healthy nodes, also set the field HidesUnready; see [strategy.Answer].
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
-// interval. self is this node, in case lookup has to register it with the source.
+// interval. self is this node's address, in case lookup has to add it to a registry.
 //
 // A node that lookup no longer returns is dropped after 30 seconds; see [WithRemoveGrace]. An error drops no node.
 //
-// Don't use Poll for a source that lists only healthy nodes. A node that is unhealthy for a while would be dropped,
-// and leave the cluster. Outside the cluster, it would keep failing its health check, and so never return. For such a
-// source, or for one that lists only some nodes, use a [strategy.Poller].
+// If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
+// [strategy.Answer] explains why.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {
@@ -171,18 +170,18 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 	return sup.Wait()
 }
 
-// Watch follows the nodes that a strategy finds, without connecting to them. Use it for load balancers and clients.
-// To follow the members of a running cluster, use [Supervisor.WatchMembers].
+// Watch follows the nodes that a strategy finds, without connecting to them. Use it for load balancers and clients. To
+// follow the members of a running cluster, use [Supervisor.WatchMembers].
 //
-// Watch calls update with the sorted nodes, after the first answer and after each change. update runs on the
-// caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
+// Watch calls update with the sorted nodes, after the first lookup and after each change. update runs on the caller's
+// goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// A node leaves the list as soon as a complete answer lacks it, or an answer says that it is unready. If answers
-// aren't complete, a node leaves after it has been missing for a minute; see [WithHintTTL]. A failed lookup removes
-// no node. Watch doesn't register this process with the source.
+// A node is removed as soon as the source reports it as gone or not ready. Some sources, such as gossip, report
+// neither. Their nodes are removed after a minute without news; [WithHintTTL] changes that time. A failed lookup
+// removes no node. Watch doesn't announce this process to the other nodes.
 //
-// The only options allowed are [WithLogger] and [WithHintTTL]. Watch returns nil once ctx is done and the strategy
-// has returned. It fails if an argument is invalid, or if the strategy doesn't return in time.
+// Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
+// fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
 func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option) error {
 	const name = "watch"
 	o, err := newOptions(append([]Option{WithHintTTL(time.Minute)}, opts...))
@@ -233,12 +232,11 @@ type options struct {
 }
 
 // WithMesh configures the mesh. Without this option, the mesh takes its settings from the environment. If every
-// topology uses the three functions, no mesh starts unless you pass this option.
+// topology has its own Connect function, no mesh starts unless you pass this option.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
-// WithRoles gives this node roles, such as "worker", so that work can go to only some members; see
-// [Members.WithRole]. A node may have up to 16 roles, of 1 to 64 bytes each. Roles don't work with only the three
-// functions.
+// WithRoles gives this node roles, such as "worker", so that work can go to only some members; see [Members.WithRole].
+// A node may have up to 16 roles, of 1 to 64 bytes each. Roles don't work if you use only your own connections.
 func WithRoles(roles ...string) Option {
 	return Option{apply: func(o *options) { o.roles = append(o.roles, roles...) }}
 }
@@ -249,16 +247,16 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // WithRemoveGrace sets how long a node must be missing from complete answers before it is dropped. The wait keeps a
 // brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
 //
-// With the three functions, a dropped node is disconnected. On the mesh, a dropped node closes its links itself, but
-// only if no member's source lists it any more. As a guard against empty answers, its source must also still list a
-// ready peer. A DNS answer never makes a node leave, because DNS may hide running nodes.
+// With your own connections, the supervisor calls Disconnect for a dropped node. With the mesh, the node stays
+// connected until every member has dropped it. The dropped node then notices this, hands over its work, and leaves the
+// cluster. DESIGN.md has the exceptions under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long to keep dialling a node that may be gone for good: one that is known only from an
-// incomplete answer, or from a lost link. The time counts from when the node was last listed or linked. The default
-// is 10 minutes.
+// WithHintTTL sets how long the supervisor remembers a node that may be gone. Some sources, such as gossip, add nodes
+// but never remove them. Such a node is called a hint. A hint is forgotten if d passes with no link to it and no news
+// of it. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -16,11 +16,12 @@ type Event struct {
 	// Time is when it happened.
 	Time time.Time
 
-	// Node is the other node. Instance changes each time that node starts. The three functions leave Instance empty.
+	// Node is the other node. Instance is an ID that changes each time that node starts. It is empty if you use your
+	// own connections.
 	Node     Node
 	Instance string
-	// Topology names the first topology that lists Node, if there is one. In an event about a strategy, it names that
-	// strategy's topology.
+	// Topology names the first topology that lists Node, if any does. For StrategyFailed and StrategyRecovered, it
+	// names the topology of that strategy.
 	Topology string
 	// Pool is true if your own Connect function made the link.
 	Pool bool
@@ -29,7 +30,8 @@ type Event struct {
 	Cause  Cause
 	Reason string
 
-	// Err is the error of a failure. Count is the number of failures in a row, or of missed events.
+	// Err says why something has failed. Count is the number of failures in a row. For EventsMissed, it is the number
+	// of missed events.
 	Err   error
 	Count int
 
@@ -40,7 +42,7 @@ type Event struct {
 // An EventKind says what an [Event] reports. Later releases may add kinds.
 type EventKind string
 
-// The kinds of events. Whatever has failed is tried again after a pause.
+// The kinds of events. After each failure, the supervisor pauses and tries again.
 const (
 	// CurrentLinks lists the existing links in Links. It is the first event, and is repeated after EventsMissed.
 	CurrentLinks EventKind = "current_links"
@@ -53,7 +55,7 @@ const (
 	ConnectFailed EventKind = "connect_failed"
 	// DisconnectFailed reports a failed attempt to disconnect Node, with Err and Count.
 	DisconnectFailed EventKind = "disconnect_failed"
-	// StrategyFailed reports that the source of Topology can't be asked, with Err and Count. No link ends.
+	// StrategyFailed reports a failed lookup, with Topology, Err and Count. The links stay as they are.
 	StrategyFailed EventKind = "discovery_failed"
 	// StrategyRecovered reports the first good answer after Count failures.
 	StrategyRecovered EventKind = "discovery_recovered"
@@ -66,10 +68,10 @@ type Cause string
 
 // The causes.
 const (
-	CauseLost         Cause = "lost"         // the link broke, or the node died or was restarted
+	CauseLost         Cause = "lost"         // the link broke, or the node crashed
 	CauseLeft         Cause = "left"         // the node has left the cluster in good order
 	CauseMoved        Cause = "moved"        // the node's address has changed, and it is linked at the new one
-	CauseDisconnected Cause = "disconnected" // this node closed the link, because one of the two nodes is no longer listed
+	CauseDisconnected Cause = "disconnected" // the supervisor closed the link; see WithRemoveGrace
 )
 
 // Events reports what happens to this node's links and sources, starting with [CurrentLinks]. To follow only who is

@@ -16,14 +16,14 @@ import (
 // ErrNoOwner means that a key has no owner because no member is ready.
 var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is ready")
 
-// Members are the nodes of the cluster at one moment: this node, its peers, and their peers. So a node stays a
-// member when one of its links breaks.
+// Members are the nodes of the cluster at one moment: this node, its peers, and their peers. So a node stays a member
+// if its link to this node breaks, as long as it is linked with one of this node's peers.
 //
 // A Members value never changes, and may be shared between goroutines. The zero value has no members.
 type Members struct{ view *members.View }
 
-// NewMembers makes Members from a list, so that you can compute owners without a mesh: in a test, or from the nodes
-// of [Watch]. Set each member's Node, and set its State to [transport.Ready]. The same list gives the same owners
+// NewMembers makes Members from a list, so that you can compute owners without a mesh. Use it in tests, or with the
+// nodes of [Watch]. Set each member's Node, and set its State to [transport.Ready]. The same list gives the same owners
 // in every process.
 func NewMembers(all []transport.Member) Members { return Members{members.NewView(slices.Clone(all))} }
 
@@ -34,10 +34,10 @@ func (m Members) get() *members.View {
 	return m.view
 }
 
-// All returns the members in every state, sorted by node. The caller owns the slice.
+// All returns all members, ready or not, sorted by node. The caller owns the slice.
 func (m Members) All() []transport.Member { return slices.Clone(m.get().All) }
 
-// Len returns the number of members in every state.
+// Len returns the number of members, ready or not.
 func (m Members) Len() int { return len(m.get().All) }
 
 // Self returns this node, or the zero Member if this node isn't among m.
@@ -47,24 +47,25 @@ func (m Members) Self() transport.Member { return m.get().Self() }
 // among only those members. WithRole is as cheap as [Supervisor.Members].
 func (m Members) WithRole(role string) Members { return Members{m.get().WithRole(role)} }
 
-// Filter returns the members for which keep returns true, such as those of one zone. It allocates, so reuse the
-// result. Nodes agree on owners only if they keep the same members, so don't filter by Linked or Self.
+// Filter returns the members for which keep returns true, such as those of one zone. It allocates, so reuse the result.
+// To agree on owners, all nodes must keep the same members. So don't filter by the fields Linked or Self, which differ
+// from node to node.
 func (m Members) Filter(keep func(transport.Member) bool) Members {
 	return Members{m.get().Filter(keep)}
 }
 
-// Owner returns the ready member that is responsible for a key, which may be this node. Nodes that see the same
-// members compute the same owner. Keys are spread evenly, and when a member comes or goes, no key moves between the
-// others. Owner allocates nothing.
+// Owner returns the ready member that is responsible for a key. That member may be this node. Nodes that see the same
+// members compute the same owner. Keys are spread evenly. When a member comes or goes, only its share of the keys
+// moves. Owner allocates nothing.
 //
 // A node that restarts at the same address gets its keys back. If its address may change, give it a unique
 // CLUSTER_NODE_NAME.
 //
-// Owning a key is not a lock. Nodes disagree for a moment after each change, and each side of a network partition
-// has its own owners. So discard cached state when a link is lost: another node may have owned your keys meanwhile.
+// Owning a key is not a lock. Nodes disagree for a moment after each change, and each side of a network partition has
+// its own owners. So discard cached state when a link is lost: another node may have owned your keys meanwhile.
 //
-// The error is [ErrNoOwner] if no member is ready. With only the three functions, it wraps [errors.ErrUnsupported];
-// use the mesh, or [NewMembers].
+// The error is [ErrNoOwner] if no member is ready. If you use only your own connections, there are no owners, and the
+// error wraps [errors.ErrUnsupported].
 func (m Members) Owner(key string) (transport.Member, error) {
 	owner, err := m.get().Owner(key)
 	if owner == nil {
@@ -73,8 +74,9 @@ func (m Members) Owner(key string) (transport.Member, error) {
 	return *owner, nil
 }
 
-// Owners returns n ready members for a key, for example to hold its replicas, or all if there are fewer. The first
-// is the owner, and the next takes over when it leaves. Owners fails like [Members.Owner], or if n is less than 1.
+// Owners returns n ready members for a key, for example to hold its replicas. If fewer are ready, it returns them all.
+// The first is the owner, and the second takes over when the first leaves. The errors are those of [Members.Owner]. It
+// is also an error if n is less than 1.
 func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 	owners, err := m.get().Owners(key, n)
 	if len(owners) == 0 {
@@ -85,12 +87,12 @@ func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 
 // Members returns the current members. It is cheap enough to call for every request.
 //
-// With only the three functions, the members are [Topology.Self] and the nodes of ListNodes. Each of those peers
-// counts as ready.
+// If all topologies use your own connections, the members are [Topology.Self] and the nodes that ListNodes returns.
+// Every peer then counts as ready.
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
-// WatchMembers yields the current members, and then the members after each change. A slow
-// loop skips to the latest. The sequence ends when ctx is done or the supervisor stops.
+// WatchMembers yields the current members, and then the members after each change. If your loop is slow, it gets only
+// the latest members. The sequence ends when ctx is done or the supervisor stops.
 func (s *Supervisor) WatchMembers(ctx context.Context) iter.Seq[Members] {
 	return func(yield func(Members) bool) {
 		var last *members.View
@@ -112,10 +114,10 @@ func (s *Supervisor) WatchMembers(ctx context.Context) iter.Seq[Members] {
 	}
 }
 
-// Owner is [Members.Owner] of the current members.
+// Owner is short for s.Members().Owner(key); see [Members.Owner].
 func (s *Supervisor) Owner(key string) (transport.Member, error) { return s.Members().Owner(key) }
 
-// Owners is [Members.Owners] of the current members.
+// Owners is short for s.Members().Owners(key, n); see [Members.Owners].
 func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 	return s.Members().Owners(key, n)
 }
@@ -128,13 +130,13 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 // wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
-// Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
-// It returns once the peers know that this node is draining, its singletons have returned, and it has answered the
-// mesh's current requests. The node can still send and answer afterwards, but never becomes ready again.
+// Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests. It
+// tells the peers, and then waits for this node's singletons and for the requests that it is answering. Afterwards, the
+// node can still send and receive, but it never becomes ready again, even if Drain fails.
 //
 // Serve in package web calls Drain for you. Otherwise, stop like this:
 //
-//	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // must outlive the signal
+//	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // a signal ends ctx, but not sup
 //	…
 //	<-ctx.Done()
 //	stopCtx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -143,13 +145,13 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	sup.Stop()
 //	err = errors.Join(err, sup.Wait())
 //
-// A peer that has just died can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
-// singleton: it would wait for itself. A [mesh.Responder] may call Drain, but must pass the context that it was called
-// with.
+// A peer whose host has just failed can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
+// singleton: it would wait for itself. A handler of mesh requests may call Drain, but must give Drain the ctx that the
+// handler received.
 //
-// Even if Drain fails, the node never becomes ready again. The error wraps [context.Cause] if ctx ends first, or
-// [ErrStopped] if the supervisor stops first. With only the three functions, it wraps [errors.ErrUnsupported]. Drain
-// also fails if a link was lost while a singleton still ran here, because a second copy may have started.
+// The error wraps [context.Cause] if ctx ends first, or [ErrStopped] if the supervisor stops first. If you use only
+// your own connections, it wraps [errors.ErrUnsupported]. Drain also fails if a link breaks while a singleton still
+// runs here, because a second copy may have started.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
@@ -171,35 +173,35 @@ type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers lets only the larger side of a network partition run the singleton. A node runs it only while at
-	// least this many connected nodes have called RunSingleton. The node counts itself. Choose a majority of your
-	// largest cluster: if a rollout grows 3 nodes to 4, choose 3. Give all nodes the same value. Zero means 1; the
-	// maximum is 65,535.
+	// MinMembers guards against network partitions. The singleton runs only while at least this many connected nodes
+	// have called RunSingleton, including the node that runs it. Choose more than half of the nodes that call it, such
+	// as 2 out of 3. Count the extra nodes that run during a rollout, too. Give all nodes the same value. Zero means 1;
+	// the maximum is 65,535.
 	MinMembers int
 
-	// Rebalance spreads many singletons evenly, by moving some to a new node after it has been ready for a minute.
-	// By default, a singleton stays where it runs.
+	// Rebalance lets the singleton move to a new node, so that many singletons spread evenly. The new node must have
+	// been ready for a minute. By default, a singleton stays where it runs.
 	Rebalance bool
 
 	// Run does the work until ctx ends, and must then return soon, because the next node waits for that. For a job
 	// on a schedule, loop inside Run, as examples/job does.
 	//
-	// If Run returns early or panics, that is logged, and another node takes over. If no other node can, Run is
-	// called again here, after a pause that grows from 100 ms to 30 seconds.
+	// If Run returns early or panics, that is logged, and another node takes over. If no other node can take over, Run
+	// is called again on this node, after a pause that grows from 100 ms to 30 seconds.
 	Run func(ctx context.Context) error
 }
 
-// RunSingleton offers to run a singleton on this node. Call it on each node that can do the work, and one of the
-// ready ones runs it. [Supervisor.Status] shows which, or why none does. RunSingleton may be called before
+// RunSingleton offers to run a singleton on this node. Call it on each node that can do the work, and one of the ready
+// ones runs it. [Supervisor.Status] shows which node that is, or why there is none. RunSingleton may be called before
 // [Supervisor.Start].
 //
-// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. This node counts
-// towards MinMembers only until ctx ends, and the next node may need that count to take over. So if a signal triggers
-// Drain, pass a context that outlives the signal.
+// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. To hand the
+// singleton over, call [Supervisor.Drain]. If you cancel ctx first, this node stops counting towards MinMembers, so too
+// few nodes may remain to run the singleton.
 //
 // It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
-// singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you can call it
-// with a go statement.
+// singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may run it in a
+// goroutine and ignore the result.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

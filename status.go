@@ -20,11 +20,11 @@ type Status struct {
 	Links []Link `json:"links"`
 	// Members are those of [Supervisor.Members], including this node.
 	Members []transport.Member `json:"members"`
-	// Singletons are those that any member offers, sorted by name.
+	// Singletons are those for which any member has called RunSingleton, sorted by name.
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Reported counts unlisted nodes, which are known only from peers or from earlier links.
+	// Reported is the number of nodes that this node knows only through its peers, and not through its strategies.
 	Reported NodeCount `json:"reported_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`
@@ -34,9 +34,9 @@ type Status struct {
 
 // A Link is this node's connection with a peer.
 type Link struct {
-	// Node is the name that the peer advertises.
+	// Node is the address that the peer advertises.
 	Node Node `json:"node"`
-	// Instance changes each time the peer starts. The three functions leave it empty.
+	// Instance is an ID that changes each time the peer starts. It is empty if you use your own connections.
 	Instance string `json:"instance,omitempty"`
 	// Since is when the link was established.
 	Since time.Time `json:"since,omitzero"`
@@ -47,16 +47,16 @@ type Link struct {
 // A SingletonStatus says where a [Singleton] runs, or why it doesn't, as far as this node knows.
 type SingletonStatus struct {
 	Name string `json:"name"`
-	// RunsOn are the members that run it, sorted. There is more than one only for a moment, after a partition.
+	// RunsOn are the members that run it, sorted. There may be several for a moment, when a partition heals.
 	RunsOn []Node `json:"runs_on,omitempty"`
 	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
 	// while the singleton runs on one ready member.
 	Problem string `json:"problem,omitempty"`
-	// Offers counts the members that have called RunSingleton. Candidates counts those that could run it now:
-	// they are ready, have enough links, and aren't pausing after a failure.
+	// Offers counts the members that have called RunSingleton. Candidates counts those of them that could run the
+	// singleton now. A candidate is ready, has enough links, and isn't pausing after a failure.
 	Offers     int `json:"offers"`
 	Candidates int `json:"candidates"`
-	// MinMembers is the smallest value that an offering member has set.
+	// MinMembers is [Singleton.MinMembers]. If the members disagree, it is the smallest value.
 	MinMembers int `json:"min_members"`
 	// LastError is why the function last ended early on this node. It is empty if it never did.
 	LastError string `json:"last_error,omitempty"`
@@ -75,8 +75,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount counts other nodes. Unlinked leaves out nodes that are terminating or no longer listed, because they
-// need no link.
+// A NodeCount counts other nodes, by whether this node is linked with them. Nodes that are terminating or no longer
+// listed need no link, so they don't count as Unlinked.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`
@@ -84,7 +84,7 @@ type NodeCount struct {
 
 // Traffic counts the messages of a mesh since it started. Publications count as messages.
 type Traffic struct {
-	// Sent counts the messages that were accepted, once for each receiver.
+	// Sent counts the messages that were queued for sending. A message to three nodes counts as three.
 	Sent int64 `json:"sent"`
 	// Received counts the messages that have arrived.
 	Received int64 `json:"received"`
@@ -94,8 +94,8 @@ type Traffic struct {
 	RequestsReceived int64 `json:"requests_received"`
 	// Waits counts how often a sender had to wait for a handler or for the network.
 	Waits int64 `json:"waits"`
-	// Unsent counts the messages and requests whose sender gave up waiting for buffer space, and the publications that
-	// were dropped for a slow or lost node.
+	// Unsent counts the messages and requests that weren't sent because a buffer stayed full. It includes publications
+	// that were dropped for a slow or lost node.
 	Unsent int64 `json:"unsent"`
 	// Unhandled counts the received messages that were dropped because they had no handler.
 	Unhandled int64 `json:"unhandled"`

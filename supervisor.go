@@ -156,10 +156,11 @@ func (s *Supervisor) SetTopology(t Topology) error {
 	return nil
 }
 
-// RemoveTopology stops a topology's strategy. It fails if there is no such topology, or with [ErrStopped].
+// RemoveTopology stops a topology's strategy. It returns an error if there is no such topology, and [ErrStopped] if the
+// supervisor has stopped.
 //
-// The mesh keeps its links; to leave the cluster, call [Supervisor.Stop]. With the three functions, nodes that no
-// other topology lists are disconnected after the time of [WithRemoveGrace].
+// The mesh keeps its links; to leave the cluster, call [Supervisor.Stop]. With your own connections, nodes that no
+// other topology lists are disconnected after 30 seconds; see [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -179,7 +180,8 @@ func (s *Supervisor) Stop() {
 	}
 }
 
-// Done returns a channel that is closed when the supervisor begins to stop. [Supervisor.Wait] waits for the end.
+// Done returns a channel that is closed when the supervisor begins to stop. To wait until it has stopped, call
+// [Supervisor.Wait].
 func (s *Supervisor) Done() <-chan struct{} { return s.life.Done() }
 
 // stopped also checks Start's context, because s.life is cancelled a moment later than that context.
@@ -188,11 +190,10 @@ func (s *Supervisor) stopped() bool {
 	return s.life.Err() != nil || run != nil && run.ctx.Err() != nil
 }
 
-// Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code
-// that the supervisor runs, such as a strategy or a handler: it would wait for itself.
+// Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code that
+// the supervisor runs, such as a strategy or a handler: it would wait for itself.
 //
-// After the stop, singletons get 5 seconds to return, and your other functions get 10 more. The error names those
-// that haven't returned.
+// If your functions don't return within about 15 seconds of the stop, Wait gives up, and its error names them.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err
@@ -232,15 +233,15 @@ func waitForCalls(c *calls.Calls) error {
 	}
 }
 
-// Mesh returns the mesh that links the members, for its messages, requests, topics and streams. With memberlist,
-// or with only the three functions, its methods fail with [mesh.ErrNoMesh].
+// Mesh returns the mesh that links the members, for its messages, requests, topics and streams. If the supervisor has
+// no mesh, all of those fail with [mesh.ErrNoMesh].
 func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 
 // WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node becomes
 // ready once it has tried to connect to all the nodes that it has found.
 //
-// A node that reaches no other becomes ready on its own, usually within 35 seconds, so that a single instance can
-// serve. It then owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
+// If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
+// a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
 // A node can stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason.
 // After Drain or Stop, the error wraps [ErrStopped].
@@ -266,7 +267,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// Don't call it between SetReady(false) and SetReady(true): all nodes would wait for each other.
+// If you have called SetReady(false), call SetReady(true) first. Otherwise all nodes would wait for each other to
+// become ready.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()
@@ -282,11 +284,11 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	})
 }
 
-// WaitConverged waits until every source works, every listed node is linked, and all peers on the mesh agree on who
-// is linked. Use it in tests, or to check a deployment. It blocks if even one listed host is down, and doesn't check
-// how many are listed. So to wait for a quorum, use [Supervisor.WaitMembers].
+// WaitConverged waits until the cluster has formed completely. That means that every source works, every listed node is
+// linked, and all peers see the same links. Use it in tests, or to check a deployment.
 //
-// If ctx ends or the supervisor stops first, the error says what is missing and why.
+// One listed host that is down blocks WaitConverged. To wait for just a quorum, use [Supervisor.WaitMembers]. If ctx
+// ends or the supervisor stops first, the error says what is missing and why.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
 	err := s.wait(ctx, "not converged", func() ([]string, error) { return s.group.NotConverged(), nil })
 	if err == nil && s.members.Readiness().Reason == transport.Joining {

@@ -32,26 +32,26 @@ type Topology struct {
 	Strategy Strategy
 
 	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. Set all
-	// three or none, and set Self too. The strategy must return nodes with their ports.
+	// three or none, and see Self. The strategy must return nodes with their ports.
 	//
-	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if
-	//     n turns out to be this node. After an error, it is called again, with pauses of up to 30 seconds.
+	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if n
+	//     turns out to be this node. After an error, it is called again, with pauses of up to 30 seconds.
 	//   - Disconnect closes the connection to n, which may be dead already. It is called once every topology has
 	//     dropped n; see [WithRemoveGrace].
-	//   - ListNodes returns the nodes with a live connection, named as Connect got them. Leave out dead
-	//     connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
+	//   - ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect.
+	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
+	//     valid.
 	//
-	// Both nodes of a pair call Connect. To get only one connection, include incoming ones in ListNodes.
+	// Two nodes each call Connect for the other. If they should share one connection, let ListNodes return the incoming
+	// connections too.
 	//
-	// The functions run concurrently. But there is only one call at a time for each address, and one of ListNodes. ctx
-	// is only for the call, so don't tie a connection to it. A panic counts as an error. Connect and Disconnect may
-	// return before their work is done. If ListNodes doesn't show the change within 3 seconds, they are called again.
+	// The functions must be safe for concurrent use, but calls for the same address never overlap. ctx ends with the
+	// call, so don't tie a connection to it. A panic counts as an error. Stopping the supervisor disconnects no node,
+	// so close your connections after [Supervisor.Wait].
 	//
-	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
-	//
-	// Owners, singletons and messages need the mesh. If the supervisor has a mesh too, the nodes of this topology
-	// aren't members; they are just a pool of connections, for example to your databases. A supervisor manages only
-	// one such pool, so all topologies that set the three functions must use the same ones.
+	// Owners, singletons and messages need the mesh. You can have both: one topology forms the mesh, and another uses
+	// the three functions to connect to your databases, for example. Only the nodes of the mesh are then members. If
+	// several topologies set the three functions, they must all use the same functions.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
@@ -61,8 +61,7 @@ type Topology struct {
 	ListInterval time.Duration
 
 	// Self is this node's address as the strategy lists it, so that the node doesn't connect to itself. Set it only
-	// with the three functions. You may leave it empty if the strategy neither lists nor registers this node. This
-	// node is then missing from [Members].
+	// with the three functions. Leave it empty if this process is only a client of the listed nodes.
 	Self Node
 }
 

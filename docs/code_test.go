@@ -113,7 +113,7 @@ func TestOwnConnections(t *testing.T) {
 		topology := cluster.Topology{
 			Name:       "web",
 			Strategy:   strategy,
-			Self:       "10.0.0.1:8080", // as the strategy lists it; never connected
+			Self:       "10.0.0.1:8080", // this node, so that it doesn't connect to itself
 			Connect:    pool.Connect,    // func(context.Context, cluster.Node) error
 			Disconnect: pool.Disconnect, // the same, for a node that is no longer listed
 			ListNodes:  pool.ListNodes,  // func(context.Context) ([]cluster.Node, error): the live connections

@@ -76,9 +76,9 @@ type Answer struct {
 	// nodes. Complete is ignored if Provisional or Err is set.
 	Complete bool
 
-	// HidesUnready means that the source may list only healthy nodes, as DNS and most service catalogues do. Such
-	// an answer never makes a running node leave the mesh. Otherwise that node would fail its health check, and
-	// never be listed again.
+	// HidesUnready means that the source may list only healthy nodes, as DNS and most service catalogues do. Such an
+	// answer never makes a running node leave the mesh. That avoids a vicious circle: a node that has left fails its
+	// health check, so the source would never list it again.
 	HidesUnready bool
 
 	// Asked is when the lookup began. [Poller] sets it. Zero means that the strategy watches its source, so
