@@ -55,7 +55,7 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 	}
 }
 
-func TestRule02_APeerThatIsKeptByAnAliasIsNotDialled(t *testing.T) {
+func TestRule02_ALostPeerThatAnAliasListsAsUnreadyIsNotDialled(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		w.net.Name("pod:1", "a:1")
 		w.startOne().report(list("pod:1"), cluster.Answer{Unready: nodes("pod:1")})
@@ -71,6 +71,7 @@ type meshes struct {
 	*testing.T
 
 	net     *testnet.Network
+	hosts   []*testnet.Host
 	sups    []*cluster.Supervisor
 	sources []*source
 }
@@ -93,7 +94,7 @@ func (m *meshes) add() (*cluster.Supervisor, *source) {
 	sup, err := cluster.Start(m.Context(), []cluster.Topology{{Name: "web", Strategy: src}}, cluster.WithMesh(host.Config(mesh.Config{})), quiet())
 	must(m, err)
 	m.Cleanup(func() { _ = sup.Wait() })
-	m.sups, m.sources = append(m.sups, sup), append(m.sources, src)
+	m.hosts, m.sups, m.sources = append(m.hosts, host), append(m.sups, sup), append(m.sources, src)
 	return sup, src
 }
 
@@ -129,5 +130,36 @@ func TestRule02_TheAddressOfABalancerChanges(t *testing.T) {
 		m.net.Balance("10.2.0.2", "10.0.0.1")
 		m.list("10.2.0", 2)
 		m.wantLinks("after the grace", 3, 3, 3, 3)
+	})
+}
+
+// Only a failed dial of the peer's own address shows that a lost link was a crash.
+func TestCrashIsNoticedIfAnAliasListsThePeerAsUnready(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.list("10.1.0", 1, 2, 3)
+		for _, src := range m.sources {
+			src.report(cluster.Answer{Nodes: nodes("10.1.0.1:4370", "10.1.0.2:4370"), Unready: nodes("10.1.0.3:4370"), Complete: true})
+		}
+		time.Sleep(time.Second)
+
+		m.hosts[2].Crash()
+		time.Sleep(500 * time.Millisecond)
+		if members := m.sups[0].Members(); members.Len() != 2 {
+			m.Errorf("the members are %v; want the two that still run", members.All())
+		}
+	})
+}
+
+// Nodes that dial at the same moments take turns at the balancer, so each may reach only itself.
+func TestTwoNodesBehindARoundRobinBalancerMeetSoon(t *testing.T) {
+	withMeshes(t, 2, func(m *meshes) {
+		m.net.Delay(500 * time.Microsecond)
+		m.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2")
+		for _, src := range m.sources {
+			src.report(list("10.2.0.1:4370"))
+			time.Sleep(100 * time.Microsecond)
+		}
+		time.Sleep(15 * time.Second)
+		m.wantLinks("after 15 seconds", 1, 1)
 	})
 }

@@ -52,7 +52,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		// a peer reports it. A node that is still joining a mesh dials it anyway; see needsDial.
 		return unneeded, never
 	case addr == t.self.Addr():
-		return blocked, never // it is this node's own address; for its other names, see the case dialSucceeded
+		return blocked, never // it is this node's own address; for its other names, see the case nodeReached
 	case x.route.kind == direct:
 		return blocked, never // it is linked, and can't lead to another node; the end of the link is its next cue
 	case t.isDisconnecting(addr):
@@ -69,10 +69,10 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		return scheduled, earlier(cue.at.Add(cue.pause), x.dials.began.Add(timing.MaxBackoff))
 	case cue.kind == shortLinkEnded:
 		return scheduled, cue.at.Add(cue.pause) // as after a failed dial
-	case cue.kind == linkBegan, cue.kind == dialSucceeded:
+	case cue.kind == nodeReached:
 		// It is an alias, such as a host name, that has led to a peer or to this node. It may be a load balancer
-		// with more nodes behind it, so it is dialled again: 1, 2, 4, 8, … seconds after its first link, and
-		// finally every 15 to 30 seconds.
+		// with more nodes behind it, so it is dialled again. The pause is as long as it has led there, from 1 to
+		// 30 s, less a random part of up to half.
 		return scheduled, cue.at.Add(cue.pause)
 	default:
 		// It has just been listed or reported, or has lost a link that had lasted.
@@ -108,10 +108,9 @@ const (
 	atRest          cueKind = iota // it is new or unneeded; setCue leaves it so
 	newlyNeeded                    // it was at rest until now
 	newlyReported                  // peers have begun to report an instance at its address
-	linkBegan                      // it has gained its first link
 	stableLinkEnded                // one of its links has ended after at least stableLinkTime
 	shortLinkEnded                 // its last link has ended sooner
-	dialSucceeded                  // it has led to a peer, or to this node
+	nodeReached                    // it has gained its first link, or a dial has led to a peer or to this node
 	dialFailed
 )
 
@@ -125,13 +124,10 @@ func (t *Table) setCue(x *target, kind cueKind) {
 	switch kind {
 	case dialFailed, shortLinkEnded:
 		x.cue.pause = t.backoff(x)
-	case linkBegan:
-		x.cue.pause = stableLinkTime
-	case dialSucceeded:
+	case nodeReached:
 		// With equal pauses, two nodes could take turns at a round-robin balancer, and each reach itself forever.
-		longest := recheckInterval - time.Duration(t.cfg.Random()*float64(recheckInterval/2))
-		age := t.now.Sub(x.route.since) // waiting as long again doubles the pauses
-		x.cue.pause = min(max(age, stableLinkTime), longest)
+		pause := min(max(t.now.Sub(x.route.since), stableLinkTime), recheckInterval)
+		x.cue.pause = pause - time.Duration(t.cfg.Random()*float64(pause/2))
 	default:
 	}
 }
@@ -201,6 +197,6 @@ func (t *Table) connectEnded(r Result) {
 		t.setCue(x, shortLinkEnded)
 	default:
 		d.failures = 0
-		t.setCue(x, dialSucceeded)
+		t.setCue(x, nodeReached)
 	}
 }

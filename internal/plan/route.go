@@ -59,7 +59,7 @@ func (t *Table) updateRoutes() {
 func (t *Table) routeGained(x *target) {
 	x.dials.failures, x.dials.last.Unwanted = 0, false
 	x.route.since = t.now
-	t.setCue(x, linkBegan)
+	t.setCue(x, nodeReached)
 }
 
 func (t *Table) routeLost(x *target) {

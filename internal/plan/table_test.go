@@ -374,10 +374,10 @@ func TestANameThatLeadsToThisNodeIsCheckedLikeAnAlias(t *testing.T) {
 	}
 }
 
-func TestTheLongestPauseOfAnAliasIsRandom(t *testing.T) {
+func TestEachPauseOfAnAliasIsRandom(t *testing.T) {
 	r := newRig(t, "web:1")
 	r.table.cfg.Random = func() float64 { return 1 }
-	for pause := range strings.FieldsSeq("0s 1s 1s 2s 4s 8s 15s 15s") {
+	for pause := range strings.FieldsSeq("0s 500ms 500ms 500ms 750ms 1.125s") {
 		r.want(pause, "+web:1")
 		r.Connects = []Result{{Node: "web:1", Err: transport.ErrSelf, Self: true}}
 	}

@@ -89,11 +89,15 @@ func (t *Table) addPeerTargets() {
 	}
 }
 
-// targetOf returns the target through which a peer is dialled. It prefers a listed target that has the
-// peer's own name or address, or that is in Unready. Otherwise it returns the target of the peer's address.
+// targetOf returns the target through which a peer is dialled: a listed one with the peer's own name or address, or
+// else that of its address. A lost peer that is listed only as unready isn't worth dialling unless it is reported,
+// so it gets that listing's target, which is at rest.
 func (t *Table) targetOf(p *peer) *target {
 	x := t.listedAs(p)
-	if x != nil && (p.isAt(x.node) || !x.need.ofSource) {
+	if x == nil {
+		return t.ensureTarget(p.addr())
+	}
+	if rests := !x.need.ofSource && !p.isReported(); rests || p.isAt(x.node) {
 		return x
 	}
 	return t.ensureTarget(p.addr())

@@ -4,9 +4,6 @@ import (
 	"context"
 	"slices"
 	"time"
-
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
 )
 
 const (
@@ -189,14 +186,8 @@ func (j *job) inspect() {
 	w := j.world
 	j.checkOverlap()
 
-	// A crashed node may have been the best candidate, and is a member for a moment longer. If a source lists it
-	// only as unready, no failed redial shortens that time.
-	justEnded := func(p *process) bool {
-		isKept := func(target cluster.Node, e *entry) bool { return e.keep && leadsTo(target, p) }
-		keeps := func(q *process) bool { return q.model.lists(isKept) }
-		since := time.Since(p.ended)
-		return p.killed && (since < inspectInterval || since <= view.RedialTime && slices.ContainsFunc(w.running(), keeps))
-	}
+	// A crashed node may have been the best candidate, and is a member for a moment longer.
+	justEnded := func(p *process) bool { return p.killed && time.Since(p.ended) < inspectInterval }
 	works := func(p *process) bool { return p.machine != j.failsOn }
 	allAnswer := w.cutCount() == 0 && w.stableFor(noticeTime) && !slices.ContainsFunc(w.processes, justEnded)
 	if slices.ContainsFunc(j.runsOn(), works) || !allAnswer || !slices.ContainsFunc(w.running(), j.isCandidate) {
