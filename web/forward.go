@@ -54,21 +54,15 @@ func (rt *router) forward(
 		},
 		ModifyResponse: func(response *http.Response) error {
 			setHeader(w.Header(), "Connection", connection)
-			if response.Header["Content-Type"] == nil {
-				w.Header()["Content-Type"] = nil // or this server would guess one
-			}
-			if !body.ended.Load() && r.ProtoMajor == 1 {
-				// The owner answers early. This server must leave the rest of the body to the pool, which
-				// may still be reading it when the client's next request is due.
-				_ = http.NewResponseController(w).EnableFullDuplex() // never fails with HTTP/1
-				w.Header().Set("Connection", "close")
-			}
+			early := !body.ended.Load() && r.ProtoMajor == 1
+			prepareResponse(w, response, early)
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			setHeader(w.Header(), "Connection", connection)
+			malformed := !valid || body.failed.Load()
 			switch {
-			case !valid && r.Context().Err() == nil:
+			case malformed && r.Context().Err() == nil:
 				http.Error(w, "this request can't be forwarded: "+err.Error(), http.StatusBadRequest)
 			case dialling:
 				unsent = err
@@ -81,11 +75,25 @@ func (rt *router) forward(
 	return unsent
 }
 
+// prepareResponse keeps this server from changing the owner's response, or from reading the rest of the request.
+func prepareResponse(w http.ResponseWriter, response *http.Response, early bool) {
+	if response.Header["Content-Type"] == nil {
+		w.Header()["Content-Type"] = nil // or this server would guess one
+	}
+	if early {
+		// The owner answers early. This server must leave the rest of the body to the pool, which
+		// may still be reading it when the client's next request is due.
+		_ = http.NewResponseController(w).EnableFullDuplex() // never fails with HTTP/1
+		w.Header().Set("Connection", "close")
+	}
+}
+
 // A requestBody stays open after a failed dial, for the next try. It also repeats io.EOF, because the server
 // closes the original when the response begins, and the pool would take that error for a broken upload.
 type requestBody struct {
-	from  io.Reader
-	ended atomic.Bool
+	from   io.Reader
+	ended  atomic.Bool
+	failed atomic.Bool // by the client's fault, and not the owner's
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
@@ -94,6 +102,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	}
 	n, err := b.from.Read(p)
 	b.ended.Store(err == io.EOF)
+	b.failed.Store(err != nil && err != io.EOF)
 	return n, err
 }
 

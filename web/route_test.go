@@ -238,6 +238,28 @@ func TestRequestThatCannotBeForwardedIsNotTriedAgain(t *testing.T) {
 	})
 }
 
+func TestBrokenUploadIsNotBlamedOnTheOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) { io.Copy(io.Discard, r.Body) })
+		conn, err := s.Node(0).Client().Transport.(*http.Transport).DialContext(t.Context(), "tcp", "example.com:80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+
+		const body = "3\r\nabc\r\nthree\r\n" // the second chunk's size isn't a number
+		fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: example.com\r\nTransfer-Encoding: chunked\r\n\r\n%s", s.room(1), body)
+		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		if response.StatusCode != http.StatusBadRequest || strings.Contains(s.log.String(), "WARN") {
+			t.Errorf("got %s and the log %q; want 400 and no warning", response.Status, s.log.String())
+		}
+	})
+}
+
 func TestResponseIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
