@@ -244,12 +244,12 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long a node must be missing from complete answers before it is dropped. The wait keeps a
-// brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
+// WithRemoveGrace sets how long the supervisor keeps a node that its source no longer lists. The wait keeps a brief
+// mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
 //
-// With your own connections, the supervisor calls Disconnect for a dropped node. With the mesh, the node stays
-// connected until every member has dropped it. The dropped node then notices this, hands over its work, and leaves the
-// cluster. DESIGN.md has the exceptions under "Removal".
+// After that time, the supervisor drops the node from its list. If you use your own connections, it calls Disconnect.
+// Links of the mesh stay open: a node leaves the mesh by itself, once it learns that no member lists it. DESIGN.md has
+// the details under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -23,7 +23,7 @@ type Event struct {
 	// Topology names the first topology that lists Node, if any does. For StrategyFailed and StrategyRecovered, it
 	// names the topology of that strategy.
 	Topology string
-	// Pool is true if your own Connect function made the link.
+	// Pool is true if the link is one of your own connections.
 	Pool bool
 
 	// Cause says why a link has ended. Reason adds a detail for people to read, such as "silent".
@@ -35,7 +35,8 @@ type Event struct {
 	Err   error
 	Count int
 
-	// Links has the NodeConnected event of each current link, oldest first. Don't change it.
+	// Links is set if Kind is CurrentLinks. It holds one NodeConnected event for each open link, oldest first. Don't
+	// change the slice.
 	Links []Event
 }
 
@@ -71,7 +72,7 @@ const (
 	CauseLost         Cause = "lost"         // the link broke, or the node crashed
 	CauseLeft         Cause = "left"         // the node has left the cluster in good order
 	CauseMoved        Cause = "moved"        // the node's address has changed, and it is linked at the new one
-	CauseDisconnected Cause = "disconnected" // the supervisor closed the link; see WithRemoveGrace
+	CauseDisconnected Cause = "disconnected" // this node no longer wanted the link
 )
 
 // Events reports what happens to this node's links and sources, starting with [CurrentLinks]. To follow only who is

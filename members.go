@@ -179,8 +179,9 @@ type Singleton struct {
 	// the maximum is 65,535.
 	MinMembers int
 
-	// Rebalance lets the singleton move to a new node, so that many singletons spread evenly. The new node must have
-	// been ready for a minute. By default, a singleton stays where it runs.
+	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many
+	// singletons evenly. The move happens once the new node has been ready for a minute. By default, a singleton stays
+	// where it runs.
 	Rebalance bool
 
 	// Run does the work until ctx ends, and must then return soon, because the next node waits for that. For a job
@@ -195,9 +196,8 @@ type Singleton struct {
 // ones runs it. [Supervisor.Status] shows which node that is, or why there is none. RunSingleton may be called before
 // [Supervisor.Start].
 //
-// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. To hand the
-// singleton over, call [Supervisor.Drain]. If you cancel ctx first, this node stops counting towards MinMembers, so too
-// few nodes may remain to run the singleton.
+// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. For a smooth
+// handover, call [Supervisor.Drain] before you cancel ctx.
 //
 // It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
 // singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may run it in a

@@ -24,8 +24,8 @@ type Status struct {
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Reported is the number of nodes that this node knows only through its peers, and not through its strategies.
-	Reported NodeCount `json:"reported_count"`
+	// Unlisted counts the known nodes that no topology lists, such as those that peers have named.
+	Unlisted NodeCount `json:"unlisted_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`
 	// Traffic counts the messages of the mesh. It is nil without a mesh.
@@ -108,7 +108,7 @@ func (s *Supervisor) Status() Status {
 	all := s.fullStatus()
 	st := Status{
 		Self: all.Self, NotReady: all.NotReady, Links: []Link{}, Members: all.Members, Topologies: []TopologyStatus{},
-		Reported: countNodes(all.Reported), UnlinkedPairs: len(all.UnlinkedPairs), Traffic: (*Traffic)(all.Traffic),
+		Unlisted: countNodes(all.Reported), UnlinkedPairs: len(all.UnlinkedPairs), Traffic: (*Traffic)(all.Traffic),
 	}
 
 	for _, l := range all.Links {

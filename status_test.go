@@ -219,8 +219,8 @@ func TestStatusCountsNodes(t *testing.T) {
 		if got, want := st.Topologies[0].Nodes, (cluster.NodeCount{Linked: 3, Unlinked: 2}); got != want {
 			w.Errorf("the topology has %+v, want %+v", got, want)
 		}
-		if want := (cluster.NodeCount{Linked: 1, Unlinked: 1}); st.Reported != want {
-			w.Errorf("peers report %+v, want %+v", st.Reported, want)
+		if want := (cluster.NodeCount{Linked: 1, Unlinked: 1}); st.Unlisted != want {
+			w.Errorf("peers report %+v, want %+v", st.Unlisted, want)
 		}
 	})
 }

@@ -267,8 +267,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) first. Otherwise all nodes would wait for each other to
-// become ready.
+// If you have called SetReady(false), call SetReady(true) before you call WaitMembers. Otherwise all nodes would wait
+// for each other to become ready.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()

@@ -42,12 +42,12 @@ type Topology struct {
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
 	//
-	// Two nodes each call Connect for the other. If they should share one connection, let ListNodes return the incoming
-	// connections too.
+	// Both nodes of a pair call Connect, so you normally get two connections between them. If one is enough, let
+	// ListNodes return the incoming connections too.
 	//
-	// The functions must be safe for concurrent use, but calls for the same address never overlap. ctx ends with the
-	// call, so don't tie a connection to it. A panic counts as an error. Stopping the supervisor disconnects no node,
-	// so close your connections after [Supervisor.Wait].
+	// The functions must be safe for concurrent use, but calls for the same address never overlap. Use ctx to dial, but
+	// not for the lifetime of the connection: it is cancelled when the function returns. A panic counts as an error.
+	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
 	//
 	// Owners, singletons and messages need the mesh. You can have both: one topology forms the mesh, and another uses
 	// the three functions to connect to your databases, for example. Only the nodes of the mesh are then members. If

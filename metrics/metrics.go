@@ -126,7 +126,7 @@ func (i *instruments) observe(o metric.Observer, s cluster.Status) {
 
 	o.ObserveInt64(i.links, int64(len(s.Links)))
 	o.ObserveInt64(i.pairs, int64(s.UnlinkedPairs))
-	for _, t := range append(s.Topologies, cluster.TopologyStatus{Nodes: s.Reported}) {
+	for _, t := range append(s.Topologies, cluster.TopologyStatus{Nodes: s.Unlisted}) {
 		topology := topologyKey.String(t.Name)
 		o.ObserveInt64(i.nodes, int64(t.Nodes.Linked), metric.WithAttributes(topology, stateKey.String("linked")))
 		o.ObserveInt64(i.nodes, int64(t.Nodes.Unlinked), metric.WithAttributes(topology, stateKey.String("unlinked")))

@@ -45,10 +45,10 @@ var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's ow
 // Every member that can own a key must serve the method. So to roll out a new method, give it a Role that only the
 // new release has.
 //
-// Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly
-// hasn't run. If the owner crashes or loses power, the call fails with [mesh.ErrDown], at the latest after
-// about mesh.Config.DownAfter. The function may have run then. If it is safe to run twice, repeat the call,
-// with a deadline well beyond DownAfter:
+// Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly hasn't run. If the
+// owner crashes or its link breaks, the call fails with [mesh.ErrDown], at the latest after about
+// mesh.Config.DownAfter. The function may have run then. If it is safe to run twice, repeat the call, with a deadline
+// well beyond DownAfter:
 //
 //	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 //	defer cancel()
