@@ -39,6 +39,23 @@ func TestABurstInALargeServiceSharesAnswers(t *testing.T) {
 	})
 }
 
+// A dual-stack pod is in two slices, and only the second of its events changes the answer.
+func TestASingleChangeIsNotDelayedInALargeService(t *testing.T) {
+	run(t, nil, func(r *running, a *apiServer) {
+		unready := conditions{Ready: new(false)}
+		a.set(largeSlice(1000))
+		a.set(slice("v4", of("a", "10.0.0.3", conditions{})))
+		a.set(slice("v6", of("a", "fd00::3", conditions{})))
+		time.Sleep(time.Minute)
+
+		a.set(slice("v4", of("a", "10.0.0.3", unready)))
+		time.Sleep(2 * time.Millisecond)
+		a.set(slice("v6", of("a", "fd00::3", unready)))
+		time.Sleep(spacing)
+		r.expectLast("right after the change", "keep [10.0.0.3:4370]")
+	})
+}
+
 // TestAChangeCostsTheSameInALargeService counts the allocations for one pod that is replaced, from the API
 // server to the function of Watch.
 func TestAChangeCostsTheSameInALargeService(t *testing.T) {

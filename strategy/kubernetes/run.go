@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -16,11 +17,12 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/transport"
 )
 
 const (
-	// spacing is the minimum time between two answers, since changes come in bursts. Every answer
-	// names all pods, so a service of more than 40 gets perPod for each, up to maxSpacing.
+	// spacing is the minimum time between two answers, since changes come in bursts. An answer with other
+	// nodes makes its reader sort all pods, so it is followed by perPod for each of them, up to maxSpacing.
 	spacing    = 20 * time.Millisecond
 	perPod     = 500 * time.Microsecond
 	maxSpacing = 500 * time.Millisecond
@@ -72,11 +74,12 @@ type search struct {
 
 	mu sync.Mutex // guards the pods of all views
 
-	all     []*entry  // the pods of the last answer
-	last    time.Time // when the last answer was made
-	empty   bool      // the last answer named no node
-	waiting time.Time // when all pods became unready; zero if one is ready
-	warned  bool      // the warning about readiness has been logged
+	all     []*entry         // the pods of the last answer
+	nodes   []transport.Node // of the last answer
+	next    time.Time        // the next answer waits until then
+	empty   bool             // the last answer named no node
+	waiting time.Time        // when all pods became unready; zero if one is ready
+	warned  bool             // the warning about readiness has been logged
 }
 
 // notify triggers a lookup.
@@ -90,8 +93,7 @@ func (s *search) notify() {
 // lookup combines all views into an answer. It lists a namespace again only if its watch
 // has ended, or to confirm an empty answer.
 func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answer {
-	pause := min(max(spacing, time.Duration(len(s.all))*perPod), maxSpacing)
-	timing.Sleep(ctx, pause-time.Since(s.last))
+	timing.Sleep(ctx, time.Until(s.next))
 
 	errs := make([]error, len(s.views))
 	for i, v := range s.views {
@@ -118,7 +120,11 @@ func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answ
 	s.explainWaiting(d.Logger, waits)
 
 	s.empty = answer.Err == nil && len(answer.Nodes)+len(answer.Unready) == 0
-	s.last = time.Now()
+	pause := spacing
+	if !slices.Equal(answer.Nodes, s.nodes) { // an event that changes no node must not delay one that does
+		pause = min(max(spacing, time.Duration(len(s.all))*perPod), maxSpacing)
+	}
+	s.nodes, s.next = answer.Nodes, time.Now().Add(pause)
 	return answer
 }
 
