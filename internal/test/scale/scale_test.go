@@ -47,8 +47,11 @@ func TestLargeCluster(t *testing.T) {
 		w.measure("an idle second", 4, func() { time.Sleep(4 * time.Second) })
 		t.Logf("%-16s %8.0f kB per node", "memory", float64(liveMemory()-memoryBefore)/1000/float64(*size))
 
-		restarts := min(20, *size/2)
-		w.measure("a restart", restarts, func() { w.restartInTurn(restarts) })
+		w.measure("a restart", 1, func() {
+			w.restart(*size - 1)
+			w.await("the restart", 5*time.Second, w.isSettled)
+		})
+		w.restartInTurn(min(20, *size/2))
 		w.measure("a killed process", 1, w.kill)
 		w.measure("a split", 1, w.split)
 	})
@@ -71,7 +74,8 @@ type node struct {
 	runsTheSingleton atomic.Bool
 }
 
-func whoOwns() rpc.Method[string, cluster.Node] { return rpc.Method[string, cluster.Node]{Name: "who"} }
+// sleep returns a method that takes as long as its caller asks.
+func sleep() rpc.Method[time.Duration, bool] { return rpc.Method[time.Duration, bool]{Name: "sleep"} }
 
 func (w *world) must(err error) {
 	w.Helper()
@@ -89,7 +93,10 @@ func (w *world) start(i int) *node {
 	w.must(err)
 	w.nodes[i] = n
 
-	w.must(whoOwns().Serve(n, func(context.Context, string) (cluster.Node, error) { return n.Mesh().Self(), nil }))
+	w.must(sleep().Serve(n, func(_ context.Context, d time.Duration) (bool, error) {
+		time.Sleep(d)
+		return true, nil
+	}))
 	_, err = n.Mesh().Subscribe("news", mesh.Subscriber{
 		Message: func(context.Context, mesh.Message) { n.messages.Add(1) },
 		Gap:     func(cluster.Node) { n.gaps.Add(1) },
@@ -150,20 +157,37 @@ func formOneCluster(nodes []*node) bool {
 	return true
 }
 
+func (w *world) isSettled() bool { return formOneCluster(w.nodes) && w.copies.Load() == 1 }
+
 func (w *world) form() {
 	for i := range w.nodes {
 		w.start(i)
 	}
-	took := w.await("forming", 10*time.Second, func() bool { return formOneCluster(w.nodes) && w.copies.Load() == 1 })
+	took := w.await("forming", 10*time.Second, w.isSettled)
 	w.Logf("%d nodes have formed a cluster and run the singleton after %s", *size, took)
+}
+
+// restart restarts a node in good order, and returns how long it took to become ready.
+func (w *world) restart(i int) time.Duration {
+	w.must(w.nodes[i].Drain(w.Context()))
+	w.nodes[i].Stop()
+	w.must(w.nodes[i].Wait())
+
+	began := time.Now()
+	w.must(w.start(i).WaitReady(w.Context()))
+	return time.Since(began)
+}
+
+func (w *world) forgetGaps() {
+	for _, n := range w.nodes {
+		n.gaps.Store(0)
+	}
 }
 
 // restartInTurn restarts nodes in good order, beginning with the singleton's, while the clients work.
 func (w *world) restartInTurn(count int) {
 	restarted := map[int]bool{}
-	for _, n := range w.nodes {
-		n.gaps.Store(0) // of joining
-	}
+	w.forgetGaps() // of joining
 	stopWork := w.work()
 
 	var slowest time.Duration
@@ -175,17 +199,11 @@ func (w *world) restartInTurn(count int) {
 			}
 		}
 		restarted[i] = true
-
-		w.must(w.nodes[i].Drain(w.Context()))
-		w.nodes[i].Stop()
-		w.must(w.nodes[i].Wait())
-		began := time.Now()
-		w.must(w.start(i).WaitReady(w.Context()))
-		slowest = max(slowest, time.Since(began))
+		slowest = max(slowest, w.restart(i))
 	}
 
 	calls, published := stopWork()
-	w.await("the end of the restarts", 5*time.Second, func() bool { return formOneCluster(w.nodes) && w.copies.Load() == 1 })
+	w.await("the end of the restarts", 5*time.Second, w.isSettled)
 	w.Logf("%d restarts beside %d calls and %d publications; the slowest node was ready after %s", count, calls, published, slowest)
 	if slowest > 2*time.Second || w.overlaps.Load() > 0 {
 		w.Errorf("a node took %s to become ready, and the singleton ran twice %d times", slowest, w.overlaps.Load())
@@ -197,24 +215,30 @@ func (w *world) restartInTurn(count int) {
 	}
 }
 
-// work makes the clients call and publish until stop is called. Each failure fails the test.
+// work makes the clients call and publish until stop is called. Each failure fails the test. There are so many
+// callers that a node has about three calls under way when it begins to stop.
 func (w *world) work() (stop func() (calls, published int64)) {
 	var running sync.WaitGroup
 	var stopped atomic.Bool
-	var calls, published atomic.Int64
-	for _, n := range w.nodes[:clients] {
+	repeat := func(do func() error) {
 		running.Go(func() {
-			for round := 0; !stopped.Load(); round++ {
-				if err := w.call(n, fmt.Sprint("key", calls.Add(1))); err != nil {
+			for !stopped.Load() {
+				if err := do(); err != nil {
 					w.Error(err)
 				}
-				if round%100 == 0 {
-					published.Add(1)
-					if err := n.Mesh().Publish(w.Context(), "news", nil); err != nil {
-						w.Error(err)
-					}
-				}
 			}
+		})
+	}
+
+	var calls, published atomic.Int64
+	for _, n := range w.nodes[:clients] {
+		for range *size {
+			repeat(func() error { return w.call(n, fmt.Sprint("key", calls.Add(1)), 100*time.Millisecond) })
+		}
+		repeat(func() error {
+			time.Sleep(200 * time.Millisecond)
+			published.Add(1)
+			return n.Mesh().Publish(w.Context(), "news", nil)
 		})
 	}
 
@@ -226,11 +250,11 @@ func (w *world) work() (stop func() (calls, published int64)) {
 	}
 }
 
-func (w *world) call(from *node, key string) error {
+func (w *world) call(from *node, key string, takes time.Duration) error {
 	ctx, cancel := context.WithTimeout(w.Context(), 5*time.Second)
 	defer cancel()
-	time.Sleep(time.Millisecond) // a call to the node itself would take no time
-	_, err := whoOwns().CallOwner(ctx, from, key, key)
+	time.Sleep(time.Millisecond) // so that time passes even if the call fails
+	_, err := sleep().CallOwner(ctx, from, key, takes)
 	return err
 }
 
@@ -246,7 +270,7 @@ func (w *world) kill() {
 	victim.host.Crash()
 	victim.Stop()
 	took := w.await("a key of a killed process", time.Second, func() bool {
-		err := w.call(w.nodes[0], key)
+		err := w.call(w.nodes[0], key, 0)
 		return err == nil
 	})
 	w.Logf("a killed process's key works again after %s", took)
@@ -260,6 +284,7 @@ func (w *world) kill() {
 }
 
 func (w *world) split() {
+	w.forgetGaps() // of the killed process
 	third := len(w.nodes) / 3
 	minority, majority := w.nodes[:third], w.nodes[third:]
 	for _, a := range w.ips[:third] {
@@ -280,7 +305,7 @@ func (w *world) split() {
 		return formOneCluster(minority) && formOneCluster(majority) && onlyTheMajorityRuns()
 	})
 	for _, side := range [][]*node{minority, majority} {
-		err := w.call(side[0], "key")
+		err := w.call(side[0], "key", 0)
 		w.must(err)
 		if side[0].gaps.Load() == 0 {
 			w.Error("the split is no gap")
@@ -288,7 +313,7 @@ func (w *world) split() {
 	}
 
 	w.net.Heal()
-	healed := w.await("healing", 30*time.Second, func() bool { return formOneCluster(w.nodes) && w.copies.Load() == 1 })
+	healed := w.await("healing", 30*time.Second, w.isSettled)
 	w.Logf("a split is noticed after %s, and healed %s after the repair", noticed, healed)
 }
 
