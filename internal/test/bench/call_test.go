@@ -90,14 +90,14 @@ func newProtoOrder(items int) *protoOrder {
 // A shop answers orders. An order without items ends a batch.
 type shop struct{ counter }
 
-func (s *shop) buy(_ context.Context, o order) (item, error) {
+func (s *shop) buy(ctx context.Context, o order) (item, error) {
 	s.count(len(o.Items))
-	return item{Product: o.Customer, Count: int32(len(o.Items))}, nil
+	return item{Product: o.Customer, Count: int32(len(o.Items))}, ctx.Err()
 }
 
-func (s *shop) buyProto(_ context.Context, o *protoOrder) (*protoItem, error) {
+func (s *shop) buyProto(ctx context.Context, o *protoOrder) (*protoItem, error) {
 	s.count(len(o.GetEnumvalue()))
-	return &protoItem{Name: o.GetName(), Number: int32(len(o.GetEnumvalue()))}, nil
+	return &protoItem{Name: o.GetName(), Number: int32(len(o.GetEnumvalue()))}, ctx.Err()
 }
 
 func checkReceipt(got int32, items int, err error) error {

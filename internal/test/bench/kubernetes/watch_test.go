@@ -141,10 +141,10 @@ func node(ip string) cluster.Node { return cluster.Node(net.JoinHostPort(ip, "43
 // meter returns a function that takes each sorted list. It reports the CPU time from the first replacement
 // to the last, in milliseconds for each second of replacements.
 func meter() func([]cluster.Node) {
-	first, last := node(address(pods)), node(address(pods+replacements-1))
+	first, last := node(address(0)), node(address(pods+replacements-1))
 	var began time.Duration
 	return func(nodes []cluster.Node) {
-		if _, ok := slices.BinarySearch(nodes, first); ok && began == 0 {
+		if _, ok := slices.BinarySearch(nodes, first); !ok && began == 0 {
 			began = cpuTime()
 		}
 		if _, ok := slices.BinarySearch(nodes, last); ok && len(nodes) == pods {
