@@ -67,6 +67,9 @@ func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, optio
 // that the responder makes itself. Otherwise, in a burst, responders may wait for each other until their
 // deadlines.
 //
+// Responders and handlers reuse goroutines, as those of net/http do. So undo runtime.LockOSThread and
+// pprof.SetGoroutineLabels before you return.
+//
 // An error reaches the caller as a [RemoteError]. A panic is logged here, and the caller gets [ErrPanicked].
 type Responder func(ctx context.Context, msg Message) (reply []byte, err error)
 

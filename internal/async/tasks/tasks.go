@@ -19,7 +19,7 @@ import (
 // A Group counts what is running. Its methods may be called from any goroutine.
 type Group struct {
 	ended signal.Signal
-	own   atomic.Int64 // the mesh's own code, which has a goroutine for each request and so takes no lock
+	own   atomic.Int64 // the mesh's own code, which may start a goroutine for each request and so takes no lock
 
 	mu      sync.Mutex
 	running map[string]int // user code, by name

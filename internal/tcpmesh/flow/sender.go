@@ -109,7 +109,7 @@ func (s *Sender) Send(ctx context.Context, mode Mode, m *wire.Message) (err erro
 	return err
 }
 
-// Reply is like Send for a reply, which needs no credit. It runs on a new goroutine for each request, so
+// Reply is like Send for a reply, which needs no credit. It often runs on a new goroutine, so
 // keep its frames small: if that goroutine's stack has to grow, requests are a fifth slower.
 func (s *Sender) Reply(ctx context.Context, m *wire.Message) error {
 	if m.Size() <= wire.MaxSmall {
