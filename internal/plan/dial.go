@@ -34,8 +34,8 @@ const (
 // nextDial says whether a name is dialled, and when. The first case that applies decides. Each step asks again.
 //
 // Only a target gets here. A name is a target while a source lists it, or while it is the address of a peer that is
-// linked, reported or remembered. Any other name is never dialled. So dialling stops when the name is no longer
-// listed, no peer is linked with that node, and a link that this node has lost was lost over a hint TTL ago.
+// linked, reported or remembered. Any other name is never dialled. So an unlisted name that no peer reports is dialled
+// for at most a hint TTL after its link broke.
 func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	var never time.Time
 	addr, cue := x.node.Addr(), x.cue
@@ -56,8 +56,8 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	case x.route.kind == direct:
 		return blocked, never // it is linked, and can't lead to another node; the end of the link is its next cue
 	case t.isDisconnecting(addr):
-		// Connect must not overlap Disconnect. Once that call has returned and the link is gone, a name that is
-		// listed again gets to the cases below, usually to the last.
+		// No Connect starts while Disconnect runs. Once that has returned and the link is gone, a name that is listed
+		// again is dialled, usually at once.
 		return blocked, never
 
 	// When.
@@ -65,14 +65,15 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		// Since the failed dial, a peer has linked that no name seems to lead to. Perhaps this name does.
 		return scheduled, t.now
 	case cue.kind == dialFailed:
-		// The pause grows from 100 ms to 30 s; see backoff. The time of a slow dial counts towards those 30 s.
+		// The pause doubles from 100 ms to 30 s, less a random part of up to half. While a peer reports the node, it is
+		// at most 2 s; see backoff. The time of a slow dial counts towards the 30 s.
 		return scheduled, earlier(cue.at.Add(cue.pause), x.dials.began.Add(timing.MaxBackoff))
 	case cue.kind == shortLinkEnded:
 		return scheduled, cue.at.Add(cue.pause) // as after a failed dial
 	case cue.kind == nodeReached:
-		// It is an alias, such as a host name, that has led to a peer or to this node. It may be a load balancer
-		// with more nodes behind it, so it is dialled again. The pause is as long as it has led there, from 1 to
-		// 30 s, less a random part of up to half.
+		// It is an alias, such as a host name, that has led to a peer or to this node. It may be a load balancer with
+		// more nodes behind it, so it is dialled again. The pause equals the age of its route, kept between 1 and 30 s,
+		// less a random part of up to half.
 		return scheduled, cue.at.Add(cue.pause)
 	default:
 		// It has just been listed or reported, or has lost a link that had lasted.
@@ -80,8 +81,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	}
 }
 
-// backoff returns how long to wait after a failed dial or a short link. That is 100 ms at first, and doubles each
-// time up to 30 s, less a random part of up to half. While a peer reports the node, it is at most 2 s.
+// backoff returns how long to wait after a failed dial or a short link.
 func (t *Table) backoff(x *target) time.Duration {
 	// A member that has banned this node, or has been removed, will refuse again. That holds only for its own
 	// name. Another name may be a balancer with other nodes.

@@ -13,18 +13,22 @@
 //
 //   - A listing is what one source says about a name (source.go). A name is "listed" while it has a listing,
 //     whatever that listing's state. Only sources list.
-//   - A peer is another running instance of the service (peer.go). It joins what the transport knows about that
+//   - A peer is another running instance of the service (peer.go). It combines what the transport knows about that
 //     instance: its contract.Link, if it is linked, and its contract.Record, if it is a member.
 //   - A target is a name that may be dialled (target.go). It may lead to no peer, one or many.
+//
+// A target's "cue" is the latest thing that has happened to it. Its next dial counts from there.
 //
 // A target leads to a peer directly if it is the peer's own name or address. It is an alias if the
 // transport says that Connect reached the peer through it, as with a host name or a load balancer.
 // A peer is listed if a listed name leads to it.
 //
-// A "hint" is a name that only incomplete answers have. It expires after the hint TTL, 10 minutes by default.
+// A "hint" is a name that only incomplete answers have. It expires once it has been neither named nor linked for the
+// hint TTL, which is 10 minutes by default.
 //
 // A peer without a link is "reported" while other peers are linked with it, or while the transport expects its link
-// back. It is "remembered" for the hint TTL after its link was lost.
+// back. It is "remembered" for the hint TTL after its link broke, unless a source then drops it or another instance
+// takes its address.
 //
 // A source "drops" a name once its complete answers have lacked the name for the grace period, 30 seconds by default.
 // This node is "removed" when its own source has dropped it and no member lists it. It has "left" once it ends its
@@ -39,7 +43,7 @@
 //
 //  1. A peer is linked exactly if the transport has a link with it, and its last event is then
 //     NodeConnected.
-//  2. A listed node is disconnected only if this node leaves.
+//  2. No Disconnect starts for a listed node, unless this node leaves.
 //  3. On a transport that carries announcements, no node is disconnected unless this one leaves.
 //  4. Every listing has a target. Any other target is being dialled, or is the address of a peer.
 //  5. A target has at most one call of Connect under way.
