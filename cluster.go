@@ -89,22 +89,24 @@ type Strategy = strategy.Strategy
 //	}
 type Discovery = strategy.Discovery
 
-// An Answer is the result of one lookup. Most strategies need only these fields:
+// An Answer is the result of one lookup. These are its main fields:
 //
 //	type Answer struct {
-//		Nodes    []Node // the nodes to connect to; this node may be among them
-//		Complete bool   // Nodes lists every node; if false, the answer only adds nodes
-//		Err      error  // the lookup has failed; no node is dropped
+//		Nodes        []Node // the nodes to connect to; this node may be among them
+//		Complete     bool   // Nodes lists every node; if false, the answer only adds nodes
+//		HidesUnready bool   // the source leaves out nodes that are running but not ready
+//		Err          error  // the lookup has failed; no node is dropped
 //	}
 //
 // If a node is missing from complete answers for 30 seconds, the supervisor drops it from the topology; see
-// [WithRemoveGrace]. If your source lists only healthy nodes, also set the field HidesUnready; see [strategy.Answer].
+// [WithRemoveGrace]. [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
 // interval. self is this node's address, in case lookup has to add it to a registry.
 //
-// A node that lookup no longer returns is dropped after 30 seconds; see [WithRemoveGrace]. An error drops no node.
+// If lookup no longer returns a node, the supervisor drops that node after 30 seconds; see [WithRemoveGrace]. An error
+// drops no node.
 //
 // If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
 // [strategy.Answer] explains why.
@@ -119,9 +121,9 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 	return p
 }
 
-// New makes a supervisor and opens its port, but connects to no node until [Supervisor.Start]. Use it instead of
-// [Start] to register handlers before the first message arrives. If you never start the supervisor, call
-// [Supervisor.Stop] to close the port.
+// New makes a supervisor and opens its port, but connects to no node until [Supervisor.Start]. Between the two calls,
+// you can register handlers, so that they miss no message. If you never start the supervisor, call [Supervisor.Stop] to
+// close the port.
 //
 // The list may be empty; [Supervisor.SetTopology] adds topologies later. The error names every option and topology
 // that is wrong.
@@ -231,8 +233,8 @@ type options struct {
 	roles          []string
 }
 
-// WithMesh configures the mesh. Without this option, the mesh takes its settings from the environment. If every
-// topology has its own Connect function, no mesh starts unless you pass this option.
+// WithMesh configures the mesh. Settings that you leave empty still come from the environment. If every topology has
+// its own Connect function, no mesh starts unless you pass this option.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
 // WithRoles gives this node roles, such as "worker", so that work can go to only some members; see [Members.WithRole].
@@ -244,12 +246,12 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long the supervisor keeps a node that its source no longer lists. The wait keeps a brief
-// mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
+// WithRemoveGrace sets how long the supervisor keeps a node on its list after the source has stopped listing that node.
+// The wait keeps a brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
 //
-// After that time, the supervisor drops the node from its list. If you use your own connections, it calls Disconnect.
-// Links of the mesh stay open: a node leaves the mesh by itself, once it learns that no member lists it. DESIGN.md has
-// the details under "Removal".
+// If you use your own connections, the supervisor then calls Disconnect. On the mesh, the node stays while any member
+// still has it on its list. When none does, the node leaves the cluster by itself. DESIGN.md has the details under
+// "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -20,8 +20,8 @@ type Event struct {
 	// own connections.
 	Node     Node
 	Instance string
-	// Topology names the first topology that lists Node, if any does. For StrategyFailed and StrategyRecovered, it
-	// names the topology of that strategy.
+	// Topology is the name of a topology that lists Node, or empty if none does. For StrategyFailed and
+	// StrategyRecovered, it is the topology of that strategy.
 	Topology string
 	// Pool is true if the link is one of your own connections.
 	Pool bool

@@ -150,8 +150,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // handler received.
 //
 // The error wraps [context.Cause] if ctx ends first, or [ErrStopped] if the supervisor stops first. If you use only
-// your own connections, it wraps [errors.ErrUnsupported]. Drain also fails if a link breaks while a singleton still
-// runs here, because a second copy may have started.
+// your own connections, it wraps [errors.ErrUnsupported]. Drain also returns an error if it can't confirm that the
+// singletons were handed over safely.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
@@ -175,8 +175,8 @@ type Singleton struct {
 
 	// MinMembers guards against network partitions. The singleton runs only while at least this many connected nodes
 	// have called RunSingleton, including the node that runs it. Choose more than half of the nodes that call it, such
-	// as 2 out of 3. Count the extra nodes that run during a rollout, too. Give all nodes the same value. Zero means 1;
-	// the maximum is 65,535.
+	// as 2 out of 3. If a rollout adds nodes, choose more than half of that larger total. Give all nodes the same
+	// value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many

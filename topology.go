@@ -42,16 +42,16 @@ type Topology struct {
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
 	//
-	// Both nodes of a pair call Connect, so you normally get two connections between them. If one is enough, let
-	// ListNodes return the incoming connections too.
+	// Both nodes of a pair call Connect, so you normally get two connections between them. If you want only one, have
+	// ListNodes also return the nodes that have connected to this one. Connect isn't called for those.
 	//
-	// The functions must be safe for concurrent use, but calls for the same address never overlap. Use ctx to dial, but
-	// not for the lifetime of the connection: it is cancelled when the function returns. A panic counts as an error.
-	// Stopping the supervisor disconnects no node, so close your connections after [Supervisor.Wait].
+	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
+	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
+	// supervisor disconnects no node, so close your connections after [Supervisor.Wait].
 	//
-	// Owners, singletons and messages need the mesh. You can have both: one topology forms the mesh, and another uses
-	// the three functions to connect to your databases, for example. Only the nodes of the mesh are then members. If
-	// several topologies set the three functions, they must all use the same functions.
+	// Owners, singletons and messages need the mesh. You can use the mesh and your own connections together. For
+	// example, one topology forms the mesh, and another connects to your databases. Only the nodes of the mesh are then
+	// members. If several topologies set the three functions, they must all use the same functions.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)

@@ -132,7 +132,7 @@ func TestOwnConnections(t *testing.T) {
 func refresh(ctx context.Context, sup *cluster.Supervisor) (err error) {
 	err = sup.RunSingleton(ctx, cluster.Singleton{
 		Name:       "refresh",
-		MinMembers: 2, // a majority of three nodes, so only one side of a split keeps it
+		MinMembers: 2, // 2 of our 3 nodes, so only one side of a split has enough
 		Run: func(ctx context.Context) error { // must keep running until ctx ends
 			for {
 				next := time.Now().Truncate(time.Minute).Add(time.Minute) // the same on every node
