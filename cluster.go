@@ -17,7 +17,7 @@
 //
 // # Where to go next
 //
-//   - To find nodes, pick a package below strategy, such as strategy/dns, or write a function for [Poll].
+//   - To find nodes, use one of the strategy packages, such as strategy/dns, or pass your own function to [Poll].
 //   - To divide work among the [Members], use [Supervisor.Owner] and [Supervisor.RunSingleton].
 //   - To talk to other nodes, use [Supervisor.Mesh] or package rpc. To serve HTTP, use package web.
 //   - To get only the list of nodes, without any links, use [Watch].
@@ -64,8 +64,8 @@ import (
 // leaves out the port, the mesh dials port 4370. See [transport.Node] for the methods.
 type Node = transport.Node
 
-// A Strategy finds the nodes of one topology. Use a package below strategy, make one from a function with [Poll], or
-// implement the interface:
+// A Strategy finds the nodes of one topology. Packages such as strategy/dns have ready-made strategies, and [Poll]
+// makes one from a function. You can also implement the interface:
 //
 //	type Strategy interface {
 //		Run(ctx context.Context, d Discovery) error
@@ -94,7 +94,7 @@ type Discovery = strategy.Discovery
 //	type Answer struct {
 //		Nodes        []Node // the nodes to connect to; this node may be among them
 //		Complete     bool   // Nodes lists every node; if false, the answer only adds nodes
-//		HidesUnready bool   // the source leaves out nodes that are running but not ready
+//		HidesUnready bool   // the source lists only nodes that pass its health check
 //		Err          error  // the lookup has failed; no node is dropped
 //	}
 //
@@ -233,8 +233,8 @@ type options struct {
 	roles          []string
 }
 
-// WithMesh configures the mesh. Settings that you leave empty still come from the environment. If every topology has
-// its own Connect function, no mesh starts unless you pass this option.
+// WithMesh configures the mesh. Settings that you leave empty still come from the environment. If every topology sets
+// Connect, no mesh starts unless you pass this option.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
 // WithRoles gives this node roles, such as "worker", so that work can go to only some members; see [Members.WithRole].
@@ -246,19 +246,21 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long the supervisor keeps a node on its list after the source has stopped listing that node.
-// The wait keeps a brief mistake of the source from disconnecting nodes. The default is 30 seconds; zero means no wait.
+// WithRemoveGrace sets how long the supervisor waits before it drops a node that has vanished from the source. That
+// way, a node stays connected if the source briefly leaves it out by mistake. The default is 30 seconds; zero means no
+// wait.
 //
-// If you use your own connections, the supervisor then calls Disconnect. On the mesh, the node stays while any member
-// still has it on its list. When none does, the node leaves the cluster by itself. DESIGN.md has the details under
-// "Removal".
+// With your own connections, the supervisor calls Disconnect when the wait is over.
+//
+// The mesh is more cautious: it removes a node only when all members have stopped listing it. If that node is still
+// running, it hands over its work and leaves the cluster. DESIGN.md has the details under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
 // WithHintTTL sets how long the supervisor remembers a node that may be gone. Some sources, such as gossip, add nodes
-// but never remove them. Such a node is called a hint. A hint is forgotten if d passes with no link to it and no news
-// of it. The default is 10 minutes, or one minute for [Watch].
+// but never remove them. A node from such a source is called a hint, because it may no longer exist. A hint is
+// forgotten if d passes with no link to it and no news of it. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -40,16 +40,16 @@ func (m Members) All() []transport.Member { return slices.Clone(m.get().All) }
 // Len returns the number of members, ready or not.
 func (m Members) Len() int { return len(m.get().All) }
 
-// Self returns this node, or the zero Member if this node isn't among m.
+// Self returns this node, or the zero Member if this node isn't among m, as may happen after Filter.
 func (m Members) Self() transport.Member { return m.get().Self() }
 
-// WithRole returns the members that have a role; see [WithRoles]. Call Owner on the result to divide keys
-// among only those members. WithRole is as cheap as [Supervisor.Members].
+// WithRole returns the members that have the given role; see [WithRoles]. Call Owner on the result to divide keys among
+// only those members. WithRole is as cheap as [Supervisor.Members].
 func (m Members) WithRole(role string) Members { return Members{m.get().WithRole(role)} }
 
 // Filter returns the members for which keep returns true, such as those of one zone. It allocates, so reuse the result.
-// To agree on owners, all nodes must keep the same members. So don't filter by the fields Linked or Self, which differ
-// from node to node.
+// Nodes agree on owners only if the filter selects the same members on every node. So don't filter by the fields Linked
+// or Self, which differ from node to node.
 func (m Members) Filter(keep func(transport.Member) bool) Members {
 	return Members{m.get().Filter(keep)}
 }
@@ -62,7 +62,8 @@ func (m Members) Filter(keep func(transport.Member) bool) Members {
 // CLUSTER_NODE_NAME.
 //
 // Owning a key is not a lock. Nodes disagree for a moment after each change, and each side of a network partition has
-// its own owners. So discard cached state when a link is lost: another node may have owned your keys meanwhile.
+// its own owners. Discard a key's cached state when the key moves away. Discard all of it when a link is lost, because
+// another node may have owned your keys meanwhile.
 //
 // The error is [ErrNoOwner] if no member is ready. If you use only your own connections, there are no owners, and the
 // error wraps [errors.ErrUnsupported].
@@ -126,8 +127,8 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 // other members, and the /readyz page of package web fails. Call it before [Supervisor.Start] if the program has to
 // load data first, or later to take a faulty node out of service.
 //
-// SetReady(true) undoes that, but doesn't force the node to be ready; see [Supervisor.WaitReady]. SetReady doesn't
-// wait for the peers to learn of the change.
+// SetReady(true) cancels SetReady(false). The node must still meet the other conditions for being ready; see
+// [Supervisor.WaitReady]. SetReady doesn't wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests. It
@@ -149,9 +150,9 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // singleton: it would wait for itself. A handler of mesh requests may call Drain, but must give Drain the ctx that the
 // handler received.
 //
-// The error wraps [context.Cause] if ctx ends first, or [ErrStopped] if the supervisor stops first. If you use only
-// your own connections, it wraps [errors.ErrUnsupported]. Drain also returns an error if it can't confirm that the
-// singletons were handed over safely.
+// If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, it wraps [ErrStopped]. If you
+// use only your own connections, it wraps [errors.ErrUnsupported]. Drain also returns an error if it can't confirm that
+// the singletons were handed over safely.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
@@ -175,8 +176,8 @@ type Singleton struct {
 
 	// MinMembers guards against network partitions. The singleton runs only while at least this many connected nodes
 	// have called RunSingleton, including the node that runs it. Choose more than half of the nodes that call it, such
-	// as 2 out of 3. If a rollout adds nodes, choose more than half of that larger total. Give all nodes the same
-	// value. Zero means 1; the maximum is 65,535.
+	// as 2 out of 3. Rollouts that add nodes need a larger value; see examples/job. Give all nodes the same value. Zero
+	// means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many
@@ -196,8 +197,8 @@ type Singleton struct {
 // ones runs it. [Supervisor.Status] shows which node that is, or why there is none. RunSingleton may be called before
 // [Supervisor.Start].
 //
-// It blocks until ctx is done or this node drains or stops. It then waits for Run, and returns nil. For a smooth
-// handover, call [Supervisor.Drain] before you cancel ctx.
+// It blocks until ctx is done or this node drains or stops. It then waits until singleton.Run has returned, and returns
+// nil. For a smooth handover, call [Supervisor.Drain] before you cancel ctx.
 //
 // It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
 // singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may run it in a

@@ -20,7 +20,7 @@ type Status struct {
 	Links []Link `json:"links"`
 	// Members are those of [Supervisor.Members], including this node.
 	Members []transport.Member `json:"members"`
-	// Singletons are those for which any member has called RunSingleton, sorted by name.
+	// Singletons lists all singletons of the cluster, sorted by name.
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`

@@ -237,8 +237,8 @@ func waitForCalls(c *calls.Calls) error {
 // no mesh, all of those fail with [mesh.ErrNoMesh].
 func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 
-// WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node becomes
-// ready once it has tried to connect to all the nodes that it has found.
+// WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node first tries
+// to connect to all the nodes that it has found. If it reaches at least one, it becomes ready.
 //
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
 // a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.

@@ -32,11 +32,12 @@ type Topology struct {
 	Strategy Strategy
 
 	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. Set all
-	// three or none, and see Self. The strategy must return nodes with their ports.
+	// three or none. If you set them, also set the field Self below, unless this process is only a client. The strategy
+	// must return nodes with their ports.
 	//
 	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if n
 	//     turns out to be this node. After an error, it is called again, with pauses of up to 30 seconds.
-	//   - Disconnect closes the connection to n, which may be dead already. It is called once every topology has
+	//   - Disconnect closes the connection to n, which may be dead already. It is called after all topologies have
 	//     dropped n; see [WithRemoveGrace].
 	//   - ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect.
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
@@ -47,7 +48,7 @@ type Topology struct {
 	//
 	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
 	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
-	// supervisor disconnects no node, so close your connections after [Supervisor.Wait].
+	// supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
 	//
 	// Owners, singletons and messages need the mesh. You can use the mesh and your own connections together. For
 	// example, one topology forms the mesh, and another connects to your databases. Only the nodes of the mesh are then
