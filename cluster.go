@@ -233,8 +233,8 @@ type options struct {
 	roles          []string
 }
 
-// WithMesh configures the mesh. Settings that you leave empty still come from the environment. If every topology sets
-// Connect, no mesh starts unless you pass this option.
+// WithMesh configures the mesh. Settings that you leave empty still come from the environment. If you use only your own
+// connections, the mesh doesn't start. Pass this option to start it anyway.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
 // WithRoles gives this node roles, such as "worker", so that work can go to only some members; see [Members.WithRole].
@@ -252,8 +252,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // With your own connections, the supervisor calls Disconnect when the wait is over.
 //
-// The mesh is more cautious: it removes a node only when all members have stopped listing it. If that node is still
-// running, it hands over its work and leaves the cluster. DESIGN.md has the details under "Removal".
+// The mesh is more cautious. A dropped node stays connected while any member still lists it. When the last member stops
+// listing it, the node hands over its work and leaves the cluster. DESIGN.md has the details under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -45,7 +45,8 @@ type EventKind string
 
 // The kinds of events. After each failure, the supervisor pauses and tries again.
 const (
-	// CurrentLinks lists the existing links in Links. It is the first event, and is repeated after EventsMissed.
+	// CurrentLinks reports all open links, in the field Links. It is the first event, and is repeated after
+	// EventsMissed.
 	CurrentLinks EventKind = "current_links"
 	// NodeConnected reports a new link with Node.
 	NodeConnected EventKind = "connected"

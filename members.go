@@ -16,8 +16,8 @@ import (
 // ErrNoOwner means that a key has no owner because no member is ready.
 var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is ready")
 
-// Members are the nodes of the cluster at one moment: this node, its peers, and their peers. So a node stays a member
-// if its link to this node breaks, as long as it is linked with one of this node's peers.
+// Members are the nodes of the cluster at one moment: this node, its peers, and their peers. If the link between A and
+// B breaks but both are still linked with C, then A still counts B as a member.
 //
 // A Members value never changes, and may be shared between goroutines. The zero value has no members.
 type Members struct{ view *members.View }
