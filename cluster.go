@@ -252,8 +252,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // With your own connections, the supervisor calls Disconnect when the wait is over.
 //
-// The mesh is more cautious. A dropped node stays connected while any member still lists it. When the last member stops
-// listing it, the node hands over its work and leaves the cluster. DESIGN.md has the details under "Removal".
+// The mesh keeps the link as long as any member's strategy still finds the node. A node that has vanished from all
+// sources hands over its work, and leaves the cluster. DESIGN.md has the details under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

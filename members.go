@@ -176,8 +176,8 @@ type Singleton struct {
 
 	// MinMembers guards against network partitions. The singleton runs only while at least this many connected nodes
 	// have called RunSingleton, including the node that runs it. Choose more than half of the nodes that call it, such
-	// as 2 out of 3. Rollouts that add nodes need a larger value; see examples/job. Give all nodes the same value. Zero
-	// means 1; the maximum is 65,535.
+	// as 2 out of 3. If a rollout starts new nodes before it stops old ones, count those extra nodes too; see
+	// examples/job. Give all nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many

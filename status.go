@@ -76,8 +76,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount counts other nodes, by whether this node is linked with them. Nodes that are terminating or no longer
-// listed need no link, so they don't count as Unlinked.
+// A NodeCount counts other nodes, by whether this node is linked with them. Unlinked counts only the nodes that should
+// have a link. It leaves out those that are shutting down, or gone from the source.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`

@@ -117,7 +117,7 @@ func queuedLogger(log *slog.Logger, c *calls.Calls) *slog.Logger {
 }
 
 // Start begins to find nodes and connect to them, and returns immediately. The supervisor runs until ctx is done or
-// [Supervisor.Stop] is called. If you call Start twice, either context stops it.
+// [Supervisor.Stop] is called. If you call Start twice, the supervisor stops as soon as one of the two contexts ends.
 //
 // The error wraps [ErrStopped] if ctx is already done or the supervisor has stopped.
 func (s *Supervisor) Start(ctx context.Context) error {
@@ -267,8 +267,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before you call WaitMembers. Otherwise all nodes would wait
-// for each other to become ready.
+// If you have called SetReady(false), call SetReady(true) before you call WaitMembers. Otherwise no node becomes ready,
+// and they all wait forever.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()
