@@ -17,7 +17,7 @@ type request struct {
 	ended    chan struct{} // nil until somebody waits for it; the sender's mu guards it
 
 	mu          sync.Mutex
-	cause       error           // of the first call of cancel
+	cause       error           // of the first call of cancel, unless the deadline came first
 	inner       context.Context //nolint:containedctx // nil until it is needed
 	cancelInner func(cause error)
 }
@@ -44,7 +44,7 @@ func (r *request) context() context.Context {
 func (r *request) cancel(cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cause == nil {
+	if r.cause == nil && !r.expired() {
 		r.cause = cause
 	}
 	if r.inner != nil {
@@ -56,9 +56,10 @@ func (r *request) cancel(cause error) {
 func (r *request) abandoned() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	expired := !r.deadline.IsZero() && time.Until(r.deadline) <= 0
-	return expired || r.cause != nil
+	return r.expired() || r.cause != nil
 }
+
+func (r *request) expired() bool { return !r.deadline.IsZero() && time.Until(r.deadline) <= 0 }
 
 func (r *request) Deadline() (time.Time, bool) { return r.deadline, !r.deadline.IsZero() }
 func (r *request) Done() <-chan struct{}       { return r.context().Done() }

@@ -123,6 +123,7 @@ func TestContextOfARequest(t *testing.T) {
 			}
 			isCut.cancel(errLink)
 			time.Sleep(time.Minute)
+			expires.cancel(errLink) // too late to be the cause
 
 			for r, want := range map[*request][2]error{
 				expires: {context.DeadlineExceeded, context.DeadlineExceeded}, isCut: {context.Canceled, errLink},
