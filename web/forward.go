@@ -3,11 +3,13 @@ package web
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
 	"net/url"
+	"os"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -102,7 +104,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	}
 	n, err := b.from.Read(p)
 	b.ended.Store(err == io.EOF)
-	b.failed.Store(err != nil && err != io.EOF)
+	timedOut := errors.Is(err, os.ErrDeadlineExceeded) // perhaps because the owner didn't read
+	b.failed.Store(err != nil && err != io.EOF && !timedOut)
 	return n, err
 }
 

@@ -260,6 +260,32 @@ func TestBrokenUploadIsNotBlamedOnTheOwner(t *testing.T) {
 	})
 }
 
+// With HTTP/2, ReadTimeout fails the body without ending the request's context.
+func TestUploadThatTheOwnerStallsIsNotBlamedOnTheClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stall := func(w http.ResponseWriter, r *http.Request) {
+			http.NewResponseController(w).SetReadDeadline(time.Time{})
+			time.Sleep(8 * time.Second)
+			io.Copy(io.Discard, r.Body)
+		}
+		s := newSite(t, stall, func(_ *clustertest.Node, server *http.Server, _ *web.Options) {
+			server.ReadTimeout, server.Protocols = 3*time.Second, new(http.Protocols)
+			server.Protocols.SetHTTP1(true)
+			server.Protocols.SetUnencryptedHTTP2(true)
+		})
+		pool := s.Node(0).Client().Transport.(*http.Transport).Clone()
+		defer pool.CloseIdleConnections()
+		pool.Protocols = new(http.Protocols)
+		pool.Protocols.SetUnencryptedHTTP2(true)
+
+		got := send(&http.Client{Transport: pool}, request("POST", s.room(1), bytes.NewReader(make([]byte, 32<<20))))
+		if got.code != http.StatusBadGateway {
+			t.Errorf("got %+v; want 502", got)
+		}
+		time.Sleep(10 * time.Second) // until the handler has returned
+	})
+}
+
 func TestResponseIsNotChanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
