@@ -44,7 +44,11 @@ func (r *request) context() context.Context {
 func (r *request) cancel(cause error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.cause == nil && !r.expired() {
+	if r.expired() {
+		return // the deadline is the cause, and its timer ends the context
+	}
+
+	if r.cause == nil {
 		r.cause = cause
 	}
 	if r.inner != nil {
