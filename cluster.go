@@ -175,8 +175,8 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch follows the nodes that a strategy finds, without connecting to them. Use it for load balancers and clients. To
 // follow the members of a running cluster, use [Supervisor.WatchMembers].
 //
-// Watch calls update with the sorted nodes, after the first lookup and after each change. update runs on the caller's
-// goroutine, and may keep the slice. If update is slow, it gets only the latest list.
+// Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
+// caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
 // A node is removed as soon as the source reports it as gone or not ready. Some sources, such as gossip, report
 // neither. Their nodes are removed after a minute without news; [WithHintTTL] changes that time. A failed lookup
@@ -253,14 +253,16 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // With your own connections, the supervisor calls Disconnect when the wait is over.
 //
 // The mesh keeps the link as long as any member's strategy still finds the node. A node that has vanished from all
-// sources hands over its work, and leaves the cluster. DESIGN.md has the details under "Removal".
+// sources hands over its work, and leaves the cluster. DNS answers and empty answers never make a node leave. DESIGN.md
+// has the details under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
 // WithHintTTL sets how long the supervisor remembers a node that may be gone. Some sources, such as gossip, add nodes
 // but never remove them. A node from such a source is called a hint, because it may no longer exist. A hint is
-// forgotten if d passes with no link to it and no news of it. The default is 10 minutes, or one minute for [Watch].
+// forgotten if d passes with no link to it and no news of it. The same limit applies to a lost peer that no source
+// lists. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -238,13 +238,14 @@ func waitForCalls(c *calls.Calls) error {
 func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 
 // WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node first tries
-// to connect to all the nodes that it has found. If it reaches at least one, it becomes ready.
+// to connect to all the nodes that it has found. If it reaches at least one, it normally becomes ready.
 //
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
 // a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
-// A node can stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason.
-// After Drain or Stop, the error wraps [ErrStopped].
+// A node doesn't become ready on its own while all its lookups fail, or while the other nodes refuse its secret. A node
+// can also stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason. After
+// Drain or Stop, the error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {

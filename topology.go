@@ -62,7 +62,8 @@ type Topology struct {
 	ListInterval time.Duration
 
 	// Self is this node's address as the strategy lists it, so that the node doesn't connect to itself. Set it only
-	// with the three functions. Leave it empty if this process is only a client of the listed nodes.
+	// with the three functions. Leave it empty if this process is only a client of the listed nodes. The process is
+	// then not among the [Members].
 	Self Node
 }
 
