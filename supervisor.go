@@ -243,9 +243,9 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
 // a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
-// A node doesn't become ready on its own while all its lookups fail, or while the other nodes refuse its secret. A node
-// can also stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason. After
-// Drain or Stop, the error wraps [ErrStopped].
+// Two faults keep a lone node from becoming ready at all: a strategy that keeps failing, and a wrong secret. A node can
+// also stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason. After Drain
+// or Stop, the error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
@@ -268,8 +268,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before you call WaitMembers. Otherwise no node becomes ready,
-// and they all wait forever.
+// If you have called SetReady(false), call SetReady(true) before you call WaitMembers. If every node waited first, none
+// would become ready, and they would all wait forever.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()
