@@ -246,23 +246,21 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long the supervisor waits before it drops a node that has vanished from the source. That
-// way, a node stays connected if the source briefly leaves it out by mistake. The default is 30 seconds; zero means no
-// wait.
+// WithRemoveGrace sets how long the supervisor waits before it drops a node that its source no longer lists. That way,
+// a node stays connected if the source briefly leaves it out by mistake. The default is 30 seconds; zero means no wait.
 //
 // With your own connections, the supervisor calls Disconnect when the wait is over.
 //
-// The mesh keeps the link as long as any member's strategy still finds the node. A node that has vanished from all
-// sources hands over its work, and leaves the cluster. There are two exceptions. A node doesn't leave because it is
-// missing from DNS, or because a source returns an empty list. DESIGN.md has the details under "Removal".
+// With the mesh, the supervisor never disconnects another node. Instead, each node decides for itself whether to leave.
+// It usually leaves if its own source has dropped it and no other member lists it. DESIGN.md has the exceptions under
+// "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
 // WithHintTTL sets how long the supervisor remembers a node that may be gone. Some sources, such as gossip, add nodes
 // but never remove them. A node from such a source is called a hint, because it may no longer exist. A hint is
-// forgotten if d passes with no link to it and no news of it. A lost peer is also treated as a hint, unless a source
-// lists it. The default is 10 minutes, or one minute for [Watch].
+// forgotten if d passes with no link to it and no news of it. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }
