@@ -252,8 +252,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // With your own connections, the supervisor calls Disconnect when the wait is over.
 //
 // With the mesh, the supervisor never disconnects another node. Instead, each node decides for itself whether to leave.
-// It usually leaves if its own source has dropped it and no other member lists it. DESIGN.md has the exceptions under
-// "Removal".
+// A node usually leaves when it no longer appears in its own strategy's results, or in those of any other member.
+// DESIGN.md has the exceptions under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -54,7 +54,8 @@ type SingletonStatus struct {
 	// while the singleton runs on one ready member.
 	Problem string `json:"problem,omitempty"`
 	// Offers counts the members that have called RunSingleton. Candidates counts those of them that could run the
-	// singleton now. A candidate is ready, has enough links, and isn't pausing after a failure.
+	// singleton now. A candidate is ready, is connected to enough nodes to meet MinMembers, and isn't waiting to retry
+	// after a failure.
 	Offers     int `json:"offers"`
 	Candidates int `json:"candidates"`
 	// MinMembers is [Singleton.MinMembers]. If the members disagree, it is the smallest value.
