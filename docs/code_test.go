@@ -208,7 +208,7 @@ func TestRoute(t *testing.T) {
 					select {
 					case line := <-lines:
 						fmt.Fprintln(w, line)
-					case <-web.Moved(r): // the key has moved, or the owner or the forwarding node is stopping
+					case <-web.Moved(r): // the key has moved, the owner is stopping, or the forwarding node is stopping
 						return
 					}
 				}
