@@ -77,8 +77,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount counts other nodes, by whether this node is linked with them. Unlinked counts only the nodes that should
-// have a link. It leaves out those that are shutting down, or gone from the source.
+// A NodeCount says how many other nodes are linked with this one, and how many are not. Unlinked counts only the nodes
+// that should have a link. It leaves out those that are shutting down, or gone from the source.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`

@@ -268,8 +268,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before you call WaitMembers. The opposite order causes a
-// deadlock if all nodes use it.
+// Don't call WaitMembers while SetReady(false) is in effect. If all nodes did that, they would wait for each other
+// forever.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()
