@@ -252,8 +252,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // With your own connections, the supervisor calls Disconnect when the wait is over.
 //
 // With the mesh, the supervisor never disconnects another node. Instead, each node decides for itself whether to leave.
-// A node usually leaves the cluster once all members have stopped listing it. Its process keeps running. DESIGN.md has
-// the exceptions under "Removal".
+// A node usually leaves when it learns that no member's strategy lists it any more. Its process keeps running.
+// DESIGN.md has the exceptions under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

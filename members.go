@@ -174,10 +174,10 @@ type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers guards against network partitions. The singleton runs only while at least this many connected nodes
-	// have called RunSingleton, including the node that runs it. Choose more than half of the nodes that call it, such
-	// as 2 out of 3. If a rollout starts new nodes before it stops old ones, count those extra nodes too; see
-	// examples/job. Give all nodes the same value. Zero means 1; the maximum is 65,535.
+	// MinMembers guards against network partitions. The singleton runs only while at least this many nodes are
+	// connected. Only nodes that have called RunSingleton count, and the node that runs it counts as one. Choose more
+	// than half of those nodes, such as 2 out of 3. If a rollout starts new nodes before it stops old ones, count those
+	// extra nodes too; see examples/job. Give all nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many

@@ -61,9 +61,9 @@ type Topology struct {
 	// 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
-	// Self is this node's address as the strategy lists it, so that the node doesn't connect to itself. Set it only
-	// with the three functions. Leave it empty if this process is only a client of the listed nodes. The process is
-	// then not among the [Members].
+	// Self is this node's address as the strategy lists it, so that the node doesn't connect to itself. Set it only if
+	// you also set Connect, Disconnect and ListNodes. Leave it empty if this process is only a client of the listed
+	// nodes. The process is then not among the [Members].
 	Self Node
 }
 
