@@ -152,7 +152,7 @@ func (w *world) hasLostBridge(copies []*process) bool {
 	}
 
 	return len(copies) == 2 && slices.ContainsFunc(w.processes, func(lost *process) bool {
-		isRecent := time.Since(lost.ended) <= redialTime+jobStopTime
+		isRecent := time.Since(lost.ended) <= redialTime+jobStopTime || time.Since(lost.leftAt) <= jobStopTime
 		return isRecent && (wasBridge(lost, copies[0]) || wasBridge(lost, copies[1]))
 	})
 }
