@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// spacing is the minimum time between two answers, since changes come in bursts. An answer with other
-	// nodes makes its reader sort all pods, so it is followed by perPod for each of them, up to maxSpacing.
+	// spacing is the minimum time between two answers, since changes come in bursts. A changed answer makes its reader
+	// sort all pods. So the pause after it is perPod times the number of pods, up to maxSpacing.
 	spacing    = 20 * time.Millisecond
 	perPod     = 500 * time.Microsecond
 	maxSpacing = 500 * time.Millisecond
