@@ -98,8 +98,8 @@ type Discovery = strategy.Discovery
 //		Err          error  // the lookup has failed; no node is dropped
 //	}
 //
-// If a node is missing from complete answers for 30 seconds, the supervisor drops it from the topology; see
-// [WithRemoveGrace]. [strategy.Answer] explains all the fields.
+// If a node is missing from complete answers for 30 seconds, the supervisor drops it from the topology.
+// [WithRemoveGrace] says what happens to a dropped node. [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
@@ -249,11 +249,10 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // WithRemoveGrace sets how long the supervisor waits before it drops a node that its source no longer lists. That way,
 // a node stays connected if the source briefly leaves it out by mistake. The default is 30 seconds; zero means no wait.
 //
-// With your own connections, the supervisor calls Disconnect when the wait is over.
+// With your own connections, the supervisor calls Disconnect for a dropped node.
 //
-// With the mesh, the supervisor never disconnects another node. Instead, each node decides for itself whether to leave.
-// A node usually leaves when it learns that no member's strategy lists it any more. Its process keeps running.
-// DESIGN.md has the exceptions under "Removal".
+// With the mesh, a dropped node keeps its links until it leaves by itself. It usually leaves once it has been taken off
+// every member's list. Its process keeps running. DESIGN.md has the exceptions under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
