@@ -251,8 +251,9 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // With your own connections, the supervisor calls Disconnect for a dropped node.
 //
-// With the mesh, a dropped node keeps its links until it leaves by itself. It usually leaves once it has been taken off
-// every member's list. Its process keeps running. DESIGN.md has the exceptions under "Removal".
+// With the mesh, the supervisor only stops dialling a dropped node, and leaves an open link alone. To remove a running
+// node from the cluster, take it out of the sources of all nodes, including its own. The node then closes its links,
+// but its process keeps running. This doesn't work with DNS; "Removal" in DESIGN.md has the details.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

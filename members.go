@@ -147,8 +147,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	err = errors.Join(err, sup.Wait())
 //
 // A peer whose host has just failed can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
-// singleton: it would wait for itself. A handler of mesh requests may call Drain, but must give Drain the ctx that the
-// handler received.
+// singleton: it would wait for itself. To call Drain from a handler of mesh requests, pass the handler's ctx. Drain
+// then doesn't wait for that request.
 //
 // If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, it wraps [ErrStopped]. If you
 // use only your own connections, it wraps [errors.ErrUnsupported]. Drain also returns an error if it can't confirm that

@@ -243,9 +243,9 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
 // a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
-// Two faults keep a lone node from becoming ready at all: a strategy that keeps failing, and a wrong secret. A node can
-// also stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason. After Drain
-// or Stop, the error wraps [ErrStopped].
+// There are two exceptions. A lone node doesn't become ready while its strategy keeps failing, or while other nodes
+// reject its secret. A node can also stop being ready later; [transport.Reason] lists why. If ctx ends first, the error
+// gives the reason. After Drain or Stop, the error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
@@ -268,8 +268,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// Don't call WaitMembers while SetReady(false) is in effect. If all nodes did that, they would wait for each other
-// forever.
+// If your program starts with SetReady(false), call SetReady(true) before WaitMembers. Otherwise all nodes wait for
+// each other forever.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()

@@ -50,9 +50,10 @@ type Topology struct {
 	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
 	// supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
 	//
-	// Owners, singletons and messages need the mesh. You can use the mesh and your own connections together. For
-	// example, one topology forms the mesh, and another connects to your databases. Only the nodes of the mesh are then
-	// members. If several topologies set the three functions, they must all use the same functions.
+	// [Supervisor.Owner], singletons and messages need the mesh. You can use the mesh and your own connections
+	// together. For example, one topology forms the mesh, and another connects to your databases. Only the nodes of the
+	// mesh are then members. A supervisor supports only one set of the three functions, which several topologies may
+	// share.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
