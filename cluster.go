@@ -178,9 +178,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// A node is removed as soon as the source reports it as gone or not ready. Some sources, such as gossip, report
-// neither. Their nodes are removed after a minute without news; [WithHintTTL] changes that time. A failed lookup
-// removes no node. Watch doesn't announce this process to the other nodes.
+// A node is removed as soon as the source reports it as gone or not ready. Some sources, such as gossip, only add
+// nodes. Their nodes are removed after a minute without news; [WithHintTTL] changes that time. A failed lookup removes
+// no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
@@ -252,8 +252,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // With your own connections, the supervisor calls Disconnect for a dropped node.
 //
 // With the mesh, the supervisor only stops dialling a dropped node, and leaves an open link alone. To remove a running
-// node from the cluster, take it out of the sources of all nodes, including its own. The node then closes its links,
-// but its process keeps running. This doesn't work with DNS; "Removal" in DESIGN.md has the details.
+// node from the cluster, delete it from the source, such as the hosts file. Do that on every host. The node then closes
+// its links, but its process keeps running. This doesn't work with DNS; "Removal" in DESIGN.md has the details.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

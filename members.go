@@ -150,9 +150,9 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // singleton: it would wait for itself. To call Drain from a handler of mesh requests, pass the handler's ctx. Drain
 // then doesn't wait for that request.
 //
-// If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, it wraps [ErrStopped]. If you
-// use only your own connections, it wraps [errors.ErrUnsupported]. Drain also returns an error if it can't confirm that
-// the singletons were handed over safely.
+// If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, the error wraps [ErrStopped].
+// If you use only your own connections, the error wraps [errors.ErrUnsupported]. Drain also returns an error if it
+// can't confirm that the singletons were handed over safely.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
@@ -176,8 +176,8 @@ type Singleton struct {
 
 	// MinMembers guards against network partitions. The singleton runs only while at least this many nodes are
 	// connected. Only nodes that have called RunSingleton count, and the node that runs it counts as one. Choose more
-	// than half of those nodes, such as 2 out of 3. If a rollout starts new nodes before it stops old ones, count those
-	// extra nodes too; see examples/job. Give all nodes the same value. Zero means 1; the maximum is 65,535.
+	// than half of those nodes, such as 2 out of 3. A rollout may add nodes for a while, and then needs a higher value;
+	// see examples/job. Give all nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many
