@@ -147,8 +147,7 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	err = errors.Join(err, sup.Wait())
 //
 // A peer whose host has just failed can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
-// singleton: it would wait for itself. To call Drain from a handler of mesh requests, pass the handler's ctx. Drain
-// then doesn't wait for that request.
+// singleton: it would wait for itself. To call it from a [mesh.Responder], see that type.
 //
 // If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, the error wraps [ErrStopped].
 // If you use only your own connections, the error wraps [errors.ErrUnsupported]. Drain also returns an error if it
@@ -174,10 +173,10 @@ type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers guards against network partitions. The singleton runs only while at least this many nodes are
-	// connected. Only nodes that have called RunSingleton count, and the node that runs it counts as one. Choose more
-	// than half of those nodes, such as 2 out of 3. A rollout may add nodes for a while, and then needs a higher value;
-	// see examples/job. Give all nodes the same value. Zero means 1; the maximum is 65,535.
+	// MinMembers guards against network partitions. Of the nodes that call RunSingleton, at least this many must be
+	// connected, or the singleton doesn't run. Choose more than half of those nodes, such as 2 out of 3. A rollout may
+	// add nodes for a while, and then needs a higher value; see examples/job. Give all nodes the same value. Zero means
+	// 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many

@@ -244,8 +244,8 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
 // A node doesn't become ready on its own while its strategy keeps failing, or while other nodes reject its secret. A
-// node can also stop being ready later; [transport.Reason] lists why. If ctx ends first, the error gives the reason.
-// After Drain or Stop, the error wraps [ErrStopped].
+// ready node can also become unready again, for example after SetReady(false). If ctx ends first, the error gives the
+// reason. After Drain or Stop, the error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {

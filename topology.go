@@ -52,8 +52,8 @@ type Topology struct {
 	//
 	// [Supervisor.Owner], singletons and messages need the mesh. You can use the mesh and your own connections
 	// together. For example, one topology forms the mesh, and another connects to your databases. Only the nodes of the
-	// mesh are then members. A supervisor manages only one pool of your own connections. So if two topologies set these
-	// functions, both must use that pool.
+	// mesh are then members. Two topologies with your own connections must use the same three functions. For unrelated
+	// connections, start a second supervisor.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)

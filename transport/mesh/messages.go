@@ -63,9 +63,9 @@ func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, optio
 // A Responder answers the requests of one subject. It runs for many requests at once, in no particular order;
 // see Config.MaxRequests. Don't change the reply after returning it.
 //
-// ctx has the caller's deadline, and ends when the caller gives up or the link ends. Pass ctx to the requests
-// that the responder makes itself. Otherwise, in a burst, responders may wait for each other until their
-// deadlines.
+// ctx has the caller's deadline, and ends when the caller gives up or the link ends. Pass ctx to the requests that the
+// responder makes itself. Otherwise, in a burst, responders may wait for each other until their deadlines. If the
+// responder calls Supervisor.Drain, pass ctx to that, too. Otherwise Drain waits for this very request.
 //
 // Responders and handlers reuse goroutines, as those of net/http do. So undo runtime.LockOSThread and
 // pprof.SetGoroutineLabels before you return.
