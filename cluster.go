@@ -251,9 +251,9 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // With your own connections, the supervisor calls Disconnect for a dropped node.
 //
-// With the mesh, the supervisor only stops dialling a dropped node. The nodes must agree before one is removed. So to
-// remove a running node, delete it from the source on every host. That node then leaves the cluster, but its process
-// keeps running. This doesn't work with DNS; "Removal" in DESIGN.md has the details.
+// With the mesh, the supervisor only stops dialling a dropped node. So a wrong list on one host can't break up the
+// cluster. To remove a running node, delete it from the list on every host. That node then leaves the cluster, but its
+// process keeps running. This doesn't work with DNS; "Removal" in DESIGN.md has the details.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -147,7 +147,7 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	err = errors.Join(err, sup.Wait())
 //
 // A peer whose host has just failed can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
-// singleton: it would wait for itself. To call it from a [mesh.Responder], see that type.
+// singleton: it would wait for itself. Before you call Drain from a mesh.Responder, read that type's documentation.
 //
 // If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, the error wraps [ErrStopped].
 // If you use only your own connections, the error wraps [errors.ErrUnsupported]. Drain also returns an error if it
@@ -174,9 +174,9 @@ type Singleton struct {
 	Name string
 
 	// MinMembers guards against network partitions. Of the nodes that call RunSingleton, at least this many must be
-	// connected, or the singleton doesn't run. Choose more than half of those nodes, such as 2 out of 3. A rollout may
-	// add nodes for a while, and then needs a higher value; see examples/job. Give all nodes the same value. Zero means
-	// 1; the maximum is 65,535.
+	// connected, or the singleton doesn't run. Choose more than half of those nodes, such as 2 out of 3. If your
+	// rollouts start extra nodes, you may need a higher value; see examples/job. Give all nodes the same value. Zero
+	// means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many

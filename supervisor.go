@@ -243,9 +243,9 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
 // a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
-// A node doesn't become ready on its own while its strategy keeps failing, or while other nodes reject its secret. A
-// ready node can also become unready again, for example after SetReady(false). If ctx ends first, the error gives the
-// reason. After Drain or Stop, the error wraps [ErrStopped].
+// However, a lone node stays unready as long as its strategy fails, or other nodes reject its secret. A ready node can
+// also become unready again, for example after SetReady(false). If ctx ends first, the error gives the reason. After
+// Drain or Stop, the error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
