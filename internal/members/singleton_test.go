@@ -66,6 +66,38 @@ func TestSingletonIsHandedOverAcrossACut(t *testing.T) {
 }
 
 // Two nodes become ready at the same moment, and claim before they hear of each other.
+// The job's node is cut from another, and the removed node is their only common peer. A request keeps
+// the removed node's link with that other node open for longer.
+func TestRemovedBridgeStartsNoSecondCopy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{t: t, minMembers: 2, cleanup: 2 * time.Second}
+		c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}), rank(3)
+		runner, bridge, other := c.Node(r[0]), c.Node(r[1]), c.Node(r[2])
+		time.Sleep(time.Second)
+		c.Cut(runner.Index, other.Index)
+		time.Sleep(noticed)
+
+		remaining := listing(string(runner.Mesh().Self()), string(other.Mesh().Self()))
+		for i := range 3 {
+			must(t, c.Node(i).SetTopology(cluster.Topology{Name: "clustertest", Strategy: remaining}))
+		}
+		time.Sleep(29 * time.Second) // the bridge leaves 2 seconds later
+		j.wantOn(runner.Index)
+
+		must(t, other.Mesh().Respond("work", func(context.Context, mesh.Message) ([]byte, error) {
+			time.Sleep(5 * time.Second)
+			return nil, nil
+		}))
+		_, err := bridge.Mesh().Request(t.Context(), other.Mesh().Self(), "work", nil)
+		must(t, err)
+		time.Sleep(noticed)
+
+		wantStates(t, bridge.Members(), "not_ready")
+		j.wantOn()
+		j.wantStarts(1)
+	})
+}
+
 func TestSimultaneousClaims(t *testing.T) {
 	for _, cut := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

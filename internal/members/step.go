@@ -113,10 +113,16 @@ func (t *Tracker) decide(ctx context.Context, c *clock, s contract.Snapshot) (co
 	t.noteLostPeers(s)
 	t.followRemoval(ctx)
 	t.unconfirmed = map[*singleton]int{}
+	offers := t.stepSingletons(c, s, ready)
+	if t.refuseLinks {
+		// A removed node ends its links one by one. Its last peer no longer hears of a copy that runs behind
+		// a cut, and would start another if this node still counted towards MinMembers.
+		offers = nil
+	}
+
 	return contract.Announcement{
 		State: readiness.State, Reason: readiness.Reason, Identity: t.identity, Roles: t.cfg.Roles,
-		Offers:   t.stepSingletons(c, s, ready),
-		Unlisted: t.conditions.Unlisted, RefuseLinks: t.refuseLinks,
+		Offers: offers, Unlisted: t.conditions.Unlisted, RefuseLinks: t.refuseLinks,
 	}, readiness
 }
 

@@ -139,9 +139,6 @@ func (p *process) disconnected(l link, cause cluster.Cause) {
 	}
 	if p.pool == nil {
 		p.checkDisconnect(l.node, cause)
-		if cause == cluster.CauseDisconnected {
-			p.leftAt = time.Now()
-		}
 	}
 
 	delete(p.links, l)

@@ -36,7 +36,6 @@ type service struct {
 
 	mayBeRemoved  bool
 	lastRemovable time.Time // when mayBeRemoved was last true
-	leftAt        time.Time // when it last ended a link because it was removed
 
 	hadLink     map[*process]bool      // it has had a steady link with that process
 	lostToReset map[*process]time.Time // when a reset last broke such a link

@@ -151,8 +151,9 @@ func (w *world) hasLostBridge(copies []*process) bool {
 		return wasPeer && slices.ContainsFunc(w.running(), isBehind)
 	}
 
-	return len(copies) == 2 && slices.ContainsFunc(w.processes, func(lost *process) bool {
-		isRecent := time.Since(lost.ended) <= redialTime+jobStopTime || time.Since(lost.leftAt) <= jobStopTime
+	areApart := len(copies) == 2 && w.isCut(copies[0].machine, copies[1].machine)
+	return areApart && slices.ContainsFunc(w.processes, func(lost *process) bool {
+		isRecent := time.Since(lost.ended) <= redialTime+jobStopTime
 		return isRecent && (wasBridge(lost, copies[0]) || wasBridge(lost, copies[1]))
 	})
 }
