@@ -49,8 +49,8 @@ const (
 //
 // A node that can't reach the owner keeps trying for 15 seconds, and then answers 503: the handler hasn't run. If the
 // owner fails after the request was sent, or is unlinked and silent for 2 seconds, the answer is 502: the handler may
-// have run. The same goes for a handler that panics. A malformed request gets 400. If only its body is broken, the
-// handler may have run.
+// have run. The same goes for a handler that panics, and for an upload that exceeds the server's ReadTimeout. A
+// malformed request gets 400. If only its body is broken, the handler may have run.
 type Route struct {
 	// Pattern selects requests, as in [http.ServeMux]. It sees the URL that the client has sent, before any
 	// [http.StripPrefix]. A request that matches no pattern is handled where it arrives. That includes those

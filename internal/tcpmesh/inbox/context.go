@@ -68,8 +68,8 @@ func (r *request) expired() bool { return !r.deadline.IsZero() && time.Until(r.d
 func (r *request) Deadline() (time.Time, bool) { return r.deadline, !r.deadline.IsZero() }
 func (r *request) Done() <-chan struct{}       { return r.context().Done() }
 
-// Err returns the same error whether this node's timer or the caller's is the first to report
-// the deadline.
+// Err returns the same error whether this node's timer or the caller's is the first to report the deadline. A derived
+// context bypasses this method, so only its Cause is always the same.
 func (r *request) Err() error {
 	ctx := r.context()
 	err := ctx.Err()
