@@ -125,8 +125,8 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 // you can register handlers, so that they miss no message. If you never start the supervisor, call [Supervisor.Stop] to
 // close the port.
 //
-// The list may be empty; [Supervisor.SetTopology] adds topologies later. The error names every option and topology
-// that is wrong.
+// The list may be empty; [Supervisor.SetTopology] adds topologies later. If options or topologies are invalid, New
+// reports all of them in one error.
 func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 	o, err := newOptions(opts)
 	if err := errors.Join(err, validate(topologies)); err != nil {
@@ -251,8 +251,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // With your own connections, the supervisor calls Disconnect for a dropped node.
 //
-// With the mesh, the supervisor only stops dialling a dropped node. So a wrong list on one host can't break up the
-// cluster. To remove a running node, delete it from the list on every host. That node then leaves the cluster, but its
+// With the mesh, the link to a dropped node stays open. So a wrong list on one host can't break up the cluster. To
+// remove a running node, delete it from the list on every host. The node notices that, and leaves the cluster. Its
 // process keeps running. This doesn't work with DNS; "Removal" in DESIGN.md has the details.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}

@@ -233,8 +233,8 @@ func waitForCalls(c *calls.Calls) error {
 	}
 }
 
-// Mesh returns the mesh that links the members, for its messages, requests, topics and streams. If the supervisor has
-// no mesh, all of those fail with [mesh.ErrNoMesh].
+// Mesh returns the mesh. Use it to talk to other nodes, through messages, requests, topics and streams. If the
+// supervisor has no mesh, all of those fail with [mesh.ErrNoMesh].
 func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 
 // WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node first tries
@@ -243,9 +243,8 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
 // a single instance can serve. Such a node owns every key. If that would do harm, call [Supervisor.WaitMembers] too.
 //
-// However, a lone node stays unready as long as its strategy fails, or other nodes reject its secret. A ready node can
-// also become unready again, for example after SetReady(false). If ctx ends first, the error gives the reason. After
-// Drain or Stop, the error wraps [ErrStopped].
+// If ctx ends first, the error says why the node isn't ready. For example, its secret may be wrong, or its strategy may
+// keep failing. After Drain or Stop, the error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
