@@ -246,21 +246,21 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long the supervisor waits before it drops a node that its source no longer lists. That way,
-// a node stays connected if the source briefly leaves it out by mistake. The default is 30 seconds; zero means no wait.
+// WithRemoveGrace sets how long a node must be missing from its source before the supervisor drops it. The wait guards
+// against a source that briefly leaves out a node by mistake. The default is 30 seconds; zero means no wait.
 //
-// With your own connections, the supervisor calls Disconnect for a dropped node.
+// To drop a node means to stop dialling it. If you use your own connections, the supervisor also calls Disconnect.
 //
-// With the mesh, the link to a dropped node stays open. So a wrong list on one host can't break up the cluster. To
-// remove a running node, delete it from the list on every host. The node notices that, and leaves the cluster. Its
-// process keeps running. This doesn't work with DNS; "Removal" in DESIGN.md has the details.
+// On the mesh, a running node stays a member as long as any host lists it. If you delete it from every host's list, it
+// leaves the cluster, but its process keeps running. Deleting a DNS record never makes a node leave; see "Removal" in
+// DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor remembers a node that may be gone. Some sources, such as gossip, add nodes
-// but never remove them. A node from such a source is called a hint, because it may no longer exist. A hint is
-// forgotten if d passes with no link to it and no news of it. The default is 10 minutes, or one minute for [Watch].
+// WithHintTTL is for sources that add nodes but never remove them, such as gossip. The supervisor forgets such a node
+// if it has no link with the node, and hasn't heard of it for the duration d. The default is 10 minutes, or one minute
+// for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -53,8 +53,9 @@ type Topology struct {
 	//
 	// [Supervisor.Owner], singletons and messages need the mesh. You can use the mesh and your own connections
 	// together. For example, one topology forms the mesh, and another connects to your databases. Only the nodes of the
-	// mesh are then members. Two topologies with your own connections must use the same three functions. For unrelated
-	// connections, start a second supervisor.
+	// mesh are then members.
+	//
+	// If you need two unrelated sets of the three functions, start two supervisors.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
