@@ -24,8 +24,7 @@ type Status struct {
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Unlisted counts the nodes that weren't found by a strategy. This node knows them in another way, such as from a
-	// peer.
+	// Unlisted counts the nodes that are known only from peers, and not from a strategy.
 	Unlisted NodeCount `json:"unlisted_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`

@@ -267,8 +267,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// If your program starts with SetReady(false), call SetReady(true) before WaitMembers. Otherwise all nodes wait for
-// each other forever.
+// If your program starts with SetReady(false), call SetReady(true) before WaitMembers. In the opposite order, no node
+// would ever become ready.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()

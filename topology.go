@@ -43,9 +43,9 @@ type Topology struct {
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
 	//
-	// Both nodes of a pair call Connect, so you normally get two connections between them. To avoid the second
-	// connection, let ListNodes report incoming connections too. Connect isn't called for a node that ListNodes
-	// returns.
+	// Both nodes of a pair call Connect, so you normally get two connections between them. But Connect isn't called for
+	// a node that ListNodes returns. So you can avoid the second connection by including incoming connections in
+	// ListNodes.
 	//
 	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
 	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
