@@ -252,14 +252,13 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // To drop a node means to stop dialling it. If you use your own connections, the supervisor also calls Disconnect.
 //
 // The mesh keeps its link with a dropped node, so one wrong list can't break up the cluster. A running node leaves the
-// cluster only when it is missing from all lists. "Removal" in DESIGN.md has the exact conditions.
+// cluster only when all nodes agree that it should. "Removal" in DESIGN.md has the exact conditions.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL is for sources that give only hints: they add nodes but never remove them. Gossip is such a source. The
-// supervisor forgets such a node if it has no link with the node, and hasn't heard of it for the duration d. The
-// default is 10 minutes, or one minute for [Watch].
+// WithHintTTL sets how long the supervisor remembers a silent node that it can't reach. It matters only for sources
+// that never remove a node, such as gossip. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -55,7 +55,8 @@ type Topology struct {
 	// together. For example, one topology forms the mesh, and another connects to your databases. Only the nodes of the
 	// mesh are then members.
 	//
-	// If you need two unrelated sets of the three functions, start two supervisors.
+	// A supervisor assumes that all its topologies share one connection pool. If you have two pools, start two
+	// supervisors.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
