@@ -251,14 +251,15 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // To drop a node means to stop dialling it. If you use your own connections, the supervisor also calls Disconnect.
 //
-// The mesh keeps its link with a dropped node, so one wrong list can't break up the cluster. A running node leaves the
-// cluster only when all nodes agree that it should. "Removal" in DESIGN.md has the exact conditions.
+// The mesh keeps its link with a dropped node, so one wrong list can't break up the cluster. To take a node out of the
+// cluster, stop it, or see "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor remembers a silent node that it can't reach. It matters only for sources
-// that never remove a node, such as gossip. The default is 10 minutes, or one minute for [Watch].
+// WithHintTTL is for sources such as gossip, which never say that a node is gone. Their answers are called hints. The
+// supervisor forgets a node after the duration d without a link or a new hint. The default is 10 minutes, or one minute
+// for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -54,9 +54,6 @@ type Topology struct {
 	// [Supervisor.Owner], singletons and messages need the mesh. You can use the mesh and your own connections
 	// together. For example, one topology forms the mesh, and another connects to your databases. Only the nodes of the
 	// mesh are then members.
-	//
-	// A supervisor assumes that all its topologies share one connection pool. If you have two pools, start two
-	// supervisors.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
