@@ -105,7 +105,7 @@ type Answer = strategy.Answer
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
 // interval. self is this node's address, in case lookup has to add it to a registry.
 //
-// If lookup no longer returns a node, the supervisor drops that node after 30 seconds; see [WithRemoveGrace]. An error
+// If a node disappears from the results, the supervisor drops it after 30 seconds; see [WithRemoveGrace]. An error
 // drops no node.
 //
 // If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
@@ -257,8 +257,8 @@ func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL is for sources such as gossip, which never say that a node is gone. Their answers are called hints. The
-// supervisor forgets a node after the duration d without a link or a new hint. The default is 10 minutes, or one minute
+// WithHintTTL is for sources such as gossip, which never say that a node is gone. Their answers are called hints. A
+// hint expires after d, unless the source repeats it or the node is linked. The default is 10 minutes, or one minute
 // for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
