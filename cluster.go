@@ -95,18 +95,18 @@ type Discovery = strategy.Discovery
 //		Nodes        []Node // the nodes to connect to; this node may be among them
 //		Complete     bool   // Nodes lists every node; if false, the answer only adds nodes
 //		HidesUnready bool   // the source lists only nodes that pass its health check
-//		Err          error  // the lookup has failed; no node is dropped
+//		Err          error  // the lookup has failed; the previous nodes stay
 //	}
 //
-// If a node is missing from complete answers for 30 seconds, the supervisor drops it from the topology.
-// [WithRemoveGrace] says what happens to a dropped node. [strategy.Answer] explains all the fields.
+// If a node is missing from complete answers for 30 seconds, the supervisor stops dialling it; see [WithRemoveGrace].
+// [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
 // interval. self is this node's address, in case lookup has to add it to a registry.
 //
-// If a node disappears from the results, the supervisor drops it after 30 seconds; see [WithRemoveGrace]. An error
-// drops no node.
+// If a node disappears from the results, the supervisor stops dialling it after 30 seconds; see [WithRemoveGrace].
+// After an error, the previous result stays valid.
 //
 // If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
 // [strategy.Answer] explains why.
@@ -246,13 +246,14 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long a node must be missing from its source before the supervisor drops it. The wait guards
-// against a source that briefly leaves out a node by mistake. The default is 30 seconds; zero means no wait.
+// WithRemoveGrace sets how long a node must be missing from its source before the supervisor stops dialling it. The
+// wait guards against a source that briefly leaves out a node by mistake. The default is 30 seconds; zero means no
+// wait.
 //
-// To drop a node means to stop dialling it. If you use your own connections, the supervisor also calls Disconnect.
+// If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// The mesh keeps its link with a dropped node, so one wrong list can't break up the cluster. To take a node out of the
-// cluster, stop it, or see "Removal" in DESIGN.md.
+// The mesh is more careful: it keeps a link that works, so one wrong list can't break up the cluster. To take a node
+// out of the cluster, stop it, or see "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -267,8 +267,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// Call WaitMembers only after you have undone any SetReady(false). Nodes that aren't ready would wait for each other
-// forever.
+// If your program calls SetReady(false) at its start, beware of a deadlock. Call SetReady(true) first, and WaitMembers
+// second.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()

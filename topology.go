@@ -37,15 +37,14 @@ type Topology struct {
 	//
 	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if n
 	//     turns out to be this node. After an error, it is called again, with pauses of up to 30 seconds.
-	//   - Disconnect closes the connection to n, which may be dead already. It is called after all topologies have
-	//     dropped n; see [WithRemoveGrace].
+	//   - Disconnect closes the connection to n, which may be dead already. It is called once no topology has
+	//     listed n for 30 seconds; see [WithRemoveGrace].
 	//   - ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect.
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
 	//
-	// Both nodes of a pair call Connect, so you normally get two connections between them. But Connect isn't called for
-	// a node that ListNodes returns. So you can avoid the second connection by including incoming connections in
-	// ListNodes.
+	// Both nodes of a pair call Connect, so you normally get two connections between them. If ListNodes also reports
+	// incoming connections, a node doesn't dial a peer that has already dialled it.
 	//
 	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
 	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
