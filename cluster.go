@@ -98,7 +98,7 @@ type Discovery = strategy.Discovery
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
 //
-// If a node is missing from complete answers for 30 seconds, the supervisor stops dialling it; see [WithRemoveGrace].
+// If Complete is set, the supervisor stops dialling a node that has been missing for 30 seconds; see [WithRemoveGrace].
 // [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
@@ -252,8 +252,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// The mesh is more careful: it keeps a link that works, so one wrong list can't break up the cluster. To take a node
-// out of the cluster, stop it, or see "Removal" in DESIGN.md.
+// With the mesh, a link that works stays open even after the wait. So a mistake in one node's source can't break up the
+// cluster. To take a node out of the cluster, stop it, or see "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

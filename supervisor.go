@@ -267,8 +267,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready, counting this node. If ctx ends or the supervisor
 // stops first, the error says how many are ready.
 //
-// If your program calls SetReady(false) at its start, beware of a deadlock. Call SetReady(true) first, and WaitMembers
-// second.
+// Suppose that every node calls SetReady(false) and then WaitMembers. Then no node is ready, and they all wait forever.
+// So call SetReady(true) before you wait.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()

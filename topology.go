@@ -43,8 +43,8 @@ type Topology struct {
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
 	//
-	// Both nodes of a pair call Connect, so you normally get two connections between them. If ListNodes also reports
-	// incoming connections, a node doesn't dial a peer that has already dialled it.
+	// Both nodes of a pair call Connect, so you normally get two connections between them. If you prefer a single
+	// connection, make ListNodes return incoming connections as well as outgoing ones.
 	//
 	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
 	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
