@@ -233,8 +233,8 @@ type options struct {
 	roles          []string
 }
 
-// WithMesh configures the mesh. Settings that you leave empty still come from the environment. If you use only your own
-// connections, the mesh doesn't start. Pass this option to start it anyway.
+// WithMesh configures the mesh. Settings that you leave empty still come from the environment. This option also starts
+// the mesh even if all topologies use your own connections.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
 // WithRoles gives this node roles, such as "worker", so that work can go to only some members; see [Members.WithRole].
@@ -265,8 +265,8 @@ func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }
 
-// WithConnectTimeout limits each attempt to connect to a node, or to disconnect it. The default is 5 seconds. After
-// a slow attempt to connect, the next one gets more time, up to eight times d.
+// WithConnectTimeout limits each attempt to connect to a node, or to disconnect it. The default is 5 seconds. If an
+// attempt to connect times out, the next one gets a longer limit. The limit never exceeds 8×d.
 func WithConnectTimeout(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.connectTimeout = d }}
 }

@@ -20,7 +20,7 @@ type Event struct {
 	// own connections.
 	Node     Node
 	Instance string
-	// Topology is the name of a topology that lists Node, or empty if none does. For StrategyFailed and
+	// Topology names a topology whose strategy has found the node. It is empty if there is none. For StrategyFailed and
 	// StrategyRecovered, it is the topology of that strategy.
 	Topology string
 	// Pool is true if the link is one of your own connections.

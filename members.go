@@ -123,9 +123,9 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 	return s.Members().Owners(key, n)
 }
 
-// SetReady lets the program keep work away from this node. After SetReady(false), its keys and singletons move to
-// other members, and the /readyz page of package web fails. Call it before [Supervisor.Start] if the program has to
-// load data first, or later to take a faulty node out of service.
+// SetReady lets the program keep work away from this node. After SetReady(false), its keys and singletons move to other
+// members, and the /readyz page of package web fails. If the program has to load data first, call it before
+// [Supervisor.Start]. You can also use it to take a faulty node out of service.
 //
 // SetReady(true) cancels SetReady(false). The node must still meet the other conditions for being ready; see
 // [Supervisor.WaitReady]. SetReady doesn't wait for the peers to learn of the change.
@@ -196,8 +196,8 @@ type Singleton struct {
 // ones runs it. [Supervisor.Status] shows which node that is, or why there is none. RunSingleton may be called before
 // [Supervisor.Start].
 //
-// It blocks until ctx is done or this node drains or stops. It then waits until singleton.Run has returned, and returns
-// nil. For a smooth handover, call [Supervisor.Drain] before you cancel ctx.
+// It blocks until ctx is done or this node drains or stops. It then waits for singleton.Run to finish. In all these
+// cases, RunSingleton returns nil. For a smooth handover, call [Supervisor.Drain] before you cancel ctx.
 //
 // It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
 // singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may run it in a

@@ -16,7 +16,7 @@ type Status struct {
 	Self Node `json:"self,omitempty"`
 	// NotReady says in a sentence why this node is not ready. It is empty if the node is ready or stopping.
 	NotReady string `json:"not_ready,omitempty"`
-	// Links are the links with members, sorted by node.
+	// Links lists this node's links to other members, sorted by node.
 	Links []Link `json:"links"`
 	// Members are those of [Supervisor.Members], including this node.
 	Members []transport.Member `json:"members"`
