@@ -34,8 +34,12 @@ const (
 // nextDial says whether a name is dialled, and when. The first case that applies decides. Each step asks again.
 //
 // Only a target gets here. A name is a target while a source lists it, or while it is the address of a peer that is
-// linked, reported or remembered. Any other name is never dialled. So an unlisted name that no peer reports is dialled
-// for at most a hint TTL after its link broke.
+// linked, reported or remembered. Any other name is never dialled:
+//
+//   - A name that is missing from complete answers is listed until the grace period ends. Then it is dropped, and
+//     isn't dialled again unless it is linked or reported.
+//   - A peer whose link breaks is remembered for a hint TTL, or until it is dropped. A peer that ends its link on
+//     purpose isn't remembered, nor is one of a pool.
 func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	var never time.Time
 	addr, cue := x.node.Addr(), x.cue
@@ -66,17 +70,18 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		return scheduled, t.now
 	case cue.kind == dialFailed:
 		// The pause doubles from 100 ms to 30 s, less a random part of up to half. While a peer reports the node, it is
-		// at most 2 s; see backoff. The time of a slow dial counts towards the 30 s.
+		// at most 2 s. A member that doesn't want this node gets 30 s. The time of a slow dial counts towards the 30 s.
 		return scheduled, earlier(cue.at.Add(cue.pause), x.dials.began.Add(timing.MaxBackoff))
 	case cue.kind == shortLinkEnded:
 		return scheduled, cue.at.Add(cue.pause) // as after a failed dial
 	case cue.kind == nodeReached:
 		// It is an alias, such as a host name, that has led to a peer or to this node. It may be a load balancer with
-		// more nodes behind it, so it is dialled again. The pause equals the age of its route, kept between 1 and 30 s,
-		// less a random part of up to half.
+		// more nodes behind it, so it is dialled again. The pause is as long as the name has led there, kept between
+		// 1 and 30 s, less a random part of up to half.
 		return scheduled, cue.at.Add(cue.pause)
 	default:
-		// It has just been listed or reported, or has lost a link that had lasted.
+		// It has just been listed or reported, or has lost a link that had lasted a second. That includes a listed node
+		// that has stopped in good order, because it may be restarting.
 		return scheduled, t.now
 	}
 }
