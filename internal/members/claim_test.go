@@ -100,6 +100,9 @@ func TestClaimsComeToRestInEveryNetwork(t *testing.T) {
 				if n == maxNodes && raceDetector {
 					t.Skip("there is no goroutine to watch, and the race detector makes this take minutes")
 				}
+				if n == maxNodes {
+					long.Test(t)
+				}
 				t.Parallel()
 				eachNetwork(n, minMembers, func(w *network) {
 					var visits [1 << (2 * maxNodes)]visit

@@ -8,12 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // While 16 MiB messages flow in both directions, small requests are answered promptly and the link
 // stays up.
 func TestRequestsDuringBulkTraffic(t *testing.T) {
+	long.Test(t)
 	const size, heartbeat = 16 << 20, 200 * time.Millisecond
 	var bytes atomic.Int64
 	configure := func(c *mesh.Config) {
