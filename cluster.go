@@ -258,9 +258,9 @@ func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL is for sources such as gossip, which never say that a node is gone. Their answers are called hints. A
-// hint expires after d, unless the source repeats it or the node is linked. The default is 10 minutes, or one minute
-// for [Watch].
+// WithHintTTL is for sources such as gossip, which never say that a node is gone. A node from such a source is only a
+// hint. The supervisor forgets the hint after d, unless the source repeats it or the node is linked. The default is 10
+// minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

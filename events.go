@@ -20,8 +20,7 @@ type Event struct {
 	// own connections.
 	Node     Node
 	Instance string
-	// Topology names a topology whose strategy has found the node. It is empty if there is none. For StrategyFailed and
-	// StrategyRecovered, it is the topology of that strategy.
+	// Topology names the topology that the event is about. It is empty if no strategy has found the node.
 	Topology string
 	// Pool is true if the link is one of your own connections.
 	Pool bool

@@ -124,8 +124,8 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 }
 
 // SetReady lets the program keep work away from this node. After SetReady(false), its keys and singletons move to other
-// members, and the /readyz page of package web fails. If the program has to load data first, call it before
-// [Supervisor.Start]. You can also use it to take a faulty node out of service.
+// members, and the /readyz page of package web fails. If the program has to load data first, call SetReady(false)
+// before [Supervisor.Start]. You can also use it to take a faulty node out of service.
 //
 // SetReady(true) cancels SetReady(false). The node must still meet the other conditions for being ready; see
 // [Supervisor.WaitReady]. SetReady doesn't wait for the peers to learn of the change.
