@@ -36,10 +36,11 @@ const (
 // Only a target gets here. A name is a target while a source lists it, or while it is the address of a peer that is
 // linked, reported or remembered. Any other name is never dialled:
 //
-//   - A name that is missing from complete answers is listed until the grace period ends. Then it is dropped, and
-//     isn't dialled again unless it is linked or reported.
-//   - A peer whose link breaks is remembered for a hint TTL, or until it is dropped. A peer that ends its link on
-//     purpose isn't remembered, nor is one of a pool.
+//   - A name that is missing from complete answers is listed until the grace period ends. Then it is dropped.
+//   - A peer's address is reported until every other peer has said that its link has ended. A report doesn't cover
+//     other names of that peer, such as a host name.
+//   - A peer whose link breaks is remembered for a hint TTL, even if it was dropped earlier. A later drop ends that. A
+//     peer that ends its link on purpose isn't remembered, nor is one of a pool.
 func (t *Table) nextDial(x *target) (verdict, time.Time) {
 	var never time.Time
 	addr, cue := x.node.Addr(), x.cue
@@ -76,8 +77,8 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		return scheduled, cue.at.Add(cue.pause) // as after a failed dial
 	case cue.kind == nodeReached:
 		// It is an alias, such as a host name, that has led to a peer or to this node. It may be a load balancer with
-		// more nodes behind it, so it is dialled again. The pause is as long as the name has led there, kept between
-		// 1 and 30 s, less a random part of up to half.
+		// more nodes behind it, so it is dialled again. The pause is the time since the name was added, or since it
+		// last gained or lost its link. That is kept between 1 and 30 s, less a random part of up to half.
 		return scheduled, cue.at.Add(cue.pause)
 	default:
 		// It has just been listed or reported, or has lost a link that had lasted a second. That includes a listed node
