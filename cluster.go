@@ -98,8 +98,8 @@ type Discovery = strategy.Discovery
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
 //
-// If Complete is set, the supervisor stops dialling a node that has been missing for 30 seconds; see [WithRemoveGrace].
-// [strategy.Answer] explains all the fields.
+// Set Complete if your source knows all nodes. The supervisor then stops dialling a node 30 seconds after it disappears
+// from Nodes; see [WithRemoveGrace]. [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
@@ -178,9 +178,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// A node is removed as soon as the source reports it as gone or not ready. Some sources, such as gossip, only add
-// nodes. Their nodes are removed after a minute without news; [WithHintTTL] changes that time. A failed lookup removes
-// no node. Watch doesn't announce this process to the other nodes.
+// Watch removes a node as soon as the source reports it as gone or not ready. Gossip never reports that, so Watch
+// removes a node that gossip hasn't mentioned for a minute; see [WithHintTTL]. A failed lookup removes no node. Watch
+// doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.

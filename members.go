@@ -131,9 +131,9 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 // [Supervisor.WaitReady]. SetReady doesn't wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
-// Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests. It
-// tells the peers, and then waits for this node's singletons and for the requests that it is answering. Afterwards, the
-// node can still send and receive, but it never becomes ready again, even if Drain fails.
+// Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
+// Drain tells the peers, and then waits until this node's singletons and running requests have finished. Afterwards,
+// the node can still send and receive, but it never becomes ready again, even if Drain fails.
 //
 // Serve in package web calls Drain for you. Otherwise, stop like this:
 //
@@ -173,10 +173,10 @@ type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers guards against network partitions. Of the nodes that call RunSingleton, at least this many must be
-	// connected, or the singleton doesn't run. Choose more than half of those nodes, such as 2 out of 3. If your
-	// rollouts start extra nodes, you may need a higher value; see examples/job. Give all nodes the same value. Zero
-	// means 1; the maximum is 65,535.
+	// MinMembers guards against network partitions. The singleton runs only in a group of at least this many connected
+	// nodes. A node counts only if it has called RunSingleton. Choose more than half of those nodes, such as 2 out of
+	// 3. If your rollouts start extra nodes, you may need a higher value; see examples/job. Give all nodes the same
+	// value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many
@@ -196,8 +196,8 @@ type Singleton struct {
 // ones runs it. [Supervisor.Status] shows which node that is, or why there is none. RunSingleton may be called before
 // [Supervisor.Start].
 //
-// It blocks until ctx is done or this node drains or stops. It then waits for singleton.Run to finish. In all these
-// cases, RunSingleton returns nil. For a smooth handover, call [Supervisor.Drain] before you cancel ctx.
+// RunSingleton returns nil when ctx is done, or when this node drains or stops. If the singleton is running here,
+// RunSingleton first waits for it to finish. For a smooth handover, call [Supervisor.Drain] before you cancel ctx.
 //
 // It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
 // singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may run it in a

@@ -139,8 +139,8 @@ func (s *Supervisor) Start(ctx context.Context) error {
 
 // SetTopology adds a topology, or replaces the one of that name. If it fails, nothing has changed.
 //
-// It always restarts the strategy, so call it only when the settings have changed. The topology keeps its nodes
-// until the new strategy has answered.
+// It always restarts the strategy, so call it only when the settings have changed. The old strategy's nodes stay until
+// the new strategy has answered.
 func (s *Supervisor) SetTopology(t Topology) error {
 	if err := validate([]Topology{t}); err != nil {
 		return err
