@@ -125,8 +125,8 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 // you can register handlers, so that they miss no message. If you never start the supervisor, call [Supervisor.Stop] to
 // close the port.
 //
-// The list may be empty; [Supervisor.SetTopology] adds topologies later. If options or topologies are invalid, New
-// reports all of them in one error.
+// The list of topologies may be empty; you can add some later with [Supervisor.SetTopology]. If options or topologies
+// are invalid, New reports all of them in one error.
 func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 	o, err := newOptions(opts)
 	if err := errors.Join(err, validate(topologies)); err != nil {
@@ -147,8 +147,9 @@ func New(topologies []Topology, opts ...Option) (*Supervisor, error) {
 	return s, nil
 }
 
-// Start makes this process a node of a cluster, until ctx is done. It returns immediately, and connects to the
-// other nodes in the background. It is [New] followed by [Supervisor.Start]. After an error, nothing runs.
+// Start makes this process a node of a cluster, until ctx is done. It returns immediately, and connects to the other
+// nodes in the background. It is [New] followed by [Supervisor.Start]. If Start returns an error, it leaves nothing
+// running.
 func Start(ctx context.Context, topologies []Topology, opts ...Option) (*Supervisor, error) {
 	sup, err := New(topologies, opts...)
 	if err != nil {
@@ -178,9 +179,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// Watch removes a node as soon as the source reports it as gone or not ready. Gossip never reports that, so Watch
-// removes a node that gossip hasn't mentioned for a minute; see [WithHintTTL]. A failed lookup removes no node. Watch
-// doesn't announce this process to the other nodes.
+// Watch removes a node as soon as the source reports it as gone or not ready. The gossip strategy never makes such a
+// report. With gossip, Watch removes a node that hasn't been heard for a minute; see [WithHintTTL]. A failed lookup
+// removes no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
@@ -252,8 +253,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, a link that works stays open even after the wait. So a mistake in one node's source can't break up the
-// cluster. To take a node out of the cluster, stop it, or see "Removal" in DESIGN.md.
+// With the mesh, the supervisor doesn't close a working link, even after the wait. So a mistake in one node's source
+// can't break up the cluster. To take a node out of the cluster, stop it, or see "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

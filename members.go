@@ -174,9 +174,9 @@ type Singleton struct {
 	Name string
 
 	// MinMembers guards against network partitions. The singleton runs only in a group of at least this many connected
-	// nodes. A node counts only if it has called RunSingleton. Choose more than half of those nodes, such as 2 out of
-	// 3. If your rollouts start extra nodes, you may need a higher value; see examples/job. Give all nodes the same
-	// value. Zero means 1; the maximum is 65,535.
+	// nodes. Only nodes that have called RunSingleton are counted. Set MinMembers to more than half their number, such
+	// as 2 if there are 3. If your rollouts start extra nodes, you may need a higher value; see examples/job. Give all
+	// nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
 	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many
@@ -184,24 +184,24 @@ type Singleton struct {
 	// where it runs.
 	Rebalance bool
 
-	// Run does the work until ctx ends, and must then return soon, because the next node waits for that. For a job
-	// on a schedule, loop inside Run, as examples/job does.
+	// Run does the work until ctx ends. It must then return soon, because the node that takes over is waiting. For a
+	// job on a schedule, loop inside Run, as examples/job does.
 	//
 	// If Run returns early or panics, that is logged, and another node takes over. If no other node can take over, Run
 	// is called again on this node, after a pause that grows from 100 ms to 30 seconds.
 	Run func(ctx context.Context) error
 }
 
-// RunSingleton offers to run a singleton on this node. Call it on each node that can do the work, and one of the ready
-// ones runs it. [Supervisor.Status] shows which node that is, or why there is none. RunSingleton may be called before
-// [Supervisor.Start].
+// RunSingleton offers to run a singleton on this node. Call RunSingleton on each node that can do the work. The
+// singleton then runs on one of those nodes, which must be ready. [Supervisor.Status] shows which node that is, or why
+// there is none. RunSingleton may be called before [Supervisor.Start].
 //
 // RunSingleton returns nil when ctx is done, or when this node drains or stops. If the singleton is running here,
 // RunSingleton first waits for it to finish. For a smooth handover, call [Supervisor.Drain] before you cancel ctx.
 //
-// It fails if a field is invalid, or if this node already has a singleton of that name. A node may have up to 1,024
-// singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may run it in a
-// goroutine and ignore the result.
+// RunSingleton fails if the singleton is invalid, or if this node already has one with the same Name. A node may have
+// up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may
+// run it in a goroutine and ignore the result.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

@@ -52,7 +52,7 @@ type SingletonStatus struct {
 	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
 	// while the singleton runs on one ready member.
 	Problem string `json:"problem,omitempty"`
-	// Offers counts the members that have called RunSingleton. Candidates counts those of them that could run the
+	// Offers is the number of members that have called RunSingleton. Candidates is how many of them could run the
 	// singleton now. A candidate is ready, is connected to enough nodes to meet MinMembers, and isn't waiting to retry
 	// after a failure.
 	Offers     int `json:"offers"`
@@ -76,8 +76,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount says how many other nodes are linked with this one, and how many are not. Unlinked counts only the nodes
-// that should have a link. It leaves out those that are shutting down, or gone from the source.
+// A NodeCount says how many other nodes are linked with this one, and how many are not. A node isn't counted as
+// unlinked if it is shutting down, or gone from the source.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`

@@ -159,8 +159,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // RemoveTopology stops a topology's strategy. It returns an error if there is no such topology, and [ErrStopped] if the
 // supervisor has stopped.
 //
-// The mesh keeps its links; to leave the cluster, call [Supervisor.Stop]. With your own connections, nodes that no
-// other topology lists are disconnected after 30 seconds; see [WithRemoveGrace].
+// The mesh keeps its links; to leave the cluster, call [Supervisor.Stop]. If you use your own connections, the
+// topology's nodes are disconnected after 30 seconds, unless they are also in another topology; see [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -193,7 +193,8 @@ func (s *Supervisor) stopped() bool {
 // Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code that
 // the supervisor runs, such as a strategy or a handler: it would wait for itself.
 //
-// If your functions don't return within about 15 seconds of the stop, Wait gives up, and its error names them.
+// If any of your callbacks are still running about 15 seconds after the stop, Wait gives up, and returns an error that
+// says which ones.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err
@@ -287,8 +288,8 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 // WaitConverged waits until the cluster has formed completely. That means that every source works, every listed node is
 // linked, and all peers see the same links. Use it in tests, or to check a deployment.
 //
-// One listed host that is down blocks WaitConverged. To wait for just a quorum, use [Supervisor.WaitMembers]. If ctx
-// ends or the supervisor stops first, the error says what is missing and why.
+// WaitConverged keeps waiting as long as any listed host is down. To wait for just a quorum, use
+// [Supervisor.WaitMembers]. If ctx ends or the supervisor stops first, the error says what is missing and why.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
 	err := s.wait(ctx, "not converged", func() ([]string, error) { return s.group.NotConverged(), nil })
 	if err == nil && s.members.Readiness().Reason == transport.Joining {
