@@ -44,7 +44,7 @@ type Topology struct {
 	//     valid.
 	//
 	// Both nodes of a pair call Connect, so you normally get two connections between them. If you prefer a single
-	// connection, make ListNodes return incoming connections as well as outgoing ones.
+	// connection, make ListNodes count an incoming connection as live. The supervisor then sees no need to dial back.
 	//
 	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
 	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
