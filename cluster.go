@@ -93,7 +93,7 @@ type Discovery = strategy.Discovery
 //
 //	type Answer struct {
 //		Nodes        []Node // the nodes to connect to; this node may be among them
-//		Complete     bool   // Nodes lists every node; if false, the answer only adds nodes
+//		Complete     bool   // true if these are all the nodes; if false, those of earlier answers stay too
 //		HidesUnready bool   // the source lists only nodes that pass its health check
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
@@ -259,8 +259,8 @@ func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL is for sources such as gossip, which never say that a node is gone. A node from such a source is only a
-// hint. The supervisor forgets the hint after d, unless the source repeats it or the node is linked. The default is 10
+// WithHintTTL is for sources such as gossip, which never say that a node is gone. The supervisor forgets a node from
+// such a source when it has neither heard of the node nor been linked with it for the duration d. The default is 10
 // minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
