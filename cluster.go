@@ -93,7 +93,7 @@ type Discovery = strategy.Discovery
 //
 //	type Answer struct {
 //		Nodes        []Node // the nodes to connect to; this node may be among them
-//		Complete     bool   // true if these are all the nodes; if false, those of earlier answers stay too
+//		Complete     bool   // false if the source may have left out some nodes
 //		HidesUnready bool   // the source lists only nodes that pass its health check
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
@@ -259,9 +259,8 @@ func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL is for sources such as gossip, which never say that a node is gone. The supervisor forgets a node from
-// such a source when it has neither heard of the node nor been linked with it for the duration d. The default is 10
-// minutes, or one minute for [Watch].
+// WithHintTTL sets how long the supervisor keeps dialling a node after its last sign of life. This limit is for sources
+// such as gossip, which never say that a node is gone. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -76,8 +76,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount says how many other nodes are linked with this one, and how many are not. A node that is shutting down,
-// or gone from the source, is counted only while it is linked.
+// A NodeCount says how many other nodes are linked with this one, and how many are not. Unlinked includes only nodes
+// that are expected to be running.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`
