@@ -108,8 +108,8 @@ type Answer = strategy.Answer
 // If a node disappears from the results, the supervisor stops dialling it after 30 seconds; see [WithRemoveGrace].
 // After an error, the previous result stays valid.
 //
-// If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
-// [strategy.Answer] explains why.
+// Some sources hide a node until it passes a health check. For those, use a [strategy.Poller] instead, and set
+// HidesUnready in its answers.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {

@@ -147,7 +147,7 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	err = errors.Join(err, sup.Wait())
 //
 // A peer whose host has just failed can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
-// singleton: it would wait for itself. Before you call Drain from a mesh.Responder, read that type's documentation.
+// singleton: it would wait for itself. A mesh.Responder avoids that problem by passing its own ctx to Drain.
 //
 // If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, the error wraps [ErrStopped].
 // If you use only your own connections, the error wraps [errors.ErrUnsupported]. Drain also returns an error if it
@@ -174,8 +174,8 @@ type Singleton struct {
 	Name string
 
 	// MinMembers guards against network partitions. The singleton runs only in a group of at least this many connected
-	// nodes. Only nodes that have called RunSingleton are counted. Set MinMembers to more than half their number, such
-	// as 2 if there are 3. If your rollouts start extra nodes, you may need a higher value; see examples/job. Give all
+	// nodes. Only nodes that have called RunSingleton are counted. Choose a majority: if 3 nodes call RunSingleton, set
+	// MinMembers to 2. If your rollouts start extra nodes, you may need a higher value; see examples/job. Give all
 	// nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
@@ -197,7 +197,8 @@ type Singleton struct {
 // there is none. RunSingleton may be called before [Supervisor.Start].
 //
 // RunSingleton returns nil when ctx is done, or when this node drains or stops. If the singleton is running here,
-// RunSingleton first waits for it to finish. For a smooth handover, call [Supervisor.Drain] before you cancel ctx.
+// RunSingleton first waits for it to finish. When you shut down, let [Supervisor.Drain] end the call, so that this node
+// still counts towards MinMembers.
 //
 // RunSingleton fails if the singleton is invalid, or if this node already has one with the same Name. A node may have
 // up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may

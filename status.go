@@ -76,8 +76,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount says how many other nodes are linked with this one, and how many are not. Unlinked includes only nodes
-// that are expected to be running.
+// A NodeCount says how many other nodes are linked with this one, and how many are not. Nodes that are shutting down or
+// no longer listed need no link, so Unlinked ignores them.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`
