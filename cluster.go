@@ -98,15 +98,15 @@ type Discovery = strategy.Discovery
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
 //
-// Set Complete if your source knows all nodes. The supervisor then stops dialling a node 30 seconds after it disappears
-// from Nodes; see [WithRemoveGrace]. [strategy.Answer] explains all the fields.
+// Set Complete if your source knows all nodes. If a node then disappears from Nodes for 30 seconds, the supervisor
+// treats it as gone; see [WithRemoveGrace]. [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
 // interval. self is this node's address, in case lookup has to add it to a registry.
 //
-// If a node disappears from the results, the supervisor stops dialling it after 30 seconds; see [WithRemoveGrace].
-// After an error, the previous result stays valid.
+// If a node disappears from the results for 30 seconds, the supervisor treats it as gone; see [WithRemoveGrace]. After
+// an error, the previous result stays valid.
 //
 // Some sources hide a node until it passes a health check. For those, use a [strategy.Poller] instead, and set
 // HidesUnready in its answers.
@@ -180,8 +180,8 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
 // Watch removes a node as soon as the source reports it as gone or not ready. The gossip strategy never makes such a
-// report. With gossip, Watch removes a node that hasn't been heard for a minute; see [WithHintTTL]. A failed lookup
-// removes no node. Watch doesn't announce this process to the other nodes.
+// report, nor does the dns strategy by default. Watch then removes a node that hasn't been found for a minute; see
+// [WithHintTTL]. A failed lookup removes no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
@@ -247,20 +247,22 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long a node must be missing from its source before the supervisor stops dialling it. The
+// WithRemoveGrace sets how long a node must be missing from its source before the supervisor treats it as gone. The
 // wait guards against a source that briefly leaves out a node by mistake. The default is 30 seconds; zero means no
 // wait.
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, the supervisor doesn't close a working link, even after the wait. So a mistake in one node's source
-// can't break up the cluster. To take a node out of the cluster, stop it, or see "Removal" in DESIGN.md.
+// With the mesh, no node disconnects another. Instead, each node checks its own source. A node that has disappeared
+// from that source usually leaves the cluster, unless another node's source still has it. Its process keeps running.
+// DESIGN.md has the details under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor keeps dialling a node after its last sign of life. This limit is for sources
-// such as gossip, which never say that a node is gone. The default is 10 minutes, or one minute for [Watch].
+// WithHintTTL sets how long the supervisor keeps dialling a node after its last sign of life. This limit is for
+// strategies that never say that a node is gone, such as gossip, and dns by default. The default is 10 minutes, or one
+// minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -20,7 +20,7 @@ type Status struct {
 	Links []Link `json:"links"`
 	// Members are those of [Supervisor.Members], including this node.
 	Members []transport.Member `json:"members"`
-	// Singletons lists all singletons of the cluster, sorted by name.
+	// Singletons lists all singletons of the cluster, sorted by name. It is empty on a node that was removed.
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
@@ -76,8 +76,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount says how many other nodes are linked with this one, and how many are not. Nodes that are shutting down or
-// no longer listed need no link, so Unlinked ignores them.
+// A NodeCount says how many other nodes are linked with this one, and how many are not. Unlinked includes a node only
+// if a source lists it as ready, or a peer is linked with it.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`

@@ -37,8 +37,8 @@ type Topology struct {
 	//
 	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if n
 	//     turns out to be this node. After an error, it is called again, with pauses of up to 30 seconds.
-	//   - Disconnect closes the connection to n, which may be dead already. It is called when n has been
-	//     missing from all topologies for 30 seconds; see [WithRemoveGrace].
+	//   - Disconnect closes the connection to n, which may be dead already. It is called when n is gone from all
+	//     topologies. [WithRemoveGrace] and [WithHintTTL] say how long that takes.
 	//   - ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect.
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
