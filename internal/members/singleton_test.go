@@ -65,7 +65,6 @@ func TestSingletonIsHandedOverAcrossACut(t *testing.T) {
 	})
 }
 
-// Two nodes become ready at the same moment, and claim before they hear of each other.
 // The job's node is cut from another, and the removed node is their only common peer. A request keeps
 // the removed node's link with that other node open for longer.
 func TestRemovedBridgeStartsNoSecondCopy(t *testing.T) {
@@ -98,6 +97,7 @@ func TestRemovedBridgeStartsNoSecondCopy(t *testing.T) {
 	})
 }
 
+// Two nodes become ready at the same moment, and claim before they hear of each other.
 func TestSimultaneousClaims(t *testing.T) {
 	for _, cut := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
