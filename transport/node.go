@@ -139,7 +139,10 @@ func canonicalHost(host string) (string, error) {
 
 	host = strings.ToLower(host)
 	relative := strings.TrimSuffix(host, ".")
-	if relative == "" || len(relative) > maxHost {
+	if relative == "" {
+		return "", errors.New("the host is missing; want an IP address or a host name that other nodes can reach")
+	}
+	if len(relative) > maxHost {
 		return "", fmt.Errorf("the host has %d bytes; want 1 to %d", len(relative), maxHost)
 	}
 

@@ -160,7 +160,7 @@ func (rt *router) route(w http.ResponseWriter, r *http.Request, k key, via []str
 			rt.fail(w, r, http.StatusServiceUnavailable, errDisagree)
 			return false
 		case !owner.Linked:
-			err = fmt.Errorf("this node has no link with the owner %s", owner.Node)
+			err = fmt.Errorf("this node has no link with the owner %s; run `cluster doctor` to see why", owner.Node)
 		case mayForward:
 			if err = rt.forward(w, r, owner, via, deadline); err == nil {
 				return false

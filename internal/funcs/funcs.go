@@ -108,7 +108,8 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 		return err
 	}
 	if !t.await(ctx, n, true) {
-		return errors.Join(fmt.Errorf("Connect returned nil, but ListNodes doesn't list %s", n), t.Snapshot().Err)
+		err := fmt.Errorf("Connect returned nil, but ListNodes doesn't list %s; list the strings that Connect got", n)
+		return errors.Join(err, t.Snapshot().Err)
 	}
 	return nil
 }
@@ -124,7 +125,8 @@ func (t *Transport) Disconnect(ctx context.Context, n transport.Node) error {
 		return err
 	}
 	if !t.await(ctx, n, false) {
-		return errors.Join(fmt.Errorf("Disconnect returned nil, but ListNodes still lists %s", n), t.Snapshot().Err)
+		err := fmt.Errorf("Disconnect returned nil, but ListNodes still lists %s; leave out closed connections", n)
+		return errors.Join(err, t.Snapshot().Err)
 	}
 	return nil
 }

@@ -91,7 +91,8 @@ func (t *Transport) callListNodes(ctx context.Context) (nodes []transport.Node, 
 	defer cancel()
 
 	stop := timing.After(timeout+hangsAfter, func() {
-		t.setError(fmt.Errorf("ListNodes has not returned, though its context ended after %s", timeout))
+		t.setError(fmt.Errorf("ListNodes has not returned, though its context ended after %s; "+
+			"make it return when its context ends", timeout))
 	})
 	defer stop()
 

@@ -32,7 +32,7 @@ const (
 	rebalanceAfter = time.Minute
 )
 
-var errReturnedEarly = errors.New("the function has returned before its context ended")
+var errReturnedEarly = errors.New("the function has returned before its context ended; make Run loop until then")
 
 // A Singleton is a valid cluster.Singleton.
 type Singleton struct {

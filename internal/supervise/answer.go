@@ -81,7 +81,8 @@ func (r *runner) report(ctx context.Context, a strategy.Answer) {
 func (r *runner) reportSilence(ctx context.Context) {
 	r.update(ctx, func() {
 		if r.status.State == status.SourceStarting {
-			err := fmt.Errorf("the strategy has not answered for %s", silenceTimeout)
+			err := fmt.Errorf("the strategy has not answered for %s; "+
+				"check its source, and that Run calls Report", silenceTimeout)
 			r.cfg.sink.Update(strategy.Answer{Err: err})
 			r.failed(err, err.Error())
 		}

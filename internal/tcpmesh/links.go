@@ -44,7 +44,8 @@ func (m *Mesh) read(p *peers.Peer) {
 	case told && RefusalCode(refusal.Code) == codeLeft && p.Link.Settled():
 		why = reasonLeft
 	case errors.Is(err, wire.ErrProtocol):
-		m.log.Limited(slog.LevelWarn, "a peer broke the protocol", string(p.Node), "node", p.Node, "error", err)
+		m.log.Limited(slog.LevelWarn, "a peer broke the protocol; check which version it runs",
+			string(p.Node), "node", p.Node, "error", err)
 		answer = refuse(codeMalformed, "%v", err)
 	}
 
