@@ -98,8 +98,10 @@ type Discovery = strategy.Discovery
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
 //
-// Set Complete if your source knows all nodes. If a node then disappears from Nodes for 30 seconds, the supervisor
-// treats it as gone; see [WithRemoveGrace]. [strategy.Answer] explains all the fields.
+// Set Complete if your source knows all nodes. A node that is missing from complete answers for 30 seconds counts as
+// gone; see [WithRemoveGrace]. An incomplete answer only adds nodes; see [WithHintTTL].
+//
+// [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
@@ -179,9 +181,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// Watch removes a node as soon as the source reports it as gone or not ready. The gossip strategy never makes such a
-// report, nor does the dns strategy by default. Watch then removes a node that hasn't been found for a minute; see
-// [WithHintTTL]. A failed lookup removes no node. Watch doesn't announce this process to the other nodes.
+// If the source knows all nodes, as Kubernetes does, Watch removes a missing or unhealthy node immediately. If the
+// source may overlook nodes, as gossip and DNS may, Watch keeps a missing node for a minute; see [WithHintTTL]. A
+// failed lookup removes no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
@@ -253,16 +255,16 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, no node disconnects another. Instead, each node checks its own source. A node that has disappeared
-// from that source usually leaves the cluster, unless another node's source still has it. Its process keeps running.
-// DESIGN.md has the details under "Removal".
+// With the mesh, one wrong list can't break up the cluster. To remove a running node C, delete it from the list on
+// every machine, including C's own. After the wait, C hands over its work and closes its links. C keeps running, and
+// joins again if you put it back. This doesn't work with every source; see "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor keeps dialling a node after its last sign of life. This limit is for
-// strategies that never say that a node is gone, such as gossip, and dns by default. The default is 10 minutes, or one
-// minute for [Watch].
+// WithHintTTL sets how long the supervisor remembers a node from an incomplete [Answer]. Such answers come from sources
+// like gossip and DNS, which can't say for sure that a node is gone. So the supervisor keeps dialling the node, and
+// gives up when there has been no sign of life for this long. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -22,7 +22,7 @@ type Event struct {
 	Instance string
 	// Topology names the topology that the event is about. It is empty if no strategy has found the node.
 	Topology string
-	// Pool is true if the link is one of your own connections.
+	// Pool is false for links of the mesh. It is true for a pool of your own connections; see [Topology.Connect].
 	Pool bool
 
 	// Cause says why a link has ended. Reason adds a detail for people to read, such as "silent".

@@ -88,8 +88,8 @@ func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 
 // Members returns the current members. It is cheap enough to call for every request.
 //
-// If all topologies use your own connections, the members are [Topology.Self] and the nodes that ListNodes returns.
-// Every peer then counts as ready.
+// If all topologies use your own connections, the members are the nodes that ListNodes returns, and they all count as
+// ready. This node is a member too, if you set [Topology.Self].
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. If your loop is slow, it gets only
@@ -137,17 +137,19 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //
 // Serve in package web calls Drain for you. Otherwise, stop like this:
 //
-//	sup, err := cluster.Start(context.WithoutCancel(ctx), topologies) // a signal ends ctx, but not sup
+//	sup, err := cluster.Start(context.Background(), topologies)
 //	…
-//	<-ctx.Done()
-//	stopCtx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+//	go sup.RunSingleton(context.Background(), job) // if you have a singleton
+//
+//	<-signals // such as SIGTERM
+//	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 //	defer cancel()
-//	err = sup.Drain(stopCtx)
+//	err = sup.Drain(ctx)
 //	sup.Stop()
 //	err = errors.Join(err, sup.Wait())
 //
-// A peer whose host has just failed can delay Drain by 11 seconds, so allow more than that. Don't call Drain from a
-// singleton: it would wait for itself. A mesh.Responder avoids that problem by passing its own ctx to Drain.
+// Give ctx a timeout of more than 11 seconds, because Drain may need that long to notice that a peer is dead. Don't
+// call Drain from a singleton: it would wait for itself. To call Drain while you answer a request, see mesh.Responder.
 //
 // If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, the error wraps [ErrStopped].
 // If you use only your own connections, the error wraps [errors.ErrUnsupported]. Drain also returns an error if it
@@ -167,8 +169,8 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 
 // A Singleton is a function that runs on one node of the cluster.
 //
-// It is not a lock. A node that is frozen or cut off may still run the function when another node takes over. If
-// two copies must never run, take a lease inside Run, as examples/postgres does.
+// It is not a lock. A node needs time to notice that it is cut off, or was frozen. Meanwhile, another node may start a
+// second copy. If two copies must never run, take a lease inside Run, as examples/postgres does.
 type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
@@ -196,9 +198,9 @@ type Singleton struct {
 // singleton then runs on one of those nodes, which must be ready. [Supervisor.Status] shows which node that is, or why
 // there is none. RunSingleton may be called before [Supervisor.Start].
 //
-// RunSingleton returns nil when ctx is done, or when this node drains or stops. If the singleton is running here,
-// RunSingleton first waits for it to finish. When you shut down, let [Supervisor.Drain] end the call, so that this node
-// still counts towards MinMembers.
+// RunSingleton returns nil when ctx is done, or when this node drains or stops. Before it returns, it cancels this
+// node's copy of the singleton, and waits for that copy to end. For a smooth handover at shutdown, call
+// [Supervisor.Drain] before you cancel ctx.
 //
 // RunSingleton fails if the singleton is invalid, or if this node already has one with the same Name. A node may have
 // up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may

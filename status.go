@@ -20,11 +20,11 @@ type Status struct {
 	Links []Link `json:"links"`
 	// Members are those of [Supervisor.Members], including this node.
 	Members []transport.Member `json:"members"`
-	// Singletons lists all singletons of the cluster, sorted by name. It is empty on a node that was removed.
+	// Singletons lists all singletons of the cluster, sorted by name. It is empty after this node has left the cluster.
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Unlisted counts the nodes that are known only from peers, and not from a strategy.
+	// Unlisted counts the nodes that this node's strategies don't list. This node learns of them from its peers.
 	Unlisted NodeCount `json:"unlisted_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`
@@ -76,14 +76,14 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount says how many other nodes are linked with this one, and how many are not. Unlinked includes a node only
-// if a source lists it as ready, or a peer is linked with it.
+// A NodeCount says how many other nodes are linked with this one, and how many are not. Nodes that need no link, such
+// as terminating pods, don't count as Unlinked.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`
 }
 
-// Traffic counts the messages of a mesh since it started. Publications count as messages.
+// Traffic counts the messages of a mesh since it started. That includes messages to topics.
 type Traffic struct {
 	// Sent counts the messages that were queued for sending. A message to three nodes counts as three.
 	Sent int64 `json:"sent"`
@@ -93,10 +93,10 @@ type Traffic struct {
 	RequestsSent int64 `json:"requests_sent"`
 	// RequestsReceived counts the requests that have arrived.
 	RequestsReceived int64 `json:"requests_received"`
-	// Waits counts how often a sender had to wait for a handler or for the network.
+	// Waits counts how often a sender was blocked because the receiver or the network couldn't keep up.
 	Waits int64 `json:"waits"`
-	// Unsent counts the messages and requests that weren't sent because a buffer stayed full. It includes publications
-	// that were dropped for a slow or lost node.
+	// Unsent counts the messages and requests that weren't sent because a buffer stayed full. It also counts topic
+	// messages that weren't sent because the receiver was too slow, or its link had ended.
 	Unsent int64 `json:"unsent"`
 	// Unhandled counts the received messages that were dropped because they had no handler.
 	Unhandled int64 `json:"unhandled"`

@@ -32,11 +32,11 @@ type Topology struct {
 	Strategy Strategy
 
 	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. Set all
-	// three or none. If you set them, also set the field Self below, unless this process is only a client. The strategy
-	// must return nodes with their ports.
+	// three or none. Most programs that set them also need the field Self below. The strategy must return nodes with
+	// their ports.
 	//
-	//   - Connect opens a connection to n. It should return nil if there is one already, and [transport.ErrSelf] if n
-	//     turns out to be this node. After an error, it is called again, with pauses of up to 30 seconds.
+	//   - Connect opens a connection to n. If n is already connected, return nil. If n turns out to be this node,
+	//     return [transport.ErrSelf]. After any other error, Connect is called again, with pauses of up to 30 seconds.
 	//   - Disconnect closes the connection to n, which may be dead already. It is called when n is gone from all
 	//     topologies. [WithRemoveGrace] and [WithHintTTL] say how long that takes.
 	//   - ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect.
@@ -61,9 +61,9 @@ type Topology struct {
 	// 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
-	// Self is this node's address as the strategy lists it, so that the node doesn't connect to itself. Set it only if
-	// you also set Connect, Disconnect and ListNodes. Leave it empty if this process is only a client of the listed
-	// nodes. The process is then not among the [Members].
+	// Self keeps this node from connecting to itself. It is this node's address, exactly as the strategy lists it. Set
+	// it only if you also set Connect, Disconnect and ListNodes. Leave it empty if this process is only a client of the
+	// listed nodes. The process is then not among the [Members].
 	Self Node
 }
 

@@ -113,7 +113,7 @@ func TestOwnConnections(t *testing.T) {
 		topology := cluster.Topology{
 			Name:       "web",
 			Strategy:   strategy,
-			Self:       "10.0.0.1:8080", // this node, so that it doesn't connect to itself
+			Self:       "10.0.0.1:8080", // this node, exactly as the strategy lists it
 			Connect:    pool.Connect,    // func(context.Context, cluster.Node) error
 			Disconnect: pool.Disconnect, // like Connect; called a while after a node is gone
 			ListNodes:  pool.ListNodes,  // func(context.Context) ([]cluster.Node, error): the live connections
@@ -132,7 +132,7 @@ func TestOwnConnections(t *testing.T) {
 func refresh(ctx context.Context, sup *cluster.Supervisor) (err error) {
 	err = sup.RunSingleton(ctx, cluster.Singleton{
 		Name:       "refresh",
-		MinMembers: 2, // 2 of our 3 nodes, so only one side of a split has enough
+		MinMembers: 2, // run only while at least 2 of our 3 nodes are connected
 		Run: func(ctx context.Context) error { // must keep running until ctx ends
 			for {
 				next := time.Now().Truncate(time.Minute).Add(time.Minute) // the same on every node
