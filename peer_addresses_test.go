@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -74,6 +76,7 @@ type meshes struct {
 	hosts   []*testnet.Host
 	sups    []*cluster.Supervisor
 	sources []*source
+	logs    []*texts.Buffer
 }
 
 func withMeshes(t *testing.T, n int, test func(m *meshes)) {
@@ -89,12 +92,15 @@ func withMeshes(t *testing.T, n int, test func(m *meshes)) {
 }
 
 func (m *meshes) add() (*cluster.Supervisor, *source) {
-	i, src := len(m.sups)+1, newSource()
+	i, src, log := len(m.sups)+1, newSource(), &texts.Buffer{}
+	logger := slog.New(slog.NewTextHandler(log, nil))
 	host := m.net.Boot(fmt.Sprint("10.0.0.", i), fmt.Sprint("10.1.0.", i))
-	sup, err := cluster.Start(m.Context(), []cluster.Topology{{Name: "web", Strategy: src}}, cluster.WithMesh(host.Config(mesh.Config{})), quiet())
+	sup, err := cluster.Start(m.Context(), []cluster.Topology{{Name: "web", Strategy: src}},
+		cluster.WithMesh(host.Config(mesh.Config{Logger: logger})), cluster.WithLogger(logger))
 	must(m, err)
 	m.Cleanup(func() { _ = sup.Wait() })
 	m.hosts, m.sups, m.sources = append(m.hosts, host), append(m.sups, sup), append(m.sources, src)
+	m.logs = append(m.logs, log)
 	return sup, src
 }
 

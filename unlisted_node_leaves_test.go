@@ -386,3 +386,25 @@ func TestRule11_ADroppedNodeThatStaysIsLoggedOnce(t *testing.T) {
 		}
 	})
 }
+
+// A removed node keeps dialling the listed names, in case one leads to itself, and refuses the others.
+func TestRule11_OnlyTheRemovedNodeWarnsOfItsRemoval(t *testing.T) {
+	withMeshes(t, 3, func(m *meshes) {
+		m.list("10.0.0", 1, 2, 3)
+		m.list("10.0.0", 1, 2)
+		time.Sleep(15 * time.Minute) // a warning may be repeated after ten
+		m.wantRemoved("removed", 3)
+
+		for i, want := range []int{0, 0, 1} {
+			if got := strings.Count(m.logs[i].String(), warning); got != want {
+				m.Errorf("node %d has logged %d warnings, want %d:\n%s", i+1, got, want, m.logs[i])
+			}
+		}
+
+		m.tell(list(node1, node2, node3), 1)
+		time.Sleep(time.Minute)
+		if log := m.logs[0].String(); !texts.Has(log, warning+" … 10.0.0.3:4370 was removed") {
+			m.Errorf("node 1 lists the removed node, but doesn't warn that it is refused:\n%s", log)
+		}
+	})
+}

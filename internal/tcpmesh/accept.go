@@ -66,6 +66,9 @@ func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
 		return // harmless, or logged elsewhere
 	case errors.Is(err, io.EOF) || socket.Is(err, syscall.ECONNRESET):
 		return // a health check
+	case code == CodeUnwanted:
+		// Somebody has asked for that. If the dialler needs the link, its supervisor warns.
+		level, msg = slog.LevelInfo, "no link, because one of the two nodes is removed or banned"
 	case code != codeNone:
 		msg += ": " + code.String()
 	case errors.Is(err, ErrWrongSecret):
