@@ -255,16 +255,15 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, one wrong list can't break up the cluster. To remove a running node C, delete it from the list on
-// every machine, including C's own. After the wait, C hands over its work and closes its links. C keeps running, and
-// joins again if you put it back. This doesn't work with every source; see "Removal" in DESIGN.md.
+// With the mesh, the supervisor stops dialling a dead node at the end of the wait. A node that is still running stays
+// in the cluster as long as any member's strategy lists it. Otherwise it may leave; see "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor remembers a node from an incomplete [Answer]. Such answers come from sources
-// like gossip and DNS, which can't say for sure that a node is gone. So the supervisor keeps dialling the node, and
-// gives up when there has been no sign of life for this long. The default is 10 minutes, or one minute for [Watch].
+// WithHintTTL sets how long the supervisor keeps trying to reach a disconnected node after the source has stopped
+// listing it. This option applies to sources like gossip and DNS. Their answers are only hints, so they can't say for
+// sure that a node is gone. The default is 10 minutes, or one minute for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -22,15 +22,15 @@ type Event struct {
 	Instance string
 	// Topology names the topology that the event is about. It is empty if no strategy has found the node.
 	Topology string
-	// Pool is false for links of the mesh. It is true for a pool of your own connections; see [Topology.Connect].
+	// Pool is true if the link is one of your own connections, and false if it belongs to the mesh.
 	Pool bool
 
 	// Cause says why a link has ended. Reason adds a detail for people to read, such as "silent".
 	Cause  Cause
 	Reason string
 
-	// Err says why something has failed. Count is the number of failures in a row. For EventsMissed, it is the number
-	// of missed events.
+	// Err says why something has failed. Count is the number of failures in a row. If Kind is EventsMissed, Count is
+	// the number of missed events.
 	Err   error
 	Count int
 
@@ -49,8 +49,8 @@ const (
 	CurrentLinks EventKind = "current_links"
 	// NodeConnected reports a new link with Node.
 	NodeConnected EventKind = "connected"
-	// NodeDisconnected reports the end of a link with Node, and its Cause. A restarted node is reported as
-	// disconnected and then connected, even if its absence was never observed.
+	// NodeDisconnected reports the end of a link with Node, and its Cause. If a peer restarts, you get NodeDisconnected
+	// and then NodeConnected, however quick the restart was.
 	NodeDisconnected EventKind = "disconnected"
 	// ConnectFailed reports a failed attempt to connect to Node, with Err and Count.
 	ConnectFailed EventKind = "connect_failed"

@@ -88,8 +88,8 @@ func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 
 // Members returns the current members. It is cheap enough to call for every request.
 //
-// If all topologies use your own connections, the members are the nodes that ListNodes returns, and they all count as
-// ready. This node is a member too, if you set [Topology.Self].
+// If all topologies use your own connections, the members are the nodes that ListNodes returns. Their State is always
+// Ready, but they own no keys. This node is a member too, if you set [Topology.Self].
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. If your loop is slow, it gets only
@@ -132,8 +132,8 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
-// Drain tells the peers, and then waits until this node's singletons and running requests have finished. Afterwards,
-// the node can still send and receive, but it never becomes ready again, even if Drain fails.
+// Drain tells the peers, and then waits until this node's singletons and running requests have finished. A drained node
+// can still send and receive messages. Whether Drain succeeds or fails, the node never becomes ready again.
 //
 // Serve in package web calls Drain for you. Otherwise, stop like this:
 //
@@ -203,8 +203,8 @@ type Singleton struct {
 // [Supervisor.Drain] before you cancel ctx.
 //
 // RunSingleton fails if the singleton is invalid, or if this node already has one with the same Name. A node may have
-// up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. Errors are also logged, so you may
-// run it in a goroutine and ignore the result.
+// up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. RunSingleton also logs its errors,
+// so it is safe to call in a go statement.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

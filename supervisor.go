@@ -271,6 +271,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 //
 // Suppose that every node calls SetReady(false) and then WaitMembers. Then no node is ready, and they all wait forever.
 // So call SetReady(true) before you wait.
+//
+// If you use only your own connections, set [Topology.Self]. Otherwise this node isn't counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()

@@ -32,13 +32,12 @@ type Topology struct {
 	Strategy Strategy
 
 	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. Set all
-	// three or none. Most programs that set them also need the field Self below. The strategy must return nodes with
-	// their ports.
+	// three or none. You usually need to set [Topology.Self], too. The strategy must return nodes with their ports.
 	//
 	//   - Connect opens a connection to n. If n is already connected, return nil. If n turns out to be this node,
 	//     return [transport.ErrSelf]. After any other error, Connect is called again, with pauses of up to 30 seconds.
 	//   - Disconnect closes the connection to n, which may be dead already. It is called when n is gone from all
-	//     topologies. [WithRemoveGrace] and [WithHintTTL] say how long that takes.
+	//     topologies. [WithRemoveGrace] and [WithHintTTL] set how long n must be missing first.
 	//   - ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect.
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
@@ -61,9 +60,10 @@ type Topology struct {
 	// 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
-	// Self keeps this node from connecting to itself. It is this node's address, exactly as the strategy lists it. Set
-	// it only if you also set Connect, Disconnect and ListNodes. Leave it empty if this process is only a client of the
-	// listed nodes. The process is then not among the [Members].
+	// Self keeps this node from connecting to itself. It is this node's address, exactly as the strategy lists it.
+	// Don't set Self for the mesh, which recognises this node without help.
+	//
+	// Self can also stay empty if the strategy never lists this process, for example because it lists your databases.
 	Self Node
 }
 

@@ -53,8 +53,8 @@ type Discovery struct {
 	// Logger adds the topology's name to each line.
 	Logger *slog.Logger
 
-	// Report passes on an answer. It may be called from any goroutine, never
-	// blocks, and does nothing once Run's ctx is done.
+	// Report passes on an answer. It may be called from any goroutine, never blocks, and does nothing once Run's ctx is
+	// done. It neither keeps nor changes the answer's slices.
 	Report func(Answer)
 }
 
