@@ -12,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 func TestRule11_APanicIsLoggedOnceWithItsStack(t *testing.T) {
@@ -214,6 +215,20 @@ func TestRule11_ASilentHostIsLoggedAfterItsFirstDial(t *testing.T) {
 		for _, pause := range []time.Duration{5 * time.Second, time.Hour} {
 			time.Sleep(pause)
 			w.wantLogged(fmt.Sprint("after ", pause), map[string]int{"node=hangs:1": 1})
+		}
+	})
+}
+
+func TestRule11_ABanOfAListedNodeIsLoggedOnBothSides(t *testing.T) {
+	withMeshes(t, 2, func(m *meshes) {
+		m.list("10.0.0", 1, 2)
+		must(m, m.sups[0].Mesh().Ban(node2))
+		time.Sleep(maxBackoff + time.Second)
+
+		for i, log := range m.logs {
+			if !texts.Has(log.String(), warning+" … has banned 10.0.0.2:4370") {
+				m.Errorf("node %d hasn't warned of the ban:\n%s", i+1, log)
+			}
 		}
 	})
 }

@@ -89,9 +89,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 
 // backoff returns how long to wait after a failed dial or a short link.
 func (t *Table) backoff(x *target) time.Duration {
-	// A member that has banned this node, or has been removed, will refuse again. That holds only for its own
-	// name. Another name may be a balancer with other nodes.
-	if x.dials.last.Unwanted && x.route.toMember {
+	if x.isUnwanted() {
 		return timing.MaxBackoff
 	}
 	pause := timing.Backoff(x.dials.failures+x.dials.flaps, t.cfg.Random())
@@ -100,6 +98,10 @@ func (t *Table) backoff(x *target) time.Duration {
 	}
 	return pause
 }
+
+// isUnwanted reports whether a ban or a removal has failed the last dial, and so will fail the next. That holds only
+// for a member's own name. Another name may be a balancer with other nodes.
+func (x *target) isUnwanted() bool { return x.dials.last.Unwanted && x.route.toMember }
 
 // A cue is the latest thing that has happened to a target. Its next dial counts from there.
 type cue struct {

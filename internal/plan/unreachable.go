@@ -54,11 +54,15 @@ func (t *Table) warnUnreachable(e status.Event) {
 // deservesWarning reports whether a target has failed for longer than is normal while its node
 // starts, or during a planned restart.
 func (x *target) deservesWarning() bool {
-	if x.route.endedOnPurpose {
+	switch {
+	case x.isUnwanted():
+		return x.dials.failures >= 2 // they are 30 seconds apart
+	case x.route.endedOnPurpose:
 		return x.dials.failures >= 10 // 25 to 50 seconds of refused dials
+	default:
+		// That is about a second of refused dials, or one dial of a silent host.
+		return x.dials.failures >= 5 || x.dials.took >= slowDial
 	}
-	// That is about a second of refused dials, or one dial of a silent host.
-	return x.dials.failures >= 5 || x.dials.took >= slowDial
 }
 
 // mayHaveStopped reports whether a target may fail only because its node has stopped, as in every rollout.
