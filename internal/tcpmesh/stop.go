@@ -91,7 +91,7 @@ func (m *Mesh) Close() error {
 		err = &StopError{Unhandled: unhandled, Unconfirmed: unconfirmed}
 	}
 	if len(busy) > 0 {
-		err = errors.Join(err, fmt.Errorf("%w: %q; make it return when its context ends", errHandlerBusy, busy))
+		err = errors.Join(err, fmt.Errorf("%w: %q; check what blocks it", errHandlerBusy, busy))
 	}
 	return err
 }
