@@ -181,9 +181,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// If the source knows all nodes, as Kubernetes does, Watch removes a missing or unhealthy node immediately. If the
-// source may overlook nodes, as gossip and DNS may, Watch keeps a missing node for a minute; see [WithHintTTL]. A
-// failed lookup removes no node. Watch doesn't announce this process to the other nodes.
+// If the strategy's answers are complete, Watch removes a missing or unhealthy node immediately. Other strategies, such
+// as gossip, may overlook a node. With those, Watch keeps a missing node for a minute; see [WithHintTTL]. A failed
+// lookup removes no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
@@ -255,15 +255,16 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, the supervisor stops dialling a dead node at the end of the wait. A node that is still running stays
-// in the cluster as long as any member's strategy lists it. Otherwise it may leave; see "Removal" in DESIGN.md.
+// With the mesh, the supervisor stops dialling a dead node at the end of the wait. It doesn't close a working link, but
+// a running node that nobody lists any more can leave by itself. See "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor keeps trying to reach a disconnected node after the source has stopped
-// listing it. This option applies to sources like gossip and DNS. Their answers are only hints, so they can't say for
-// sure that a node is gone. The default is 10 minutes, or one minute for [Watch].
+// WithHintTTL sets how long the supervisor remembers a node that the source no longer lists. During that time, it keeps
+// dialling the node if the link is down. This option is for strategies that don't set Complete in their [Answer], such
+// as gossip. Their answers are only hints, and can't show that a node is gone. The default is 10 minutes, or one minute
+// for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }

@@ -49,8 +49,8 @@ const (
 	CurrentLinks EventKind = "current_links"
 	// NodeConnected reports a new link with Node.
 	NodeConnected EventKind = "connected"
-	// NodeDisconnected reports the end of a link with Node, and its Cause. If a peer restarts, you get NodeDisconnected
-	// and then NodeConnected, however quick the restart was.
+	// NodeDisconnected reports the end of a link with Node, and its Cause. If a peer on the mesh restarts, you get
+	// NodeDisconnected and then NodeConnected, however quick the restart was.
 	NodeDisconnected EventKind = "disconnected"
 	// ConnectFailed reports a failed attempt to connect to Node, with Err and Count.
 	ConnectFailed EventKind = "connect_failed"

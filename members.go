@@ -124,8 +124,8 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 }
 
 // SetReady lets the program keep work away from this node. After SetReady(false), its keys and singletons move to other
-// members, and the /readyz page of package web fails. If the program has to load data first, call SetReady(false)
-// before [Supervisor.Start]. You can also use it to take a faulty node out of service.
+// members, and the /readyz page of package web fails. If a new node must load data before it takes work, call
+// SetReady(false) before [Supervisor.Start]. You can also use SetReady to take a faulty node out of service.
 //
 // SetReady(true) cancels SetReady(false). The node must still meet the other conditions for being ready; see
 // [Supervisor.WaitReady]. SetReady doesn't wait for the peers to learn of the change.
@@ -137,7 +137,7 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //
 // Serve in package web calls Drain for you. Otherwise, stop like this:
 //
-//	sup, err := cluster.Start(context.Background(), topologies)
+//	sup, err := cluster.Start(context.Background(), topologies) // a signal must not stop sup before Drain
 //	…
 //	go sup.RunSingleton(context.Background(), job) // if you have a singleton
 //
@@ -195,8 +195,8 @@ type Singleton struct {
 }
 
 // RunSingleton offers to run a singleton on this node. Call RunSingleton on each node that can do the work. The
-// singleton then runs on one of those nodes, which must be ready. [Supervisor.Status] shows which node that is, or why
-// there is none. RunSingleton may be called before [Supervisor.Start].
+// singleton then runs on one of those nodes. Only a ready node is chosen. [Supervisor.Status] shows which node that is,
+// or why there is none. RunSingleton may be called before [Supervisor.Start].
 //
 // RunSingleton returns nil when ctx is done, or when this node drains or stops. Before it returns, it cancels this
 // node's copy of the singleton, and waits for that copy to end. For a smooth handover at shutdown, call

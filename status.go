@@ -24,7 +24,7 @@ type Status struct {
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Unlisted counts the nodes that were found through a peer, and not through a local strategy.
+	// Unlisted counts the nodes that the supervisor has learned of from a peer, and not from its own strategies.
 	Unlisted NodeCount `json:"unlisted_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`

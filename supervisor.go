@@ -242,7 +242,7 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // to connect to all the nodes that it has found. If it reaches at least one, it normally becomes ready.
 //
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
-// a single instance can serve. Such a node owns every key. If a node must never work alone, refuse work while
+// a single instance can serve. Such a node owns every key. If an isolated node must not work, refuse work while
 // [Members.Len] is less than 2.
 //
 // If ctx ends first, the error says why the node isn't ready. For example, its secret may be wrong, or its strategy may
@@ -269,8 +269,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// Suppose that every node calls SetReady(false) and then WaitMembers. Then no node is ready, and they all wait forever.
-// So call SetReady(true) before you wait.
+// If you have called SetReady(false), call SetReady(true) before WaitMembers. Otherwise the nodes may wait for each
+// other forever.
 //
 // If you use only your own connections, set [Topology.Self]. Otherwise this node isn't counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {

@@ -31,8 +31,9 @@ type Topology struct {
 	// Strategy discovers the nodes. It isn't copied, so don't change its slices or maps later.
 	Strategy Strategy
 
-	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. Set all
-	// three or none. You usually need to set [Topology.Self], too. The strategy must return nodes with their ports.
+	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. You write
+	// them, and the supervisor calls them. Set all three or none. You usually need to set [Topology.Self], too. The
+	// strategy must return nodes with their ports.
 	//
 	//   - Connect opens a connection to n. If n is already connected, return nil. If n turns out to be this node,
 	//     return [transport.ErrSelf]. After any other error, Connect is called again, with pauses of up to 30 seconds.
@@ -63,7 +64,7 @@ type Topology struct {
 	// Self keeps this node from connecting to itself. It is this node's address, exactly as the strategy lists it.
 	// Don't set Self for the mesh, which recognises this node without help.
 	//
-	// Self can also stay empty if the strategy never lists this process, for example because it lists your databases.
+	// You can also leave Self empty if the strategy lists only other servers, such as your databases.
 	Self Node
 }
 
