@@ -181,9 +181,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// If the strategy's answers are complete, Watch removes a missing or unhealthy node immediately. Other strategies, such
-// as gossip, may overlook a node. With those, Watch keeps a missing node for a minute; see [WithHintTTL]. A failed
-// lookup removes no node. Watch doesn't announce this process to the other nodes.
+// Some strategies always list every node. With those, Watch removes a missing or unhealthy node immediately. Other
+// strategies, such as gossip, may overlook a node. With those, Watch keeps a missing node for a minute; see
+// [WithHintTTL]. A failed lookup removes no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
@@ -255,8 +255,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, the supervisor stops dialling a dead node at the end of the wait. It doesn't close a working link, but
-// a running node that nobody lists any more can leave by itself. See "Removal" in DESIGN.md.
+// With the mesh, what happens then depends on the missing node. If it is dead, the supervisor stops dialling it. If it
+// is still running, it may leave the cluster automatically. DESIGN.md has the conditions under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -181,9 +181,9 @@ type Singleton struct {
 	// nodes the same value. Zero means 1; the maximum is 65,535.
 	MinMembers int
 
-	// Rebalance lets the singleton move from a healthy node to one that has joined later. Use it to spread many
-	// singletons evenly. The move happens once the new node has been ready for a minute. By default, a singleton stays
-	// where it runs.
+	// Rebalance lets the singleton move to a new node, even though nothing has failed. Use it to spread many singletons
+	// evenly. The move happens once the new node has been ready for a minute. By default, a singleton stays where it
+	// runs.
 	Rebalance bool
 
 	// Run does the work until ctx ends. It must then return soon, because the node that takes over is waiting. For a
@@ -202,9 +202,9 @@ type Singleton struct {
 // node's copy of the singleton, and waits for that copy to end. For a smooth handover at shutdown, call
 // [Supervisor.Drain] before you cancel ctx.
 //
-// RunSingleton fails if the singleton is invalid, or if this node already has one with the same Name. A node may have
-// up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. RunSingleton also logs its errors,
-// so it is safe to call in a go statement.
+// RunSingleton fails if the singleton is invalid, or if this node already offers one with the same Name. A node may
+// have up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. RunSingleton also logs its
+// errors, so it is safe to call in a go statement.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

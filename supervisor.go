@@ -160,7 +160,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // supervisor has stopped.
 //
 // The mesh keeps its links; to leave the cluster, call [Supervisor.Stop]. If you use your own connections, the
-// topology's nodes are disconnected after 30 seconds, unless they are also in another topology; see [WithRemoveGrace].
+// topology's nodes are disconnected after 30 seconds; see [WithRemoveGrace]. Nodes that another topology lists stay
+// connected.
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -242,8 +243,8 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // to connect to all the nodes that it has found. If it reaches at least one, it normally becomes ready.
 //
 // If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
-// a single instance can serve. Such a node owns every key. If an isolated node must not work, refuse work while
-// [Members.Len] is less than 2.
+// a single instance can serve. Such a node owns every key. If you don't want an isolated node to serve, reject requests
+// while [Members.Len] is less than 2.
 //
 // If ctx ends first, the error says why the node isn't ready. For example, its secret may be wrong, or its strategy may
 // keep failing. After Drain or Stop, the error wraps [ErrStopped].

@@ -43,8 +43,9 @@ type Topology struct {
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
 	//
-	// Both nodes of a pair call Connect, so you normally get two connections between them. If you prefer one
-	// connection, let ListNodes also return the nodes that have dialled in, so that the supervisor doesn't dial back.
+	// Node A connects to node B, and B also connects to A, so you normally get two connections between them. If you
+	// prefer one connection, let ListNodes also return the nodes that have dialled in, so that the supervisor doesn't
+	// dial back.
 	//
 	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
 	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the

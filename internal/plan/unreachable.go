@@ -56,7 +56,7 @@ func (t *Table) warnUnreachable(e status.Event) {
 func (x *target) deservesWarning() bool {
 	switch {
 	case x.isUnwanted():
-		return x.dials.failures >= 2 // they are 30 seconds apart
+		return x.dials.failures >= 2 // they are usually 30 seconds apart
 	case x.route.endedOnPurpose:
 		return x.dials.failures >= 10 // 25 to 50 seconds of refused dials
 	default:
