@@ -98,8 +98,8 @@ type Discovery = strategy.Discovery
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
 //
-// Set Complete if your source knows all nodes. A node that is missing from complete answers for 30 seconds counts as
-// gone; see [WithRemoveGrace]. An incomplete answer only adds nodes; see [WithHintTTL].
+// Set Complete if your source knows all nodes. A node then counts as gone once it has been missing for 30 seconds; see
+// [WithRemoveGrace]. Without Complete, an answer only adds nodes; see [WithHintTTL].
 //
 // [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
@@ -181,9 +181,9 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
 // caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
 //
-// Some strategies always list every node. With those, Watch removes a missing or unhealthy node immediately. Other
-// strategies, such as gossip, may overlook a node. With those, Watch keeps a missing node for a minute; see
-// [WithHintTTL]. A failed lookup removes no node. Watch doesn't announce this process to the other nodes.
+// Some strategies return a complete list. If a node drops off that list, or is marked as unhealthy, Watch removes it
+// immediately. Other strategies, such as gossip, may overlook a node. With those, Watch keeps a missing node for a
+// minute; see [WithHintTTL]. A failed lookup removes no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
 // fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
@@ -255,15 +255,15 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, what happens then depends on the missing node. If it is dead, the supervisor stops dialling it. If it
-// is still running, it may leave the cluster automatically. DESIGN.md has the conditions under "Removal".
+// With the mesh, the supervisor stops dialling a dead node at the end of the wait. If the missing node is still
+// running, it stays in the cluster unless the conditions under "Removal" in DESIGN.md are met.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor remembers a node that the source no longer lists. During that time, it keeps
-// dialling the node if the link is down. This option is for strategies that don't set Complete in their [Answer], such
-// as gossip. Their answers are only hints, and can't show that a node is gone. The default is 10 minutes, or one minute
+// WithHintTTL sets how long the supervisor remembers a node that the source no longer lists. A remembered node is
+// dialled whenever its link is down. This option is for strategies that don't set Complete in their [Answer], such as
+// gossip. Their answers are only hints, and can't show that a node is gone. The default is 10 minutes, or one minute
 // for [Watch].
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}

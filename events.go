@@ -20,7 +20,8 @@ type Event struct {
 	// own connections.
 	Node     Node
 	Instance string
-	// Topology names the topology that the event is about. It is empty if no strategy has found the node.
+	// Topology names the topology that the event is about. It is empty if the other node wasn't found by a strategy,
+	// but dialled in or was reported by a peer.
 	Topology string
 	// Pool is true if the link is one of your own connections, and false if it belongs to the mesh.
 	Pool bool

@@ -89,7 +89,7 @@ func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 // Members returns the current members. It is cheap enough to call for every request.
 //
 // If all topologies use your own connections, the members are the nodes that ListNodes returns. Their State is always
-// Ready, but they own no keys. This node is a member too, if you set [Topology.Self].
+// Ready. This node is a member too, if you set [Topology.Self].
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. If your loop is slow, it gets only
@@ -195,8 +195,8 @@ type Singleton struct {
 }
 
 // RunSingleton offers to run a singleton on this node. Call RunSingleton on each node that can do the work. The
-// singleton then runs on one of those nodes. Only a ready node is chosen. [Supervisor.Status] shows which node that is,
-// or why there is none. RunSingleton may be called before [Supervisor.Start].
+// singleton then runs on one of those nodes. Only a ready node is chosen. [Supervisor.Status] shows where the singleton
+// runs, or why it isn't running. RunSingleton may be called before [Supervisor.Start].
 //
 // RunSingleton returns nil when ctx is done, or when this node drains or stops. Before it returns, it cancels this
 // node's copy of the singleton, and waits for that copy to end. For a smooth handover at shutdown, call

@@ -59,7 +59,7 @@ type SingletonStatus struct {
 	Candidates int `json:"candidates"`
 	// MinMembers is [Singleton.MinMembers]. If the members disagree, it is the smallest value.
 	MinMembers int `json:"min_members"`
-	// LastError is why the function last ended early on this node. It is empty if it never did.
+	// LastError is why the function last ended early on this node. It is empty if that has never happened.
 	LastError string `json:"last_error,omitempty"`
 }
 

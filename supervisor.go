@@ -119,7 +119,7 @@ func queuedLogger(log *slog.Logger, c *calls.Calls) *slog.Logger {
 // Start begins to find nodes and connect to them, and returns immediately. The supervisor runs until ctx is done or
 // [Supervisor.Stop] is called. If you call Start twice, the supervisor stops as soon as one of the two contexts ends.
 //
-// The error wraps [ErrStopped] if ctx is already done or the supervisor has stopped.
+// Start fails if ctx is already done or the supervisor has stopped. The error then wraps [ErrStopped].
 func (s *Supervisor) Start(ctx context.Context) error {
 	run := &running{}
 	run.ctx, run.cancel = context.WithCancel(ctx)
@@ -159,9 +159,9 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // RemoveTopology stops a topology's strategy. It returns an error if there is no such topology, and [ErrStopped] if the
 // supervisor has stopped.
 //
-// The mesh keeps its links; to leave the cluster, call [Supervisor.Stop]. If you use your own connections, the
-// topology's nodes are disconnected after 30 seconds; see [WithRemoveGrace]. Nodes that another topology lists stay
-// connected.
+// Removing a topology closes no links of the mesh, so this node stays in the cluster. To leave, call [Supervisor.Stop].
+// If you use your own connections, the topology's nodes are disconnected after 30 seconds; see [WithRemoveGrace]. Nodes
+// that another topology lists stay connected.
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -270,8 +270,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before WaitMembers. Otherwise the nodes may wait for each
-// other forever.
+// If you have called SetReady(false), call SetReady(true) before WaitMembers. If every node waits first, none ever
+// becomes ready.
 //
 // If you use only your own connections, set [Topology.Self]. Otherwise this node isn't counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
@@ -292,7 +292,7 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 // WaitConverged waits until the cluster has formed completely. That means that every source works, every listed node is
 // linked, and all peers see the same links. Use it in tests, or to check a deployment.
 //
-// WaitConverged keeps waiting as long as any listed host is down. To wait for just a quorum, use
+// If even one listed host is down, WaitConverged keeps waiting. To wait for just a quorum, use
 // [Supervisor.WaitMembers]. If ctx ends or the supervisor stops first, the error says what is missing and why.
 func (s *Supervisor) WaitConverged(ctx context.Context) error {
 	err := s.wait(ctx, "not converged", func() ([]string, error) { return s.group.NotConverged(), nil })

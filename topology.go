@@ -47,8 +47,8 @@ type Topology struct {
 	// prefer one connection, let ListNodes also return the nodes that have dialled in, so that the supervisor doesn't
 	// dial back.
 	//
-	// The functions must be safe for concurrent use, but calls for the same address never overlap. Don't tie a
-	// connection to ctx, because ctx is cancelled when Connect returns. A panic counts as an error. Stopping the
+	// The functions must be safe for concurrent use, but calls for the same address never overlap. Use Connect's ctx
+	// only for dialling, because it is cancelled when Connect returns. A panic counts as an error. Stopping the
 	// supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
 	//
 	// [Supervisor.Owner], singletons and messages need the mesh. You can use the mesh and your own connections
@@ -65,7 +65,7 @@ type Topology struct {
 	// Self keeps this node from connecting to itself. It is this node's address, exactly as the strategy lists it.
 	// Don't set Self for the mesh, which recognises this node without help.
 	//
-	// You can also leave Self empty if the strategy lists only other servers, such as your databases.
+	// You can also leave Self empty if the strategy never lists this node.
 	Self Node
 }
 
