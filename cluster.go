@@ -186,7 +186,7 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 // minute; see [WithHintTTL]. A failed lookup removes no node. Watch doesn't announce this process to the other nodes.
 //
 // Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
-// fails if an argument is invalid, or if the strategy doesn't stop within 10 seconds.
+// fails if an argument is invalid, or if the strategy is still running 10 seconds after ctx is done.
 func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option) error {
 	const name = "watch"
 	o, err := newOptions(append([]Option{WithHintTTL(time.Minute)}, opts...))
@@ -255,8 +255,9 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 //
 // If you use your own connections, the supervisor calls Disconnect at the end of the wait.
 //
-// With the mesh, the supervisor stops dialling a dead node at the end of the wait. If the missing node is still
-// running, it stays in the cluster unless the conditions under "Removal" in DESIGN.md are met.
+// With the mesh, there are two cases. If the missing node has stopped, the supervisor gives up dialling it after the
+// wait. If the missing node is still running, it stays in the cluster unless the conditions under "Removal" in
+// DESIGN.md are met.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -16,12 +16,12 @@ type Event struct {
 	// Time is when it happened.
 	Time time.Time
 
-	// Node is the other node. Instance is an ID that changes each time that node starts. It is empty if you use your
-	// own connections.
+	// Node is the other node. Instance is an ID that changes each time that node starts. Instance is empty if you use
+	// your own connections.
 	Node     Node
 	Instance string
-	// Topology names the topology that the event is about. It is empty if the other node wasn't found by a strategy,
-	// but dialled in or was reported by a peer.
+	// Topology names the topology that the event is about. It is empty if no strategy has found the other node. For
+	// example, a peer may have reported that node.
 	Topology string
 	// Pool is true if the link is one of your own connections, and false if it belongs to the mesh.
 	Pool bool

@@ -132,8 +132,9 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
-// Drain tells the peers, and then waits until this node's singletons and running requests have finished. A drained node
-// can still send and receive messages. Whether Drain succeeds or fails, the node never becomes ready again.
+// Drain tells the peers that this node takes no more work. Then it waits until this node's singletons and running
+// requests have finished. A drained node can still send and receive messages. Whether Drain succeeds or fails, the node
+// never becomes ready again.
 //
 // Serve in package web calls Drain for you. Otherwise, stop like this:
 //

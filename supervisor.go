@@ -270,8 +270,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before WaitMembers. If every node waits first, none ever
-// becomes ready.
+// If you have called SetReady(false), call SetReady(true) before WaitMembers. Otherwise all nodes may wait for each
+// other, and none gets to call SetReady(true).
 //
 // If you use only your own connections, set [Topology.Self]. Otherwise this node isn't counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {

@@ -43,17 +43,16 @@ type Topology struct {
 	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
 	//     valid.
 	//
-	// Node A connects to node B, and B also connects to A, so you normally get two connections between them. If you
-	// prefer one connection, let ListNodes also return the nodes that have dialled in, so that the supervisor doesn't
-	// dial back.
+	// Every node connects to every other node, so each pair normally has two connections. If you prefer one connection,
+	// let ListNodes also return the nodes that have dialled in, so that the supervisor doesn't dial back.
 	//
 	// The functions must be safe for concurrent use, but calls for the same address never overlap. Use Connect's ctx
 	// only for dialling, because it is cancelled when Connect returns. A panic counts as an error. Stopping the
 	// supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
 	//
-	// [Supervisor.Owner], singletons and messages need the mesh. You can use the mesh and your own connections
-	// together. For example, one topology forms the mesh, and another connects to your databases. Only the nodes of the
-	// mesh are then members.
+	// [Supervisor.Owner], singletons and messages need the mesh. To have both the mesh and your own connections, use
+	// two topologies. For example, one topology forms the mesh, and another connects to your databases. Only the nodes
+	// of the mesh are then members.
 	Connect    func(ctx context.Context, n Node) error
 	Disconnect func(ctx context.Context, n Node) error
 	ListNodes  func(ctx context.Context) ([]Node, error)
