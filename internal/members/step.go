@@ -24,15 +24,16 @@ func (t *Tracker) Run(ctx context.Context) error {
 	})
 
 	for loopCtx.Err() == nil {
-		var due <-chan time.Time
-		if next := t.step(loopCtx); !next.IsZero() {
-			due = timing.Due(time.Until(next))
-		}
+		next := t.step(loopCtx)
 
 		// A step looks at every singleton, so with many of them, changes have to share a step.
 		pause := pausePerSingleton * time.Duration(len(t.announced.Offers))
 		timing.Sleep(loopCtx, pause.Truncate(time.Millisecond))
 
+		var due <-chan time.Time
+		if !next.IsZero() {
+			due = timing.Due(time.Until(next))
+		}
 		select {
 		case <-t.wake:
 		case <-due:
