@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/test/suite"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
@@ -96,7 +97,7 @@ func (r *run) wait(d time.Duration) (returned bool) {
 	select {
 	case <-r.done:
 		return true
-	case <-time.After(d):
+	case <-timing.Due(d):
 		return false
 	}
 }
