@@ -7,19 +7,23 @@
 //		fmt.Println(members.All())
 //	}
 //
-// Each instance is a [Node], and runs a [Supervisor]. A [Strategy] finds the other nodes by asking a source, such
-// as DNS. A [Topology] gives that strategy a name. The supervisor connects to the nodes, and reconnects after a
-// failure. A failed lookup never disconnects a node. We call a connection a link, and the node at its other end a
-// peer.
+// Each instance is a [Node], and runs a [Supervisor]. The supervisor connects to the other nodes, and reconnects after
+// a failure. We call a connection a link, and the node at its other end a peer. By default, the links form the mesh:
+// one encrypted TCP connection between each pair of nodes.
 //
-// By default, the links form the mesh: one encrypted TCP connection between each pair of nodes. To use your own
-// connections instead, give the Topology "the three functions": Connect, Disconnect and ListNodes.
+// A [Strategy] finds the nodes by asking a source, such as DNS. Some sources, such as a hosts file, give a complete
+// list of the nodes. Others, such as multicast gossip, may overlook a node, so their answers are only hints. If a
+// source fails, all links stay open.
+//
+// The nodes of a cluster are its [Members]. A member is ready when it can take work. You divide the work by a key, such
+// as a user's ID. Each key belongs to one ready member, its owner.
 //
 // # Where to go next
 //
 //   - To find nodes, use one of the strategy packages, such as strategy/dns, or pass your own function to [Poll].
 //   - To divide work among the [Members], use [Supervisor.Owner] and [Supervisor.RunSingleton].
 //   - To talk to other nodes, use [Supervisor.Mesh] or package rpc. To serve HTTP, use package web.
+//   - To replace the mesh with your own connections, see [Topology].
 //   - To get only the list of nodes, without any links, use [Watch].
 //   - To test your program on a cluster in memory, use package clustertest.
 //
@@ -29,7 +33,7 @@
 //
 // Settings that your code leaves empty are read from these variables:
 //
-//	CLUSTER_SECRET     the secret that all nodes share; to change it, list both secrets: "new,old"
+//	CLUSTER_SECRET     the secret that all nodes share; see .github/SECURITY.md for how to change it
 //	CLUSTER_NAME       the cluster's name; nodes with different names refuse each other
 //	CLUSTER_NODE_NAME  a name that identifies this node even if its address changes
 //	CLUSTER_BIND       where to listen; ":4370" by default
@@ -71,12 +75,12 @@ type Node = transport.Node
 //		Run(ctx context.Context, d Discovery) error
 //	}
 //
-// Run calls d.Report with all the nodes that it knows: once at the start, and again after each change. It returns when
-// ctx is done. If the list will never change, Run may return nil earlier. After an error or a panic, the supervisor
-// pauses and calls Run again.
+// Your Run method must pass all the nodes that it knows to d.Report: once at the start, and again after each change. It
+// must return when ctx is done. If the list will never change, Run may return nil earlier. After an error or a panic,
+// the supervisor pauses and calls Run again.
 //
-// Run may also keep going after a failed lookup. It then reports an [Answer] with Err set. Once the source works again,
-// Run must report the nodes, even if they haven't changed.
+// To report a failed lookup without returning, pass an [Answer] with Err set. Once the source works again, report the
+// nodes, even if they haven't changed.
 type Strategy = strategy.Strategy
 
 // Discovery connects a running [Strategy] with the supervisor:
@@ -84,7 +88,7 @@ type Strategy = strategy.Strategy
 //	type Discovery struct {
 //		Report   func(Answer) // passes on an answer; it never blocks, and any goroutine may call it
 //		Self     func() Node  // returns this node's address
-//		Observer bool         // true under Watch: look for nodes, but don't announce this one
+//		Observer bool         // true if Watch runs the strategy; if so, don't make this node discoverable
 //		Logger   *slog.Logger
 //	}
 type Discovery = strategy.Discovery
@@ -93,25 +97,25 @@ type Discovery = strategy.Discovery
 //
 //	type Answer struct {
 //		Nodes        []Node // the nodes to connect to; this node may be among them
-//		Complete     bool   // false if the source may have left out some nodes
+//		Complete     bool   // true for a complete list, false for hints
 //		HidesUnready bool   // the source lists only nodes that pass its health check
 //		Err          error  // the lookup has failed; the previous nodes stay
 //	}
 //
-// Set Complete if your source knows all nodes. A node then counts as gone once it has been missing for 30 seconds; see
-// [WithRemoveGrace]. Without Complete, an answer only adds nodes; see [WithHintTTL].
+// Set Complete if your source knows all nodes. A node that is missing from your answers for 30 seconds then counts as
+// gone; see [WithRemoveGrace].
 //
 // [strategy.Answer] explains all the fields.
 type Answer = strategy.Answer
 
-// Poll makes a strategy from a function that returns all nodes. It calls lookup immediately, and then once per
-// interval. self is this node's address, in case lookup has to add it to a registry.
+// Poll makes a strategy from a lookup function. The strategy calls lookup immediately, and then once per interval. The
+// function gets this node's address as self, in case it needs to register the node with the source.
 //
-// If a node disappears from the results for 30 seconds, the supervisor treats it as gone; see [WithRemoveGrace]. After
-// an error, the previous result stays valid.
+// Return the complete list of nodes each time. A node that is missing for 30 seconds counts as gone; see
+// [WithRemoveGrace]. If lookup returns an error, the previous list stays valid.
 //
-// Some sources hide a node until it passes a health check. For those, use a [strategy.Poller] instead, and set
-// HidesUnready in its answers.
+// If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
+// Otherwise, a node that fails a health check may leave the cluster for good.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {
@@ -123,9 +127,9 @@ func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([
 	return p
 }
 
-// New makes a supervisor and opens its port, but connects to no node until [Supervisor.Start]. Between the two calls,
-// you can register handlers, so that they miss no message. If you never start the supervisor, call [Supervisor.Stop] to
-// close the port.
+// New makes a supervisor and opens its port, but connects to no node until [Supervisor.Start]. That gives you time to
+// register your message handlers before any message arrives. If you never start the supervisor, call [Supervisor.Stop]
+// to close the port.
 //
 // The list of topologies may be empty; you can add some later with [Supervisor.SetTopology]. If options or topologies
 // are invalid, New reports all of them in one error.
@@ -175,18 +179,18 @@ func Run(ctx context.Context, topologies []Topology, opts ...Option) error {
 	return sup.Wait()
 }
 
-// Watch follows the nodes that a strategy finds, without connecting to them. Use it for load balancers and clients. To
-// follow the members of a running cluster, use [Supervisor.WatchMembers].
+// Watch runs a strategy without joining the cluster. Use it in a load balancer or a client that needs the nodes'
+// addresses.
 //
-// Watch calls update with the sorted nodes, after the first successful lookup and after each change. update runs on the
-// caller's goroutine, and may keep the slice. If update is slow, it gets only the latest list.
+// Watch calls update with the sorted list of nodes, after the first successful lookup and after each change. The calls
+// run on the caller's goroutine, and you may keep the slice. If the list changes several times during a call, the next
+// call gets only the latest version.
 //
-// Some strategies return a complete list. If a node drops off that list, or is marked as unhealthy, Watch removes it
-// immediately. Other strategies, such as gossip, may overlook a node. With those, Watch keeps a missing node for a
-// minute; see [WithHintTTL]. A failed lookup removes no node. Watch doesn't announce this process to the other nodes.
+// If the source gives complete lists, Watch removes a missing node immediately. If the source gives only hints, Watch
+// waits a minute first; see [WithHintTTL]. Nodes that the source marks as unready are left out.
 //
-// Watch blocks until ctx is done, and then returns nil. It accepts only the options [WithLogger] and [WithHintTTL]. It
-// fails if an argument is invalid, or if the strategy is still running 10 seconds after ctx is done.
+// Watch blocks until ctx is done, and then returns nil. It returns an error if an argument is invalid, or if the
+// strategy takes more than 10 seconds to stop. The only valid options are [WithLogger] and [WithHintTTL].
 func Watch(ctx context.Context, s Strategy, update func([]Node), opts ...Option) error {
 	const name = "watch"
 	o, err := newOptions(append([]Option{WithHintTTL(time.Minute)}, opts...))
@@ -236,42 +240,39 @@ type options struct {
 	roles          []string
 }
 
-// WithMesh configures the mesh. Settings that you leave empty still come from the environment. This option also starts
-// the mesh even if all topologies use your own connections.
+// WithMesh configures the mesh. Settings that you leave empty still come from the environment. With this option, the
+// supervisor always has a mesh, even if no topology uses it yet.
 func WithMesh(c mesh.Config) Option { return Option{apply: func(o *options) { o.mesh = &c }} }
 
-// WithRoles gives this node roles, such as "worker", so that work can go to only some members; see [Members.WithRole].
-// A node may have up to 16 roles, of 1 to 64 bytes each. Roles don't work if you use only your own connections.
+// WithRoles gives this node roles, such as "worker". Use them to send work to only some members; see
+// [Members.WithRole]. A node may have up to 16 roles, of 1 to 64 bytes each.
 func WithRoles(roles ...string) Option {
 	return Option{apply: func(o *options) { o.roles = append(o.roles, roles...) }}
 }
 
-// WithLogger sets where the supervisor logs. The default, also for nil, is [slog.Default].
+// WithLogger sets where the supervisor logs. If you omit this option or pass nil, it uses [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long a node must be missing from its source before the supervisor treats it as gone. The
-// wait guards against a source that briefly leaves out a node by mistake. The default is 30 seconds; zero means no
-// wait.
+// WithRemoveGrace sets how long a node may be missing from a complete list before it counts as gone. This grace period
+// guards against brief mistakes, such as a half-written file. The default is 30 seconds; zero means no wait.
 //
-// If you use your own connections, the supervisor calls Disconnect at the end of the wait.
-//
-// With the mesh, there are two cases. If the missing node has stopped, the supervisor gives up dialling it after the
-// wait. If the missing node is still running, it stays in the cluster unless the conditions under "Removal" in
-// DESIGN.md are met.
+// For example, suppose that you delete node A from the hosts file on every machine. Node A sees that it is no longer
+// listed. After the grace period, it hands over its work and leaves the mesh. Some sources, such as DNS, never make a
+// running node leave. DESIGN.md has the exact rules, under "Removal".
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL sets how long the supervisor remembers a node that the source no longer lists. A remembered node is
-// dialled whenever its link is down. This option is for strategies that don't set Complete in their [Answer], such as
-// gossip. Their answers are only hints, and can't show that a node is gone. The default is 10 minutes, or one minute
-// for [Watch].
+// WithHintTTL sets how long the supervisor keeps dialling an unreachable node after the source has stopped listing it.
+// This option is for sources that give only hints, such as gossip. The default is 10 minutes.
+//
+// For [Watch], the option sets how long a missing node stays in the list. There, the default is one minute.
 func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }
 
-// WithConnectTimeout limits each attempt to connect to a node, or to disconnect it. The default is 5 seconds. If an
-// attempt to connect times out, the next one gets a longer limit. The limit never exceeds 8×d.
+// WithConnectTimeout sets the timeout for connecting to a node, and for disconnecting it. The default is 5 seconds. On
+// a slow network, the supervisor may allow a connection attempt to take up to 8 times as long.
 func WithConnectTimeout(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.connectTimeout = d }}
 }

@@ -16,23 +16,22 @@ type Event struct {
 	// Time is when it happened.
 	Time time.Time
 
-	// Node is the other node. Instance is an ID that changes each time that node starts. Instance is empty if you use
-	// your own connections.
-	Node     Node
+	// Node is the other node.
+	Node Node
+	// Instance is an ID that changes each time the other node starts. It is empty if you use your own connections.
 	Instance string
-	// Topology names the topology that the event is about. It is empty if no strategy has found the other node. For
-	// example, a peer may have reported that node.
+	// Topology is the name of the topology that the event is about, if any.
 	Topology string
-	// Pool is true if the link is one of your own connections, and false if it belongs to the mesh.
+	// Pool is true if the link belongs to your own connection pool rather than to the mesh; see [Topology].
 	Pool bool
 
 	// Cause says why a link has ended. Reason adds a detail for people to read, such as "silent".
 	Cause  Cause
 	Reason string
 
-	// Err says why something has failed. Count is the number of failures in a row. If Kind is EventsMissed, Count is
-	// the number of missed events.
-	Err   error
+	// Err says why something has failed.
+	Err error
+	// Count is the number of failures in a row. If Kind is EventsMissed, it is the number of missed events.
 	Count int
 
 	// Links is set if Kind is CurrentLinks. It holds one NodeConnected event for each open link, oldest first. Don't
@@ -43,7 +42,7 @@ type Event struct {
 // An EventKind says what an [Event] reports. Later releases may add kinds.
 type EventKind string
 
-// The kinds of events. After each failure, the supervisor pauses and tries again.
+// The kinds of events. Failed operations are retried automatically.
 const (
 	// CurrentLinks reports all open links, in the field Links. It is the first event, and is repeated after
 	// EventsMissed.
@@ -71,7 +70,7 @@ type Cause string
 // The causes.
 const (
 	CauseLost         Cause = "lost"         // the link broke, or the node crashed
-	CauseLeft         Cause = "left"         // the node has left the cluster in good order
+	CauseLeft         Cause = "left"         // the node has left the cluster gracefully
 	CauseMoved        Cause = "moved"        // the node's address has changed, and it is linked at the new one
 	CauseDisconnected Cause = "disconnected" // this node no longer wanted the link
 )

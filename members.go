@@ -22,9 +22,9 @@ var ErrNoOwner = errors.New("cluster: the key has no owner, because no member is
 // A Members value never changes, and may be shared between goroutines. The zero value has no members.
 type Members struct{ view *members.View }
 
-// NewMembers makes Members from a list, so that you can compute owners without a mesh. Use it in tests, or with the
-// nodes of [Watch]. Set each member's Node, and set its State to [transport.Ready]. The same list gives the same owners
-// in every process.
+// NewMembers builds a Members value from a list, so that you can compute owners without a supervisor. Use it in tests,
+// or with the nodes that [Watch] reports. Set each member's Node, and set its State to [transport.Ready]. The same list
+// gives the same owners in every process.
 func NewMembers(all []transport.Member) Members { return Members{members.NewView(slices.Clone(all))} }
 
 func (m Members) get() *members.View {
@@ -40,7 +40,7 @@ func (m Members) All() []transport.Member { return slices.Clone(m.get().All) }
 // Len returns the number of members, ready or not.
 func (m Members) Len() int { return len(m.get().All) }
 
-// Self returns this node, or the zero Member if this node isn't among m, as may happen after Filter.
+// Self returns the member that stands for this node. If there is none, it returns the zero Member.
 func (m Members) Self() transport.Member { return m.get().Self() }
 
 // WithRole returns the members that have the given role; see [WithRoles]. Call Owner on the result to divide keys among
@@ -61,12 +61,12 @@ func (m Members) Filter(keep func(transport.Member) bool) Members {
 // A node that restarts at the same address gets its keys back. If its address may change, give it a unique
 // CLUSTER_NODE_NAME.
 //
-// Owning a key is not a lock. Nodes disagree for a moment after each change, and each side of a network partition has
-// its own owners. Discard a key's cached state when the key moves away. Discard all of it when a link is lost, because
-// another node may have owned your keys meanwhile.
+// Ownership is not a lock. A key can have two owners for a moment when the members change, and for longer if the
+// network splits. One owner may then change data that the other has cached. The guide docs/sharing-work.md says when to
+// clear a cache.
 //
-// The error is [ErrNoOwner] if no member is ready. If you use only your own connections, there are no owners, and the
-// error wraps [errors.ErrUnsupported].
+// The error is [ErrNoOwner] if no member is ready. If you use your own connections instead of the mesh, Owner fails
+// with [errors.ErrUnsupported].
 func (m Members) Owner(key string) (transport.Member, error) {
 	owner, err := m.get().Owner(key)
 	if owner == nil {
@@ -87,9 +87,6 @@ func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 }
 
 // Members returns the current members. It is cheap enough to call for every request.
-//
-// If all topologies use your own connections, the members are the nodes that ListNodes returns. Their State is always
-// Ready. This node is a member too, if you set [Topology.Self].
 func (s *Supervisor) Members() Members { return Members{s.members.View()} }
 
 // WatchMembers yields the current members, and then the members after each change. If your loop is slow, it gets only
@@ -123,26 +120,26 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 	return s.Members().Owners(key, n)
 }
 
-// SetReady lets the program keep work away from this node. After SetReady(false), its keys and singletons move to other
-// members, and the /readyz page of package web fails. If a new node must load data before it takes work, call
+// SetReady lets the program keep work away from this node. After SetReady(false), the node's keys and singletons move
+// to other members, and the /readyz page of package web fails. If a new node must load data before it takes work, call
 // SetReady(false) before [Supervisor.Start]. You can also use SetReady to take a faulty node out of service.
 //
-// SetReady(true) cancels SetReady(false). The node must still meet the other conditions for being ready; see
-// [Supervisor.WaitReady]. SetReady doesn't wait for the peers to learn of the change.
+// SetReady(true) allows the node to become ready again. SetReady doesn't wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
-// Drain tells the peers that this node takes no more work. Then it waits until this node's singletons and running
-// requests have finished. A drained node can still send and receive messages. Whether Drain succeeds or fails, the node
+// Drain cancels this node's singletons, and waits for them to return. It also waits for the mesh requests that this
+// node is answering. A drained node can still send and receive messages. Whether Drain succeeds or fails, the node
 // never becomes ready again.
 //
-// Serve in package web calls Drain for you. Otherwise, stop like this:
+// If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. The supervisor
+// must still be running then, so start it with a context that is never cancelled:
 //
-//	sup, err := cluster.Start(context.Background(), topologies) // a signal must not stop sup before Drain
+//	sup, err := cluster.Start(context.Background(), topologies)
 //	…
 //	go sup.RunSingleton(context.Background(), job) // if you have a singleton
 //
-//	<-signals // such as SIGTERM
+//	<-sigterm
 //	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 //	defer cancel()
 //	err = sup.Drain(ctx)
@@ -150,11 +147,11 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	err = errors.Join(err, sup.Wait())
 //
 // Give ctx a timeout of more than 11 seconds, because Drain may need that long to notice that a peer is dead. Don't
-// call Drain from a singleton: it would wait for itself. To call Drain while you answer a request, see mesh.Responder.
+// call Drain from a singleton, because each would wait for the other. Before you call Drain from a mesh request
+// handler, read the documentation of mesh.Responder.
 //
-// If ctx ends first, the error wraps context.Cause(ctx). If the supervisor stops first, the error wraps [ErrStopped].
-// If you use only your own connections, the error wraps [errors.ErrUnsupported]. Drain also returns an error if it
-// can't confirm that the singletons were handed over safely.
+// If ctx ends before Drain has finished, the error wraps context.Cause(ctx). If the supervisor stops first, the error
+// wraps [ErrStopped]. Drain also fails if a link breaks while a singleton is being handed over.
 func (s *Supervisor) Drain(ctx context.Context) error {
 	if s.stopped() {
 		return fmt.Errorf("%w before Drain; give Start a context that outlives the signal, such as "+
@@ -170,42 +167,44 @@ func (s *Supervisor) Drain(ctx context.Context) error {
 
 // A Singleton is a function that runs on one node of the cluster.
 //
-// It is not a lock. A node needs time to notice that it is cut off, or was frozen. Meanwhile, another node may start a
-// second copy. If two copies must never run, take a lease inside Run, as examples/postgres does.
+// It is not a lock. If its node is cut off or frozen, another node starts a second copy. Both may run until the first
+// node notices the problem. If two copies must never overlap, have Run take a lease from a database, as
+// examples/postgres does.
 type Singleton struct {
 	// Name identifies the singleton in the cluster. It has 1 to 128 bytes.
 	Name string
 
-	// MinMembers guards against network partitions. The singleton runs only in a group of at least this many connected
-	// nodes. Only nodes that have called RunSingleton are counted. Choose a majority: if 3 nodes call RunSingleton, set
-	// MinMembers to 2. If your rollouts start extra nodes, you may need a higher value; see examples/job. Give all
-	// nodes the same value. Zero means 1; the maximum is 65,535.
+	// MinMembers is how many nodes must be connected for the singleton to run. A node is counted only if it has called
+	// RunSingleton. Zero means 1; the maximum is 65,535. Give all nodes the same value.
+	//
+	// Choose a majority, such as 2 of 3 nodes. That way, if the network splits, at most one side keeps running the
+	// singleton. If a rollout or autoscaling adds nodes, you may need a higher value; see examples/job.
 	MinMembers int
 
-	// Rebalance lets the singleton move to a new node, even though nothing has failed. Use it to spread many singletons
-	// evenly. The move happens once the new node has been ready for a minute. By default, a singleton stays where it
-	// runs.
+	// Rebalance lets the singleton move to a node that joins later, even if the current node is healthy. Use it to
+	// spread many singletons evenly. The move happens once the new node has been ready for a minute. By default, a
+	// singleton stays where it runs.
 	Rebalance bool
 
 	// Run does the work until ctx ends. It must then return soon, because the node that takes over is waiting. For a
 	// job on a schedule, loop inside Run, as examples/job does.
 	//
-	// If Run returns early or panics, that is logged, and another node takes over. If no other node can take over, Run
-	// is called again on this node, after a pause that grows from 100 ms to 30 seconds.
+	// If Run panics, or returns before ctx has ended, the supervisor logs a failure, and another node takes over. If no
+	// other node can take over, Run is called again on this node, after a pause that grows from 100 ms to 30 seconds.
 	Run func(ctx context.Context) error
 }
 
-// RunSingleton offers to run a singleton on this node. Call RunSingleton on each node that can do the work. The
-// singleton then runs on one of those nodes. Only a ready node is chosen. [Supervisor.Status] shows where the singleton
-// runs, or why it isn't running. RunSingleton may be called before [Supervisor.Start].
+// RunSingleton offers to run a singleton on this node. Call it on each node that can do the work. The cluster then
+// picks one of them that is ready. [Supervisor.Status] shows where the singleton runs, or why it isn't running. You may
+// call RunSingleton before [Supervisor.Start].
 //
-// RunSingleton returns nil when ctx is done, or when this node drains or stops. Before it returns, it cancels this
-// node's copy of the singleton, and waits for that copy to end. For a smooth handover at shutdown, call
-// [Supervisor.Drain] before you cancel ctx.
+// RunSingleton blocks until ctx is done or this node begins to shut down, and then returns nil. If the singleton is
+// running here, RunSingleton first cancels it and waits for it to finish. For a smooth handover, follow the example at
+// [Supervisor.Drain].
 //
 // RunSingleton fails if the singleton is invalid, or if this node already offers one with the same Name. A node may
-// have up to 1,024 singletons. Without the mesh, the error wraps [errors.ErrUnsupported]. RunSingleton also logs its
-// errors, so it is safe to call in a go statement.
+// have up to 1,024 singletons. Without the mesh, RunSingleton fails with [errors.ErrUnsupported]. Errors are also
+// logged, so you can ignore the result in a go statement.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

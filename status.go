@@ -18,13 +18,13 @@ type Status struct {
 	NotReady string `json:"not_ready,omitempty"`
 	// Links lists this node's links to other members, sorted by node.
 	Links []Link `json:"links"`
-	// Members are those of [Supervisor.Members], including this node.
+	// Members lists all members, including this node.
 	Members []transport.Member `json:"members"`
 	// Singletons lists all singletons of the cluster, sorted by name. It is empty after this node has left the cluster.
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Unlisted counts the nodes that the supervisor has learned of from a peer, and not from its own strategies.
+	// Unlisted counts the nodes that are missing from this node's sources, but were reported by a peer.
 	Unlisted NodeCount `json:"unlisted_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`
@@ -53,14 +53,13 @@ type SingletonStatus struct {
 	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
 	// while the singleton runs on one ready member.
 	Problem string `json:"problem,omitempty"`
-	// Offers is the number of members that have called RunSingleton. Candidates is how many of them could run the
-	// singleton now. A candidate is ready, is connected to enough nodes to meet MinMembers, and isn't waiting to retry
-	// after a failure.
-	Offers     int `json:"offers"`
+	// Offers is the number of members that have called RunSingleton.
+	Offers int `json:"offers"`
+	// Candidates is how many of those members could run the singleton now.
 	Candidates int `json:"candidates"`
 	// MinMembers is [Singleton.MinMembers]. If the members disagree, it is the smallest value.
 	MinMembers int `json:"min_members"`
-	// LastError is why the function last ended early on this node. It is empty if that has never happened.
+	// LastError describes the singleton's latest failure on this node, if any.
 	LastError string `json:"last_error,omitempty"`
 }
 
@@ -77,8 +76,8 @@ type TopologyStatus struct {
 	Nodes NodeCount `json:"node_count"`
 }
 
-// A NodeCount says how many other nodes are linked with this one, and how many are not. Nodes that need no link, such
-// as terminating pods, don't count as Unlinked.
+// A NodeCount says how many other nodes are linked with this one, and how many are not. The Unlinked field counts only
+// nodes that are expected to connect. For example, it ignores Kubernetes pods that are shutting down.
 type NodeCount struct {
 	Linked   int `json:"linked"`
 	Unlinked int `json:"unlinked"`
@@ -94,10 +93,10 @@ type Traffic struct {
 	RequestsSent int64 `json:"requests_sent"`
 	// RequestsReceived counts the requests that have arrived.
 	RequestsReceived int64 `json:"requests_received"`
-	// Waits counts how often a sender was blocked because the receiver or the network couldn't keep up.
+	// Waits is the number of times that a sender was blocked because the receiver or the network couldn't keep up.
 	Waits int64 `json:"waits"`
-	// Unsent counts the messages and requests that weren't sent because a buffer stayed full. It also counts topic
-	// messages that weren't sent because the receiver was too slow, or its link had ended.
+	// Unsent counts the messages and requests that weren't sent because the receiver or the network was too slow. It
+	// includes topic messages that were still waiting when a link ended.
 	Unsent int64 `json:"unsent"`
 	// Unhandled counts the received messages that were dropped because they had no handler.
 	Unhandled int64 `json:"unhandled"`

@@ -117,7 +117,7 @@ func queuedLogger(log *slog.Logger, c *calls.Calls) *slog.Logger {
 }
 
 // Start begins to find nodes and connect to them, and returns immediately. The supervisor runs until ctx is done or
-// [Supervisor.Stop] is called. If you call Start twice, the supervisor stops as soon as one of the two contexts ends.
+// [Supervisor.Stop] is called.
 //
 // Start fails if ctx is already done or the supervisor has stopped. The error then wraps [ErrStopped].
 func (s *Supervisor) Start(ctx context.Context) error {
@@ -159,9 +159,9 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // RemoveTopology stops a topology's strategy. It returns an error if there is no such topology, and [ErrStopped] if the
 // supervisor has stopped.
 //
-// Removing a topology closes no links of the mesh, so this node stays in the cluster. To leave, call [Supervisor.Stop].
-// If you use your own connections, the topology's nodes are disconnected after 30 seconds; see [WithRemoveGrace]. Nodes
-// that another topology lists stay connected.
+// If the topology uses the mesh, its links stay open, and this node stays in the cluster. If the topology uses your own
+// connections, the supervisor calls Disconnect after the grace period; see [WithRemoveGrace]. A node stays connected if
+// another topology lists it.
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -172,8 +172,8 @@ func (s *Supervisor) RemoveTopology(name string) error {
 	return nil
 }
 
-// Stop makes this node leave the cluster, and returns immediately. To hand over its work first, call
-// [Supervisor.Drain]. To wait until it has stopped, call [Supervisor.Wait].
+// Stop makes this node leave the cluster, and returns immediately. To hand over the node's work, call
+// [Supervisor.Drain] before Stop. To wait until the node has stopped, call [Supervisor.Wait].
 func (s *Supervisor) Stop() {
 	s.endLife()
 	if run := s.started.Load(); run != nil {
@@ -236,18 +236,19 @@ func waitForCalls(c *calls.Calls) error {
 }
 
 // Mesh returns the mesh. Use it to talk to other nodes, through messages, requests, topics and streams. If the
-// supervisor has no mesh, all of those fail with [mesh.ErrNoMesh].
+// supervisor has no mesh, these operations fail with [mesh.ErrNoMesh].
 func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 
-// WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node first tries
-// to connect to all the nodes that it has found. If it reaches at least one, it normally becomes ready.
+// WaitReady waits until this node is ready, which means that it can own keys and run singletons. A new node normally
+// becomes ready as soon as it has connected to the others.
 //
-// If the node reaches no other node, it keeps trying for up to about 35 seconds. Then it becomes ready anyway, so that
-// a single instance can serve. Such a node owns every key. If you don't want an isolated node to serve, reject requests
+// If no other node answers, this node becomes ready anyway, within about 35 seconds. That way, your service also works
+// with just one instance. While a node is alone, it owns every key. If that is unsafe for your service, reject requests
 // while [Members.Len] is less than 2.
 //
-// If ctx ends first, the error says why the node isn't ready. For example, its secret may be wrong, or its strategy may
-// keep failing. After Drain or Stop, the error wraps [ErrStopped].
+// However, a new node doesn't become ready if the others refuse its secret, or if its strategy keeps failing. WaitReady
+// then blocks until ctx ends, and returns an error that explains the problem. After Drain or Stop, the error wraps
+// [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
@@ -270,10 +271,10 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before WaitMembers. Otherwise all nodes may wait for each
-// other, and none gets to call SetReady(true).
+// If you use [Supervisor.SetReady], mark this node as ready before you wait. Otherwise your nodes may wait for each
+// other forever.
 //
-// If you use only your own connections, set [Topology.Self]. Otherwise this node isn't counted.
+// If you use your own connections instead of the mesh, set [Topology.Self], so that this node is counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()
@@ -289,8 +290,9 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	})
 }
 
-// WaitConverged waits until the cluster has formed completely. That means that every source works, every listed node is
-// linked, and all peers see the same links. Use it in tests, or to check a deployment.
+// WaitConverged waits until the cluster has formed completely. That is, all sources work, this node is linked with
+// every node that they list, and all peers agree on which links exist. Use WaitConverged in tests, or to check a
+// deployment.
 //
 // If even one listed host is down, WaitConverged keeps waiting. To wait for just a quorum, use
 // [Supervisor.WaitMembers]. If ctx ends or the supervisor stops first, the error says what is missing and why.

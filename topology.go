@@ -22,8 +22,23 @@ import (
 
 // A Topology says how to find nodes, and optionally how to connect to them. Name and Strategy are required.
 //
-// A supervisor may have several topologies, but the mesh joins all their nodes into one cluster. To form groups
-// within a cluster, use [WithRoles]. For a second cluster, start a second supervisor.
+// A supervisor may have several topologies, but the mesh joins all their nodes into one cluster. To form groups within
+// a cluster, use [WithRoles]. For a second cluster, start a second supervisor.
+//
+// # Your own connections
+//
+// To replace the mesh with a pool of your own connections, set Self and the three functions: Connect, Disconnect and
+// ListNodes. The strategy must return nodes with their ports.
+//
+// The supervisor calls the functions concurrently, but calls for the same address never overlap. A panic counts as an
+// error. Stopping the supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
+//
+// Without the mesh, the member list comes from ListNodes. It also includes this node if you set Self. All members count
+// as ready. You can't use key ownership, roles, singletons, messages or Drain. Trying to do so fails with
+// [errors.ErrUnsupported].
+//
+// You can also have both the mesh and a pool. For example, one topology links your instances through the mesh, and a
+// second one connects to your databases. The databases don't count as members.
 type Topology struct {
 	// Name identifies the topology in logs, events and the status. It must be unique within the supervisor.
 	Name string
@@ -31,40 +46,29 @@ type Topology struct {
 	// Strategy discovers the nodes. It isn't copied, so don't change its slices or maps later.
 	Strategy Strategy
 
-	// Connect, Disconnect and ListNodes, "the three functions", replace the mesh with your own connections. You write
-	// them, and the supervisor calls them. Set all three or none. You usually need to set [Topology.Self], too. The
-	// strategy must return nodes with their ports.
-	//
-	//   - Connect opens a connection to n. If n is already connected, return nil. If n turns out to be this node,
-	//     return [transport.ErrSelf]. After any other error, Connect is called again, with pauses of up to 30 seconds.
-	//   - Disconnect closes the connection to n, which may be dead already. It is called when n is gone from all
-	//     topologies. [WithRemoveGrace] and [WithHintTTL] set how long n must be missing first.
-	//   - ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect.
-	//     Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays
-	//     valid.
-	//
-	// Every node connects to every other node, so each pair normally has two connections. If you prefer one connection,
-	// let ListNodes also return the nodes that have dialled in, so that the supervisor doesn't dial back.
-	//
-	// The functions must be safe for concurrent use, but calls for the same address never overlap. Use Connect's ctx
-	// only for dialling, because it is cancelled when Connect returns. A panic counts as an error. Stopping the
-	// supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
-	//
-	// [Supervisor.Owner], singletons and messages need the mesh. To have both the mesh and your own connections, use
-	// two topologies. For example, one topology forms the mesh, and another connects to your databases. Only the nodes
-	// of the mesh are then members.
-	Connect    func(ctx context.Context, n Node) error
+	// Connect opens a connection to n. If n is already connected, return nil. After an error, the supervisor tries
+	// again, with pauses of up to 30 seconds. Use ctx only for dialling: the supervisor cancels it when Connect
+	// returns.
+	Connect func(ctx context.Context, n Node) error
+
+	// Disconnect closes the connection to n, which may be dead already. The supervisor calls it some time after n has
+	// disappeared from all sources; see [WithRemoveGrace]. If the source gives only hints, the supervisor never closes
+	// a live connection.
 	Disconnect func(ctx context.Context, n Node) error
-	ListNodes  func(ctx context.Context) ([]Node, error)
+
+	// ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect. Leave
+	// out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
+	ListNodes func(ctx context.Context) ([]Node, error)
 
 	// ListInterval is how often ListNodes is called, and so how long a lost connection may go unnoticed. Zero means
 	// 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
-	// Self keeps this node from connecting to itself. It is this node's address, exactly as the strategy lists it.
-	// Don't set Self for the mesh, which recognises this node without help.
+	// Self is this node's address, exactly as the strategy lists it. It keeps the node from connecting to itself. Leave
+	// it empty if this topology uses the mesh, or if the strategy never lists this node.
 	//
-	// You can also leave Self empty if the strategy never lists this node.
+	// If you can't know the address in advance, have Connect return [transport.ErrSelf] when it finds that it has
+	// dialled its own process.
 	Self Node
 }
 

@@ -639,7 +639,7 @@ func TestDrainFailsIfAPeerIsLostWhileASingletonRuns(t *testing.T) {
 			c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup, Supervisor: log.options()}), rank(3)
 			time.Sleep(time.Second)
 
-			time.AfterFunc(time.Second, c.Node(r[2]).Stop) // leaving in good order is no loss
+			time.AfterFunc(time.Second, c.Node(r[2]).Stop) // leaving gracefully is no loss
 			if lost {
 				c.Cut(r[0], r[1])
 			}

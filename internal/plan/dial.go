@@ -82,7 +82,7 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		return scheduled, cue.at.Add(cue.pause)
 	default:
 		// It has just been listed or reported, or has lost a link that had lasted a second. That includes a listed node
-		// that has stopped in good order, because it may be restarting.
+		// that has stopped gracefully, because it may be restarting.
 		return scheduled, t.now
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// Disconnect ends the link and the streams with n in good order, as [Mesh.Close] does with all peers.
+// Disconnect ends the link and the streams with n gracefully, as [Mesh.Close] does with all peers.
 // n's new messages and requests to this node fail with [mesh.ErrStopping]. Those that were accepted, in
 // either direction, get until ctx is done to be handled, and at most 5 seconds. Then the link ends in
 // any case, and Disconnect returns nil. If no message was lost, n reports that this node has left.
@@ -38,7 +38,7 @@ func (m *Mesh) Disconnect(ctx context.Context, n transport.Node) error {
 	return nil
 }
 
-// leave ends one link in good order.
+// leave ends one link gracefully.
 func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
 	end := sync.OnceFunc(func() {
 		m.mu.Lock()

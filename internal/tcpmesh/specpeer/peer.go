@@ -5,7 +5,7 @@
 // sends and receives publications, and claims and runs singletons. It can also act like a later
 // release, or be made to misbehave.
 //
-// It leaves out certificates, streams, observers, large messages, removal and stopping in good order.
+// It leaves out certificates, streams, observers, large messages, removal and stopping gracefully.
 // It has no timeouts on links, so it doesn't notice silent peers. It neither cancels requests nor
 // reports gaps. Its singletons have a minimum of 1 and don't step back. It trusts the other nodes.
 package specpeer

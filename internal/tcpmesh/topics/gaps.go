@@ -18,7 +18,7 @@ const UnlinkedTime = 2 * time.Second
 type absence struct {
 	from     *wire.Hello // has at least the instance and the node
 	since    time.Time
-	left     bool // in good order, so it publishes no more; peers may list it a little longer
+	left     bool // gracefully, so it publishes no more; peers may list it a little longer
 	reported bool
 
 	neverLinked, wasReady bool
@@ -57,7 +57,7 @@ func (h *Hub) LinkUp(peer *wire.Hello, l *link.Link) {
 	h.recipients = append(h.recipients, &recipient{node: peer.Node, link: l})
 }
 
-// LinkDown is called when a link has been closed. left is true if the peer has left in good order and
+// LinkDown is called when a link has been closed. left is true if the peer has left gracefully and
 // has reported its own gaps, or if this node is stopping.
 func (h *Hub) LinkDown(peer *wire.Hello, left bool) {
 	h.absent[peer.Instance] = &absence{from: peer, since: time.Now(), left: left}

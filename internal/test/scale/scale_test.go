@@ -167,7 +167,7 @@ func (w *world) form() {
 	w.Logf("%d nodes have formed a cluster and run the singleton after %s", *size, took)
 }
 
-// restart restarts a node in good order, and returns how long it took to become ready.
+// restart restarts a node gracefully, and returns how long it took to become ready.
 func (w *world) restart(i int) time.Duration {
 	w.must(w.nodes[i].Drain(w.Context()))
 	w.nodes[i].Stop()
@@ -184,7 +184,7 @@ func (w *world) forgetGaps() {
 	}
 }
 
-// restartInTurn restarts nodes in good order, beginning with the singleton's, while the clients work.
+// restartInTurn restarts nodes gracefully, beginning with the singleton's, while the clients work.
 func (w *world) restartInTurn(count int) {
 	restarted := map[int]bool{}
 	w.forgetGaps() // of joining
