@@ -115,7 +115,8 @@ type Answer = strategy.Answer
 // [WithRemoveGrace]. If lookup returns an error, the previous list stays valid.
 //
 // If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
-// Otherwise, a node that fails a health check may leave the cluster for good.
+// Without HidesUnready, a node that fails a health check looks as if you had removed it, and may leave the cluster for
+// good.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {
@@ -257,8 +258,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // guards against brief mistakes, such as a half-written file. The default is 30 seconds; zero means no wait.
 //
 // For example, suppose that you delete node A from the hosts file on every machine. Node A sees that it is no longer
-// listed. After the grace period, it hands over its work and leaves the mesh. Some sources, such as DNS, never make a
-// running node leave. DESIGN.md has the exact rules, under "Removal".
+// listed. After the grace period, it hands over its work and leaves the mesh. Not every source has this effect; see
+// "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -160,8 +160,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // supervisor has stopped.
 //
 // If the topology uses the mesh, its links stay open, and this node stays in the cluster. If the topology uses your own
-// connections, the supervisor calls Disconnect after the grace period; see [WithRemoveGrace]. A node stays connected if
-// another topology lists it.
+// connections, the supervisor calls Disconnect for each peer that no other topology lists. It waits for the grace
+// period first; see [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped

@@ -51,9 +51,8 @@ type Topology struct {
 	// returns.
 	Connect func(ctx context.Context, n Node) error
 
-	// Disconnect closes the connection to n, which may be dead already. The supervisor calls it some time after n has
-	// disappeared from all sources; see [WithRemoveGrace]. If the source gives only hints, the supervisor never closes
-	// a live connection.
+	// Disconnect closes the connection to n, which may be dead already. The supervisor calls it once n counts as gone;
+	// see [WithRemoveGrace] and [WithHintTTL].
 	Disconnect func(ctx context.Context, n Node) error
 
 	// ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect. Leave
