@@ -127,8 +127,8 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 // SetReady(true) allows the node to become ready again. SetReady doesn't wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
-// Drain hands this node's keys and singletons to other members, so that the node can stop without failing requests.
-// Drain cancels this node's singletons, and waits for them to return. It also waits for the mesh requests that this
+// Drain hands this node's keys and singletons to other members, so that no requests fail when the node stops. To hand
+// over a singleton, Drain cancels it here and waits for it to return. Drain also waits for the mesh requests that this
 // node is answering. A drained node can still send and receive messages. Whether Drain succeeds or fails, the node
 // never becomes ready again.
 //
@@ -198,8 +198,8 @@ type Singleton struct {
 // picks one of them that is ready. [Supervisor.Status] shows where the singleton runs, or why it isn't running. You may
 // call RunSingleton before [Supervisor.Start].
 //
-// RunSingleton blocks until ctx is done or this node begins to shut down, and then returns nil. If the singleton is
-// running here, RunSingleton first cancels it and waits for it to finish. For a smooth handover, follow the example at
+// RunSingleton blocks until ctx is done or this node begins to shut down, and then returns nil. By the time
+// RunSingleton returns, the singleton has stopped running on this node. For a smooth handover, follow the example at
 // [Supervisor.Drain].
 //
 // RunSingleton fails if the singleton is invalid, or if this node already offers one with the same Name. A node may

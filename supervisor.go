@@ -290,8 +290,8 @@ func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	})
 }
 
-// WaitConverged waits until the cluster has formed completely. That is, all sources work, this node is linked with
-// every node that they list, and all peers agree on which links exist. Use WaitConverged in tests, or to check a
+// WaitConverged waits until the cluster has formed completely. That means three things: no source is failing, this node
+// is linked with every listed node, and all peers agree on which links exist. Use WaitConverged in tests, or to check a
 // deployment.
 //
 // If even one listed host is down, WaitConverged keeps waiting. To wait for just a quorum, use
