@@ -9,7 +9,8 @@
 //
 // Each instance is a [Node], and runs a [Supervisor]. The supervisor connects to the other nodes, and reconnects after
 // a failure. We call a connection a link, and the node at its other end a peer. By default, the links form the mesh:
-// one encrypted TCP connection between each pair of nodes.
+// one encrypted TCP connection between each pair of nodes. You can instead manage your own connections, which we call a
+// pool.
 //
 // A [Strategy] finds the nodes by asking a source, such as DNS. Some sources, such as a hosts file, give a complete
 // list of the nodes. Others, such as multicast gossip, may overlook a node, so their answers are only hints. If a
@@ -88,9 +89,12 @@ type Strategy = strategy.Strategy
 //	type Discovery struct {
 //		Report   func(Answer) // passes on an answer; it never blocks, and any goroutine may call it
 //		Self     func() Node  // returns this node's address
-//		Observer bool         // true if Watch runs the strategy; if so, don't make this node discoverable
+//		Observer bool         // true if Watch runs the strategy
 //		Logger   *slog.Logger
 //	}
+//
+// Some strategies also announce this node, so that the other nodes can find it. They must skip that step if Observer
+// is true.
 type Discovery = strategy.Discovery
 
 // An Answer is the result of one lookup. These are its main fields:
@@ -105,7 +109,7 @@ type Discovery = strategy.Discovery
 // Set Complete if your source knows all nodes. A node that is missing from your answers for 30 seconds then counts as
 // gone; see [WithRemoveGrace].
 //
-// [strategy.Answer] explains all the fields.
+// For the other fields, see [strategy.Answer].
 type Answer = strategy.Answer
 
 // Poll makes a strategy from a lookup function. The strategy calls lookup immediately, and then once per interval. The

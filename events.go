@@ -22,7 +22,7 @@ type Event struct {
 	Instance string
 	// Topology is the name of the topology that the event is about, if any.
 	Topology string
-	// Pool is true if the link belongs to a pool of your own connections, and false if it belongs to the mesh.
+	// Pool is true if the link is one of your own connections, and false if it belongs to the mesh.
 	Pool bool
 
 	// Cause says why a link has ended. Reason adds a detail for people to read, such as "silent".

@@ -127,10 +127,10 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 // SetReady(true) allows the node to become ready again. SetReady doesn't wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
-// Drain hands this node's keys and singletons to other members, so that no requests fail when the node stops. To hand
-// over a singleton, Drain cancels it here and waits for it to return. Drain also waits for the mesh requests that this
-// node is answering. A drained node can still send and receive messages. Whether Drain succeeds or fails, the node
-// never becomes ready again.
+// Drain hands this node's keys and singletons to other members, so that no requests fail when the node stops. If a
+// singleton is running on this node, Drain cancels its context and waits for it to finish. Drain also waits for the
+// mesh requests that this node is answering. A drained node can still send and receive messages. Whether Drain succeeds
+// or fails, the node never becomes ready again.
 //
 // If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. The supervisor
 // must still be running then, so start it with a context that is never cancelled:

@@ -160,8 +160,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // supervisor has stopped.
 //
 // If the topology uses the mesh, its links stay open, and this node stays in the cluster. If the topology uses your own
-// connections, the supervisor calls Disconnect for each peer that no other topology lists. It waits for the grace
-// period first; see [WithRemoveGrace].
+// connections, the supervisor calls Disconnect for each peer that no other topology lists. Those calls happen after the
+// grace period; see [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -271,8 +271,7 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If you use [Supervisor.SetReady], mark this node as ready before you wait. Otherwise your nodes may wait for each
-// other forever.
+// Don't call WaitMembers while SetReady(false) is in effect. If every node did that, none would ever become ready.
 //
 // If you use your own connections instead of the mesh, set [Topology.Self], so that this node is counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
