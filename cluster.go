@@ -276,8 +276,8 @@ func WithHintTTL(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.HintTTL = d }}
 }
 
-// WithConnectTimeout sets the timeout for connecting to a node, and for disconnecting it. The default is 5 seconds. On
-// a slow network, the supervisor may allow a connection attempt to take up to 8 times as long.
+// WithConnectTimeout sets the timeout for connecting to a node, and for disconnecting it. The default is 5 seconds. If
+// connecting is slow, later attempts get more time, up to 8*d.
 func WithConnectTimeout(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.connectTimeout = d }}
 }

@@ -128,9 +128,9 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that no requests fail when the node stops. If a
-// singleton is running on this node, Drain cancels its context and waits for it to finish. Drain also waits for the
-// mesh requests that this node is answering. A drained node can still send and receive messages. Whether Drain succeeds
-// or fails, the node never becomes ready again.
+// singleton is running on this node, Drain cancels its context and waits for it to finish. Drain also lets this node
+// finish the mesh requests that it is handling. A drained node can still send and receive messages. Whether Drain
+// succeeds or fails, the node never becomes ready again.
 //
 // If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. The supervisor
 // must still be running then, so start it with a context that is never cancelled:

@@ -271,7 +271,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// Don't call WaitMembers while SetReady(false) is in effect. If every node did that, none would ever become ready.
+// If you have called SetReady(false), call SetReady(true) before WaitMembers. Otherwise, all nodes may wait forever for
+// each other to become ready.
 //
 // If you use your own connections instead of the mesh, set [Topology.Self], so that this node is counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {

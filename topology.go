@@ -55,8 +55,8 @@ type Topology struct {
 	// see [WithRemoveGrace] and [WithHintTTL].
 	Disconnect func(ctx context.Context, n Node) error
 
-	// ListNodes returns the nodes that have a live connection. Use the same strings that were passed to Connect. Leave
-	// out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
+	// ListNodes returns the nodes that have a live connection. Return each Node exactly as it was passed to Connect.
+	// Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
 	ListNodes func(ctx context.Context) ([]Node, error)
 
 	// ListInterval is how often ListNodes is called, and so how long a lost connection may go unnoticed. Zero means
