@@ -268,8 +268,9 @@ func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }
 
-// WithHintTTL is for sources that give only hints, such as gossip. Such a source may overlook a node, so the supervisor
-// keeps trying to reach a node that is no longer listed. This option sets how long it tries. The default is 10 minutes.
+// WithHintTTL is for sources that give only hints, such as gossip. A node that disappears from such a source may still
+// be running, so the supervisor keeps trying to reach it. This option sets how long to keep trying. The default is 10
+// minutes.
 //
 // For [Watch], the option sets how long a missing node stays in the list. There, the default is one minute.
 func WithHintTTL(d time.Duration) Option {

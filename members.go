@@ -128,9 +128,9 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that no requests fail when the node stops. If a
-// singleton is running on this node, Drain cancels its context and waits for it to finish. Drain also lets this node
-// finish the mesh requests that it is handling. A drained node can still send and receive messages. Whether Drain
-// succeeds or fails, the node never becomes ready again.
+// singleton is running on this node, Drain tells the singleton to stop, and waits until it has stopped. Drain also lets
+// this node finish the mesh requests that it is handling. A drained node can still send and receive messages. Whether
+// Drain succeeds or fails, the node never becomes ready again.
 //
 // If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. The supervisor
 // must still be running then, so start it with a context that is never cancelled:
@@ -181,9 +181,9 @@ type Singleton struct {
 	// singleton. If a rollout or autoscaling adds nodes, you may need a higher value; see examples/job.
 	MinMembers int
 
-	// Rebalance lets the singleton move to a node that joins later, even if the current node is healthy. Use it to
-	// spread many singletons evenly. The move happens once the new node has been ready for a minute. By default, a
-	// singleton stays where it runs.
+	// Rebalance lets the singleton move from a healthy node to one that joins later. Use it to spread many singletons
+	// evenly. The move happens once the new node has been ready for a minute. By default, a singleton stays where it
+	// runs.
 	Rebalance bool
 
 	// Run does the work until ctx ends. It must then return soon, because the node that takes over is waiting. For a
@@ -204,7 +204,7 @@ type Singleton struct {
 //
 // RunSingleton fails if the singleton is invalid, or if this node already offers one with the same Name. A node may
 // have up to 1,024 singletons. Without the mesh, RunSingleton fails with [errors.ErrUnsupported]. Errors are also
-// logged, so you can ignore the result in a go statement.
+// logged, so you can call RunSingleton in a new goroutine and ignore the result.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

@@ -46,9 +46,9 @@ type Topology struct {
 	// Strategy discovers the nodes. It isn't copied, so don't change its slices or maps later.
 	Strategy Strategy
 
-	// Connect opens a connection to n. If n is already connected, return nil. After an error, the supervisor tries
-	// again, with pauses of up to 30 seconds. Use ctx only for dialling: the supervisor cancels it when Connect
-	// returns.
+	// Connect is your function for opening a connection to n. It should return nil if n is already connected. After an
+	// error, the supervisor tries again, with pauses of up to 30 seconds. Use ctx only for dialling: the supervisor
+	// cancels it when Connect returns.
 	Connect func(ctx context.Context, n Node) error
 
 	// Disconnect closes the connection to n, which may be dead already. The supervisor calls it once n counts as gone;
