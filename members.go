@@ -44,7 +44,7 @@ func (m Members) Len() int { return len(m.get().All) }
 func (m Members) Self() transport.Member { return m.get().Self() }
 
 // WithRole returns the members that have the given role; see [WithRoles]. Call Owner on the result to divide keys among
-// only those members. WithRole is as cheap as [Supervisor.Members].
+// only those members. WithRole is cheap enough to call for every request.
 func (m Members) WithRole(role string) Members { return Members{m.get().WithRole(role)} }
 
 // Filter returns the members for which keep returns true, such as those of one zone. It allocates, so reuse the result.
@@ -195,8 +195,8 @@ type Singleton struct {
 }
 
 // RunSingleton offers to run a singleton on this node. Call it on each node that can do the work. The cluster then
-// picks one of them that is ready. [Supervisor.Status] shows where the singleton runs, or why it isn't running. You may
-// call RunSingleton before [Supervisor.Start].
+// picks one ready node to run the singleton. [Supervisor.Status] shows where the singleton runs, or why it isn't
+// running. You may call RunSingleton before [Supervisor.Start].
 //
 // RunSingleton blocks until ctx is done or this node begins to shut down, and then returns nil. By the time
 // RunSingleton returns, the singleton has stopped running on this node. For a smooth handover, follow the example at

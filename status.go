@@ -47,8 +47,8 @@ type Link struct {
 // A SingletonStatus says where a [Singleton] runs, or why it doesn't, as far as this node knows.
 type SingletonStatus struct {
 	Name string `json:"name"`
-	// RunsOn lists the members that run the singleton, sorted. There may be several for a moment, when a partition
-	// heals.
+	// RunsOn lists the members that run the singleton, sorted. Just after a network split heals, the list may have
+	// several members, because each side may have run its own copy.
 	RunsOn []Node `json:"runs_on,omitempty"`
 	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
 	// while the singleton runs on one ready member.

@@ -247,8 +247,9 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // while [Members.Len] is less than 2.
 //
 // However, a new node doesn't become ready if the others refuse its secret, or if its strategy keeps failing. WaitReady
-// then blocks until ctx ends, and returns an error that explains the problem. After Drain or Stop, the error wraps
-// [ErrStopped].
+// then blocks until ctx ends, and returns an error that explains the problem.
+//
+// WaitReady also fails if Drain or Stop has been called. That error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
 	return s.wait(ctx, "this node is not ready", func() ([]string, error) {
 		switch own := s.members.Readiness(); own.State {
