@@ -118,9 +118,9 @@ type Answer = strategy.Answer
 // Return the complete list of nodes each time. A node that is missing for 30 seconds counts as gone; see
 // [WithRemoveGrace]. If lookup returns an error, the previous list stays valid.
 //
-// If your source lists only healthy nodes, use a [strategy.Poller] instead, and set HidesUnready in its answers.
-// Without HidesUnready, a node that fails a health check looks as if you had removed it, and may leave the cluster for
-// good.
+// If your source lists only healthy nodes, use a [strategy.Poller] instead of Poll. Set HidesUnready in each Answer
+// that you return. Without HidesUnready, a node that fails a health check looks as if you had removed it, and may leave
+// the cluster for good.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {

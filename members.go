@@ -120,17 +120,17 @@ func (s *Supervisor) Owners(key string, n int) ([]transport.Member, error) {
 	return s.Members().Owners(key, n)
 }
 
-// SetReady lets the program keep work away from this node. After SetReady(false), the node's keys and singletons move
-// to other members, and the /readyz page of package web fails. If a new node must load data before it takes work, call
+// SetReady controls whether this node may take work. After SetReady(false), the node's keys and singletons move to
+// other members, and the /readyz page of package web fails. If a new node must load data before it takes work, call
 // SetReady(false) before [Supervisor.Start]. You can also use SetReady to take a faulty node out of service.
 //
 // SetReady(true) allows the node to become ready again. SetReady doesn't wait for the peers to learn of the change.
 func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that no requests fail when the node stops. If a
-// singleton is running on this node, Drain tells the singleton to stop, and waits until it has stopped. Drain also lets
-// this node finish the mesh requests that it is handling. A drained node can still send and receive messages. Whether
-// Drain succeeds or fails, the node never becomes ready again.
+// singleton is running on this node, Drain tells the singleton to stop, and waits until it has stopped. Drain also
+// waits until the mesh requests in progress on this node have been answered. A drained node can still send and receive
+// messages. Whether Drain succeeds or fails, the node never becomes ready again.
 //
 // If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. The supervisor
 // must still be running then, so start it with a context that is never cancelled:
@@ -181,9 +181,9 @@ type Singleton struct {
 	// singleton. If a rollout or autoscaling adds nodes, you may need a higher value; see examples/job.
 	MinMembers int
 
-	// Rebalance lets the singleton move from a healthy node to one that joins later. Use it to spread many singletons
-	// evenly. The move happens once the new node has been ready for a minute. By default, a singleton stays where it
-	// runs.
+	// Rebalance lets the singleton move to a newly joined node, even though nothing has failed. Use it to spread many
+	// singletons evenly. The move happens once the new node has been ready for a minute. By default, a singleton stays
+	// where it runs.
 	Rebalance bool
 
 	// Run does the work until ctx ends. It must then return soon, because the node that takes over is waiting. For a

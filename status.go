@@ -57,7 +57,7 @@ type SingletonStatus struct {
 	Offers int `json:"offers"`
 	// Candidates is how many of those members could run the singleton now.
 	Candidates int `json:"candidates"`
-	// MinMembers is [Singleton.MinMembers]. If the members disagree, it is the smallest value.
+	// MinMembers is how many members the singleton needs. If your nodes set different values, this is the smallest.
 	MinMembers int `json:"min_members"`
 	// LastError describes the singleton's latest failure on this node, if any.
 	LastError string `json:"last_error,omitempty"`

@@ -194,8 +194,8 @@ func (s *Supervisor) stopped() bool {
 // Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code that
 // the supervisor runs, such as a strategy or a handler: it would wait for itself.
 //
-// If any of your callbacks are still running about 15 seconds after the stop, Wait gives up, and returns an error that
-// says which ones.
+// Once the supervisor begins to stop, your callbacks have 10 to 15 seconds to return. After that, Wait gives up. Its
+// error names the callbacks that are still running.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err
@@ -272,8 +272,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before WaitMembers. Otherwise, all nodes may wait forever for
-// each other to become ready.
+// If you have called SetReady(false), call SetReady(true) before WaitMembers. In the opposite order, your nodes could
+// wait for each other forever.
 //
 // If you use your own connections instead of the mesh, set [Topology.Self], so that this node is counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
