@@ -12,9 +12,10 @@
 // one encrypted TCP connection between each pair of nodes. You can instead manage your own connections, which we call a
 // pool.
 //
-// A [Strategy] finds the nodes by asking a source, such as DNS. Some sources, such as a hosts file, give a complete
-// list of the nodes. Others, such as multicast gossip, may overlook a node, so their answers are only hints. If a
-// source fails, all links stay open.
+// A [Strategy] finds the nodes by asking a source, such as DNS. A [Topology] gives a strategy a name.
+//
+// Some sources, such as a hosts file, give a complete list of the nodes. Others, such as multicast gossip, may overlook
+// a node, so their answers are only hints. If a source fails, all links stay open.
 //
 // The nodes of a cluster are its [Members]. A member is ready when it can take work. You divide the work by a key, such
 // as a user's ID. Each key belongs to one ready member, its owner.
@@ -119,8 +120,8 @@ type Answer = strategy.Answer
 // [WithRemoveGrace]. If lookup returns an error, the previous list stays valid.
 //
 // If your source lists only healthy nodes, use a [strategy.Poller] instead of Poll. Set HidesUnready in each Answer
-// that you return. Without HidesUnready, a node that fails a health check looks as if you had removed it, and may leave
-// the cluster for good.
+// that you return. That tells the supervisor that a missing node may just be unhealthy, and shouldn't leave the
+// cluster.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {
@@ -258,8 +259,9 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. If you omit this option or pass nil, it uses [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long a node may be missing from a complete list before it counts as gone. This grace period
-// guards against brief mistakes, such as a half-written file. The default is 30 seconds; zero means no wait.
+// WithRemoveGrace sets how long a node may be missing from a complete list before it counts as gone and is no longer
+// dialled. This grace period guards against brief mistakes, such as a half-written file. The default is 30 seconds;
+// zero means no wait.
 //
 // For example, suppose that you delete node A from the hosts file on every machine. Node A sees that it is no longer
 // listed. After the grace period, it hands over its work and leaves the mesh. Not every source has this effect; see

@@ -75,9 +75,9 @@ func (m Members) Owner(key string) (transport.Member, error) {
 	return *owner, nil
 }
 
-// Owners returns n ready members for a key, for example to hold its replicas. If fewer are ready, it returns them all.
-// The first is the owner, and the second takes over when the first leaves. The errors are those of [Members.Owner]. It
-// is also an error if n is less than 1.
+// Owners returns n ready members for a key. Use it to keep copies of the key's data on several nodes. If fewer than n
+// members are ready, Owners returns all the ready ones. The first is the owner, and the second takes over when the
+// first leaves. The errors are those of [Members.Owner]. It is also an error if n is less than 1.
 func (m Members) Owners(key string, n int) ([]transport.Member, error) {
 	owners, err := m.get().Owners(key, n)
 	if len(owners) == 0 {
@@ -132,8 +132,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 // waits until the mesh requests in progress on this node have been answered. A drained node can still send and receive
 // messages. Whether Drain succeeds or fails, the node never becomes ready again.
 //
-// If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. The supervisor
-// must still be running then, so start it with a context that is never cancelled:
+// If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. Drain needs a
+// running supervisor, so give Start a context that SIGTERM doesn't cancel:
 //
 //	sup, err := cluster.Start(context.Background(), topologies)
 //	…
@@ -146,9 +146,9 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	sup.Stop()
 //	err = errors.Join(err, sup.Wait())
 //
-// Give ctx a timeout of more than 11 seconds, because Drain may need that long to notice that a peer is dead. Don't
-// call Drain from a singleton, because each would wait for the other. Before you call Drain from a mesh request
-// handler, read the documentation of mesh.Responder.
+// Drain may need 11 seconds to notice that a peer is dead, so give it a longer timeout than that. Don't call Drain from
+// a singleton's Run function, because Drain waits for Run to return. Before you call Drain from a mesh request handler,
+// read the documentation of mesh.Responder.
 //
 // If ctx ends before Drain has finished, the error wraps context.Cause(ctx). If the supervisor stops first, the error
 // wraps [ErrStopped]. Drain also fails if a link breaks while a singleton is being handed over.
@@ -198,9 +198,9 @@ type Singleton struct {
 // picks one ready node to run the singleton. [Supervisor.Status] shows where the singleton runs, or why it isn't
 // running. You may call RunSingleton before [Supervisor.Start].
 //
-// RunSingleton blocks until ctx is done or this node begins to shut down, and then returns nil. By the time
-// RunSingleton returns, the singleton has stopped running on this node. For a smooth handover, follow the example at
-// [Supervisor.Drain].
+// RunSingleton blocks until ctx is done, or until this node drains or stops. It then returns nil. By the time
+// RunSingleton returns, the singleton has stopped running on this node. For a smooth handover, call [Supervisor.Drain]
+// before you cancel ctx.
 //
 // RunSingleton fails if the singleton is invalid, or if this node already offers one with the same Name. A node may
 // have up to 1,024 singletons. Without the mesh, RunSingleton fails with [errors.ErrUnsupported]. Errors are also

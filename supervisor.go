@@ -194,8 +194,8 @@ func (s *Supervisor) stopped() bool {
 // Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code that
 // the supervisor runs, such as a strategy or a handler: it would wait for itself.
 //
-// Once the supervisor begins to stop, your callbacks have 10 to 15 seconds to return. After that, Wait gives up. Its
-// error names the callbacks that are still running.
+// Once the supervisor begins to stop, singletons have 5 seconds to return. Your other callbacks then have 10 more
+// seconds. After that, Wait gives up, and its error says what is still running.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err
@@ -246,8 +246,9 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // with just one instance. While a node is alone, it owns every key. If that is unsafe for your service, reject requests
 // while [Members.Len] is less than 2.
 //
-// However, a new node doesn't become ready if the others refuse its secret, or if its strategy keeps failing. WaitReady
-// then blocks until ctx ends, and returns an error that explains the problem.
+// However, a new node doesn't become ready if the others refuse its secret. If its strategy keeps failing, the node
+// stays unready until another node connects to it. If ctx ends before the node is ready, the error explains the
+// problem.
 //
 // WaitReady also fails if Drain or Stop has been called. That error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
@@ -272,8 +273,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before WaitMembers. In the opposite order, your nodes could
-// wait for each other forever.
+// If you have called SetReady(false), call SetReady(true) before WaitMembers. If every node waits while it is still
+// unready, they all wait forever.
 //
 // If you use your own connections instead of the mesh, set [Topology.Self], so that this node is counted.
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {

@@ -51,20 +51,20 @@ type Topology struct {
 	// cancels it when Connect returns.
 	Connect func(ctx context.Context, n Node) error
 
-	// Disconnect closes the connection to n, which may be dead already. The supervisor calls it once n counts as gone;
-	// see [WithRemoveGrace] and [WithHintTTL].
+	// Disconnect closes the connection to n, which may be dead already. The supervisor calls it once n counts as gone
+	// from all topologies; see [WithRemoveGrace] and [WithHintTTL].
 	Disconnect func(ctx context.Context, n Node) error
 
 	// ListNodes returns the nodes that have a live connection. Return each Node exactly as it was passed to Connect.
 	// Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
 	ListNodes func(ctx context.Context) ([]Node, error)
 
-	// ListInterval is how often ListNodes is called, and so how long a lost connection may go unnoticed. Zero means
+	// ListInterval is the time between calls to ListNodes. A lost connection may go unnoticed for that long. Zero means
 	// 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
-	// Self is this node's address, exactly as the strategy lists it. It keeps the node from connecting to itself. Leave
-	// it empty if this topology uses the mesh, or if the strategy never lists this node.
+	// Self is this node's address, exactly as the strategy lists it. It keeps the node from connecting to itself. Self
+	// is optional, and only for your own connections. The mesh recognises this node without it.
 	//
 	// If you can't know the address in advance, have Connect return [transport.ErrSelf] when it finds that it has
 	// dialled its own process.
