@@ -120,8 +120,7 @@ type Answer = strategy.Answer
 // [WithRemoveGrace]. If lookup returns an error, the previous list stays valid.
 //
 // If your source lists only healthy nodes, use a [strategy.Poller] instead of Poll. Set HidesUnready in each Answer
-// that you return. That tells the supervisor that a missing node may just be unhealthy, and shouldn't leave the
-// cluster.
+// that you return. A running node then stays in the mesh even while it fails its health check.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {

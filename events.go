@@ -25,8 +25,8 @@ type Event struct {
 	// Pool is true if the link is one of your own connections, and false if it belongs to the mesh.
 	Pool bool
 
-	// Cause says why a link has ended. Reason adds a detail for logs, such as "silent" for a peer that stopped
-	// answering.
+	// Cause says why a link has ended. Reason gives more detail, for people to read. For example, it is "silent" if the
+	// peer stopped answering.
 	Cause  Cause
 	Reason string
 

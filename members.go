@@ -129,8 +129,8 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 
 // Drain hands this node's keys and singletons to other members, so that no requests fail when the node stops. If a
 // singleton is running on this node, Drain tells the singleton to stop, and waits until it has stopped. Drain also
-// waits until the mesh requests in progress on this node have been answered. A drained node can still send and receive
-// messages. Whether Drain succeeds or fails, the node never becomes ready again.
+// waits until this node has answered the requests that it received over the mesh. A drained node can still send and
+// receive messages. Whether Drain succeeds or fails, the node never becomes ready again.
 //
 // If you use web.Serve, it calls Drain for you. Otherwise, call Drain when your process gets SIGTERM. Drain needs a
 // running supervisor, so give Start a context that SIGTERM doesn't cancel:

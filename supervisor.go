@@ -139,7 +139,7 @@ func (s *Supervisor) Start(ctx context.Context) error {
 
 // SetTopology adds a topology, or replaces the one of that name. If it fails, nothing has changed.
 //
-// It always restarts the strategy, so call it only when the settings have changed. The old strategy's nodes stay until
+// Replacing a topology restarts its strategy, even if the settings are the same. The old strategy's nodes stay until
 // the new strategy has answered.
 func (s *Supervisor) SetTopology(t Topology) error {
 	if err := validate([]Topology{t}); err != nil {
@@ -246,9 +246,8 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // with just one instance. While a node is alone, it owns every key. If that is unsafe for your service, reject requests
 // while [Members.Len] is less than 2.
 //
-// However, a new node doesn't become ready if the others refuse its secret. If its strategy keeps failing, the node
-// stays unready until another node connects to it. If ctx ends before the node is ready, the error explains the
-// problem.
+// A fault can keep a new node unready for longer than 35 seconds. Examples are a wrong secret, and a strategy that
+// keeps returning errors. If ctx ends before the node is ready, the error explains the problem.
 //
 // WaitReady also fails if Drain or Stop has been called. That error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
@@ -273,10 +272,10 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If you have called SetReady(false), call SetReady(true) before WaitMembers. If every node waits while it is still
-// unready, they all wait forever.
+// If your startup code calls SetReady(true), do that before WaitMembers, so that your nodes don't wait for each other
+// forever.
 //
-// If you use your own connections instead of the mesh, set [Topology.Self], so that this node is counted.
+// If you use your own connections instead of the mesh, this node counts towards n only if you set [Topology.Self].
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
 		view := s.members.View()

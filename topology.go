@@ -51,8 +51,8 @@ type Topology struct {
 	// cancels it when Connect returns.
 	Connect func(ctx context.Context, n Node) error
 
-	// Disconnect closes the connection to n, which may be dead already. The supervisor calls it once n counts as gone
-	// from all topologies; see [WithRemoveGrace] and [WithHintTTL].
+	// Disconnect closes the connection to n, which may be dead already. The supervisor calls Disconnect only after the
+	// node has been missing from every topology for a while; see [WithRemoveGrace] and [WithHintTTL].
 	Disconnect func(ctx context.Context, n Node) error
 
 	// ListNodes returns the nodes that have a live connection. Return each Node exactly as it was passed to Connect.
