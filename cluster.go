@@ -14,8 +14,8 @@
 //
 // A [Strategy] finds the nodes by asking a source, such as DNS. A [Topology] gives a strategy a name.
 //
-// Some sources, such as a hosts file, give a complete list of the nodes. Others, such as multicast gossip, may overlook
-// a node, so their answers are only hints. If a source fails, all links stay open.
+// Some sources, such as a hosts file, give a complete list of the nodes. Other sources, such as multicast gossip, may
+// overlook a node. We say that they give only hints. If a source fails, all links stay open.
 //
 // The nodes of a cluster are its [Members]. A member is ready when it can take work. You divide the work by a key, such
 // as a user's ID. Each key belongs to one ready member, its owner.
@@ -119,8 +119,8 @@ type Answer = strategy.Answer
 // Return the complete list of nodes each time. A node that is missing for 30 seconds counts as gone; see
 // [WithRemoveGrace]. If lookup returns an error, the previous list stays valid.
 //
-// If your source lists only healthy nodes, use a [strategy.Poller] instead of Poll. Set HidesUnready in each Answer
-// that you return. A running node then stays in the mesh even while it fails its health check.
+// Some sources list only healthy nodes. With Poll, a node that keeps failing its health check would count as gone,
+// although it is still running. To keep it in the mesh, use a [strategy.Poller], and set HidesUnready in each Answer.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {

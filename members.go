@@ -146,7 +146,7 @@ func (s *Supervisor) SetReady(ready bool) { s.members.SetReady(ready) }
 //	sup.Stop()
 //	err = errors.Join(err, sup.Wait())
 //
-// Drain may need 11 seconds to notice that a peer is dead, so give it a longer timeout than that. Don't call Drain from
+// Give Drain a timeout of more than 11 seconds, because noticing a dead peer can take that long. Don't call Drain from
 // a singleton's Run function, because Drain waits for Run to return. Before you call Drain from a mesh request handler,
 // read the documentation of mesh.Responder.
 //

@@ -83,7 +83,7 @@ type NodeCount struct {
 	Unlinked int `json:"unlinked"`
 }
 
-// Traffic counts the messages of a mesh since it started. That includes messages to topics.
+// Traffic counts the messages that this node has sent and received over the mesh. That includes messages to topics.
 type Traffic struct {
 	// Sent counts the messages that were queued for sending. A message to three nodes counts as three.
 	Sent int64 `json:"sent"`

@@ -160,8 +160,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // supervisor has stopped.
 //
 // If the topology uses the mesh, its links stay open, and this node stays in the cluster. If the topology uses your own
-// connections, the supervisor calls Disconnect for each peer that no other topology lists. Those calls happen after the
-// grace period; see [WithRemoveGrace].
+// connections, the supervisor calls Disconnect for each peer, unless another topology still lists that peer. Those
+// calls happen after the grace period; see [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -246,8 +246,8 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // with just one instance. While a node is alone, it owns every key. If that is unsafe for your service, reject requests
 // while [Members.Len] is less than 2.
 //
-// A fault can keep a new node unready for longer than 35 seconds. Examples are a wrong secret, and a strategy that
-// keeps returning errors. If ctx ends before the node is ready, the error explains the problem.
+// The 35-second limit doesn't apply if the node's secret is wrong, or if its strategy keeps returning errors. If ctx
+// ends before the node is ready, the error explains the problem.
 //
 // WaitReady also fails if Drain or Stop has been called. That error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {
@@ -272,8 +272,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
 // supervisor stops first, the error says how many are ready.
 //
-// If your startup code calls SetReady(true), do that before WaitMembers, so that your nodes don't wait for each other
-// forever.
+// If you start with SetReady(false), call SetReady(true) before WaitMembers. That avoids a deadlock in which every node
+// waits for the others to become ready.
 //
 // If you use your own connections instead of the mesh, this node counts towards n only if you set [Topology.Self].
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {

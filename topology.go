@@ -27,13 +27,13 @@ import (
 //
 // # Your own connections
 //
-// To replace the mesh with a pool of your own connections, set Self and the three functions: Connect, Disconnect and
-// ListNodes. The strategy must return nodes with their ports.
+// To replace the mesh with a pool of your own connections, set the three functions: Connect, Disconnect and ListNodes.
+// You usually need Self, too. The strategy must return nodes with their ports.
 //
 // The supervisor calls the functions concurrently, but calls for the same address never overlap. A panic counts as an
 // error. Stopping the supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
 //
-// Without the mesh, the member list comes from ListNodes. It also includes this node if you set Self. All members count
+// Without the mesh, the members are the nodes that ListNodes returns, plus this node if Self is set. All members count
 // as ready. You can't use key ownership, roles, singletons, messages or Drain. Trying to do so fails with
 // [errors.ErrUnsupported].
 //
@@ -63,8 +63,8 @@ type Topology struct {
 	// 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
-	// Self is this node's address, exactly as the strategy lists it. It keeps the node from connecting to itself. Self
-	// is optional, and only for your own connections. The mesh recognises this node without it.
+	// Self is this node's address, exactly as the strategy lists it. It keeps the node from connecting to itself. Don't
+	// set Self if the topology uses the mesh, which detects its own address.
 	//
 	// If you can't know the address in advance, have Connect return [transport.ErrSelf] when it finds that it has
 	// dialled its own process.
