@@ -8,14 +8,15 @@
 //	}
 //
 // Each instance is a [Node], and runs a [Supervisor]. The supervisor connects to the other nodes, and reconnects after
-// a failure. We call a connection a link, and the node at its other end a peer. By default, the links form the mesh:
-// one encrypted TCP connection between each pair of nodes. You can instead manage your own connections, which we call a
-// pool.
+// a failure. A connection to another node is called a link. That other node is called a peer. By default, the links
+// form the mesh: one encrypted TCP connection between each pair of nodes. You can instead manage your own connections,
+// which we call a pool.
 //
-// A [Strategy] finds the nodes by asking a source, such as DNS. A [Topology] gives a strategy a name.
+// A [Strategy] finds the nodes by asking a source, such as DNS. If the source is down, the existing links stay open. A
+// [Topology] gives a strategy a name.
 //
 // Some sources, such as a hosts file, give a complete list of the nodes. Other sources, such as multicast gossip, may
-// overlook a node. We say that they give only hints. If a source fails, all links stay open.
+// overlook a node. We say that they give only hints.
 //
 // The nodes of a cluster are its [Members]. A member is ready when it can take work. You divide the work by a key, such
 // as a user's ID. Each key belongs to one ready member, its owner.
@@ -119,8 +120,8 @@ type Answer = strategy.Answer
 // Return the complete list of nodes each time. A node that is missing for 30 seconds counts as gone; see
 // [WithRemoveGrace]. If lookup returns an error, the previous list stays valid.
 //
-// Some sources list only healthy nodes. With Poll, a node that keeps failing its health check would count as gone,
-// although it is still running. To keep it in the mesh, use a [strategy.Poller], and set HidesUnready in each Answer.
+// Some sources leave out a running node if it fails its health check. Poll treats such a node as gone. To keep the node
+// in the mesh, use a [strategy.Poller], and set HidesUnready in each Answer.
 func Poll(interval time.Duration, lookup func(ctx context.Context, self Node) ([]Node, error)) Strategy {
 	p := strategy.Poller{Interval: interval}
 	if lookup != nil {

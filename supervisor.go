@@ -160,8 +160,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // supervisor has stopped.
 //
 // If the topology uses the mesh, its links stay open, and this node stays in the cluster. If the topology uses your own
-// connections, the supervisor calls Disconnect for each peer, unless another topology still lists that peer. Those
-// calls happen after the grace period; see [WithRemoveGrace].
+// connections, the supervisor calls your Disconnect function for each peer, unless another topology still lists that
+// peer. Those calls happen after the grace period; see [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -246,8 +246,8 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // with just one instance. While a node is alone, it owns every key. If that is unsafe for your service, reject requests
 // while [Members.Len] is less than 2.
 //
-// The 35-second limit doesn't apply if the node's secret is wrong, or if its strategy keeps returning errors. If ctx
-// ends before the node is ready, the error explains the problem.
+// A node may never become ready if its secret is wrong, or if its strategy keeps returning errors. If ctx ends before
+// the node is ready, the error explains the problem.
 //
 // WaitReady also fails if Drain or Stop has been called. That error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {

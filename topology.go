@@ -55,8 +55,9 @@ type Topology struct {
 	// node has been missing from every topology for a while; see [WithRemoveGrace] and [WithHintTTL].
 	Disconnect func(ctx context.Context, n Node) error
 
-	// ListNodes returns the nodes that have a live connection. Return each Node exactly as it was passed to Connect.
-	// Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous result stays valid.
+	// ListNodes is your function for listing the nodes that have a live connection. Return each Node exactly as it was
+	// passed to Connect. Leave out dead connections, so that Connect is called again. If ListNodes fails, its previous
+	// result stays valid.
 	ListNodes func(ctx context.Context) ([]Node, error)
 
 	// ListInterval is the time between calls to ListNodes. A lost connection may go unnoticed for that long. Zero means
