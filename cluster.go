@@ -259,9 +259,8 @@ func WithRoles(roles ...string) Option {
 // WithLogger sets where the supervisor logs. If you omit this option or pass nil, it uses [slog.Default].
 func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) { o.log = l }} }
 
-// WithRemoveGrace sets how long a node may be missing from a complete list before it counts as gone and is no longer
-// dialled. This grace period guards against brief mistakes, such as a half-written file. The default is 30 seconds;
-// zero means no wait.
+// WithRemoveGrace sets how long a node may be missing from a complete list before it counts as gone. This grace period
+// guards against brief mistakes, such as a half-written file. The default is 30 seconds; zero means no wait.
 //
 // For example, suppose that you delete node A from the hosts file on every machine. Node A sees that it is no longer
 // listed. After the grace period, it hands over its work and leaves the mesh. Not every source has this effect; see

@@ -160,8 +160,8 @@ func (s *Supervisor) SetTopology(t Topology) error {
 // supervisor has stopped.
 //
 // If the topology uses the mesh, its links stay open, and this node stays in the cluster. If the topology uses your own
-// connections, the supervisor calls your Disconnect function for each peer, unless another topology still lists that
-// peer. Those calls happen after the grace period; see [WithRemoveGrace].
+// connections, the supervisor calls your Disconnect function for each peer, unless another pool still needs that peer.
+// Those calls happen after the grace period; see [WithRemoveGrace].
 func (s *Supervisor) RemoveTopology(name string) error {
 	if s.stopped() {
 		return ErrStopped
@@ -194,8 +194,8 @@ func (s *Supervisor) stopped() bool {
 // Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code that
 // the supervisor runs, such as a strategy or a handler: it would wait for itself.
 //
-// Once the supervisor begins to stop, singletons have 5 seconds to return. Your other callbacks then have 10 more
-// seconds. After that, Wait gives up, and its error says what is still running.
+// Once the supervisor begins to stop, Wait blocks for at most 15 seconds. If it gives up on any of your callbacks, its
+// error names them. DESIGN.md has the time limit for each kind of callback.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err

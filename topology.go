@@ -28,7 +28,8 @@ import (
 // # Your own connections
 //
 // To replace the mesh with a pool of your own connections, set the three functions: Connect, Disconnect and ListNodes.
-// You usually need Self, too. The strategy must return nodes with their ports.
+// You usually need Self, too. The strategy must return nodes with their ports. Every node dials every other node, so
+// each pair normally has two connections.
 //
 // The supervisor calls the functions concurrently, but calls for the same address never overlap. A panic counts as an
 // error. Stopping the supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
@@ -52,7 +53,7 @@ type Topology struct {
 	Connect func(ctx context.Context, n Node) error
 
 	// Disconnect closes the connection to n, which may be dead already. The supervisor calls Disconnect only after the
-	// node has been missing from every topology for a while; see [WithRemoveGrace] and [WithHintTTL].
+	// source has stopped listing the node; see [WithRemoveGrace] and [WithHintTTL].
 	Disconnect func(ctx context.Context, n Node) error
 
 	// ListNodes is your function for listing the nodes that have a live connection. Return each Node exactly as it was
@@ -60,8 +61,8 @@ type Topology struct {
 	// result stays valid.
 	ListNodes func(ctx context.Context) ([]Node, error)
 
-	// ListInterval is the time between calls to ListNodes. A lost connection may go unnoticed for that long. Zero means
-	// 5 seconds; the minimum is 1 ms.
+	// ListInterval is the longest pause between calls to ListNodes. A lost connection may go unnoticed for that long.
+	// Zero means 5 seconds; the minimum is 1 ms.
 	ListInterval time.Duration
 
 	// Self is this node's address, exactly as the strategy lists it. It keeps the node from connecting to itself. Don't

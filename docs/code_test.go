@@ -115,7 +115,7 @@ func TestOwnConnections(t *testing.T) {
 			Strategy:   strategy,
 			Self:       "10.0.0.1:8080", // this node, exactly as the strategy lists it
 			Connect:    pool.Connect,    // func(context.Context, cluster.Node) error
-			Disconnect: pool.Disconnect, // same signature; called some time after a node is gone
+			Disconnect: pool.Disconnect, // same signature; for nodes that are no longer listed
 			ListNodes:  pool.ListNodes,  // func(context.Context) ([]cluster.Node, error): the live connections
 		}
 
