@@ -263,8 +263,8 @@ func WithLogger(l *slog.Logger) Option { return Option{apply: func(o *options) {
 // guards against brief mistakes, such as a half-written file. The default is 30 seconds; zero means no wait.
 //
 // For example, suppose that you delete node A from the hosts file on every machine. Node A sees that it is no longer
-// listed. After the grace period, it hands over its work and leaves the mesh. Not every source has this effect; see
-// "Removal" in DESIGN.md.
+// listed. After the grace period, it hands over its work and leaves the mesh. There are exceptions: for example, an
+// empty list removes no node from the mesh. See "Removal" in DESIGN.md.
 func WithRemoveGrace(d time.Duration) Option {
 	return Option{apply: func(o *options) { o.timing.Grace = d }}
 }

@@ -194,8 +194,8 @@ func (s *Supervisor) stopped() bool {
 // Wait blocks until the supervisor has stopped and everything that it started has ended. Don't call it from code that
 // the supervisor runs, such as a strategy or a handler: it would wait for itself.
 //
-// Once the supervisor begins to stop, Wait blocks for at most 15 seconds. If it gives up on any of your callbacks, its
-// error names them. DESIGN.md has the time limit for each kind of callback.
+// Once the supervisor begins to stop, Wait blocks for at most 15 seconds. It returns an error if it has given up on any
+// of your callbacks. DESIGN.md has the time limit for each kind of callback.
 func (s *Supervisor) Wait() error {
 	<-s.done
 	return s.err

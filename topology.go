@@ -52,8 +52,8 @@ type Topology struct {
 	// cancels it when Connect returns.
 	Connect func(ctx context.Context, n Node) error
 
-	// Disconnect closes the connection to n, which may be dead already. The supervisor calls Disconnect only after the
-	// source has stopped listing the node; see [WithRemoveGrace] and [WithHintTTL].
+	// Disconnect closes the connection to n, which may be dead already. The supervisor calls Disconnect for nodes that
+	// are no longer listed; see [WithRemoveGrace] and [WithHintTTL].
 	Disconnect func(ctx context.Context, n Node) error
 
 	// ListNodes is your function for listing the nodes that have a live connection. Return each Node exactly as it was

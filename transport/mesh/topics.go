@@ -22,7 +22,7 @@ type Subscriber struct {
 // is stored or sent again. Where messages may be missing, s.Gap is called:
 //
 //   - with this node itself as the sender, when it joins the cluster after the subscription was made;
-//   - when the link with a publisher is lost or doesn't come up, and again when it is back;
+//   - when the link with a publisher is lost or doesn't come up, and possibly again when it is back;
 //   - when a publisher has dropped messages, because this node was too slow; see [Mesh.Publish].
 //
 // All topics of a publisher share one backlog, so a slow subscriber delays the other subscribers on its node.
