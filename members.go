@@ -65,8 +65,8 @@ func (m Members) Filter(keep func(transport.Member) bool) Members {
 // network splits. One owner may then change data that the other has cached. The guide docs/sharing-work.md says when to
 // clear a cache.
 //
-// The error is [ErrNoOwner] if no member is ready. If you use your own connections instead of the mesh, Owner fails
-// with [errors.ErrUnsupported].
+// The error is [ErrNoOwner] if no member is ready. If you use your own connections instead of the mesh, Owner returns
+// an error that wraps [errors.ErrUnsupported].
 func (m Members) Owner(key string) (transport.Member, error) {
 	owner, err := m.get().Owner(key)
 	if owner == nil {
@@ -203,8 +203,8 @@ type Singleton struct {
 // before you cancel ctx.
 //
 // RunSingleton fails if the singleton is invalid, or if this node already offers one with the same Name. A node may
-// have up to 1,024 singletons. Without the mesh, RunSingleton fails with [errors.ErrUnsupported]. Errors are also
-// logged, so you can call RunSingleton in a new goroutine and ignore the result.
+// have up to 1,024 singletons. Without the mesh, RunSingleton returns an error that wraps [errors.ErrUnsupported].
+// Errors are also logged, so you can call RunSingleton in a new goroutine and ignore the result.
 func (s *Supervisor) RunSingleton(ctx context.Context, singleton Singleton) error {
 	const maxName = 128
 

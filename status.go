@@ -24,7 +24,7 @@ type Status struct {
 	Singletons []SingletonStatus `json:"singletons,omitempty"`
 	// Topologies are in the order in which they were added.
 	Topologies []TopologyStatus `json:"topologies"`
-	// Unlisted counts the nodes that are missing from this node's sources, but were reported by a peer.
+	// Unlisted counts the nodes that this node knows only through its peers. Its own sources don't list them.
 	Unlisted NodeCount `json:"unlisted_count"`
 	// UnlinkedPairs counts the pairs of members that have no link with each other, as far as the mesh knows.
 	UnlinkedPairs int `json:"unlinked_pairs"`

@@ -243,8 +243,8 @@ func (s *Supervisor) Mesh() *mesh.Mesh { return s.mesh.Public() }
 // becomes ready as soon as it has connected to the others.
 //
 // If no other node answers, this node becomes ready anyway, within about 35 seconds. That way, your service also works
-// with just one instance. While a node is alone, it owns every key. If that is unsafe for your service, reject requests
-// while [Members.Len] is less than 2.
+// with just one instance. While a ready node is alone, it owns every key. If that is unsafe for your service, reject
+// requests while [Members.Len] is less than 2.
 //
 // A node may never become ready if its secret is wrong, or if its strategy keeps returning errors. If ctx ends before
 // the node is ready, the error explains the problem.

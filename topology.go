@@ -34,9 +34,9 @@ import (
 // The supervisor calls the functions concurrently, but calls for the same address never overlap. A panic counts as an
 // error. Stopping the supervisor doesn't call Disconnect, so close your connections after [Supervisor.Wait].
 //
-// Without the mesh, the members are the nodes that ListNodes returns, plus this node if Self is set. All members count
-// as ready. You can't use key ownership, roles, singletons, messages or Drain. Trying to do so fails with
-// [errors.ErrUnsupported].
+// If your own connections replace the mesh, the members are the nodes that ListNodes returns, plus this node if Self is
+// set. All members count as ready. You can't use key ownership, roles, singletons, messages or Drain. If you try, you
+// get an error that wraps [errors.ErrUnsupported].
 //
 // You can also have both the mesh and a pool. For example, one topology links your instances through the mesh, and a
 // second one connects to your databases. The databases don't count as members.
