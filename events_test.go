@@ -2,6 +2,8 @@ package cluster_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"reflect"
 	"strings"
@@ -14,7 +16,9 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 // wantEvents checks the events that are queued once all goroutines are idle.
@@ -243,4 +247,222 @@ func TestKindsAndCausesMatchTheSupervisors(t *testing.T) {
 			t.Errorf("the cause %q is %q in package status", public, own)
 		}
 	}
+}
+
+func TestRule11_APanicIsLoggedOnceWithItsStack(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		f := &functions{linked: map[cluster.Node]bool{"b:1": true}, before: func(op string) error {
+			if op != "ListNodes" {
+				panic("test panic")
+			}
+			return nil
+		}}
+		src := newSource()
+		w.start([]cluster.Topology{f.topology("test", src)}, cluster.WithRemoveGrace(0))
+		src.report(list("a:1", "b:1"), list("a:1"), failure())
+		for range 7 {
+			src.end <- errPanic
+		}
+		w.wantLogged("Run, Connect and Disconnect", map[string]int{`stack="goroutine`: 3, "node=b:1 topology=test error=": 1})
+	})
+}
+
+func TestRule11_CodeThatDoesNotReturn(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		w.start([]cluster.Topology{{Name: "test", Strategy: runFunc(func(_ context.Context, d cluster.Discovery) error {
+			d.Logger.Info("hello")
+			d.Report(list("a:1"))
+			time.Sleep(time.Minute)
+			return nil
+		})}}, inside.WithTransport(&dialRecorder{Transport: w.me, delay: time.Minute}))
+		synctest.Wait()
+		w.set(cluster.Topology{Name: "test", Strategy: hosts{"a:1"}})
+
+		time.Sleep(34 * time.Second)
+		w.wantLogged("at first", map[string]int{"hello topology=test": 1, "strategy=cluster_test.runFunc": 1, "Connect(a:1)": 0})
+		time.Sleep(time.Minute)
+		w.wantLogged("later", map[string]int{"Connect(a:1)": 1})
+	})
+}
+
+func TestRule11_APlannedRestartLogsNoWarning(t *testing.T) {
+	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+		w.startOne().report(list("a:1", "b:1"))
+		time.Sleep(time.Minute)
+		must(w, w.net.Transport("a:1").Close())
+		w.net.Transport("b:1").Crash()
+		time.Sleep(25 * time.Second)
+		w.wantLogged("at first", map[string]int{"node=a:1 topology=test error=": 0, "node=b:1 topology=test error=": 1})
+		time.Sleep(time.Minute)
+		w.wantLogged("it isn't back", map[string]int{"node=a:1 topology=test error=": 1})
+	})
+}
+
+// The node a:1 is linked at first, and gone:1 has left before this node has started.
+func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
+	polled := func(a cluster.Answer) cluster.Answer {
+		a.Asked = time.Unix(1, 0)
+		return a
+	}
+	withUnready := cluster.Answer{Nodes: nodes("me:1", "a:1"), Unready: nodes("gone:1"), Complete: true}
+	for _, tt := range []struct {
+		name        string
+		first, then cluster.Answer
+		after       time.Duration
+		warnings    int
+	}{
+		{"dropped", list("me:1", "a:1"), list("me:1", "b:1"), time.Second, 0},
+		{"no longer hinted", hint("me:1", "a:1"), hint("me:1", "b:1"), time.Second, 0},
+		{"kept", withUnready, list("me:1", "b:1"), 10 * time.Second, 0},
+		{"cached", polled(list("me:1", "a:1", "gone:1")), polled(list("me:1", "b:1")), 40 * time.Second, 0},
+		{"cached hints", polled(hint("me:1", "a:1", "gone:1")), polled(hint("me:1", "b:1")), 40 * time.Second, 0},
+		{"outlasts a cache", polled(list("me:1", "a:1", "gone:1")), list("me:1", "b:1"), 2 * time.Minute, 2},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inWorld(t, nodes("a:1", "b:1"), func(w *world) {
+				// The grace outlasts ten dials, however they are spread.
+				src := newSource()
+				w.start([]cluster.Topology{{Name: "test", Strategy: src}}, cluster.WithRemoveGrace(time.Minute))
+				src.report(tt.first)
+				time.Sleep(2 * time.Second)
+				must(w, w.net.Transport("a:1").Close())
+				time.Sleep(tt.after)
+				src.report(tt.then)
+				time.Sleep(5 * time.Minute)
+				w.wantLogged("", map[string]int{"can't connect": tt.warnings})
+			})
+		})
+	}
+}
+
+func TestRule11_ANodeThatReachesNobodyWarnsUnlessItsAnswerIsOlder(t *testing.T) {
+	for self, warnings := range map[cluster.Node]int{"me:1": 1, "other:1": 0} {
+		t.Run(string(self), func(t *testing.T) {
+			inWorld(t, nil, func(w *world) {
+				w.startOne().report(cluster.Answer{Nodes: nodes(self, "a:1"), Complete: true, Asked: time.Now()})
+				time.Sleep(5 * time.Second)
+				w.wantLogged("after 5 seconds", map[string]int{"node=a:1 topology=test error=": warnings})
+			})
+		})
+	}
+}
+
+func TestRule11_EachOutageOfANodeIsLoggedOnce(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.startOne().report(list("a:1"))
+		time.Sleep(time.Minute)
+		w.wantLogged("the first outage", map[string]int{warning: 1})
+
+		a := w.join("a:1")
+		time.Sleep(time.Minute)
+		w.wantLinked("it has started", "a:1")
+
+		a.Crash()
+		time.Sleep(time.Minute)
+		w.wantLogged("the second outage", map[string]int{warning: 2})
+	})
+}
+
+func TestRule11_ARepairedRecordLogsNoWarning(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		broken := cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errSource}, Complete: true}
+		w.startOne().report(broken, list("a:1"))
+		w.wantLogged("after the repair", map[string]int{warning: 1})
+	})
+}
+
+func TestRule11_RecordsInAnotherOrderAreNoNews(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		src := w.startOne()
+		for range 10 {
+			src.report(cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errSource, errPanic}})
+			src.report(cluster.Answer{Nodes: nodes("a:1"), Skipped: []error{errPanic, errSource}})
+		}
+		w.wantLogged("after 20 answers", map[string]int{warning: 1})
+	})
+}
+
+func TestRule11_ManyDeadAddressesDoNotFillTheLog(t *testing.T) {
+	long.Test(t)
+	inWorld(t, nil, func(w *world) {
+		all := nodes("me:1")
+		for i := range 600 {
+			all = append(all, cluster.Node(fmt.Sprintf("down%d:1", i)))
+		}
+		w.startOne().report(list(all...))
+		time.Sleep(5 * time.Second)
+		w.wantLogged("after five dials of each", map[string]int{warning: 11})
+	})
+}
+
+func TestRule11_TheLogRecordsTransitions(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		src := w.startOne()
+		src.report(list("me:1", "a:1"))
+		broken := list("me:1", "a:1")
+		broken.Skipped = []error{errors.New("record 7 has no port")}
+		for range 100 {
+			src.report(failure())
+			time.Sleep(time.Minute)
+		}
+		w.join("a:1")
+		for range 100 {
+			src.report(broken)
+			time.Sleep(time.Minute)
+		}
+		w.wantLogged("after 200 minutes", map[string]int{
+			"\n": 7, warning: 3, "node=a:1": 2, errSource.Error(): 1, "failures=100": 1, "record 7 has no port": 1,
+		})
+	})
+}
+
+func TestRule11_ErrorsOfAStoppedStrategyAreIgnored(t *testing.T) {
+	t.Parallel()
+	for name, stop := range map[string]func(w *world){
+		"stopped": func(w *world) { w.sup.Stop() },
+		"changed": func(w *world) { w.set(cluster.Topology{Name: "test", Strategy: newSource()}) },
+	} {
+		runInWorld(t, name, nodes("a:1"), func(w *world) {
+			w.start([]cluster.Topology{{Name: "test", Strategy: runFunc(func(ctx context.Context, d cluster.Discovery) error {
+				d.Report(list("a:1"))
+				<-ctx.Done()
+				d.Report(failure())
+				d.Report(list())
+				return ctx.Err()
+			})}}, inside.WithTransport(plain{w.me}), cluster.WithRemoveGrace(0))
+			synctest.Wait()
+			stop(w)
+			time.Sleep(time.Second)
+			if st := hidden.Get(w.sup).Status().Topologies[0]; st.LastError != "" {
+				w.Errorf("status: %+v", st)
+			}
+			w.wantLinked("and nothing changes", "a:1")
+			w.wantLogged("", map[string]int{warning: 0})
+		})
+	}
+}
+
+func TestRule11_ASilentHostIsLoggedAfterItsFirstDial(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.net.Hang("hangs:1")
+		w.startOne().report(list("hangs:1"))
+		for _, pause := range []time.Duration{5 * time.Second, time.Hour} {
+			time.Sleep(pause)
+			w.wantLogged(fmt.Sprint("after ", pause), map[string]int{"node=hangs:1": 1})
+		}
+	})
+}
+
+func TestRule11_ABanOfAListedNodeIsLoggedOnBothSides(t *testing.T) {
+	withMeshes(t, 2, func(m *meshes) {
+		m.list("10.0.0", 1, 2)
+		must(m, m.sups[0].Mesh().Ban(node2))
+		time.Sleep(maxBackoff + time.Second)
+
+		for i, log := range m.logs {
+			if !texts.Has(log.String(), warning+" … has banned 10.0.0.2:4370") {
+				m.Errorf("node %d hasn't warned of the ban:\n%s", i+1, log)
+			}
+		}
+	})
 }

@@ -18,7 +18,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite api.txt") //nolint:gochecknoglobals // a flag of go test
+var update = flag.Bool("update", false, "rewrite .ci/api.txt") //nolint:gochecknoglobals // a flag of go test
 
 const library = "github.com/libcluster-go/cluster"
 
@@ -192,9 +192,9 @@ func TestAPIIsListed(t *testing.T) {
 	lines = slices.Compact(lines) // a name may be declared once for each system
 
 	if *update {
-		must(t, os.WriteFile("../../../api.txt", []byte(strings.Join(lines, "")), 0o600))
+		must(t, os.WriteFile("../../../.ci/api.txt", []byte(strings.Join(lines, "")), 0o600))
 	}
-	file, err := fs.ReadFile(repository(), "api.txt")
+	file, err := fs.ReadFile(repository(), ".ci/api.txt")
 	must(t, err)
 
 	listed, diff := slices.Collect(strings.Lines(string(file))), ""
@@ -209,7 +209,7 @@ func TestAPIIsListed(t *testing.T) {
 		}
 	}
 	if diff != "" {
-		t.Errorf("the exported API differs from api.txt:\n%sIf that is intended, run\n"+
+		t.Errorf("the exported API differs from .ci/api.txt:\n%sIf that is intended, run\n"+
 			"\tgo test -tags docs ./internal/test/docs -run TestAPI -update", diff)
 	}
 }
