@@ -131,6 +131,11 @@ linters:
           deny:
             - pkg: github.com/libcluster-go/cluster/internal
               desc: use the public API
+        shipped: # what users compile
+          files: ["$all", "!$test", "!**/internal/test/**", "!**/examples/**"]
+          deny:
+            - pkg: github.com/libcluster-go/cluster/internal/test/
+              desc: it is only for our own tests
         metrics: # its tests, too, because users may run them with a later root
           files: ["**/metrics/*.go"]
           deny:

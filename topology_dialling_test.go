@@ -15,8 +15,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/testnet"
 	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 

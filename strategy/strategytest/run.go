@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/internal/test/suite"
+	"github.com/libcluster-go/cluster/internal/suite"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )

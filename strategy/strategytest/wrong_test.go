@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/suite"
+	"github.com/libcluster-go/cluster/internal/suite"
 )
 
 type mistake struct {

@@ -20,7 +20,7 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/long"
-	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

@@ -21,7 +21,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/internal/testnet"
 )
 
 // stopTime is the 5 seconds of rule 8, and the time to close the links.

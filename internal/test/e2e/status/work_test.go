@@ -14,7 +14,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
-	"github.com/libcluster-go/cluster/internal/test/testnet"
+	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
