@@ -5,10 +5,11 @@
 // To simulate that server, run `nc -l 127.0.0.1 9000`. Then start two nodes:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)
-//	CLUSTER_BIND=127.0.0.1:4372 go run ./examples/node 127.0.0.1:4372 &
+//	CLUSTER_BIND=127.0.0.1:4372 go run ./examples/strategy -registry 127.0.0.1:9000 &
 //	CLUSTER_BIND=127.0.0.1:4371 go run ./examples/strategy -registry 127.0.0.1:9000
 //
-// Type 127.0.0.1:4372 into nc, and the nodes connect. Stop nc, and they stay connected.
+// Type "127.0.0.1:4371 127.0.0.1:4372" into nc. It serves only one of the nodes, but that is
+// enough for them to connect. Stop nc, and they stay connected.
 package main
 
 import (

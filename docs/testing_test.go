@@ -1,5 +1,6 @@
-// These are the service and the tests of docs/testing.md.
-package setting_test
+// These are the service and the tests of testing.md.
+
+package docs_test
 
 import (
 	"context"
