@@ -235,7 +235,7 @@ linters:
       # The linter doesn't see that hidden.Get and hidden.Ref use these embedded types.
       - linters: [unused]
         path: ^(cluster.go|supervisor.go|clustertest/|transport/mesh/)
-        text: (field|type) (face|implementation|internals|network|notHandled|opener|surroundings) is unused
+        text: (field|type) (face|implementation|internals|network|opener|surroundings) is unused
       # Examples may use the shorter calls that take no context.
       - path: ^examples/
         linters: [noctx]

@@ -82,7 +82,7 @@ func TestEventsOfNodes(t *testing.T) {
 		w.wantEvents("a failed attempt", events, cluster.Event{Kind: cluster.CurrentLinks},
 			cluster.Event{Kind: cluster.ConnectFailed, Node: "a:1", Topology: "test", Count: 1, Err: errSource})
 		time.Sleep(100 * time.Millisecond)
-		w.wantEvents("a link", events, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test", Pool: true})
+		w.wantEvents("a link", events, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test", OwnConnection: true})
 		time.Sleep(time.Minute)
 		failing.Store(true)
 		src.report(list())
@@ -151,7 +151,7 @@ func TestEventsOfANodeThatIsAMemberAndInAPool(t *testing.T) {
 
 		before, e := <-events, <-events
 		after := <-w.sup.Events(w.Context())
-		if len(before.Links) != 2 || e.Topology != "one" || e.Pool || len(after.Links) != 1 || !after.Links[0].Pool {
+		if len(before.Links) != 2 || e.Topology != "one" || e.OwnConnection || len(after.Links) != 1 || !after.Links[0].OwnConnection {
 			w.Errorf("got %+v, then %+v, and then %+v", before, e, after)
 		}
 	})

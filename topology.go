@@ -27,7 +27,7 @@ import (
 //
 // # Your own connections
 //
-// To replace the mesh with a pool of your own connections, set the three functions: Connect, Disconnect and ListNodes.
+// To replace the mesh with your own connections, set three functions: Connect, Disconnect and ListNodes.
 // You usually need Self, too. The strategy must return nodes with their ports. Every node dials every other node, so
 // each pair normally has two connections.
 //
@@ -38,8 +38,8 @@ import (
 // set. All members count as ready. You can't use key ownership, roles, singletons, messages or Drain. If you try, you
 // get an error that wraps [errors.ErrUnsupported].
 //
-// You can also have both the mesh and a pool. For example, one topology links your instances through the mesh, and a
-// second one connects to your databases. The databases don't count as members.
+// You can also have both the mesh and your own connections. For example, one topology links your instances through the
+// mesh, and a second one connects to your databases. The databases don't count as members.
 type Topology struct {
 	// Name identifies the topology in logs, events and the status. It must be unique within the supervisor.
 	Name string
@@ -132,7 +132,7 @@ func (t Topology) validateFuncs() error {
 	const lacks = "%s is nil; set all of Connect, Disconnect and ListNodes, or none"
 	switch {
 	case t.usesTransport() && t.ListInterval != 0:
-		return fmt.Errorf("ListInterval is %s, but ListNodes is nil; set it only next to the three functions", t.ListInterval)
+		return fmt.Errorf("ListInterval is %s, but ListNodes is nil; set it only for your own connections", t.ListInterval)
 	case t.usesTransport():
 		return nil
 	case t.ListInterval != 0 && t.ListInterval < time.Millisecond:
@@ -152,7 +152,7 @@ func (t Topology) validateSelf() error {
 		return nil
 	}
 	if !t.hasFuncs() {
-		return fmt.Errorf("Self is %q, but a transport has its own; set Self only next to the three functions", t.Self)
+		return fmt.Errorf("Self is %q, but a transport has its own; set Self only for your own connections", t.Self)
 	}
 	if _, err := transport.ParseNode(string(t.Self)); err != nil {
 		return fmt.Errorf("Self: %w", err)

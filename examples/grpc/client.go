@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/resolver"
@@ -59,7 +58,7 @@ func (b resolverBuilder) Build(_ resolver.Target, client resolver.ClientConn, _ 
 		for members := range b.sup.WatchMembers(ctx) {
 			var endpoints []resolver.Endpoint
 			for _, m := range members.All() {
-				if m.State == transport.Ready && m.Linked && !m.Self {
+				if m.State == cluster.Ready && m.Linked && !m.Self {
 					endpoints = append(endpoints, resolver.Endpoint{Addresses: []resolver.Address{{Addr: string(m.Node)}}})
 				}
 			}

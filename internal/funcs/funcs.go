@@ -32,7 +32,7 @@ const (
 	lastPause  = 500 * time.Millisecond
 )
 
-var errNoAnnouncements = fmt.Errorf("the three functions carry no states, roles or singletons; "+
+var errNoAnnouncements = fmt.Errorf("your own connections carry no states, roles or singletons; "+
 	"use the mesh: %w", errors.ErrUnsupported)
 
 // Config has the fields of a valid cluster.Topology, which documents them.

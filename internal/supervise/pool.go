@@ -97,7 +97,7 @@ func (g *Group) unlessListed(disconnect nodeFunc) nodeFunc {
 // Pools stands in for the transport of a supervisor that has none. Its links are those of all pools.
 type Pools struct{ Group *Group }
 
-var errNoAnnouncements = fmt.Errorf("the three functions carry no states, roles or singletons; use the mesh: %w",
+var errNoAnnouncements = fmt.Errorf("your own connections carry no states, roles or singletons; use the mesh: %w",
 	errors.ErrUnsupported)
 
 // Announce fails with [errors.ErrUnsupported].

@@ -67,7 +67,7 @@ func Observe(ctx context.Context, cfg mesh.Config, n transport.Node) ([]Observat
 	defer lookups.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	targets, err := socket.Targets(ctx, n, socket.NewResolver(ctx, lookUpWith(hidden.Get(cfg).Resolver), lookups.Go).LookUp)
+	targets, err := socket.Targets(ctx, n, socket.NewResolver(ctx, lookUpWith(hidden.Get(cfg).Resolver), lookups.Go).Lookup)
 	if err != nil {
 		return nil, err
 	}

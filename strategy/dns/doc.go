@@ -13,7 +13,7 @@
 // By default, answers only add nodes: many DNS servers return a subset, such as 8 of 50
 // nodes. If the source always lists all nodes, as a headless service or a zone file does,
 // set Strategy.Complete. Nodes that are missing from its answers are then dropped after the
-// remove grace: they are no longer dialled, and the three functions disconnect them. A running node
+// remove grace: they are no longer dialled, and your own connections to them end. A running node
 // never leaves a mesh because of DNS, since DNS may hide the nodes that aren't ready.
 //
 //	                                         default      Complete

@@ -39,9 +39,9 @@ type Config struct {
 	// limit, with 1 byte more each.
 	Meta map[string]string
 
-	// LookUp resolves a host name; network is "ip". Nil means that of
+	// Lookup resolves a host name; network is "ip". Nil means that of
 	// [net.DefaultResolver].
-	LookUp func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
 
 	// Logger receives the log. memberlist's own lines have level Debug. Nil means the supervisor's.
 	Logger *slog.Logger

@@ -59,7 +59,7 @@ func (t *swimTransport) resolve(ctx context.Context, n transport.Node) (nodes []
 		return []transport.Node{transport.Node(n.Addr())}, nil
 	}
 
-	ips, err := t.config.LookUp(ctx, "ip", n.Host())
+	ips, err := t.config.Lookup(ctx, "ip", n.Host())
 	self, _ := t.self.IP()
 	for _, ip := range ips {
 		to := transport.Node(netip.AddrPortFrom(ip.Unmap(), uint16(n.Port())).String()) //nolint:gosec // a port

@@ -132,7 +132,7 @@ func TestDisconnectByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const name = "alias.test:4370"
 		w := newNetwork(t)
-		a, b := w.start(t, 0, func(c *memberlist.Config) { c.LookUp = lookUp }), w.start(t, 1, nil)
+		a, b := w.start(t, 0, func(c *memberlist.Config) { c.Lookup = lookUp }), w.start(t, 1, nil)
 		connect(t, a, name)
 		time.Sleep(settle) // b can announce its departure only to nodes that it knows
 		if a.Disconnect(t.Context(), name) == nil {

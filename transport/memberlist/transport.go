@@ -68,8 +68,8 @@ func newTransport(c Config) *swimTransport {
 	if c.Logger == nil {
 		c.Logger = slog.Default()
 	}
-	if c.LookUp == nil {
-		c.LookUp = net.DefaultResolver.LookupNetIP
+	if c.Lookup == nil {
+		c.Lookup = net.DefaultResolver.LookupNetIP
 	}
 
 	t := &swimTransport{

@@ -118,12 +118,12 @@ func (p *process) observe(event cluster.Event) {
 	switch e := event; e.Kind {
 	case cluster.CurrentLinks:
 		for _, l := range e.Links {
-			p.connected(newLink(l.Node, l.Topology, l.Pool))
+			p.connected(newLink(l.Node, l.Topology, l.OwnConnection))
 		}
 	case cluster.NodeConnected:
-		p.connected(newLink(e.Node, e.Topology, e.Pool))
+		p.connected(newLink(e.Node, e.Topology, e.OwnConnection))
 	case cluster.NodeDisconnected:
-		p.disconnected(newLink(e.Node, e.Topology, e.Pool), e.Cause)
+		p.disconnected(newLink(e.Node, e.Topology, e.OwnConnection), e.Cause)
 	default:
 		return
 	}
