@@ -385,3 +385,45 @@ func BenchmarkCallOwner(b *testing.B) {
 		}
 	}
 }
+
+// The next node would refuse a call that still asked for the key's owner.
+func TestAnOwnerPassesItsHeadersOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{})
+		method := rpc.Method[int, map[string]string]{Name: "m"}
+		must(t, method.Serve(a, func(ctx context.Context, _ int) (map[string]string, error) {
+			return rpc.Incoming(ctx).Header, nil
+		}))
+		must(t, method.Serve(b, func(ctx context.Context, in int) (map[string]string, error) {
+			var headers []mesh.SendOption
+			for name, value := range rpc.Incoming(ctx).Header {
+				headers = append(headers, mesh.WithHeader(name, value))
+			}
+			return method.Call(ctx, b, a.mesh.Self(), in, headers...)
+		}))
+
+		got, err := method.CallOwner(t.Context(), a, "key", 0, mesh.WithHeader("user", "ann"))
+		if err != nil || len(got) != 1 || got["user"] != "ann" {
+			t.Errorf("got %v, %v; want only the caller's header", got, err)
+		}
+	})
+}
+
+// Concurrent calls may share a slice of options that has room for more.
+func TestCallOwnerLeavesTheOptionsAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := pair(t, mesh.Config{})
+		method := rpc.Method[int, bool]{Name: "m"}
+		must(t, method.Serve(b, func(ctx context.Context, _ int) (bool, error) {
+			return rpc.Incoming(ctx).Header != nil, nil
+		}))
+
+		options := []mesh.SendOption{mesh.WithHeader("user", "ann")}
+		for n := range 2 {
+			hasHeader, err := method.CallOwner(t.Context(), a, "key", 0, options[:n]...)
+			if err != nil || hasHeader != (n > 0) {
+				t.Errorf("with %d options, the method saw headers: %t, %v", n, hasHeader, err)
+			}
+		}
+	})
+}
