@@ -49,4 +49,12 @@
 //
 // Changing the secret takes one more step; see [SetSecrets]. The command "cluster
 // doctor" speaks only the mesh's protocol, so it can't check these nodes.
+//
+// # Versions
+//
+// This module uses internal packages of the module github.com/libcluster-go/cluster, so both must have
+// exactly the same version. A go.mod file can state only a minimum, so always upgrade them together.
+//
+// It doesn't build in one program with github.com/hashicorp/raft v1.7.3; use raft v1.8.0. The older one
+// imports a package that is gone from github.com/hashicorp/go-metrics v0.7.0, which memberlist requires.
 package memberlist
