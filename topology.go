@@ -132,7 +132,8 @@ func (t Topology) validateFuncs() error {
 	const lacks = "%s is nil; set all of Connect, Disconnect and ListNodes, or none"
 	switch {
 	case t.usesTransport() && t.ListInterval != 0:
-		return fmt.Errorf("ListInterval is %s, but ListNodes is nil; set it only for your own connections", t.ListInterval)
+		return fmt.Errorf("ListInterval is %s, but ListNodes is nil; set it only for your own connections",
+			t.ListInterval)
 	case t.usesTransport():
 		return nil
 	case t.ListInterval != 0 && t.ListInterval < time.Millisecond:
