@@ -39,3 +39,37 @@ jobs:
       - run: sudo env "PATH=$PATH" "HOME=$HOME" ${{ matrix.command }}
       - name: Let the cache action read what root wrote
         run: sudo chown -R "$USER" ~/.cache ~/go
+
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04, macos-15, windows-2025]
+        go: ["1.26", "1.27"]
+        exclude:
+          - {os: ubuntu-24.04, go: "1.26"} # the job above covers it
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    steps:
+      - run: git config --global core.autocrlf false # tests read files of the repository
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: ${{ matrix.go }}
+      - run: go test -count=1 ./...
+      - run: go test -C transport/memberlist -count=1 ./...
+      - run: go test -C metrics -count=1 ./...
+
+  govulncheck:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true # it also checks the standard library
+      - run: go install golang.org/x/vuln/cmd/govulncheck@v1.11.0
+      - run: govulncheck ./...
+      - run: govulncheck -C transport/memberlist ./...
+      - run: govulncheck -C metrics ./...
