@@ -142,7 +142,7 @@ func TestAddresses(t *testing.T) {
 		"10.1.0.2:4370": {1, nil}, // an alias
 		"10.2.0.1:4370": {2, nil}, // a balancer
 		"10.9.9.9:4370": {0, syscall.ECONNREFUSED},
-		"10.1.0.4:4370": {0, tcpmesh.ErrHandshakeTime}, // the alias of a host that is cut off
+		"10.1.0.4:4370": {0, context.DeadlineExceeded}, // the alias of a host that is cut off
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			n := testnet.NewNetwork(t)

@@ -123,13 +123,16 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 		if target != nil {
 			paths = append(paths, between(from.Addr(), target.addrs[0]))
 		}
+		rejection, blocked := n.blocks[paths[len(paths)-1]]
 
 		switch {
 		case h.crashed:
 			return nil, syscall.ENETDOWN
 		case !passed(answerAt):
 			n.wait(&n.changed, ctx.Done(), answerAt)
-		case n.isCut(paths) || n.isOff(backend.Addr()):
+		case rejection != nil:
+			return nil, rejection
+		case blocked || n.isCut(paths) || n.isOff(backend.Addr()):
 			n.wait(&n.changed, ctx.Done())
 		case target == nil || target.listeners[to.Port()] == nil:
 			return nil, syscall.ECONNREFUSED
@@ -143,7 +146,7 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 			return ours, nil
 		}
 	}
-	return nil, context.Cause(ctx)
+	return nil, ctx.Err() // as in package net, a deadline gives a timeout whatever its cause is
 }
 
 func (n *Network) isCut(paths []path) bool {

@@ -31,7 +31,8 @@ type Network struct {
 	balancers map[netip.Addr][]netip.Addr // the next backend comes first
 	names     map[string][]netip.Addr
 	cuts      map[path]bool
-	stalled   []*conn // have written across a cut
+	blocks    map[path]error // what a dial gets; nil means no answer
+	stalled   []*conn        // have written across a cut
 	delay     time.Duration
 	bandwidth int
 	written   int64
@@ -55,6 +56,7 @@ func New() *Network {
 		balancers: map[netip.Addr][]netip.Addr{},
 		names:     map[string][]netip.Addr{},
 		cuts:      map[path]bool{},
+		blocks:    map[path]error{},
 	}
 }
 
@@ -74,11 +76,20 @@ func (n *Network) Restore(a, b netip.Addr) {
 	n.retransmit()
 }
 
-// Heal undoes every Cut.
+// Block puts a firewall between the first addresses of two hosts, which lets only existing connections pass. A dial
+// fails with answer, or gets no answer if that is nil.
+func (n *Network) Block(a, b netip.Addr, answer error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.blocks[between(a, b)] = answer
+}
+
+// Heal undoes every Cut and Block.
 func (n *Network) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	clear(n.cuts)
+	clear(n.blocks)
 	n.retransmit()
 }
 

@@ -36,7 +36,11 @@ func (n *Network) Cut(a, b string) { n.net.Cut(n.parse(a), n.parse(b)) }
 // connections that are still open.
 func (n *Network) Restore(a, b string) { n.net.Restore(n.parse(a), n.parse(b)) }
 
-// Heal undoes every Cut.
+// Block puts a firewall between two hosts, which lets only existing connections pass. A dial fails with answer, or
+// gets no answer if that is nil.
+func (n *Network) Block(a, b string, answer error) { n.net.Block(n.parse(a), n.parse(b), answer) }
+
+// Heal undoes every Cut and Block.
 func (n *Network) Heal() { n.net.Heal() }
 
 // Reset breaks the connections between two addresses, as a proxy does when it is replaced. Both
