@@ -63,9 +63,11 @@ func (m *Machine) choose(port uint16, nodes []netip.AddrPort) Choice {
 
 // amongListed returns the listed addresses that belong to this machine.
 func (m *Machine) amongListed(nodes []netip.AddrPort) []netip.AddrPort {
-	var owned, shared, remote []netip.AddrPort
+	var localhost, owned, shared, remote []netip.AddrPort
 	for _, n := range nodes {
 		switch ip := n.Addr(); {
+		case isLocalhost(ip):
+			localhost = append(localhost, n)
 		case ip.IsLoopback():
 		case m.owns(ip):
 			owned = append(owned, n)
@@ -84,7 +86,7 @@ func (m *Machine) amongListed(nodes []netip.AddrPort) []netip.AddrPort {
 	case len(shared) > 0: // a load balancer
 		return nil
 	default: // only loopback addresses
-		return nodes
+		return localhost
 	}
 }
 

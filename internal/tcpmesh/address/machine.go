@@ -11,6 +11,8 @@ import (
 // A Machine describes a host's interfaces and routes.
 type Machine struct {
 	Interfaces []Interface // those that are up
+	// Err says why the interfaces can't be listed, as when systemd's RestrictAddressFamilies forbids netlink.
+	Err error
 	// Route returns the source address of packets to an address; zero if no route leads there.
 	Route func(to netip.Addr) netip.Addr
 }
@@ -25,8 +27,8 @@ type Interface struct {
 
 // ThisMachine returns the machine that the program runs on, as it is now.
 func ThisMachine() *Machine {
-	m := &Machine{Route: hostaddr.SourceOf}
-	interfaces, _ := net.Interfaces() // without them, the routes may be enough
+	interfaces, err := net.Interfaces() // without them, the routes may be enough
+	m := &Machine{Route: hostaddr.SourceOf, Err: err}
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp == 0 {
 			continue
@@ -56,7 +58,21 @@ func (m *Machine) addrs() (all []netip.Addr) {
 	return all
 }
 
-func (m *Machine) has(ip netip.Addr) bool { return m.interfaceOf(ip).Name != "" }
+// isLocalhost reports whether ip is one of the two addresses of localhost. Other loopback addresses may lead to
+// other machines: ECS Service Connect redirects 127.255.0.1 to a proxy.
+func isLocalhost(ip netip.Addr) bool {
+	return ip == netip.AddrFrom4([4]byte{127, 0, 0, 1}) || ip == netip.IPv6Loopback()
+}
+
+// has reports whether ip is an address of this machine.
+func (m *Machine) has(ip netip.Addr) bool {
+	if m.Err != nil {
+		return ip.IsValid() && m.Route(ip) == ip // packets to an address of this machine come from that address
+	}
+	return m.onInterface(ip)
+}
+
+func (m *Machine) onInterface(ip netip.Addr) bool { return m.interfaceOf(ip).Name != "" }
 
 // interfaceOf returns the interface that has an address, or zero.
 func (m *Machine) interfaceOf(ip netip.Addr) Interface {
