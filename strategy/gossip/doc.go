@@ -35,6 +35,9 @@
 // secret was heard, and that no node was heard for a minute, which usually means that a
 // firewall or a cloud drops the packets.
 //
+// A host without a network gossips on its loopback interface, so that an offline laptop works. A node that starts
+// before DHCP has finished therefore becomes ready alone. Set [Strategy.Interface] to make it wait for that interface.
+//
 // An attacker on the network who doesn't know the secret can't read or forge heartbeats, but
 // can replay old ones. That only causes failed dials, because the mesh admits only peers
 // that know the secret. Those dials go only to addresses that nodes of this cluster once had.
