@@ -15,6 +15,9 @@ type Subscriber struct {
 
 	// Gap is called where messages from a node may be missing, so that the subscriber can reload its data. It
 	// isn't known which topics those messages had, so all subscribers of this node get the gap. Nil ignores gaps.
+	//
+	// If reloading is slow, do it in another goroutine. Messages wait for Gap, so they could fill the publisher's
+	// backlog and cause the next gap.
 	Gap func(from transport.Node)
 }
 
@@ -26,8 +29,8 @@ type Subscriber struct {
 //   - when a publisher has dropped messages, because this node was too slow; see [Mesh.Publish].
 //
 // All topics of a publisher share one backlog, so a slow subscriber delays the other subscribers on its node.
-// Hand slow work to another goroutine. A subscriber that publishes into a full backlog may wait for itself, and
-// then gets a gap.
+// Hand slow work to another goroutine. If messages wait for 10 seconds, a warning names the topic that holds them up.
+// A subscriber that publishes into a full backlog may wait for itself, and then gets a gap.
 //
 // Topics match exactly. Subscribing causes no traffic, so a topic for each of 100,000 users is fine.
 // unsubscribe ends the subscription, and doesn't wait for calls that are under way.

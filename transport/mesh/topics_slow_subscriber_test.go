@@ -18,8 +18,10 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -480,6 +482,66 @@ func TestPublisherThatLeavesDuringADisconnectIsAGap(t *testing.T) {
 		time.Sleep(time.Minute)
 		if !got.inGap.Load() {
 			t.Errorf("got %d of %d messages, and no gap", got.messages.Load(), s.count)
+		}
+	})
+}
+
+// At this rate, the publisher's backlog would take hours to fill.
+func TestReceiverWarnsOfASubscriberThatHoldsUpPublications(t *testing.T) {
+	for name, tt := range map[string]struct {
+		publisher int
+		work      time.Duration // for each message; one is published each second
+		seconds   int
+		want      int
+	}{
+		"stuck":                     {0, time.Hour, 12, 1},
+		"stuck on the publisher":    {1, time.Hour, 12, 1},
+		"stuck for long":            {0, time.Hour, 60, 1},
+		"stuck for a moment":        {0, time.Hour, 9, 0},
+		"falling behind":            {0, 2 * time.Second, 60, 1},
+		"always a few seconds late": {0, 1100 * time.Millisecond, 60, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				log := &texts.Buffer{}
+				_, all := start(t, 2, mesh.Config{Logger: slog.New(slog.NewTextHandler(log, nil))})
+				other := record(t, all[1], "changed", nil)
+				slow := record(t, all[1], "audit", func() { timing.Sleep(t.Context(), tt.work) })
+				defer other.unsubscribe()
+				defer slow.unsubscribe()
+
+				for range tt.seconds {
+					must(t, all[tt.publisher].Publish(t.Context(), "audit", nil))
+					must(t, all[tt.publisher].Publish(t.Context(), "changed", nil))
+					time.Sleep(time.Second)
+				}
+				text := log.String()
+				if strings.Count(text, "level=WARN") != tt.want || strings.Count(text, "topic=audit") != tt.want {
+					t.Errorf("want %d warnings of the topic audit:\n%s", tt.want, text)
+				}
+			})
+		})
+	}
+}
+
+func TestReceiverWarnsOfASlowReloadInGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := &texts.Buffer{}
+		w := &world{T: t, net: testnet.NewNetwork(t)}
+		receiver := w.listen(mesh.Config{Logger: slog.New(slog.NewTextHandler(log, nil))})
+		publisher := w.listen(mesh.Config{})
+		_, err := receiver.Subscribe("prices", mesh.Subscriber{
+			Message: func(context.Context, mesh.Message) {},
+			Gap:     func(transport.Node) { timing.Sleep(t.Context(), 15*time.Second) },
+		})
+		must(t, err)
+
+		must(t, publisher.Publish(t.Context(), "prices", nil)) // it is missed
+		must(t, publisher.Connect(t.Context(), receiver.Self()))
+		must(t, publisher.Publish(t.Context(), "prices", nil))
+		time.Sleep(12 * time.Second)
+		if !texts.Has(log.String(), "level=WARN … Gap") {
+			t.Errorf("want a warning that names Gap:\n%s", log)
 		}
 	})
 }

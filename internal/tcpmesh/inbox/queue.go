@@ -34,6 +34,7 @@ type queue struct {
 	held      int          // credit that the peer has spent, and hasn't got back
 	due       atomic.Int64 // the part of held that can go back; workers add to it without mu
 	inherited int          // held when the current link began
+	lag       lag          // only for wire.TopicSubject
 }
 
 // push merges consecutive gaps, since no credit limits them.
@@ -135,6 +136,7 @@ func (o *sender) returnIfScarce(q *queue) {
 func (o *sender) returnCredit(q *queue) {
 	due := int(q.due.Swap(0))
 	q.held -= due
+	q.lag.credit = min(q.lag.credit-due, q.held) // held also shrinks when items are dropped
 	if due > 0 && o.current != nil {
 		o.current.link.Control(wire.TypeCredit, wire.Credit{Key: q.Key, Amount: due}.Encode())
 	}

@@ -135,6 +135,7 @@ func (l *Link) returnCredit(c wire.Credit) {
 // fails the senders that have waited too long for theirs.
 func (l *Link) TickCredit(interval time.Duration) {
 	l.in.Flush()
+	l.in.TickLag(interval)
 
 	// The window depends on the round trip, which heartbeats don't measure on a busy link.
 	if waiting := l.out.Credit.Tick(interval); waiting && l.out.Idle() {
