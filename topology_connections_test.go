@@ -99,6 +99,35 @@ func TestFunctionsAreATransport(t *testing.T) {
 	})
 }
 
+// Such a node connects to itself, and then counts as two members.
+func TestASelfThatTheListSpellsDifferentlyIsLogged(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		self        cluster.Node
+		first, then cluster.Answer
+		want        int
+	}{
+		"another spelling":  {"localhost:1", list("127.0.0.1:1"), list("127.0.0.1:1", "a:1"), 1},
+		"listed late":       {"me:1", list("a:1"), list("a:1", "me:1"), 0},
+		"no longer listed":  {"me:1", list("a:1", "me:1"), list("a:1"), 0},
+		"a list of seeds":   {"me:1", hint("a:1"), hint("a:1"), 0},
+		"a pool of servers": {"", list("a:1"), list("a:1"), 0},
+	} {
+		runInWorld(t, name, nil, func(w *world) {
+			src := newSource()
+			top := new(functions).topology("x", src)
+			top.Self = tt.self
+			w.start([]cluster.Topology{top}, inside.WithTransport(nil))
+			src.report(tt.first)
+			for range 4 {
+				time.Sleep(40 * time.Second)
+				src.report(tt.then)
+			}
+			w.wantLogged("later", map[string]int{warning: tt.want, "self=" + string(tt.self): tt.want})
+		})
+	}
+}
+
 // ListNodes may return after a Connect or Disconnect that it didn't see.
 func TestAnOldListChangesNothing(t *testing.T) {
 	inWorld(t, nil, func(w *world) {

@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -127,4 +129,46 @@ func TestDefaultPortOfACustomStrategy(t *testing.T) {
 		update := func(nodes []cluster.Node) { t.Errorf("Watch got %v, although the nodes have no port", nodes) }
 		must(t, cluster.Watch(ctx, hosts, update, cluster.WithLogger(slog.New(slog.DiscardHandler))))
 	})
+}
+
+// As in weaviate/weaviate#3045, a node finds its name taken.
+func TestASharedNameIsLoggedOnce(t *testing.T) {
+	for name, tt := range map[string]struct {
+		apart, drains bool
+		want          int
+	}{
+		"the second node loses the name":    {want: 1},
+		"both lose it when they meet later": {apart: true, want: 2},
+		"the first node is stopping":        {drains: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network, log := testnet.NewNetwork(t), &texts.Buffer{}
+				start := func(ip string) *cluster.Supervisor {
+					topologies := []cluster.Topology{{Name: "test", Strategy: polling("10.0.0.1", "10.0.0.2")}}
+					sup, err := cluster.Start(t.Context(), topologies,
+						cluster.WithMesh(network.Boot(ip).Config(mesh.Config{NodeName: "web-0"})),
+						cluster.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+					must(t, err)
+					t.Cleanup(func() { _ = sup.Wait() })
+					must(t, sup.WaitReady(t.Context()))
+					return sup
+				}
+
+				first := start("10.0.0.1")
+				if tt.apart {
+					network.Cut("10.0.0.1", "10.0.0.2")
+				}
+				if tt.drains {
+					must(t, first.Drain(t.Context()))
+				}
+				start("10.0.0.2")
+				network.Heal()
+				time.Sleep(time.Minute)
+				if got := strings.Count(log.String(), "CLUSTER_NODE_NAME"); got != tt.want {
+					t.Errorf("got %d warnings, want %d:\n%s", got, tt.want, log)
+				}
+			})
+		})
+	}
 }

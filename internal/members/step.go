@@ -110,6 +110,9 @@ func (t *Tracker) decide(ctx context.Context, c *clock, s contract.Snapshot) (co
 	if ready && t.identity == "" {
 		t.identity = chooseIdentity(s)
 	}
+	if ready {
+		t.warnOfSharedName(s)
+	}
 
 	t.noteLostPeers(s)
 	t.followRemoval(ctx)

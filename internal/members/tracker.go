@@ -63,6 +63,7 @@ type Tracker struct {
 	announced     contract.Announcement
 	announceErr   error
 	identity      string
+	warnedOfName  bool
 	peers         []transport.Member // linked or being redialled
 	synced        confirmation       // for this step
 	unconfirmed   map[*singleton]int // the claims of this step that need a sync
@@ -155,6 +156,11 @@ func (t *Tracker) SetStanding(s plan.Standing) {
 	if refusing && s.RemovedBy == "" {
 		t.apply(context.Background(), func() { t.refuseLinks = false })
 	}
+}
+
+// Begin notes that the supervisor has started. Call it before the first step of the plan.
+func (t *Tracker) Begin(ctx context.Context) {
+	t.apply(ctx, func() { t.conditions.Joining = "no topology has answered yet" })
 }
 
 // CatchUp waits until all earlier calls have taken effect, or ctx is done.

@@ -196,12 +196,15 @@ func sameMember(a, b transport.Member) bool {
 // member that is stopping doesn't count, so its replacement gets the same keys.
 func chooseIdentity(s contract.Snapshot) string {
 	self := s.Self
-	shared := slices.ContainsFunc(s.Records, func(m contract.Record) bool {
-		isOther := m.Node.Addr() != self.Addr() // and not this node's previous instance
-		return isOther && m.State != transport.Stopping && m.Node.Name() == self.Name()
-	})
+	shared := slices.ContainsFunc(s.Records, func(m contract.Record) bool { return sharesName(m.Member, self) })
 	if shared || self.Name() == "" {
 		return self.Addr()
 	}
 	return self.Name()
+}
+
+// sharesName reports whether another member that isn't stopping has the name of this node.
+func sharesName(m transport.Member, self transport.Node) bool {
+	isOther := m.Node.Addr() != self.Addr() // and not this node's previous instance
+	return isOther && m.State != transport.Stopping && m.Node.Name() == self.Name()
 }

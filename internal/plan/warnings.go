@@ -26,6 +26,7 @@ type Alone struct{ Topology, Cause string }
 func (t *Table) warn() {
 	t.checkAlone()
 	t.checkStaying()
+	t.checkSelf()
 }
 
 // checkAlone finds the sources that work, yet leave this node with nobody to dial.
@@ -80,6 +81,10 @@ func (t *Table) whyAlone(s *Source) string {
 
 // checkStaying finds the ready peers that one of this node's sources has dropped, but that don't leave.
 func (t *Table) checkStaying() {
+	for _, s := range t.sources {
+		s.warnedEmptied = s.warnedEmptied && !t.listsMember(s)
+	}
+
 	for _, p := range t.peers.values {
 		if p.droppedBy == "" || p.warned {
 			continue
@@ -92,9 +97,61 @@ func (t *Table) checkStaying() {
 		if p.droppedAt.IsZero() {
 			p.droppedAt = t.now
 		}
-		if !t.await(p.droppedAt.Add(stayingAfter)) {
+		if t.await(p.droppedAt.Add(stayingAfter)) {
+			continue
+		}
+
+		switch s := t.emptiedSource(p.droppedBy); {
+		case s == nil:
 			p.warned = true
 			t.actions.Staying = append(t.actions.Staying, status.Dropped{Node: p.link.Node, Topology: p.droppedBy})
+		case !s.warnedEmptied:
+			s.warnedEmptied = true
+			t.actions.Emptied = append(t.actions.Emptied, s.name)
+		}
+	}
+}
+
+// emptiedSource returns the source of a topology if it lists no member, or else nil. Such a source is probably
+// broken, so the user must not be told to stop the nodes that it has dropped.
+func (t *Table) emptiedSource(topology string) *Source {
+	for _, s := range t.sources {
+		if s.name == topology && !t.listsMember(s) {
+			return s
+		}
+	}
+	return nil
+}
+
+// listsMember reports whether a source lists this node or a linked peer.
+func (t *Table) listsMember(s *Source) bool {
+	return slices.ContainsFunc(s.listings.keys, func(n Node) bool {
+		x := t.targets.get(n)
+		isLinked := x != nil && x.route.kind != noRoute
+		return isLinked || t.isSelf(n)
+	})
+}
+
+// checkSelf finds the sources that seem to spell a pool's Self differently. The three functions have no handshake
+// that would notice it, so this node would connect to itself, and count twice.
+func (t *Table) checkSelf() {
+	if t.cfg.Pool == "" || t.self == "" {
+		return
+	}
+
+	for _, s := range t.sources {
+		s.selfChecked = s.selfChecked || t.listsSelf(s)
+		if s.selfChecked || s.retired || !s.complete || len(s.listings.keys) == 0 {
+			s.lacksSelfSince = time.Time{}
+			continue
+		}
+
+		if s.lacksSelfSince.IsZero() {
+			s.lacksSelfSince = t.now
+		}
+		if !t.await(s.lacksSelfSince.Add(outdatedFor)) && s.healthy {
+			s.selfChecked = true
+			t.actions.LackingSelf = append(t.actions.LackingSelf, s.name)
 		}
 	}
 }

@@ -35,6 +35,10 @@
 // publishNotReadyAddresses: true on the headless service, which marks all its pods as
 // ready, or set Strategy.IncludeNotReady.
 //
+// A new pod doesn't become ready while its dials of the pods that pass their probe time out. So a network policy that
+// lacks the mesh's port stalls a rollout, instead of splitting the cluster. Select only pods of this cluster, or new
+// pods may wait for the others forever. Endpoints don't say which pods pass their probe, so they lack this protection.
+//
 // # What an answer means
 //
 // The strategy lists the objects of each namespace, in pages of 500, and then watches them.

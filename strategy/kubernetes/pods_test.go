@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -132,5 +133,43 @@ func TestAnswer(t *testing.T) {
 				t.Errorf("the answer is\n%s, want\n%s", got, tt.want)
 			}
 		})
+	}
+}
+
+// publishNotReadyAddresses makes all pods ready in slices and in Endpoints. If those counted as serving, pods that
+// start together could wait for each other.
+func TestWhichPodsAreServing(t *testing.T) {
+	yes, no := new(true), new(false)
+	inSlice := func(c conditions) runtime.Object { return slice("s", of("a", "10.0.0.2", c)) }
+	asPod := func(ready corev1.ConditionStatus) runtime.Object {
+		return &corev1.Pod{Status: corev1.PodStatus{
+			PodIP: "10.0.0.2", PodIPs: []corev1.PodIP{{IP: "10.0.0.2"}},
+			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready}},
+		}}
+	}
+	endpoints := &corev1.Endpoints{Subsets: []corev1.EndpointSubset{{ //nolint:staticcheck // for old clusters
+		Addresses: []corev1.EndpointAddress{{IP: "10.0.0.2"}},
+	}}}
+
+	for name, tt := range map[string]struct {
+		object runtime.Object
+		want   bool
+	}{
+		"serving":        {inSlice(conditions{Ready: yes, Serving: yes}), true},
+		"only published": {inSlice(conditions{Ready: yes, Serving: no}), false},
+		"not stated":     {inSlice(conditions{Ready: yes}), false},
+		"terminating":    {inSlice(conditions{Ready: yes, Serving: yes, Terminating: yes}), false},
+		"a ready Pod":    {asPod(corev1.ConditionTrue), true},
+		"an unready Pod": {asPod(corev1.ConditionFalse), false},
+		"Endpoints":      {endpoints, false},
+	} {
+		for _, self := range []cluster.Node{"10.0.0.1:4370", "10.0.0.2:4370"} {
+			pods := newRoster()
+			pods.set("object", podsOf(tt.object, ""))
+			a, _ := Strategy{IncludeNotReady: true}.answer(pods.entries, self)
+			if got := slices.Contains(a.Serving, "10.0.0.2:4370"); got != tt.want {
+				t.Errorf("%s, seen from %s: serving is %t, want %t", name, self, got, tt.want)
+			}
+		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 // match. No other system uses numbers that large, so this needs no build tag.
 func Is(err error, errno syscall.Errno) bool {
 	winsock, known := map[syscall.Errno]syscall.Errno{
+		syscall.EACCES:       10013,
 		syscall.EADDRINUSE:   10048,
 		syscall.ENETUNREACH:  10051,
 		syscall.ECONNRESET:   10054,
