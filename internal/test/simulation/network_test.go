@@ -49,13 +49,17 @@ func (w *world) stableFor(d time.Duration) bool {
 }
 
 func (w *world) cut(a, b *machine) {
+	w.beginOutage(a, b)
+	w.network.Cut(a.ip, b.ip)
+}
+
+func (w *world) beginOutage(a, b *machine) {
 	o := w.outages[pairOf(a, b)]
 	if !o.active && time.Since(o.ended) > reaction { // otherwise the last outage goes on
 		o.began = time.Now()
 	}
 	o.active = true
 	w.outages[pairOf(a, b)] = o
-	w.network.Cut(a.ip, b.ip)
 }
 
 func (w *world) heal() {

@@ -200,6 +200,40 @@ func (p *process) checkJoinsAlone() {
 	}
 }
 
+// seesServing reports whether the latest answers say that q is serving.
+func (p *process) seesServing(q *process) bool {
+	return slices.ContainsFunc(p.applied(), func(t *topology) bool {
+		return slices.ContainsFunc(t.lastAnswer.Serving, func(target cluster.Node) bool { return leadsTo(target, q) })
+	})
+}
+
+// checkWaitsFor checks a node that has never been able to reach some machines.
+func (p *process) checkWaitsFor(blocked []*machine) {
+	w, silent := p.world, 0
+	for _, m := range blocked {
+		if m.running() && p.seesServing(m.process) {
+			silent++
+		}
+	}
+
+	// A ready peer lets this node join. But that peer must have had a reason of its own.
+	isExcuse := func(q *process) bool {
+		differs := func(t *topology) bool { return p.told(t).outdated || q.told(t).outdated }
+		return p.isLinked(q) && (q.seesServing(q) || slices.ContainsFunc(p.applied(), differs))
+	}
+	mayJoin := silent <= len(p.linked) || p.seesServing(p) || slices.ContainsFunc(w.running(), isExcuse)
+	if p.ready && !mayJoin {
+		w.failf("ready: %s has joined, although it can't reach %d nodes that are serving", p, silent)
+	}
+}
+
+// mayWaitForDeadHost reports whether an outdated answer says that a host without power is serving.
+func (p *process) mayWaitForDeadHost() bool {
+	isOutdated := slices.ContainsFunc(p.applied(), func(t *topology) bool { return p.told(t).outdated })
+	looksAlive := func(q *process) bool { return q.silent && p.seesServing(q) }
+	return isOutdated && slices.ContainsFunc(p.world.processes, looksAlive)
+}
+
 // checkReadiness runs once the cluster has settled.
 func (p *process) checkReadiness() {
 	w := p.world
@@ -211,7 +245,7 @@ func (p *process) checkReadiness() {
 		w.failf("removal: %s is ready, although its source has dropped it and nobody lists it", p)
 	case p.ready && p.isHalfConnected():
 		w.failf("ready: %s is ready, although it is linked with fewer than half of the members", p)
-	case p.ready || w.hasFaults():
+	case p.ready || w.hasFaults() || p.mayWaitForDeadHost():
 	case p.mayBeRemoved && len(p.linked) > 0:
 		w.failf("removal: %s is not ready, but still has links", p)
 	case !p.mayBeRemoved && hasAnswer:

@@ -45,6 +45,22 @@ const (
 	panicking condition = "makes Run panic"
 )
 
+// A probe is how a source decides which listed machines are serving. It looks after each step.
+type probe string
+
+const (
+	noProbe      probe = "none"
+	readyProbe   probe = "the ready ones"
+	runningProbe probe = "all that run"
+)
+
+func (p probe) passes(m *machine) bool {
+	if p == noProbe || !m.running() {
+		return false
+	}
+	return p == runningProbe || m.process.ready
+}
+
 // answerInterval is how often a strategy repeats its answer. It also answers after each step.
 const answerInterval = 23 * time.Second
 
@@ -55,6 +71,7 @@ type source struct {
 	name         string
 	complete     bool
 	hidesUnready bool
+	probe        probe
 	naming       naming
 	listings     []listing // by machine
 	deadSeed     string
@@ -77,11 +94,12 @@ func (w *world) newSource(i int) *source {
 		naming: w.pickNaming(), listings: w.usualListings(), balancer: 1 + 100*i,
 		deadSeed: pick(w, "", "", "", "", silentIP, refusingIP, retiredName),
 		copies:   make([]sourceCopy, len(w.machines)),
+		probe:    pick(w, noProbe, readyProbe, readyProbe, runningProbe),
 	}
 	s.distribute(w.machines)
 
-	w.notef("source %s lists %v (complete: %t, may hide unready nodes: %t)",
-		s.name, s.answer(w.machines).Nodes, s.complete, s.hidesUnready)
+	w.notef("source %s lists %v (complete: %t, may hide unready nodes: %t, serving: %s)",
+		s.name, s.answer(w.machines).Nodes, s.complete, s.hidesUnready, s.probe)
 	return s
 }
 
@@ -162,6 +180,9 @@ func (s *source) list(machines []*machine, a *cluster.Answer) {
 		switch s.listings[i] {
 		case listed:
 			a.Nodes = append(a.Nodes, s.target(m))
+			if s.probe.passes(m) {
+				a.Serving = append(a.Serving, s.target(m))
+			}
 		case kept:
 			a.Unready = append(a.Unready, s.target(m))
 		case unlisted:

@@ -3,6 +3,7 @@ package simulation_test
 import (
 	"context"
 	"slices"
+	"syscall"
 	"time"
 )
 
@@ -31,6 +32,7 @@ func (w *world) chooseSteps() (steps []func()) {
 	}
 	if !w.orderly && w.kind == overMesh {
 		groups = append(groups, []func(){w.resetLink, w.flap}, []func(){w.freeze, w.freeze})
+		groups = append(groups, []func(){w.rollOutBehindFirewall})
 	}
 
 	for _, i := range w.rand.Perm(len(groups))[:2+w.rand.IntN(len(groups)-1)] {
@@ -215,6 +217,39 @@ func (w *world) rollOut() {
 		w.replace(m, w.drain)
 		w.sleep(pick(w, 300*time.Millisecond, 2*time.Second))
 	}
+}
+
+// rollOutBehindFirewall replaces one or two processes while a firewall stops all new connections with the other
+// machines. The links among those machines must stay.
+func (w *world) rollOutBehindFirewall() {
+	machines, size := w.shuffled(), pick(w, 1, 1, 2)
+	replaced, others := machines[:size], machines[size:]
+	for _, m := range replaced {
+		if m.running() {
+			w.drain(m.process)
+		}
+	}
+
+	answer := pick[error](w, nil, nil, syscall.EHOSTUNREACH)
+	w.faultf("a firewall stops new connections with %s, and answers %v", others, answer)
+	for i, a := range machines {
+		for _, b := range machines[max(i+1, size):] {
+			w.network.Block(a.ip, b.ip, answer)
+			if !a.running() || !a.process.hasSteadyLink(b.process) {
+				w.beginOutage(a, b) // without a link, the firewall is as bad as a cut
+			}
+		}
+	}
+
+	for _, m := range replaced {
+		w.start(m)
+	}
+	w.publish()
+	w.sleep(pick(w, 12*time.Second, settleTime))
+	for _, m := range replaced {
+		m.process.checkWaitsFor(others)
+	}
+	w.heal()
 }
 
 func (w *world) crashLoop() {
