@@ -23,10 +23,11 @@ import (
 )
 
 const (
-	example      = "../../../../examples/kubernetes"
-	exampleImage = "cluster-example:latest"
-	roomsImage   = "rooms:latest"
-	replicas     = 3 // in the Deployment and in the StatefulSet
+	example        = "../../../../examples/kubernetes"
+	exampleImage   = "cluster-example:latest"
+	roomsImage     = "rooms:latest"
+	singletonImage = "singleton:latest"
+	replicas       = 3 // in the Deployment and in the StatefulSet
 
 	// The topology of the manifests, and the one that the README offers instead.
 	apiURL, dnsURL = "kubernetes:///web-nodes", "kubernetes-dns://web-nodes"
@@ -49,6 +50,7 @@ func TestPods(t *testing.T) {
 	build, deploy, _ := strings.Cut(recipe, "\n")
 	loadExample(t, machine, build)
 	machine.LoadProgram(roomsImage, "github.com/libcluster-go/cluster/examples/rooms")
+	machine.LoadProgram(singletonImage, "testdata/singleton.go")
 
 	for i, tt := range []struct {
 		name, topology string
@@ -57,6 +59,7 @@ func TestPods(t *testing.T) {
 		{"rooms with DNS", dnsURL, testRooms},
 		{"rooms with the API", apiURL, testRooms},
 		{"recipe", apiURL, testRecipe},
+		{"firewall", apiURL, testFirewall},
 		{"one cluster with the API", apiURL, testOneCluster},
 		{"one cluster with DNS", dnsURL, testOneCluster},
 	} {

@@ -66,6 +66,26 @@ func TestNetworksThatNeedNoSettings(t *testing.T) {
 	}
 }
 
+// ECS Service Connect writes two addresses into /etc/hosts. The first leads to a proxy, for which NAT stands in here.
+// The second leads nowhere in a network without IPv6.
+func TestServiceConnect(t *testing.T) {
+	onlyInFullRun(t)
+	t.Parallel()
+	all := hosts.New(t, 3).Hosts
+	shAll(t, all, `echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
+		nft add table ip lb
+		nft add chain ip lb out '{ type nat hook output priority -100; }'
+		nft add chain ip lb post '{ type nat hook postrouting priority 100; }'
+		nft add rule ip lb out ip daddr 127.255.0.1 dnat to numgen inc mod 3 \
+			map { 0 : 10.77.0.1, 1 : 10.77.0.2, 2 : 10.77.0.3 }
+		nft add rule ip lb post oif eth0 masquerade`)
+
+	names := tempFile(t, "127.255.0.1 web\n2600:f0f0::1 web\n")
+	nodes := startAll(t, all, config{Hosts: []string{"web"}, Mounts: map[string]string{"/etc/hosts": names}})
+	awaitMesh(nodes, "10.77.0.")
+	wantStreams(t, nodes)
+}
+
 func TestTemporaryAddressesAreAvoided(t *testing.T) {
 	onlyInFullRun(t)
 	t.Parallel()

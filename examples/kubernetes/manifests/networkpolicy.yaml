@@ -1,0 +1,26 @@
+# Lets the pods link with each other in a namespace whose policies deny traffic by default.
+# A pod that a policy selects accepts only what some policy allows, so allow your HTTP port in another.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: web-nodes
+spec:
+  podSelector:
+    matchLabels:
+      cluster: web
+  # Add Egress if your policies restrict that, too. They must then also allow the API server and DNS.
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels:
+              cluster: web
+      ports:
+        - port: 4370
+  egress: # ignored unless policyTypes has Egress
+    - to:
+        - podSelector:
+            matchLabels:
+              cluster: web
+      ports:
+        - port: 4370

@@ -1,0 +1,93 @@
+//go:build linux
+
+package kubernetes_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// testFirewall rolls out while new connections to the mesh's port are dropped, as by the network policy in
+// OpenAgentsInc/openagents#1709. The machine's network plugin ignores policies, so nftables does that.
+func testFirewall(a *app) {
+	a.deploy(singletonImage)
+	a.await("the singleton", func() bool { return len(a.logged("JOB starts")) > 0 })
+	stop := a.background(a.watchForTwoClusters)
+	defer stop()
+
+	changes := func() []string { return append(a.logged("JOB "), a.logged("connected_for=")...) }
+	old, names, before := a.pods(), a.podsInService(), changes()
+	a.dropNewConnections(old)
+	a.shell("kubectl rollout restart deployment/web")
+
+	// The warning comes after a minute, which is longer than any node waits before it joins alone.
+	a.await("a warning that names the port", func() bool {
+		if now := a.podsInService(); !slices.Equal(now, names) {
+			a.Fatalf("the rollout has replaced %s by %s", names, now)
+		}
+		namesPort := func(line string) bool { return strings.Contains(line, "port 4370") }
+		return slices.ContainsFunc(a.logged(" WARN "), namesPort)
+	})
+	a.checkProbeOfStalledPod()
+	if now := changes(); !slices.Equal(now, before) {
+		a.Errorf("a link has ended, or the singleton has moved:\n%s", strings.Join(now, ""))
+	}
+	for _, pod := range old {
+		if members := readyMembers(a.client(false), pod); len(members) != replicas {
+			a.Errorf("%s has the members %s, want the %d old pods", pod.Name, members, replicas)
+		}
+	}
+
+	a.nft("delete table ip policy")
+	a.shell("kubectl rollout status deployment/web")
+	a.awaitPods(replicas)
+
+	a.shell(a.commands("Network policies")) // the API server accepts the manifest
+}
+
+// dropNewConnections blocks the mesh's port from and to some pods. Those of other tests share the machine.
+func (a *app) dropNewConnections(pods []corev1.Pod) {
+	var ips []string
+	for _, pod := range pods {
+		ips = append(ips, pod.Status.PodIP)
+	}
+	a.nft(fmt.Sprintf(`table ip policy {
+		chain forward {
+			type filter hook forward priority -10
+			ip saddr { %[1]s } tcp dport 4370 ct state new drop
+			ip daddr { %[1]s } tcp dport 4370 ct state new drop
+		}
+	}`, strings.Join(ips, ", ")))
+}
+
+func (a *app) nft(script string) {
+	a.Helper()
+	cmd := a.host.Command(a.Context(), "nft", "-f", "-")
+	cmd.Stdin = strings.NewReader(script + "\n")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		a.Fatalf("%s: %v\n%s", script, err, out)
+	}
+}
+
+func (a *app) checkProbeOfStalledPod() {
+	stalled := slices.DeleteFunc(a.pods(), inService)
+	if len(stalled) != 1 {
+		a.Fatalf("%d pods aren't ready, want 1", len(stalled))
+	}
+	response, err := a.client(false).Get("http://" + stalled[0].Status.PodIP + ":8080/debug/cluster/readyz")
+	if err != nil {
+		a.Fatal(err)
+	}
+	defer response.Body.Close()
+
+	text, err := io.ReadAll(response.Body)
+	a.Logf("the new pod's probe answers %s: %s", response.Status, text)
+	if response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(text), "port 4370") {
+		a.Errorf("want 503 and the port (error: %v)", err)
+	}
+}

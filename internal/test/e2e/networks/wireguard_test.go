@@ -1,0 +1,113 @@
+//go:build linux
+
+package networks_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
+)
+
+// TestWireGuard runs the guide's recipe for a VPN over wireguard-go. The mesh's port is closed outside the tunnel.
+func TestWireGuard(t *testing.T) {
+	onlyInFullRun(t)
+	t.Parallel()
+	all := hosts.New(t, 3).Hosts
+	shAll(t, all, "ip route add default dev eth0\n"+drop("iifname eth0 tcp dport 4370"))
+	keys := t.TempDir()
+	shAll(t, all, fmt.Sprintf("cd %q; umask 077; wg genkey | tee $N | wg pubkey >$N.public", keys))
+
+	program := readme.Build(t, readme.Program(t))
+	recipe := readme.Recipe(t, `## A VPN.*\n\n(?:.+\n)+\n    (.+)`)
+	for _, h := range all {
+		background(t, h, "exec env PORT=8080 "+strings.Replace(recipe, "./node", program, 1))
+	}
+	awaitLinks(t, all, 0) // the nodes run before the VPN does
+
+	var stops []func()
+	for i := range all {
+		stops = append(stops, startTunnel(t, all, i, keys))
+	}
+	awaitLinks(t, all, 2)
+
+	stops[0]()
+	awaitLinks(t, all[1:], 1)
+	startTunnel(t, all, 0, keys)
+	awaitLinks(t, all, 2)
+}
+
+// startTunnel gives host i an address in the VPN. keys is the directory with the keys of all hosts.
+func startTunnel(t *testing.T, all []*hosts.Host, i int, keys string) (stop func()) {
+	t.Helper()
+	// The control socket is in /run, which the hosts would otherwise share with the machine.
+	script := fmt.Sprintf(`cd %q; mount -t tmpfs none /run
+		{
+			timeout 30 sh -c 'until [ -S /run/wireguard/wg0.sock ]; do sleep 0.1; done'
+			wg set wg0 listen-port 51820 private-key %[2]d
+			for peer in $(seq %[3]d | grep -vx %[2]d); do
+				wg set wg0 peer $(cat $peer.public) endpoint 10.77.0.$peer:51820 allowed-ips 100.64.0.$peer/32
+			done
+			ip addr add 100.64.0.%[2]d/24 dev wg0
+			ip link set wg0 up
+		} &
+		exec wireguard-go -f wg0`, keys, i+1, len(all))
+	return background(t, all[i], script)
+}
+
+// background runs a script that ends with exec, until stop is called or the test ends.
+func background(t *testing.T, h *hosts.Host, script string) (stop func()) {
+	t.Helper()
+	cmd := h.Command(t.Context(), "sh", "-ec", script)
+	cmd.Env, cmd.Stderr = append(os.Environ(), secret), t.Output()
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	stop = sync.OnceFunc(func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	})
+	t.Cleanup(stop)
+	return stop
+}
+
+// awaitLinks waits until the README's program has n links with addresses in the VPN, on each of the hosts.
+func awaitLinks(t *testing.T, on []*hosts.Host, n int) {
+	t.Helper()
+	for _, h := range on {
+		for deadline := soon(); ; time.Sleep(200 * time.Millisecond) {
+			got, err := linksInVPN(h)
+			if err == nil && got == n {
+				break
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%s has %d links in the VPN, want %d (error: %v)", h.IPv4, got, n, err)
+			}
+		}
+	}
+}
+
+func linksInVPN(h *hosts.Host) (n int, err error) {
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: h.Dial, DisableKeepAlives: true}}
+	response, err := client.Get("http://127.0.0.1:8080/debug/cluster/status.json")
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+
+	var status struct{ Links []struct{ Node string } }
+	err = json.NewDecoder(response.Body).Decode(&status)
+	for _, l := range status.Links {
+		if strings.HasPrefix(l.Node, "100.64.0.") {
+			n++
+		}
+	}
+	return n, err
+}
