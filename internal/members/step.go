@@ -156,5 +156,5 @@ func (t *Tracker) announce(a contract.Announcement) {
 
 func sameAnnouncement(a, b contract.Announcement) bool {
 	return a.State == b.State && a.Reason == b.Reason && a.Identity == b.Identity && a.RefuseLinks == b.RefuseLinks &&
-		slices.Equal(a.Offers, b.Offers) && slices.Equal(a.Unlisted, b.Unlisted)
+		slices.Equal(a.Roles, b.Roles) && slices.Equal(a.Offers, b.Offers) && slices.Equal(a.Unlisted, b.Unlisted)
 }

@@ -9,6 +9,7 @@ package members
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -28,7 +29,7 @@ type Transport interface {
 // Config connects a Tracker with its supervisor.
 type Config struct {
 	Transport Transport
-	// Roles are sorted.
+	// Roles are sorted. After New, the tracker's mu guards them.
 	Roles []string
 	// AwaitRequests waits for the requests that this node is answering. It is nil without a mesh.
 	AwaitRequests func(context.Context) error
@@ -169,6 +170,14 @@ func (t *Tracker) CatchUp(ctx context.Context) { t.apply(ctx, func() {}) }
 // SetReady notes whether the program wants work.
 func (t *Tracker) SetReady(ready bool) {
 	t.apply(context.Background(), func() { t.conditions.heldBack = !ready })
+}
+
+// AddRole announces a role that this node doesn't have yet. The caller checks that there is room for it.
+func (t *Tracker) AddRole(role string) {
+	t.apply(context.Background(), func() {
+		t.cfg.Roles = append(slices.Clone(t.cfg.Roles), role)
+		slices.Sort(t.cfg.Roles)
+	})
 }
 
 // Readiness returns this node's state.
