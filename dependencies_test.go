@@ -19,7 +19,7 @@ func TestDependencies(t *testing.T) {
 		t.Fatalf("go list names only %q", deps)
 	}
 	for _, dep := range deps {
-		for _, heavy := range []string{"k8s.io/", "sigs.k8s.io/", "github.com/miekg/dns", "net/http", "testing", "go.uber.org/goleak"} {
+		for _, heavy := range []string{"k8s.io/", "sigs.k8s.io/", "github.com/miekg/dns", "github.com/libp2p/", "net/http", "testing", "go.uber.org/goleak"} {
 			if strings.HasPrefix(dep+"/", strings.TrimSuffix(heavy, "/")+"/") {
 				t.Errorf("%s is linked into every program", dep)
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/web"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
@@ -137,6 +138,30 @@ func TestTraffic(t *testing.T) {
 		`cluster_message_drops_total\{cluster_drop_cause="unsent"\} 6`,
 		`cluster_message_drops_total\{cluster_drop_cause="unhandled"\} 7`,
 		`cluster_message_drops_total\{cluster_drop_cause="dropped"\} 8`,
+	})
+}
+
+func TestRoutes(t *testing.T) {
+	route := web.Route{Pattern: "/rooms/", Key: func(r *http.Request) string { return r.URL.RawQuery }}
+	c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+		n.Serve(&http.Server{Handler: http.NotFoundHandler()}, web.Options{Routes: []web.Route{route}})
+	}})
+	keys := map[bool]string{} // by whether node 0 owns them
+	for key := "k"; len(keys) < 2; key += "k" {
+		owner, _ := c.Node(0).Owner(key)
+		keys[owner.Self] = key
+	}
+	for _, key := range []string{keys[true], keys[false], keys[false], "", "", ""} {
+		response, err := c.Node(0).Client().Get("http://example.com/rooms/?" + key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+	}
+
+	const series = `cluster_route_requests_total\{cluster_route="/rooms/",cluster_route_outcome=`
+	scrape(t, serve(t, c.Node(0).Supervisor), []string{
+		series + `"local"\} 1`, series + `"forwarded"\} 2`, series + `"empty_key"\} 3`, series + `"failed"\} 0`,
 	})
 }
 

@@ -5,154 +5,163 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport"
 )
 
-// unlinkedTime is how long a stream waits for data from an owner without a link. The link may return.
-const unlinkedTime = 2 * time.Second
+const (
+	maxIdle  = 256         // connections of a pool, for each protocol
+	idleTime = time.Minute // an idle connection lasts between one and two of these
 
-// A pool has the streams to one owner. Each carries one request at a time.
+	// HTTP/2 has its own flow control, whose window doesn't grow. It is what a stalled client costs.
+	http2Window = 512 << 10
+	http2Frame  = 32 << 10 // each open stream has buffers of this size
+)
+
+var errRetired = errors.New("the owner is no longer ready, or this node has lost its connection with the owner")
+
+// A pool has the HTTP connections to one owner, which are the substreams of one session.
 //
-// Only the node that forwards knows that no request is on its way, so it is the one that closes idle streams.
-// It does that when the owner drains, and the owner waits for it.
+// Each carries one request at a time, even with HTTP/2. On a shared connection, all requests for a silent owner
+// would count as sent, and one unread upload would hold up the others. The pool of an http.Transport won't do
+// either: it repeats requests that look idempotent, and its dials outlive their requests.
 type pool struct {
-	http.Transport
+	active context.Context //nolint:containedctx // done once the pool is retired, and takes no new requests
+	retire context.CancelCauseFunc
 
-	retired atomic.Bool // the owner is stopping or has no link
+	dialled chan struct{} // closed once session is set
+	session *session
+
+	mu   sync.Mutex
+	idle map[bool][]*ownerConn // by ownerConn.http2; the latest is last
 }
 
-// dialDeadline is the key of a time in a request's context.
-type dialDeadline struct{}
+// An ownerConn is an HTTP connection of a pool.
+type ownerConn struct {
+	*http.ClientConn
 
-// poolOf returns the pool of an owner, and makes one if necessary.
-func (rt *router) poolOf(owner transport.Member) *pool {
-	rt.mu.Lock()
-	defer rt.mu.Unlock()
-	if p := rt.pools[owner.Instance]; p != nil {
-		return p
-	}
-
-	p := &pool{Transport: http.Transport{
-		DisableCompression:    true,
-		MaxIdleConnsPerHost:   256,
-		IdleConnTimeout:       time.Minute,
-		ExpectContinueTimeout: time.Second,
-		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx, rt.sup, owner) },
-	}}
-	rt.pools[owner.Instance] = p
-	go rt.retire(p, owner)
-	return p
+	pool      *pool
+	substream *substream
+	http2     bool
+	idleSince time.Time
 }
 
-// retire waits until a pool is of no more use, and closes its idle streams.
-func (rt *router) retire(p *pool, owner transport.Member) {
-	for members := range rt.sup.WatchMembers(context.Background()) {
-		if now := current(members, owner); !now.Linked || now.State == transport.Stopping {
-			break
+// get returns a connection for one request. The caller releases it.
+func (p *pool) get(ctx context.Context, http2 bool, deadline time.Time) (*ownerConn, error) {
+	for c := p.takeIdle(http2); c != nil; c = p.takeIdle(http2) {
+		if c.substream.ended.Err() == nil && c.Reserve() == nil {
+			return c, nil
 		}
+		c.close()
 	}
 
-	rt.mu.Lock()
-	delete(rt.pools, owner.Instance)
-	rt.mu.Unlock()
-	p.retired.Store(true)
-	p.CloseIdleConnections()
-}
-
-// release follows each request, whose stream may have become idle after the pool was retired.
-func (p *pool) release() {
-	if p.retired.Load() {
-		p.CloseIdleConnections()
-	}
-}
-
-// current returns what is known now about an instance. That is the zero Member if it has gone.
-func current(members cluster.Members, earlier transport.Member) transport.Member {
-	for _, m := range members.All() {
-		if m.Instance == earlier.Instance {
-			return m
-		}
-	}
-	return transport.Member{}
-}
-
-// dial opens a stream. It gives up when the link is lost, because the key may then get another owner.
-func dial(ctx context.Context, sup *cluster.Supervisor, to transport.Member) (net.Conn, error) {
-	dialling, giveUp := context.WithDeadline(ctx, ctx.Value(dialDeadline{}).(time.Time))
-	defer giveUp()
-
-	open, closed := context.WithCancel(context.Background())
-	s := &stream{closed: closed}
-	go func() {
-		for members := range sup.WatchMembers(open) {
-			linked := current(members, to).Linked
-			if !linked {
-				giveUp()
-			}
-			s.setLinked(linked)
-		}
-	}()
-
-	conn, err := sup.Mesh().Dial(dialling, to.Node, serviceName)
+	sub, err := p.dial(ctx, deadline)
 	if err != nil {
-		closed()
 		return nil, err
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.Conn = conn
-	return s, nil
+	conn, err := newClientConn(ctx, sub, http2)
+	if err != nil {
+		return nil, errors.Join(err, sub.Close())
+	}
+	return &ownerConn{ClientConn: conn, pool: p, substream: sub, http2: http2}, nil
 }
 
-// A stream is a connection to an owner, whose reads time out while that owner has no link. The mesh would
-// keep it for two minutes, which is too long to wait for a silent host. Data that has arrived can still be
-// read, so a slow client gets the rest of a response after the owner has left.
-type stream struct {
-	closed context.CancelFunc
-
-	mu       sync.Mutex
-	net.Conn // nil until the dial has succeeded, and constant afterwards
-	unlinked bool
+func (p *pool) takeIdle(http2 bool) *ownerConn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	idle := p.idle[http2]
+	if len(idle) == 0 {
+		return nil
+	}
+	c := idle[len(idle)-1]
+	p.idle[http2] = slices.Delete(idle, len(idle)-1, len(idle))
+	return c
 }
 
-func (s *stream) setLinked(linked bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	changed := s.unlinked == linked
-	s.unlinked = !linked
+// dial opens a substream. It gives up when the pool is retired, because the key may then have another owner.
+func (p *pool) dial(request context.Context, deadline time.Time) (*substream, error) {
+	ctx, cancel := context.WithDeadline(p.active, deadline)
+	defer cancel()
+	defer context.AfterFunc(request, cancel)()
 
-	switch {
-	case !changed || s.Conn == nil:
-	case linked:
-		_ = s.SetReadDeadline(time.Time{})
-	default:
-		_ = s.SetReadDeadline(time.Now().Add(unlinkedTime))
+	select {
+	case <-p.dialled:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+
+	sub, err := p.session.dial(ctx)
+	if err != nil && request.Err() == nil {
+		p.retire(err) // a new session may work
+	}
+	return sub, err
+}
+
+func newClientConn(ctx context.Context, sub *substream, http2 bool) (*http.ClientConn, error) {
+	t := &http.Transport{
+		DialContext:           func(context.Context, string, string) (net.Conn, error) { return sub, nil },
+		DisableCompression:    true,
+		ExpectContinueTimeout: time.Second,
+		Protocols:             new(http.Protocols),
+		HTTP2:                 &http.HTTP2Config{MaxReceiveBufferPerStream: http2Window, MaxReadFrameSize: http2Frame},
+	}
+	t.Protocols.SetHTTP1(!http2)
+	t.Protocols.SetUnencryptedHTTP2(http2)
+	return t.NewClientConn(ctx, "http", "owner:80")
+}
+
+// release keeps a connection for another request if its response was complete, and otherwise closes it.
+func (c *ownerConn) release(complete bool) {
+	if reusable := complete && c.Err() == nil && c.InFlight() == 0; !reusable || !c.pool.keep(c) {
+		c.close()
 	}
 }
 
-func (s *stream) Read(p []byte) (int, error) {
-	s.mu.Lock()
-	if s.unlinked {
-		_ = s.SetReadDeadline(time.Now().Add(unlinkedTime))
+func (p *pool) keep(c *ownerConn) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.active.Err() != nil || len(p.idle[c.http2]) >= maxIdle {
+		return false
 	}
-	s.mu.Unlock()
-	return s.Conn.Read(p)
+	c.idleSince = time.Now()
+	p.idle[c.http2] = append(p.idle[c.http2], c)
+	return true
 }
 
-// CloseWrite passes on the end of a hijacked connection.
-func (s *stream) CloseWrite() error {
-	if c, ok := s.Conn.(interface{ CloseWrite() error }); ok {
-		return c.CloseWrite()
+// close doesn't wait. After an upgrade, the ClientConn would leave the substream open.
+func (c *ownerConn) close() { _, _ = c.substream.Close(), c.Close() }
+
+// closeIdle closes the connections that have been idle for at least the given time.
+func (p *pool) closeIdle(age time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for http2, idle := range p.idle {
+		old := 0
+		for ; old < len(idle) && time.Since(idle[old].idleSince) >= age; old++ {
+			idle[old].close()
+		}
+		p.idle[http2] = slices.Delete(idle, 0, old)
 	}
-	return errors.ErrUnsupported
 }
 
-func (s *stream) Close() error {
-	s.closed()
-	return s.Conn.Close()
+// serve gives the pool its session, and returns when the pool is retired.
+//
+// Only the node that forwards knows that no request is on its way, so it is the one that closes idle connections.
+// An owner that stops waits for that.
+func (p *pool) serve(s *session) {
+	p.session = s
+	close(p.dialled)
+
+	for p.active.Err() == nil {
+		select {
+		case <-time.After(idleTime):
+			p.closeIdle(idleTime)
+		case <-s.ended():
+			p.retire(errRetired)
+		case <-p.active.Done():
+		}
+	}
+	p.closeIdle(0)
+	s.drain()
 }

@@ -2,67 +2,57 @@ package web
 
 import (
 	"cmp"
+	"context"
 	"net"
 	"net/http"
-	"sync"
 	"time"
-
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/transport"
 )
 
-// A privateServer serves forwarded requests. The program's server won't do: its hooks expect TCP, its
-// IdleTimeout would close streams on which a request is on its way, and a second listener can switch off its
-// HTTP/2.
-type privateServer struct {
-	http.Server
+// connKey is the key of a private server's connection in a request's context.
+type connKey struct{}
 
-	streams sync.Map // the open ones, as keys
-}
+// newPrivateServer returns the server for forwarded requests. The program's server won't do: its hooks expect TCP,
+// its IdleTimeout would close connections on which a request is on its way, and a second listener can switch off
+// its HTTP/2.
+func newPrivateServer(like *http.Server, handle func(http.ResponseWriter, *http.Request, routing)) *http.Server {
+	s := &http.Server{ //nolint:gosec // only members connect, and the first node has read the header in time
+		BaseContext:  like.BaseContext,
+		ConnContext:  func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ErrorLog:     like.ErrorLog,
+		WriteTimeout: like.WriteTimeout,
+		Protocols:    new(http.Protocols),
+		HTTP2:        &http.HTTP2Config{MaxReadFrameSize: http2Frame},
 
-func newPrivateServer(like *http.Server, handle func(http.ResponseWriter, *http.Request, []string)) *privateServer {
-	s := &privateServer{Server: http.Server{
-		BaseContext:    like.BaseContext,
-		ErrorLog:       like.ErrorLog,
-		WriteTimeout:   like.WriteTimeout,
-		MaxHeaderBytes: 4*cmp.Or(like.MaxHeaderBytes, http.DefaultMaxHeaderBytes) + 4096, // with the envelope
-	}}
-
-	s.ConnState = func(conn net.Conn, state http.ConnState) {
-		switch state {
-		case http.StateNew:
-			s.streams.Store(conn, nil)
-		case http.StateClosed, http.StateHijacked:
-			s.streams.Delete(conn)
-		default:
-		}
+		// A server reads 4096 bytes more than its limit. The envelope may repeat a header twice, escaped.
+		MaxHeaderBytes: 7 * (cmp.Or(max(like.MaxHeaderBytes, 0), http.DefaultMaxHeaderBytes) + 4096),
 	}
-	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		via, ok := unseal(r)
-		if !ok {
+	s.Protocols.SetHTTP1(true)
+	s.Protocols.SetUnencryptedHTTP2(true)
+	allowAllHeaderValues(s)
+
+	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, sealed *http.Request) {
+		r, to := unseal(sealed, like)
+		if r == nil {
+			w.Header().Set("Proxy-Status", proxyError+"http_request_error")
 			http.Error(w, "the header "+envelopeHeader+" is missing or broken", http.StatusBadRequest)
 			return
 		}
 
-		// The field ReadTimeout would count from the dial, and a stream may wait long for its first request.
+		// The field ReadTimeout would count from the dial, and would also close idle connections.
 		if like.ReadTimeout > 0 && r.ContentLength != 0 {
 			_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(like.ReadTimeout))
 		}
-		handle(w, r, via)
+
+		// A failed response ends its connection, as it does with HTTP/1. The node that forwards notices that even while
+		// it waits for a stalled client. (The context of a HEAD request also ends after a complete response.)
+		failed := true
+		defer func() {
+			if failed && r.ProtoMajor == 2 && r.Method != http.MethodHead {
+				_ = r.Context().Value(connKey{}).(net.Conn).Close()
+			}
+		}()
+		handle(w, r, to)
+		failed = r.Context().Err() != nil
 	})
 	return s
-}
-
-// inUse reports whether a peer still has a stream, on which a request may be on its way.
-func (s *privateServer) inUse(members cluster.Members) bool {
-	linked := map[string]bool{}
-	for _, m := range members.Filter(func(m transport.Member) bool { return m.Linked }).All() {
-		linked[string(m.Node)] = true
-	}
-	for conn := range s.streams.Range {
-		if linked[conn.(net.Conn).RemoteAddr().String()] {
-			return true
-		}
-	}
-	return false
 }

@@ -1,28 +1,18 @@
 package web
 
 import (
-	"crypto/tls"
-	"errors"
+	"cmp"
 	"fmt"
-	"log"
-	"log/slog"
 	"net/http"
-	"sync"
-	"time"
+	"slices"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-const (
-	// ownerTime is how long a node tries to send a request. It is longer than a silent owner stays a member.
-	ownerTime = 15 * time.Second
-	maxPause  = 250 * time.Millisecond // between two tries
-
-	// maxHops limits how often a request is forwarded. The pauses on the way add up to 4 seconds.
-	maxHops = 12
-)
+// Role is the role that [Serve] gives a node with routes. Only such members own the keys of routes. If the cluster
+// has others, use this role in [cluster.Members.WithRole] and in package rpc, to get the same owners as the routes.
+const Role = "$http"
 
 // A Route makes [Serve] run requests on the node that owns their key:
 //
@@ -30,13 +20,13 @@ const (
 //	err := web.Serve(ctx, sup, server, web.Options{Routes: []web.Route{room}})
 //
 // Any other node forwards the request over the mesh, before the server's Handler sees it. So the whole
-// handler, with its middleware, runs at most once, on a node that considers itself the owner. Every member
-// that can own a key must serve the same routes. Owning isn't exclusive; see [cluster.Members.Owner].
+// handler, with its middleware, runs at most once, on a node that considers itself the owner. Owning isn't exclusive;
+// see [cluster.Members.Owner]. During a rollout that adds a route or changes its Key, a key runs on several nodes.
 //
-// The handler sees the client's URL, Host, RemoteAddr and headers. Bodies stream in both directions, and
-// WebSockets work; end them with [Moved]. A forwarded request differs in these ways:
+// The handler sees the client's URL, Host, addresses and headers. Bodies stream in both directions. HTTP/2, gRPC and
+// WebSockets work; end long requests with [Moved]. A forwarded request differs in these ways:
 //
-//   - Its protocol is HTTP/1.1. If the client has used TLS, r.TLS is set, but has only the ServerName. So
+//   - HTTP/1.0 becomes HTTP/1.1. If the client has used TLS, r.TLS is set, but has only the ServerName. So
 //     routes can't be combined with client certificates.
 //   - The server's ConnContext and ConnState aren't called on the owner.
 //   - The server's ReadTimeout and WriteTimeout also apply on the node that forwards, where the handler
@@ -51,18 +41,22 @@ const (
 // owner fails after the request was sent, or is unlinked and silent for 2 seconds, the answer is 502: the handler may
 // have run. The same goes for a handler that panics, and for an upload that exceeds the server's ReadTimeout. A
 // malformed request gets 400. If only its body is broken, the handler may have run.
+//
+// These answers have a Proxy-Status header (RFC 9209), so that clients can tell them from a handler's. No middleware
+// sees them; [cluster.RouteStatus] counts them.
 type Route struct {
-	// Pattern selects requests, as in [http.ServeMux]. It sees the URL that the client has sent, before any
-	// [http.StripPrefix]. A request that matches no pattern is handled where it arrives. That includes those
-	// that a ServeMux would redirect, such as /rooms/1 for the pattern /rooms/{id}/.
+	// Pattern selects requests, as in [http.ServeMux], whichever router your handler uses. It sees the URL that the
+	// client has sent, before any [http.StripPrefix]. The pattern /rooms/{id}/ also covers /rooms/1. If no pattern
+	// matches, the path is tried without its empty and dot segments. If that fails too, the request is handled
+	// where it arrives. Segments such as :id and * are rejected.
 	Pattern string
 
-	// Key returns the request's key, or "" to handle the request where it arrives. It is called on each node
-	// that the request passes, before any authentication. Its request has the path values of Pattern, but
-	// no body, and must not be changed.
+	// Key returns the request's key, or "" to handle the request where it arrives. It is called on each node that
+	// the request passes, before any authentication, and the first node's result counts. Its request has no body,
+	// and must not be changed. Use r.PathValue: your router hasn't run yet, so chi.URLParam would return "".
 	Key func(*http.Request) string
 
-	// Role limits the owners to the members with this role; see [cluster.WithRoles]. Empty means all members.
+	// Role limits the owners to the members with this role; see [cluster.WithRoles]. Empty means all with routes.
 	Role string
 }
 
@@ -70,135 +64,20 @@ type Route struct {
 type key struct{ name, role string }
 
 func (k key) owner(members cluster.Members) (transport.Member, error) {
-	if k.role != "" {
-		members = members.WithRole(k.role)
+	role := cmp.Or(k.role, Role)
+	members = members.WithRole(role)
+	owner, err := members.Owner(k.name)
+	if err == nil && !slices.Contains(owner.Roles, Role) {
+		owner, err = members.WithRole(Role).Owner(k.name) // a second WithRole allocates, so it isn't the rule
 	}
-	return members.Owner(k.name)
+	if err != nil {
+		return owner, fmt.Errorf("among the members with routes and the role %q: %w", role, err)
+	}
+	return owner, nil
 }
 
-// A router takes requests to their owners.
-type router struct {
-	sup      *cluster.Supervisor
-	patterns http.ServeMux // its handlers write to a match
-	errorLog *log.Logger
-
-	mu    sync.Mutex
-	pools map[string]*pool // by instance
-}
-
-func newRouter(sup *cluster.Supervisor, server *http.Server, routes []Route) (*router, error) {
-	if c := server.TLSConfig; c != nil && c.ClientAuth != tls.NoClientCert {
-		return nil, fmt.Errorf("web: the server's TLSConfig.ClientAuth is %s: %w", c.ClientAuth, errCertificates)
-	}
-
-	rt := &router{sup: sup, pools: map[string]*pool{}, errorLog: server.ErrorLog}
-	for i, route := range routes {
-		if err := rt.add(route); err != nil {
-			return nil, fmt.Errorf("web: Options.Routes[%d]: %w", i, err)
-		}
-	}
-	return rt, nil
-}
-
-var errCertificates = errors.New("routes don't carry client certificates to a key's owner; " +
-	"check the certificates in a proxy in front of the nodes")
-
-func (rt *router) add(route Route) (err error) {
-	if route.Key == nil {
-		return errors.New("the field Key is nil; want a function that returns a request's key")
-	}
-
-	defer func() {
-		if problem := recover(); problem != nil { // ServeMux has no other way to reject a pattern
-			err = fmt.Errorf("the field Pattern is %q; want a pattern of http.ServeMux: %v", route.Pattern, problem)
-		}
-	}()
-	rt.patterns.HandleFunc(route.Pattern, func(w http.ResponseWriter, r *http.Request) {
-		w.(*match).key = key{route.Key(r), route.Role}
-	})
-	return nil
-}
-
-// A match receives a request's key from a ServeMux, which sets path values only while it serves a request.
-// It discards the mux's own answers, such as redirects.
-type match struct{ key key }
-
-func (*match) Header() http.Header         { return http.Header{} }
-func (*match) Write(p []byte) (int, error) { return len(p), nil }
-func (*match) WriteHeader(int)             {}
-
-// keyOf returns the request's key, and leaves the request as it is.
-func (rt *router) keyOf(r *http.Request) key {
-	bodiless := *r
-	bodiless.Body = http.NoBody
-	var m match
-	rt.patterns.ServeHTTP(&m, &bodiless)
-	return m.key
-}
-
-// route reports whether this node owns the key. If not, it has answered the request.
-//
-// A node that gets a forwarded request by mistake passes it on, so no body is ever needed twice. It pauses
-// first, and longer with each hop, because the nodes usually agree again within a round trip.
-func (rt *router) route(w http.ResponseWriter, r *http.Request, k key, via []string) (owns bool) {
-	if r.TLS != nil && len(r.TLS.PeerCertificates) > 0 { // GetConfigForClient has asked for them
-		rt.fail(w, r, http.StatusServiceUnavailable, errCertificates)
-		return false
-	}
-
-	deadline := time.Now().Add(ownerTime)
-	pause := time.Millisecond << min(len(via), maxHops)
-	for mayForward := len(via) == 0; ; mayForward = true {
-		owner, err := k.owner(rt.sup.Members())
-		switch {
-		case err != nil && k.role != "":
-			err = fmt.Errorf("the role %q: %w", k.role, err)
-		case err != nil:
-		case owner.Self:
-			return true
-		case len(via) >= maxHops:
-			rt.fail(w, r, http.StatusServiceUnavailable, errDisagree)
-			return false
-		case !owner.Linked:
-			err = fmt.Errorf("this node has no link with the owner %s; run `cluster doctor` to see why", owner.Node)
-		case mayForward:
-			if err = rt.forward(w, r, owner, via, deadline); err == nil {
-				return false
-			}
-		}
-
-		if !rt.sleep(r, min(pause, time.Until(deadline))) || !time.Now().Before(deadline) {
-			rt.fail(w, r, http.StatusServiceUnavailable, err)
-			return false
-		}
-		pause = min(2*pause, maxPause)
-	}
-}
-
-var errDisagree = errors.New("the nodes disagree on the owner; check that they have the same routes and members")
-
-// sleep reports false if the request or the supervisor has ended.
-func (rt *router) sleep(r *http.Request, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-r.Context().Done():
-	case <-rt.sup.Done():
-	}
-	return false
-}
-
-// fail answers a request in place of its owner. The cause names nodes, so it goes only to the log.
-func (rt *router) fail(w http.ResponseWriter, r *http.Request, code int, cause error) {
-	if r.Context().Err() == nil {
-		hidden.Get(rt.sup).Log.Limited(slog.LevelWarn, "can't forward a request to its key's owner", http.StatusText(code),
-			"status", code, "error", cause)
-	}
-
-	text := "the key's owner has failed, and may have handled the request"
-	if code == http.StatusServiceUnavailable {
-		text = "the key's owner can't be reached, and hasn't handled the request"
-		w.Header().Set("Retry-After", "1")
-	}
-	http.Error(w, text, code)
+// mayGoTo reports whether a member could own the key, now or once it is ready.
+func (k key) mayGoTo(m *transport.Member) bool {
+	hasRoles := slices.Contains(m.Roles, Role) && slices.Contains(m.Roles, cmp.Or(k.role, Role))
+	return hasRoles && m.State != transport.Stopping
 }

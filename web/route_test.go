@@ -36,8 +36,10 @@ type site struct {
 	*testing.T
 	*clustertest.Cluster
 
-	runs atomic.Int64 // of the handler
-	log  syncBuffer
+	http2 bool // for client
+
+	runs          atomic.Int64 // of the handler
+	log, errorLog syncBuffer
 }
 
 type syncBuffer struct {
@@ -60,10 +62,13 @@ func (b *syncBuffer) String() string {
 // newSite serves the route of rooms, unless change sets others.
 func newSite(t *testing.T, handler http.HandlerFunc, change ...func(*clustertest.Node, *http.Server, *web.Options)) *site {
 	t.Helper()
-	s := &site{T: t}
+	s := &site{T: t, http2: strings.HasSuffix(t.Name(), "/HTTP2")}
 	logger := slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	s.Cluster = clustertest.Start(t, 3, clustertest.Options{Mesh: mesh.Config{Logger: logger}, Setup: func(_ context.Context, n *clustertest.Node) {
-		server := &http.Server{ErrorLog: log.New(io.Discard, "", 0)}
+		server := &http.Server{ErrorLog: log.New(&s.errorLog, "", 0), Protocols: new(http.Protocols)}
+		server.Protocols.SetHTTP1(true)
+		server.Protocols.SetHTTP2(true)
+		server.Protocols.SetUnencryptedHTTP2(true)
 		server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			s.runs.Add(1)
 			w.Header().Set("Node", fmt.Sprint(n.Index))
@@ -78,6 +83,34 @@ func newSite(t *testing.T, handler http.HandlerFunc, change ...func(*clustertest
 	return s
 }
 
+// eachProtocol runs a test twice in virtual time. The name of the subtest tells newSite what its clients speak.
+func eachProtocol(t *testing.T, test func(*testing.T)) {
+	t.Helper()
+	for _, name := range []string{"HTTP1", "HTTP2"} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
+	}
+}
+
+func (s *site) client(entry int) *http.Client {
+	c := s.Node(entry).Client()
+	if pool := c.Transport.(*http.Transport); s.http2 {
+		pool.Protocols, pool.HTTP2 = new(http.Protocols), &http.HTTP2Config{MaxReceiveBufferPerStream: 1 << 20}
+		pool.Protocols.SetUnencryptedHTTP2(true)
+	}
+	return c
+}
+
+// open sends a request through node 0, and returns once the response has begun.
+func (s *site) open(method, url string, body io.Reader) *http.Response {
+	s.Helper()
+	response, err := s.client(0).Do(request(method, url, body))
+	if err != nil {
+		s.Fatal(err)
+	}
+	s.Cleanup(func() { response.Body.Close() })
+	return response
+}
+
 func nothing(http.ResponseWriter, *http.Request) {}
 
 // room returns the URL of a room that node i owns.
@@ -90,9 +123,10 @@ func (s *site) room(i int) string {
 }
 
 type answer struct {
-	code       int // 0 after an error
-	node, body string
-	took       time.Duration
+	code        int // 0 after an error
+	node, body  string
+	took        time.Duration
+	proxyStatus string
 }
 
 func request(method, url string, body io.Reader) *http.Request {
@@ -111,11 +145,11 @@ func send(client *http.Client, r *http.Request) answer {
 	if err != nil {
 		return answer{body: err.Error(), took: time.Since(began)}
 	}
-	return answer{response.StatusCode, response.Header.Get("Node"), string(body), time.Since(began)}
+	return answer{response.StatusCode, response.Header.Get("Node"), string(body), time.Since(began), response.Header.Get("Proxy-Status")}
 }
 
 func (s *site) get(entry int, url string) answer {
-	return send(s.Node(entry).Client(), request("GET", url, nil))
+	return send(s.client(entry), request("GET", url, nil))
 }
 
 // getLater sends a request through node 0.
@@ -130,6 +164,9 @@ func (s *site) expect(got answer, code int, node string) {
 	s.Helper()
 	if got.code != code || got.node != node {
 		s.Errorf("got %+v; want %d from node %q", got, code, node)
+	}
+	if byRouter := node == ""; byRouter != strings.HasPrefix(got.proxyStatus, "cluster; error=") {
+		s.Errorf("got %+v; want a Proxy-Status only if no handler has answered", got)
 	}
 }
 
@@ -153,7 +190,7 @@ func TestRoutesSelectRequests(t *testing.T) {
 			here := fmt.Sprint(entry)
 			s.expect(s.get(entry, room), 200, "1")
 			s.expect(s.get(entry, "http://example.com/other"), 200, here)
-			s.expect(s.get(entry, strings.TrimSuffix(room, "/")), 200, here)
+			s.expect(s.get(entry, strings.TrimSuffix(room, "/")), 200, "1")
 			s.expect(s.get(entry, "http://example.com/say?id="+id), 200, here)
 
 			for query, node := range map[string]string{"id=" + id: "1", "id=": here} {
@@ -287,7 +324,7 @@ func TestUploadThatTheOwnerStallsIsNotBlamedOnTheClient(t *testing.T) {
 }
 
 func TestResponseIsNotChanged(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
 			w.Header()["Content-Type"] = nil
 			if r.URL.RawQuery == "" {
@@ -300,7 +337,7 @@ func TestResponseIsNotChanged(t *testing.T) {
 			z.Close()
 		})
 		for _, query := range []string{"", "?gzip"} {
-			response, err := s.Node(0).Client().Get(s.room(1) + query)
+			response, err := s.client(0).Get(s.room(1) + query)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -349,7 +386,7 @@ func TestRouteKeepsTLSAndHTTP2(t *testing.T) {
 }
 
 func TestBodiesStreamInBothDirections(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
 			control := http.NewResponseController(w)
 			control.EnableFullDuplex()
@@ -360,7 +397,7 @@ func TestBodiesStreamInBothDirections(t *testing.T) {
 		body, upload := io.Pipe()
 		defer upload.Close()
 		go fmt.Fprintln(upload, 0)
-		response, err := s.Node(0).Client().Post(s.room(1), "", body)
+		response, err := s.client(0).Post(s.room(1), "", body)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -377,7 +414,7 @@ func TestBodiesStreamInBothDirections(t *testing.T) {
 }
 
 func TestHandlerThatPanicsRunsOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
 			if r.URL.RawQuery == "panic" {
 				panic("a bug")
@@ -393,7 +430,7 @@ func TestHandlerThatPanicsRunsOnce(t *testing.T) {
 		post.Header.Set("Idempotency-Key", "1")
 		for _, r := range []*http.Request{request("GET", s.room(1)+"?panic", nil), post} {
 			s.runs.Store(0)
-			s.expect(send(s.Node(0).Client(), r), 502, "")
+			s.expect(send(s.client(0), r), 502, "")
 			if n := s.runs.Load(); n != 1 {
 				t.Errorf("%s ran %d times; want once", r.Method, n)
 			}
@@ -410,7 +447,7 @@ func TestRequestGets502WhenItsOwnerFails(t *testing.T) {
 		"power off": {(*clustertest.Cluster).PowerOff, 15 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			eachProtocol(t, func(t *testing.T) {
 				s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
 					if r.Method == "GET" {
 						<-r.Context().Done()
@@ -422,7 +459,7 @@ func TestRequestGets502WhenItsOwnerFails(t *testing.T) {
 				tt.fault(s.Cluster, 1)
 				time.Sleep(tt.limit / 2)
 
-				unsent := send(s.Node(0).Client(), request("POST", room, strings.NewReader("body")))
+				unsent := send(s.client(0), request("POST", room, strings.NewReader("body")))
 				if unsent.code != 200 || unsent.body != "body" || unsent.took > tt.limit/2 {
 					t.Errorf("the request after the fault: %+v; want its body from the next owner within %s", unsent, tt.limit/2)
 				}
@@ -435,7 +472,7 @@ func TestRequestGets502WhenItsOwnerFails(t *testing.T) {
 }
 
 func TestRequestSurvivesAShortOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, func(http.ResponseWriter, *http.Request) { time.Sleep(time.Minute) })
 		result := s.getLater(s.room(1))
 		s.Cut(0, 1)
@@ -453,11 +490,6 @@ func TestNoOwnerInReach(t *testing.T) {
 	}{
 		"a cut link":          {func(*clustertest.Node, *http.Server, *web.Options) {}, true, "no link with the owner"},
 		"nobody has the role": {func(_ *clustertest.Node, _ *http.Server, o *web.Options) { o.Routes[0].Role = "store" }, false, "store"},
-		"the owner has no routes": {func(n *clustertest.Node, _ *http.Server, o *web.Options) {
-			if n.Index == 1 {
-				o.Routes = nil
-			}
-		}, false, "$http"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -479,32 +511,9 @@ func TestNoOwnerInReach(t *testing.T) {
 	}
 }
 
-func TestNodesThatDisagreePassARequestOn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var keys [3]atomic.Value // what each node takes for the key
-		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { io.Copy(w, r.Body) },
-			func(n *clustertest.Node, _ *http.Server, o *web.Options) {
-				o.Routes[0].Key = func(*http.Request) string { return keys[n.Index].Load().(string) }
-			})
-		post := func(owners ...int) answer {
-			for i, owner := range owners {
-				keys[i].Store(strings.Split(s.room(owner), "/")[4])
-			}
-			return send(s.Node(0).Client(), request("POST", s.room(0), strings.NewReader("body")))
-		}
-
-		if got := post(1, 2, 2); got.node != "2" || got.body != "body" || got.took == 0 {
-			t.Errorf("got %+v; want the body from node 2, after a pause", got)
-		}
-		if got := post(1, 2, 0); got.code != 503 || got.took > 5*time.Second || s.runs.Load() != 1 {
-			t.Errorf("in a circle: got %+v; want 503 within 5s, and no run", got)
-		}
-	})
-}
-
 func TestForwardedRequestsHaveTheServersSettings(t *testing.T) {
 	type name struct{}
-	synctest.Test(t, func(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
 			if _, err := io.Copy(io.Discard, r.Body); err != nil {
 				w.WriteHeader(http.StatusRequestTimeout)
@@ -530,13 +539,13 @@ func TestForwardedRequestsHaveTheServersSettings(t *testing.T) {
 			time.Sleep(2 * time.Second)
 			upload.Close()
 		}()
-		s.expect(send(s.Node(0).Client(), request("POST", s.room(1), body)), 408, "1")
+		s.expect(send(s.client(0), request("POST", s.room(1), body)), 408, "1")
 		time.Sleep(2 * time.Second)
 	})
 }
 
 func TestRollingRestartFailsNoRoutedRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
 			pause, _ := time.ParseDuration(r.URL.RawQuery)
 			time.Sleep(pause)
@@ -547,7 +556,7 @@ func TestRollingRestartFailsNoRoutedRequest(t *testing.T) {
 		var clients sync.WaitGroup
 		var sent atomic.Int64
 		for i := range 12 {
-			client, url := s.Node(0).Client(), fmt.Sprintf("http://example.com/rooms/%d/?%s", i, []string{"10ms", "2s"}[i%2])
+			client, url := s.client(0), fmt.Sprintf("http://example.com/rooms/%d/?%s", i, []string{"10ms", "2s"}[i%2])
 			clients.Go(func() {
 				for ; ctx.Err() == nil; sent.Add(1) {
 					if got := send(client, request("POST", url, strings.NewReader("body"))); got.code != 200 {
@@ -573,14 +582,14 @@ func TestRollingRestartFailsNoRoutedRequest(t *testing.T) {
 }
 
 func TestSlowClientGetsTheRestAfterTheOwnerHasLeft(t *testing.T) {
-	const size = 2_000_000 // fills the buffers on both sides of node 0
-	synctest.Test(t, func(t *testing.T) {
+	const size = 1_250_000 // nearly fills the buffers on both sides of node 0
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, _ *http.Request) {
 			// Without a length, a ReverseProxy's timer may wait for the mutex of a blocked write, which stops the clock.
 			w.Header().Set("Content-Length", fmt.Sprint(size))
 			w.Write(make([]byte, size))
 		})
-		response, err := s.Node(0).Client().Get(s.room(1))
+		response, err := s.client(0).Get(s.room(1))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -589,7 +598,7 @@ func TestSlowClientGetsTheRestAfterTheOwnerHasLeft(t *testing.T) {
 		var got int64
 		for s.Node(1).Stop(); err == nil; time.Sleep(time.Second) {
 			var n int64
-			n, err = io.CopyN(io.Discard, response.Body, size/64)
+			n, err = io.CopyN(io.Discard, response.Body, 5000)
 			got += n
 		}
 		if got != size || !errors.Is(err, io.EOF) {
@@ -607,6 +616,8 @@ func TestInvalidOptions(t *testing.T) {
 		"Routes[1]: the field Pattern": func(_ *http.Server, o *web.Options) {
 			o.Routes = append(o.Routes, web.Route{Pattern: "/rooms/{other}/", Key: key})
 		},
+		"/rooms/:id":          func(_ *http.Server, o *web.Options) { o.Routes[0].Pattern = "/rooms/:id" },
+		"/rooms/{id}/*":       func(_ *http.Server, o *web.Options) { o.Routes[0].Pattern = "/rooms/{id}/*" },
 		"client certificates": func(s *http.Server, _ *web.Options) { s.TLSConfig = &tls.Config{ClientAuth: tls.RequestClientCert} },
 	} {
 		s := newService(t)

@@ -209,7 +209,7 @@ func TestUploadedFilesAreRemoved(t *testing.T) {
 // A busy node may take long between choosing an owner and writing to it.
 func TestStopAnswersAForwardedRequestOnItsWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		busy := &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { time.Sleep(8 * time.Second) }}
+		busy := &httptrace.ClientTrace{WroteHeaders: func() { time.Sleep(8 * time.Second) }}
 		s := newSite(t, nothing, func(n *clustertest.Node, server *http.Server, _ *web.Options) {
 			if n.Index == 0 {
 				server.BaseContext = func(net.Listener) context.Context { return httptrace.WithClientTrace(context.Background(), busy) }

@@ -1,0 +1,109 @@
+package web
+
+import (
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"sync"
+	"sync/atomic"
+)
+
+// A requestBody is the client's body on its way to the owner. It repeats io.EOF, because the server closes the
+// original when the response begins, and the connection would take that error for a broken upload.
+type requestBody struct {
+	from  io.ReadCloser
+	http2 bool
+
+	ended  atomic.Bool
+	closed atomic.Bool
+	failed atomic.Bool // by the client's fault, and not the owner's
+}
+
+func (b *requestBody) Read(p []byte) (int, error) {
+	if b.ended.Load() {
+		return 0, io.EOF
+	}
+	if b.closed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+
+	n, err := b.from.Read(p)
+	b.ended.Store(err == io.EOF)
+	timedOut := errors.Is(err, os.ErrDeadlineExceeded) // perhaps because the owner didn't read
+	b.failed.Store(err != nil && err != io.EOF && !timedOut && !b.closed.Load())
+	return n, err
+}
+
+// Close ends a waiting Read of HTTP/2. Otherwise trailers and errors would wait for the client's next message.
+// With HTTP/1, closing the original would wait for the client instead.
+func (b *requestBody) Close() error {
+	if b.closed.Store(true); b.http2 {
+		return b.from.Close()
+	}
+	return nil
+}
+
+// A responseBody is the owner's body on its way to the client.
+type responseBody struct {
+	io.ReadCloser
+
+	reads atomic.Int64 // each shows that the client has taken the previous data
+	err   atomic.Pointer[error]
+}
+
+func (b *responseBody) Read(p []byte) (int, error) {
+	b.reads.Add(1)
+	n, err := b.ReadCloser.Read(p)
+	if err != nil {
+		b.err.Store(new(err))
+	}
+	return n, err
+}
+
+// end returns the error of the last Read.
+func (b *responseBody) end() error {
+	if err := b.err.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+const largeBuffer, smallBuffer = 32 << 10, 1 << 10
+
+// buffers is an httputil.BufferPool. Its zero value works.
+type buffers struct{ pool sync.Pool }
+
+func (b *buffers) Get() []byte {
+	if buf, ok := b.pool.Get().(*[largeBuffer]byte); ok {
+		return buf[:]
+	}
+	return make([]byte, largeBuffer)
+}
+
+func (b *buffers) Put(buf []byte) { b.pool.Put((*[largeBuffer]byte)(buf)) }
+
+// copy is io.Copy for connections that are mostly idle. It has a large buffer only while a small one would be full.
+func (b *buffers) copy(w io.Writer, r io.Reader) (total int64, readErr, writeErr error) {
+	small := make([]byte, smallBuffer)
+	for buf := small; readErr == nil && writeErr == nil; {
+		var n int
+		if n, readErr = r.Read(buf); n > 0 {
+			n, writeErr = w.Write(buf[:n])
+			total += int64(n)
+		}
+
+		switch {
+		case len(buf) == smallBuffer && n == smallBuffer:
+			buf = b.Get()
+		case len(buf) == largeBuffer && n < largeBuffer/4:
+			b.Put(buf)
+			buf = small
+		}
+	}
+
+	if readErr == io.EOF { //nolint:errorlint // as in io.Copy
+		readErr = nil
+	}
+	return total, readErr, writeErr
+}

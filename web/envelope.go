@@ -1,0 +1,89 @@
+package web
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"slices"
+)
+
+// The node that forwards a request adds a last value to envelopeHeader, with whatever the hop would lose. On the
+// other node, the private server takes that value off and restores the request. The program's own server never
+// looks at the header, so a client gains nothing by sending it.
+const envelopeHeader = "Cluster-Forwarded"
+
+// seal gives out everything of the client's request that a ReverseProxy drops or encodes again.
+func seal(out, in *http.Request, k key, via []string) {
+	out.URL = &url.URL{Scheme: "http", Host: "owner", Path: "/"}
+	out.Trailer = in.Trailer
+	for name, values := range in.Header {
+		if name != "Connection" { // "close" would cost a new connection for each request
+			out.Header[name] = values
+		}
+	}
+
+	envelope := url.Values{
+		"key": {k.name}, "via": via, "remote": {in.RemoteAddr}, "host": {in.Host}, "uri": {in.RequestURI},
+		"connection": in.Header["Connection"],
+	}
+	if k.role != "" {
+		envelope.Set("role", k.role)
+	}
+	if local, ok := in.Context().Value(http.LocalAddrContextKey).(net.Addr); ok {
+		envelope["local"] = []string{local.Network(), local.String()}
+	}
+	if in.TLS != nil {
+		envelope.Set("tls", in.TLS.ServerName)
+	}
+	if in.Close {
+		envelope.Set("close", "")
+	}
+	out.Header[envelopeHeader] = append(slices.Clip(in.Header[envelopeHeader]), envelope.Encode())
+}
+
+// unseal returns the client's request, as if server had received it. It returns nil if the envelope is broken.
+func unseal(sealed *http.Request, server *http.Server) (*http.Request, routing) {
+	values := sealed.Header[envelopeHeader]
+	if len(values) == 0 {
+		return nil, routing{}
+	}
+	envelope, err := url.ParseQuery(values[len(values)-1])
+	if err != nil || envelope.Get("key") == "" || !envelope.Has("via") {
+		return nil, routing{}
+	}
+
+	ctx := context.WithValue(sealed.Context(), http.ServerContextKey, server)
+	if local := envelope["local"]; len(local) == 2 {
+		ctx = context.WithValue(ctx, http.LocalAddrContextKey, parseAddr(local[0], local[1]))
+	}
+	r := sealed.WithContext(ctx)
+
+	r.RemoteAddr, r.Host, r.RequestURI = envelope.Get("remote"), envelope.Get("host"), envelope.Get("uri")
+	if r.URL, err = url.ParseRequestURI(r.RequestURI); err != nil {
+		return nil, routing{}
+	}
+	if envelope.Has("tls") {
+		r.TLS = &tls.ConnectionState{HandshakeComplete: true, ServerName: envelope.Get("tls")}
+	}
+	r.Close = envelope.Has("close")
+	setHeader(r.Header, "Connection", envelope["connection"])
+	setHeader(r.Header, envelopeHeader, values[:len(values)-1])
+	return r, routing{key: key{envelope.Get("key"), envelope.Get("role")}, via: envelope["via"]}
+}
+
+func parseAddr(network, address string) net.Addr {
+	if addr, err := netip.ParseAddrPort(address); err == nil && network == "tcp" {
+		return net.TCPAddrFromAddrPort(addr)
+	}
+	return &net.UnixAddr{Net: network, Name: address} // its methods suit any other network, too
+}
+
+func setHeader(h http.Header, name string, values []string) {
+	h[name] = values
+	if len(values) == 0 {
+		delete(h, name)
+	}
+}

@@ -1,0 +1,123 @@
+package web
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+	"sync/atomic"
+
+	"github.com/libcluster-go/cluster/internal/status"
+)
+
+// A matcher finds the route and the key of a request. It uses a ServeMux, but never redirects: the program's
+// handler may be another router, which serves the paths that a ServeMux would clean.
+type matcher struct {
+	patterns http.ServeMux // its handlers write to a match
+	routes   []*routeCounts
+}
+
+// routeCounts are the numbers of a [cluster.RouteStatus].
+type routeCounts struct {
+	pattern                            string
+	local, forwarded, emptyKey, failed atomic.Int64
+}
+
+// Counts returns the routes' part of the status.
+func (m *matcher) Counts() []status.Route {
+	all := make([]status.Route, len(m.routes))
+	for i, c := range m.routes {
+		all[i] = status.Route{
+			Pattern: c.pattern,
+			Local:   c.local.Load(), Forwarded: c.forwarded.Load(), EmptyKey: c.emptyKey.Load(), Failed: c.failed.Load(),
+		}
+	}
+	return all
+}
+
+func (m *matcher) add(route Route) (err error) {
+	if route.Key == nil {
+		return errors.New("the field Key is nil; want a function that returns a request's key")
+	}
+	if strings.Contains(route.Pattern, "/:") || strings.Contains(route.Pattern, "/*") {
+		return fmt.Errorf("the field Pattern is %q; want {name} instead of :name, and {name...} instead of *, "+
+			"or %%3A and %%2A to match those characters", route.Pattern)
+	}
+
+	defer func() {
+		if problem := recover(); problem != nil { // ServeMux has no other way to reject a pattern
+			err = fmt.Errorf("the field Pattern is %q; want a pattern of http.ServeMux: %v", route.Pattern, problem)
+		}
+	}()
+	counts := &routeCounts{pattern: route.Pattern}
+	m.routes = append(m.routes, counts)
+	m.patterns.HandleFunc(route.Pattern, func(w http.ResponseWriter, r *http.Request) {
+		if found := w.(*match); allowsEmptySegments(route.Pattern, found.path) {
+			r.URL = found.original
+			found.key, found.counts = key{route.Key(r), route.Role}, counts
+		}
+	})
+	return nil
+}
+
+// allowsEmptySegments reports whether each "//" of a path is in the open end of a pattern. So /rooms//1/ isn't
+// taken for the room "/1".
+func allowsEmptySegments(pattern, path string) bool {
+	before, _, found := strings.Cut(path, "//")
+	if !found {
+		return true
+	}
+	openEnd := strings.HasSuffix(pattern, "/") || strings.HasSuffix(pattern, "...}")
+	return openEnd && strings.Count(before, "/")+1 >= strings.Count(pattern, "/")
+}
+
+// A match receives a request's key from a ServeMux, which sets path values only while it serves a request.
+// It discards the mux's own answers.
+type match struct {
+	original *url.URL
+	path     string // the spelling that is tried
+
+	key        key
+	counts     *routeCounts // nil if no route matches
+	redirected bool
+}
+
+func (*match) Header() http.Header         { return http.Header{} }
+func (*match) Write(p []byte) (int, error) { return len(p), nil }
+func (m *match) WriteHeader(code int)      { m.redirected = code/100 == 3 }
+
+// match tries the path as it was sent, and then the cleaned path. It leaves the request as it is.
+func (m *matcher) match(r *http.Request) *match {
+	sent := r.URL.EscapedPath()
+	found := m.matchPath(r, sent)
+	if found.counts != nil || protect(sent) == sent {
+		return found
+	}
+
+	cleaned := path.Clean(sent)
+	if strings.HasSuffix(sent, "/") && cleaned != "/" {
+		cleaned += "/"
+	}
+	return m.matchPath(r, cleaned)
+}
+
+// matchPath tries an escaped path, and adds a last slash if a pattern needs one.
+func (m *matcher) matchPath(r *http.Request, escaped string) *match {
+	bodiless := *r
+	bodiless.Body, bodiless.URL = http.NoBody, &url.URL{RawPath: protect(escaped)}
+	bodiless.URL.Path, _ = url.PathUnescape(escaped) // it is from EscapedPath
+
+	found := &match{original: r.URL, path: escaped}
+	m.patterns.ServeHTTP(found, &bodiless)
+	if found.redirected && !strings.HasSuffix(escaped, "/") {
+		return m.matchPath(r, escaped+"/")
+	}
+	return found
+}
+
+// protect escapes what a ServeMux would clean away. It unescapes path values, so those stay as they were sent.
+func protect(path string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(path, "//", "/%2F"), "/.", "/%2E")
+}

@@ -1,0 +1,115 @@
+package web
+
+import (
+	"net"
+	"runtime"
+	"sync"
+	"time"
+)
+
+const (
+	smallBatch = 16 << 10 // one record of TLS
+	maxBatch   = 128 << 10
+)
+
+// A batchConn is the connection under a session. It joins the frames of concurrent substreams into one write, because
+// system calls are most of the cost of small requests. (The option WriteCoalesceDelay of yamux 5.1.0 does nothing.)
+type batchConn struct {
+	net.Conn
+
+	closed chan struct{} // the session then closes Conn
+
+	mu       sync.Mutex
+	changed  sync.Cond
+	queue    []byte
+	isClosed bool
+}
+
+func newBatchConn(conn net.Conn) *batchConn {
+	c := &batchConn{Conn: conn, closed: make(chan struct{})}
+	c.changed.L = &c.mu
+	return c
+}
+
+// Read ends the session after any error. yamux overlooks one while it discards the data of a closed stream.
+func (c *batchConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		return n, nil // the next call repeats an error
+	}
+	if err != nil {
+		_ = c.Close()
+	}
+	return 0, err
+}
+
+// Write queues a frame.
+func (c *batchConn) Write(p []byte) (int, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(c.queue) >= maxBatch && !c.isClosed {
+		c.changed.Wait()
+	}
+	if c.isClosed {
+		return 0, net.ErrClosed
+	}
+	c.queue = append(c.queue, p...)
+	c.changed.Broadcast()
+	return len(p), nil
+}
+
+// send writes the queue until Close. After an error it discards the queue, and leaves it to Read to end the
+// session. So the frames that have already arrived aren't lost.
+func (c *batchConn) send() {
+	var err error
+	for batch := c.next(nil); batch != nil; batch = c.next(batch) {
+		if err == nil {
+			_, err = c.Conn.Write(batch)
+		}
+	}
+}
+
+// next waits for frames, and exchanges the queue for a spare buffer. It returns nil after Close.
+func (c *batchConn) next(spare []byte) (batch []byte) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for len(c.queue) == 0 && !c.isClosed {
+		c.changed.Wait()
+	}
+	if c.isClosed {
+		return nil
+	}
+
+	if len(c.queue) < smallBatch {
+		c.mu.Unlock()
+		runtime.Gosched() // lets the goroutines that can run now add their frames
+		c.mu.Lock()
+	}
+	batch, c.queue = c.queue, spare[:0]
+	c.changed.Broadcast()
+	return batch
+}
+
+// SetWriteDeadline ignores the time limit of yamux, because the mesh decides when a peer has failed.
+func (*batchConn) SetWriteDeadline(time.Time) error { return nil }
+
+// Close drops the queue. It doesn't wait, because yamux calls it with a lock held.
+func (c *batchConn) Close() error {
+	c.ifOpen(func() {
+		c.isClosed = true
+		close(c.closed)
+		c.changed.Broadcast()
+	})
+	return nil
+}
+
+// ifOpen calls f under the lock, unless Close has been called.
+func (c *batchConn) ifOpen(f func()) (called bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isClosed {
+		return false
+	}
+	f()
+	return true
+}

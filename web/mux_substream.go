@@ -1,0 +1,113 @@
+package web
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-yamux/v5"
+)
+
+// A substream is a stream of yamux that ends and times out as a TCP connection does.
+type substream struct {
+	*yamux.Stream
+
+	session      *session
+	closed       atomic.Bool
+	readDeadline atomic.Pointer[time.Time]
+
+	// Only a client has these.
+	window *window
+	ended  context.Context //nolint:containedctx // done once either end has closed, even if data is still unread
+}
+
+// awaitAcknowledgement closes the substream if it fails.
+func (s *substream) awaitAcknowledgement(ctx context.Context) error {
+	keep := context.AfterFunc(ctx, func() { _ = s.Close() })
+	_, err := io.ReadFull(s, make([]byte, 1))
+	if !keep() {
+		return context.Cause(ctx)
+	}
+	if err != nil {
+		_ = s.Close()
+	}
+	return err
+}
+
+func (s *substream) Read(p []byte) (int, error) {
+	if s.closed.Load() {
+		return 0, net.ErrClosed
+	}
+	if d := s.readDeadline.Load(); d != nil && !d.IsZero() && time.Until(*d) <= 0 {
+		return 0, os.ErrDeadlineExceeded // yamux checks only when it has no data
+	}
+
+	n, err := s.Stream.Read(p[:min(len(p), maxRead)])
+	if n == 0 {
+		return 0, s.translate(err)
+	}
+
+	// An error that comes with data means that yamux couldn't grant new credit. After the session's end, that error
+	// may be io.EOF, although more data is waiting. After a timeout, the sender would wait for the credit forever.
+	if errors.Is(err, yamux.ErrTimeout) {
+		s.session.background(func() { _ = s.Reset() })
+	}
+	return n, nil
+}
+
+func (s *substream) Write(p []byte) (int, error) {
+	if s.closed.Load() {
+		return 0, net.ErrClosed
+	}
+	n, err := s.Stream.Write(p)
+	return n, s.translate(err)
+}
+
+func (s *substream) translate(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case s.closed.Load():
+		return net.ErrClosed
+	case errors.Is(err, yamux.ErrTimeout):
+		return os.ErrDeadlineExceeded
+	case errors.Is(err, yamux.ErrStreamReset):
+		// The error may wrap the io.EOF of the session's connection, which would look like a complete stream.
+		return fmt.Errorf("the connection with %s was cut: %s", s.RemoteAddr(), err.Error())
+	default:
+		return err
+	}
+}
+
+func (s *substream) SetReadDeadline(t time.Time) error {
+	s.readDeadline.Store(&t)
+	return s.Stream.SetReadDeadline(t)
+}
+
+func (s *substream) SetDeadline(t time.Time) error {
+	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
+}
+
+// Close lets the other end read what was written, and fails its writes. The Close of yamux wouldn't tell a writer.
+// Close doesn't wait, because net/http calls it with locks held.
+func (s *substream) Close() error {
+	if s.closed.Swap(true) {
+		return nil
+	}
+	if s.window != nil {
+		s.window.release()
+	}
+
+	_ = s.Stream.SetDeadline(time.Unix(1, 0)) // ends waiting calls, even if the connection is full
+	s.session.background(func() {
+		defer s.session.release()
+		_ = s.CloseWrite()
+		_ = s.Reset()
+	})
+	return nil
+}

@@ -1,0 +1,170 @@
+package web
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/testnet"
+)
+
+const muxRoundTrip = 20 * time.Millisecond
+
+// A muxPair is the two ends of a session, which share one multiplexer.
+type muxPair struct {
+	*testing.T
+
+	mux            multiplexer
+	client, server *session
+	writes         atomic.Int64 // of the client
+}
+
+type countedConn struct {
+	net.Conn
+
+	writes *atomic.Int64
+}
+
+func (c countedConn) Write(p []byte) (int, error) {
+	c.writes.Add(1)
+	time.Sleep(time.Microsecond) // a system call
+	return c.Conn.Write(p)
+}
+
+func withMuxPair(t *testing.T, test func(*muxPair)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		network := testnet.NewNetwork(t)
+		network.Delay(muxRoundTrip / 2)
+		l, _ := network.Boot("10.0.0.1").TCP().Listen(t.Context(), "10.0.0.1:80")
+		defer l.Close()
+		dialled, _ := network.Boot("10.0.0.2").TCP().Dial(t.Context(), "10.0.0.1:80")
+		accepted, _ := l.Accept()
+
+		p := &muxPair{T: t}
+		p.client, p.server = p.mux.start(countedConn{dialled, &p.writes}, true), p.mux.start(accepted, false)
+		defer p.mux.close()
+		test(p)
+	})
+}
+
+func (p *muxPair) open() (client, server *substream) {
+	p.Helper()
+	accepted := make(chan *substream, 1)
+	go func() {
+		sub, _ := p.server.accept()
+		accepted <- sub
+	}()
+	client, err := p.client.dial(p.Context())
+	if err != nil {
+		p.Fatal(err)
+	}
+	return client, <-accepted
+}
+
+// This depends on two surprises of yamux 5.1.0: GoAway closes the other end's session, and after that, Read
+// returns errors together with data.
+func TestDataOutlastsItsSession(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, server := p.open()
+		server.Write(make([]byte, minWindow-1))
+		server.Close()
+		p.server.drain()
+		time.Sleep(time.Second)
+
+		if !p.client.yamux.IsClosed() || !p.server.yamux.IsClosed() || client.ended.Err() == nil {
+			p.Error("the session or its substream hasn't ended")
+		}
+		if n, err := io.Copy(io.Discard, client); n != minWindow-1 || err != nil {
+			p.Errorf("got %d bytes and %v; want %d", n, err, minWindow-1)
+		}
+	})
+}
+
+func TestEndOfASessionIsNoEOF(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, _ := p.open()
+		p.server.conn.Close()
+		if _, err := client.Read(make([]byte, 1)); err == nil || errors.Is(err, io.EOF) {
+			p.Errorf("got %v; want an error that isn't io.EOF", err)
+		}
+	})
+}
+
+func TestDrainingSessionRefusesSubstreams(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, server := p.open()
+		p.server.drain()
+		go p.server.accept()
+		if _, err := p.client.dial(p.Context()); err == nil {
+			p.Error("the substream was acknowledged")
+		}
+		server.Write([]byte{1})
+		if _, err := client.Read(make([]byte, 1)); err != nil {
+			p.Errorf("the older substream: %v", err)
+		}
+	})
+}
+
+func TestDeadlinesOfASubstream(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, server := p.open()
+		server.Write([]byte{1})
+		client.SetDeadline(time.Now().Add(time.Second))
+		_, writeErr := client.Write(make([]byte, minWindow+1))
+		_, readErr := client.Read(make([]byte, 1))
+		if !errors.Is(writeErr, os.ErrDeadlineExceeded) || !errors.Is(readErr, os.ErrDeadlineExceeded) {
+			p.Errorf("got %v and %v; want timeouts", writeErr, readErr)
+		}
+	})
+}
+
+func TestFramesShareWrites(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, server := p.open()
+		p.writes.Store(0)
+		for range 100 {
+			client.Write([]byte{1})
+		}
+		io.ReadFull(server, make([]byte, 100))
+		if n := p.writes.Load(); n > 3 {
+			p.Errorf("100 frames took %d writes", n)
+		}
+	})
+}
+
+func TestWindowsGrowWithinTheBudget(t *testing.T) {
+	const size = 3 * maxWindow
+	for _, left := range []int{minWindow, maxGrowth} {
+		withMuxPair(t, func(p *muxPair) {
+			p.mux.budget.grown = maxGrowth - left
+			client, server := p.open()
+			go io.Copy(server, server)
+			go client.Write(make([]byte, size))
+			client.SetDeadline(time.Now().Add(time.Minute))
+			if _, err := io.ReadFull(client, make([]byte, size)); err != nil {
+				p.Fatal(err)
+			}
+
+			used := func() int {
+				time.Sleep(time.Second)
+				p.mux.budget.mu.Lock()
+				defer p.mux.budget.mu.Unlock()
+				return p.mux.budget.grown - (maxGrowth - left)
+			}
+			if got, want := used(), min(left, 2*(maxWindow-minWindow)); got != want {
+				p.Errorf("the windows have grown by %d; want %d", got, want)
+			}
+			client.Close()
+			server.Close()
+			if got := used(); got != 0 {
+				p.Errorf("%d bytes weren't returned", got)
+			}
+		})
+	}
+}

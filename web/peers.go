@@ -1,0 +1,176 @@
+package web
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+const (
+	// serviceName ends with the version of the protocol; see "Forwarded HTTP" in the mesh's SPEC.md.
+	serviceName = "$http/1"
+
+	// unlinkedTime is how long a stream waits for data from an owner without a link. The link may return.
+	unlinkedTime = 2 * time.Second
+)
+
+// peers keeps this node's sessions in step with the members.
+type peers struct {
+	sup *cluster.Supervisor
+	mux multiplexer
+
+	serving  sync.WaitGroup // the pools that may still start or use a session
+	watching sync.WaitGroup
+
+	mu     sync.Mutex
+	pools  map[string]*pool // by instance
+	closed bool
+}
+
+// poolOf returns the pool of an owner, and makes one if necessary.
+func (ps *peers) poolOf(owner transport.Member) *pool {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if p := ps.pools[owner.Instance]; p != nil {
+		return p
+	}
+
+	p := &pool{dialled: make(chan struct{}), idle: map[bool][]*ownerConn{}}
+	p.active, p.retire = context.WithCancelCause(context.Background())
+	if ps.closed {
+		p.retire(cluster.ErrStopped)
+		return p
+	}
+	ps.pools[owner.Instance] = p
+	ps.start(p, owner)
+	return p
+}
+
+// start dials an owner, and serves its pool. The dial belongs to no request, so clients that give up can't cause
+// handshakes.
+func (ps *peers) start(p *pool, owner transport.Member) {
+	open, closed := context.WithCancel(context.Background())
+	stream := &ownerStream{closed: closed}
+	ps.watching.Go(func() {
+		defer p.retire(errRetired)
+		for range ps.sup.WatchMembers(open) {
+			now := findMember(ps.sup, func(m *transport.Member) bool { return m.Instance == owner.Instance })
+			if !now.Linked || now.State != transport.Ready {
+				p.retire(errRetired)
+			}
+			stream.setLinked(now.Linked)
+		}
+	})
+
+	ps.serving.Go(func() {
+		if conn, err := ps.sup.Mesh().Dial(p.active, owner.Node, serviceName); err == nil {
+			stream.setConn(conn)
+			p.serve(ps.mux.start(stream, true))
+		} else {
+			p.retire(err)
+			timing.Sleep(open, maxPause) // meanwhile, requests get this error instead of dialling
+			closed()
+		}
+
+		ps.mu.Lock()
+		defer ps.mu.Unlock()
+		delete(ps.pools, owner.Instance)
+	})
+}
+
+// drainIncoming ends the sessions of the nodes that forward to this one, each after its last connection.
+func (ps *peers) drainIncoming() {
+	for s := range ps.mux.all {
+		if !s.client {
+			s.drain()
+		}
+	}
+}
+
+// hasIncoming reports whether a peer still has such a session, on which a request or a response may be on its way.
+func (ps *peers) hasIncoming() bool {
+	for s := range ps.mux.all {
+		from := transport.Node(s.conn.RemoteAddr().String())
+		if !s.client && findMember(ps.sup, func(m *transport.Member) bool { return m.Node == from }).Linked {
+			return true
+		}
+	}
+	return false
+}
+
+// close ends all sessions. The caller has closed the listener.
+func (ps *peers) close() {
+	ps.mu.Lock()
+	ps.closed = true
+	for _, p := range ps.pools {
+		p.retire(cluster.ErrStopped)
+	}
+	ps.mu.Unlock()
+
+	ps.serving.Wait()
+	ps.mux.close()
+	ps.watching.Wait()
+}
+
+// findMember returns the first current member that matches, or the zero Member. Unlike Members.All, it doesn't
+// copy the members, which matters when a change wakes thousands of requests.
+func findMember(sup *cluster.Supervisor, matches func(*transport.Member) bool) transport.Member {
+	all := hidden.Get(sup).Tracker.View().All
+	for i := range all {
+		if matches(&all[i]) {
+			return all[i]
+		}
+	}
+	return transport.Member{}
+}
+
+// An ownerStream is a stream of the mesh, whose reads time out while the owner has no link. The mesh would
+// keep it for two minutes, which is too long to wait for a silent host.
+type ownerStream struct {
+	closed context.CancelFunc
+
+	mu       sync.Mutex
+	net.Conn // nil until the dial has succeeded, and constant afterwards
+	unlinked bool
+}
+
+func (s *ownerStream) setConn(conn net.Conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.Conn = conn
+}
+
+func (s *ownerStream) setLinked(linked bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	changed := s.unlinked == linked
+	s.unlinked = !linked
+
+	switch {
+	case !changed || s.Conn == nil:
+	case linked:
+		_ = s.SetReadDeadline(time.Time{})
+	default:
+		_ = s.SetReadDeadline(time.Now().Add(unlinkedTime))
+	}
+}
+
+func (s *ownerStream) Read(p []byte) (int, error) {
+	s.mu.Lock()
+	if s.unlinked {
+		_ = s.SetReadDeadline(time.Now().Add(unlinkedTime))
+	}
+	s.mu.Unlock()
+	return s.Conn.Read(p)
+}
+
+func (s *ownerStream) Close() error {
+	s.closed()
+	return s.Conn.Close()
+}

@@ -1,0 +1,258 @@
+package web_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func echo(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		w.WriteHeader(http.StatusBadRequest)
+	}
+	w.Write(body)
+}
+
+// That member may be a worker, or the old release during the rollout of the first route.
+func TestMemberWithoutRoutesOwnsNoneOfTheirKeys(t *testing.T) {
+	for _, role := range []string{"", "store"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t, nothing, func(n *clustertest.Node, _ *http.Server, o *web.Options) {
+				hidden.Get(n.Supervisor).Tracker.AddRole("store")
+				if o.Routes[0].Role = role; n.Index == 2 {
+					o.Routes = nil
+				}
+			})
+			for id := range 20 {
+				want := "1"
+				if owner, _ := s.Node(0).Members().WithRole(web.Role).Owner(fmt.Sprint(id)); owner.Self {
+					want = "0"
+				}
+				s.expect(s.get(0, fmt.Sprint("http://example.com/rooms/", id)), 200, want)
+			}
+		})
+	}
+}
+
+func TestServeAddsItsRoleToARunningSupervisor(t *testing.T) {
+	s := newService(t)
+	s.must(s.sup.Start(t.Context()))
+	s.must(s.peer.WaitMembers(t.Context(), 2))
+
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	go func() { s.result <- web.Serve(ctx, s.sup, s.server, web.Options{Routes: rooms()}) }()
+	for members := range s.peer.WatchMembers(ctx) {
+		if members.WithRole(web.Role).Len() == 1 {
+			break
+		}
+	}
+	s.must(ctx.Err())
+	cancel()
+	s.must(<-s.result)
+}
+
+func TestRoleIsReservedAndNeedsRoom(t *testing.T) {
+	_, err := cluster.New(nil, cluster.WithRoles(web.Role), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+	if err == nil || !strings.Contains(err.Error(), "reserved") {
+		t.Errorf("got %v; want the role refused", err)
+	}
+
+	s := newService(t)
+	for i := range 16 {
+		hidden.Get(s.sup).Tracker.AddRole(fmt.Sprint(i))
+	}
+	err = web.Serve(t.Context(), s.sup, s.server, web.Options{Routes: rooms()})
+	if err == nil || !strings.Contains(err.Error(), "16 roles") {
+		t.Errorf("got %v; want an error about 16 roles", err)
+	}
+}
+
+func TestFirstNodeChoosesTheKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, nothing, func(n *clustertest.Node, _ *http.Server, o *web.Options) {
+			switch n.Index {
+			case 1:
+				o.Routes[0].Key = func(r *http.Request) string { return r.URL.RawQuery }
+			case 2:
+				o.Routes[0].Pattern = "/other/"
+			}
+		})
+		url := s.room(1) + "?" + strings.Split(s.room(0), "/")[4]
+		s.expect(s.get(0, url), 200, "1")
+		s.expect(s.get(1, url), 200, "0")
+		s.expect(s.get(0, s.room(2)), 200, "2")
+
+		synctest.Wait()
+		if logged := s.log.String(); strings.Count(logged, "differently") != 3 {
+			t.Errorf("want a warning from each node:\n%s", logged)
+		}
+	})
+}
+
+func TestFormerOwnerPassesARequestOn(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		s := newSite(t, echo)
+		room, client := s.room(1), s.client(0)
+		send(client, request("GET", room, nil)) // opens the connections
+
+		s.Delay(10 * time.Millisecond)
+		time.AfterFunc(15*time.Millisecond, func() { s.Node(1).SetReady(false) }) // while the request is between the nodes
+		got := send(client, request("POST", room, strings.NewReader("body")))
+		if got.body != "body" || got.node == "1" || s.runs.Load() != 2 {
+			t.Errorf("got %+v after %d runs; want the body from the next owner", got, s.runs.Load())
+		}
+	})
+}
+
+func TestLastNodeStopsPromptly(t *testing.T) {
+	for name, successor := range map[string]bool{"all stop": false, "one will be ready": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, nothing, withDelay(time.Second))
+				room, began := s.room(0), time.Now()
+				s.Node(0).Stop()
+				s.Node(1).Stop()
+				code, node, limit := 503, "", 2*time.Second
+				if successor {
+					s.Node(2).SetReady(false)
+					time.AfterFunc(5*time.Second, func() { s.Node(2).SetReady(true) })
+					code, node, limit = 200, "2", 7*time.Second
+				} else {
+					s.Node(2).Stop()
+				}
+
+				time.Sleep(100 * time.Millisecond)
+				s.expect(s.get(0, room), code, node)
+				if s.stop(0); time.Since(began) > limit {
+					t.Errorf("the stop took %s; want at most %s", time.Since(began), limit)
+				}
+			})
+		})
+	}
+}
+
+func (s *site) list(hosts ...string) {
+	s.Helper()
+	for _, n := range s.Running() {
+		if err := n.SetTopology(cluster.Topology{Name: "clustertest", Strategy: static.Strategy{Hosts: hosts}}); err != nil {
+			s.Fatal(err)
+		}
+	}
+}
+
+func TestRemovedNodeFinishesItsRequests(t *testing.T) {
+	for removed, rest := range [][]string{{"10.0.0.2", "10.0.0.3"}, {"10.0.0.1", "10.0.0.3"}} {
+		t.Run([]string{"the entry", "the owner"}[removed], func(t *testing.T) {
+			eachProtocol(t, func(t *testing.T) {
+				s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+					if r.URL.RawQuery == "stream" {
+						<-web.Moved(r)
+					}
+					time.Sleep(30 * time.Second)
+				})
+				s.Delay(time.Millisecond)
+				room := s.room(1)
+				result := s.getLater(room + "?stream")
+				s.list(rest...)
+
+				var clients sync.WaitGroup // they never stop coming, and must not keep the node
+				for range 8 {
+					time.Sleep(9 * time.Second)
+					clients.Go(func() {
+						if got := s.get(0, room); got.code != 200 && (got.code != 503 || removed != 0) {
+							t.Errorf("got %+v", got)
+						}
+					})
+				}
+				node := s.Node(removed)
+				if self := node.Members().Self(); self.Reason != transport.Removed || len(node.Status().Links) > 0 {
+					t.Errorf("the node is %+v with the links %v; want it removed, without links", self, node.Status().Links)
+				}
+				s.expect(<-result, 200, "1")
+				clients.Wait()
+
+				s.list("10.0.0.1", "10.0.0.2", "10.0.0.3")
+				s.WaitConverged()
+				s.expect(s.get(0, room), 200, "1")
+			})
+		})
+	}
+}
+
+func TestWaitingForAnOwnerUsesUpNoTimeout(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.RawQuery == "slow" {
+				time.Sleep(4 * time.Second)
+			}
+			echo(w, r)
+		}, func(n *clustertest.Node, server *http.Server, _ *web.Options) {
+			if n.Index == 0 {
+				server.ReadTimeout, server.WriteTimeout = 2*time.Second, 3*time.Second
+			}
+		})
+		members, body := s.Node(1).Members(), strings.Repeat("a", 10_000)
+		s.PowerOff(1)
+
+		var clients sync.WaitGroup
+		for id := range 20 { // some move to the entry, and others to node 2
+			if owner, _ := members.Owner(fmt.Sprint(id)); !owner.Self {
+				continue
+			}
+			url := fmt.Sprint("http://example.com/rooms/", id)
+			clients.Go(func() {
+				if got := send(s.client(0), request("POST", url, strings.NewReader(body))); got.body != body {
+					t.Errorf("got %d, %.80q; want the body", got.code, got.body)
+				}
+			})
+			clients.Go(func() {
+				if got := s.get(0, url+"?slow"); got.code != 0 {
+					t.Errorf("got %+v; want WriteTimeout to apply after the wait", got)
+				}
+			})
+		}
+		clients.Wait()
+	})
+}
+
+func TestRoutesAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+			if r.URL.RawQuery == "panic" {
+				panic(http.ErrAbortHandler)
+			}
+		}, func(_ *clustertest.Node, _ *http.Server, o *web.Options) {
+			o.Routes = append(o.Routes, web.Route{Pattern: "/users/{name}", Key: o.Routes[0].Key})
+		})
+		for i, url := range []string{s.room(0), s.room(1), s.room(1) + "?panic", "http://a/users/b", "http://a/other"} {
+			for range i + 1 {
+				s.get(0, url)
+			}
+		}
+
+		for i, want := range [][]cluster.RouteStatus{
+			{{Pattern: "/rooms/{id}/", Local: 1, Forwarded: 2, Failed: 3}, {Pattern: "/users/{name}", EmptyKey: 4}},
+			{{Pattern: "/rooms/{id}/"}, {Pattern: "/users/{name}"}},
+		} {
+			if got := s.Node(i).Status().Routes; !slices.Equal(got, want) {
+				t.Errorf("node %d: got %+v; want %+v", i, got, want)
+			}
+		}
+	})
+}
