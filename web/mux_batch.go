@@ -1,6 +1,7 @@
 package web
 
 import (
+	"bytes"
 	"net"
 	"runtime"
 	"sync"
@@ -61,12 +62,26 @@ func (c *batchConn) Write(p []byte) (int, error) {
 // send writes the queue until Close. After an error it discards the queue, and leaves it to Read to end the
 // session. So the frames that have already arrived aren't lost.
 func (c *batchConn) send() {
+	var records bytes.Buffer
 	var err error
 	for batch := c.next(nil); batch != nil; batch = c.next(batch) {
 		if err == nil {
-			_, err = c.Conn.Write(batch)
+			err = writeBatch(c.Conn, &records, batch)
 		}
 	}
+}
+
+// A batchWriter needs only one system call for several records of TLS. The streams of the mesh are batchWriters.
+type batchWriter interface {
+	WriteBatch(records *bytes.Buffer, p []byte) error
+}
+
+func writeBatch(conn net.Conn, records *bytes.Buffer, p []byte) error {
+	if w, ok := conn.(batchWriter); ok && len(p) > smallBatch {
+		return w.WriteBatch(records, p)
+	}
+	_, err := conn.Write(p)
+	return err
 }
 
 // next waits for frames, and exchanges the queue for a spare buffer. It returns nil after Close.

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"sync"
@@ -168,6 +169,10 @@ func (s *ownerStream) Read(p []byte) (int, error) {
 	}
 	s.mu.Unlock()
 	return s.Conn.Read(p)
+}
+
+func (s *ownerStream) WriteBatch(records *bytes.Buffer, p []byte) error {
+	return writeBatch(s.Conn, records, p)
 }
 
 func (s *ownerStream) Close() error {

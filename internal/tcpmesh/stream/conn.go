@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"bytes"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -35,6 +36,17 @@ func (c *Conn) Welcome() error {
 
 func (c *Conn) Read(b []byte) (int, error)  { return c.call("read", c.session.Conn.Read, b) }
 func (c *Conn) Write(b []byte) (int, error) { return c.call("write", c.session.Conn.Write, b) }
+
+// WriteBatch is like Write, but collects the records of TLS in a buffer, and sends them in one system call. There
+// must be only one writer, and no write after an error.
+func (c *Conn) WriteBatch(records *bytes.Buffer, b []byte) error {
+	encrypt := func() error {
+		_, err := c.session.Conn.Write(b)
+		return err
+	}
+	_, err := c.call("write", func([]byte) (int, error) { return 0, c.session.Raw.Batch(records, encrypt) }, b)
+	return err
+}
 
 func (c *Conn) call(op string, f func([]byte) (int, error), b []byte) (int, error) {
 	c.calls.RLock()
