@@ -3,6 +3,7 @@
 //
 //	go run ./report -update                   # rewrites README.md's table and plot
 //	go run ./report -rows requests -rounds 3  # only prints some rows
+//	go run ./report -rows requests -update    # keeps the results of the other rows
 //
 // Arguments after -- are passed to the benchmarks.
 package main
@@ -38,9 +39,8 @@ func run(ctx context.Context, pattern string, rounds, nodes int, update bool) er
 	if rounds < 1 {
 		return fmt.Errorf("-rounds is %d; want at least 1", rounds)
 	}
-	customized := pattern != "" || flag.NArg() > 0
-	if update && customized {
-		return errors.New("-update needs all rows as they are; remove -rows and other arguments")
+	if update && flag.NArg() > 0 {
+		return errors.New("-update needs the benchmarks as they are; remove the other arguments")
 	}
 	rows, err := selectRows(pattern, nodes)
 	if err != nil {
@@ -50,6 +50,14 @@ func run(ctx context.Context, pattern string, rounds, nodes int, update bool) er
 	output, err := measure(ctx, rows, rounds, nodes)
 	if err != nil {
 		return err
+	}
+	if update && pattern != "" {
+		earlier, err := os.ReadFile("results.txt")
+		if err != nil {
+			return err
+		}
+		output = append(without(earlier, benchmarks(rows)), output...)
+		rows = allRows(nodes)
 	}
 	results, err := summarize(rows, output)
 	if err != nil {
@@ -66,6 +74,16 @@ func run(ctx context.Context, pattern string, rounds, nodes int, update bool) er
 		replaceTable("README.md", text),
 		savePlot("results.svg", results),
 	)
+}
+
+// without removes the lines of some benchmarks from an output.
+func without(output []byte, names []string) (rest []byte) {
+	for line := range bytes.Lines(output) {
+		if !slices.ContainsFunc(names, func(name string) bool { return bytes.HasPrefix(line, []byte("Benchmark"+name)) }) {
+			rest = append(rest, line...)
+		}
+	}
+	return rest
 }
 
 func selectRows(pattern string, nodes int) ([]row, error) {

@@ -1,0 +1,247 @@
+//go:build linux
+
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
+)
+
+const (
+	ownerIP   = "127.0.0.2"
+	burstSize = 1001 // of a response; it marks the requests of a burst
+)
+
+// A webPair is two processes: an entry, which forwards all requests, and their owner.
+type webPair struct {
+	*testing.B
+
+	entry, owner string // HTTP addresses
+	pids         []int
+}
+
+func startWebPair(b *testing.B, system string) *webPair {
+	b.Helper()
+	addrs, err := child.FreeAddrs(4)
+	must(b, err)
+	for _, i := range []int{1, 3} {
+		addrs[i] = strings.Replace(addrs[i], "127.0.0.1", ownerIP, 1)
+	}
+	p := &webPair{B: b, entry: addrs[2], owner: addrs[3]}
+
+	configs := []webConfig{
+		{System: system, Bind: addrs[1], HTTP: p.owner, Hosts: addrs[:2], Role: "owner", Crowd: crowd()},
+		{System: system, Bind: addrs[0], HTTP: p.entry, Hosts: addrs[:2], Role: "entry", Owner: p.owner},
+	}
+	configs[1].SmallBuffers = strings.Contains(b.Name(), "stalled")
+	if system == "HAProxy" {
+		configs = configs[:1]
+		p.startHAProxy()
+	}
+
+	var processes []*child.Process
+	for _, c := range configs {
+		processes = append(processes, start(b, "web", c))
+	}
+	for _, process := range processes {
+		receive[string](b, process)
+		p.pids = append(p.pids, process.PID())
+	}
+	return p
+}
+
+func (p *webPair) startHAProxy() {
+	const config = `
+defaults
+	mode http
+	timeout connect 1m
+	timeout client 1m
+	timeout server 1m
+listen entry
+	bind fd@3
+	http-reuse always
+	server owner %s ssl verify none
+`
+	path := filepath.Join(p.TempDir(), "haproxy.cfg")
+	must(p, os.WriteFile(path, fmt.Appendf(nil, config, p.owner), 0o600))
+
+	listener, err := net.Listen("tcp", p.entry) // so that clients needn't wait for the start
+	must(p, err)
+	defer listener.Close()
+	file, err := listener.(*net.TCPListener).File()
+	must(p, err)
+	defer file.Close()
+
+	cmd := exec.CommandContext(p.Context(), "haproxy", "-db", "-n", "400", "-f", path)
+	cmd.ExtraFiles, cmd.Stderr = []*os.File{file}, os.Stderr
+	must(p, cmd.Start())
+	p.Cleanup(func() { cmd.Wait() })
+	p.pids = append(p.pids, cmd.Process.Pid)
+}
+
+// cpuTime returns what entry and owner have used.
+func (p *webPair) cpuTime() (sum time.Duration) {
+	for _, pid := range p.pids {
+		var t unix.Timespec
+		must(p, unix.ClockGettime(int32(^pid<<3|2), &t)) // the result of clock_getcpuclockid(3)
+		sum += time.Duration(t.Nano())
+	}
+	return sum
+}
+
+// memory returns a process's live heap and stacks in kB.
+func (p *webPair) memory(addr string) (kB float64) {
+	response, err := http.Get("http://" + addr + "/memory")
+	must(p, err)
+	defer response.Body.Close()
+	_, err = fmt.Fscan(response.Body, &kB)
+	must(p, err)
+	return kB
+}
+
+// limitBuffers keeps a thousand stalled sockets from using up the kernel's memory for TCP.
+func limitBuffers(_, _ string, c syscall.RawConn) (err error) {
+	set := func(fd uintptr) {
+		err = errors.Join(unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF, 64<<10),
+			unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, 64<<10))
+	}
+	if closed := c.Control(set); closed != nil {
+		return closed
+	}
+	return err
+}
+
+type webConfig struct {
+	System, Role      string
+	Bind, HTTP, Owner string
+	Hosts             []string
+	Crowd             int
+	SmallBuffers      bool
+}
+
+// serveWeb reports once it can serve.
+func serveWeb(ctx context.Context, c webConfig) error {
+	var listen net.ListenConfig
+	if c.SmallBuffers {
+		listen.Control = limitBuffers
+	}
+	listener, err := listen.Listen(ctx, "tcp", c.HTTP)
+	if err != nil {
+		return err
+	}
+	server := &http.Server{Handler: webHandler(c), Protocols: new(http.Protocols)}
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
+
+	if c.System != "mesh" {
+		context.AfterFunc(ctx, func() { server.Close() })
+		child.Report("ready")
+		if c.System != "HAProxy" {
+			return server.Serve(listener)
+		}
+		if server.TLSConfig, err = serverTLS(); err != nil {
+			return err
+		}
+		return server.ServeTLS(listener, "", "")
+	}
+
+	sup, err := cluster.New([]cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: c.Hosts}}},
+		cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: c.Bind}), cluster.WithRoles(c.Role))
+	if err != nil {
+		return err
+	}
+	go func() {
+		if sup.WaitMembers(ctx, 2) == nil {
+			child.Report("ready")
+		}
+	}()
+	room := web.Route{Pattern: "/rooms/{id}/", Key: func(r *http.Request) string { return r.PathValue("id") }, Role: "owner"}
+	return web.Serve(ctx, sup, server, web.Options{Routes: []web.Route{room}, Listener: listener})
+}
+
+func webHandler(c webConfig) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/memory", func(w http.ResponseWriter, _ *http.Request) {
+		runtime.GC()
+		runtime.GC() // empties each sync.Pool
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		fmt.Fprint(w, (m.HeapAlloc+m.StackInuse)/1000)
+	})
+
+	switch {
+	case c.Role == "owner":
+		mux.Handle("/rooms/{id}/", roomHandler(c.Crowd))
+	case c.System == "ReverseProxy":
+		mux.Handle("/rooms/{id}/", &httputil.ReverseProxy{
+			Transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 256},
+			Rewrite:   func(p *httputil.ProxyRequest) { p.SetURL(&url.URL{Scheme: "http", Host: c.Owner}) },
+		})
+	}
+	return mux
+}
+
+// roomHandler reads the body, and answers with as many bytes as the query says.
+func roomHandler(crowd int) http.HandlerFunc {
+	var burst sync.WaitGroup
+	burst.Add(crowd)
+	data := make([]byte, 1e6)
+
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") != "" {
+			echoLines(w)
+			return
+		}
+		if _, err := io.Copy(io.Discard, r.Body); err != nil {
+			panic(err)
+		}
+
+		size, err := strconv.Atoi(r.URL.RawQuery)
+		if size == burstSize {
+			burst.Done()
+			burst.Wait()
+		}
+		w.Header().Set("Content-Type", "text/plain")
+		w.Header().Set("Content-Length", r.URL.RawQuery)
+		for ; size > 0 && err == nil; size -= len(data) {
+			_, err = w.Write(data[:min(size, len(data))])
+		}
+	}
+}
+
+func echoLines(w http.ResponseWriter) {
+	conn, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		panic(err)
+	}
+	defer conn.Close()
+
+	line := "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+	for ; err == nil; line, err = buffered.ReadString('\n') {
+		io.WriteString(conn, line)
+	}
+}
