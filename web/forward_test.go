@@ -337,3 +337,32 @@ func TestAbandonedRequestsShareOneStream(t *testing.T) {
 		}
 	})
 }
+
+func TestConnectionsAreReused(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		s := newSite(t, echo)
+		s.Delay(time.Millisecond)
+		client := s.client(0)
+		for i, method := range []string{"GET", "HEAD", "POST", "GET"} {
+			got := send(client, request(method, s.room(1), strings.NewReader("body")))
+			if s.expect(got, 200, "1"); i > 0 && got.took > 4*time.Millisecond {
+				t.Errorf("request %d took %s; want a round trip for each hop", i, got.took)
+			}
+		}
+	})
+}
+
+// Many programs cancel their BaseContext when they get a signal.
+func TestCancelledHandlerMayStillAnswer(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		base, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		wait := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+		s := newSite(t, wait, func(n *clustertest.Node, server *http.Server, _ *web.Options) {
+			if n.Index == 1 {
+				server.BaseContext = func(net.Listener) context.Context { return base }
+			}
+		})
+		s.expect(s.get(0, s.room(1)), 200, "1")
+	})
+}

@@ -8,8 +8,16 @@ import (
 	"time"
 )
 
-// connKey is the key of a private server's connection in a request's context.
-type connKey struct{}
+// abortKey is the key of a function in a forwarded request's context, which closes the request's connection.
+type abortKey struct{}
+
+func withAbort(base context.Context, conn net.Conn) context.Context {
+	return context.WithValue(base, abortKey{}, func() {
+		if base.Err() == nil { // or else the program has cancelled all requests, which may still be answered
+			_ = conn.Close()
+		}
+	})
+}
 
 // newPrivateServer returns the server for forwarded requests. The program's server won't do: its hooks expect TCP,
 // its IdleTimeout would close connections on which a request is on its way, and a second listener can switch off
@@ -17,7 +25,7 @@ type connKey struct{}
 func newPrivateServer(like *http.Server, handle func(http.ResponseWriter, *http.Request, routing)) *http.Server {
 	s := &http.Server{ //nolint:gosec // only members connect, and the first node has read the header in time
 		BaseContext:  like.BaseContext,
-		ConnContext:  func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		ConnContext:  withAbort,
 		ErrorLog:     like.ErrorLog,
 		WriteTimeout: like.WriteTimeout,
 		Protocols:    new(http.Protocols),
@@ -48,7 +56,7 @@ func newPrivateServer(like *http.Server, handle func(http.ResponseWriter, *http.
 		failed := true
 		defer func() {
 			if failed && r.ProtoMajor == 2 && r.Method != http.MethodHead {
-				_ = r.Context().Value(connKey{}).(net.Conn).Close()
+				r.Context().Value(abortKey{}).(func())()
 			}
 		}()
 		handle(w, r, to)
