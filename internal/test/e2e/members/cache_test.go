@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "9da87582a05c4e69d9a270461f812d7f2bc8f56e"
+const compatibleCommit = "eef5e53a15aa2039a48a6948879fe8c534e48c0e"
 
 const (
 	repository  = "../../../.."
