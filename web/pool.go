@@ -113,7 +113,7 @@ func newClientConn(ctx context.Context, sub *substream, http2 bool) (*http.Clien
 
 // release keeps a connection for another request if its response was complete, and otherwise closes it.
 func (c *ownerConn) release(complete bool) {
-	if reusable := complete && c.Err() == nil && c.InFlight() == 0; !reusable || !c.pool.keep(c) {
+	if reusable := complete && c.Err() == nil; !reusable || !c.pool.keep(c) {
 		c.close()
 	}
 }

@@ -44,7 +44,7 @@ func TestMemberWithoutRoutesOwnsNoneOfTheirKeys(t *testing.T) {
 				if owner, _ := s.Node(0).Members().WithRole(web.Role).Owner(fmt.Sprint(id)); owner.Self {
 					want = "0"
 				}
-				s.expect(s.get(0, fmt.Sprint("http://example.com/rooms/", id)), 200, want)
+				s.expect(s.get(0, fmt.Sprint("http://example.com/rooms/", id, "/")), 200, want)
 			}
 		})
 	}
@@ -215,7 +215,7 @@ func TestWaitingForAnOwnerUsesUpNoTimeout(t *testing.T) {
 			if owner, _ := members.Owner(fmt.Sprint(id)); !owner.Self {
 				continue
 			}
-			url := fmt.Sprint("http://example.com/rooms/", id)
+			url := fmt.Sprint("http://example.com/rooms/", id, "/")
 			clients.Go(func() {
 				if got := send(s.client(0), request("POST", url, strings.NewReader(body))); got.body != body {
 					t.Errorf("got %d, %.80q; want the body", got.code, got.body)
