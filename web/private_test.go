@@ -2,6 +2,7 @@ package web_test
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -157,6 +158,34 @@ func TestEnvelopesAndTheLimitOfHops(t *testing.T) {
 		}
 		if n := s.runs.Load(); n != 1 {
 			t.Errorf("the handler ran %d times; want once", n)
+		}
+	})
+}
+
+// A GOAWAY could cross the connection's next request, which would then get 502.
+func TestStoppingOwnerKeepsItsConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, nothing, withDelay(5*time.Second))
+		session, _ := yamux.Client(s.dialOwner(), nil, nil)
+		defer session.Close()
+		sub, _ := session.Open(t.Context())
+		sub.Read(make([]byte, 1))
+
+		pool := &http.Transport{Protocols: new(http.Protocols)}
+		pool.Protocols.SetUnencryptedHTTP2(true)
+		pool.DialContext = func(context.Context, string, string) (net.Conn, error) { return sub, nil }
+		conn, err := pool.NewClientConn(t.Context(), "http", "owner:80")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+
+		s.Node(1).Stop()
+		for range 2 {
+			time.Sleep(4 * time.Second)
+			r := request("GET", "http://owner/", nil)
+			r.Header.Set("Cluster-Forwarded", "uri=/&via=a&key="+strings.Split(s.room(2), "/")[4])
+			s.expect(send(&http.Client{Transport: conn}, r), 200, "2")
 		}
 	})
 }

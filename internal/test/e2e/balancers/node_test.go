@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os/signal"
 	"sync"
@@ -18,10 +19,12 @@ import (
 
 	"github.com/coder/websocket"
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
+	"github.com/libp2p/go-yamux/v5"
 )
 
 func TestMain(m *testing.M) {
@@ -140,14 +143,33 @@ func (n *node) socket(w http.ResponseWriter, r *http.Request) {
 }
 
 func (n *node) observe() error {
-	streams, err := n.sup.Mesh().ListenService("$http")
+	streams, err := n.sup.Mesh().ListenService("$http/1")
 	if err != nil {
 		return err
 	}
-	go http.Serve(streams, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(r.Header) }))
+	hidden.Get(n.sup).Tracker.AddRole(web.Role)
+	go showHeaders(streams)
 
 	_, err = n.sup.Mesh().Subscribe("left", mesh.Subscriber{
 		Message: func(_ context.Context, m mesh.Message) { child.Report(report{Left: string(m.Data)}) },
 	})
 	return err
+}
+
+// showHeaders answers the requests of one forwarding node with their headers, as they are on the wire.
+func showHeaders(streams net.Listener) {
+	stream, err := streams.Accept()
+	if err != nil {
+		return
+	}
+	session, _ := yamux.Server(stream, nil, nil)
+	server := &http.Server{
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { json.NewEncoder(w).Encode(r.Header) }),
+		ConnState: func(conn net.Conn, state http.ConnState) {
+			if state == http.StateNew {
+				conn.Write([]byte{0}) // the acknowledgement
+			}
+		},
+	}
+	server.Serve(session)
 }
