@@ -223,6 +223,10 @@ linters:
   exclusions:
     generated: strict
     rules:
+      - path: (web/\w+|balancers/grpc)_test\.go # eachProtocol and eachEntrance take tests, not helpers
+        linters: [thelper]
+      - path: web/forward_test\.go # site.open closes the bodies
+        linters: [bodyclose]
       # Tests set their own deadlines, and may ignore errors that don't matter to them.
       - path: _test\.go
         linters: [noctx, containedctx, contextcheck, errcheck]

@@ -102,7 +102,7 @@ func (b *buffers) copy(w io.Writer, r io.Reader) (total int64, readErr, writeErr
 		}
 	}
 
-	if readErr == io.EOF { //nolint:errorlint // as in io.Copy
+	if readErr == io.EOF {
 		readErr = nil
 	}
 	return total, readErr, writeErr
