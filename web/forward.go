@@ -54,13 +54,15 @@ func (rt *router) forward(w http.ResponseWriter, r *http.Request, to routing, co
 	}()
 
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { x.sent.Store(true) }}
-	x.proxy.ServeHTTP(w, r.WithContext(httptrace.WithClientTrace(r.Context(), trace)))
+	out := r.WithContext(httptrace.WithClientTrace(r.Context(), trace))
+	out.Body = &x.request
+	x.proxy.ServeHTTP(w, out)
 }
 
 func (x *exchange) rewrite(p *httputil.ProxyRequest) {
 	seal(p.Out, x.r, x.key, append(slices.Clip(x.via), x.router.sup.Members().Self().Instance))
 	if p.Out.Body != nil {
-		p.Out.Body = &x.request
+		p.Out.Body = &x.request // the proxy of Go 1.26 has wrapped it, and hides Close
 	}
 }
 
@@ -123,7 +125,7 @@ func (x *exchange) dropStalledClient(finished <-chan struct{}) {
 }
 
 func (x *exchange) finish() {
-	x.request.closed.Store(true)
+	x.request.closed.Store(true) // the client's body must not be read once the handler has returned
 
 	end := x.response.end()
 	complete := errors.Is(end, io.EOF)
