@@ -14,16 +14,15 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/interop"
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 	"google.golang.org/protobuf/types/known/wrapperspb"
-
-	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/web"
 )
 
 // An entrance is a client's way into a cluster that is sharded by the header Tenant.
