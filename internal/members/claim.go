@@ -150,7 +150,7 @@ func rivalsIn(records []contract.Record) (all rivals) {
 // result is valid until the next call.
 func (all *rivals) contenders(name string) []contender {
 	all.found = all.found[:0]
-	key := hashKey(name)
+	key := HashKey(name)
 
 	for i := range all.members {
 		r := &all.members[i]

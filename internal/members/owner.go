@@ -40,7 +40,7 @@ func seedOf(identity string) uint64 {
 }
 
 // first returns the node that owns a key. The table must not be empty.
-func (t seeds) first(key string) int { return int(t.best(hashKey(key)) & indexMask) }
+func (t seeds) first(key string) int { return int(t.best(HashKey(key)) & indexMask) }
 
 // best returns the highest score. If it were inlined into code that indexes with the result, the
 // compiler would replace its conditional move by a branch, which is unpredictable here.
@@ -55,7 +55,7 @@ func (t seeds) best(hash uint64) (top uint64) {
 
 // rank calls visit for up to n nodes, best first. Each owns the key if those before it leave.
 func (t seeds) rank(key string, n int, visit func(index int)) {
-	hash, limit := hashKey(key), uint64(math.MaxUint64)
+	hash, limit := HashKey(key), uint64(math.MaxUint64)
 	for range min(n, len(t)) {
 		var top uint64
 		for i, seed := range t {
@@ -73,8 +73,8 @@ func score(hash, seed uint64, index int) uint64 {
 	return (hash^seed)*0x9e3779b97f4a7c15&^indexMask | uint64(index)
 }
 
-// hashKey returns the hash of a key.
-func hashKey(key string) uint64 {
+// HashKey returns the hash of a key.
+func HashKey(key string) uint64 {
 	h := uint64(14695981039346656037)
 	for i := range len(key) {
 		h = (h ^ uint64(key[i])) * 1099511628211
@@ -83,4 +83,10 @@ func hashKey(key string) uint64 {
 	h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
 	h = (h ^ h>>27) * 0x94d049bb133111eb
 	return h ^ h>>31
+}
+
+// Outranks returns a function that reports whether the identity a has a higher score than b, for the hash of a key.
+func Outranks(a, b string) func(hash uint64) bool {
+	seedA, seedB := seedOf(a), seedOf(b)
+	return func(hash uint64) bool { return score(hash, seedA, 0) > score(hash, seedB, 0) }
 }

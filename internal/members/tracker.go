@@ -31,8 +31,8 @@ type Config struct {
 	Transport Transport
 	// Roles are sorted. After New, the tracker's mu guards them.
 	Roles []string
-	// AwaitRequests waits for the requests that this node is answering. It is nil without a mesh.
-	AwaitRequests func(context.Context) error
+	// FinishRemoval does the work that needs the links of a removed node, until the context is done. It may be nil.
+	FinishRemoval func(context.Context)
 	// Leave ends the links of a removed node.
 	Leave func()
 	// Log must not block.
@@ -178,6 +178,13 @@ func (t *Tracker) AddRole(role string) {
 		t.cfg.Roles = append(slices.Clone(t.cfg.Roles), role)
 		slices.Sort(t.cfg.Roles)
 	})
+}
+
+// Belongs reports whether this node has joined, and is neither removed nor stopping. SetReady doesn't affect that.
+func (t *Tracker) Belongs() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.conditions.Joining == "" && t.conditions.RemovedBy == "" && !t.conditions.stopping
 }
 
 // Readiness returns this node's state.
