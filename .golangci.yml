@@ -154,6 +154,7 @@ linters:
           deny:
             - {pkg: github.com/libcluster-go/cluster$, desc: the root builds on this package}
             - {pkg: github.com/libcluster-go/cluster/clustertest, desc: it builds on the root}
+            - {pkg: github.com/libcluster-go/cluster/keyed, desc: it builds on the root}
             - {pkg: github.com/libcluster-go/cluster/rpc, desc: it builds on the root}
             - {pkg: github.com/libcluster-go/cluster/web, desc: it builds on the root}
         strategies:

@@ -1,0 +1,233 @@
+package keyed_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/strategy/static"
+)
+
+func TestJoinKeepsTheCaches(t *testing.T) {
+	var db database
+	withCounters(t, 4, db.options(0), func(c *counters) {
+		const keys = 1000
+		useOnOwners := func(want int) {
+			for _, n := range c.Running() {
+				var own []string
+				for k := range keys {
+					if must(n.Owner(strconv.Itoa(k))).Self {
+						own = append(own, strconv.Itoa(k))
+					}
+				}
+				c.expect(n.Index, own, want, time.Second)
+			}
+		}
+
+		must(0, errors.Join(c.drain(3), c.Stop(3)))
+		useOnOwners(1)
+		c.Restart(3)
+		c.WaitConverged()
+		useOnOwners(2)
+		useOnOwners(3)
+		again := db.loads.Load() - keys
+		if c.t.Logf("%d of %d keys were loaded again", again, keys); again > keys*30/100 {
+			c.t.Error("want at most 30 %")
+		}
+	})
+}
+
+// Each joiner's source lists only the old node and itself.
+func TestJoinersThatDontKnowEachOther(t *testing.T) {
+	long.Test(t)
+	bad := 0
+	for run := range scale(10, 100) {
+		synctest.Test(t, func(t *testing.T) {
+			net := clustertest.NewNetwork(t)
+			hidden.Get(net).Delay(time.Millisecond)
+			_, first := boot(t, net, "10.0.0.1")
+			must(increment(t.Context(), first, "k"))
+			var got [2]int
+			var all sync.WaitGroup
+			for i := range got {
+				all.Go(func() {
+					time.Sleep(time.Duration(i*run) * 100 * time.Microsecond)
+					sup, m := boot(t, net, fmt.Sprint("10.0.0.", i+2), "10.0.0.1")
+					must(0, sup.WaitReady(t.Context()))
+					got[i], _ = increment(within(t, time.Minute), m, "k")
+				})
+			}
+			if all.Wait(); got[0]*got[1] != 6 {
+				if bad++; bad == 1 {
+					t.Log(run, got)
+				}
+			}
+		})
+	}
+	if bad > 0 {
+		t.Errorf("%d runs are wrong", bad)
+	}
+}
+
+// Three nodes join at once. Each lists some of the old nodes, and links stall for a while.
+func TestJoinersWithStalls(t *testing.T) {
+	long.Test(t)
+	for _, longest := range []time.Duration{time.Millisecond, 300 * time.Millisecond, 7 * time.Second} {
+		bad := 0
+		for range scale(2, 50) {
+			synctest.Test(t, func(t *testing.T) {
+				net := clustertest.NewNetwork(t)
+				hidden.Get(net).Delay(time.Millisecond)
+				ip := func(i int) string { return fmt.Sprint("10.0.0.", i+1) }
+				_, a := boot(t, net, ip(0), ip(1))
+				boot(t, net, ip(1), ip(0))
+				time.Sleep(6 * time.Second)
+				var counts [10]atomic.Int64
+				var wrong atomic.Bool
+				var all sync.WaitGroup
+				use := func(m *keyed.Map[int], n int) {
+					for k := range n {
+						all.Go(func() {
+							must(0, m.Do(within(t, time.Minute), fmt.Sprint(k), func(n *int) error {
+								if *n++; int64(*n) != counts[k].Add(1) {
+									wrong.Store(true)
+								}
+								return nil
+							}))
+						})
+					}
+				}
+				use(a, 5)
+				all.Wait()
+				for range 5 {
+					p := rand.Perm(5)
+					all.Go(func() {
+						time.Sleep(rand.N(10 * time.Millisecond))
+						if min(p[0], p[1]) < 2 && max(p[0], p[1]) >= 2 && longest > time.Second && (p[0]+p[1])%2 == 0 {
+							return // a joiner that reaches nobody is a split
+						}
+						net.Cut(ip(p[0]), ip(p[1]))
+						time.Sleep(rand.N(longest))
+						hidden.Get(net).Restore(ip(p[0]), ip(p[1]))
+					})
+				}
+				for i := 2; i < 5; i++ {
+					all.Go(func() {
+						time.Sleep(rand.N(3 * time.Millisecond))
+						sup, m := boot(t, net, ip(i), ip(i%2), ip(rand.N(2)))
+						must(0, sup.WaitReady(t.Context()))
+						use(m, 10)
+					})
+				}
+				if all.Wait(); wrong.Load() {
+					bad++
+				}
+			})
+		}
+		if bad > 0 {
+			t.Errorf("stalls up to %s: %d of %d runs are wrong", longest, bad, scale(2, 50))
+		}
+	}
+}
+
+// Two zones lose each other for 7 seconds, so no link ends. Meanwhile, a node joins in each.
+func TestJoinersDuringAShortOutage(t *testing.T) {
+	long.Test(t)
+	bad := 0
+	for range scale(2, 20) {
+		synctest.Test(t, func(t *testing.T) {
+			net := clustertest.NewNetwork(t)
+			hidden.Get(net).Delay(time.Millisecond)
+			ip := func(i int) string { return fmt.Sprint("10.0.0.", i+1) }
+			_, a := boot(t, net, ip(0), ip(1))
+			boot(t, net, ip(1), ip(0))
+			time.Sleep(6 * time.Second)
+			for k := range 20 {
+				must(increment(t.Context(), a, fmt.Sprint(k)))
+			}
+			for _, pair := range [][2]int{{0, 1}, {0, 3}, {2, 1}, {2, 3}} {
+				net.Cut(ip(pair[0]), ip(pair[1]))
+			}
+			time.AfterFunc(7*time.Second, net.Heal)
+			var got [40][2]int
+			var all sync.WaitGroup
+			for i := range 2 {
+				_, m := boot(t, net, ip(i+2), ip(0), ip(1))
+				for k := range got {
+					all.Go(func() { got[k][i] = must(increment(within(t, time.Minute), m, fmt.Sprint(k))) })
+				}
+			}
+			all.Wait()
+			for _, g := range got {
+				if g[0] == g[1] {
+					bad++
+				}
+			}
+		})
+	}
+	if bad > 0 {
+		t.Errorf("%d keys were on two nodes", bad)
+	}
+}
+
+// The joiner's source is late, so it is alone for a moment.
+func TestLoneJoinerDoesntWipeAValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := clustertest.NewNetwork(t)
+		_, a := boot(t, net, "10.0.0.1")
+		for range 1000 {
+			must(increment(t.Context(), a, "k"))
+		}
+		time.Sleep(time.Second)
+		sup, b := boot(t, net, "10.0.0.2")
+		must(increment(t.Context(), b, "k"))
+		must(0, sup.SetTopology(cluster.Topology{Name: "late", Strategy: static.Strategy{Hosts: []string{"10.0.0.1"}}}))
+		time.Sleep(10 * time.Second)
+		if n := must(increment(t.Context(), a, "k")); n != 1001 {
+			t.Errorf("got %d, want 1001", n)
+		}
+	})
+}
+
+func TestMapsMadeLateUnderLoad(t *testing.T) {
+	for range scale(2, 50) {
+		synctest.Test(t, func(t *testing.T) {
+			c := clustertest.Start(t, 4, clustertest.Options{})
+			c.Delay(time.Millisecond)
+			var counts [8]atomic.Int64
+			var all sync.WaitGroup
+			for _, node := range c.Running() {
+				all.Go(func() {
+					time.Sleep(rand.N(8 * time.Millisecond))
+					m := must(keyed.New(node.Supervisor, "n", keyed.Options[int64]{}))
+					for range 100 {
+						k := rand.N(len(counts))
+						_ = m.Do(within(t, rand.N(12*time.Millisecond)), fmt.Sprint(k), func(n *int64) error {
+							if *n++; *n != counts[k].Add(1) {
+								t.Error("a wrong value")
+							}
+							if rand.N(4) > 0 {
+								return nil
+							}
+							counts[k].Store(0)
+							return keyed.Delete
+						})
+						time.Sleep(rand.N(time.Millisecond))
+					}
+				})
+			}
+			all.Wait()
+		})
+	}
+}
