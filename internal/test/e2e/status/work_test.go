@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
+	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +18,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/testnet"
+	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -163,4 +167,54 @@ func TestRefusedSecret(t *testing.T) {
 	s := startShop(t, 5)
 	s.expect("refused", 5, "bad", "This node hasn’t joined", " 4 … CLUSTER_SECRET")
 	s.expect("refused-peer", 1, "bad", "10.0.0.5:4370 isn’t linked", advice(tcpmesh.ErrWrongSecret))
+}
+
+// The README's picture is the screenshot "values-1000".
+func TestRoutesAndValues(t *testing.T) {
+	s := startShop(t, 0)
+	s.offer(cluster.Singleton{Name: "nightly-report", MinMembers: 2}, 3, 4, 5)
+	s.serveCarts(1)
+	s.serveCarts(2)
+	s.expect("before", 1, "good", "5 of 5", "/carts/{id}\t0\t0\t0\t0", "carts\t0\t0\t0")
+
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) {
+		return s.network.Host(ip(3)).Dial(ctx, addr)
+	}
+	client := &http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	own := 0
+	for id := range 50 {
+		response, err := client.Get(fmt.Sprintf("http://%s/carts/%d", ip(1), id))
+		if err != nil {
+			t.Fatal(err)
+		}
+		response.Body.Close()
+		if owner, _ := s.nodes[1].Members().WithRole("web").Owner(fmt.Sprint(id)); owner.Self {
+			own++
+		}
+	}
+	s.expect("values", 1, "good",
+		fmt.Sprintf("/carts/{id}\t%d\t%d\t0\t0", own, 50-own), fmt.Sprintf("carts\t%d\t0\t0", own))
+
+	s.nodes[2].SetReady(false)
+	s.expect("moved", 1, "good", fmt.Sprintf("carts\t50\t%d\t0", 50-own))
+}
+
+func (s *shop) serveCarts(i int) {
+	carts, err := keyed.New(s.nodes[i], "carts", keyed.Options[int]{})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	listener, err := s.network.Host(ip(i)).Listen(s.t.Context(), ip(i)+":80")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+
+	id := func(r *http.Request) string { return strings.TrimPrefix(r.URL.Path, "/carts/") }
+	server := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		carts.Do(r.Context(), id(r), func(n *int) error { *n++; return nil })
+	})}
+	options := web.Options{Listener: listener, Routes: []web.Route{{Pattern: "/carts/{id}", Key: id}}}
+	var serving sync.WaitGroup
+	serving.Go(func() { web.Serve(s.t.Context(), s.nodes[i], server, options) })
+	s.t.Cleanup(serving.Wait)
 }
