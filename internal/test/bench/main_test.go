@@ -40,6 +40,7 @@ func TestMain(m *testing.M) {
 	child.Main("mesh", serveMesh)
 	child.Main("replier", serveReplies)
 	child.Main("gRPC", serveGRPC)
+	child.Main("counter", runCounter)
 	child.Main("shop", serveShop)
 	child.Main("gRPC shop", serveGRPCShop)
 	child.Main("proxy", serveProxy)

@@ -24,6 +24,7 @@ func allRows(nodes int) []row {
 		{"CallOwner with JSON, 64 callers", "Call/JSON-64-callers", rate, "/s", "gRPC"},
 		{"CallOwner with Protocol Buffers, 64 callers", "Call/protobuf-64-callers", rate, "/s", "gRPC"},
 		{"CallOwner with JSON, 1 caller", "Call/JSON-1-caller", rate, "/s", "gRPC"},
+		{"CallOwner with keyed's Do, CPU for a count", "Counter", "cpu-µs", " µs", "Redis"},
 		{"requests, 1 caller", "Requests/1-caller", rate, "/s", "gRPC"},
 		{"requests, 64 callers", "Requests/64-callers", rate, "/s", "gRPC"},
 		{"requests, 64 callers, GOMAXPROCS=1", "Requests/64-callers-1-proc", rate, "/s", "gRPC"},

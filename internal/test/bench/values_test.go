@@ -1,0 +1,224 @@
+//go:build linux
+
+package bench
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"os/signal"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+const counterKeys = 1000
+
+// BenchmarkCounter counts with CallOwner and Do, or with INCR on Redis. Both have 64 callers in three processes.
+func BenchmarkCounter(b *testing.B) {
+	for _, system := range []string{"mesh", "Redis"} {
+		b.Run("system="+system, func(b *testing.B) {
+			addrs, err := child.FreeAddrs(4)
+			must(b, err)
+			config := counterConfig{Hosts: addrs[:3], Load: *loadTime}
+			var c counterCluster
+			if system == "Redis" {
+				config.Redis, c.pids = addrs[3], []int{startRedis(b, addrs[3])}
+			}
+			for i, callers := range []int{21, 21, 22} {
+				config.Bind, config.Callers = addrs[i], callers
+				c.nodes = append(c.nodes, start(b, "counter", config))
+				c.pids = append(c.pids, c.nodes[i].PID())
+			}
+
+			c.collect(b) // the first batch warms up
+			calls, cpu := c.calls, c.cpu(b)
+			for b.Loop() {
+				for _, p := range c.nodes {
+					must(b, p.Signal(syscall.SIGUSR1))
+				}
+				c.collect(b)
+			}
+			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(float64((c.cpu(b)-cpu).Microseconds())/float64(c.calls-calls), "cpu-µs")
+		})
+	}
+}
+
+type counterCluster struct {
+	nodes  []*child.Process
+	pids   []int // including that of Redis
+	calls  int64
+	counts [counterKeys]int64
+}
+
+// A counterBatch is what one caller has done.
+type counterBatch struct {
+	Calls  int64
+	Counts [counterKeys]int64 // the latest result for each key
+}
+
+// collect waits for the end of a batch, and checks that each call was counted once.
+func (c *counterCluster) collect(b *testing.B) {
+	b.Helper()
+	for _, p := range c.nodes {
+		for _, batch := range receive[[]counterBatch](b, p) {
+			c.calls += batch.Calls
+			for key, n := range batch.Counts {
+				c.counts[key] = max(c.counts[key], n)
+			}
+		}
+	}
+
+	var sum int64
+	for _, n := range c.counts {
+		sum += n
+	}
+	if sum != c.calls {
+		b.Fatalf("%d calls have counted to %d", c.calls, sum)
+	}
+}
+
+func (c *counterCluster) cpu(b *testing.B) (sum time.Duration) {
+	b.Helper()
+	for _, pid := range c.pids {
+		var used unix.Timespec
+		must(b, unix.ClockGettime(int32(^pid<<3|2), &used)) // the clock that clock_getcpuclockid(3) returns
+		sum += time.Duration(used.Nano())
+	}
+	return sum
+}
+
+func startRedis(b *testing.B, addr string) (pid int) {
+	b.Helper()
+	host, port, _ := net.SplitHostPort(addr)
+	server := exec.CommandContext(b.Context(), "redis-server", "--bind", host, "--port", port, "--save", "")
+	server.Dir, server.SysProcAttr = b.TempDir(), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if err := server.Start(); err != nil {
+		b.Fatalf("%v; .ci/bench installs it", err)
+	}
+	b.Cleanup(func() { server.Wait() })
+
+	for began := time.Now(); time.Since(began) < timeout; time.Sleep(10 * time.Millisecond) {
+		if conn, err := net.Dial("tcp", addr); err == nil {
+			conn.Close()
+			break
+		}
+	}
+	return server.Process.Pid
+}
+
+type counterConfig struct {
+	Bind, Redis string
+	Hosts       []string
+	Callers     int
+	Load        time.Duration
+}
+
+// runCounter runs one batch, and another at each SIGUSR1.
+func runCounter(ctx context.Context, config counterConfig) error {
+	increment, err := newIncrement(ctx, config)
+	if err != nil {
+		return err
+	}
+	next := make(chan os.Signal, 1)
+	signal.Notify(next, syscall.SIGUSR1)
+
+	for {
+		batches, end := make([]counterBatch, config.Callers), time.Now().Add(config.Load)
+		var callers errgroup.Group
+		for i := range batches {
+			callers.Go(func() (err error) {
+				for batch := &batches[i]; err == nil && time.Now().Before(end); batch.Calls++ {
+					key := rand.N(counterKeys)
+					ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+					batch.Counts[key], err = increment(ctx, "page-"+strconv.Itoa(key))
+					cancel()
+				}
+				return err
+			})
+		}
+		if err := callers.Wait(); err != nil {
+			return err
+		}
+		child.Report(batches)
+
+		select {
+		case <-next:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func newIncrement(ctx context.Context, config counterConfig) (func(context.Context, string) (int64, error), error) {
+	if config.Redis != "" {
+		client := redis.NewClient(&redis.Options{Addr: config.Redis, PoolSize: config.Callers})
+		return func(ctx context.Context, key string) (int64, error) { return client.Incr(ctx, key).Result() }, nil
+	}
+
+	sup, err := cluster.New([]cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: config.Hosts}}},
+		cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: config.Bind}))
+	if err != nil {
+		return nil, err
+	}
+	counts, err := keyed.New(sup, "counts", keyed.Options[int64]{})
+	if err != nil {
+		return nil, err
+	}
+
+	method := rpc.Method[string, int64]{Name: "increment"}
+	err = method.Serve(sup, func(ctx context.Context, key string) (after int64, err error) {
+		err = counts.Do(ctx, key, func(n *int64) error { *n++; after = *n; return nil })
+		return after, err
+	})
+	increment := func(ctx context.Context, key string) (int64, error) { return method.CallOwner(ctx, sup, key, key) }
+	return increment, errors.Join(err, sup.Start(ctx), sup.WaitMembers(ctx, len(config.Hosts)))
+}
+
+// TestHandOver drains a node with values of 1 kB, at a round trip of 20 ms. Only tests can have virtual time.
+func TestHandOver(t *testing.T) {
+	const values = 100_000
+	synctest.Test(t, func(t *testing.T) {
+		var texts [3]*keyed.Map[string]
+		c := clustertest.Start(t, len(texts), clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			var err error
+			texts[n.Index], err = keyed.New(n.Supervisor, "texts", keyed.Options[string]{})
+			must(t, err)
+		}})
+		fill := func(s *string) error { *s = strings.Repeat("x", 1000); return nil }
+		for key, made := 0, 0; made < values; key++ {
+			if owner, _ := c.Node(0).Owner(strconv.Itoa(key)); owner.Self {
+				must(t, texts[0].Do(t.Context(), strconv.Itoa(key), fill))
+				made++
+			}
+		}
+
+		c.Delay(10 * time.Millisecond)
+		began, cpu := time.Now(), cpuTime()
+		must(t, c.Node(0).Drain(t.Context()))
+		took, arrived := time.Since(began), c.Node(1).Status().Maps[0].Held+c.Node(2).Status().Maps[0].Held
+		t.Logf("%d values have moved in %s, with %s of CPU time on all nodes", arrived, took, cpuTime()-cpu)
+		if arrived != values || took > 5*time.Second {
+			t.Errorf("want %d within 5 s", values)
+		}
+	})
+}
