@@ -15,7 +15,8 @@ func routes() []web.Route {
 	return []web.Route{{Pattern: "GET /cache/{key}", Key: func(r *http.Request) string { return r.PathValue("key") }}}
 }
 
-// newCache returns one node's shard. A real one would also limit its size and expire values.
+// newCache returns one node's shard. A real one would also limit its size and expire values. Values that
+// change belong in package keyed, because this map becomes stale when a key moves away and comes back.
 func newCache(sup *cluster.Supervisor) http.Handler {
 	var values sync.Map
 

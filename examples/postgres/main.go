@@ -11,6 +11,8 @@
 // PgBouncer in transaction mode doesn't support LISTEN. If DATABASE_URL leads there, set
 // LISTEN_URL to the server itself. Without notifications, a new node still dials the others
 // immediately, but they read its row up to a minute later.
+//
+// The directory carts has a second program, which caches records with package keyed.
 package main
 
 import (

@@ -27,3 +27,11 @@ CREATE TABLE reports (
 	node  TEXT   NOT NULL,
 	token BIGINT NOT NULL
 );
+
+-- This table is for the program in the directory carts. A version must never repeat, so empty a cart instead of
+-- deleting its row.
+CREATE TABLE carts (
+	id      TEXT   PRIMARY KEY,
+	items   JSONB  NOT NULL,
+	version BIGINT NOT NULL
+);

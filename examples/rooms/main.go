@@ -1,5 +1,5 @@
 // Command rooms is a game server whose rooms live in memory, and follow their owners when nodes restart,
-// come or go. keyed.go is the part to copy, and says what a crash or a partition loses.
+// come or go. rooms.go is the part to copy. Package keyed says what a crash or a split loses.
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32) CLUSTER_TOPOLOGY=static://127.0.0.1:4371,127.0.0.1:4372
 //	CLUSTER_BIND=127.0.0.1:4371 HTTP_ADDR=127.0.0.1:8081 go run ./examples/rooms &
@@ -14,7 +14,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"log"
 	"net/http"
@@ -57,27 +56,10 @@ func run(addr string, delay time.Duration) error {
 	}
 	defer sup.Stop()
 
-	g, err := newGame(sup)
+	handler, err := newGame(sup)
 	if err != nil {
 		return err
 	}
-	go g.rooms.run(context.Background()) // until the supervisor stops
-
-	// The signal must not end web.Serve, because the rooms have to move first.
-	serving, stopServing := context.WithCancel(context.Background())
-	defer stopServing()
-	moved := make(chan error, 1)
-	go func() {
-		defer stopServing()
-		<-signalled.Done()
-		ctx, cancel := context.WithTimeout(serving, 20*time.Second)
-		defer cancel()
-		moved <- errors.Join(sup.Drain(ctx), g.rooms.waitEmpty(ctx))
-	}()
-
-	server := &http.Server{Addr: addr, Handler: g.handler(), ReadHeaderTimeout: 5 * time.Second}
-	if err := web.Serve(serving, sup, server, web.Options{Delay: delay}); err != nil {
-		return err
-	}
-	return <-moved
+	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second}
+	return web.Serve(signalled, sup, server, web.Options{Delay: delay, Routes: routes()})
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -9,74 +8,58 @@ import (
 	"unicode/utf8"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/rpc"
-	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/web"
 )
 
-// A room is a game in which players take turns.
+// A room is a game in which players take turns. It moves between nodes as JSON.
 type room struct {
 	Moves      int
 	LastPlayer string
 }
 
-type move struct{ Room, Player string }
+var errNotYourTurn = errors.New("it isn't your turn")
 
-// errNotYourTurn keeps its identity on the way from the owner to the caller.
-const errNotYourTurn = mesh.ErrorCode("not_your_turn")
-
-// A game is one node's part of all rooms.
-type game struct {
-	sup   *cluster.Supervisor
-	rooms *store[room]
-	play  rpc.Method[move, room]
+// routes sends all requests for a room to one node, so that the room rarely has to move.
+func routes() []web.Route {
+	return []web.Route{{Pattern: "/rooms/{room}/", Key: func(r *http.Request) string { return r.PathValue("room") }}}
 }
 
-func newGame(sup *cluster.Supervisor) (*game, error) {
-	rooms, err := newStore[room](sup, "rooms")
+type game struct{ rooms *keyed.Map[room] }
+
+func newGame(sup *cluster.Supervisor) (http.Handler, error) {
+	rooms, err := keyed.New(sup, "rooms", keyed.Options[room]{IdleTimeout: time.Hour})
 	if err != nil {
 		return nil, err
 	}
 
-	g := &game{sup: sup, rooms: rooms, play: rpc.Method[move, room]{Name: "play"}}
-	return g, g.play.Serve(sup, g.apply)
-}
-
-// apply runs on the room's owner.
-func (g *game) apply(_ context.Context, m move) (after room, err error) {
-	err = g.rooms.with(m.Room, func(r *room) error {
-		if m.Player == r.LastPlayer {
-			return errNotYourTurn
-		}
-		r.Moves, r.LastPlayer = r.Moves+1, m.Player
-		after = *r
-		return nil
-	})
-	return after, err
-}
-
-func (g *game) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /rooms/{room}/{player}", g.serveMove)
-	mux.Handle("GET /debug/cluster/readyz", web.Handler(g.sup))
-	return mux
+	mux.HandleFunc("POST /rooms/{room}/{player}", game{rooms}.play)
+	mux.Handle("GET /debug/cluster/readyz", web.Handler(sup))
+	return mux, nil
 }
 
-// serveMove runs on any node.
-func (g *game) serveMove(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
-	defer cancel()
-
-	m := move{r.PathValue("room"), r.PathValue("player")}
-	if !utf8.ValidString(m.Room) || !utf8.ValidString(m.Player) { // JSON would change them
-		http.Error(w, "names must be valid UTF-8", http.StatusBadRequest)
+func (g game) play(w http.ResponseWriter, r *http.Request) {
+	player := r.PathValue("player")
+	if !utf8.ValidString(player) { // JSON would change it
+		http.Error(w, "a player's name must be valid UTF-8", http.StatusBadRequest)
 		return
 	}
 
-	after, err := callOwner(ctx, g.sup, g.play, m.Room, m)
+	var after room
+	err := g.rooms.Do(r.Context(), r.PathValue("room"), func(current *room) error {
+		if player == current.LastPlayer { // check first, because an error undoes nothing
+			return errNotYourTurn
+		}
+		current.Moves++
+		current.LastPlayer = player
+		after = *current
+		return nil
+	})
+
 	switch {
 	case errors.Is(err, errNotYourTurn):
-		http.Error(w, "it isn't your turn", http.StatusConflict)
+		http.Error(w, err.Error(), http.StatusConflict)
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:

@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
+	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,42 +12,49 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/web"
 )
 
 const nodes = 4
 
-// startGames starts a cluster in memory. The array has the latest game of each node.
-func startGames(t *testing.T) (*clustertest.Cluster, *[nodes]atomic.Pointer[game]) {
+func startGames(t *testing.T) *clustertest.Cluster {
 	t.Helper()
-	games := new([nodes]atomic.Pointer[game])
-	c := clustertest.Start(t, nodes, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
-		g, err := newGame(n.Supervisor)
+	c := clustertest.Start(t, nodes, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+		handler, err := newGame(n.Supervisor)
 		if err != nil {
 			t.Fatal(err)
 		}
-		games[n.Index].Store(g)
-		go g.rooms.run(ctx)
+		n.Serve(&http.Server{Handler: handler}, web.Options{Routes: routes()})
 	}})
 	c.Delay(2 * time.Millisecond)
-	return c, games
+	return c
+}
+
+func post(t *testing.T, client *http.Client, name, player string) (after room, status int) {
+	t.Helper()
+	response, err := client.Post("http://game/rooms/"+name+"/"+player, "", nil)
+	if err != nil {
+		t.Error(err)
+		return room{}, 0
+	}
+	defer response.Body.Close()
+	json.NewDecoder(response.Body).Decode(&after)
+	return after, response.StatusCode
 }
 
 // play makes the given move of a room, and checks that the room remembers all earlier ones.
-func play(t *testing.T, g *game, name string, number int) {
+func play(t *testing.T, client *http.Client, name string, number int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-	defer cancel()
-	after, err := callOwner(ctx, g.sup, g.play, name, move{name, fmt.Sprint(number % 2)})
-	if err != nil || after.Moves != number {
-		t.Errorf("move %d in %s: got %+v and %v", number, name, after, err)
+	if after, status := post(t, client, name, fmt.Sprint(number%2)); after.Moves != number {
+		t.Errorf("move %d in %s: got the status %d, and %+v", number, name, status, after)
 	}
 }
 
 func TestRoomsSurviveRestartsAndScaling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, games := startGames(t)
-		client := games[0].Load() // node 0 stays
-		const idleRooms = 500
+		c := startGames(t)
+		client := c.Node(0).Client() // node 0 stays
+		const idleRooms = 100
 		for i := range idleRooms {
 			play(t, client, fmt.Sprint("idle ", i), 1)
 		}
@@ -60,13 +65,13 @@ func TestRoomsSurviveRestartsAndScaling(t *testing.T) {
 			players.Go(func() {
 				for number := 1; !done.Load() && !t.Failed(); number++ {
 					play(t, client, fmt.Sprint("busy ", i), number)
-					time.Sleep(20 * time.Millisecond)
+					time.Sleep(100 * time.Millisecond)
 				}
 			})
 		}
 
 		leave := func(i int) {
-			if err := errors.Join(c.Node(i).Drain(t.Context()), games[i].Load().rooms.waitEmpty(t.Context()), c.Stop(i)); err != nil {
+			if err := c.Stop(i); err != nil {
 				t.Error(err)
 			}
 		}
@@ -94,68 +99,15 @@ func TestRoomsSurviveRestartsAndScaling(t *testing.T) {
 	})
 }
 
-func TestANewRoomCostsOneRequest(t *testing.T) {
+func TestWrongMovesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, games := startGames(t)
-		time.Sleep(time.Second)
-		requests := func() (n int64) {
-			for _, node := range c.Running() {
-				n += node.Status().Traffic.RequestsSent
-			}
-			return n
-		}
-
-		before := requests()
-		for i := range 100 {
-			play(t, games[0].Load(), fmt.Sprint(i), 1)
-		}
-		if n := requests() - before; n > 100 {
-			t.Errorf("100 new rooms cost %d requests", n)
-		}
-
-		g := games[1].Load()
-		if _, err := callOwner(t.Context(), g.sup, g.play, "7", move{"7", "1"}); !errors.Is(err, errNotYourTurn) {
-			t.Errorf("a second move of the same player: %v", err)
-		}
-	})
-}
-
-// Together, the rooms don't fit into one reply. Their successor isn't ready yet when their owner drains.
-func TestLargeRoomsWaitForTheirSuccessor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, games := startGames(t)
-		for i := 1; i < nodes; i++ {
-			c.Node(i).SetReady(false)
-		}
-		time.Sleep(time.Second)
-
-		const rooms = 20
-		first := games[0].Load()
-		for i := range rooms {
-			if _, err := callOwner(t.Context(), first.sup, first.play, fmt.Sprint(i), move{fmt.Sprint(i), strings.Repeat("x", 1<<20)}); err != nil {
-				t.Fatal(err)
+		client := startGames(t).Node(0).Client()
+		play(t, client, "lobby", 1)
+		for player, want := range map[string]int{"1": http.StatusConflict, "%ff": http.StatusBadRequest} {
+			if _, status := post(t, client, "lobby", player); status != want {
+				t.Errorf("%s: got %d, want %d", player, status, want)
 			}
 		}
-
-		time.AfterFunc(time.Second, func() { c.Node(1).SetReady(true) })
-		if err := errors.Join(c.Node(0).Drain(t.Context()), first.rooms.waitEmpty(t.Context()), c.Stop(0)); err != nil {
-			t.Fatal(err)
-		}
-		for i := range rooms {
-			play(t, games[1].Load(), fmt.Sprint(i), 2)
-		}
-	})
-}
-
-func TestInvalidUTF8IsRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, games := startGames(t)
-		for path, want := range map[string]int{"/rooms/a/b": http.StatusOK, "/rooms/%ff/b": http.StatusBadRequest} {
-			w := httptest.NewRecorder()
-			games[0].Load().handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, nil))
-			if w.Code != want {
-				t.Errorf("%s: got %d, want %d", path, w.Code, want)
-			}
-		}
+		play(t, client, "lobby", 2)
 	})
 }

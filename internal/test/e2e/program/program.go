@@ -93,16 +93,28 @@ func (p *Program) AwaitFunc(deadline time.Time, want string, met func(log string
 	}
 }
 
-// Stop ends the program with a signal. It must exit with status 0.
-func (p *Program) Stop(signal syscall.Signal) {
+// Signal sends a signal, and doesn't wait.
+func (p *Program) Signal(signal syscall.Signal) {
 	p.tb.Helper()
 	if err := p.cmd.Process.Signal(signal); err != nil {
 		p.tb.Fatal(err)
 	}
+}
+
+// Stop ends the program with a signal. It must exit with status 0.
+func (p *Program) Stop(signal syscall.Signal) {
+	p.tb.Helper()
+	p.Signal(signal)
+	p.Wait()
+}
+
+// Wait waits for the program to end after a signal. It must exit with status 0.
+func (p *Program) Wait() {
+	p.tb.Helper()
 	kill := time.AfterFunc(stopWithin, func() { _ = p.cmd.Process.Kill() })
 	defer kill.Stop()
 	if err := p.cmd.Wait(); err != nil {
-		p.tb.Errorf("after the signal %s, %s ends with %v; want status 0", signal, p.name, err)
+		p.tb.Errorf("after the signal, %s ends with %v; want status 0", p.name, err)
 	}
 }
 

@@ -28,7 +28,7 @@ type leaseNode struct {
 
 func TestLease(t *testing.T) {
 	t.Parallel()
-	binary, schema := buildExample(t)
+	binary, schema := buildExample(t, ".")
 
 	for name, test := range map[string]func(*leaseTest){
 		"frozen between two transactions": testFrozenBetweenTransactions,

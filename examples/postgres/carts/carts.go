@@ -1,0 +1,53 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/keyed"
+)
+
+// A cart is a row of the table carts.
+type cart struct {
+	items   map[string]int
+	version int64 // of the row when it was last loaded or saved; zero if there was none
+}
+
+// errConflict means that a node on the other side of a split has saved the cart. Nothing was written, and the next
+// call loads the cart again.
+var errConflict = errors.New("the cart has changed meanwhile; try again")
+
+type store struct{ db *pgxpool.Pool }
+
+func newCarts(sup *cluster.Supervisor, db *pgxpool.Pool) (*keyed.Map[cart], error) {
+	s := store{db}
+	return keyed.New(sup, "carts", keyed.Options[cart]{IdleTimeout: 10 * time.Minute, Load: s.load, Save: s.save})
+}
+
+func (s store) load(ctx context.Context, id string) (c cart, err error) {
+	err = s.db.QueryRow(ctx, "SELECT items, version FROM carts WHERE id = $1", id).Scan(&c.items, &c.version)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return cart{}, keyed.ErrNotFound
+	}
+	return c, err
+}
+
+// save writes a cart only if nobody else has. So a node that was frozen or cut off overwrites nothing.
+func (s store) save(ctx context.Context, id string, c *cart) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+
+	c.version++
+	result, err := s.db.Exec(ctx, `
+		INSERT INTO carts (id, items, version) VALUES ($1, $2, $3)
+		ON CONFLICT (id) DO UPDATE SET items = $2, version = $3 WHERE carts.version = $3 - 1`,
+		id, c.items, c.version)
+	if err == nil && result.RowsAffected() == 0 {
+		return errConflict
+	}
+	return err
+}

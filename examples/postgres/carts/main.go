@@ -1,0 +1,99 @@
+// Command carts keeps shopping carts in PostgreSQL, and caches each on its owner. No acknowledged change is lost in
+// a crash, a freeze or a split; carts.go is the part to copy. The arguments are the hosts of all nodes. Run this in
+// examples/postgres:
+//
+//	export DATABASE_URL=postgres:///postgres CLUSTER_SECRET=$(openssl rand -base64 32)
+//	psql $DATABASE_URL -f schema.sql
+//	CLUSTER_BIND=127.0.0.1:4371 HTTP_ADDR=127.0.0.1:8081 go run ./carts 127.0.0.1:437{1,2} &
+//	CLUSTER_BIND=127.0.0.1:4372 HTTP_ADDR=127.0.0.1:8082 go run ./carts 127.0.0.1:437{1,2} &
+//	curl -X POST 127.0.0.1:808{1,2}/carts/ann/apple
+//	curl 127.0.0.1:8081/carts/ann
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log"
+	"maps"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func main() {
+	if err := run(cmp.Or(os.Getenv("HTTP_ADDR"), "127.0.0.1:8080")); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(addr string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+
+	db, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+
+	sup, err := cluster.New([]cluster.Topology{{Name: "carts", Strategy: static.Strategy{Hosts: os.Args[1:]}}})
+	if err != nil {
+		return err
+	}
+	carts, err := newCarts(sup, db)
+	if err != nil {
+		return err
+	}
+
+	route := web.Route{Pattern: "/carts/{id}/", Key: func(r *http.Request) string { return r.PathValue("id") }}
+	server := &http.Server{Addr: addr, Handler: newHandler(carts), ReadHeaderTimeout: 5 * time.Second}
+	return web.Serve(ctx, sup, server, web.Options{Delay: time.Second, Routes: []web.Route{route}})
+}
+
+func newHandler(carts *keyed.Map[cart]) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /carts/{id}", func(w http.ResponseWriter, r *http.Request) {
+		var items map[string]int
+		_, err := carts.View(r.Context(), r.PathValue("id"), func(c *cart) { items = maps.Clone(c.items) })
+		reply(w, items, err)
+	})
+
+	mux.HandleFunc("POST /carts/{id}/{item}", func(w http.ResponseWriter, r *http.Request) {
+		var items map[string]int
+		err := carts.Do(r.Context(), r.PathValue("id"), func(c *cart) error {
+			if c.items == nil {
+				c.items = map[string]int{}
+			}
+			c.items[r.PathValue("item")]++
+			items = maps.Clone(c.items)
+			return nil
+		})
+		reply(w, items, err) // only now is the change saved
+	})
+	return mux
+}
+
+func reply(w http.ResponseWriter, items map[string]int, err error) {
+	switch {
+	case errors.Is(err, keyed.ErrNotFound):
+		http.Error(w, "there is no such cart", http.StatusNotFound)
+	case errors.Is(err, errConflict):
+		http.Error(w, errConflict.Error(), http.StatusConflict)
+	case err != nil:
+		log.Print(err)
+		http.Error(w, "the cart is unavailable", http.StatusInternalServerError)
+	default:
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(items) // fails if the client has gone
+	}
+}

@@ -1,0 +1,146 @@
+package sql_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
+)
+
+// TestCarts runs examples/postgres/carts on three hosts, which all reach the database's Unix socket. Clients on each
+// host add unique items. Requests may fail, but each acknowledged item must stay.
+func TestCarts(t *testing.T) {
+	t.Parallel()
+	binary, schema := buildExample(t, "./carts")
+
+	for name, fault := range map[string]func(*shop){
+		"kill -9, and stopping all nodes": func(s *shop) {
+			s.nodes[0].Kill()
+			s.start(0)
+			s.awaitItemsFromEachHost()
+
+			for _, n := range s.nodes {
+				n.Signal(syscall.SIGTERM)
+			}
+			for _, n := range s.nodes {
+				n.Wait()
+			}
+			s.start(0, 1, 2)
+		},
+		"a freeze": func(s *shop) {
+			s.nodes[0].Signal(syscall.SIGSTOP)
+			time.Sleep(15 * time.Second)
+			s.nodes[1].Await(time.Now().Add(timeout), "reason=silent")
+			s.nodes[0].Signal(syscall.SIGCONT)
+		},
+		"a split": func(s *shop) {
+			s.net.Isolate(s.net.Hosts[0])
+			await(s, "both sides write the same carts", func() bool { return s.conflicts.Load() >= 10 })
+			s.net.Heal(s.net.Hosts...)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := &shop{T: t, net: hosts.New(t, 3), binary: binary, dsn: startPostgres(t).dsn}
+			execute(t, open(t, "pgx", s.dsn+" default_query_exec_mode=simple_protocol"), schema)
+			s.start(0, 1, 2)
+			s.underLoad(fault)
+			s.check()
+		})
+	}
+}
+
+const carts = 12
+
+type shop struct {
+	*testing.T
+
+	net         *hosts.Net
+	binary, dsn string
+	nodes       [3]*program.Program
+
+	acknowledged [carts]sync.Map // items
+	byHost       [3]atomic.Int64
+	conflicts    atomic.Int64
+}
+
+func (s *shop) start(indexes ...int) {
+	h := s.net.Hosts
+	for _, i := range indexes {
+		cmd := h[i].Command(context.Background(), s.binary, h[0].IPv4.String(), h[1].IPv4.String(), h[2].IPv4.String())
+		cmd.Env = []string{"DATABASE_URL=" + s.dsn, "CLUSTER_SECRET=only-for-this-test"}
+		s.nodes[i] = program.Start(s, h[i].IPv4.String(), cmd)
+	}
+}
+
+func (s *shop) request(host int, method, path string) (items map[string]int, status int) {
+	transport := &http.Transport{DialContext: s.net.Hosts[host].Dial, DisableKeepAlives: true}
+	request, _ := http.NewRequest(method, "http://127.0.0.1:8080/carts/"+path, nil)
+	response, err := (&http.Client{Timeout: timeout, Transport: transport}).Do(request)
+	if err != nil {
+		return nil, 0
+	}
+	defer response.Body.Close()
+	json.NewDecoder(response.Body).Decode(&items)
+	return items, response.StatusCode
+}
+
+func (s *shop) underLoad(fault func(*shop)) {
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	ctx, cancel := context.WithCancel(s.Context())
+	defer cancel()
+
+	for client := range 2 * len(s.nodes) {
+		clients.Go(func() {
+			for n := 0; ctx.Err() == nil; n++ {
+				host, cart, item := client/2, rand.N(carts), fmt.Sprint(client, "-", n)
+				switch _, status := s.request(host, http.MethodPost, fmt.Sprint(cart, "/", item)); status {
+				case http.StatusOK:
+					s.acknowledged[cart].Store(item, nil)
+					s.byHost[host].Add(1)
+				case http.StatusConflict:
+					s.conflicts.Add(1)
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+		})
+	}
+	s.awaitItemsFromEachHost()
+	fault(s)
+	s.awaitItemsFromEachHost()
+}
+
+func (s *shop) awaitItemsFromEachHost() {
+	for host := range s.byHost {
+		want := s.byHost[host].Load() + 20
+		await(s, "each host adds items", func() bool { return s.byHost[host].Load() >= want })
+	}
+}
+
+// check waits, because the nodes may not have met again yet. A lost item would never return.
+func (s *shop) check() {
+	for host := range s.nodes {
+		for cart := range carts {
+			await(s, fmt.Sprintf("host %d shows each acknowledged item of cart %d once", host, cart), func() bool {
+				items, _ := s.request(host, http.MethodGet, fmt.Sprint(cart))
+				for item := range s.acknowledged[cart].Range {
+					if items[item.(string)] != 1 {
+						return false
+					}
+				}
+				return true
+			})
+		}
+	}
+	s.Logf("%d items, %d conflicts", s.byHost[0].Load()+s.byHost[1].Load()+s.byHost[2].Load(), s.conflicts.Load())
+}
