@@ -33,6 +33,7 @@ type exchange struct {
 	request    requestBody
 	response   responseBody
 	sent       atomic.Bool // the request's header has been written
+	ownerBusy  bool        // the handler may keep the connection, although the response is complete
 }
 
 // forward sends a request on a connection, answers the client, and releases the connection.
@@ -86,6 +87,9 @@ func (x *exchange) prepareResponse(response *http.Response) error {
 		header.Set("Connection", "close")
 	}
 
+	// The response to HEAD ends with its header, even if the handler streams events forever.
+	x.ownerBusy = x.r.Method == http.MethodHead && response.ContentLength < 0 && !x.conn.http2
+
 	x.response.ReadCloser = response.Body
 	if _, ok := response.Body.(io.Writer); ok {
 		response.Body = &tunnel{&x.response, x.conn.substream, &x.router.buffers}
@@ -132,5 +136,5 @@ func (x *exchange) finish() {
 	if cut := end != nil && !complete; cut && x.r.Context().Err() == nil && !errors.Is(end, net.ErrClosed) {
 		hidden.Get(x.router.sup).Log.Limited(slog.LevelWarn, "a response from a key's owner was cut", "", "error", end)
 	}
-	x.conn.release(complete)
+	x.conn.release(complete && !x.ownerBusy)
 }

@@ -366,3 +366,20 @@ func TestCancelledHandlerMayStillAnswer(t *testing.T) {
 		s.expect(s.get(0, s.room(1)), 200, "1")
 	})
 }
+
+// A ServeMux gives HEAD requests to the handler of GET. With HTTP/1, its connection is busy until that returns.
+func TestHeadOfAnEventStreamDelaysNoOther(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.RawQuery == "events" {
+				http.NewResponseController(w).Flush()
+				<-web.Moved(r)
+			}
+		})
+		s.expect(send(s.client(0), request("HEAD", s.room(1)+"?events", nil)), 200, "1")
+
+		other := s.client(0)
+		other.Timeout = time.Minute
+		s.expect(send(other, request("GET", s.room(1), nil)), 200, "1")
+	})
+}
