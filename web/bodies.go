@@ -15,9 +15,10 @@ type requestBody struct {
 	from  io.ReadCloser
 	http2 bool
 
-	ended  atomic.Bool
-	closed atomic.Bool
-	failed atomic.Bool // by the client's fault, and not the owner's
+	ended    atomic.Bool
+	closed   atomic.Bool
+	failed   atomic.Bool // by the client's fault, and not the owner's
+	timedOut atomic.Bool // perhaps because the owner didn't read
 }
 
 func (b *requestBody) Read(p []byte) (int, error) {
@@ -30,8 +31,8 @@ func (b *requestBody) Read(p []byte) (int, error) {
 
 	n, err := b.from.Read(p)
 	b.ended.Store(err == io.EOF)
-	timedOut := errors.Is(err, os.ErrDeadlineExceeded) // perhaps because the owner didn't read
-	b.failed.Store(err != nil && err != io.EOF && !timedOut && !b.closed.Load())
+	b.timedOut.Store(errors.Is(err, os.ErrDeadlineExceeded))
+	b.failed.Store(err != nil && err != io.EOF && !b.timedOut.Load() && !b.closed.Load())
 	return n, err
 }
 

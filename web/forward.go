@@ -107,13 +107,19 @@ func (x *exchange) fail(w http.ResponseWriter, _ *http.Request, err error) {
 		x.router.fail(w, x.r, x.counts, http.StatusBadRequest, err)
 		return
 	}
-	x.router.fail(w, x.r, x.counts, http.StatusBadGateway, err)
+
+	r := x.r
+	if x.request.timedOut.Load() { // with HTTP/1, that ends the context, although the client hasn't gone
+		r = r.WithContext(context.WithoutCancel(r.Context()))
+	}
+	x.router.fail(w, r, x.counts, http.StatusBadGateway, err)
 }
 
 // dropStalledClient runs from the end of the owner's connection until it receives from finished. The handler
 // may have ended the connection to get rid of the client, which must not hold this node instead.
 func (x *exchange) dropStalledClient(finished <-chan struct{}) {
-	for {
+	client := http.NewResponseController(x.w)
+	for first := true; ; first = false {
 		reads := x.response.reads.Load()
 		select {
 		case <-finished:
@@ -121,8 +127,11 @@ func (x *exchange) dropStalledClient(finished <-chan struct{}) {
 		case <-time.After(stallTime):
 		}
 
-		if x.response.reads.Load() == reads {
-			client := http.NewResponseController(x.w)
+		switch {
+		case x.response.reads.Load() != reads:
+		case first && reads == 0: // HTTP/1 waits for an idle upload, whose client should still get its 502
+			_ = client.SetReadDeadline(time.Unix(1, 0))
+		default:
 			_, _ = client.SetWriteDeadline(time.Unix(1, 0)), client.SetReadDeadline(time.Unix(1, 0))
 		}
 	}

@@ -46,15 +46,37 @@ func TestHandlerWritesWhileItReads(t *testing.T) {
 }
 
 func TestIdleUploadLearnsOfACrash(t *testing.T) {
-	withHTTP2(t, func(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, echo)
 		body, upload := io.Pipe()
 		defer time.AfterFunc(time.Minute, func() { upload.Close() }).Stop()
 		time.AfterFunc(time.Second, func() { s.Crash(1) })
 
 		got := send(s.client(0), request("POST", s.room(1), body))
-		if s.expect(got, 502, ""); got.took > 2*time.Second {
+		upload.Close()
+		limit := 12 * time.Second
+		if s.http2 {
+			limit = 2 * time.Second
+		}
+		if s.expect(got, 502, ""); got.took > limit {
 			t.Errorf("the answer took %s", got.took)
+		}
+	})
+}
+
+func TestUploadThatTimesOutIsCounted(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		s := newSite(t, echo, func(n *clustertest.Node, server *http.Server, _ *web.Options) {
+			if n.Index == 0 {
+				server.ReadTimeout = time.Second
+			}
+		})
+		body, upload := io.Pipe()
+		defer upload.Close()
+
+		s.expect(send(s.client(0), request("POST", s.room(1), body)), 502, "")
+		if failed := s.Node(0).Status().Routes[0].Failed; failed != 1 {
+			t.Errorf("got %d failures; want 1", failed)
 		}
 	})
 }
