@@ -33,6 +33,9 @@ const Role = "$http"
 //     can't extend them.
 //   - Its response loses hop-by-hop headers, such as Connection. If the response has a Content-Length, Flush
 //     doesn't hurry its parts to the client.
+//   - Once the owner has left or closed the connection, a client that takes no data for 10 seconds loses the rest
+//     of its response. Buffers can make a very slow client look like that.
+//   - With HTTP/1, a handler that flushes a complete response and then keeps working delays another request.
 //
 // For HTTP/2 without TLS, set the server's Protocols. Don't use h2c.NewHandler from golang.org/x/net: it takes
 // over the connection, so its requests bypass the routes.
