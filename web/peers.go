@@ -26,62 +26,62 @@ type peers struct {
 	sup *cluster.Supervisor
 	mux multiplexer
 
-	serving  sync.WaitGroup // the pools that may still start or use a session
+	serving  sync.WaitGroup // the caches that may still start or use a session
 	watching sync.WaitGroup
 
 	mu     sync.Mutex
-	pools  map[string]*pool // by instance
+	caches map[string]*connCache // by instance
 	closed bool
 }
 
-// poolOf returns the pool of an owner, and makes one if necessary.
-func (ps *peers) poolOf(owner transport.Member) *pool {
+// cacheOf returns the cache of an owner, and makes one if necessary.
+func (ps *peers) cacheOf(owner transport.Member) *connCache {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if p := ps.pools[owner.Instance]; p != nil {
-		return p
+	if cc := ps.caches[owner.Instance]; cc != nil {
+		return cc
 	}
 
-	p := &pool{dialled: make(chan struct{}), idle: map[bool][]*ownerConn{}}
-	p.active, p.retire = context.WithCancelCause(context.Background())
+	cc := &connCache{dialled: make(chan struct{}), idle: map[bool][]*ownerConn{}}
+	cc.active, cc.retire = context.WithCancelCause(context.Background())
 	if ps.closed {
-		p.retire(cluster.ErrStopped)
-		return p
+		cc.retire(cluster.ErrStopped)
+		return cc
 	}
-	ps.pools[owner.Instance] = p
-	ps.start(p, owner)
-	return p
+	ps.caches[owner.Instance] = cc
+	ps.start(cc, owner)
+	return cc
 }
 
-// start dials an owner, and serves its pool. The dial belongs to no request, so clients that give up can't cause
+// start dials an owner, and serves its cache. The dial belongs to no request, so clients that give up can't cause
 // handshakes.
-func (ps *peers) start(p *pool, owner transport.Member) {
+func (ps *peers) start(cc *connCache, owner transport.Member) {
 	open, closed := context.WithCancel(context.Background())
 	stream := &ownerStream{closed: closed}
 	ps.watching.Go(func() {
-		defer p.retire(errRetired)
+		defer cc.retire(errRetired)
 		for range ps.sup.WatchMembers(open) {
 			now := findMember(ps.sup, func(m *transport.Member) bool { return m.Instance == owner.Instance })
 			if !now.Linked || now.State != transport.Ready {
-				p.retire(errRetired)
+				cc.retire(errRetired)
 			}
 			stream.setLinked(now.Linked)
 		}
 	})
 
 	ps.serving.Go(func() {
-		if conn, err := ps.sup.Mesh().Dial(p.active, owner.Node, serviceName); err == nil {
+		if conn, err := ps.sup.Mesh().Dial(cc.active, owner.Node, serviceName); err == nil {
 			stream.setConn(conn)
-			p.serve(ps.mux.start(stream, true))
+			cc.serve(ps.mux.start(stream, true))
 		} else {
-			p.retire(err)
+			cc.retire(err)
 			timing.Sleep(open, maxPause) // meanwhile, requests get this error instead of dialling
 			closed()
 		}
 
 		ps.mu.Lock()
 		defer ps.mu.Unlock()
-		delete(ps.pools, owner.Instance)
+		delete(ps.caches, owner.Instance)
 	})
 }
 
@@ -109,8 +109,8 @@ func (ps *peers) hasIncoming() bool {
 func (ps *peers) close() {
 	ps.mu.Lock()
 	ps.closed = true
-	for _, p := range ps.pools {
-		p.retire(cluster.ErrStopped)
+	for _, cc := range ps.caches {
+		cc.retire(cluster.ErrStopped)
 	}
 	ps.mu.Unlock()
 

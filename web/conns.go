@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxIdle  = 256         // connections of a pool, for each protocol
+	maxIdle  = 256         // connections of a cache, for each protocol
 	idleTime = time.Minute // an idle connection lasts between one and two of these
 
 	// HTTP/2 has its own flow control, whose window doesn't grow. It is what a stalled client costs.
@@ -21,13 +21,13 @@ const (
 
 var errRetired = errors.New("the owner is no longer ready, or this node has lost its connection with the owner")
 
-// A pool has the HTTP connections to one owner, which are the substreams of one session.
+// A connCache has the HTTP connections to one owner, which are the substreams of one session.
 //
 // Each carries one request at a time, even with HTTP/2. On a shared connection, all requests for a silent owner
-// would count as sent, and one unread upload would hold up the others. The pool of an http.Transport won't do
+// would count as sent, and one unread upload would hold up the others. The cache of an http.Transport won't do
 // either: it repeats requests that look idempotent, and its dials outlive their requests.
-type pool struct {
-	active context.Context //nolint:containedctx // done once the pool is retired, and takes no new requests
+type connCache struct {
+	active context.Context //nolint:containedctx // done once the cache is retired, and takes no new requests
 	retire context.CancelCauseFunc
 
 	dialled chan struct{} // closed once session is set
@@ -37,26 +37,26 @@ type pool struct {
 	idle map[bool][]*ownerConn // by ownerConn.http2; the latest is last
 }
 
-// An ownerConn is an HTTP connection of a pool.
+// An ownerConn is an HTTP connection of a cache.
 type ownerConn struct {
 	*http.ClientConn
 
-	pool      *pool
+	cache     *connCache
 	substream *substream
 	http2     bool
 	idleSince time.Time
 }
 
 // get returns a connection for one request. The caller releases it.
-func (p *pool) get(ctx context.Context, http2 bool, deadline time.Time) (*ownerConn, error) {
-	for c := p.takeIdle(http2); c != nil; c = p.takeIdle(http2) {
+func (cc *connCache) get(ctx context.Context, http2 bool, deadline time.Time) (*ownerConn, error) {
+	for c := cc.takeIdle(http2); c != nil; c = cc.takeIdle(http2) {
 		if c.substream.ended.Err() == nil && c.Reserve() == nil {
 			return c, nil
 		}
 		c.close()
 	}
 
-	sub, err := p.dial(ctx, deadline)
+	sub, err := cc.dial(ctx, deadline)
 	if err != nil {
 		return nil, err
 	}
@@ -64,36 +64,36 @@ func (p *pool) get(ctx context.Context, http2 bool, deadline time.Time) (*ownerC
 	if err != nil {
 		return nil, errors.Join(err, sub.Close())
 	}
-	return &ownerConn{ClientConn: conn, pool: p, substream: sub, http2: http2}, nil
+	return &ownerConn{ClientConn: conn, cache: cc, substream: sub, http2: http2}, nil
 }
 
-func (p *pool) takeIdle(http2 bool) *ownerConn {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	idle := p.idle[http2]
+func (cc *connCache) takeIdle(http2 bool) *ownerConn {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	idle := cc.idle[http2]
 	if len(idle) == 0 {
 		return nil
 	}
 	c := idle[len(idle)-1]
-	p.idle[http2] = slices.Delete(idle, len(idle)-1, len(idle))
+	cc.idle[http2] = slices.Delete(idle, len(idle)-1, len(idle))
 	return c
 }
 
-// dial opens a substream. It gives up when the pool is retired, because the key may then have another owner.
-func (p *pool) dial(request context.Context, deadline time.Time) (*substream, error) {
-	ctx, cancel := context.WithDeadline(p.active, deadline)
+// dial opens a substream. It gives up when the cache is retired, because the key may then have another owner.
+func (cc *connCache) dial(request context.Context, deadline time.Time) (*substream, error) {
+	ctx, cancel := context.WithDeadline(cc.active, deadline)
 	defer cancel()
 	defer context.AfterFunc(request, cancel)()
 
 	select {
-	case <-p.dialled:
+	case <-cc.dialled:
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}
 
-	sub, err := p.session.dial(ctx)
+	sub, err := cc.session.dial(ctx)
 	if err != nil && request.Err() == nil {
-		p.retire(err) // a new session may work
+		cc.retire(err) // a new session may work
 	}
 	return sub, err
 }
@@ -113,19 +113,19 @@ func newClientConn(ctx context.Context, sub *substream, http2 bool) (*http.Clien
 
 // release keeps a connection for another request if its response was complete, and otherwise closes it.
 func (c *ownerConn) release(complete bool) {
-	if reusable := complete && c.Err() == nil; !reusable || !c.pool.keep(c) {
+	if reusable := complete && c.Err() == nil; !reusable || !c.cache.keep(c) {
 		c.close()
 	}
 }
 
-func (p *pool) keep(c *ownerConn) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.active.Err() != nil || len(p.idle[c.http2]) >= maxIdle {
+func (cc *connCache) keep(c *ownerConn) bool {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	if cc.active.Err() != nil || len(cc.idle[c.http2]) >= maxIdle {
 		return false
 	}
 	c.idleSince = time.Now()
-	p.idle[c.http2] = append(p.idle[c.http2], c)
+	cc.idle[c.http2] = append(cc.idle[c.http2], c)
 	return true
 }
 
@@ -133,35 +133,35 @@ func (p *pool) keep(c *ownerConn) bool {
 func (c *ownerConn) close() { _, _ = c.substream.Close(), c.Close() }
 
 // closeIdle closes the connections that have been idle for at least the given time.
-func (p *pool) closeIdle(age time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for http2, idle := range p.idle {
+func (cc *connCache) closeIdle(age time.Duration) {
+	cc.mu.Lock()
+	defer cc.mu.Unlock()
+	for http2, idle := range cc.idle {
 		old := 0
 		for ; old < len(idle) && time.Since(idle[old].idleSince) >= age; old++ {
 			idle[old].close()
 		}
-		p.idle[http2] = slices.Delete(idle, 0, old)
+		cc.idle[http2] = slices.Delete(idle, 0, old)
 	}
 }
 
-// serve gives the pool its session, and returns when the pool is retired.
+// serve gives the cache its session, and returns when the cache is retired.
 //
 // Only the node that forwards knows that no request is on its way, so it is the one that closes idle connections.
 // An owner that stops waits for that.
-func (p *pool) serve(s *session) {
-	p.session = s
-	close(p.dialled)
+func (cc *connCache) serve(s *session) {
+	cc.session = s
+	close(cc.dialled)
 
-	for p.active.Err() == nil {
+	for cc.active.Err() == nil {
 		select {
 		case <-time.After(idleTime):
-			p.closeIdle(idleTime)
+			cc.closeIdle(idleTime)
 		case <-s.ended():
-			p.retire(errRetired)
-		case <-p.active.Done():
+			cc.retire(errRetired)
+		case <-cc.active.Done():
 		}
 	}
-	p.closeIdle(0)
+	cc.closeIdle(0)
 	s.drain()
 }
