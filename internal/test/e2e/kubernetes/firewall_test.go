@@ -43,7 +43,7 @@ func testFirewall(a *app) {
 		}
 	}
 
-	a.nft("delete table ip policy")
+	a.nft("delete table ip firewall")
 	a.shell("kubectl rollout status deployment/web")
 	a.awaitPods(replicas)
 
@@ -56,7 +56,7 @@ func (a *app) dropNewConnections(pods []corev1.Pod) {
 	for _, pod := range pods {
 		ips = append(ips, pod.Status.PodIP)
 	}
-	a.nft(fmt.Sprintf(`table ip policy {
+	a.nft(fmt.Sprintf(`table ip firewall {
 		chain forward {
 			type filter hook forward priority -10
 			ip saddr { %[1]s } tcp dport 4370 ct state new drop
