@@ -7,8 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 )
 
 // testRecipe runs the commands of the example's README: it deploys, changes the secret, and runs the doctor.

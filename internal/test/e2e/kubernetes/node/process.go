@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 )
