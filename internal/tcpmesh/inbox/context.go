@@ -71,6 +71,10 @@ func (r *request) Done() <-chan struct{}       { return r.context().Done() }
 // Err returns the same error whether this node's timer or the caller's is the first to report the deadline. A derived
 // context bypasses this method, so only its Cause is always the same.
 func (r *request) Err() error {
+	if !r.abandoned() {
+		return nil // without making the real context
+	}
+
 	ctx := r.context()
 	err := ctx.Err()
 	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
