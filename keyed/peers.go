@@ -78,7 +78,8 @@ func (t *table) setMembers(all []transport.Member, ended map[string]contract.Lin
 
 	for instance, p := range former {
 		if t.peers[instance] == nil && p.presence == present && !ended[p.Node.Addr()].OnPurpose {
-			t.vanished[p.Node.Addr()], t.cutOff = true, true
+			t.vanished[p.Node.Addr()] = true
+			t.cutOff = t.cutOff || !isLeaving(p.Member)
 		}
 	}
 	t.cutOff = t.cutOff && leaving
@@ -168,6 +169,7 @@ func (t *table) hearFrom(p *peer, uses uint64) {
 	if uses > p.itsUses || mayBeSuccessor {
 		t.epoch++
 		p.met, p.itsUses = false, uses
+		t.cutOff = t.cutOff && !t.vanished[p.Node.Addr()]
 		delete(t.vanished, p.Node.Addr())
 	}
 	p.presence = present

@@ -36,7 +36,7 @@ type table struct {
 	view       uint64           // a digest of the members
 	peers      map[string]*peer // by instance
 	vanished   map[string]bool  // the addresses of peers that have crashed or are cut off
-	cutOff     bool             // a peer has vanished since this node began to leave
+	cutOff     bool             // a possible successor has vanished while this node leaves, and none is back
 	uses       uint64           // counts claims and uses of values
 	epoch      uint64           // counts the meetings that may have ended a split
 }

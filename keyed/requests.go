@@ -28,8 +28,8 @@ func (m *Map[V]) locked(f func()) {
 			m.updateList(p)
 		}
 	}
-	if m.outside && hidden.Get(m.sup).Tracker.Belongs() {
-		m.outside = false
+	if m.left && hidden.Get(m.sup).Tracker.Belongs() {
+		m.left = false // a removal has ended
 	}
 
 	epoch := m.table.epoch
