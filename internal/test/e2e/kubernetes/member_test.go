@@ -11,8 +11,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/status"
-
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/node"
 )

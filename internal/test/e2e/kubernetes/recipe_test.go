@@ -7,9 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // testRecipe runs the commands of the example's README: it deploys, changes the secret, and runs the doctor.

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	authv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -22,8 +23,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/client-go/kubernetes"
-
-	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
 
 const (

@@ -6,11 +6,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 )
 
 // testHaltedRollout gives the example's StatefulSet to the real controller, and plays the kubelet. A rollout

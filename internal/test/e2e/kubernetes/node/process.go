@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
-
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 )
