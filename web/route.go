@@ -35,6 +35,7 @@ const Role = "$http"
 //     doesn't hurry its parts to the client.
 //   - Once the owner has left or closed the connection, a client that takes no data for 10 seconds loses the rest
 //     of its response. Buffers can make a very slow client look like that.
+//   - With "Transfer-Encoding: identity", a response that the handler aborts may look complete, as without a route.
 //   - With HTTP/1, a handler that flushes a complete response and then keeps working delays another request.
 //
 // For HTTP/2 without TLS, set the server's Protocols. Don't use h2c.NewHandler from golang.org/x/net: it takes
