@@ -33,7 +33,7 @@ func TestLoadBalancer(t *testing.T) {
 	}
 	await := func(by time.Time, node, other int) {
 		t.Helper()
-		nodes[node].Await(by, program.Connected+".* node="+regexp.QuoteMeta(net.Hosts[other].IPv4.String())+":4370 ")
+		nodes[node].Await(by, program.Connected+".* node="+regexp.QuoteMeta(net.Hosts[other].IPv4.String())+`:4370\s`)
 	}
 	by := time.Now().Add(15 * time.Second)
 	for _, pair := range [][2]int{{0, 1}, {1, 0}, {2, 3}, {3, 2}} {

@@ -73,7 +73,7 @@ func TestReadmeOnThreeHosts(t *testing.T) {
 			by := time.Now().Add(15 * time.Second)
 			for i, n := range nodes {
 				for _, other := range slices.Delete(slices.Clone(list), i, i+1) {
-					n.Await(by, program.Connected+".* node="+regexp.QuoteMeta(other)+":4370 ")
+					n.Await(by, program.Connected+".* node="+regexp.QuoteMeta(other)+`:4370\s`)
 				}
 			}
 			nodes[0].Stop(syscall.SIGINT)

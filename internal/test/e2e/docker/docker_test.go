@@ -194,7 +194,7 @@ func testPublishedPorts(t *testing.T) {
 	for i, n := range nodes {
 		for j, other := range addresses {
 			if i != j {
-				n.Await(by, program.Connected+".* node="+regexp.QuoteMeta(other)+" ")
+				n.Await(by, program.Connected+".* node="+regexp.QuoteMeta(other)+`\s`)
 			}
 		}
 	}
