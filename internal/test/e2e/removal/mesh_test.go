@@ -94,8 +94,9 @@ func TestEmptyingTheFile(t *testing.T) {
 	c.hosts.list(t)
 	for _, n := range c.nodes {
 		eventually(t, func() error {
-			if dropped := c.status(n).Dropped; len(dropped) != 2 {
-				return fmt.Errorf("the source of %s has dropped %v; want both other nodes", n, dropped)
+			// A topology shows a node until its grace period ends. Dropped would advise stopping healthy nodes.
+			if st := c.status(n); len(st.Topologies[0].Nodes) > 0 || len(st.Dropped) > 0 {
+				return fmt.Errorf("%s has %v in its topology, and %v in Dropped; want none", n, st.Topologies[0].Nodes, st.Dropped)
 			}
 			return nil
 		})
