@@ -97,6 +97,26 @@ func TestRemovedBridgeStartsNoSecondCopy(t *testing.T) {
 	})
 }
 
+// The job's node is cut from another, and its link with their only common peer is reset. The other node can't tell
+// that from a crash, and starts a copy. This limit is in DESIGN.md; seed 7816 of the simulation has found it.
+func TestOverlapAfterTheResetOfABridgeEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := &job{t: t, minMembers: 2}
+		c, r := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup}), rank(3)
+		runner, other, bridge := c.Node(r[0]), c.Node(r[1]), c.Node(r[2])
+		time.Sleep(time.Second)
+		c.Delay(20 * time.Millisecond)
+		c.Cut(runner.Index, other.Index)
+		time.Sleep(noticed)
+		j.wantOn(runner.Index)
+
+		hidden.Get(c).Reset(runner.Mesh().Self().Host(), bridge.Mesh().Self().Host())
+		time.Sleep(500 * time.Millisecond)
+		j.wantStarts(2)
+		j.wantOnOne()
+	})
+}
+
 // Two nodes become ready at the same moment, and claim before they hear of each other.
 func TestSimultaneousClaims(t *testing.T) {
 	for _, cut := range []bool{false, true} {

@@ -143,7 +143,8 @@ func (j *job) checkOverlap() {
 }
 
 // hasLostBridge reports whether one of two copies has just lost a peer that connected it with nodes
-// behind a cut. That changes the network as much as a new cut does, and the copy needs time to end.
+// behind a cut: the peer has ended, or their link was reset. That changes the network as much as a new
+// cut does, and the copy needs time to end.
 func (w *world) hasLostBridge(copies []*process) bool {
 	wasBridge := func(lost, p *process) bool {
 		isBehind := func(q *process) bool { return w.isCut(p.machine, q.machine) && !w.isCut(lost.machine, q.machine) }
@@ -151,10 +152,14 @@ func (w *world) hasLostBridge(copies []*process) bool {
 		return wasPeer && slices.ContainsFunc(w.running(), isBehind)
 	}
 
+	hasJustLost := func(lost, p *process) bool {
+		isRecent := func(at time.Time) bool { return time.Since(at) <= redialTime+jobStopTime }
+		return wasBridge(lost, p) && (isRecent(lost.ended) || isRecent(p.lostToReset[lost]))
+	}
+
 	areApart := len(copies) == 2 && w.isCut(copies[0].machine, copies[1].machine)
 	return areApart && slices.ContainsFunc(w.processes, func(lost *process) bool {
-		isRecent := time.Since(lost.ended) <= redialTime+jobStopTime
-		return isRecent && (wasBridge(lost, copies[0]) || wasBridge(lost, copies[1]))
+		return hasJustLost(lost, copies[0]) || hasJustLost(lost, copies[1])
 	})
 }
 
