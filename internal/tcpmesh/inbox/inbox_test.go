@@ -118,8 +118,14 @@ func TestContextOfARequest(t *testing.T) {
 	for _, early := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			expires, isCut := &request{deadline: time.Now().Add(time.Second)}, &request{deadline: time.Now().Add(time.Second)}
-			if early && (expires.Err() != nil || isCut.Err() != nil) {
+			if early {
+				_, _ = expires.Done(), isCut.Done()
+			}
+			if expires.Err() != nil || isCut.Err() != nil {
 				t.Error("a new context has ended")
+			}
+			if made := isCut.inner != nil; made != early {
+				t.Errorf("the real context exists: %t; want Done to make it, but not Err", made)
 			}
 			isCut.cancel(errLink)
 			time.Sleep(time.Minute)
