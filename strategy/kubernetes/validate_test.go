@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"k8s.io/client-go/rest"
@@ -66,12 +67,12 @@ contexts:
 		"two ways":               {func(s *Strategy) { s.Client, s.Kubeconfig = client, "kc" }, `Kubeconfig ("kc")`},
 		"two servers":            {func(s *Strategy) { s.Kubeconfig, s.APIServer = kubeconfig, "https://a" }, `APIServer … "https://a"`},
 		"context without a file": {func(s *Strategy) { s.Context = "prod" }, `Context … "prod" … Kubeconfig … empty`},
-		"no such kubeconfig":     {func(s *Strategy) { s.Kubeconfig = "/nowhere" }, `Kubeconfig "/nowhere" … no such file`},
+		"no such kubeconfig":     {func(s *Strategy) { s.Kubeconfig = "/nowhere" }, `Kubeconfig "/nowhere" … ` + syscall.ENOENT.Error()},
 		"no such context":        {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "x" }, `Context "x" … context was not found`},
 		"unverified TLS":         {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "insecure" }, "insecure-skip-tls-verify … certificate-authority"},
 		"no TLS":                 {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "plain" }, `"http://127.0.0.1:8001" … https`},
 		"server without TLS":     {func(s *Strategy) { s.APIServer = "http://10.96.0.1" }, `"http://10.96.0.1" … APIServer … https`},
-		"no namespace":           {func(s *Strategy) { s.ServiceAccountPath = "/nowhere" }, "Namespaces … empty … /nowhere/namespace … POD_NAMESPACE"},
+		"no namespace":           {func(s *Strategy) { s.ServiceAccountPath = "/nowhere" }, filepath.FromSlash("Namespaces … empty … /nowhere/namespace … POD_NAMESPACE")},
 		"not in a pod":           {func(*Strategy) {}, "pod … Kubeconfig"},
 	} {
 		t.Run(name, func(t *testing.T) {

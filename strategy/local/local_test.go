@@ -75,11 +75,12 @@ func TestConformance(t *testing.T) {
 			s := Strategy{Dir: tb.TempDir()}
 			c := newFakeProcesses(tb, s, nodes...)
 			away := c.path + ".away"
-			faults := map[string]strategytest.Fault{"a file instead": {
-				Break: func() { must(tb, os.Rename(c.path, away), os.WriteFile(c.path, nil, 0o600)) },
-				Mend:  func() { must(tb, os.Remove(c.path), os.Rename(away, c.path)) },
-			}}
-			if runtime.GOOS != "windows" {
+			faults := map[string]strategytest.Fault{}
+			if runtime.GOOS != "windows" { // which has no such modes, and can't rename a directory with open files
+				faults["a file instead"] = strategytest.Fault{
+					Break: func() { must(tb, os.Rename(c.path, away), os.WriteFile(c.path, nil, 0o600)) },
+					Mend:  func() { must(tb, os.Remove(c.path), os.Rename(away, c.path)) },
+				}
 				faults["open to others"] = strategytest.Fault{
 					Break: func() { must(tb, os.Chmod(c.path, 0o750)) },
 					Mend:  func() { must(tb, os.Chmod(c.path, 0o700)) },
