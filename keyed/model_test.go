@@ -15,9 +15,9 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// This file runs the real tables of three nodes in every possible order, for one key and without a split. It stands in
-// for fetch.go and requests.go. A node may give up or begin again at any step, and its unanswered requests may then
-// arrive at any later time, and more than once. Nodes learn of a joining node independently.
+// This file runs the real tables of three nodes in every order that a scenario allows, for one key and without a split.
+// It stands in for fetch.go and requests.go. A node may give up or begin again at any step, and its unanswered requests
+// may then arrive at any later time, and more than once. Nodes learn of a joining node independently.
 //
 // In every state, at most one node may have a usable value, and that must be the latest one.
 
