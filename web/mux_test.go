@@ -1,6 +1,7 @@
 package web
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -21,17 +22,21 @@ type muxPair struct {
 
 	mux            multiplexer
 	client, server *session
-	writes         atomic.Int64 // of the client
+	conn           countedConn // of the client
 }
 
 type countedConn struct {
 	net.Conn
 
-	writes *atomic.Int64
+	writes atomic.Int64
+	stalls atomic.Bool // the next write takes a minute
 }
 
-func (c countedConn) Write(p []byte) (int, error) {
+func (c *countedConn) Write(p []byte) (int, error) {
 	c.writes.Add(1)
+	if c.stalls.Swap(false) {
+		time.Sleep(time.Minute)
+	}
 	time.Sleep(time.Microsecond) // a system call
 	return c.Conn.Write(p)
 }
@@ -46,8 +51,8 @@ func withMuxPair(t *testing.T, test func(*muxPair)) {
 		dialled, _ := network.Boot("10.0.0.2").TCP().Dial(t.Context(), "10.0.0.1:80")
 		accepted, _ := l.Accept()
 
-		p := &muxPair{T: t}
-		p.client, p.server = p.mux.start(countedConn{dialled, &p.writes}, true), p.mux.start(accepted, false)
+		p := &muxPair{T: t, conn: countedConn{Conn: dialled}}
+		p.client, p.server = p.mux.start(&p.conn, true), p.mux.start(accepted, false)
 		defer p.mux.close()
 		test(p)
 	})
@@ -65,6 +70,53 @@ func (p *muxPair) open() (client, server *substream) {
 		p.Fatal(err)
 	}
 	return client, <-accepted
+}
+
+// fill leaves the client no room for another frame, for almost a minute.
+func (p *muxPair) fill() {
+	client, _ := p.open()
+	p.conn.stalls.Store(true)
+	client.SetDeadline(time.Now().Add(time.Second))
+	for {
+		if _, err := client.Write(make([]byte, 16)); err != nil {
+			return
+		}
+	}
+}
+
+func TestCloseDoesNotWaitForRoom(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, _ := p.open()
+		p.fill()
+		began, read := time.Now(), make(chan error)
+		go func() {
+			_, err := client.Read(make([]byte, 1))
+			read <- err
+		}()
+		synctest.Wait()
+
+		client.Close()
+		if err := <-read; !errors.Is(err, net.ErrClosed) || time.Since(began) > 0 {
+			p.Errorf("got %v after %s; want net.ErrClosed at once", err, time.Since(began))
+		}
+	})
+}
+
+func TestCancelledDialLeavesNoStream(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		p.fill()
+		before := p.client.yamux.NumStreams()
+		ctx, cancel := context.WithTimeout(p.Context(), time.Second)
+		defer cancel()
+		if _, err := p.client.dial(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			p.Errorf("got %v; want a timeout", err)
+		}
+
+		time.Sleep(time.Minute)
+		if got := p.client.yamux.NumStreams(); got != before {
+			p.Errorf("got %d streams; want %d", got, before)
+		}
+	})
 }
 
 // This depends on two surprises of yamux 5.1.0: GoAway closes the other end's session, and after that, Read
@@ -127,12 +179,12 @@ func TestDeadlinesOfASubstream(t *testing.T) {
 func TestFramesShareWrites(t *testing.T) {
 	withMuxPair(t, func(p *muxPair) {
 		client, server := p.open()
-		p.writes.Store(0)
+		p.conn.writes.Store(0)
 		for range 100 {
 			client.Write([]byte{1})
 		}
 		io.ReadFull(server, make([]byte, 100))
-		if n := p.writes.Load(); n > 3 {
+		if n := p.conn.writes.Load(); n > 3 {
 			p.Errorf("100 frames took %d writes", n)
 		}
 	})
