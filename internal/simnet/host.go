@@ -23,12 +23,13 @@ type Host struct {
 	lastPort  uint16
 	listeners map[uint16]*listener
 	conns     []*conn
+	onlySelf  map[netip.Addr]bool // see HasReachedOnlyItself
 }
 
 // Boot starts a host with at least one address. A host that had one of them can no longer be
 // dialled there.
 func (n *Network) Boot(addrs ...netip.Addr) *Host {
-	h := &Host{net: n, listeners: map[uint16]*listener{}}
+	h := &Host{net: n, listeners: map[uint16]*listener{}, onlySelf: map[netip.Addr]bool{}}
 	h.SetAddrs(addrs...)
 	return h
 }
@@ -139,6 +140,9 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 		default:
 			ours, theirs := h.newConn(from, to, paths), target.newConn(backend, from, paths)
 			ours.peer, theirs.peer = theirs, ours
+			if _, known := h.onlySelf[to.Addr()]; !known || target != h {
+				h.onlySelf[to.Addr()] = target == h
+			}
 
 			l := target.listeners[to.Port()]
 			l.backlog = append(l.backlog, theirs)
@@ -147,6 +151,13 @@ func (h *Host) dial(ctx context.Context, to netip.AddrPort) (*conn, error) {
 		}
 	}
 	return nil, ctx.Err() // as in package net, a deadline gives a timeout whatever its cause is
+}
+
+// HasReachedOnlyItself reports whether the host has made connections to ip, and all of them have led back to it.
+func (h *Host) HasReachedOnlyItself(ip netip.Addr) bool {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	return h.onlySelf[ip]
 }
 
 func (n *Network) isCut(paths []path) bool {

@@ -1,6 +1,7 @@
 package simulation_test
 
 import (
+	"net/netip"
 	"slices"
 	"time"
 
@@ -49,7 +50,8 @@ func (p *process) mayRemove(t *topology) bool {
 		return false
 	}
 	for target := range t.dropped {
-		if standsFor(target, p) {
+		looksOwn := isBalancer(target) && p.host.TCP().HasReachedOnlyItself(netip.MustParseAddr(target.Host()))
+		if standsFor(target, p) || looksOwn {
 			return slices.ContainsFunc(t.lastList, isPeer)
 		}
 	}
