@@ -67,7 +67,12 @@ func (c *fakeProcesses) files() []string {
 }
 
 func TestConformance(t *testing.T) {
+	var cannot strategytest.Cannot
+	if runtime.GOOS == "windows" {
+		cannot.Fail = "Windows has no modes of Unix, and can't rename a directory with open files"
+	}
 	strategytest.Test(t, strategytest.Harness{
+		Cannot: cannot,
 		Bubble: true,
 		Quiet:  5 * time.Second,
 		New: func(tb testing.TB, nodes ...cluster.Node) strategytest.Source {
@@ -75,8 +80,9 @@ func TestConformance(t *testing.T) {
 			s := Strategy{Dir: tb.TempDir()}
 			c := newFakeProcesses(tb, s, nodes...)
 			away := c.path + ".away"
-			faults := map[string]strategytest.Fault{}
-			if runtime.GOOS != "windows" { // which has no such modes, and can't rename a directory with open files
+			var faults map[string]strategytest.Fault
+			if cannot.Fail == "" {
+				faults = map[string]strategytest.Fault{}
 				faults["a file instead"] = strategytest.Fault{
 					Break: func() { must(tb, os.Rename(c.path, away), os.WriteFile(c.path, nil, 0o600)) },
 					Mend:  func() { must(tb, os.Remove(c.path), os.Rename(away, c.path)) },
