@@ -50,6 +50,7 @@ func (p *process) mayRemove(t *topology) bool {
 		return false
 	}
 	for target := range t.dropped {
+		// This is close to the rule, but counts TCP connections, whereas a node counts the results of Connect.
 		looksOwn := isBalancer(target) && p.host.TCP().HasReachedOnlyItself(netip.MustParseAddr(target.Host()))
 		if standsFor(target, p) || looksOwn {
 			return slices.ContainsFunc(t.lastList, isPeer)
