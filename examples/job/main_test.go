@@ -16,6 +16,9 @@ import (
 // Nodes 0 to 2 are workers, and the other four are web nodes.
 func TestPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		// The job is due at whole seconds. If links ended at those same instants, it would race with its cancellation.
+		time.Sleep(interval / 3)
+
 		const workers = 3
 		hosts := []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.7"}
 		network, log := clustertest.NewNetwork(t), &runs{nodes: map[int64][]int{}}
