@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/keyed"
@@ -83,6 +85,8 @@ type world struct {
 	listed []cluster.Node
 	nodes  []*node // those that get requests
 	hosts  int
+
+	latest sync.Map // the last *node at each address
 }
 
 type node struct {
@@ -249,6 +253,7 @@ func (w *world) start(ip string) {
 		options = w.db.options(time.Second)
 	}
 	n := &node{ip: ip, sup: sup, values: must(keyed.New(sup, "values", options))}
+	w.latest.Store(ip, n)
 	if w.fault != "" {
 		keyed.PlantFault(n.values, w.fault)
 	}
@@ -368,9 +373,20 @@ func (w *world) disturb(ctx context.Context, delay time.Duration) {
 			w.net.Cut(a, b)
 		}
 		time.Sleep(rand.N(200 * time.Millisecond))
-		if w.resets && a != b && rand.N(10) == 0 {
+		if w.resets && a != b && rand.N(10) == 0 && !w.redials(a, b) && !w.redials(b, a) {
 			w.net.Reset(a, b) // loses what the stall has held up
 		}
 		w.net.Heal()
 	}
+}
+
+// redials reports whether one node is replacing its lost link with another node. To reset that attempt too can split
+// the cluster, which is no orderly change; see TestWhichResetsAreASplit.
+func (w *world) redials(from, to string) bool {
+	n, ok := w.latest.Load(from)
+	if !ok {
+		return false
+	}
+	records := hidden.Get(n.(*node).sup).Transport.Snapshot().Records
+	return slices.ContainsFunc(records, func(r contract.Record) bool { return r.Node.Host() == to && r.Redialling })
 }

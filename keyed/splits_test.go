@@ -56,6 +56,48 @@ func TestStopRightAfterASplitKeepsTheBetterCopy(t *testing.T) {
 	})
 }
 
+// A redial that is reset looks like a crash behind a proxy, unless a third node is still linked with the peer.
+func TestWhichResetsAreASplit(t *testing.T) {
+	for name, tt := range map[string]struct {
+		nodes, resets int
+		during, after int // the results of a third and a fourth increment
+	}{
+		"the redial works":            {nodes: 2, resets: 1, during: 3, after: 4},
+		"the redial is reset too":     {nodes: 2, resets: 20, during: 1, after: 3},
+		"a third node keeps the peer": {nodes: 3, resets: 20, during: 3, after: 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCounters(t, tt.nodes, keyed.Options[int]{}, func(c *counters) {
+				keys := c.keys(1, "")
+				c.expect(1, keys, 1, time.Second)
+				c.expect(1, keys, 2, time.Second)
+				time.Sleep(time.Second) // so that the first redial has no backoff
+
+				for range tt.resets {
+					c.reset(0, 1)
+					time.Sleep(time.Millisecond) // shorter than a handshake
+				}
+				c.expect(0, keys, tt.during, time.Second)
+				c.repair()
+				c.expect(0, keys, tt.after, time.Second)
+			})
+		})
+	}
+}
+
+// The pause before a redial grows with each short link. It must end while the peer is still a member.
+func TestFlappingLinkIsNoSplit(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		c.Delay(40 * time.Millisecond) // so that a split would outlast the pause between two attempts of Do
+		keys := c.keys(1, "")
+		c.expect(1, keys, 1, time.Second)
+		for _, key := range keys {
+			c.reset(0, 1)
+			c.expect(0, []string{key}, 2, 5*time.Second)
+		}
+	})
+}
+
 func TestMoreChangesWin(t *testing.T) {
 	for _, sides := range [][][]int{{{0}, {1, 2}}, {{0, 1}, {2, 3, 4}}} {
 		n := len(sides[0]) + len(sides[1])
