@@ -335,6 +335,31 @@ func TestResetPeerStaysAMember(t *testing.T) {
 	}
 }
 
+// When both ends dial, one dial can outlast the link that the other has made.
+func TestDialFromBeforeTheLossIsNoRedial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		ms := net.listenAll(t, 2, nil)
+		net.SetDelay(view.RedialTime)
+		ctx, cancel := context.WithTimeout(t.Context(), view.RedialTime/2)
+		defer cancel()
+		failed := make(chan error, 1)
+		go func() { failed <- ms[0].Connect(ctx, nodeAt(1)) }()
+
+		time.Sleep(view.RedialTime / 4)
+		net.SetDelay(0)
+		connect(t, ms[1], ms[0])
+		breakLinks(ms[1])
+
+		if err := <-failed; err == nil {
+			t.Fatal("the slow dial has succeeded")
+		}
+		if r := recordOf(ms[0], ms[1]); !r.Redialling {
+			t.Errorf("got %+v; want a member that is being redialled", r)
+		}
+	})
+}
+
 func TestSilentPeerKeepsNoCrashedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()

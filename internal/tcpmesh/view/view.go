@@ -140,7 +140,7 @@ func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
 		p.record = f.record // the old link has overtaken the handshake
 	}
 	delete(v.former, p.id)
-	v.EndRedial(h.Addrs...) // of an instance that this one has replaced
+	v.EndRedial(p.linkedAt, h.Addrs...) // of an instance that this one has replaced
 
 	v.peers[p.id], v.grewAt = p, p.linkedAt
 	v.setOwn(p.id, h.Node)
@@ -173,10 +173,12 @@ func (v *View) RemovePeer(id wire.Instance, mayReturn bool) {
 	v.endPause()
 }
 
-// EndRedial notes that the former peers at some addresses can't be reached.
-func (v *View) EndRedial(addrs ...string) {
+// EndRedial notes that the former peers at some addresses can't be reached. It ignores those that were lost
+// after the attempt began, because the reset that ended the link may have ended that attempt too.
+func (v *View) EndRedial(began time.Time, addrs ...string) {
 	for _, f := range v.former {
-		if !f.redialUntil.IsZero() && slices.Contains(addrs, f.node.Addr()) {
+		lostAt := f.redialUntil.Add(-RedialTime)
+		if !f.redialUntil.IsZero() && !lostAt.After(began) && slices.Contains(addrs, f.node.Addr()) {
 			f.redialUntil = time.Time{}
 			v.noteNews()
 		}
