@@ -124,11 +124,11 @@ func TestRule04_ANodeThatPeersReport(t *testing.T) {
 		time.Sleep(time.Hour)
 		began := back()
 		time.Sleep(time.Minute)
-		if at := tr.since(began, "b:1"); len(at) < 30 || !at[0].Equal(began) {
-			w.Errorf("reported at %s and dialled at %s; want an attempt immediately, and one every 2 s", began, at)
+		if at := tr.since(began, "b:1"); len(at) < 60 || !at[0].Equal(began) {
+			w.Errorf("reported at %s and dialled at %s; want an attempt immediately, and one every second", began, at)
 		}
 		w.net.Heal()
-		time.Sleep(4 * time.Second) // an attempt every 2 s, and time for its link to settle
+		time.Sleep(3 * time.Second) // an attempt every second, and time for its link to settle
 		w.wantLinked("healed", "a:1", "b:1")
 		time.Sleep(time.Minute)
 		must(w, w.net.Transport("b:1").Announce(contract.Announcement{RefuseLinks: true}))

@@ -11,7 +11,7 @@
 //   - Without Save, a crash loses that node's values, and stopping all nodes loses all values.
 //   - If the network splits, or a node freezes for about 10 seconds, each side starts the other side's values from
 //     zero. Afterwards, the copy with more changes stays. So a deleted value can return. A split can be short:
-//     it is enough that all of a node's links are reset, and the first redials fail or aren't done within 2 seconds.
+//     it is enough that all of a node's links are reset, and the first redials fail or no link is back in 2 seconds.
 //     If two nodes reach each other only through a third, one reset on that path is enough.
 //   - With Save, both sides of a split write to your database. Check a version column, as examples/postgres does.
 //     That protects writes, but View may return stale values until the two sides meet again.

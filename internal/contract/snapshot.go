@@ -60,8 +60,8 @@ type Record struct {
 	// Pending is true for a peer whose first list of links has not arrived.
 	Pending bool
 
-	// Redialling is true for a member whose link was lost and may come back. It ends when the first
-	// Connect fails, or after 2 seconds. Linked is false meanwhile.
+	// Redialling is true for a member whose link was lost and may come back. It ends when a Connect
+	// that began after the loss fails, or after 2 seconds. Linked is false meanwhile.
 	Redialling bool
 
 	// OmitsSelf is true for a peer whose sources don't list this node; see [Announcement.Unlisted].

@@ -11,12 +11,9 @@ const (
 	// the loss.
 	stableLinkTime = time.Second
 
-	// reportedBackoff is the longest backoff for a node that peers report as alive.
-	reportedBackoff = 2 * time.Second
-
-	// redialBackoff replaces reportedBackoff after a short link. The mesh keeps a lost peer as a member for 2 seconds,
-	// and the new link has to be up by then.
-	redialBackoff = time.Second
+	// reportedBackoff is the longest backoff for a node that peers report as alive, or whose link the transport
+	// expects back. The mesh keeps such a member for 2 seconds (view.RedialTime), which must cover the handshake too.
+	reportedBackoff = time.Second
 
 	// recheckInterval is the longest pause between two dials of an alias that already leads to a node.
 	recheckInterval = 30 * time.Second
@@ -74,11 +71,11 @@ func (t *Table) nextDial(x *target) (verdict, time.Time) {
 		// Since the failed dial, a peer has linked that no name seems to lead to. Perhaps this name does.
 		return scheduled, t.now
 	case cue.kind == dialFailed:
-		// The pause doubles from 100 ms to 30 s, less a random part of up to half. While a peer reports the node, it is
-		// at most 2 s. A member that doesn't want this node gets 30 s. The time of a slow dial counts towards the 30 s.
+		// The pause doubles from 100 ms to 30 s, less a random part of up to half. While the node is reported, it is
+		// at most 1 s. A member that doesn't want this node gets 30 s. The time of a slow dial counts towards the 30 s.
 		return scheduled, earlier(cue.at.Add(cue.pause), x.dials.began.Add(timing.MaxBackoff))
 	case cue.kind == shortLinkEnded:
-		return scheduled, cue.at.Add(cue.pause) // as after a failed dial, but at most 1 s while it is reported
+		return scheduled, cue.at.Add(cue.pause) // as after a failed dial
 	case cue.kind == nodeReached:
 		// It is an alias, such as a host name, that has led to a peer or to this node. It may be a load balancer with
 		// more nodes behind it, so it is dialled again. The pause is the time since the name was added, or since it
@@ -97,14 +94,10 @@ func (t *Table) backoff(x *target) time.Duration {
 		return timing.MaxBackoff
 	}
 	pause := timing.Backoff(x.dials.failures+x.dials.flaps, t.cfg.Random())
-	switch {
-	case !x.isReported():
-		return pause
-	case x.cue.kind == shortLinkEnded:
-		return min(pause, redialBackoff)
-	default:
+	if x.isReported() {
 		return min(pause, reportedBackoff)
 	}
+	return pause
 }
 
 // isUnwanted reports whether a ban or a removal has failed the last dial, and so will fail the next. That holds only
