@@ -12,7 +12,7 @@ import (
 )
 
 // Run is the loop. When ctx is done, it announces that this node is stopping, and waits for the
-// singletons. Its error names those that haven't returned in time.
+// singletons and for FinishStop. Its error names the singletons that haven't returned in time.
 func (t *Tracker) Run(ctx context.Context) error {
 	loopCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 
@@ -21,6 +21,9 @@ func (t *Tracker) Run(ctx context.Context) error {
 		defer stop()
 		<-ctx.Done()
 		err = t.stop()
+		if t.cfg.FinishStop != nil {
+			err = errors.Join(err, t.cfg.FinishStop())
+		}
 	})
 
 	for loopCtx.Err() == nil {

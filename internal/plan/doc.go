@@ -28,7 +28,7 @@
 //
 // A peer without a link is "reported" while other peers are linked with it, or while the transport expects its link
 // back. It is "remembered" for the hint TTL after its link broke, unless a source then drops it or another instance
-// takes its address.
+// takes its address. A member that has vanished with work is "awaited" for a minute, whatever the sources say.
 //
 // A source "drops" a name once its complete answers have lacked the name for the grace period, 30 seconds by default.
 // This node is "removed" when its own source has dropped it and no member lists it. It has "left" once it ends its
@@ -45,7 +45,8 @@
 //     NodeConnected.
 //  2. No Disconnect starts for a listed node, unless this node leaves.
 //  3. On a transport that carries announcements, no node is disconnected unless this one leaves.
-//  4. Every listing has a target. Any other target is being dialled, or is the address of a peer.
+//  4. Every listing has a target. Any other target is being dialled, or is the address of a peer or of an
+//     awaited member.
 //  5. A target has at most one call of Connect under way.
 //  6. Neither this node's address nor one that is being disconnected is dialled.
 package plan

@@ -38,7 +38,8 @@ func (g *Group) poolFor(name string, c funcs.Config) *reconciler {
 	}
 	functions := funcs.New(c)
 
-	r := g.startReconciler(functions, plan.Config{Pool: name, ListedElsewhere: g.listedInPool}, g.setStandingOfPool)
+	r := g.newReconciler(functions, plan.Config{Pool: name, ListedElsewhere: g.listedInPool}, g.setStandingOfPool)
+	g.spawn(r.run)
 	g.pools = append(g.pools, pool{name, functions, r})
 	return r
 }

@@ -156,6 +156,8 @@ func (m *Mesh) drainLocal(deadline time.Time) {
 func (m *Mesh) closeLinks(all []*peers.Peer) (unconfirmed []transport.Node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.view.Flush() // this node may be the only one that has heard another's goodbye
+	m.view.SetLeft(true)
 	m.streams.Close(mesh.ErrClosed)
 	for _, p := range all {
 		why := refuse(codeLeft, "the node is leaving")

@@ -77,7 +77,17 @@ def record(r, tail=b""):
     state = ["not_ready", "ready", "stopping", "of a newer version"].index(r["state"])
     offers = [short(o["name"]) + bytes([o["stage"]]) + u16(o["minmembers"]) + tail for o in r.get("offers", [])]
     b = u64(r.get("revision", 0)) + bytes([state]) + short(r.get("reason", "")) + string(r.get("identity", ""))
-    return b + strings(r.get("roles", [])) + meta(r.get("meta", {})) + listing(offers)
+    b += strings(r.get("roles", [])) + meta(r.get("meta", {})) + listing(offers)
+    return b + (bytes([r["holds"]]) + u64(r["discarded"]) if "holds" in r else b"")
+
+
+def gone(g, singletons):
+    bits = bytearray(32)
+    for name in singletons:
+        n = hashlib.sha256(name.encode()).digest()[0]
+        bits[n // 8] |= 1 << n % 8
+    b = bytes.fromhex(g["instance"]) + string(g["node"]) + u64(g["revision"]) + u64(g["age"])
+    return b + bytes(g.get(k, False) for k in ("confirmed", "replaced", "leaving", "holds")) + u64(g["discarded"]) + bits
 
 
 def meta(m):
@@ -137,6 +147,9 @@ NODES = [
     {"instance": count(16, 1).hex(), "node": "10.0.0.2:4370"},
     {"instance": count(16, 2).hex(), "node": "web@[fd00::3]:4370"},
 ]
+HOLDER = {**RECORD, "holds": True, "discarded": 7}
+CRASHED = {**NODES[0], "revision": 258, "age": 10**9, "confirmed": True, "holds": True, "discarded": 0}
+LEFT = {**NODES[1], "revision": 9, "age": 0, "confirmed": True, "leaving": True, "discarded": 300}
 O = count(32, 0xC0)
 
 
@@ -180,9 +193,13 @@ def frames():
         f("sync", 41, u64(5) + listing([count(16, 1) + u64(258)]), round=5, other=count(16, 1).hex(), revision=258),
         f("synced", 42, u64(5)),
         f("renew", 44),
+        f("gone", 45, gone(CRASHED, ["billing", "cleanup"]), gone=CRASHED, singletons=["billing", "cleanup"]),
+        f("gone", 45, gone(LEFT, []), gone=LEFT),
+        f("gone", 45, gone({**CRASHED, "replaced": True}, []), gone={**CRASHED, "replaced": True}),
         f("listed", 43, b"\x00"),
         f("record", 25, record(RECORD), record=RECORD),
         f("record", 25, record(EMPTY), record=EMPTY),
+        f("record", 25, record(HOLDER), record=HOLDER),
         f("ack", 26),
         f("drain", 27),
         f("drained", 28),
@@ -198,7 +215,7 @@ def frames():
 
 def accepted():
     """Payloads that this version never sends, and their decoded values."""
-    growing = [f for f in frames() if f["name"] in ("relay", "sync", "peers", "open", "large", "credit", "backlog", "grant", "cancel", "gap")]
+    growing = [f for f in frames() if f["name"] in ("relay", "sync", "peers", "open", "large", "credit", "backlog", "grant", "cancel", "gap", "gone")]
     return [
         *({**f, "why": "fields of a newer version follow", "hex": f["hex"][12:] + b"newer".hex()} for f in growing),
         {"why": "an entry of a backlog has fields of a newer version", "name": "backlog", "type": 33, "credits": CREDITS,
@@ -216,7 +233,7 @@ def accepted():
          "hello": {**PLAIN, "addrs": ["10.0.0.1:4370"]}},
         {"why": "a node twice", "hex": peers([{**NODES[0], "node": "other:1"}] + NODES[:1]).hex(), "nodes": NODES[:1]},
         {"why": "the entries have grown", "hex": peers(NODES, b"newer").hex(), "nodes": NODES},
-        {"why": "the record and its offers have grown", "hex": (record(RECORD, b"newer") + b"newer").hex(), "record": RECORD},
+        {"why": "the record and its offers have grown", "hex": (record(HOLDER, b"newer") + b"newer").hex(), "record": HOLDER},
         {"why": "a state of a newer version", "hex": record({"state": "of a newer version"}).hex(), "record": EMPTY},
         {"why": "a stage of a newer version, and no minimum",
          "hex": record({**EMPTY, "offers": [{"name": "a", "stage": 9, "minmembers": 0}]}).hex(),
@@ -247,6 +264,9 @@ def refused():
         {"what": "record", "why": "a role twice", "hex": record({**RECORD, "roles": ["a", "a"]}).hex()},
         {"what": "record", "why": "a reason with a line break", "hex": record({**RECORD, "reason": "a\nb"}).hex()},
         {"what": "record", "why": "more pairs than fit", "hex": (bytes(14) + u16(4097)).hex()},
+        {"what": "record", "why": "ends in the discarded values", "hex": record(HOLDER)[:-1].hex()},
+        {"what": "gone", "why": "ends in the singletons", "hex": gone(CRASHED, [])[:-1].hex()},
+        {"what": "gone", "why": "a bad node", "hex": gone({**CRASHED, "node": "10.0.0.1"}, []).hex()},
         {"what": "sync", "why": "round zero", "hex": (u64(0) + listing([])).hex()},
         {"what": "sync", "why": "an entry without a revision", "hex": (u64(1) + listing([count(16)])).hex()},
         {"what": "message", "why": "empty", "hex": ""},

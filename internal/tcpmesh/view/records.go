@@ -111,6 +111,9 @@ func (v *View) takeRelay(p *peer, payload []byte) error {
 		return ErrRelayIgnored
 	}
 	v.setRelay(p, id, record)
+	if n := p.links.get(id); v.isDisplaced(id, n) || v.gone.byID[id] != nil {
+		v.keepLastWord(id, n, record)
+	}
 	return nil
 }
 

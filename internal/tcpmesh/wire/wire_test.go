@@ -48,6 +48,8 @@ type vector struct {
 	Round, Revision                           uint64
 	Record                                    *Record
 	Hello                                     *Hello
+	Gone                                      *Gone
+	Singletons                                []string
 
 	Nodes []struct {
 		Instance Instance
@@ -60,6 +62,11 @@ func (v *vector) value() (string, any) {
 	switch {
 	case v.Hello != nil:
 		return "hello", v.Hello
+	case v.Gone != nil:
+		for _, name := range v.Singletons {
+			v.Gone.Singletons = v.Gone.Singletons.With(name)
+		}
+		return "gone", *v.Gone
 	case v.Type == TypeSync:
 		return "sync", Sync{v.Round, map[Instance]uint64{v.Other: v.Revision}}
 	case v.Type == TypeRelay:
@@ -128,6 +135,8 @@ func decode(name string, b []byte) (value any, again []byte, err error) {
 		}
 	case "record":
 		decoded, err = DecodeRecord(b)
+	case "gone":
+		decoded, err = DecodeGone(b)
 	case "sync":
 		decoded, err = DecodeSync(b)
 	case "relay":
@@ -238,7 +247,7 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 
-		for _, name := range []string{"hello", "peers", "open", "large", "reason", "record", "relay", "sync", "message", "request", "reply", "gap", "credit", "backlog", "grant", "cancel"} {
+		for _, name := range []string{"hello", "peers", "open", "large", "reason", "record", "relay", "gone", "sync", "message", "request", "reply", "gap", "credit", "backlog", "grant", "cancel"} {
 			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
 				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {
 					t.Fatalf("%s: after a round trip, got %+v, %v; want %+v", name, second, err, first)

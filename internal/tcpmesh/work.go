@@ -1,0 +1,69 @@
+package tcpmesh
+
+import (
+	"log/slog"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+)
+
+// This file has what package keyed tells the peers, so that they know whether to wait for this node if it vanishes.
+
+// SetHolds notes whether a map may have values. The peers are told at once whether any map may, and [Mesh.Sync]
+// waits until they know.
+func (m *Mesh) SetHolds(name string, holds bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if holds {
+		m.holders[name] = true
+	} else {
+		delete(m.holders, name)
+	}
+
+	record, anyHolds := m.self.Load().Record, len(m.holders) > 0
+	if record.Holds != anyHolds && m.ctx.Err() == nil {
+		record.Holds = anyHolds
+		m.setRecord(record)
+		m.view.Flush()
+	}
+}
+
+// AnnounceLoss tells the peers that this node, which is stopping or removed, has discarded values. Its own log may
+// disappear with it, so each member logs the sum once this node is gone.
+func (m *Mesh) AnnounceLoss(values int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if values <= 0 || m.ctx.Err() != nil {
+		return
+	}
+
+	record := m.self.Load().Record
+	record.Discarded += uint64(values)
+	m.setRecord(record)
+	m.view.Flush()
+}
+
+// logLosses logs what other nodes have announced with AnnounceLoss. The caller holds mu.
+func (m *Mesh) logLosses() {
+	for _, g := range m.view.Losses() {
+		const msg = "a node has left without handing over all of its values, so those are lost; " +
+			"check that its stop has enough time, and that the other nodes have called keyed.New"
+		m.log.Limited(slog.LevelWarn, msg, g.Instance.String(), "node", g.Node, "values", g.Discarded)
+	}
+}
+
+// outdateLastWord is called when a link has broken. Some nodes may now await this one. With a new revision, they can
+// tell a later absence from this one, even if they miss the return. The caller holds mu.
+func (m *Mesh) outdateLastWord() {
+	if self := m.self.Load(); self.LastWord(self.Node).HasWork() {
+		m.setRecord(self.Record)
+	}
+}
+
+// Reporters returns the instances of the peers that report a link with a member, sorted.
+func (m *Mesh) Reporters(instance string) []string {
+	id, ok := wire.ParseInstance(instance)
+	if !ok {
+		return nil
+	}
+	return locked(m, func() []string { return m.view.Reporters(id) })
+}
