@@ -108,6 +108,7 @@ func (w *world) suspend(p *process, peers []*process) {
 	w.faultf("%s freezes", p)
 	host := p.host.TCP()
 	host.SetMuted(true)
+	p.frozen = true
 	for _, q := range peers {
 		w.cut(p.machine, q.machine)
 	}
@@ -126,4 +127,5 @@ func (w *world) suspend(p *process, peers []*process) {
 
 	w.heal()
 	host.SetMuted(false)
+	p.frozen, p.thawed = false, time.Now()
 }

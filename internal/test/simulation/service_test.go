@@ -40,6 +40,9 @@ type service struct {
 	hadLink     map[*process]bool      // it has had a steady link with that process
 	lostToReset map[*process]time.Time // when a reset last broke such a link
 
+	frozen bool
+	thawed time.Time
+
 	clients   sync.WaitGroup
 	requests  int
 	ownGaps   int                // the gaps from this node itself
