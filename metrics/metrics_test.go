@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/web"
 	"github.com/prometheus/client_golang/prometheus"
@@ -177,6 +178,9 @@ func TestRolesReadinessAndSingletons(t *testing.T) {
 		}()
 	}
 	c.Node(1).SetReady(false)
+	if _, err := keyed.New(c.Node(0).Supervisor, "rooms", keyed.Options[int]{}); err != nil { // for the dashboard
+		t.Fatal(err)
+	}
 
 	text := scrape(t, serve(t, c.Node(0).Supervisor), []string{
 		`cluster_self_state\{cluster_member_state="ready"\} 1`,

@@ -27,7 +27,7 @@ const (
 	fixReadiness = "if pods become ready once they are linked, they wait for each other forever: set publishNotReadyAddresses: true on the headless service"
 )
 
-// doctor checks the sources, the nodes, their links and their singletons. It reports whether all is well.
+// doctor checks the sources, the nodes, their links and their work. It reports whether all is well.
 func doctor(ctx context.Context, sources []source, p *printer) bool {
 	ok := true
 	report := func(c check) {
@@ -62,7 +62,7 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 	for _, n := range s.nodes {
 		report(s.checkNode(n))
 	}
-	for _, c := range slices.Concat(s.checkLinks(sources[0]), s.checkSingletons()) {
+	for _, c := range slices.Concat(s.checkLinks(sources[0]), s.checkSingletons(), s.checkVanished()) {
 		report(c)
 	}
 	return ok
@@ -84,7 +84,7 @@ func readSecrets() ([]string, error) {
 
 // A check is the result of one diagnostic step.
 type check struct {
-	// Check is "source", "node", "links" or "singleton". For a problem with a node, it is
+	// Check is "source", "node", "links", "singleton" or "vanished". For a problem with a node, it is
 	// "name", "port", "handshake", "secret", "cluster name", "address" or "readiness".
 	Check  string       `json:"check"`
 	Source string       `json:"source,omitempty"` // if there are several

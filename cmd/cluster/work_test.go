@@ -14,6 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
@@ -232,5 +233,21 @@ func TestDoctorLooksAtNodesInUnready(t *testing.T) {
 	ok := doctor(t.Context(), []source{{strategy: pods}}, &printer{out: &out})
 	if text := out.String(); ok || strings.Count(text, "PROBLEM") != 1 || !strings.Contains(text, "PROBLEM  secret "+a[2]) {
 		t.Errorf("the doctor printed\n%swant only the secret of %s as a problem", text, a[2])
+	}
+}
+
+func TestDoctorShowsWhoHasVanishedWithValues(t *testing.T) {
+	g := startGroup(t, mesh.Config{}, "", "")
+	g.awaitReady(t)
+	holder := tcpmesh.Of(g[1].Mesh())
+	holder.SetHolds("rooms", true)
+	_, err := holder.Sync(t.Context())
+	if err = cmp.Or(err, g[0].Mesh().Ban(holder.Self())); err != nil {
+		t.Fatal(err)
+	}
+
+	name := "vanished " + string(holder.Self())
+	if c := g[:1].examine(t, name)[name]; !strings.Contains(c.Note, "FailoverDelay") {
+		t.Errorf("got %+v, want a note that names the option", c)
 	}
 }

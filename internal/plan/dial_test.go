@@ -1,8 +1,10 @@
 package plan
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/strategy"
 )
 
@@ -29,4 +31,36 @@ func TestWhyANameIsNotDialled(t *testing.T) {
 			}
 		})
 	}
+}
+
+// This node has never met the member.
+func TestAwaitedMemberIsDialledEverySecondForAMinute(t *testing.T) {
+	for name, unready := range map[string][]Node{"unlisted": nil, "unready": {"a:1"}} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, "me:1")
+			r.want("1s", "")
+			r.source.Update(r.now, strategy.Answer{Nodes: []Node{"me:1"}, Unready: unready, Complete: true})
+			r.Vanished = []contract.Vanished{
+				{Node: "a:1", Since: r.now, Holds: true},
+				{Node: "idle:1", Since: r.now},
+				{Node: "replaced:1", Since: r.now, Holds: true, Replaced: true},
+			}
+			for pause := range strings.FieldsSeq("0s 100ms 200ms 400ms 800ms" + strings.Repeat(" 1s", 58)) {
+				r.want(pause, "+a:1")
+				r.fail("a:1")
+			}
+			r.want("1h", "")
+		})
+	}
+}
+
+func TestAwaitingAMemberShortensItsBackoff(t *testing.T) {
+	r := newRig(t, "a:1")
+	for pause := range strings.FieldsSeq("0s 100ms 200ms 400ms 800ms 1.6s 3.2s") {
+		r.want(pause, "+a:1")
+		r.fail("a:1")
+	}
+	r.want("500ms", "")
+	r.Vanished = []contract.Vanished{{Node: "a:1", Since: r.now, Runs: true}}
+	r.want("500ms", "+a:1")
 }

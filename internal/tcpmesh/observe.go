@@ -9,11 +9,13 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -32,6 +34,8 @@ type Observation struct {
 	contract.Record
 	// Links are the node's links, sorted. Only Node and Instance are set.
 	Links []contract.Link
+	// Vanished are the node's former members that haven't handed over their work, sorted by node.
+	Vanished []contract.Vanished
 	// ShortPackets means that the handshake timed out with packets of full size,
 	// but worked with short ones. The path's MTU is probably too small.
 	ShortPackets bool
@@ -127,11 +131,13 @@ func (o observer) ask(ctx context.Context, t socket.Target, key []byte, short bo
 		found.Err = abort(ctx, conn, s, err)
 	case h.Cluster != o.cfg.Cluster:
 		found.Err = refuse(CodeCluster, "the node's cluster is %q, not %q", h.Cluster, o.cfg.Cluster)
+	default:
+		found.Vanished = readVanished(s)
 	}
 	return found
 }
 
-// readLinks reads what answerObserver sends.
+// readLinks reads the first frame that answerObserver sends.
 func readLinks(s *auth.Session) ([]contract.Link, error) {
 	t, payload, err := wire.Read(s.Conn, wire.MaxFrame)
 	switch {
@@ -154,7 +160,22 @@ func readLinks(s *auth.Session) ([]contract.Link, error) {
 	return links, err
 }
 
-// answerObserver sends this node's links, and hangs up.
+// readVanished reads the other frames, until the node hangs up. It skips those that it doesn't understand.
+func readVanished(s *auth.Session) (all []contract.Vanished) {
+	for range view.MinLastWords {
+		t, payload, err := wire.Read(s.Conn, wire.MaxFrame)
+		if err != nil {
+			break
+		}
+		if g, err := wire.DecodeGone(payload); t == wire.TypeGone && err == nil {
+			all = append(all, g.Describe(time.Now().Add(-g.Age)))
+		}
+	}
+	slices.SortFunc(all, func(a, b contract.Vanished) int { return cmp.Compare(a.Node, b.Node) })
+	return all
+}
+
+// answerObserver sends this node's links and vanished members, and hangs up.
 func (m *Mesh) answerObserver(s *auth.Session) error {
 	if m.cfg.VerifyPeer != nil {
 		return refuse(CodeTLS, "%s has Config.VerifyPeer, so it answers no observers", m.Self())
@@ -165,6 +186,9 @@ func (m *Mesh) answerObserver(s *auth.Session) error {
 		nodes[p.Instance] = p.Node
 	}
 	_ = s.Send(wire.TypePeers, nodes.Encode()) // an observer that has gone is no problem
+	for _, g := range locked(m, m.view.VanishedWithWork) {
+		_ = s.Send(wire.TypeGone, g.Encode())
+	}
 	_ = s.Raw.Close()
 	return nil
 }

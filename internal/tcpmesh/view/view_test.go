@@ -62,6 +62,7 @@ func (w *world) toggle(a, b int) {
 		if w.queues[pair] != nil {
 			delete(w.queues, pair)
 			v.RemovePeer(other.Instance, false)
+			v.News(false)
 			continue
 		}
 		w.queues[pair] = &queue{sent: &w.sent[pair[0]]}
@@ -76,6 +77,7 @@ func (w *world) deliver(from, to int) {
 		if err := w.views[to].Take(w.hellos[from].Instance, q.frames[0].t, q.frames[0].payload); err != nil {
 			w.t.Fatal(err)
 		}
+		w.views[to].News(false)
 	}
 }
 

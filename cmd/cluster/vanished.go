@@ -1,0 +1,59 @@
+package main
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/internal/status"
+)
+
+// usualFailoverDelay is the default of keyed.Options.FailoverDelay. Nodes don't announce their own.
+const usualFailoverDelay = 20 * time.Second
+
+// checkVanished reports the former members that the nodes await, or that have taken values with them.
+func (s *survey) checkVanished() (checks []check) {
+	var all []contract.Vanished
+	seen := map[string]bool{}
+	for _, n := range s.members() {
+		for _, v := range n.Vanished {
+			if !seen[v.Instance] {
+				seen[v.Instance] = true
+				all = append(all, v)
+			}
+		}
+	}
+
+	for _, v := range members.DescribeVanished(time.Now(), all, usualFailoverDelay) {
+		checks = append(checks, describeVanished(v))
+	}
+	return checks
+}
+
+func describeVanished(v status.Vanished) check {
+	ago := time.Since(v.Since).Round(time.Second)
+	c := check{
+		Check: "vanished", Node: v.Node,
+		Fix:  "look for a crash, a memory limit, a network fault, or a program that exits before its stop has ended",
+		Note: fmt.Sprintf("the nodes report this for %.0f minutes", contract.VanishedTime.Minutes()),
+	}
+
+	switch {
+	case !v.Values:
+		c.Error = fmt.Sprintf("it vanished with a singleton %s ago, and is awaited", ago)
+		c.Note = fmt.Sprintf("another node starts the singleton after %s", members.TakeoverTime)
+	case v.Fate == status.Awaited:
+		c.Error = fmt.Sprintf("it vanished with values %s ago, and is awaited", ago)
+		c.Note = fmt.Sprintf("keys that may be on it are unavailable for FailoverDelay, by default %s", usualFailoverDelay)
+	case v.Fate == status.Discarded:
+		c.Error = fmt.Sprintf("it left %s ago without handing over all of its values, so those are lost", ago)
+		c.Fix = "give its stop more time, and check that the other nodes have called keyed.New"
+	case v.Fate == status.Replaced:
+		c.Error = fmt.Sprintf("it vanished %s ago and has restarted, so its values are lost", ago)
+	default:
+		c.Error = fmt.Sprintf("it vanished %s ago and hasn't returned, so its values are lost, "+
+			"unless FailoverDelay is longer than that", ago)
+	}
+	return c
+}

@@ -1,0 +1,38 @@
+package members
+
+import (
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/status"
+)
+
+// DescribeVanished returns the former members that an operator should know of: those that are awaited, and those
+// that have taken values with them. failoverDelay is how long values wait.
+func DescribeVanished(now time.Time, all []contract.Vanished, failoverDelay time.Duration) (shown []status.Vanished) {
+	for _, v := range all {
+		var wait time.Duration
+		if v.Holds {
+			wait = failoverDelay
+		}
+		if v.Runs {
+			wait = max(wait, TakeoverTime)
+		}
+
+		s := status.Vanished{Node: v.Node, Since: v.Since, Values: v.Holds || v.LostValues}
+		switch until := v.Since.Add(wait); {
+		case v.Awaited() && now.Before(until):
+			s.Fate, s.Until = status.Awaited, until
+		case v.LostValues:
+			s.Fate = status.Discarded
+		case !v.Holds:
+			continue
+		case v.Replaced:
+			s.Fate = status.Replaced
+		default:
+			s.Fate = status.Absent
+		}
+		shown = append(shown, s)
+	}
+	return shown
+}

@@ -1,0 +1,222 @@
+package members_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// refuse resets the connections of node i with others, and refuses new ones until Heal.
+func refuse(c *clustertest.Cluster, i int, others ...int) {
+	for _, j := range others {
+		a, b := c.Node(i).Mesh().Self().Host(), c.Node(j).Mesh().Self().Host()
+		hidden.Get(c).Block(a, b, syscall.ECONNREFUSED)
+		hidden.Get(c).Reset(a, b)
+	}
+}
+
+// hold gives a node something like a map with values. Each handover calls move first.
+func hold(t *testing.T, n *clustertest.Node, move func()) {
+	t.Helper()
+	m := tcpmesh.Of(n.Mesh())
+	handOver := func(context.Context) error {
+		move()
+		m.SetHolds("rooms", false)
+		return nil
+	}
+	holder := members.Holder{
+		HandOver: handOver, Leave: handOver, Close: func() {}, Status: func() (s status.Map) { return s },
+		FailoverDelay: 20 * time.Second,
+	}
+	must(t, hidden.Get(n.Supervisor).Holders.Add("rooms", holder, func() error { return nil }))
+	m.SetHolds("rooms", true)
+}
+
+func startHolders(t *testing.T, nodes int, options clustertest.Options) *clustertest.Cluster {
+	t.Helper()
+	options.Setup = func(_ context.Context, n *clustertest.Node) { hold(t, n, func() {}) }
+	return clustertest.Start(t, nodes, options)
+}
+
+func seenBy(n *clustertest.Node) *members.Seen { return hidden.Get(n.Supervisor).Tracker.Seen() }
+
+func wantFates(t *testing.T, n *clustertest.Node, want ...status.Fate) {
+	t.Helper()
+	got := hidden.Get(n.Supervisor).Status().Vanished
+	if !slices.EqualFunc(got, want, func(v status.Vanished, f status.Fate) bool { return v.Fate == f }) {
+		t.Fatalf("node %d has the vanished members %+v, want %v", n.Index, got, want)
+	}
+	if got := n.Status().Awaited; len(got) > 0 != slices.Contains(want, status.Awaited) {
+		t.Fatalf("node %d awaits %v, want %v", n.Index, got, want)
+	}
+}
+
+func TestShortRefusalsNeverRunASingletonTwice(t *testing.T) {
+	for _, minMembers := range []int{1, 2} {
+		for _, outage := range []time.Duration{0, 200 * time.Millisecond, 1500 * time.Millisecond} {
+			t.Run(fmt.Sprint(minMembers, "/", outage), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					j := &job{t: t, minMembers: minMembers, cleanup: 100 * time.Millisecond}
+					c := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup})
+					for round := range 6 {
+						time.Sleep(1100 * time.Millisecond)
+						i := round / 2
+						refuse(c, i, (i+1)%3, (i+2)%3)
+						time.Sleep(outage)
+						c.Heal()
+					}
+					time.Sleep(4 * time.Second)
+					j.wantOnOne()
+					j.wantSmooth(6 * time.Second) // two outages in a row
+				})
+			})
+		}
+	}
+}
+
+func TestSingletonWaitsOnlyForItsOwnHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j, r := &job{t: t}, rank(3)
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: j.setup})
+		time.Sleep(time.Second)
+		c.Crash(r[0])
+		c.Restart(r[1]) // so the best candidate has never met the holder
+
+		run := func(ctx context.Context) error { <-ctx.Done(); return nil }
+		go c.Node(r[2]).RunSingleton(t.Context(), cluster.Singleton{Name: "other", Run: run})
+		time.Sleep(2500 * time.Millisecond)
+		j.wantOn()
+		wantFates(t, c.Node(r[1]), status.Awaited)
+		got := c.Node(r[1]).Status().Singletons
+		if !strings.Contains(got[0].Problem, c.Node(r[0]).Mesh().Self().Addr()) || len(got[1].RunsOn) != 1 {
+			t.Errorf("got %+v; want the job to name its holder, and the other singleton to run", got)
+		}
+
+		time.Sleep(time.Second)
+		j.wantOnOne()
+		wantFates(t, c.Node(r[1]))
+	})
+}
+
+func TestStatusFollowsACrashedHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startHolders(t, 2, clustertest.Options{})
+		c.Crash(1)
+		time.Sleep(19 * time.Second)
+		wantFates(t, c.Node(0), status.Awaited)
+		time.Sleep(2 * time.Second)
+		wantFates(t, c.Node(0), status.Absent)
+
+		c.Restart(1)
+		time.Sleep(time.Second)
+		wantFates(t, c.Node(0), status.Replaced)
+		wantFates(t, c.Node(1), status.Replaced)
+		time.Sleep(5 * time.Minute)
+		wantFates(t, c.Node(0))
+	})
+}
+
+// Node 2 is cut off while node 0 returns and vanishes again.
+func TestMissedReturnStartsAnotherWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startHolders(t, 3, clustertest.Options{})
+		refuse(c, 0, 1, 2)
+		time.Sleep(30 * time.Second)
+		c.Heal()
+		refuse(c, 2, 0, 1)
+		time.Sleep(2 * time.Second)
+		c.Crash(0)
+		c.Heal()
+		time.Sleep(2 * time.Second)
+		wantFates(t, c.Node(2), status.Awaited)
+	})
+}
+
+func TestNobodyAwaitsANodeThatExitsAfterDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startHolders(t, 2, clustertest.Options{})
+		c.Delay(100 * time.Millisecond)
+		must(t, c.Node(1).Drain(t.Context()))
+		refuse(c, 1, 0)
+		c.Crash(1)
+		time.Sleep(3 * time.Second)
+		wantFates(t, c.Node(0))
+	})
+}
+
+func TestRemovedNodeAwaitsNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startHolders(t, 2, clustertest.Options{})
+		for _, n := range c.Running() {
+			name := n.Status().Topologies[0].Name
+			must(t, n.SetTopology(cluster.Topology{Name: name, Strategy: listing(c.Node(0).Mesh().Self().Addr())}))
+		}
+		time.Sleep(40 * time.Second)
+		wantStates(t, c.Node(0).Members(), "ready")
+		wantFates(t, c.Node(0))
+		wantFates(t, c.Node(1))
+	})
+}
+
+// Both nodes are stopping, so only a stopping node can repair the link.
+func TestStoppingNodeFollowsAndRedialsItsMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 2, clustertest.Options{})
+		for _, n := range c.Running() {
+			hold(t, n, func() { time.Sleep(4 * time.Second) })
+			n.Supervisor.Stop()
+		}
+		time.Sleep(time.Second)
+		n := c.Node(0)
+		if allocs := testing.AllocsPerRun(10, func() { seenBy(n) }); allocs > 0 {
+			t.Errorf("Seen allocates %v times, want a cached result", allocs)
+		}
+
+		stepped := hidden.Get(n.Supervisor).Tracker.Stepped()
+		refuse(c, 0, 1)
+		<-stepped
+		time.Sleep(500 * time.Millisecond)
+		wantFates(t, n, status.Awaited)
+		c.Heal()
+		time.Sleep(1100 * time.Millisecond)
+		wantStates(t, n.Members(), "stopping stopping")
+		wantFates(t, n)
+	})
+}
+
+func TestEachMemberLogsALossOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log buffer
+		c := clustertest.Start(t, 3, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}})
+		refuse(c, 0, 2) // node 2 has to hear it from node 1
+		time.Sleep(time.Second)
+
+		must(t, c.Node(0).Drain(t.Context()))
+		tcpmesh.Of(c.Node(0).Mesh()).AnnounceLoss(40)
+		tcpmesh.Of(c.Node(0).Mesh()).AnnounceLoss(2)
+		must(t, c.Stop(0))
+		time.Sleep(time.Second)
+		wantFates(t, c.Node(1), status.Discarded)
+		wantFates(t, c.Node(2), status.Discarded)
+
+		c.Restart(1)
+		time.Sleep(time.Minute)
+		if got := log.String(); strings.Count(got, "values=") != 2 || strings.Count(got, "node=10.0.0.1:4370 values=42") != 2 {
+			t.Errorf("want the sum once from each of two members, got\n%s", got)
+		}
+	})
+}

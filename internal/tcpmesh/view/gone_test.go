@@ -1,0 +1,258 @@
+package view
+
+import (
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// In these tests, node 0 is the holder, which has values.
+
+// withHolder runs a test on five nodes with some links.
+func withHolder(t *testing.T, links [][2]int, test func(w *world)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 5)
+		w.announce(0, wire.Record{State: transport.Ready, Holds: true})
+		w.change(links...)
+		test(w)
+	})
+}
+
+// announce gives a node its next record.
+func (w *world) announce(i int, r wire.Record) {
+	h := *w.hellos[i]
+	r.Revision = h.Revision + 1
+	h.Record, w.hellos[i] = r, &h
+	w.views[i].SetRecord(&h.Record)
+}
+
+// change toggles some links, and lets the nodes settle. It returns when it began.
+func (w *world) change(links ...[2]int) time.Time {
+	began := time.Now()
+	for _, l := range links {
+		w.toggle(l[0], l[1])
+	}
+	w.settle()
+	return began
+}
+
+// restartAs makes node i a joining instance at the holder's address.
+func (w *world) restartAs(i int) {
+	w.hellos[i].Node = w.hellos[0].Node
+	w.views[i].Rename(w.hellos[0].Node)
+	w.announce(i, wire.Record{State: transport.NotReady, Reason: transport.Joining})
+}
+
+// holderAt returns the holder as it is among the vanished members of node i, or the zero value.
+func (w *world) holderAt(i int) contract.Vanished {
+	for _, v := range w.views[i].Vanished() {
+		if v.Instance == w.hellos[0].Instance.String() {
+			return v
+		}
+	}
+	return contract.Vanished{}
+}
+
+func (w *world) wantAwaited(since time.Time, nodes ...int) {
+	w.t.Helper()
+	for _, i := range nodes {
+		if v := w.holderAt(i); !v.Awaited() || !v.Since.Equal(since) {
+			w.t.Fatalf("node %d has %+v, want a member that is awaited since %v", i, v, since)
+		}
+	}
+}
+
+func (w *world) wantNotVanished(nodes ...int) {
+	w.t.Helper()
+	for _, i := range nodes {
+		if v := w.holderAt(i); v.Node != "" {
+			w.t.Fatalf("node %d has the vanished member %+v, want none", i, v)
+		}
+	}
+}
+
+func TestNewcomerHasTheVanishedBeforeTheFirstDigest(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}}, func(w *world) {
+		lost := w.change([2]int{0, 1})
+		for i := 1; i < 4; i++ {
+			w.toggle(i, i+1)
+			w.deliver(i, i+1)
+			w.wantAwaited(lost, i+1)
+		}
+
+		time.Sleep(contract.VanishedTime)
+		w.views[4].ExpireDepartures()
+		w.wantNotVanished(4)
+	})
+}
+
+// Node 3 comes late, and is too far away to have the holder as a member.
+func TestMemberVanishesWithItsLastLink(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}, {0, 2}, {1, 2}}, func(w *world) {
+		w.change([2]int{0, 1}, [2]int{1, 3})
+		time.Sleep(time.Minute)
+		w.wantNotVanished(1, 2)
+		w.wantAwaited(w.change([2]int{0, 2}), 1, 2, 3)
+	})
+}
+
+func TestMemberVanishesWithASilentReporter(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}, {1, 2}}, func(w *world) {
+		for range 2 {
+			w.views[2].SetSilent(w.hellos[1].Instance, true)
+			w.wantAwaited(time.Now(), 2)
+			w.views[2].SetSilent(w.hellos[1].Instance, false)
+			w.wantNotVanished(2)
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+func TestLastWordComesBeforeTheLoss(t *testing.T) {
+	withHolder(t, nil, func(w *world) {
+		w.toggle(1, 2)
+		for range 2 { // the link is too short for a relay
+			w.toggle(0, 1)
+			w.views[1].Flush()
+		}
+
+		for _, f := range w.queues[[2]int{1, 2}].frames {
+			err := w.views[2].Take(w.hellos[1].Instance, f.t, f.payload)
+			if v := w.holderAt(2); err != nil || v.Node != "" && !v.Holds {
+				w.t.Fatalf("after a frame of type %d: got %+v, %v; want a member with values", f.t, v, err)
+			}
+		}
+		w.wantAwaited(time.Now(), 2)
+	})
+}
+
+func TestOnlyNewsStartsAnotherWait(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}, {0, 2}}, func(w *world) {
+		first := w.change([2]int{0, 1})
+		time.Sleep(time.Minute)
+		late := w.change([2]int{0, 2}, [2]int{1, 2})
+		w.wantAwaited(first, 1)
+		w.wantAwaited(late, 2)
+
+		w.announce(0, w.hellos[0].Record)
+		w.change([2]int{0, 3})
+		w.wantAwaited(w.change([2]int{0, 3}, [2]int{2, 3}), 1, 2, 3)
+	})
+}
+
+// Node 1 is cut off while the holder says goodbye and restarts. It then meets the new instance first.
+func TestMissedGoodbyeIsNoLoss(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}, {0, 2}}, func(w *world) {
+		lost := w.change([2]int{0, 1})
+		w.announce(0, wire.Record{State: transport.Stopping})
+		w.settle()
+		w.restartAs(3)
+		w.change([2]int{0, 2}, [2]int{1, 3})
+		w.wantAwaited(lost, 1, 3)
+
+		w.change([2]int{2, 3})
+		w.wantNotVanished(1, 2, 3)
+	})
+}
+
+// Node 1 hasn't noticed the crash, and keeps reporting the holder.
+func TestSuccessorEndsTheWaitOnceItHasJoined(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}, {1, 2}}, func(w *world) {
+		w.restartAs(3)
+		w.toggle(2, 3)
+		w.wantAwaited(time.Now(), 2)
+		w.wantAwaited(w.change([2]int{2, 4}), 2, 3, 4)
+
+		w.announce(3, wire.Record{State: transport.Ready})
+		w.settle()
+		for i := 2; i <= 4; i++ {
+			if v := w.holderAt(i); !v.Replaced || !v.Holds {
+				w.t.Errorf("node %d has %+v, want a replaced member with values", i, v)
+			}
+		}
+	})
+}
+
+// Links change at random while frames are under way. In the end, the holder says goodbye to one node.
+func TestHolderIsAMemberOrAwaitedUntilItsGoodbye(t *testing.T) {
+	for seed := range uint64(50) {
+		withHolder(t, [][2]int{{0, 1}, {1, 2}, {1, 3}, {1, 4}}, func(w *world) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			isHolder := func(r contract.Record) bool { return r.Node == w.hellos[0].Node }
+			for range 200 {
+				w.randomStep(random)
+				for i := 1; i < 5; i++ {
+					if member := slices.ContainsFunc(w.views[i].Records(), isHolder); member == w.holderAt(i).Awaited() {
+						w.t.Fatalf("seed %d, node %d: member and awaited are both %t", seed, i, member)
+					}
+				}
+			}
+
+			for _, l := range [][2]int{{0, 1}, {1, 2}, {1, 3}, {1, 4}} {
+				if !w.linked(l[0], l[1]) {
+					w.toggle(l[0], l[1])
+				}
+			}
+			w.announce(0, wire.Record{State: transport.Stopping})
+			w.views[0].Flush()
+			w.deliver(0, 1)
+			for i := range 5 {
+				if w.linked(0, i) {
+					w.toggle(0, i)
+				}
+			}
+			w.settle()
+			w.wantNotVanished(1, 2, 3, 4)
+		})
+	}
+}
+
+func (w *world) randomStep(random *rand.Rand) {
+	time.Sleep(PauseTime)
+	switch a, b, choice := random.IntN(5), random.IntN(5), random.IntN(8); {
+	case a == b:
+		w.views[a].Flush()
+	case choice < 2:
+		w.toggle(a, b)
+	case choice == 2 && w.linked(a, b):
+		w.views[a].SetSilent(w.hellos[b].Instance, true)
+	default:
+		w.deliver(a, b)
+	}
+}
+
+func TestLastWordsAreBounded(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}, {1, 2}}, func(w *world) {
+		lost, v := w.change([2]int{0, 1}), w.views[1]
+		for i := range MinLastWords + 10 { // a crash loop
+			h := &wire.Hello{Instance: wire.Instance{2, byte(i), byte(i >> 8)}, Node: "10.0.1.1:1"}
+			v.AddPeer(h, w.hellos[1], &queue{sent: new(0)})
+			v.RemovePeer(h.Instance, false)
+		}
+		for i := range MinLastWords + 10 { // a peer that invents holders
+			g := wire.Gone{Instance: wire.Instance{3, byte(i), byte(i >> 8)}, LastWord: w.hellos[0].LastWord("10.0.1.2:1")}
+			if err := v.Take(w.hellos[2].Instance, wire.TypeGone, g.Encode()); err != nil {
+				w.t.Fatal(err)
+			}
+		}
+		if err := v.Take(w.hellos[2].Instance, wire.TypeGone, []byte{1}); !errors.Is(err, wire.ErrProtocol) {
+			w.t.Errorf("a short frame: got %v, want ErrProtocol", err)
+		}
+
+		w.settle()
+		w.wantAwaited(lost, 1, 2)
+		clear(w.sent)
+		w.settle()
+		if kept, sent := len(v.Vanished()), slices.Max(w.sent); kept != MinLastWords || sent > 0 {
+			w.t.Errorf("%d are kept, and %d more bytes were sent; want %d and none", kept, sent, MinLastWords)
+		}
+	})
+}
