@@ -1,0 +1,64 @@
+package members
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async/timing"
+)
+
+// SlotsPerSuccessor lets a node prepare one batch of values while its successor works on another.
+const SlotsPerSuccessor = 2
+
+// Slots limit the batches of values that a node is handing over, however many maps it has. Each successor has its own,
+// so that a dead one delays no other. The zero value works, and its methods may be called from any goroutine.
+type Slots struct {
+	freed signal.Signal
+
+	mu    sync.Mutex
+	taken map[string]int // by instance
+}
+
+// Take reports whether it has got a slot within the timeout. If so, call Free.
+func (s *Slots) Take(ctx context.Context, successor string, timeout time.Duration) bool {
+	for over := timing.Due(timeout); ; {
+		freed := s.freed.Wait()
+		if s.takeIfFree(successor) {
+			return true
+		}
+
+		select {
+		case <-freed:
+		case <-ctx.Done():
+			return false
+		case <-over:
+			return false
+		}
+	}
+}
+
+func (s *Slots) takeIfFree(successor string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.taken[successor] == SlotsPerSuccessor {
+		return false
+	}
+
+	if s.taken == nil {
+		s.taken = map[string]int{}
+	}
+	s.taken[successor]++
+	return true
+}
+
+// Free returns a slot.
+func (s *Slots) Free(successor string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.taken[successor]--; s.taken[successor] == 0 {
+		delete(s.taken, successor)
+	}
+	s.freed.Ring()
+}
