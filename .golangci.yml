@@ -113,6 +113,22 @@ linters:
             - github.com/libcluster-go/cluster/internal/plan$
             - github.com/libcluster-go/cluster/internal/status$
             - github.com/libcluster-go/cluster/transport$
+        protocol: # the pure core of keyed
+          files: ["**/keyed/internal/protocol/*.go", "!$test"]
+          list-mode: strict
+          allow:
+            - cmp$
+            - encoding/binary$
+            - errors$
+            - fmt$
+            - iter$
+            - maps$
+            - slices$
+            - strings$
+            - time$
+            - github.com/libcluster-go/cluster/internal/contract$
+            - github.com/libcluster-go/cluster/internal/members$
+            - github.com/libcluster-go/cluster/transport$
         supervise:
           files: ["**/internal/supervise/*.go", "!$test"]
           list-mode: strict

@@ -8,8 +8,8 @@ import (
 )
 
 // A history checks that calls are linearizable. It needn't search for an order: each function of Do or View reports
-// when it runs, which is during its call, and that order must be a correct one. Only a View that finds nothing runs no
-// function. It is correct if the key had no value at some moment of the call.
+// when it runs, which is during its call, and that order must be a correct one. A View that finds nothing runs no
+// function, nor does a Do on a full node. Both are correct if the key had no value at some moment of the call.
 type history struct {
 	mu       sync.Mutex
 	values   map[string][]int // each key's values in order; zero means none
@@ -18,10 +18,13 @@ type history struct {
 	problems []string
 }
 
+// nodeIsFull is the result of a call that MaxValues has refused.
+const nodeIsFull = -1
+
 // A call reads a key's value. A write then replaces the value by the call's ID, which is unique.
 type call struct {
 	ID        int
-	Key, Kind string // "write", "delete" or "view"
+	Key, Kind string // "write", "delete", "view", or "refuse" for a Do that returns Unchanged
 	Since     int    // the index of the key's value when the call began
 }
 
@@ -71,7 +74,7 @@ func (h *history) end(c call, result int, gaveUp bool) {
 	switch read, ran := h.ran[c.ID]; {
 	case gaveUp:
 		h.check(!ran, "%+v has run, although it has failed", c)
-	case c.Kind == "view" && !ran:
+	case !ran && (c.Kind == "view" || result == nodeIsFull):
 		h.check(slices.Contains(h.values[c.Key][c.Since:], 0), "wrong value: %+v has found nothing", c)
 	default:
 		h.check(ran && read == result, "%+v returns %d, but has read %d", c, result, read)

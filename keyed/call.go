@@ -1,0 +1,274 @@
+package keyed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/libcluster-go/cluster/keyed/internal/protocol"
+)
+
+// A call waits for its key's turn, and then looks for the value: on this node, on the others, and in the database. If
+// there is none, Do gives its function a zero value. That enters the table only once the function has succeeded. Until
+// then, the call's claim keeps other nodes away from the key.
+
+// A purpose says why this node needs a value.
+type purpose int
+
+const (
+	forEach purpose = iota // only a value that is here already
+	forView                // also one from another node, or from Load
+	forDo                  // also a new one
+	forTake                // one that a peer is handing over
+)
+
+// A call is the use of one key by Do, View or Each.
+type call[V any] struct {
+	key     string
+	purpose purpose
+
+	// acquire sets these.
+	number uint64 // see Map.calls
+	began  time.Duration
+	value  *V
+	entry  *protocol.Entry // nil while the value is new
+}
+
+// acquire finds a call's value, and takes both of the key's locks. Unless it fails, the caller calls release.
+func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
+	if err := protocol.CheckKey(c.key); err != nil {
+		return err
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+
+	m.calls++
+	c.number = m.calls
+	if m.isCache() { // other maps needn't pay for the clock
+		c.began = m.now()
+	}
+	if err := m.lock(ctx, m.turns, c.key); err != nil {
+		return fmt.Errorf("waiting for an earlier call for the same key: %w", err)
+	}
+
+	err := m.findHere(ctx, c)
+	if err == nil && c.value == nil {
+		err = m.findElsewhere(ctx, c)
+	}
+	if err != nil {
+		m.endTurn(c.key)
+	}
+	return err
+}
+
+func (m *Map[V]) release(c *call[V]) {
+	switch {
+	case c.entry == nil:
+		m.creating--
+	case c.purpose != forEach:
+		c.entry.Used, c.entry.Parked = m.now(), false
+	}
+	m.unlock(m.inUse, c.key)
+	m.endTurn(c.key)
+	m.evict() // in case all values were busy when this one was stored
+}
+
+// endTurn passes a key's turn on. The next call inherits a load with its claim, so that it can share the result. It
+// also inherits a claim that hasn't won, or else a node with impatient callers would never have the earliest.
+func (m *Map[V]) endTurn(key string) {
+	m.unlock(m.turns, key)
+	worthKeeping := m.loads[key] != nil || !m.table.HasWon(key)
+	if !m.turns.has(key) || !worthKeeping {
+		m.giveUp(key)
+	}
+}
+
+func (m *Map[V]) endTurns(keys []string) {
+	for _, key := range keys {
+		m.endTurn(key)
+	}
+}
+
+// giveUp ends a key's claim and load, if it has any.
+func (m *Map[V]) giveUp(key string) {
+	m.endLoad(key)
+	m.table.GiveUp(key)
+}
+
+// findHere sets the call's value and locks inUse, if the value is usable on this node.
+func (m *Map[V]) findHere(ctx context.Context, c *call[V]) error {
+	if err := m.lock(ctx, m.inUse, c.key); err != nil {
+		return err
+	}
+
+	m.updateMembers()
+	e := m.table.Entry(c.key)
+	if e != nil && (m.table.IsDoubtful(c.key, e) || m.isCache() && c.began >= e.Expires) {
+		_ = m.freeze(c.key) // a value that can't be encoded stays usable, or else nobody could repair or delete it
+		e = m.table.Entry(c.key)
+	} else if e != nil {
+		m.table.Use(e)
+	}
+
+	if e == nil || e.Value == nil {
+		m.unlock(m.inUse, c.key)
+		return nil
+	}
+	c.entry = e
+	c.value, _ = e.Value.(*V)
+	return nil
+}
+
+// findElsewhere claims the key. Unless it fails, it sets the call's value and locks inUse.
+func (m *Map[V]) findElsewhere(ctx context.Context, c *call[V]) (err error) {
+	if m.isCache() {
+		c.value, err = m.load(ctx, c)
+	} else {
+		c.value, err = m.fetchWithRetries(ctx, c)
+	}
+	if err != nil {
+		return err
+	}
+	if c.value == nil && c.purpose != forDo {
+		return ErrNotFound
+	}
+
+	if err := m.lock(ctx, m.inUse, c.key); err != nil {
+		return err
+	}
+	switch {
+	case m.life.Err() != nil:
+		err = errLeft
+	case c.value != nil:
+		m.store(c)
+	case m.isFull():
+		err = m.refuseNewKey()
+	default:
+		c.value = new(V)
+		m.creating++
+	}
+	if err != nil {
+		m.unlock(m.inUse, c.key)
+	}
+	return err
+}
+
+// store puts a call's value into the table, which ends its claim.
+func (m *Map[V]) store(c *call[V]) {
+	c.entry = m.table.Finish(c.key, c.value)
+	if m.isCache() {
+		c.entry.Used, c.entry.Expires = m.now(), m.loads[c.key].expires
+		m.endLoad(c.key)
+		m.evict()
+	}
+}
+
+var errPanicked = errors.New("the function or Save has panicked")
+
+// apply runs the function of Do or Each on an acquired value, and then Save.
+//
+//nolint:errorlint // Delete and Unchanged count only if they aren't wrapped
+func (m *Map[V]) apply(ctx context.Context, c *call[V], f func(*V) error) error {
+	result := errPanicked
+	defer func() { m.record(c, result) }()
+
+	m.unlocked(func() {
+		err := f(c.value)
+		if err == nil && m.isCache() {
+			err = m.save(ctx, c.key, c.value)
+		}
+		result = err
+	})
+
+	switch {
+	case result == Unchanged:
+		return nil
+	case result != nil && result != Delete:
+		return result
+	case m.isDiscarded(c) && !m.isCache():
+		return m.wrap(errLeft)
+	}
+	return nil
+}
+
+// record acts on what a function or Save has returned.
+//
+//nolint:errorlint // see apply
+func (m *Map[V]) record(c *call[V], result error) {
+	if result == Unchanged || m.isDiscarded(c) {
+		return
+	}
+	m.wakeViewers(c.key, 0)
+
+	// After a failure, a cached value may differ from the database.
+	isNew, failed := c.entry == nil, result != nil
+	if result == Delete || failed && (isNew || m.isCache()) {
+		m.table.Forget(c.key)
+		m.giveUp(c.key)
+		return
+	}
+
+	if isNew {
+		m.creating--
+		m.store(c)
+	}
+	if c.purpose == forDo { // the timers of a node that is cut off must not outvote the other side's clients
+		c.entry.Changes++
+	}
+}
+
+// isDiscarded reports whether a call has outlasted this node's last handover, so that its change is lost.
+func (m *Map[V]) isDiscarded(c *call[V]) bool {
+	return m.life.Err() != nil || m.table.Entry(c.key) != c.entry
+}
+
+// freeKeysFirst yields the keys for Each: those that it can use at once, then those that need a request, and then those
+// that are busy.
+func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
+	var needClaim, busy []string
+	if m.isCache() {
+		busy = m.table.Arriving(math.MaxUint64) // or clearing the cache would miss a Load that has read an old row
+	}
+	loading := make(map[string]bool, len(busy))
+	for _, key := range busy {
+		loading[key] = true
+	}
+
+	for key, e := range m.scan {
+		switch {
+		case loading[key], m.table.IsUnavailable(key, e):
+		case m.isBusy(key):
+			busy = append(busy, key)
+		case e.Value == nil || m.table.IsDoubtful(key, e):
+			needClaim = append(needClaim, key)
+		case !yield(key):
+			return
+		}
+	}
+
+	for _, keys := range [][]string{needClaim, busy} {
+		for i, key := range keys {
+			if !yield(key) {
+				return
+			}
+			m.pauseScan(i + 1)
+		}
+	}
+}
+
+// visit is Each for one key.
+func (m *Map[V]) visit(ctx context.Context, key string, f func(string, *V) error) error {
+	c := call[V]{key: key, purpose: forEach}
+	switch err := m.acquire(ctx, &c); {
+	case errors.Is(err, ErrNotFound):
+		return nil
+	case err != nil:
+		return m.wrap(err)
+	}
+	defer m.release(&c)
+
+	return m.apply(ctx, &c, func(v *V) error { return f(key, v) })
+}

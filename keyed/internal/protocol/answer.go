@@ -1,0 +1,116 @@
+package protocol
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/members"
+)
+
+// ErrBusy means that a key is in use.
+const ErrBusy = TemporaryError("a call of Do, View or Each hasn't returned")
+
+const errOtherMembers = TemporaryError("the two nodes see different members")
+
+// A reader is one attempt of one node.
+type reader struct {
+	instance string
+	time     uint64
+}
+
+// CheckSender fails unless a request's sender knows all of this node's members, and all that it awaits. Otherwise two
+// nodes that join together could each ask everybody but the other. The sender may know more, so a node that reaches
+// only a part of the cluster still answers the others.
+func (t *Table) CheckSender(q Message) error {
+	if t.peers[q.From] == nil {
+		return errOtherMembers
+	}
+	if q.Op == OpGet || q.Op == OpDrop {
+		return nil // the sender has won already, so it refuses any later member itself
+	}
+
+	for _, hash := range t.memberHashes {
+		if _, known := slices.BinarySearch(q.Members, hash); !known {
+			return errOtherMembers
+		}
+	}
+	for _, v := range t.vanished {
+		hash := members.HashKey(v.Instance)
+		if v.mayReturn && v.Holds && !slices.Contains(q.Members, hash) && !slices.Contains(q.Vanished, hash) {
+			return errOtherMembers
+		}
+	}
+	return nil
+}
+
+// Answer returns the reply to a "want", "get" or "drop". Before a "want", the caller freezes the values. If it can't,
+// it sets the Err of that item.
+func (t *Table) Answer(q Message, now time.Duration) (Message, error) {
+	if q.Op != OpWant && q.Op != OpGet && q.Op != OpDrop {
+		return Message{}, fmt.Errorf("this release doesn't know the operation %d", q.Op)
+	}
+	if err := t.CheckSender(q); err != nil {
+		return Message{}, err
+	}
+
+	sender := t.peers[q.From]
+	reply := Message{Uses: sender.ourUses, Items: make([]Item, len(q.Items))}
+	for i, item := range q.Items {
+		e := t.entries[item.Key]
+		if e != nil {
+			t.uses++ // a member that is away must learn that a value may have moved
+		}
+
+		switch namesCopy := e != nil && e.frozen != nil && e.frozen.id == item.CopyID; {
+		case q.Op == OpWant:
+			reply.Items[i] = t.answerWant(sender, item, e)
+		case q.Op == OpGet && namesCopy:
+			reply.Items[i] = e.answerGet(reader{q.From, item.Time}, now)
+		case q.Op == OpDrop && namesCopy:
+			t.Forget(item.Key)
+		}
+	}
+	return reply, nil
+}
+
+func (t *Table) answerWant(sender *Peer, want Item, e *Entry) Item {
+	t.clock = max(t.clock, want.Time)
+	sender.wanted[members.HashKey(want.Key)] = true
+
+	if want.Err != nil {
+		return Item{Err: want.Err}
+	}
+	if c := t.claims[want.Key]; c != nil {
+		oursIsEarlier := c.time < want.Time || c.time == want.Time && t.self.Instance < sender.Instance
+		if oursIsEarlier || c.won {
+			return Item{Err: errClaimed}
+		}
+		t.Fail(want.Key, errClaimed)
+	}
+
+	switch {
+	case e == nil:
+		return Item{}
+	case e.frozen == nil: // it has become usable while the caller froze the rest of the batch
+		return Item{Err: ErrBusy}
+	}
+	return Item{CopyID: e.frozen.id}
+}
+
+func (e *Entry) answerGet(r reader, now time.Duration) Item {
+	item, f := e.describeCopy(now), e.frozen
+	switch {
+	case f.sole:
+		f.sole, f.firstReader = false, r
+	case f.firstReader == r:
+		item.Sole = true
+	default:
+		f.firstReader = reader{}
+	}
+	return item
+}
+
+func (e *Entry) describeCopy(now time.Duration) Item {
+	return Item{CopyID: e.frozen.id, Changes: e.Changes, Idle: now - e.Used, Sole: e.frozen.sole, Data: e.frozen.data}
+}

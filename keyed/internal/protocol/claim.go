@@ -1,0 +1,287 @@
+package protocol
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/members"
+)
+
+// A node that needs values claims their keys, and takes these steps:
+//
+//	Begin   It sends "want" to each member that may have a key. A member with the value freezes it into a copy, or
+//	        just forgets it if the map is a cache. Of two claims, the earlier wins, and the later begins again.
+//	Win     All have agreed. From now on, it refuses every other claim. Only now does it "get" the copies, because a
+//	        copy that it had read earlier might be of a value that has since been changed or deleted.
+//	Keep    It keeps the copy with the most changes, and tells the other members to "drop" theirs.
+//	Finish  All have done so. Unless Result objects, its copy becomes the usable value.
+//
+// The first three steps take a batch of keys, and return at most one request for each member. The caller gives each
+// reply to Receive. A key that fails is left out of the later steps, and the others go on.
+//
+// Any request may fail, be repeated or arrive late, and the node may give up at any step. That leaves one or more equal
+// copies, which the next claim collects. Nodes needn't agree on owners for any of this.
+
+const (
+	errClaimed  = TemporaryError("another node is fetching the value")
+	errVoided   = TemporaryError("a member has just returned or left")
+	errCopyGone = TemporaryError("a copy of the value has just moved or expired")
+)
+
+// A claim keeps its time through all attempts, so it becomes the earliest in the end.
+type claim struct {
+	attempt
+
+	time uint64
+}
+
+type attempt struct {
+	epoch, voids uint64        // those of the table at Begin
+	awaited      *AwaitedError // names a vanished member that would have been asked
+
+	err    error      // why it has failed, for example because it has yielded to an earlier claim
+	won    bool       // all members have agreed
+	copies []peerCopy // each is named by a reply to "want", and filled in by a reply to "get"
+	sole   bool       // the copy that it has kept was the only one in the cluster
+}
+
+type peerCopy struct {
+	Item
+
+	holder string // an instance; empty for this node
+}
+
+// Begin starts an attempt to fetch values that aren't usable here. It returns the "want" requests.
+//
+// giver is the instance that is handing the values over. Such a batch waits for no slow peer and no busy key, so that
+// one key can't hold up the others. For a call of Do or View, giver is empty.
+func (t *Table) Begin(keys []string, giver string) (wants []Message) {
+	for _, key := range keys {
+		c, peers := t.claimOf(key), t.whoMayHave(key)
+		c.attempt = attempt{epoch: t.epoch, voids: t.voids, awaited: t.awaitedFor(key), err: checkMayAsk(peers, giver)}
+		if c.err != nil {
+			continue
+		}
+
+		t.uses++
+		for _, p := range peers {
+			wants = t.add(wants, OpWant, p.Instance, Item{Key: key, Time: c.time, Wait: giver == ""})
+		}
+	}
+	return wants
+}
+
+// claimOf returns a key's claim, and adds it if necessary.
+func (t *Table) claimOf(key string) *claim {
+	c := t.claims[key]
+	if c == nil {
+		t.clock++
+		c = &claim{time: t.clock}
+		t.claims[key] = c
+	}
+	return c
+}
+
+func checkMayAsk(peers []*Peer, giver string) error {
+	for _, p := range peers {
+		switch isBystander := giver != "" && p.Instance != giver; {
+		case !p.met:
+			return TemporaryError(p.Node + " is unreachable, or has members that this node doesn't know")
+		case p.slow && isBystander:
+			return TemporaryError(p.Node + " doesn't answer")
+		}
+	}
+	return nil
+}
+
+// Receive takes the reply to a "want", "get" or "drop". It has an item for each of the request's.
+func (t *Table) Receive(request, reply Message) {
+	if p := t.lastKnown(request.To); p != nil {
+		t.hearFrom(p, reply.Uses)
+	}
+
+	for i, got := range reply.Items {
+		asked := request.Items[i]
+		switch c := t.claims[asked.Key]; {
+		case got.Err != nil:
+			t.Fail(asked.Key, got.Err)
+		case request.Op == OpWant && got.CopyID != 0:
+			c.copies = append(c.copies, peerCopy{got, request.To})
+		case request.Op == OpGet && (got.CopyID != asked.CopyID || got.Data == ""):
+			t.Fail(asked.Key, errCopyGone)
+		case request.Op == OpGet:
+			named := slices.IndexFunc(c.copies, func(p peerCopy) bool { return p.holder == request.To })
+			c.copies[named].Item = got
+		}
+	}
+}
+
+// Fail leaves a key out of the remaining steps of its attempt, unless err is nil.
+func (t *Table) Fail(key string, err error) {
+	if c := t.claims[key]; c.err == nil {
+		c.err = err
+	}
+}
+
+// HasFoundCopy reports whether a reply to "want" has named a copy.
+func (t *Table) HasFoundCopy(key string) bool { return len(t.claims[key].copies) > 0 }
+
+// Win follows the replies to all "want" requests. It returns the "get" requests.
+func (t *Table) Win(keys []string) (gets []Message) {
+	t.clock++ // so that a holder can tell this attempt from the next
+	for _, key := range keys {
+		c := t.claims[key]
+		if c.voids != t.voids { // it may have asked too few members
+			t.Fail(key, errVoided)
+		}
+		if c.err != nil {
+			continue
+		}
+
+		c.won = true
+		for _, p := range c.copies {
+			gets = t.add(gets, OpGet, p.holder, Item{Key: key, CopyID: p.CopyID, Time: t.clock})
+		}
+	}
+	return gets
+}
+
+// Best follows the replies to all "get" requests. It returns the JSON that Keep will keep. That is empty if no node has
+// a copy, or if the attempt has failed.
+func (t *Table) Best(key string) string {
+	if copies := t.copiesOf(key, 0); len(copies) > 0 {
+		return slices.MaxFunc(copies, byChanges).Data
+	}
+	return ""
+}
+
+// Keep stores the best copy of each key, and returns the "drop" requests. moved counts the values that have come from
+// other nodes. conflicts counts the copies that differ from the best, after a long split.
+func (t *Table) Keep(keys []string, now time.Duration) (drops []Message, moved, conflicts int) {
+	for _, key := range keys {
+		copies := t.copiesOf(key, now)
+		if len(copies) == 0 {
+			continue
+		}
+
+		best := slices.MaxFunc(copies, byChanges)
+		for _, p := range copies {
+			best.Idle = min(best.Idle, p.Idle) // the last use of any copy counts
+			if p.Data != best.Data || p.Changes != best.Changes {
+				conflicts++
+			}
+			if p.holder != "" {
+				drops = t.add(drops, OpDrop, p.holder, Item{Key: key, CopyID: p.CopyID})
+			}
+		}
+
+		e := t.entryOfClaim(key)
+		t.setCopy(e, best.Data)
+		e.Changes, e.Used, t.claims[key].sole = best.Changes, now-best.Idle, best.Sole
+		if best.holder != "" {
+			e.Parked = true
+			moved++
+		}
+	}
+	return drops, moved, conflicts
+}
+
+// copiesOf returns the copies that an attempt has read, with this node's own first. A failed attempt has none.
+func (t *Table) copiesOf(key string, now time.Duration) []peerCopy {
+	c, e := t.claims[key], t.entries[key]
+	switch {
+	case c.err != nil:
+		return nil
+	case e == nil:
+		return c.copies
+	}
+	return append([]peerCopy{{Item: e.describeCopy(now)}}, c.copies...)
+}
+
+func byChanges(a, b peerCopy) int { return cmp.Compare(a.Changes, b.Changes) }
+
+// Result follows the replies to all "drop" requests. It returns nil if the caller may Finish: with the copy that was
+// kept, or with a new value if there was none.
+//
+// A member that couldn't be asked may have the value. That is so even if a copy was found, because a cut in the middle
+// of a move leaves a copy on each side. Only a sole copy rules it out. Any other may be handed over, but not used.
+func (t *Table) Result(key string) error {
+	switch c := t.claims[key]; {
+	case c.err != nil:
+		return c.err
+	case c.sole:
+		return nil
+	case c.voids != t.voids:
+		return errVoided
+	case c.awaited != nil:
+		return c.awaited
+	}
+	return nil
+}
+
+// Finish makes a value usable, and ends its claim.
+func (t *Table) Finish(key string, value any) *Entry {
+	c, e := t.claims[key], t.entryOfClaim(key)
+	e.Value, e.frozen, e.epoch = value, nil, c.epoch
+	delete(t.claims, key)
+
+	// No peer has the key now. One that still claims it has yielded or was refused, and will send another "want". But
+	// that doesn't hold for a peer that has returned since the attempt began.
+	if c.voids == t.voids {
+		hash := members.HashKey(key)
+		for _, p := range t.peers {
+			p.forget(hash)
+		}
+	}
+	return e
+}
+
+// entryOfClaim returns the entry of a claimed key, and adds it if necessary.
+func (t *Table) entryOfClaim(key string) *Entry {
+	e := t.entries[key]
+	if e == nil {
+		e = &Entry{Arrival: t.claims[key].time}
+		t.entries[strings.Clone(key)] = e // the key may be part of a large string
+	}
+	return e
+}
+
+// GiveUp ends a claim, if there is one. A copy stays.
+func (t *Table) GiveUp(key string) { delete(t.claims, key) }
+
+// IsClaimed reports whether this node claims a key.
+func (t *Table) IsClaimed(key string) bool { return t.claims[key] != nil }
+
+// HasWon reports whether this node claims a key, and all members have agreed.
+func (t *Table) HasWon(key string) bool { return t.IsClaimed(key) && t.claims[key].won }
+
+// Arriving returns the keys that this node has won, but doesn't hold yet. It leaves out those that were claimed after
+// a reading of [Table.Clock].
+func (t *Table) Arriving(upTo uint64) (keys []string) {
+	for key, c := range t.claims {
+		if c.won && c.time <= upTo && t.entries[key] == nil {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// add appends an item to the request for an instance, and makes that request if necessary.
+func (t *Table) add(requests []Message, op Op, to string, item Item) []Message {
+	for i := range requests {
+		if q := &requests[i]; q.To == to {
+			q.Items = append(q.Items, item)
+			return requests
+		}
+	}
+	return append(requests, t.Request(op, to, item))
+}
+
+// Request returns a request to an instance.
+func (t *Table) Request(op Op, to string, items ...Item) Message {
+	return Message{
+		Op: op, From: t.self.Instance, To: to, Members: t.memberHashes, Vanished: t.vanishedHashes, Items: items,
+	}
+}

@@ -1,0 +1,245 @@
+package protocol
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// This file is the wire format; see "Values" in SPEC.md of package mesh.
+
+// The limits of a message.
+const (
+	MaxKey   = 1024 // bytes
+	MaxItems = 1024
+)
+
+// An Op says what a request asks for.
+type Op uint8
+
+// peers.go explains "list", and claim.go "want", "get" and "drop". "take" asks the receiver to fetch values.
+const (
+	OpList Op = iota + 1
+	OpWant
+	OpGet
+	OpDrop
+	OpTake
+)
+
+// A Message is a request or a reply. Each operation uses only some of the fields.
+type Message struct {
+	Op       Op       // zero in a reply
+	From, To string   // instances
+	Members  []uint64 // the sorted hashes of the instances of the sender's members
+	Vanished []uint64 // the hashes of those that have vanished with values
+
+	Uses uint64   // see Peer.ourUses
+	Rank string   // in "list": the identity by which the sender is ranked
+	Keys []uint64 // in the reply to "list": their hashes
+
+	Items []Item // a reply has one for each of the request's, in the same order
+}
+
+// An Item is the part of a message that concerns one key.
+type Item struct {
+	Key    string // only in a request
+	Time   uint64 // in "want", that of the claim; in "get", that of the attempt
+	Wait   bool   // in "want": if the value is in use, wait instead of failing
+	CopyID uint64
+
+	// The reply to "get" has the copy.
+	Data    string
+	Changes uint64
+	Idle    time.Duration
+	Sole    bool // no other node has read it
+
+	Err error // only its text and whether it is temporary reach the receiver
+}
+
+// A TemporaryError is a failure after which another attempt may succeed.
+type TemporaryError string
+
+func (e TemporaryError) Error() string { return string(e) }
+
+// IsTemporary reports whether an error wraps a TemporaryError.
+func IsTemporary(err error) bool {
+	_, ok := errors.AsType[TemporaryError](err) //nolint:errcheck // the result is not a failure
+	return ok
+}
+
+// Failure returns a reply in which each of a request's items has failed.
+func (q Message) Failure(err error) Message {
+	reply := Message{Items: make([]Item, len(q.Items))}
+	for i := range reply.Items {
+		reply.Items[i].Err = err
+	}
+	return reply
+}
+
+// CheckKey fails if a key is too long.
+func CheckKey(key string) error {
+	if len(key) > MaxKey {
+		return fmt.Errorf("the key has %d bytes; want at most %d", len(key), MaxKey)
+	}
+	return nil
+}
+
+// The bits of an item's flags.
+const (
+	flagWait = 1 << iota
+	flagSole
+	flagFailed
+	flagTemporary
+)
+
+// The bytes of a message and of an item, if all their blocks are empty.
+const (
+	messageSize = 1 + 8 + 6*4 + 4
+	itemSize    = 1 + 4*8 + 2*4
+)
+
+// Encode returns the message's bytes.
+func (q Message) Encode() []byte {
+	size := messageSize + len(q.From) + len(q.To) + len(q.Rank) + 8*(len(q.Members)+len(q.Vanished)+len(q.Keys))
+	for _, item := range q.Items {
+		size += 4 + itemSize + len(item.Key) + len(item.Data)
+	}
+
+	b := append(make([]byte, 0, size), byte(q.Op))
+	b = appendNumbers(b, q.Uses)
+	b = appendTexts(b, q.From, q.To, q.Rank)
+	for _, hashes := range [][]uint64{q.Members, q.Vanished, q.Keys} {
+		b = appendNumbers(appendLength(b, 8*len(hashes)), hashes...)
+	}
+
+	b = appendLength(b, len(q.Items))
+	for _, item := range q.Items {
+		b = appendItem(b, item)
+	}
+	return b
+}
+
+func appendItem(b []byte, item Item) []byte {
+	var flags byte
+	if item.Wait {
+		flags |= flagWait
+	}
+	if item.Sole {
+		flags |= flagSole
+	}
+	if item.Err != nil {
+		flags, item.Data = flags|flagFailed, item.Err.Error()
+	}
+	if IsTemporary(item.Err) {
+		flags |= flagTemporary
+	}
+
+	b = append(appendLength(b, itemSize+len(item.Key)+len(item.Data)), flags)
+	b = appendNumbers(b, item.Time, item.CopyID, item.Changes, uint64(item.Idle))
+	return appendTexts(b, item.Key, item.Data)
+}
+
+func appendLength(b []byte, n int) []byte { return binary.BigEndian.AppendUint32(b, uint32(n)) }
+
+func appendNumbers(b []byte, numbers ...uint64) []byte {
+	for _, n := range numbers {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	return b
+}
+
+func appendTexts(b []byte, texts ...string) []byte {
+	for _, s := range texts {
+		b = append(appendLength(b, len(s)), s...)
+	}
+	return b
+}
+
+// Decode accepts a whole message or nothing. It ignores bytes after the last field of the message and of each item, so
+// that later releases can add fields.
+func Decode(b []byte) (Message, error) {
+	d := decoder{rest: b}
+	q := Message{
+		Op: Op(d.number(1)), Uses: d.number(8),
+		From: string(d.block()), To: string(d.block()), Rank: string(d.block()),
+		Members: d.hashes(), Vanished: d.hashes(), Keys: d.hashes(),
+	}
+
+	count := d.number(4)
+	if d.err != nil {
+		return Message{}, d.err
+	}
+	if count > MaxItems {
+		return Message{}, fmt.Errorf("the batch has %d items; want at most %d", count, MaxItems)
+	}
+
+	q.Items = make([]Item, count)
+	for i := range q.Items {
+		if block := d.block(); d.err == nil {
+			q.Items[i], d.err = decodeItem(block)
+		}
+		if d.err != nil {
+			return Message{}, fmt.Errorf("item %d of %d: %w", i+1, count, d.err)
+		}
+	}
+	return q, nil
+}
+
+func decodeItem(b []byte) (Item, error) {
+	d := decoder{rest: b}
+	flags := d.number(1)
+	item := Item{
+		Wait: flags&flagWait != 0, Sole: flags&flagSole != 0,
+		Time: d.number(8), CopyID: d.number(8), Changes: d.number(8), Idle: max(0, time.Duration(d.number(8))),
+		Key: string(d.block()), Data: string(d.block()),
+	}
+
+	switch {
+	case d.err != nil:
+		return Item{}, d.err
+	case flags&flagTemporary != 0:
+		item.Err, item.Data = TemporaryError(item.Data), ""
+	case flags&flagFailed != 0:
+		item.Err, item.Data = errors.New(item.Data), ""
+	}
+	return item, CheckKey(item.Key)
+}
+
+// A decoder returns zero values after its first error.
+type decoder struct {
+	rest []byte
+	err  error
+}
+
+func (d *decoder) take(size uint64) (b []byte) {
+	if d.err == nil && size > uint64(len(d.rest)) {
+		d.err = fmt.Errorf("a field needs %d bytes, but only %d are left", size, len(d.rest))
+	}
+	if d.err == nil {
+		b, d.rest = d.rest[:size], d.rest[size:]
+	}
+	return b
+}
+
+func (d *decoder) number(size uint64) (n uint64) {
+	for _, b := range d.take(size) {
+		n = n<<8 | uint64(b)
+	}
+	return n
+}
+
+func (d *decoder) block() []byte { return d.take(d.number(4)) }
+
+func (d *decoder) hashes() []uint64 {
+	b := d.block()
+	if len(b)%8 != 0 {
+		d.err = fmt.Errorf("a list of hashes has %d bytes; want a multiple of 8", len(b))
+	}
+
+	hashes := make([]uint64, len(b)/8)
+	for i := range hashes {
+		hashes[i] = binary.BigEndian.Uint64(b[8*i:])
+	}
+	return hashes
+}

@@ -1,0 +1,100 @@
+package protocol
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/texts"
+)
+
+func TestWireFormat(t *testing.T) {
+	q := Message{
+		Op: 1, Uses: 2, From: "a", To: "b", Rank: "c", Members: []uint64{3}, Vanished: []uint64{4}, Keys: []uint64{5},
+		Items: []Item{{Wait: true, Sole: true, Time: 6, CopyID: 7, Changes: 8, Idle: 9, Key: "d", Data: "e"}},
+	}
+	const head = "01" + "0000000000000002" + "0000000161" + "0000000162" + "0000000163" +
+		"000000080000000000000003" + "000000080000000000000004" + "000000080000000000000005" + "00000001"
+	const item = "03" + "0000000000000006" + "0000000000000007" + "0000000000000008" + "0000000000000009" +
+		"0000000164" + "0000000165"
+	b := q.Encode()
+	if want := head + "0000002b" + item; hex.EncodeToString(b) != want || cap(b) != len(b) {
+		t.Errorf("got %x with room for %d bytes, want %s", b, cap(b), want)
+	}
+
+	withLaterFields, _ := hex.DecodeString(head + "0000002c" + item + "ff" + "ffff")
+	if got, err := Decode(withLaterFields); !reflect.DeepEqual(got, q) || err != nil {
+		t.Errorf("got %+v and %v", got, err)
+	}
+	for n := range b {
+		if _, err := Decode(b[:n]); err == nil {
+			t.Errorf("the first %d bytes were accepted", n)
+		}
+	}
+}
+
+func TestEachItemHasItsOwnResult(t *testing.T) {
+	items := []Item{{Err: ErrBusy}, {Data: "7"}, {Err: errors.New("for good")}}
+	if got, err := Decode(Message{Items: items}.Encode()); !reflect.DeepEqual(got.Items, items) {
+		t.Errorf("got %+v and %v", got.Items, err)
+	}
+}
+
+func TestMalformedBatches(t *testing.T) {
+	two := Message{Items: make([]Item, 2)}.Encode()
+	for want, b := range map[string][]byte{
+		"1025 items … 1024":         Message{Items: make([]Item, 1025)}.Encode(),
+		"item 2 of 2 … 1025 … 1024": Message{Items: []Item{{}, {Key: strings.Repeat("x", 1025)}}}.Encode(),
+		"item 2 of 2 … 41 … 40":     two[:len(two)-1],
+	} {
+		if q, err := Decode(b); err == nil || !texts.Has(err.Error(), want) || q.Items != nil {
+			t.Errorf("got %d items and %v, want %q", len(q.Items), err, want)
+		}
+	}
+}
+
+// FuzzMessage gives a message to a table with a copy, as a request and as the reply to each step. Only a "drop" that
+// names the copy may remove it.
+func FuzzMessage(f *testing.F) {
+	for op := range OpTake + 2 {
+		item := Item{Key: "k", CopyID: 1, Data: "123456789"}
+		f.Add(Message{Op: op, From: "0", Keys: []uint64{1}, Items: []Item{item, {Err: ErrBusy}, item}}.Encode())
+	}
+
+	f.Fuzz(func(t *testing.T, b []byte) {
+		q, err := Decode(b)
+		if err != nil {
+			return
+		}
+		if again, err := Decode(q.Encode()); err != nil || !bytes.Equal(again.Encode(), q.Encode()) {
+			t.Errorf("%+v has become %+v, %v", q, again, err)
+		}
+
+		table, keys := newTrio()[1], []string{"k"}
+		table.entries["k"], q.Members = &Entry{Value: "7"}, table.memberHashes
+		freeze(table, "k")
+		freezeAndAnswer(table, q)
+		namesCopy := slices.ContainsFunc(q.Items, func(item Item) bool { return item.Key == "k" && item.CopyID == 1 })
+		dropped := q.Op == OpDrop && table.peers[q.From] != nil && namesCopy
+		if (copyOf(table, "k") == "7") == dropped || table.Len() > 1 {
+			t.Errorf("%+v has left %v", q, table.entries)
+		}
+
+		if q.Items = q.Items[:min(1, len(q.Items))]; len(q.Items) == 1 {
+			table.SetList(table.peers["0"], q, NewKeySet(q.Keys))
+			for _, want := range table.Begin(keys, "") {
+				table.Receive(want, q)
+			}
+			for _, get := range table.Win(keys) {
+				table.Receive(get, q)
+			}
+			if drops, _, _ := table.Keep(keys, 0); len(drops) > 0 && copyOf(table, "k") == "" {
+				t.Errorf("after the reply %+v, a copy is dropped, but none is kept", q)
+			}
+		}
+	})
+}

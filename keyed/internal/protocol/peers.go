@@ -1,0 +1,221 @@
+package protocol
+
+import (
+	"iter"
+	"maps"
+
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// This file decides whom a claim has to ask, and when values have to be claimed again.
+//
+// Most members needn't be asked. For each key, one of any two nodes outranks the other, by the hash that picks owners.
+// The lower always asks the higher. So the higher needs a "list" of the lower's keys only once, when the two meet, and
+// from then on sees which keys the lower wants. An owner outranks all ready members, so a new key costs it no request.
+//
+// A split breaks that, because a node asks only its members. So a node tells each peer whether that peer may have
+// missed some of its uses of the map. If so, the peer does two things:
+//
+//   - It voids its lists, and requests them again. Values may have moved between any nodes on the other side.
+//   - It starts a new epoch, in which it claims each value again at its next use. If the split was long, the other side
+//     may have its own value.
+//
+// That is the whole repair. A node that joins hasn't used the map yet, so it empties no cache.
+
+// spareHashes is by how much a peer's wanted keys may outnumber its listed ones and this node's entries. Then a new
+// list replaces them, so that keys that no longer exist take no memory.
+const spareHashes = 1024
+
+// A Peer is what a table knows about another member, linked or not. A member that returns gets a new Peer.
+type Peer struct {
+	transport.Member
+
+	presence presence
+	met      bool // its list has arrived, and is still valid
+	voided   bool // so the list that is under way, if any, may be out of date
+	slow     bool // it has held up a batch, and hasn't sent a list since
+	unaware  bool // it may not know that this node has values; see ConfirmAnnouncement
+
+	outranked func(hash uint64) bool // by this node; nil means that the peer is always asked
+
+	// The keys that it may have, of those for which it is outranked.
+	listed       KeySet // its list
+	wantedBefore KeySet // those that it wanted until the next list was requested, which will replace them
+	wanted       KeySet // those that it has wanted since
+
+	// These are readings of Table.uses, from when each of the two nodes last gained the other as a member. A reading
+	// that has grown shows that its node may have used the map without the other.
+	ourUses, itsUses uint64
+}
+
+// A presence says whether a peer has the map.
+type presence int
+
+const (
+	unknown presence = iota
+	absent           // if the peer makes the map later, it asks for this node's list before anything else
+	present          // this is final
+)
+
+// A KeySet has hashes of keys.
+type KeySet map[uint64]bool
+
+// NewKeySet takes time for each hash, so call it without the table's lock.
+func NewKeySet(hashes []uint64) KeySet {
+	set := make(KeySet, len(hashes))
+	for _, hash := range hashes {
+		set[hash] = true
+	}
+	return set
+}
+
+// Peer returns another member, or nil.
+func (t *Table) Peer(instance string) *Peer { return t.peers[instance] }
+
+// Peers yields the other members.
+func (t *Table) Peers() iter.Seq[*Peer] { return maps.Values(t.peers) }
+
+// MayHaveMap reports true unless the peer has said that it has no such map.
+func (p *Peer) MayHaveMap() bool { return p.presence != absent }
+
+// whoMayHave returns the peers that have to be asked for a key.
+func (t *Table) whoMayHave(key string) (ask []*Peer) {
+	hash := members.HashKey(key)
+	for _, p := range t.peers {
+		if p.mayHave(hash) {
+			ask = append(ask, p)
+		}
+	}
+	return ask
+}
+
+func (p *Peer) mayHave(hash uint64) bool {
+	asksFirst := p.met && p.outranked != nil && p.outranked(hash)
+	lacksKey := asksFirst && !p.listed[hash] && !p.wantedBefore[hash] && !p.wanted[hash]
+	return !lacksKey && p.MayHaveMap()
+}
+
+func (p *Peer) forget(hash uint64) {
+	delete(p.listed, hash)
+	delete(p.wantedBefore, hash)
+	delete(p.wanted, hash)
+}
+
+// SetSlow notes that a member hasn't answered a batch in time. It is asked for its list, to see when it answers again.
+func (t *Table) SetSlow(instance string) {
+	if p := t.peers[instance]; p != nil {
+		p.slow = true
+	}
+}
+
+// NeedsList reports whether a peer should be asked for its list.
+func (t *Table) NeedsList(p *Peer) bool {
+	if t.peers[p.Instance] != p || !p.MayHaveMap() {
+		return false
+	}
+	return !p.met || p.slow || len(p.wantedBefore)+len(p.wanted) > len(t.entries)+len(p.listed)+spareHashes
+}
+
+// RequestList returns a "list" request. Only one may be under way for each peer.
+func (t *Table) RequestList(p *Peer) Message {
+	if len(p.wantedBefore) == 0 { // otherwise an earlier request has failed
+		p.wantedBefore, p.wanted = p.wanted, KeySet{}
+	}
+	p.voided = false
+
+	q := t.Request(OpList, p.Instance)
+	q.Rank, q.Uses = t.rank, p.ourUses
+	return q
+}
+
+// A List collects the keys for which a request's sender outranks this node.
+type List struct {
+	Reply Message
+
+	senderOutranks func(hash uint64) bool
+}
+
+// BeginList starts the reply to a "list" request with the keys that this node claims. The caller then adds those of
+// [Table.All], and may let the table change meanwhile. A key that is missed in that way was claimed after this call, so
+// the sender gets a "want" for it.
+func (t *Table) BeginList(q Message) (*List, error) {
+	if err := t.CheckSender(q); err != nil {
+		return nil, err
+	}
+	p := t.peers[q.From]
+	t.hearFrom(p, q.Uses)
+
+	l := &List{Reply: Message{Rank: t.rank, Uses: p.ourUses}, senderOutranks: members.Outranks(q.Rank, t.rank)}
+	for key := range t.claims {
+		l.Add(key)
+	}
+	return l, nil
+}
+
+// Add adds a key, if the sender needs to know of it.
+func (l *List) Add(key string) {
+	if hash := members.HashKey(key); l.senderOutranks(hash) {
+		l.Reply.Keys = append(l.Reply.Keys, hash)
+	}
+}
+
+// SetList takes the reply to a "list" request. keys is made of reply.Keys.
+func (t *Table) SetList(p *Peer, reply Message, keys KeySet) {
+	outOfDate := p.voided
+	t.hearFrom(p, reply.Uses)
+	if !outOfDate {
+		p.meet(members.Outranks(t.rank, reply.Rank), keys)
+	}
+}
+
+// SetNoList notes that a peer can't send its list, for example because that is too large for a reply.
+func (t *Table) SetNoList(p *Peer) {
+	t.hearFrom(p, p.itsUses)
+	p.meet(nil, nil)
+}
+
+func (p *Peer) meet(outranked func(uint64) bool, listed KeySet) {
+	p.met, p.slow, p.unaware = true, false, false
+	p.outranked, p.listed, p.wantedBefore = outranked, listed, nil
+}
+
+// SetNoMap notes that a peer had no such map, unless the peer has made one since.
+func (t *Table) SetNoMap(p *Peer) {
+	if p.presence == unknown {
+		p.presence = absent
+		t.version++
+	}
+}
+
+// hearFrom notes that a peer has the map, and starts the repair if there may have been a split.
+func (t *Table) hearFrom(p *Peer, uses uint64) {
+	mayReplaceLostPeer := p.presence != present && len(t.lostAddrs) > 0
+	if uses > p.itsUses || mayReplaceLostPeer {
+		t.epoch++
+		p.itsUses = uses
+		delete(t.lostAddrs, p.Node.Addr())
+
+		if t.cache {
+			t.voidList(p) // its values don't move, so the other lists still hold
+		} else {
+			t.voidAllLists()
+		}
+	}
+
+	if p.presence == absent {
+		t.version++
+	}
+	p.presence = present
+}
+
+func (t *Table) voidAllLists() {
+	for p := range t.peersAndVanished {
+		t.voidList(p)
+	}
+}
+
+func (t *Table) voidList(p *Peer) {
+	p.met, p.voided = false, true
+	t.voids++
+}

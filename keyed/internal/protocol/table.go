@@ -1,0 +1,142 @@
+// Package protocol decides how the values of package keyed move between nodes. It has no clock, lock, goroutine or
+// socket, so its tests can run it in every order. Change the model in those tests before you change the protocol.
+//
+// On a node, a key has a usable value, a frozen copy of one, or nothing. Outside a long split, a usable value is the
+// only one in the cluster, and has no copies. Read the files in this order:
+//
+//	table.go    what a node holds
+//	claim.go    how a node fetches values
+//	answer.go   how the other nodes answer
+//	peers.go    whom a node has to ask
+//	members.go  what changes when members come, leave or vanish
+//	message.go  the wire format
+package protocol
+
+import (
+	"iter"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// A Table is all that one node knows about one map. Its caller guards it with a lock. No method takes a time that grows
+// with the number of values.
+type Table struct {
+	cache         bool          // the map has Save, so values are forgotten instead of moved
+	failoverDelay time.Duration // how long a vanished member has to return
+
+	entries map[string]*Entry
+	claims  map[string]*claim
+	clock   uint64 // a Lamport clock, which orders claims
+	copyIDs uint64 // the last one given out
+	clears  int    // counts the calls of Clear
+
+	// peers.go explains these.
+	rank  string           // the identity by which this node is ranked
+	peers map[string]*Peer // the other members, by instance
+	uses  uint64           // counts the claims and uses of values on this node
+	epoch uint64           // counts the meetings that may have ended a split; each makes all values doubtful
+	voids uint64           // counts how often a peer's list has become invalid
+
+	// members.go explains these.
+	self           transport.Member
+	version        uint64
+	vanished       map[string]*vanished // by instance; only without Save
+	lostAddrs      map[string]bool      // only with Save
+	memberHashes   []uint64             // see Message.Members
+	vanishedHashes []uint64             // see Message.Vanished
+}
+
+// An Entry exists while this node holds a key: it has either the usable value or a frozen copy. Times count from any
+// start that the table's caller chooses.
+type Entry struct {
+	Value   any           // nil unless the value is usable here
+	Changes uint64        // by Do, on all nodes
+	Arrival uint64        // the reading of [Table.Clock] at which this node claimed the key
+	Used    time.Duration // the last call of Do or View, on any node
+	Expires time.Duration // only with Save: when the value is too old to be used
+	Parked  bool          // it has come from another node, and hasn't been used since
+
+	frozen *frozen // nil unless Value is nil
+	epoch  uint64  // in which the key was last claimed
+}
+
+// A frozen is a copy of a value, which other nodes may read.
+type frozen struct {
+	data string // JSON
+	id   uint64 // keeps a late "drop" from hitting a newer copy
+
+	// A copy that was made from the usable value is the sole one, until a peer reads it. For the first reader it
+	// stays so, because a "get" may have to be repeated.
+	sole        bool
+	firstReader reader
+}
+
+// NewTable returns an empty table. Call SetMembers before any decision.
+func NewTable(cache bool, failoverDelay time.Duration) *Table {
+	return &Table{
+		cache: cache, failoverDelay: failoverDelay,
+		entries: map[string]*Entry{}, claims: map[string]*claim{}, lostAddrs: map[string]bool{},
+	}
+}
+
+// Len returns the number of entries. Claims don't count.
+func (t *Table) Len() int { return len(t.entries) }
+
+// Entry returns a key's entry, or nil.
+func (t *Table) Entry(key string) *Entry { return t.entries[key] }
+
+// All yields the entries, from a random start. The table may change during the loop. An entry that is added meanwhile
+// may be left out.
+func (t *Table) All() iter.Seq2[string, *Entry] {
+	return func(yield func(string, *Entry) bool) {
+		clears := t.clears
+		for key, e := range t.entries {
+			if !yield(key, e) || t.clears != clears {
+				return
+			}
+		}
+	}
+}
+
+// Clock returns a number that no present claim or Arrival exceeds, and all later claims do.
+func (t *Table) Clock() uint64 { return t.clock }
+
+// Epoch returns a number that changes whenever all values become doubtful.
+func (t *Table) Epoch() uint64 { return t.epoch }
+
+// IsDoubtful reports whether a value must be frozen and claimed again before its next use, because the other side of a
+// split may have used its key.
+func (t *Table) IsDoubtful(key string, e *Entry) bool {
+	// The lists tell a cache nothing: a peer may have saved a newer value, and then forgotten it.
+	return e.epoch != t.epoch && (t.cache || len(t.whoMayHave(key)) > 0)
+}
+
+// Use notes that a value which isn't doubtful is about to be used.
+func (t *Table) Use(e *Entry) {
+	t.uses++
+	e.epoch = t.epoch
+}
+
+// Freeze replaces a usable value by its JSON.
+func (t *Table) Freeze(e *Entry, data string) {
+	t.setCopy(e, data)
+	e.frozen.sole = true
+}
+
+func (t *Table) setCopy(e *Entry, data string) {
+	t.copyIDs++
+	e.Value, e.frozen = nil, &frozen{data: data, id: t.copyIDs}
+}
+
+// CopySize returns the bytes of a frozen entry's JSON.
+func (e *Entry) CopySize() int { return len(e.frozen.data) }
+
+// Forget removes a key's value or copy.
+func (t *Table) Forget(key string) { delete(t.entries, key) }
+
+// Clear removes all values and copies.
+func (t *Table) Clear() {
+	t.entries = map[string]*Entry{}
+	t.clears++
+}

@@ -1,0 +1,204 @@
+package protocol
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// In these tests, values are strings, and are their own JSON.
+
+func usable(t *Table, key string) (value string) {
+	if e := t.entries[key]; e != nil {
+		value, _ = e.Value.(string)
+	}
+	return value
+}
+
+func copyOf(t *Table, key string) string {
+	if e := t.entries[key]; e != nil && e.frozen != nil {
+		return e.frozen.data
+	}
+	return ""
+}
+
+func freeze(t *Table, key string) {
+	if value := usable(t, key); value != "" {
+		t.Freeze(t.entries[key], value)
+	}
+}
+
+// freezeAndAnswer does what package keyed does with a request.
+func freezeAndAnswer(t *Table, q Message) (Message, error) {
+	if err := t.CheckSender(q); err != nil {
+		return Message{}, err
+	}
+	if q.Op == OpList {
+		list, _ := t.BeginList(q)
+		for key := range t.All() {
+			list.Add(key)
+		}
+		return list.Reply, nil
+	}
+
+	if q.Op == OpWant {
+		for _, item := range q.Items {
+			freeze(t, item.Key)
+		}
+	}
+	return t.Answer(q, 0)
+}
+
+func answerOf(t *Table, q Message) Message {
+	reply, err := freezeAndAnswer(t, q)
+	if err != nil {
+		panic(err)
+	}
+	return reply
+}
+
+func getList(t, from *Table) {
+	p := t.peers[from.self.Instance]
+	reply := answerOf(from, t.RequestList(p))
+	t.SetList(p, reply, NewKeySet(reply.Keys))
+}
+
+// A trio is three nodes that have met. For the key "k", each outranks the later ones.
+type trio [3]*Table
+
+func newTrio() (c trio) {
+	for i, rank := range ranksFor("k") {
+		c[i] = NewTable(false, time.Hour)
+		c[i].rank = rank
+		c.see(i, "mmm")
+	}
+	for i := range c {
+		getList(c[i], c[(i+1)%3])
+		getList(c[i], c[(i+2)%3])
+	}
+	return c
+}
+
+// see tells a node whether each node is a member (m), has vanished with values (v), or neither.
+func (c trio) see(i int, states string) {
+	var current Members
+	for j, state := range states {
+		switch state {
+		case 'm':
+			current.All = append(current.All, transport.Member{Instance: strconv.Itoa(j), Self: j == i})
+		case 'v':
+			current.Vanished = append(current.Vanished, contract.Vanished{Instance: strconv.Itoa(j), Holds: true})
+		}
+	}
+	c[i].SetMembers(time.Time{}, current)
+}
+
+func (c trio) deliver(requests []Message) {
+	for _, q := range requests {
+		c[index(q.From)].Receive(q, answerOf(c[index(q.To)], q))
+	}
+}
+
+// fetch takes all steps for the key "k" except Finish.
+func (c trio) fetch(i int) error {
+	keys := []string{"k"}
+	c.deliver(c[i].Begin(keys, ""))
+	c.deliver(c[i].Win(keys))
+	drops, _, _ := c[i].Keep(keys, 0)
+	c.deliver(drops)
+	return c[i].Result("k")
+}
+
+// createAlone lets a node create the key "k" in a long split that the others don't notice.
+func (c trio) createAlone(i int) {
+	c.see(i, "--m--"[2-i:][:3])
+	c.fetch(i)
+	c[i].Finish("k", "theirs")
+	c.see(i, "mmm")
+}
+
+func TestListFromBeforeASplitIsIgnored(t *testing.T) {
+	c := newTrio()
+	p := c[0].peers["1"]
+	old := answerOf(c[1], c[0].RequestList(p))
+	c.createAlone(1)
+	getList(c[1], c[0])
+
+	if c[0].SetList(p, old, NewKeySet(old.Keys)); !c[0].NeedsList(p) {
+		t.Error("node 0 believes a list without the key")
+	}
+}
+
+func TestClaimFromBeforeASplitEndedDoesntHideTheOtherValue(t *testing.T) {
+	c := newTrio()
+	c.fetch(0)
+	c.createAlone(1)
+	getList(c[0], c[1])
+	getList(c[0], c[2])
+
+	if e := c[0].Finish("k", "ours"); !c[0].IsDoubtful("k", e) {
+		t.Error("node 0 has forgotten that node 1 has listed the key")
+	}
+}
+
+// Otherwise a node that has made many claims would lose against a new node's claims until that had made as many.
+func TestWaitingClaimIsEarlierThanLaterOnes(t *testing.T) {
+	c := newTrio()
+	c[1].clock = 1000
+	c.deliver(c[1].Begin([]string{"k"}, ""))
+	if c.fetch(0) == nil || c.fetch(1) != nil {
+		t.Error("the later claim has won")
+	}
+}
+
+func TestOnlyTheFirstReaderGetsASoleCopy(t *testing.T) {
+	c := newTrio()
+	c[0].entries["k"] = &Entry{Value: "v"}
+	isSole := func(gets []Message) bool { return answerOf(c[0], gets[0]).Items[0].Sole }
+
+	for attempt, want := range []bool{true, false} {
+		c.deliver(c[1].Begin([]string{"k"}, ""))
+		gets := c[1].Win([]string{"k"})
+		if first, repeated := isSole(gets), isSole(gets); first != want || repeated != want {
+			t.Errorf("attempt %d: got %t, and %t when repeated; want %t", attempt, first, repeated, want)
+		}
+	}
+}
+
+// Node 0 is frozen. Meanwhile node 1 hands the value to node 2, and leaves.
+func TestGoodbyeOutOfSightVoidsTheLists(t *testing.T) {
+	for _, sights := range [][]string{{"m-m"}, {"mvm", "m-m"}} {
+		c := newTrio()
+		for _, states := range sights {
+			c.see(0, states)
+		}
+		if c.fetch(0) == nil {
+			t.Errorf("%v: node 0 starts the key from zero, without asking node 2", sights)
+		}
+	}
+}
+
+func TestWhichSendersAreAnswered(t *testing.T) {
+	for _, tt := range []struct {
+		sender, receiver string
+		want             bool
+	}{
+		{"mmm", "mm-", true},
+		{"mmm", "mmv", true},
+		{"mmv", "mmv", true},
+		{"mm-", "mmm", false},
+		{"mmv", "mmm", false},
+		{"mm-", "mmv", false},
+		{"mmm", "vmm", false},
+	} {
+		c := newTrio()
+		c.see(0, tt.sender)
+		c.see(1, tt.receiver)
+		if err := c[1].CheckSender(c[0].Request(OpWant, "1")); (err == nil) != tt.want {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
+}

@@ -1,0 +1,116 @@
+package keyed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/keyed/internal/protocol"
+)
+
+// A node hands its values over as soon as it isn't ready, and Drain waits for that. Handlers may still fetch values
+// back meanwhile. So before its links end, a node stops fetching, hands over once more, and discards what is left.
+
+func (m *Map[V]) onDrain(ctx context.Context) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.awaitHandover(ctx)
+}
+
+// awaitHandover waits until the present values have moved, unless no other node can take them.
+func (m *Map[V]) awaitHandover(ctx context.Context) error {
+	if m.life.Err() != nil {
+		return nil
+	}
+	h := m.joinHandover()
+	h.failed, h.failure = map[string]bool{}, nil // the program may have repaired those values
+	late := m.await(ctx, h.done)
+
+	switch {
+	case m.life.Err() != nil:
+		return m.wrap(errLeft)
+	case m.countValues() == 0:
+		return nil
+	case late != nil && h.waiting+m.creating > 0:
+		return m.valuesLeft(fmt.Errorf("%w: %w", late, protocol.ErrBusy))
+	case late != nil && m.hasSuccessor():
+		return m.valuesLeft(fmt.Errorf("%w: %w", late, h.delay))
+	case h.failure != nil:
+		return m.valuesLeft(h.failure)
+	}
+	return nil
+}
+
+// hasSuccessor reports whether the values would have moved, given more time.
+func (m *Map[V]) hasSuccessor() bool {
+	return !m.isCache() && (m.table.Successors().Ready() > 0 || m.table.AwaitsSuccessor())
+}
+
+// countValues includes the new values whose function is running.
+func (m *Map[V]) countValues() int { return m.table.Len() + m.creating }
+
+func (m *Map[V]) valuesLeft(why error) error {
+	return m.wrap(fmt.Errorf("%d %w: %w", m.countValues(), members.ErrValuesLeft, why))
+}
+
+// onLeave is the last handover, before the links of a stopped or removed node end. For a stop, ctx has a deadline. For
+// a removal, it is cancelled if the node is listed again or stops.
+func (m *Map[V]) onLeave(ctx context.Context) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.left = true // updateMembers undoes that when a removal ends
+	err := m.awaitHandover(ctx)
+	if !m.left || errors.Is(ctx.Err(), context.Canceled) || m.life.Err() != nil {
+		return err
+	}
+
+	if lost := m.countValues(); lost > 0 && !m.isCache() {
+		if err == nil {
+			err = m.checkIsLast()
+		}
+		if err != nil {
+			m.mesh.AnnounceLoss(lost) // this node's own log may disappear with it
+		}
+		m.counts.Lost += int64(lost)
+		m.log.Warn("values are lost, because this node leaves and no other has taken them", "map", m.name, "values", lost)
+	}
+
+	m.discardAll() // the others start these values from zero, so they must not return
+	m.retract()
+	if ctx.Err() != nil {
+		m.end() // so that no batch or call goes on
+	}
+	return err
+}
+
+// checkIsLast fails if another member stays. Only the last node may lose its values without an error.
+func (m *Map[V]) checkIsLast() error {
+	for p := range m.table.Peers() {
+		if !protocol.IsLeaving(&p.Member) {
+			return m.valuesLeft(fmt.Errorf("%s stays, but had no such map; call keyed.New before the supervisor starts",
+				p.Node))
+		}
+	}
+	return nil
+}
+
+func (m *Map[V]) onClose() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.discardAll()
+	m.end()
+	m.unlocked(m.background.Wait)
+}
+
+func (m *Map[V]) discardAll() {
+	m.table.Clear()
+	m.wakeAllViewers()
+}
+
+func (m *Map[V]) end() {
+	m.endLife()
+	for _, l := range m.loads {
+		l.cancel()
+	}
+}

@@ -1,0 +1,115 @@
+package keyed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/hidden"
+)
+
+// A cache first wins the key, so that no other node can save it, and then calls Load. The load belongs to the key, not
+// to the call that has started it: it passes from call to call with the turn, and ends when no call is left; see
+// endTurn. So a caller that gives up fails no other, and a stalled database collects no queries that nobody needs.
+
+const minLoadTimeout = 10 * time.Second
+
+// A load is one call of Options.Load.
+type load[V any] struct {
+	lastCall uint64        // the number of the last call that began before it
+	epoch    uint64        // in which its key was won
+	expires  time.Duration // MaxAge after its start
+
+	done   <-chan struct{} // closed when Load has returned or its time is up
+	cancel context.CancelFunc
+	value  *V // nil if there is no such record, or after an error
+	err    error
+}
+
+// load wins a call's key, and returns its value from the database, or nil if there is none. The caller ends the claim.
+func (m *Map[V]) load(ctx context.Context, c *call[V]) (*V, error) {
+	for {
+		if m.loads[c.key] == nil {
+			if _, err := m.fetchWithRetries(ctx, c); err != nil {
+				return nil, err
+			}
+			m.loads[c.key] = m.startLoad(ctx, c)
+		}
+
+		l := m.loads[c.key]
+		if err := m.await(ctx, l.done); err != nil {
+			return nil, fmt.Errorf("waiting for Load: %w", err)
+		}
+		if m.life.Err() != nil {
+			return nil, errLeft
+		}
+
+		// A call that began after the load may have just inserted the record, so it shares only a value.
+		isFresh := l.value != nil && c.began < l.expires && l.epoch == m.table.Epoch()
+		if c.number <= l.lastCall || isFresh {
+			return l.value, l.err
+		}
+		m.giveUp(c.key) // and so gives other nodes a chance
+	}
+}
+
+func (m *Map[V]) startLoad(ctx context.Context, c *call[V]) *load[V] {
+	timeout := minLoadTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = max(timeout, deadline.Sub(m.made.Add(c.began))) // all of it, because a long queue leaves nothing
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+	l := &load[V]{
+		lastCall: m.calls, epoch: m.table.Epoch(), expires: m.now() + m.options.MaxAge, done: ctx.Done(), cancel: cancel,
+		err: fmt.Errorf("loading a value: no result within %s: %w", timeout.Round(time.Second), context.DeadlineExceeded),
+	}
+	m.counts.Loads++
+
+	key, value := c.key, new(V)
+	hidden.Get(m.sup).Calls.Start("Load of the map "+m.name,
+		func() (err error) { *value, err = m.options.Load(ctx, key); return err },
+		func(err error) { m.onLoaded(l, value, err) })
+	return l
+}
+
+func (m *Map[V]) onLoaded(l *load[V], value *V, err error) {
+	if p, ok := errors.AsType[*calls.PanicError](err); ok {
+		m.log.Limited(slog.LevelError, "recovered from a panic in Load", m.name, "map", m.name, "stack", string(p.Stack))
+	}
+	switch {
+	case errors.Is(err, ErrNotFound):
+		value, err = nil, nil
+	case err != nil:
+		value, err = nil, fmt.Errorf("loading a value: %w", err)
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	l.value, l.err = value, err
+	l.cancel()
+}
+
+func (m *Map[V]) endLoad(key string) {
+	if l := m.loads[key]; l != nil {
+		l.cancel()
+		delete(m.loads, key)
+	}
+}
+
+// save runs without mu.
+func (m *Map[V]) save(ctx context.Context, key string, value *V) error {
+	if m.life.Err() != nil { // the function has outlasted the stop, so another node may have loaded the key
+		return m.wrap(errLeft)
+	}
+
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(m.life, cancel)()
+	if err := m.options.Save(ctx, key, value); err != nil {
+		return m.wrap(fmt.Errorf("saving a value: %w", err))
+	}
+	return nil
+}

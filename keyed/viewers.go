@@ -1,0 +1,71 @@
+package keyed
+
+import (
+	"strings"
+	"time"
+
+	"github.com/libcluster-go/cluster/keyed/internal/protocol"
+)
+
+// viewerPause delays the viewers of a value that leaves this node. Without it, viewers on two nodes would pull the
+// value back and forth as fast as they can.
+const viewerPause = 100 * time.Millisecond
+
+// viewers are the callers of View that may be waiting for a key's next change.
+type viewers struct {
+	changed chan struct{}
+
+	// In a cache, expiry closes the channel at MaxAge. If the sweep did that, all keys would be loaded at once.
+	expiry *time.Timer
+}
+
+// addViewer returns the channel for a key's next change.
+func (m *Map[V]) addViewer(key string, e *protocol.Entry) <-chan struct{} {
+	v, exists := m.viewers[key]
+	if !exists {
+		changed := make(chan struct{})
+		v.changed = changed
+		if m.isCache() {
+			v.expiry = time.AfterFunc(max(e.Expires-m.now(), viewerPause), func() { close(changed) })
+		}
+		m.viewers[strings.Clone(key)] = v
+	}
+
+	if m.table.IsDoubtful(key, e) { // this caller has just missed wakeAllViewers
+		m.wakeViewers(key, viewerPause)
+	}
+	return v.changed
+}
+
+func (m *Map[V]) hasViewers(key string) bool { return m.viewers[key].changed != nil }
+
+func (m *Map[V]) wakeViewers(key string, after time.Duration) {
+	if v, exists := m.viewers[key]; exists {
+		delete(m.viewers, key)
+		v.wake(after)
+	}
+}
+
+func (m *Map[V]) wakeAllViewers() {
+	all := m.viewers
+	if len(all) == 0 {
+		return
+	}
+
+	m.viewers = map[string]viewers{}
+	m.background.Go(func() { // without mu, because there may be many
+		for _, v := range all {
+			v.wake(0)
+		}
+	})
+}
+
+func (v viewers) wake(after time.Duration) {
+	switch hasExpired := v.expiry != nil && !v.expiry.Stop(); {
+	case hasExpired:
+	case after > 0:
+		time.AfterFunc(after, func() { close(v.changed) })
+	default:
+		close(v.changed)
+	}
+}
