@@ -46,10 +46,10 @@ func hold(t *testing.T, n *clustertest.Node, move func()) {
 	m.SetHolds("rooms", true)
 }
 
-func startHolders(t *testing.T, nodes int, options clustertest.Options) *clustertest.Cluster {
+func startHolders(t *testing.T, nodes int) *clustertest.Cluster {
 	t.Helper()
-	options.Setup = func(_ context.Context, n *clustertest.Node) { hold(t, n, func() {}) }
-	return clustertest.Start(t, nodes, options)
+	setup := func(_ context.Context, n *clustertest.Node) { hold(t, n, func() {}) }
+	return clustertest.Start(t, nodes, clustertest.Options{Setup: setup})
 }
 
 func seenBy(n *clustertest.Node) *members.Seen { return hidden.Get(n.Supervisor).Tracker.Seen() }
@@ -114,7 +114,7 @@ func TestSingletonWaitsOnlyForItsOwnHolder(t *testing.T) {
 
 func TestStatusFollowsACrashedHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startHolders(t, 2, clustertest.Options{})
+		c := startHolders(t, 2)
 		c.Crash(1)
 		time.Sleep(19 * time.Second)
 		wantFates(t, c.Node(0), status.Awaited)
@@ -133,7 +133,7 @@ func TestStatusFollowsACrashedHolder(t *testing.T) {
 // Node 2 is cut off while node 0 returns and vanishes again.
 func TestMissedReturnStartsAnotherWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startHolders(t, 3, clustertest.Options{})
+		c := startHolders(t, 3)
 		refuse(c, 0, 1, 2)
 		time.Sleep(30 * time.Second)
 		c.Heal()
@@ -148,7 +148,7 @@ func TestMissedReturnStartsAnotherWait(t *testing.T) {
 
 func TestNobodyAwaitsANodeThatExitsAfterDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startHolders(t, 2, clustertest.Options{})
+		c := startHolders(t, 2)
 		c.Delay(100 * time.Millisecond)
 		must(t, c.Node(1).Drain(t.Context()))
 		refuse(c, 1, 0)
@@ -160,7 +160,7 @@ func TestNobodyAwaitsANodeThatExitsAfterDrain(t *testing.T) {
 
 func TestRemovedNodeAwaitsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startHolders(t, 2, clustertest.Options{})
+		c := startHolders(t, 2)
 		for _, n := range c.Running() {
 			name := n.Status().Topologies[0].Name
 			must(t, n.SetTopology(cluster.Topology{Name: name, Strategy: listing(c.Node(0).Mesh().Self().Addr())}))

@@ -1,0 +1,83 @@
+package members_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+)
+
+// Nodes restart at random, also during their first handshakes, while links stall. Only node 0 stays.
+func TestOrderlyChangesLeaveNobodyAwaited(t *testing.T) {
+	seeds := uint64(2)
+	if os.Getenv("CLUSTER_FULL") != "" {
+		seeds = 300
+	}
+	for seed := range seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { restartAtRandom(t, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+func restartAtRandom(t *testing.T, random *rand.Rand) {
+	t.Helper()
+	const nodes = 5
+	pick := func(ms ...int) time.Duration { return time.Duration(ms[random.IntN(len(ms))]) * time.Millisecond }
+
+	var tasks sync.WaitGroup
+	t.Cleanup(tasks.Wait)
+	c := clustertest.Start(t, nodes, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
+		tasks.Go(func() { wantNoLastingWait(ctx, t, n) })
+		tasks.Go(func() {
+			if n.WaitReady(ctx) == nil {
+				tcpmesh.Of(n.Mesh()).SetHolds("rooms", true) // until the mesh closes
+			}
+		})
+	}})
+	c.Delay(pick(1, 5, 20))
+
+	for range 30 {
+		n, other := c.Node(1+random.IntN(nodes-1)), c.Node(random.IntN(nodes))
+		switch random.IntN(3) {
+		case 0:
+			a, b, stall := n.Mesh().Self().Host(), other.Mesh().Self().Host(), pick(50, 200)
+			hidden.Get(c).Cut(a, b)
+			tasks.Go(func() { time.Sleep(stall); hidden.Get(c).Restore(a, b) })
+		case 1:
+			n.Stop()
+		default:
+			c.Restart(n.Index)
+		}
+		time.Sleep(pick(0, 3, 30, 140))
+	}
+	time.Sleep(5 * time.Second)
+}
+
+// wantNoLastingWait allows a node to await a member only while news of that member may be under way.
+func wantNoLastingWait(ctx context.Context, t *testing.T, n *clustertest.Node) {
+	t.Helper()
+	for ctx.Err() == nil {
+		stepped := hidden.Get(n.Supervisor).Tracker.Stepped()
+		for _, v := range seenBy(n).Vanished {
+			if v.Holds && (v.Replaced || time.Since(v.Since) > time.Second) {
+				t.Errorf("node %d takes %s for lost since %s (replaced: %t)", n.Index, v.Node, time.Since(v.Since), v.Replaced)
+				return
+			}
+		}
+
+		select {
+		case <-stepped:
+		case <-time.After(500 * time.Millisecond):
+		case <-ctx.Done():
+		}
+	}
+}
