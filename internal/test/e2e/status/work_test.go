@@ -16,6 +16,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/keyed"
@@ -197,6 +198,42 @@ func TestRoutesAndValues(t *testing.T) {
 
 	s.nodes[2].SetReady(false)
 	s.expect("moved", 1, "good", fmt.Sprintf("carts\t50\t%d\t0", 50-own))
+	s.drain(2, 3, 4, 5)
+}
+
+// No source lists the node that vanishes, as after the end of a pod.
+func TestNodeThatVanishesWithValues(t *testing.T) {
+	s := startShop(t, 0)
+	s.expect("before", 1, "good", "5 of 5")
+	for _, i := range []int{1, 5} {
+		rooms, err := keyed.New(s.nodes[i], "rooms", keyed.Options[int]{FailoverDelay: 10 * time.Second})
+		if err == nil {
+			err = rooms.Do(t.Context(), ip(i), func(n *int) error { *n++; return nil })
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	hidden.Get(s.nodes[5]).Holders.Close()
+	s.network.Host(ip(5)).Crash()
+	for i := 1; i <= 4; i++ {
+		s.list(i, 4)
+	}
+	s.expect("awaited", 1, "bad", "10.0.0.5:4370\tawaited", "10.0.0.5:4370 … unavailable")
+	s.expect("lost", 1, "bad", "10.0.0.5:4370 … values are lost", "rooms\t1\t0\t0\t0\t1")
+	s.expect("lost-without-a-map", 2, "bad", "10.0.0.5:4370 … values are lost")
+	s.drain(2, 3, 4)
+}
+
+// drain lets the last node with values stop without an error, which it returns if other members stay.
+func (s *shop) drain(nodes ...int) {
+	s.t.Helper()
+	for _, i := range nodes {
+		if err := s.nodes[i].Drain(s.t.Context()); err != nil {
+			s.t.Error(err)
+		}
+	}
 }
 
 func (s *shop) serveCarts(i int) {
