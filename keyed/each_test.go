@@ -1,0 +1,117 @@
+package keyed_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/keyed"
+)
+
+// tick increments all values of a node.
+func (c *counters) tick(i int) (visited int, err error) {
+	err = c.maps[i].Each(within(c.t, time.Second), func(_ string, n *int) error { *n++; visited++; return nil })
+	return visited, err
+}
+
+func TestEachVisitsThisNodesValues(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		mine, its := c.keys(0, ""), c.keys(1, "")
+		c.expect(0, mine, 1, noRequest)
+		c.expect(1, its, 1, noRequest)
+		changed := must(c.maps[0].View(c.t.Context(), mine[5], func(*int) {}))
+
+		results := map[string]error{mine[0]: keyed.Delete, mine[1]: io.EOF}
+		err := c.maps[0].Each(c.t.Context(), func(key string, n *int) error { *n++; return results[key] })
+		if !errors.Is(err, io.EOF) || !closesSoon(changed) {
+			c.t.Errorf("got %v, or the viewer wasn't woken", err)
+		}
+		c.expect(0, mine[:1], 1, noRequest)
+		c.expect(0, mine[1:], 3, noRequest)
+		c.expect(1, its, 2, noRequest)
+
+		must(0, c.Stop(0))
+		if _, err := c.tick(0); !errors.Is(err, cluster.ErrStopped) || must(c.tick(1)) != 40 {
+			c.t.Errorf("after the stop, Each returns %v, or the successor misses values", err)
+		}
+	})
+}
+
+func TestEachVisitsBusyKeysLast(t *testing.T) {
+	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
+		keys := c.keys(0, "")
+		c.expect(0, keys, 1, noRequest)
+		for _, key := range keys[:5] {
+			go c.maps[0].Do(c.t.Context(), key, func(*int) error { time.Sleep(1500 * time.Millisecond); return nil })
+		}
+		synctest.Wait()
+		if n, err := c.tick(0); n != 15 || !errors.Is(err, context.DeadlineExceeded) || must(c.tick(0)) != 20 {
+			c.t.Errorf("the first round has visited %d values: %v", n, err)
+		}
+	})
+}
+
+func TestEachFindsValuesAfterAbandonedMoves(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		keys := c.keys(0, "")[:6]
+		c.expect(0, keys, 1, noRequest)
+		for step := range keys {
+			c.expect(1, keys[step:step+1], 0, time.Duration(step)*time.Millisecond+time.Millisecond/2)
+		}
+		time.Sleep(time.Second)
+		must(c.tick(0))
+		must(c.tick(1))
+		c.expect(0, keys, 3, time.Second)
+	})
+}
+
+func TestEachSkipsUnavailableValues(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		resting, moving := c.keys(0, ""), c.keys(1, "")
+		c.expect(0, slices.Concat(resting, moving), 1, time.Second)
+		c.expect(1, moving, 0, 3500*time.Microsecond) // it has read the copies
+		c.Crash(1)
+
+		for _, want := range []int{20, 40} {
+			time.Sleep(time.Second)
+			if n, err := c.tick(0); n != want || err != nil {
+				c.t.Errorf("got %d values and %v, want %d", n, err, want)
+			}
+			time.Sleep(20 * time.Second)
+		}
+	})
+}
+
+func TestTicksKeepNothingAlive(t *testing.T) {
+	withCounters(t, 1, keyed.Options[int]{IdleTimeout: time.Minute}, func(c *counters) {
+		c.expect(0, c.keys(0, ""), 1, noRequest)
+		for range 72 {
+			time.Sleep(time.Second + 1)
+			must(c.tick(0))
+		}
+		if c.held() != 0 {
+			c.t.Errorf("%d values are left", c.held())
+		}
+	})
+}
+
+func TestTicksDontOutvoteClients(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		keys := c.keys(0, "")
+		c.expect(0, keys, 1, noRequest)
+		c.Cut(0, 1)
+		for range 10 {
+			time.Sleep(4 * time.Second)
+			must(c.tick(0))
+		}
+		c.expect(1, keys, 1, time.Second)
+		c.expect(1, keys, 2, time.Second)
+		c.repair()
+		c.expect(0, keys, 3, time.Second)
+	})
+}

@@ -1,0 +1,121 @@
+package keyed_test
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/keyed"
+)
+
+// fill increments n keys on their owners.
+func (c *counters) fill(n int) {
+	for k := range n {
+		key := strconv.Itoa(k)
+		must(increment(c.t.Context(), c.maps[c.owner(key)], key))
+	}
+}
+
+func (c *counters) rollOut() {
+	for i := range c.maps {
+		must(0, errors.Join(c.drain(i), c.Stop(i)))
+		c.Restart(i)
+		c.WaitConverged()
+	}
+}
+
+func TestFullNodeRefusesOnlyNewKeys(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{MaxValues: 20}, func(c *counters) {
+		mine, its := c.keys(0, ""), c.keys(1, "")
+		c.expect(0, mine, 1, noRequest)
+		c.expect(1, its, 1, noRequest)
+		err := c.maps[0].Do(c.t.Context(), "new", func(*int) error { panic("it has run") })
+		if wantError(c.t, err, "10.0.0.1 … MaxValues is 20"); !errors.Is(err, keyed.ErrUnavailable) {
+			c.t.Errorf("%v doesn't wrap ErrUnavailable", err)
+		}
+
+		c.rollOut()
+		c.expect(1, append(mine, its...), 2, time.Second)
+		c.expect(0, []string{"new"}, 1, time.Second)
+	})
+}
+
+func TestMaxValuesCountsNewValuesButNoWaitingCalls(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{MaxValues: 10}, func(c *counters) {
+		mine, its := c.keys(0, ""), c.keys(1, "")
+		c.Crash(1)
+		var all sync.WaitGroup
+		all.Go(func() { c.expect(0, its, 0, 2*time.Second) })
+		time.Sleep(time.Second)
+		for _, key := range mine {
+			all.Go(func() { c.maps[0].Do(c.t.Context(), key, func(*int) error { time.Sleep(time.Second); return nil }) })
+		}
+		if all.Wait(); c.held() != 10 {
+			c.t.Errorf("got %d values, want 10", c.held())
+		}
+	})
+}
+
+func TestRolloutsDontDelayExpiry(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{IdleTimeout: 45 * time.Second}, func(c *counters) {
+		c.fill(20)
+		for i, want := range []int{20, 20, 0} {
+			c.rollOut()
+			if time.Sleep(20 * time.Second); c.held() != want {
+				c.t.Errorf("after rollout %d: got %d values, want %d", i+1, c.held(), want)
+			}
+		}
+	})
+}
+
+func TestLastUseOfAnyCopyCounts(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{IdleTimeout: time.Minute}, func(c *counters) {
+		keys := c.keys(0, "")
+		c.expect(0, keys, 1, noRequest)
+		c.expect(0, keys, 2, noRequest)
+		refuse(c.Cluster, 0)
+		time.Sleep(50 * time.Second)
+		c.expect(1, keys, 1, time.Second)
+		c.repair()
+		must(c.tick(0))
+		time.Sleep(40 * time.Second)
+		c.expect(0, keys, 4, noRequest)
+	})
+}
+
+func TestOnlyRestingValuesGoToTheirOwners(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+		c.fill(300)
+		shares, routedOtherwise := []int{c.status(0).Held + 20, c.status(1).Held, c.status(2).Held}, c.keys(2, "other")
+		c.expect(2, routedOtherwise, 1, noRequest)
+		c.rollOut()
+		c.expect(0, routedOtherwise, 2, time.Second)
+
+		if time.Sleep(55 * time.Second); c.status(2).Held != 0 {
+			c.t.Error("a node that may still crash has got values")
+		}
+		time.Sleep(time.Minute)
+		for i, want := range shares {
+			if got := c.status(i).Held; got != want {
+				c.t.Errorf("node %d has %d values, want %d", i, got, want)
+			}
+		}
+	})
+}
+
+func TestStuckFunctionCausesOneWarning(t *testing.T) {
+	for holds, want := range map[time.Duration]int{9 * time.Second: 0, 11 * time.Second: 1, 25 * time.Minute: 1} {
+		withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
+			time.Sleep(3 * time.Second)
+			must(0, c.maps[0].Do(c.t.Context(), "token", func(*int) error { time.Sleep(holds); return nil }))
+			time.Sleep(time.Minute)
+			if log := c.log.String(); strings.Count(log, "map=counters held=10s") != want || texts.Has(log, "token") {
+				c.t.Errorf("after %s, want %d warnings without the key:\n%s", holds, want, log)
+			}
+		})
+	}
+}

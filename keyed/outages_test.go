@@ -1,0 +1,283 @@
+package keyed_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/keyed"
+)
+
+// refuse resets a node's connections, and refuses new ones until Heal.
+func refuse(c *clustertest.Cluster, i int) {
+	for j := range 5 {
+		if a, b := fmt.Sprint("10.0.0.", i+1), fmt.Sprint("10.0.0.", j+1); i != j {
+			hidden.Get(c).Block(a, b, syscall.ECONNREFUSED)
+			hidden.Get(c).Reset(a, b)
+		}
+	}
+}
+
+// wantNodesLost checks the count of each running node, and that each has warned as often.
+func (c *counters) wantNodesLost(want int) {
+	c.t.Helper()
+	synctest.Wait()
+	for _, n := range c.Running() {
+		if got := c.status(n.Index).NodesLost; got != int64(want) {
+			c.t.Errorf("node %d has lost %d nodes, want %d", n.Index, got, want)
+		}
+	}
+	if got := strings.Count(c.log.String(), "memory limit"); got != want*len(c.Running()) {
+		c.t.Errorf("got %d warnings:\n%s", got, &c.log)
+	}
+}
+
+func TestCrashMakesOnlyItsKeysUnavailable(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+		its, itsNew, borrowed, mineNew := c.keys(2, ""), c.keys(2, "new"), c.keys(2, "borrowed"), c.keys(0, "new")
+		c.expect(2, its, 1, noRequest)
+		c.expect(1, borrowed, 1, time.Second)
+		time.Sleep(time.Second)
+		c.Crash(2)
+		crashed := time.Now()
+
+		c.expect(0, borrowed, 2, 100*time.Millisecond)
+		c.expect(0, mineNew, 1, noRequest)
+		for _, key := range []string{its[0], its[1], itsNew[0]} { // only the first call waits
+			err := c.maps[0].Do(c.t.Context(), key, func(*int) error { panic("it has run") })
+			wantError(c.t, err, "10.0.0.3 … 17s … FailoverDelay")
+			if after := time.Since(crashed); !errors.Is(err, keyed.ErrUnavailable) || after.Round(time.Second/2) != 3*time.Second {
+				c.t.Errorf("got %v after %s", err, after)
+			}
+		}
+
+		time.Sleep(16 * time.Second)
+		c.expect(0, its, 0, time.Second)
+		c.wantNodesLost(0)
+		time.Sleep(time.Second)
+		c.wantNodesLost(1)
+		c.expect(0, its, 1, time.Second)
+		time.Sleep(10 * time.Minute)
+		c.wantNodesLost(1)
+	})
+}
+
+func TestRestartEndsTheWait(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{FailoverDelay: 5 * time.Minute}, func(c *counters) {
+		its := c.keys(1, "")
+		c.expect(1, its, 1, noRequest)
+		c.Crash(1)
+		time.Sleep(4 * time.Minute)
+		c.expect(0, its, 0, time.Second)
+
+		must(0, c.Restart(1).WaitReady(c.t.Context()))
+		c.expect(1, its, 1, time.Second)
+		c.expect(0, its, 2, time.Second)
+		if got := c.status(0).NodesLost; got != 1 {
+			c.t.Errorf("%d nodes are lost, want 1", got)
+		}
+	})
+}
+
+func TestLongestAndShortestFailoverDelayReportTheLoss(t *testing.T) {
+	for _, delay := range []time.Duration{-1, 5 * time.Minute} {
+		withCounters(t, 3, keyed.Options[int]{FailoverDelay: delay}, func(c *counters) {
+			c.Crash(2)
+			time.Sleep(delay + 2*time.Second)
+			c.wantNodesLost(1)
+		})
+	}
+}
+
+func TestNobodyWaitsForAnEmptyNode(t *testing.T) {
+	for name, empty := range map[string]func(*counters){
+		"it has drained": func(c *counters) { must(0, c.drain(1)) },
+		"it isn't ready": func(c *counters) { c.Node(1).SetReady(false); time.Sleep(time.Second) },
+		"it has only looked for a key": func(c *counters) {
+			c.Restart(1)
+			read(c.t.Context(), c.maps[1], "unknown")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+				its, fresh := c.keys(1, ""), c.keys(1, "new")
+				c.expect(1, its, 1, noRequest)
+				empty(c)
+				c.Crash(1)
+				c.expect(0, its, 2, noRequest)
+				c.expect(0, fresh, 1, time.Second/2)
+				time.Sleep(time.Minute)
+				c.wantNodesLost(0)
+			})
+		})
+	}
+}
+
+// In each situation, node 0 has the values, and is away for 15 seconds.
+func TestOutagesLoseNothing(t *testing.T) {
+	for name, begin := range map[string]func(c *counters, keys []string){
+		"refused": func(c *counters, _ []string) { refuse(c.Cluster, 0) },
+		"silent":  func(c *counters, _ []string) { c.Partition([]int{0}, []int{1, 2}) },
+		"all others are replaced": func(c *counters, _ []string) {
+			refuse(c.Cluster, 0)
+			for i := 1; i <= 2; i++ {
+				time.Sleep(time.Second)
+				must(0, c.Restart(i).WaitReady(c.t.Context()))
+			}
+		},
+		"it has drained, and fetched them back": func(c *counters, keys []string) {
+			must(0, c.drain(0))
+			for _, key := range keys {
+				must(read(c.t.Context(), c.maps[0], key))
+			}
+			refuse(c.Cluster, 0)
+		},
+		"it has fetched them while their owner was away": func(c *counters, keys []string) {
+			for _, i := range []int{2, 0} {
+				for _, key := range keys {
+					must(read(c.t.Context(), c.maps[i], key))
+				}
+				refuse(c.Cluster, 1)
+			}
+			c.repair()
+			refuse(c.Cluster, 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+				keys, end := slices.Concat(c.keys(0, "")[:3], c.keys(1, "")[:3]), time.Now().Add(15*time.Second)
+				c.expect(0, keys, 1, time.Second)
+				for begin(c, keys); time.Now().Before(end); time.Sleep(time.Second / 2) {
+					c.expect(1, keys, 0, time.Second/2)
+				}
+
+				c.Heal()
+				time.Sleep(2 * time.Second)
+				c.expect(1, keys, 2, time.Second)
+				time.Sleep(time.Minute)
+				c.wantNodesLost(0)
+			})
+		})
+	}
+}
+
+func TestOutageAtEachStepOfAMove(t *testing.T) {
+	for step := range 7 {
+		withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+			key, acknowledged := c.keys(0, "")[:1], 1
+			c.expect(0, key, 1, noRequest)
+			time.AfterFunc(time.Duration(step)*time.Millisecond+time.Millisecond/2, func() { refuse(c.Cluster, 0) })
+			for _, i := range []int{1, 0, 1, 0} {
+				if _, err := increment(c.t.Context(), c.maps[i], key[0]); err == nil {
+					acknowledged++
+				}
+			}
+			c.repair()
+			c.expect(0, key, acknowledged+1, time.Second)
+		})
+	}
+}
+
+// Nobody awaits a node that had no values when it was cut off. So that node must not create any.
+func TestFirstValueDuringAnOutage(t *testing.T) {
+	for _, users := range [][]int{{}, {0}, {1}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clustertest.Start(t, 3, clustertest.Options{})
+			m := mapsOf[int](c, "n")
+			for _, i := range users {
+				must(increment(t.Context(), m[i], "first"))
+			}
+			refuse(c, 0)
+			time.Sleep(4 * time.Second)
+
+			for k := range 20 {
+				a, _ := increment(t.Context(), m[0], fmt.Sprint(k))
+				if b, _ := increment(t.Context(), m[1], fmt.Sprint(k)); a+b != 1 {
+					t.Fatalf("after uses on %v, a key was created on %d sides", users, a+b)
+				}
+			}
+		})
+	}
+}
+
+func TestStopOutlastsAShortRefusal(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		keys := c.keys(0, "")
+		c.expect(0, keys, 1, noRequest)
+		time.AfterFunc(time.Millisecond, func() { refuse(c.Cluster, 0) })
+		time.AfterFunc(200*time.Millisecond, c.Heal)
+		must(0, c.Stop(0))
+		c.expect(1, keys, 2, noRequest)
+	})
+}
+
+func TestDrainWaitsForAVanishedSuccessorOnlyUntilItIsLost(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		c.expect(0, c.keys(0, ""), 1, noRequest)
+		c.Crash(1)
+		time.Sleep(5 * time.Second)
+		began := time.Now()
+		must(0, errors.Join(c.Node(0).Drain(c.t.Context()), c.Stop(0)))
+		if took := time.Since(began).Round(time.Second); took != 15*time.Second {
+			c.t.Errorf("the stop took %s, want 15s", took)
+		}
+	})
+}
+
+func TestStopFailsBesideAMemberWithoutTheMap(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		c.withoutMap = true
+		c.Restart(1)
+		c.WaitConverged()
+		c.expect(0, c.keys(0, ""), 1, time.Second)
+		wantError(c.t, c.Stop(0), "20 values … 10.0.0.2 … keyed.New")
+
+		if time.Sleep(time.Second); !texts.Has(c.log.String(), "values=20 … node=10.0.0.1:4370 values=20") {
+			c.t.Errorf("both nodes should warn:\n%s", &c.log)
+		}
+	})
+}
+
+func TestPeersCountAStopThatLosesValues(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		key := c.keys(0, "")[:1]
+		c.expect(0, key, 1, noRequest)
+		go c.maps[0].Do(c.t.Context(), key[0], func(*int) error { <-c.t.Context().Done(); return nil })
+		synctest.Wait()
+		wantError(c.t, c.Stop(0), "1 values")
+
+		if c.expect(1, key, 1, time.Second); c.status(1).NodesLost != 1 {
+			c.t.Errorf("got %+v", c.status(1))
+		}
+	})
+}
+
+func TestHalfConnectedJoinersBlockNoOwner(t *testing.T) {
+	withCounters(t, 6, keyed.Options[int]{}, func(c *counters) {
+		must(0, errors.Join(c.Stop(4), c.Stop(5)))
+		c.Partition([]int{4}, []int{1, 2, 3, 5})
+		c.Partition([]int{5}, []int{0, 2, 3})
+		c.Restart(4)
+		c.Restart(5)
+		time.Sleep(35 * time.Second)
+		c.expect(2, c.keys(2, ""), 1, time.Second)
+	})
+}
+
+func TestRequestsGoThroughTheRightRelay(t *testing.T) {
+	withCounters(t, 6, keyed.Options[int]{}, func(c *counters) {
+		keys := c.keys(0, "")
+		c.expect(0, keys, 1, noRequest)
+		c.Partition([]int{0}, []int{2, 3, 4, 5})
+		time.Sleep(13 * time.Second)
+		c.expect(2, keys, 2, 13*time.Millisecond) // three steps over two links, so no attempt fails
+	})
+}
