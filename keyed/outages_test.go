@@ -219,6 +219,22 @@ func TestStopOutlastsAShortRefusal(t *testing.T) {
 	})
 }
 
+func TestOutageAtEachStepOfADrainRaisesNoAlarm(t *testing.T) {
+	for step := range 12 {
+		withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+			keys := c.keys(0, "")
+			c.expect(0, keys, 1, noRequest)
+			time.AfterFunc(time.Duration(step)*time.Millisecond+time.Millisecond/2, func() { refuse(c.Cluster, 0) })
+			time.AfterFunc(5*time.Second, c.Heal)
+			must(0, c.drain(0))
+			c.Crash(0)
+			c.expect(1, keys, 2, 2*time.Second)
+			time.Sleep(time.Minute)
+			c.wantNodesLost(0)
+		})
+	}
+}
+
 func TestDrainWaitsForAVanishedSuccessorOnlyUntilItIsLost(t *testing.T) {
 	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
 		c.expect(0, c.keys(0, ""), 1, noRequest)

@@ -202,3 +202,11 @@ func TestWhichSendersAreAnswered(t *testing.T) {
 		}
 	}
 }
+
+func TestMemberThatTheMeshHasForgottenIsLost(t *testing.T) {
+	table, self := NewTable(false, contract.VanishedTime), []transport.Member{{Instance: "0", Self: true}}
+	table.SetMembers(time.Time{}, Members{All: self, Vanished: []contract.Vanished{{Instance: "1", Holds: true}}})
+	if lost := table.SetMembers(table.NextDeadline(), Members{All: self}); len(lost) != 1 {
+		t.Errorf("got %v", lost)
+	}
+}
