@@ -5,9 +5,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/keyed"
 )
@@ -117,5 +119,33 @@ func TestStuckFunctionCausesOneWarning(t *testing.T) {
 				c.t.Errorf("after %s, want %d warnings without the key:\n%s", holds, want, log)
 			}
 		})
+	}
+}
+
+// A mutex that somebody has awaited for a millisecond is handed over at its next Unlock. That needs real time.
+func TestCallsGoOnDuringAScan(t *testing.T) {
+	long.Test(t)
+	sup, stop := startAlone()
+	defer stop()
+	m := must(keyed.New(sup, "n", keyed.Options[int]{}))
+	for k := range 40_000 {
+		must(increment(t.Context(), m, strconv.Itoa(k)))
+	}
+
+	var hasRun atomic.Bool
+	var call sync.WaitGroup
+	before := 0
+	keyed.Scan(m, func() {
+		if hasRun.Load() {
+			return
+		}
+		if before++; before == 1 {
+			call.Go(func() { m.View(t.Context(), "0", func(*int) { hasRun.Store(true) }) })
+		} else if before%1000 == 0 {
+			time.Sleep(25 * time.Millisecond)
+		}
+	})
+	if call.Wait(); before == 40_000 {
+		t.Error("the call has waited for the whole scan")
 	}
 }

@@ -64,7 +64,7 @@ func (e TemporaryError) Error() string { return string(e) }
 
 // IsTemporary reports whether an error wraps a TemporaryError.
 func IsTemporary(err error) bool {
-	_, ok := errors.AsType[TemporaryError](err) //nolint:errcheck // the result is not a failure
+	_, ok := errors.AsType[TemporaryError](err)
 	return ok
 }
 

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"errors"
-	"reflect"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -27,7 +27,7 @@ func TestWireFormat(t *testing.T) {
 	}
 
 	withLaterFields, _ := hex.DecodeString(head + "0000002c" + item + "ff" + "ffff")
-	if got, err := Decode(withLaterFields); !reflect.DeepEqual(got, q) || err != nil {
+	if got, err := Decode(withLaterFields); fmt.Sprint(got) != fmt.Sprint(q) || err != nil {
 		t.Errorf("got %+v and %v", got, err)
 	}
 	for n := range b {
@@ -39,7 +39,8 @@ func TestWireFormat(t *testing.T) {
 
 func TestEachItemHasItsOwnResult(t *testing.T) {
 	items := []Item{{Err: ErrBusy}, {Data: "7"}, {Err: errors.New("for good")}}
-	if got, err := Decode(Message{Items: items}.Encode()); !reflect.DeepEqual(got.Items, items) {
+	if got, err := Decode(Message{Items: items}.Encode()); fmt.Sprint(got.Items) != fmt.Sprint(items) ||
+		!IsTemporary(got.Items[0].Err) || IsTemporary(got.Items[2].Err) {
 		t.Errorf("got %+v and %v", got.Items, err)
 	}
 }
