@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -156,6 +157,42 @@ func TestNobodyAwaitsANodeThatExitsAfterDrain(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		wantFates(t, c.Node(0))
 	})
+}
+
+// Node 1 is cut off just when it has handed everything over.
+func TestGoodbyeOutlastsAnOutage(t *testing.T) {
+	for name, tt := range map[string]struct {
+		drain          bool
+		outage, within time.Duration
+		want           []status.Fate
+	}{
+		"a drain":   {true, 15 * time.Second, 17 * time.Second, nil},
+		"a stop":    {false, 3 * time.Second, 5 * time.Second, nil},
+		"no repair": {true, time.Hour, 22 * time.Second, []status.Fate{status.Absent}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := clustertest.Start(t, 2, clustertest.Options{})
+				n := c.Node(1)
+				hold(t, c.Node(0), func() {})
+				hold(t, n, sync.OnceFunc(func() { refuse(c, 1, 0) }))
+				time.Sleep(time.Second)
+
+				began := time.Now()
+				defer time.AfterFunc(tt.outage, c.Heal).Stop()
+				if tt.drain {
+					must(t, n.Drain(t.Context()))
+				}
+				n.Supervisor.Stop()
+				must(t, n.Wait())
+				if took := time.Since(began); took > tt.within {
+					t.Errorf("leaving took %s, want at most %s", took, tt.within)
+				}
+				time.Sleep(time.Second)
+				wantFates(t, c.Node(0), tt.want...)
+			})
+		})
+	}
 }
 
 func TestRemovedNodeAwaitsNobody(t *testing.T) {

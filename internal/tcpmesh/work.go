@@ -23,8 +23,14 @@ func (m *Mesh) SetHolds(name string, holds bool) {
 	if record.Holds != anyHolds && m.ctx.Err() == nil {
 		record.Holds = anyHolds
 		m.setRecord(record)
+		m.holdsChanged = m.self.Load().Revision
 		m.view.Flush()
 	}
+}
+
+// OwesGoodbye reports whether this node has ceased to hold values, and no peer has confirmed that in a sync.
+func (m *Mesh) OwesGoodbye() bool {
+	return locked(m, func() bool { return len(m.holders) == 0 && m.confirmed < m.holdsChanged })
 }
 
 // AnnounceLoss tells the peers that this node, which is stopping or removed, has discarded values. Its own log may
