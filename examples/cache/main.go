@@ -1,11 +1,12 @@
-// Command cache is a cache behind HTTP that is sharded over a cluster. Any node takes a request
-// and forwards it to the key's owner, so a value is normally stored on one node. The arguments are
-// the hosts of all nodes:
+// Command cache is a read-only cache in front of a database. A route shards it over the cluster, a topic
+// invalidates it, and maypok86/otter limits its size and age. cache.go is the part to copy. The arguments are the
+// hosts of all nodes. Run this in examples/cache:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)
-//	CLUSTER_BIND=127.0.0.1:4371 go run ./examples/cache -http 127.0.0.1:8081 127.0.0.1:437{1,2} &
-//	CLUSTER_BIND=127.0.0.1:4372 go run ./examples/cache -http 127.0.0.1:8082 127.0.0.1:437{1,2} &
+//	CLUSTER_BIND=127.0.0.1:4371 go run . -http 127.0.0.1:8081 127.0.0.1:437{1,2} &
+//	CLUSTER_BIND=127.0.0.1:4372 go run . -http 127.0.0.1:8082 127.0.0.1:437{1,2} &
 //	curl 127.0.0.1:808{1,2}/cache/{apple,pear,plum}
+//	curl -X POST 127.0.0.1:8081/cache/apple # the next GET loads it again
 //
 // Nodes can be restarted one by one without a failed request, if the load balancer stops using a node
 // within balancerDelay after its /readyz fails.
@@ -14,6 +15,7 @@ package main
 import (
 	"context"
 	"flag"
+	"fmt"
 	"log"
 	"net/http"
 	"os"
@@ -45,9 +47,20 @@ func run(addr string, hosts []string) error {
 	if err != nil {
 		return err
 	}
+	rows, err := newCache(sup, pretendQuery(sup))
+	if err != nil {
+		return err
+	}
 
 	// Serve starts the node, so it gets keys only now that it can answer. After the signal, its keys move to
 	// other nodes, and the last requests finish, before it leaves.
-	server := &http.Server{Addr: addr, Handler: newCache(sup), ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Addr: addr, Handler: newHandler(sup, rows), ReadHeaderTimeout: 5 * time.Second}
 	return web.Serve(ctx, sup, server, web.Options{Delay: balancerDelay, Routes: routes()})
+}
+
+// pretendQuery stands in for your database.
+func pretendQuery(sup *cluster.Supervisor) func(context.Context, string) (string, error) {
+	return func(_ context.Context, key string) (string, error) {
+		return fmt.Sprintf("%s, loaded by %s at %s", key, sup.Mesh().Self(), time.Now().Format(time.TimeOnly)), nil
+	}
 }

@@ -61,7 +61,7 @@ func command(t *testing.T, dir, name string, args ...string) {
 func buildCache(t *testing.T, source string) (binary string) {
 	t.Helper()
 	binary = filepath.Join(t.TempDir(), "cache")
-	command(t, source, "go", "build", "-buildvcs=false", "-o", binary, "./examples/cache")
+	command(t, source, "go", "build", "-C", "examples/cache", "-buildvcs=false", "-o", binary, ".")
 	return binary
 }
 
