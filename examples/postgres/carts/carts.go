@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"time"
 
@@ -17,8 +18,8 @@ type cart struct {
 	version int64 // of the row when it was last loaded or saved; zero if there was none
 }
 
-// errConflict means that a node on the other side of a split has saved the cart. Nothing was written, and the next
-// call loads the cart again.
+// errConflict means that another program, or a node on the other side of a split, has saved the cart. Nothing was
+// written, and the next call loads the cart again.
 var errConflict = errors.New("the cart has changed meanwhile; try again")
 
 type store struct{ db *pgxpool.Pool }
@@ -41,11 +42,16 @@ func (s store) save(ctx context.Context, id string, c *cart) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 
+	items, err := json.Marshal(c.items) // without prepared statements, pgx doesn't know that the column is JSON
+	if err != nil {
+		return err
+	}
+
 	c.version++
 	result, err := s.db.Exec(ctx, `
 		INSERT INTO carts (id, items, version) VALUES ($1, $2, $3)
 		ON CONFLICT (id) DO UPDATE SET items = $2, version = $3 WHERE carts.version = $3 - 1`,
-		id, c.items, c.version)
+		id, string(items), c.version)
 	if err == nil && result.RowsAffected() == 0 {
 		return errConflict
 	}

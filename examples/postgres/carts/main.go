@@ -23,6 +23,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/keyed"
@@ -40,7 +41,7 @@ func run(addr string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	db, err := pgxpool.New(ctx, os.Getenv("DATABASE_URL"))
+	db, err := newPool(ctx, os.Getenv("DATABASE_URL"))
 	if err != nil {
 		return err
 	}
@@ -58,6 +59,19 @@ func run(addr string) error {
 	route := web.Route{Pattern: "/carts/{id}/", Key: func(r *http.Request) string { return r.PathValue("id") }}
 	server := &http.Server{Addr: addr, Handler: newHandler(carts), ReadHeaderTimeout: 5 * time.Second}
 	return web.Serve(ctx, sup, server, web.Options{Delay: time.Second, Routes: []web.Route{route}})
+}
+
+func newPool(ctx context.Context, url string) (*pgxpool.Pool, error) {
+	config, err := pgxpool.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+
+	config.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec // works behind PgBouncer
+	if config.ConnConfig.ConnectTimeout == 0 {
+		config.ConnConfig.ConnectTimeout = 2 * time.Second // then try the URL's next host, before save gives up
+	}
+	return pgxpool.NewWithConfig(ctx, config)
 }
 
 func newHandler(carts *keyed.Map[cart]) http.Handler {

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"os/exec"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/child"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
@@ -57,6 +60,58 @@ func TestCarts(t *testing.T) {
 			s.check()
 		})
 	}
+}
+
+// TestCartsInDeployments checks that no request fails behind PgBouncer, or with a first host that never answers.
+func TestCartsInDeployments(t *testing.T) {
+	t.Parallel()
+	binary, schema := buildExample(t, "./carts")
+	postgres := startPostgres(t)
+	execute(t, open(t, "pgx", postgres.dsn+" default_query_exec_mode=simple_protocol"), schema)
+
+	for name, dsn := range map[string]string{
+		"PgBouncer": startPgBouncer(t, postgres).dsn,
+		"two-hosts": withSilentFirstHost(t, postgres),
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, want := range []int{1, 2} { // the second process loads what the first has saved
+				addOneToEachCart(t, binary, dsn, name, want)
+			}
+		})
+	}
+}
+
+// addOneToEachCart starts a node, uses all carts at once, and checks how many of the item each then has.
+func addOneToEachCart(t *testing.T, binary, dsn, item string, want int) {
+	t.Helper()
+	addrs, err := child.FreeAddrs(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command(binary, addrs[0])
+	cmd.Env = []string{"DATABASE_URL=" + dsn, "CLUSTER_SECRET=only-for-this-test", "CLUSTER_BIND=" + addrs[0], "HTTP_ADDR=" + addrs[1]}
+	node := program.Start(t, "carts", cmd)
+	defer node.Kill()
+	node.Await(time.Now().Add(timeout), program.Ready)
+
+	client := &http.Client{Timeout: 10 * time.Second}
+	var clients sync.WaitGroup
+	for cart := range carts {
+		clients.Go(func() {
+			response, err := client.Post(fmt.Sprintf("http://%s/carts/%d/%s", addrs[1], cart, item), "", nil)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer response.Body.Close()
+
+			var items map[string]int
+			if err := json.NewDecoder(response.Body).Decode(&items); err != nil || items[item] != want {
+				t.Errorf("cart %d: got %s and %v, want %d of %s", cart, response.Status, items, want, item)
+			}
+		})
+	}
+	clients.Wait()
 }
 
 const carts = 12
