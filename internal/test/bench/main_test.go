@@ -41,6 +41,7 @@ func TestMain(m *testing.M) {
 	child.Main("replier", serveReplies)
 	child.Main("gRPC", serveGRPC)
 	child.Main("counter", runCounter)
+	child.Main("holder", serveHolder)
 	child.Main("shop", serveShop)
 	child.Main("gRPC shop", serveGRPCShop)
 	child.Main("proxy", serveProxy)

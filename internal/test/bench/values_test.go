@@ -49,7 +49,7 @@ func BenchmarkCounter(b *testing.B) {
 			}
 
 			c.collect(b) // the first batch warms up
-			calls, cpu := c.calls, c.cpu(b)
+			calls, cpu := c.calls, cpuOf(b, c.pids)
 			for b.Loop() {
 				for _, p := range c.nodes {
 					must(b, p.Signal(syscall.SIGUSR1))
@@ -57,7 +57,7 @@ func BenchmarkCounter(b *testing.B) {
 				c.collect(b)
 			}
 			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(float64((c.cpu(b)-cpu).Microseconds())/float64(c.calls-calls), "cpu-µs")
+			b.ReportMetric(float64((cpuOf(b, c.pids)-cpu).Microseconds())/float64(c.calls-calls), "cpu-µs")
 		})
 	}
 }
@@ -96,9 +96,10 @@ func (c *counterCluster) collect(b *testing.B) {
 	}
 }
 
-func (c *counterCluster) cpu(b *testing.B) (sum time.Duration) {
+// cpuOf returns the CPU time that running processes have used.
+func cpuOf(b *testing.B, pids []int) (sum time.Duration) {
 	b.Helper()
-	for _, pid := range c.pids {
+	for _, pid := range pids {
 		var used unix.Timespec
 		must(b, unix.ClockGettime(int32(^pid<<3|2), &used)) // the clock that clock_getcpuclockid(3) returns
 		sum += time.Duration(used.Nano())
@@ -106,10 +107,11 @@ func (c *counterCluster) cpu(b *testing.B) (sum time.Duration) {
 	return sum
 }
 
-func startRedis(b *testing.B, addr string) (pid int) {
+func startRedis(b *testing.B, addr string, flags ...string) (pid int) {
 	b.Helper()
 	host, port, _ := net.SplitHostPort(addr)
 	server := exec.CommandContext(b.Context(), "redis-server", "--bind", host, "--port", port, "--save", "")
+	server.Args = append(server.Args, flags...)
 	server.Dir, server.SysProcAttr = b.TempDir(), &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := server.Start(); err != nil {
 		b.Fatalf("%v; .ci/bench installs it", err)
