@@ -1,11 +1,13 @@
 // Command rooms is a game server whose rooms live in memory, and follow their owners when nodes restart,
-// come or go. rooms.go is the part to copy. Package keyed says what a crash or a split loses.
+// come or go. rooms.go has the moves and a turn timer, and lobby.go lists the rooms. Package keyed says what a crash
+// or a split loses.
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32) CLUSTER_TOPOLOGY=static://127.0.0.1:4371,127.0.0.1:4372
 //	CLUSTER_BIND=127.0.0.1:4371 HTTP_ADDR=127.0.0.1:8081 go run ./examples/rooms &
 //	CLUSTER_BIND=127.0.0.1:4372 HTTP_ADDR=127.0.0.1:8082 go run ./examples/rooms &
-//	curl -X POST 127.0.0.1:8081/rooms/lobby/ann
-//	curl -X POST 127.0.0.1:8082/rooms/lobby/bob
+//	curl -X POST 127.0.0.1:8081/rooms/chess/ann
+//	curl -X POST 127.0.0.1:8082/rooms/chess/bob
+//	curl 127.0.0.1:8081/lobby
 //
 // Stop either node with SIGTERM, and play on with the other. The program also runs in the pods of
 // examples/kubernetes.
@@ -56,10 +58,12 @@ func run(addr string, delay time.Duration) error {
 	}
 	defer sup.Stop()
 
-	handler, err := newGame(sup)
+	g, err := newGame(sup)
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second}
+	go g.tick(signalled) // after the signal, the rooms move to other nodes
+
+	server := &http.Server{Addr: addr, Handler: g.handler(), ReadHeaderTimeout: 5 * time.Second}
 	return web.Serve(signalled, sup, server, web.Options{Delay: delay, Routes: routes()})
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -9,13 +10,22 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/web"
 )
 
-// A room is a game in which players take turns. It moves between nodes as JSON.
+const (
+	turnTime = 10 * time.Second
+	tickTime = time.Second
+	idleTime = 15 * time.Minute // after which a room without requests is forgotten
+)
+
+// A room is a game in which players take turns. It moves between nodes as JSON, so it has a deadline, not a timer.
 type room struct {
 	Moves      int
 	LastPlayer string
+	TurnEnds   time.Time
+	Missed     int // the turns that have run out since the last move; after one, LastPlayer may move again
 }
 
 var errNotYourTurn = errors.New("it isn't your turn")
@@ -25,18 +35,46 @@ func routes() []web.Route {
 	return []web.Route{{Pattern: "/rooms/{room}/", Key: func(r *http.Request) string { return r.PathValue("room") }}}
 }
 
-type game struct{ rooms *keyed.Map[room] }
+type game struct {
+	sup   *cluster.Supervisor
+	rooms *keyed.Map[room]
+	list  rpc.Method[struct{}, []string]
+}
 
-func newGame(sup *cluster.Supervisor) (http.Handler, error) {
-	rooms, err := keyed.New(sup, "rooms", keyed.Options[room]{IdleTimeout: time.Hour})
+func newGame(sup *cluster.Supervisor) (game, error) {
+	rooms, err := keyed.New(sup, "rooms", keyed.Options[room]{IdleTimeout: idleTime, MaxValues: 10_000})
 	if err != nil {
-		return nil, err
+		return game{}, err
 	}
+	g := game{sup, rooms, rpc.Method[struct{}, []string]{Name: "list-rooms"}}
+	return g, g.list.Serve(sup, g.localRooms)
+}
 
+func (g game) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /rooms/{room}/{player}", game{rooms}.play)
-	mux.Handle("GET /debug/cluster/readyz", web.Handler(sup))
-	return mux, nil
+	mux.HandleFunc("POST /rooms/{room}/{player}", g.play)
+	mux.HandleFunc("GET /lobby", g.lobby)
+	mux.Handle("GET /debug/cluster/readyz", web.Handler(g.sup))
+	return mux
+}
+
+// tick ends the overdue turns of the rooms that are on this node, until ctx is done. Every node runs it.
+func (g game) tick(ctx context.Context) {
+	for ctx.Err() == nil {
+		round, cancel := context.WithTimeout(ctx, tickTime)
+		_ = g.rooms.Each(round, endOverdueTurn) // the next round gets the rooms that were busy or moving
+		<-round.Done()
+		cancel()
+	}
+}
+
+func endOverdueTurn(_ string, r *room) error {
+	if time.Now().Before(r.TurnEnds) {
+		return keyed.Unchanged
+	}
+	r.Missed++
+	r.TurnEnds = r.TurnEnds.Add(turnTime)
+	return nil
 }
 
 func (g game) play(w http.ResponseWriter, r *http.Request) {
@@ -48,11 +86,11 @@ func (g game) play(w http.ResponseWriter, r *http.Request) {
 
 	var after room
 	err := g.rooms.Do(r.Context(), r.PathValue("room"), func(current *room) error {
-		if player == current.LastPlayer { // check first, because an error undoes nothing
+		turnIsOver := current.Missed > 0 || time.Now().After(current.TurnEnds) // a tick can be late
+		if player == current.LastPlayer && !turnIsOver {                       // check first, because an error undoes nothing
 			return errNotYourTurn
 		}
-		current.Moves++
-		current.LastPlayer = player
+		*current = room{Moves: current.Moves + 1, LastPlayer: player, TurnEnds: time.Now().Add(turnTime)}
 		after = *current
 		return nil
 	})
@@ -60,10 +98,14 @@ func (g game) play(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case errors.Is(err, errNotYourTurn):
 		http.Error(w, err.Error(), http.StatusConflict)
-	case err != nil:
+	case err != nil: // such as keyed.ErrUnavailable; the move wasn't made
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	default:
-		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(after) // fails if the client has gone
+		reply(w, after)
 	}
+}
+
+func reply(w http.ResponseWriter, value any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(value) // fails if the client has gone
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,19 +14,29 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/web"
 )
 
 const nodes = 4
 
-func startGames(t *testing.T) *clustertest.Cluster {
+type games struct {
+	*clustertest.Cluster
+
+	onNode [nodes]game
+}
+
+func startGames(t *testing.T) *games {
 	t.Helper()
-	c := clustertest.Start(t, nodes, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-		handler, err := newGame(n.Supervisor)
+	c := new(games)
+	c.Cluster = clustertest.Start(t, nodes, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
+		g, err := newGame(n.Supervisor)
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.Serve(&http.Server{Handler: handler}, web.Options{Routes: routes()})
+		c.onNode[n.Index] = g
+		go g.tick(ctx)
+		n.Serve(&http.Server{Handler: g.handler()}, web.Options{Routes: routes()})
 	}})
 	c.Delay(2 * time.Millisecond)
 	return c
@@ -102,12 +114,126 @@ func TestRoomsSurviveRestartsAndScaling(t *testing.T) {
 func TestWrongMovesAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := startGames(t).Node(0).Client()
-		play(t, client, "lobby", 1)
+		play(t, client, "chess", 1)
 		for player, want := range map[string]int{"1": http.StatusConflict, "%ff": http.StatusBadRequest} {
-			if _, status := post(t, client, "lobby", player); status != want {
+			if _, status := post(t, client, "chess", player); status != want {
 				t.Errorf("%s: got %d, want %d", player, status, want)
 			}
 		}
-		play(t, client, "lobby", 2)
+		play(t, client, "chess", 2)
+
+		time.Sleep(turnTime + time.Millisecond)
+		if _, status := post(t, client, "chess", "0"); status != http.StatusOK {
+			t.Errorf("got %d after the other player's turn has run out", status)
+		}
+	})
+}
+
+const openRooms = 30
+
+func (c *games) open(t *testing.T) {
+	t.Helper()
+	client := c.Node(0).Client()
+	for i := range openRooms {
+		play(t, client, fmt.Sprint(i), 1)
+	}
+}
+
+// look returns the node that has each room, and checks that no turn is overdue. It neither moves nor uses a room.
+func (c *games) look(t *testing.T) map[string]int {
+	t.Helper()
+	places := map[string]int{}
+	for i, g := range c.onNode {
+		err := g.rooms.Each(t.Context(), func(name string, r *room) error {
+			places[name] = i
+			if late := time.Since(r.TurnEnds); late > tickTime {
+				t.Errorf("the turn in room %s is %s overdue", name, late)
+			}
+			return keyed.Unchanged
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return places
+}
+
+func TestAbandonedRoomsTickUntilTheyExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startGames(t)
+		c.open(t)
+		abandoned := time.Now()
+		wantRooms := func(when string, want int) {
+			time.Sleep(2 * turnTime)
+			if got := len(c.look(t)); got != want {
+				t.Errorf("%s, there are %d rooms, want %d", when, got, want)
+			}
+		}
+		wantRooms("at first", openRooms)
+
+		for i := range nodes {
+			c.Restart(i)
+			c.WaitConverged()
+		}
+		wantRooms("after a rollout", openRooms)
+
+		c.Partition([]int{0}, []int{1, 2, 3})
+		time.Sleep(15 * time.Second)
+		c.Heal()
+		wantRooms("after an outage", openRooms)
+
+		time.Sleep(time.Until(abandoned.Add(idleTime)))
+		wantRooms("after the idle time", 0)
+	})
+}
+
+func (c *games) wantLobby(t *testing.T, places map[string]int) {
+	t.Helper()
+	response, err := c.Node(0).Client().Get("http://game/lobby")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer response.Body.Close()
+
+	var got []string
+	json.NewDecoder(response.Body).Decode(&got)
+	if want := slices.Sorted(maps.Keys(places)); !slices.Equal(got, want) {
+		t.Errorf("the lobby has %q, want %q", got, want)
+	}
+}
+
+func TestLobbyMovesNoRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startGames(t)
+		c.open(t)
+		before := c.look(t)
+		c.wantLobby(t, before)
+		if after := c.look(t); len(after) != openRooms || !maps.Equal(after, before) {
+			t.Errorf("the rooms have moved from %v to %v", before, after)
+		}
+	})
+}
+
+func TestADeadHostCostsOnlyItsRooms(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startGames(t)
+		c.open(t)
+		places := c.look(t)
+		left := maps.Clone(places)
+		maps.DeleteFunc(left, func(_ string, node int) bool { return node == 1 })
+
+		c.PowerOff(1)
+		c.wantLobby(t, left)
+		time.Sleep(15 * time.Second)
+		c.wantLobby(t, left)
+
+		client := c.Node(0).Client()
+		for name, node := range places {
+			if node != 1 {
+				play(t, client, name, 2)
+			} else if _, status := post(t, client, name, "0"); status != http.StatusServiceUnavailable {
+				t.Errorf("room %s: got %d, want 503", name, status)
+			}
+		}
 	})
 }
