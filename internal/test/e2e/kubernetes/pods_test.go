@@ -26,6 +26,7 @@ const (
 	example        = "../../../../examples/kubernetes"
 	exampleImage   = "cluster-example:latest"
 	roomsImage     = "rooms:latest"
+	valuesImage    = "values:latest"
 	singletonImage = "singleton:latest"
 	replicas       = 3 // in the Deployment and in the StatefulSet
 
@@ -50,12 +51,14 @@ func TestPods(t *testing.T) {
 	build, deploy, _ := strings.Cut(recipe, "\n")
 	loadExample(t, machine, build)
 	machine.LoadProgram(roomsImage, "github.com/libcluster-go/cluster/examples/rooms")
+	machine.LoadProgram(valuesImage, "testdata/values.go")
 	machine.LoadProgram(singletonImage, "testdata/singleton.go")
 
 	for i, tt := range []struct {
 		name, topology string
 		test           func(*app)
 	}{
+		{"values", apiURL, testValues},
 		{"rooms with DNS", dnsURL, testRooms},
 		{"rooms with the API", apiURL, testRooms},
 		{"recipe", apiURL, testRecipe},

@@ -21,24 +21,12 @@ const (
 // testRooms plays in examples/rooms through a service while its pods are replaced and scaled.
 func testRooms(a *app) {
 	a.deploy(roomsImage)
-	a.shell("kubectl expose deployment web --port=80 --target-port=http")
-	g := &game{app: a, url: "http://" + a.shell("kubectl get service web -o jsonpath={.spec.clusterIP}")}
-	client := a.client(false)
-	a.await("kube-proxy to serve "+g.url, func() bool { return get(client, g.url+"/debug/cluster/readyz", nil) })
+	g, client := exposeGame(a), a.client(false)
 
 	for room := range idleRooms {
 		g.play(client, fmt.Sprint("idle", room), 1)
 	}
-	var players []func(context.Context)
-	for room := range busyRooms {
-		client := a.client(room%2 == 0) // a service moves only new connections, so both kinds can fail
-		players = append(players, func(ctx context.Context) {
-			for number := 1; ctx.Err() == nil && g.play(client, fmt.Sprint("busy", room), number); number++ {
-				time.Sleep(100 * time.Millisecond)
-			}
-		})
-	}
-	stop := a.background(players...)
+	stop := g.startPlayers()
 
 	began := time.Now()
 	for range rollouts {
@@ -64,6 +52,28 @@ type game struct {
 	*app
 	url   string
 	moves atomic.Int64
+}
+
+func exposeGame(a *app) *game {
+	a.shell("kubectl expose deployment web --port=80 --target-port=http")
+	g := &game{app: a, url: "http://" + a.shell("kubectl get service web -o jsonpath={.spec.clusterIP}")}
+	client := a.client(false)
+	a.await("kube-proxy to serve "+g.url, func() bool { return get(client, g.url+"/debug/cluster/readyz", nil) })
+	return g
+}
+
+// startPlayers keeps some rooms busy.
+func (g *game) startPlayers() (stop func()) {
+	var players []func(context.Context)
+	for room := range busyRooms {
+		client := g.client(room%2 == 0) // a service moves only new connections, so both kinds can fail
+		players = append(players, func(ctx context.Context) {
+			for number := 1; ctx.Err() == nil && g.play(client, fmt.Sprint("busy", room), number); number++ {
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+	}
+	return g.background(players...)
 }
 
 // play makes the given move of a room, and checks that the room remembers all earlier ones.

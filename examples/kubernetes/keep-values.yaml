@@ -1,0 +1,20 @@
+# A patch for manifests/deployment.yaml. See "If you keep values" in the README.
+spec:
+  minReadySeconds: 30 # a release that crashes soon after its start halts the rollout
+  template:
+    spec:
+      terminationGracePeriodSeconds: 65 # at least the sleep, web.Options.Delay and 35 s more
+      containers:
+        - name: node
+          lifecycle:
+            preStop: # a deleted pod keeps its values until its replacement has had time to start
+              sleep:
+                seconds: 15
+          env:
+            - name: GOMEMLIMIT # Go's collector doesn't know the container's limit
+              value: 100MiB
+          resources:
+            requests:
+              memory: 128Mi
+            limits:
+              memory: 128Mi
