@@ -26,9 +26,16 @@ type store struct{ db *pgxpool.Pool }
 
 func newCarts(sup *cluster.Supervisor, db *pgxpool.Pool) (*keyed.Map[cart], error) {
 	s := store{db}
-	return keyed.New(sup, "carts", keyed.Options[cart]{IdleTimeout: 10 * time.Minute, Load: s.load, Save: s.save})
+	return keyed.New(sup, "carts", keyed.Options[cart]{
+		Load:        s.load,
+		Save:        s.save,
+		IdleTimeout: 10 * time.Minute,
+		MaxValues:   100_000,
+		MaxAge:      time.Minute, // by then, a change by another program shows
+	})
 }
 
+// load must see every finished save, so it can't read from a replica.
 func (s store) load(ctx context.Context, id string) (c cart, err error) {
 	err = s.db.QueryRow(ctx, "SELECT items, version FROM carts WHERE id = $1", id).Scan(&c.items, &c.version)
 	if errors.Is(err, pgx.ErrNoRows) {

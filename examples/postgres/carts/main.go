@@ -103,9 +103,11 @@ func reply(w http.ResponseWriter, items map[string]int, err error) {
 		http.Error(w, "there is no such cart", http.StatusNotFound)
 	case errors.Is(err, errConflict):
 		http.Error(w, errConflict.Error(), http.StatusConflict)
-	case err != nil:
+	case errors.Is(err, keyed.ErrUnavailable):
+		http.Error(w, "the cart is unavailable; try again", http.StatusServiceUnavailable)
+	case err != nil: // the change may have been saved
 		log.Print(err)
-		http.Error(w, "the cart is unavailable", http.StatusInternalServerError)
+		http.Error(w, "loading or saving the cart has failed", http.StatusInternalServerError)
 	default:
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(items) // fails if the client has gone
