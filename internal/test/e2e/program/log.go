@@ -6,4 +6,5 @@ const (
 	Connected    = "node connected"
 	Disconnected = "node disconnected"
 	Ready        = "this node is ready"
+	NodeLost     = "a node is lost"
 )

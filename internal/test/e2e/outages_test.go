@@ -1,0 +1,301 @@
+//go:build linux
+
+package e2e_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
+	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
+)
+
+const (
+	failoverDelay = 20 * time.Second // the default of package keyed
+	pageCount     = 60
+)
+
+func isFull() bool { return os.Getenv("CLUSTER_FULL") == "1" }
+
+// TestReadmeCountsThroughOutages disturbs one node of the README's HTTP program, while clients on all hosts count.
+// Requests may fail, but each acknowledged visit must stay counted.
+func TestReadmeCountsThroughOutages(t *testing.T) {
+	t.Parallel()
+	binary := readme.Build(t, readme.Program(t))
+
+	for _, tt := range []struct {
+		name  string
+		slow  bool
+		fault func(*trio)
+	}{
+		{"refused for 0.3 s", false, func(c *trio) { c.refuse(300 * time.Millisecond) }},
+		{"refused for 3 s", true, func(c *trio) { c.refuse(3 * time.Second) }},
+		{"refused for 15 s", true, func(c *trio) { c.refuse(15 * time.Second) }},
+		{"reset repeatedly", true, func(c *trio) {
+			for began := time.Now(); time.Since(began) < 10*time.Second; time.Sleep(rand.N(400 * time.Millisecond)) {
+				c.shell(resetLinks)
+			}
+		}},
+		{"frozen for 12 s", true, func(c *trio) {
+			c.nodes[0].Signal(syscall.SIGSTOP)
+			time.Sleep(12 * time.Second)
+			c.nodes[0].Signal(syscall.SIGCONT)
+		}},
+		{"off the network for 15 s", true, func(c *trio) {
+			c.shell(firewall("drop", 15*time.Second))
+			time.Sleep(15 * time.Second)
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			if tt.slow && !isFull() {
+				t.Skip("set CLUSTER_FULL=1")
+			}
+			t.Parallel()
+			c := startTrio(t, binary)
+			c.underLoad(func() {
+				tt.fault(c)
+				c.nodes[1].Await(time.Now().Add(time.Second), program.Disconnected) // or the fault has missed
+				c.awaitEachPage(15*time.Second, 0, 1, 2)
+			})
+			if isFull() {
+				time.Sleep(failoverDelay) // a false warning would come this late
+			}
+			c.checkCounts()
+			c.wantLossWarnings(0, c.nodes[:])
+		})
+	}
+}
+
+// TestReadmeAfterACrash checks which pages work after kill -9, and when.
+func TestReadmeAfterACrash(t *testing.T) {
+	if !isFull() {
+		t.Skip("set CLUSTER_FULL=1")
+	}
+	t.Parallel()
+	binary := readme.Build(t, readme.Program(t))
+
+	for name, endWait := range map[string]func(c *trio, killed time.Time){
+		"restarted": func(c *trio, _ time.Time) {
+			c.start(0)
+			c.nodes[0].Await(time.Now().Add(5*time.Second), program.Ready)
+		},
+		"gone for good": func(c *trio, killed time.Time) {
+			time.Sleep(time.Until(killed.Add(failoverDelay - 4*time.Second)))
+			c.wantOnlySurvivorsPages()
+			time.Sleep(time.Until(killed.Add(failoverDelay)))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := startTrio(t, binary)
+			c.nodes[0].Kill()
+			killed := time.Now()
+			for _, n := range c.nodes[1:] {
+				n.Await(killed.Add(5*time.Second), program.Disconnected)
+			}
+			c.wantOnlySurvivorsPages()
+
+			endWait(c, killed)
+			for _, page := range c.pagesOfFirst {
+				delete(c.counts, page) // these start from zero
+			}
+			c.awaitEachPage(3*time.Second, 1, 2)
+			for page := pageCount; page < 2*pageCount; page++ {
+				if status, body := c.visit(1, page); status != http.StatusOK {
+					t.Errorf("the new page %d: got %d, %s", page, status, body)
+				}
+			}
+			c.checkCounts()
+			c.wantLossWarnings(1, c.nodes[1:])
+		})
+	}
+}
+
+// A trio is the README's HTTP program on three hosts. Faults hit the first.
+type trio struct {
+	*testing.T
+
+	hosts        []*hosts.Host
+	binary       string
+	nodes        [3]*program.Program
+	clients      [3]*http.Client // each reaches its own host's node, also in an outage
+	pagesOfFirst []int
+
+	mu       sync.Mutex
+	counts   map[int][]int // the acknowledged ones of each page
+	statuses map[int]int
+}
+
+// startTrio returns once each page has been visited.
+func startTrio(t *testing.T, binary string) *trio {
+	t.Helper()
+	c := &trio{T: t, hosts: hosts.New(t, 3).Hosts, binary: binary, counts: map[int][]int{}, statuses: map[int]int{}}
+	for i, host := range c.hosts {
+		c.clients[i] = &http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{DialContext: host.Dial}}
+		t.Cleanup(c.clients[i].CloseIdleConnections)
+		c.start(i)
+	}
+	for _, n := range c.nodes {
+		n.AwaitFunc(time.Now().Add(time.Minute), "a ready node with two links", func(log string) bool {
+			return strings.Contains(log, program.Ready) && strings.Count(log, program.Connected) >= 2
+		})
+	}
+	time.Sleep(time.Second) // lets each node hear that the others are ready
+
+	for page := range pageCount {
+		if status, body := c.visit(0, page); status != http.StatusOK {
+			t.Fatalf("page %d: got %d, %s", page, status, body)
+		} else if strings.Contains(body, c.hosts[0].IPv4.String()) {
+			c.pagesOfFirst = append(c.pagesOfFirst, page)
+		}
+	}
+	if n := len(c.pagesOfFirst); n == 0 || n == pageCount {
+		t.Fatalf("the first node has %d of %d pages", n, pageCount)
+	}
+	return c
+}
+
+func (c *trio) start(i int) {
+	var all []string
+	for _, host := range c.hosts {
+		all = append(all, host.IPv4.String())
+	}
+	c.nodes[i] = run(c.T, c.hosts[i], all[i], c.binary, []string{"CLUSTER_SECRET=" + secret, "PORT=8080"}, all...)
+}
+
+const resetLinks = "ss --kill --tcp state established '( sport = :4370 or dport = :4370 )'\n"
+
+// firewall returns a script that applies a rule to a host's traffic. The kernel ends that after d, so it lasts no
+// longer on a busy machine.
+func firewall(rule string, d time.Duration) string {
+	return fmt.Sprintf(`nft 'table inet outage {
+		set down { type ifname; flags timeout; elements = { "eth0" timeout %dms }; }
+		chain input { type filter hook input priority 0; iifname @down %[2]s; }
+		chain output { type filter hook output priority 0; oifname @down %[2]s; }
+	}'
+	`, d.Milliseconds(), rule)
+}
+
+func (c *trio) refuse(d time.Duration) {
+	c.shell(firewall("tcp dport 4370 tcp flags & rst == 0 reject with tcp reset", d) + resetLinks)
+	time.Sleep(d)
+}
+
+func (c *trio) shell(script string) {
+	c.Helper()
+	if out, err := c.hosts[0].Command(c.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
+		c.Fatalf("%s: %v\n%s", script, err, out)
+	}
+}
+
+// visit counts a page through a node. The status is zero if there was no answer.
+func (c *trio) visit(node, page int) (status int, body string) {
+	response, err := c.clients[node].Post(fmt.Sprint("http://127.0.0.1:8080/pages/", page), "", nil)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.statuses[response.StatusCode]++
+	var n int
+	if _, err := fmt.Sscanf(string(text), "visit %d,", &n); err == nil {
+		c.counts[page] = append(c.counts[page], n)
+	}
+	return response.StatusCode, string(text)
+}
+
+// underLoad starts 100 visits a second while f runs, even if earlier ones hang. Every fourth is for a page that is
+// new in that second, so both sides of an outage try to create it.
+func (c *trio) underLoad(f func()) {
+	var visits sync.WaitGroup
+	defer visits.Wait()
+	ctx, cancel := context.WithCancel(c.Context())
+	defer cancel()
+
+	visits.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			page := rand.N(pageCount)
+			if i%4 == 0 {
+				page = pageCount + i/100
+			}
+			visits.Go(func() { c.visit(i%len(c.clients), page) })
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+	time.Sleep(300 * time.Millisecond)
+	f()
+}
+
+// awaitEachPage visits each of the first pages through the nodes, and allows failures for a time.
+func (c *trio) awaitEachPage(within time.Duration, nodes ...int) {
+	c.Helper()
+	deadline := time.Now().Add(within)
+	for page := range pageCount {
+		for _, node := range nodes {
+			for status, body := c.visit(node, page); status != http.StatusOK; status, body = c.visit(node, page) {
+				if time.Now().After(deadline) {
+					c.Fatalf("page %d through node %d: got %d, %s", page, node, status, body)
+				}
+				time.Sleep(50 * time.Millisecond)
+			}
+		}
+	}
+}
+
+func (c *trio) wantOnlySurvivorsPages() {
+	c.Helper()
+	var visits sync.WaitGroup
+	for page := range pageCount {
+		want := http.StatusOK
+		if slices.Contains(c.pagesOfFirst, page) {
+			want = http.StatusServiceUnavailable
+		}
+		visits.Go(func() {
+			if status, body := c.visit(1+page%2, page); status != want {
+				c.Errorf("page %d: got %d, %s; want %d", page, status, body, want)
+			}
+		})
+	}
+	visits.Wait()
+}
+
+// checkCounts checks that no count was given out twice, and that each page goes on above its highest. Counts may be
+// missing, because a visit can lose its answer.
+func (c *trio) checkCounts() {
+	c.Helper()
+	for page, counts := range c.counts {
+		if status, body := c.visit(1, page); status != http.StatusOK {
+			c.Fatalf("page %d: got %d, %s", page, status, body)
+		}
+
+		next := c.counts[page][len(counts)]
+		distinct := slices.Compact(slices.Sorted(slices.Values(counts)))
+		if len(distinct) < len(counts) || next <= slices.Max(counts) {
+			c.Errorf("page %d has lost visits: it has counted %v", page, c.counts[page])
+		}
+	}
+	c.Log("answers by status:", c.statuses)
+}
+
+func (c *trio) wantLossWarnings(want int, nodes []*program.Program) {
+	c.Helper()
+	for _, n := range nodes {
+		if got := strings.Count(n.Log(), program.NodeLost); got != want {
+			c.Errorf("a node has warned of a loss %d times, want %d", got, want)
+		}
+	}
+}
