@@ -40,6 +40,7 @@ func BenchmarkValuesMove(b *testing.B) {
 
 	b.Run("counter/system=mesh", func(b *testing.B) { move(b, 0) })
 	b.Run("counter/system=Redis", func(b *testing.B) { reshard(b, values, scaled(5461), 1) }) // a third of all slots
+	b.Run("counter/system=tagged-Redis", func(b *testing.B) { reshard(b, values, 100, 1000) })
 	b.Run("counter/system=tuned-Redis", func(b *testing.B) { reshard(b, values, 100, 1000, "--cluster-pipeline", "1000") })
 	b.Run("1kB/system=mesh", func(b *testing.B) { move(b, 1000) })
 }
