@@ -15,23 +15,7 @@ import (
 func (m *Map[V]) onDrain(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.awaitHandover(ctx); err != nil {
-		return err
-	}
-	m.deliverRetraction(ctx)
-	return nil
-}
-
-// deliverRetraction waits until a peer knows that this node is empty. If the node exited while it is cut off, the
-// others would wait for its values, and then report them as lost.
-func (m *Map[V]) deliverRetraction(ctx context.Context) {
-	for m.retracting && ctx.Err() == nil && m.life.Err() == nil {
-		if answered := m.sync(ctx); len(answered) > 0 || !m.hasSuccessor() {
-			m.retracting = false
-			return
-		}
-		m.sleep(ctx, maxPause, nil)
-	}
+	return m.awaitHandover(ctx)
 }
 
 // awaitHandover waits until the present values have moved, unless no other node can take them.
@@ -58,7 +42,7 @@ func (m *Map[V]) awaitHandover(ctx context.Context) error {
 	return nil
 }
 
-// hasSuccessor reports whether another node can take values, now or once it has returned.
+// hasSuccessor reports whether the values would have moved, given more time.
 func (m *Map[V]) hasSuccessor() bool {
 	return !m.isCache() && (m.table.Successors().Ready() > 0 || m.table.AwaitsSuccessor())
 }
