@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/keyed/internal/protocol"
@@ -11,6 +12,10 @@ import (
 
 // A node hands its values over as soon as it isn't ready, and Drain waits for that. Handlers may still fetch values
 // back meanwhile. So before its links end, a node stops fetching, hands over once more, and discards what is left.
+
+// lastChance is how long a leaving node waits for a member without the map. That member may be about to make the map,
+// or may be stopping too.
+const lastChance = time.Second
 
 func (m *Map[V]) onDrain(ctx context.Context) error {
 	m.mu.Lock()
@@ -61,6 +66,10 @@ func (m *Map[V]) onLeave(ctx context.Context) error {
 	defer m.mu.Unlock()
 	m.left = true // updateMembers undoes that when a removal ends
 	err := m.awaitHandover(ctx)
+	if err == nil && m.checkIsLast() != nil {
+		m.sleep(ctx, lastChance, nil)
+		err = m.awaitHandover(ctx)
+	}
 	if !m.left || errors.Is(ctx.Err(), context.Canceled) || m.life.Err() != nil {
 		return err
 	}
@@ -84,8 +93,12 @@ func (m *Map[V]) onLeave(ctx context.Context) error {
 	return err
 }
 
-// checkIsLast fails if another member stays. Only the last node may lose its values without an error.
+// checkIsLast fails if values are left although another member stays. Only the last node may lose its values without an
+// error.
 func (m *Map[V]) checkIsLast() error {
+	if m.isCache() || m.countValues() == 0 {
+		return nil
+	}
 	for p := range m.table.Peers() {
 		if !protocol.IsLeaving(&p.Member) {
 			return m.valuesLeft(fmt.Errorf("%s stays, but had no such map; call keyed.New before the supervisor starts",

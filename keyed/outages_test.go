@@ -262,6 +262,20 @@ func TestStopFailsBesideAMemberWithoutTheMap(t *testing.T) {
 	})
 }
 
+func TestStopWaitsASecondForAMemberWithoutTheMap(t *testing.T) {
+	for _, act := range []func(*clustertest.Node){
+		(*clustertest.Node).Stop,
+		func(n *clustertest.Node) { must(keyed.New(n.Supervisor, "n", keyed.Options[int]{})) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := clustertest.Start(t, 2, clustertest.Options{})
+			must(increment(t.Context(), must(keyed.New(c.Node(0).Supervisor, "n", keyed.Options[int]{})), "k"))
+			time.AfterFunc(time.Second/2, func() { act(c.Node(1)) })
+			must(0, c.Stop(0))
+		})
+	}
+}
+
 func TestPeersCountAStopThatLosesValues(t *testing.T) {
 	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
 		key := c.keys(0, "")[:1]
