@@ -123,6 +123,7 @@ linters:
             - fmt$
             - iter$
             - maps$
+            - math$
             - slices$
             - strings$
             - time$

@@ -1,10 +1,12 @@
 package keyed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/keyed/internal/protocol"
@@ -18,10 +20,11 @@ import (
 type purpose int
 
 const (
-	forEach purpose = iota // only a value that is here already
-	forView                // also one from another node, or from Load
-	forDo                  // also a new one
-	forTake                // one that a peer is handing over
+	forEach     purpose = iota // only a value that is here already
+	forView                    // also one from another node, or from Load
+	forDo                      // also a new one
+	forTake                    // one that a peer is handing over
+	forLastTake                // the same, but the peer stops within seconds
 )
 
 // A call is the use of one key by Do, View or Each.
@@ -80,8 +83,11 @@ func (m *Map[V]) release(c *call[V]) {
 // also inherits a claim that hasn't won, or else a node with impatient callers would never have the earliest.
 func (m *Map[V]) endTurn(key string) {
 	m.unlock(m.turns, key)
-	worthKeeping := m.loads[key] != nil || !m.table.HasWon(key)
-	if !m.turns.has(key) || !worthKeeping {
+	switch nobodyWaits := !m.turns.has(key); {
+	case nobodyWaits:
+		m.giveUp(key)
+		delete(m.unavailable, key)
+	case m.table.HasWon(key) && m.loads[key] == nil:
 		m.giveUp(key)
 	}
 }
@@ -226,36 +232,33 @@ func (m *Map[V]) isDiscarded(c *call[V]) bool {
 }
 
 // freeKeysFirst yields the keys for Each: those that it can use at once, then those that need a request, and then those
-// that are busy.
+// that are busy. The longer a key has been busy, the later it comes, because it may be stuck.
 func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
-	var needClaim, busy []string
-	if m.isCache() {
-		busy = m.table.Arriving(math.MaxUint64) // or clearing the cache would miss a Load that has read an old row
-	}
-	loading := make(map[string]bool, len(busy))
-	for _, key := range busy {
-		loading[key] = true
+	busySince := map[string]time.Duration{}
+	for key := range m.loads { // or clearing a cache would miss a Load that has read an old row
+		busySince[key] = m.turns[key].since
 	}
 
+	var later []string
 	for key, e := range m.scan {
-		switch {
-		case loading[key], m.table.IsUnavailable(key, e):
-		case m.isBusy(key):
-			busy = append(busy, key)
+		switch _, wasLoading := busySince[key]; {
+		case wasLoading, m.table.IsUnavailable(key, e):
+		case m.turns.has(key):
+			busySince[key] = m.turns[key].since
 		case e.Value == nil || m.table.IsDoubtful(key, e):
-			needClaim = append(needClaim, key)
+			later = append(later, key)
 		case !yield(key):
 			return
 		}
 	}
 
-	for _, keys := range [][]string{needClaim, busy} {
-		for i, key := range keys {
-			if !yield(key) {
-				return
-			}
-			m.pauseScan(i + 1)
+	newestFirst := func(a, b string) int { return cmp.Compare(busySince[b], busySince[a]) }
+	m.unlocked(func() { later = append(later, slices.SortedFunc(maps.Keys(busySince), newestFirst)...) })
+	for i, key := range later {
+		if !yield(key) {
+			return
 		}
+		m.pauseScan(i + 1)
 	}
 }
 
@@ -263,7 +266,7 @@ func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
 func (m *Map[V]) visit(ctx context.Context, key string, f func(string, *V) error) error {
 	c := call[V]{key: key, purpose: forEach}
 	switch err := m.acquire(ctx, &c); {
-	case errors.Is(err, ErrNotFound):
+	case errors.Is(err, ErrNotFound), errors.Is(err, ErrUnavailable):
 		return nil
 	case err != nil:
 		return m.wrap(err)

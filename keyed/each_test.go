@@ -49,6 +49,10 @@ func TestEachVisitsBusyKeysLast(t *testing.T) {
 		for _, key := range keys[:5] {
 			go c.maps[0].Do(c.t.Context(), key, func(*int) error { time.Sleep(1500 * time.Millisecond); return nil })
 		}
+		time.Sleep(time.Millisecond)
+		for _, key := range keys[5:15] { // these are busy only for a moment
+			go c.maps[0].Do(c.t.Context(), key, func(*int) error { time.Sleep(time.Millisecond); return nil })
+		}
 		synctest.Wait()
 		if n, err := c.tick(0); n != 15 || !errors.Is(err, context.DeadlineExceeded) || must(c.tick(0)) != 20 {
 			c.t.Errorf("the first round has visited %d values: %v", n, err)

@@ -20,7 +20,20 @@ const lastChance = time.Second
 func (m *Map[V]) onDrain(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.awaitHandover(ctx)
+	return m.handOver(ctx)
+}
+
+// handOver fails unless the present values move, or all other members are leaving too.
+func (m *Map[V]) handOver(ctx context.Context) error {
+	err := m.awaitHandover(ctx)
+	if err == nil && m.checkStranded() != nil {
+		m.sleep(ctx, lastChance, nil)
+		err = m.awaitHandover(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return m.checkStranded()
 }
 
 // awaitHandover waits until the present values have moved, unless no other node can take them.
@@ -65,19 +78,12 @@ func (m *Map[V]) onLeave(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.left = true // updateMembers undoes that when a removal ends
-	err := m.awaitHandover(ctx)
-	if err == nil && m.checkIsLast() != nil {
-		m.sleep(ctx, lastChance, nil)
-		err = m.awaitHandover(ctx)
-	}
+	err := m.handOver(ctx)
 	if !m.left || errors.Is(ctx.Err(), context.Canceled) || m.life.Err() != nil {
 		return err
 	}
 
 	if lost := m.countValues(); lost > 0 && !m.isCache() {
-		if err == nil {
-			err = m.checkIsLast()
-		}
 		if err != nil {
 			m.mesh.AnnounceLoss(lost) // this node's own log may disappear with it
 		}
@@ -93,10 +99,10 @@ func (m *Map[V]) onLeave(ctx context.Context) error {
 	return err
 }
 
-// checkIsLast fails if values are left although another member stays. Only the last node may lose its values without an
-// error.
-func (m *Map[V]) checkIsLast() error {
-	if m.isCache() || m.countValues() == 0 {
+// checkStranded fails if a handover has found no successor, although another member stays.
+func (m *Map[V]) checkStranded() error {
+	wereFetchedBack := !m.left && m.hasSuccessor()
+	if m.isCache() || m.countValues() == 0 || wereFetchedBack {
 		return nil
 	}
 	for p := range m.table.Peers() {

@@ -1,6 +1,7 @@
 package keyed_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -254,6 +255,7 @@ func TestStopFailsBesideAMemberWithoutTheMap(t *testing.T) {
 		c.Restart(1)
 		c.WaitConverged()
 		c.expect(0, c.keys(0, ""), 1, time.Second)
+		wantError(c.t, c.drain(0), "20 values … 10.0.0.2 … keyed.New")
 		wantError(c.t, c.Stop(0), "20 values … 10.0.0.2 … keyed.New")
 
 		if time.Sleep(time.Second); !texts.Has(c.log.String(), "values=20 … node=10.0.0.1:4370 values=20") {
@@ -309,5 +311,33 @@ func TestRequestsGoThroughTheRightRelay(t *testing.T) {
 		c.Partition([]int{0}, []int{2, 3, 4, 5})
 		time.Sleep(13 * time.Second)
 		c.expect(2, keys, 2, 13*time.Millisecond) // three steps over two links, so no attempt fails
+	})
+}
+
+func TestStopBesideADeadHostReachesASuccessorWithoutValues(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+		c.Restart(1)
+		c.repair()
+		keys := c.keys(0, "")
+		c.expect(0, keys, 1, noRequest)
+		dueToLiving := slices.DeleteFunc(keys, func(key string) bool {
+			return must(c.Node(0).Owners(key, 2))[1].Node.Host() == "10.0.0.3"
+		})
+
+		c.PowerOff(2)
+		wantError(c.t, c.Stop(0), fmt.Sprint(" ", 20-len(dueToLiving), " values"))
+		c.expect(1, dueToLiving, 2, noRequest)
+	})
+}
+
+func TestPopularUnavailableKeyFailsAtOnce(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+		key := c.keys(2, "")[0]
+		c.Crash(2)
+		c.Delay(10 * time.Millisecond)
+		time.Sleep(4 * time.Second)
+		if last := traffic(2*time.Second, func(ctx context.Context) { increment(ctx, c.maps[pick(0, 1)], key) }); last > 0 {
+			c.t.Errorf("a call has timed out after %s", last)
+		}
 	})
 }

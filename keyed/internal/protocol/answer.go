@@ -2,6 +2,7 @@ package protocol
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -75,7 +76,7 @@ func (t *Table) Answer(q Message, now time.Duration) (Message, error) {
 }
 
 func (t *Table) answerWant(sender *Peer, want Item, e *Entry) Item {
-	t.clock = max(t.clock, want.Time)
+	t.clock = max(t.clock, min(want.Time, math.MaxInt64)) // so that no peer can make it overflow
 	sender.wanted[members.HashKey(want.Key)] = true
 
 	if want.Err != nil {

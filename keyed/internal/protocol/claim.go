@@ -225,17 +225,20 @@ func (t *Table) Result(key string) error {
 func (t *Table) Finish(key string, value any) *Entry {
 	c, e := t.claims[key], t.entryOfClaim(key)
 	e.Value, e.frozen, e.epoch = value, nil, c.epoch
+	t.noteNoPeerHas(key, c)
 	delete(t.claims, key)
+	return e
+}
 
-	// No peer has the key now. One that still claims it has yielded or was refused, and will send another "want". But
-	// that doesn't hold for a peer that has returned since the attempt began.
+// noteNoPeerHas spares the next claim its requests. A peer that still claims the key has yielded or was refused, and
+// will send another "want". But that doesn't hold for a peer that has returned since the attempt began.
+func (t *Table) noteNoPeerHas(key string, c *claim) {
 	if c.voids == t.voids {
 		hash := members.HashKey(key)
 		for _, p := range t.peers {
 			p.forget(hash)
 		}
 	}
-	return e
 }
 
 // entryOfClaim returns the entry of a claimed key, and adds it if necessary.
@@ -249,7 +252,13 @@ func (t *Table) entryOfClaim(key string) *Entry {
 }
 
 // GiveUp ends a claim, if there is one. A copy stays.
-func (t *Table) GiveUp(key string) { delete(t.claims, key) }
+func (t *Table) GiveUp(key string) {
+	// A cache has held its claim during Load. It must keep asking the peers that it has refused, or they could starve.
+	if c := t.claims[key]; c != nil && c.won && len(c.copies) == 0 && !t.cache {
+		t.noteNoPeerHas(key, c)
+	}
+	delete(t.claims, key)
+}
 
 // IsClaimed reports whether this node claims a key.
 func (t *Table) IsClaimed(key string) bool { return t.claims[key] != nil }

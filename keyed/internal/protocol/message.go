@@ -45,7 +45,7 @@ type Message struct {
 type Item struct {
 	Key    string // only in a request
 	Time   uint64 // in "want", that of the claim; in "get", that of the attempt
-	Wait   bool   // in "want": if the value is in use, wait instead of failing
+	Wait   bool   // the sender has time: in "want", for a value that is in use; in "take", for a silent member
 	CopyID uint64
 
 	// The reply to "get" has the copy.

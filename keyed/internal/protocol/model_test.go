@@ -211,7 +211,7 @@ func (sc scenario) fetchSteps(s state, i int, try tryFunc) {
 		})
 	}
 	if n.waitsOn != 0 {
-		try("gives up", func(s *state) { n := s.edit(i); clear(n.claims); n.send(0, nil) })
+		try("gives up", func(s *state) { s.edit(i).giveUp() })
 	}
 	if len(n.open) == 0 && n.mayGoOn() {
 		try("takes the next step", func(s *state) { sc.nextStep(s, s.edit(i)) })
@@ -235,8 +235,7 @@ func (sc scenario) nextStep(s *state, n *modelNode) {
 				s.write(n, key)
 			}
 		}
-		clear(n.claims)
-		n.send(0, nil)
+		n.giveUp()
 	}
 }
 
@@ -372,6 +371,13 @@ func (sc scenario) answer(n *modelNode, q Message) (Message, error) {
 		reply.Items[len(reply.Items)-1].Err = reply.Items[0].Err
 	}
 	return reply, err
+}
+
+func (n *modelNode) giveUp() {
+	for key := range n.claims {
+		n.GiveUp(key)
+	}
+	n.send(0, nil)
 }
 
 // mayGoOn reports whether any key of the node's attempt hasn't failed.

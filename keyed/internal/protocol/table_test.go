@@ -210,3 +210,33 @@ func TestMemberThatTheMeshHasForgottenIsLost(t *testing.T) {
 		t.Errorf("got %v", lost)
 	}
 }
+
+func TestLossInOneMapDoesntEndTheWaitForOthers(t *testing.T) {
+	c := newTrio()
+	word := contract.Vanished{Instance: "0", Holds: true, LostValues: true}
+	c[1].SetMembers(time.Time{}, Members{All: []transport.Member{c[1].self}, Vanished: []contract.Vanished{word}})
+	if c.fetch(1) == nil {
+		t.Error("the key starts from zero")
+	}
+}
+
+func TestPeerCantMakeTheClockOverflow(t *testing.T) {
+	c := newTrio()
+	answerOf(c[0], c[1].Request(OpWant, "0", Item{Time: 1<<64 - 1}))
+	before := c[0].Clock()
+	if c.fetch(0); c[0].Clock() < before {
+		t.Error("the clock has gone back, so a handover would skip values")
+	}
+}
+
+func TestJoiningMemberIsTheLastChoiceOfSuccessor(t *testing.T) {
+	table := NewTable(false, 0)
+	table.SetMembers(time.Time{}, Members{All: []transport.Member{
+		{Instance: "0", Self: true, State: transport.Stopping},
+		{Instance: "1", State: transport.NotReady, Reason: transport.Joining},
+		{Instance: "2", State: transport.NotReady, Reason: transport.HeldBack},
+	}})
+	if all := table.Successors().All; len(all) != 1 || all[0].Instance != "2" {
+		t.Errorf("got %+v", all)
+	}
+}

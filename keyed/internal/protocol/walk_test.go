@@ -240,7 +240,8 @@ func (w *walk) use(n *walker) {
 			w.wrong = w.wrong || conflicts > 0
 			w.exchange(n, drops, func() {
 				for _, key := range keys {
-					if n.Result(key) == nil {
+					onlyLooks := n.entries[key] == nil && w.latest[index(key)] == "" && w.rand.IntN(3) == 0
+					if n.Result(key) == nil && !onlyLooks {
 						n.Finish(key, copyOf(n.Table, key))
 						w.write(n, key)
 					}
