@@ -12,7 +12,7 @@ import (
 // The limits of a message.
 const (
 	MaxKey   = 1024 // bytes
-	MaxItems = 1024
+	MaxItems = 2048
 )
 
 // An Op says what a request asks for.

@@ -48,7 +48,7 @@ func TestEachItemHasItsOwnResult(t *testing.T) {
 func TestMalformedBatches(t *testing.T) {
 	two := Message{Items: make([]Item, 2)}.Encode()
 	for want, b := range map[string][]byte{
-		"1025 items … 1024":         Message{Items: make([]Item, 1025)}.Encode(),
+		"2049 items … 2048":         Message{Items: make([]Item, 2049)}.Encode(),
 		"item 2 of 2 … 1025 … 1024": Message{Items: []Item{{}, {Key: strings.Repeat("x", 1025)}}}.Encode(),
 		"item 2 of 2 … 41 … 40":     two[:len(two)-1],
 	} {
