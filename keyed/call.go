@@ -57,14 +57,16 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
 		return fmt.Errorf("waiting for an earlier call for the same key: %w", err)
 	}
 
-	err := m.findHere(ctx, c)
+	err := m.acquireLocal(ctx, c)
 	if err == nil && c.value == nil {
-		err = m.findElsewhere(ctx, c)
+		err = m.acquireByClaim(ctx, c)
 	}
 	if err != nil {
 		m.endTurn(c.key)
+		return err
 	}
-	return err
+	m.inUse[c.key] = keyLock{stuckAt: m.now() + stuckTime, waiting: m.inUse[c.key].waiting}
+	return nil
 }
 
 func (m *Map[V]) release(c *call[V]) {
@@ -74,21 +76,21 @@ func (m *Map[V]) release(c *call[V]) {
 	case c.purpose != forEach:
 		c.entry.Used, c.entry.Parked = m.now(), false
 	}
-	m.unlock(m.inUse, c.key)
+	m.inUse.unlock(c.key)
 	m.endTurn(c.key)
 	m.evict() // in case all values were busy when this one was stored
 }
 
 // endTurn passes a key's turn on. The next call inherits a load with its claim, so that it can share the result. It
-// also inherits a claim that hasn't won, or else a node with impatient callers would never have the earliest.
+// also inherits a claim that hasn't won, or else a node with impatient callers would never have the earliest claim.
 func (m *Map[V]) endTurn(key string) {
-	m.unlock(m.turns, key)
-	switch nobodyWaits := !m.turns.has(key); {
-	case nobodyWaits:
+	hasNext := m.turns.unlock(key)
+	inherits := hasNext && (m.loads[key] != nil || !m.table.HasWon(key))
+	if !inherits {
 		m.giveUp(key)
+	}
+	if !hasNext {
 		delete(m.unavailable, key)
-	case m.table.HasWon(key) && m.loads[key] == nil:
-		m.giveUp(key)
 	}
 }
 
@@ -104,23 +106,24 @@ func (m *Map[V]) giveUp(key string) {
 	m.table.GiveUp(key)
 }
 
-// findHere sets the call's value and locks inUse, if the value is usable on this node.
-func (m *Map[V]) findHere(ctx context.Context, c *call[V]) error {
+// acquireLocal sets the call's value and locks inUse, if the value is usable on this node.
+func (m *Map[V]) acquireLocal(ctx context.Context, c *call[V]) error {
 	if err := m.lock(ctx, m.inUse, c.key); err != nil {
 		return err
 	}
 
 	m.updateMembers()
 	e := m.table.Entry(c.key)
-	if e != nil && (m.table.IsDoubtful(c.key, e) || m.isCache() && c.began >= e.Expires) {
-		_ = m.freeze(c.key) // a value that can't be encoded stays usable, or else nobody could repair or delete it
+	if e != nil && m.isStale(c, e) {
+		// A value that can't be encoded stays usable, or else nobody could repair or delete it.
+		_ = m.freezeOrForget(c.key)
 		e = m.table.Entry(c.key)
 	} else if e != nil {
 		m.table.Use(e)
 	}
 
 	if e == nil || e.Value == nil {
-		m.unlock(m.inUse, c.key)
+		m.inUse.unlock(c.key)
 		return nil
 	}
 	c.entry = e
@@ -128,8 +131,13 @@ func (m *Map[V]) findHere(ctx context.Context, c *call[V]) error {
 	return nil
 }
 
-// findElsewhere claims the key. Unless it fails, it sets the call's value and locks inUse.
-func (m *Map[V]) findElsewhere(ctx context.Context, c *call[V]) (err error) {
+func (m *Map[V]) isStale(c *call[V], e *protocol.Entry) bool {
+	isTooOld := m.isCache() && c.began >= e.Expires
+	return isTooOld || m.table.IsDoubtful(c.key, e)
+}
+
+// acquireByClaim claims the key. Unless it fails, it sets the call's value and locks inUse.
+func (m *Map[V]) acquireByClaim(ctx context.Context, c *call[V]) (err error) {
 	if m.isCache() {
 		c.value, err = m.load(ctx, c)
 	} else {
@@ -157,7 +165,7 @@ func (m *Map[V]) findElsewhere(ctx context.Context, c *call[V]) (err error) {
 		m.creating++
 	}
 	if err != nil {
-		m.unlock(m.inUse, c.key)
+		m.inUse.unlock(c.key)
 	}
 	return err
 }
@@ -232,19 +240,19 @@ func (m *Map[V]) isDiscarded(c *call[V]) bool {
 }
 
 // freeKeysFirst yields the keys for Each: those that it can use at once, then those that need a request, and then those
-// that are busy. The longer a key has been busy, the later it comes, because it may be stuck.
+// that are busy. The longer a key's function has run, the later it comes. Keys that wait for others come last.
 func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
-	busySince := map[string]time.Duration{}
-	for key := range m.loads { // or clearing a cache would miss a Load that has read an old row
-		busySince[key] = m.turns[key].since
+	busy := map[string]time.Duration{} // each key's stuckAt
+	for key := range m.loads {         // or clearing a cache would miss a Load that has read an old row
+		busy[key] = m.inUse[key].stuckAt
 	}
 
 	var later []string
 	for key, e := range m.scan {
-		switch _, wasLoading := busySince[key]; {
+		switch _, wasLoading := busy[key]; {
 		case wasLoading, m.table.IsUnavailable(key, e):
 		case m.turns.has(key):
-			busySince[key] = m.turns[key].since
+			busy[key] = m.inUse[key].stuckAt
 		case e.Value == nil || m.table.IsDoubtful(key, e):
 			later = append(later, key)
 		case !yield(key):
@@ -252,8 +260,8 @@ func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
 		}
 	}
 
-	newestFirst := func(a, b string) int { return cmp.Compare(busySince[b], busySince[a]) }
-	m.unlocked(func() { later = append(later, slices.SortedFunc(maps.Keys(busySince), newestFirst)...) })
+	newestFirst := func(a, b string) int { return cmp.Compare(busy[b], busy[a]) }
+	m.unlocked(func() { later = append(later, slices.SortedFunc(maps.Keys(busy), newestFirst)...) })
 	for i, key := range later {
 		if !yield(key) {
 			return

@@ -20,11 +20,11 @@ const lastChance = time.Second
 func (m *Map[V]) onDrain(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.handOver(ctx)
+	return m.emptyNode(ctx)
 }
 
-// handOver fails unless the present values move, or all other members are leaving too.
-func (m *Map[V]) handOver(ctx context.Context) error {
+// emptyNode fails unless the present values move, or all other members are leaving too.
+func (m *Map[V]) emptyNode(ctx context.Context) error {
 	err := m.awaitHandover(ctx)
 	if err == nil && m.checkStranded() != nil {
 		m.sleep(ctx, lastChance, nil)
@@ -41,7 +41,7 @@ func (m *Map[V]) awaitHandover(ctx context.Context) error {
 	if m.life.Err() != nil {
 		return nil
 	}
-	h := m.joinHandover()
+	h := m.startOrExtendHandover()
 	h.failed, h.failure = map[string]bool{}, nil // the program may have repaired those values
 	late := m.await(ctx, h.done)
 
@@ -51,13 +51,13 @@ func (m *Map[V]) awaitHandover(ctx context.Context) error {
 	case m.countValues() == 0:
 		return nil
 	case late != nil && h.waiting+m.creating > 0:
-		return m.valuesLeft(fmt.Errorf("%w: %w", late, protocol.ErrBusy))
+		return m.notHandedOver(fmt.Errorf("%w: %w", late, protocol.ErrBusy))
 	case late != nil && m.hasSuccessor():
-		return m.valuesLeft(fmt.Errorf("%w: %w", late, h.delay))
+		return m.notHandedOver(fmt.Errorf("%w: %w", late, h.whyPending))
 	case h.failure != nil:
-		return m.valuesLeft(h.failure)
+		return m.notHandedOver(h.failure)
 	}
-	return nil
+	return nil // even if it is late: a cache or the last node would have moved nothing anyway
 }
 
 // hasSuccessor reports whether the values would have moved, given more time.
@@ -68,7 +68,7 @@ func (m *Map[V]) hasSuccessor() bool {
 // countValues includes the new values whose function is running.
 func (m *Map[V]) countValues() int { return m.table.Len() + m.creating }
 
-func (m *Map[V]) valuesLeft(why error) error {
+func (m *Map[V]) notHandedOver(why error) error {
 	return m.wrap(fmt.Errorf("%d %w: %w", m.countValues(), members.ErrValuesLeft, why))
 }
 
@@ -78,7 +78,7 @@ func (m *Map[V]) onLeave(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.left = true // updateMembers undoes that when a removal ends
-	err := m.handOver(ctx)
+	err := m.emptyNode(ctx)
 	if !m.left || errors.Is(ctx.Err(), context.Canceled) || m.life.Err() != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (m *Map[V]) checkStranded() error {
 	}
 	for p := range m.table.Peers() {
 		if !protocol.IsLeaving(&p.Member) {
-			return m.valuesLeft(fmt.Errorf("%s stays, but had no such map; call keyed.New before the supervisor starts",
+			return m.notHandedOver(fmt.Errorf("%s stays, but had no such map; call keyed.New before the supervisor starts",
 				p.Node))
 		}
 	}

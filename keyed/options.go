@@ -39,12 +39,12 @@ type Options[V any] struct {
 	// FailoverDelay is how long a node that has vanished may take to return, before its values start from zero. Calls
 	// for keys that it may have wait during the first 3 seconds, and then fail at once with [ErrUnavailable]. A restart
 	// at the same address ends the delay. Zero means 20 seconds, and the maximum is 5 minutes. A negative value means
-	// no delay, which suits rate limits. A map with Save never waits, and rejects a positive value.
+	// no delay, which suits rate limits. A map with Save has none, and rejects a positive value.
 	FailoverDelay time.Duration
 
 	// Load returns a key's value from your database, or [ErrNotFound]. It must see every finished Save, so read from
 	// the primary. Values then don't move, but are loaded again, so they may have any type. Nil means that values exist
-	// only in memory.
+	// only in memory. To cache that a record is missing, return a value that says so.
 	//
 	// Load runs in its own goroutine, and a panic becomes an error. Calls that wait for the key share its value. An
 	// error, even ErrNotFound, goes only to the calls that began before Load did, and isn't cached. ctx has the values
@@ -57,7 +57,7 @@ type Options[V any] struct {
 	// call loads it. A Save that fails may still have been stored.
 	//
 	// ctx doesn't end when the caller of Do gives up, because a cancelled write might still arrive after the next
-	// Load. So set your own timeout.
+	// Load. It ends only when this node stops, so set your own timeout.
 	Save func(ctx context.Context, key string, value *V) error
 
 	// MaxAge limits how long a change by another program goes unnoticed. A call uses no value whose Load began that

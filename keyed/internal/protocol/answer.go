@@ -102,11 +102,11 @@ func (t *Table) answerWant(sender *Peer, want Item, e *Entry) Item {
 func (e *Entry) answerGet(r reader, now time.Duration) Item {
 	item, f := e.describeCopy(now), e.frozen
 	switch {
-	case f.sole:
+	case f.sole: // the first reader
 		f.sole, f.firstReader = false, r
-	case f.firstReader == r:
+	case f.firstReader == r: // it repeats its request
 		item.Sole = true
-	default:
+	default: // a second reader, so from now on nobody may rely on being the only one
 		f.firstReader = reader{}
 	}
 	return item

@@ -87,7 +87,7 @@ func (t *Table) claimOf(key string) *claim {
 func checkMayAsk(peers []*Peer, giver string) error {
 	for _, p := range peers {
 		switch isBystander := giver != "" && p.Instance != giver; {
-		case !p.met:
+		case !p.hasValidList:
 			return TemporaryError(p.Node + " is unreachable, or has members that this node doesn't know")
 		case p.slow && isBystander:
 			return TemporaryError(p.Node + " doesn't answer")

@@ -25,6 +25,7 @@ const (
 	OpGet
 	OpDrop
 	OpTake
+	OpLastTake // the sender stops within seconds
 )
 
 // A Message is a request or a reply. Each operation uses only some of the fields.
@@ -45,7 +46,7 @@ type Message struct {
 type Item struct {
 	Key    string // only in a request
 	Time   uint64 // in "want", that of the claim; in "get", that of the attempt
-	Wait   bool   // the sender has time: in "want", for a value that is in use; in "take", for a silent member
+	Wait   bool   // in "want": if the value is in use, wait instead of failing
 	CopyID uint64
 
 	// The reply to "get" has the copy.

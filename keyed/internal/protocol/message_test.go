@@ -61,7 +61,7 @@ func TestMalformedBatches(t *testing.T) {
 // FuzzMessage gives a message to a table with a copy, as a request and as the reply to each step. Only a "drop" that
 // names the copy may remove it.
 func FuzzMessage(f *testing.F) {
-	for op := range OpTake + 2 {
+	for op := range OpLastTake + 2 {
 		item := Item{Key: "k", CopyID: 1, Data: "123456789"}
 		f.Add(Message{Op: op, From: "0", Keys: []uint64{1}, Items: []Item{item, {Err: ErrBusy}, item}}.Encode())
 	}

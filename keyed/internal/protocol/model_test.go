@@ -504,7 +504,7 @@ func (n *modelNode) computeHash(seed maphash.Seed) uint64 {
 				sets[i] += hash
 			}
 		}
-		sum += maphash.Comparable(seed, [...]any{p.Instance, p.met, p.voided && !p.met, sets, p.ourUses, p.itsUses})
+		sum += maphash.Comparable(seed, [...]any{p.Instance, p.hasValidList, p.voided && !p.hasValidList, sets, p.ourUses, p.itsUses})
 	}
 	for kind, messages := range [][]Message{n.open, n.late} {
 		for _, q := range messages {

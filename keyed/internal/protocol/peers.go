@@ -31,11 +31,11 @@ const spareHashes = 1024
 type Peer struct {
 	transport.Member
 
-	presence presence
-	met      bool // its list has arrived, and is still valid
-	voided   bool // so the list that is under way, if any, may be out of date
-	slow     bool // it has held up a batch, and hasn't sent a list since
-	unaware  bool // it may not know that this node has values; see ConfirmAnnouncement
+	presence     presence
+	hasValidList bool
+	voided       bool // its list was voided after the last request, so the reply may be out of date
+	slow         bool // it has held up a batch, and hasn't sent a list since
+	unaware      bool // it may not know that this node has values; see ConfirmAnnouncement
 
 	outranked func(hash uint64) bool // by this node; nil means that the peer is always asked
 
@@ -45,7 +45,9 @@ type Peer struct {
 	wanted       KeySet // those that it has wanted since
 
 	// These are readings of Table.uses, from when each of the two nodes last gained the other as a member. A reading
-	// that has grown shows that its node may have used the map without the other.
+	// that has grown shows that its node may have used the map without the other. For example, A meets B after 5 uses,
+	// and says 5 in each reply. Then A loses B, uses the map twice, and gains B again. Now A says 7, so B starts the
+	// repair, even if it has never noticed the split.
 	ourUses, itsUses uint64
 }
 
@@ -91,7 +93,7 @@ func (t *Table) whoMayHave(key string) (ask []*Peer) {
 }
 
 func (p *Peer) mayHave(hash uint64) bool {
-	asksFirst := p.met && p.outranked != nil && p.outranked(hash)
+	asksFirst := p.hasValidList && p.outranked != nil && p.outranked(hash)
 	lacksKey := asksFirst && !p.listed[hash] && !p.wantedBefore[hash] && !p.wanted[hash]
 	return !lacksKey && p.MayHaveMap()
 }
@@ -114,7 +116,7 @@ func (t *Table) NeedsList(p *Peer) bool {
 	if t.peers[p.Instance] != p || !p.MayHaveMap() {
 		return false
 	}
-	return !p.met || p.slow || len(p.wantedBefore)+len(p.wanted) > len(t.entries)+len(p.listed)+spareHashes
+	return !p.hasValidList || p.slow || len(p.wantedBefore)+len(p.wanted) > len(t.entries)+len(p.listed)+spareHashes
 }
 
 // RequestList returns a "list" request. Only one may be under way for each peer.
@@ -176,7 +178,7 @@ func (t *Table) SetNoList(p *Peer) {
 }
 
 func (p *Peer) meet(outranked func(uint64) bool, listed KeySet) {
-	p.met, p.slow, p.unaware = true, false, false
+	p.hasValidList, p.slow, p.unaware = true, false, false
 	p.outranked, p.listed, p.wantedBefore = outranked, listed, nil
 }
 
@@ -216,6 +218,6 @@ func (t *Table) voidAllLists() {
 }
 
 func (t *Table) voidList(p *Peer) {
-	p.met, p.voided = false, true
+	p.hasValidList, p.voided = false, true
 	t.voids++
 }
