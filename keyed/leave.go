@@ -107,8 +107,8 @@ func (m *Map[V]) checkStranded() error {
 	}
 	for p := range m.table.Peers() {
 		if !protocol.IsLeaving(&p.Member) {
-			return m.notHandedOver(fmt.Errorf("%s stays, but had no such map; call keyed.New before the supervisor starts",
-				p.Node))
+			return m.notHandedOver(fmt.Errorf("%s stays, but had no such map or has only just joined; "+
+				"call keyed.New before the supervisor starts", p.Node))
 		}
 	}
 	return nil

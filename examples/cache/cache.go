@@ -56,6 +56,9 @@ func newCache[V any](sup *cluster.Supervisor, load func(context.Context, string)
 	return &cache[V]{mesh: sup.Mesh(), load: load, queries: queries}, nil
 }
 
+// close ends otter's goroutine. Tests in virtual time need that.
+func (c *cache[V]) close() { c.queries.StopAllGoroutines() }
+
 // get returns a row, which the caller must not change.
 func (c *cache[V]) get(ctx context.Context, key string) (row V, err error) {
 	q, found := c.queries.GetIfPresent(key)
@@ -85,7 +88,9 @@ func (c *cache[V]) run(ctx context.Context, key string, q *query[V]) {
 	}
 }
 
-// changed makes all nodes forget a row. Call it after each insert, update or delete that may have been committed.
+// changed makes all nodes forget a row. Call it after each insert, update or delete that may have been committed. A
+// node that is cut off keeps the row until it returns, or for maxAge. Another service needn't join the cluster to
+// report a change: it sends a request to any node, whose handler calls changed.
 func (c *cache[V]) changed(ctx context.Context, key string) error {
 	c.queries.Invalidate(key) // the message arrives later, even on this node
 

@@ -24,7 +24,7 @@ func startCache[V any](t *testing.T, n *clustertest.Node, load func(context.Cont
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { rows.queries.StopAllGoroutines() })
+	t.Cleanup(rows.close)
 	return rows
 }
 

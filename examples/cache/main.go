@@ -51,6 +51,7 @@ func run(addr string, hosts []string) error {
 	if err != nil {
 		return err
 	}
+	defer rows.close()
 
 	// Serve starts the node, so it gets keys only now that it can answer. After the signal, its keys move to
 	// other nodes, and the last requests finish, before it leaves.
