@@ -54,7 +54,7 @@ func play(rooms *keyed.Map[room], conn *websocket.Conn) {
 		case <-changed:
 		case <-time.After(time.Until(state.Began.Add(time.Duration(state.Clock+1) * time.Second))):
 			_ = rooms.Do(ctx, id, tick)
-		case <-web.Moved(r):
+		case <-web.Moved(r.Context()):
 			return
 		}
 	}

@@ -229,7 +229,7 @@ func TestHandlerCanEndAWebSocket(t *testing.T) {
 				conn := upgrade(w)
 				defer conn.Close()
 				if !stalled {
-					<-web.Moved(r)
+					<-web.Moved(r.Context())
 					return
 				}
 				time.AfterFunc(time.Second, func() { conn.Close() })
@@ -395,7 +395,7 @@ func TestHeadOfAnEventStreamDelaysNoOther(t *testing.T) {
 		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.RawQuery == "events" {
 				http.NewResponseController(w).Flush()
-				<-web.Moved(r)
+				<-web.Moved(r.Context())
 			}
 		})
 		s.expect(send(s.client(0), request("HEAD", s.room(1)+"?events", nil)), 200, "1")

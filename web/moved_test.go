@@ -31,7 +31,7 @@ func TestMoved(t *testing.T) {
 				s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
 					http.NewResponseController(w).Flush()
 					select {
-					case <-web.Moved(r):
+					case <-web.Moved(r.Context()):
 						fmt.Fprint(w, "moved")
 					case <-time.After(10 * time.Second):
 					}

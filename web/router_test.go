@@ -162,7 +162,7 @@ func TestRemovedNodeFinishesItsRequests(t *testing.T) {
 			eachProtocol(t, func(t *testing.T) {
 				s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
 					if r.URL.RawQuery == "stream" {
-						<-web.Moved(r)
+						<-web.Moved(r.Context())
 					}
 					time.Sleep(30 * time.Second)
 				})

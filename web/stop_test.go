@@ -47,7 +47,7 @@ func TestStopWaitsForHijackedConnections(t *testing.T) {
 				s = newSite(t, func(w http.ResponseWriter, r *http.Request) {
 					conn := upgrade(w)
 					defer conn.Close()
-					<-web.Moved(r)
+					<-web.Moved(r.Context())
 					time.Sleep(10 * time.Second)
 					fmt.Fprint(conn, s.Node(1).Mesh().Send(r.Context(), s.Node(2).Mesh().Self(), "left", nil))
 				})

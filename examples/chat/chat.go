@@ -105,7 +105,7 @@ func write(r *http.Request, conn *websocket.Conn, u *user, gone <-chan struct{})
 	for {
 		var send func(context.Context) error
 		select {
-		case <-web.Moved(r):
+		case <-web.Moved(r.Context()):
 			return websocket.StatusServiceRestart
 		case <-gone:
 			return websocket.StatusNormalClosure

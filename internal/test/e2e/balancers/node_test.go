@@ -131,7 +131,7 @@ func (n *node) socket(w http.ResponseWriter, r *http.Request) {
 	}
 	conn.Write(r.Context(), websocket.MessageText, []byte(n.HTTP))
 	select {
-	case <-web.Moved(r):
+	case <-web.Moved(r.Context()):
 	case <-conn.CloseRead(r.Context()).Done():
 	}
 	conn.Close(websocket.StatusServiceRestart, "")
