@@ -229,3 +229,25 @@ func TestStopAnswersAForwardedRequestOnItsWay(t *testing.T) {
 		}
 	})
 }
+
+func TestGoAwayWaitsUntilTheListenerHasClosed(t *testing.T) {
+	withHTTP2(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RemoteAddr) }, withDelay(5*time.Second))
+		client, room := s.client(0), s.room(1)
+		get := func() answer { return send(client, request("GET", room, nil)) }
+		first := get()
+
+		s.Node(0).Stop()
+		for range 3 { // the last request follows the delay
+			time.Sleep(1700 * time.Millisecond)
+			if got := get(); got.body != first.body {
+				t.Errorf("got %+v; want an answer on the connection from %s", got, first.body)
+			}
+		}
+		synctest.Wait()
+		if got := get(); got.code != 0 {
+			t.Errorf("got %+v; want a new connection, which is refused", got)
+		}
+		s.stop(0)
+	})
+}
