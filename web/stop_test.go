@@ -17,6 +17,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -250,4 +252,28 @@ func TestGoAwayWaitsUntilTheListenerHasClosed(t *testing.T) {
 		}
 		s.stop(0)
 	})
+}
+
+func TestLateValuesAreNotBlamedOnHandlers(t *testing.T) {
+	for _, handlerIsStuck := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var counters [3]*keyed.Map[int]
+			wait := func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }
+			s := newSite(t, wait, func(n *clustertest.Node, _ *http.Server, _ *web.Options) {
+				counters[n.Index], _ = keyed.New(n.Supervisor, "counters", keyed.Options[int]{})
+			})
+			if handlerIsStuck {
+				s.getLater(s.room(1))
+			}
+			counters[1].Do(t.Context(), "busy", func(n *int) error { *n++; return nil })
+			go counters[1].Do(t.Context(), "busy", func(*int) error { time.Sleep(22 * time.Second); return nil })
+			synctest.Wait()
+
+			s.stop(1) // the value leaves in the last step
+			log := s.log.String()
+			if !strings.Contains(log, members.ErrValuesLeft.Error()) || strings.Contains(log, "web.Moved") != handlerIsStuck {
+				t.Errorf("want a warning about the values, and about handlers: %t\n%s", handlerIsStuck, log)
+			}
+		})
+	}
 }
