@@ -16,8 +16,15 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 )
 
-// stallTime is how long a client may take no data, once the owner has ended the connection.
-const stallTime = 10 * time.Second
+// Once the owner has ended the connection, these limit how long a client may take no data.
+const (
+	// stallTime allows for the kernel's buffers. Linux wakes a writer only when a third of up to 4 MB has left, so a
+	// client that reads 16 kB a second seems to stall for 90 seconds.
+	stallTime = 2 * time.Minute
+
+	// shortStallTime applies while this node waits to leave, and before the response has begun.
+	shortStallTime = 10 * time.Second
+)
 
 // An exchange is one forwarded request with its response. Its methods are the hooks of a ReverseProxy.
 type exchange struct {
@@ -119,18 +126,25 @@ func (x *exchange) fail(w http.ResponseWriter, _ *http.Request, err error) {
 // may have ended the connection to get rid of the client, which must not hold this node instead.
 func (x *exchange) dropStalledClient(finished <-chan struct{}) {
 	client := http.NewResponseController(x.w)
-	for first := true; ; first = false {
-		reads := x.response.reads.Load()
+	reads, since := x.response.reads.Load(), time.Now()
+	for uploadCut := false; ; {
 		select {
 		case <-finished:
 			return
-		case <-time.After(stallTime):
+		case <-time.After(time.Second):
 		}
 
-		switch {
-		case x.response.reads.Load() != reads:
-		case first && reads == 0: // HTTP/1 waits for an idle upload, whose client should still get its 502
+		limit := stallTime
+		if reads == 0 || x.router.isLeaving() {
+			limit = shortStallTime
+		}
+		switch latest := x.response.reads.Load(); {
+		case latest != reads:
+			reads, since = latest, time.Now()
+		case time.Since(since) < limit:
+		case reads == 0 && !uploadCut: // HTTP/1 waits for an idle upload, whose client should still get its 502
 			_ = client.SetReadDeadline(time.Unix(1, 0))
+			uploadCut, since = true, time.Now()
 		default:
 			_, _ = client.SetWriteDeadline(time.Unix(1, 0)), client.SetReadDeadline(time.Unix(1, 0))
 		}

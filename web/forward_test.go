@@ -222,6 +222,25 @@ func TestClientMayPause(t *testing.T) {
 	})
 }
 
+// Behind the kernel's buffers, a slow client seems to pause.
+func TestClientMayPauseAfterTheOwnerHasClosed(t *testing.T) {
+	const size = 1<<20 + 100_000 // fills the client's connection, and less than the half window that the owner always has
+	for pause, complete := range map[time.Duration]bool{100 * time.Second: true, 125 * time.Second: false} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t, func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Connection", "close")
+				w.Header().Set("Content-Length", fmt.Sprint(size))
+				w.Write(make([]byte, size))
+			})
+			response := s.open("GET", s.room(1), nil)
+			time.Sleep(pause)
+			if n, err := io.Copy(io.Discard, response.Body); (n == size) != complete {
+				t.Errorf("after %s, got %d bytes and %v; want all: %t", pause, n, err, complete)
+			}
+		})
+	}
+}
+
 func TestHandlerCanEndAWebSocket(t *testing.T) {
 	for _, stalled := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
