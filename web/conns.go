@@ -95,7 +95,7 @@ func (cc *connCache) dial(request context.Context, deadline time.Time) (*substre
 	if err != nil && request.Err() == nil {
 		cc.retire(err) // a new session may work
 	}
-	return sub, err
+	return sub, cc.session.explain(err)
 }
 
 func newClientConn(ctx context.Context, sub *substream, http2 bool) (*http.ClientConn, error) {

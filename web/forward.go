@@ -119,7 +119,7 @@ func (x *exchange) fail(w http.ResponseWriter, _ *http.Request, err error) {
 	if x.request.timedOut.Load() { // with HTTP/1, that ends the context, although the client hasn't gone
 		r = r.WithContext(context.WithoutCancel(r.Context()))
 	}
-	x.router.fail(w, r, x.counts, http.StatusBadGateway, err)
+	x.router.fail(w, r, x.counts, http.StatusBadGateway, x.conn.substream.session.explain(err))
 }
 
 // dropStalledClient runs from the end of the owner's connection until it receives from finished. The handler

@@ -27,8 +27,11 @@ const (
 
 var errSessionEnds = errors.New("the stream to the other node is closing")
 
-// A multiplexer has all sessions of a node. Its zero value works.
+// A multiplexer has all sessions of a node.
 type multiplexer struct {
+	maxSilence time.Duration  // a session ends if nothing arrives for this long
+	onSilence  func(*session) // is called just before that
+
 	budget  windowBudget
 	running sync.WaitGroup // the goroutines of sessions and substreams
 
@@ -53,8 +56,9 @@ type session struct {
 // start runs a session, and closes conn when that ends.
 func (m *multiplexer) start(conn net.Conn, client bool) *session {
 	config := yamux.DefaultConfig()
-	config.EnableKeepAlive = false // the mesh decides when a peer has failed
+	config.EnableKeepAlive = false // see mux_silence.go
 	config.LogOutput = io.Discard  // the substreams return the errors
+	config.MeasureRTTInterval = m.maxSilence / pingsPerSilence
 	config.AcceptBacklog, config.MaxIncomingStreams = acceptBacklog, math.MaxUint32
 	config.InitialStreamWindowSize, config.MaxStreamWindowSize = minWindow, maxWindow
 
@@ -68,7 +72,7 @@ func (m *multiplexer) start(conn net.Conn, client bool) *session {
 	m.sessions.Store(s, nil)
 	m.running.Go(s.conn.send)
 	m.running.Go(func() {
-		<-s.ended()
+		s.watch()
 		_, _ = conn.Close(), s.yamux.Close()
 		m.sessions.Delete(s)
 	})

@@ -5,6 +5,7 @@ import (
 	"net"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -20,6 +21,9 @@ type batchConn struct {
 
 	closed chan struct{} // the session then closes Conn
 
+	began    time.Time
+	lastRead atomic.Int64 // when data last arrived, in nanoseconds since began
+
 	mu       sync.Mutex
 	changed  sync.Cond
 	queue    []byte
@@ -27,7 +31,7 @@ type batchConn struct {
 }
 
 func newBatchConn(conn net.Conn) *batchConn {
-	c := &batchConn{Conn: conn, closed: make(chan struct{})}
+	c := &batchConn{Conn: conn, closed: make(chan struct{}), began: time.Now()}
 	c.changed.L = &c.mu
 	return c
 }
@@ -36,12 +40,18 @@ func newBatchConn(conn net.Conn) *batchConn {
 func (c *batchConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
+		c.lastRead.Store(int64(time.Since(c.began)))
 		return n, nil // the next call repeats an error
 	}
 	if err != nil {
 		_ = c.Close()
 	}
 	return 0, err
+}
+
+// silence returns for how long nothing has arrived.
+func (c *batchConn) silence() time.Duration {
+	return time.Since(c.began) - time.Duration(c.lastRead.Load())
 }
 
 // Write queues a frame.
@@ -105,7 +115,7 @@ func (c *batchConn) next(spare []byte) (batch []byte) {
 	return batch
 }
 
-// SetWriteDeadline ignores the time limit of yamux, because the mesh decides when a peer has failed.
+// SetWriteDeadline ignores the time limit of yamux, because a slow peer hasn't failed.
 func (*batchConn) SetWriteDeadline(time.Time) error { return nil }
 
 // Close drops the queue. It doesn't wait, because yamux calls it with a lock held.

@@ -52,6 +52,7 @@ func withMuxPair(t *testing.T, test func(*muxPair)) {
 		accepted, _ := l.Accept()
 
 		p := &muxPair{T: t, conn: countedConn{Conn: dialled}}
+		p.mux.maxSilence, p.mux.onSilence = 3*time.Minute, func(*session) { t.Error("the session is silent") }
 		p.client, p.server = p.mux.start(&p.conn, true), p.mux.start(accepted, false)
 		defer p.mux.close()
 		test(p)

@@ -3,6 +3,7 @@ package web
 import (
 	"bytes"
 	"context"
+	"log/slog"
 	"net"
 	"sync"
 	"time"
@@ -32,6 +33,32 @@ type peers struct {
 	mu     sync.Mutex
 	caches map[string]*connCache // by instance
 	closed bool
+}
+
+func newPeers(sup *cluster.Supervisor) *peers {
+	ps := &peers{sup: sup, caches: map[string]*connCache{}}
+	ps.mux.onSilence = ps.warnOfSilence
+	if t := hidden.Get(sup).Transport; t != nil { // or else there is no mesh, and Serve fails
+		// A session must outlast each outage that the link survives, although TCP may resume it later.
+		downAfter := t.Snapshot().DownAfter
+		ps.mux.maxSilence = max(downAfter, 2*downAfter) // the product may overflow
+	}
+	return ps
+}
+
+// warnOfSilence reports a dead session, unless the link is lost too. The mesh has reported that.
+func (ps *peers) warnOfSilence(s *session) {
+	if node := s.conn.RemoteAddr().String(); ps.isLinked(s) {
+		hidden.Get(ps.sup).Log.Limited(slog.LevelWarn, "replacing a silent stream for forwarded requests; the link works, "+
+			"so check the network for a bad path or a firewall that forgets connections", node,
+			"node", node, "silent_for", ps.mux.maxSilence)
+	}
+}
+
+// isLinked reports whether this node has a link with the other end of a session.
+func (ps *peers) isLinked(s *session) bool {
+	node := transport.Node(s.conn.RemoteAddr().String())
+	return findMember(ps.sup, func(m *transport.Member) bool { return m.Node == node }).Linked
 }
 
 // cacheOf returns the cache of an owner, and makes one if necessary.
@@ -97,8 +124,7 @@ func (ps *peers) drainIncoming() {
 // hasIncoming reports whether a peer still has such a session, on which a request or a response may be on its way.
 func (ps *peers) hasIncoming() bool {
 	for s := range ps.mux.all {
-		from := transport.Node(s.conn.RemoteAddr().String())
-		if !s.client && findMember(ps.sup, func(m *transport.Member) bool { return m.Node == from }).Linked {
+		if !s.client && ps.isLinked(s) {
 			return true
 		}
 	}

@@ -33,6 +33,7 @@ type conn struct {
 	paths         []path // a cut of any of them stops the traffic
 	closed        bool
 	resetOnClose  bool
+	muted         bool // what it sends is lost
 
 	readable     signal.Signal
 	readDeadline time.Time
@@ -53,11 +54,18 @@ func (h *Host) newConn(local, remote netip.AddrPort, paths []path) *conn {
 	return c
 }
 
+// MuteNewest loses all that the host sends on its newest connection from now on. Other connections keep working.
+func (h *Host) MuteNewest() {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	h.conns[len(h.conns)-1].muted = true
+}
+
 // send transmits a segment to the peer, or holds it until the peer is reachable.
 func (c *conn) send(s segment) {
 	n := c.net
 	switch {
-	case c.host.muted || n.isCut(c.paths) || n.isOff(c.peer.local.Addr()):
+	case c.muted || c.host.muted || n.isCut(c.paths) || n.isOff(c.peer.local.Addr()):
 		if len(c.unsent) == 0 {
 			n.stalled = append(n.stalled, c)
 		}

@@ -26,6 +26,9 @@ func (m *Mesh) ListenService(service string) (net.Listener, error) {
 // replaced, or if its credentials end. Read and Write then fail with [ErrDown], or with [ErrClosed] once this
 // node has stopped.
 //
+// The mesh doesn't ping a stream. If only the stream's packets are lost, TCP ends it after about 3 minutes if it is
+// idle, and otherwise after about 15 on Linux. To notice that sooner, use deadlines or your protocol's pings.
+//
 // The error is a [NodeError]. Its cause is [ErrNoHandler] if the service has no listener, [transport.ErrSelf] if
 // n is this node, [ErrNoNode], [ErrStopping], [ErrDown], [ErrSubject], or an error of the network.
 func (m *Mesh) Dial(ctx context.Context, n transport.Node, service string) (net.Conn, error) {
