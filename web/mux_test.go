@@ -221,3 +221,79 @@ func TestWindowsGrowWithinTheBudget(t *testing.T) {
 		})
 	}
 }
+
+func TestLostCreditEndsTheSubstream(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, server := p.open()
+		written := make(chan error)
+		server.SetDeadline(time.Now().Add(2 * time.Minute))
+		go func() {
+			_, err := server.Write(make([]byte, 2*minWindow))
+			written <- err
+		}()
+
+		p.fill()
+		for range 8 {
+			client.SetReadDeadline(time.Now().Add(time.Second))
+			io.ReadFull(client, make([]byte, minWindow/8))
+		}
+		if err := <-written; errors.Is(err, os.ErrDeadlineExceeded) {
+			p.Error("the sender still waits for credit")
+		}
+	})
+}
+
+func TestSlowWriteEndsNoSession(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, server := p.open()
+		p.fill()
+		client.Write([]byte{1})
+		if _, err := server.Read(make([]byte, 1)); err != nil {
+			p.Error(err)
+		}
+	})
+}
+
+// yamux may overlook the error, and a timeout needn't happen again. It would then take data for a header.
+func TestReadErrorEndsTheSession(t *testing.T) {
+	near, far := net.Pipe()
+	defer far.Close()
+	conn := newBatchConn(near)
+	conn.SetReadDeadline(time.Unix(1, 0))
+	conn.Read(make([]byte, 1))
+	if _, err := conn.Write([]byte{1}); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("got %v; want net.ErrClosed", err)
+	}
+}
+
+func TestDrainingSessionSendsItsQueue(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		client, server := p.open()
+		p.conn.stalls.Store(true)
+		client.Write([]byte("last"))
+		client.Close()
+		p.client.drain()
+		if got, err := io.ReadAll(server); string(got) != "last" || err != nil {
+			p.Errorf("got %q, %v; want the last data", got, err)
+		}
+	})
+}
+
+// The window doubles once half of it has been read. Here, that happens at the start of a large frame.
+func TestLargeReadLosesLittleCredit(t *testing.T) {
+	withMuxPair(t, func(p *muxPair) {
+		p.open() // meanwhile, yamux measures the round trip
+		client, server := p.open()
+		first, _ := server.Write(make([]byte, minWindow/2-2))
+		server.Write(make([]byte, 65_000))
+		io.ReadFull(client, make([]byte, first))
+		n, _ := client.Read(make([]byte, minWindow))
+
+		server.SetDeadline(time.Now().Add(time.Second))
+		credit, _ := server.Write(make([]byte, 2*minWindow))
+		unread := 65_000 - n
+		if lost, limit := 2*minWindow-credit-unread, minWindow/2+minWindow/8; lost > limit {
+			p.Errorf("%d bytes of the doubled window are lost; want at most %d", lost, limit)
+		}
+	})
+}
