@@ -52,9 +52,12 @@
 // The database user needs the rights to select, insert, update and delete.
 //
 // Every few seconds, each node renews its row and reads the others. It deletes its row
-// when it stops. The row of a node that crashed is ignored after a minute, or after ten
-// intervals if that is longer, and is deleted when another node starts or stops. Only
-// the database's clock counts.
+// when it stops. A row expires after a minute, or after ten intervals if that is longer.
+// Only the database's clock counts.
+//
+// The node of an expired row may still be running, for example with an exhausted pool. So a
+// new node also tries those rows in its first lookup, unless they are an hour old. After that
+// hour, they are deleted when a node starts or stops.
 //
 // # Addresses
 //

@@ -21,6 +21,10 @@ const (
 	minExpiry       = time.Minute
 	expiryIntervals = 10
 
+	// keepTime is how long after its renewal an expired row is kept for new nodes to try. Its node may
+	// be running, but unable to write.
+	keepTime = time.Hour
+
 	// maxCleanUp limits the expired rows that a node deletes at a time. Each node leaves
 	// at most one behind, so the table still shrinks.
 	maxCleanUp = 20
@@ -45,8 +49,8 @@ type member struct {
 	id         string         // of this node's row
 	registered transport.Node // the value last written to the row
 	tableSeen  bool           // the table has been read at least once
-	cleaned    bool           // expired rows were deleted after the start
-	expired    []row          // as of the last read
+	refreshed  bool           // a refresh has succeeded
+	expired    []row          // and older than keepTime, as of the last read
 	unseen     int            // reads since this node's row was last seen
 
 	mu    sync.Mutex
@@ -108,8 +112,8 @@ func (m *member) refresh(ctx context.Context, self transport.Node) error {
 		return errors.New("this node can't read the row that it wrote; if reads go to a standby that lags, connect to the primary")
 	}
 
-	if !m.cleaned {
-		m.cleaned = true
+	if !m.refreshed {
+		m.refreshed = true
 		m.deleteExpired(ctx, s)
 	}
 	return nil
@@ -164,10 +168,16 @@ func (m *member) read(ctx context.Context, s *session) error {
 		m.unseen++
 	}
 
+	expiry := max(minExpiry, expiryIntervals*m.Interval)
+	joining := !m.refreshed && !m.observer
+
 	var nodes []transport.Node
 	for _, r := range rows {
-		if r.isExpired(max(minExpiry, expiryIntervals*m.Interval)) {
+		if r.isExpired(max(expiry, keepTime)) {
 			m.expired = append(m.expired, r)
+			continue
+		}
+		if r.isExpired(expiry) && !joining {
 			continue
 		}
 		if r.id == m.id {

@@ -6,14 +6,17 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // nodes find each other in one table. Their remove grace is zero, so a node would be
@@ -149,4 +152,48 @@ func TestNoNodeIsDisconnected(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Each new node stops before the next starts, so the next has only the expired rows to go by.
+func TestNewNodesJoinWhilePoolsAreExhausted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, network := newSQLite(t), clustertest.NewNetwork(t)
+		start := func(ip string) (*cluster.Supervisor, *sql.DB) {
+			db := s.open(t)
+			db.SetMaxOpenConns(1)
+			topology := cluster.Topology{Name: "web", Strategy: sqltable.Strategy{DB: db, CreateTable: true}}
+			sup, err := cluster.Start(t.Context(), []cluster.Topology{topology}, cluster.WithMesh(network.Host(ip, mesh.Config{})))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = sup.Wait() })
+
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if err := sup.WaitReady(ctx); err != nil {
+				t.Fatal(err)
+			}
+			return sup, db
+		}
+
+		for _, ip := range []string{"10.0.0.1", "10.0.0.2"} {
+			_, db := start(ip)
+			conn, err := db.Conn(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { conn.Close() })
+		}
+		time.Sleep(80 * time.Second)
+		execute(t, s.open(t), "UPDATE cluster_nodes SET renewed = renewed - 80") // SQLite's clock isn't virtual
+
+		for _, ip := range []string{"10.0.0.3", "10.0.0.4"} {
+			sup, _ := start(ip)
+			if got := sup.Members().Len(); got < 3 {
+				t.Errorf("%s is ready with %d members; want 3", ip, got)
+			}
+			sup.Stop()
+			_ = sup.Wait()
+		}
+	})
 }
