@@ -215,10 +215,24 @@ func failures(replies []reply) error {
 		advice = `if no node has an IPv6 address, set Network to "ip4"`
 	case failed[miekg.TypeA] && answered[miekg.TypeAAAA]:
 		advice = `if no node has an IPv4 address, set Network to "ip6"`
+	case failsFurtherInSearch(replies):
+		advice = "a name without records is also tried in other domains; to avoid that, give the full name with a final dot"
 	}
 
 	if more := len(causes) - maxCauses; more > 0 {
 		causes = append(causes[:maxCauses], fmt.Sprintf("%d more", more))
 	}
 	return fmt.Errorf("dns: %s; %s", strings.Join(causes, "; "), advice)
+}
+
+// failsFurtherInSearch reports whether one name of the search list has no records, and the lookup of another has
+// failed. A service that lists only ready nodes never gets a first one that way.
+func failsFurtherInSearch(replies []reply) bool {
+	if slices.ContainsFunc(replies, func(r reply) bool { return len(r.records()) > 0 }) {
+		return false
+	}
+	empty := slices.IndexFunc(replies, func(r reply) bool { return r.failure() == nil })
+	return empty >= 0 && slices.ContainsFunc(replies, func(r reply) bool {
+		return r.name != replies[empty].name && r.failure() != nil
+	})
 }

@@ -130,3 +130,17 @@ func TestSelfIsRecognizedWithFinalDot(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestFailingSearchListAdvisesAFullName(t *testing.T) {
+	for query, want := range map[string]string{"web": "final dot", "web.a": "final dot", "web.a.": ""} {
+		synctest.Test(t, func(t *testing.T) {
+			s := resolvConf(t, "nameserver 10.0.0.1\nsearch a b")
+			s.Queries = []string{query}
+			says := map[string]string{"web.a. A": "NXDOMAIN", "web.b. A": "SERVFAIL", "web.a.b. A": "SERVFAIL"}
+			reports, _ := watch(t, faked{s, &fake{says: says}}, time.Second)
+			if err := reports[0].Err; !matches(err, want) {
+				t.Errorf("%s: got %v; want %q", query, err, want)
+			}
+		})
+	}
+}
