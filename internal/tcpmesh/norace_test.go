@@ -2,7 +2,5 @@
 
 package tcpmesh
 
-const raceEnabled = false
-
 // rounds returns the number of iterations for a randomised test.
 func rounds(n int) int { return n }
