@@ -46,7 +46,7 @@ func TestRestartsBehindBalancers(t *testing.T) {
 		for range 3 {
 			t.Run(balancer, func(t *testing.T) {
 				s := newSite(t, 3, delay)
-				s.startBalancer(strings.ToLower(balancer))
+				s.startBalancer(balancer, configOf(t, balancer))
 				s.dialSocket(s.front, 0).conn.CloseNow()
 
 				stop := s.load()
@@ -71,14 +71,22 @@ func TestRestartsBehindBalancers(t *testing.T) {
 	}
 }
 
-// startBalancer runs a program with the guide's configuration, in which only the addresses are replaced.
-func (s *site) startBalancer(program string) {
+// configOf returns the guide's configuration for HTTP.
+func configOf(t *testing.T, balancer string) string {
+	t.Helper()
+	return fromGuide(t, "(?s)```"+strings.ToLower(balancer)+"(?:file)?\n(.*?)```")
+}
+
+// startBalancer runs a balancer with a configuration from the guide, in which only the addresses are replaced.
+func (s *site) startBalancer(balancer, text string) {
 	s.Helper()
-	text := fromGuide(s.T, "(?s)```"+program+"\n(.*?)```")
+	program := strings.ToLower(balancer)
 	for i, c := range s.configs {
 		text = strings.ReplaceAll(text, fmt.Sprintf("10.0.0.%d:8080", i+1), c.HTTP)
 	}
-	text = strings.NewReplacer("listen 80;", "listen "+s.front+";", "bind :80\n", "bind "+s.front+"\n").Replace(text)
+	host, port, _ := strings.Cut(s.front, ":")
+	text = strings.NewReplacer("listen 80", "listen "+s.front, "bind :80\n", "bind "+s.front+"\n",
+		":80 {", ":"+port+" {\nbind "+host).Replace(text)
 
 	dir := s.TempDir()
 	file := filepath.Join(dir, "config")
@@ -92,15 +100,23 @@ func (s *site) startBalancer(program string) {
 			"http {\naccess_log off;\n" + paths + text + "}\n"
 		args = []string{"-e", "stderr", "-p", dir, "-c", file}
 	}
+	if program == "caddy" {
+		text = strings.Replace(text, "{", "{\nadmin off", 1) // or all would share one port
+		args = []string{"run", "--adapter", "caddyfile", "--config", file}
+	}
 	s.must(os.WriteFile(file, []byte(text), 0o600))
 
 	cmd := exec.CommandContext(s.Context(), program, args...)
+	cmd.Env = []string{"HOME=" + dir}
 	cmd.Stderr = &s.log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	s.must(cmd.Start())
 	s.Cleanup(func() { cmd.Wait() })
 
-	s.await(program, func() bool { return s.send(request("GET", "http://"+s.front+"/", nil)).code == http.StatusNotFound })
+	s.await(program, func() bool {
+		code := s.send(request("GET", "http://"+s.front+"/", nil)).code
+		return code == http.StatusNotFound || code == http.StatusMethodNotAllowed // the latter from grpc-go
+	})
 	if got := s.send(request("GET", "http://"+s.front+"/debug/cluster/", nil)); got.code != http.StatusForbidden {
 		s.Errorf("the status page answers %d through %s; want 403", got.code, program)
 	}

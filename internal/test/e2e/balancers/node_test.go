@@ -37,7 +37,8 @@ type config struct {
 	Hosts      []string
 	Secret     string
 	Delay      time.Duration
-	Observer   bool // it owns no rooms, hears who has left, and shows what a forwarded request looks like
+	GRPC       string // the library with which it serves gRPC instead of rooms
+	Observer   bool   // it owns no rooms, hears who has left, and shows what a forwarded request looks like
 }
 
 // A report tells the test of one thing that has happened on a node.
@@ -67,6 +68,10 @@ func runNode(ctx context.Context, c config) error {
 	if err != nil {
 		return err
 	}
+	if c.GRPC != "" {
+		return serveGRPC(ctx, sup, c.HTTP, newGRPCServer(c.GRPC))
+	}
+
 	n := &node{config: c, sup: sup}
 	mux := http.NewServeMux()
 	mux.Handle("/debug/cluster/", web.Handler(sup))

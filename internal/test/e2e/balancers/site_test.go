@@ -40,7 +40,7 @@ type site struct {
 }
 
 // newSite makes the test parallel, and starts the nodes.
-func newSite(t *testing.T, nodes int, delay time.Duration) *site {
+func newSite(t *testing.T, nodes int, delay time.Duration, changes ...func(*config)) *site {
 	t.Helper()
 	t.Parallel()
 	s := &site{T: t, nodes: make([]*child.Process, nodes), runs: map[string]int{}, left: map[string]int{}}
@@ -66,6 +66,9 @@ func newSite(t *testing.T, nodes int, delay time.Duration) *site {
 		s.configs = append(s.configs, config{
 			Bind: addrs[i], HTTP: addrs[nodes+i], Hosts: addrs[:nodes], Secret: secret, Delay: delay, Observer: i == 3,
 		})
+		for _, change := range changes {
+			change(&s.configs[i])
+		}
 		s.start(i)
 	}
 	for i := range nodes {
@@ -126,13 +129,18 @@ func (s *site) awaitReady(i int, query string) {
 // restart returns as soon as the new process is ready.
 func (s *site) restart(i int) {
 	s.Helper()
+	s.stop(i)
+	s.start(i)
+	s.awaitReady(i, "")
+}
+
+func (s *site) stop(i int) {
+	s.Helper()
 	s.must(s.nodes[i].Signal(syscall.SIGTERM))
 	defer time.AfterFunc(patience, s.nodes[i].Kill).Stop()
 	if err := s.nodes[i].Wait(); err != nil {
 		s.Errorf("node %d: %v", i, err)
 	}
-	s.start(i)
-	s.awaitReady(i, "")
 }
 
 func (s *site) count(of map[string]int, id string) int {
