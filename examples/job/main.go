@@ -22,11 +22,11 @@
 // A rollout adds its surge to the first number. A worker that is stopping counts until it has stopped.
 //
 //	workers            MinMembers  the job survives  a partition runs it twice
-//	3, no surge        2           1 crash           never
-//	3, surge of 1      2           1 crash           only during a rollout
-//	3, surge of 1      3           no crash          never
-//	4, surge of 1      3           1 crash           never
-//	2 to 10, scaling   2           down to 2         from 4 workers on
+//	3, no surge        2           1 crash           at most until it is noticed
+//	3, surge of 1      2           1 crash           throughout, during a rollout
+//	3, surge of 1      3           no crash          at most until it is noticed
+//	4, surge of 1      3           1 crash           at most until it is noticed
+//	2 to 10, scaling   2           down to 2         throughout, from 4 workers on
 //
 // With autoscaling, no number may meet both rules. Then offer the job only on a group of fixed size,
 // or set MinMembers to 1 and take a lease.
