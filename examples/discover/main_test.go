@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,13 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/miekg/dns"
 )
+
+func TestMain(m *testing.M) {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE"} {
+		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
+	}
+	m.Run()
+}
 
 // serveSRV makes the default resolver ask a server on loopback. For each query, listed says how many
 // nodes the answer has.

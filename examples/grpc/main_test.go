@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"maps"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,13 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 )
+
+func TestMain(m *testing.M) {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE"} {
+		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
+	}
+	m.Run()
+}
 
 func TestCallsFollowTheNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

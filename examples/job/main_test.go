@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -12,6 +13,13 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
+
+func TestMain(m *testing.M) {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE"} {
+		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
+	}
+	m.Run()
+}
 
 // Nodes 0 to 2 are workers, and the other four are web nodes.
 func TestPartition(t *testing.T) {

@@ -17,7 +17,12 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE", "TOPOLOGY", "DOMAIN"} {
+		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
+	}
+	goleak.VerifyTestMain(m)
+}
 
 func TestGreetsOtherNodes(t *testing.T) {
 	secret, greetings := mesh.NewSecret(), make(chan string, 1)

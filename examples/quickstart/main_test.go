@@ -16,6 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
@@ -27,6 +28,7 @@ func TestMain(m *testing.M) {
 		os.Args = append(os.Args[:1], strings.Fields(args)...)
 		main()
 	}
+	testenv.Clear()
 	goleak.VerifyTestMain(m)
 }
 

@@ -3,29 +3,13 @@
 package local
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/libcluster-go/cluster"
 )
-
-// childEnv makes the test program register a node in the directory that it names.
-const childEnv = "CLUSTER_LOCAL_TEST"
-
-func TestMain(m *testing.M) {
-	if path := os.Getenv(childEnv); path != "" {
-		own := newEntry()
-		fmt.Println(scan(path, own, "10.0.0.9:4370"))
-		time.Sleep(time.Minute) // until it is killed; select {} would crash as a deadlock
-		own.close()
-		return
-	}
-	m.Run()
-}
 
 // TestKilled checks that a process disappears from the registry when it is killed.
 func TestKilled(t *testing.T) {

@@ -76,6 +76,7 @@ func TestDisconnect(t *testing.T) {
 // TestSockets uses TCP and UDP of this machine, and takes its settings from the environment.
 func TestSockets(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", secret)
+	t.Setenv("CLUSTER_ADVERTISE", os.Getenv("SET_ADVERTISE")) // from .ci/memberlist
 	listen := func(name, bind string) *memberlist.Transport {
 		t.Setenv("CLUSTER_NAME", name)
 		t.Setenv("CLUSTER_BIND", bind)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 )
 
 //nolint:gochecknoglobals // flags
@@ -52,6 +53,7 @@ func TestMain(m *testing.M) {
 	child.Main("member", runMember)
 	child.Main("node", runNode)
 
+	testenv.Clear()
 	m.Run()
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -33,6 +34,7 @@ const (
 
 func TestMain(m *testing.M) {
 	process.Main(runGossiper)
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

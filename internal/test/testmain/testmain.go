@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 )
 
 // Run runs the tests of a package and exits. Leaked goroutines count as a failure.
@@ -16,6 +18,7 @@ import (
 // too low for tests that wait.
 func Run(m *testing.M, parallel int) {
 	skipExitSleep()
+	testenv.Clear()
 	if err := flag.Set("test.parallel", strconv.Itoa(parallel)); err != nil {
 		panic(err)
 	}

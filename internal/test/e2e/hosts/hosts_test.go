@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 )
 
 // pingVariable makes this program send or answer pings over UDP.
@@ -27,6 +28,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

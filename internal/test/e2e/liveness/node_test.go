@@ -19,6 +19,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -34,6 +35,7 @@ const (
 
 func TestMain(m *testing.M) {
 	process.Main(run)
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 
@@ -34,6 +35,7 @@ const (
 func TestMain(m *testing.M) {
 	process.Main(runNode)
 	child.Main(workerRole, runWorker)
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
@@ -25,6 +26,7 @@ const secret = "CLUSTER_SECRET=a secret of the tests of networks"
 
 func TestMain(m *testing.M) {
 	process.Main(run)
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

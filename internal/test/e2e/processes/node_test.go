@@ -29,6 +29,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -37,6 +38,7 @@ import (
 
 func TestMain(m *testing.M) {
 	process.Main(run)
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -29,6 +30,7 @@ const (
 
 func TestMain(m *testing.M) {
 	process.Main(run)
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -27,6 +28,7 @@ const (
 func TestMain(m *testing.M) {
 	child.Main("node", runNode)
 	child.Main("grpc", runGRPCServer)
+	testenv.Clear()
 	os.Exit(m.Run())
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -18,6 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	child.Main("node", func(ctx context.Context, hosts []string) error { return cluster.Run(ctx, topologies(hosts)) })
+	testenv.Clear()
 	m.Run()
 }
 

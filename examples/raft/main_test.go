@@ -1,0 +1,13 @@
+package main
+
+import (
+	"os"
+	"testing"
+)
+
+func TestMain(m *testing.M) {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE"} {
+		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
+	}
+	m.Run()
+}

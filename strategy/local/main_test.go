@@ -1,0 +1,25 @@
+package local
+
+import (
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testenv"
+)
+
+// childEnv makes the test program register a node in the directory that it names.
+const childEnv = "CLUSTER_LOCAL_TEST"
+
+func TestMain(m *testing.M) {
+	if path := os.Getenv(childEnv); path != "" {
+		own := newEntry()
+		fmt.Println(scan(path, own, "10.0.0.9:4370"))
+		time.Sleep(time.Minute) // until it is killed; select {} would crash as a deadlock
+		own.close()
+		return
+	}
+	testenv.Clear()
+	m.Run()
+}
