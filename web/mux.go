@@ -59,6 +59,7 @@ func (m *multiplexer) start(conn net.Conn, client bool) *session {
 	config.EnableKeepAlive = false // see mux_silence.go
 	config.LogOutput = io.Discard  // the substreams return the errors
 	config.MeasureRTTInterval = m.maxSilence / pingsPerSilence
+	config.ConnectionWriteTimeout = config.MeasureRTTInterval // or a late answer would hold up the next ping
 	config.AcceptBacklog, config.MaxIncomingStreams = acceptBacklog, math.MaxUint32
 	config.InitialStreamWindowSize, config.MaxStreamWindowSize = minWindow, maxWindow
 

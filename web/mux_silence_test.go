@@ -1,0 +1,35 @@
+package web
+
+import (
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// A tricklingConn receives 10 kB a second.
+type tricklingConn struct{ net.Conn }
+
+func (c tricklingConn) Read(p []byte) (int, error) {
+	time.Sleep(100 * time.Millisecond)
+	return c.Conn.Read(p[:min(len(p), 1000)])
+}
+
+// The sender hears only the receiver's pings, whose answers wait behind the data.
+func TestSlowSessionIsNotSilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &multiplexer{maxSilence: 6 * time.Second, onSilence: func(*session) { t.Error("a slow session was ended") }}
+		defer m.close()
+		near, far := net.Pipe()
+		client, server := m.start(near, true), m.start(tricklingConn{far}, false)
+		go server.accept()
+
+		sub, err := client.dial(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer sub.Close()
+		sub.Write(make([]byte, minWindow))
+		time.Sleep(30 * time.Second)
+	})
+}
