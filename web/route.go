@@ -34,7 +34,8 @@ const Role = "$http"
 //   - Its response loses hop-by-hop headers, such as Connection. If the response has a Content-Length, Flush
 //     doesn't hurry its parts to the client.
 //   - Once the owner has left or closed the connection, a client that takes no data for 2 minutes loses the rest
-//     of its response, or for 10 seconds if the node that forwards stops. Buffers can make a slow client look like that.
+//     of its response. While the forwarding node stops, the limit is 10 seconds. Buffers can make a slow client look
+//     like that.
 //   - With "Transfer-Encoding: identity", a response that the handler aborts may look complete, as without a route.
 //   - With HTTP/1, a handler that flushes a complete response and then keeps working delays another request.
 //

@@ -56,8 +56,9 @@
 // Only the database's clock counts.
 //
 // The node of an expired row may still be running, for example with an exhausted pool. So a
-// new node also tries those rows in its first lookup, unless they are an hour old. After that
-// hour, they are deleted when a node starts or stops.
+// new node also tries those rows, until it has first written and read its own. A single node
+// then needs 10 seconds to become ready. Rows that are an hour old are ignored, and are
+// deleted when a node starts or stops.
 //
 // # Addresses
 //

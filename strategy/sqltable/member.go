@@ -50,7 +50,7 @@ type member struct {
 	registered transport.Node // the value last written to the row
 	tableSeen  bool           // the table has been read at least once
 	refreshed  bool           // a refresh has succeeded
-	expired    []row          // and older than keepTime, as of the last read
+	expired    []row          // the rows that were older than keepTime at the last read
 	unseen     int            // reads since this node's row was last seen
 
 	mu    sync.Mutex
