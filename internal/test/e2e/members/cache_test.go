@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "eef5e53a15aa2039a48a6948879fe8c534e48c0e"
+const compatibleCommit = "94a2afae9d1fe2f451c8b7cb33692d945a558372"
 
 const (
 	repository  = "../../../.."
