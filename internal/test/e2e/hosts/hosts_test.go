@@ -13,8 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/testenv"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
 
 // pingVariable makes this program send or answer pings over UDP.
