@@ -60,6 +60,23 @@ func TestEachVisitsBusyKeysLast(t *testing.T) {
 	})
 }
 
+func TestStuckKeyDoesntHoldUpAKeyBetweenTwoCalls(t *testing.T) {
+	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
+		m, ctx := c.maps[0], c.t.Context()
+		c.expect(0, []string{"stuck", "popular"}, 1, noRequest)
+		go m.Do(ctx, "stuck", func(*int) error { time.Sleep(time.Minute); return nil })
+
+		for range 20 {
+			time.AfterFunc(time.Millisecond, func() { increment(ctx, m, "popular") })
+			must(0, m.Do(ctx, "popular", func(*int) error { time.Sleep(2 * time.Millisecond); return nil }))
+			if n, _ := c.tick(0); n != 1 { // the other call has just got the turn
+				c.t.Errorf("Each has visited %d values, want 1", n)
+			}
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
 func TestEachFindsValuesAfterAbandonedMoves(t *testing.T) {
 	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
 		keys := c.keys(0, "")[:6]
