@@ -23,15 +23,18 @@ func (g game) lobby(w http.ResponseWriter, r *http.Request) {
 	}
 	calls.Wait()
 
-	names := slices.Concat(lists...)
+	names := append([]string{}, slices.Concat(lists...)...) // in JSON, nil would be null
 	slices.Sort(names)
 	reply(w, slices.Compact(names)) // a room that is moving may be in two lists, or in none
 }
 
-func (g game) localRooms(ctx context.Context, _ struct{}) (names []string, err error) {
-	err = g.rooms.Each(ctx, func(name string, _ *room) error {
+func (g game) localRooms(ctx context.Context, _ struct{}) (names []string, _ error) {
+	// A room that stays busy is left out, so that the others arrive in time.
+	ctx, cancel := context.WithTimeout(ctx, time.Second/2)
+	defer cancel()
+	_ = g.rooms.Each(ctx, func(name string, _ *room) error {
 		names = append(names, name)
 		return keyed.Unchanged
 	})
-	return names, err
+	return names, nil
 }

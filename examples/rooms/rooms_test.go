@@ -214,6 +214,22 @@ func TestLobbyMovesNoRoom(t *testing.T) {
 	})
 }
 
+func TestStuckRoomHidesNoOtherFromTheLobby(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startGames(t)
+		c.open(t)
+		places := c.look(t)
+		for name, node := range places {
+			go c.onNode[node].rooms.View(t.Context(), name, func(*room) { time.Sleep(3 * time.Second) })
+			delete(places, name)
+			break
+		}
+		synctest.Wait()
+		c.wantLobby(t, places)
+		time.Sleep(3 * time.Second)
+	})
+}
+
 func TestADeadHostCostsOnlyItsRooms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startGames(t)
