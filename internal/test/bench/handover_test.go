@@ -62,6 +62,9 @@ func BenchmarkValuesStop(b *testing.B) {
 	c.nodes[0].Stop(timeout) // fails if values are lost, which the figure shows
 	b.ReportMetric(time.Since(began).Seconds(), "stop-s")
 	b.ReportMetric(100*float64(c.arrived())/float64(values), "survive-%")
+	if testing.Short() { // so few must survive on any machine
+		c.wantArrived(values)
+	}
 }
 
 // BenchmarkValuesPause measures the slowest call on a node with a million counters: while the node looks for idle
