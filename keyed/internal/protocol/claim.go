@@ -38,8 +38,8 @@ type claim struct {
 }
 
 type attempt struct {
-	epoch, voids uint64        // those of the table at Begin
-	awaited      *AwaitedError // names a vanished member that would have been asked
+	epoch, voids, version uint64        // those of the table at Begin
+	awaited               *AwaitedError // names a vanished member that would have been asked
 
 	err    error      // why it has failed, for example because it has yielded to an earlier claim
 	won    bool       // all members have agreed
@@ -60,7 +60,8 @@ type peerCopy struct {
 func (t *Table) Begin(keys []string, giver string) (wants []Message) {
 	for _, key := range keys {
 		c, peers := t.claimOf(key), t.whoMayHave(key)
-		c.attempt = attempt{epoch: t.epoch, voids: t.voids, awaited: t.awaitedFor(key), err: checkMayAsk(peers, giver)}
+		c.attempt = attempt{epoch: t.epoch, voids: t.voids, version: t.version}
+		c.awaited, c.err = t.awaitedFor(key), checkMayAsk(peers, giver)
 		if c.err != nil {
 			continue
 		}
@@ -231,9 +232,10 @@ func (t *Table) Finish(key string, value any) *Entry {
 }
 
 // noteNoPeerHas spares the next claim its requests. A peer that still claims the key has yielded or was refused, and
-// will send another "want". But that doesn't hold for a peer that has returned since the attempt began.
+// will send another "want". But that doesn't hold for a peer that has returned since the attempt began, so the lists
+// and the members must still be the same.
 func (t *Table) noteNoPeerHas(key string, c *claim) {
-	if c.voids == t.voids {
+	if c.voids == t.voids && c.version == t.version {
 		hash := members.HashKey(key)
 		for _, p := range t.peers {
 			p.forget(hash)

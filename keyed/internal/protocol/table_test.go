@@ -240,3 +240,19 @@ func TestJoiningMemberIsTheLastChoiceOfSuccessor(t *testing.T) {
 		t.Errorf("got %+v", all)
 	}
 }
+
+// Node 1 hasn't noticed the split, so its return voids nothing. TestWalks has found this.
+func TestClaimSaysNothingAboutAMemberThatItHasntAsked(t *testing.T) {
+	c := newTrio()
+	c.fetch(1)
+	c[1].Finish("k", "v")
+	c.see(0, "mvm")
+	c.fetch(0)
+	c.see(0, "mmm")
+	getList(c[0], c[1])
+	c[0].GiveUp("k")
+
+	if err := c.fetch(0); err != nil || copyOf(c[0], "k") != "v" {
+		t.Errorf("got %q and %v", copyOf(c[0], "k"), err)
+	}
+}
