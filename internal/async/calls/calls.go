@@ -12,13 +12,18 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/signal"
 )
 
 // Calls tracks running calls and goroutines. The zero value works. All methods may be called
-// from any goroutine, except that nothing may be started once Wait could have returned.
+// from any goroutine. Unlike with a sync.WaitGroup, a call may start just as Wait returns, because
+// an HTTP handler can still log then.
 type Calls struct {
-	goroutines sync.WaitGroup
+	goroutines atomic.Int64
+	idle       signal.Signal // rung when the last goroutine ends
 
 	mu      sync.Mutex
 	running map[*call]bool
@@ -30,7 +35,17 @@ type call struct {
 }
 
 // Go runs f on a new goroutine. f must call Begin before it calls user code.
-func (c *Calls) Go(f func()) { c.goroutines.Go(f) }
+func (c *Calls) Go(f func()) {
+	c.goroutines.Add(1)
+	go func() {
+		defer func() {
+			if c.goroutines.Add(-1) == 0 {
+				c.idle.Ring()
+			}
+		}()
+		f()
+	}()
+}
 
 // Start runs f on a new goroutine and passes its error to ended. A panic becomes a
 // [PanicError]. A call of runtime.Goexit is an error too.
@@ -72,7 +87,11 @@ func (c *Calls) Begin(what string) (end func()) {
 }
 
 // Wait returns when all goroutines have ended.
-func (c *Calls) Wait() { c.goroutines.Wait() }
+func (c *Calls) Wait() {
+	for idle := c.idle.Wait(); c.goroutines.Load() > 0; idle = c.idle.Wait() {
+		<-idle
+	}
+}
 
 // Stuck names the calls that have not returned, and for how long.
 func (c *Calls) Stuck() string {

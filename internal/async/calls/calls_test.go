@@ -53,3 +53,15 @@ func TestStuckNamesRunningCalls(t *testing.T) {
 		}
 	})
 }
+
+// An HTTP handler may still log while its supervisor stops. The race detector forbids that with a sync.WaitGroup.
+func TestGoWhileWaitReturns(t *testing.T) {
+	synctest.Test(t, func(*testing.T) {
+		var c calls.Calls
+		c.Go(func() { time.Sleep(time.Second) })
+		go c.Wait()
+		time.Sleep(2 * time.Second)
+		c.Go(func() {})
+		c.Wait()
+	})
+}
