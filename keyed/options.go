@@ -31,9 +31,9 @@ type Options[V any] struct {
 	// MaxValues limits the number of values on each node. Set it if clients choose the keys. Zero means no limit.
 	// Negative values are rejected.
 	//
-	// With Save, a full node forgets a value that hasn't been used lately. Without Save, it forgets nothing: Do fails
-	// for new keys with [ErrUnavailable], and values from other nodes are taken even beyond the limit. A rollout can
-	// double a node's values for some minutes, so allow twice its share.
+	// With Save, a full node forgets a value that hasn't been used lately, but never one that is in use. Without Save,
+	// it forgets nothing: Do fails for new keys with [ErrUnavailable], and values from other nodes are taken even
+	// beyond the limit. A rollout can double a node's values for some minutes, so allow twice its share.
 	MaxValues int
 
 	// FailoverDelay is how long a node that has vanished may take to return, before its values start from zero. Calls

@@ -22,7 +22,7 @@ type reader struct {
 
 // CheckSender fails unless a request's sender knows all of this node's members, and all that it awaits. Otherwise two
 // nodes that join together could each ask everybody but the other. The sender may know more, so a node that reaches
-// only a part of the cluster still answers the others.
+// only a part of the cluster still answers the others. For "get" and "drop", it is enough to be a member.
 func (t *Table) CheckSender(q Message) error {
 	if t.peers[q.From] == nil {
 		return errOtherMembers
