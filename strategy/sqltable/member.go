@@ -22,10 +22,10 @@ const (
 	expiryIntervals = 10
 
 	// keepTime is how long after its renewal an expired row is kept for new nodes to try. Its node may
-	// be running, but unable to write.
+	// be running, but unable to write. An older row is abandoned.
 	keepTime = time.Hour
 
-	// maxCleanUp limits the expired rows that a node deletes at a time. Each node leaves
+	// maxCleanUp limits the abandoned rows that a node deletes at a time. Each node leaves
 	// at most one behind, so the table still shrinks.
 	maxCleanUp = 20
 
@@ -50,7 +50,7 @@ type member struct {
 	registered transport.Node // the value last written to the row
 	tableSeen  bool           // the table has been read at least once
 	refreshed  bool           // a refresh has succeeded
-	expired    []row          // the rows that were older than keepTime at the last read
+	abandoned  []row          // the rows that were older than keepTime at the last read
 	unseen     int            // reads since this node's row was last seen
 
 	mu    sync.Mutex
@@ -114,7 +114,7 @@ func (m *member) refresh(ctx context.Context, self transport.Node) error {
 
 	if !m.refreshed {
 		m.refreshed = true
-		m.deleteExpired(ctx, s)
+		m.deleteAbandoned(ctx, s)
 	}
 	return nil
 }
@@ -153,7 +153,8 @@ func (m *member) register(ctx context.Context, s *session, self transport.Node) 
 	return nil
 }
 
-// read sorts the cluster's rows into valid and expired ones.
+// read finds the nodes and the abandoned rows. Only a node that is joining also tries the
+// nodes of expired rows.
 func (m *member) read(ctx context.Context, s *session) error {
 	rows, err := s.rows(ctx, m.Cluster)
 	if err != nil {
@@ -163,7 +164,7 @@ func (m *member) read(ctx context.Context, s *session) error {
 		return fmt.Errorf("reading: %w", err)
 	}
 	m.tableSeen = true
-	m.expired = nil
+	m.abandoned = nil
 	if m.registered != "" {
 		m.unseen++
 	}
@@ -174,7 +175,7 @@ func (m *member) read(ctx context.Context, s *session) error {
 	var nodes []transport.Node
 	for _, r := range rows {
 		if r.isExpired(max(expiry, keepTime)) {
-			m.expired = append(m.expired, r)
+			m.abandoned = append(m.abandoned, r)
 			continue
 		}
 		if r.isExpired(expiry) && !joining {
@@ -191,10 +192,10 @@ func (m *member) read(ctx context.Context, s *session) error {
 	return nil
 }
 
-// deleteExpired deletes rows of nodes that crashed. If it fails, the next node that
+// deleteAbandoned deletes rows of nodes that crashed. If it fails, the next node that
 // starts or stops does it.
-func (m *member) deleteExpired(ctx context.Context, s *session) {
-	for _, r := range m.expired[:min(len(m.expired), maxCleanUp)] {
+func (m *member) deleteAbandoned(ctx context.Context, s *session) {
+	for _, r := range m.abandoned[:min(len(m.abandoned), maxCleanUp)] {
 		if s.exec(ctx, deleteUnchangedRow, r.id, r.renewed) != nil {
 			return
 		}
@@ -216,7 +217,7 @@ func (m *member) leave(ctx context.Context) error {
 	for range deleteAttempts {
 		err = s.exec(ctx, deleteRow, m.id)
 		if err == nil {
-			m.deleteExpired(ctx, s)
+			m.deleteAbandoned(ctx, s)
 			return nil
 		}
 	}
