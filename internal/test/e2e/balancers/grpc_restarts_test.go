@@ -81,7 +81,7 @@ func (grpcService) EmptyCall(ctx context.Context, in *testpb.Empty) (*testpb.Emp
 func (grpcService) StreamingOutputCall(_ *watchRequest, stream grpc.ServerStreamingServer[watchUpdate]) error {
 	stream.Send(&watchUpdate{})
 	<-web.Moved(stream.Context())
-	return status.Error(codes.Unavailable, "moved")
+	return status.Error(codes.Unavailable, "moved; call again")
 }
 
 func newGRPCServer(library string) http.Handler {
@@ -172,14 +172,14 @@ func (s *site) rollGRPC(addrs ...string) {
 	defer callers.Wait()
 	defer cancel()
 
-	repeat := func(want codes.Code, call func(context.Context) error, count *atomic.Int64) {
+	repeat := func(want error, call func(context.Context) error, count *atomic.Int64) {
 		for ; ; time.Sleep(rand.N(40 * time.Millisecond)) {
 			err := call(metadata.AppendToOutgoingContext(ctx, "tenant", fmt.Sprint(rand.N(100))))
 			if ctx.Err() != nil {
 				return
 			}
-			if count.Add(1); status.Code(err) != want {
-				s.Errorf("%s: got %v; want %s", time.Now().Format(time.StampMilli), err, want)
+			if count.Add(1); !errors.Is(err, want) {
+				s.Errorf("%s: got %v; want %v", time.Now().Format(time.StampMilli), err, want)
 			}
 		}
 	}
@@ -195,10 +195,11 @@ func (s *site) rollGRPC(addrs ...string) {
 		timing.Sleep(ctx, time.Second/2)
 		return err
 	}
+	moved := status.Error(codes.Unavailable, "moved; call again") // a broken connection has the same code
 	var calls, streams atomic.Int64
 	for range 8 {
-		callers.Go(func() { repeat(codes.OK, unary, &calls) })
-		callers.Go(func() { repeat(codes.Unavailable, follow, &streams) })
+		callers.Go(func() { repeat(nil, unary, &calls) })
+		callers.Go(func() { repeat(moved, follow, &streams) })
 	}
 
 	s.await("the first calls", func() bool { return calls.Load() > 100 })
@@ -206,7 +207,7 @@ func (s *site) rollGRPC(addrs ...string) {
 		began := time.Now()
 		s.stop(i)
 		took, made := time.Since(began), connections.Swap(0)
-		if s.Logf("the stop took %s and %d connections", took, made); took > 15*time.Second || made > 5 {
+		if s.Logf("the stop took %s and %d connections", took, made); took > 10*time.Second || made > 5 {
 			s.Error("want little more than the delay, and at most 5 connections")
 		}
 		s.start(i)
