@@ -57,7 +57,7 @@ func runWorker(ctx context.Context, hosts []string) error {
 	return web.Serve(ctx, sup, server, web.Options{Delay: time.Second})
 }
 
-func startWorker(t *testing.T, net *hosts.Net, i int) *child.Process {
+func startWorker(t *testing.T, role string, net *hosts.Net, i int) *child.Process {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -65,7 +65,7 @@ func startWorker(t *testing.T, net *hosts.Net, i int) *child.Process {
 	}
 	cmd := net.Hosts[i].Command(context.Background(), self)
 	cmd.Env, cmd.Stderr = append(os.Environ(), secret), t.Output()
-	p, err := child.Start(cmd, workerRole, addresses(net))
+	p, err := child.Start(cmd, role, addresses(net))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestLongCallsInARollingRestart(t *testing.T) {
 	c.client = &http.Client{Timeout: patience, Transport: &http.Transport{DialContext: c.net.Hosts[0].Dial, DisableKeepAlives: true}}
 	var nodes [workers]*child.Process
 	for i := range nodes {
-		nodes[i] = startWorker(t, c.net, i)
+		nodes[i] = startWorker(t, workerRole, c.net, i)
 	}
 	for _, p := range nodes {
 		awaitWorker(t, p)
@@ -123,7 +123,7 @@ func TestLongCallsInARollingRestart(t *testing.T) {
 		if err := nodes[i].Stop(patience); err != nil {
 			t.Errorf("stopping worker %d: %v", i, err)
 		}
-		nodes[i] = startWorker(t, c.net, i)
+		nodes[i] = startWorker(t, workerRole, c.net, i)
 		awaitWorker(t, nodes[i])
 	}
 }

@@ -35,6 +35,7 @@ const (
 func TestMain(m *testing.M) {
 	process.Main(runNode)
 	child.Main(workerRole, runWorker)
+	child.Main(streamerRole, runStreamer)
 	testenv.Clear()
 	os.Exit(m.Run())
 }
