@@ -251,10 +251,10 @@ func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
 	for key, e := range m.scan {
 		switch _, wasLoading := busy[key]; {
 		case wasLoading, m.table.IsUnavailable(key, e):
-		case m.turns.has(key) && e.Value == nil: // it is moving
-			busy[key] = 0
-		case m.turns.has(key):
-			busy[key] = cmp.Or(m.inUse[key].stuckAt, m.now()+stuckTime) // the latter if a call is about to begin
+		case m.inUse.has(key), m.turns.has(key) && e.Value == nil:
+			busy[key] = m.inUse[key].stuckAt // zero, and so last, if it is being encoded or moving
+		case m.turns.has(key): // a call is about to begin
+			busy[key] = m.now() + stuckTime
 		case e.Value == nil || m.table.IsDoubtful(key, e):
 			later = append(later, key)
 		case !yield(key):

@@ -136,3 +136,79 @@ func TestTicksDontOutvoteClients(t *testing.T) {
 		c.expect(0, keys, 3, time.Second)
 	})
 }
+
+// A slowJSON takes its own time to encode.
+type slowJSON time.Duration
+
+func (s slowJSON) MarshalJSON() ([]byte, error) {
+	time.Sleep(time.Duration(s))
+	return []byte("0"), nil
+}
+
+func (*slowJSON) UnmarshalJSON([]byte) error { return nil }
+
+func TestSlowEncodingHoldsUpNoFreeKeyInEach(t *testing.T) { testSlowEncoding(t, false) }
+func TestSlowEncodingHoldsUpNoBusyKeyInEach(t *testing.T) { testSlowEncoding(t, true) }
+
+func testSlowEncoding(t *testing.T, busy bool) {
+	t.Helper()
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		maps, ctx := mapsOf[slowJSON](c.Cluster, "slow"), c.t.Context()
+		m, keys := maps[0], c.keys(0, "")
+		for _, key := range keys {
+			must(0, m.Do(ctx, key, func(*slowJSON) error { return nil }))
+		}
+		must(0, m.Do(ctx, "slow", func(s *slowJSON) error { *s = slowJSON(10 * time.Second); return nil }))
+		go maps[1].View(ctx, "slow", func(*slowJSON) {})
+		time.Sleep(time.Second)
+
+		for range 5 {
+			if busy {
+				for _, key := range append(keys, "slow") {
+					go m.View(ctx, key, func(*slowJSON) { time.Sleep(2 * time.Millisecond) })
+				}
+				time.Sleep(time.Millisecond)
+			}
+			visited := 0
+			m.Each(within(c.t, time.Second/2), func(string, *slowJSON) error { visited++; return keyed.Unchanged })
+			if visited != len(keys) {
+				c.t.Errorf("Each has visited %d values, want %d", visited, len(keys))
+			}
+		}
+		time.Sleep(time.Minute)
+	})
+}
+
+func TestMovingKeyHoldsUpNoBusyKeyInEach(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		keys := c.keys(0, "")[:2]
+		c.expect(0, keys, 1, noRequest)
+		c.expect(1, keys[:1], 0, 1500*time.Microsecond) // leaves a sole copy
+		c.PowerOff(1)
+		go increment(within(c.t, 2*time.Second), c.maps[0], keys[0])
+		go c.maps[0].View(c.t.Context(), keys[1], func(*int) { time.Sleep(2 * time.Millisecond) })
+		time.Sleep(time.Millisecond)
+		if n, err := c.tick(0); n != 1 {
+			c.t.Errorf("got %d values and %v, want 1", n, err)
+		}
+	})
+}
+
+// The copy is the sole one when Each begins its claim, but the peer reads it meanwhile.
+func TestEachSkipsAValueThatBecomesUnavailable(t *testing.T) {
+	for step := range 12 {
+		withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+			keys := c.keys(2, "")
+			c.expect(0, keys, 1, time.Second)
+			c.Crash(2)
+			time.Sleep(4 * time.Second)
+			ctx, cancel := context.WithTimeout(c.t.Context(), 2500*time.Microsecond)
+			defer cancel()
+			go increment(ctx, c.maps[1], keys[0])
+			time.Sleep(time.Duration(step) * 300 * time.Microsecond)
+			if _, err := c.tick(0); err != nil {
+				c.t.Errorf("step %d: %v", step, err)
+			}
+		})
+	}
+}
