@@ -341,3 +341,32 @@ func TestPopularUnavailableKeyFailsAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestVerdictsLeaveNoMemory(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		key := c.keys(1, "")[0]
+		c.Crash(1)
+		_, err := increment(c.t.Context(), c.maps[0], key)
+		if n := keyed.Verdicts(c.maps[0]); n != 0 || !errors.Is(err, keyed.ErrUnavailable) {
+			c.t.Errorf("got %d verdicts and %v; want none, and ErrUnavailable", n, err)
+		}
+	})
+}
+
+func TestSuccessorWaitsForItsAnnouncementWhileThereIsTime(t *testing.T) {
+	for wait, leave := range map[time.Duration]func(*counters, int) error{
+		time.Second / 2: (*counters).Stop, 3 * time.Second: (*counters).drain,
+	} {
+		withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+			c.Restart(1)
+			c.repair()
+			c.expect(0, c.keys(0, ""), 1, noRequest)
+			c.PowerOff(2)
+			go leave(c, 0)
+			if time.Sleep(wait); c.status(1).Held > 0 {
+				c.t.Errorf("after %s, node 1 has values that node 2 doesn't know of", wait)
+			}
+			time.Sleep(time.Minute)
+		})
+	}
+}

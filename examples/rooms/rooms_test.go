@@ -253,3 +253,18 @@ func TestADeadHostCostsOnlyItsRooms(t *testing.T) {
 		}
 	})
 }
+
+func TestEmptyLobbyIsAnArray(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		response, err := startGames(t).Node(0).Client().Get("http://game/lobby")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+
+		var got []string
+		if err := json.NewDecoder(response.Body).Decode(&got); got == nil {
+			t.Errorf("got null and %v", err)
+		}
+	})
+}
