@@ -424,3 +424,18 @@ func TestHeadOfAnEventStreamDelaysNoOther(t *testing.T) {
 		s.expect(send(other, request("GET", s.room(1), nil)), 200, "1")
 	})
 }
+
+func TestStalledClientDelaysNoRemoval(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
+			http.NewResponseController(w).SetWriteDeadline(time.Now().Add(time.Second))
+			download(w, r)
+		})
+		s.open("GET", s.room(1), nil)
+		s.list("10.0.0.2", "10.0.0.3")
+		time.Sleep(time.Minute)
+		if links := s.Node(0).Status().Links; len(links) > 0 {
+			t.Errorf("the removed node has %d links; want none", len(links))
+		}
+	})
+}
