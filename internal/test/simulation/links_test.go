@@ -68,6 +68,19 @@ func (p *process) hasSteadyLink(q *process) bool {
 	return p.isLinked(q) && time.Since(p.linked[q.node]) > reaction && !p.mayLose(q)
 }
 
+// noteReset records a reset between two machines. It may fail a redial that is under way, and a peer counts as
+// linked only until then; see "A lost link is not yet a crash" in DESIGN.md. Seeds 5384 and 8094 get there.
+func (w *world) noteReset(a, b *machine) {
+	w.resets[pairOf(a, b)] = time.Now()
+	for _, p := range w.running() {
+		for q := range p.lostToReset {
+			if pairOf(p.machine, q.machine) == pairOf(a, b) && !p.isLinked(q) {
+				delete(p.lostToReset, q)
+			}
+		}
+	}
+}
+
 func (p *process) checkDisconnect(n cluster.Node, cause cluster.Cause) {
 	w, q := p.world, p.world.processAt(n)
 	w.update()
