@@ -62,7 +62,7 @@ func (p *process) hasSteadyLink(q *process) bool {
 	if !q.running() || w.outages[pair].active || time.Since(w.outages[pair].ended) < noticeTime {
 		return false
 	}
-	if time.Since(p.lostToReset[q]) < resetTime {
+	if time.Since(p.lostToReset[q]) < resetTime && !p.redialHit[q] {
 		return !p.mayLeave() && !q.mayLeave()
 	}
 	return p.isLinked(q) && time.Since(p.linked[q.node]) > reaction && !p.mayLose(q)
@@ -74,8 +74,8 @@ func (w *world) noteReset(a, b *machine) {
 	w.resets[pairOf(a, b)] = time.Now()
 	for _, p := range w.running() {
 		for q := range p.lostToReset {
-			if pairOf(p.machine, q.machine) == pairOf(a, b) && !p.isLinked(q) {
-				delete(p.lostToReset, q)
+			if pairOf(p.machine, q.machine) == pairOf(a, b) {
+				p.redialHit[q] = !p.isLinked(q)
 			}
 		}
 	}

@@ -39,6 +39,7 @@ type service struct {
 
 	hadLink     map[*process]bool      // it has had a steady link with that process
 	lostToReset map[*process]time.Time // when a reset last broke such a link
+	redialHit   map[*process]bool      // the latest reset came before that link was back
 
 	frozen bool
 	thawed time.Time
@@ -53,6 +54,7 @@ type service struct {
 func (p *process) startService() {
 	w := p.world
 	p.hadLink, p.lostToReset = map[*process]bool{}, map[*process]time.Time{}
+	p.redialHit = map[*process]bool{}
 	if err := errors.Join(p.mesh.Respond("get", lookUp), p.serveWait()); err != nil {
 		w.t.Fatal(err)
 	}
