@@ -240,7 +240,8 @@ func (m *Map[V]) isDiscarded(c *call[V]) bool {
 }
 
 // freeKeysFirst yields the keys for Each: those that it can use at once, then those that need a request, and then those
-// that are busy. The longer a key's function has run, the later it comes. Keys that wait for others come last.
+// that are busy. The longer a key's function has run, the later it comes. Keys that are being loaded, encoded or moved
+// come last.
 func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
 	busy := map[string]time.Duration{} // each key's stuckAt
 	for key := range m.loads {         // or clearing a cache would miss a Load that has read an old row
@@ -251,8 +252,10 @@ func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
 	for key, e := range m.scan {
 		switch _, wasLoading := busy[key]; {
 		case wasLoading, m.table.IsUnavailable(key, e):
-		case m.inUse.has(key), m.turns.has(key) && e.Value == nil:
-			busy[key] = m.inUse[key].stuckAt // zero, and so last, if it is being encoded or moving
+		case m.inUse.has(key):
+			busy[key] = m.inUse[key].stuckAt // zero if it is being encoded
+		case m.turns.has(key) && e.Value == nil: // it is moving
+			busy[key] = 0
 		case m.turns.has(key): // a call is about to begin
 			busy[key] = m.now() + stuckTime
 		case e.Value == nil || m.table.IsDoubtful(key, e):
