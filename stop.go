@@ -22,7 +22,7 @@ const (
 	// stopTimeout is how long a stop waits for the transport to close, and for calls of user code.
 	stopTimeout = 10 * time.Second
 	// shutdownGrace is how long Shutdown waits after its context has ended. That is usually enough to hand over the
-	// values of a program that passes its signal's context.
+	// values of a program that passes a context which its signal has already cancelled.
 	shutdownGrace = time.Second
 	// logTimeout is how long logNow waits for the logger's handler, which may be stuck.
 	logTimeout = time.Second

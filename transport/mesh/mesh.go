@@ -42,7 +42,7 @@ func (m *Mesh) Self() transport.Node { return hidden.Get(m).Self() }
 
 // SetSecrets changes the secret without a restart. To keep all links, set [new, old] on every node, and then
 // [new] on every node. A peer that can't prove a remaining secret within 10 seconds loses its link and streams.
-// The gossip strategy follows, if it has started with the mesh's secrets.
+// The gossip strategy adopts the new secrets too, if it has started with the mesh's.
 //
 // It fails if the secrets break the rules of Config.Secrets, or if the mesh was started without any.
 func (m *Mesh) SetSecrets(secrets []string) error { return hidden.Get(m).SetSecrets(secrets) }
