@@ -28,7 +28,7 @@ func TestWireGuard(t *testing.T) {
 	program := readme.Build(t, readme.Program(t))
 	recipe := readme.Recipe(t, `## A VPN.*\n\n(?:.+\n)+\n    (.+)`)
 	for _, h := range all {
-		background(t, h, "exec env PORT=8080 "+strings.Replace(recipe, "./node", program, 1))
+		background(t, h, "exec env PORT=8080 ADMIN_PORT=6060 "+strings.Replace(recipe, "./node", program, 1))
 	}
 	awaitLinks(t, all, 0) // the nodes run before the VPN does
 
@@ -96,7 +96,7 @@ func awaitLinks(t *testing.T, on []*hosts.Host, n int) {
 
 func linksInVPN(h *hosts.Host) (n int, err error) {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: h.Dial, DisableKeepAlives: true}}
-	response, err := client.Get("http://127.0.0.1:8080/debug/cluster/status.json")
+	response, err := client.Get("http://127.0.0.1:6060/status.json")
 	if err != nil {
 		return 0, err
 	}
