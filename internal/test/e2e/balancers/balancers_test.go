@@ -96,7 +96,7 @@ func (s *site) startBalancer(balancer, text string) {
 		for _, kind := range []string{"client_body", "proxy", "fastcgi", "uwsgi", "scgi"} {
 			paths += kind + "_temp_path " + kind + ";\n"
 		}
-		text = "daemon off; master_process off; pid pid; error_log stderr crit; events {}\n" +
+		text = "daemon off; master_process off; pid pid; error_log stderr error; events {}\n" +
 			"http {\naccess_log off;\n" + paths + text + "}\n"
 		args = []string{"-e", "stderr", "-p", dir, "-c", file}
 	}
