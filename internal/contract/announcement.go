@@ -41,7 +41,7 @@ type Announcement struct {
 	Unlisted []string
 
 	// RefuseLinks makes the transport refuse new links, whichever side dials. Connect then fails
-	// with [ErrUnwanted], or with [transport.ErrSelf] if the host to dial resolves to this node. Links that
+	// with [ErrUnwanted], or with [transport.ErrSelf] if any address of the host to dial is this node. Links that
 	// exist stay.
 	RefuseLinks bool
 }
