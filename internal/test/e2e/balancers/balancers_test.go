@@ -54,7 +54,7 @@ func TestRestartsBehindBalancers(t *testing.T) {
 				for i := range 10 {
 					s.restart(i % 3)
 				}
-				sent := stop()
+				sent, failures := stop()
 
 				runs := s.allRuns()
 				for id, n := range runs {
@@ -62,13 +62,38 @@ func TestRestartsBehindBalancers(t *testing.T) {
 						t.Errorf("request %s ran %d times", id, n)
 					}
 				}
-				if len(runs) != sent {
-					t.Errorf("%d requests were sent, and %d ran", sent, len(runs))
+				for _, f := range failures {
+					if balancer != "nginx" || !s.wasNeverAccepted(f) || len(failures) > postClients {
+						t.Errorf("%s: %s %s: %d %s", f.at.Format(time.StampMilli), f.request.Method, f.request.URL, f.code, f.text)
+					}
 				}
-				t.Logf("%d requests in 10 restarts", sent)
+				if len(runs) != sent-len(failures) {
+					t.Errorf("%d requests were sent, %d failed, and %d ran", sent, len(failures), len(runs))
+				}
+				t.Logf("%d of %d requests failed in 10 restarts", len(failures), sent)
 			})
 		}
 	}
+}
+
+// postClients is how many clients send POST requests, and so the most that one closing port can reset.
+const postClients = 4
+
+// A failure is a request that didn't get the right answer.
+type failure struct {
+	answer
+
+	request *http.Request
+	at      time.Time
+}
+
+// wasNeverAccepted reports whether a failure is the one that the guide names for nginx, which uses a node until its
+// port closes. The kernel then resets the connections in its accept queue, and nginx doesn't repeat a POST. A node could
+// cause a reset too, by closing an accepted connection unread. The nodes must have ended.
+func (s *site) wasNeverAccepted(f failure) bool {
+	reset := regexp.MustCompile(`(Connection reset by peer|Broken pipe).* "POST ` + regexp.QuoteMeta(f.request.URL.RequestURI()))
+	return f.code == http.StatusBadGateway && reset.MatchString(s.log.String()) &&
+		s.count(s.runs, idOf(f.request)) == 0 && !s.unread.Load()
 }
 
 // configOf returns the guide's configuration for HTTP.
@@ -122,11 +147,13 @@ func (s *site) startBalancer(balancer, text string) {
 	}
 }
 
-// load sends requests to the balancer until stop is called, which returns their number.
-func (s *site) load() (stop func() int) {
+// load sends requests to the balancer until stop is called, which returns their number and the failures.
+func (s *site) load() (stop func() (int, []failure)) {
 	ctx, cancel := context.WithCancel(s.Context())
 	var clients sync.WaitGroup
 	var sent atomic.Int64
+	var mu sync.Mutex
+	var failures []failure
 	client := func(method, query string, size int, pause time.Duration) {
 		body := make([]byte, size)
 		clients.Go(func() {
@@ -134,13 +161,15 @@ func (s *site) load() (stop func() int) {
 				sent.Add(1)
 				r := s.newRequest(method, s.front, rand.N(100), query, bytes.NewReader(body))
 				if got := s.send(r); got.code != http.StatusOK || got.Bytes != int64(size) {
-					s.Errorf("%s: %s %s: %d %s", time.Now().Format(time.StampMilli), method, r.URL, got.code, got.text)
+					mu.Lock()
+					failures = append(failures, failure{got, r, time.Now()})
+					mu.Unlock()
 				}
 			}
 		})
 	}
 
-	for range 2 {
+	for range postClients / 2 {
 		client("GET", "", 0, 20*time.Millisecond)
 		client("POST", "", 1000, 20*time.Millisecond)
 		client("GET", "pause=2s", 0, 0)
@@ -148,9 +177,9 @@ func (s *site) load() (stop func() int) {
 	}
 	client("PUT", "", 1<<20, 300*time.Millisecond)
 
-	return func() int {
+	return func() (int, []failure) {
 		cancel()
 		clients.Wait()
-		return int(sent.Load())
+		return int(sent.Load()), failures
 	}
 }

@@ -48,6 +48,7 @@ type report struct {
 	Ran      string // the ID of a request whose handler was called
 	NotOwner bool   // the node didn't own that request's key
 	Left     string // the ID of a WebSocket that has ended
+	Unread   bool   // the node has accepted a connection, and hasn't read from it
 }
 
 // A reply is the handler's answer.
@@ -91,14 +92,33 @@ func runNode(ctx context.Context, c config) error {
 			{Pattern: "/observer", Role: "observer", Key: func(*http.Request) string { return "any" }},
 		}
 	}
-	return web.Serve(ctx, sup, &http.Server{Addr: c.HTTP, Handler: mux, ReadHeaderTimeout: patience}, options)
+	defer func() { child.Report(report{Unread: n.hasUnread()}) }()
+	server := &http.Server{Addr: c.HTTP, Handler: mux, ReadHeaderTimeout: patience, ConnState: n.noteConn}
+	return web.Serve(ctx, sup, server, options)
 }
 
 type node struct {
 	config
 
-	sup   *cluster.Supervisor
-	owned sync.Map // by a request's ID: whether this node owned its key when it arrived
+	sup    *cluster.Supervisor
+	owned  sync.Map // by a request's ID: whether this node owned its key when it arrived
+	unread sync.Map // the accepted connections from which the server hasn't read
+}
+
+func (n *node) noteConn(conn net.Conn, state http.ConnState) {
+	if state == http.StateNew {
+		n.unread.Store(conn, true)
+	}
+	if state == http.StateActive {
+		n.unread.Delete(conn)
+	}
+}
+
+func (n *node) hasUnread() bool {
+	for range n.unread.Range {
+		return true
+	}
+	return false
 }
 
 func (n *node) owns(r *http.Request) bool {

@@ -31,6 +31,7 @@ type site struct {
 	front   string // a free address for a balancer
 	client  *http.Client
 	lastID  atomic.Int64
+	unread  atomic.Bool // a node has stopped without reading from a connection that it had accepted
 	log     texts.Buffer
 	readers sync.WaitGroup
 
@@ -101,6 +102,9 @@ func (s *site) start(i int) {
 			}
 			if r.NotOwner {
 				s.Errorf("request %s ran on node %d, which didn't own its key", r.Ran, i)
+			}
+			if r.Unread {
+				s.unread.Store(true)
 			}
 			s.mu.Lock()
 			s.runs[r.Ran]++
