@@ -24,6 +24,10 @@ const remoteAlert = "remote error"
 type CertificateError struct {
 	Reason string
 	ByPeer bool
+
+	// Acceptor is the certificate of an acceptor that has refused the dialler's, and otherwise nil. A dialler without
+	// Config.TLS hasn't verified it.
+	Acceptor *x509.Certificate
 }
 
 func (e *CertificateError) Error() string { return e.Reason }
@@ -33,10 +37,18 @@ func (a *Authenticator) explain(err error) error {
 	if own, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return &CertificateError{Reason: wire.Printable("the peer's certificate: " + own.Err.Error())}
 	}
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == remoteAlert && a.certificates {
-		return &CertificateError{Reason: op.Err.Error(), ByPeer: true}
+	if alert := alertIn(err); alert != "" && a.certificates {
+		return &CertificateError{Reason: alert, ByPeer: true}
 	}
 	return err
+}
+
+// alertIn returns the text of the TLS alert that the other side has sent, or "" if err is no such alert.
+func alertIn(err error) string {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == remoteAlert {
+		return op.Err.Error()
+	}
+	return ""
 }
 
 // CheckTLS rejects a configuration that can't work or would accept unverified peers.
