@@ -50,13 +50,17 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 	slices.Sort(kept)
 	kept = slices.DeleteFunc(kept, func(n cluster.Node) bool { return slices.Contains(listed, n) })
 
-	secrets, err := readSecrets()
-	if err != nil {
-		report(problem("secret", err, ""))
-		return false
+	// Nodes with certificates need no secret. Any secret takes the handshake far enough to recognise them.
+	secrets, secretErr := readSecrets()
+	if secretErr != nil {
+		secrets = []string{mesh.NewSecret()}
 	}
 	s := survey{config: mesh.Config{Secrets: secrets, Cluster: os.Getenv("CLUSTER_NAME"), HandshakeTimeout: handshakeFor}}
 	s.run(ctx, slices.Compact(listed), slices.Compact(kept))
+	if secretErr != nil && !slices.ContainsFunc(s.nodes, node.needsCertificate) {
+		report(problem("secret", secretErr, ""))
+		return false
+	}
 	s.settle(ctx)
 
 	for _, n := range s.nodes {
@@ -85,7 +89,7 @@ func readSecrets() ([]string, error) {
 // A check is the result of one diagnostic step.
 type check struct {
 	// Check is "source", "node", "links", "singleton" or "failed". For a problem with a node, it is
-	// "name", "port", "handshake", "secret", "cluster name", "address" or "readiness".
+	// "name", "port", "handshake", "secret", "certificate", "cluster name", "address" or "readiness".
 	Check  string       `json:"check"`
 	Source string       `json:"source,omitempty"` // the name of the checked source, if there are several
 	Node   cluster.Node `json:"node,omitempty"`

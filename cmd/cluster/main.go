@@ -31,7 +31,8 @@
 //
 // It can check the default transport, the mesh, if the mesh uses CLUSTER_SECRET. With
 // certificates, without security, with memberlist or with your own connections, only the
-// checks of the source, the names and the ports apply. It expects a full mesh. For a
+// checks of the source, the names and the ports apply. It also reports a certificate that
+// doesn't allow clientAuth, and needs no secret for that. It expects a full mesh. For a
 // source without a URL, such as sqltable, list some nodes with static://.
 //
 // # Exit status

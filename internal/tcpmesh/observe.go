@@ -3,6 +3,7 @@ package tcpmesh
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"math"
@@ -28,6 +29,9 @@ type Observation struct {
 	// Err is one of the causes that [Mesh.Connect] lists. If it isn't nil, the
 	// fields below may be empty.
 	Err error
+	// Certificate is the node's certificate if the node has refused the observer's, and otherwise nil. It may be
+	// unverified, so it serves only for diagnosis.
+	Certificate *x509.Certificate
 
 	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
 	// and offers. The fields that depend on who looks, such as Linked, are zero.
@@ -119,6 +123,9 @@ func (o observer) ask(ctx context.Context, t socket.Target, key []byte, short bo
 	defer conn.Close()
 
 	s, err := o.auth.Client(ctx, socket.NewConn(ctx, conn), auth.Observer, t.Name.Host(), key)
+	if refusal, ok := errors.AsType[*auth.CertificateError](err); ok {
+		return Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err), Certificate: refusal.Acceptor}
+	}
 	if err != nil {
 		return Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err)}
 	}
