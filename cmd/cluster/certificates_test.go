@@ -67,3 +67,7 @@ func TestDoctorNamesAServerOnlyCertificate(t *testing.T) {
 		})
 	}
 }
+
+func TestDoctorMissesItsSecretIfAnyNodeAsksForOne(t *testing.T) {
+	examine(t, "static://"+startWithCertificate(t)+","+start(t, mesh.Config{}), "secret")
+}

@@ -57,7 +57,7 @@ func doctor(ctx context.Context, sources []source, p *printer) bool {
 	}
 	s := survey{config: mesh.Config{Secrets: secrets, Cluster: os.Getenv("CLUSTER_NAME"), HandshakeTimeout: handshakeFor}}
 	s.run(ctx, slices.Compact(listed), slices.Compact(kept))
-	if secretErr != nil && !slices.ContainsFunc(s.nodes, node.needsCertificate) {
+	if secretErr != nil && !s.usesOnlyCertificates() {
 		report(problem("secret", secretErr, ""))
 		return false
 	}
