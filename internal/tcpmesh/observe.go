@@ -29,8 +29,8 @@ type Observation struct {
 	// Err is one of the causes that [Mesh.Connect] lists. If it isn't nil, the
 	// fields below may be empty.
 	Err error
-	// Certificate is the node's certificate if the node has refused the observer's, and otherwise nil. It may be
-	// unverified, so it serves only for diagnosis.
+	// Certificate is the node's certificate if the observer has none that the node accepts, and otherwise nil. It may
+	// be unverified, so it serves only for diagnosis.
 	Certificate *x509.Certificate
 
 	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
@@ -124,7 +124,7 @@ func (o observer) ask(ctx context.Context, t socket.Target, key []byte, short bo
 
 	s, err := o.auth.Client(ctx, socket.NewConn(ctx, conn), auth.Observer, t.Name.Host(), key)
 	if refusal, ok := errors.AsType[*auth.CertificateError](err); ok {
-		return Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err), Certificate: refusal.Acceptor}
+		return Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err), Certificate: refusal.PeerCertificate}
 	}
 	if err != nil {
 		return Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err)}

@@ -25,14 +25,14 @@ type CertificateError struct {
 	Reason string
 	ByPeer bool
 
-	// Acceptor is the certificate of an acceptor that has refused the dialler's, and otherwise nil. A dialler without
-	// Config.TLS hasn't verified it.
-	Acceptor *x509.Certificate
+	// PeerCertificate is set only on a dialler that the peer has refused. Without Config.TLS, it is unverified.
+	PeerCertificate *x509.Certificate
 }
 
 func (e *CertificateError) Error() string { return e.Reason }
 
-// explain turns a TLS error into a CertificateError if it is about a certificate.
+// explain turns a TLS error into a CertificateError if it is about a certificate. On a node without certificates, an
+// early alert more likely comes from a program that is no node.
 func (a *Authenticator) explain(err error) error {
 	if own, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return &CertificateError{Reason: wire.Printable("the peer's certificate: " + own.Err.Error())}

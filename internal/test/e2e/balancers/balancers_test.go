@@ -76,7 +76,8 @@ func TestRestartsBehindBalancers(t *testing.T) {
 	}
 }
 
-// postClients is how many clients send POST requests, and so the most that one closing port can reset.
+// postClients is how many clients send POST requests, and so the most that one closing port can reset. That is so
+// rare that more failures in all restarts of a site must have another cause.
 const postClients = 4
 
 // A failure is a request that didn't get the right answer.
@@ -88,8 +89,8 @@ type failure struct {
 }
 
 // wasNeverAccepted reports whether a failure is the one that the guide names for nginx, which uses a node until its
-// port closes. The kernel then resets the connections in its accept queue, and nginx doesn't repeat a POST. A node could
-// cause a reset too, by closing an accepted connection unread. The nodes must have ended.
+// port closes. The kernel then resets the connections in its accept queue, and nginx doesn't repeat a POST. A node that
+// closes an accepted connection unread causes a reset too, so none may have done that. The nodes must have ended.
 func (s *site) wasNeverAccepted(f failure) bool {
 	reset := regexp.MustCompile(`(Connection reset by peer|Broken pipe).* "POST ` + regexp.QuoteMeta(f.request.URL.RequestURI()))
 	return f.code == http.StatusBadGateway && reset.MatchString(s.log.String()) &&
