@@ -207,7 +207,7 @@ func TestNewcomerThatIsCutOffDeniesNoValue(t *testing.T) {
 
 func TestMisroutedKeysWarnOnce(t *testing.T) {
 	for name, tt := range map[string]struct {
-		prefix   string // of the map's keys, which the route lacks
+		prefix   string // how the map's keys begin; the route's keys lack that
 		heldBack bool
 		want     int
 	}{

@@ -38,7 +38,7 @@ type site struct {
 
 	http2 bool // for client
 
-	runs          atomic.Int64 // of the handler
+	runs          atomic.Int64 // how often the handler has run
 	log, errorLog syncBuffer
 }
 

@@ -28,7 +28,7 @@ type service struct {
 	server    *http.Server
 	client    *http.Client
 	url       string
-	result    chan error // of Serve
+	result    chan error // receives the result of Serve
 }
 
 func newService(t *testing.T) *service {

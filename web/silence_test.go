@@ -16,7 +16,7 @@ func TestDeadStreamIsReplaced(t *testing.T) {
 	const entry, owner = "10.0.0.1", "10.0.0.2"
 	for name, tt := range map[string]struct {
 		muted   []string
-		timeout time.Duration // of the client
+		timeout time.Duration // the client's timeout
 	}{
 		"both directions": {[]string{entry, owner}, time.Minute},
 		"clients give up": {[]string{entry, owner}, 700 * time.Millisecond},

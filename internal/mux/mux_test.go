@@ -22,7 +22,7 @@ type pair struct {
 
 	mux            Multiplexer
 	client, server *Session
-	conn           countedConn // of the client
+	conn           countedConn // the client's end of the connection
 }
 
 type countedConn struct {

@@ -39,7 +39,7 @@ type (
 	Event       any
 	Snapshot    struct{ Peers []Peer } // the first one
 	PeerUp      struct{ Peer Peer }
-	PeerChanged struct{ Peer Peer } // its metadata or state
+	PeerChanged struct{ Peer Peer } // the peer's metadata or state has changed
 	PeerDown    struct {
 		Peer   Peer
 		Reason Reason

@@ -106,7 +106,7 @@ func TestLargeMeshForms(t *testing.T) {
 	tests := []struct {
 		name  string
 		nodes int
-		seed  bool // they list only the first
+		seed  bool // all nodes list only the first
 	}{
 		{"all nodes listed", tcpmesh.ClusterSize(100), false},
 		{"one seed listed", tcpmesh.ClusterSize(30), true},

@@ -68,7 +68,7 @@ type fake struct {
 	says  map[string]string
 	asked []string // the full keys
 
-	delay map[string]time.Duration // of each answer, by the server's address
+	delay map[string]time.Duration // how long each answer takes, by the server's address
 }
 
 func (f *fake) set(key, text string) {

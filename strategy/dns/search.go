@@ -49,7 +49,7 @@ func (s search) run(ctx context.Context) strategy.Answer {
 	}
 	limit := s.config.attempts * len(s.config.servers)
 	finished := make(chan result, limit)
-	var results [][]reply // of the attempts that have started; nil while one runs
+	var results [][]reply // the replies to each attempt that has started; nil while it runs
 
 	next := timing.Due(0)
 	for {

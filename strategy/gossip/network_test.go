@@ -97,7 +97,7 @@ type host struct {
 
 	began time.Time
 	log   bytes.Buffer                   // complete once stop has returned
-	errs  []error                        // of all answers
+	errs  []error                        // the errors of all answers
 	found map[cluster.Node]time.Duration // when a node was first reported, after the start
 	stop  func()
 }

@@ -79,7 +79,7 @@ func TestAnswer(t *testing.T) {
 	for name, tt := range map[string]struct {
 		strategy Strategy
 		objects  []runtime.Object
-		want     string // of show
+		want     string // the result of show
 	}{
 		"ready":             {Strategy{}, []runtime.Object{slice("s", a, b)}, "[10.0.0.2:4370 10.0.0.3:4370]"},
 		"not known":         {Strategy{}, []runtime.Object{slice("s", of("a", "10.0.0.2", conditions{}))}, "[10.0.0.2:4370]"},

@@ -22,7 +22,7 @@ type server struct {
 	changed  chan struct{}    // closed at the next change
 	broken   http.HandlerFunc // replaces the normal handler; nil if the server is healthy
 	requests int
-	noWait   bool // it doesn't wait for a change
+	noWait   bool // the server doesn't wait for a change
 }
 
 func newServer(containers ...object) *server {

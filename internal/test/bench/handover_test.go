@@ -103,7 +103,7 @@ type holders struct {
 	nodes      []*child.Process
 	pids       []int
 
-	bytesPerValue, nanosecondsPerValue float64 // of the first node's values, when they were created
+	bytesPerValue, nanosecondsPerValue float64 // what the first node's values cost when they were created
 }
 
 // startHolders starts three nodes, and gives the first one values of a size. Size zero means counters.

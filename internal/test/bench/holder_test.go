@@ -25,7 +25,7 @@ import (
 type holderConfig struct {
 	Bind, HTTP string
 	Hosts      []string
-	Size       int // of a value in bytes; zero means counters
+	Size       int // the size of a value in bytes; zero means counters
 }
 
 // A holder is a node with one map, which takes a benchmark's commands over HTTP.
@@ -34,7 +34,7 @@ type holder struct {
 	change  func(ctx context.Context, key string) error
 	keys    []string     // the first ones that fill has made
 	tried   int          // how many keys newKeys has looked at
-	slowest atomic.Int64 // of the probes, in nanoseconds
+	slowest atomic.Int64 // how long the slowest probe took, in nanoseconds
 }
 
 // serveHolder reports once it has joined.

@@ -32,7 +32,7 @@ import (
 
 const (
 	ownerIP   = "127.0.0.2"
-	burstSize = 1001 // of a response; it marks the requests of a burst
+	burstSize = 1001 // the size of response that marks the requests of a burst
 )
 
 // A webPair is two processes: an entry, which forwards all requests, and their owner.

@@ -48,9 +48,9 @@ func TestReadmeOnThreeHosts(t *testing.T) {
 	).Replace(source))
 
 	for name, tt := range map[string]struct {
-		path    string // of the program
+		path    string // the program's path
 		setup   string
-		address string // of host %d in the cluster
+		address string // the address of host %d in the cluster
 	}{
 		"public addresses":                        {static, public, "203.0.113.%d"},
 		"private addresses":                       {static, private, "10.0.0.%d"},

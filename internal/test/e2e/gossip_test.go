@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 
 // A gossiper configures a process that gossips and links what it hears.
 type gossiper struct {
-	Bind, Advertise string // of the mesh
+	Bind, Advertise string // the mesh's addresses
 	Strategy        gossip.Strategy
 }
 
@@ -145,7 +145,7 @@ func TestGossip(t *testing.T) {
 		name     string
 		strategy gossip.Strategy
 		address  func(host int) netip.Addr // that each node advertises
-		setup    string                    // of host %[1]d
+		setup    string                    // what sets up host %[1]d
 	}{
 		{"defaults", gossip.Strategy{}, ipv4, ""},
 		{"IPv4 multicast", gossip.Strategy{Groups: []string{"233.252.1.32"}}, ipv4, ""},

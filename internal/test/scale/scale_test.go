@@ -65,7 +65,7 @@ type world struct {
 	nodes []*node
 	tasks sync.WaitGroup
 
-	copies, overlaps atomic.Int64 // of the singleton
+	copies, overlaps atomic.Int64 // count the singleton's running copies, and how often they have overlapped
 }
 
 type node struct {

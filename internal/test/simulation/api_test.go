@@ -15,7 +15,7 @@ import (
 // A link is what events are about. Each topology with the three functions has its own.
 type link struct {
 	node cluster.Node
-	pool string // its topology; empty for the supervisor's transport
+	pool string // the pool's topology; empty for the supervisor's transport
 }
 
 func newLink(n cluster.Node, topology string, pool bool) link {

@@ -32,7 +32,7 @@ type topology struct {
 // An entry is a target that counts as listed.
 type entry struct {
 	since   time.Time
-	keep    bool      // it is neither dialled nor disconnected
+	keep    bool      // the node is neither dialled nor disconnected
 	expires time.Time // the end of its grace; zero if none runs
 }
 

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	openTime  = 700 * time.Millisecond // of a connection in a pool
+	openTime  = 700 * time.Millisecond // how long a pool takes to open a connection
 	closeTime = 2 * time.Second
 	callTime  = 5 * time.Second // the longest Disconnect, including the wait until ListNodes shows it
 
@@ -29,7 +29,7 @@ type pool struct {
 	*process
 
 	broken string // the name of the function that fails, if one does
-	panics bool   // it panics instead of returning an error
+	panics bool   // the function panics instead of returning an error
 
 	conns      map[cluster.Node]*conn
 	given      map[cluster.Node]bool // Connect was called, and Disconnect hasn't succeeded since

@@ -190,7 +190,7 @@ func (p *process) checkSettled() {
 type logChecker struct {
 	process   *process
 	attrs     string
-	unchecked bool // it only passes the lines on
+	unchecked bool // the log's lines are only passed on
 }
 
 func (logChecker) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }

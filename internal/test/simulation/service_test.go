@@ -30,14 +30,14 @@ type service struct {
 	secret string
 
 	ready          bool // according to its own members
-	hasJoined      bool // it has been ready
-	hasFoundOthers bool // it is ready, and has had a link since
+	hasJoined      bool // the node has been ready
+	hasFoundOthers bool // the node is ready, and has had a link since
 	draining       bool
 
 	mayBeRemoved  bool
 	lastRemovable time.Time // when mayBeRemoved was last true
 
-	hadLink     map[*process]bool      // it has had a steady link with that process
+	hadLink     map[*process]bool      // the processes with which the node has had a steady link
 	lostToReset map[*process]time.Time // when a reset last broke such a link
 	redialHit   map[*process]bool      // the latest reset came before that link was back
 

@@ -85,7 +85,7 @@ type source struct {
 type sourceCopy struct {
 	answer    cluster.Answer
 	condition condition
-	outdated  bool // it doesn't follow the source
+	outdated  bool // the answers don't follow the source
 }
 
 func (w *world) newSource(i int) *source {

@@ -59,7 +59,7 @@ type world struct {
 	sources    []*source
 	jobs       []*job
 	outages    map[[2]int]outage    // the latest between two machines
-	resets     map[[2]int]time.Time // the same
+	resets     map[[2]int]time.Time // when the connections of each pair of machines were last reset
 	stepped    chan struct{}        // closed and replaced after each step
 	lastChange time.Time
 	lastEvent  time.Time // when a link or a member last changed anywhere

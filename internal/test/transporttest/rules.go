@@ -126,7 +126,7 @@ func checkLoss(crash bool, cannot Cannot) func(c *check) {
 			b.stop()
 		}
 		c.linked(a, b, false)
-		if end := a.Snapshot().Ended[b.name.Addr()]; cannot.Departure == "" && end.OnPurpose == crash {
+		if end := a.Snapshot().Ended[b.name.Addr()]; cannot.Leave == "" && end.OnPurpose == crash {
 			c.Fatalf("Ended has %+v for %s; want OnPurpose to be %t", end, b.name, !crash)
 		}
 	}

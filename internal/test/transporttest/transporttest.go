@@ -57,7 +57,7 @@ type Cannot struct {
 	Silent     string // dial a host that never replies
 	Disconnect string // end the link with a node that is alive
 	Instance   string // distinguish a restarted node from the one before
-	Departure  string // distinguish a node that has left from one that was lost
+	Leave      string // distinguish a node that has left from one that was lost
 	Stranger   string // authenticate nodes
 	Announce   string // carry announcements; this includes the five below
 	Offer      string // carry offers

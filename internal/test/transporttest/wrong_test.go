@@ -145,7 +145,7 @@ func TestMistakes(t *testing.T) {
 				return slices.Clone(ever)
 			})
 		}},
-		{"a crash counts as a departure", []string{"a peer that crashes disappears"}, func(w *wrong, _ *memory.Network) {
+		{"a crash counts as a graceful leave", []string{"a peer that crashes disappears"}, func(w *wrong, _ *memory.Network) {
 			distort(w, func(s *contract.Snapshot) { s.Ended["node1:1"] = contract.LinkEnd{OnPurpose: true} })
 		}},
 		{"only the first caller is served", []string{"Monitor serves several callers"}, func(w *wrong, _ *memory.Network) {

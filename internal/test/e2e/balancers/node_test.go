@@ -40,7 +40,7 @@ type config struct {
 	Secret     string
 	Delay      time.Duration
 	GRPC       string // the library with which it serves gRPC instead of rooms
-	Observer   bool   // it owns no rooms, hears who has left, and shows what a forwarded request looks like
+	Observer   bool   // the node owns no rooms, hears who has left, and shows what a forwarded request looks like
 }
 
 // A report tells the test of one thing that has happened on a node.
@@ -53,7 +53,7 @@ type report struct {
 
 // A reply is the handler's answer.
 type reply struct {
-	Node       string // its HTTP address
+	Node       string // the HTTP address of the node that ran the handler
 	RemoteAddr string
 	Bytes      int64
 }

@@ -60,7 +60,7 @@ type Host struct {
 	IPv4, IPv6 netip.Addr
 
 	namespace string
-	port      string // its port of the bridge
+	port      string // the host's port of the bridge
 }
 
 // A direction is from one port of the bridge to another.

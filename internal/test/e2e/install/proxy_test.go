@@ -24,7 +24,7 @@ const (
 // A user runs the go command as if the coming release had been published.
 type user struct {
 	env     []string
-	version string   // of the release
+	version string   // the release's version
 	modules []string // the paths of the public modules
 }
 

@@ -55,7 +55,7 @@ func repeats(short, full int) int {
 // A report is the state of a process that runs the job.
 type report struct {
 	Ready, Linked int            // numbers of members
-	Owners        []cluster.Node // of some keys
+	Owners        []cluster.Node // the owners of a sample of keys
 	Rank          []cluster.Node // the owners of the job
 	Runs          []run
 }

@@ -25,7 +25,7 @@ type Process[R any] struct {
 	tb      testing.TB
 	name    string
 	child   *child.Process
-	log     bytes.Buffer // its standard error; complete once it has ended
+	log     bytes.Buffer // the process's standard error; complete once the process has ended
 	readers sync.WaitGroup
 	ended   bool
 

@@ -53,7 +53,7 @@ const (
 type config struct {
 	Hosts   []string // to link with
 	Secrets string   // a file with the secrets, one per line; the node follows its changes
-	Size    int      // of messages, in bytes; 0 means 64
+	Size    int      // the size of a message in bytes; 0 means 64
 	Bulk    bool     // messages of 16 MiB go to every node, too, one after the other
 	Streams bool     // a stream to each new node must work before anything is sent there
 
@@ -78,7 +78,7 @@ type report struct {
 type node struct {
 	cfg config
 	sup *cluster.Supervisor
-	ids maphash.Seed // of conversations
+	ids maphash.Seed // the seed for the IDs of conversations
 
 	mu          sync.Mutex
 	report      report

@@ -43,7 +43,7 @@ type report struct {
 	Last      uint64        // the number of the latest message
 	InGap     bool          // a gap was reported after it
 	Wrong     int           // messages that were out of order, or followed a loss without a gap
-	Longest   time.Duration // of a call of Publish
+	Longest   time.Duration // how long the slowest call of Publish took
 }
 
 // run is a node's process. It publishes a burst at SIGUSR1. SIGUSR2 makes its subscriber hang, or

@@ -30,7 +30,7 @@ type world struct {
 	named    bool     // the source lists one name for all nodes
 	unready  bool     // the source says that the other nodes aren't ready
 
-	state transport.State // of all nodes; empty means ready
+	state transport.State // the state of all nodes; empty means ready
 }
 
 func node(i int) cluster.Node { return cluster.Node(fmt.Sprintf("10.0.0.%d:4370", i)) }

@@ -71,7 +71,7 @@ type Plane struct {
 
 	tb                 testing.TB
 	host               *hosts.Host
-	dir                string // of the servers' files
+	dir                string // the directory of the servers' files
 	programs           string // the directory of the programs
 	admin              *rest.Config
 	adminFile          string // a kubeconfig

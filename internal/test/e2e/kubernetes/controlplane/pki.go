@@ -18,8 +18,8 @@ import (
 // A pki has the certificates and keys of the servers and their administrator, in PEM.
 type pki struct {
 	ca                    []byte // which signed both certificates
-	serverCert, serverKey []byte // of the API server
-	adminCert, adminKey   []byte // of the administrator
+	serverCert, serverKey []byte // the API server's credentials
+	adminCert, adminKey   []byte // the administrator's credentials
 	accountKey            []byte // signs the tokens of service accounts
 }
 

@@ -92,7 +92,7 @@ func (c Config) resolver() *net.Resolver {
 type Report struct {
 	Linked   []cluster.Node     // the current links
 	Cuts     []Cut              // the links that have ended, in order
-	State    status.SourceState // of the strategy
+	State    status.SourceState // the state of the node's strategy
 	Failures []string           // the strategy's different errors, in order
 }
 
