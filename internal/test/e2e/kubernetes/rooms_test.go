@@ -56,9 +56,14 @@ type game struct {
 
 func exposeGame(a *app) *game {
 	a.shell("kubectl expose deployment web --port=80 --target-port=http")
-	g := &game{app: a, url: "http://" + a.shell("kubectl get service web -o jsonpath={.spec.clusterIP}")}
+	ip := a.shell("kubectl get service web -o jsonpath={.spec.clusterIP}")
+	g := &game{app: a, url: "http://" + ip}
 	client := a.client(false)
 	a.await("kube-proxy to serve "+g.url, func() bool { return get(client, g.url+"/debug/cluster/readyz", nil) })
+
+	// A probe that came before the rule of kube-proxy has left a conntrack entry without NAT. For two minutes,
+	// a move that gets the same source port would match that entry, and fail with "no route to host".
+	a.shell("conntrack --delete --orig-dst " + ip)
 	return g
 }
 
