@@ -63,6 +63,7 @@ func exposeGame(a *app) *game {
 
 	// A probe that came before the rule of kube-proxy has left a conntrack entry without NAT. For two minutes,
 	// a move that gets the same source port would match that entry, and fail with "no route to host".
+	// The command fails if it deletes nothing, but the last probe has left an entry too.
 	a.shell("conntrack --delete --orig-dst " + ip)
 	return g
 }
