@@ -65,6 +65,8 @@ func (t *Table) whyAlone(s *Source) string {
 		return "the source lists no other node; if others are running, check the name or selector that it looks for"
 	case slices.ContainsFunc(names, func(n Node) bool { return !t.isSelf(n) }):
 		return ""
+	case t.phase == joining && t.refusalObstacle() != "":
+		return "" // this node's own address leads to another node
 	}
 
 	first := names[0]
