@@ -66,7 +66,7 @@ func (t *Table) whyAlone(s *Source) string {
 	case slices.ContainsFunc(names, func(n Node) bool { return !t.isSelf(n) }):
 		return ""
 	case t.phase == joining && t.refusalObstacle() != "":
-		return "" // this node's own address leads to another node
+		return "" // all names seem to be this node's, but another node has answered at one
 	}
 
 	first := names[0]
