@@ -99,7 +99,7 @@ func FuzzParseNode(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, s string, port int) {
 		if port < 0 || port > 65535 {
-			t.Skip()
+			t.Skip("the default port is out of range")
 		}
 		n, err := transport.ParseNodeWithPort(s, port)
 		if err != nil {
