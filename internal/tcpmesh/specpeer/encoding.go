@@ -1,8 +1,10 @@
 package specpeer
 
 import (
+	"crypto/sha256"
 	"encoding/binary"
 	"io"
+	"slices"
 )
 
 // The types of frames.
@@ -33,6 +35,7 @@ const (
 	Sync      = 41
 	Synced    = 42
 	Listed    = 43
+	Tombstone = 45
 	CallBack  = 46
 	NoCall    = 47
 )
@@ -76,6 +79,16 @@ func List(entries ...string) string {
 		b = append(b, String(e)...)
 	}
 	return string(b)
+}
+
+// NameSet encodes the first byte of each name's hash, which SPEC.md calls a name set.
+func NameSet(names ...string) string {
+	var hashes []byte
+	for _, name := range names {
+		hashes = append(hashes, sha256.Sum256([]byte(name))[0])
+	}
+	slices.Sort(hashes)
+	return String(string(slices.Compact(hashes)))
 }
 
 // A reader takes fields off a payload. It panics if the payload ends too early, which fails the test.

@@ -105,6 +105,23 @@ func forBothReleases(t *testing.T, test func(t *testing.T, c *clustertest.Cluste
 	}
 }
 
+func TestSendsATombstone(t *testing.T) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
+		t.Helper()
+		const confirmed = "\x01\x00\x00"
+		head := strings.Repeat("i", 16) + specpeer.String("10.0.2.1:4370") + specpeer.U64(1) + specpeer.U64(0)
+		values := specpeer.NameSet("carts", "rooms") + specpeer.U64(0) + specpeer.NameSet()
+		p.SendAll(specpeer.Tombstone, head+confirmed+values+specpeer.NameSet("billing")+p.Growth)
+		time.Sleep(time.Second)
+
+		var empty contract.NameSet
+		got := tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Failed
+		if len(got) != 1 || got[0].Maps != empty.With("carts").With("rooms") || got[0].Singletons != empty.With("billing") {
+			t.Errorf("got %+v; want a failed member with two maps and a singleton", got)
+		}
+	})
+}
+
 func TestBecomesAReadyMember(t *testing.T) {
 	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()

@@ -231,7 +231,8 @@ func (v *View) reviewTombstones() {
 			}
 		}
 
-		if !d.Replaced && d.Node.Addr() == ownAddr && v.hasJoined() {
+		// Nobody waits for a node that has left gracefully, so its replacement isn't worth another flood.
+		if !d.Replaced && !d.leftGracefully() && d.Node.Addr() == ownAddr && v.hasJoined() {
 			d.Replaced = true
 			v.rebroadcast(d)
 		}

@@ -181,6 +181,43 @@ func TestSuccessorEndsTheWaitOnceItHasJoined(t *testing.T) {
 	})
 }
 
+func TestSuccessorDoesNotRepeatAGracefulLeave(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}}, func(w *world) {
+		w.announce(0, wire.Record{State: transport.Stopping})
+		w.settle()
+		w.restartAs(3)
+		w.change([2]int{0, 1}, [2]int{1, 3})
+
+		w.announce(3, wire.Record{State: transport.Ready})
+		time.Sleep(MaxDelay)
+		w.views[3].Flush()
+		if sent := w.queues[[2]int{3, 1}].frames; len(sent) != 1 || sent[0].t != wire.TypeRecord {
+			w.t.Errorf("the successor has sent %v, want only its record", sent)
+		}
+	})
+}
+
+// The holder is removed, returns with values, and crashes. Its successor first hears only of the graceful leave.
+func TestSuccessorEndsAWaitThatFollowsAGracefulLeave(t *testing.T) {
+	withHolder(t, [][2]int{{0, 1}}, func(w *world) {
+		holding := w.hellos[0].Record
+		w.announce(0, wire.Record{State: transport.NotReady, Reason: transport.Removed})
+		w.settle()
+		w.change([2]int{0, 1})
+		w.announce(0, holding)
+		w.change([2]int{0, 2})
+
+		w.restartAs(3)
+		w.announce(3, wire.Record{State: transport.Ready})
+		w.change([2]int{0, 2}, [2]int{1, 3})
+		w.change([2]int{1, 2})
+		w.settle() // the tombstone needs four hops, to the successor and back
+		if v := w.holderAt(2); !v.Replaced || !v.Holds() {
+			w.t.Errorf("got %+v, want a replaced member with values", v)
+		}
+	})
+}
+
 // Links change at random while frames are in flight. In the end, the holder tells one node of its graceful leave.
 func TestHolderIsAMemberOrAwaitedUntilItLeaves(t *testing.T) {
 	for seed := range uint64(50) {

@@ -3,6 +3,7 @@ package wire
 import (
 	"encoding/binary"
 	"math"
+	"math/bits"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
@@ -45,7 +46,7 @@ func (t Tombstone) Encode() []byte {
 	for _, flag := range []bool{t.Confirmed, t.Replaced, t.Leaving} {
 		b = appendBool(b, flag)
 	}
-	return append(appendValues(b, t.Values), t.Singletons[:]...)
+	return appendNameSet(appendValues(b, t.Values), t.Singletons)
 }
 
 // DecodeTombstone decodes a payload. It ignores fields that a later version appends.
@@ -59,12 +60,31 @@ func DecodeTombstone(payload []byte) (t Tombstone, err error) {
 }
 
 func appendValues(b []byte, v contract.Values) []byte {
-	b = binary.BigEndian.AppendUint64(append(b, v.Maps[:]...), v.Discarded)
-	return append(b, v.LossyMaps[:]...)
+	b = binary.BigEndian.AppendUint64(appendNameSet(b, v.Maps), v.Discarded)
+	return appendNameSet(b, v.LossyMaps)
 }
 
 func (d *decoder) values() contract.Values {
 	return contract.Values{Maps: d.nameSet(), Discarded: d.uint64(), LossyMaps: d.nameSet()}
 }
 
-func (d *decoder) nameSet() (s contract.NameSet) { return contract.NameSet(d.bytes(len(s))) }
+// appendNameSet appends the numbers of the bits that are set. Most sets have few or none, and each tombstone crosses
+// every link.
+func appendNameSet(b []byte, s contract.NameSet) []byte {
+	var numbers []byte
+	for i, rest := range s {
+		for ; rest != 0; rest &= rest - 1 { // clears the lowest bit
+			numbers = append(numbers, byte(8*i+bits.TrailingZeros8(rest)))
+		}
+	}
+	return appendString(b, string(numbers))
+}
+
+func (d *decoder) nameSet() (s contract.NameSet) {
+	numbers := d.bytes(d.count(8*len(s), "a set of names that is too long"))
+	for i, n := range numbers {
+		d.check(i == 0 || n > numbers[i-1], "a set of names that isn't sorted and distinct")
+		s[n/8] |= 1 << (n % 8)
+	}
+	return s
+}

@@ -256,6 +256,20 @@ func TestUnusualPayloadVectors(t *testing.T) {
 	}
 }
 
+func TestNameSetsOfEverySize(t *testing.T) {
+	var set contract.NameSet
+	for bit := range 256 {
+		set[bit/8] |= 1 << (bit % 8)
+		d := decoder{rest: appendNameSet(nil, set)}
+		if size, want := len(d.rest), 2+bit+1; size != want {
+			t.Fatalf("%x takes %d bytes, want %d", set, size, want)
+		}
+		if got := d.nameSet(); got != set || d.err != nil {
+			t.Fatalf("got %x, %v; want %x", got, d.err, set)
+		}
+	}
+}
+
 // FuzzDecode gives every input to every decoder. Accepted input must survive a round trip.
 func FuzzDecode(f *testing.F) {
 	for _, v := range readVectors(f).Frames {
