@@ -23,7 +23,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "fd753b636d9dcc66d6553c772b71e8e97f416917"
+const compatibleCommit = "8b72e52c661382d5710ee8482b2f50c2c8b42d70"
 
 const (
 	repository  = "../../../.."
