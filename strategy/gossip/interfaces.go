@@ -178,7 +178,7 @@ func (s Strategy) filter() (allowed func(i iface, group netip.Addr) bool, err er
 func expand(field, text string) (string, error) {
 	out, err := hostaddr.Expand(text)
 	if err != nil {
-		return "", fmt.Errorf("gossip: %s is %q, which is not a valid go-sockaddr template: %w", field, text, err)
+		return "", fmt.Errorf("gossip: %s is %q, which is not a supported go-sockaddr template: %w", field, text, err)
 	}
 	return out, nil
 }

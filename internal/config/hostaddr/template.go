@@ -2,11 +2,11 @@ package hostaddr
 
 import (
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
-	"text/template"
 
 	"github.com/hashicorp/go-sockaddr"
 	library "github.com/hashicorp/go-sockaddr/template"
@@ -15,7 +15,8 @@ import (
 // IsTemplate reports whether text contains a template.
 func IsTemplate(text string) bool { return strings.Contains(text, "{{") }
 
-// Expand evaluates the go-sockaddr templates in text, and trims spaces from the result.
+// Expand evaluates the go-sockaddr templates in text, and trims spaces from the result. They must be plain
+// pipelines. An error says which part is wrong; the caller adds the setting and the whole text.
 //
 // It replaces the functions that select addresses, because those of go-sockaddr 1.0.7
 //   - take "eth1" for a pattern that also matches eth10,
@@ -41,23 +42,26 @@ type host struct {
 }
 
 func (h host) expand(text string) (string, error) {
-	t, err := template.New("address").Option("missingkey=error").
-		Funcs(library.SourceFuncs).Funcs(library.SortFuncs).Funcs(library.FilterFuncs).Funcs(library.HelperFuncs).
-		Funcs(h.funcs()).Parse(text)
-	if err != nil {
-		return "", err
-	}
-
-	var out strings.Builder
-	err = t.Execute(&out, h.all)
-	return strings.TrimSpace(out.String()), err
+	out, err := evaluator{h.funcs(), h.all}.execute(text)
+	return strings.TrimSpace(out), err
 }
 
-func (h host) funcs() template.FuncMap {
+// funcs returns the functions of templates.
+func (h host) funcs() map[string]any {
+	funcs := map[string]any{}
+	for _, more := range []map[string]any{library.SortFuncs, library.FilterFuncs, library.HelperFuncs, h.sources()} {
+		maps.Copy(funcs, more)
+	}
+	return funcs
+}
+
+// sources returns the functions that select addresses.
+func (h host) sources() map[string]any {
 	private := h.usable(filter(h.all, func(a sockaddr.IfAddr) bool { return IsPrivate(ipOf(a)) }))
 	public := h.usable(filter(h.all, func(a sockaddr.IfAddr) bool { return !IsPrivate(ipOf(a)) }))
 
-	return template.FuncMap{
+	return map[string]any{
+		"GetAllInterfaces":     func() sockaddr.IfAddrs { return slices.Clone(h.all) },
 		"GetDefaultInterfaces": func() sockaddr.IfAddrs { return filter(h.all, h.hasDefaultRoute) },
 		"GetPrivateInterfaces": func() sockaddr.IfAddrs { return private },
 		"GetPrivateIP":         func() string { return first(private) },

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/go-sockaddr"
 )
 
-func TestTemplates(t *testing.T) {
+func testHost() host {
 	h := host{defaults: []netip.Addr{netip.MustParseAddr("2001:41d0::5")}}
 	add := func(name string, flags net.Flags, prefixes ...string) {
 		for _, p := range prefixes {
@@ -22,7 +22,11 @@ func TestTemplates(t *testing.T) {
 	add("eth10", net.FlagUp, "10.0.10.5/24")
 	add("eth1", net.FlagUp, "fe80::1:2/64", "fd00::5/64", "10.0.1.5/24")
 	add("wg10", net.FlagUp, "100.64.0.5/32")
+	return h
+}
 
+func TestTemplates(t *testing.T) {
+	h := testHost()
 	for text, want := range map[string]string{
 		`{{ GetPrivateIP }}`:                       "10.0.10.5",
 		`{{ GetPrivateIPs }}`:                      "10.0.10.5 10.0.1.5 100.64.0.5 fd00::5 172.17.0.1",

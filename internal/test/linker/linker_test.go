@@ -1,0 +1,54 @@
+//go:build processes
+
+package linker_test
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+const program = "testdata/main.go"
+
+// One call that looks a method up by name, such as Execute of text/template, makes the linker keep the exported methods
+// of the whole program. That can double its size.
+func TestUnusedMethodsAreRemoved(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "program")
+	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-w", "-o", path, program)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", build, err, out)
+	}
+
+	binary := read(t, path)
+	if !bytes.Contains(binary, []byte("main.(*canary).String")) {
+		t.Fatal("the program lacks the name of a method that it calls")
+	}
+	if bytes.Contains(binary, []byte("main.(*canary).NeverCalled")) {
+		t.Errorf("the linker has kept a method that nothing calls; to find the cause, build %s with -ldflags=-dumpdep, "+
+			"and look for <ReflectMethod>", program)
+	}
+}
+
+func TestProgramUsesEveryStrategy(t *testing.T) {
+	entries, err := os.ReadDir("../../../strategy")
+	if err != nil {
+		t.Fatal(err)
+	}
+	source := read(t, program)
+	for _, e := range entries {
+		if e.IsDir() && e.Name() != "strategytest" && !bytes.Contains(source, []byte("/strategy/"+e.Name()+`"`)) {
+			t.Errorf("%s doesn't use strategy/%s", program, e.Name())
+		}
+	}
+}
+
+func read(t *testing.T, path string) []byte {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
