@@ -62,6 +62,8 @@ package web
 //     Only that server believes the header with the client's address.
 //   - A substream carries one request at a time, in the client's version of HTTP, and its opening is acknowledged. So a
 //     silent owner fails only the requests that had or found an open substream.
+//   - Substreams that write more than 16 KiB take turns, so that short requests and answers overtake downloads and
+//     uploads. On Linux, the stream also keeps few unsent bytes in the kernel.
 //   - A request that may have been sent is never sent again, because it may not be idempotent.
 //   - A node that gets a request for a key that it doesn't own backs off, and forwards the request. There are at most
 //     12 hops, so that nodes that disagree can't pass it around forever.

@@ -20,6 +20,7 @@ type batchConn struct {
 	net.Conn
 
 	closed chan struct{} // closed by Close, which tells the session to close Conn
+	turns  chan struct{} // has an element for each turn of a large write that hasn't ended; see turns.go
 
 	began    time.Time
 	lastRead atomic.Int64 // when data last arrived, in nanoseconds since began
@@ -27,11 +28,13 @@ type batchConn struct {
 	mu       sync.Mutex
 	changed  sync.Cond
 	queue    []byte
+	inYamux  backlog
 	isClosed bool
 }
 
 func newBatchConn(conn net.Conn) *batchConn {
-	c := &batchConn{Conn: conn, closed: make(chan struct{}), began: time.Now()}
+	c := &batchConn{Conn: conn, closed: make(chan struct{}), turns: make(chan struct{}, maxTurns), began: time.Now()}
+	c.inYamux.byStream = map[uint32]int{}
 	c.changed.L = &c.mu
 	return c
 }
@@ -54,7 +57,7 @@ func (c *batchConn) silence() time.Duration {
 	return time.Since(c.began) - time.Duration(c.lastRead.Load())
 }
 
-// Write queues a frame.
+// Write queues a frame. yamux writes exactly one in each call.
 func (c *batchConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,6 +68,7 @@ func (c *batchConn) Write(p []byte) (int, error) {
 		return 0, net.ErrClosed
 	}
 	c.queue = append(c.queue, p...)
+	c.inYamux.remove(p)
 	c.changed.Broadcast()
 	return len(p), nil
 }
@@ -100,8 +104,11 @@ func WriteBatch(conn net.Conn, records *bytes.Buffer, p []byte) error {
 func (c *batchConn) next(spare []byte) (batch []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	c.endTurns(1) // one turn for each batch, so that small writes can't starve large ones
 	for len(c.queue) == 0 && !c.isClosed {
 		c.changed.Wait()
+		c.endTurns(0)
 	}
 	if c.isClosed {
 		return nil

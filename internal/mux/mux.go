@@ -167,7 +167,9 @@ func (s *Session) create() (*Substream, error) {
 		s.release()
 		return nil, err
 	}
-	return &Substream{Stream: stream, session: s, window: w, Ended: ended}, nil
+	sub := newSubstream(s, stream)
+	sub.window, sub.Ended = w, ended
+	return sub, nil
 }
 
 // newWindow returns the memory accounting for a new stream's receive window. yamux calls it without saying for which
@@ -192,8 +194,9 @@ func (s *Session) accept() (*Substream, error) {
 			return nil, err
 		}
 		if s.hold() {
-			_, _ = stream.Write([]byte{0}) // if this fails, so does the first Read
-			return &Substream{Stream: stream, session: s}, nil
+			sub := newSubstream(s, stream)
+			_, _ = sub.Write([]byte{0}) // if this fails, so does the first Read
+			return sub, nil
 		}
 		_ = stream.Reset()
 	}

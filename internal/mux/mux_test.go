@@ -20,6 +20,7 @@ const roundTrip = 20 * time.Millisecond
 type pair struct {
 	*testing.T
 
+	network        *testnet.Network
 	mux            Multiplexer
 	client, server *Session
 	conn           countedConn // the client's end of the connection
@@ -51,7 +52,7 @@ func withPair(t *testing.T, test func(*pair)) {
 		dialled, _ := network.Boot("10.0.0.2").TCP().Dial(t.Context(), "10.0.0.1:80")
 		accepted, _ := l.Accept()
 
-		p := &pair{T: t, conn: countedConn{Conn: dialled}}
+		p := &pair{T: t, network: network, conn: countedConn{Conn: dialled}}
 		p.mux.MaxSilence, p.mux.OnSilence = 3*time.Minute, func(*Session) { t.Error("the session is silent") }
 		p.client, p.server = p.mux.Start(&p.conn, true), p.mux.Start(accepted, false)
 		defer p.mux.Close()
@@ -79,6 +80,7 @@ func (p *pair) fill() {
 	p.conn.stalls.Store(true)
 	client.SetDeadline(time.Now().Add(time.Second))
 	for {
+		client.sinceTurn.Store(0) // like many short answers, which need no turn
 		if _, err := client.Write(make([]byte, 16)); err != nil {
 			return
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,14 @@ type Substream struct {
 	window       *window // the memory reserved for the substream's unread data; nil on a server
 	closed       atomic.Bool
 	readDeadline atomic.Pointer[time.Time]
+
+	sinceTurn     atomic.Int64  // the bytes written since the last turn or Read
+	closing       chan struct{} // closed by Close, to end the wait for a turn
+	writeDeadline *deadline
+}
+
+func newSubstream(s *Session, stream *yamux.Stream) *Substream {
+	return &Substream{Stream: stream, session: s, closing: make(chan struct{}), writeDeadline: newDeadline()}
 }
 
 // awaitAcknowledgement waits for the byte with which the server accepts the substream. If that doesn't come, it closes
@@ -52,6 +61,7 @@ func (s *Substream) Read(p []byte) (int, error) {
 	if n == 0 {
 		return 0, s.translate(err)
 	}
+	s.sinceTurn.Store(0) // a short answer needs no turn, whatever the substream has carried before
 
 	// An error that comes with data means that yamux couldn't grant new credit. After the session's end, that error
 	// may be io.EOF, although more data is waiting. After a timeout, the sender would wait for the credit forever.
@@ -65,8 +75,20 @@ func (s *Substream) Write(p []byte) (int, error) {
 	if s.closed.Load() {
 		return 0, net.ErrClosed
 	}
-	n, err := s.Stream.Write(p)
-	return n, s.translate(err)
+
+	conn, written := s.session.conn, 0
+	for part := range slices.Chunk(p, turnBytes) {
+		if err := s.awaitTurn(len(part)); err != nil {
+			return written, s.translate(err)
+		}
+		n, err := s.Stream.Write(part)
+		conn.ifOpen(func() { conn.inYamux.add(s.StreamID(), n) })
+		written += n
+		if err != nil {
+			return written, s.translate(err)
+		}
+	}
+	return written, nil
 }
 
 func (s *Substream) translate(err error) error {
@@ -91,6 +113,12 @@ func (s *Substream) SetReadDeadline(t time.Time) error {
 	return s.Stream.SetReadDeadline(t)
 }
 
+// SetWriteDeadline implements [net.Conn].
+func (s *Substream) SetWriteDeadline(t time.Time) error {
+	s.writeDeadline.set(t)
+	return s.Stream.SetWriteDeadline(t)
+}
+
 // SetDeadline implements [net.Conn].
 func (s *Substream) SetDeadline(t time.Time) error {
 	return errors.Join(s.SetReadDeadline(t), s.SetWriteDeadline(t))
@@ -102,6 +130,7 @@ func (s *Substream) Close() error {
 	if s.closed.Swap(true) {
 		return nil
 	}
+	close(s.closing)
 	if s.window != nil {
 		s.window.release()
 	}

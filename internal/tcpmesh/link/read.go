@@ -25,7 +25,7 @@ type reader struct {
 // *wire.Refusal if the peer has said why. other is called for the frames that are about the
 // cluster. It must neither wait nor keep the payload.
 func (l *Link) Read(other func(t wire.Type, payload []byte) error) error {
-	l.session.Raw.TuneLink()
+	l.session.Raw.LimitUnsent()
 	r := &reader{link: l, other: other}
 	defer l.parts.Close()
 	for header := make([]byte, wire.HeaderSize); ; {

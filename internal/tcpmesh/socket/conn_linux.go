@@ -26,8 +26,8 @@ func shortenPackets(_, _ string, c syscall.RawConn) error {
 	return setOption(c, unix.TCP_MAXSEG, shortSegment)
 }
 
-// TuneLink limits the unsent bytes in the kernel, so that a small message doesn't wait behind megabytes.
-func (c *Conn) TuneLink() {
+// LimitUnsent limits the unsent bytes in the kernel, so that a small message doesn't wait behind megabytes.
+func (c *Conn) LimitUnsent() {
 	if c.raw != nil {
 		_ = setOption(c.raw, unix.TCP_NOTSENT_LOWAT, maxUnsent)
 	}

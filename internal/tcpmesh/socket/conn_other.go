@@ -13,8 +13,8 @@ const maxLinger = 5 * time.Second
 
 func shortenPackets(string, string, syscall.RawConn) error { return nil }
 
-// TuneLink does nothing on this system.
-func (c *Conn) TuneLink() {}
+// LimitUnsent does nothing on this system.
+func (c *Conn) LimitUnsent() {}
 
 func (c *Conn) delivered() bool { return false }
 
