@@ -195,6 +195,9 @@ func webHandler(c webConfig) http.Handler {
 	switch {
 	case c.Role == "owner":
 		mux.Handle("/rooms/{id}/", roomHandler(c.Crowd))
+		begin := make(chan struct{})
+		mux.HandleFunc("/begin", func(http.ResponseWriter, *http.Request) { close(begin) })
+		mux.Handle("/rooms/{id}/endless", endlessHandler(begin))
 	case c.System == "ReverseProxy":
 		mux.Handle("/rooms/{id}/", &httputil.ReverseProxy{
 			Transport: &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 256},
@@ -228,6 +231,18 @@ func roomHandler(crowd int) http.HandlerFunc {
 		w.Header().Set("Content-Length", r.URL.RawQuery)
 		for ; size > 0 && err == nil; size -= len(data) {
 			_, err = w.Write(data[:min(size, len(data))])
+		}
+	}
+}
+
+// endlessHandler sends its header at once, and an endless body when begin is closed.
+func endlessHandler(begin <-chan struct{}) http.HandlerFunc {
+	block := make([]byte, 32<<10) // as in io.Copy
+	return func(w http.ResponseWriter, _ *http.Request) {
+		err := http.NewResponseController(w).Flush()
+		<-begin
+		for err == nil {
+			_, err = w.Write(block)
 		}
 	}
 }

@@ -5,6 +5,7 @@ package bench
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -30,6 +32,8 @@ func BenchmarkRoute(b *testing.B) {
 		{"1kB", func(p *webPair) { p.steady(64, 1000, 1000) }, []string{"ReverseProxy", "HAProxy"}},
 		{"1MB-down", func(p *webPair) { p.steady(4, 0, 1e6) }, proxy},
 		{"1MB-up", func(p *webPair) { p.steady(4, 1e6, 0) }, proxy},
+		{"1-behind-16", func(p *webPair) { p.behind(16, 1, 21) }, proxy},
+		{"10-behind-100", func(p *webPair) { p.behind(100, 10, 1) }, proxy},
 		{"burst", (*webPair).burst, proxy},
 		{"WebSockets", (*webPair).webSockets, proxy},
 		{"stalled", func(p *webPair) { p.stalled(false) }, nil},
@@ -48,34 +52,55 @@ func BenchmarkRoute(b *testing.B) {
 
 // BenchmarkLossyRoute runs Route/1kB in a new network namespace, which drops 1 % of the owner's packets.
 func BenchmarkLossyRoute(b *testing.B) {
-	const script = `ip link set lo up mtu 1500 gso_max_segs 1 && nft -f - && exec "$@"`
-	const rules = `table ip loss {
+	const setup = `ip link set lo up mtu 1500 gso_max_segs 1
+	echo 'table ip loss {
 		chain input {
 			type filter hook input priority 0
 			ip saddr ` + ownerIP + ` numgen random mod 100 < 1 drop
 			ip daddr ` + ownerIP + ` numgen random mod 100 < 1 drop
 		}
-	}
-	`
+	}' | nft -f -`
 	for _, system := range []string{"mesh", "ReverseProxy"} {
 		b.Run("system="+system, func(b *testing.B) {
-			for b.Loop() {
-				cmd := exec.CommandContext(b.Context(), "unshare", "--map-root-user", "--net", "sh", "-c", script, "sh",
-					os.Args[0], "-test.run=^$", "-test.bench=^BenchmarkRoute$/1kB/"+system, "-test.benchtime=1x",
-					fmt.Sprint("-load=", *loadTime*4)) // many times as long as a retransmission takes
-				cmd.Stdin = bytes.NewBufferString(rules)
-				out, err := cmd.CombinedOutput()
-
-				found := regexp.MustCompile(`([\d.]+) msgs/s`).FindSubmatch(out)
-				if err != nil || found == nil {
-					b.Fatalf("this benchmark needs unshare, ip and nft: %v\n%s", err, out)
-				}
-				rate, _ := strconv.ParseFloat(string(found[1]), 64)
-				b.ReportMetric(rate, "msgs/s")
-			}
-			b.ReportMetric(0, "ns/op")
+			load := *loadTime * 4 // many times as long as a retransmission takes
+			inNamespace(b, setup, "1kB/"+system, load, "msgs/s")
 		})
 	}
+}
+
+// BenchmarkFullRoute measures small requests while downloads fill the owner's network port of 100 Mbit/s.
+func BenchmarkFullRoute(b *testing.B) {
+	const setup = `ip link set lo up mtu 9000
+		tc qdisc add dev lo root handle 1: htb
+		tc class add dev lo parent 1: classid 1:1 htb rate 10gbit burst 1m cburst 1m quantum 60000
+		tc qdisc add dev lo parent 1:1 tbf rate 100mbit burst 128k latency 20ms
+		tc filter add dev lo parent 1: protocol ip u32 match ip src ` + ownerIP + ` flowid 1:1`
+	for _, work := range []string{"1-behind-16", "10-behind-100"} {
+		for _, system := range []string{"mesh", "ReverseProxy"} {
+			b.Run(work+"/system="+system, func(b *testing.B) {
+				inNamespace(b, setup, work+"/"+system, *loadTime*3, "small-ms")
+			})
+		}
+	}
+}
+
+// inNamespace runs a part of BenchmarkRoute in a new network namespace, after a script, and reports one of its metrics.
+func inNamespace(b *testing.B, setup, part string, load time.Duration, metric string) {
+	b.Helper()
+	script := setup + "\n" + `exec "$@"`
+	for b.Loop() {
+		cmd := exec.CommandContext(b.Context(), "unshare", "--map-root-user", "--net", "sh", "-ec", script, "sh",
+			os.Args[0], "-test.run=^$", "-test.bench=^BenchmarkRoute$/"+part, "-test.benchtime=1x", fmt.Sprint("-load=", load))
+		out, err := cmd.CombinedOutput()
+
+		found := regexp.MustCompile(`([\d.]+) ` + metric).FindSubmatch(out)
+		if err != nil || found == nil {
+			b.Fatalf("this benchmark needs unshare, ip, tc and nft: %v\n%s", err, out)
+		}
+		value, _ := strconv.ParseFloat(string(found[1]), 64)
+		b.ReportMetric(value, metric)
+	}
+	b.ReportMetric(0, "ns/op")
 }
 
 // crowd returns the number of clients that come at once.
@@ -117,21 +142,71 @@ func (p *webPair) steady(clients, up, down int) {
 	p.reportCPU(cpu, requests)
 }
 
+// behind measures how long some simultaneous small requests take beside downloads. It reports the median of its
+// samples. Only the first sample has to open connections.
+func (p *webPair) behind(downloads, requests, samples int) {
+	client := &http.Client{Transport: &http.Transport{}}
+	defer client.CloseIdleConnections()
+	defer p.download(client, downloads)()
+	time.Sleep(*loadTime) // the queues fill
+
+	var took []time.Duration
+	for range samples {
+		time.Sleep(*loadTime / 40)
+		began := time.Now()
+		p.postAtOnce(client, requests, 100)
+		took = append(took, time.Since(began))
+	}
+	slices.Sort(took)
+	p.ReportMetric(milliseconds(took[samples/2]), "small-ms")
+}
+
+// download starts endless downloads. Their bodies begin together, so that they don't delay each other's requests.
+func (p *webPair) download(client *http.Client, count int) (stop func()) {
+	ctx, cancel := context.WithCancel(p.Context())
+	var readers sync.WaitGroup
+	for range count {
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+p.entry+"/rooms/a/endless", nil)
+		must(p, err)
+		response, err := client.Do(request)
+		must(p, err)
+		readers.Go(func() {
+			defer response.Body.Close()
+			if n, err := io.Copy(io.Discard, response.Body); ctx.Err() == nil {
+				p.Errorf("a download has ended with %s after %d bytes: %v", response.Status, n, err)
+			}
+		})
+	}
+
+	response, err := client.Get("http://" + p.owner + "/begin")
+	must(p, err)
+	response.Body.Close()
+	return func() {
+		cancel()
+		readers.Wait()
+	}
+}
+
+// postAtOnce sends requests of 1 kB at the same time, and waits for responses of the given size.
+func (p *webPair) postAtOnce(client *http.Client, requests, size int) {
+	var clients sync.WaitGroup
+	for range requests {
+		clients.Go(func() {
+			if err := p.post(client, make([]byte, 1000), size); err != nil {
+				p.Error(err)
+			}
+		})
+	}
+	clients.Wait()
+}
+
 // burst sends the first requests of an entry, all at once. The owner answers when it has them all.
 func (p *webPair) burst() {
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: crowd()}}
 	defer client.CloseIdleConnections()
 
 	cpu := p.cpuTime()
-	var clients sync.WaitGroup
-	for range crowd() {
-		clients.Go(func() {
-			if err := p.post(client, make([]byte, 1000), burstSize); err != nil {
-				p.Error(err)
-			}
-		})
-	}
-	clients.Wait()
+	p.postAtOnce(client, crowd(), burstSize)
 	p.reportCPU(cpu, int64(crowd()))
 }
 

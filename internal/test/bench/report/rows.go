@@ -43,6 +43,8 @@ func allRows(nodes int) []row {
 		{"opening a stream", "OpenStream", rate, "/s", "gRPC"},
 		{"HTTP route, 1 kB, 64 clients", "Route/1kB", rate, "/s", "ReverseProxy"},
 		{"HTTP route, 1 kB, 1 % packet loss", "LossyRoute", rate, "/s", "ReverseProxy"},
+		{"HTTP route, a request behind 16 downloads", "FullRoute/1-behind-16", "small-ms", " ms", "ReverseProxy"},
+		{"HTTP route, ten at once behind 100 downloads", "FullRoute/10-behind-100", "small-ms", " ms", "ReverseProxy"},
 		{"HTTP route, CPU for 1 kB", "Route/1kB", "cpu-µs", " µs", "ReverseProxy"},
 		{"HTTP route, CPU for 1 kB, both with TLS", "Route/1kB", "cpu-µs", " µs", "HAProxy"},
 		{"HTTP route, CPU in a cold burst of 1,000", "Route/burst", "cpu-µs", " µs", "ReverseProxy"},
