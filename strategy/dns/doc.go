@@ -52,6 +52,8 @@
 // set. To use the system's other sources, such as mDNS or the resolvers of macOS and
 // Windows, set Strategy.Resolver to net.DefaultResolver.LookupHost.
 //
+// Windows has no resolv.conf, so a dns:// URL needs the parameter servers there.
+//
 // Queries don't use EDNS0. Answers of more than 512 bytes are fetched over TCP, so port 53
 // must be open for both. That is about 28 A records or 16 AAAA records. SRV records contain
 // names, so three or four of them can be enough.

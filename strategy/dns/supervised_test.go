@@ -2,8 +2,10 @@ package dns
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -117,4 +119,47 @@ func supervise(t *testing.T, s cluster.Strategy, during func()) string {
 	}
 	must(t, inside.Stop(sup))
 	return log.String()
+}
+
+// The name of a service may exist only once an instance is ready.
+func TestResolverThatFindsNoName(t *testing.T) {
+	for name, tt := range map[string]struct {
+		err             *net.DNSError
+		complete, ready bool
+	}{
+		"the name doesn't exist": {err: &net.DNSError{IsNotFound: true}, ready: true},
+		"the lookup times out":   {err: &net.DNSError{IsTimeout: true}},
+		"it would drop nodes":    {err: &net.DNSError{IsNotFound: true}, complete: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := Strategy{Queries: []string{"web."}, Complete: tt.complete}
+			s.Resolver = func(context.Context, string) ([]string, error) { return nil, tt.err }
+			transport, err := memory.New().Join("10.0.0.1:4370")
+			must(t, err)
+			sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: s}},
+				inside.WithTransport(transport), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+			must(t, err)
+			defer sup.Stop()
+
+			ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+			defer cancel()
+			if err := sup.WaitReady(ctx); (err == nil) != tt.ready {
+				t.Errorf("%s: WaitReady returns %v, want readiness: %t", name, err, tt.ready)
+			}
+		})
+	}
+}
+
+func TestSearchDomainThatFailsInBothFamiliesBlamesNeither(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := resolvConf(t, "nameserver 10.0.0.53\nsearch a b\n")
+		s.Network, s.Complete = "", false
+		f := &fake{says: map[string]string{
+			"web.a. A": "SERVFAIL", "web.a. AAAA": "SERVFAIL", "web.b. A": "|web.b. 5 A 10.0.0.2|web.b. 5 A 10.0.0.3",
+		}}
+		log := supervise(t, faked{s, f}, func() { time.Sleep(time.Minute) })
+		if !strings.Contains(log, "SERVFAIL") || strings.Contains(log, "ip4") {
+			t.Errorf("want the failure, without advice about Network:\n%s", log)
+		}
+	})
 }
