@@ -15,7 +15,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE"} {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE", "BOOTSTRAP_EXPECT"} {
 		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
 	}
 	m.Run()
@@ -99,4 +99,22 @@ func (r *runs) worker(t *testing.T) int {
 		}
 	}
 	return r.nodes[last][0]
+}
+
+func TestScheduleFollowsTheWallClock(t *testing.T) {
+	for name, lag := range map[string]func(time.Duration) time.Duration{
+		"20 ppm slow": func(d time.Duration) time.Duration { return d / 50_000 },
+		"20 ppm fast": func(d time.Duration) time.Duration { return -d / 50_000 },
+		"set back":    func(d time.Duration) time.Duration { return min(d/(10*interval), 1) * interval / 5 },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 60*interval+interval/2)
+			defer cancel()
+			began, runs := time.Now(), 0
+			schedule(ctx, func() time.Time { return time.Now().Add(-lag(time.Since(began))) }, func(time.Time) { runs++ })
+			if runs != 60 {
+				t.Errorf("%s: the job has run %d times in 60 intervals", name, runs)
+			}
+		})
+	}
 }
