@@ -406,3 +406,54 @@ func TestHandshakeInTheOtherDirectionRenewsNothing(t *testing.T) {
 		}
 	})
 }
+
+// A request's context has no deadline. It is cancelled when its client gives up.
+func TestCallersThatCancelFindTheWay(t *testing.T) {
+	withCalling(t, func(c *calling) {
+		for i := range 5 {
+			ctx, cancel := context.WithCancel(c.Context())
+			time.AfterFunc(3*time.Second, cancel)
+			conn, err := c.open.Dial(ctx, c.closed.Self(), "echo")
+			if err == nil {
+				_ = conn.Close()
+			} else if i > 0 {
+				c.Errorf("Dial %d: %v", i, err)
+			}
+		}
+	})
+}
+
+// More Dials arrive than can be opened, so most give up just after they have asked for a call.
+func TestImpatientCallersFailNoPatientOne(t *testing.T) {
+	withCalling(t, func(c *calling) {
+		c.net.SetDelay(10 * time.Millisecond)
+		must(c.T, c.dialOnce(time.Minute))
+
+		var dials sync.WaitGroup
+		defer dials.Wait()
+		for i := range 600 {
+			time.Sleep(500 * time.Microsecond)
+			dials.Go(func() {
+				if i%20 != 0 {
+					_ = c.dialOnce(200 * time.Millisecond)
+				} else if err := c.dialOnce(3 * time.Second); err != nil {
+					c.Error(err)
+				}
+			})
+		}
+	})
+}
+
+func TestOneRefusedCallDoesNotChangeTheWay(t *testing.T) {
+	withCalling(t, func(c *calling) {
+		must(c.T, c.dialOnce(time.Minute))
+
+		var refused sync.WaitGroup
+		defer refused.Wait()
+		c.firewall(0, simnet.Firewall{Inbound: true, Answer: syscall.ECONNREFUSED})
+		refused.Go(func() { _ = c.dialOnce(3 * time.Second) })
+		time.Sleep(50 * time.Millisecond)
+		c.firewall(0, simnet.Firewall{})
+		must(c.T, c.dialOnce(time.Second))
+	})
+}
