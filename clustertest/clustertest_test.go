@@ -186,3 +186,12 @@ func TestWaitConvergedReportsMissingLinks(t *testing.T) {
 		}
 	})
 }
+
+func TestBootstrapExpectOfTheShellIsIgnored(t *testing.T) {
+	t.Setenv("CLUSTER_BOOTSTRAP_EXPECT", "2")
+	synctest.Test(t, func(t *testing.T) {
+		if self := clustertest.Start(t, 1, clustertest.Options{}).Node(0).Members().Self(); self.State != transport.Ready {
+			t.Errorf("the only node is %s", self.State)
+		}
+	})
+}

@@ -13,7 +13,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE"} {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE", "BOOTSTRAP_EXPECT"} {
 		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
 	}
 	m.Run()

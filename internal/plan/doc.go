@@ -32,7 +32,7 @@
 //
 // A source "drops" a name once its complete answers have lacked the name for the grace period, 30 seconds by default.
 // This node is "removed" when its own source has dropped it and no member lists it. It has "left" once it ends its
-// links (self.go). A source is "retired" when its topology is gone.
+// links (join.go, self.go). A source is "retired" when its topology is gone.
 //
 // A "pool" is a topology with the user's own Connect, Disconnect and ListNodes, "the three functions". It has a table
 // of its own. Pools follow the same rules as the mesh, except for those in pool.go.

@@ -65,8 +65,6 @@ func (t *Table) whyAlone(s *Source) string {
 		return "the source lists no other node; if others are running, check the name or selector that it looks for"
 	case slices.ContainsFunc(names, func(n Node) bool { return !t.isSelf(n) }):
 		return ""
-	case t.phase == joining && t.refusalObstacle() != "":
-		return "" // all names seem to be this node's, but another node has answered at one
 	}
 
 	first := names[0]

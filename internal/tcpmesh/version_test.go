@@ -2,11 +2,13 @@ package tcpmesh
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 )
 
@@ -33,6 +35,9 @@ func TestVersionIsNegotiated(t *testing.T) {
 			if tt.want == 0 {
 				if refused, ok := errors.AsType[*RefusedError](err); !ok || refused.Code != CodeProtocol {
 					t.Errorf("%v: got %v, want code %s", tt, err, CodeProtocol)
+				}
+				if !errors.Is(err, contract.ErrIncompatible) || !strings.Contains(Advice(err), "version") {
+					t.Errorf("%v: got %v with the advice %q, want a refusal that keeps a node from joining", tt, err, Advice(err))
 				}
 				return
 			}

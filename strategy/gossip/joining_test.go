@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,8 +23,9 @@ type office struct {
 	*testing.T
 	lan
 
-	net   *testnet.Network
-	nodes int
+	net             *testnet.Network
+	nodes           int
+	bootstrapExpect int
 }
 
 func inOffice(t *testing.T, test func(o *office)) {
@@ -41,7 +43,7 @@ func (o *office) startWith(ofMesh, ofGossip []string) *cluster.Supervisor {
 	h := newHost(machine.Node(), &o.lan)
 	h.Secrets = ofGossip
 
-	sup, err := cluster.Start([]cluster.Topology{{Name: "test", Strategy: h}},
+	sup, err := cluster.Start([]cluster.Topology{{Name: "test", Strategy: h}}, cluster.WithBootstrapExpect(o.bootstrapExpect),
 		cluster.WithMesh(machine.Config(mesh.Config{Secrets: ofMesh})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	must(o, err)
 	o.Cleanup(func() { o.stop(sup) })
@@ -211,4 +213,36 @@ func TestSetSecretsLeavesASecretOfGossipAlone(t *testing.T) {
 		time.Sleep(time.Second)
 		other.mustFindOnly(o, running.Mesh().Self())
 	})
+}
+
+func TestBootstrapExpectStallsARolloutWithoutMulticast(t *testing.T) {
+	for _, size := range []int{2, 3, 5} {
+		for _, stopsFirst := range []bool{false, true} {
+			inOffice(t, func(o *office) {
+				o.bootstrapExpect = 2
+				var last *cluster.Supervisor
+				for range size {
+					last = o.start(testSecret)
+				}
+				time.Sleep(2 * time.Second)
+				o.wantReady(last, time.Second, size)
+
+				o.set(func(l *lan) { l.loss = 1 })
+				members := size + 1
+				if stopsFirst {
+					o.stop(last)
+					members--
+				}
+				next := o.start(testSecret)
+				time.Sleep(time.Minute)
+				if why := next.Status().NotReady; !strings.Contains(why, "CLUSTER_BOOTSTRAP_EXPECT") {
+					o.Fatalf("beside %d nodes, the new one is not ready because %q; want the number", members-1, why)
+				}
+
+				o.set(func(l *lan) { l.loss = 0 })
+				time.Sleep(2 * defaultInterval)
+				o.wantReady(next, time.Second, members)
+			})
+		}
+	}
 }

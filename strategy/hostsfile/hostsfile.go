@@ -25,6 +25,8 @@
 // A running node leaves a mesh 30 seconds after its line is gone from every node's file, including
 // its own. It returns when its own file has the line again. An emptied file removes no node.
 //
+// List all hosts, not only the healthy ones. A node that has left fails its health check, so it would never return.
+//
 // # What can go wrong
 //
 // While the file is missing, unreadable or has a line that isn't a node, no node is
@@ -33,7 +35,7 @@
 // Replace the file with a rename, as most editors do and Kubernetes does with a
 // ConfigMap. A file that is written in place may be read when only half of it is
 // there. That drops no node as long as the rest follows within the remove
-// grace.
+// grace. cluster.Watch has no grace period, so it passes on the half-written list.
 //
 // In a container, mount the directory that holds the file, not the file itself. A mounted file
 // keeps its old content after a rename on the host. The log says so when that happens.

@@ -87,7 +87,8 @@ func (d *demo) start(i int) (*process, error) {
 	}
 
 	cmd := child.Command()
-	cmd.Env = append(cmd.Environ(), "CLUSTER_SECRET"+"="+d.secret, "CLUSTER_BIND"+"="+d.addrs[i], "CLUSTER_ADVERTISE"+"=")
+	cmd.Env = append(cmd.Environ(), "CLUSTER_SECRET="+d.secret, "CLUSTER_BIND="+d.addrs[i],
+		"CLUSTER_ADVERTISE=", "CLUSTER_BOOTSTRAP_EXPECT=")
 	cmd.Stderr = &p.stderr
 	running, err := child.Start(cmd, "node", config)
 	if err != nil {

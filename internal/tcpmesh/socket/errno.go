@@ -14,6 +14,7 @@ func Is(err error, errno syscall.Errno) bool {
 		syscall.ENETUNREACH:  10051,
 		syscall.ECONNRESET:   10054,
 		syscall.ECONNREFUSED: 10061,
+		syscall.EHOSTDOWN:    10064,
 		syscall.EHOSTUNREACH: 10065,
 	}[errno]
 	return errors.Is(err, errno) || known && errors.Is(err, winsock)

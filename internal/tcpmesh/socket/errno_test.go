@@ -13,7 +13,7 @@ func TestIsKnowsTheNumbersOfWindows(t *testing.T) {
 	}
 	numbers := map[syscall.Errno]syscall.Errno{ // from winerror.h
 		10048: syscall.EADDRINUSE, 10051: syscall.ENETUNREACH, 10054: syscall.ECONNRESET,
-		10061: syscall.ECONNREFUSED, 10065: syscall.EHOSTUNREACH,
+		10061: syscall.ECONNREFUSED, 10064: syscall.EHOSTDOWN, 10065: syscall.EHOSTUNREACH,
 	}
 	for winsock, errno := range numbers {
 		for _, target := range numbers {

@@ -45,6 +45,7 @@ func (p *process) startSupervisor() (err error) {
 
 	// The model never forgets a hint, so the TTL has to outlast the longest seed.
 	options := []cluster.Option{cluster.WithLogger(log), cluster.WithHintTTL(time.Hour)}
+	options = append(options, cluster.WithBootstrapExpect(p.world.bootstrapExpect))
 
 	if p.pool == nil {
 		options = append(options, cluster.WithMesh(p.meshConfig()))

@@ -35,6 +35,8 @@ type process struct {
 	linked map[cluster.Node]time.Time // the nodes of those links, and since when
 	logged map[string]int             // how often each line was logged since the last step
 
+	mayHaveJoined bool // CLUSTER_BOOTSTRAP_EXPECT has allowed the node to join
+
 	pool    *pool // only with the three functions
 	service       // only with the mesh
 }
@@ -53,6 +55,7 @@ func (w *world) start(m *machine) {
 		node: nodeAt(m.ip), addrs: []cluster.Node{nodeAt(m.ip), nodeAt(m.publicIP()), nodeAt(m.hostName())},
 		model: model{world: w, everDropped: map[cluster.Node]bool{}},
 		links: map[link]bool{}, linked: map[cluster.Node]time.Time{}, logged: map[string]int{},
+		mayHaveJoined: w.bootstrapExpect == 1,
 	}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
 	p.host.TCP().SetFirewall(m.firewall)
@@ -134,6 +137,7 @@ func (p *process) connected(l link) {
 	}
 	p.links[l], p.linked[l.node] = true, time.Now()
 	p.hasFoundOthers = p.ready
+	p.world.updateBootstrap()
 }
 
 func (p *process) disconnected(l link, cause cluster.Cause) {
@@ -155,6 +159,7 @@ func (p *process) inspect() {
 	if p.pool != nil {
 		p.pool.checkRedials()
 	}
+	p.checkBootstrap()
 	if time.Since(p.world.lastEvent) > 2*reaction {
 		return // the last inspection has seen the same
 	}

@@ -248,6 +248,7 @@ func (p *process) checkReadiness() {
 		w.failf("removal: %s is ready, although its source has dropped it and nobody lists it", p)
 	case p.ready && p.isHalfConnected():
 		w.failf("ready: %s is ready, although it is linked with fewer than half of the members", p)
+	case !p.ready && p.lacksNodesToStart():
 	case !p.ready && !p.mayBeRemoved && hasAnswer && p.isLinkedWithAll() && !p.mayWaitForDeadHost():
 		w.failf("ready: %s is not ready, although it is linked with all nodes", p)
 	case p.ready || w.hasFaults() || p.mayWaitForDeadHost():
@@ -255,6 +256,33 @@ func (p *process) checkReadiness() {
 		w.failf("removal: %s is not ready, but still has links", p)
 	case !p.mayBeRemoved && hasAnswer:
 		w.failf("ready: %s is not ready, although it isn't removed", p)
+	}
+}
+
+// lacksNodesToStart reports whether the node has no ready peer, and too few others to start a cluster.
+func (p *process) lacksNodesToStart() bool {
+	isReadyPeer := func(q *process) bool { return q.ready && p.isLinked(q) }
+	mayBeJoining := !p.hasJoined || p.wasRemovable()
+	return mayBeJoining && len(p.linked)+1 < p.world.bootstrapExpect && !slices.ContainsFunc(p.world.running(), isReadyPeer)
+}
+
+// checkBootstrap checks that a node that has been ready has had a reason to join: enough peers, or one that may have
+// joined before it.
+func (p *process) checkBootstrap() {
+	if p.hasJoined && !p.mayHaveJoined {
+		p.world.failf("ready: %s has started a cluster with fewer than %d nodes", p, p.world.bootstrapExpect)
+	}
+}
+
+// updateBootstrap notes which nodes have a reason to join, after a link has begun.
+func (w *world) updateBootstrap() {
+	for range w.machines { // the reason spreads by one link in each round
+		for _, p := range w.running() {
+			isJoinedPeer := func(q *process) bool { return q.mayHaveJoined && p.isLinked(q) }
+			if len(p.linked)+1 >= w.bootstrapExpect || slices.ContainsFunc(w.processes, isJoinedPeer) {
+				p.mayHaveJoined = true
+			}
+		}
 	}
 }
 

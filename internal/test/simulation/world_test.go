@@ -47,9 +47,10 @@ type world struct {
 	verbose bool
 	tasks   sync.WaitGroup
 
-	usuallyListed int  // how many machines the sources list at first: one, or all
-	orderly       bool // no step is a fault
-	hasSecrets    bool // otherwise the meshes are insecure, which is much faster
+	usuallyListed   int  // how many machines the sources list at first: one, or all
+	bootstrapExpect int  // how many nodes it takes to start a cluster
+	orderly         bool // no step is a fault
+	hasSecrets      bool // otherwise the meshes are insecure, which is much faster
 
 	// mu guards the fields below and all that they point to. The test's goroutine holds it
 	// except while it waits or calls a supervisor.
@@ -108,8 +109,9 @@ func newWorld(t *testing.T, seed uint64, kinds []kind) *world {
 	for i := range pick(w, 3, 3, 3, 4, 4, 5) {
 		w.machines = append(w.machines, &machine{index: i, ip: w.freeIP()})
 	}
-	w.notef("%d nodes over %s, delay %s, orderly %t, DownAfter %s",
-		len(w.machines), w.kind, delay, w.orderly, w.downAfter)
+	w.bootstrapExpect = pick(w, 1, 1, 1, 2, 2, 3)
+	w.notef("%d nodes over %s, delay %s, orderly %t, DownAfter %s, %d start a cluster",
+		len(w.machines), w.kind, delay, w.orderly, w.downAfter, w.bootstrapExpect)
 
 	w.usuallyListed = pick(w, 1, len(w.machines), len(w.machines))
 	for i := range pick(w, 1, 1, 2) {
@@ -127,11 +129,7 @@ func (w *world) run() {
 	defer w.mu.Unlock()
 	defer w.finish()
 
-	for _, m := range w.machines {
-		w.start(m)
-	}
-	w.publish()
-
+	w.startAll()
 	steps := w.chooseSteps()
 	for range 4 + w.rand.IntN(8) {
 		w.pause()
@@ -146,14 +144,32 @@ func (w *world) run() {
 	w.repair()
 	w.settle()
 
-	// Nodes that have no way to find each other are separate clusters, until their lists meet.
+	// Nodes that have no way to find each other are separate clusters, until their lists meet. All unlisted nodes
+	// may have been removed, so the lists need as many as it takes to start a cluster.
 	if w.kind == overMesh && !w.calm() {
-		w.listEverywhere(pick(w, w.running()...).machine)
+		running := w.running()
+		for _, i := range w.rand.Perm(len(running))[:w.bootstrapExpect] {
+			w.listEverywhere(running[i].machine)
+		}
 		w.settle()
 		if !w.calm() {
 			w.failf("recovery: the ready nodes aren't one cluster")
 		}
 	}
+}
+
+// startAll starts the first processes. Nodes that start together notice a silence at the same instant, which can hide
+// races. So in some seeds, they start up to three seconds apart.
+func (w *world) startAll() {
+	apart := w.oneIn(3)
+	for _, m := range w.machines {
+		w.start(m)
+		if apart {
+			w.publish()
+			w.sleep(time.Duration(w.rand.Int64N(int64(3 * time.Second))))
+		}
+	}
+	w.publish()
 }
 
 // pause lets time pass between two steps. The choices lie on both sides of the library's timeouts.

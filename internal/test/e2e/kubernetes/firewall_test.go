@@ -33,7 +33,7 @@ func testFirewall(a *app) {
 		namesPort := func(line string) bool { return strings.Contains(line, "port 4370") }
 		return slices.ContainsFunc(a.logged(" WARN "), namesPort)
 	})
-	a.checkProbeOfStalledPod()
+	a.checkProbeOfStalledPod("port 4370")
 	if now := changes(); !slices.Equal(now, before) {
 		a.Errorf("a link has ended, or the singleton has moved:\n%s", strings.Join(now, ""))
 	}
@@ -74,7 +74,7 @@ func (a *app) nft(script string) {
 	}
 }
 
-func (a *app) checkProbeOfStalledPod() {
+func (a *app) checkProbeOfStalledPod(cause string) {
 	stalled := slices.DeleteFunc(a.pods(), inService)
 	if len(stalled) != 1 {
 		a.Fatalf("%d pods aren't ready, want 1", len(stalled))
@@ -87,7 +87,7 @@ func (a *app) checkProbeOfStalledPod() {
 
 	text, err := io.ReadAll(response.Body)
 	a.Logf("the new pod's probe answers %s: %s", response.Status, text)
-	if response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(text), "port 4370") {
-		a.Errorf("want 503 and the port (error: %v)", err)
+	if response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(text), cause) {
+		a.Errorf("want 503 and %q (error: %v)", cause, err)
 	}
 }

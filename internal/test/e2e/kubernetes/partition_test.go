@@ -53,6 +53,31 @@ func testOneCluster(a *app) {
 	}
 }
 
+// testBootstrapExpect shows what the Deployment's number stalls, and what it doesn't.
+func testBootstrapExpect(a *app) {
+	const rollOut = "kubectl rollout restart deployment/web; kubectl rollout status deployment/web"
+	a.deploy(exampleImage)
+	stop := a.background(a.watchForTwoClusters)
+	defer stop()
+	a.shell(rollOut)
+	a.awaitPods(replicas)
+
+	before := a.podsInService()
+	a.shell("kubectl set env deployment/web CLUSTER_NAME=renamed")
+	pause(a.Context(), stuckFor)
+	if now := a.podsInService(); !slices.Equal(now, before) {
+		a.Fatalf("with another name, the rollout has replaced %s by %s", before, now)
+	}
+	a.checkProbeOfStalledPod("CLUSTER_BOOTSTRAP_EXPECT")
+	a.shell("kubectl rollout undo deployment/web")
+	a.awaitPods(replicas)
+
+	a.shell("kubectl scale deployment web --replicas=1")
+	a.awaitPods(1)
+	a.shell(rollOut)
+	a.awaitPods(1)
+}
+
 // checkWatcher shows that findTwoClusters can find them. It adds a pod that is alone in another service.
 func checkWatcher(a *app) {
 	a.awaitPods(replicas)
@@ -64,6 +89,7 @@ func checkWatcher(a *app) {
 	}
 	env := loner.Spec.Containers[0].Env
 	env[slices.IndexFunc(env, func(v corev1.EnvVar) bool { return v.Value == apiURL })].Value = "kubernetes:///loner"
+	env[slices.IndexFunc(env, func(v corev1.EnvVar) bool { return v.Name == "CLUSTER_BOOTSTRAP_EXPECT" })].Value = "1"
 	_, err := a.plane.Client().CoreV1().Pods(a.namespace).Create(a.Context(), &loner, metav1.CreateOptions{})
 	if err != nil {
 		a.Fatal(err)

@@ -63,6 +63,7 @@ func TestPods(t *testing.T) {
 		{"rooms with the API", apiURL, testRooms},
 		{"recipe", apiURL, testRecipe},
 		{"firewall", apiURL, testFirewall},
+		{"bootstrap", apiURL, testBootstrapExpect},
 		{"one cluster with the API", apiURL, testOneCluster},
 		{"one cluster with DNS", dnsURL, testOneCluster},
 	} {

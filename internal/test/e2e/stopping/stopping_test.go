@@ -20,6 +20,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/strategy/static"
@@ -47,6 +48,7 @@ type config struct {
 
 func TestMain(m *testing.M) {
 	child.Main("node", runNode)
+	testenv.Clear()
 	m.Run()
 }
 

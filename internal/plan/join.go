@@ -1,0 +1,251 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/timing"
+)
+
+// A new node can't tell whether it is the first, or cut off. So it first dials every node that it hears of. If a peer
+// has joined, it joins too. Otherwise it would start a cluster, which takes as many nodes as the operator has asked
+// for, and no sign of a cluster that is already running (bootstrapObstacle). Without any peer, it also gives the others
+// time to find it (aloneObstacle). The signs are best effort; see "Joining" in docs/deploying.md.
+//
+// An obstacle is a sentence for the operator, which the log and /readyz show. The empty string means that there is none.
+
+const (
+	// namedWait is how long a node without peers waits before it starts a cluster alone, if its sources name other
+	// nodes. Those nodes, or this node's proxy, may be about to start.
+	namedWait = 10 * time.Second
+
+	// reportRounds limits, in connect timeouts, how long a joining node waits to learn and dial the peers of its peers.
+	reportRounds = 4
+)
+
+// joinObstacle says why this node can't join yet, or returns "".
+func (t *Table) joinObstacle() string {
+	for _, s := range t.sources {
+		if s.joinBegan.IsZero() {
+			s.joinBegan = t.now
+		}
+	}
+	oneWay := t.directionObstacle()
+	if t.oneWay && oneWay == "" {
+		t.oneWayEnded = t.now
+	}
+	t.oneWay = oneWay != ""
+	for _, s := range t.sources {
+		if !s.heard {
+			return fmt.Sprintf("topology %q has not answered yet", s.name)
+		}
+	}
+
+	if obstacle := cmp.Or(t.bootstrapObstacle(), oneWay); obstacle != "" {
+		return obstacle
+	}
+	for _, x := range t.targets.values {
+		if !x.dials.tried && !t.isSelf(x.node) && t.mustTry(x.node) {
+			return fmt.Sprintf("it is dialling %s", x.node)
+		}
+	}
+
+	if t.links() == 0 {
+		return t.aloneObstacle()
+	}
+	return t.reportObstacle()
+}
+
+// bootstrapObstacle returns why this node may not start a cluster, or "" if it may, or has found one. Its copies would
+// fare the same, so waiting stalls a rollout that would replace the cluster with nodes that each own every key.
+func (t *Table) bootstrapObstacle() string {
+	if slices.ContainsFunc(t.peers.values, (*peer).hasJoined) {
+		return ""
+	}
+	return cmp.Or(t.refusalObstacle(), t.silenceObstacle(), t.sizeObstacle())
+}
+
+// sizeObstacle returns why this node can't join if it would start a cluster with too few nodes, or else "".
+func (t *Table) sizeObstacle() string {
+	size := 1
+	for _, p := range t.peers.values {
+		// A stalled node that is being replaced must not start a cluster with its replacement.
+		if p.linked && !p.isStopping() {
+			size++
+		}
+	}
+	if size >= t.cfg.BootstrapExpect {
+		return ""
+	}
+	return fmt.Sprintf("it has %d of the %d nodes that it takes to start a cluster, counting itself; "+
+		"if others are running, look for failed lookups and dials in the log; "+
+		"otherwise start more, or lower CLUSTER_BOOTSTRAP_EXPECT", size, t.cfg.BootstrapExpect)
+}
+
+// refusalObstacle returns why this node can't join if more nodes refuse it than are linked with it, or else "". Only
+// the nodes in the sources' current answers count, because an address from an older answer may belong to another
+// cluster by now.
+func (t *Table) refusalObstacle() string {
+	var refusals int
+	var example Result
+	for _, x := range t.targets.values {
+		namesIt := func(s *Source) bool { return s.stillNames(x.node) }
+		if x.dials.last.Refusals > 0 && slices.ContainsFunc(t.sources, namesIt) {
+			refusals += x.dials.last.Refusals
+			example = x.dials.last
+		}
+	}
+
+	if refusals <= t.links() {
+		return ""
+	}
+	return fmt.Sprintf("more of its links are refused (%d) than are up (%d); between %s and %s, %s; "+
+		"if the other nodes are at fault, repair or stop them",
+		refusals, t.links(), t.self.Addr(), example.Node, example.Advice)
+}
+
+// directionObstacle returns why this node can't join if it can't link with a member and its own connections work in
+// only one direction, or else "". Two such nodes can't link with each other, although both link with all healthy nodes.
+func (t *Table) directionObstacle() string {
+	if t.directions.Inbound == t.directions.Outbound {
+		return ""
+	}
+	i := slices.IndexFunc(t.targets.values, func(x *target) bool {
+		return x.isReported() && x.route.kind == noRoute && x.dials.failures > 0 && !t.isSelf(x.node)
+	})
+	if i < 0 {
+		return ""
+	}
+
+	member := t.targets.values[i]
+	fault := "no peer can dial it"
+	if t.directions.Inbound {
+		fault = "it can't dial its peers"
+	}
+	advice := fmt.Sprintf("allow incoming and outgoing TCP to port %d on all nodes", t.self.Port())
+	if member.dials.last.Refusals > 0 {
+		advice = member.dials.last.Advice
+	}
+	return fmt.Sprintf("it can't link with the member %s, and %s; %s", member.node, fault, advice)
+}
+
+// silenceObstacle returns why this node can't join if a running cluster doesn't answer it, or else "".
+func (t *Table) silenceObstacle() string {
+	var silent []Node
+	for _, s := range t.sources {
+		for _, n := range s.serving {
+			if t.isSelf(n) {
+				// The health check ignores the cluster. So waiting would stall no rollout, and nodes that
+				// start together would wait for each other.
+				return ""
+			}
+			if x := t.targets.get(n); x != nil && x.route.kind == noRoute && x.dials.last.Silent {
+				silent = append(silent, Node(n.Addr()))
+			}
+		}
+	}
+	slices.Sort(silent)
+	silent = slices.Compact(silent)
+
+	// One link isn't enough, because it may lead to another new node on this side of the firewall.
+	if len(silent) <= t.links() {
+		return ""
+	}
+	return fmt.Sprintf("it gets no answer from %d of the nodes that are serving, such as %s; "+
+		"unless they are overloaded, allow TCP to port %d between all nodes, "+
+		"or narrow the selector if those aren't nodes of this cluster", len(silent), silent[0], silent[0].Port())
+}
+
+// reportObstacle returns why this node can't join yet if a peer hasn't said whom it is linked with, or if one of those
+// nodes hasn't been dialled. Otherwise it returns "". The wait is limited, because a broken peer may never say, or keep
+// naming other nodes.
+func (t *Table) reportObstacle() string {
+	var firstLink time.Time
+	for _, p := range t.peers.values {
+		if p.linked {
+			firstLink = earlier(firstLink, p.linkedAt)
+		}
+	}
+	if !t.requeueIfFuture(firstLink.Add(reportRounds * t.cfg.ConnectTimeout)) {
+		return ""
+	}
+
+	for _, x := range t.targets.values {
+		if !x.dials.tried && !t.isSelf(x.node) && x.isReported() {
+			return fmt.Sprintf("it is dialling %s", x.node)
+		}
+	}
+	for _, p := range t.peers.values {
+		pending := p.linked && p.record != nil && p.record.Pending
+		if pending && t.requeueIfFuture(p.linkedAt.Add(t.cfg.ConnectTimeout)) {
+			return fmt.Sprintf("%s has not reported its links yet", p.link.Node)
+		}
+	}
+	return ""
+}
+
+// mustTry reports whether this node has to dial a name before it may join. It needn't dial one that the source's latest
+// complete answer lacks.
+func (t *Table) mustTry(n Node) bool {
+	return slices.ContainsFunc(t.sources, func(s *Source) bool {
+		l := s.listings.get(n)
+		return l != nil && l.state != missing && t.needsDial(l)
+	})
+}
+
+// aloneObstacle says why this node, which has no peers, can't join alone yet, or returns "".
+func (t *Table) aloneObstacle() string {
+	if !slices.ContainsFunc(t.sources, func(s *Source) bool { return !s.retired }) {
+		return "no topology looks for members, and no peer is linked; " +
+			"to run alone, as in a unit test, add a topology with an empty static.Strategy"
+	}
+	if !slices.ContainsFunc(t.sources, func(s *Source) bool { return s.believed && !s.retired }) {
+		return "no source has answered, and no peer is linked"
+	}
+
+	// A stalled node forgets the unreachable member when its links are reset, and has outlasted the waits below.
+	if t.requeueIfFuture(t.oneWayEnded.Add(namedWait)) {
+		return fmt.Sprintf("it has lost its last link; the node joins alone after %s", namedWait)
+	}
+
+	for _, s := range t.sources {
+		namesSelf, namesOthers := t.names(s)
+		lacksSelf := s.believed && !namesSelf && t.self != ""
+		fresh := s.joinBegan.Add(timing.CacheTimeout)
+
+		// The answer may come from a cache that predates this node. Other new nodes are then missing, too.
+		if lacksSelf && (namesOthers || s.hidesUnready) {
+			if t.requeueIfFuture(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
+				return fmt.Sprintf("no peer is linked, and the answer of topology %q lacks this node and may be "+
+					"outdated; the node joins alone after %s and a new answer", s.name, timing.CacheTimeout)
+			}
+		}
+
+		wait := namedWait
+		if s.hidesUnready {
+			// If this node can't dial, it must be dialled. But the other nodes' DNS caches may still lack it.
+			wait = timing.CacheTimeout
+		}
+		if namesOthers && t.requeueIfFuture(s.joinBegan.Add(wait)) {
+			return fmt.Sprintf("no node of topology %q can be reached; the node joins alone after %s", s.name, wait)
+		}
+	}
+	return ""
+}
+
+// names reports whether a source lists this node, and whether it lists others. Names that its last complete answer
+// lacks don't count.
+func (t *Table) names(s *Source) (self, others bool) {
+	for _, l := range s.listings.values {
+		switch {
+		case l.state == missing:
+		case t.isSelf(l.node):
+			self = true
+		default:
+			others = true
+		}
+	}
+	return self, others
+}
