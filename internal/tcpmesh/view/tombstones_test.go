@@ -207,9 +207,9 @@ func TestSuccessorEndsAWaitThatFollowsAGracefulLeave(t *testing.T) {
 		w.announce(0, holding)
 		w.change([2]int{0, 2})
 
-		w.restartAs(3)
-		w.announce(3, wire.Record{State: transport.Ready})
-		w.change([2]int{0, 2}, [2]int{1, 3})
+		w.restartAs(4)
+		w.announce(4, wire.Record{State: transport.Ready})
+		w.change([2]int{0, 2}, [2]int{1, 4})
 		w.change([2]int{1, 2})
 		w.settle() // the tombstone needs four hops, to the successor and back
 		if v := w.holderAt(2); !v.Replaced || !v.Holds() {
