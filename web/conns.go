@@ -38,6 +38,8 @@ type connCache struct {
 
 	mu   sync.Mutex
 	idle map[bool][]*ownerConn // the idle connections, by whether they speak HTTP/2; the latest is last
+	// abandoned counts, by route, the requests whose clients have gone while the owner was being dialled.
+	abandoned map[*routeCounts]int64
 }
 
 // An ownerConn is an HTTP connection to the owner of a key. It belongs to a connCache.
@@ -91,7 +93,10 @@ func (cc *connCache) dial(request context.Context, deadline time.Time) (*mux.Sub
 	select {
 	case <-cc.dialled:
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		if cc.active.Err() == nil {
+			return nil, diallingError{cc}
+		}
+		return nil, context.Cause(cc.active)
 	}
 
 	sub, err := cc.session.Dial(ctx)
