@@ -17,11 +17,16 @@ import (
 // startWithCertificate runs a node that has no secret, and returns its address.
 func startWithCertificate(t *testing.T, usages ...x509.ExtKeyUsage) string {
 	t.Helper()
+	return startCertifiedFor(t, time.Hour, usages...)
+}
+
+func startCertifiedFor(t *testing.T, left time.Duration, usages ...x509.ExtKeyUsage) string {
+	t.Helper()
 	public, key, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), ExtKeyUsage: usages}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(left), ExtKeyUsage: usages}
 	der, err := x509.CreateCertificate(nil, template, template, public, key)
 	if err != nil {
 		t.Fatal(err)
@@ -70,4 +75,9 @@ func TestDoctorNamesAServerOnlyCertificate(t *testing.T) {
 
 func TestDoctorMissesItsSecretIfAnyNodeAsksForOne(t *testing.T) {
 	examine(t, "static://"+startWithCertificate(t)+","+start(t, mesh.Config{}), "secret")
+}
+
+func TestDoctorNamesAnExpiredCertificate(t *testing.T) {
+	addr := startCertifiedFor(t, -time.Hour)
+	examine(t, "static://"+addr, "certificate "+addr)
 }

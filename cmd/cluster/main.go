@@ -23,7 +23,7 @@
 // advertises. It shows each node's roles, and whether it is ready. Finally it checks that all nodes
 // are linked with each other, and that each singleton runs once. It reports the problem of each
 // node and says how to fix it. With -json, each check is a JSON object on a line.
-// A node that is awaited is a problem too, and so is one that has failed with values in the last 5 minutes.
+// A node that is joining or awaited is a problem too, and so is one that has failed with values in the last 5 minutes.
 //
 // Run it where a node runs, with the environment of that node. It is safe in production:
 // it only observes, and makes no link, so your program sees no node come or go. A removed
@@ -32,7 +32,7 @@
 // It can check the default transport, the mesh, if the mesh uses CLUSTER_SECRET. With
 // certificates, without security, with memberlist or with your own connections, only the
 // checks of the source, the names and the ports apply. It also reports a certificate that
-// doesn't allow clientAuth, and needs no secret for that. It expects a full mesh. For a
+// has expired or doesn't allow clientAuth, and needs no secret for that. It expects a full mesh. For a
 // source without a URL, such as sqltable, list some nodes with static://.
 //
 // # Exit status

@@ -13,8 +13,8 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// checkReadiness describes a node of this cluster that can be reached. A temporary state, or one that the
-// program has chosen, is no problem.
+// checkReadiness describes a node of this cluster that can be reached. A state that the program has chosen
+// is no problem.
 func (s *survey) checkReadiness(n node) check {
 	var state string
 	switch refusals, apart := s.refusals(), s.unlinkedMembers(n); {
@@ -29,7 +29,9 @@ func (s *survey) checkReadiness(n node) check {
 			"so their outgoing ones are blocked, or the path between them is cut", list(apart))
 		return problem("readiness", err, fmt.Sprintf("allow outgoing TCP to port %d on all nodes", apart[0].Port()))
 	case n.Reason == transport.Joining:
-		state = "is still joining; its /readyz says what it waits for"
+		c := problem("readiness", errJoining, "ask its /readyz what it waits for")
+		c.Note = "a node that has just started may need 35 seconds"
+		return c
 	case n.Reason == transport.HeldBack:
 		state = "is not ready, because its program has called SetReady(false)"
 	case n.State == transport.NotReady:
@@ -82,15 +84,19 @@ func (s *survey) checkSingletons() (checks []check) {
 		}
 	}
 
+	unheard := unheardPeers(nodes)
 	for _, singleton := range members.Singletons(records) {
 		c := check{Check: "singleton", Singleton: singleton.Name}
-		switch len(singleton.RunsOn) {
-		case 0:
+		switch copies := len(singleton.RunsOn); {
+		case copies == 0 && len(unheard) > 0:
+			c.Unknown = "it may run on " + list(unheard) + ", which the other nodes reach, but the doctor doesn't"
+			c.Note = "the status page of any node says where it runs"
+		case copies == 0:
 			c.Error = "it doesn't run on the nodes that have answered: " + singleton.Problem
 			if slices.ContainsFunc(s.nodes, func(n node) bool { return n.Err != nil }) {
 				c.Note = "it may run on one of the nodes that haven't answered"
 			}
-		case 1:
+		case copies == 1:
 			c.Found, c.Note = "it runs on "+list(singleton.RunsOn), singleton.Problem
 		default: // the doctor may see both sides of a partition
 			c.Error = "it runs more than once, on " + list(singleton.RunsOn)
@@ -100,4 +106,17 @@ func (s *survey) checkSingletons() (checks []check) {
 		checks = append(checks, c)
 	}
 	return checks
+}
+
+// unheardPeers returns the peers of the nodes that have answered, if those peers haven't answered themselves.
+func unheardPeers(answered []node) (peers []cluster.Node) {
+	for _, n := range answered {
+		for _, l := range n.Links {
+			if !slices.ContainsFunc(answered, func(other node) bool { return other.Instance == l.Instance }) {
+				peers = append(peers, l.Node)
+			}
+		}
+	}
+	slices.Sort(peers)
+	return slices.Compact(peers)
 }

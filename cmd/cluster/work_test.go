@@ -252,3 +252,33 @@ func TestDoctorShowsWhoHasFailedWithValues(t *testing.T) {
 		t.Errorf("got %+v, want a note that names the option, and says that its default is assumed", c)
 	}
 }
+
+// This test leaves out the doctor's wait for the nodes to settle.
+func TestDoctorReportsANodeThatIsStillJoining(t *testing.T) {
+	g := startGroup(t, mesh.Config{}, "", "the secret of another node", "the secret of a third node")
+	var s survey
+	s.run(t.Context(), []cluster.Node{g[0].Mesh().Self()}, nil) // so the doctor doesn't see why
+	if c := s.checkNode(s.nodes[0]); c.Error == "" || !strings.Contains(c.Fix, "/readyz") {
+		t.Errorf("got %+v; want a problem that points to /readyz", c)
+	}
+}
+
+func TestDoctorDoesNotJudgeASingletonWhoseHolderItCannotAsk(t *testing.T) {
+	const other = "a secret that only the first node has"
+	g := startGroup(t, mesh.Config{}, "", "")
+	g.awaitReady(t)
+	g[0].SetReady(false)
+	offer(t, g[0], "report", 1)
+	offer(t, g[1], "report", 1)
+	g.examine(t)
+
+	if err := g[0].Mesh().SetSecrets([]string{testSecret, other}); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("CLUSTER_SECRET", other)
+	holder := g.addrs()[1]
+	if c := g.examine(t, "secret "+holder)["singleton report"]; c.Found != "" {
+		t.Errorf("got %+v; want no verdict", c)
+	}
+	expect(t, exitProblem, []string{"doctor", g.addrs()[0]}, "unknown  singleton report: … "+holder)
+}
