@@ -359,7 +359,7 @@ func TestRule11_EachOutageOfANodeIsLoggedOnce(t *testing.T) {
 
 		a.Crash()
 		time.Sleep(time.Minute)
-		w.wantLogged("the second outage", map[string]int{warning: 2})
+		w.wantLogged("the second outage", map[string]int{warning: 3, "error=": 2, "cause=lost": 1})
 	})
 }
 

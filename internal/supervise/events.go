@@ -13,10 +13,24 @@ func logEvent(log *slog.Logger, e status.Event) {
 	case e.Kind == status.NodeConnected:
 		log.Info("node connected", about(e)...)
 	case e.Kind == status.NodeDisconnected:
-		log.Info("node disconnected", about(e, "cause", e.Cause, "reason", e.Reason,
-			"connected_for", e.Duration.Round(time.Millisecond))...)
+		logDisconnect(log, e)
 	case e.Kind == status.DisconnectFailed && e.Count == 1:
 		log.Warn("can't disconnect, will keep trying", about(e, "error", e.Err)...)
+	}
+}
+
+// logDisconnect logs the end of a link, as a warning if it looks like a crash or an outage.
+func logDisconnect(log *slog.Logger, e status.Event) {
+	attrs := about(e, "cause", e.Cause)
+	if e.Reason != "" && e.Reason != string(e.Cause) {
+		attrs = append(attrs, "reason", e.Reason)
+	}
+	attrs = append(attrs, "connected_for", e.Duration.Round(time.Millisecond))
+
+	if e.Unexpected {
+		log.Warn("node disconnected unexpectedly", attrs...)
+	} else {
+		log.Info("node disconnected", attrs...)
 	}
 }
 

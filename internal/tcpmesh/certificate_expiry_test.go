@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"log/slog"
 	"net"
 	"sync/atomic"
 	"testing"
@@ -190,4 +191,30 @@ func TestEvictingACertificate(t *testing.T) {
 		synctest.Wait()
 		wantEvicted(t, a, b, stream)
 	})
+}
+
+// The certificate is valid for two hours, of which one has passed. So its last tenth begins after 48 minutes.
+func TestWarningInTheLastTenthOfACertificate(t *testing.T) {
+	for renewAfter, warnings := range map[time.Duration]int{46 * time.Minute: 0, 59 * time.Minute: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			ca, logs, fake := newLastingAuthority(t, 24*time.Hour), newLogRecorder(nil), newFakeNet()
+			config, current := renewing(t, ca)
+			config.ServerName = "node"
+			time.Sleep(40 * time.Minute)
+			a := fake.listen(t, 0, func(c *mesh.Config) { withTLS(config)(c); c.Logger = slog.New(logs) })
+			b := fake.listen(t, 1, withTLS(config))
+			connect(t, a, b)
+
+			time.Sleep(renewAfter - 40*time.Minute)
+			current.Store(new(ca.certificate(t, "node")))
+			time.Sleep(5 * time.Minute)
+			if logs.lines("level=WARN", "node="+string(b.Self()), "not_after=") != warnings {
+				t.Errorf("renewed after %s; want %d warnings:\n%s", renewAfter, warnings, logs.out)
+			}
+			link, want := a.Snapshot().Links[0], current.Load().Leaf
+			if !link.NotBefore.Equal(want.NotBefore) || !link.NotAfter.Equal(want.NotAfter) {
+				t.Errorf("got %+v; want the dates %s and %s", link, want.NotBefore, want.NotAfter)
+			}
+		})
+	}
 }

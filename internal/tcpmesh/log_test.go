@@ -208,6 +208,9 @@ func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 
 		must(t, b.Close())
 		time.Sleep(time.Minute)
+		if logs.lines("level=WARN", string(b.Self())) > 0 {
+			t.Errorf("the warning names a node that has all of its links:\n%s", logs.out)
+		}
 		if logs.lines("level=WARN", "apart=") != 1 || logs.lines("level=INFO") != logs.lines("listen=") {
 			t.Errorf("want only the disagreement:\n%s", logs.out)
 		}

@@ -255,8 +255,8 @@ func TestConfigFromTheEnvironment(t *testing.T) {
 		!slices.Equal(o.Offers, claim().Offers) {
 		t.Errorf("got %+v; want the node with its announcement", o)
 	}
-	if m.Cluster() != "shop" || !m.Addr().(*net.TCPAddr).IP.IsLoopback() {
-		t.Errorf("got the cluster %q at %s; want shop, on loopback", m.Cluster(), m.Addr())
+	if m.Snapshot().Cluster != "shop" || !m.Addr().(*net.TCPAddr).IP.IsLoopback() {
+		t.Errorf("got the cluster %q at %s; want shop, on loopback", m.Snapshot().Cluster, m.Addr())
 	}
 }
 

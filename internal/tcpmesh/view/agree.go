@@ -55,17 +55,6 @@ func (v *View) Check(after time.Duration) (diverged, changed bool) {
 // long.
 func (v *View) Agreement() (agreed, diverged bool) { return v.differ == 0, v.differ > 0 && v.diverged }
 
-// Differ returns the peers that aren't known to be linked with the same nodes as this one, sorted.
-func (v *View) Differ() (nodes []transport.Node) {
-	for id, p := range v.peers {
-		if p.digest != v.digest {
-			nodes = append(nodes, v.own[id])
-		}
-	}
-	slices.Sort(nodes)
-	return nodes
-}
-
 // UnlinkedPairs returns pairs of nodes that aren't linked, sorted. If there are many, it leaves some out.
 func (v *View) UnlinkedPairs() (pairs []contract.Pair) {
 	trim := func() {

@@ -1,0 +1,34 @@
+package cluster_test
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func TestRule11_ACrashIsAWarningAndAStopIsNot(t *testing.T) {
+	for want, end := range map[string]func(*clustertest.Cluster){
+		"level=INFO … cause=left connected_for=": func(c *clustertest.Cluster) { _ = c.Stop(1) },
+		"level=WARN … cause=lost connected_for=": func(c *clustertest.Cluster) { c.Crash(1) },
+		"level=WARN … cause=lost reason=silent":  func(c *clustertest.Cluster) { c.PowerOff(1) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log texts.Buffer
+			end(clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}))
+			time.Sleep(15 * time.Second)
+
+			for line := range strings.Lines(log.String()) {
+				if texts.Has(line, want) && strings.Contains(line, "node=10.0.0.2") {
+					return
+				}
+			}
+			t.Errorf("no line has %q:\n%s", want, &log)
+		})
+	}
+}
