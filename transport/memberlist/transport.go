@@ -27,6 +27,7 @@ type swimTransport struct {
 	config   Config
 	instance string // this node's name in memberlist; it begins with the time of the start
 	self     transport.Node
+	cluster  string // the Label of memberlist
 	list     *swim.Memberlist
 	keys     *swim.Keyring
 	rotation sync.Mutex   // lets only one SetSecrets run at a time
@@ -57,6 +58,7 @@ func listen(c Config) (*swimTransport, error) {
 		return nil, err
 	}
 
+	t.cluster = s.Label
 	t.list, err = swim.Create(s)
 	if err != nil {
 		return nil, fmt.Errorf("memberlist: listening on %s, port %d: %w", s.BindAddr, s.BindPort, err)
@@ -152,7 +154,7 @@ func (t *swimTransport) Snapshot() contract.Snapshot {
 
 	self := t.profile.record(t.self, t.instance)
 	self.Self = true
-	s := contract.Snapshot{Self: t.self}
+	s := contract.Snapshot{Cluster: t.cluster, Self: t.self}
 	if t.ctx.Err() != nil {
 		self.State, self.Reason = transport.Stopping, ""
 		s.Records = []contract.Record{self}
