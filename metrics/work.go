@@ -21,6 +21,7 @@ const (
 type work struct {
 	state, members, awaited, roles       metric.Int64ObservableUpDownCounter
 	running, copies, candidates, missing metric.Int64ObservableUpDownCounter
+	failures                             metric.Int64ObservableCounter
 }
 
 func newWork(m metric.Meter) (work, error) {
@@ -31,13 +32,18 @@ func newWork(m metric.Meter) (work, error) {
 		return c
 	}
 
+	failures, err := m.Int64ObservableCounter("cluster.singleton.failures", metric.WithUnit("{failure}"),
+		metric.WithDescription("Times that a singleton has ended early on this node."))
+	errs = append(errs, err)
+
 	w := work{
+		failures:   failures,
 		state:      count("cluster.self.state", "1 for the state of this node, or the reason why it is not ready."),
 		members:    count("cluster.member.count", "Members, including this node."),
 		awaited:    count("cluster.awaited.count", "Former members that have failed with work, and may still return."),
 		roles:      count("cluster.role.ready.count", "Ready members with a role."),
 		running:    count("cluster.singleton.running", "1 if a singleton runs on this node."),
-		copies:     count("cluster.singleton.copies", "Members that run a singleton."),
+		copies:     count("cluster.singleton.copies", "Members that run a singleton, as far as this node sees."),
 		candidates: count("cluster.singleton.candidates", "Members that could run a singleton."),
 		missing:    count("cluster.singleton.missing_offers", "How many more members must offer a singleton."),
 	}
@@ -78,6 +84,7 @@ func (w work) observeSingletons(o metric.Observer, s cluster.Status) {
 		with := metric.WithAttributes(singletonKey.String(x.Name))
 		o.ObserveInt64(w.running, oneIf(slices.Contains(x.RunsOn, s.Self)), with)
 		o.ObserveInt64(w.copies, int64(len(x.RunsOn)), with)
+		o.ObserveInt64(w.failures, x.Failures, with)
 		o.ObserveInt64(w.candidates, int64(x.Candidates), with)
 		o.ObserveInt64(w.missing, int64(max(0, x.MinMembers-x.Offers)), with)
 	}

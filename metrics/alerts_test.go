@@ -1,0 +1,200 @@
+//go:build alerts
+
+package metrics_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// These tests need promtool. .ci/alerts installs it, and runs them.
+
+const (
+	day  = 24 * time.Hour
+	year = 365 * day
+)
+
+// after returns a story in which something happens to pods that have run for four minutes.
+func after(r release, pods int, event func(*world)) func(*world) {
+	return func(w *world) {
+		w.up(r, 1, pods)
+		time.Sleep(4 * time.Minute)
+		event(w)
+	}
+}
+
+func steady(r release, pods int) func(*world) { return after(r, pods, func(*world) {}) }
+
+func rollout(pods, steps int, pause time.Duration) func(*world) {
+	return after(release{}, pods, func(w *world) {
+		for i := 1; i <= steps; i++ {
+			w.up(release{}, pods+i, pods+i)
+			time.Sleep(pause)
+			w.down(i)
+		}
+	})
+}
+
+// restarts returns a story in which hosts restart one by one.
+func restarts(hosts, steps int, off, on time.Duration) func(*world) {
+	r := release{staysListed: true}
+	return after(r, hosts, func(w *world) {
+		for i := range steps {
+			w.down(1 + i%hosts)
+			time.Sleep(off)
+			w.up(r, 1+i%hosts, 1+i%hosts)
+			time.Sleep(on)
+		}
+	})
+}
+
+func named(name, list string) release { return release{list: list, mesh: mesh.Config{Cluster: name}} }
+
+func withNewSecret() release { return release{mesh: mesh.Config{Secrets: []string{mesh.NewSecret()}}} }
+
+// in returns the end of a certificate that is never renewed.
+func in(left time.Duration) func() time.Time {
+	end := time.Now().Add(left)
+	return func() time.Time { return end }
+}
+
+// renewed returns the end of a certificate for six minutes, which is renewed after five.
+func renewed() time.Time { return time.Now().Truncate(5 * time.Minute).Add(6 * time.Minute) }
+
+func inVirtualTime(t *testing.T, story func(*world)) (w *world) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { w = record(t, story) })
+	return w
+}
+
+// fired returns a query for the alerts that have ever fired, and whose names fit a matcher such as ="ClusterSplit".
+func fired(matcher string) string {
+	return fmt.Sprintf(`max_over_time(ALERTS{alertstate="firing",alertname%s}[1d])`, matcher)
+}
+
+// panel returns the first query of one of the dashboard's panels.
+func panel(t *testing.T, title string) string {
+	t.Helper()
+	query := dashboardQueries(t)[title][0]
+	return "(" + strings.NewReplacer("$job", ".*", "$__rate_interval", "4m").Replace(query) + ")"
+}
+
+func TestAlertsFireInOutages(t *testing.T) {
+	for name, tt := range map[string]struct {
+		alerts string // exactly these fire
+		story  func(*world)
+	}{
+		"halves": {"Split SingletonNotRunningOnce LinkMissing ValuesLost", after(release{}, 4, (*world).halve)},
+		"one name, two lists": {
+			"Split SingletonNotRunningOnce", after(named("a", "a"), 2, func(w *world) { w.up(named("a", "b"), 3, 4) }),
+		},
+		"one node starts alone": {
+			"Split SingletonNotRunningOnce", after(release{}, 4, func(w *world) { w.up(release{list: "b"}, 5, 5) }),
+		},
+		"never ready":             {"NodeNotReady LinkMissing", after(withNewSecret(), 2, func(w *world) { w.up(withNewSecret(), 3, 3) })},
+		"cut link":                {"LinkMissing RequestsFail", after(release{}, 4, func(w *world) { w.Cut(ip(1), ip(2)) })},
+		"host stays down":         {"LinkMissing", after(release{staysListed: true}, 3, func(w *world) { w.down(1) })},
+		"discovery fails":         {"DiscoveryFails", after(release{}, 2, func(w *world) { w.sourceFails.Store(true) })},
+		"singleton lacks members": {"SingletonNotRunningOnce", after(release{minMembers: 3}, 3, func(w *world) { w.down(1) })},
+		"singleton fails at once": {
+			"SingletonFails SingletonNotRunningOnce", after(release{}, 1, func(w *world) { w.databaseFails.Store(true) }),
+		},
+		"singleton fails after 20 s":  {"SingletonFails", steady(release{failAfter: 20 * time.Second}, 3)},
+		"singleton fails after 4 min": {"SingletonFails", steady(release{failAfter: 4 * time.Minute}, 3)},
+		"crash":                       {"ValuesLost", after(release{}, 3, func(w *world) { w.crash(1); w.up(release{}, 4, 4) })},
+		"full map":                    {"RequestsFail", steady(release{maxValues: 3}, 3)},
+		"requests time out": {"RequestsFail", after(release{}, 3, func(w *world) {
+			w.pod(1).sup.SetReady(false) // so that the peers close their streams
+			time.Sleep(time.Second)
+			w.Block(ip(1), ip(2), nil)
+			w.Block(ip(1), ip(3), nil)
+			w.pod(1).sup.SetReady(true)
+		})},
+		"old certificate": {"CertificateExpires", func(w *world) { w.up(w.certified(9*year, 90*day, in(8*day)), 1, 2) }},
+		"old authority":   {"CertificateExpires", func(w *world) { w.up(w.certified(20*day, 90*day, in(80*day)), 1, 2) }},
+		"old authority of short-lived certificates": {
+			"CertificateExpires", func(w *world) { w.up(w.certified(20*day, 6*time.Minute, renewed), 1, 2) },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			alerts := strings.Fields(tt.alerts)
+			wrong := []string{
+				fired(`!~"Cluster(` + strings.Join(alerts, "|") + `)"`),
+				"absent_over_time(" + panel(t, "Firing alerts") + "[20m:1m])",
+				"absent(" + panel(t, "Routed requests per minute") + " > 0)",
+			}
+			for _, alert := range alerts {
+				wrong = append(wrong, "absent("+fired(`="Cluster`+alert+`"`)+")")
+			}
+			if slices.Contains(alerts, "SingletonNotRunningOnce") {
+				wrong = append(wrong, "absent("+panel(t, "Stuck singletons")+" == 1)")
+			}
+			judge(t, inVirtualTime(t, tt.story).series, wrong)
+		})
+	}
+}
+
+func TestAlertsAreSilentInRoutine(t *testing.T) {
+	for name, tt := range map[string]struct {
+		story   func(*world)
+		mayWarn bool
+	}{
+		"long rollout":  {story: rollout(8, 45, 17*time.Second)},
+		"slow rollout":  {story: rollout(3, 12, 70*time.Second)},
+		"hosts restart": {story: restarts(6, 70, 9*time.Second, time.Second)},
+		"hosts reboot":  {story: restarts(5, 12, 65*time.Second, 3*time.Second), mayWarn: true}, // of a host that is down
+		"scaling": {story: after(release{}, 2, func(w *world) {
+			w.up(release{}, 3, 12)
+			time.Sleep(5 * time.Minute)
+			for i := 1; i <= 10; i++ {
+				w.down(i)
+				time.Sleep(40 * time.Second)
+			}
+		})},
+		"single node":        {story: steady(release{}, 1), mayWarn: true}, // that it is alone
+		"two named clusters": {story: func(w *world) { w.up(named("a", "a"), 1, 3); w.up(named("b", "b"), 4, 5) }},
+		"network fails for 5 s": {mayWarn: true, story: after(release{}, 4, func(w *world) {
+			w.halve()
+			time.Sleep(5 * time.Second)
+			w.Heal()
+		})},
+		"database and source fail for 5 s": {mayWarn: true, story: after(release{}, 4, func(w *world) {
+			for _, fails := range []bool{true, false} {
+				w.databaseFails.Store(fails)
+				w.sourceFails.Store(fails)
+				time.Sleep(5 * time.Second)
+			}
+		})},
+		"short-lived certificates": {story: func(w *world) { w.up(w.certified(9*year, 6*time.Minute, renewed), 1, 3) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := inVirtualTime(t, tt.story)
+			if w.logged != "" && !tt.mayWarn {
+				t.Errorf("want no warnings, got:\n%s", w.logged)
+			}
+			judge(t, w.series, []string{fired(`!=""`), "max_over_time(" + panel(t, "Stuck singletons") + "[17m:15s]) > 0"})
+		})
+	}
+}
+
+func TestAlertsEndAfterARenewal(t *testing.T) {
+	w := inVirtualTime(t, func(w *world) {
+		renewal := time.Now().Add(5 * time.Minute)
+		w.up(w.certified(9*year, year, func() time.Time {
+			if time.Now().Before(renewal) {
+				return renewal.Add(20 * day)
+			}
+			return renewal.Add(year)
+		}), 1, 2)
+		time.Sleep(time.Until(renewal) + time.Hour)
+	})
+	judge(t, w.series, []string{"absent(" + fired(`="ClusterCertificateExpires"`) + ")", "ALERTS"})
+}

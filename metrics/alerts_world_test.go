@@ -1,0 +1,297 @@
+//go:build alerts
+
+package metrics_test
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/big"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/testnet"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
+	"github.com/prometheus/client_golang/prometheus"
+	exporter "go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/sdk/metric"
+
+	"github.com/libcluster-go/cluster/metrics"
+)
+
+// A world runs pods in virtual time, sends them a request each second, and records their metrics.
+type world struct {
+	*testing.T
+	*testnet.Network
+
+	outside  *testnet.Host // where the clients run
+	began    time.Time
+	warnings texts.Buffer
+	logged   string // the warnings at the end of the story, before the pods are stopped
+	running  sync.WaitGroup
+	series   recording
+
+	sourceFails, databaseFails atomic.Bool
+
+	mu   sync.Mutex
+	pods map[int]*pod
+}
+
+// A release says how pods are configured.
+type release struct {
+	list                  string // the pods of one list find each other
+	staysListed           bool   // a stopped pod stays in the list, like a host
+	mesh                  mesh.Config
+	minMembers, maxValues int
+	failAfter             time.Duration // when the singleton fails after each start; zero means never
+}
+
+// A pod is a service with a route, a map and a singleton.
+type pod struct {
+	release
+
+	number   int
+	host     *testnet.Host
+	sup      *cluster.Supervisor
+	registry *prometheus.Registry
+	signal   func()
+
+	gone, unlisted atomic.Bool
+	done           chan struct{}
+}
+
+func ip(number int) string { return fmt.Sprint("10.0.0.", number) }
+
+// record runs a story, and returns once all pods have stopped.
+func record(t *testing.T, story func(*world)) *world {
+	t.Helper()
+	w := &world{T: t, Network: testnet.NewNetwork(t), began: time.Now(), pods: map[int]*pod{}, series: recording{}}
+	w.outside = w.Boot("192.0.2.1")
+	w.Delay(time.Millisecond)
+
+	var over atomic.Bool
+	w.running.Go(func() {
+		for second := 0; !over.Load(); second++ {
+			w.tick(second)
+			time.Sleep(time.Second)
+		}
+	})
+	story(w)
+	time.Sleep(time.Until(w.began.Add(20 * time.Minute)))
+	over.Store(true)
+	w.logged = w.warnings.String()
+
+	w.Heal()
+	for _, p := range w.all() {
+		p.signal()
+	}
+	w.running.Wait()
+	time.Sleep(time.Minute) // for the last connections
+	return w
+}
+
+func (w *world) must(err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w *world) pod(number int) *pod {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.pods[number]
+}
+
+func (w *world) all() (all []*pod) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, p := range w.pods {
+		all = append(all, p)
+	}
+	slices.SortFunc(all, func(a, b *pod) int { return a.number - b.number })
+	return all
+}
+
+func (w *world) tick(second int) {
+	var ready []*pod
+	for _, p := range w.all() {
+		if p.gone.Load() {
+			continue
+		}
+		if second%shortestInterval == phase(p.number, shortestInterval) {
+			w.gather(p, second)
+		}
+		if p.sup.Members().Self().State == transport.Ready {
+			ready = append(ready, p)
+		}
+	}
+	if len(ready) > 0 {
+		w.running.Go(func() { w.get(ready[second%len(ready)], second%37) })
+	}
+}
+
+func (w *world) get(p *pod, key int) {
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return w.outside.TCP().Dial(ctx, addr) }
+	client := http.Client{Timeout: time.Second, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	if response, err := client.Get(fmt.Sprintf("http://%s/%d", p.host.IP(), key)); err == nil {
+		response.Body.Close()
+	}
+}
+
+func (w *world) gather(p *pod, second int) {
+	families, err := p.registry.Gather()
+	if err != nil {
+		w.Error(err)
+	}
+	for _, family := range families {
+		for _, m := range family.GetMetric() {
+			labels := []string{`job="web"`, fmt.Sprintf("instance=%q", p.host.IP())}
+			for _, l := range m.GetLabel() {
+				labels = append(labels, fmt.Sprintf("%s=%q", l.GetName(), l.GetValue()))
+			}
+			s := series{p.number, family.GetName(), strings.Join(labels, ",")}
+			w.series.add(s, second, m.GetGauge().GetValue()+m.GetCounter().GetValue())
+		}
+	}
+}
+
+// up starts the pods with the numbers from first to last.
+func (w *world) up(r release, first, last int) {
+	for number := first; number <= last; number++ {
+		p := &pod{release: r, number: number, host: w.Boot(ip(number)), done: make(chan struct{})}
+		r.mesh.Logger = slog.New(slog.NewTextHandler(&w.warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: w.source(r.list)}},
+			cluster.WithMesh(p.host.Config(r.mesh)), cluster.WithLogger(r.mesh.Logger))
+		w.must(err)
+
+		p.sup, p.registry = sup, prometheus.NewRegistry()
+		reader, err := exporter.New(exporter.WithRegisterer(p.registry))
+		w.must(err)
+		w.must(metrics.Start(sup, metric.NewMeterProvider(metric.WithReader(reader))))
+
+		w.mu.Lock()
+		w.pods[number] = p
+		w.mu.Unlock()
+		w.serve(p)
+		w.running.Go(func() { w.offer(p) })
+	}
+}
+
+func (w *world) source(list string) cluster.Strategy {
+	return cluster.Poll(5*time.Second, func(context.Context, cluster.Node) (nodes []cluster.Node, _ error) {
+		if w.sourceFails.Load() {
+			return nil, errors.New("no answer")
+		}
+		for _, p := range w.all() {
+			if p.list == list && !p.unlisted.Load() {
+				nodes = append(nodes, p.host.Node())
+			}
+		}
+		return nodes, nil
+	})
+}
+
+func (w *world) serve(p *pod) {
+	visits, err := keyed.New(p.sup, "visits", keyed.Options[int]{MaxValues: p.maxValues})
+	w.must(err)
+	server := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		_ = visits.Do(r.Context(), r.URL.Path, func(n *int) error { *n++; return nil }) // the map counts its errors
+	})}
+
+	ctx, signal := context.WithCancel(w.Context())
+	p.signal = signal
+	listener, err := p.host.TCP().Listen(ctx, p.host.IP()+":80")
+	w.must(err)
+	routes := []web.Route{{Pattern: "/", Key: func(r *http.Request) string { return r.URL.Path }}}
+	w.running.Go(func() {
+		defer close(p.done)
+		_ = web.Serve(ctx, p.sup, server, web.Options{Delay: time.Second, Listener: listener, Routes: routes})
+	})
+}
+
+func (w *world) offer(p *pod) {
+	run := func(ctx context.Context) error {
+		for failure := time.Tick(p.failAfter); !w.databaseFails.Load(); {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-failure:
+				return errors.New("a bug")
+			case <-time.After(time.Second):
+			}
+		}
+		return errors.New("no database")
+	}
+	if err := p.sup.RunSingleton(w.Context(), cluster.Singleton{Name: "cron", MinMembers: p.minMembers, Run: run}); err != nil {
+		w.Error(err)
+	}
+}
+
+// down stops a pod. It stays listed for a while, as in a cache of DNS.
+func (w *world) down(number int) {
+	p := w.pod(number)
+	p.signal()
+	<-p.done
+	p.gone.Store(true)
+	time.AfterFunc(20*time.Second, func() { p.unlisted.Store(!p.staysListed) })
+}
+
+func (w *world) crash(number int) {
+	p := w.pod(number)
+	p.gone.Store(true)
+	p.host.Crash()
+	hidden.Get(p.sup).BeginStop()
+	p.signal()
+	p.unlisted.Store(true)
+}
+
+// halve cuts the pods 1 and 2 off from 3 and 4.
+func (w *world) halve() {
+	for i := range 4 {
+		w.Cut(ip(1+i/2), ip(3+i%2))
+	}
+}
+
+// certified returns a release whose certificates have the given lifetime. end says when the current one expires.
+func (w *world) certified(authorityLeft, lifetime time.Duration, end func() time.Time) release {
+	public, key, err := ed25519.GenerateKey(nil)
+	w.must(err)
+	ca := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true,
+		NotBefore: time.Now().Add(-9 * year), NotAfter: time.Now().Add(authorityLeft),
+	}
+	der, err := x509.CreateCertificate(nil, ca, ca, public, key)
+	w.must(err)
+	ca, err = x509.ParseCertificate(der)
+	w.must(err)
+	pool := x509.NewCertPool()
+	pool.AddCert(ca)
+
+	issue := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		leaf := &x509.Certificate{
+			SerialNumber: big.NewInt(2), DNSNames: []string{"node"}, NotBefore: end().Add(-lifetime), NotAfter: end(),
+		}
+		der, err := x509.CreateCertificate(nil, leaf, ca, public, key)
+		return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
+	}
+	config := &tls.Config{RootCAs: pool, ClientCAs: pool, ServerName: "node", GetClientCertificate: issue}
+	return release{mesh: mesh.Config{TLS: config}}
+}
