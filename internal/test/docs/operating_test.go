@@ -1,0 +1,48 @@
+//go:build docs
+
+package docs_test
+
+import (
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const operating = "docs/operating.md"
+
+func TestOperatingExplainsEachAlert(t *testing.T) {
+	t.Parallel()
+	alerts := matches(t, "metrics/alerts.yml", `- alert: (\w+)`)
+	for where, pattern := range map[string]string{"table": "(?m)^\\| `(Cluster\\w+)`", "text": `\b(Cluster[A-Z]\w+)`} {
+		if got := matches(t, operating, pattern); !slices.Equal(got, alerts) {
+			t.Errorf("the %s of %s names %q, want %q", where, operating, got, alerts)
+		}
+	}
+}
+
+// Whatever the page puts in quotes, outside of code, is the beginning of a message.
+func TestOperatingQuotesExistingMessages(t *testing.T) {
+	t.Parallel()
+	comment, irrelevant := regexp.MustCompile(`(?m)(^|\s)// .*`), regexp.MustCompile(`_test\.go$|^examples/|^internal/test/`)
+	var code strings.Builder
+	for _, file := range goFiles(t) {
+		if !irrelevant.MatchString(file) {
+			b, err := fs.ReadFile(repository(), file)
+			must(t, err)
+			code.Write(comment.ReplaceAll(b, nil))
+		}
+	}
+
+	prose := regexp.MustCompile("(?s)```.*?```|`.*?`").ReplaceAllString(matches(t, operating, `(?s)(.+)`)[0], "")
+	quotes := regexp.MustCompile(`"[^"]+"`).FindAllString(prose, -1)
+	if len(quotes) < 20 {
+		t.Errorf("found only %d quotes", len(quotes))
+	}
+	for _, quote := range quotes {
+		if !strings.Contains(code.String(), strings.TrimSuffix(quote, `"`)) {
+			t.Errorf("%s quotes %s, but no message begins like that", operating, quote)
+		}
+	}
+}
