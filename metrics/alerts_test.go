@@ -97,6 +97,9 @@ func TestAlertsFireInOutages(t *testing.T) {
 		"one node starts alone": {
 			"Split SingletonNotRunningOnce", after(release{}, 4, func(w *world) { w.up(release{list: "b"}, 5, 5) }),
 		},
+		"never enough nodes": {
+			"NodeNotReady", after(release{}, 2, func(w *world) { w.up(release{list: "b", bootstrapExpect: 2}, 3, 3) }),
+		},
 		"never ready":             {"NodeNotReady LinkMissing", after(withNewSecret(), 2, func(w *world) { w.up(withNewSecret(), 3, 3) })},
 		"cut link":                {"LinkMissing RequestsFail", after(release{}, 4, func(w *world) { w.Cut(ip(1), ip(2)) })},
 		"host stays down":         {"LinkMissing", after(release{staysListed: true}, 3, func(w *world) { w.down(1) })},

@@ -60,6 +60,7 @@ type release struct {
 	staysListed           bool   // a stopped pod stays in the list, like a host
 	mesh                  mesh.Config
 	minMembers, maxValues int
+	bootstrapExpect       int
 	failAfter             time.Duration // when the singleton fails after each start; zero means never
 }
 
@@ -179,7 +180,8 @@ func (w *world) up(r release, first, last int) {
 		p := &pod{release: r, number: number, host: w.Boot(ip(number)), done: make(chan struct{})}
 		r.mesh.Logger = slog.New(slog.NewTextHandler(&w.warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: w.source(r.list)}},
-			cluster.WithMesh(p.host.Config(r.mesh)), cluster.WithLogger(r.mesh.Logger))
+			cluster.WithMesh(p.host.Config(r.mesh)), cluster.WithLogger(r.mesh.Logger),
+			cluster.WithBootstrapExpect(r.bootstrapExpect))
 		w.must(err)
 
 		p.sup, p.registry = sup, prometheus.NewRegistry()
