@@ -100,7 +100,9 @@ func TestAlertsFireInOutages(t *testing.T) {
 		"never enough nodes": {
 			"NodeNotReady", after(release{}, 2, func(w *world) { w.up(release{list: "b", bootstrapExpect: 2}, 3, 3) }),
 		},
-		"never ready":             {"NodeNotReady LinkMissing", after(withNewSecret(), 2, func(w *world) { w.up(withNewSecret(), 3, 3) })},
+		"never ready": {
+			"NodeNotReady LinkMissing", after(withNewSecret(), 2, func(w *world) { w.up(withNewSecret(), 3, 3) }),
+		},
 		"cut link":                {"LinkMissing RequestsFail", after(release{}, 4, func(w *world) { w.Cut(ip(1), ip(2)) })},
 		"host stays down":         {"LinkMissing", after(release{staysListed: true}, 3, func(w *world) { w.down(1) })},
 		"discovery fails":         {"DiscoveryFails", after(release{}, 2, func(w *world) { w.sourceFails.Store(true) })},
@@ -110,8 +112,10 @@ func TestAlertsFireInOutages(t *testing.T) {
 		},
 		"singleton fails after 20 s":  {"SingletonFails", steady(release{failAfter: 20 * time.Second}, 3)},
 		"singleton fails after 4 min": {"SingletonFails", steady(release{failAfter: 4 * time.Minute}, 3)},
-		"crash":                       {"ValuesLost", after(release{}, 3, func(w *world) { w.crash(1); w.up(release{}, 4, 4) })},
-		"full map":                    {"RequestsFail", steady(release{maxValues: 3}, 3)},
+		"crash": {
+			"ValuesLost", after(release{}, 3, func(w *world) { w.crash(1); w.up(release{}, 4, 4) }),
+		},
+		"full map": {"RequestsFail", steady(release{maxValues: 3}, 3)},
 		"requests time out": {"RequestsFail", after(release{}, 3, func(w *world) {
 			w.pod(1).sup.SetReady(false) // so that the peers close their streams
 			time.Sleep(time.Second)

@@ -242,7 +242,8 @@ func (w *world) offer(p *pod) {
 		}
 		return errors.New("no database")
 	}
-	if err := p.sup.RunSingleton(w.Context(), cluster.Singleton{Name: "cron", MinMembers: p.minMembers, Run: run}); err != nil {
+	cron := cluster.Singleton{Name: "cron", MinMembers: p.minMembers, Run: run}
+	if err := p.sup.RunSingleton(w.Context(), cron); err != nil {
 		w.Error(err)
 	}
 }

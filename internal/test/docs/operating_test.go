@@ -25,7 +25,8 @@ func TestOperatingExplainsEachAlert(t *testing.T) {
 // Whatever the page puts in quotes, outside of code, is the beginning of a message.
 func TestOperatingQuotesExistingMessages(t *testing.T) {
 	t.Parallel()
-	comment, irrelevant := regexp.MustCompile(`(?m)(^|\s)// .*`), regexp.MustCompile(`_test\.go$|^examples/|^internal/test/`)
+	comment := regexp.MustCompile(`(?m)(^|\s)// .*`)
+	irrelevant := regexp.MustCompile(`_test\.go$|^examples/|^internal/test/`)
 	var code strings.Builder
 	for _, file := range goFiles(t) {
 		if !irrelevant.MatchString(file) {
