@@ -1,6 +1,4 @@
-//go:build alerts
-
-package metrics_test
+package alerts_test
 
 import (
 	"context"
@@ -26,14 +24,13 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/internal/testnet"
 	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/metrics"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 	"github.com/prometheus/client_golang/prometheus"
 	exporter "go.opentelemetry.io/otel/exporters/prometheus"
 	"go.opentelemetry.io/otel/sdk/metric"
-
-	"github.com/libcluster-go/cluster/metrics"
 )
 
 // A world runs pods in virtual time, sends them a request each second, and records their metrics.

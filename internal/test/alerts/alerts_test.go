@@ -1,9 +1,9 @@
-//go:build alerts
-
-package metrics_test
+package alerts_test
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -81,7 +81,21 @@ func fired(matcher string) string {
 // panel returns the first query of one of the dashboard's panels.
 func panel(t *testing.T, title string) string {
 	t.Helper()
-	query := dashboardQueries(t)[title][0]
+	type entry struct {
+		Title   string
+		Targets []struct{ Expr string }
+	}
+	var dashboard struct{ Panels []entry }
+	text, err := os.ReadFile("../../../metrics/dashboard.json")
+	if err == nil {
+		err = json.Unmarshal(text, &dashboard)
+	}
+	i := slices.IndexFunc(dashboard.Panels, func(e entry) bool { return e.Title == title })
+	if i < 0 {
+		t.Fatalf("the dashboard has no panel %q (error: %v)", title, err)
+	}
+
+	query := dashboard.Panels[i].Targets[0].Expr
 	return "(" + strings.NewReplacer("$job", ".*", "$__rate_interval", "4m").Replace(query) + ")"
 }
 
