@@ -74,7 +74,8 @@ func (m Method[In, Out]) CallOwner(
 			cause := sleep(ctx, backoff/2+rand.N(backoff/2)) //nolint:gosec // only spreads the attempts
 			expired := errors.Is(ctx.Err(), context.DeadlineExceeded)
 			if errors.Is(err, mesh.ErrNoHandler) && (expired || time.Since(began) >= warnAfter) {
-				tcpmesh.Of(c.Mesh()).Log().Once("the owner of a key doesn't serve a method", m.Name, "method", m.Name, "error", err)
+				log := tcpmesh.Of(c.Mesh()).Log() //nolint:forbidigo // this layer's way into the core
+				log.Once("the owner of a key doesn't serve a method", m.Name, "method", m.Name, "error", err)
 			}
 			if cause != nil {
 				return nil, unhandledError{fmt.Errorf("rpc: calling %s on the owner of %q: %w; last attempt: %w",

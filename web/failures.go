@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/mux"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -76,7 +75,7 @@ func (cc *connCache) failAbandoned() bool {
 	return len(cc.abandoned) > 0
 }
 
-func logFailure(sup *cluster.Supervisor, level slog.Level, kind string, code int, cause error) {
-	hidden.Get(sup).Log.Limited(level, "can't forward a request to its key's owner", kind,
+func (n node) logFailure(level slog.Level, kind string, code int, cause error) {
+	n.core.Life.Log.Limited(level, "can't forward a request to its key's owner", kind,
 		"status", code, "error", cause)
 }

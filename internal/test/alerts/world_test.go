@@ -258,7 +258,7 @@ func (w *world) crash(number int) {
 	p := w.pod(number)
 	p.gone.Store(true)
 	p.host.Crash()
-	hidden.Get(p.sup).BeginStop()
+	hidden.Get(p.sup).Life.BeginStop()
 	p.signal()
 	p.unlisted.Store(true)
 }
