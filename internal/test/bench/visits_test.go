@@ -23,7 +23,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// BenchmarkVisits compares the README's program, which counts the visits of pages, with plain handlers that count in
+// BenchmarkVisits compares examples/visits, which counts the visits of pages, with plain handlers that count in
 // Redis. It reports the CPU time of all servers for one HTTP request.
 func BenchmarkVisits(b *testing.B) {
 	for _, processes := range []int{3, 10} {
@@ -125,7 +125,7 @@ func (s *site) visit() error {
 type visitsConfig struct {
 	HTTP, Bind string
 	Hosts      []string
-	Redis      string // the server's address; empty means the README's program
+	Redis      string // the server's address; empty means examples/visits
 }
 
 // serveVisits reports once it can serve.
@@ -140,7 +140,7 @@ func serveVisits(ctx context.Context, config visitsConfig) error {
 	return countInCluster(ctx, config, listener)
 }
 
-// countInCluster is the README's program, without the status page.
+// countInCluster is examples/visits, without the status page.
 func countInCluster(ctx context.Context, config visitsConfig, listener net.Listener) error {
 	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: config.Hosts}}},
 		cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: config.Bind}))

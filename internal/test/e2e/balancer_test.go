@@ -17,7 +17,7 @@ import (
 // uses all backends in turn.
 func TestLoadBalancer(t *testing.T) {
 	t.Parallel()
-	path := readme.Build(t, readme.Program(t))
+	path := readme.Build(t, readme.Visits(t))
 	net := hosts.New(t, 5)
 	balancer := net.Hosts[4]
 	sh(t, balancer, `echo 1 >/proc/sys/net/ipv4/ip_forward

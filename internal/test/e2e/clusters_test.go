@@ -18,7 +18,7 @@ import (
 // the other by mistake: they don't link, and each logs both names, once.
 func TestTwoClusters(t *testing.T) {
 	t.Parallel()
-	path := readme.Build(t, readme.Program(t))
+	path := readme.Build(t, readme.Visits(t))
 	net := hosts.New(t, 4)
 	start := func(cluster string, host int, listed ...int) *program.Program {
 		var list []string

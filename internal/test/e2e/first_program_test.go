@@ -35,16 +35,16 @@ const (
 		"bridge docker0 172.17.0.1/16; bridge cni0 10.42.0.1/24; bridge virbr0 192.168.122.1/24\n"
 )
 
-// TestReadmeOnThreeHosts runs the README's HTTP program, as it is printed, on three hosts of
+// TestVisitsOnThreeHosts runs examples/visits on three hosts of
 // several kinds. Without any configuration but the secret and the list of hosts, they
 // form a full mesh. No other programs are available, as in a scratch image.
-func TestReadmeOnThreeHosts(t *testing.T) {
+func TestVisitsOnThreeHosts(t *testing.T) {
 	t.Parallel()
-	source := readme.Program(t)
+	source := readme.Visits(t)
 	static := readme.Build(t, source)
 	gossip := readme.Build(t, strings.NewReplacer(
 		"strategy/static", "strategy/gossip",
-		readme.Find(t, `(static\.Strategy{.*})`), `gossip.Strategy{}`,
+		readme.InVisits(t, `(static\.Strategy{.*})`), `gossip.Strategy{}`,
 	).Replace(source))
 
 	for name, tt := range map[string]struct {
@@ -108,16 +108,42 @@ func TestFirstProgramPrintsTheMembers(t *testing.T) {
 	nodes[0].Await(time.Now().Add(15*time.Second), all+`.*members: 2\n`)
 }
 
-func TestLaptop(t *testing.T) {
+func TestProgramForLibclustersUsers(t *testing.T) {
 	t.Parallel()
-	host, nodes := onLaptop(t, readme.Program(t))
+	_, nodes := onLaptop(t, readme.Libcluster(t, "(?s)```go\n(package main\n.*?)```"))
+	nodes[0].Await(time.Now().Add(15*time.Second), "nodeup 127.0.0.1:4373")
+	nodes[2].Kill()
+	nodes[0].Await(time.Now().Add(15*time.Second), "nodedown 127.0.0.1:4373")
+}
 
+func TestVisitsOnALaptop(t *testing.T) {
+	t.Parallel()
+	t.Run("as the README says", func(t *testing.T) {
+		t.Parallel()
+		host, nodes := onLaptop(t, readme.Visits(t))
+		checkVisits(t, host, nodes, readme.Find(t, `(?m)^    curl (.*)$`))
+	})
+	t.Run("as its comment says", func(t *testing.T) {
+		t.Parallel()
+		host, path := hosts.New(t, 1).Hosts[0], readme.Build(t, readme.Visits(t))
+		var nodes []*program.Program
+		for _, n := range []string{"1", "2", "3"} {
+			line := strings.Replace(readme.InVisits(t, `//\t(.* PORT=808`+n+` .*)`), "./node", "exec "+path, 1)
+			nodes = append(nodes, run(t, host, n, "/bin/bash", []string{}, "-c", line))
+		}
+		checkVisits(t, host, nodes, readme.InVisits(t, `//\tcurl (.*)`))
+	})
+}
+
+// checkVisits checks that the URLs count together, and stops the nodes.
+func checkVisits(t *testing.T, host *hosts.Host, nodes []*program.Program, urls string) {
+	t.Helper()
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: host.Dial, DisableKeepAlives: true}}
 	for _, n := range nodes {
 		n.Await(time.Now().Add(15*time.Second), program.Ready)
 	}
 	time.Sleep(time.Second) // until they know each other's states
-	for i, url := range strings.Fields(readme.Find(t, `(?m)^    curl (.*)$`)) {
+	for i, url := range strings.Fields(urls) {
 		response, err := client.Get("http://" + strings.Replace(url, "localhost", "127.0.0.1", 1))
 		if err != nil {
 			t.Fatal(err)
@@ -135,11 +161,11 @@ func TestLaptop(t *testing.T) {
 	nodes[2].Stop(syscall.SIGINT)
 }
 
-// The README's program gets an answer that is too long for the server's buffer, as a real one would be.
-func TestReadmeWithstandsBadClients(t *testing.T) {
+// examples/visits gets an answer that is too long for the server's buffer, as a real one would be.
+func TestVisitsWithstandsBadClients(t *testing.T) {
 	t.Parallel()
 	host := hosts.New(t, 1).Hosts[0]
-	source := strings.Replace(readme.Program(t), `"visit %d`, `"visit %-3000d`, 1)
+	source := strings.Replace(readme.Visits(t), `"visit %d`, `"visit %-3000d`, 1)
 	env := []string{"CLUSTER_SECRET=" + secret, "CLUSTER_BIND=127.0.0.1:4370", "PORT=8080", "ADMIN_PORT=6060"}
 	run(t, host, "node", readme.Build(t, source), env, "127.0.0.1").Await(time.Now().Add(15*time.Second), program.Ready)
 

@@ -28,11 +28,11 @@ const (
 
 func isFull() bool { return os.Getenv("CLUSTER_FULL") == "1" }
 
-// TestReadmeCountsThroughOutages disturbs one node of the README's HTTP program, while clients on all hosts count.
+// TestVisitsCountsThroughOutages disturbs one node of examples/visits, while clients on all hosts count.
 // Requests may fail, but each acknowledged visit must stay counted.
-func TestReadmeCountsThroughOutages(t *testing.T) {
+func TestVisitsCountsThroughOutages(t *testing.T) {
 	t.Parallel()
-	binary := readme.Build(t, readme.Program(t))
+	binary := readme.Build(t, readme.Visits(t))
 
 	for _, tt := range []struct {
 		name  string
@@ -77,13 +77,13 @@ func TestReadmeCountsThroughOutages(t *testing.T) {
 	}
 }
 
-// TestReadmeAfterACrash checks which pages work after kill -9, and when.
-func TestReadmeAfterACrash(t *testing.T) {
+// TestVisitsAfterACrash checks which pages work after kill -9, and when.
+func TestVisitsAfterACrash(t *testing.T) {
 	if !isFull() {
 		t.Skip("set CLUSTER_FULL=1")
 	}
 	t.Parallel()
-	binary := readme.Build(t, readme.Program(t))
+	binary := readme.Build(t, readme.Visits(t))
 
 	for name, endWait := range map[string]func(c *trio, killed time.Time){
 		"restarted": func(c *trio, _ time.Time) {
@@ -122,7 +122,7 @@ func TestReadmeAfterACrash(t *testing.T) {
 	}
 }
 
-// A trio is the README's HTTP program on three hosts. Faults hit the first.
+// A trio is examples/visits on three hosts. Faults hit the first.
 type trio struct {
 	*testing.T
 

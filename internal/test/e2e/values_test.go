@@ -20,10 +20,10 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 )
 
-// TestReadmeCountsThroughDeployments runs the README's HTTP program under busy clients, which never retry.
-func TestReadmeCountsThroughDeployments(t *testing.T) {
+// TestVisitsCountsThroughDeployments runs examples/visits under busy clients, which never retry.
+func TestVisitsCountsThroughDeployments(t *testing.T) {
 	t.Parallel()
-	s := &site{T: t, host: hosts.New(t, 1).Hosts[0], binary: readme.Build(t, readme.Program(t)), counts: map[string][]int{}}
+	s := &site{T: t, host: hosts.New(t, 1).Hosts[0], binary: readme.Build(t, readme.Visits(t)), counts: map[string][]int{}}
 	s.client = &http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{DialContext: s.host.Dial}}
 	defer s.client.CloseIdleConnections()
 	visitQuietPages := func() {

@@ -64,7 +64,7 @@ func TestRecipes(t *testing.T) {
 	if out, err := command("docker info").CombinedOutput(); err != nil {
 		t.Fatalf("no Docker Engine answers; start one, or set CLUSTER_E2E=skip: %v\n%s", err, out)
 	}
-	dir := filepath.Dir(readme.Build(t, readme.Program(t)))
+	dir := filepath.Dir(readme.Build(t, readme.Visits(t)))
 	for file, text := range map[string]string{
 		"Dockerfile":   printed(t, "(?s)```dockerfile\n(.*?)```"),
 		"compose.yaml": printed(t, "(?s)```yaml\n(services:.*?)```"),

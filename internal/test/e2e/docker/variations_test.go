@@ -53,8 +53,8 @@ func testInternalNetwork(t *testing.T) {
 	t.Parallel()
 	gossip := readme.Build(t, strings.NewReplacer(
 		"strategy/static", "strategy/gossip",
-		readme.Find(t, `(static\.Strategy{.*})`), "gossip.Strategy{BroadcastOnly: true}",
-	).Replace(readme.Program(t)))
+		readme.InVisits(t, `(static\.Strategy{.*})`), "gossip.Strategy{BroadcastOnly: true}",
+	).Replace(readme.Visits(t)))
 
 	p := project(t, "gossip", "    volumes: ['"+gossip+":/node']\nnetworks: {default: {internal: true}}\n")
 	p.AwaitFunc(time.Now().Add(formWithin), "2 replicas that are linked", fullMesh(2))

@@ -25,7 +25,7 @@ func TestWireGuard(t *testing.T) {
 	keys := t.TempDir()
 	shAll(t, all, fmt.Sprintf("cd %q; umask 077; wg genkey | tee $N | wg pubkey >$N.public", keys))
 
-	program := readme.Build(t, readme.Program(t))
+	program := readme.Build(t, readme.Visits(t))
 	recipe := readme.Recipe(t, `## A VPN.*\n\n(?:.+\n)+\n    (.+)`)
 	for _, h := range all {
 		background(t, h, "exec env PORT=8080 ADMIN_PORT=6060 "+strings.Replace(recipe, "./node", program, 1))
@@ -78,7 +78,7 @@ func background(t *testing.T, h *hosts.Host, script string) (stop func()) {
 	return stop
 }
 
-// awaitLinks waits until the README's program has n links with addresses in the VPN, on each of the hosts.
+// awaitLinks waits until examples/visits has n links with addresses in the VPN, on each of the hosts.
 func awaitLinks(t *testing.T, on []*hosts.Host, n int) {
 	t.Helper()
 	for _, h := range on {

@@ -60,10 +60,22 @@ func FirstProgram(tb testing.TB) string {
 	return Find(tb, "(?s)```go\n(package main\n.*?)```")
 }
 
-// Program returns the source of the README's HTTP program.
-func Program(tb testing.TB) string {
+// Visits returns the source of examples/visits, the HTTP service that the README and the recipes run.
+func Visits(tb testing.TB) string {
 	tb.Helper()
-	return Find(tb, "(?s).*```go\n(package main\n.*?)```")
+	return InVisits(tb, "(?s)(.+)")
+}
+
+// InVisits is like Find, for the source of examples/visits.
+func InVisits(tb testing.TB, pattern string) string {
+	tb.Helper()
+	return find(tb, "examples/visits/main.go", pattern)
+}
+
+// Libcluster is like Find, for the guide for libcluster's users.
+func Libcluster(tb testing.TB, pattern string) string {
+	tb.Helper()
+	return find(tb, "docs/libcluster.md", pattern)
 }
 
 // Build builds a program that uses the library and returns the path of the executable,

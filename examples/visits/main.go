@@ -1,0 +1,94 @@
+// Command visits is a sharded HTTP service, which counts the visits of each page. A route takes each request to the
+// page's owner, and package keyed keeps the count there. The arguments are the hosts of all nodes. In the checkout, run:
+//
+//	go build -o node ./examples/visits
+//
+// Then run one line in each of three terminals:
+//
+//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4371 PORT=8081 ./node 127.0.0.1:437{1,2,3}
+//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4372 PORT=8082 ./node 127.0.0.1:437{1,2,3}
+//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4373 PORT=8083 ./node 127.0.0.1:437{1,2,3}
+//
+// Ask each node for the same page. The page's owner counts all three visits:
+//
+//	curl localhost:8081/pages/home localhost:8082/pages/home localhost:8083/pages/home
+//
+// Stop the owner with Ctrl-C. Another node takes over, and counts on. After kill -9, the page fails for up to 20
+// seconds instead, and then starts from zero.
+//
+// If you give a node ADMIN_PORT=6060, http://localhost:6060 shows its status page.
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx)
+	stop()
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+// run runs a node until ctx is done, and then hands its counts to the other nodes.
+func run(ctx context.Context) error {
+	hosts := static.Strategy{Hosts: os.Args[1:]}
+	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: hosts}})
+	if err != nil {
+		return err
+	}
+	defer sup.Stop()
+
+	// Clients choose the keys, so the map needs limits.
+	visits, err := keyed.New(sup, "visits", keyed.Options[int]{IdleTimeout: time.Hour, MaxValues: 100_000})
+	if err != nil {
+		return err
+	}
+
+	// The status page is private, so it has its own port.
+	if port := os.Getenv("ADMIN_PORT"); port != "" {
+		go func() { log.Print(http.ListenAndServe("127.0.0.1:"+port, web.Handler(sup))) }()
+	}
+
+	mux := http.NewServeMux()
+	mux.Handle("/pages/{name}", countVisits(sup, visits))
+	mux.Handle("/debug/cluster/readyz", web.Handler(sup)) // for your load balancer
+	server := &http.Server{Addr: ":" + os.Getenv("PORT"), Handler: mux, MaxHeaderBytes: 16 << 10}
+
+	// Serve starts the supervisor. The delay gives a load balancer time to notice that this node is stopping.
+	page := web.Route{Pattern: "/pages/{name}", Key: pageName}
+	return web.Serve(ctx, sup, server, web.Options{Delay: time.Second, Routes: []web.Route{page}})
+}
+
+// pageName is the key of both the route and the map, so a request arrives where its count is.
+func pageName(r *http.Request) string { return r.PathValue("name") }
+
+func countVisits(sup *cluster.Supervisor, visits *keyed.Map[int]) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var visit int
+		err := visits.Do(r.Context(), pageName(r), func(n *int) error { // holds the key, so no I/O here
+			*n++
+			visit = *n
+			return nil
+		})
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable) // such as keyed.ErrUnavailable
+			return
+		}
+		fmt.Fprintf(w, "visit %d, on %s\n", visit, sup.Mesh().Self())
+	}
+}
