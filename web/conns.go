@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/mux"
+	"github.com/libcluster-go/cluster/web/internal/mux"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/mux"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/web/internal/mux"
 )
 
 // Most clients give up before a route does. So in an outage, requests end because their clients have gone. But clients

@@ -4,7 +4,7 @@ import (
 	"io"
 	"net"
 
-	"github.com/libcluster-go/cluster/internal/mux"
+	"github.com/libcluster-go/cluster/web/internal/mux"
 )
 
 // A tunnel is the owner's end of an upgraded connection, such as a WebSocket. A ReverseProxy calls io.Copy for each

@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
-	"github.com/libcluster-go/cluster/internal/testnet"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/config/settings"
-	"github.com/libcluster-go/cluster/internal/suite"
+	"github.com/libcluster-go/cluster/internal/testkit/suite"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )

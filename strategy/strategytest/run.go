@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/internal/suite"
+	"github.com/libcluster-go/cluster/internal/testkit/suite"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )

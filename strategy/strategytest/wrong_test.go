@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/suite"
+	"github.com/libcluster-go/cluster/internal/testkit/suite"
 )
 
 type mistake struct {

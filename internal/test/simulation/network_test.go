@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/simnet"
+	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 )
 
 const (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/simnet"
-	"github.com/libcluster-go/cluster/internal/testnet"
+	"github.com/libcluster-go/cluster/internal/testkit/simnet"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/suite"
+	"github.com/libcluster-go/cluster/internal/testkit/suite"
 	"github.com/libcluster-go/cluster/transport"
 )
 

@@ -18,7 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
-	"github.com/libcluster-go/cluster/internal/tcpmesh/specpeer"
+	"github.com/libcluster-go/cluster/internal/test/specpeer"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"

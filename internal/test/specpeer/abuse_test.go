@@ -15,8 +15,8 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
-	. "github.com/libcluster-go/cluster/internal/tcpmesh/specpeer" //nolint:revive // the frames read like SPEC.md
 	"github.com/libcluster-go/cluster/internal/test/long"
+	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive // the frames read like SPEC.md
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

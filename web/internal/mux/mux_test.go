@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/testnet"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 )
 
 const roundTrip = 20 * time.Millisecond

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/simnet"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
