@@ -14,8 +14,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/funcs"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/ownconn"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
@@ -279,7 +279,7 @@ func (w *world) wantPool(f *functions, want ...cluster.Node) {
 
 func transportOf(f *functions) contract.Transport {
 	top := f.topology("", nil)
-	return funcs.New(funcs.Config{Connect: top.Connect, Disconnect: top.Disconnect, ListNodes: top.ListNodes})
+	return ownconn.New(ownconn.Config{Connect: top.Connect, Disconnect: top.Disconnect, ListNodes: top.ListNodes})
 }
 
 func TestRule06_TopologiesWithTheSameFunctions(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/ownconn"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/transport"
@@ -20,7 +20,7 @@ import (
 
 // plain returns a transport with only the three functions of another. self may be empty.
 func plain(tr *memory.Transport, self cluster.Node) contract.Transport {
-	return funcs.New(funcs.Config{
+	return ownconn.New(ownconn.Config{
 		Self: self, Connect: tr.Connect, Disconnect: tr.Disconnect, Interval: 100 * time.Millisecond,
 		ListNodes: func(context.Context) (nodes []cluster.Node, _ error) {
 			for _, l := range tr.Links() {

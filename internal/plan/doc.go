@@ -34,8 +34,8 @@
 // This node is "removed" when its own source has dropped it and no member lists it. It has "left" once it ends its
 // links (join.go, self.go). A source is "retired" when its topology is gone.
 //
-// A "pool" is a topology with the user's own Connect, Disconnect and ListNodes, "the three functions". It has a table
-// of its own. Pools follow the same rules as the mesh, except for those in pool.go.
+// A topology with its "own connections" has the user's Connect, Disconnect and ListNodes, "the three functions". It
+// gets a separate table, which follows the same rules as that of the mesh, except for those in ownconn.go.
 //
 // # Invariants
 //

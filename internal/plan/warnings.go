@@ -138,7 +138,7 @@ func (t *Table) listsMember(s *Source) bool {
 // checkSelf finds the sources that seem to spell Topology.Self differently. The user's own connections have no
 // handshake that would notice it, so this node would connect to itself, and count twice.
 func (t *Table) checkSelf() {
-	if t.cfg.Pool == "" || t.self == "" {
+	if t.cfg.OwnTopology == "" || t.self == "" {
 		return
 	}
 

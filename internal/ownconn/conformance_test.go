@@ -1,4 +1,4 @@
-package funcs_test
+package ownconn_test
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/ownconn"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/transporttest"
 	"github.com/libcluster-go/cluster/transport"
@@ -30,7 +30,7 @@ func TestFuncsConformance(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					f := funcs.New(funcs.Config{Connect: n.Connect, Disconnect: n.Disconnect, Self: n.Self(), ListNodes: func(context.Context) (nodes []transport.Node, err error) {
+					f := ownconn.New(ownconn.Config{Connect: n.Connect, Disconnect: n.Disconnect, Self: n.Self(), ListNodes: func(context.Context) (nodes []transport.Node, err error) {
 						for _, l := range n.Links() {
 							nodes = append(nodes, l.Node)
 						}

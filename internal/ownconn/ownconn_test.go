@@ -1,4 +1,4 @@
-package funcs_test
+package ownconn_test
 
 import (
 	"bytes"
@@ -14,7 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/ownconn"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -24,11 +24,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func nothing(context.Context, transport.Node) error { return nil }
 
 // listing returns a configuration in which only ListNodes does something.
-func listing(list func(ctx context.Context) ([]transport.Node, error)) funcs.Config {
-	return funcs.Config{Connect: nothing, Disconnect: nothing, ListNodes: list, Logger: slog.New(slog.DiscardHandler)}
+func listing(list func(ctx context.Context) ([]transport.Node, error)) ownconn.Config {
+	return ownconn.Config{Connect: nothing, Disconnect: nothing, ListNodes: list, Logger: slog.New(slog.DiscardHandler)}
 }
 
-func pollFor(t *testing.T, f *funcs.Transport, d time.Duration) {
+func pollFor(t *testing.T, f *ownconn.Transport, d time.Duration) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
@@ -46,7 +46,7 @@ func wantError(t *testing.T, err error, want ...string) {
 
 func TestSelfCanChange(t *testing.T) {
 	c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
-	f := funcs.New(c)
+	f := ownconn.New(c)
 	changed := make(chan struct{}, 2)
 	go f.Monitor(t.Context(), func() { changed <- struct{}{} })
 	<-changed
@@ -80,7 +80,7 @@ func TestCallsWaitForTheList(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				f := funcs.New(listing(func(context.Context) ([]transport.Node, error) {
+				f := ownconn.New(listing(func(context.Context) ([]transport.Node, error) {
 					if done := time.Since(began) >= tt.effect; done == tt.connect {
 						return []transport.Node{"web@A:1", "b:1"}, nil
 					}
@@ -106,7 +106,7 @@ func TestCallsForOneAddressTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
 		c.Connect = func(context.Context, transport.Node) error { time.Sleep(time.Minute); return errors.New("refused") }
-		f, began := funcs.New(c), time.Now()
+		f, began := ownconn.New(c), time.Now()
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		wg.Go(func() { wantError(t, f.Connect(t.Context(), "new@a:1"), "refused") })
@@ -126,7 +126,7 @@ func TestCallsForOneAddressTakeTurns(t *testing.T) {
 func TestConcurrentCallsShareAList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lists := 0
-		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) {
+		f := ownconn.New(listing(func(context.Context) ([]transport.Node, error) {
 			lists++
 			time.Sleep(time.Second)
 			return nil, nil
@@ -160,7 +160,7 @@ func TestPoll(t *testing.T) {
 				return []transport.Node{"a:1", "x@me:1"}, nil
 			})
 			c.Self, c.Interval, c.Logger = "me:1", interval, slog.New(slog.NewTextHandler(&log, nil))
-			f := funcs.New(c)
+			f := ownconn.New(c)
 			pollFor(t, f, time.Minute+1)
 
 			if l := f.Snapshot().Links; len(l) != 1 || !l[0].Since.Equal(began) || lists != want || f.Snapshot().Err != nil {
@@ -178,7 +178,7 @@ func TestPoll(t *testing.T) {
 func TestASlowListGetsMoreTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var timeouts []time.Duration
-		f := funcs.New(listing(func(ctx context.Context) ([]transport.Node, error) {
+		f := ownconn.New(listing(func(ctx context.Context) ([]transport.Node, error) {
 			deadline, _ := ctx.Deadline()
 			timeouts = append(timeouts, time.Until(deadline))
 			<-ctx.Done()
@@ -199,7 +199,7 @@ func TestAListThatHangsIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		defer close(release)
-		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) { <-release; return nil, nil }))
+		f := ownconn.New(listing(func(context.Context) ([]transport.Node, error) { <-release; return nil, nil }))
 		go f.Monitor(t.Context(), func() {})
 
 		time.Sleep(9 * time.Second)
@@ -218,7 +218,7 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 		return errors.New("no greeting")
 	}
 
-	f := funcs.New(c)
+	f := ownconn.New(c)
 	wantError(t, f.Connect(t.Context(), "a:1"), "no greeting")
 	if links := f.Snapshot().Links; len(links) != 1 {
 		t.Errorf("got the links %v, want a:1", links)
@@ -227,7 +227,7 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 
 func TestCallsForANodeWithAName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
+		f := ownconn.New(listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
 		wantError(t, f.Connect(t.Context(), "web@a:1"), "<nil>")
 		wantError(t, f.Connect(t.Context(), "db@a:1"), "Connect … ListNodes … db@a:1")
 		wantError(t, f.Disconnect(t.Context(), "web@a:1"), "Disconnect … ListNodes … web@a:1")
@@ -238,7 +238,7 @@ func TestTheLoggerIsOptional(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := listing(func(context.Context) ([]transport.Node, error) { return nil, errors.New("can't list") })
 		c.Logger = nil
-		f := funcs.New(c)
+		f := ownconn.New(c)
 		pollFor(t, f, time.Second)
 		wantError(t, f.Snapshot().Err, "can't list")
 	})
@@ -252,12 +252,12 @@ func TestNoListFollowsACancelledCall(t *testing.T) {
 		return nil, nil
 	})
 	c.Connect = func(context.Context, transport.Node) error { cancel(); return ctx.Err() }
-	wantError(t, funcs.New(c).Connect(ctx, "a:1"), "canceled")
+	wantError(t, ownconn.New(c).Connect(ctx, "a:1"), "canceled")
 }
 
 func TestAListThatOutlastsItsCallerCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := funcs.New(listing(func(context.Context) ([]transport.Node, error) {
+		f := ownconn.New(listing(func(context.Context) ([]transport.Node, error) {
 			time.Sleep(2 * time.Second)
 			return []transport.Node{"a:1"}, nil
 		}))

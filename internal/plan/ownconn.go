@@ -12,7 +12,7 @@ import (
 //	                     with announcements                 the three functions
 //	a dropped node       leaves by itself                   is disconnected        disconnectsDropped
 //	a node in Unready    is dialled while this one joins    is never dialled       needsDial
-//	without topologies   the table goes on                  a pool's table ends    finishPool
+//	without topologies   the table goes on                  the table ends         finishOwn
 //
 // The rest follows from the facts. The three functions give no records and no instances, so no peer is reported
 // or remembered, and this node is never removed.
@@ -25,10 +25,10 @@ func (t *Table) disconnectsDropped() bool { return !t.announces }
 // still run singletons, and a joining node has to know that before it starts them.
 func (t *Table) needsDial(l *listing) bool { return !l.unready || t.announces && t.phase == joining }
 
-// finishPool ends the work for a topology with the user's own connections, once it is removed and has no call in flight
+// finishOwn ends the work for a topology with the user's own connections, once it is removed and has no call in flight
 // and nobody to disconnect. The remaining links are not ours to close; they just get their last event.
-func (t *Table) finishPool() {
-	if t.cfg.Pool == "" || len(t.sources) > 0 || len(t.disconnects.values) > 0 {
+func (t *Table) finishOwn() {
+	if t.cfg.OwnTopology == "" || len(t.sources) > 0 || len(t.disconnects.values) > 0 {
 		return
 	}
 	if slices.ContainsFunc(t.targets.values, func(x *target) bool { return x.dials.running }) {

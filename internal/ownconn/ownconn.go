@@ -1,9 +1,9 @@
-// Package funcs makes a transport from the three functions of a cluster.Topology, whose comment says what they
+// Package ownconn makes a transport from the three functions of a cluster.Topology, whose comment says what they
 // can rely on.
 //
 // Only ListNodes says what is linked. So Connect and Disconnect call the program's function, and then call
 // ListNodes until it shows the effect.
-package funcs
+package ownconn
 
 import (
 	"cmp"

@@ -8,46 +8,46 @@ import (
 	"slices"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/funcs"
+	"github.com/libcluster-go/cluster/internal/ownconn"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A pool is a topology with the user's Connect, Disconnect and ListNodes. The loop that dials its nodes differs from
+// An ownTopology has the user's Connect, Disconnect and ListNodes. The loop that dials its nodes differs from
 // that of a transport in three ways:
 //
-//   - Functions can't be compared, so all pools are assumed to share their connections. Their calls for one
-//     address never overlap, and none of them disconnects a node that another lists (poolFor).
-//   - Its nodes are members only if the supervisor has no transport (setSelfStatusOfPool, [Pools]).
-//   - It ends once its topology is gone and its nodes are disconnected (forgetPool).
-type pool struct {
+//   - Functions can't be compared, so all of these are assumed to share their connections. Their calls for one
+//     address never overlap, and none of them disconnects a node that another lists (ownReconciler).
+//   - Its nodes are members only if the supervisor has no transport (setSelfStatusOfOwn, [OwnConnections]).
+//   - It ends once its topology is gone and its nodes are disconnected (forgetOwn).
+type ownTopology struct {
 	name       string
-	functions  *funcs.Transport
+	functions  *ownconn.Transport
 	reconciler *reconciler
 }
 
-// poolFor returns the loop that dials the nodes of a topology with its own connections, and starts it if necessary. An
+// ownReconciler returns the loop that dials the nodes of a topology with its own connections, and starts it if necessary. An
 // existing one calls the new functions from now on. The caller holds mu and tables.
-func (g *Group) poolFor(name string, c funcs.Config) *reconciler {
+func (g *Group) ownReconciler(name string, c ownconn.Config) *reconciler {
 	c.Connect, c.Disconnect = g.withCallLock(c.Connect), g.withCallLock(g.unlessListed(c.Disconnect))
 
-	for _, p := range g.pools {
+	for _, p := range g.own {
 		if p.name == name {
 			p.functions.Reconfigure(c)
 			return p.reconciler
 		}
 	}
-	functions := funcs.New(c)
+	functions := ownconn.New(c)
 
-	r := g.newReconciler(functions, plan.Config{Pool: name, ListedElsewhere: g.listedInPool}, g.setSelfStatusOfPool)
+	r := g.newReconciler(functions, plan.Config{OwnTopology: name, ListedElsewhere: g.listedByOwn}, g.setSelfStatusOfOwn)
 	g.spawn(r.run)
-	g.pools = append(g.pools, pool{name, functions, r})
+	g.own = append(g.own, ownTopology{name, functions, r})
 	return r
 }
 
-// setSelfStatusOfPool lets the topologies with their own connections decide whether this node has joined, if there is
+// setSelfStatusOfOwn lets the topologies with their own connections decide whether this node has joined, if there is
 // no transport to do that. The node has joined once one of them says so, and stays joined.
-func (g *Group) setSelfStatusOfPool(s plan.SelfStatus) {
+func (g *Group) setSelfStatusOfOwn(s plan.SelfStatus) {
 	if g.main != nil {
 		return
 	}
@@ -55,24 +55,24 @@ func (g *Group) setSelfStatusOfPool(s plan.SelfStatus) {
 	g.selfStatus.Lock()
 	defer g.selfStatus.Unlock()
 	if s.Joining == "" {
-		g.poolJoined = true
+		g.ownJoined = true
 	}
-	if g.poolJoined {
+	if g.ownJoined {
 		s = plan.SelfStatus{}
 	}
 	g.cfg.SetSelfStatus(s)
 }
 
-// forgetPool forgets a removed topology with its own connections, once its nodes are disconnected. The caller holds
+// forgetOwn forgets a removed topology with its own connections, once its nodes are disconnected. The caller holds
 // tables.
-func (g *Group) forgetPool(r *reconciler) {
-	g.pools = slices.DeleteFunc(g.pools, func(p pool) bool { return p.reconciler == r })
+func (g *Group) forgetOwn(r *reconciler) {
+	g.own = slices.DeleteFunc(g.own, func(p ownTopology) bool { return p.reconciler == r })
 	g.cfg.TransportChanged()
 }
 
-// listedInPool reports whether any topology with its own connections lists a node. The caller holds tables.
-func (g *Group) listedInPool(n transport.Node) bool {
-	return slices.ContainsFunc(g.pools, func(p pool) bool { return p.reconciler.table.Lists(n) })
+// listedByOwn reports whether any topology with its own connections lists a node. The caller holds tables.
+func (g *Group) listedByOwn(n transport.Node) bool {
+	return slices.ContainsFunc(g.own, func(p ownTopology) bool { return p.reconciler.table.Lists(n) })
 }
 
 type nodeFunc = func(context.Context, transport.Node) error
@@ -87,7 +87,7 @@ func (g *Group) withCallLock(f nodeFunc) nodeFunc {
 func (g *Group) unlessListed(disconnect nodeFunc) nodeFunc {
 	return func(ctx context.Context, n transport.Node) error {
 		g.tables.Lock()
-		listed := g.listedInPool(n)
+		listed := g.listedByOwn(n)
 		g.tables.Unlock()
 
 		if listed {
@@ -97,22 +97,22 @@ func (g *Group) unlessListed(disconnect nodeFunc) nodeFunc {
 	}
 }
 
-// Pools stands in for the transport of a supervisor that has none. Its links are those of all topologies with the
+// OwnConnections stands in for the transport of a supervisor that has none. Its links are those of all topologies with the
 // user's own connections.
-type Pools struct{ Group *Group }
+type OwnConnections struct{ Group *Group }
 
 var errNoAnnouncements = fmt.Errorf("your own connections carry no states, roles or singletons; use the mesh: %w",
 	errors.ErrUnsupported)
 
 // Announce fails with [errors.ErrUnsupported], because the user's own connections can't carry this node's state.
-func (Pools) Announce(contract.Announcement) error { return errNoAnnouncements }
+func (OwnConnections) Announce(contract.Announcement) error { return errNoAnnouncements }
 
 // Sync fails with [errors.ErrUnsupported], because the user's own connections can't ask peers for a confirmation.
-func (Pools) Sync(context.Context) ([]string, error) { return nil, errNoAnnouncements }
+func (OwnConnections) Sync(context.Context) ([]string, error) { return nil, errNoAnnouncements }
 
 // Snapshot combines the topologies with their own connections. It returns each linked node once, and the first name
 // that any of them has for this node.
-func (p Pools) Snapshot() (all contract.Snapshot) {
+func (p OwnConnections) Snapshot() (all contract.Snapshot) {
 	_, reconcilers := p.Group.current()
 	for _, r := range reconcilers {
 		s := r.transport.Snapshot()
