@@ -471,7 +471,8 @@ func TestWatch(t *testing.T) {
 		{"a slow first lookup", answers{{Nodes: nodes("a:1"), Provisional: true}, list("a:1", "b:1")}, "10s[a:1 b:1]"},
 		{
 			"a slow lookup after a failed one",
-			answers{failure(), {Nodes: nodes("a:1"), Provisional: true, Err: errSource}, list("a:1", "b:1")}, "20s[a:1 b:1]",
+			answers{failure(), {Nodes: nodes("a:1"), Provisional: true, Err: errSource}, list("a:1", "b:1")},
+			"20s[a:1 b:1]",
 		},
 		{"a first lookup that fails in part", answers{{Nodes: nodes("a:1"), Err: errSource}}, "0s[a:1]"},
 		{"kept", answers{list("a:1"), {Unready: nodes("a:1", "b:1"), Complete: true}, list("a:1")}, "0s[a:1]10s[]20s[a:1]"},

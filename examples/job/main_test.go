@@ -105,7 +105,7 @@ func TestScheduleFollowsTheWallClock(t *testing.T) {
 	for name, lag := range map[string]func(time.Duration) time.Duration{
 		"20 ppm slow": func(d time.Duration) time.Duration { return d / 50_000 },
 		"20 ppm fast": func(d time.Duration) time.Duration { return -d / 50_000 },
-		"set back":    func(d time.Duration) time.Duration { return min(d/(10*interval), 1) * interval / 5 },
+		"set back":    func(d time.Duration) time.Duration { return min(max(d-10*interval, 0), interval/5) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 60*interval+interval/2)

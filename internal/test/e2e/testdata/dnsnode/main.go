@@ -11,12 +11,11 @@ import (
 	"strings"
 	"time"
 
-	miekg "github.com/miekg/dns"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/static"
+	miekg "github.com/miekg/dns"
 )
 
 func main() {
