@@ -67,3 +67,24 @@ func TestHangingUpOnAHealthyOwnerIsNoFailure(t *testing.T) {
 		}
 	})
 }
+
+// A new node knows no owner at first. That is an outage only if it lasts.
+func TestOnlyALongWaitOnAJoiningNodeIsAFailure(t *testing.T) {
+	eachProtocol(t, func(t *testing.T) {
+		s := newSite(t, nothing)
+		room := s.room(1)
+		s.Crash(0)
+		s.Partition([]int{0}, []int{1, 2})
+		s.Restart(0)
+
+		for want, timeout := range []time.Duration{70 * time.Millisecond, 3300 * time.Millisecond} {
+			client := s.client(0)
+			client.Timeout = timeout
+			send(client, request("GET", room, nil))
+			time.Sleep(time.Second)
+			if got := s.Node(0).Status().Routes[0].Failed; got != int64(want) {
+				t.Errorf("got %d failures after a wait of %s, want %d", got, timeout, want)
+			}
+		}
+	})
+}
