@@ -66,8 +66,9 @@ func TestDoctorNamesAServerOnlyCertificate(t *testing.T) {
 			if c := checks["certificate "+serverOnly]; !strings.Contains(c.Error, "clientAuth") {
 				t.Errorf("got %+v; want an error that names clientAuth", c)
 			}
-			if c := checks["handshake "+good[0]]; strings.Contains(c.Fix, "clientAuth") || !strings.Contains(c.Note, "/readyz") {
-				t.Errorf("got %+v; want it to point to /readyz, and not to blame the node's certificate", c)
+			c := checks["handshake "+good[0]]
+			if strings.Contains(c.Fix, "clientAuth") || !strings.Contains(c.Note, "status page") {
+				t.Errorf("got %+v; want it to point to the status page, and not to blame the node's certificate", c)
 			}
 		})
 	}

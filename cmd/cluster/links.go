@@ -67,7 +67,8 @@ func missingLinks(members []node) (problems []check) {
 		if len(apart) > 0 {
 			problems = append(problems, check{
 				Check: "links", Node: n.Node, Error: "it isn't linked with " + list(apart),
-				Fix: "check that these nodes use this source, and run cluster doctor on their hosts",
+				Fix: "run cluster doctor on their hosts: a firewall may be between them, " +
+					"or their sources may not list each other",
 			})
 		}
 	}

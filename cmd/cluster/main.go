@@ -24,6 +24,7 @@
 // are linked with each other, and that each singleton runs once. It reports the problem of each
 // node and says how to fix it. With -json, each check is a JSON object on a line.
 // A node that is joining or awaited is a problem too, and so is one that has failed with values in the last 5 minutes.
+// A check that the doctor can't decide is marked "unknown", and doesn't affect the exit status.
 //
 // Run it where a node runs, with the environment of that node. It is safe in production:
 // it only observes, and makes no link, so your program sees no node come or go. A removed

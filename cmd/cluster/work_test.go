@@ -171,7 +171,10 @@ func TestDoctorFindsTwoCopiesOfASingleton(t *testing.T) {
 	offer(t, right[0], "report", 1)
 
 	both := slices.Concat(left, right)
-	both.examine(t, "links "+slices.Min(both.addrs()), "singleton report")
+	links := "links " + slices.Min(both.addrs())
+	if c := both.examine(t, links, "singleton report")[links]; !texts.Has(c.Fix, "firewall … sources") {
+		t.Errorf("got %+v; want a fix that names both causes", c)
+	}
 }
 
 func TestDoctorDoesNotBlameTheNetworkForARemovedNode(t *testing.T) {
