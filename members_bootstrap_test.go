@@ -137,11 +137,15 @@ func TestBootstrapExpectIgnoresAStoppingPod(t *testing.T) {
 // The old pod may have values to hand over.
 func TestAnyPeerThatHasJoinedIsEnough(t *testing.T) {
 	t.Parallel()
-	for _, state := range []string{"held back", "stopping"} {
+	for _, state := range []string{"held back", "stopping", "stopping, and never ready"} {
 		withDeployment(t, state, func(d *deployment) {
 			old := d.start(1, release{})[0]
-			d.wantReady(time.Second, old)
-			if old.sup.SetReady(false); state == "stopping" {
+			if state != "stopping, and never ready" {
+				d.wantReady(time.Second, old)
+			}
+			old.sup.SetReady(false)
+			d.publish()
+			if state != "held back" {
 				must(d, old.sup.Drain(d.Context()))
 			}
 			d.wantReady(time.Second, d.start(1, release{expect: 3})...)

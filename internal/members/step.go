@@ -115,6 +115,10 @@ func (t *Tracker) decide(ctx context.Context, c *clock, s contract.Snapshot) (co
 	if ready && t.identity == "" {
 		t.identity = chooseIdentity(s)
 	}
+	stopsWhileHeldBack := t.conditions.stopping && t.readiness.Reason == transport.HeldBack
+	if stopsWhileHeldBack && t.identity == "" {
+		t.identity = s.Self.Addr() // nothing else would tell its replacement that this node has joined
+	}
 	if ready {
 		t.warnOfSharedName(s)
 	}
