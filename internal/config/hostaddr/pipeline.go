@@ -57,7 +57,8 @@ func (e evaluator) value(node parse.Node) (any, error) {
 	case *parse.StringNode:
 		return n.Text, nil
 	case *parse.NumberNode:
-		if i, err := strconv.ParseInt(n.Text, 0, strconv.IntSize); err == nil {
+		looksLikeFloat := strings.ContainsAny(n.Text, "eE") // as -0xe does to Execute
+		if i, err := strconv.ParseInt(n.Text, 0, strconv.IntSize); err == nil && !looksLikeFloat {
 			return int(i), nil
 		}
 	case *parse.DotNode:

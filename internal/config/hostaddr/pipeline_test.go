@@ -45,6 +45,7 @@ func wrongTemplates() map[string]string {
 		`{{ .GetPrivateIP }}`:                      ".GetPrivateIP … pipelines",
 		`{{ GetAllInterfaces.Len }}`:               ".Len … pipelines",
 		`{{ attr "name" nil }}`:                    "nil … pipelines",
+		`{{ -0xe00000 }}`:                          "0xe00000 … pipelines",
 		`{{ 1e6 }}`:                                "1e6 … pipelines",
 		`{{ . | limit 1.5 }}`:                      "1.5 … pipelines",
 		`{{ "a" "b" }}`:                            `"a" … pipelines`,
@@ -148,7 +149,7 @@ func isPlain(node parse.Node, funcs map[string]any) bool {
 	switch n := node.(type) {
 	case *parse.TextNode, *parse.StringNode, *parse.DotNode:
 	case *parse.NumberNode:
-		return regexp.MustCompile(`^(?i)[-+]?(0x[\da-f_]+|[\dob_]+)$`).MatchString(n.Text)
+		return regexp.MustCompile(`^(?i)[-+]?(0x[\da-df_]+|[\dob_]+)$`).MatchString(n.Text)
 	case *parse.IdentifierNode:
 		return funcs[n.Ident] != nil
 	case *parse.ListNode:
