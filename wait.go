@@ -18,8 +18,8 @@ const maxMissing = 8
 // with just one instance. While a ready node is alone, it owns every key. If that is unsafe for your service, see
 // [WithBootstrapExpect]. To cover a later partition too, reject requests while [Members.Len] is less than 2.
 //
-// A node may never become ready if its secret is wrong, if its strategy keeps returning errors, or if it can't reach
-// the pods that Kubernetes reports as serving. If ctx ends before the node is ready, the error explains the problem.
+// A node may never become ready, for example if its secret is wrong, if its strategy keeps returning errors, or if too
+// few nodes run for WithBootstrapExpect. If ctx ends before the node is ready, the error explains the problem.
 //
 // WaitReady also fails if Drain, Stop or Shutdown has been called. That error wraps [ErrStopped].
 func (s *Supervisor) WaitReady(ctx context.Context) error {

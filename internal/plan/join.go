@@ -101,7 +101,7 @@ func (t *Table) refusalObstacle() string {
 	if refusals <= t.links() {
 		return ""
 	}
-	return fmt.Sprintf("more of its links are refused (%d) than are up (%d); between %s and %s, %s; "+
+	return fmt.Sprintf("links with %d listed addresses are refused, and %d are up; between this node (%s) and %s, %s; "+
 		"if the other nodes are at fault, repair or stop them",
 		refusals, t.links(), t.self.Addr(), example.Node, example.Advice)
 }
