@@ -26,8 +26,8 @@ type ownTopology struct {
 	reconciler *reconciler
 }
 
-// ownReconciler returns the loop that dials the nodes of a topology with its own connections, and starts it if necessary. An
-// existing one calls the new functions from now on. The caller holds mu and tables.
+// ownReconciler returns the loop that dials the nodes of a topology with its own connections, and starts it if
+// necessary. An existing one calls the new functions from now on. The caller holds mu and tables.
 func (g *Group) ownReconciler(name string, c ownconn.Config) *reconciler {
 	c.Connect, c.Disconnect = g.withCallLock(c.Connect), g.withCallLock(g.unlessListed(c.Disconnect))
 
