@@ -128,6 +128,9 @@ func checkGone(t *testing.T, c *clustertest.Cluster) {
 	}
 }
 
+// padding returns the end of a record without values, and n bytes that a later release could have added.
+func padding(n int) string { return NameSet() + U64(0) + NameSet() + strings.Repeat("x", n) }
+
 // forge returns a record that no later one can replace.
 func forge(state int, value string) string {
 	return U64(
@@ -254,7 +257,7 @@ func TestInventedMembers(t *testing.T) {
 		p.SendAll(Peers, List(entries[:len(entries)/2]...))
 		p.SendAll(Peers, List(entries[len(entries)/2:]...))
 
-		large := Block(forge(0, "") + strings.Repeat("x", 190<<10))
+		large := Block(forge(0, "") + padding(190<<10))
 		for _, entry := range entries[:2*maxPeers] {
 			p.SendAll(Relay, entry[:16]+large)
 			synctest.Wait()
@@ -285,7 +288,7 @@ func TestFloodOfMembershipFrames(t *testing.T) {
 	abuse(t, 0, func(t *testing.T, _ *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for i := range uint64(300) {
-			p.SendAll(Record, U64(1+i)+forge(0, "")[8:]+strings.Repeat("x", 100<<10))
+			p.SendAll(Record, U64(1+i)+forge(0, "")[8:]+padding(100<<10))
 			p.SendAll(Sync, U64(1+i)+List())
 			p.SendAll(Message, Short(fmt.Sprintf("%255d", i))+String("")+"no handler")
 			p.SendAll(200, "an unknown frame")
