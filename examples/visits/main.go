@@ -51,7 +51,6 @@ func run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	defer sup.Stop()
 
 	// Clients choose the keys, so the map needs limits.
 	visits, err := keyed.New(sup, "visits", keyed.Options[int]{IdleTimeout: time.Hour, MaxValues: 100_000})
@@ -69,7 +68,7 @@ func run(ctx context.Context) error {
 	mux.Handle("/debug/cluster/readyz", web.Handler(sup)) // for your load balancer
 	server := &http.Server{Addr: ":" + os.Getenv("PORT"), Handler: mux, MaxHeaderBytes: 16 << 10}
 
-	// Serve starts the supervisor. The delay gives a load balancer time to notice that this node is stopping.
+	// Serve starts and stops the supervisor. The delay gives a load balancer time to notice the stop.
 	page := web.Route{Pattern: "/pages/{name}", Key: pageName}
 	return web.Serve(ctx, sup, server, web.Options{Delay: time.Second, Routes: []web.Route{page}})
 }
