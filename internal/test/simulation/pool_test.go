@@ -174,7 +174,8 @@ func (p *pool) disconnect(ctx context.Context, n cluster.Node) error {
 		c.closes = time.Now().Add(closeTime)
 	}
 	c.disconnects++
-	if c.disconnects > maxDisconnects {
+	// Each topology, even a removed one, calls its own Disconnect. Seed 6147 has four.
+	if c.disconnects > max(maxDisconnects, len(p.model.topologies)) {
 		w.failf("functions: %s calls Disconnect for %s %d times within %s", p, n, c.disconnects, closeTime)
 		delete(p.conns, n) // or else virtual time may stand still
 	}

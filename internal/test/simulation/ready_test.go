@@ -11,8 +11,8 @@ import (
 // This file says who is in the cluster, after "Removal" and "Joining" in docs/failures.md:
 //
 // A ready node is removed when one of its own sources has dropped it, that source's answer lists a
-// ready peer that it is linked with, and no node lists it. It links with no node until one of its own
-// sources lists it.
+// ready peer that it is linked with, and no node lists it. The node and that peer must have been ready
+// for a grace period. It links with no node until one of its own sources lists it.
 //
 // The model doesn't know the order of what happens within a moment, or what a dial has shown. So it
 // has the rule twice: when a node may be removed, and when it must be.
@@ -30,6 +30,13 @@ func (p *process) updateRemoval() {
 	if p.mayBeRemoved {
 		p.lastRemovable = time.Now()
 	}
+
+	// A dropped node that finds its cluster again, or becomes ready, gets a whole grace period from then on.
+	inGrace := p.mayBeRemoved && p.ready && slices.ContainsFunc(p.applied(), p.listsReadyPeer)
+	if inGrace && !p.inGrace {
+		p.world.changedAt(time.Now())
+	}
+	p.inGrace = inGrace
 }
 
 // mayRemove reports whether a source has dropped this node, and lists another that may be its peer.
@@ -88,13 +95,23 @@ func (p *process) mustBeRemoved() bool {
 		return false // a member without a link can't say that it doesn't list this node
 	}
 
-	isReadyPeer := func(target cluster.Node) bool {
-		return slices.ContainsFunc(peers, func(q *process) bool { return q.ready && standsFor(target, q) })
-	}
 	return slices.ContainsFunc(p.applied(), func(t *topology) bool {
-		a := t.lastAnswer
-		return a.Complete && !t.source.hidesUnready && slices.ContainsFunc(a.Nodes, isReadyPeer) && p.knowsOfDrop(t)
+		return t.lastAnswer.Complete && !t.source.hidesUnready && p.listsReadyPeer(t) && p.knowsOfDrop(t)
 	})
+}
+
+// listsReadyPeer reports whether this node knows that a source's answer names one of its ready peers. Only a dial shows
+// where an alias leads, and a firewall may prevent that, as in the seeds 5751 and 8221.
+func (p *process) listsReadyPeer(t *topology) bool {
+	for _, q := range p.world.running() {
+		isKnownName := func(target cluster.Node) bool {
+			return standsFor(target, q) && (target.Addr() == q.node.Addr() || canDial(p.machine, q.machine))
+		}
+		if q.ready && p.isLinked(q) && slices.ContainsFunc(t.lastAnswer.Nodes, isKnownName) {
+			return true
+		}
+	}
+	return false
 }
 
 // knowsOfDrop reports whether a source has dropped a name that this node knew as its own, and no other

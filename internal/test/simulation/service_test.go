@@ -35,6 +35,7 @@ type service struct {
 	draining       bool
 
 	mayBeRemoved  bool
+	inGrace       bool      // the node may be removed, and its own grace period runs or is over
 	lastRemovable time.Time // when mayBeRemoved was last true
 
 	hadLink     map[*process]bool      // the processes with which the node has had a steady link

@@ -15,7 +15,7 @@ type timings struct {
 
 	// settleTime is how long the cluster may take to recover from the last change: one redialInterval
 	// or the wait before a node joins alone, and some seconds for the peers to report each other. A
-	// step, a source's new answer and the end of a grace are changes.
+	// step, a source's new answer, the end of a grace, and the start of a node's own grace are changes.
 	settleTime time.Duration
 }
 
