@@ -205,6 +205,23 @@ func TestCallOutlastsABalancer(t *testing.T) {
 	})
 }
 
+// Two balancers have led to the peer, and now both pick a dead host.
+func TestStreamOutlastsTwoBalancers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := newFakeNet()
+		from, to := network.listen(t, 0, nil), network.listen(t, 1, nil)
+		serveEcho(t, to)
+		network.powerOff(2)
+		for _, balancer := range []int{8, 9} {
+			network.Balance(hostIP(balancer), hostIP(1))
+			must(t, from.Connect(t.Context(), nodeAt(balancer)))
+			synctest.Wait()
+			network.Balance(hostIP(balancer), hostIP(2))
+		}
+		wantEcho(t, from, to, from.cfg.HandshakeTimeout+time.Second)
+	})
+}
+
 // One failed dial is enough to learn the way, even if its deadline is short.
 func TestBurstOfStreamsThatAreCalledBack(t *testing.T) {
 	withCalling(t, func(c *calling) {
