@@ -171,7 +171,8 @@ func withFiber(a app) error {
 	}
 	defer a.sup.Stop()
 
-	server := fiber.New(fiber.Config{DisableStartupMessage: true})
+	// As its documentation says, Shutdown needs a ReadTimeout. Otherwise it may never return, and Stop would never run.
+	server := fiber.New(fiber.Config{DisableStartupMessage: true, ReadTimeout: 5 * time.Second, IdleTimeout: time.Minute})
 	server.Post("/:key", func(c *fiber.Ctx) error {
 		count, err := a.visit(c.UserContext(), c.Params("key")) // Fiber overwrites this key after the request
 		if err != nil {
