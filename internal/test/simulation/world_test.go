@@ -187,7 +187,12 @@ func (w *world) pause() {
 
 // settle waits until nothing has changed for settleTime, and checks the result.
 func (w *world) settle() {
-	for time.Since(w.lastChange) < w.settleTime {
+	// One change can lead to a few others, but a cluster that is left alone must come to rest.
+	limit := 10 * w.settleTime
+	for start := time.Now(); time.Since(w.lastChange) < w.settleTime; {
+		if time.Since(start) > limit {
+			w.failf("the cluster still changes %s after the last step", limit)
+		}
 		w.sleep(w.settleTime - time.Since(w.lastChange))
 	}
 
