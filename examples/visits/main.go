@@ -14,7 +14,8 @@
 //	curl localhost:8081/pages/home localhost:8082/pages/home localhost:8083/pages/home
 //
 // Stop the owner with Ctrl-C. Another node takes over, and counts on. After kill -9, the page fails for up to 20
-// seconds instead, and then starts from zero.
+// seconds instead, and then starts from zero. If you then stop the last node, it reports its counts as lost, because
+// it can't tell that crash from a partition.
 //
 // If you give a node ADMIN_PORT=6060, http://localhost:6060 shows its status page.
 package main
