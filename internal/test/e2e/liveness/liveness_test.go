@@ -83,9 +83,11 @@ func shortOrFull[T any](short, full T) T {
 	return short
 }
 
+// Each packet is lost on its own. With segmentation offload, the bridge would drop 20 packets at once. Such bursts
+// can end a link, in about one of a hundred full runs on a host with BBR; see "Limits" in docs/failures.md.
 func TestPacketLoss(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, 0)
+	w := newWorld(t, 0, "ip link set eth0 gso_max_segs 1")
 
 	w.Lose(5, w.Hosts...)
 	time.Sleep(shortOrFull(12*time.Second, 5*time.Minute))
