@@ -84,7 +84,7 @@ func shortOrFull[T any](short, full T) T {
 }
 
 // Each packet is lost on its own. With segmentation offload, the bridge would drop 20 packets at once. Such bursts
-// can end a link, in about one of a hundred full runs on a host with BBR; see "Limits" in docs/failures.md.
+// occasionally end a link; see "Limits" in docs/failures.md.
 func TestPacketLoss(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 0, "ip link set eth0 gso_max_segs 1")
