@@ -31,15 +31,15 @@ func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
 		time.Sleep(day)
 		dials := tr.since(time.Time{}, "a:1")
 		for i := 1; i < len(dials); i++ {
-			if d := dials[i].Sub(dials[i-1]); d > maxBackoff || i == 1 && d > 100*time.Millisecond {
+			if d := dials[i].Sub(dials[i-1]); d > retryInterval || i == 1 && d > 100*time.Millisecond {
 				w.Errorf("%s between attempts %d and %d", d, i, i+1)
 			}
 		}
-		if most := int(day / maxBackoff * 4); len(dials) > most {
+		if most := int(day/retryInterval) + 10; len(dials) > most {
 			w.Errorf("%d attempts in a day, more than %d", len(dials), most)
 		}
 		w.join("a:1")
-		time.Sleep(maxBackoff)
+		time.Sleep(retryInterval)
 		w.wantLinked("after a day", "a:1")
 	})
 }

@@ -56,10 +56,7 @@ func TestAwaitedMemberIsDialledEverySecondForAMinute(t *testing.T) {
 
 func TestAwaitingAMemberShortensItsBackoff(t *testing.T) {
 	r := newRig(t, "a:1")
-	for pause := range strings.FieldsSeq("0s 100ms 200ms 400ms 800ms 1.6s 3.2s") {
-		r.want(pause, "+a:1")
-		r.fail("a:1")
-	}
+	r.wantPauses("0s 100ms 200ms 400ms 800ms 1.6s 2s", Unreachable, 1)
 	r.want("500ms", "")
 	r.Input.Failed = []contract.Tombstone{{Node: "a:1", Since: r.now, Singletons: contract.NameSet{1}}}
 	r.want("500ms", "+a:1")

@@ -71,7 +71,9 @@ func (d *driver) act() Input {
 	default:
 		for _, n := range d.dials {
 			kind := d.IntN(6)
-			v.Connects = append(v.Connects, Result{Node: n, Err: failure, Self: kind == 0, Unwanted: kind == 1, Refusals: kind / 5})
+			v.Connects = append(v.Connects, Result{
+				Node: n, Err: failure, Self: kind == 0, Failure: Failure(kind % 4), Addresses: 1 + kind, Refusals: kind / 5,
+			})
 		}
 		d.dials = nil
 	}

@@ -59,7 +59,8 @@ func (t *Table) updateRoutes() {
 }
 
 func (t *Table) routeGained(x *target) {
-	x.dials.failures, x.dials.last.Unwanted = 0, false
+	x.dials.failures, x.dials.hasWorked = 0, true
+	x.dials.last.Failure = Unreachable // a refusal no longer holds
 	x.route.since = t.now
 	t.setTrigger(x, nodeReached)
 }

@@ -14,6 +14,9 @@ const (
 	// A single failed dial is worth a warning if it has taken at least slowDial.
 	slowDial = 2 * time.Second
 
+	// restartTime is how long a node that has stopped gracefully may be away before its failed dials deserve a warning.
+	restartTime = time.Minute
+
 	// outdatedFor is how long the answer of a polled source may be outdated. It covers a cache and the next poll.
 	outdatedFor = timing.CacheTimeout + 10*time.Second
 
@@ -58,7 +61,7 @@ func (x *target) deservesWarning() bool {
 	case x.isUnwanted():
 		return x.dials.failures >= 2 // they are usually 30 seconds apart
 	case x.route.endedOnPurpose:
-		return x.dials.failures >= 10 // 25 to 50 seconds of refused dials
+		return x.dials.began.Sub(x.route.since) >= restartTime
 	default:
 		// That is about a second of refused dials, or one dial of a silent host.
 		return x.dials.failures >= 5 || x.dials.took >= slowDial

@@ -42,7 +42,7 @@ func (t *swimTransport) Connect(ctx context.Context, n transport.Node) error {
 	linked := slices.DeleteFunc(slices.Clone(nodes), func(to transport.Node) bool { return !t.linked(to) })
 	t.change(func() { t.table.setName(n, linked) })
 
-	err = errors.Join(errs...)
+	err = contract.JoinAddressErrors(errs)
 	switch {
 	case len(nodes) == 0:
 		return fmt.Errorf("memberlist: %s: %w", n, transport.ErrSelf)

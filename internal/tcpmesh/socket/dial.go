@@ -201,7 +201,7 @@ func DialAll(targets []Target, connect func(Target) error) error {
 		}
 	}
 
-	switch err := errors.Join(errs...); {
+	switch err := contract.JoinAddressErrors(errs); {
 	case linked && err != nil:
 		return fmt.Errorf("%w: %w", contract.ErrPartial, err)
 	case !linked && err == nil:

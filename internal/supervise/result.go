@@ -1,0 +1,66 @@
+package supervise
+
+import (
+	"errors"
+	"net"
+
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// dialResult works out what the table needs to know about the error of a Connect. The table can't do that itself,
+// because it runs under a lock, and the methods of an error may be the user's code.
+func (c Config) dialResult(n transport.Node, err error) plan.Result {
+	if err == nil {
+		return plan.Result{Node: n}
+	}
+
+	addresses, ok := errors.AsType[contract.AddressErrors](err)
+	if !ok {
+		addresses = contract.AddressErrors{err}
+	}
+	return plan.Result{
+		Node: n, Err: err, Text: calls.Text(err), Advice: c.Advice(err),
+
+		Failure:   classify(addresses),
+		Addresses: len(addresses),
+		Refusals:  count(addresses, isIncompatible),
+		Self:      errors.Is(err, transport.ErrSelf),
+		Partial:   errors.Is(err, contract.ErrPartial),
+		Silent:    c.IsSilence(err),
+	}
+}
+
+// classify says how far a failed dial got. If the addresses behind a name differ, the one that got furthest decides.
+func classify(addresses contract.AddressErrors) plan.Failure {
+	switch {
+	case errors.Is(addresses, contract.ErrUnwanted):
+		return plan.Unwanted
+	case errors.Is(addresses, contract.ErrRefused), isIncompatible(addresses):
+		return plan.Refused
+	case count(addresses, isUnanswered) == len(addresses):
+		return plan.Unanswered
+	default:
+		return plan.Unreachable
+	}
+}
+
+func isIncompatible(err error) bool { return errors.Is(err, contract.ErrIncompatible) }
+
+// isUnanswered reports whether TCP has timed out while connecting. Package net reports a slow DNS lookup in the same
+// way, but without an address.
+func isUnanswered(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial" && op.Addr != nil && op.Timeout()
+}
+
+func count(errs []error, matches func(error) bool) (n int) {
+	for _, err := range errs {
+		if matches(err) {
+			n++
+		}
+	}
+	return n
+}
