@@ -125,6 +125,9 @@ func (p *process) observe(event cluster.Event) {
 		p.connected(newLink(e.Node, e.Topology, e.OwnConnection))
 	case cluster.NodeDisconnected:
 		p.disconnected(newLink(e.Node, e.Topology, e.OwnConnection), e.Cause)
+	case cluster.ConnectFailed:
+		p.healing.dialFailed(e.Node, e.Err)
+		return
 	default:
 		return
 	}

@@ -37,6 +37,10 @@ type pool struct {
 	busy       map[cluster.Node]bool      // a call is in flight
 	lastActive map[cluster.Node]time.Time // when a call last ended, or the node last counted as linked
 	dropping   map[string]time.Time       // when Disconnect was last called for an address
+
+	// returnedNil says when Connect last returned nil for a node, unless a lasting link has followed. Without such a
+	// link, the next call may wait for maxBackoff.
+	returnedNil map[cluster.Node]time.Time
 }
 
 // A conn is a connection. ListNodes returns it between the times opens and closes.
@@ -51,6 +55,7 @@ func newPool(p *process) *pool {
 		process: p, conns: map[cluster.Node]*conn{},
 		given: map[cluster.Node]bool{}, everListed: map[cluster.Node]bool{},
 		busy: map[cluster.Node]bool{}, lastActive: map[cluster.Node]time.Time{}, dropping: map[string]time.Time{},
+		returnedNil: map[cluster.Node]time.Time{},
 	}
 }
 
@@ -130,6 +135,14 @@ func (p *pool) connect(ctx context.Context, n cluster.Node) error {
 		return err
 	}
 
+	err := p.dial(ctx, n)
+	if err == nil {
+		p.returnedNil[n] = time.Now()
+	}
+	return err
+}
+
+func (p *pool) dial(ctx context.Context, n cluster.Node) error {
 	switch q := p.peerAt(n); {
 	case q == p.process:
 		delete(p.given, n)
@@ -213,22 +226,6 @@ func (p *pool) prune() {
 		closed := c.disconnects > 0 && !c.closes.After(time.Now())
 		return closed || !p.canReach(c.peer)
 	})
-}
-
-// checkRedials checks that every wanted node is linked or has been dialled recently.
-func (p *pool) checkRedials() {
-	linked := p.linkedNodes()
-	for target, e := range p.model.wanted() {
-		if e.keep || meansOneOf(target, linked) || p.busy[target] || leadsTo(target, p.process) {
-			continue
-		}
-		if time.Since(p.dropping[target.Addr()]) <= callTime {
-			continue // calls for one address never overlap, so Connect waits
-		}
-		if idle := min(time.Since(e.since), time.Since(p.lastActive[target])); idle > redialInterval+reaction {
-			p.world.failf("rule 4: %s hasn't called Connect for %s in %s", p, target, idle)
-		}
-	}
 }
 
 func (p *pool) checkSettled() {

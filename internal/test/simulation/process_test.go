@@ -37,6 +37,8 @@ type process struct {
 
 	mayHaveJoined bool // CLUSTER_BOOTSTRAP_EXPECT has allowed the node to join
 
+	healing healing
+
 	pool    *pool // only with the three functions
 	service       // only with the mesh
 }
@@ -55,7 +57,7 @@ func (w *world) start(m *machine) {
 		node: nodeAt(m.ip), addrs: []cluster.Node{nodeAt(m.ip), nodeAt(m.publicIP()), nodeAt(m.hostName())},
 		model: model{world: w, everDropped: map[cluster.Node]bool{}},
 		links: map[link]bool{}, linked: map[cluster.Node]time.Time{}, logged: map[string]int{},
-		mayHaveJoined: w.bootstrapExpect == 1,
+		mayHaveJoined: w.bootstrapExpect == 1, healing: newHealing(),
 	}
 	p.ctx, p.cancel = context.WithCancel(w.t.Context())
 	p.host.TCP().SetFirewall(m.firewall)
@@ -147,6 +149,7 @@ func (p *process) disconnected(l link, cause cluster.Cause) {
 	if p.pool == nil {
 		p.checkDisconnect(l.node, cause)
 	}
+	p.linkEnded(l.node)
 
 	delete(p.links, l)
 	if !slices.ContainsFunc(slices.Collect(maps.Keys(p.links)), func(other link) bool { return other.node == l.node }) {
@@ -158,6 +161,8 @@ func (p *process) disconnected(l link, cause cluster.Cause) {
 func (p *process) inspect() {
 	if p.pool != nil {
 		p.pool.checkRedials()
+	} else {
+		p.checkHealing()
 	}
 	p.checkBootstrap()
 	if time.Since(p.world.lastEvent) > 2*reaction {

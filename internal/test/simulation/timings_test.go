@@ -13,7 +13,7 @@ type timings struct {
 	takeoverTime   time.Duration // for a redial, and the wait for a node that has failed
 	leaveTime      time.Duration // how long a removed node may wait for its singletons, a sync and requests
 
-	// settleTime is how long the cluster may take to recover from the last change: one redialInterval
+	// settleTime is how long the cluster may take to recover from the last change: one maxBackoff
 	// or the wait before a node joins alone, and some seconds for the peers to report each other. A
 	// step, a source's new answer, the end of a grace, and the start of a node's own grace are changes.
 	settleTime time.Duration

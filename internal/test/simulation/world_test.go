@@ -16,8 +16,7 @@ import (
 )
 
 const (
-	removeGrace    = 30 * time.Second // rule 2
-	redialInterval = 30 * time.Second // rule 4
+	removeGrace = 30 * time.Second // rule 2
 
 	// reaction is how long a supervisor may take to act on what it was told.
 	reaction = time.Second
