@@ -4,6 +4,7 @@ package bench
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/signal"
 	"runtime"
@@ -80,6 +81,8 @@ func measureCluster(b *testing.B, transport string, size int) map[string]float64
 		}
 	})
 
+	resident := first.residentMemory(b) // before the reports, which collect the garbage
+
 	var lost, memory float64
 	first.signal(b, reportSignal)
 	for _, r := range first.reports(b) {
@@ -95,6 +98,7 @@ func measureCluster(b *testing.B, transport string, size int) map[string]float64
 		"idle-cpu-ms/s": idle.cpuMilliseconds / idle.seconds,
 		"idle-kB/s":     idle.kilobytes / idle.seconds,
 		"memory-kB":     memory / 1000 / float64(size),
+		"resident-MB":   resident / 1e6,
 		"join-cpu-ms":   (joining.cpuMilliseconds - idleShare*idle.cpuMilliseconds) / joins,
 		"join-kB":       (joining.kilobytes - idleShare*idle.kilobytes) / joins,
 	}
@@ -151,6 +155,22 @@ func (m members) cpuTime(tb testing.TB) (sum time.Duration) {
 		sum += time.Duration(t.Nano())
 	}
 	return sum
+}
+
+// residentMemory returns the average member's anonymous resident memory in bytes. That leaves out the program's code,
+// which all members share.
+func (m members) residentMemory(tb testing.TB) (bytes float64) {
+	tb.Helper()
+	for _, p := range m {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
+		must(tb, err)
+		_, rest, _ := strings.Cut(string(status), "RssAnon:")
+		var kibibytes float64
+		_, err = fmt.Sscan(rest, &kibibytes)
+		must(tb, err)
+		bytes += 1024 * kibibytes
+	}
+	return bytes / float64(len(m))
 }
 
 // loopbackBytes returns the traffic of all processes on loopback, including IP headers.
@@ -234,10 +254,10 @@ func followLinks(events <-chan cluster.Event, enough int, lost *atomic.Int64) <-
 
 func transportOf(config memberConfig) cluster.Option {
 	if config.Transport == "memberlist" {
-		port := cluster.Node(config.Bind).Port()
+		bind := cluster.Node(config.Bind)
 		return memberlist.With(memberlist.Config{
 			Secrets:  []string{secret},
-			Settings: func(c *swim.Config) { c.BindAddr, c.BindPort = "127.0.0.1", port },
+			Settings: func(c *swim.Config) { c.BindAddr, c.BindPort = bind.Host(), bind.Port() },
 		})
 	}
 	return cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: config.Bind})

@@ -24,6 +24,7 @@ var (
 	loadTime  = flag.Duration("load", 700*time.Millisecond, "how long to send messages or requests")
 	nodeCount = flag.Int("nodes", 100, "the size of the cluster in BenchmarkCluster")
 	idleTime  = flag.Duration("idle", 4*time.Second, "how long to watch an idle cluster")
+	cutTime   = flag.Duration("outage", 2*time.Minute, "how long the outage in BenchmarkHeal lasts at least")
 )
 
 const (

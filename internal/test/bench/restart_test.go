@@ -12,7 +12,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // downtime is how long a killed node stays away. The others fail to dial it and back off.
@@ -63,11 +62,6 @@ func median(times []time.Duration) time.Duration {
 	return slices.Sorted(slices.Values(times))[len(times)/2]
 }
 
-type nodeConfig struct {
-	Bind  string
-	Hosts []string
-}
-
 // A linkCount is what a node reports when it starts, and when its number of links changes.
 type linkCount struct {
 	Links int
@@ -77,7 +71,7 @@ type linkCount struct {
 // startNode also returns when the new process called cluster.Start.
 func startNode(tb testing.TB, bind string, hosts []string) (*child.Process, time.Time) {
 	tb.Helper()
-	p := start(tb, "node", nodeConfig{Bind: bind, Hosts: hosts})
+	p := start(tb, "node", memberConfig{Bind: bind, Hosts: hosts})
 	return p, receive[linkCount](tb, p).Time
 }
 
@@ -98,11 +92,11 @@ func awaitLinks(tb testing.TB, nodes []*child.Process, links int) time.Time {
 	return last
 }
 
-func runNode(ctx context.Context, config nodeConfig) error {
+func runNode(ctx context.Context, config memberConfig) error {
 	child.Report(linkCount{Time: time.Now()})
 
-	sup, err := cluster.Start([]cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: config.Hosts}}},
-		cluster.WithMesh(mesh.Config{Secrets: []string{secret}, Bind: config.Bind}))
+	topologies := []cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: config.Hosts}}}
+	sup, err := cluster.Start(topologies, transportOf(config))
 	if err != nil {
 		return err
 	}

@@ -11,11 +11,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
-	"os/exec"
-	"regexp"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -63,7 +59,7 @@ func BenchmarkLossyRoute(b *testing.B) {
 	for _, system := range []string{"mesh", "ReverseProxy"} {
 		b.Run("system="+system, func(b *testing.B) {
 			load := *loadTime * 4 // many times as long as a retransmission takes
-			inNamespace(b, setup, "1kB/"+system, load, "msgs/s")
+			routeInNamespace(b, setup, "1kB/"+system, load, "msgs/s")
 		})
 	}
 }
@@ -78,29 +74,16 @@ func BenchmarkFullRoute(b *testing.B) {
 	for _, work := range []string{"1-behind-16", "10-behind-100"} {
 		for _, system := range []string{"mesh", "ReverseProxy"} {
 			b.Run(work+"/system="+system, func(b *testing.B) {
-				inNamespace(b, setup, work+"/"+system, *loadTime*3, "small-ms")
+				routeInNamespace(b, setup, work+"/"+system, *loadTime*3, "small-ms")
 			})
 		}
 	}
 }
 
-// inNamespace runs a part of BenchmarkRoute in a new network namespace, after a script, and reports one of its metrics.
-func inNamespace(b *testing.B, setup, part string, load time.Duration, metric string) {
+// routeInNamespace runs a part of BenchmarkRoute with [inNamespace].
+func routeInNamespace(b *testing.B, setup, part string, load time.Duration, metric string) {
 	b.Helper()
-	script := setup + "\n" + `exec "$@"`
-	for b.Loop() {
-		cmd := exec.CommandContext(b.Context(), "unshare", "--map-root-user", "--net", "sh", "-ec", script, "sh",
-			os.Args[0], "-test.run=^$", "-test.bench=^BenchmarkRoute$/"+part, "-test.benchtime=1x", fmt.Sprint("-load=", load))
-		out, err := cmd.CombinedOutput()
-
-		found := regexp.MustCompile(`([\d.]+) ` + metric).FindSubmatch(out)
-		if err != nil || found == nil {
-			b.Fatalf("this benchmark needs unshare, ip, tc and nft: %v\n%s", err, out)
-		}
-		value, _ := strconv.ParseFloat(string(found[1]), 64)
-		b.ReportMetric(value, metric)
-	}
-	b.ReportMetric(0, "ns/op")
+	inNamespace(b, setup, metric, "-test.bench=^BenchmarkRoute$/"+part, fmt.Sprint("-load=", load))
 }
 
 // crowd returns the number of clients that come at once.

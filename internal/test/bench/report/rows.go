@@ -63,7 +63,9 @@ func allRows(nodes int) []row {
 		{cluster + "traffic per node for a join", "Cluster", "join-kB", " kB", ""},
 		{cluster + "CPU per idle node", "Cluster", "idle-cpu-ms/s", " ms/s", "memberlist"},
 		{cluster + "traffic per idle node", "Cluster", "idle-kB/s", " kB/s", "memberlist"},
-		{cluster + "memory per idle node", "Cluster", "memory-kB", " kB", "memberlist"},
+		{cluster + "live memory per idle node", "Cluster", "memory-kB", " kB", "memberlist"},
+		{cluster + "resident memory per idle node", "Cluster", "resident-MB", " MB", "memberlist"},
+		{"Healing of 3 nodes after an outage of two minutes", "Heal", "heal-s", " s", "memberlist"},
 		{"20 processes: all notice a killed one", "Restart", "notice-ms", " ms", ""},
 		{"20 processes: a restarted one is relinked", "Restart", "relink-ms", " ms", ""},
 	}
