@@ -26,7 +26,8 @@
 //
 // A failure never removes a node. Its error names the query, the server, and what to check. A record that isn't a
 // valid node, such as the address 0.0.0.0, is skipped and logged; if no other record is left, that is a failure. A
-// name that has no nodes for 35 seconds causes a warning.
+// name that has no nodes for 35 seconds causes a warning. A link-local IPv6 address without a zone, such as fe80::1,
+// can't be dialled, and is ignored.
 //
 // If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked
 // immediately, but no answer is complete. Set Strategy.Network to "ip4" then.
@@ -44,6 +45,9 @@
 // The next server is asked after a failure, or after a second. The search list ends at the first name that has
 // records. Aliases (CNAME) must be resolved by the server. With Complete, the search list also ends at a name that
 // can't be looked up, because the next name may belong to other nodes. A failed AAAA query alone doesn't end it.
+//
+// Without Complete, a search domain that fails is ignored if the name as written has records. If only a later search
+// domain has records, their nodes are linked, but the lookup counts as failed. A final dot avoids the search list.
 //
 // One server is asked for both address families of a name, so that the answers fit together. With rotate, a node that
 // only one of two servers knows is in every other answer, and stays linked.

@@ -28,6 +28,8 @@ type reply struct {
 	server string
 	msg    *miekg.Msg
 	err    error
+
+	inSearchDomain bool // the question's name is the query plus a search domain
 }
 
 type dialer func(ctx context.Context, network, address string) (net.Conn, error)

@@ -118,9 +118,10 @@ func TestAsked(t *testing.T) {
 // a name fails.
 func TestSearchListWithoutComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := resolvConf(t, "nameserver 10.0.0.1\nsearch a")
+		s := resolvConf(t, "nameserver 10.0.0.1\nsearch a b")
 		s.Complete = false
-		reports, _ := watch(t, faked{s, &fake{says: map[string]string{"web.a. A": "SERVFAIL", "web. A": a2}}}, time.Second)
+		says := map[string]string{"web.a. A": "SERVFAIL", "web.b. A": "|web.b. 5 A 10.0.0.2"}
+		reports, _ := watch(t, faked{s, &fake{says: says}}, time.Second)
 		if got := reports[0].String(); got != "[10.0.0.2] partial error" {
 			t.Errorf("the answer is %s", got)
 		}

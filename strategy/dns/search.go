@@ -105,8 +105,37 @@ func (s search) attempt(ctx context.Context, number int) []reply {
 		kinds = []uint16{miekg.TypeSRV}
 	}
 
+	return s.askTargets(ctx, srv, s.askSearchList(ctx, srv, kinds))
+}
+
+// askSearchList asks for the names that the query can stand for. Without Complete, a broken search domain doesn't
+// matter if the name as written has records. Records in a later search domain excuse no failure, because they may be
+// another service's.
+func (s search) askSearchList(ctx context.Context, srv server, kinds []uint16) []reply {
+	names := s.config.names(s.name)
+	at := slices.Index(names, miekg.Fqdn(s.name))
+	if s.Complete || at <= 0 { // the name as written is either first or last
+		return s.askNames(ctx, srv, names, kinds)
+	}
+
+	// A silent search domain must leave some time for the name as written.
+	early, cancel := context.WithTimeout(ctx, share(ctx, 1)-share(ctx, 5))
+	defer cancel()
+	inDomains := s.askNames(early, srv, names[:at], kinds)
+	if haveRecords(inDomains) {
+		return inDomains
+	}
+
+	asWritten := s.askNames(ctx, srv, names[at:], kinds)
+	if haveRecords(asWritten) {
+		return asWritten
+	}
+	return append(inDomains, asWritten...)
+}
+
+// askNames asks for one name after the other, until one ends the search. It never returns nil.
+func (s search) askNames(ctx context.Context, srv server, names []string, kinds []uint16) []reply {
 	replies := []reply{}
-	names := c.names(s.name)
 	for i, name := range names {
 		latest := s.askName(ctx, srv, name, kinds, share(ctx, len(names)-i))
 		replies = append(replies, latest...)
@@ -115,7 +144,7 @@ func (s search) attempt(ctx context.Context, number int) []reply {
 			break
 		}
 	}
-	return s.askTargets(ctx, srv, replies)
+	return replies
 }
 
 // askName asks for a name's records of each kind. If one address family has none, it waits
@@ -135,6 +164,7 @@ func (s search) askName(ctx context.Context, srv server, name string, kinds []ui
 	for len(replies) < len(kinds) {
 		select {
 		case r := <-arrived:
+			r.inSearchDomain = name != miekg.Fqdn(s.name)
 			replies = append(replies, r)
 			s.progress.add(s.interpret(replies).Nodes)
 			if len(r.records()) == 0 {

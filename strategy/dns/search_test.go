@@ -2,6 +2,7 @@ package dns
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -140,6 +141,64 @@ func TestFailingSearchListAdvisesAFullName(t *testing.T) {
 			reports, _ := watch(t, faked{s, &fake{says: says}}, time.Second)
 			if err := reports[0].Err; !matches(err, want) {
 				t.Errorf("%s: got %v; want %q", query, err, want)
+			}
+		})
+	}
+}
+
+func TestBrokenSearchDomain(t *testing.T) {
+	const name = "web.default.svc.cluster.local"
+	for what, tt := range map[string]struct {
+		broken   []string // the search domains that fail
+		recordAt string   // the name that has records
+		complete bool
+		want     string
+	}{
+		"records as written":       {broken: []string{"a"}, recordAt: name, want: "[10.0.0.2] partial"},
+		"all domains are broken":   {broken: []string{"a", "b", "c"}, recordAt: name, want: "[10.0.0.2] partial"},
+		"records in an early one":  {broken: []string{"b"}, recordAt: name + ".a", want: "[10.0.0.2] partial"},
+		"records in a later one":   {broken: []string{"a"}, recordAt: name + ".b", want: "[10.0.0.2] partial error"},
+		"no records":               {broken: []string{"a"}, recordAt: "other", want: "[] partial error"},
+		"Complete forgives no one": {broken: []string{"a"}, recordAt: name, complete: true, want: "[] error"},
+	} {
+		for _, fault := range []string{"REFUSED", "SERVFAIL", "silent"} {
+			t.Run(what+", "+fault, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s := resolvConf(t, "nameserver 10.0.0.1\nsearch a b c\noptions ndots:5")
+					s.Queries, s.Network, s.Complete = []string{name}, "", tt.complete
+					says := map[string]string{tt.recordAt + ". A": "|" + tt.recordAt + ". 5 A 10.0.0.2"}
+					for _, domain := range tt.broken {
+						says[name+"."+domain+". A"], says[name+"."+domain+". AAAA"] = fault, fault
+					}
+
+					reports, _ := watch(t, faked{s, &fake{says: says}}, 3*time.Minute)
+					reports = slices.DeleteFunc(reports, func(r report) bool { return r.Provisional })
+					if len(reports) == 0 || reports[len(reports)-1].String() != tt.want {
+						t.Fatalf("got %s, want %s in the end", reports, tt.want)
+					}
+					fails := strings.HasSuffix(tt.want, "error")
+					for _, r := range reports {
+						if (r.Err != nil) != fails || fails && !matches(r.Err, "final dot") {
+							t.Fatalf("after %s, the error is %v; want one that suggests a final dot: %t", r.after, r.Err, fails)
+						}
+					}
+				})
+			})
+		}
+	}
+}
+
+// A skipped record would cause a warning, and would fail the answer of a sole node.
+func TestLinkLocalAddressWithoutZoneIsIgnored(t *testing.T) {
+	for name, says := range map[string]map[string]string{
+		"AAAA": families(a2, "|web. 5 AAAA fe80::2"),
+		"SRV":  {"web. SRV": "|web. 5 SRV 0 0 4370 p1.|extra|p1. 5 A 10.0.0.2|p1. 5 AAAA fe80::2"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := Strategy{Queries: []string{"web."}, SRV: name == "SRV", Servers: []string{"10.0.0.53"}, Complete: true}
+			reports, _ := watch(t, faked{s, &fake{says: says}}, time.Second)
+			if r := reports[0]; r.String() != "[10.0.0.2]" || len(r.Skipped) > 0 {
+				t.Errorf("%s: got %s, and skipped %v; want only 10.0.0.2", name, r, r.Skipped)
 			}
 		})
 	}
