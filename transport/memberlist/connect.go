@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/config/hostaddr"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -53,7 +54,7 @@ func (t *swimTransport) Connect(ctx context.Context, n transport.Node) error {
 }
 
 // resolve returns the addresses that a node stands for. Those of the other IP version are
-// left out, because this node can't reach them.
+// left out, because this node can't reach them. So are link-local addresses without a zone.
 func (t *swimTransport) resolve(ctx context.Context, n transport.Node) (nodes []transport.Node, err error) {
 	if _, ok := n.IP(); ok {
 		return []transport.Node{transport.Node(n.Addr())}, nil
@@ -63,13 +64,13 @@ func (t *swimTransport) resolve(ctx context.Context, n transport.Node) (nodes []
 	self, _ := t.self.IP()
 	for _, ip := range ips {
 		to := transport.Node(netip.AddrPortFrom(ip.Unmap(), uint16(n.Port())).String()) //nolint:gosec // a port
-		if ip.Unmap().Is4() == self.Is4() && !slices.Contains(nodes, to) {
+		if ip.Unmap().Is4() == self.Is4() && !hostaddr.LacksZone(ip) && !slices.Contains(nodes, to) {
 			nodes = append(nodes, to)
 		}
 	}
 
 	if err == nil && len(nodes) == 0 {
-		err = fmt.Errorf("there is no address of the IP version of this node, %s", t.self)
+		err = fmt.Errorf("there is no usable address of the IP version of this node, %s", t.self)
 	}
 	return nodes, err
 }

@@ -35,6 +35,8 @@ type Choice struct {
 
 	ip       netip.Addr // the IP of the first address to advertise; zero if that is a host name
 	evidence evidence
+	// tentative means that the address is listed, but another listed address may be the one that leads to other nodes.
+	tentative bool
 }
 
 // withPort fills in Addrs, unless they are configured.
@@ -48,9 +50,7 @@ func (c Choice) withPort(port uint16) Choice {
 // choose returns the best address of the machine, given those of the listed nodes. IPv4 comes first.
 func (m *Machine) choose(port uint16, nodes []netip.AddrPort) Choice {
 	if own := m.amongListed(nodes); len(own) > 0 {
-		slices.SortStableFunc(own, func(a, b netip.AddrPort) int { return a.Addr().BitLen() - b.Addr().BitLen() })
-		samePort := slices.IndexFunc(own, func(a netip.AddrPort) bool { return a.Port() == port })
-		return Choice{ip: own[max(samePort, 0)].Addr(), evidence: listed, Why: "address of this host among the listed nodes"}
+		return m.bestListed(port, own, nodes)
 	}
 	if c := m.byRoute(nodes); c.evidence != none {
 		return c
@@ -59,6 +59,23 @@ func (m *Machine) choose(port uint16, nodes []netip.AddrPort) Choice {
 		return Choice{ip: sources[0], evidence: guess, Why: "source address of the default route"}
 	}
 	return m.withoutRoute()
+}
+
+// bestListed chooses among own, which are the machine's addresses in nodes. It prefers this node's port, then IPv4, and
+// then the address that leads to the other hosts.
+func (m *Machine) bestListed(port uint16, own, nodes []netip.AddrPort) Choice {
+	slices.SortStableFunc(own, func(a, b netip.AddrPort) int { return a.Addr().BitLen() - b.Addr().BitLen() })
+	samePort := slices.IndexFunc(own, func(a netip.AddrPort) bool { return a.Port() == port })
+	first := own[max(samePort, 0)]
+	c := Choice{ip: first.Addr(), evidence: listed, tentative: true, Why: "address of this host among the listed nodes"}
+
+	others := slices.DeleteFunc(slices.Clone(nodes), func(n netip.AddrPort) bool {
+		return m.has(n.Addr()) || n.Addr().Is4() != first.Addr().Is4()
+	})
+	if route := m.byRoute(others); slices.Contains(own, netip.AddrPortFrom(route.ip, first.Port())) {
+		c.ip, c.tentative = route.ip, route.evidence < routed
+	}
+	return c
 }
 
 // amongListed returns those of the addresses from discovery that belong to this machine.

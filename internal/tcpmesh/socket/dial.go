@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/config/hostaddr"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/address"
 	"github.com/libcluster-go/cluster/transport"
@@ -162,11 +163,15 @@ func Targets(ctx context.Context, n transport.Node, lookUp func(context.Context,
 	if err == nil && len(ips) == 0 {
 		err = errors.New("the answer has no address")
 	}
+	usable := slices.DeleteFunc(slices.Clone(ips), hostaddr.LacksZone)
+	if err == nil && len(usable) == 0 {
+		err = fmt.Errorf("the answer has only the link-local addresses %s, which can't be dialled without a zone", ips)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %s: %w: %w", n.Host(), contract.ErrUnresolved, err)
 	}
 
-	for _, ip := range ips {
+	for _, ip := range usable {
 		if t := (Target{Name: n, Addr: netip.AddrPortFrom(ip.Unmap(), uint16(n.Port())).String()}); !slices.Contains(all, t) {
 			all = append(all, t)
 		}
