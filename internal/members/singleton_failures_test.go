@@ -3,12 +3,18 @@ package members_test
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // Each run is long enough to reset the backoff, which must not reset the count.
@@ -28,6 +34,102 @@ func TestStatusCountsEachFailureOfASingleton(t *testing.T) {
 		time.Sleep(time.Second)
 		if s := n.Status().Singletons[0]; s.Failures != 3 {
 			t.Errorf("got %+v; want 3 failures", s)
+		}
+	})
+}
+
+func TestRebalanceSparesAHealthyNodeIfTheFunctionFailsSlowly(t *testing.T) {
+	for _, timeout := range []time.Duration{30 * time.Second, 127 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			sick := rank(3)[0]
+			var sickStarts, healthyStarts atomic.Int32
+			clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
+				go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Rebalance: true, Run: func(ctx context.Context) error {
+					if n.Index == sick {
+						sickStarts.Add(1)
+						timing.Sleep(ctx, timeout)
+						return errors.New("the connect has timed out")
+					}
+					healthyStarts.Add(1)
+					<-ctx.Done()
+					return nil
+				}})
+			}})
+
+			time.Sleep(5 * time.Minute)
+			before := healthyStarts.Load()
+			time.Sleep(20 * time.Minute)
+			if again := healthyStarts.Load() - before; sickStarts.Load() != 1 || again > 0 {
+				t.Errorf("with a timeout of %s, the sick node has started %d times, and the others %d more times; want 1 and 0",
+					timeout, sickStarts.Load(), again)
+			}
+		})
+	}
+}
+
+// A databaseJob is a singleton that fails while its database is down.
+type databaseJob struct {
+	*clustertest.Cluster
+
+	log    texts.Buffer
+	down   atomic.Bool
+	holder atomic.Int32 // the node that has last done the work
+}
+
+// afterAnOutage starts a job on three nodes, and returns just after its database was down for two minutes.
+func afterAnOutage(t *testing.T) *databaseJob {
+	t.Helper()
+	j := &databaseJob{}
+	j.Cluster = clustertest.Start(t, 3, clustertest.Options{
+		Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&j.log, nil))},
+		Setup: func(ctx context.Context, n *clustertest.Node) {
+			go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(ctx context.Context) error {
+				for ; ctx.Err() == nil; timing.Sleep(ctx, time.Second) {
+					if j.down.Load() {
+						return errors.New("the database is down")
+					}
+					j.holder.Store(int32(n.Index))
+				}
+				return nil
+			}})
+		},
+	})
+	time.Sleep(time.Minute)
+	j.outage(2 * time.Minute)
+	return j
+}
+
+func (j *databaseJob) outage(d time.Duration) {
+	j.down.Store(true)
+	time.Sleep(d)
+	j.down.Store(false)
+}
+
+func (j *databaseJob) loggedStarts() int { return strings.Count(j.log.String(), "singleton started") }
+
+func TestRecoveryOfASingletonIsLoggedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := afterAnOutage(t)
+		during := j.loggedStarts()
+		time.Sleep(2 * time.Minute)
+		if after := j.loggedStarts() - during; during > 6 || after != 1 {
+			t.Errorf("%d starts are logged until the outage ends, and %d after it; want at most two for each node, and 1", during, after)
+		}
+	})
+}
+
+func TestStandbyNodeForgetsOldFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := afterAnOutage(t)
+		time.Sleep(6 * time.Minute)
+
+		old := j.holder.Load()
+		j.down.Store(true)
+		must(t, j.Stop(int(old)))
+		j.outage(time.Second)
+		time.Sleep(3 * time.Second)
+		if j.holder.Load() == old {
+			t.Error("no node has taken over within 3 seconds of a brief outage")
 		}
 	})
 }
