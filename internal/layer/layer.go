@@ -3,6 +3,7 @@ package layer
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 
 	"github.com/libcluster-go/cluster/internal/status"
@@ -40,6 +41,21 @@ const (
 
 // ErrValuesLeft is wrapped by the error of a handover that has failed. Its text follows the number of values.
 var ErrValuesLeft = errors.New("values were not handed over")
+
+// JoinDrainAndStop joins the errors of a drain and of the stop that has followed it. The stop tries the handover again,
+// so if both report values that are left, only the stop's report stays.
+func JoinDrainAndStop(drainErr, stopErr error) error {
+	if !errors.Is(stopErr, ErrValuesLeft) {
+		return errors.Join(drainErr, stopErr)
+	}
+
+	parts := []error{drainErr}
+	if joined, ok := drainErr.(interface{ Unwrap() []error }); ok { // a drain joins the errors of its steps
+		parts = slices.Clone(joined.Unwrap())
+	}
+	parts = slices.DeleteFunc(parts, func(err error) bool { return errors.Is(err, ErrValuesLeft) })
+	return errors.Join(append(parts, stopErr)...)
+}
 
 // A Level is a layer's place in a [Stack]. Work at one level may use the later ones, so they finish in this order.
 type Level int

@@ -40,11 +40,11 @@ func (c conditions) readiness() Readiness {
 		return Readiness{State: transport.Stopping}
 	case c.Joining != "":
 		return notReady(transport.Joining, "it hasn't joined: %s", c.Joining)
-	case c.heldBack:
-		return notReady(transport.HeldBack, "the program has called SetReady(false)")
-	case c.RemovedBy != "":
+	case c.RemovedBy != "": // this comes before heldBack, because only this reason makes a node hand over all values
 		return notReady(transport.Removed, "it is removed, because topology %q has dropped it and no node lists it; "+
 			"stop it, or list it again in its own source", c.RemovedBy)
+	case c.heldBack:
+		return notReady(transport.HeldBack, "the program has called SetReady(false)")
 	case c.reach.lessThanHalf() && (!c.wasReady || c.halfConnected >= c.downAfter):
 		return notReady(transport.HalfConnected, "it is linked with only %d of the %d members, counting itself; "+
 			"check the network and the firewalls between them", c.reach.linked, c.reach.members)
