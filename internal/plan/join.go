@@ -229,7 +229,18 @@ func (t *Table) aloneObstacle() string {
 			wait = timing.CacheTimeout
 		}
 		if namesOthers && t.requeueIfFuture(s.joinBegan.Add(wait)) {
-			return fmt.Sprintf("no node of topology %q can be reached; the node joins alone after %s", s.name, wait)
+			return fmt.Sprintf("it can't link with any node of topology %q%s; the node joins alone after %s",
+				s.name, t.exampleOfFailure(s), wait)
+		}
+	}
+	return ""
+}
+
+// exampleOfFailure says in parentheses why one of a source's nodes isn't linked. It returns "" if no cause is known.
+func (t *Table) exampleOfFailure(s *Source) string {
+	for _, n := range s.listings.keys {
+		if x := t.targets.get(n); x != nil && x.dials.last.Advice != "" && s.stillNames(n) && !t.isSelf(n) {
+			return fmt.Sprintf(" (for %s, %s)", n, x.dials.last.Advice)
 		}
 	}
 	return ""

@@ -137,6 +137,9 @@ func (t *Table) listsMember(s *Source) bool {
 
 // checkSelf finds the sources that seem to spell Topology.Self differently. The user's own connections have no
 // handshake that would notice it, so this node would connect to itself, and count twice.
+//
+// A partial answer needn't list this node, so it counts only if it names this host with this node's port. If a complete
+// answer that can't be outdated does that, there is nothing to wait for.
 func (t *Table) checkSelf() {
 	if t.cfg.OwnTopology == "" || t.self == "" {
 		return
@@ -144,7 +147,9 @@ func (t *Table) checkSelf() {
 
 	for _, s := range t.sources {
 		s.selfChecked = s.selfChecked || t.listsSelf(s)
-		if s.selfChecked || s.retired || !s.complete || len(s.listings.keys) == 0 {
+		namesThisHost := !s.selfChecked && slices.ContainsFunc(s.listings.keys, t.mayBeSelf)
+		shouldListSelf := namesThisHost || s.complete && len(s.listings.keys) > 0
+		if s.selfChecked || s.retired || !shouldListSelf {
 			s.lacksSelfSince = time.Time{}
 			continue
 		}
@@ -152,9 +157,20 @@ func (t *Table) checkSelf() {
 		if s.lacksSelfSince.IsZero() {
 			s.lacksSelfSince = t.now
 		}
-		if !t.requeueIfFuture(s.lacksSelfSince.Add(outdatedFor)) && s.healthy {
+		certain := namesThisHost && s.complete && s.asked.IsZero()
+		if (certain || !t.requeueIfFuture(s.lacksSelfSince.Add(outdatedFor))) && s.healthy {
 			s.selfChecked = true
 			t.actions.LackingSelf = append(t.actions.LackingSelf, s.name)
 		}
 	}
+}
+
+// mayBeSelf reports whether a name has this node's port, and a loopback address or one of this host's. It waits for the
+// first dial, in which the user's Connect may recognize its own process.
+func (t *Table) mayBeSelf(n Node) bool {
+	if x := t.targets.get(n); x == nil || !x.dials.tried || n.Port() != t.self.Port() {
+		return false
+	}
+	ip, _ := n.IP()
+	return ip.IsLoopback() || slices.Contains(t.cfg.LocalHosts, n.Host())
 }

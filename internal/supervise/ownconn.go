@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
+	"os"
 	"slices"
+	"strings"
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/ownconn"
@@ -39,10 +42,25 @@ func (g *Group) ownReconciler(name string, c ownconn.Config) *reconciler {
 	}
 	functions := ownconn.New(c)
 
-	r := g.newReconciler(functions, plan.Config{OwnTopology: name, ListedElsewhere: g.listedByOwn}, g.setSelfStatusOfOwn)
+	config := plan.Config{OwnTopology: name, ListedElsewhere: g.listedByOwn, LocalHosts: localHosts()}
+	r := g.newReconciler(functions, config, g.setSelfStatusOfOwn)
 	g.spawn(r.run)
 	g.own = append(g.own, ownTopology{name, functions, r})
 	return r
+}
+
+// localHosts returns the names and IP addresses of this host. They serve only a warning, so errors don't matter.
+func localHosts() []string {
+	name, _ := os.Hostname()
+	hosts := []string{"localhost", strings.ToLower(name)}
+
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
+		if subnet, ok := a.(*net.IPNet); ok {
+			hosts = append(hosts, subnet.IP.String())
+		}
+	}
+	return hosts
 }
 
 // setSelfStatusOfOwn lets the topologies with their own connections decide whether this node has joined, if there is

@@ -60,6 +60,9 @@ import (
 const (
 	defaultInterval = time.Second
 	maxSize         = 1 << 20 // the largest file that is read, in bytes; about 60,000 nodes
+
+	// maxWatchInterval is the longest Interval at which the answers count as always current.
+	maxWatchInterval = 10 * time.Second
 )
 
 // Strategy discovers the nodes that a file lists. Its zero value searches for the
@@ -114,6 +117,15 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 			found = path
 		}
 		return s.read(found)
+	}
+
+	// A file has no cache, so reading it often is as good as watching it. A zero Asked says so, and the warning about a
+	// dead node then doesn't wait for newer answers.
+	if report := d.Report; s.Interval <= maxWatchInterval {
+		d.Report = func(a strategy.Answer) {
+			a.Asked = time.Time{}
+			report(a)
+		}
 	}
 	return strategy.Poller{Interval: cmp.Or(s.Interval, defaultInterval), Lookup: lookup}.Run(ctx, d)
 }
