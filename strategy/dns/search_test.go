@@ -172,7 +172,8 @@ func TestBrokenSearchDomain(t *testing.T) {
 					}
 
 					reports, _ := watch(t, faked{s, &fake{says: says}}, 3*time.Minute)
-					reports = slices.DeleteFunc(reports, func(r report) bool { return r.Provisional })
+					// The deadline of watch shortens the last lookup.
+					reports = slices.DeleteFunc(reports, func(r report) bool { return r.Provisional || r.after > 2*time.Minute })
 					if len(reports) == 0 || reports[len(reports)-1].String() != tt.want {
 						t.Fatalf("got %s, want %s in the end", reports, tt.want)
 					}
