@@ -35,6 +35,8 @@ type survey struct {
 	config mesh.Config
 	nodes  []node // each address that was tried; those that a source lists come first
 	local  node   // the node on this host
+
+	withoutNetwork []cluster.Node // the names from sources that can't be limited to one address family
 }
 
 // A node is what the doctor has learnt by contacting one address.

@@ -13,6 +13,9 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
+// routesRole is web.Role. It is repeated here so that the command doesn't link package web.
+const routesRole = "$http"
+
 // checkReadiness describes a node of this cluster that can be reached. A state that the program has chosen
 // is no problem.
 func (s *survey) checkReadiness(n node) check {
@@ -41,8 +44,11 @@ func (s *survey) checkReadiness(n node) check {
 	}
 
 	c := check{Check: "node", Found: "it is reachable and belongs to this cluster; it " + state}
-	if len(n.Roles) > 0 {
-		c.Found += "; roles: " + strings.Join(n.Roles, ", ")
+	if slices.Contains(n.Roles, routesRole) {
+		c.Found += "; it serves routes"
+	}
+	if roles := slices.DeleteFunc(slices.Clone(n.Roles), func(r string) bool { return r == routesRole }); len(roles) > 0 {
+		c.Found += "; roles: " + strings.Join(roles, ", ")
 	}
 	return c
 }
