@@ -106,6 +106,13 @@ func TestFirstProgramPrintsTheMembers(t *testing.T) {
 	nodes[0].Await(time.Now().Add(15*time.Second), all)
 	nodes[2].Kill()
 	nodes[0].Await(time.Now().Add(15*time.Second), all+`.*members: 2\n`)
+
+	// The killed node may stay a member for a moment. The program must not print the same list again for that.
+	printed := strings.Join(regexp.MustCompile(`(?m)^(members: |  127\.).*\n`).FindAllString(nodes[0].Log(), -1), "")
+	const allReady = "members: 3\n  127.0.0.1:4371 ready\n  127.0.0.1:4372 ready\n  127.0.0.1:4373 ready\n"
+	if strings.Contains(printed, allReady+allReady) {
+		t.Errorf("the program has printed the same list twice:\n%s", printed)
+	}
 }
 
 func TestProgramForLibclustersUsers(t *testing.T) {
