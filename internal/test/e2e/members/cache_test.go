@@ -22,9 +22,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
 
-// compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "8b72e52c661382d5710ee8482b2f50c2c8b42d70"
-
 const (
 	repository  = "../../../.."
 	balancerLag = 500 * time.Millisecond
@@ -34,19 +31,7 @@ const (
 func TestCacheInARollingRestart(t *testing.T) {
 	t.Parallel()
 	binary := buildCache(t, repository)
-	startCaches(t, binary).restartUnderLoad(binary, repeats(3, 40))
-}
-
-func TestUpgradeUnderLoad(t *testing.T) {
-	if !isFull() {
-		t.Skip("builds an older commit; set CLUSTER_FULL=1")
-	}
-	t.Parallel()
-
-	old := t.TempDir()
-	command(t, repository, "git", "archive", "--output", filepath.Join(old, "source.tar"), compatibleCommit)
-	command(t, old, "tar", "-xf", "source.tar")
-	startCaches(t, buildCache(t, old)).restartUnderLoad(buildCache(t, repository), size)
+	startCaches(t, binary).restartCaches(binary, repeats(3, 40))
 }
 
 func command(t *testing.T, dir, name string, args ...string) {
@@ -65,7 +50,8 @@ func buildCache(t *testing.T, source string) (binary string) {
 	return binary
 }
 
-// A cacheCluster runs examples/cache on each host, and is its load balancer. It never retries.
+// A cacheCluster runs examples/cache, or a program with the same arguments, on each host. It is also their load
+// balancer, and never retries.
 type cacheCluster struct {
 	t       *testing.T
 	net     *hosts.Net
@@ -171,14 +157,20 @@ func (c *cacheCluster) load(ctx context.Context) {
 	}
 }
 
-func (c *cacheCluster) restartUnderLoad(binary string, restarts int) {
+func (c *cacheCluster) restartCaches(binary string, restarts int) {
+	c.t.Helper()
+	c.restartUnderLoad(binary, restarts, c.load, c.agree)
+}
+
+// restartUnderLoad replaces one node after another while clients run. After each restart, it waits until check passes.
+func (c *cacheCluster) restartUnderLoad(binary string, restarts int, client func(context.Context), check func() error) {
 	c.t.Helper()
 	var load sync.WaitGroup
 	defer load.Wait()
 	ctx, cancel := context.WithCancel(c.t.Context())
 	defer cancel()
 	for range clients {
-		load.Go(func() { c.load(ctx) })
+		load.Go(func() { client(ctx) })
 	}
 
 	for n := range restarts {
@@ -189,7 +181,7 @@ func (c *cacheCluster) restartUnderLoad(binary string, restarts int) {
 		<-removed
 
 		c.start(i, binary)
-		c.eventually(c.agree)
+		c.eventually(check)
 	}
 
 	c.t.Logf("%d of %d requests have failed in %d restarts", c.failures.Load(), c.requests.Load(), restarts)

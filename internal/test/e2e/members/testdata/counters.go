@@ -1,0 +1,65 @@
+// This program keeps a counter for each key, and runs a singleton. It has the arguments of examples/cache.
+// The upgrade test builds it with today's library and with that of an older commit, so it must compile with both.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"log"
+	"net/http"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/web"
+)
+
+func main() {
+	addr := flag.String("http", "", "the address of the HTTP server")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+
+	sup, err := cluster.New([]cluster.Topology{{Name: "counters", Strategy: static.Strategy{Hosts: flag.Args()}}})
+	must(err)
+	counters, err := keyed.New(sup, "counters", keyed.Options[int]{IdleTimeout: time.Hour})
+	must(err)
+	go func() { log.Print(sup.RunSingleton(ctx, cluster.Singleton{Name: "job", MinMembers: 3, Run: job})) }()
+
+	key := func(r *http.Request) string { return r.PathValue("key") }
+	http.Handle("/readyz", web.Handler(sup))
+	http.HandleFunc("/count/{key}", func(w http.ResponseWriter, r *http.Request) {
+		var count int
+		err := counters.Do(r.Context(), key(r), func(n *int) error {
+			*n++
+			count = *n
+			return nil
+		})
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprint(w, count)
+	})
+
+	options := web.Options{Delay: time.Second, Routes: []web.Route{{Pattern: "/count/{key}", Key: key}}}
+	must(web.Serve(ctx, sup, &http.Server{Addr: *addr, Handler: http.DefaultServeMux}, options))
+}
+
+func job(ctx context.Context) error {
+	log.Print("JOB starts ", time.Now().UnixNano())
+	<-ctx.Done()
+	time.Sleep(200 * time.Millisecond) // a successor that didn't wait would overlap
+	log.Print("JOB ends ", time.Now().UnixNano())
+	return nil
+}
+
+func must(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
