@@ -2,7 +2,7 @@
 // linked with. CLUSTER_TOPOLOGY says how it finds them: through the API or the DNS of
 // Kubernetes in production, and with local:// on a laptop. If HTTP_ADDR is set, it serves the
 // readiness probe there, and the status page at ADMIN_ADDR, by default 127.0.0.1:6060.
-// README.md says how to run it.
+// If METRICS_ADDR is set, it serves /metrics there, for Prometheus. README.md says how to run it.
 package main
 
 import (
@@ -17,12 +17,16 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/metrics"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	"github.com/libcluster-go/cluster/strategy/local"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/sdk/metric"
 )
 
 // balancerDelay is how long a pod keeps serving after SIGTERM. A Service can send it new connections for
@@ -62,6 +66,16 @@ func run(ctx context.Context, topologies []cluster.Topology) error {
 	}
 	go greet(ctx, sup.Mesh(), sup.Events(ctx))
 
+	// The metrics have their own port, so that a network policy can open it for Prometheus alone.
+	if addr := os.Getenv("METRICS_ADDR"); addr != "" {
+		handler, err := exportMetrics(sup)
+		if err != nil {
+			return err
+		}
+		stop := serveInBackground("metrics", addr, handler)
+		defer stop()
+	}
+
 	addr := os.Getenv("HTTP_ADDR")
 	if addr == "" {
 		if err := sup.Start(); err != nil {
@@ -73,21 +87,42 @@ func run(ctx context.Context, topologies []cluster.Topology) error {
 
 	// The status page shows addresses and errors, so only the probe is on the port that users reach.
 	status := web.Handler(sup)
-	admin := &http.Server{
-		Addr: cmp.Or(os.Getenv("ADMIN_ADDR"), "127.0.0.1:6060"), Handler: status,
-		ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10,
-	}
-	defer func() { _ = admin.Close() }()
-	go func() {
-		if err := admin.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
-			log.Print("no status page: ", err)
-		}
-	}()
+	stop := serveInBackground("status page", cmp.Or(os.Getenv("ADMIN_ADDR"), "127.0.0.1:6060"), status)
+	defer stop()
 
 	mux := http.NewServeMux()
 	mux.Handle("/debug/cluster/readyz", status)
-	server := &http.Server{Addr: addr, Handler: mux, ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10}
-	return web.Serve(ctx, sup, server, web.Options{Delay: balancerDelay})
+	return web.Serve(ctx, sup, newServer(addr, mux), web.Options{Delay: balancerDelay})
+}
+
+// exportMetrics returns a handler that serves the supervisor's metrics at /metrics, and nothing else.
+func exportMetrics(sup *cluster.Supervisor) (http.Handler, error) {
+	exporter, err := prometheus.New()
+	if err != nil {
+		return nil, err
+	}
+	if err := metrics.Start(sup, metric.NewMeterProvider(metric.WithReader(exporter))); err != nil {
+		return nil, err
+	}
+
+	mux := http.NewServeMux()
+	mux.Handle("/metrics", promhttp.Handler())
+	return mux, nil
+}
+
+// serveInBackground serves a handler until stop is called. The node can work without it, so a failure is only logged.
+func serveInBackground(what, addr string, handler http.Handler) (stop func()) {
+	server := newServer(addr, handler)
+	go func() {
+		if err := server.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
+			log.Printf("no %s: %v", what, err)
+		}
+	}()
+	return func() { _ = server.Close() }
+}
+
+func newServer(addr string, handler http.Handler) *http.Server {
+	return &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 10 * time.Second, MaxHeaderBytes: 16 << 10}
 }
 
 func greet(ctx context.Context, m *mesh.Mesh, events <-chan cluster.Event) {

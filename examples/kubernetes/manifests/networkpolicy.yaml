@@ -1,5 +1,6 @@
-# Lets the pods link with each other in a namespace whose policies deny traffic by default.
+# Lets the pods link with each other, and Prometheus scrape them, in a namespace whose policies deny traffic by default.
 # A pod that a policy selects accepts only what some policy allows, so allow your HTTP port in another.
+# With Istio's ambient mode, also allow port 15008, through which it tunnels these connections.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -17,6 +18,12 @@ spec:
               cluster: web
       ports:
         - port: 4370
+    - from:
+        - namespaceSelector:
+            matchLabels:
+              kubernetes.io/metadata.name: monitoring # the namespace of your Prometheus
+      ports:
+        - port: metrics
   egress: # ignored unless policyTypes has Egress
     - to:
         - podSelector:

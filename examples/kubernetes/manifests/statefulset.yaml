@@ -46,6 +46,8 @@ spec:
               containerPort: 4370
             - name: http
               containerPort: 8080
+            - name: metrics
+              containerPort: 9464
           readinessProbe:
             httpGet:
               path: /debug/cluster/readyz
@@ -54,6 +56,8 @@ spec:
           env:
             - name: HTTP_ADDR
               value: ":8080"
+            - name: METRICS_ADDR
+              value: ":9464"
             - name: CLUSTER_TOPOLOGY
               value: kubernetes:///web-nodes # the service in the pod's own namespace
             - name: CLUSTER_NAME # keeps staging and production apart
@@ -64,6 +68,14 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # web-0 and web-1 may start a cluster alone. A rollout begins with the last pod, which may not,
+            # so a release that can't link with the old pods stalls. That needs at least three replicas.
+            # The price: if web-2 or a later pod is the sole survivor, it doesn't serve after a restart.
+            # Leave the variable out in the release that introduces the library, which would stall too.
+            - name: CLUSTER_BOOTSTRAP_EXPECT
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
             - name: CLUSTER_SECRET
               valueFrom:
                 secretKeyRef:

@@ -22,7 +22,7 @@ func testFirewall(a *app) {
 
 	changes := func() []string { return append(a.logged("JOB "), a.logged("connected_for=")...) }
 	old, names, before := a.pods(), a.podsInService(), changes()
-	a.dropNewConnections(old)
+	a.blockNewConnections(old, "drop")
 	a.shell("kubectl rollout restart deployment/web")
 
 	// The warning comes after a minute, which is longer than any node waits before it joins alone.
@@ -43,27 +43,28 @@ func testFirewall(a *app) {
 		}
 	}
 
-	a.nft("delete table ip firewall")
+	a.allowNewConnections()
 	a.shell("kubectl rollout status deployment/web")
 	a.awaitPods(replicas)
-
-	a.shell(a.commands("Network policies")) // the API server accepts the manifest
 }
 
-// dropNewConnections blocks the mesh's port from and to some pods. Those of other tests share the machine.
-func (a *app) dropNewConnections(pods []corev1.Pod) {
+// blockNewConnections applies a verdict of nftables to the mesh's port, from and to some pods. Those of other tests
+// share the machine.
+func (a *app) blockNewConnections(pods []corev1.Pod, verdict string) {
 	var ips []string
 	for _, pod := range pods {
 		ips = append(ips, pod.Status.PodIP)
 	}
-	a.nft(fmt.Sprintf(`table ip firewall {
+	a.nft(fmt.Sprintf(`table ip %[1]s {
 		chain forward {
 			type filter hook forward priority -10
-			ip saddr { %[1]s } tcp dport 4370 ct state new drop
-			ip daddr { %[1]s } tcp dport 4370 ct state new drop
+			ip saddr { %[2]s } tcp dport 4370 ct state new %[3]s
+			ip daddr { %[2]s } tcp dport 4370 ct state new %[3]s
 		}
-	}`, strings.Join(ips, ", ")))
+	}`, a.namespace, strings.Join(ips, ", "), verdict))
 }
+
+func (a *app) allowNewConnections() { a.nft("delete table ip " + a.namespace) }
 
 func (a *app) nft(script string) {
 	a.Helper()

@@ -48,7 +48,8 @@ func TestPods(t *testing.T) {
 	if own := readme.Kubernetes(t, `(?s)## On Kubernetes(.*)`); !strings.Contains(own, recipe) {
 		t.Errorf("the example's README lacks these commands:\n%s", recipe)
 	}
-	build, deploy, _ := strings.Cut(recipe, "\n")
+	firstKubectl := strings.Index(recipe, "    kubectl ")
+	build, deploy := recipe[:firstKubectl], recipe[firstKubectl:]
 	loadExample(t, machine, build)
 	machine.LoadProgram(roomsImage, "github.com/libcluster-go/cluster/examples/rooms")
 	machine.LoadProgram(valuesImage, "testdata/values.go")
@@ -59,10 +60,12 @@ func TestPods(t *testing.T) {
 		test           func(*app)
 	}{
 		{"values", apiURL, testValues},
+		{"stalled release with values", apiURL, testStalledRelease},
 		{"rooms with DNS", dnsURL, testRooms},
 		{"rooms with the API", apiURL, testRooms},
 		{"recipe", apiURL, testRecipe},
 		{"firewall", apiURL, testFirewall},
+		{"StatefulSet", apiURL, testStatefulSet},
 		{"bootstrap", apiURL, testBootstrapExpect},
 		{"one cluster with the API", apiURL, testOneCluster},
 		{"one cluster with DNS", dnsURL, testOneCluster},
@@ -80,7 +83,7 @@ func TestPods(t *testing.T) {
 	}
 }
 
-// loadExample builds the image with the README's command, under a name that no user of this machine has.
+// loadExample builds the image with the README's commands, under a name that no user of this machine has.
 func loadExample(t *testing.T, machine *controlplane.Machine, build string) {
 	t.Helper()
 	defer os.RemoveAll(example + "/bin")
@@ -93,7 +96,7 @@ func loadExample(t *testing.T, machine *controlplane.Machine, build string) {
 	machine.Load(exampleImage, name)
 }
 
-// An app is the example's Deployment in a namespace of its own.
+// An app is the example's Deployment or StatefulSet in a namespace of its own.
 type app struct {
 	*testing.T
 	host    *hosts.Host
@@ -105,16 +108,20 @@ type app struct {
 }
 
 // deploy runs the README's commands on a copy of the manifests, in which it has set the image and the topology.
-// With DNS, it removes the role and its binding, as the README says.
-func (a *app) deploy(image string) {
+// With DNS, it removes the role and its binding, as the README says. The scripts in edits change the copy further.
+func (a *app) deploy(image string, edits ...string) {
 	a.Helper()
-	edit := fmt.Sprintf("sed -i 's|%s|%s|; s|%s|%s|' manifests/deployment.yaml", exampleImage, image, apiURL, a.topology)
-	// readyMembers reads the status page from outside the pod.
-	edit += `; sed -i 's|^\( *\)- name: HTTP_ADDR|\1- {name: ADMIN_ADDR, value: ":6060"}\n&|' manifests/deployment.yaml`
-	if a.topology == dnsURL {
-		edit += "; sed -i '/^---$/,$d' manifests/rbac.yaml"
+	const workloads = " manifests/deployment.yaml manifests/statefulset.yaml"
+	script := []string{
+		fmt.Sprintf("cp -r manifests keep-values.yaml %[1]q; cd %[1]q", a.TempDir()),
+		fmt.Sprintf("sed -i 's|%s|%s|; s|%s|%s|'", exampleImage, image, apiURL, a.topology) + workloads,
+		// readyMembers reads the status page from outside the pod.
+		`sed -i 's|^\( *\)- name: HTTP_ADDR|\1- {name: ADMIN_ADDR, value: ":6060"}\n&|'` + workloads,
 	}
-	a.shell(fmt.Sprintf("cp -r manifests %[1]q; cd %[1]q; %s\n%s", a.TempDir(), edit, a.recipe))
+	if a.topology == dnsURL {
+		script = append(script, "sed -i '/^---$/,$d' manifests/rbac.yaml")
+	}
+	a.shell(strings.Join(slices.Concat(script, edits, []string{a.recipe}), "\n"))
 	if a.topology == dnsURL {
 		if left := a.shell("kubectl get roles,rolebindings -o name"); left != "" {
 			a.Fatalf("pods that use DNS have access to the API:\n%s", left)

@@ -12,7 +12,7 @@ import (
 )
 
 // testRecipe runs the commands of the example's README: it deploys, changes the secret, and runs the doctor.
-// Then it adds the StatefulSet.
+// Then it adds the StatefulSet, and scrapes all pods.
 func testRecipe(a *app) {
 	a.deploy(exampleImage)
 	a.awaitGreetings()
@@ -45,6 +45,7 @@ func testRecipe(a *app) {
 	a.shell("kubectl apply -f manifests/statefulset.yaml")
 	a.awaitPods(2 * replicas)
 	a.awaitGreetings()
+	a.checkMetrics()
 	a.checkQuiet()
 }
 

@@ -21,11 +21,8 @@ const (
 // testRooms plays in examples/rooms through a service while its pods are replaced and scaled.
 func testRooms(a *app) {
 	a.deploy(roomsImage)
-	g, client := exposeGame(a), a.client(false)
-
-	for room := range idleRooms {
-		g.play(client, fmt.Sprint("idle", room), 1)
-	}
+	g := exposeGame(a)
+	g.playInIdleRooms(1)
 	stop := g.startPlayers()
 
 	began := time.Now()
@@ -40,9 +37,7 @@ func testRooms(a *app) {
 	}
 
 	stop()
-	for room := range idleRooms {
-		g.play(client, fmt.Sprint("idle", room), 2)
-	}
+	g.playInIdleRooms(2)
 	a.Logf("%d moves", g.moves.Load())
 	a.checkQuiet()
 }
@@ -66,6 +61,14 @@ func exposeGame(a *app) *game {
 	// The command fails if it deletes nothing, but the last probe has left an entry too.
 	a.shell("conntrack --delete --orig-dst " + ip)
 	return g
+}
+
+// playInIdleRooms makes the given move in each of the rooms that nobody else uses.
+func (g *game) playInIdleRooms(number int) {
+	client := g.client(false)
+	for room := range idleRooms {
+		g.play(client, fmt.Sprint("idle", room), number)
+	}
 }
 
 // startPlayers keeps some rooms busy.

@@ -35,6 +35,12 @@ func Recipe(tb testing.TB, pattern string) string {
 	return find(tb, "docs/deploying.md", pattern)
 }
 
+// Operating is like Find, for the guide to operating.
+func Operating(tb testing.TB, pattern string) string {
+	tb.Helper()
+	return find(tb, "docs/operating.md", pattern)
+}
+
 // Kubernetes is like Find, for the README of the example for Kubernetes.
 func Kubernetes(tb testing.TB, pattern string) string {
 	tb.Helper()

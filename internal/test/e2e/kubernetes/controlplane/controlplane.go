@@ -58,7 +58,7 @@ const (
 
 	controllers = "endpointslice-controller,endpoints-controller,serviceaccount-controller,namespace-controller," +
 		"root-ca-certificate-publisher-controller,garbage-collector-controller,statefulset-controller," +
-		"deployment-controller,replicaset-controller"
+		"deployment-controller,replicaset-controller,disruption-controller"
 )
 
 // A Plane is a control plane.

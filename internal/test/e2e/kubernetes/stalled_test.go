@@ -1,0 +1,135 @@
+//go:build linux
+
+package kubernetes_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// testStalledRelease stalls a rollout of pods with keep-values.yaml, and then replaces the stalled pod twice. Each
+// time, the pod lives on during its preStop sleep, and links with its successor. The two must not start a cluster.
+func testStalledRelease(a *app) {
+	a.deploy(valuesImage,
+		"kubectl patch --local -f manifests/deployment.yaml --patch-file keep-values.yaml -o yaml >patched",
+		"mv patched manifests/deployment.yaml")
+	g := exposeGame(a)
+	g.playInIdleRooms(1)
+	stop := a.background(a.watchForTwoClusters)
+	defer stop()
+	a.shell("kubectl rollout status deployment/web")
+
+	old := a.podsInService()
+	a.shell("kubectl set env deployment/web CLUSTER_NAME=renamed")
+	stalled := a.awaitStall(old, "1 of the 3 nodes")
+
+	a.shell("kubectl set env deployment/web RELEASE=second")
+	stalled = a.awaitSuccessor(old, stalled)
+
+	// This is what kubectl drain does. The disruption budget allows it, because the pod isn't ready.
+	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Name: stalled, Namespace: a.namespace}}
+	if err := a.plane.Client().CoreV1().Pods(a.namespace).EvictV1(a.Context(), eviction); err != nil {
+		a.Fatal(err)
+	}
+	a.awaitSuccessor(old, stalled)
+	g.playInIdleRooms(2)
+
+	// The good release is revision 1. A plain undo would return to the first bad release.
+	a.shell(readme.Kubernetes(a, `(kubectl rollout undo deployment/web --to-revision=)`) + "1")
+	a.shell("kubectl rollout status deployment/web; kubectl set env deployment/web RELEASE=good")
+	a.shell("kubectl rollout status deployment/web")
+	a.awaitPods(replicas)
+	if now := a.podsInService(); slices.ContainsFunc(now, func(name string) bool { return slices.Contains(old, name) }) {
+		a.Errorf("after a good release, the pods are %s; want none of %s", now, old)
+	}
+	g.playInIdleRooms(3)
+}
+
+// awaitSuccessor waits until a stalled pod has linked with its successor and has ended. It returns the successor.
+func (a *app) awaitSuccessor(serving []string, stalled string) string {
+	a.Helper()
+	a.awaitStall(serving, "2 of the 3 nodes")
+	a.awaitWhileServing(serving, stalled+" to end", func() bool {
+		return !slices.ContainsFunc(a.pods(), func(pod corev1.Pod) bool { return pod.Name == stalled })
+	})
+	return a.awaitStall(serving, "1 of the 3 nodes")
+}
+
+// awaitStall waits until the probe of a pod gives a reason, and returns that pod's name. It ignores deleted pods.
+func (a *app) awaitStall(serving []string, reason string) (name string) {
+	a.Helper()
+	a.awaitWhileServing(serving, "a pod whose probe says "+reason, func() bool {
+		for _, pod := range a.pods() {
+			isNew := pod.DeletionTimestamp == nil && pod.Status.PodIP != "" && !slices.Contains(serving, pod.Name)
+			if isNew && strings.Contains(a.fetch("http://"+pod.Status.PodIP+":8080/debug/cluster/readyz"), reason) {
+				name = pod.Name
+				return true
+			}
+		}
+		return false
+	})
+	return name
+}
+
+// awaitWhileServing is like await, but fails as soon as other pods than the given ones are in service.
+func (a *app) awaitWhileServing(serving []string, what string, met func() bool) {
+	a.Helper()
+	a.await(what, func() bool {
+		if now := a.podsInService(); !slices.Equal(now, serving) {
+			a.Fatalf("the rollout hasn't stalled: %s are in service, want %s", now, serving)
+		}
+		return met()
+	})
+}
+
+// testStatefulSet starts, scales and rolls the StatefulSet, whose pods take their number from their index. Then it
+// rolls out while the mesh's port rejects new connections, which looks like pods without this library.
+func testStatefulSet(a *app) {
+	const (
+		restart = "kubectl rollout restart statefulset/web\n"
+		finish  = "kubectl rollout status statefulset/web\n"
+		// Without its number, a pod would start alone after 10 seconds, because its source names other pods.
+		stallsFor = 20 * time.Second
+	)
+	stop := a.background(a.watchForTwoClusters)
+	defer stop()
+	a.deploy(valuesImage, "mv manifests/statefulset.yaml manifests/deployment.yaml")
+	a.gameOnFirstPod().playInIdleRooms(1)
+
+	for _, n := range []int{4, 1, replicas} {
+		a.shell(fmt.Sprint("kubectl scale statefulset web --replicas=", n))
+		a.awaitPods(n)
+	}
+	a.shell(restart + finish)
+	a.awaitPods(replicas)
+	a.gameOnFirstPod().playInIdleRooms(2)
+	a.checkQuiet()
+
+	serving := []string{"web-0", "web-1"}
+	a.blockNewConnections(a.pods()[:len(serving)], "reject with tcp reset")
+	a.shell(restart)
+	a.await("web-2 to stop", func() bool { return slices.Equal(a.podsInService(), serving) })
+	a.awaitStall(serving, "1 of the 2 nodes")
+	until := time.Now().Add(stallsFor)
+	a.awaitWhileServing(serving, "the stall to last", func() bool { return time.Now().After(until) })
+	if len(a.logged("connection refused")) == 0 {
+		a.Error("no pod has logged a refused connection, so the firewall may have dropped them")
+	}
+
+	a.allowNewConnections()
+	a.shell(finish)
+	a.awaitPods(replicas)
+	a.gameOnFirstPod().playInIdleRooms(3)
+}
+
+// gameOnFirstPod returns a game without a service. It works until that pod is replaced.
+func (a *app) gameOnFirstPod() *game {
+	return &game{app: a, url: "http://" + a.pods()[0].Status.PodIP + ":8080"}
+}
