@@ -48,7 +48,8 @@
 // With ?members, pods become ready only once they have found each other. But a headless
 // service lists only pods that are ready, so they would wait for each other forever. Set
 // publishNotReadyAddresses: true on the service. Swarm lists only healthy tasks and has no
-// such setting, so don't use ?members in its health checks.
+// such setting, so don't use ?members in its health checks. Give them a start period of 60
+// seconds, because the first task waits 35 seconds for others.
 package web
 
 // How a route works:

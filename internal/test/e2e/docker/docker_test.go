@@ -97,7 +97,7 @@ func TestRecipes(t *testing.T) {
 		t.Run("two projects on one network", testTwoProjects)
 		t.Run("gossip on an internal network", testInternalNetwork)
 	}
-	t.Run("Swarm", testSwarm)
+	t.Run("Swarm", func(t *testing.T) { testSwarm(t, dir) })
 	t.Run("published ports", testPublishedPorts)
 }
 
@@ -145,33 +145,9 @@ func testCompose(t *testing.T, compose string) {
 	}
 }
 
-func testSwarm(t *testing.T) {
-	t.Parallel()
-	if do(t, "docker info -f {{.Swarm.LocalNodeState}}") == "inactive" {
-		do(t, "docker swarm init --advertise-addr "+swarmAddr+" --listen-addr "+swarmAddr)
-	}
-	do(t, printed(t, "\n    (docker network create .*)"))
-	t.Cleanup(func() { do(t, "docker network rm "+name) })
-
-	// The image is in no registry. Docker forwards names that it doesn't know yet to the
-	// host's DNS server, which doesn't answer in this test.
-	const here = "docker service create --detach --no-resolve-image --dns 127.0.0.1 --dns-option timeout:1 --dns-option attempts:1"
-	do(t, strings.Replace(printed(t, "\n    (docker service create .*)"), "docker service create", here, 1))
-	t.Cleanup(func() {
-		tasks := do(t, "docker ps -q --filter label=com.docker.swarm.service.name="+name)
-		do(t, "docker service rm "+name)
-		_ = command("docker wait " + tasks).Run() // they are removed when they have ended
-	})
-	log := program.Start(t, "the service", command("docker service logs --follow "+name))
-	for _, replicas := range []int{5, 8, 5} {
-		do(t, fmt.Sprintf("docker service scale --detach %s=%d", name, replicas))
-		log.AwaitFunc(time.Now().Add(formWithin), fmt.Sprintf("%d replicas that are linked with each other", replicas), fullMesh(replicas))
-	}
-}
-
-// testPublishedPorts links containers only through the published ports of their host.
-func testPublishedPorts(t *testing.T) {
-	t.Parallel()
+// hostAddress returns an address at which containers reach this machine.
+func hostAddress(t *testing.T) string {
+	t.Helper()
 	bridge, err := net.InterfaceByName("docker0")
 	if err != nil {
 		t.Fatal(err)
@@ -180,7 +156,13 @@ func testPublishedPorts(t *testing.T) {
 	if err != nil || len(addrs) == 0 {
 		t.Fatalf("docker0 has no address: %v", err)
 	}
-	host := addrs[0].(*net.IPNet).IP.String()
+	return addrs[0].(*net.IPNet).IP.String()
+}
+
+// testPublishedPorts links containers only through the published ports of their host.
+func testPublishedPorts(t *testing.T) {
+	t.Parallel()
+	host := hostAddress(t)
 	line := printed(t, "\n    (docker run .*)")
 	addresses := []string{host + ":43701", host + ":43702", host + ":43703"}
 	var nodes []*program.Program

@@ -1,0 +1,136 @@
+//go:build linux
+
+package docker_test
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
+)
+
+// testSwarm starts the recipe from nothing, and scales it. The directory has the guide's Dockerfile and its program.
+// With the health check, the first tasks wait for 35 seconds, so only the full run keeps it.
+func testSwarm(t *testing.T, dir string) {
+	t.Helper()
+	t.Parallel()
+	if do(t, "docker info -f {{.Swarm.LocalNodeState}}") == "inactive" {
+		do(t, "docker swarm init --advertise-addr "+swarmAddr+" --listen-addr "+swarmAddr)
+	}
+	do(t, printed(t, "\n    (docker network create .*)"))
+	t.Cleanup(func() { do(t, "docker network rm "+name) })
+
+	// Docker forwards names that it doesn't know yet to a DNS server. Nothing answers at this address.
+	dns := "127.0.0.1"
+	recipe := printed(t, `\n    (docker service create (?:.*\\\n)*.*)`)
+	if os.Getenv("CLUSTER_FULL") != "" {
+		dns = denyAllNames(t)
+		recipe = strings.Replace(recipe, name+" tasks.", buildOnBusybox(t, dir)+" tasks.", 1)
+	} else {
+		recipe = regexp.MustCompile(`--health-\S+ ('.*'|\S+)`).ReplaceAllString(recipe, "")
+	}
+	createService(t, recipe, dns)
+
+	log := program.Start(t, "the service", command("docker service logs --follow "+name))
+	for _, replicas := range []int{5, 8, 5} {
+		do(t, fmt.Sprintf("docker service scale --detach %s=%d", name, replicas))
+		want := fmt.Sprintf("%d replicas that are linked with each other", replicas)
+		log.AwaitFunc(time.Now().Add(2*formWithin), want, fullMesh(replicas))
+		awaitRunning(t, replicas)
+	}
+}
+
+// createService runs the recipe's command with an image that is in no registry.
+func createService(t *testing.T, recipe, dns string) {
+	t.Helper()
+	here := "create --detach --no-resolve-image --dns " + dns + " --dns-option timeout:1 --dns-option attempts:1"
+	shell := command("sh -ec")
+	shell.Args = append(shell.Args, strings.Replace(recipe, "create", here, 1))
+	if out, err := shell.CombinedOutput(); err != nil {
+		t.Fatalf("%s: %v\n%s", shell, err, out)
+	}
+
+	t.Cleanup(func() {
+		tasks := do(t, "docker ps -q --filter label=com.docker.swarm.service.name="+name)
+		do(t, "docker service rm "+name)
+		_ = command("docker wait " + tasks).Run() // they are removed when they have ended
+	})
+}
+
+// awaitRunning waits until n tasks run, which includes that they are healthy. Swarm must never have replaced a task.
+func awaitRunning(t *testing.T, n int) {
+	t.Helper()
+	for deadline := time.Now().Add(formWithin); ; time.Sleep(250 * time.Millisecond) {
+		states := do(t, "docker service ps --no-trunc --format {{.CurrentState}}:{{.Error}} "+name)
+		if strings.Contains(states, "Failed") || strings.Contains(states, "Complete") || time.Now().After(deadline) {
+			t.Fatalf("want %d running tasks, and none that has ended by itself or as unhealthy; got:\n%s", n, states)
+		}
+		if strings.Count(states, "Running") == n {
+			return
+		}
+	}
+}
+
+// buildOnBusybox builds the guide's Dockerfile as the recipe says, and returns the image's name. A first stage with
+// this machine's busybox stands in for the image of that name, which we can't pull.
+func buildOnBusybox(t *testing.T, dir string) (image string) {
+	t.Helper()
+	busybox, err := exec.LookPath("busybox")
+	if err != nil {
+		t.Fatalf("the health check needs a static busybox, which .ci/docker provides: %v", err)
+	}
+	context := t.TempDir()
+	do(t, "cp "+busybox+" "+filepath.Join(dir, "node")+" "+context)
+
+	const stage = `FROM scratch AS busybox
+COPY busybox /bin/busybox
+RUN ["/bin/busybox", "--install", "-s", "/bin"]
+`
+	from := printed(t, "`(FROM \\w+)` instead of `FROM scratch`")
+	dockerfile := stage + strings.Replace(printed(t, "(?s)```dockerfile\n(.*?)```"), "FROM scratch", from, 1)
+	if err := os.WriteFile(filepath.Join(context, "Dockerfile"), []byte(dockerfile), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	image = name + "-busybox"
+	do(t, "docker build -t "+image+" "+context)
+	t.Cleanup(func() { do(t, "docker rmi --force "+image) })
+	return image
+}
+
+// denyAllNames runs a DNS server that says of each name that it doesn't exist, and returns its address. Until a task is
+// healthy, that is what the host's DNS server answers for the service's tasks. Without an answer, no node starts alone.
+func denyAllNames(t *testing.T) (address string) {
+	t.Helper()
+	address = hostAddress(t)
+	conn, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", address+":53")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var server sync.WaitGroup
+	server.Go(func() {
+		for message := make([]byte, 512); ; {
+			n, from, err := conn.ReadFrom(message)
+			if err != nil {
+				return
+			}
+			// These flags turn a query into a recursive server's answer with the code NXDOMAIN (RFC 1035, 4.1.1).
+			message[2], message[3] = 0x81, 0x83
+			_, _ = conn.WriteTo(message[:n], from) // the client asks again
+		}
+	})
+	t.Cleanup(func() {
+		_ = conn.Close()
+		server.Wait()
+	})
+	return address
+}
