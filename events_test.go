@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
@@ -230,18 +230,18 @@ func TestTheLogSaysHowLongALinkHasLived(t *testing.T) {
 // The supervisor has its own copy of these names, and the status page shows them.
 func TestKindsAndCausesMatchTheSupervisors(t *testing.T) {
 	t.Parallel()
-	for public, own := range map[cluster.EventKind]status.Kind{
-		cluster.NodeConnected: status.NodeConnected, cluster.NodeDisconnected: status.NodeDisconnected,
-		cluster.ConnectFailed: status.ConnectFailed, cluster.DisconnectFailed: status.DisconnectFailed,
-		cluster.StrategyFailed: status.StrategyFailed, cluster.StrategyRecovered: status.StrategyRecovered,
+	for public, own := range map[cluster.EventKind]detail.Kind{
+		cluster.NodeConnected: detail.NodeConnected, cluster.NodeDisconnected: detail.NodeDisconnected,
+		cluster.ConnectFailed: detail.ConnectFailed, cluster.DisconnectFailed: detail.DisconnectFailed,
+		cluster.StrategyFailed: detail.StrategyFailed, cluster.StrategyRecovered: detail.StrategyRecovered,
 	} {
 		if string(public) != string(own) {
 			t.Errorf("the kind %q is %q in package status", public, own)
 		}
 	}
-	for public, own := range map[cluster.Cause]status.Cause{
-		cluster.CauseLost: status.CauseLost, cluster.CauseLeft: status.CauseLeft,
-		cluster.CauseMoved: status.CauseMoved, cluster.CauseDisconnected: status.CauseDisconnected,
+	for public, own := range map[cluster.Cause]detail.Cause{
+		cluster.CauseLost: detail.CauseLost, cluster.CauseLeft: detail.CauseLeft,
+		cluster.CauseMoved: detail.CauseMoved, cluster.CauseDisconnected: detail.CauseDisconnected,
 	} {
 		if string(public) != string(own) {
 			t.Errorf("the cause %q is %q in package status", public, own)

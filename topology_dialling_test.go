@@ -11,12 +11,13 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -320,7 +321,7 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 			tt.lose(w, src)
 			time.Sleep(tt.away)
 			if tt.want != nil {
-				w.wantListing("a:1", status.Remembered)
+				w.wantListing("a:1", detail.Remembered)
 			} else {
 				w.wantListing("a:1", "")
 			}
@@ -328,7 +329,7 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 			w.join("a:1")
 			time.Sleep(maxBackoff)
 			w.wantLinked("back", tt.want...)
-			if left := hidden.Get(w.sup).Status().Reported; len(left) > len(tt.want) || len(left) > 0 && left[0].Listing == status.Remembered {
+			if left := hidden.Get(w.sup).Status().Reported; len(left) > len(tt.want) || len(left) > 0 && left[0].Listing == detail.Remembered {
 				w.Errorf("still remembered: %+v", left)
 			}
 		})

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"go.opentelemetry.io/otel/metric"
 )
 
@@ -25,12 +25,12 @@ func newCertificates(m metric.Meter) (c certificates, _ error) {
 
 // observe reports the certificate that expires first. Those in the last tenth of their lives take precedence, so that
 // a peer with short-lived certificates hides no other.
-func (c certificates) observe(o metric.Observer, links []cluster.Link) {
-	links = slices.DeleteFunc(slices.Clone(links), func(l cluster.Link) bool { return l.NotAfter.IsZero() })
+func (c certificates) observe(o metric.Observer, links []status.Link) {
+	links = slices.DeleteFunc(slices.Clone(links), func(l status.Link) bool { return l.NotAfter.IsZero() })
 	if len(links) == 0 {
 		return
 	}
-	slices.SortFunc(links, func(a, b cluster.Link) int { return a.NotAfter.Compare(b.NotAfter) })
+	slices.SortFunc(links, func(a, b status.Link) int { return a.NotAfter.Compare(b.NotAfter) })
 
 	urgent := links[0]
 	if i := slices.IndexFunc(links, inLastTenth); i >= 0 {
@@ -40,4 +40,4 @@ func (c certificates) observe(o metric.Observer, links []cluster.Link) {
 	o.ObserveFloat64(c.lifetime, urgent.NotAfter.Sub(urgent.NotBefore).Seconds())
 }
 
-func inLastTenth(l cluster.Link) bool { return time.Until(l.NotAfter) < l.NotAfter.Sub(l.NotBefore)/10 }
+func inLastTenth(l status.Link) bool { return time.Until(l.NotAfter) < l.NotAfter.Sub(l.NotBefore)/10 }

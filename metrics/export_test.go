@@ -3,12 +3,12 @@ package metrics
 import (
 	"context"
 
-	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"go.opentelemetry.io/otel/metric"
 )
 
 // ReportTraffic reports fixed counts, because a real mesh can't be made to count a different number of each.
-func ReportTraffic(provider metric.MeterProvider, counts cluster.Traffic) error {
+func ReportTraffic(provider metric.MeterProvider, counts status.Traffic) error {
 	meter := provider.Meter("test")
 	t, err := newTraffic(meter)
 	if err != nil {

@@ -1,7 +1,7 @@
 package metrics
 
 import (
-	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 )
@@ -11,7 +11,7 @@ const (
 	outcomeKey = attribute.Key("cluster.route.outcome")
 )
 
-func (i *instruments) observeRoutes(o metric.Observer, routes []cluster.RouteStatus) {
+func (i *instruments) observeRoutes(o metric.Observer, routes []status.Route) {
 	for _, r := range routes {
 		counts := map[string]int64{"local": r.Local, "forwarded": r.Forwarded, "empty_key": r.EmptyKey, "failed": r.Failed}
 		for outcome, n := range counts {

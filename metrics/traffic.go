@@ -3,7 +3,7 @@ package metrics
 import (
 	"errors"
 
-	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
 )
@@ -13,7 +13,7 @@ const (
 	dropKey      = attribute.Key("cluster.drop.cause")
 )
 
-// traffic holds the instruments that report the counts of a [cluster.Traffic].
+// traffic holds the instruments that report the counts of a [status.Traffic].
 type traffic struct {
 	messages, requests, waits, drops metric.Int64ObservableCounter
 }
@@ -35,7 +35,7 @@ func newTraffic(m metric.Meter) (traffic, error) {
 	return t, errs
 }
 
-func (t traffic) observe(o metric.Observer, counts cluster.Traffic) {
+func (t traffic) observe(o metric.Observer, counts status.Traffic) {
 	sent := metric.WithAttributes(directionKey.String("sent"))
 	received := metric.WithAttributes(directionKey.String("received"))
 	o.ObserveInt64(t.messages, counts.Sent, sent)

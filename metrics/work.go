@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/metric"
@@ -79,7 +79,7 @@ func (w work) observeMembers(o metric.Observer, members []transport.Member) {
 	}
 }
 
-func (w work) observeSingletons(o metric.Observer, s cluster.Status) {
+func (w work) observeSingletons(o metric.Observer, s status.Status) {
 	for _, x := range s.Singletons {
 		with := metric.WithAttributes(singletonKey.String(x.Name))
 		o.ObserveInt64(w.running, oneIf(slices.Contains(x.RunsOn, s.Self)), with)

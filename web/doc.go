@@ -34,7 +34,7 @@
 //
 //   - /debug/cluster/ is a page that updates live. It shows the nodes with their roles, why any of
 //     them isn't ready or linked, and where each singleton runs.
-//   - /debug/cluster/status.json has the same as JSON, which you can decode into a [cluster.Status]. The keys "self",
+//   - /debug/cluster/status.json has the same as JSON, which you can decode into a [status.Status]. The keys "self",
 //     "links" and "members", and each topology's "name" and "state", are stable. The rest may change.
 //   - /debug/cluster/readyz answers 200 while this node is ready. Otherwise it answers 503 with the
 //     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it

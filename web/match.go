@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/status"
 )
 
 // A matcher finds the route and the key of a request. It uses a ServeMux, but never redirects: the program's
@@ -19,7 +19,7 @@ type matcher struct {
 	routes   []*routeCounts
 }
 
-// routeCounts counts how the requests of one route were served, for [cluster.RouteStatus].
+// routeCounts counts how the requests of one route were served, for [status.Route].
 type routeCounts struct {
 	pattern                            string
 	local, forwarded, emptyKey, failed atomic.Int64

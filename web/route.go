@@ -49,7 +49,7 @@ const Role = "$http"
 // malformed request gets 400. If only its body is broken, the handler may have run.
 //
 // These answers have a Proxy-Status header (RFC 9209), so that clients can tell them from a handler's. No middleware
-// sees them; [cluster.RouteStatus] counts them.
+// sees them; [status.Route] counts them.
 type Route struct {
 	// Pattern selects requests, as in [http.ServeMux], whichever router your handler uses. It sees the URL that the
 	// client has sent, before any [http.StripPrefix]. The pattern /rooms/{id}/ also covers /rooms/1. If no pattern

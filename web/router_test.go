@@ -18,6 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/testkit/simnet"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
@@ -248,7 +249,7 @@ func TestRoutesAreCounted(t *testing.T) {
 			}
 		}
 
-		for i, want := range [][]cluster.RouteStatus{
+		for i, want := range [][]status.Route{
 			{{Pattern: "/rooms/{id}/", Local: 1, Forwarded: 2, Failed: 3}, {Pattern: "/users/{name}", EmptyKey: 4}},
 			{{Pattern: "/rooms/{id}/"}, {Pattern: "/users/{name}"}},
 		} {

@@ -18,6 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
@@ -97,7 +98,7 @@ func TestJSON(t *testing.T) {
 
 		r := get(h, "/debug/cluster/status.json")
 		var s struct {
-			cluster.Status
+			status.Status
 
 			Time   time.Time
 			Events []struct{ Type, Node, Topology, Error string }

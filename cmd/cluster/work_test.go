@@ -13,10 +13,10 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"

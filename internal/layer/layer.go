@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
 )
 
 // A Layer has work that needs this node's links. The supervisor calls its methods from any goroutine, and calls may
@@ -14,7 +14,7 @@ type Layer interface {
 	// Finish does the layer's part in one step of leaving the cluster. It returns nil at once if the layer has none.
 	Finish(ctx context.Context, step Step) error
 	// Describe adds the layer's part to a status. It must not block.
-	Describe(st *status.Status)
+	Describe(st *detail.Status)
 }
 
 // A Step says what a node that leaves the cluster asks of its layers.
@@ -76,7 +76,7 @@ func (s *Stack) Finish(ctx context.Context, step Step) error {
 }
 
 // Describe adds each layer's part to a status.
-func (s *Stack) Describe(st *status.Status) {
+func (s *Stack) Describe(st *detail.Status) {
 	for l := range s.all {
 		l.Describe(st)
 	}

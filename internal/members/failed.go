@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
 )
 
 // DescribeFailed returns the former members that an operator should know of: those that still have time to return, and
@@ -12,7 +12,7 @@ import (
 // do.
 func DescribeFailed(
 	now time.Time, all []contract.Tombstone, failoverDelay, takeoverDelay time.Duration,
-) (shown []status.FailedMember) {
+) (shown []detail.FailedMember) {
 	for _, v := range all {
 		var wait time.Duration
 		if v.Holds() {
@@ -22,18 +22,18 @@ func DescribeFailed(
 			wait = max(wait, takeoverDelay)
 		}
 
-		s := status.FailedMember{Node: v.Node, Since: v.Since, Values: v.Holds() || v.LostValues()}
+		s := detail.FailedMember{Node: v.Node, Since: v.Since, Values: v.Holds() || v.LostValues()}
 		switch until := v.Deadline(wait); {
 		case v.Awaited() && now.Before(until):
-			s.Fate, s.Until = status.Awaited, until
+			s.Fate, s.Until = detail.Awaited, until
 		case v.LostValues():
-			s.Fate = status.Discarded
+			s.Fate = detail.Discarded
 		case !v.Holds():
 			continue
 		case v.Replaced:
-			s.Fate = status.Replaced
+			s.Fate = detail.Replaced
 		default:
-			s.Fate = status.Absent
+			s.Fate = detail.Absent
 		}
 		shown = append(shown, s)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/async/calls"
 	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -30,7 +31,7 @@ func (t *Transport) Snapshot() contract.Snapshot {
 
 	s := contract.Snapshot{Self: t.Self(), Err: t.listErr}
 	for _, n := range slices.Sorted(maps.Keys(t.linked)) {
-		s.Links = append(s.Links, contract.Link{Node: n, Since: t.linked[n]})
+		s.Links = append(s.Links, contract.Link{Link: status.Link{Node: n, Since: t.linked[n]}})
 	}
 	return s
 }

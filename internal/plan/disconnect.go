@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
 )
 
 // recheckElsewhere is how often a postponed Disconnect checks whether another topology still lists its node, and so may
@@ -78,7 +78,7 @@ func (t *Table) disconnectEnded(r Result) {
 	switch {
 	case r.Err != nil && !r.Unsupported:
 		d.due = t.now.Add(timing.DefaultBackoff(d.attempts, t.cfg.Random()))
-		t.emit(status.Event{Kind: status.DisconnectFailed, Time: t.now, Node: r.Node, Topology: d.topology, Count: d.attempts, Err: r.Err})
+		t.emit(detail.Event{Kind: detail.DisconnectFailed, Time: t.now, Node: r.Node, Topology: d.topology, Count: d.attempts, Err: r.Err})
 	case t.phase == left && stillLinked: // the transport can't leave, so the next step must not try again
 		d.due = t.now.Add(timing.MaxBackoff)
 	default:

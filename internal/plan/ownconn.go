@@ -4,7 +4,8 @@ import (
 	"slices"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/status"
 )
 
 // This file has all that differs between the mesh, or memberlist, and the three functions:
@@ -38,7 +39,7 @@ func (t *Table) finishOwn() {
 	t.actions.Done = true
 	for _, p := range t.peers.values {
 		if p.linked {
-			t.emit(t.disconnected(p, status.CauseDisconnected, ""))
+			t.emit(t.disconnected(p, detail.CauseDisconnected, ""))
 		}
 	}
 }
@@ -73,7 +74,7 @@ func (t *Table) isStillUsed(n Node) bool {
 			return t.listedAs(p) != nil
 		}
 	}
-	if t.listedAs(&peer{link: contract.Link{Node: n}}) != nil {
+	if t.listedAs(&peer{link: contract.Link{Link: status.Link{Node: n}}}) != nil {
 		return true
 	}
 

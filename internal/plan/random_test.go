@@ -12,7 +12,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -39,7 +40,7 @@ func (d *driver) name() Node {
 }
 
 func (d *driver) link() contract.Link {
-	l := contract.Link{Node: d.pick("a:1", "b:1", "c:1"), Since: d.now}
+	l := contract.Link{Link: status.Link{Node: d.pick("a:1", "b:1", "c:1"), Since: d.now}}
 	if d.announces {
 		l.Instance = fmt.Sprint(l.Node, d.IntN(2))
 		l.Names = []Node{d.pick("web:1", "10.0.0.9:1")}[:d.IntN(2)]
@@ -79,7 +80,7 @@ func (d *driver) act() Input {
 	// The order is that of a map, and so differs between runs.
 	v.Links = slices.Collect(maps.Values(d.links))
 	if d.announces {
-		members := map[string]contract.Link{"me": {Node: "me:1", Instance: "me"}}
+		members := map[string]contract.Link{"me": {Link: status.Link{Node: "me:1", Instance: "me"}}}
 		for _, l := range append(v.Links, d.link()) {
 			members[l.Instance] = l
 		}
@@ -103,10 +104,10 @@ func (d *driver) require(ok bool, invariant int, about any) {
 func (d *driver) check(a Actions) {
 	for _, e := range a.Events {
 		switch e.Kind {
-		case status.NodeConnected:
+		case detail.NodeConnected:
 			d.require(!d.up[string(e.Node)], 1, e)
 			d.up[string(e.Node)] = true
-		case status.NodeDisconnected:
+		case detail.NodeDisconnected:
 			d.require(d.up[string(e.Node)], 1, e)
 			delete(d.up, string(e.Node))
 		default:

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
 )
 
 // Dials fail in every start and every rollout. This file decides which failures deserve a warning.
@@ -24,8 +24,8 @@ const (
 
 // emitFailure emits the event of a failed dial, and asks for one warning per series of failures.
 func (t *Table) emitFailure(x *target) {
-	e := status.Event{
-		Kind: status.ConnectFailed, Time: t.now, Node: x.node, Topology: x.need.topology, Count: x.dials.failures,
+	e := detail.Event{
+		Kind: detail.ConnectFailed, Time: t.now, Node: x.node, Topology: x.need.topology, Count: x.dials.failures,
 		Err: x.dials.last.Err,
 	}
 	t.emit(e)
@@ -38,7 +38,7 @@ func (t *Table) emitFailure(x *target) {
 
 // warnUnreachable asks for a warning, unless there have been many. A source with hundreds of dead
 // addresses, or a peer that invents members, would otherwise fill the log.
-func (t *Table) warnUnreachable(e status.Event) {
+func (t *Table) warnUnreachable(e detail.Event) {
 	if t.now.Sub(t.warningsSince) >= warningPeriod {
 		t.warningsSince, t.warnings = t.now, 0
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
 )
 
 // This file finds situations that are normal for a moment, but deserve a warning if they last.
@@ -107,7 +107,7 @@ func (t *Table) checkStaying() {
 		switch s := t.emptiedSource(p.droppedBy); {
 		case s == nil:
 			p.warned = true
-			t.actions.Staying = append(t.actions.Staying, status.Dropped{Node: p.link.Node, Topology: p.droppedBy})
+			t.actions.Staying = append(t.actions.Staying, detail.Dropped{Node: p.link.Node, Topology: p.droppedBy})
 		case !s.warnedEmptied:
 			s.warnedEmptied = true
 			t.actions.Emptied = append(t.actions.Emptied, s.name)

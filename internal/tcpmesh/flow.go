@@ -4,11 +4,11 @@ import (
 	"context"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/flow"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/inbox"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/status"
 )
 
 // This file has the parts of flow control that all links share.
@@ -95,10 +95,10 @@ func (m *Mesh) tickWhileDraining(interval time.Duration) {
 	}
 }
 
-func (m *Mesh) traffic() contract.Traffic {
+func (m *Mesh) traffic() status.Traffic {
 	out, in := m.links, m.links.Inbox
 	late := in.Late.Load()
-	return contract.Traffic{
+	return status.Traffic{
 		Sent: out.Messages.Load(), Received: in.Messages.Received.Load() + in.Publications.Received.Load() + late,
 		RequestsSent: out.Requests.Load(), RequestsReceived: in.Requests.Load(),
 		Waits: out.Flow.Waits.Load(), Unsent: m.unsent.Load(),

@@ -18,6 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -160,7 +161,7 @@ func readLinks(s *auth.Session) ([]contract.Link, error) {
 	var links []contract.Link
 	for id, n := range nodes {
 		if n != "" {
-			links = append(links, contract.Link{Node: n, Instance: id.String()})
+			links = append(links, contract.Link{Link: status.Link{Node: n, Instance: id.String()}})
 		}
 	}
 	slices.SortFunc(links, func(a, b contract.Link) int { return cmp.Compare(a.Node, b.Node) })

@@ -7,6 +7,7 @@ import (
 
 	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -19,7 +20,7 @@ func (t delegate) NotifyJoin(n *swim.Node) {
 		return
 	}
 
-	link := contract.Link{Node: transport.Node(n.Address()), Instance: n.Name, Since: time.Now()}
+	link := contract.Link{Link: status.Link{Node: transport.Node(n.Address()), Instance: n.Name, Since: time.Now()}}
 	t.change(func() { t.table.add(&member{Link: link, profile: decodeProfile(n.Meta)}) })
 }
 

@@ -248,6 +248,7 @@ func TestAPIThatIsMentionedExists(t *testing.T) {
 	for _, e := range all {
 		exists[e.String()] = true
 	}
+	exists["status.Error"] = true // gRPC has a package status too, which the guides use
 
 	check := func(where, text string) {
 		for _, m := range regexp.MustCompile(`[^\w./-](([a-z]+)\.[A-Z]\w*[a-z]\w*)`).FindAllStringSubmatch(text, -1) {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/status"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/node"

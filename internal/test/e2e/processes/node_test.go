@@ -174,7 +174,7 @@ func (n *node) sendReports(ctx context.Context) error {
 		}
 		status := hidden.Get(n.sup).Status()
 		n.mu.Lock()
-		n.report.At, n.report.Secrets, n.report.UnlinkedPairs = time.Now(), string(secrets), status.UnlinkedPairs
+		n.report.At, n.report.Secrets, n.report.UnlinkedPairs = time.Now(), string(secrets), status.Apart
 		metrics.Read(heap)
 		n.report.Goroutines, n.report.Heap = runtime.NumGoroutine(), heap[0].Value.Uint64()
 		n.report.Linked = map[cluster.Node]time.Time{}

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -157,7 +157,7 @@ func (c *meshCluster) load(nodes []string) (stop func()) {
 	}
 }
 
-func (c *meshCluster) status(node string) (s status.Status) {
+func (c *meshCluster) status(node string) (s detail.Status) {
 	c.t.Helper()
 	text, err := c.ask(node, "/status.json")
 	must(c.t, err)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
@@ -73,7 +73,7 @@ func (n *nodes) add() {
 }
 
 // await waits until each node's discovery fulfils a condition.
-func (n *nodes) await(what string, met func(status.Topology) bool) {
+func (n *nodes) await(what string, met func(detail.Topology) bool) {
 	n.t.Helper()
 	for _, sup := range n.sups {
 		await(n.t, what, func() bool { return met(hidden.Get(sup).Status().Topologies[0]) })
@@ -82,7 +82,7 @@ func (n *nodes) await(what string, met func(status.Topology) bool) {
 
 func (n *nodes) awaitFailures() {
 	n.t.Helper()
-	n.await("two lookups in a row have failed", func(s status.Topology) bool { return s.Failures >= 2 })
+	n.await("two lookups in a row have failed", func(s detail.Topology) bool { return s.Failures >= 2 })
 }
 
 // survive checks that nodes stay linked whatever happens to the database, and that a new
@@ -119,7 +119,7 @@ func TestNoNodeIsDisconnected(t *testing.T) {
 						t.Fatal(err)
 					}
 					s.stop()
-					first := func() status.Topology { return hidden.Get(n.sups[0]).Status().Topologies[0] }
+					first := func() detail.Topology { return hidden.Get(n.sups[0]).Status().Topologies[0] }
 					await(t, "the database is down", func() bool { return first().Failures >= 2 })
 					run(t, s.dir, "rm", "-r", "data")
 					run(t, s.dir, "mv", "backup", "data")
@@ -142,7 +142,7 @@ func TestNoNodeIsDisconnected(t *testing.T) {
 				execute(t, s.open(t), s.idle)
 				survive(t, s.open, 2*time.Second, func(n *nodes) {
 					began := time.Now()
-					n.await("there were several lookups", func(s status.Topology) bool {
+					n.await("there were several lookups", func(s detail.Topology) bool {
 						if s.Failures > 0 {
 							t.Errorf("a lookup failed: %s", s.LastError)
 						}

@@ -15,6 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
@@ -113,7 +114,7 @@ func (o *observed) Snapshot() contract.Snapshot {
 		s.Links[i].RTT = time.Duration(1+i%7) * 300 * time.Microsecond
 	}
 	s.Agreement = &contract.Agreement{UnlinkedPairs: o.pairs}
-	s.Traffic = &contract.Traffic{
+	s.Traffic = &status.Traffic{
 		Sent: 1, Received: 2, RequestsSent: 3, RequestsReceived: 4, Waits: 5, Unsent: 6, Unhandled: 7, Dropped: 8,
 	}
 	return s

@@ -1,78 +1,46 @@
-// Package status defines all that a supervisor reports: its [Status] at one moment, and an [Event] for each
-// change. Package web shows the whole status. Programs get a part of it from the root package.
-package status
+// Package detail has what a supervisor reports beyond package status: the rest of the [Status], which the status page
+// and the doctor show, and the internal form of an [Event].
+package detail
 
 import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A Status is everything that a supervisor knows at one moment. It can be served as JSON.
+// A Status is everything that a supervisor knows at one moment. Package web serves it as JSON.
 //
 // These parts of the JSON are stable: self, links, members, and the name and state of each
 // topology. The rest is for people, and may change in any release.
 type Status struct {
-	// Cluster is the name of the cluster, which usually comes from CLUSTER_NAME. It is empty if there is none.
-	Cluster string `json:"cluster,omitempty"`
-	// Self is this node as others reach it now. It is empty if the transport doesn't know it.
-	Self transport.Node `json:"self,omitempty"`
-	// NotReady says in a sentence why this node is not ready. It is empty in the other states.
-	NotReady string `json:"not_ready,omitempty"`
+	// Status is the part that programs get. Its Links and Topologies are hidden by the two fields below, in Go and in
+	// JSON. Those fields have the same elements, with more details.
+	status.Status
+
 	// Links are the links with members, sorted by node. If the supervisor has a transport, links made by a
 	// topology's own Connect aren't here, but under that topology.
 	Links []contract.Link `json:"links"`
-	// Members lists all members with their states, including this node.
-	Members []transport.Member `json:"members"`
-	// Awaited lists the failed members that still have time to return.
-	Awaited []transport.Node `json:"awaited,omitempty"`
-	// Failed are the former members that this node still waits for, or whose keyed values were recently lost.
-	Failed []FailedMember `json:"failed,omitempty"`
-	// Singletons lists the singletons that any member is willing to run, sorted by name.
-	Singletons []Singleton `json:"singletons,omitempty"`
-	// Maps lists this node's maps of package keyed, sorted by name.
-	Maps []Map `json:"maps,omitempty"`
-	// FailoverDelay is the longest time for which any of Maps waits for a failed member.
-	FailoverDelay time.Duration `json:"-"`
 	// Topologies has the status of each topology, in the order in which they were added.
 	Topologies []Topology `json:"topologies"`
+
+	// Failed are the former members that this node still waits for, or whose keyed values were recently lost.
+	Failed []FailedMember `json:"failed,omitempty"`
+	// FailoverDelay is the longest time for which any of Maps waits for a failed member.
+	FailoverDelay time.Duration `json:"-"`
 	// Dropped are the members that one of this node's discovery sources no longer lists, but that haven't left.
 	Dropped []Dropped `json:"dropped,omitempty"`
 	// Reported are the nodes that no topology lists, but that peers are linked with or whose link was lost. This node
-	// links with them, too.
+	// links with them, too. Unlisted counts them.
 	Reported []Node `json:"reported,omitempty"`
 	// Agreed is true if the nodes compare their links, and all agree. Diverged is true once
 	// they have disagreed for 30 seconds, or for twice Heartbeat if that is longer.
 	Agreed   bool `json:"agreed,omitempty"`
 	Diverged bool `json:"diverged,omitempty"`
-	// UnlinkedPairs are the pairs of nodes that aren't linked with each other, as far as the
-	// transport knows. It is empty while all nodes agree.
-	UnlinkedPairs []contract.Pair `json:"apart,omitempty"`
-	// Traffic counts the transport's messages. It is nil if the transport doesn't count them.
-	Traffic *contract.Traffic `json:"traffic,omitempty"`
-	// Routes counts the requests of each route that was given to web.Serve.
-	Routes []Route `json:"routes,omitempty"`
-
-	// ReportedCount counts the linked and the unlinked nodes that no topology lists, such as those known only from
-	// peers. It is here so that the JSON has every key of cluster.Status.
-	ReportedCount     NodeCount `json:"unlisted_count"`
-	UnlinkedPairCount int       `json:"unlinked_pairs"`
-}
-
-// A NodeCount counts nodes by whether they are linked. Its fields are those of cluster.NodeCount.
-type NodeCount struct {
-	Linked   int `json:"linked"`
-	Unlinked int `json:"unlinked"`
-}
-
-// A Route counts how the HTTP requests that match one web.Route were served: locally, forwarded, or not at all.
-type Route struct {
-	Pattern   string `json:"pattern"`
-	Local     int64  `json:"local"`
-	Forwarded int64  `json:"forwarded"`
-	EmptyKey  int64  `json:"empty_key"`
-	Failed    int64  `json:"failed"`
+	// Apart are the pairs of nodes that aren't linked with each other, as far as the transport knows. It is empty while
+	// all nodes agree. UnlinkedPairs counts them.
+	Apart []contract.Pair `json:"apart,omitempty"`
 }
 
 // A Dropped is a member that one of this node's discovery sources no longer lists. It stays a member until its own
@@ -104,67 +72,20 @@ const (
 	Discarded Fate = "discarded" // the member has left without handing over all of its keyed values
 )
 
-// A Singleton says where a singleton runs, or why it doesn't, as far as this node knows.
-type Singleton struct {
-	Name string `json:"name"`
-	// RunsOn are the members on which its function hasn't returned, sorted. There is more than one
-	// only for a moment, after a partition.
-	RunsOn []transport.Node `json:"runs_on,omitempty"`
-	// Problem says in a sentence why the singleton doesn't run, or why it is about to move. It is empty
-	// while the singleton runs on one ready member.
-	Problem string `json:"problem,omitempty"`
-	// Offers counts the members that are willing to run the singleton. Candidates counts those that could run it now:
-	// they are ready, have enough links, and aren't leaving it to others after a failure.
-	Offers     int `json:"offers"`
-	Candidates int `json:"candidates"`
-	// MinMembers is how many linked members must be willing to run the singleton before it starts. If they disagree, it
-	// is the smallest setting.
-	MinMembers int `json:"min_members"`
-	// Failures counts how often the function has ended early on this node.
-	Failures int64 `json:"failures"`
-	// LastError is why the function last ended early on this node. It is empty if it never did.
-	LastError string `json:"last_error,omitempty"`
-}
-
-// A Map counts the values that one keyed.Map holds, has moved and has lost. It is the internal form of
-// cluster.MapStatus.
-type Map struct {
-	Name        string `json:"name"`
-	Held        int    `json:"held"`
-	Moved       int64  `json:"moved"`
-	Lost        int64  `json:"lost"`
-	NodesLost   int64  `json:"nodes_lost"`
-	Loads       int64  `json:"loads"`
-	Unavailable int64  `json:"unavailable"`
-}
-
-// A SourceState says how a topology's strategy is doing.
-type SourceState string
-
-// The states of a strategy.
-const (
-	SourceStarting SourceState = "starting" // the source has not answered yet
-	SourceOK       SourceState = "ok"       // the source's last answer was good
-	SourceFailing  SourceState = "failing"  // the last lookup has failed; the last good answer stays valid
-	SourceStopped  SourceState = "stopped"  // the supervisor has stopped
-)
-
-// A Topology is the status of one topology.
+// A Topology is the status of one topology, with the details of its source and of each node.
 type Topology struct {
-	Name     string      `json:"name"`
-	Strategy string      `json:"strategy"` // the strategy's Go type, for people to read; it may change
-	State    SourceState `json:"state"`
+	status.Topology
+
+	// Strategy is the strategy's Go type, for people to read.
+	Strategy string `json:"strategy"`
 
 	// LastAnswer is when the source last answered without an error, and LastComplete
 	// when it last listed all of its nodes. Zero means never.
 	LastAnswer   time.Time `json:"last_answer,omitzero"`
 	LastComplete time.Time `json:"last_complete,omitzero"`
 
-	// FailingSince is when the current series of Failures began. A good answer resets it to
-	// zero, but leaves LastError set.
-	FailingSince time.Time `json:"failing_since,omitzero"`
-	Failures     int       `json:"failures,omitempty"`
-	LastError    string    `json:"last_error,omitempty"`
+	// Failures counts the failed lookups since FailingSince. A good answer resets it to zero.
+	Failures int `json:"failures,omitempty"`
 
 	// Skipped has the errors of the invalid entries that the discovery source left out of its last answer.
 	Skipped string `json:"skipped,omitempty"`
@@ -177,9 +98,8 @@ type Topology struct {
 	// ListError is the error of the latest ListNodes, or names its malformed entries.
 	ListError string `json:"list_error,omitempty"`
 
-	// Nodes lists the nodes that the topology knows, sorted.
-	Nodes     []Node    `json:"nodes"`
-	NodeCount NodeCount `json:"node_count"`
+	// Nodes lists the nodes that the topology knows, sorted. In Go, it hides the embedded field that counts them.
+	Nodes []Node `json:"nodes"`
 }
 
 // A Listing says why this node knows of another: from a discovery source, from peers, or from an earlier link.
