@@ -38,8 +38,9 @@ const (
 	Crash
 )
 
-// ErrValuesLeft is wrapped by the error of a handover that has failed. Its text follows the number of values.
-var ErrValuesLeft = errors.New("values were not handed over")
+// ErrNotHandedOver is wrapped by the error of a layer whose handover has failed. The layer says what is left, in front
+// of this text.
+var ErrNotHandedOver = errors.New("not handed over")
 
 // A Level is a layer's place in a [Stack]. Work at one level may use the later ones, so they finish in this order.
 type Level int

@@ -32,20 +32,3 @@ type printableError struct {
 func (e *printableError) Error() string { return e.text }
 
 func (e *printableError) Unwrap() error { return e.cause }
-
-// The reserved error codes with which a responder passes on the errors of package keyed.
-const (
-	CodeNotFound    = "$not_found"
-	CodeUnavailable = "$unavailable"
-)
-
-// CodeText returns the message of an error code. For a program's own code, that is the code itself, made [Printable].
-func CodeText(code string) string {
-	switch code {
-	case CodeNotFound:
-		return "keyed: the key has no value"
-	case CodeUnavailable:
-		return "the key is unavailable"
-	}
-	return Printable(code)
-}
