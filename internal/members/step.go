@@ -75,7 +75,7 @@ func (t *Tracker) step(ctx context.Context) time.Time {
 
 	// A transport that carries no announcements is called only if there are offers, so that it can refuse
 	// them.
-	needed := snapshot.Records != nil || len(next.Offers) > 0
+	needed := snapshot.CarriesAnnouncements() || len(next.Offers) > 0
 	if needed && (t.announceErr != nil || !sameAnnouncement(next, t.announced)) {
 		t.announce(next)
 	}
@@ -88,7 +88,7 @@ func (t *Tracker) step(ctx context.Context) time.Time {
 	}
 	t.mu.Unlock()
 
-	if snapshot.Records == nil {
+	if !snapshot.CarriesAnnouncements() {
 		t.changes.Add(1) // this node's state isn't in the snapshot
 	}
 	t.stepped.Broadcast()
