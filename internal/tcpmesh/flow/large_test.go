@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

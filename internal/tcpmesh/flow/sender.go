@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

@@ -19,7 +19,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async/ratelog"
 	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/internal/async/tasks"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"

@@ -6,11 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/flow"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/inbox"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 )
 

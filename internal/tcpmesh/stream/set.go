@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport"
 )

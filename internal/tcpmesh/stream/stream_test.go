@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/tasks"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/tasks"
 )
 
 // eofConn reports io.EOF when it is interrupted, as if the other end had closed at that moment.
