@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
+
+	"github.com/libcluster-go/cluster/internal/redact"
 )
 
 // Safe returns err, or a replacement if its methods panic, as those of a nil pointer often do. It also removes
-// the secrets of URLs from the text; see redact.
+// the secrets of URLs from the text; see [redact.URLs].
 func Safe(err error) (safe error) {
 	if err == nil {
 		return nil
@@ -20,7 +22,7 @@ func Safe(err error) (safe error) {
 	}()
 
 	_ = errors.Is(err, errors.New(err.Error())) // calls Error, and every Is and Unwrap
-	return redact(err)
+	return redact.URLs(err)
 }
 
 // Text returns the message of an error, or "" for nil.

@@ -1,4 +1,8 @@
-package calls
+// Package redact removes passwords and tokens from the URLs in errors.
+//
+// The errors of user code appear in the log, on the status page and in the answer of /readyz. Those of an HTTP client
+// quote the whole URL, which often has a token in it.
+package redact
 
 import (
 	"net/url"
@@ -6,11 +10,8 @@ import (
 	"strings"
 )
 
-// The errors of user code appear in the log, on the status page and in the answer of /readyz. Those of an HTTP client
-// quote the whole URL, which often has a token in it.
-
-// redact returns an error that wraps err. In its text, the URL of each *url.Error lacks user, query and fragment.
-func redact(err error) error {
+// URLs returns an error that wraps err. In its text, the URL of each *url.Error lacks user, query and fragment.
+func URLs(err error) error {
 	failures := urlErrors(err)
 	if len(failures) == 0 {
 		return err
