@@ -11,7 +11,7 @@ import (
 )
 
 // DefaultPort is the port of nodes for which none is given. The mesh listens on it by
-// default.
+// default. Programs know it as mesh.Port.
 const DefaultPort = 4370
 
 // ErrNoSelf is the failure of a strategy that registers this node, but has no address for it.

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/config/settings"
 )
 
 func TestBindAddr(t *testing.T) {
@@ -130,7 +132,7 @@ func TestChooseAddr(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			m := testMachine(tt.interfaces, tt.routes)
-			c := m.choose(DefaultPort, parse(tt.listed+" "+tt.resolved))
+			c := m.choose(settings.DefaultPort, parse(tt.listed+" "+tt.resolved))
 			hasReason := c.Why != "" || tt.evidence == none
 			if c.ip.String() != tt.want || c.evidence != tt.evidence || !hasReason || !strings.Contains(c.Why, tt.names) {
 				t.Errorf("got %s with evidence %d (%s); want %s with evidence %d, and a reason with %q",
