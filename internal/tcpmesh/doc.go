@@ -29,14 +29,47 @@ package tcpmesh
 //     While the handler is busy, the message waits in a queue.
 //  5. The inbox returns the credit, which also confirms the message when a node stops.
 //
-// The other files can be read on their own:
+// The files of this package, by what they are for.
 //
-//	mesh.go, config.go, errors.go   the Mesh, and how it is made
-//	supervisor.go                   snapshots and announcements
-//	address.go, network.go          the address that this node advertises
-//	credentials.go                  new secrets and certificates for existing links
-//	disconnect.go, stop.go          leaving one peer, or all of them
-//	streams.go, topics.go           what programs use besides messages and requests
-//	observe.go                      the connection of `cluster doctor`
+// Making and stopping a mesh:
+//
+//	doc.go               this overview
+//	mesh.go              the Mesh, and how it is made and started
+//	config.go            the defaults and the checks of its settings
+//	network.go           the machine's network, which tests replace
+//	address.go           the address on which this node listens, and the one that it advertises
+//	stop.go              closing the mesh, after its handlers and queues have finished
+//	errors.go            refusals and other errors, and the advice that goes with them
+//
+// Establishing links:
+//
+//	connect.go           dialling a node
+//	accept.go            accepting a connection
+//	admit.go             deciding whether a session becomes a link
+//	handshake_timer.go   how long a handshake may take
+//	direction.go         whether this node can dial, and whether it can be dialled
+//
+// Keeping and ending links:
+//
+//	links.go             reading a link, checking that it is alive, and dropping it
+//	credentials.go       new secrets and certificates for existing links
+//	disconnect.go        disconnecting or banning a peer
+//
+// What programs send and receive:
+//
+//	messages.go          messages and requests to one node
+//	broadcast.go         messages to all peers
+//	handlers.go          registering handlers and responders
+//	flow.go              the limits of flow control, the link to this node itself, and the counts of traffic
+//	topics.go            publishing and subscribing
+//	streams.go           opening and accepting streams
+//	callback.go          asking a peer to call back, if this node can't dial it for a stream
+//	trace.go             headers and tracing
+//
+// What the rest of the library uses:
+//
+//	supervisor.go        snapshots, announcements and syncs
+//	work.go              what this node's record says about its values
+//	observe.go           the connection of `cluster doctor`
 //
 // None of the packages below this one knows the Mesh.
