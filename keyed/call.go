@@ -90,8 +90,8 @@ func (m *Map[V]) release(c *call[V]) {
 }
 
 // releaseCallLock passes a key to the next call that waits for it. That call inherits a running Load, so that it can
-// share the result. It also inherits this node's unfinished bid for the key, or else a node with impatient callers
-// would never have the earliest bid, which wins.
+// share the result. It also inherits this node's unfinished claim on the key, or else a node with impatient callers
+// would never have the earliest claim, which wins.
 func (m *Map[V]) releaseCallLock(key string) {
 	hasNext := m.callLocks.unlock(key)
 	inherits := hasNext && (m.loads[key] != nil || !m.table.HasWon(key))
@@ -109,7 +109,7 @@ func (m *Map[V]) releaseCallLocks(keys []string) {
 	}
 }
 
-// giveUp ends this node's bid to hold a key, and cancels the key's Load, if there are any.
+// giveUp ends this node's claim on a key, and cancels the key's Load, if there are any.
 func (m *Map[V]) giveUp(key string) {
 	m.endLoad(key)
 	m.table.GiveUp(key)

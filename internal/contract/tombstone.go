@@ -16,7 +16,7 @@ const TombstoneTTL = 5 * time.Minute
 type Tombstone struct {
 	Node     transport.Node
 	Instance string
-	Revision uint64 // the version of the member's last announcement; of two tombstones, the higher one wins
+	Revision uint64 // the revision of the member's last record; of two tombstones, the higher one wins
 
 	// Since is when the member ceased to be one. The time can move forward, if a peer has heard from the member later.
 	Since time.Time

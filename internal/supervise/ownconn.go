@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// An ownTopology has the user's Connect, Disconnect and ListNodes. The loop that dials its nodes differs from
+// An ownTopology has the user's Connect, Disconnect and ListNodes. The reconciler that dials its nodes differs from
 // that of a transport in three ways:
 //
 //   - Functions can't be compared, so all of these are assumed to share their connections. Their calls for one
@@ -26,7 +26,7 @@ type ownTopology struct {
 	reconciler *reconciler
 }
 
-// ownReconciler returns the loop that dials the nodes of a topology with its own connections, and starts it if
+// ownReconciler returns the reconciler that dials the nodes of a topology with its own connections, and starts it if
 // necessary. An existing one calls the new functions from now on. The caller holds mu and tables.
 func (g *Group) ownReconciler(name string, c ownconn.Config) *reconciler {
 	c.Connect, c.Disconnect = g.withCallLock(c.Connect), g.withCallLock(g.unlessListed(c.Disconnect))

@@ -15,7 +15,7 @@ const (
 	RelayPerPeer = 8 << 10
 )
 
-// ErrRelayIgnored means that a peer has passed on more states of other nodes than this node has room for. The link is
+// ErrRelayIgnored means that a peer has passed on more records of other nodes than this node has room for. The link is
 // still good.
 var ErrRelayIgnored = errors.New("mesh: no room for a relayed record")
 
@@ -174,7 +174,7 @@ func (v *View) speaksForItself(id wire.Instance) bool {
 	return p != nil && p.introduced
 }
 
-// bestRecord returns another member's announced state: what it has sent itself or, if it isn't fully linked, a newer
+// bestRecord returns another member's record: what it has sent itself or, if it isn't fully linked, a newer
 // copy that a peer has passed on.
 func (v *View) bestRecord(id wire.Instance) *wire.Record {
 	best := v.directRecord(id)

@@ -23,7 +23,7 @@ type syncs struct {
 	waiting int    // how many callers are between BeginSync and EndSync
 }
 
-// A Sync is one round trip to every peer, after which each knows this node's state and has sent what it knows. It lasts
+// A Sync is one round trip to every peer, after which each has this node's record and has sent what it knows. It lasts
 // from BeginSync until EndSync.
 type Sync struct {
 	round uint64

@@ -79,8 +79,8 @@ func (v *View) SetLeft(left bool) {
 	}
 }
 
-// keepTombstone remembers a member that may be about to fail, with its last announced state r, unless its tombstone is
-// at least as new. r is nil if no state has arrived.
+// keepTombstone remembers a member that may be about to fail, with its last record r, unless its tombstone is
+// at least as new. r is nil if no record has arrived.
 func (v *View) keepTombstone(id wire.Instance, n transport.Node, r *wire.Record) {
 	if r == nil {
 		r = &wire.Record{}
@@ -265,7 +265,7 @@ func (v *View) unlinkedMembers() wire.Nodes {
 	return members
 }
 
-// hasJoined reports whether this node's announced state shows that it has heard from the members that it can reach.
+// hasJoined reports whether this node's record shows that it has heard from the members that it can reach.
 func (v *View) hasJoined() bool {
 	return v.record.State == transport.Ready || v.record.Identity != "" || v.record.Reason == transport.HeldBack
 }

@@ -139,7 +139,7 @@ type Member struct {
 
 func revisionOf(record string) uint64 { return (&reader{record}).number(8) }
 
-// A record is the part of a member's announced state that decides who owns keys and runs singletons.
+// A record has those fields of a member's record that decide who owns keys and runs singletons.
 type record struct {
 	ready    bool
 	identity string

@@ -18,7 +18,7 @@ type link struct {
 	record string // the newest state that the peer has announced about itself on this link, encoded
 	digest string
 	list   map[string]string // the nodes that the peer is linked with, and the peer itself, by instance
-	relays map[string]string // the encoded states of other members that the peer has passed on, by instance
+	relays map[string]string // the encoded records of other members that the peer has passed on, by instance
 
 	sentRecord, sentDigest string
 	sentList               map[string]string

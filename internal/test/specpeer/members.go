@@ -69,8 +69,8 @@ func (l *link) setEntry(instance, node string) {
 	}
 }
 
-// update sends a peer what it lacks: this node's state, its links, and the states of other members. known has the
-// versions of those states that the peer says it has, or is nil if it hasn't asked.
+// update sends a peer what it lacks: this node's record, its links, and the records of other members. known has the
+// revisions of those records that the peer says it has, or is nil if it hasn't asked.
 func (p *Peer) update(l *link, known map[string]uint64) {
 	if l.sentRecord != p.record {
 		l.sentRecord = p.record

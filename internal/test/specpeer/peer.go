@@ -166,7 +166,7 @@ func (p *Peer) SetReady(role string) {
 	p.ready, p.role = true, role
 }
 
-// revise encodes this node's announced state again, with a higher version number if it has changed.
+// revise encodes this node's record again, with a higher revision if it has changed.
 func (p *Peer) revise() {
 	if !p.ready {
 		return
