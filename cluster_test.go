@@ -111,12 +111,12 @@ func TestInvalidEnvironment(t *testing.T) {
 		secret, bind, advertise string
 		want                    []string // all in the error
 	}{
-		{"no secret", "", "", "", []string{"CLUSTER_SECRET", "openssl rand -base64 32"}},
-		{"only commas", " , ", "", "", []string{"CLUSTER_SECRET"}},
-		{"a short secret", "hunter2", "", "", []string{"CLUSTER_SECRET", "7 bytes", "16"}},
-		{"the second is short", goodSecret + ",short", "", "", []string{"CLUSTER_SECRET", "5 bytes", "16"}},
-		{"bind", goodSecret, "nonsense", "", []string{"CLUSTER_BIND", "nonsense"}},
-		{"advertise", goodSecret, "127.0.0.1:0", "a:b:c", []string{"CLUSTER_ADVERTISE", "a:b:c"}},
+		{name: "no secret", want: []string{"CLUSTER_SECRET", "openssl rand -base64 32"}},
+		{name: "only commas", secret: " , ", want: []string{"CLUSTER_SECRET"}},
+		{name: "a short secret", secret: "hunter2", want: []string{"CLUSTER_SECRET", "7 bytes", "16"}},
+		{name: "the second is short", secret: goodSecret + ",short", want: []string{"CLUSTER_SECRET", "5 bytes", "16"}},
+		{name: "bind", secret: goodSecret, bind: "nonsense", want: []string{"CLUSTER_BIND", "nonsense"}},
+		{name: "advertise", secret: goodSecret, bind: "127.0.0.1:0", advertise: "a:b:c", want: []string{"CLUSTER_ADVERTISE", "a:b:c"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Setenv("CLUSTER_SECRET", tt.secret)

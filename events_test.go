@@ -104,12 +104,12 @@ func TestCausesOfADisconnect(t *testing.T) {
 		want cluster.Cause
 		back cluster.Node // linked afterwards
 	}{
-		{"broken", func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, cluster.CauseLost, "a:1"},
-		{"crashed", func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, cluster.CauseLost, ""},
-		{"closed", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, cluster.CauseLeft, ""},
-		{"restarted", func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, cluster.CauseLost, "a:1"},
-		{"moved", func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, cluster.CauseMoved, "b:1"},
-		{"removed", func(_ *world, src *source) { src.report(list()) }, cluster.CauseDisconnected, ""},
+		{name: "broken", end: func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, want: cluster.CauseLost, back: "a:1"},
+		{name: "crashed", end: func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, want: cluster.CauseLost},
+		{name: "closed", end: func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, want: cluster.CauseLeft},
+		{name: "restarted", end: func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, want: cluster.CauseLost, back: "a:1"},
+		{name: "moved", end: func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, want: cluster.CauseMoved, back: "b:1"},
+		{name: "removed", end: func(_ *world, src *source) { src.report(list()) }, want: cluster.CauseDisconnected},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			src := w.startPlain(cluster.WithRemoveGrace(0))
@@ -311,12 +311,12 @@ func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
 		after       time.Duration
 		warnings    int
 	}{
-		{"dropped", list("me:1", "a:1"), list("me:1", "b:1"), time.Second, 0},
-		{"no longer hinted", hint("me:1", "a:1"), hint("me:1", "b:1"), time.Second, 0},
-		{"kept", withUnready, list("me:1", "b:1"), 10 * time.Second, 0},
-		{"cached", polled(list("me:1", "a:1", "gone:1")), polled(list("me:1", "b:1")), 40 * time.Second, 0},
-		{"cached hints", polled(hint("me:1", "a:1", "gone:1")), polled(hint("me:1", "b:1")), 40 * time.Second, 0},
-		{"outlasts a cache", polled(list("me:1", "a:1", "gone:1")), list("me:1", "b:1"), 2 * time.Minute, 2},
+		{name: "dropped", first: list("me:1", "a:1"), then: list("me:1", "b:1"), after: time.Second},
+		{name: "no longer hinted", first: hint("me:1", "a:1"), then: hint("me:1", "b:1"), after: time.Second},
+		{name: "kept", first: withUnready, then: list("me:1", "b:1"), after: 10 * time.Second},
+		{name: "cached", first: polled(list("me:1", "a:1", "gone:1")), then: polled(list("me:1", "b:1")), after: 40 * time.Second},
+		{name: "cached hints", first: polled(hint("me:1", "a:1", "gone:1")), then: polled(hint("me:1", "b:1")), after: 40 * time.Second},
+		{name: "outlasts a cache", first: polled(list("me:1", "a:1", "gone:1")), then: list("me:1", "b:1"), after: 2 * time.Minute, warnings: 2},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inWorld(t, nodes("a:1", "b:1"), func(w *world) {

@@ -107,11 +107,11 @@ func TestASelfThatTheListSpellsDifferentlyIsLogged(t *testing.T) {
 		first, then cluster.Answer
 		want        int
 	}{
-		"another spelling":  {"localhost:1", list("127.0.0.1:1"), list("127.0.0.1:1", "a:1"), 1},
-		"listed late":       {"me:1", list("a:1"), list("a:1", "me:1"), 0},
-		"no longer listed":  {"me:1", list("a:1", "me:1"), list("a:1"), 0},
-		"a list of seeds":   {"me:1", hint("a:1"), hint("a:1"), 0},
-		"a pool of servers": {"", list("a:1"), list("a:1"), 0},
+		"another spelling":  {self: "localhost:1", first: list("127.0.0.1:1"), then: list("127.0.0.1:1", "a:1"), want: 1},
+		"listed late":       {self: "me:1", first: list("a:1"), then: list("a:1", "me:1"), want: 0},
+		"no longer listed":  {self: "me:1", first: list("a:1", "me:1"), then: list("a:1"), want: 0},
+		"a list of seeds":   {self: "me:1", first: hint("a:1"), then: hint("a:1"), want: 0},
+		"a pool of servers": {self: "", first: list("a:1"), then: list("a:1"), want: 0},
 	} {
 		runInWorld(t, name, nil, func(w *world) {
 			src := newSource()
@@ -367,13 +367,13 @@ func TestRule02_DisconnectIsCalledForEveryDroppedNode(t *testing.T) {
 		down, shown bool // Connect fails; ListNodes has the node from the start
 		calls       int32
 	}{
-		"it has died":                  {list("a:1"), list(), false, false, 1},
-		"it was never reached":         {list("a:1"), list(), true, false, 1},
-		"its hint has expired":         {hint("a:1"), hint(), false, false, 1},
-		"only ListNodes has shown it":  {cluster.Answer{Unready: nodes("a:1")}, list(), false, true, 1},
-		"it was only kept":             {cluster.Answer{Unready: nodes("a:1")}, list(), false, false, 0},
-		"the source hides the unready": {list("a:1"), cluster.Answer{Complete: true, HidesUnready: true}, false, false, 1},
-		"the source fails":             {list("a:1"), failure(), false, false, 0},
+		"it has died":                  {first: list("a:1"), then: list(), calls: 1},
+		"it was never reached":         {first: list("a:1"), then: list(), down: true, calls: 1},
+		"its hint has expired":         {first: hint("a:1"), then: hint(), calls: 1},
+		"only ListNodes has shown it":  {first: cluster.Answer{Unready: nodes("a:1")}, then: list(), shown: true, calls: 1},
+		"it was only kept":             {first: cluster.Answer{Unready: nodes("a:1")}, then: list()},
+		"the source hides the unready": {first: list("a:1"), then: cluster.Answer{Complete: true, HidesUnready: true}, calls: 1},
+		"the source fails":             {first: list("a:1"), then: failure()},
 	} {
 		runInWorld(t, name, nil, func(w *world) {
 			var dead atomic.Bool

@@ -53,9 +53,9 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 		lose   func(w *world)
 		within time.Duration
 	}{
-		{"lost", 50 * time.Second, func(w *world) { w.net.Break("me:1", "a:1") }, 0},
-		{"restarted", 50 * time.Second, func(w *world) { w.net.Transport("a:1").Crash(); w.join("a:1") }, 0},
-		{"a link that breaks again and again", 10 * time.Millisecond, func(w *world) { w.net.Break("me:1", "a:1") }, 100 * time.Millisecond},
+		{name: "lost", lived: 50 * time.Second, lose: func(w *world) { w.net.Break("me:1", "a:1") }, within: 0},
+		{name: "restarted", lived: 50 * time.Second, lose: func(w *world) { w.net.Transport("a:1").Crash(); w.join("a:1") }, within: 0},
+		{name: "a link that breaks again and again", lived: 10 * time.Millisecond, lose: func(w *world) { w.net.Break("me:1", "a:1") }, within: 100 * time.Millisecond},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			tr := &dialRecorder{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
@@ -307,10 +307,10 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 		away time.Duration
 		want []cluster.Node
 	}{
-		{"lost", crash, hintTTL - maxBackoff - 1, nodes("a:1")},
-		{"lost for too long", crash, hintTTL, nil},
-		{"left", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, time.Second, nil},
-		{"dropped", func(w *world, s *source) { crash(w, s); s.report(list("seed:1", "a:1")); s.drop("seed:1") }, time.Second, nil},
+		{name: "lost", lose: crash, away: hintTTL - maxBackoff - 1, want: nodes("a:1")},
+		{name: "lost for too long", lose: crash, away: hintTTL, want: nil},
+		{name: "left", lose: func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, away: time.Second, want: nil},
+		{name: "dropped", lose: func(w *world, s *source) { crash(w, s); s.report(list("seed:1", "a:1")); s.drop("seed:1") }, away: time.Second, want: nil},
 	} {
 		runInWorld(t, tt.name, nodes("seed:1", "a:1"), func(w *world) {
 			w.link("seed:1", "a:1")

@@ -30,12 +30,12 @@ func TestFaults(t *testing.T) {
 		fault, repair func(*cluster)
 		soon, later   []int // the links of each running node, before and after DownAfter
 	}{
-		"cut":       {func(c *cluster) { c.Cut(0, 1) }, (*cluster).Heal, []int{2, 2, 2}, []int{1, 1, 2}},
-		"partition": {func(c *cluster) { c.Partition([]int{0}, []int{1, 2}) }, (*cluster).Heal, []int{2, 2, 2}, []int{0, 1, 1}},
-		"crash":     {func(c *cluster) { c.Crash(2) }, restart, []int{1, 1}, []int{1, 1}},
-		"stop":      {func(c *cluster) { _ = c.Stop(2) }, restart, []int{1, 1}, []int{1, 1}},
-		"power off": {func(c *cluster) { c.PowerOff(2) }, restart, []int{2, 2}, []int{1, 1}},
-		"reboot":    {func(c *cluster) { c.PowerOff(2); c.Restart(2) }, restart, []int{2, 2, 2}, []int{2, 2, 2}},
+		"cut":       {fault: func(c *cluster) { c.Cut(0, 1) }, repair: (*cluster).Heal, soon: []int{2, 2, 2}, later: []int{1, 1, 2}},
+		"partition": {fault: func(c *cluster) { c.Partition([]int{0}, []int{1, 2}) }, repair: (*cluster).Heal, soon: []int{2, 2, 2}, later: []int{0, 1, 1}},
+		"crash":     {fault: func(c *cluster) { c.Crash(2) }, repair: restart, soon: []int{1, 1}, later: []int{1, 1}},
+		"stop":      {fault: func(c *cluster) { _ = c.Stop(2) }, repair: restart, soon: []int{1, 1}, later: []int{1, 1}},
+		"power off": {fault: func(c *cluster) { c.PowerOff(2) }, repair: restart, soon: []int{2, 2}, later: []int{1, 1}},
+		"reboot":    {fault: func(c *cluster) { c.PowerOff(2); c.Restart(2) }, repair: restart, soon: []int{2, 2, 2}, later: []int{2, 2, 2}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

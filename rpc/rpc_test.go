@@ -201,10 +201,10 @@ func TestValuesThatDoNotFit(t *testing.T) {
 			calls      int
 			notHandled bool
 		}{
-			{"request can't be encoded", make(chan int), 0, true},
-			{"request can't be decoded", "text", 0, false},
-			{"reply can't be decoded", 0, 1, false},
-			{"reply can't be encoded", 1, 2, false},
+			{name: "request can't be encoded", in: make(chan int), calls: 0, notHandled: true},
+			{name: "request can't be decoded", in: "text", calls: 0, notHandled: false},
+			{name: "reply can't be decoded", in: 0, calls: 1, notHandled: false},
+			{name: "reply can't be encoded", in: 1, calls: 2, notHandled: false},
 		} {
 			_, err := rpc.Method[any, int]{Name: "m"}.CallOwner(t.Context(), a, "key", tt.in)
 			if err == nil || calls != tt.calls || mesh.NotHandled(err) != tt.notHandled {

@@ -117,13 +117,13 @@ func TestUsageErrors(t *testing.T) {
 		code       int
 		stderr     string
 	}{
-		{"too few", "-nodes 1", 2, "-nodes … 1 … 2 … 50"},
-		{"too many", "-nodes 51", 2, "-nodes … 51 … 2 … 50"},
-		{"not a number", "-nodes many", 2, `"many" … -nodes`},
-		{"no time", "-timeout 0s", 2, "-timeout … 0s"},
-		{"an argument", "5", 2, `"5"`},
-		{"an unknown flag", "-node 5", 2, "-node\n"},
-		{"help", "-help", 0, "-stay"},
+		{name: "too few", args: "-nodes 1", code: 2, stderr: "-nodes … 1 … 2 … 50"},
+		{name: "too many", args: "-nodes 51", code: 2, stderr: "-nodes … 51 … 2 … 50"},
+		{name: "not a number", args: "-nodes many", code: 2, stderr: `"many" … -nodes`},
+		{name: "no time", args: "-timeout 0s", code: 2, stderr: "-timeout … 0s"},
+		{name: "an argument", args: "5", code: 2, stderr: `"5"`},
+		{name: "an unknown flag", args: "-node 5", code: 2, stderr: "-node\n"},
+		{name: "help", args: "-help", code: 0, stderr: "-stay"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -19,10 +19,10 @@ func TestInterrupt(t *testing.T) {
 		signal                 os.Signal
 		code                   int
 	}{
-		{"in the middle", "-nodes 20", "→ .*20 nodes", "quickstart: interrupted", os.Interrupt, 130},
-		{"while it stays", "-nodes 3 -stay", "Ctrl-C", "time to heal", os.Interrupt, 0},
-		{"a hangup in the middle", "-nodes 20", "→ .*20 nodes", "quickstart: interrupted", syscall.SIGHUP, 130},
-		{"a hangup while it stays", "-nodes 3 -stay", "Ctrl-C", "time to heal", syscall.SIGHUP, 0},
+		{name: "in the middle", args: "-nodes 20", upTo: "→ .*20 nodes", last: "quickstart: interrupted", signal: os.Interrupt, code: 130},
+		{name: "while it stays", args: "-nodes 3 -stay", upTo: "Ctrl-C", last: "time to heal", signal: os.Interrupt, code: 0},
+		{name: "a hangup in the middle", args: "-nodes 20", upTo: "→ .*20 nodes", last: "quickstart: interrupted", signal: syscall.SIGHUP, code: 130},
+		{name: "a hangup while it stays", args: "-nodes 3 -stay", upTo: "Ctrl-C", last: "time to heal", signal: syscall.SIGHUP, code: 0},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

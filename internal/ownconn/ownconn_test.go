@@ -70,12 +70,12 @@ func TestCallsWaitForTheList(t *testing.T) {
 		effect, timeout, took time.Duration
 		want                  string
 	}{
-		{"Connect is immediate", true, 0, time.Hour, 0, "<nil>"},
-		{"Connect is quick", true, 20 * time.Millisecond, time.Hour, 30 * time.Millisecond, "<nil>"},
-		{"Connect has no effect", true, time.Hour, time.Hour, 3 * time.Second, "Connect … ListNodes … a:1"},
-		{"Connect times out", true, time.Hour, time.Second, time.Second, "Connect … ListNodes … a:1"},
-		{"Disconnect is graceful", false, 2 * time.Second, time.Hour, 2130 * time.Millisecond, "<nil>"},
-		{"Disconnect has no effect", false, time.Hour, time.Hour, 3 * time.Second, "Disconnect … ListNodes … a:1"},
+		{name: "Connect is immediate", connect: true, timeout: time.Hour, want: "<nil>"},
+		{name: "Connect is quick", connect: true, effect: 20 * time.Millisecond, timeout: time.Hour, took: 30 * time.Millisecond, want: "<nil>"},
+		{name: "Connect has no effect", connect: true, effect: time.Hour, timeout: time.Hour, took: 3 * time.Second, want: "Connect … ListNodes … a:1"},
+		{name: "Connect times out", connect: true, effect: time.Hour, timeout: time.Second, took: time.Second, want: "Connect … ListNodes … a:1"},
+		{name: "Disconnect is graceful", effect: 2 * time.Second, timeout: time.Hour, took: 2130 * time.Millisecond, want: "<nil>"},
+		{name: "Disconnect has no effect", effect: time.Hour, timeout: time.Hour, took: 3 * time.Second, want: "Disconnect … ListNodes … a:1"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -103,10 +103,10 @@ func TestNoNode(t *testing.T) {
 		want    []error
 		notWant error
 	}{
-		{"departed node", t.Context(), left.Self(), []error{mesh.ErrNoNode}, transport.ErrSelf},
-		{"lost node", t.Context(), lost.Self(), []error{mesh.ErrNoNode}, transport.ErrSelf},
-		{"unknown node", t.Context(), "127.0.0.1:9", []error{mesh.ErrNoNode}, transport.ErrSelf},
-		{"cancelled context", done, left.Self(), []error{context.Canceled}, mesh.ErrQueueFull},
+		{name: "departed node", ctx: t.Context(), to: left.Self(), want: []error{mesh.ErrNoNode}, notWant: transport.ErrSelf},
+		{name: "lost node", ctx: t.Context(), to: lost.Self(), want: []error{mesh.ErrNoNode}, notWant: transport.ErrSelf},
+		{name: "unknown node", ctx: t.Context(), to: "127.0.0.1:9", want: []error{mesh.ErrNoNode}, notWant: transport.ErrSelf},
+		{name: "cancelled context", ctx: done, to: left.Self(), want: []error{context.Canceled}, notWant: mesh.ErrQueueFull},
 	} {
 		_, err := a.Request(tt.ctx, tt.to, "s", nil)
 		for _, err := range []error{a.Send(tt.ctx, tt.to, "s", nil), err} {

@@ -178,12 +178,12 @@ func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 		evict  func(m, peer *Mesh) error
 		want   time.Duration
 	}{
-		{"new secret", stay, changeSecret, 10 * time.Second},
-		{"new secret after the link has ended", dropLink, changeSecret, 2 * time.Minute},
-		{"new secret after the peer has said that it leaves", pretendToLeave, changeSecret, 2 * time.Minute},
-		{"Disconnect", stay, disconnect, 0},
-		{"Disconnect after the link has ended", dropLink, disconnect, 0},
-		{"Disconnect after the peer has said that it leaves", pretendToLeave, disconnect, 0},
+		{name: "new secret", before: stay, evict: changeSecret, want: 10 * time.Second},
+		{name: "new secret after the link has ended", before: dropLink, evict: changeSecret, want: 2 * time.Minute},
+		{name: "new secret after the peer has said that it leaves", before: pretendToLeave, evict: changeSecret, want: 2 * time.Minute},
+		{name: "Disconnect", before: stay, evict: disconnect, want: 0},
+		{name: "Disconnect after the link has ended", before: dropLink, evict: disconnect, want: 0},
+		{name: "Disconnect after the peer has said that it leaves", before: pretendToLeave, evict: disconnect, want: 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -218,11 +218,11 @@ func TestMemberThatExceedsALimitLosesItsLink(t *testing.T) {
 		times  int
 		links  int
 	}{
-		{"a report of 512 KiB", wire.Append(nil, wire.TypePeers, report), 1, 1},
-		{"a report with one more byte", wire.Append(nil, wire.TypePeers, longer), 1, 0},
-		{"messages within the credit", message, 16, 1},
-		{"33 MiB of messages without credit", message, 33 * 16, 0},
-		{"a malformed frame", wire.Append(nil, wire.TypePeers, []byte("short")), 1, 0},
+		{name: "a report of 512 KiB", frames: wire.Append(nil, wire.TypePeers, report), times: 1, links: 1},
+		{name: "a report with one more byte", frames: wire.Append(nil, wire.TypePeers, longer), times: 1, links: 0},
+		{name: "messages within the credit", frames: message, times: 16, links: 1},
+		{name: "33 MiB of messages without credit", frames: message, times: 33 * 16, links: 0},
+		{name: "a malformed frame", frames: wire.Append(nil, wire.TypePeers, []byte("short")), times: 1, links: 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -24,12 +24,12 @@ func TestAnswerAfterHalfClose(t *testing.T) {
 		late   bool // the client half-closes after the server has closed
 		leaves bool // the server also closes its mesh
 	}{
-		{"secret", nil, false, false},
-		{"secret, late", nil, true, false},
-		{"secret, server leaves", nil, false, true},
-		{"insecure", withoutTLS, false, false},
-		{"insecure, late", withoutTLS, true, false},
-		{"insecure, server leaves", withoutTLS, false, true},
+		{name: "secret", late: false, leaves: false},
+		{name: "secret, late", late: true, leaves: false},
+		{name: "secret, server leaves", late: false, leaves: true},
+		{name: "insecure", change: withoutTLS, late: false, leaves: false},
+		{name: "insecure, late", change: withoutTLS, late: true, leaves: false},
+		{name: "insecure, server leaves", change: withoutTLS, late: false, leaves: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			a, b, l := servicePair(t, tt.change)

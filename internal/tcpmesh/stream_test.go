@@ -398,13 +398,13 @@ func TestCutStreamErrors(t *testing.T) {
 		want error
 		node bool // whether the error is a NodeError
 	}{
-		{"the peer is disconnected", func(a, b *Mesh, _, _ net.Conn) { _ = cutLink(a, b.Self()) }, mesh.ErrDown, true},
-		{"this mesh is closed", func(a, _ *Mesh, _, _ net.Conn) { _ = a.Close() }, mesh.ErrClosed, true},
-		{"closed locally", func(_, _ *Mesh, c1, _ net.Conn) { _ = c1.Close() }, net.ErrClosed, false},
-		{"closed after a cut", func(a, b *Mesh, c1, _ net.Conn) {
+		{name: "the peer is disconnected", end: func(a, b *Mesh, _, _ net.Conn) { _ = cutLink(a, b.Self()) }, want: mesh.ErrDown, node: true},
+		{name: "this mesh is closed", end: func(a, _ *Mesh, _, _ net.Conn) { _ = a.Close() }, want: mesh.ErrClosed, node: true},
+		{name: "closed locally", end: func(_, _ *Mesh, c1, _ net.Conn) { _ = c1.Close() }, want: net.ErrClosed, node: false},
+		{name: "closed after a cut", end: func(a, b *Mesh, c1, _ net.Conn) {
 			_ = cutLink(a, b.Self())
 			_ = c1.Close()
-		}, net.ErrClosed, false},
+		}, want: net.ErrClosed, node: false},
 	}
 
 	for _, tt := range tests {

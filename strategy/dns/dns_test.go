@@ -111,11 +111,11 @@ func TestKubernetesNotComplete(t *testing.T) {
 func TestKubernetesFindsEachPodOnce(t *testing.T) {
 	const ipv4, ipv6 = "|web. 5 A 10.0.0.2", "|web. 5 AAAA fd00::2"
 	for name, tt := range map[string]struct{ network, a, aaaa, want string }{
-		"dual stack":            {"", ipv4, ipv6, "[10.0.0.2]"},
-		"only IPv6":             {"", "", ipv6, "[[fd00::2]]"},
-		"the A query fails":     {"", "SERVFAIL", ipv6, "[] error"},
-		"the AAAA query fails":  {"", ipv4, "SERVFAIL", "[10.0.0.2]"},
-		"both, if that is said": {"ip", ipv4, ipv6, "[10.0.0.2 [fd00::2]]"},
+		"dual stack":            {a: ipv4, aaaa: ipv6, want: "[10.0.0.2]"},
+		"only IPv6":             {network: "", aaaa: ipv6, want: "[[fd00::2]]"},
+		"the A query fails":     {a: "SERVFAIL", aaaa: ipv6, want: "[] error"},
+		"the AAAA query fails":  {a: ipv4, aaaa: "SERVFAIL", want: "[10.0.0.2]"},
+		"both, if that is said": {network: "ip", a: ipv4, aaaa: ipv6, want: "[10.0.0.2 [fd00::2]]"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -22,12 +22,12 @@ func TestSlowServers(t *testing.T) {
 		secondSays    string
 		within        time.Duration
 	}{
-		"the first is dead":                {"", time.Hour, 0, a2, time.Second},
-		"both are slow":                    {"", 4 * time.Second, 4 * time.Second, a2, 4 * time.Second},
-		"one is dead and one is slow":      {"", time.Hour, 4500 * time.Millisecond, a2, 11 * time.Second},
-		"only the slow one knows the zone": {"", 3 * time.Second, 0, "NXDOMAIN", 3 * time.Second},
-		"a slow search list":               {"search a b c", 3 * time.Second, 3 * time.Second, a2, 30 * time.Second},
-		"a long timeout":                   {"options timeout:10", 8 * time.Second, 8 * time.Second, a2, 14 * time.Second},
+		"the first is dead":                {first: time.Hour, secondSays: a2, within: time.Second},
+		"both are slow":                    {first: 4 * time.Second, second: 4 * time.Second, secondSays: a2, within: 4 * time.Second},
+		"one is dead and one is slow":      {first: time.Hour, second: 4500 * time.Millisecond, secondSays: a2, within: 11 * time.Second},
+		"only the slow one knows the zone": {first: 3 * time.Second, secondSays: "NXDOMAIN", within: 3 * time.Second},
+		"a slow search list":               {conf: "search a b c", first: 3 * time.Second, second: 3 * time.Second, secondSays: a2, within: 30 * time.Second},
+		"a long timeout":                   {conf: "options timeout:10", first: 8 * time.Second, second: 8 * time.Second, secondSays: a2, within: 14 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

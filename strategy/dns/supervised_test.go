@@ -73,13 +73,13 @@ func TestCachedAnswerWithoutPeers(t *testing.T) {
 		lasts, interval time.Duration
 		warnings        int // one that the name is missing, and one that the node is alone
 	}{
-		{"NXDOMAIN", 30 * time.Second, 0, 0},
-		{"NXDOMAIN", 30 * time.Second, 100 * time.Millisecond, 0},
-		{"NXDOMAIN", 30 * time.Second, time.Minute, 0},
-		{"NXDOMAIN", time.Minute, 0, 2},
-		{"NXDOMAIN", time.Minute, time.Minute, 2},
-		{onlySelf, 30 * time.Second, 0, 0},
-		{onlySelf, time.Minute, 0, 1},
+		{answer: "NXDOMAIN", lasts: 30 * time.Second, interval: 0, warnings: 0},
+		{answer: "NXDOMAIN", lasts: 30 * time.Second, interval: 100 * time.Millisecond, warnings: 0},
+		{answer: "NXDOMAIN", lasts: 30 * time.Second, interval: time.Minute, warnings: 0},
+		{answer: "NXDOMAIN", lasts: time.Minute, interval: 0, warnings: 2},
+		{answer: "NXDOMAIN", lasts: time.Minute, interval: time.Minute, warnings: 2},
+		{answer: onlySelf, lasts: 30 * time.Second, interval: 0, warnings: 0},
+		{answer: onlySelf, lasts: time.Minute, interval: 0, warnings: 1},
 	} {
 		t.Run(fmt.Sprintf("%s for %s with the interval %s", tt.answer, tt.lasts, tt.interval), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

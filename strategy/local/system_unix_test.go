@@ -24,11 +24,11 @@ func TestDefaultDir(t *testing.T) {
 		runtime, tmp string
 		want         string
 	}{
-		"a session":                {Strategy{}, private, open, private + "/cluster-default"},
-		"another user's directory": {Strategy{}, open, private, private + "/" + uid + "default"},
-		"a service":                {Strategy{Cluster: "../Web"}, "", "", shared + "/" + uid + "..%2FWeb"},
-		"Dir":                      {Strategy{Dir: "/srv/x"}, private, open, "/srv/x/cluster-default"},
-		"a missing directory":      {Strategy{}, private + "/missing", private, private + "/" + uid + "default"},
+		"a session":                {runtime: private, tmp: open, want: private + "/cluster-default"},
+		"another user's directory": {runtime: open, tmp: private, want: private + "/" + uid + "default"},
+		"a service":                {strategy: Strategy{Cluster: "../Web"}, want: shared + "/" + uid + "..%2FWeb"},
+		"Dir":                      {strategy: Strategy{Dir: "/srv/x"}, runtime: private, tmp: open, want: "/srv/x/cluster-default"},
+		"a missing directory":      {runtime: private + "/missing", tmp: private, want: private + "/" + uid + "default"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("XDG_RUNTIME_DIR", tt.runtime)

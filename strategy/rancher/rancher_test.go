@@ -165,21 +165,21 @@ func TestContainers(t *testing.T) {
 		container  object
 		link, keep []cluster.Node
 	}{
-		"running":                    {Strategy{}, running(addr), one, nil},
-		"starting":                   {Strategy{}, state("starting"), one, nil},
-		"stopped":                    {Strategy{}, state("stopped"), nil, one},
-		"healthy":                    {Strategy{}, health("healthy"), one, nil},
-		"healthy while updated":      {Strategy{}, health("updating-healthy"), one, nil},
-		"unhealthy":                  {Strategy{}, health("unhealthy"), nil, one},
-		"initializing":               {Strategy{}, health("initializing"), nil, one},
-		"a health in Health":         {Strategy{Health: []string{"unhealthy"}}, health("unhealthy"), one, nil},
-		"upper case and none":        {Strategy{Health: []string{"NONE"}}, running(addr), one, nil},
-		"Port and Basename":          {Strategy{Port: 17, Basename: "app"}, running("2001:DB8::1"), []cluster.Node{"app@[2001:db8::1]:17"}, nil},
-		"no address yet":             {Strategy{}, sharing(""), nil, nil},
-		"a shared network":           {Strategy{}, sharing("uuid-10.0.0.2"), one, nil},
-		"a chain of shared networks": {Strategy{}, sharing("sharer"), one, nil},
-		"a network that is missing":  {Strategy{}, sharing("missing"), nil, nil},
-		"its own network":            {Strategy{}, sharing("uuid-10.0.0.9"), nil, nil},
+		"running":                    {container: running(addr), link: one},
+		"starting":                   {container: state("starting"), link: one},
+		"stopped":                    {container: state("stopped"), keep: one},
+		"healthy":                    {container: health("healthy"), link: one},
+		"healthy while updated":      {container: health("updating-healthy"), link: one},
+		"unhealthy":                  {container: health("unhealthy"), keep: one},
+		"initializing":               {container: health("initializing"), keep: one},
+		"a health in Health":         {strategy: Strategy{Health: []string{"unhealthy"}}, container: health("unhealthy"), link: one},
+		"upper case and none":        {strategy: Strategy{Health: []string{"NONE"}}, container: running(addr), link: one},
+		"Port and Basename":          {strategy: Strategy{Port: 17, Basename: "app"}, container: running("2001:DB8::1"), link: []cluster.Node{"app@[2001:db8::1]:17"}},
+		"no address yet":             {container: sharing("")},
+		"a shared network":           {container: sharing("uuid-10.0.0.2"), link: one},
+		"a chain of shared networks": {container: sharing("sharer"), link: one},
+		"a network that is missing":  {container: sharing("missing")},
+		"its own network":            {container: sharing("uuid-10.0.0.9")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

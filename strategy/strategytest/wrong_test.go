@@ -30,18 +30,18 @@ func wrongAnswers() []mistake {
 	const unlisted = cluster.Node("10.9.9.9:4370")
 	faults := []string{"a failure removes no node", "a failure at the start removes no node"}
 	return []mistake{
-		{"a failure is an empty answer", reports(func(_ cluster.Discovery, a *cluster.Answer) { a.Err = nil }), faults, "isn't in a complete answer"},
-		{"a failure is a skipped record", reports(func(_ cluster.Discovery, a *cluster.Answer) {
+		{name: "a failure is an empty answer", strategy: reports(func(_ cluster.Discovery, a *cluster.Answer) { a.Err = nil }), breaks: faults, says: "isn't in a complete answer"},
+		{name: "a failure is a skipped record", strategy: reports(func(_ cluster.Discovery, a *cluster.Answer) {
 			if a.Err != nil {
 				a.Skipped, a.Err = []error{a.Err}, nil
 			}
-		}), faults, "isn't in a complete answer"},
-		{"a failure isn't reported", polls(func(d cluster.Discovery, a cluster.Answer) {
+		}), breaks: faults, says: "isn't in a complete answer"},
+		{name: "a failure isn't reported", strategy: polls(func(d cluster.Discovery, a cluster.Answer) {
 			if a.Err == nil {
 				d.Report(a)
 			}
-		}), faults, "no answer with Err"},
-		{"a failure repeats the last answer", func(s *table) cluster.Strategy {
+		}), breaks: faults, says: "no answer with Err"},
+		{name: "a failure repeats the last answer", strategy: func(s *table) cluster.Strategy {
 			var last []cluster.Node
 			return polls(func(d cluster.Discovery, a cluster.Answer) {
 				if a.Err == nil {
@@ -50,32 +50,32 @@ func wrongAnswers() []mistake {
 				d.Report(a)
 				d.Report(cluster.Answer{Nodes: last, Complete: true})
 			})(s)
-		}, faults[:1], "reported a complete answer"},
-		{"a part is a complete answer", reports(func(d cluster.Discovery, a *cluster.Answer) {
+		}, breaks: faults[:1], says: "reported a complete answer"},
+		{name: "a part is a complete answer", strategy: reports(func(d cluster.Discovery, a *cluster.Answer) {
 			d.Report(cluster.Answer{Nodes: a.Nodes[:min(1, len(a.Nodes))], Complete: true})
-		}), []string{"all nodes are reported"}, "isn't in a complete answer"},
-		{"a node is made up", reports(func(_ cluster.Discovery, a *cluster.Answer) {
+		}), breaks: []string{"all nodes are reported"}, says: "isn't in a complete answer"},
+		{name: "a node is made up", strategy: reports(func(_ cluster.Discovery, a *cluster.Answer) {
 			a.Nodes = append(slices.Clone(a.Nodes), unlisted)
-		}), []string{"all nodes are reported"}, "the source doesn't list it"},
-		{"an empty answer isn't reported", polls(func(d cluster.Discovery, a cluster.Answer) {
+		}), breaks: []string{"all nodes are reported"}, says: "the source doesn't list it"},
+		{name: "an empty answer isn't reported", strategy: polls(func(d cluster.Discovery, a cluster.Answer) {
 			if len(a.Nodes) > 0 {
 				d.Report(a)
 			}
-		}), []string{"an empty source is reported", "a source that becomes empty is reported"}, "no answer with exactly"},
-		{"this node is an error", reports(func(d cluster.Discovery, a *cluster.Answer) {
+		}), breaks: []string{"an empty source is reported", "a source that becomes empty is reported"}, says: "no answer with exactly"},
+		{name: "this node is an error", strategy: reports(func(d cluster.Discovery, a *cluster.Answer) {
 			if slices.Contains(a.Nodes, d.Self()) {
 				a.Err = errors.New("this node is listed")
 			}
-		}), []string{"this node may be listed", "this node may be listed alone"}, "no answer with exactly"},
-		{"an unknown node is an error", reports(func(d cluster.Discovery, a *cluster.Answer) {
+		}), breaks: []string{"this node may be listed", "this node may be listed alone"}, says: "no answer with exactly"},
+		{name: "an unknown node is an error", strategy: reports(func(d cluster.Discovery, a *cluster.Answer) {
 			if d.Self() == "" {
 				a.Err = errors.New("this node is unknown")
 			}
-		}), []string{"an observer finds the nodes"}, "no answer with exactly"},
-		{"a duplicate is skipped", reports(func(_ cluster.Discovery, a *cluster.Answer) {
+		}), breaks: []string{"an observer finds the nodes"}, says: "no answer with exactly"},
+		{name: "a duplicate is skipped", strategy: reports(func(_ cluster.Discovery, a *cluster.Answer) {
 			a.Skipped = append(a.Skipped, errors.New("a node is listed twice"))
-		}), []string{"a node may be listed twice"}, "the source is healthy"},
-		{"nodes that leave are kept", func(s *table) cluster.Strategy {
+		}), breaks: []string{"a node may be listed twice"}, says: "the source is healthy"},
+		{name: "nodes that leave are kept", strategy: func(s *table) cluster.Strategy {
 			ever := map[cluster.Node]bool{}
 			return reports(func(_ cluster.Discovery, a *cluster.Answer) {
 				for _, n := range a.Nodes {
@@ -87,7 +87,7 @@ func wrongAnswers() []mistake {
 					}
 				}
 			})(s)
-		}, []string{"changes are reported"}, "no answer with exactly"},
+		}, breaks: []string{"changes are reported"}, says: "no answer with exactly"},
 	}
 }
 
@@ -109,8 +109,8 @@ func (invalid) Validate() error { return errors.New("invalid") }
 func wrongRuns() []mistake {
 	stops := []string{"Run returns when its context is done"}
 	return []mistake{
-		{"the settings are invalid", func(*table) cluster.Strategy { return invalid{} }, stops, "Validate returned"},
-		{"only the first call of Run answers", func(s *table) cluster.Strategy {
+		{name: "the settings are invalid", strategy: func(*table) cluster.Strategy { return invalid{} }, breaks: stops, says: "Validate returned"},
+		{name: "only the first call of Run answers", strategy: func(s *table) cluster.Strategy {
 			var called atomic.Bool
 			return runFunc(func(ctx context.Context, d cluster.Discovery) error {
 				if !called.Swap(true) {
@@ -119,19 +119,19 @@ func wrongRuns() []mistake {
 				}
 				return nil
 			})
-		}, []string{"each call of Run answers", "changes are reported"}, "nil without an answer"},
-		{"Run ignores its context", runs(func(context.Context, cluster.Discovery) { time.Sleep(time.Minute) }), stops, "Run has not returned"},
-		{"Run leaves a goroutine", runs(func(context.Context, cluster.Discovery) { go time.Sleep(time.Minute) }), stops, "left goroutines"},
-		{"a context leaves a goroutine", func(s *table) cluster.Strategy {
+		}, breaks: []string{"each call of Run answers", "changes are reported"}, says: "nil without an answer"},
+		{name: "Run ignores its context", strategy: runs(func(context.Context, cluster.Discovery) { time.Sleep(time.Minute) }), breaks: stops, says: "Run has not returned"},
+		{name: "Run leaves a goroutine", strategy: runs(func(context.Context, cluster.Discovery) { go time.Sleep(time.Minute) }), breaks: stops, says: "left goroutines"},
+		{name: "a context leaves a goroutine", strategy: func(s *table) cluster.Strategy {
 			return runFunc(func(ctx context.Context, d cluster.Discovery) error {
 				context.AfterFunc(ctx, func() { time.Sleep(time.Minute) })
 				return cluster.Poll(interval, s.lookup).Run(ctx, d)
 			})
-		}, stops, "left goroutines"},
-		{"Report is called later", runs(func(_ context.Context, d cluster.Discovery) {
+		}, breaks: stops, says: "left goroutines"},
+		{name: "Report is called later", strategy: runs(func(_ context.Context, d cluster.Discovery) {
 			time.AfterFunc(time.Millisecond, func() { d.Report(cluster.Answer{Complete: true}) })
-		}), stops, "after Run had returned"},
-		{"Run remembers the first Run", func(s *table) cluster.Strategy {
+		}), breaks: stops, says: "after Run had returned"},
+		{name: "Run remembers the first Run", strategy: func(s *table) cluster.Strategy {
 			var first []cluster.Node
 			return reports(func(_ cluster.Discovery, a *cluster.Answer) {
 				if first == nil {
@@ -139,8 +139,8 @@ func wrongRuns() []mistake {
 				}
 				a.Nodes = first
 			})(s)
-		}, stops, "no answer with exactly"},
-		{"Run ends the other Run", func(s *table) cluster.Strategy {
+		}, breaks: stops, says: "no answer with exactly"},
+		{name: "Run ends the other Run", strategy: func(s *table) cluster.Strategy {
 			var ended atomic.Bool
 			return runFunc(func(ctx context.Context, d cluster.Discovery) error {
 				defer ended.Store(true)
@@ -151,7 +151,7 @@ func wrongRuns() []mistake {
 					return s.lookup(ctx, self)
 				}).Run(ctx, d)
 			})
-		}, []string{"Run can be called twice at once"}, "no answer with exactly"},
+		}, breaks: []string{"Run can be called twice at once"}, says: "no answer with exactly"},
 	}
 }
 

@@ -31,10 +31,10 @@ func TestHeal(t *testing.T) {
 		away       int // nodes on the other side of the cut
 		supervised bool
 	}{
-		{"two halves, memberlist alone", *clusterSize, *clusterSize / 2, false},
-		{"two halves, with a supervisor", *clusterSize, *clusterSize / 2, true},
-		{"one node that all have given up on, memberlist alone", 6, 1, false},
-		{"one node that all have given up on, with a supervisor", 6, 1, true},
+		{name: "two halves, memberlist alone", size: *clusterSize, away: *clusterSize / 2, supervised: false},
+		{name: "two halves, with a supervisor", size: *clusterSize, away: *clusterSize / 2, supervised: true},
+		{name: "one node that all have given up on, memberlist alone", size: 6, away: 1, supervised: false},
+		{name: "one node that all have given up on, with a supervisor", size: 6, away: 1, supervised: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -494,12 +494,12 @@ func TestReceiverWarnsOfASubscriberThatHoldsUpPublications(t *testing.T) {
 		seconds   int
 		want      int
 	}{
-		"stuck":                     {0, time.Hour, 12, 1},
-		"stuck on the publisher":    {1, time.Hour, 12, 1},
-		"stuck for long":            {0, time.Hour, 60, 1},
-		"stuck for a moment":        {0, time.Hour, 9, 0},
-		"falling behind":            {0, 2 * time.Second, 60, 1},
-		"always a few seconds late": {0, 1100 * time.Millisecond, 60, 0},
+		"stuck":                     {publisher: 0, work: time.Hour, seconds: 12, want: 1},
+		"stuck on the publisher":    {publisher: 1, work: time.Hour, seconds: 12, want: 1},
+		"stuck for long":            {publisher: 0, work: time.Hour, seconds: 60, want: 1},
+		"stuck for a moment":        {publisher: 0, work: time.Hour, seconds: 9, want: 0},
+		"falling behind":            {publisher: 0, work: 2 * time.Second, seconds: 60, want: 1},
+		"always a few seconds late": {publisher: 0, work: 1100 * time.Millisecond, seconds: 60, want: 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

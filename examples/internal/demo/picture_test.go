@@ -37,16 +37,16 @@ func TestPictureFits(t *testing.T) {
 		nodes, width, height int
 		want                 string // in the first line of the picture
 	}{
-		{"five", 5, 80, 24, "  node-1   · ● ● ● ●  pid 1000"},
-		{"no room for the pid", 5, 24, 24, "  node-1   · ● ● ● ●"},
-		{"no room for gaps", 5, 18, 24, "  node-1  ·●●●●"},
-		{"twenty in a usual terminal", 20, 80, 24, "  ⣮⡻"},
-		{"twenty in a high one", 20, 80, 40, "  node-1   · ● ●"},
-		{"fifty in a usual terminal", 50, 80, 24, "  ⣮⡻"},
-		{"fifty in a large one", 50, 130, 70, "  node-1   · ● ●"},
-		{"fifty in a narrow one", 50, 30, 70, "  ⣮⡻"},
-		{"no room for a picture", 50, 80, 10, "  1225 of 1225 links"},
-		{"no room for anything", 50, 10, 10, ""},
+		{name: "five", nodes: 5, width: 80, height: 24, want: "  node-1   · ● ● ● ●  pid 1000"},
+		{name: "no room for the pid", nodes: 5, width: 24, height: 24, want: "  node-1   · ● ● ● ●"},
+		{name: "no room for gaps", nodes: 5, width: 18, height: 24, want: "  node-1  ·●●●●"},
+		{name: "twenty in a usual terminal", nodes: 20, width: 80, height: 24, want: "  ⣮⡻"},
+		{name: "twenty in a high one", nodes: 20, width: 80, height: 40, want: "  node-1   · ● ●"},
+		{name: "fifty in a usual terminal", nodes: 50, width: 80, height: 24, want: "  ⣮⡻"},
+		{name: "fifty in a large one", nodes: 50, width: 130, height: 70, want: "  node-1   · ● ●"},
+		{name: "fifty in a narrow one", nodes: 50, width: 30, height: 70, want: "  ⣮⡻"},
+		{name: "no room for a picture", nodes: 50, width: 80, height: 10, want: "  1225 of 1225 links"},
+		{name: "no room for anything", nodes: 50, width: 10, height: 10, want: ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -58,12 +58,12 @@ func TestDroppedCountsEachEventOnce(t *testing.T) {
 		then  int // events
 		first string
 	}{
-		{"the count is unread", 0, 1, "dropped 4"},
-		{"a second overflow", 0, 5, "dropped 10"},
-		{"many overflows", 0, 100, "dropped 103"},
-		{"the count is read", 1, 4, "dropped 4"},
-		{"the snapshot is read", 2, 5, "dropped 5"},
-		{"an event is read", 3, 5, "dropped 5"},
+		{name: "the count is unread", read: 0, then: 1, first: "dropped 4"},
+		{name: "a second overflow", read: 0, then: 5, first: "dropped 10"},
+		{name: "many overflows", read: 0, then: 100, first: "dropped 103"},
+		{name: "the count is read", read: 1, then: 4, first: "dropped 4"},
+		{name: "the snapshot is read", read: 2, then: 5, first: "dropped 5"},
+		{name: "an event is read", read: 3, then: 5, first: "dropped 5"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

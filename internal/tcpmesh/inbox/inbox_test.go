@@ -28,10 +28,10 @@ func TestQueues(t *testing.T) {
 		dropped      int64
 		logged       string
 	}{
-		"credit is ignored":          {"1 a b " + strings.Repeat("c", 131) + " d ij", "ab" + strings.Repeat("c", 131) + "d", 2, ""},
-		"handlers that don't return": {"1 apbxcp d", "apbxcpd", 0, `panic="test panic"`},
-		"reconnect":                  {"1 a b - c 1 d", "abd", 1, ""},
-		"many instances":             {"1 a b - 2 c d - 3 e f -", "abce", 2, "level=WARN"},
+		"credit is ignored":          {script: "1 a b " + strings.Repeat("c", 131) + " d ij", want: "ab" + strings.Repeat("c", 131) + "d", dropped: 2},
+		"handlers that don't return": {script: "1 apbxcp d", want: "apbxcpd", dropped: 0, logged: `panic="test panic"`},
+		"reconnect":                  {script: "1 a b - c 1 d", want: "abd", dropped: 1},
+		"many instances":             {script: "1 a b - 2 c d - 3 e f -", want: "abce", dropped: 2, logged: "level=WARN"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder

@@ -24,15 +24,15 @@ func TestBusiestAddressLosesASlot(t *testing.T) {
 		proved []int
 		victim int
 	}{
-		{"oldest from the busiest source", []string{"10.0.0.9", hostA, hostB, hostA, "10.0.0.3"}, nil, 1},
-		{"equally busy sources", []string{hostA, hostB, "10.0.0.3"}, nil, 0},
-		{"an IPv6 network", []string{hostA, "2001:db8::1", "2001:db8:0:1::1", "2001:db8::2", hostB}, nil, 1},
-		{"IPv4-mapped address", []string{hostB, "::ffff:10.0.0.1", hostA, "10.0.0.3"}, nil, 1},
-		{"the oldest is authenticated", []string{hostA, hostA, hostB}, []int{0}, 1},
-		{"two of the busiest are authenticated", []string{hostA, hostA, hostA, hostB, hostB}, []int{0, 1}, 3},
-		{"half are authenticated", []string{hostB, hostA, hostA, hostB}, []int{1, 2}, 0},
-		{"more than half are authenticated", []string{hostB, hostB, hostA, hostA, hostA}, []int{1, 2, 3}, 2},
-		{"all are authenticated", []string{hostB, hostA}, []int{0, 1}, 0},
+		{name: "oldest from the busiest source", from: []string{"10.0.0.9", hostA, hostB, hostA, "10.0.0.3"}, victim: 1},
+		{name: "equally busy sources", from: []string{hostA, hostB, "10.0.0.3"}, victim: 0},
+		{name: "an IPv6 network", from: []string{hostA, "2001:db8::1", "2001:db8:0:1::1", "2001:db8::2", hostB}, victim: 1},
+		{name: "IPv4-mapped address", from: []string{hostB, "::ffff:10.0.0.1", hostA, "10.0.0.3"}, victim: 1},
+		{name: "the oldest is authenticated", from: []string{hostA, hostA, hostB}, proved: []int{0}, victim: 1},
+		{name: "two of the busiest are authenticated", from: []string{hostA, hostA, hostA, hostB, hostB}, proved: []int{0, 1}, victim: 3},
+		{name: "half are authenticated", from: []string{hostB, hostA, hostA, hostB}, proved: []int{1, 2}, victim: 0},
+		{name: "more than half are authenticated", from: []string{hostB, hostB, hostA, hostA, hostA}, proved: []int{1, 2, 3}, victim: 2},
+		{name: "all are authenticated", from: []string{hostB, hostA}, proved: []int{0, 1}, victim: 0},
 	}
 
 	for _, tt := range tests {

@@ -147,22 +147,22 @@ func TestGossip(t *testing.T) {
 		address  func(host int) netip.Addr // that each node advertises
 		setup    string                    // what sets up host %[1]d
 	}{
-		{"defaults", gossip.Strategy{}, ipv4, ""},
-		{"IPv4 multicast", gossip.Strategy{Groups: []string{"233.252.1.32"}}, ipv4, ""},
-		{"IPv6 multicast", gossip.Strategy{Groups: []string{"ff12::8000:b344"}}, ipv6, ""},
-		{"IPv4 broadcast", gossip.Strategy{BroadcastOnly: true, IfAddr: "0.0.0.0"}, ipv4, ""},
-		{"IPv6 all hosts", gossip.Strategy{BroadcastOnly: true, IfAddr: "::"}, ipv6, ""},
+		{name: "defaults", strategy: gossip.Strategy{}, address: ipv4},
+		{name: "IPv4 multicast", strategy: gossip.Strategy{Groups: []string{"233.252.1.32"}}, address: ipv4},
+		{name: "IPv6 multicast", strategy: gossip.Strategy{Groups: []string{"ff12::8000:b344"}}, address: ipv6},
+		{name: "IPv4 broadcast", strategy: gossip.Strategy{BroadcastOnly: true, IfAddr: "0.0.0.0"}, address: ipv4},
+		{name: "IPv6 all hosts", strategy: gossip.Strategy{BroadcastOnly: true, IfAddr: "::"}, address: ipv6},
 		{
-			"a public address that the others can't reach",
-			gossip.Strategy{},
-			public,
-			"ip link add wan type veth peer name gateway; ip link set gateway up; ip link set wan up; ip addr add 203.0.113.%[1]d/24 dev wan",
+			name:     "a public address that the others can't reach",
+			strategy: gossip.Strategy{},
+			address:  public,
+			setup:    "ip link add wan type veth peer name gateway; ip link set gateway up; ip link set wan up; ip addr add 203.0.113.%[1]d/24 dev wan",
 		},
 		{
-			"more interfaces than a socket can join a group on",
-			gossip.Strategy{},
-			ipv4,
-			"for i in $(seq 25); do ip link add net$i type veth peer name far$i; ip link set far$i up; ip link set net$i up; ip addr add 192.168.$i.%[1]d/24 dev net$i; done",
+			name:     "more interfaces than a socket can join a group on",
+			strategy: gossip.Strategy{},
+			address:  ipv4,
+			setup:    "for i in $(seq 25); do ip link add net$i type veth peer name far$i; ip link set far$i up; ip link set net$i up; ip addr add 192.168.$i.%[1]d/24 dev net$i; done",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

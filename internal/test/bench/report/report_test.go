@@ -20,9 +20,9 @@ BenchmarkA/system=other-2 1 1000000 msgs/s 5 ns/op
 
 func TestTableAndPlot(t *testing.T) {
 	results, err := summarize([]row{
-		{"rate", "A", rate, "/s", "other"},
-		{"time", "A", "ns/op", " ns", "other"},
-		{"alone", "A", "ns/op", " ns", ""},
+		{title: "rate", benchmark: "A", metric: rate, unit: "/s", other: "other"},
+		{title: "time", benchmark: "A", metric: "ns/op", unit: " ns", other: "other"},
+		{title: "alone", benchmark: "A", metric: "ns/op", unit: " ns"},
 	}, []byte(output))
 	if err != nil {
 		t.Fatal(err)
@@ -52,7 +52,7 @@ func TestTableAndPlot(t *testing.T) {
 }
 
 func TestMissingMetricIsAnError(t *testing.T) {
-	if _, err := summarize([]row{{"size", "A", "B/op", " B", "other"}}, []byte(output)); err == nil {
+	if _, err := summarize([]row{{title: "size", benchmark: "A", metric: "B/op", unit: " B", other: "other"}}, []byte(output)); err == nil {
 		t.Error("got a result for a metric that wasn't reported")
 	}
 }

@@ -68,20 +68,20 @@ func testAnswers(s *space) {
 		self        cluster.Node
 		nodes, keep []cluster.Node
 	}{
-		{"slices", kubernetes.Strategy{Service: service}, "", v4(0, 1), v4(2, 3)},
-		{"slices, with unready pods", kubernetes.Strategy{Service: service, IncludeNotReady: true}, "", v4(0, 1, 2), v4(3)},
-		{"slices, with unready pods published", kubernetes.Strategy{Service: early}, "", v4(0, 1, 2), v4(3)},
-		{"slices, port by name", kubernetes.Strategy{Service: dual, PortName: adminName}, "", admin(0, 1), admin(2, 3)},
-		{"slices, IPv6 like this node", kubernetes.Strategy{Service: dual}, v6(0)[0], v6(0, 1), v6(2, 3)},
-		{"slices, two namespaces", kubernetes.Strategy{Service: service, Namespaces: both}, "", v4(0, 1, 4), v4(2, 3)},
-		{"slices, cached", kubernetes.Strategy{Service: service, UseCachedResources: true}, "", v4(0, 1), v4(2, 3)},
+		{name: "slices", strategy: kubernetes.Strategy{Service: service}, nodes: v4(0, 1), keep: v4(2, 3)},
+		{name: "slices, with unready pods", strategy: kubernetes.Strategy{Service: service, IncludeNotReady: true}, nodes: v4(0, 1, 2), keep: v4(3)},
+		{name: "slices, with unready pods published", strategy: kubernetes.Strategy{Service: early}, nodes: v4(0, 1, 2), keep: v4(3)},
+		{name: "slices, port by name", strategy: kubernetes.Strategy{Service: dual, PortName: adminName}, nodes: admin(0, 1), keep: admin(2, 3)},
+		{name: "slices, IPv6 like this node", strategy: kubernetes.Strategy{Service: dual}, self: v6(0)[0], nodes: v6(0, 1), keep: v6(2, 3)},
+		{name: "slices, two namespaces", strategy: kubernetes.Strategy{Service: service, Namespaces: both}, nodes: v4(0, 1, 4), keep: v4(2, 3)},
+		{name: "slices, cached", strategy: kubernetes.Strategy{Service: service, UseCachedResources: true}, nodes: v4(0, 1), keep: v4(2, 3)},
 
-		{"pods", kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods, PortName: adminName}, "", admin(0, 1), admin(2, 3)},
-		{"pods, IPv6 like this node", kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods}, v6(0)[0], v6(0, 1), v6(2, 3)},
+		{name: "pods", strategy: kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods, PortName: adminName}, nodes: admin(0, 1), keep: admin(2, 3)},
+		{name: "pods, IPv6 like this node", strategy: kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods}, self: v6(0)[0], nodes: v6(0, 1), keep: v6(2, 3)},
 
-		{"endpoints", kubernetes.Strategy{Source: kubernetes.Endpoints, Service: dual, PortName: adminName}, "", admin(0, 1), admin(2)},
+		{name: "endpoints", strategy: kubernetes.Strategy{Source: kubernetes.Endpoints, Service: dual, PortName: adminName}, nodes: admin(0, 1), keep: admin(2)},
 		// Endpoints list terminating pods like ready ones here.
-		{"endpoints, with unready pods published", kubernetes.Strategy{Source: kubernetes.Endpoints, Service: early}, "", v4(0, 1, 2, 3), nil},
+		{name: "endpoints, with unready pods published", strategy: kubernetes.Strategy{Source: kubernetes.Endpoints, Service: early}, nodes: v4(0, 1, 2, 3)},
 	} {
 		s.Run(tt.name, func(t *testing.T) {
 			k := tt.strategy
@@ -120,9 +120,9 @@ func testAccess(s *space) {
 		strategy    kubernetes.Strategy
 		nodes, keep []cluster.Node
 	}{
-		{"service account", kubernetes.Strategy{APIServer: server, ServiceAccountPath: s.mount(s.token(account, nil))}, s.at(ipv4, port, 0, 1), s.at(ipv4, port, 2, 3)},
-		{"current context, with a token", kubernetes.Strategy{Kubeconfig: file}, s.at(ipv4, port, 4), nil},
-		{"context, with a certificate", kubernetes.Strategy{Kubeconfig: file, Context: "by certificate"}, s.at(ipv4, port, 0, 1), s.at(ipv4, port, 2, 3)},
+		{name: "service account", strategy: kubernetes.Strategy{APIServer: server, ServiceAccountPath: s.mount(s.token(account, nil))}, nodes: s.at(ipv4, port, 0, 1), keep: s.at(ipv4, port, 2, 3)},
+		{name: "current context, with a token", strategy: kubernetes.Strategy{Kubeconfig: file}, nodes: s.at(ipv4, port, 4)},
+		{name: "context, with a certificate", strategy: kubernetes.Strategy{Kubeconfig: file, Context: "by certificate"}, nodes: s.at(ipv4, port, 0, 1), keep: s.at(ipv4, port, 2, 3)},
 	} {
 		s.Run(tt.name, func(t *testing.T) {
 			k := tt.strategy

@@ -100,10 +100,10 @@ func TestNames(t *testing.T) {
 		zone             zone
 		file, text, host string
 	}{
-		"the first server is silent": {zone{}, "/etc/resolv.conf", "nameserver fd77::1\n" + server, "web.prod.test"},
-		"AAAA queries are dropped":   {zone{DropAAAA: true}, "/etc/resolv.conf", server + "search a.test b.test prod.test\n", "web"},
-		"a final dot":                {zone{}, "/etc/resolv.conf", server + "search wild.test\noptions ndots:5\n", "web.prod.test."},
-		"a host with a zone":         {zone{}, "/etc/hosts", "fe80::1%eth0 web\n", "web"},
+		"the first server is silent": {file: "/etc/resolv.conf", text: "nameserver fd77::1\n" + server, host: "web.prod.test"},
+		"AAAA queries are dropped":   {zone: zone{DropAAAA: true}, file: "/etc/resolv.conf", text: server + "search a.test b.test prod.test\n", host: "web"},
+		"a final dot":                {file: "/etc/resolv.conf", text: server + "search wild.test\noptions ndots:5\n", host: "web.prod.test."},
+		"a host with a zone":         {file: "/etc/hosts", text: "fe80::1%eth0 web\n", host: "web"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -16,19 +16,19 @@ func TestPage(t *testing.T) {
 		want  string // in the page
 		rows  int    // in the table of nodes
 	}{
-		{"3 nodes", world{nodes: 3}, "This node is linked with both others", 2},
-		{"50 nodes", world{nodes: 50}, "This node is linked with all 49 others", 20},
-		{"200 nodes", world{nodes: 200}, "This node is linked with all 199 others", 20},
-		{"one of 5 is down", world{nodes: 5, down: 1}, "10.0.0.5:4370 isn’t linked", 5},
-		{"some behind a name are down", world{nodes: 6, down: 3, named: true}, "linked with 2 others, but not with all", 4},
-		{"30 of 200 are down", world{nodes: 200, down: 30}, "30 nodes aren’t linked", 40},
-		{"a pair is apart", world{nodes: 5, apart: [][2]int{{2, 4}}}, "all 4 others, but the cluster has a problem\n10.0.0.2:4370 and 10.0.0.4:4370 aren’t linked with each other", 4},
-		{"two halves of 50", world{nodes: 50, apart: halves(50)}, "600 pairs of other nodes aren’t linked", 20},
-		{"discovery fails", world{nodes: 3, failing: true}, "Topology web: discovery fails", 2},
-		{"not ready", world{nodes: 3, down: 2, unready: true}, "No other node is ready", 4},
-		{"not_ready", world{nodes: 3, state: "not_ready"}, "This node is held back by its program", 2},
-		{"stopping", world{nodes: 3, state: "stopping"}, "This node is stopping", 2},
-		{"alone", world{nodes: 1}, "This node knows no others", 1},
+		{name: "3 nodes", world: world{nodes: 3}, want: "This node is linked with both others", rows: 2},
+		{name: "50 nodes", world: world{nodes: 50}, want: "This node is linked with all 49 others", rows: 20},
+		{name: "200 nodes", world: world{nodes: 200}, want: "This node is linked with all 199 others", rows: 20},
+		{name: "one of 5 is down", world: world{nodes: 5, down: 1}, want: "10.0.0.5:4370 isn’t linked", rows: 5},
+		{name: "some behind a name are down", world: world{nodes: 6, down: 3, named: true}, want: "linked with 2 others, but not with all", rows: 4},
+		{name: "30 of 200 are down", world: world{nodes: 200, down: 30}, want: "30 nodes aren’t linked", rows: 40},
+		{name: "a pair is apart", world: world{nodes: 5, apart: [][2]int{{2, 4}}}, want: "all 4 others, but the cluster has a problem\n10.0.0.2:4370 and 10.0.0.4:4370 aren’t linked with each other", rows: 4},
+		{name: "two halves of 50", world: world{nodes: 50, apart: halves(50)}, want: "600 pairs of other nodes aren’t linked", rows: 20},
+		{name: "discovery fails", world: world{nodes: 3, failing: true}, want: "Topology web: discovery fails", rows: 2},
+		{name: "not ready", world: world{nodes: 3, down: 2, unready: true}, want: "No other node is ready", rows: 4},
+		{name: "not_ready", world: world{nodes: 3, state: "not_ready"}, want: "This node is held back by its program", rows: 2},
+		{name: "stopping", world: world{nodes: 3, state: "stopping"}, want: "This node is stopping", rows: 2},
+		{name: "alone", world: world{nodes: 1}, want: "This node knows no others", rows: 1},
 	}
 	browser := launch(t)
 	for _, tt := range tests {
