@@ -47,17 +47,45 @@ func TestInvalidTopologies(t *testing.T) {
 		{"no name", tops{{Strategy: src}}, []string{"*cluster_test.source"}},
 		{"no strategy", tops{{Name: "web"}}, []string{"Strategy"}},
 		{"a nil strategy", tops{{Name: "web", Strategy: (*source)(nil)}}, []string{"Strategy"}},
-		{"two with one name", tops{{Name: "web", Strategy: src}, {Name: "db", Strategy: src}, {Name: "web", Strategy: src}}, []string{`"web"`}},
+		{
+			"two with one name",
+			tops{{Name: "web", Strategy: src}, {Name: "db", Strategy: src}, {Name: "web", Strategy: src}},
+			[]string{`"web"`},
+		},
 		{"wrong settings", tops{{Name: "web", Strategy: &wrong{Port: 70000}}}, []string{"Port is 70000"}},
 		{"Poll without arguments", tops{{Name: "web", Strategy: cluster.Poll(0, nil)}}, []string{"0s", "lookup"}},
-		{"Poll without a unit", tops{{Name: "web", Strategy: strategy.Poller{Interval: 5, Lookup: polls(list()).(strategy.Poller).Lookup}}}, []string{"5ns"}},
-		{"two functions of three", tops{{Name: "web", Strategy: src, Connect: connect, ListNodes: listNodes}}, []string{`"web": Disconnect`}},
+		{
+			"Poll without a unit",
+			tops{{Name: "web", Strategy: strategy.Poller{Interval: 5, Lookup: polls(list()).(strategy.Poller).Lookup}}},
+			[]string{"5ns"},
+		},
+		{
+			"two functions of three",
+			tops{{Name: "web", Strategy: src, Connect: connect, ListNodes: listNodes}},
+			[]string{`"web": Disconnect`},
+		},
 		{"ListInterval without ListNodes", tops{{Name: "web", Strategy: src, ListInterval: time.Second}}, []string{"ListInterval"}},
-		{"ListInterval without a unit", tops{{Name: "web", Strategy: src, ListInterval: 5, Connect: connect, Disconnect: connect, ListNodes: listNodes}}, []string{"ListInterval is 5ns"}},
-		{"a negative ListInterval", tops{{Name: "web", Strategy: src, ListInterval: -time.Second, Connect: connect, Disconnect: connect, ListNodes: listNodes}}, []string{"ListInterval is -1s"}},
+		{
+			"ListInterval without a unit",
+			tops{{Name: "web", Strategy: src, ListInterval: 5, Connect: connect, Disconnect: connect, ListNodes: listNodes}},
+			[]string{"ListInterval is 5ns"},
+		},
+		{
+			"a negative ListInterval",
+			tops{{Name: "web", Strategy: src, ListInterval: -time.Second, Connect: connect, Disconnect: connect, ListNodes: listNodes}},
+			[]string{"ListInterval is -1s"},
+		},
 		{"Self next to a transport", tops{{Name: "web", Strategy: src, Self: "me:1"}}, []string{`"me:1"`}},
-		{"an invalid Self", tops{{Name: "web", Strategy: src, Self: "me", Connect: connect, Disconnect: connect, ListNodes: listNodes}}, []string{`"me"`}},
-		{"several mistakes", tops{{Name: "web"}, {Name: "db", Strategy: &wrong{}, Connect: connect}}, []string{`"web"`, "Port is 0", `"db": Disconnect`}},
+		{
+			"an invalid Self",
+			tops{{Name: "web", Strategy: src, Self: "me", Connect: connect, Disconnect: connect, ListNodes: listNodes}},
+			[]string{`"me"`},
+		},
+		{
+			"several mistakes",
+			tops{{Name: "web"}, {Name: "db", Strategy: &wrong{}, Connect: connect}},
+			[]string{`"web"`, "Port is 0", `"db": Disconnect`},
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := cluster.Start(tt.topologies, inside.WithTransport(tr))
@@ -260,13 +288,16 @@ func TestWithMesh(t *testing.T) {
 // 1. It returns when each call began.
 func (w *world) ask(interval, during time.Duration, lookup func(ctx context.Context, call int) ([]cluster.Node, error)) (at []time.Time) {
 	w.Helper()
-	w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poll(interval, func(ctx context.Context, self cluster.Node) ([]cluster.Node, error) {
-		if self != "me:1" {
-			w.Errorf("self is %q, want me:1", self)
-		}
-		at = append(at, time.Now())
-		return lookup(ctx, len(at))
-	})}}, inside.WithTransport(plain{w.me}))
+	w.start([]cluster.Topology{{
+		Name: "test",
+		Strategy: cluster.Poll(interval, func(ctx context.Context, self cluster.Node) ([]cluster.Node, error) {
+			if self != "me:1" {
+				w.Errorf("self is %q, want me:1", self)
+			}
+			at = append(at, time.Now())
+			return lookup(ctx, len(at))
+		}),
+	}}, inside.WithTransport(plain{w.me}))
 	time.Sleep(during)
 	must(w, inside.Stop(w.sup))
 	return at
@@ -345,15 +376,18 @@ func TestPollConfirmsAnEmptyAnswer(t *testing.T) {
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			calls := 0
-			w.start([]cluster.Topology{{Name: "test", Strategy: cluster.Poll(5*time.Minute, func(context.Context, cluster.Node) ([]cluster.Node, error) {
-				if calls++; calls == 1 {
-					return nodes("me:1", "a:1"), nil
-				}
-				if answer := tt.answers[min(calls-2, len(tt.answers)-1)]; answer != nil {
-					return answer, nil
-				}
-				return nil, errSource
-			})}}, inside.WithTransport(plain{w.me}))
+			w.start([]cluster.Topology{{
+				Name: "test",
+				Strategy: cluster.Poll(5*time.Minute, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+					if calls++; calls == 1 {
+						return nodes("me:1", "a:1"), nil
+					}
+					if answer := tt.answers[min(calls-2, len(tt.answers)-1)]; answer != nil {
+						return answer, nil
+					}
+					return nil, errSource
+				}),
+			}}, inside.WithTransport(plain{w.me}))
 			events := w.sup.Events(w.Context())
 			began := time.Now()
 			time.Sleep(time.Hour)
@@ -375,9 +409,12 @@ func TestWakeTriggersALookup(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		wake := make(chan struct{})
 		answer := list()
-		w.start([]cluster.Topology{{Name: "test", Strategy: strategy.Poller{Interval: time.Hour, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
-			return answer
-		}}}})
+		w.start([]cluster.Topology{{
+			Name: "test",
+			Strategy: strategy.Poller{Interval: time.Hour, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+				return answer
+			}},
+		}})
 		w.wantLinked("at first")
 		answer = list("a:1")
 		wake <- struct{}{}
@@ -415,10 +452,13 @@ func TestPollWithAClosedWake(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		wake, lookups := make(chan struct{}), make(chan time.Time, 2)
 		close(wake)
-		w.start([]cluster.Topology{{Name: "test", Strategy: strategy.Poller{Interval: time.Minute, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
-			lookups <- time.Now()
-			return list("me:1", "a:1")
-		}}}})
+		w.start([]cluster.Topology{{
+			Name: "test",
+			Strategy: strategy.Poller{Interval: time.Minute, Wake: wake, Lookup: func(context.Context, cluster.Discovery) cluster.Answer {
+				lookups <- time.Now()
+				return list("me:1", "a:1")
+			}},
+		}})
 		if first, second := <-lookups, <-lookups; second.Sub(first) < 48*time.Second {
 			w.Errorf("asked again after %s", second.Sub(first))
 		}

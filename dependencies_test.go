@@ -10,7 +10,8 @@ import (
 
 // Importing the root package must not pull in the dependencies of optional packages.
 func TestDependencies(t *testing.T) {
-	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "github.com/libcluster-go/cluster", "github.com/libcluster-go/cluster/strategy/static").CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "github.com/libcluster-go/cluster",
+		"github.com/libcluster-go/cluster/strategy/static").CombinedOutput()
 	if err != nil {
 		t.Fatalf("go list: %v\n%s", err, out)
 	}
@@ -19,7 +20,10 @@ func TestDependencies(t *testing.T) {
 		t.Fatalf("go list names only %q", deps)
 	}
 	for _, dep := range deps {
-		for _, heavy := range []string{"k8s.io/", "sigs.k8s.io/", "github.com/miekg/dns", "github.com/libp2p/", "net/http", "testing", "go.uber.org/goleak"} {
+		for _, heavy := range []string{
+			"k8s.io/", "sigs.k8s.io/", "github.com/miekg/dns", "github.com/libp2p/", "net/http", "testing",
+			"go.uber.org/goleak",
+		} {
 			if strings.HasPrefix(dep+"/", strings.TrimSuffix(heavy, "/")+"/") {
 				t.Errorf("%s is linked into every program", dep)
 			}

@@ -50,7 +50,10 @@ func TestEventsIdentifyTheirLink(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1"))
-		up := cluster.Event{Kind: cluster.NodeConnected, Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance, Topology: "test"}
+		up := cluster.Event{
+			Kind: cluster.NodeConnected, Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance,
+			Topology: "test",
+		}
 		time.Sleep(time.Minute)
 
 		events := w.sup.Events(w.Context())
@@ -107,7 +110,11 @@ func TestCausesOfADisconnect(t *testing.T) {
 		{name: "broken", end: func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, want: cluster.CauseLost, back: "a:1"},
 		{name: "crashed", end: func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, want: cluster.CauseLost},
 		{name: "closed", end: func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, want: cluster.CauseLeft},
-		{name: "restarted", end: func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, want: cluster.CauseLost, back: "a:1"},
+		{
+			name: "restarted",
+			end:  func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") },
+			want: cluster.CauseLost, back: "a:1",
+		},
 		{name: "moved", end: func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, want: cluster.CauseMoved, back: "b:1"},
 		{name: "removed", end: func(_ *world, src *source) { src.report(list()) }, want: cluster.CauseDisconnected},
 	} {
@@ -316,7 +323,10 @@ func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
 		{name: "kept", first: withUnready, then: list("me:1", "b:1"), after: 10 * time.Second},
 		{name: "cached", first: polled(list("me:1", "a:1", "gone:1")), then: polled(list("me:1", "b:1")), after: 40 * time.Second},
 		{name: "cached hints", first: polled(hint("me:1", "a:1", "gone:1")), then: polled(hint("me:1", "b:1")), after: 40 * time.Second},
-		{name: "outlasts a cache", first: polled(list("me:1", "a:1", "gone:1")), then: list("me:1", "b:1"), after: 2 * time.Minute, warnings: 2},
+		{
+			name: "outlasts a cache", first: polled(list("me:1", "a:1", "gone:1")), then: list("me:1", "b:1"),
+			after: 2 * time.Minute, warnings: 2,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inWorld(t, nodes("a:1", "b:1"), func(w *world) {

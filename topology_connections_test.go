@@ -138,7 +138,8 @@ func TestAnOldListChangesNothing(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		src.report(list("a:1")) // while the first list is in flight
 		time.Sleep(time.Minute)
-		w.wantEvents("linked once", events, cluster.Event{Kind: cluster.CurrentLinks}, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test", OwnConnection: true})
+		w.wantEvents("linked once", events, cluster.Event{Kind: cluster.CurrentLinks},
+			cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test", OwnConnection: true})
 		time.Sleep(4500 * time.Millisecond) // while another list is in flight
 		src.report(list())
 		time.Sleep(time.Minute)

@@ -55,7 +55,11 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 	}{
 		{name: "lost", lived: 50 * time.Second, lose: func(w *world) { w.net.Break("me:1", "a:1") }, within: 0},
 		{name: "restarted", lived: 50 * time.Second, lose: func(w *world) { w.net.Transport("a:1").Crash(); w.join("a:1") }, within: 0},
-		{name: "a link that breaks again and again", lived: 10 * time.Millisecond, lose: func(w *world) { w.net.Break("me:1", "a:1") }, within: 100 * time.Millisecond},
+		{
+			name: "a link that breaks again and again", lived: 10 * time.Millisecond,
+			lose:   func(w *world) { w.net.Break("me:1", "a:1") },
+			within: 100 * time.Millisecond,
+		},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			tr := &dialRecorder{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
@@ -227,7 +231,8 @@ func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
 		events := w.sup.Events(w.Context())
 		src.report(list("me:1", "other-name@me:1", "myself:1", "web:1"))
 		time.Sleep(time.Hour)
-		w.wantEvents("dialling itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks}, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
+		w.wantEvents("dialling itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks},
+			cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
 		if n := len(tr.since(time.Time{}, "me:1")) + len(tr.since(time.Time{}, "other-name@me:1")); n > 0 {
 			w.Errorf("dialled itself %d times", n)
 		}
@@ -310,7 +315,11 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 		{name: "lost", lose: crash, away: hintTTL - maxBackoff - 1, want: nodes("a:1")},
 		{name: "lost for too long", lose: crash, away: hintTTL, want: nil},
 		{name: "left", lose: func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, away: time.Second, want: nil},
-		{name: "dropped", lose: func(w *world, s *source) { crash(w, s); s.report(list("seed:1", "a:1")); s.drop("seed:1") }, away: time.Second, want: nil},
+		{
+			name: "dropped",
+			lose: func(w *world, s *source) { crash(w, s); s.report(list("seed:1", "a:1")); s.drop("seed:1") },
+			away: time.Second, want: nil,
+		},
 	} {
 		runInWorld(t, tt.name, nodes("seed:1", "a:1"), func(w *world) {
 			w.link("seed:1", "a:1")
@@ -329,7 +338,8 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 			w.join("a:1")
 			time.Sleep(maxBackoff)
 			w.wantLinked("back", tt.want...)
-			if left := hidden.Get(w.sup).Status().Reported; len(left) > len(tt.want) || len(left) > 0 && left[0].Listing == detail.Remembered {
+			if left := hidden.Get(w.sup).Status().Reported; len(left) > len(tt.want) ||
+				len(left) > 0 && left[0].Listing == detail.Remembered {
 				w.Errorf("still remembered: %+v", left)
 			}
 		})

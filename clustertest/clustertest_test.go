@@ -30,12 +30,18 @@ func TestFaults(t *testing.T) {
 		fault, repair func(*cluster)
 		soon, later   []int // the links of each running node, before and after DownAfter
 	}{
-		"cut":       {fault: func(c *cluster) { c.Cut(0, 1) }, repair: (*cluster).Heal, soon: []int{2, 2, 2}, later: []int{1, 1, 2}},
-		"partition": {fault: func(c *cluster) { c.Partition([]int{0}, []int{1, 2}) }, repair: (*cluster).Heal, soon: []int{2, 2, 2}, later: []int{0, 1, 1}},
+		"cut": {fault: func(c *cluster) { c.Cut(0, 1) }, repair: (*cluster).Heal, soon: []int{2, 2, 2}, later: []int{1, 1, 2}},
+		"partition": {
+			fault:  func(c *cluster) { c.Partition([]int{0}, []int{1, 2}) },
+			repair: (*cluster).Heal, soon: []int{2, 2, 2}, later: []int{0, 1, 1},
+		},
 		"crash":     {fault: func(c *cluster) { c.Crash(2) }, repair: restart, soon: []int{1, 1}, later: []int{1, 1}},
 		"stop":      {fault: func(c *cluster) { _ = c.Stop(2) }, repair: restart, soon: []int{1, 1}, later: []int{1, 1}},
 		"power off": {fault: func(c *cluster) { c.PowerOff(2) }, repair: restart, soon: []int{2, 2}, later: []int{1, 1}},
-		"reboot":    {fault: func(c *cluster) { c.PowerOff(2); c.Restart(2) }, repair: restart, soon: []int{2, 2, 2}, later: []int{2, 2, 2}},
+		"reboot": {
+			fault:  func(c *cluster) { c.PowerOff(2); c.Restart(2) },
+			repair: restart, soon: []int{2, 2, 2}, later: []int{2, 2, 2},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -64,22 +64,25 @@ func newSite(t *testing.T, handler http.HandlerFunc, change ...func(*clustertest
 	t.Helper()
 	s := &site{T: t, http2: strings.HasSuffix(t.Name(), "/HTTP2")}
 	logger := slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	s.Cluster = clustertest.Start(t, 3, clustertest.Options{Mesh: mesh.Config{Logger: logger}, Setup: func(_ context.Context, n *clustertest.Node) {
-		server := &http.Server{ErrorLog: log.New(&s.errorLog, "", 0), Protocols: new(http.Protocols)}
-		server.Protocols.SetHTTP1(true)
-		server.Protocols.SetHTTP2(true)
-		server.Protocols.SetUnencryptedHTTP2(true)
-		server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			s.runs.Add(1)
-			w.Header().Set("Node", fmt.Sprint(n.Index))
-			handler(w, r)
-		})
-		options := web.Options{Routes: rooms()}
-		for _, f := range change {
-			f(n, server, &options)
-		}
-		n.Serve(server, options)
-	}})
+	s.Cluster = clustertest.Start(t, 3, clustertest.Options{
+		Mesh: mesh.Config{Logger: logger},
+		Setup: func(_ context.Context, n *clustertest.Node) {
+			server := &http.Server{ErrorLog: log.New(&s.errorLog, "", 0), Protocols: new(http.Protocols)}
+			server.Protocols.SetHTTP1(true)
+			server.Protocols.SetHTTP2(true)
+			server.Protocols.SetUnencryptedHTTP2(true)
+			server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				s.runs.Add(1)
+				w.Header().Set("Node", fmt.Sprint(n.Index))
+				handler(w, r)
+			})
+			options := web.Options{Routes: rooms()}
+			for _, f := range change {
+				f(n, server, &options)
+			}
+			n.Serve(server, options)
+		},
+	})
 	return s
 }
 

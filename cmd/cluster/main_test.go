@@ -101,10 +101,16 @@ func TestDoctor(t *testing.T) {
 			name: "two sources", secret: testSecret, cluster: "web", url: "static://" + first + " static://" + second,
 			says: says{"source static-2": second, "links": ""},
 		},
-		{name: "one seed", secret: testSecret, cluster: "web", url: "static://" + second, says: says{"links": first + " … CLUSTER_NAME"}, noted: true},
+		{
+			name: "one seed", secret: testSecret, cluster: "web", url: "static://" + second,
+			says: says{"links": first + " … CLUSTER_NAME"}, noted: true,
+		},
 		{name: "alone", secret: testSecret, url: "static://" + alone, says: says{"links": alone}, noted: true},
 		{name: "no secret", cluster: "web", url: url, problems: []string{"secret"}, says: says{"secret": "CLUSTER_SECRET … openssl rand"}},
-		{name: "a short secret", secret: "abc", cluster: "web", url: url, problems: []string{"secret"}, says: says{"secret": "CLUSTER_SECRET … 3 … 16"}},
+		{
+			name: "a short secret", secret: "abc", cluster: "web", url: url, problems: []string{"secret"},
+			says: says{"secret": "CLUSTER_SECRET … 3 … 16"},
+		},
 		{
 			name: "another secret", secret: "another secret of the tests", cluster: "web", url: url,
 			problems: []string{"secret " + first, "secret " + second},
@@ -213,7 +219,10 @@ func TestDoctorAsksTheSource(t *testing.T) {
 		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `{apiGroups: ["discovery.k8s.io"]`},
 		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready) + "&port=1", "/readyz"},
 		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "DNS"},
-		{"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "name=wbe.internal. server=127.0.0.1:"},
+		{
+			"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t),
+			"name=wbe.internal. server=127.0.0.1:",
+		},
 		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "publishNotReadyAddresses: true"},
 		{"no file", "hostsfile://" + filepath.ToSlash(t.TempDir()) + "/hosts", "hosts"},
 	} {
@@ -254,11 +263,15 @@ func nameserver(t *testing.T) (addr string) {
 		t.Fatal(err)
 	}
 	ready, ended := make(chan struct{}), make(chan error, 1)
-	server := &miekg.Server{PacketConn: conn, NotifyStartedFunc: func() { close(ready) }, Handler: miekg.HandlerFunc(func(w miekg.ResponseWriter, q *miekg.Msg) {
-		reply := new(miekg.Msg).SetRcode(q, miekg.RcodeNameError)
-		reply.RecursionAvailable = true
-		_ = w.WriteMsg(reply)
-	})}
+	server := &miekg.Server{
+		PacketConn:        conn,
+		NotifyStartedFunc: func() { close(ready) },
+		Handler: miekg.HandlerFunc(func(w miekg.ResponseWriter, q *miekg.Msg) {
+			reply := new(miekg.Msg).SetRcode(q, miekg.RcodeNameError)
+			reply.RecursionAvailable = true
+			_ = w.WriteMsg(reply)
+		}),
+	}
 	go func() { ended <- server.ActivateAndServe() }()
 	<-ready
 	t.Cleanup(func() {
@@ -309,7 +322,9 @@ func TestDiscoverWatches(t *testing.T) {
 	out, status := make(feed), make(chan int)
 	go func() {
 		defer close(out)
-		status <- run(ctx, []string{"discover", "hostsfile://" + filepath.ToSlash(hosts) + "?interval=10ms", "-watch", "-json"}, out, &bytes.Buffer{})
+		status <- run(ctx, []string{
+			"discover", "hostsfile://" + filepath.ToSlash(hosts) + "?interval=10ms", "-watch", "-json",
+		}, out, &bytes.Buffer{})
 	}()
 	first := <-out
 	write("10.0.0.2")
@@ -318,13 +333,19 @@ func TestDiscoverWatches(t *testing.T) {
 		second = <-out
 	}
 	cancel()
-	if got := []string{first, second}; <-status != exitOK || !slices.Equal(got, []string{"{\"nodes\":[\"10.0.0.1:4370\"],\"complete\":true}\n", "{\"nodes\":[\"10.0.0.2:4370\"],\"complete\":true}\n"}) {
+	want := []string{
+		"{\"nodes\":[\"10.0.0.1:4370\"],\"complete\":true}\n",
+		"{\"nodes\":[\"10.0.0.2:4370\"],\"complete\":true}\n",
+	}
+	if got := []string{first, second}; <-status != exitOK || !slices.Equal(got, want) {
 		t.Errorf("it printed %q", got)
 	}
 }
 
 func TestUsage(t *testing.T) {
-	for _, args := range [][]string{nil, {"dotcor"}, {"doctor", "-watch", "static://a"}, {"discover", "static://a", "b"}, {"discover", "-x"}} {
+	for _, args := range [][]string{
+		nil, {"dotcor"}, {"doctor", "-watch", "static://a"}, {"discover", "static://a", "b"}, {"discover", "-x"},
+	} {
 		expect(t, exitUsage, args, "usage: cluster discover")
 	}
 	expect(t, exitUsage, []string{"discover", "static://a?prot=1"}, `"prot"`, "static://HOSTS?NAME=VALUE", "port")

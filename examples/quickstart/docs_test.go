@@ -46,7 +46,8 @@ func draw(t *testing.T, text string) []byte {
 	const row, top = 20, 30
 	lines := strings.Split(strings.Trim(text, "\n"), "\n")
 	var svg bytes.Buffer
-	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="720" height="%d" font-family="ui-monospace, Menlo, Consolas, monospace" font-size="14">`+"\n", top+row*len(lines))
+	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="720" height="%d" `+
+		`font-family="ui-monospace, Menlo, Consolas, monospace" font-size="14">`+"\n", top+row*len(lines))
 	fmt.Fprintln(&svg, `<rect width="100%" height="100%" rx="8" fill="#0d1117"/>`)
 	for i, line := range lines {
 		color := "#e6edf3"

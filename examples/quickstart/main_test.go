@@ -37,7 +37,8 @@ func program(t *testing.T, args string) (cmd *exec.Cmd, temp string) {
 	t.Helper()
 	temp = t.TempDir()
 	cmd = exec.CommandContext(t.Context(), os.Args[0])
-	cmd.Env = append(os.Environ(), "CLUSTER_BOOTSTRAP_EXPECT=ignored", argsEnv+"="+args, "GORACE=atexit_sleep_ms=0", // saves a second per process
+	cmd.Env = append(os.Environ(), "CLUSTER_BOOTSTRAP_EXPECT=ignored", argsEnv+"="+args,
+		"GORACE=atexit_sleep_ms=0", // saves a second per process
 		"TMPDIR="+temp, "TMP="+temp)
 	return cmd, temp
 }

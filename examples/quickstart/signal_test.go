@@ -21,7 +21,10 @@ func TestInterrupt(t *testing.T) {
 	}{
 		{name: "in the middle", args: "-nodes 20", upTo: "→ .*20 nodes", last: "quickstart: interrupted", signal: os.Interrupt, code: 130},
 		{name: "while it stays", args: "-nodes 3 -stay", upTo: "Ctrl-C", last: "time to heal", signal: os.Interrupt, code: 0},
-		{name: "a hangup in the middle", args: "-nodes 20", upTo: "→ .*20 nodes", last: "quickstart: interrupted", signal: syscall.SIGHUP, code: 130},
+		{
+			name: "a hangup in the middle", args: "-nodes 20", upTo: "→ .*20 nodes", last: "quickstart: interrupted",
+			signal: syscall.SIGHUP, code: 130,
+		},
 		{name: "a hangup while it stays", args: "-nodes 3 -stay", upTo: "Ctrl-C", last: "time to heal", signal: syscall.SIGHUP, code: 0},
 	}
 	for _, tt := range tests {

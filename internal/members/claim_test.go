@@ -246,9 +246,11 @@ func TestWhatCountsTowardsMinMembers(t *testing.T) {
 		want     contract.Stage
 	}{
 		"a link that is being replaced keeps it": {stage: contract.Running, others: suspect, want: contract.Running},
-		"but doesn't start it":                   {stage: contract.Claiming, others: suspect, answered: []string{"b"}, want: contract.Offering},
-		"an answer starts it":                    {stage: contract.Claiming, others: linked, answered: []string{"b"}, want: contract.Running},
-		"unless that node doesn't offer":         {stage: contract.Claiming, others: linked, answered: []string{"c"}, want: contract.Claiming},
+		"but doesn't start it": {
+			stage: contract.Claiming, others: suspect, answered: []string{"b"}, want: contract.Offering,
+		},
+		"an answer starts it":            {stage: contract.Claiming, others: linked, answered: []string{"b"}, want: contract.Running},
+		"unless that node doesn't offer": {stage: contract.Claiming, others: linked, answered: []string{"c"}, want: contract.Claiming},
 	} {
 		c := election{
 			self: contender{instance: "a", stage: tt.stage}, others: tt.others, minMembers: 2,

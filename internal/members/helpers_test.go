@@ -129,7 +129,8 @@ func (j *job) runOn(ctx context.Context, sup *cluster.Supervisor, index int) {
 	j.t.Cleanup(call.Wait)
 	call.Go(func() {
 		run := func(ctx context.Context) error { return j.run(ctx, index) }
-		if err := sup.RunSingleton(ctx, cluster.Singleton{Name: "job", MinMembers: j.minMembers, Rebalance: j.rebalance, Run: run}); err != nil {
+		singleton := cluster.Singleton{Name: "job", MinMembers: j.minMembers, Rebalance: j.rebalance, Run: run}
+		if err := sup.RunSingleton(ctx, singleton); err != nil {
 			j.t.Error(err)
 		}
 	})

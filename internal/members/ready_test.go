@@ -19,12 +19,16 @@ func TestReadiness(t *testing.T) {
 		state  transport.State
 		reason transport.Reason
 	}{
-		"joined":                   {conditions{}, transport.Ready, ""},
-		"stopping beats all":       {conditions{SelfStatus: joining, stopping: true, heldBack: true}, transport.Stopping, ""},
-		"joining":                  {conditions{SelfStatus: joining, heldBack: true}, transport.NotReady, transport.Joining},
-		"held back":                {conditions{heldBack: true}, transport.NotReady, transport.HeldBack},
-		"removed":                  {conditions{SelfStatus: removed}, transport.NotReady, transport.Removed},
-		"2 of 5":                   {conditions{wasReady: true, reach: reach{2, 5}, halfConnected: downAfter}, transport.NotReady, transport.HalfConnected},
+		"joined":             {conditions{}, transport.Ready, ""},
+		"stopping beats all": {conditions{SelfStatus: joining, stopping: true, heldBack: true}, transport.Stopping, ""},
+		"joining":            {conditions{SelfStatus: joining, heldBack: true}, transport.NotReady, transport.Joining},
+		"held back":          {conditions{heldBack: true}, transport.NotReady, transport.HeldBack},
+		"removed":            {conditions{SelfStatus: removed}, transport.NotReady, transport.Removed},
+		"2 of 5": {
+			conditions{wasReady: true, reach: reach{2, 5}, halfConnected: downAfter},
+			transport.NotReady,
+			transport.HalfConnected,
+		},
 		"2 of 5, but only briefly": {conditions{wasReady: true, reach: reach{2, 5}, halfConnected: downAfter - 1}, transport.Ready, ""},
 		"2 of 5 when it joins":     {conditions{reach: reach{2, 5}}, transport.NotReady, transport.HalfConnected},
 		"2 of 4":                   {conditions{reach: reach{2, 4}, halfConnected: downAfter}, transport.Ready, ""},

@@ -282,7 +282,8 @@ func TestRoles(t *testing.T) {
 		var all []*cluster.Supervisor
 		for i, roles := range [][]string{{"web"}, {"worker", "web", "worker"}, {"worker"}, {"worker"}} {
 			sup, err := cluster.Start([]cluster.Topology{{Name: "test", Strategy: listing("10.0.0.1")}}, cluster.WithRoles(roles...),
-				cluster.WithMesh(network.Boot(fmt.Sprint("10.0.0.", i+1)).Config(mesh.Config{})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
+				cluster.WithMesh(network.Boot(fmt.Sprint("10.0.0.", i+1)).Config(mesh.Config{})),
+				cluster.WithLogger(slog.New(slog.DiscardHandler)))
 			must(t, err)
 			t.Cleanup(sup.Stop)
 			all = append(all, sup)

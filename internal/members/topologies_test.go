@@ -18,7 +18,9 @@ func TestOnlyTheTransportOfTheMembersMakesANodeReady(t *testing.T) {
 			Name: "pool", Strategy: listing("db:1"), Connect: nothing, Disconnect: nothing,
 			ListNodes: func(context.Context) ([]cluster.Node, error) { return []cluster.Node{"db:1"}, nil },
 		}
-		broken := cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nil, errors.New("DNS is down") })
+		broken := cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) {
+			return nil, errors.New("DNS is down")
+		})
 
 		sup := start(t, join(t, peers, "a:1"), broken, pool)
 		time.Sleep(time.Minute)

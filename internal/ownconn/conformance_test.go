@@ -30,12 +30,15 @@ func TestFuncsConformance(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
-					f := ownconn.New(ownconn.Config{Connect: n.Connect, Disconnect: n.Disconnect, Self: n.Self(), ListNodes: func(context.Context) (nodes []transport.Node, err error) {
-						for _, l := range n.Links() {
-							nodes = append(nodes, l.Node)
-						}
-						return nodes, nil
-					}})
+					f := ownconn.New(ownconn.Config{
+						Connect: n.Connect, Disconnect: n.Disconnect, Self: n.Self(),
+						ListNodes: func(context.Context) (nodes []transport.Node, err error) {
+							for _, l := range n.Links() {
+								nodes = append(nodes, l.Node)
+							}
+							return nodes, nil
+						},
+					})
 					return f, func() { _ = n.Close() }
 				},
 				Crash: func() { w.Transport("node1:1").Crash() }, Partial: "partial:1", Unresolved: "unresolved:1", Silent: "silent:1",

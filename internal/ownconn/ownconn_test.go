@@ -71,11 +71,23 @@ func TestCallsWaitForTheList(t *testing.T) {
 		want                  string
 	}{
 		{name: "Connect is immediate", connect: true, timeout: time.Hour, want: "<nil>"},
-		{name: "Connect is quick", connect: true, effect: 20 * time.Millisecond, timeout: time.Hour, took: 30 * time.Millisecond, want: "<nil>"},
-		{name: "Connect has no effect", connect: true, effect: time.Hour, timeout: time.Hour, took: 3 * time.Second, want: "Connect … ListNodes … a:1"},
-		{name: "Connect times out", connect: true, effect: time.Hour, timeout: time.Second, took: time.Second, want: "Connect … ListNodes … a:1"},
+		{
+			name: "Connect is quick", connect: true, effect: 20 * time.Millisecond, timeout: time.Hour,
+			took: 30 * time.Millisecond, want: "<nil>",
+		},
+		{
+			name: "Connect has no effect", connect: true, effect: time.Hour, timeout: time.Hour,
+			took: 3 * time.Second, want: "Connect … ListNodes … a:1",
+		},
+		{
+			name: "Connect times out", connect: true, effect: time.Hour, timeout: time.Second, took: time.Second,
+			want: "Connect … ListNodes … a:1",
+		},
 		{name: "Disconnect is graceful", effect: 2 * time.Second, timeout: time.Hour, took: 2130 * time.Millisecond, want: "<nil>"},
-		{name: "Disconnect has no effect", effect: time.Hour, timeout: time.Hour, took: 3 * time.Second, want: "Disconnect … ListNodes … a:1"},
+		{
+			name: "Disconnect has no effect", effect: time.Hour, timeout: time.Hour, took: 3 * time.Second,
+			want: "Disconnect … ListNodes … a:1",
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

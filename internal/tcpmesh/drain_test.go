@@ -64,7 +64,12 @@ func TestCloseWaitsForRequests(t *testing.T) {
 		closes      int // the node that closes: 0 is the caller, 1 the responder
 		takes, wait time.Duration
 		want        error
-	}{{closes: 0, takes: 3 * time.Second, wait: 3 * time.Second, want: nil}, {closes: 1, takes: 3 * time.Second, wait: 3 * time.Second, want: nil}, {closes: 0, takes: time.Hour, wait: drainTimeout, want: mesh.ErrClosed}, {closes: 1, takes: time.Hour, wait: drainTimeout, want: mesh.ErrDown}} {
+	}{
+		{closes: 0, takes: 3 * time.Second, wait: 3 * time.Second, want: nil},
+		{closes: 1, takes: 3 * time.Second, wait: 3 * time.Second, want: nil},
+		{closes: 0, takes: time.Hour, wait: drainTimeout, want: mesh.ErrClosed},
+		{closes: 1, takes: time.Hour, wait: drainTimeout, want: mesh.ErrDown},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			ms := newFakeNet().listenAll(t, 2, nil)
 			must(t, ms[1].Respond("s", func(ctx context.Context, _ mesh.Message) ([]byte, error) {

@@ -219,7 +219,8 @@ func TestUnreachablePair(t *testing.T) {
 			if got := len(linked(sup)); got != want {
 				t.Errorf("node %d is linked with %d others, want %d", i, got, want)
 			}
-			if a := tcpmesh.Of(sup.Mesh()).Snapshot().Agreement; a.Agreed || !slices.Equal(a.UnlinkedPairs(), []contract.Pair{{node(1), node(2)}}) {
+			if a := tcpmesh.Of(sup.Mesh()).Snapshot().Agreement; a.Agreed ||
+				!slices.Equal(a.UnlinkedPairs(), []contract.Pair{{node(1), node(2)}}) {
 				t.Errorf("node %d: Agreement = %+v, want only nodes 1 and 2 apart", i, a)
 			}
 		}

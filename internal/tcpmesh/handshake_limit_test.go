@@ -30,7 +30,11 @@ func TestMaxHandshakes(t *testing.T) {
 		{name: "from the same host", from: func(int) int { return good }, evicted: []int{0}},
 		{name: "mostly from another host", from: func(i int) int { return good + min(i%3, 1) }, evicted: []int{1}},
 		{name: "from another host during the handshake", from: func(int) int { return 2 }, late: limit, evicted: []int{0}},
-		{name: "from the same host during the handshake", from: func(int) int { return good }, late: limit, evicted: []int{0}, want: errHungUp},
+		{
+			name: "from the same host during the handshake",
+			from: func(int) int { return good },
+			late: limit, evicted: []int{0}, want: errHungUp,
+		},
 	}
 
 	for _, tt := range tests {

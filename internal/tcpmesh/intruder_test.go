@@ -272,7 +272,8 @@ func FuzzLink(f *testing.F) {
 		f.Add(frame)
 	}
 
-	large := wire.Append(nil, wire.TypeLarge, wire.Large{Type: wire.TypeMessage, Length: 70_000, NeedsReservation: true, Subject: "s"}.Encode())
+	large := wire.Append(nil, wire.TypeLarge,
+		wire.Large{Type: wire.TypeMessage, Length: 70_000, NeedsReservation: true, Subject: "s"}.Encode())
 	f.Add(wire.Append(large, wire.TypePart, []byte("\x00\x00\x00\x00\x01sdata")))
 	net := newFakeNet()
 	m := net.listen(f, 1, nil)

@@ -120,7 +120,8 @@ func TestLargeMessageIsCancelled(t *testing.T) {
 		connect(t, a, b)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
-		if err := a.Send(ctx, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, mesh.ErrQueueFull) || !errors.Is(err, context.DeadlineExceeded) {
+		if err := a.Send(ctx, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, mesh.ErrQueueFull) ||
+			!errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Send: got %v, want ErrQueueFull and the context's cause", err)
 		}
 		if n := b.held(); n < 8<<20 {
@@ -177,7 +178,9 @@ func TestTooManyUnfinishedMessages(t *testing.T) {
 	must(t, err)
 	var frames []byte
 	for n := range uint32(10) { // only four get a reservation at a time
-		frames = wire.Append(frames, wire.TypeLarge, wire.Large{Number: n, Type: wire.TypeMessage, Length: 10 << 20, NeedsReservation: true, Subject: "s"}.Encode())
+		frames = wire.Append(frames, wire.TypeLarge, wire.Large{
+			Number: n, Type: wire.TypeMessage, Length: 10 << 20, NeedsReservation: true, Subject: "s",
+		}.Encode())
 		frames = wire.Append(frames, wire.TypePart, append(binary.BigEndian.AppendUint32(nil, n), "\x01sdata"...))
 	}
 	if _, err := conn.Write(frames); err != nil {

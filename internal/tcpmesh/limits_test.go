@@ -120,7 +120,9 @@ func TestTooLargeForTheOtherNode(t *testing.T) {
 			limit, size := tt.limit, tt.size
 			got := make(chan int, 9)
 			a := listen(t, nil)
-			RespondAll(t, a, map[string]mesh.Responder{"large": func(context.Context, mesh.Message) ([]byte, error) { return make([]byte, size), nil }})
+			RespondAll(t, a, map[string]mesh.Responder{
+				"large": func(context.Context, mesh.Message) ([]byte, error) { return make([]byte, size), nil },
+			})
 			b := listen(t, func(c *mesh.Config) {
 				c.MaxMessage = limit
 			})
@@ -218,7 +220,8 @@ func TestBroadcastWaitsForTheSlowest(t *testing.T) {
 		for err == nil && took == 0 {
 			took, err = broadcast()
 		}
-		if ne, ok := errors.AsType[*mesh.NodeError](err); !ok || ne.Node != stopped.Self() || !errors.Is(err, mesh.ErrQueueFull) || took != timeout {
+		if ne, ok := errors.AsType[*mesh.NodeError](err); !ok || ne.Node != stopped.Self() ||
+			!errors.Is(err, mesh.ErrQueueFull) || took != timeout {
 			t.Errorf("got %v after %s, want ErrQueueFull for %s after %s", err, took, stopped.Self(), timeout)
 		}
 

@@ -21,7 +21,9 @@ import (
 func TestObserve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		secret, wrong := mesh.NewSecret(), mesh.NewSecret()
-		c := clustertest.Start(t, 3, clustertest.Options{Mesh: mesh.Config{Secrets: []string{secret}, MaxPeers: 2, Meta: map[string]string{"v": "1"}}})
+		c := clustertest.Start(t, 3, clustertest.Options{
+			Mesh: mesh.Config{Secrets: []string{secret}, MaxPeers: 2, Meta: map[string]string{"v": "1"}},
+		})
 		hidden.Get(c).SetName("web", "10.0.0.1", "10.0.0.7")
 		time.Sleep(time.Minute)
 		host, events := hidden.Get(c).Boot("10.0.0.9"), tcpmesh.Of(c.Node(0).Mesh()).Events(t.Context())
@@ -34,13 +36,15 @@ func TestObserve(t *testing.T) {
 			}
 			return all[0]
 		}
-		if o := observe(mesh.Config{Secrets: []string{wrong, secret}}); o.Err != nil || o.Node != "10.0.0.1:4370" || len(o.Links) != 2 || o.Meta["v"] != "1" {
+		if o := observe(mesh.Config{Secrets: []string{wrong, secret}}); o.Err != nil ||
+			o.Node != "10.0.0.1:4370" || len(o.Links) != 2 || o.Meta["v"] != "1" {
 			t.Errorf("got %+v; want the node with its links and metadata", o)
 		}
 		if o := observe(mesh.Config{Secrets: []string{wrong}}); !errors.Is(o.Err, tcpmesh.ErrWrongSecret) || o.Node != "" {
 			t.Errorf("with a wrong secret, got %+v; want only ErrWrongSecret", o)
 		}
-		if o := observe(mesh.Config{Secrets: []string{secret}, Cluster: "other"}); !strings.Contains(tcpmesh.Advice(o.Err), "CLUSTER_NAME") {
+		otherCluster := mesh.Config{Secrets: []string{secret}, Cluster: "other"}
+		if o := observe(otherCluster); !strings.Contains(tcpmesh.Advice(o.Err), "CLUSTER_NAME") {
 			t.Errorf("with another cluster's name, got %+v; want advice about CLUSTER_NAME", o)
 		}
 

@@ -26,7 +26,9 @@ func TestSimultaneousDials(t *testing.T) {
 			var ms [2]*Mesh
 			for i := range ms {
 				ms[i] = net.listen(t, 2*round+i, nil)
-				HandleAll(t, ms[i], map[string]mesh.Handler{"n": func(_ context.Context, m mesh.Message) { got[i] = append(got[i], m.Data[0]) }})
+				HandleAll(t, ms[i], map[string]mesh.Handler{
+					"n": func(_ context.Context, m mesh.Message) { got[i] = append(got[i], m.Data[0]) },
+				})
 			}
 
 			events := [2]<-chan Event{ms[0].Events(t.Context()), ms[1].Events(t.Context())}

@@ -202,7 +202,10 @@ func TestRefuseLinks(t *testing.T) {
 		connect(t, ms[0], ms[1])
 		must(t, ms[0].Announce(contract.Announcement{State: transport.NotReady, RefuseLinks: true}))
 
-		for n, want := range map[transport.Node]error{nodeAt(1): nil, nodeAt(2): contract.ErrUnwanted, nodeAt(9): contract.ErrUnwanted, "all:4370": transport.ErrSelf} {
+		for n, want := range map[transport.Node]error{
+			nodeAt(1): nil, nodeAt(2): contract.ErrUnwanted, nodeAt(9): contract.ErrUnwanted,
+			"all:4370": transport.ErrSelf,
+		} {
 			if err := ms[0].Connect(t.Context(), n); !errors.Is(err, want) {
 				t.Errorf("Connect(%s) = %v, want %v", n, err, want)
 			}

@@ -169,7 +169,12 @@ func TestDocsSpecTimes(t *testing.T) {
 	code := map[string]int64{}
 	for name, d := range map[string]time.Duration{
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
-		"conflict": link.ProbeTimeout, "slot": slotTimeout, "prove": auth.ProveWithin, "ask": auth.ChallengeInterval, "close": link.CloseTimeout, "drain": drainTimeout,
+		"conflict": link.ProbeTimeout,
+		"slot":     slotTimeout,
+		"prove":    auth.ProveWithin,
+		"ask":      auth.ChallengeInterval,
+		"close":    link.CloseTimeout,
+		"drain":    drainTimeout,
 		"unlinked": topics.UnlinkedTimeout,
 		"redial":   view.RedialTimeout, "quiet": view.QuietDelay, "digest": view.MaxDelay, "pause": view.DelayPerLink,
 	} {

@@ -111,7 +111,8 @@ func TestStreamHalfCloseAndAddresses(t *testing.T) {
 		conn          net.Conn
 		local, remote transport.Node
 	}{{c1, a.Self(), b.Self()}, {c2, b.Self(), a.Self()}} {
-		if l, r := end.conn.LocalAddr(), end.conn.RemoteAddr(); l.String() != string(end.local) || r.String() != string(end.remote) || l.Network() != "mesh" {
+		if l, r := end.conn.LocalAddr(), end.conn.RemoteAddr(); l.String() != string(end.local) ||
+			r.String() != string(end.remote) || l.Network() != "mesh" {
 			t.Errorf("got addresses %s and %s, want %s and %s", l, r, end.local, end.remote)
 		}
 	}
@@ -398,7 +399,11 @@ func TestCutStreamErrors(t *testing.T) {
 		want error
 		node bool // whether the error is a NodeError
 	}{
-		{name: "the peer is disconnected", end: func(a, b *Mesh, _, _ net.Conn) { _ = cutLink(a, b.Self()) }, want: mesh.ErrDown, node: true},
+		{
+			name: "the peer is disconnected",
+			end:  func(a, b *Mesh, _, _ net.Conn) { _ = cutLink(a, b.Self()) },
+			want: mesh.ErrDown, node: true,
+		},
 		{name: "this mesh is closed", end: func(a, _ *Mesh, _, _ net.Conn) { _ = a.Close() }, want: mesh.ErrClosed, node: true},
 		{name: "closed locally", end: func(_, _ *Mesh, c1, _ net.Conn) { _ = c1.Close() }, want: net.ErrClosed, node: false},
 		{name: "closed after a cut", end: func(a, b *Mesh, c1, _ net.Conn) {

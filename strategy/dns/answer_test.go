@@ -37,10 +37,16 @@ func TestInterpret(t *testing.T) {
 		"an alias":                  {says: families("|web. 5 CNAME b.|b. 5 A 10.0.0.2", "|web. 5 CNAME b."+soa), nodes: "10.0.0.2:4370"},
 		"an alias without records":  {says: families("ra|web. 5 CNAME b.", "NXDOMAIN|web. 5 CNAME b."+soa)},
 
-		"SERVFAIL":                  {says: families("SERVFAIL", "SERVFAIL"), err: "web. A … 10.0.0.53:53 … SERVFAIL (code 2) … web. AAAA … 10.0.0.53:53 … SERVFAIL (code 2) … zone"},
-		"REFUSED":                   {says: families("REFUSED", "REFUSED"), err: "REFUSED … zone"},
-		"no answer":                 {says: families("error", "error"), err: "no answer within 1s"},
-		"no answer for AAAA":        {says: families(a2, "error"), nodes: "10.0.0.2:4370", err: `web. AAAA … 10.0.0.53:53 … no answer within 1s … Network … "ip4"`},
+		"SERVFAIL": {
+			says: families("SERVFAIL", "SERVFAIL"),
+			err:  "web. A … 10.0.0.53:53 … SERVFAIL (code 2) … web. AAAA … 10.0.0.53:53 … SERVFAIL (code 2) … zone",
+		},
+		"REFUSED":   {says: families("REFUSED", "REFUSED"), err: "REFUSED … zone"},
+		"no answer": {says: families("error", "error"), err: "no answer within 1s"},
+		"no answer for AAAA": {
+			says: families(a2, "error"), nodes: "10.0.0.2:4370",
+			err: `web. AAAA … 10.0.0.53:53 … no answer within 1s … Network … "ip4"`,
+		},
 		"SERVFAIL for A":            {says: families("SERVFAIL", aaaa2), nodes: "[fd00::2]:4370", err: `Network … "ip6"`},
 		"no records, and no answer": {says: families(soa, "error"), err: "web. AAAA"},
 		"truncated":                 {says: families("tc"+a2, soa), nodes: "10.0.0.2:4370", err: errTruncated.Error()},
@@ -53,16 +59,28 @@ func TestInterpret(t *testing.T) {
 		"a broken address": {says: families(a2+"|web. 5 A 0.0.0.0", soa), nodes: "10.0.0.2:4370", skipped: "web. … \"0.0.0.0:4370\""},
 		"an empty record":  {says: families(a2+`|web. 5 A \# 0`, soa), nodes: "10.0.0.2:4370", skipped: "web."},
 
-		"SRV":                        {says: map[string]string{"web. SRV": srv + extra}, nodes: "10.0.0.2:4370 10.0.0.3:4371"},
-		"SRV, hosts looked up":       {says: map[string]string{"web. SRV": srv, "p1. A": "|p1. 5 CNAME x.|x. 5 A 10.0.0.2", "p2. AAAA": "|p2. 5 AAAA fd00::3"}, nodes: "10.0.0.2:4370 [fd00::3]:4371"},
-		"SRV with an address":        {says: map[string]string{"web. SRV": "|web. 5 SRV 0 50 4370 10.0.0.5.|web. 5 SRV 0 50 4370 fd00::5."}, nodes: "10.0.0.5:4370 [fd00::5]:4370"},
+		"SRV": {says: map[string]string{"web. SRV": srv + extra}, nodes: "10.0.0.2:4370 10.0.0.3:4371"},
+		"SRV, hosts looked up": {
+			says:  map[string]string{"web. SRV": srv, "p1. A": "|p1. 5 CNAME x.|x. 5 A 10.0.0.2", "p2. AAAA": "|p2. 5 AAAA fd00::3"},
+			nodes: "10.0.0.2:4370 [fd00::3]:4371",
+		},
+		"SRV with an address": {
+			says:  map[string]string{"web. SRV": "|web. 5 SRV 0 50 4370 10.0.0.5.|web. 5 SRV 0 50 4370 fd00::5."},
+			nodes: "10.0.0.5:4370 [fd00::5]:4370",
+		},
 		"SRV, no service (RFC 2782)": {says: map[string]string{"web. SRV": "|web. 5 SRV 0 0 0 ."}},
 		"SRV, a host without address": {
 			says:  map[string]string{"web. SRV": srv, "p1. A": "|p1. 5 A 10.0.0.2", "p2. A": "NXDOMAIN", "p2. AAAA": "NXDOMAIN"},
 			nodes: "10.0.0.2:4370", skipped: "SRV … P2.",
 		},
-		"SRV without a port":        {says: map[string]string{"web. SRV": "|web. 5 SRV 0 0 0 10.0.0.9." + srv + extra}, nodes: "10.0.0.2:4370 10.0.0.3:4371", skipped: "10.0.0.9"},
-		"SRV, no answer for a host": {says: map[string]string{"web. SRV": srv, "p1. A": "|p1. 5 A 10.0.0.2", "p2. A": "SERVFAIL"}, nodes: "10.0.0.2:4370", err: "p2. A"},
+		"SRV without a port": {
+			says:  map[string]string{"web. SRV": "|web. 5 SRV 0 0 0 10.0.0.9." + srv + extra},
+			nodes: "10.0.0.2:4370 10.0.0.3:4371", skipped: "10.0.0.9",
+		},
+		"SRV, no answer for a host": {
+			says:  map[string]string{"web. SRV": srv, "p1. A": "|p1. 5 A 10.0.0.2", "p2. A": "SERVFAIL"},
+			nodes: "10.0.0.2:4370", err: "p2. A",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := Strategy{Complete: true, SRV: tt.says["web. SRV"] != ""}.query("web.")
@@ -121,7 +139,10 @@ func TestManyFailures(t *testing.T) {
 // FuzzInterpret checks that only addresses from the server's reply become nodes.
 func FuzzInterpret(f *testing.F) {
 	q := question{"web.", miekg.TypeA}
-	for _, text := range []string{a2 + a3, soa, "NXDOMAIN" + soa, "tc" + a2, "|web. 5 CNAME b.|b. 5 A 10.0.0.2", "|web. 5 A 0.0.0.0", srv + extra} {
+	for _, text := range []string{
+		a2 + a3, soa, "NXDOMAIN" + soa, "tc" + a2, "|web. 5 CNAME b.|b. 5 A 10.0.0.2", "|web. 5 A 0.0.0.0",
+		srv + extra,
+	} {
 		p, err := message(q, text).Pack()
 		must(f, err)
 		f.Add(p, false)

@@ -24,26 +24,35 @@ func TestValidate(t *testing.T) {
 		strategy Strategy
 		says     string // a part of the error; empty if there is none
 	}{
-		"Docker Swarm":             {query("tasks.web"), ""},
-		"Consul":                   {Strategy{Queries: []string{"web.service.consul."}, SRV: true, Servers: []string{"127.0.0.1:8600"}}, ""},
-		"Nomad":                    {Strategy{Queries: []string{"_web._tcp.service.consul."}, SRV: true, Servers: []string{"fd00::53"}}, ""},
-		"Fly.io":                   {good(func(s *Strategy) { s.Network = "ip6" }), ""},
-		"a resolver with ports":    {Strategy{Queries: []string{"web"}, Resolver: resolver}, ""},
-		"no query":                 {Strategy{Port: 4370}, `Queries … empty … "web.internal."`},
-		"an empty query":           {query(""), `Queries[1] … "" … domain name`},
-		"the root":                 {query("."), `Queries[1] … "."`},
-		"an address":               {query("10.0.0.1"), `Queries[1] … "10.0.0.1"`},
-		"a query with a port":      {query("web:4371"), ""},
-		"a query with a bad port":  {query("web:0"), `Queries[1] … "web:0" … domain name`},
-		"upper case":               {good(func(s *Strategy) { s.Network = "IP4" }), ""},
-		"an international name":    {query("wéb"), `Queries[1] … "wéb"`},
-		"no port":                  {Strategy{Queries: []string{"web"}}, ""},
-		"names without SRV":        {good(func(s *Strategy) { s.Names = true }), "Names … true … SRV … false"},
-		"names of one family":      {Strategy{Queries: []string{"web"}, SRV: true, Names: true, Network: "ip6"}, `Network … "ip6" … transport`},
-		"a bad base name":          {good(func(s *Strategy) { s.Basename = "a b" }), `Basename … "a b"`},
-		"an unknown network":       {good(func(s *Strategy) { s.Network = "tcp" }), `Network … "tcp" … "ip4", "ip6", or "ip"`},
-		"no servers":               {good(func(s *Strategy) { s.Servers = []string{} }), "Servers … empty"},
-		"a bad server":             {good(func(s *Strategy) { s.Servers = []string{"10.0.0.53", "10.0.0.53:dns"} }), `Servers[1] … "10.0.0.53:dns"`},
+		"Docker Swarm": {query("tasks.web"), ""},
+		"Consul": {
+			Strategy{Queries: []string{"web.service.consul."}, SRV: true, Servers: []string{"127.0.0.1:8600"}}, "",
+		},
+		"Nomad": {
+			Strategy{Queries: []string{"_web._tcp.service.consul."}, SRV: true, Servers: []string{"fd00::53"}}, "",
+		},
+		"Fly.io":                  {good(func(s *Strategy) { s.Network = "ip6" }), ""},
+		"a resolver with ports":   {Strategy{Queries: []string{"web"}, Resolver: resolver}, ""},
+		"no query":                {Strategy{Port: 4370}, `Queries … empty … "web.internal."`},
+		"an empty query":          {query(""), `Queries[1] … "" … domain name`},
+		"the root":                {query("."), `Queries[1] … "."`},
+		"an address":              {query("10.0.0.1"), `Queries[1] … "10.0.0.1"`},
+		"a query with a port":     {query("web:4371"), ""},
+		"a query with a bad port": {query("web:0"), `Queries[1] … "web:0" … domain name`},
+		"upper case":              {good(func(s *Strategy) { s.Network = "IP4" }), ""},
+		"an international name":   {query("wéb"), `Queries[1] … "wéb"`},
+		"no port":                 {Strategy{Queries: []string{"web"}}, ""},
+		"names without SRV":       {good(func(s *Strategy) { s.Names = true }), "Names … true … SRV … false"},
+		"names of one family": {
+			Strategy{Queries: []string{"web"}, SRV: true, Names: true, Network: "ip6"}, `Network … "ip6" … transport`,
+		},
+		"a bad base name":    {good(func(s *Strategy) { s.Basename = "a b" }), `Basename … "a b"`},
+		"an unknown network": {good(func(s *Strategy) { s.Network = "tcp" }), `Network … "tcp" … "ip4", "ip6", or "ip"`},
+		"no servers":         {good(func(s *Strategy) { s.Servers = []string{} }), "Servers … empty"},
+		"a bad server": {
+			good(func(s *Strategy) { s.Servers = []string{"10.0.0.53", "10.0.0.53:dns"} }),
+			`Servers[1] … "10.0.0.53:dns"`,
+		},
 		"servers and a resolver":   {good(func(s *Strategy) { s.Servers, s.Resolver = []string{"10.0.0.53"}, resolver }), "Resolver"},
 		"an interval without unit": {good(func(s *Strategy) { s.Interval = 5 }), "Interval … 5ns … 10ms … 5*time.Second … 0 … 5s"},
 	} {
@@ -72,13 +81,27 @@ func TestKubernetes(t *testing.T) {
 		query         string
 		says          string // a part of the error
 	}{
-		"the pod's namespace":         {k: Kubernetes{Service: "web", Port: 4370}, account: account, podNS: "test", query: "web.prod.svc.cluster.local."},
-		"no service account":          {k: Kubernetes{Service: "web", Port: 4370}, podNS: "test", query: "web.test.svc.cluster.local."},
-		"a namespace and domain":      {k: Kubernetes{Service: "web", Namespace: "mine", Domain: "a.b.", Port: 4370}, account: account, query: "web.mine.svc.a.b."},
-		"a domain in environment":     {k: Kubernetes{Service: "web", Port: 4370}, account: account, domain: "k8s", query: "web.prod.svc.k8s."},
-		"the pod's domain":            {k: Kubernetes{Service: "web", resolvConf: pod}, account: account, query: "web.prod.svc.k8s.test."},
-		"not the pod's domain":        {k: Kubernetes{Service: "web", resolvConf: pod}, account: account, domain: "k8s", query: "web.prod.svc.k8s."},
-		"SRV":                         {k: Kubernetes{Service: "web", SRV: true, PortName: "cluster"}, account: account, query: "_cluster._tcp.web.prod.svc.cluster.local."},
+		"the pod's namespace": {
+			k: Kubernetes{Service: "web", Port: 4370}, account: account, podNS: "test",
+			query: "web.prod.svc.cluster.local.",
+		},
+		"no service account": {k: Kubernetes{Service: "web", Port: 4370}, podNS: "test", query: "web.test.svc.cluster.local."},
+		"a namespace and domain": {
+			k: Kubernetes{Service: "web", Namespace: "mine", Domain: "a.b.", Port: 4370}, account: account,
+			query: "web.mine.svc.a.b.",
+		},
+		"a domain in environment": {
+			k: Kubernetes{Service: "web", Port: 4370}, account: account, domain: "k8s", query: "web.prod.svc.k8s.",
+		},
+		"the pod's domain": {k: Kubernetes{Service: "web", resolvConf: pod}, account: account, query: "web.prod.svc.k8s.test."},
+		"not the pod's domain": {
+			k: Kubernetes{Service: "web", resolvConf: pod}, account: account, domain: "k8s",
+			query: "web.prod.svc.k8s.",
+		},
+		"SRV": {
+			k: Kubernetes{Service: "web", SRV: true, PortName: "cluster"}, account: account,
+			query: "_cluster._tcp.web.prod.svc.cluster.local.",
+		},
 		"SRV of all ports":            {k: Kubernetes{Service: "web", SRV: true}, account: account, query: "web.prod.svc.cluster.local."},
 		"no namespace":                {k: Kubernetes{Service: "web", Port: 4370}, query: "web"},
 		"no namespace or search list": {k: Kubernetes{Service: "web", Servers: []string{"10.0.0.53"}}, says: "Namespace … empty"},
@@ -86,8 +109,10 @@ func TestKubernetes(t *testing.T) {
 		"a name with a namespace":     {k: Kubernetes{Service: "web.test"}, account: account, query: "web.test.svc.cluster.local."},
 		"a full name":                 {k: Kubernetes{Service: "web.test.svc.k8s.io."}, account: account, query: "web.test.svc.k8s.io."},
 		"not a service's name":        {k: Kubernetes{Service: "web.example.com"}, account: account, says: `Service … "web.example.com"`},
-		"a port name without SRV":     {k: Kubernetes{Service: "web", Port: 4370, PortName: "cluster"}, account: account, says: "SRV … false"},
-		"a bad domain":                {k: Kubernetes{Service: "web", Port: 4370, Domain: "a b"}, account: account, says: `CLUSTER_DOMAIN … "a b"`},
+		"a port name without SRV": {
+			k: Kubernetes{Service: "web", Port: 4370, PortName: "cluster"}, account: account, says: "SRV … false",
+		},
+		"a bad domain": {k: Kubernetes{Service: "web", Port: 4370, Domain: "a b"}, account: account, says: `CLUSTER_DOMAIN … "a b"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(envNamespace, tt.podNS)

@@ -78,24 +78,72 @@ func TestAsked(t *testing.T) {
 		asked  string // separated by commas
 		answer string
 	}{
-		"the first server":          {conf: two, says: map[string]string{"web. A": a2}, asked: "1 web.", answer: "[10.0.0.2]"},
-		"the second after SERVFAIL": {conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "SERVFAIL"}, asked: "1 web., 2 web.", answer: "[10.0.0.2]"},
-		"the second after silence":  {conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "silent"}, asked: "1 web., 2 web.", answer: "[10.0.0.2]"},
-		"the second after garbage":  {conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "garbage"}, asked: "1 web., 2 web.", answer: "[10.0.0.2]"},
-		"NXDOMAIN is an answer":     {conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "NXDOMAIN"}, asked: "1 web.", answer: "[] partial"},
-		"every server twice":        {conf: two, says: map[string]string{"web. A": "REFUSED"}, asked: "1 web., 2 web., 1 web., 2 web.", answer: "[] error"},
-		"as often as attempts says": {conf: one + "options attempts:3", says: map[string]string{"web. A": "REFUSED"}, asked: "1 web., 1 web., 1 web.", answer: "[] error"},
-		"truncated, then TCP":       {conf: one, says: map[string]string{"udp web. A": "tc" + a2, "web. A": a2 + a3}, asked: "1 web., 1 tcp web.", answer: "[10.0.0.2 10.0.0.3]"},
-		"truncated in a record":     {conf: one, says: map[string]string{"udp web. A": "tc, cut", "web. A": a2 + a3}, asked: "1 web., 1 tcp web.", answer: "[10.0.0.2 10.0.0.3]"},
-		"truncated, no TCP":         {conf: one, says: map[string]string{"udp web. A": "tc" + a2, "tcp web. A": "silent"}, asked: "1 web., 1 tcp web.", answer: "[10.0.0.2] error"},
-		"the search list":           {conf: one + "search a b", says: map[string]string{"web. A": a2}, asked: "1 web.a., 1 web.b., 1 web.", answer: "[10.0.0.2]"},
-		"up to a name with records": {conf: one + "search a b", says: map[string]string{"web.b. A": "|web.b. 5 A 10.0.0.2", "web. A": a3}, asked: "1 web.a., 1 web.b.", answer: "[10.0.0.2]"},
-		"up to a name that fails":   {conf: one + "search a b\noptions attempts:1", says: map[string]string{"web.a. A": "SERVFAIL", "web. A": a2}, asked: "1 web.a.", answer: "[] error"},
-		"unusable lines":            {conf: "nameserver\nnameserver dns.test\nnameserver 10.0.0.300\n" + one, says: map[string]string{"web. A": a2}, asked: "1 web.", answer: "[10.0.0.2]"},
-		"a server with a zone":      {conf: "nameserver fe80::1%eth0", says: map[string]string{"web. A": a2}, asked: "[fe80::1%eth0] web.", answer: "[10.0.0.2]"},
-		"no server":                 {says: map[string]string{"web. A": a2}, asked: "127.0.0.1 web.", answer: "[10.0.0.2]"},
-		"use-vc":                    {conf: one + "options use-vc", says: map[string]string{"tcp web. A": a2}, asked: "1 tcp web.", answer: "[10.0.0.2]"},
-		"ndots":                     {conf: one + "search a\noptions ndots:0", says: map[string]string{"web. A": a2}, asked: "1 web.", answer: "[10.0.0.2]"},
+		"the first server": {conf: two, says: map[string]string{"web. A": a2}, asked: "1 web.", answer: "[10.0.0.2]"},
+		"the second after SERVFAIL": {
+			conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "SERVFAIL"},
+			asked: "1 web., 2 web.", answer: "[10.0.0.2]",
+		},
+		"the second after silence": {
+			conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "silent"}, asked: "1 web., 2 web.",
+			answer: "[10.0.0.2]",
+		},
+		"the second after garbage": {
+			conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "garbage"},
+			asked: "1 web., 2 web.", answer: "[10.0.0.2]",
+		},
+		"NXDOMAIN is an answer": {
+			conf: two, says: map[string]string{"web. A": a2, "10.0.0.1:53 web. A": "NXDOMAIN"}, asked: "1 web.",
+			answer: "[] partial",
+		},
+		"every server twice": {
+			conf: two, says: map[string]string{"web. A": "REFUSED"}, asked: "1 web., 2 web., 1 web., 2 web.",
+			answer: "[] error",
+		},
+		"as often as attempts says": {
+			conf: one + "options attempts:3", says: map[string]string{"web. A": "REFUSED"},
+			asked: "1 web., 1 web., 1 web.", answer: "[] error",
+		},
+		"truncated, then TCP": {
+			conf: one, says: map[string]string{"udp web. A": "tc" + a2, "web. A": a2 + a3},
+			asked: "1 web., 1 tcp web.", answer: "[10.0.0.2 10.0.0.3]",
+		},
+		"truncated in a record": {
+			conf: one, says: map[string]string{"udp web. A": "tc, cut", "web. A": a2 + a3},
+			asked: "1 web., 1 tcp web.", answer: "[10.0.0.2 10.0.0.3]",
+		},
+		"truncated, no TCP": {
+			conf: one, says: map[string]string{"udp web. A": "tc" + a2, "tcp web. A": "silent"},
+			asked: "1 web., 1 tcp web.", answer: "[10.0.0.2] error",
+		},
+		"the search list": {
+			conf: one + "search a b", says: map[string]string{"web. A": a2}, asked: "1 web.a., 1 web.b., 1 web.",
+			answer: "[10.0.0.2]",
+		},
+		"up to a name with records": {
+			conf: one + "search a b", says: map[string]string{"web.b. A": "|web.b. 5 A 10.0.0.2", "web. A": a3},
+			asked: "1 web.a., 1 web.b.", answer: "[10.0.0.2]",
+		},
+		"up to a name that fails": {
+			conf: one + "search a b\noptions attempts:1",
+			says: map[string]string{"web.a. A": "SERVFAIL", "web. A": a2}, asked: "1 web.a.", answer: "[] error",
+		},
+		"unusable lines": {
+			conf: "nameserver\nnameserver dns.test\nnameserver 10.0.0.300\n" + one,
+			says: map[string]string{"web. A": a2}, asked: "1 web.", answer: "[10.0.0.2]",
+		},
+		"a server with a zone": {
+			conf: "nameserver fe80::1%eth0", says: map[string]string{"web. A": a2}, asked: "[fe80::1%eth0] web.",
+			answer: "[10.0.0.2]",
+		},
+		"no server": {says: map[string]string{"web. A": a2}, asked: "127.0.0.1 web.", answer: "[10.0.0.2]"},
+		"use-vc": {
+			conf: one + "options use-vc", says: map[string]string{"tcp web. A": a2}, asked: "1 tcp web.",
+			answer: "[10.0.0.2]",
+		},
+		"ndots": {
+			conf: one + "search a\noptions ndots:0", says: map[string]string{"web. A": a2}, asked: "1 web.",
+			answer: "[10.0.0.2]",
+		},
 		"a search list of the root": {conf: one + "search .", says: map[string]string{"web. A": a2}, asked: "1 web.", answer: "[10.0.0.2]"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -133,7 +181,10 @@ func TestRotate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := resolvConf(t, "nameserver 10.0.0.1\nnameserver 10.0.0.2\noptions timeout:1 rotate\n")
 		s.Network = ""
-		reports, _ := watch(t, faked{s, &fake{says: map[string]string{"web. A": a2, "10.0.0.2:53 web. A": a2 + a3, "10.0.0.2:53 web. AAAA": aaaa2}}}, time.Minute)
+		reports, _ := watch(t, faked{
+			s,
+			&fake{says: map[string]string{"web. A": a2, "10.0.0.2:53 web. A": a2 + a3, "10.0.0.2:53 web. AAAA": aaaa2}},
+		}, time.Minute)
 		for i, r := range reports {
 			if want := []string{"[10.0.0.2]", "[10.0.0.2 10.0.0.3 [fd00::2]]"}[i%2]; r.String() != want || len(reports) < 10 {
 				t.Fatalf("answer %d of %d is %s, want %s", i, len(reports), r, want)

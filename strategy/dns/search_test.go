@@ -26,8 +26,14 @@ func TestSlowServers(t *testing.T) {
 		"both are slow":                    {first: 4 * time.Second, second: 4 * time.Second, secondSays: a2, within: 4 * time.Second},
 		"one is dead and one is slow":      {first: time.Hour, second: 4500 * time.Millisecond, secondSays: a2, within: 11 * time.Second},
 		"only the slow one knows the zone": {first: 3 * time.Second, secondSays: "NXDOMAIN", within: 3 * time.Second},
-		"a slow search list":               {conf: "search a b c", first: 3 * time.Second, second: 3 * time.Second, secondSays: a2, within: 30 * time.Second},
-		"a long timeout":                   {conf: "options timeout:10", first: 8 * time.Second, second: 8 * time.Second, secondSays: a2, within: 14 * time.Second},
+		"a slow search list": {
+			conf: "search a b c", first: 3 * time.Second, second: 3 * time.Second, secondSays: a2,
+			within: 30 * time.Second,
+		},
+		"a long timeout": {
+			conf: "options timeout:10", first: 8 * time.Second, second: 8 * time.Second, secondSays: a2,
+			within: 14 * time.Second,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

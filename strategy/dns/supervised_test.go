@@ -53,7 +53,8 @@ func TestStaysLinked(t *testing.T) {
 					time.Sleep(10 * time.Minute)
 				})
 				warnings := strings.Count(log, "level=WARN")
-				if strings.Count(log, " node=") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log, tt.warning) {
+				if strings.Count(log, " node=") != 2 || warnings > 1 ||
+					(warnings == 1) != (tt.warning != "") || !strings.Contains(log, tt.warning) {
 					t.Errorf("the log has %d warnings, want %q:\n%s", warnings, tt.warning, log)
 				}
 				if n := strings.Count(log, "no nodes found"); n > 1 {
@@ -83,7 +84,10 @@ func TestCachedAnswerWithoutPeers(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s for %s with the interval %s", tt.answer, tt.lasts, tt.interval), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := Strategy{Queries: []string{"web."}, Servers: []string{"10.0.0.53"}, Network: "ip4", Complete: true, Interval: tt.interval}
+				s := Strategy{
+					Queries: []string{"web."}, Servers: []string{"10.0.0.53"}, Network: "ip4", Complete: true,
+					Interval: tt.interval,
+				}
 				f := &fake{says: map[string]string{"web. A": tt.answer}}
 				log := supervise(t, faked{s, f}, func() {
 					time.Sleep(tt.lasts)

@@ -38,7 +38,8 @@ func parsers() map[string]fromurl.Parser {
 		"static": static.Strategy{}, "hostsfile": hostsfile.Strategy{}, "local": local.Strategy{Cluster: "dev", Interval: time.Second},
 		"gossip": gossip.Strategy{Secrets: []string{"0123456789abcdef"}}, "dns": dns.Strategy{}, "kubernetes-dns": dns.Kubernetes{},
 		"kubernetes": kubernetes.Strategy{PortName: "cluster"}, "rancher": rancher.Strategy{},
-		"own": own{token: "t"}, "poll": cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nil, nil }),
+		"own":  own{token: "t"},
+		"poll": cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nil, nil }),
 	} {
 		all[scheme] = fromurl.Fields(defaults)
 	}
@@ -49,26 +50,38 @@ func TestParse(t *testing.T) {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
 	t.Setenv("KUBERNETES_SERVICE_PORT", "443")
 	for url, want := range map[string]cluster.Strategy{
-		"static://10.0.0.1:4371,web@10.0.0.2:4372,[fd00::3]": static.Strategy{Hosts: []string{"10.0.0.1:4371", "web@10.0.0.2:4372", "[fd00::3]"}},
-		"hostsfile:///etc/my%20hosts?interval=5s&port=4371":  hostsfile.Strategy{Path: "/etc/my hosts", Interval: 5 * time.Second, Port: 4371},
+		"static://10.0.0.1:4371,web@10.0.0.2:4372,[fd00::3]": static.Strategy{
+			Hosts: []string{"10.0.0.1:4371", "web@10.0.0.2:4372", "[fd00::3]"},
+		},
+		"hostsfile:///etc/my%20hosts?interval=5s&port=4371": hostsfile.Strategy{
+			Path: "/etc/my hosts", Interval: 5 * time.Second, Port: 4371,
+		},
 		"hostsfile://":          hostsfile.Strategy{},
 		"local://":              local.Strategy{Cluster: "dev", Interval: time.Second},
 		"local://web?Dir=/run":  local.Strategy{Cluster: "web", Dir: "/run", Interval: time.Second},
 		"gossip://web?ttl=2":    gossip.Strategy{Cluster: "web", TTL: 2, Secrets: []string{"0123456789abcdef"}},
 		"dns://a.b,c.d?port=80": dns.Strategy{Queries: []string{"a.b", "c.d"}, Port: 80},
-		"kubernetes-dns://prod/web?srv=true&portname=cluster":       dns.Kubernetes{Namespace: "prod", Service: "web", SRV: true, PortName: "cluster"},
-		"kubernetes://prod/web-nodes":                               kubernetes.Strategy{Namespaces: []string{"prod"}, Service: "web-nodes", PortName: "cluster"},
-		"kubernetes://a,b?source=Pods&selector=app%3Dweb,tier!%3Dx": kubernetes.Strategy{Namespaces: []string{"a", "b"}, Source: kubernetes.Pods, Selector: "app=web,tier!=x", PortName: "cluster"},
-		"rancher://?service=web&health=healthy,none":                rancher.Strategy{Service: "web", Health: []string{"healthy", "none"}},
-		"dns://a.b?tcp=true":                                        dns.Strategy{Queries: []string{"a.b"}, TCP: true},
-		"dns://a.b":                                                 dns.Strategy{Queries: []string{"a.b"}},
-		"DNS://a.b:4371?Complete=tRUE&interval=5S":                  dns.Strategy{Queries: []string{"a.b:4371"}, Complete: true, Interval: 5 * time.Second},
-		"static://a, b:1 ,?port=2":                                  static.Strategy{Hosts: []string{"a", "b:1"}, Port: 2},
-		"kubernetes-dns://web?complete=false":                       dns.Kubernetes{Service: "web", Complete: new(false)},
-		"kubernetes-dns:///web":                                     dns.Kubernetes{Service: "web"},
-		"rancher://?base_url=http://meta/latest":                    rancher.Strategy{BaseURL: "http://meta/latest"},
-		"func://a?b":                                                own{Table: "func://a?b"},
-		"own://nodes?day=1&level=warn":                              own{Table: "nodes", Weekday: time.Monday, Level: slog.LevelWarn, token: "t"},
+		"kubernetes-dns://prod/web?srv=true&portname=cluster": dns.Kubernetes{
+			Namespace: "prod", Service: "web", SRV: true, PortName: "cluster",
+		},
+		"kubernetes://prod/web-nodes": kubernetes.Strategy{
+			Namespaces: []string{"prod"}, Service: "web-nodes", PortName: "cluster",
+		},
+		"kubernetes://a,b?source=Pods&selector=app%3Dweb,tier!%3Dx": kubernetes.Strategy{
+			Namespaces: []string{"a", "b"}, Source: kubernetes.Pods, Selector: "app=web,tier!=x", PortName: "cluster",
+		},
+		"rancher://?service=web&health=healthy,none": rancher.Strategy{Service: "web", Health: []string{"healthy", "none"}},
+		"dns://a.b?tcp=true":                         dns.Strategy{Queries: []string{"a.b"}, TCP: true},
+		"dns://a.b":                                  dns.Strategy{Queries: []string{"a.b"}},
+		"DNS://a.b:4371?Complete=tRUE&interval=5S": dns.Strategy{
+			Queries: []string{"a.b:4371"}, Complete: true, Interval: 5 * time.Second,
+		},
+		"static://a, b:1 ,?port=2":               static.Strategy{Hosts: []string{"a", "b:1"}, Port: 2},
+		"kubernetes-dns://web?complete=false":    dns.Kubernetes{Service: "web", Complete: new(false)},
+		"kubernetes-dns:///web":                  dns.Kubernetes{Service: "web"},
+		"rancher://?base_url=http://meta/latest": rancher.Strategy{BaseURL: "http://meta/latest"},
+		"func://a?b":                             own{Table: "func://a?b"},
+		"own://nodes?day=1&level=warn":           own{Table: "nodes", Weekday: time.Monday, Level: slog.LevelWarn, token: "t"},
 	} {
 		got, err := fromurl.Parse(url, parsers())
 		if err != nil || !reflect.DeepEqual(got, want) {

@@ -29,17 +29,38 @@ func TestPaths(t *testing.T) {
 	}{
 		{name: "defaults", self: self, want: "lo4=127.0.0.1:4370 lo6=127.0.0.1:4370 eth04=203.0.113.1:4370 eth06=203.0.113.1:4370 " +
 			"eth14=10.0.0.1:4370 eth16=10.0.0.1:4370 docker04=172.17.0.1:4370 docker06=172.17.0.1:4370"},
-		{name: "a node with a name", s: Strategy{Interface: "eth1", IfAddr: "0.0.0.0"}, self: "web@" + self, want: "eth14=web@10.0.0.1:4370"},
-		{name: "IPv6", s: Strategy{Interface: "lo eth0", IfAddr: "::"}, self: "[2001:db8::1]:4370", want: "lo6=[::1]:4370 eth06=[2001:db8::1]:4370"},
+		{
+			name: "a node with a name", s: Strategy{Interface: "eth1", IfAddr: "0.0.0.0"}, self: "web@" + self,
+			want: "eth14=web@10.0.0.1:4370",
+		},
+		{
+			name: "IPv6", s: Strategy{Interface: "lo eth0", IfAddr: "::"}, self: "[2001:db8::1]:4370",
+			want: "lo6=[::1]:4370 eth06=[2001:db8::1]:4370",
+		},
 		{name: "only loopback", s: Strategy{IfAddr: "0.0.0.0"}, self: "127.0.0.1:4370", want: "lo4=127.0.0.1:4370"},
-		{name: "a host name", s: Strategy{Interface: "eth0 eth1", IfAddr: "0.0.0.0"}, self: "web-1:4370", want: "eth04=web-1:4370 eth14=web-1:4370"},
-		{name: "an address of a gateway", s: Strategy{Interface: "eth1", IfAddr: "0.0.0.0"}, self: "198.51.100.7:80", want: "eth14=198.51.100.7:80"},
+		{
+			name: "a host name", s: Strategy{Interface: "eth0 eth1", IfAddr: "0.0.0.0"}, self: "web-1:4370",
+			want: "eth04=web-1:4370 eth14=web-1:4370",
+		},
+		{
+			name: "an address of a gateway", s: Strategy{Interface: "eth1", IfAddr: "0.0.0.0"},
+			self: "198.51.100.7:80", want: "eth14=198.51.100.7:80",
+		},
 		{name: "one group", s: Strategy{Interface: "eth1", Groups: []string{"ff15::7"}}, self: self, want: "eth16=10.0.0.1:4370"},
-		{name: "broadcast", s: Strategy{Interface: "eth1", BroadcastOnly: true}, self: self, want: "eth14=10.0.0.1:4370 eth16=10.0.0.1:4370"},
-		{name: "an interface by its address", s: Strategy{Interface: "10.0.0.1", IfAddr: "0.0.0.0"}, self: self, want: "eth14=10.0.0.1:4370"},
+		{
+			name: "broadcast", s: Strategy{Interface: "eth1", BroadcastOnly: true}, self: self,
+			want: "eth14=10.0.0.1:4370 eth16=10.0.0.1:4370",
+		},
+		{
+			name: "an interface by its address", s: Strategy{Interface: "10.0.0.1", IfAddr: "0.0.0.0"}, self: self,
+			want: "eth14=10.0.0.1:4370",
+		},
 		{name: "any interface", s: Strategy{Interface: "0.0.0.0", IfAddr: "10.0.0.1"}, self: self, want: "eth14=10.0.0.1:4370"},
 		{name: "any interface, in IPv6", s: Strategy{Interface: "::", IfAddr: "10.0.0.1"}, self: self, want: "eth14=10.0.0.1:4370"},
-		{name: "an interface by a template", s: Strategy{Interface: `{{ "eth1" }}`, IfAddr: "0.0.0.0"}, self: self, want: "eth14=10.0.0.1:4370"},
+		{
+			name: "an interface by a template", s: Strategy{Interface: `{{ "eth1" }}`, IfAddr: "0.0.0.0"}, self: self,
+			want: "eth14=10.0.0.1:4370",
+		},
 		{name: "a template that finds nothing", s: Strategy{Interface: `{{ "" }}`}, self: self, want: ""},
 		{name: "an interface that is absent", s: Strategy{Interface: "eth7"}, self: self, want: ""},
 		{name: "IfAddr", s: Strategy{IfAddr: "10.0.0.1"}, self: self, want: "eth14=10.0.0.1:4370"},

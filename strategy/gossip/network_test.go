@@ -118,7 +118,9 @@ func (h *host) connect(name string, l *lan, prefixes ...string) {
 }
 
 func newIface(index int, name string, prefixes ...string) iface {
-	i := iface{Interface: net.Interface{Index: index, Name: name, Flags: net.FlagUp | net.FlagRunning | net.FlagMulticast | net.FlagBroadcast}}
+	i := iface{Interface: net.Interface{
+		Index: index, Name: name, Flags: net.FlagUp | net.FlagRunning | net.FlagMulticast | net.FlagBroadcast,
+	}}
 	if name == "lo" {
 		i.Flags = net.FlagUp | net.FlagRunning | net.FlagLoopback
 	}

@@ -92,15 +92,30 @@ func TestParse(t *testing.T) {
 		want    []cluster.Node
 		wantErr string // empty: none
 	}{
-		"nothing":                  {text: "\n  \n# 10.0.0.1\n% Erlang\n", port: 0, want: nil},
-		"all forms":                {text: "\uFEFF10.0.0.1  # one\r\nweb:1\n\na@[::1]:2", port: 4370, want: []cluster.Node{"10.0.0.1:4370", "web:1", "a@[::1]:2"}},
-		"Erlang":                   {text: "'web.internal'.\n 'a@b' . % x\n", port: 4370, want: []cluster.Node{"web.internal:4370", "a@b:4370"}},
-		"two on a line":            {text: `'a'. "b".`, port: 4370, want: []cluster.Node{"a:4370", "b:4370"}},
-		"zones and comments":       {text: "fe80::1%eth0 % one\nweb. % two", port: 4370, want: []cluster.Node{"[fe80::1%eth0]:4370", "web.:4370"}},
-		"an open quote":            {text: "'we", port: 4370, want: nil, wantErr: "line 1"},
-		"two names at one address": {text: "a@web\nb@web", port: 4370, want: []cluster.Node{"a@web:4370", "b@web:4370"}, wantErr: "a@web:4370 … b@web:4370"},
-		"a bad line":               {text: "10.0.0.1\nweb 2\n10.0.0.3\n", port: 4370, want: []cluster.Node{"10.0.0.1:4370", "10.0.0.3:4370"}, wantErr: `line 2 … "web 2"`},
-		"several bad ones":         {text: "web:1\n\na:b\nc:d\ne:f\n", port: 0, want: []cluster.Node{"web:1"}, wantErr: "line 3 … 2 more"},
+		"nothing": {text: "\n  \n# 10.0.0.1\n% Erlang\n", port: 0, want: nil},
+		"all forms": {
+			text: "\uFEFF10.0.0.1  # one\r\nweb:1\n\na@[::1]:2", port: 4370,
+			want: []cluster.Node{"10.0.0.1:4370", "web:1", "a@[::1]:2"},
+		},
+		"Erlang": {
+			text: "'web.internal'.\n 'a@b' . % x\n", port: 4370,
+			want: []cluster.Node{"web.internal:4370", "a@b:4370"},
+		},
+		"two on a line": {text: `'a'. "b".`, port: 4370, want: []cluster.Node{"a:4370", "b:4370"}},
+		"zones and comments": {
+			text: "fe80::1%eth0 % one\nweb. % two", port: 4370,
+			want: []cluster.Node{"[fe80::1%eth0]:4370", "web.:4370"},
+		},
+		"an open quote": {text: "'we", port: 4370, want: nil, wantErr: "line 1"},
+		"two names at one address": {
+			text: "a@web\nb@web", port: 4370, want: []cluster.Node{"a@web:4370", "b@web:4370"},
+			wantErr: "a@web:4370 … b@web:4370",
+		},
+		"a bad line": {
+			text: "10.0.0.1\nweb 2\n10.0.0.3\n", port: 4370, want: []cluster.Node{"10.0.0.1:4370", "10.0.0.3:4370"},
+			wantErr: `line 2 … "web 2"`,
+		},
+		"several bad ones": {text: "web:1\n\na:b\nc:d\ne:f\n", port: 0, want: []cluster.Node{"web:1"}, wantErr: "line 3 … 2 more"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, err := parse(tt.text, tt.port, false)
@@ -116,7 +131,9 @@ func TestParse(t *testing.T) {
 
 // FuzzParse checks that all nodes are in canonical form, and that errors stay short.
 func FuzzParse(f *testing.F) {
-	for _, seed := range []string{"10.0.0.1\n", "web:1\r\n#x\n\na@[::1]:2", "'web.internal'. % x\n", "'a", "\uFEFFweb\n", "a\x00", "a b\nc:0\n"} {
+	for _, seed := range []string{
+		"10.0.0.1\n", "web:1\r\n#x\n\na@[::1]:2", "'web.internal'. % x\n", "'a", "\uFEFFweb\n", "a\x00", "a b\nc:0\n",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

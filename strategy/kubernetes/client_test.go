@@ -29,7 +29,9 @@ func TestClient(t *testing.T) {
 	lists := map[string]runtime.Object{
 		"endpointslices": &discoveryv1.EndpointSliceList{Items: []discoveryv1.EndpointSlice{*sliceOf("10.0.0.2:1")}},
 		"pods":           &corev1.PodList{Items: []corev1.Pod{{Status: corev1.PodStatus{PodIP: "10.0.0.2"}}}},
-		"endpoints":      &corev1.EndpointsList{Items: []corev1.Endpoints{{Subsets: []corev1.EndpointSubset{full}}}}, //nolint:staticcheck // for old clusters
+		"endpoints": &corev1.EndpointsList{ //nolint:staticcheck // for old clusters
+			Items: []corev1.Endpoints{{Subsets: []corev1.EndpointSubset{full}}}, //nolint:staticcheck // for old clusters
+		},
 	}
 	scheme := runtime.NewScheme()
 	must(t, corev1.AddToScheme(scheme))
@@ -61,9 +63,13 @@ func TestClient(t *testing.T) {
 		strategy    Strategy
 		asked, want string
 	}{
-		"slices":    {Strategy{Service: "web-nodes", Selector: "a=b"}, "a=b,kubernetes.io/service-name=web-nodes||", "[10.0.0.2:4370]"},
-		"pods":      {Strategy{Source: "pods", Selector: "a=b", UseCachedResources: true}, "a=b||0", "[] keep [10.0.0.2:4370]"},
-		"endpoints": {Strategy{Source: Endpoints, Service: "web-nodes"}, "|metadata.name=web-nodes|", "truncated after 1000 addresses; set Source to EndpointSlices"},
+		"slices": {Strategy{Service: "web-nodes", Selector: "a=b"}, "a=b,kubernetes.io/service-name=web-nodes||", "[10.0.0.2:4370]"},
+		"pods":   {Strategy{Source: "pods", Selector: "a=b", UseCachedResources: true}, "a=b||0", "[] keep [10.0.0.2:4370]"},
+		"endpoints": {
+			Strategy{Source: Endpoints, Service: "web-nodes"},
+			"|metadata.name=web-nodes|",
+			"truncated after 1000 addresses; set Source to EndpointSlices",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			tt.strategy.Client, tt.strategy.Namespaces = client, []string{"app"}

@@ -69,11 +69,17 @@ contexts:
 		"context without a file": {func(s *Strategy) { s.Context = "prod" }, `Context … "prod" … Kubeconfig … empty`},
 		"no such kubeconfig":     {func(s *Strategy) { s.Kubeconfig = "/nowhere" }, `Kubeconfig "/nowhere" … ` + syscall.ENOENT.Error()},
 		"no such context":        {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "x" }, `Context "x" … context was not found`},
-		"unverified TLS":         {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "insecure" }, "insecure-skip-tls-verify … certificate-authority"},
-		"no TLS":                 {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "plain" }, `"http://127.0.0.1:8001" … https`},
-		"server without TLS":     {func(s *Strategy) { s.APIServer = "http://10.96.0.1" }, `"http://10.96.0.1" … APIServer … https`},
-		"no namespace":           {func(s *Strategy) { s.ServiceAccountPath = "/nowhere" }, filepath.FromSlash("Namespaces … empty … /nowhere/namespace … POD_NAMESPACE")},
-		"not in a pod":           {func(*Strategy) {}, "pod … Kubeconfig"},
+		"unverified TLS": {
+			func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "insecure" },
+			"insecure-skip-tls-verify … certificate-authority",
+		},
+		"no TLS":             {func(s *Strategy) { s.Kubeconfig, s.Context = kubeconfig, "plain" }, `"http://127.0.0.1:8001" … https`},
+		"server without TLS": {func(s *Strategy) { s.APIServer = "http://10.96.0.1" }, `"http://10.96.0.1" … APIServer … https`},
+		"no namespace": {
+			func(s *Strategy) { s.ServiceAccountPath = "/nowhere" },
+			filepath.FromSlash("Namespaces … empty … /nowhere/namespace … POD_NAMESPACE"),
+		},
+		"not in a pod": {func(*Strategy) {}, "pod … Kubeconfig"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if v, ok := variables[name]; ok {

@@ -120,8 +120,11 @@ func TestPaths(t *testing.T) {
 		"self/service":            service("web", running("10.0.0.2")),
 		"self/stack/services/db":  service("db", running("10.0.0.3")),
 		"stacks/shop/services/db": service("db", running("10.0.0.4")),
-		"stacks/shop":             object{"name": "shop", "services": []any{service("none"), service("db", running("10.0.0.4")), service("web", running("10.0.0.5"))}},
-		"stacks/empty":            object{"name": "empty", "services": nil},
+		"stacks/shop": object{
+			"name":     "shop",
+			"services": []any{service("none"), service("db", running("10.0.0.4")), service("web", running("10.0.0.5"))},
+		},
+		"stacks/empty": object{"name": "empty", "services": nil},
 	})
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
@@ -141,7 +144,8 @@ func TestPaths(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			tt.strategy.BaseURL = web.URL + "/latest"
 			a := <-start(t, tt.strategy)
-			if !slices.Equal(a.Nodes, tt.want) || (a.Err == nil) != (tt.wantErr == "") || a.Err != nil && !texts.Has(a.Err.Error(), tt.wantErr) {
+			if !slices.Equal(a.Nodes, tt.want) || (a.Err == nil) != (tt.wantErr == "") ||
+				a.Err != nil && !texts.Has(a.Err.Error(), tt.wantErr) {
 				t.Errorf("got %+v; want %q, %q", a, tt.want, tt.wantErr)
 			}
 			if tt.strategy.Stack != "" && a.Err != nil && strings.Contains(a.Err.Error(), "Stack") {
@@ -165,16 +169,19 @@ func TestContainers(t *testing.T) {
 		container  object
 		link, keep []cluster.Node
 	}{
-		"running":                    {container: running(addr), link: one},
-		"starting":                   {container: state("starting"), link: one},
-		"stopped":                    {container: state("stopped"), keep: one},
-		"healthy":                    {container: health("healthy"), link: one},
-		"healthy while updated":      {container: health("updating-healthy"), link: one},
-		"unhealthy":                  {container: health("unhealthy"), keep: one},
-		"initializing":               {container: health("initializing"), keep: one},
-		"a health in Health":         {strategy: Strategy{Health: []string{"unhealthy"}}, container: health("unhealthy"), link: one},
-		"upper case and none":        {strategy: Strategy{Health: []string{"NONE"}}, container: running(addr), link: one},
-		"Port and Basename":          {strategy: Strategy{Port: 17, Basename: "app"}, container: running("2001:DB8::1"), link: []cluster.Node{"app@[2001:db8::1]:17"}},
+		"running":               {container: running(addr), link: one},
+		"starting":              {container: state("starting"), link: one},
+		"stopped":               {container: state("stopped"), keep: one},
+		"healthy":               {container: health("healthy"), link: one},
+		"healthy while updated": {container: health("updating-healthy"), link: one},
+		"unhealthy":             {container: health("unhealthy"), keep: one},
+		"initializing":          {container: health("initializing"), keep: one},
+		"a health in Health":    {strategy: Strategy{Health: []string{"unhealthy"}}, container: health("unhealthy"), link: one},
+		"upper case and none":   {strategy: Strategy{Health: []string{"NONE"}}, container: running(addr), link: one},
+		"Port and Basename": {
+			strategy: Strategy{Port: 17, Basename: "app"}, container: running("2001:DB8::1"),
+			link: []cluster.Node{"app@[2001:db8::1]:17"},
+		},
 		"no address yet":             {container: sharing("")},
 		"a shared network":           {container: sharing("uuid-10.0.0.2"), link: one},
 		"a chain of shared networks": {container: sharing("sharer"), link: one},

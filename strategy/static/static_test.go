@@ -32,19 +32,33 @@ func TestNodes(t *testing.T) {
 		want    []cluster.Node
 		wantErr []string
 	}{
-		"none":                     {},
-		"own and default port":     {hosts: []string{"10.0.0.1:1", "Web.Internal."}, port: 4370, want: []cluster.Node{"10.0.0.1:1", "web.internal.:4370"}},
-		"names and IPv6":           {hosts: []string{"a@2001:DB8::1", "[::1]:1"}, port: 4370, want: []cluster.Node{"a@[2001:db8::1]:4370", "[::1]:1"}},
-		"the mesh's port":          {hosts: []string{"web"}, want: []cluster.Node{"web:4370"}},
-		"missing port":             {hosts: []string{"web:1", "web:"}, wantErr: []string{`Hosts[1] … "web:" … port ""`}},
-		"IPv6 with a port":         {hosts: []string{"::1:4372"}, port: 4370, wantErr: []string{"[::1]:4372"}},
-		"several mistakes":         {hosts: []string{"a b", "web", "http://web"}, port: 4370, wantErr: []string{`Hosts[0] … "a b"`, "Hosts[2]"}},
+		"none": {},
+		"own and default port": {
+			hosts: []string{"10.0.0.1:1", "Web.Internal."}, port: 4370,
+			want: []cluster.Node{"10.0.0.1:1", "web.internal.:4370"},
+		},
+		"names and IPv6": {
+			hosts: []string{"a@2001:DB8::1", "[::1]:1"}, port: 4370,
+			want: []cluster.Node{"a@[2001:db8::1]:4370", "[::1]:1"},
+		},
+		"the mesh's port":  {hosts: []string{"web"}, want: []cluster.Node{"web:4370"}},
+		"missing port":     {hosts: []string{"web:1", "web:"}, wantErr: []string{`Hosts[1] … "web:" … port ""`}},
+		"IPv6 with a port": {hosts: []string{"::1:4372"}, port: 4370, wantErr: []string{"[::1]:4372"}},
+		"several mistakes": {
+			hosts: []string{"a b", "web", "http://web"}, port: 4370,
+			wantErr: []string{`Hosts[0] … "a b"`, "Hosts[2]"},
+		},
 		"Port too large":           {hosts: []string{"web"}, port: 65536, wantErr: []string{"Port … 65536 … 1 to 65535"}},
 		"spaces and a final comma": {hosts: strings.Split(" a, b:1 ,", ","), want: []cluster.Node{"a:4370", "b:1"}},
 		"an empty variable":        {hosts: strings.Split("", ","), wantErr: []string{"Hosts[0]"}},
-		"one node twice":           {hosts: []string{"a@web", "web", "a@web"}, want: []cluster.Node{"a@web:4370", "web:4370", "a@web:4370"}},
-		"two names at one address": {hosts: []string{"a@127.0.0.1", "b@127.0.0.1:4370"}, wantErr: []string{"a@127.0.0.1:4370", "b@127.0.0.1:4370", "port"}},
-		"Port negative":            {port: -1, wantErr: []string{"Port … -1"}},
+		"one node twice": {
+			hosts: []string{"a@web", "web", "a@web"}, want: []cluster.Node{"a@web:4370", "web:4370", "a@web:4370"},
+		},
+		"two names at one address": {
+			hosts:   []string{"a@127.0.0.1", "b@127.0.0.1:4370"},
+			wantErr: []string{"a@127.0.0.1:4370", "b@127.0.0.1:4370", "port"},
+		},
+		"Port negative": {port: -1, wantErr: []string{"Port … -1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := static.Strategy{Hosts: tt.hosts, Port: tt.port}

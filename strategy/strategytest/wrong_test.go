@@ -30,7 +30,11 @@ func wrongAnswers() []mistake {
 	const unlisted = cluster.Node("10.9.9.9:4370")
 	faults := []string{"a failure removes no node", "a failure at the start removes no node"}
 	return []mistake{
-		{name: "a failure is an empty answer", strategy: reports(func(_ cluster.Discovery, a *cluster.Answer) { a.Err = nil }), breaks: faults, says: "isn't in a complete answer"},
+		{
+			name:     "a failure is an empty answer",
+			strategy: reports(func(_ cluster.Discovery, a *cluster.Answer) { a.Err = nil }),
+			breaks:   faults, says: "isn't in a complete answer",
+		},
 		{name: "a failure is a skipped record", strategy: reports(func(_ cluster.Discovery, a *cluster.Answer) {
 			if a.Err != nil {
 				a.Skipped, a.Err = []error{a.Err}, nil
@@ -109,7 +113,11 @@ func (invalid) Validate() error { return errors.New("invalid") }
 func wrongRuns() []mistake {
 	stops := []string{"Run returns when its context is done"}
 	return []mistake{
-		{name: "the settings are invalid", strategy: func(*table) cluster.Strategy { return invalid{} }, breaks: stops, says: "Validate returned"},
+		{
+			name:     "the settings are invalid",
+			strategy: func(*table) cluster.Strategy { return invalid{} },
+			breaks:   stops, says: "Validate returned",
+		},
 		{name: "only the first call of Run answers", strategy: func(s *table) cluster.Strategy {
 			var called atomic.Bool
 			return runFunc(func(ctx context.Context, d cluster.Discovery) error {
@@ -120,8 +128,16 @@ func wrongRuns() []mistake {
 				return nil
 			})
 		}, breaks: []string{"each call of Run answers", "changes are reported"}, says: "nil without an answer"},
-		{name: "Run ignores its context", strategy: runs(func(context.Context, cluster.Discovery) { time.Sleep(time.Minute) }), breaks: stops, says: "Run has not returned"},
-		{name: "Run leaves a goroutine", strategy: runs(func(context.Context, cluster.Discovery) { go time.Sleep(time.Minute) }), breaks: stops, says: "left goroutines"},
+		{
+			name:     "Run ignores its context",
+			strategy: runs(func(context.Context, cluster.Discovery) { time.Sleep(time.Minute) }),
+			breaks:   stops, says: "Run has not returned",
+		},
+		{
+			name:     "Run leaves a goroutine",
+			strategy: runs(func(context.Context, cluster.Discovery) { go time.Sleep(time.Minute) }),
+			breaks:   stops, says: "left goroutines",
+		},
 		{name: "a context leaves a goroutine", strategy: func(s *table) cluster.Strategy {
 			return runFunc(func(ctx context.Context, d cluster.Discovery) error {
 				context.AfterFunc(ctx, func() { time.Sleep(time.Minute) })

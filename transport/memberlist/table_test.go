@@ -21,7 +21,10 @@ func TestAProfileMayArriveBeforeItsMember(t *testing.T) {
 
 	table.update("new", profile{version: 3, state: transport.Ready})
 	table.update("new", profile{version: 2, state: transport.NotReady})
-	m := &member{Link: contract.Link{Link: status.Link{Node: "a:1", Instance: "new"}}, profile: profile{version: 1, state: transport.NotReady}}
+	m := &member{
+		Link:    contract.Link{Link: status.Link{Node: "a:1", Instance: "new"}},
+		profile: profile{version: 1, state: transport.NotReady},
+	}
 	table.add(m)
 	if m.profile.state != transport.Ready {
 		t.Errorf("the member is %s, want ready", m.profile.state)

@@ -16,7 +16,9 @@ import (
 func TestCallersWaitBeyondTheLimit(t *testing.T) {
 	const work = 2 * downAfter // waiting callers don't give up
 	for _, tt := range []struct{ limit, callers, size, atOnce, rounds int }{
-		{callers: 4200, size: 8, atOnce: 4096, rounds: 2}, {callers: 200, size: 16 * kib, atOnce: 200, rounds: 1}, {limit: 3, callers: 10, size: 100 * kib, atOnce: 3, rounds: 4},
+		{callers: 4200, size: 8, atOnce: 4096, rounds: 2},
+		{callers: 200, size: 16 * kib, atOnce: 200, rounds: 1},
+		{limit: 3, callers: 10, size: 100 * kib, atOnce: 3, rounds: 4},
 	} {
 		run(t, mesh.Config{MaxRequests: tt.limit}, func(w *world) {
 			var started atomic.Int64

@@ -14,7 +14,10 @@ func TestBindAddr(t *testing.T) {
 		{bind: "127.0.0.1:0", want: "127.0.0.1:0"},
 		{bind: "[fe80::1%eth0]:5", want: "[fe80::1%eth0]:5"},
 		{bind: "[::1]:5", want: "[::1]:5"},
-		{bind: `{{ GetAllInterfaces | include "flags" "loopback" | include "type" "IPv4" | limit 1 | attr "address" }}`, want: "127.0.0.1:4370"},
+		{
+			bind: `{{ GetAllInterfaces | include "flags" "loopback" | include "type" "IPv4" | limit 1 | attr "address" }}`,
+			want: "127.0.0.1:4370",
+		},
 		{bind: `{{ "127.0.0.1" }}:99`, want: "127.0.0.1:99"},
 		{bind: `{{ "fd00::1" }}:99`, want: "[fd00::1]:99"},
 		{bind: `[{{ "fd00::1" }}]:99`, want: "[fd00::1]:99"},
@@ -92,33 +95,116 @@ func TestChooseAddr(t *testing.T) {
 		evidence   evidence
 		names      string // what the reason has to name
 	}{
-		{name: "laptop on Wi-Fi with Docker", interfaces: []string{lo, "br-0a1b2c3d4e5f 172.18.0.1", docker, "wlan0 192.168.1.5"}, routes: []testRoute{{"0.0.0.0/0", "192.168.1.5"}, dockerRoute}, want: "192.168.1.5", evidence: guess},
+		{
+			name:       "laptop on Wi-Fi with Docker",
+			interfaces: []string{lo, "br-0a1b2c3d4e5f 172.18.0.1", docker, "wlan0 192.168.1.5"},
+			routes:     []testRoute{{"0.0.0.0/0", "192.168.1.5"}, dockerRoute}, want: "192.168.1.5", evidence: guess,
+		},
 		{name: "VPS without a private network", interfaces: vps, routes: vpsRoutes, want: "203.0.113.1", evidence: guess},
-		{name: "VPS that is listed", interfaces: vps, routes: vpsRoutes, listed: "203.0.113.2:4370 203.0.113.1:4370", want: "203.0.113.1", evidence: listed},
-		{name: "VPS with a private network that is listed", interfaces: private, routes: privateRoutes, listed: "10.0.0.2:4370 10.0.0.1:4370", want: "10.0.0.1", evidence: listed},
-		{name: "VPS with a private network, not itself listed", interfaces: private, routes: privateRoutes, listed: "10.0.0.2:4370", want: "10.0.0.1", evidence: routed, names: "10.0.0.2"},
-		{name: "VPS with a private network that isn't listed", interfaces: private, routes: privateRoutes, want: "203.0.113.1", evidence: guess},
-		{name: "k3s", interfaces: []string{lo, "eth0 10.9.0.1", "flannel.1 10.42.0.0", "cni0 10.42.0.1"}, routes: []testRoute{{"0.0.0.0/0", "10.9.0.1"}, {"10.42.0.0/24", "10.42.0.1"}}, want: "10.9.0.1", evidence: guess},
-		{name: "libvirt without a default route", interfaces: []string{lo, "virbr0 192.168.122.1", "enp3s0 10.0.0.7"}, want: "10.0.0.7", evidence: guess, names: "enp3s0"},
-		{name: "WireGuard", interfaces: []string{lo, "eth0 192.0.2.7", "wg0 10.8.0.1"}, routes: []testRoute{{"0.0.0.0/0", "192.0.2.7"}, {"10.8.0.0/24", "10.8.0.1"}}, listed: "10.8.0.2:4370 10.8.0.3:4370", want: "10.8.0.1", evidence: routed, names: "10.8.0.2"},
-		{name: "Tailscale", interfaces: []string{lo, "wlan0 192.168.1.5", "tailscale0 100.101.1.2"}, routes: []testRoute{{"0.0.0.0/0", "192.168.1.5"}, {"100.64.0.0/10", "100.101.1.2"}}, resolved: "100.99.3.4:4370", want: "100.101.1.2", evidence: routed, names: "100.99.3.4"},
-		{name: "two default routes", interfaces: []string{lo, "wlan0 192.168.1.5", "eth0 10.0.0.5"}, routes: []testRoute{{"0.0.0.0/0", "10.0.0.5"}, {"0.0.0.0/0", "192.168.1.5"}}, want: "10.0.0.5", evidence: guess},
-		{name: "IPv6 only", interfaces: []string{lo, docker, "eth0 fe80::1 2001:db8::1"}, routes: []testRoute{{"::/0", "2001:db8::1"}, dockerRoute}, want: "2001:db8::1", evidence: guess},
-		{name: "IPv6 without a default route", interfaces: []string{lo, "eth0 fe80::1 fd00::1"}, routes: []testRoute{{"fe80::/64", "fe80::1"}}, want: "fd00::1", evidence: guess, names: "eth0"},
-		{name: "no default route, with Docker", interfaces: []string{lo, docker, "eth0 10.0.0.5"}, routes: []testRoute{dockerRoute}, want: "10.0.0.5", evidence: guess, names: "eth0"},
-		{name: "pod", interfaces: []string{lo, "eth0 10.42.0.9"}, routes: []testRoute{{"0.0.0.0/0", "10.42.0.9"}}, want: "10.42.0.9", evidence: guess},
-		{name: "Swarm task that lists tasks.web", interfaces: swarm, routes: swarmRoutes, resolved: "10.0.1.4:4370 10.0.1.3:4370", want: "10.0.1.3", evidence: listed},
-		{name: "Swarm task that starts first", interfaces: swarm, routes: swarmRoutes, resolved: "10.0.1.2:4370", want: "10.0.1.3", evidence: routed, names: "10.0.1.2"},
+		{
+			name: "VPS that is listed", interfaces: vps, routes: vpsRoutes,
+			listed: "203.0.113.2:4370 203.0.113.1:4370", want: "203.0.113.1", evidence: listed,
+		},
+		{
+			name: "VPS with a private network that is listed", interfaces: private, routes: privateRoutes,
+			listed: "10.0.0.2:4370 10.0.0.1:4370", want: "10.0.0.1", evidence: listed,
+		},
+		{
+			name: "VPS with a private network, not itself listed", interfaces: private, routes: privateRoutes,
+			listed: "10.0.0.2:4370", want: "10.0.0.1", evidence: routed, names: "10.0.0.2",
+		},
+		{
+			name: "VPS with a private network that isn't listed", interfaces: private, routes: privateRoutes,
+			want: "203.0.113.1", evidence: guess,
+		},
+		{
+			name: "k3s", interfaces: []string{lo, "eth0 10.9.0.1", "flannel.1 10.42.0.0", "cni0 10.42.0.1"},
+			routes: []testRoute{{"0.0.0.0/0", "10.9.0.1"}, {"10.42.0.0/24", "10.42.0.1"}}, want: "10.9.0.1",
+			evidence: guess,
+		},
+		{
+			name:       "libvirt without a default route",
+			interfaces: []string{lo, "virbr0 192.168.122.1", "enp3s0 10.0.0.7"}, want: "10.0.0.7", evidence: guess,
+			names: "enp3s0",
+		},
+		{
+			name: "WireGuard", interfaces: []string{lo, "eth0 192.0.2.7", "wg0 10.8.0.1"},
+			routes: []testRoute{{"0.0.0.0/0", "192.0.2.7"}, {"10.8.0.0/24", "10.8.0.1"}},
+			listed: "10.8.0.2:4370 10.8.0.3:4370", want: "10.8.0.1", evidence: routed, names: "10.8.0.2",
+		},
+		{
+			name: "Tailscale", interfaces: []string{lo, "wlan0 192.168.1.5", "tailscale0 100.101.1.2"},
+			routes:   []testRoute{{"0.0.0.0/0", "192.168.1.5"}, {"100.64.0.0/10", "100.101.1.2"}},
+			resolved: "100.99.3.4:4370", want: "100.101.1.2", evidence: routed, names: "100.99.3.4",
+		},
+		{
+			name: "two default routes", interfaces: []string{lo, "wlan0 192.168.1.5", "eth0 10.0.0.5"},
+			routes: []testRoute{{"0.0.0.0/0", "10.0.0.5"}, {"0.0.0.0/0", "192.168.1.5"}}, want: "10.0.0.5",
+			evidence: guess,
+		},
+		{
+			name: "IPv6 only", interfaces: []string{lo, docker, "eth0 fe80::1 2001:db8::1"},
+			routes: []testRoute{{"::/0", "2001:db8::1"}, dockerRoute}, want: "2001:db8::1", evidence: guess,
+		},
+		{
+			name: "IPv6 without a default route", interfaces: []string{lo, "eth0 fe80::1 fd00::1"},
+			routes: []testRoute{{"fe80::/64", "fe80::1"}}, want: "fd00::1", evidence: guess, names: "eth0",
+		},
+		{
+			name: "no default route, with Docker", interfaces: []string{lo, docker, "eth0 10.0.0.5"},
+			routes: []testRoute{dockerRoute}, want: "10.0.0.5", evidence: guess, names: "eth0",
+		},
+		{
+			name: "pod", interfaces: []string{lo, "eth0 10.42.0.9"}, routes: []testRoute{{"0.0.0.0/0", "10.42.0.9"}},
+			want: "10.42.0.9", evidence: guess,
+		},
+		{
+			name: "Swarm task that lists tasks.web", interfaces: swarm, routes: swarmRoutes,
+			resolved: "10.0.1.4:4370 10.0.1.3:4370", want: "10.0.1.3", evidence: listed,
+		},
+		{
+			name: "Swarm task that starts first", interfaces: swarm, routes: swarmRoutes, resolved: "10.0.1.2:4370",
+			want: "10.0.1.3", evidence: routed, names: "10.0.1.2",
+		},
 		{name: "loopback only", interfaces: []string{lo}, want: "127.0.0.1", evidence: loopback, names: "CLUSTER_ADVERTISE"},
-		{name: "offline laptop with Docker", interfaces: []string{lo, docker}, routes: []testRoute{dockerRoute}, want: "127.0.0.1", evidence: loopback, names: "CLUSTER_ADVERTISE"},
-		{name: "its own name is a loopback address", interfaces: vps, routes: vpsRoutes, resolved: "127.0.1.1:4370 203.0.113.2:4370", want: "203.0.113.1", evidence: guess, names: "203.0.113.2"},
-		{name: "several nodes on one host", interfaces: vps, routes: vpsRoutes, listed: "127.0.0.1:4371 127.0.0.1:4370", want: "127.0.0.1", evidence: listed},
-		{name: "two addresses listed, one with this port", interfaces: private, routes: privateRoutes, listed: "203.0.113.1:4371 10.0.0.1:4370", want: "10.0.0.1", evidence: listed},
-		{name: "only a link-local address", interfaces: []string{lo, docker, "eth0 fe80::1 169.254.3.4"}, want: "169.254.3.4", evidence: linkLocal, names: "eth0"},
-		{name: "a listed address with a zone", interfaces: []string{lo, "eth0 fe80::1/64"}, listed: "[fe80::2%eth0]:4370 [fe80::1%eth0]:4370", want: "fe80::1%eth0", evidence: listed},
-		{name: "a LAN that is named like a network of containers", interfaces: []string{lo, "docker0 172.17.0.1/16", "vEthernet 10.0.0.5/24"}, want: "10.0.0.5", evidence: guess, names: "vEthernet"},
-		{name: "a load balancer's address", interfaces: []string{lo, "eth0 203.0.113.1/24", "lb0 10.96.0.9/32"}, routes: vpsRoutes, listed: "10.96.0.9:4370", want: "203.0.113.1", evidence: guess},
-		{name: "a /32 address listed with other hosts", interfaces: []string{lo, "eth0 203.0.113.1/24", "bgp0 10.9.0.1/32"}, routes: vpsRoutes, listed: "10.9.0.1:4370 10.9.0.2:4370", want: "10.9.0.1", evidence: listed},
+		{
+			name: "offline laptop with Docker", interfaces: []string{lo, docker}, routes: []testRoute{dockerRoute},
+			want: "127.0.0.1", evidence: loopback, names: "CLUSTER_ADVERTISE",
+		},
+		{
+			name: "its own name is a loopback address", interfaces: vps, routes: vpsRoutes,
+			resolved: "127.0.1.1:4370 203.0.113.2:4370", want: "203.0.113.1", evidence: guess, names: "203.0.113.2",
+		},
+		{
+			name: "several nodes on one host", interfaces: vps, routes: vpsRoutes,
+			listed: "127.0.0.1:4371 127.0.0.1:4370", want: "127.0.0.1", evidence: listed,
+		},
+		{
+			name: "two addresses listed, one with this port", interfaces: private, routes: privateRoutes,
+			listed: "203.0.113.1:4371 10.0.0.1:4370", want: "10.0.0.1", evidence: listed,
+		},
+		{
+			name: "only a link-local address", interfaces: []string{lo, docker, "eth0 fe80::1 169.254.3.4"},
+			want: "169.254.3.4", evidence: linkLocal, names: "eth0",
+		},
+		{
+			name: "a listed address with a zone", interfaces: []string{lo, "eth0 fe80::1/64"},
+			listed: "[fe80::2%eth0]:4370 [fe80::1%eth0]:4370", want: "fe80::1%eth0", evidence: listed,
+		},
+		{
+			name:       "a LAN that is named like a network of containers",
+			interfaces: []string{lo, "docker0 172.17.0.1/16", "vEthernet 10.0.0.5/24"}, want: "10.0.0.5",
+			evidence: guess, names: "vEthernet",
+		},
+		{
+			name: "a load balancer's address", interfaces: []string{lo, "eth0 203.0.113.1/24", "lb0 10.96.0.9/32"},
+			routes: vpsRoutes, listed: "10.96.0.9:4370", want: "203.0.113.1", evidence: guess,
+		},
+		{
+			name:       "a /32 address listed with other hosts",
+			interfaces: []string{lo, "eth0 203.0.113.1/24", "bgp0 10.9.0.1/32"}, routes: vpsRoutes,
+			listed: "10.9.0.1:4370 10.9.0.2:4370", want: "10.9.0.1", evidence: listed,
+		},
 		{name: "no interface is up", want: "invalid IP", evidence: none},
 	}
 

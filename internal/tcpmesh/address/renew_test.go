@@ -28,21 +28,56 @@ func TestAddressFollowsEvidence(t *testing.T) {
 		toward []transport.Node
 		steps  []step
 	}{
-		"a late VPN with a seed":           {seed, []step{{machine: down, want: lan}, {machine: up, want: vpn}}},
-		"a late VPN without a list":        {nil, []step{{machine: down, want: lan}, {machine: up, want: lan}, {machine: up, connect: vpn, want: vpn}, {machine: up, want: vpn}}},
-		"a listed address beats a link":    {all, []step{{machine: down, connect: lan, want: lan}, {machine: up, linked: lan, want: vpn}, {machine: up, connect: lan, want: vpn}}},
-		"a route counts once it works":     {seed, []step{{machine: down, connect: lan, want: lan}, {machine: up, linked: lan, want: lan}, {machine: up, linked: vpn, want: vpn}}},
-		"links outlast a VPN's restart":    {all, []step{{machine: up, connect: vpn, want: vpn}, {machine: down, linked: vpn, want: vpn}, {machine: down, linked: vpn, want: vpn}, {machine: up, linked: vpn, want: vpn}}},
-		"a VPN returns after a long time":  {nil, []step{{machine: up, connect: vpn, want: vpn}, {machine: down, want: lan}, {machine: up, connect: vpn, want: vpn}}},
-		"a new lease":                      {nil, []step{{machine: down, connect: lan, want: lan}, {machine: moved, linked: lan, want: lease}}},
-		"only a node without links yields": {nil, []step{{machine: up, connect: lan, want: lan}, {machine: up, connect: vpn, linked: lan, want: lan}, {machine: up, connect: vpn, want: vpn}}},
-		"a connection beats a dead route":  {seed, []step{{machine: up, want: vpn}, {machine: up, connect: lan, want: lan}, {machine: up, linked: lan, want: lan}}},
-		"a container proves nothing":       {nil, []step{{machine: down, connect: "172.17.0.1", want: lan}}},
+		"a late VPN with a seed": {seed, []step{{machine: down, want: lan}, {machine: up, want: vpn}}},
+		"a late VPN without a list": {
+			nil,
+			[]step{{machine: down, want: lan}, {machine: up, want: lan}, {machine: up, connect: vpn, want: vpn}, {machine: up, want: vpn}},
+		},
+		"a listed address beats a link": {
+			all,
+			[]step{{machine: down, connect: lan, want: lan}, {machine: up, linked: lan, want: vpn}, {machine: up, connect: lan, want: vpn}},
+		},
+		"a route counts once it works": {
+			seed,
+			[]step{{machine: down, connect: lan, want: lan}, {machine: up, linked: lan, want: lan}, {machine: up, linked: vpn, want: vpn}},
+		},
+		"links outlast a VPN's restart": {
+			all,
+			[]step{
+				{machine: up, connect: vpn, want: vpn},
+				{machine: down, linked: vpn, want: vpn},
+				{machine: down, linked: vpn, want: vpn},
+				{machine: up, linked: vpn, want: vpn},
+			},
+		},
+		"a VPN returns after a long time": {
+			nil,
+			[]step{{machine: up, connect: vpn, want: vpn}, {machine: down, want: lan}, {machine: up, connect: vpn, want: vpn}},
+		},
+		"a new lease": {
+			nil, []step{{machine: down, connect: lan, want: lan}, {machine: moved, linked: lan, want: lease}},
+		},
+		"only a node without links yields": {
+			nil,
+			[]step{
+				{machine: up, connect: lan, want: lan},
+				{machine: up, connect: vpn, linked: lan, want: lan},
+				{machine: up, connect: vpn, want: vpn},
+			},
+		},
+		"a connection beats a dead route": {
+			seed,
+			[]step{{machine: up, want: vpn}, {machine: up, connect: lan, want: lan}, {machine: up, linked: lan, want: lan}},
+		},
+		"a container proves nothing": {nil, []step{{machine: down, connect: "172.17.0.1", want: lan}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				machine := tt.steps[0].machine
-				a := &Advertiser{Listen: netip.MustParseAddrPort("[::]:4370"), Toward: tt.toward, Machine: func() *Machine { return machine }}
+				a := &Advertiser{
+					Listen: netip.MustParseAddrPort("[::]:4370"), Toward: tt.toward,
+					Machine: func() *Machine { return machine },
+				}
 				if _, err := a.Choose(); err != nil {
 					t.Fatal(err)
 				}

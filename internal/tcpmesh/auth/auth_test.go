@@ -29,7 +29,8 @@ func TestProofVectors(t *testing.T) {
 	}
 
 	b, err := os.ReadFile("../testdata/vectors.json")
-	if err = cmp.Or(err, json.Unmarshal(b, &all)); err != nil || len(all.Keys)*len(all.Proofs)*len(all.Reproofs)*len(all.Openings)*len(all.Calls) == 0 {
+	if err = cmp.Or(err, json.Unmarshal(b, &all)); err != nil ||
+		len(all.Keys)*len(all.Proofs)*len(all.Reproofs)*len(all.Openings)*len(all.Calls) == 0 {
 		t.Fatal("no vectors:", err)
 	}
 	check := func(got, want []byte) {

@@ -28,14 +28,20 @@ func TestQueues(t *testing.T) {
 		dropped      int64
 		logged       string
 	}{
-		"credit is ignored":          {script: "1 a b " + strings.Repeat("c", 131) + " d ij", want: "ab" + strings.Repeat("c", 131) + "d", dropped: 2},
+		"credit is ignored": {
+			script: "1 a b " + strings.Repeat("c", 131) + " d ij", want: "ab" + strings.Repeat("c", 131) + "d",
+			dropped: 2,
+		},
 		"handlers that don't return": {script: "1 apbxcp d", want: "apbxcpd", dropped: 0, logged: `panic="test panic"`},
 		"reconnect":                  {script: "1 a b - c 1 d", want: "abd", dropped: 1},
 		"many instances":             {script: "1 a b - 2 c d - 3 e f -", want: "abce", dropped: 2, logged: "level=WARN"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log strings.Builder
-			s := NewServer(Options{Limits: wire.Limits{MaxMessage: 1, Window: 6 * 65, MaxWindow: 6 * 65}, MaxLeftover: 65, Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil)))})
+			s := NewServer(Options{
+				Limits: wire.Limits{MaxMessage: 1, Window: 6 * 65, MaxWindow: 6 * 65}, MaxLeftover: 65,
+				Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil))),
+			})
 			defer s.Close()
 			calls, began := make(chan byte, 999), time.Now()
 			s.Handle(wire.Key{Subject: "s"}, Handler{Func: func(_ context.Context, m *mesh.Message) ([]byte, error) {

@@ -47,7 +47,8 @@ func TestBusiestAddressLosesASlot(t *testing.T) {
 			g.add(&fakeConn{from: "10.0.0.99"})
 			for i, c := range all {
 				if c.closed != (i == tt.victim) || len(g.pending) != g.Limit {
-					t.Errorf("connection %d: closed = %v with %d pending, want only connection %d closed", i, c.closed, len(g.pending), tt.victim)
+					t.Errorf("connection %d: closed = %v with %d pending, want only connection %d closed",
+						i, c.closed, len(g.pending), tt.victim)
 				}
 			}
 		})

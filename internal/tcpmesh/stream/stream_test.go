@@ -22,7 +22,8 @@ func TestCloseBeatsEOF(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ours, _ := net.Pipe()
 		raw := socket.NewConn(t.Context(), eofConn{ours})
-		c, _ := NewSet(t.Context(), Options{Tasks: tasks.New()}).Add(&auth.Session{Conn: raw, Raw: raw, Dialled: true}, ours.RemoteAddr(), "")
+		c, _ := NewSet(t.Context(), Options{Tasks: tasks.New()}).Add(&auth.Session{Conn: raw, Raw: raw, Dialled: true},
+			ours.RemoteAddr(), "")
 		time.AfterFunc(time.Second, func() { c.Close() })
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("got %v, want net.ErrClosed", err)

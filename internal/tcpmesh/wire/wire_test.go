@@ -292,7 +292,10 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 
-		for _, name := range []string{"hello", "peers", "open", "nocall", "large", "reason", "record", "relay", "tombstone", "sync", "message", "request", "reply", "gap", "credit", "backlog", "grant", "cancel"} {
+		for _, name := range []string{
+			"hello", "peers", "open", "nocall", "large", "reason", "record", "relay", "tombstone", "sync", "message",
+			"request", "reply", "gap", "credit", "backlog", "grant", "cancel",
+		} {
 			if first, again, err := decode(name, b[:min(len(b), MaxHello)]); !errors.Is(err, ErrProtocol) {
 				if second, _, err := decode(name, again); err != nil || !reflect.DeepEqual(first, second) {
 					t.Fatalf("%s: after a round trip, got %+v, %v; want %+v", name, second, err, first)

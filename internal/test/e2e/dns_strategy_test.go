@@ -26,16 +26,23 @@ func TestDNSStrategy(t *testing.T) {
 
 	const server = "nameserver 10.77.0.2\n"
 	for name, tt := range map[string]struct{ url, resolvConf, hostsFile, fault string }{
-		"the first server is dead":   {url: "dns://web.prod.test", resolvConf: "nameserver 10.77.0.99\n" + server},
-		"the server is slow":         {url: "dns://web.prod.test:4370", resolvConf: server, fault: "slow"},
-		"AAAA queries are dropped":   {url: "dns://web.prod?complete=true", resolvConf: server + "search prod.test test\noptions ndots:5", fault: "no-aaaa"},
-		"a zone and unusable lines":  {url: "dns://web.prod.test", resolvConf: "nameserver 0.0.0.0\nnameserver x\nnameserver fe80::53%eth0"},
+		"the first server is dead": {url: "dns://web.prod.test", resolvConf: "nameserver 10.77.0.99\n" + server},
+		"the server is slow":       {url: "dns://web.prod.test:4370", resolvConf: server, fault: "slow"},
+		"AAAA queries are dropped": {
+			url: "dns://web.prod?complete=true", resolvConf: server + "search prod.test test\noptions ndots:5",
+			fault: "no-aaaa",
+		},
+		"a zone and unusable lines": {
+			url: "dns://web.prod.test", resolvConf: "nameserver 0.0.0.0\nnameserver x\nnameserver fe80::53%eth0",
+		},
 		"only TCP works":             {url: "dns://web.prod.test", resolvConf: server + "options use-vc", fault: "no-udp"},
 		"the domain of the hostname": {url: "dns://web", resolvConf: server},
-		"a wildcard search domain":   {url: "dns://web.prod.test.?srv=true&names=true", resolvConf: server + "search wild.test\noptions ndots:5"},
-		"only the hosts file":        {url: "dns://peer", hostsFile: "10.77.0.2 peer"},
-		"the hosts file hides DNS":   {url: "dns://web", resolvConf: server, hostsFile: "10.77.0.1 web"},
-		"several topologies":         {url: "dns://none.test. web=DNS://web.prod.test", resolvConf: server},
+		"a wildcard search domain": {
+			url: "dns://web.prod.test.?srv=true&names=true", resolvConf: server + "search wild.test\noptions ndots:5",
+		},
+		"only the hosts file":      {url: "dns://peer", hostsFile: "10.77.0.2 peer"},
+		"the hosts file hides DNS": {url: "dns://web", resolvConf: server, hostsFile: "10.77.0.1 web"},
+		"several topologies":       {url: "dns://none.test. web=DNS://web.prod.test", resolvConf: server},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

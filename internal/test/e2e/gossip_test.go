@@ -156,13 +156,15 @@ func TestGossip(t *testing.T) {
 			name:     "a public address that the others can't reach",
 			strategy: gossip.Strategy{},
 			address:  public,
-			setup:    "ip link add wan type veth peer name gateway; ip link set gateway up; ip link set wan up; ip addr add 203.0.113.%[1]d/24 dev wan",
+			setup: "ip link add wan type veth peer name gateway; ip link set gateway up; ip link set wan up; " +
+				"ip addr add 203.0.113.%[1]d/24 dev wan",
 		},
 		{
 			name:     "more interfaces than a socket can join a group on",
 			strategy: gossip.Strategy{},
 			address:  ipv4,
-			setup:    "for i in $(seq 25); do ip link add net$i type veth peer name far$i; ip link set far$i up; ip link set net$i up; ip addr add 192.168.$i.%[1]d/24 dev net$i; done",
+			setup: "for i in $(seq 25); do ip link add net$i type veth peer name far$i; ip link set far$i up; " +
+				"ip link set net$i up; ip addr add 192.168.$i.%[1]d/24 dev net$i; done",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

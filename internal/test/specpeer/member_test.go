@@ -152,7 +152,10 @@ func TestComputesTheSameOwners(t *testing.T) {
 		t.Helper()
 		twin := join(t, c, specpeer.Config{Node: "guest@10.0.1.2:4370"})
 		for _, identities := range []string{"distinct", "equal"} {
-			for role, members := range map[string]cluster.Members{"": c.Node(2).Members(), "worker": c.Node(2).Members().WithRole("worker")} {
+			for role, members := range map[string]cluster.Members{
+				"":       c.Node(2).Members(),
+				"worker": c.Node(2).Members().WithRole("worker"),
+			} {
 				owned := 0
 				for i := range 300 {
 					key := fmt.Sprint("key ", i)

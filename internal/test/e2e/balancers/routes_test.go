@@ -29,7 +29,8 @@ func (s *site) dialSocket(entry string, room int) socket {
 	ctx, cancel := context.WithTimeout(s.Context(), patience)
 	defer cancel()
 	id := fmt.Sprint(s.lastID.Add(1))
-	conn, _, err := websocket.Dial(ctx, fmt.Sprintf("ws://%s/rooms/%d/socket?id=%s", entry, room, id), nil) //nolint:bodyclose // conn has it
+	address := fmt.Sprintf("ws://%s/rooms/%d/socket?id=%s", entry, room, id)
+	conn, _, err := websocket.Dial(ctx, address, nil) //nolint:bodyclose // conn has it
 	s.must(err)
 	s.Cleanup(func() { conn.CloseNow() })
 

@@ -107,7 +107,8 @@ func startCoreDNS(t *testing.T, dir string, serial uint32) (addr string, stop fu
 	addr = c.LocalAddr().String()
 	_ = c.Close()
 	_, port, _ := net.SplitHostPort(addr)
-	write(t, filepath.Join(dir, "Corefile"), fmt.Sprintf(".:%s {\n\tbind 127.0.0.1\n\terrors\n\tloadbalance\n\tfile zone web.test. {\n\t\treload 100ms\n\t}\n}\n", port))
+	write(t, filepath.Join(dir, "Corefile"),
+		fmt.Sprintf(".:%s {\n\tbind 127.0.0.1\n\terrors\n\tloadbalance\n\tfile zone web.test. {\n\t\treload 100ms\n\t}\n}\n", port))
 	return addr, start(t, dir, addr, serial, env(t, "CLUSTER_COREDNS"), "-conf", "Corefile")
 }
 
@@ -145,11 +146,13 @@ func TestServers(t *testing.T) {
 	if root := os.Getenv("CLUSTER_DNS_SERVERS"); root != "" {
 		servers["BIND"], servers["dnsmasq"], servers["systemd-resolved"] = "127.0.0.1:5300", "127.0.0.1:5301", "127.0.0.53:53"
 		write(t, filepath.Join(dir, "named.conf"), `
-			options { recursion no; dnssec-validation no; listen-on port 5300 { 127.0.0.1; }; listen-on-v6 { none; }; pid-file none; max-records-per-type 0; };
+			options { recursion no; dnssec-validation no; listen-on port 5300 { 127.0.0.1; };
+				listen-on-v6 { none; }; pid-file none; max-records-per-type 0; };
 			controls {};
 			zone "web.test" { type primary; file "zone"; };`)
 		start(t, dir, servers["BIND"], serial, root+"/usr/sbin/named", "-g", "-c", "named.conf")
-		start(t, dir, servers["dnsmasq"], serial, root+"/usr/sbin/dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--user=root", "--pid-file=",
+		start(t, dir, servers["dnsmasq"], serial, root+"/usr/sbin/dnsmasq",
+			"--keep-in-foreground", "--conf-file=/dev/null", "--user=root", "--pid-file=",
 			"--no-resolv", "--no-hosts", "--bind-interfaces", "--listen-address=127.0.0.1", "--port=5301", "--server=127.0.0.1#5300")
 		start(t, dir, servers["systemd-resolved"], serial, root+"/lib/systemd/systemd-resolved") // .ci/dns makes it forward to BIND
 	}
@@ -157,7 +160,10 @@ func TestServers(t *testing.T) {
 		for _, n := range sizes {
 			for kind, format := range map[string]string{"a": "10.0.0.%d:4370", "aaaa": "[fd00::%x]:4370", "srv": "10.0.0.%d:4370"} {
 				t.Run(fmt.Sprintf("%s/%d/%s", server, n, kind), func(t *testing.T) {
-					s := dns.Strategy{Queries: []string{fmt.Sprintf("%s%d.web.test.", kind, n)}, Port: 4370, Servers: []string{addr}, Complete: true}
+					s := dns.Strategy{
+						Queries: []string{fmt.Sprintf("%s%d.web.test.", kind, n)}, Port: 4370,
+						Servers: []string{addr}, Complete: true,
+					}
 					if s.SRV = kind == "srv"; s.SRV {
 						s.Port = 0
 					}
@@ -185,7 +191,10 @@ func TestChanges(t *testing.T) {
 	dir := t.TempDir()
 	writeZone(t, dir, 1, 3)
 	addr, stop := startCoreDNS(t, dir, 1)
-	reported := answers(t, dns.Strategy{Queries: []string{"a3.web.test."}, Port: 4370, Servers: []string{addr}, Interval: 50 * time.Millisecond, Complete: true})
+	reported := answers(t, dns.Strategy{
+		Queries: []string{"a3.web.test."}, Port: 4370, Servers: []string{addr}, Interval: 50 * time.Millisecond,
+		Complete: true,
+	})
 	expect := func(what string, met func(cluster.Answer) bool) {
 		t.Helper()
 		for late := time.After(within); ; {

@@ -46,7 +46,8 @@ func TestManifests(t *testing.T) {
 		template.Spec.Containers[0].Ports[0].ContainerPort != service.Spec.Ports[0].Port {
 		t.Errorf("the StatefulSet doesn't fit the service: %+v", set.Spec)
 	}
-	if len(container.Env) != 1 || container.Env[0].Name != "POD_NAMESPACE" || container.Env[0].ValueFrom.FieldRef.FieldPath != "metadata.namespace" {
+	if len(container.Env) != 1 || container.Env[0].Name != "POD_NAMESPACE" ||
+		container.Env[0].ValueFrom.FieldRef.FieldPath != "metadata.namespace" {
 		t.Errorf("the environment isn't as described: %+v", container.Env)
 	}
 }

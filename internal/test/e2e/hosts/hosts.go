@@ -198,7 +198,8 @@ func (n *Net) Pin(h *Host) {
 			continue
 		}
 		for _, addr := range []netip.Addr{h.IPv4, h.IPv6} {
-			n.ip("-n", other.namespace, "neighbour", "replace", addr.String(), "lladdr", strings.TrimSpace(string(mac)), "dev", "eth0", "nud", "permanent")
+			n.ip("-n", other.namespace, "neighbour", "replace", addr.String(),
+				"lladdr", strings.TrimSpace(string(mac)), "dev", "eth0", "nud", "permanent")
 		}
 	}
 }

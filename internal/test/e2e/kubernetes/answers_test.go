@@ -69,19 +69,47 @@ func testAnswers(s *space) {
 		nodes, keep []cluster.Node
 	}{
 		{name: "slices", strategy: kubernetes.Strategy{Service: service}, nodes: v4(0, 1), keep: v4(2, 3)},
-		{name: "slices, with unready pods", strategy: kubernetes.Strategy{Service: service, IncludeNotReady: true}, nodes: v4(0, 1, 2), keep: v4(3)},
+		{
+			name: "slices, with unready pods", strategy: kubernetes.Strategy{Service: service, IncludeNotReady: true},
+			nodes: v4(0, 1, 2), keep: v4(3),
+		},
 		{name: "slices, with unready pods published", strategy: kubernetes.Strategy{Service: early}, nodes: v4(0, 1, 2), keep: v4(3)},
-		{name: "slices, port by name", strategy: kubernetes.Strategy{Service: dual, PortName: adminName}, nodes: admin(0, 1), keep: admin(2, 3)},
-		{name: "slices, IPv6 like this node", strategy: kubernetes.Strategy{Service: dual}, self: v6(0)[0], nodes: v6(0, 1), keep: v6(2, 3)},
-		{name: "slices, two namespaces", strategy: kubernetes.Strategy{Service: service, Namespaces: both}, nodes: v4(0, 1, 4), keep: v4(2, 3)},
-		{name: "slices, cached", strategy: kubernetes.Strategy{Service: service, UseCachedResources: true}, nodes: v4(0, 1), keep: v4(2, 3)},
+		{
+			name: "slices, port by name", strategy: kubernetes.Strategy{Service: dual, PortName: adminName},
+			nodes: admin(0, 1), keep: admin(2, 3),
+		},
+		{
+			name: "slices, IPv6 like this node", strategy: kubernetes.Strategy{Service: dual}, self: v6(0)[0],
+			nodes: v6(0, 1), keep: v6(2, 3),
+		},
+		{
+			name: "slices, two namespaces", strategy: kubernetes.Strategy{Service: service, Namespaces: both},
+			nodes: v4(0, 1, 4), keep: v4(2, 3),
+		},
+		{
+			name: "slices, cached", strategy: kubernetes.Strategy{Service: service, UseCachedResources: true},
+			nodes: v4(0, 1), keep: v4(2, 3),
+		},
 
-		{name: "pods", strategy: kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods, PortName: adminName}, nodes: admin(0, 1), keep: admin(2, 3)},
-		{name: "pods, IPv6 like this node", strategy: kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods}, self: v6(0)[0], nodes: v6(0, 1), keep: v6(2, 3)},
+		{
+			name: "pods", strategy: kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods, PortName: adminName},
+			nodes: admin(0, 1), keep: admin(2, 3),
+		},
+		{
+			name: "pods, IPv6 like this node", strategy: kubernetes.Strategy{Source: kubernetes.Pods, Selector: pods},
+			self: v6(0)[0], nodes: v6(0, 1), keep: v6(2, 3),
+		},
 
-		{name: "endpoints", strategy: kubernetes.Strategy{Source: kubernetes.Endpoints, Service: dual, PortName: adminName}, nodes: admin(0, 1), keep: admin(2)},
+		{
+			name:     "endpoints",
+			strategy: kubernetes.Strategy{Source: kubernetes.Endpoints, Service: dual, PortName: adminName},
+			nodes:    admin(0, 1), keep: admin(2),
+		},
 		// Endpoints list terminating pods like ready ones here.
-		{name: "endpoints, with unready pods published", strategy: kubernetes.Strategy{Source: kubernetes.Endpoints, Service: early}, nodes: v4(0, 1, 2, 3)},
+		{
+			name:     "endpoints, with unready pods published",
+			strategy: kubernetes.Strategy{Source: kubernetes.Endpoints, Service: early}, nodes: v4(0, 1, 2, 3),
+		},
 	} {
 		s.Run(tt.name, func(t *testing.T) {
 			k := tt.strategy
@@ -120,9 +148,17 @@ func testAccess(s *space) {
 		strategy    kubernetes.Strategy
 		nodes, keep []cluster.Node
 	}{
-		{name: "service account", strategy: kubernetes.Strategy{APIServer: server, ServiceAccountPath: s.mount(s.token(account, nil))}, nodes: s.at(ipv4, port, 0, 1), keep: s.at(ipv4, port, 2, 3)},
+		{
+			name:     "service account",
+			strategy: kubernetes.Strategy{APIServer: server, ServiceAccountPath: s.mount(s.token(account, nil))},
+			nodes:    s.at(ipv4, port, 0, 1), keep: s.at(ipv4, port, 2, 3),
+		},
 		{name: "current context, with a token", strategy: kubernetes.Strategy{Kubeconfig: file}, nodes: s.at(ipv4, port, 4)},
-		{name: "context, with a certificate", strategy: kubernetes.Strategy{Kubeconfig: file, Context: "by certificate"}, nodes: s.at(ipv4, port, 0, 1), keep: s.at(ipv4, port, 2, 3)},
+		{
+			name:     "context, with a certificate",
+			strategy: kubernetes.Strategy{Kubeconfig: file, Context: "by certificate"}, nodes: s.at(ipv4, port, 0, 1),
+			keep: s.at(ipv4, port, 2, 3),
+		},
 	} {
 		s.Run(tt.name, func(t *testing.T) {
 			k := tt.strategy

@@ -81,14 +81,18 @@ func retained() int64 {
 func fill(b *testing.B, api client.Interface, slices, each int) (namespace string) {
 	b.Helper()
 	namespace = "large"
-	_, err := api.CoreV1().Namespaces().Create(b.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{})
+	_, err := api.CoreV1().Namespaces().Create(b.Context(),
+		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{})
 	if err != nil {
 		b.Fatal(err)
 	}
 	ready, name, number := true, portName, int32(port)
 	for i := range slices {
 		slice := &discoveryv1.EndpointSlice{
-			ObjectMeta:  metav1.ObjectMeta{Name: fmt.Sprintf("%s-%d", service, i), Labels: map[string]string{discoveryv1.LabelServiceName: service}},
+			ObjectMeta: metav1.ObjectMeta{
+				Name:   fmt.Sprintf("%s-%d", service, i),
+				Labels: map[string]string{discoveryv1.LabelServiceName: service},
+			},
 			AddressType: discoveryv1.AddressTypeIPv4,
 			Ports:       []discoveryv1.EndpointPort{{Name: &name, Port: &number}},
 		}

@@ -159,7 +159,8 @@ func (s *space) checkSettled(members []*member, late *member, exempt ...cluster.
 func failing(members []*member, says string) {
 	for _, m := range members {
 		m.await(fmt.Sprintf("a failure with %q", says), func(r node.Report) bool {
-			return r.State == status.SourceFailing && slices.ContainsFunc(r.Failures, func(f string) bool { return strings.Contains(f, says) })
+			return r.State == status.SourceFailing &&
+				slices.ContainsFunc(r.Failures, func(f string) bool { return strings.Contains(f, says) })
 		})
 	}
 }

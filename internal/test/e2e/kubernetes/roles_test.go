@@ -36,8 +36,14 @@ func testLeastRoles(s *space) {
 	s.setReady("web-0", true)
 	for _, src := range sources() {
 		group, resource, _ := strings.Cut(src.resource, "/")
-		missing := fmt.Sprintf(`its Role in namespace %q needs the rule {apiGroups: [%q], resources: [%q], verbs: ["list", "watch"]}`, s.name, group, resource)
-		for name, verbs := range map[string][]string{"list and watch": {"list", "watch"}, "nothing": nil, "list": {"list"}, "watch": {"watch"}} {
+		missing := fmt.Sprintf(`its Role in namespace %q needs the rule {apiGroups: [%q], resources: [%q], verbs: ["list", "watch"]}`,
+			s.name, group, resource)
+		for name, verbs := range map[string][]string{
+			"list and watch": {"list", "watch"},
+			"nothing":        nil,
+			"list":           {"list"},
+			"watch":          {"watch"},
+		} {
 			s.Run(src.name+"/"+name, func(t *testing.T) {
 				account := strings.ReplaceAll(src.name+" "+name, " ", "-")
 				s.addAccount(account)

@@ -53,14 +53,16 @@ func newSpaceFor(t *testing.T, r *rig, key string) *space {
 	sum := sha256.Sum256([]byte(key))
 	s := &space{T: t, rig: r, api: r.plane.Client(), name: fmt.Sprintf("test-%x", sum[:4])}
 	ctx := t.Context()
-	_, err := s.api.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.name}}, metav1.CreateOptions{})
+	_, err := s.api.CoreV1().Namespaces().Create(ctx,
+		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.name}}, metav1.CreateOptions{})
 	s.must(err)
 	s.addAccount(account)
 	s.serve(service, corev1.ServiceSpec{})
 	t.Cleanup(func() { // so that no other test's pods share the addresses, or are cut off
 		s.net.Heal(s.net.Hosts...)
 		none := int64(0)
-		err := s.api.CoreV1().Pods(s.name).DeleteCollection(context.Background(), metav1.DeleteOptions{GracePeriodSeconds: &none}, metav1.ListOptions{})
+		err := s.api.CoreV1().Pods(s.name).DeleteCollection(context.Background(),
+			metav1.DeleteOptions{GracePeriodSeconds: &none}, metav1.ListOptions{})
 		if err != nil {
 			t.Error(err)
 		}
@@ -116,7 +118,8 @@ func (s *space) revoke(account string) {
 // addAccount creates a service account.
 func (s *space) addAccount(name string) {
 	s.Helper()
-	_, err := s.api.CoreV1().ServiceAccounts(s.name).Create(s.Context(), &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
+	_, err := s.api.CoreV1().ServiceAccounts(s.name).Create(s.Context(),
+		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
 	s.must(err)
 }
 
@@ -173,7 +176,8 @@ func (s *space) create(name string, h *hosts.Host) *corev1.Pod {
 // assignHost gives a pod the addresses of a host. The pod isn't ready.
 func (s *space) assignHost(name string, h *hosts.Host) {
 	s.Helper()
-	s.patch(name, fmt.Sprintf(`{"status":{"phase":"Running","podIP":%[1]q,"podIPs":[{"ip":%[1]q},{"ip":%[2]q}],"conditions":[{"type":"Ready","status":"False"}]}}`, h.IPv4, h.IPv6))
+	s.patch(name, fmt.Sprintf(`{"status":{"phase":"Running","podIP":%[1]q,"podIPs":[{"ip":%[1]q},{"ip":%[2]q}],`+
+		`"conditions":[{"type":"Ready","status":"False"}]}}`, h.IPv4, h.IPv6))
 }
 
 // setReady makes a pod ready or unready.
@@ -185,7 +189,8 @@ func (s *space) setReady(name string, ready bool) {
 
 func (s *space) patch(name, status string) {
 	s.Helper()
-	_, err := s.api.CoreV1().Pods(s.name).Patch(s.Context(), name, types.StrategicMergePatchType, []byte(status), metav1.PatchOptions{}, "status")
+	_, err := s.api.CoreV1().Pods(s.name).Patch(s.Context(),
+		name, types.StrategicMergePatchType, []byte(status), metav1.PatchOptions{}, "status")
 	s.must(err)
 }
 

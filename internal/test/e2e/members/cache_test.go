@@ -80,7 +80,10 @@ type cacheCluster struct {
 func startCaches(t *testing.T, binary string) *cacheCluster {
 	t.Helper()
 	c := &cacheCluster{t: t, net: hosts.New(t, size)}
-	c.client = &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: c.net.Hosts[0].Dial, MaxIdleConnsPerHost: clients}}
+	c.client = &http.Client{
+		Timeout:   10 * time.Second,
+		Transport: &http.Transport{DialContext: c.net.Hosts[0].Dial, MaxIdleConnsPerHost: clients},
+	}
 	t.Cleanup(c.client.CloseIdleConnections)
 
 	for i := range size {

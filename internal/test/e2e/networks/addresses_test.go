@@ -50,10 +50,20 @@ func TestNetworksThatNeedNoSettings(t *testing.T) {
 		prefix string
 	}{
 		"a balancer's address on every host": {balancer, config{Hosts: []string{"10.96.0.9"}}, "10.77.0."},
-		"a cable without DHCP":               {"ip addr flush dev eth0; ip addr add 169.254.7.$N/16 dev eth0", config{Broadcast: true}, "169.254.7."},
-		"IPv6 with zones":                    {"ip addr flush dev eth0; ip addr add fe80::$N/64 dev eth0 nodad", config{Hosts: []string{"[fe80::1%eth0]:4370"}}, "[fe80::"},
-		"only packets for the subnet pass":   {drop("ip daddr != 10.77.0.0/24"), config{Broadcast: true}, "10.77.0."},
-		"long packets are lost":              {"ip link set eth0 gso_max_segs 1\n" + drop("meta length > 1280"), config{Hosts: []string{"10.77.0.1"}}, "10.77.0."},
+		"a cable without DHCP": {
+			"ip addr flush dev eth0; ip addr add 169.254.7.$N/16 dev eth0", config{Broadcast: true}, "169.254.7.",
+		},
+		"IPv6 with zones": {
+			"ip addr flush dev eth0; ip addr add fe80::$N/64 dev eth0 nodad",
+			config{Hosts: []string{"[fe80::1%eth0]:4370"}},
+			"[fe80::",
+		},
+		"only packets for the subnet pass": {drop("ip daddr != 10.77.0.0/24"), config{Broadcast: true}, "10.77.0."},
+		"long packets are lost": {
+			"ip link set eth0 gso_max_segs 1\n" + drop("meta length > 1280"),
+			config{Hosts: []string{"10.77.0.1"}},
+			"10.77.0.",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -92,7 +102,8 @@ func TestTemporaryAddressesAreAvoided(t *testing.T) {
 	all := hosts.New(t, 2).Hosts
 	shAll(t, all, `cd /proc/sys/net/ipv6/conf/eth0; echo 0 >accept_dad; echo 2 >use_tempaddr
 		ip addr add 2001:db8::$N/64 dev eth0 mngtmpaddr nodad valid_lft 3600 preferred_lft 3600`)
-	for deadline := soon(); strings.Contains(sh(t, all[1], "ip route get 2001:db8::1"), "src 2001:db8::2 "); time.Sleep(100 * time.Millisecond) {
+	route := func() string { return sh(t, all[1], "ip route get 2001:db8::1") }
+	for deadline := soon(); strings.Contains(route(), "src 2001:db8::2 "); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the kernel doesn't prefer a temporary address")
 		}
@@ -109,7 +120,10 @@ func TestTemplates(t *testing.T) {
 	t.Parallel()
 	const docker = "ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev docker0; ip link set docker0 up\n"
 	for _, tt := range []struct{ setup, setting, want string }{
-		{"ip addr flush dev eth0; ip addr add fd00::242:ac11:2/64 dev eth0 nodad", "CLUSTER_ADVERTISE={{ GetPrivateIP }}", "[fd00::242:ac11:2]:4370"},
+		{
+			"ip addr flush dev eth0; ip addr add fd00::242:ac11:2/64 dev eth0 nodad",
+			"CLUSTER_ADVERTISE={{ GetPrivateIP }}", "[fd00::242:ac11:2]:4370",
+		},
 		{"ip addr add fe80::1:2/64 dev eth0", `CLUSTER_ADVERTISE={{ GetInterfaceIPs "eth0" }}`, "10.77.0.1:4370"},
 		{uplink("203.0.114.1/24") + "ip addr add 2001:41d0::5/64 dev wan nodad", "CLUSTER_BIND={{ GetPrivateIP }}", "10.77.0.1:4370"},
 		{docker + "ip route add default dev eth0", "CLUSTER_ADVERTISE={{ GetPrivateIP }}", "10.77.0.1:4370"},

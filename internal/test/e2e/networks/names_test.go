@@ -101,14 +101,18 @@ func TestNames(t *testing.T) {
 		file, text, host string
 	}{
 		"the first server is silent": {file: "/etc/resolv.conf", text: "nameserver fd77::1\n" + server, host: "web.prod.test"},
-		"AAAA queries are dropped":   {zone: zone{DropAAAA: true}, file: "/etc/resolv.conf", text: server + "search a.test b.test prod.test\n", host: "web"},
-		"a final dot":                {file: "/etc/resolv.conf", text: server + "search wild.test\noptions ndots:5\n", host: "web.prod.test."},
-		"a host with a zone":         {file: "/etc/hosts", text: "fe80::1%eth0 web\n", host: "web"},
+		"AAAA queries are dropped": {
+			zone: zone{DropAAAA: true}, file: "/etc/resolv.conf", text: server + "search a.test b.test prod.test\n",
+			host: "web",
+		},
+		"a final dot":        {file: "/etc/resolv.conf", text: server + "search wild.test\noptions ndots:5\n", host: "web.prod.test."},
+		"a host with a zone": {file: "/etc/hosts", text: "fe80::1%eth0 web\n", host: "web"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			all := hosts.New(t, 2).Hosts
-			shAll(t, all, "ip addr flush dev eth0 scope link; ip addr add fe80::$N/64 dev eth0 nodad\n"+drop("ip6 daddr fd77::1 udp dport 53"))
+			shAll(t, all, "ip addr flush dev eth0 scope link; ip addr add fe80::$N/64 dev eth0 nodad\n"+
+				drop("ip6 daddr fd77::1 udp dport 53"))
 			tt.zone.File = tempFile(t, "10.77.0.1")
 			start(t, all[0], config{Zone: &tt.zone})
 

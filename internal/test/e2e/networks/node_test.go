@@ -142,7 +142,10 @@ func (cfg config) strategy() cluster.Strategy {
 		return gossip.Strategy{BroadcastOnly: true, IfAddr: "0.0.0.0"}
 	}
 	if l := cfg.DNS; l != nil {
-		return dns.Strategy{Queries: []string{service}, Servers: []string{l.Server}, Network: l.Network, Interval: l.Interval, Complete: l.Complete}
+		return dns.Strategy{
+			Queries: []string{service}, Servers: []string{l.Server}, Network: l.Network, Interval: l.Interval,
+			Complete: l.Complete,
+		}
 	}
 	if cfg.Registry == "" {
 		return static.Strategy{Hosts: cfg.Hosts}

@@ -215,6 +215,8 @@ func (w *world) move(i int, address string) {
 func (w *world) awaitApart(i, j int) {
 	want := contract.Pair{w.node(i), w.node(j)}
 	for _, n := range w.nodes {
-		n.Await(time.Now().Add(37*time.Second), fmt.Sprint("that these are apart: ", want), func(r report) bool { return slices.Contains(r.UnlinkedPairs, want) })
+		n.Await(time.Now().Add(37*time.Second), fmt.Sprint("that these are apart: ", want), func(r report) bool {
+			return slices.Contains(r.UnlinkedPairs, want)
+		})
 	}
 }

@@ -104,7 +104,8 @@ func (w *world) awaitLinks(since time.Time) (first, last time.Time) {
 	w.t.Helper()
 	for _, p := range pairs(len(w.nodes)) {
 		other := w.node(p.other)
-		w.nodes[p.node].Await(since.Add(waitLimit), fmt.Sprintf("a link with %s and a message after %s", other, since), func(r report) bool {
+		what := fmt.Sprintf("a link with %s and a message after %s", other, since)
+		w.nodes[p.node].Await(since.Add(waitLimit), what, func(r report) bool {
 			return !r.Linked[other].IsZero() && r.Heard[other].After(since)
 		})
 		r, _ := w.nodes[p.node].Report()

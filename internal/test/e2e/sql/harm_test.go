@@ -141,7 +141,8 @@ func checkTable(t *testing.T, s *server) {
 	})
 
 	t.Run("the table is created only at the start", func(t *testing.T) {
-		answers, stop := discover(t, sqltable.Strategy{DB: db, Table: "once", CreateTable: true, Interval: 100 * time.Millisecond}, selfIs("10.0.0.1:4370"))
+		answers, stop := discover(t,
+			sqltable.Strategy{DB: db, Table: "once", CreateTable: true, Interval: 100 * time.Millisecond}, selfIs("10.0.0.1:4370"))
 		defer stop()
 
 		awaitAnswer(t, answers, "")

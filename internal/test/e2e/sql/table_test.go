@@ -108,11 +108,13 @@ func checkRows(t *testing.T, db *sql.DB) {
 	var self atomic.Value
 	self.Store(cluster.Node("10.0.0.1:4370"))
 	// With this interval, rows expire after ten hours.
-	answers, stop := discover(t, sqltable.Strategy{DB: db, Cluster: "web", CreateTable: true, Interval: time.Hour, Wake: wake}, func() cluster.Node { return self.Load().(cluster.Node) })
+	answers, stop := discover(t, sqltable.Strategy{DB: db, Cluster: "web", CreateTable: true, Interval: time.Hour, Wake: wake},
+		func() cluster.Node { return self.Load().(cluster.Node) })
 	if a := awaitAnswer(t, answers, ""); !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.1:4370"}) {
 		t.Fatalf("at the start, got %+v; want only this node", a)
 	}
-	const other = "INSERT INTO cluster_nodes SELECT '%s', '%s', '10.0.0.%d:4370', renewed + 3600 * %d FROM cluster_nodes WHERE node = '10.0.0.1:4370'"
+	const other = "INSERT INTO cluster_nodes SELECT '%s', '%s', '10.0.0.%d:4370', " +
+		"renewed + 3600 * %d FROM cluster_nodes WHERE node = '10.0.0.1:4370'"
 	execute(t, db,
 		fmt.Sprintf(other, "alive", "web", 2, -9),
 		fmt.Sprintf(other, "expired", "web", 3, -11),
@@ -127,7 +129,8 @@ func checkRows(t *testing.T, db *sql.DB) {
 	}
 	stop()
 	var left string
-	if err := db.QueryRow("SELECT CONCAT(MIN(id), ', ', MAX(id), ', ', COUNT(*)) FROM cluster_nodes").Scan(&left); err != nil || left != "alive, of another cluster, 2" {
+	const summary = "SELECT CONCAT(MIN(id), ', ', MAX(id), ', ', COUNT(*)) FROM cluster_nodes"
+	if err := db.QueryRow(summary).Scan(&left); err != nil || left != "alive, of another cluster, 2" {
 		t.Errorf("after the end, the table has %s (%v)", left, err)
 	}
 }
@@ -137,7 +140,8 @@ func TestReadOnly(t *testing.T) {
 	t.Parallel()
 	s := newSQLite(t)
 	execute(t, s.open(t), createTable, "INSERT INTO cluster_nodes VALUES ('other', '', '10.0.0.2:4370', strftime('%s', 'now'))")
-	answers, stop := discover(t, sqltable.Strategy{DB: open(t, "sqlite", s.dsn+"?_pragma=query_only(1)")}, func() cluster.Node { return "10.0.0.1:4370" })
+	answers, stop := discover(t, sqltable.Strategy{DB: open(t, "sqlite", s.dsn+"?_pragma=query_only(1)")},
+		func() cluster.Node { return "10.0.0.1:4370" })
 	defer stop()
 	if a := <-answers; a.Err == nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) {
 		t.Errorf("got %+v; want the other node and an error", a)

@@ -65,7 +65,8 @@ func open(t *testing.T, browser context.Context, url string, s screen) *page {
 	scheme := &emulation.MediaFeature{Name: "prefers-color-scheme", Value: s.scheme}
 	p.do(
 		chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {
-			_, err := chromedp.Call(ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{scheme}})
+			_, err := chromedp.Call(ctx, emulation.SetEmulatedMedia,
+				emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{scheme}})
 			return err
 		}),
 		chromedp.EmulateViewport(s.width, 800),

@@ -12,7 +12,9 @@ import (
 )
 
 func TestNameAndMetadata(t *testing.T) {
-	c := clustertest.Start(t, 4, clustertest.Options{Mesh: mesh.Config{Cluster: "shop-prod", Meta: map[string]string{"version": "1.4.2", "zone": "eu-1"}}})
+	c := clustertest.Start(t, 4, clustertest.Options{
+		Mesh: mesh.Config{Cluster: "shop-prod", Meta: map[string]string{"version": "1.4.2", "zone": "eu-1"}},
+	})
 	for i, meta := range []map[string]string{{"version": "<b>1.5.0</b>"}, {"users": strings.Repeat("ann,", 2000)}} {
 		if err := c.Node(i + 2).Mesh().SetMeta(meta); err != nil {
 			t.Fatal(err)

@@ -20,9 +20,16 @@ func TestPage(t *testing.T) {
 		{name: "50 nodes", world: world{nodes: 50}, want: "This node is linked with all 49 others", rows: 20},
 		{name: "200 nodes", world: world{nodes: 200}, want: "This node is linked with all 199 others", rows: 20},
 		{name: "one of 5 is down", world: world{nodes: 5, down: 1}, want: "10.0.0.5:4370 isn’t linked", rows: 5},
-		{name: "some behind a name are down", world: world{nodes: 6, down: 3, named: true}, want: "linked with 2 others, but not with all", rows: 4},
+		{
+			name: "some behind a name are down", world: world{nodes: 6, down: 3, named: true},
+			want: "linked with 2 others, but not with all", rows: 4,
+		},
 		{name: "30 of 200 are down", world: world{nodes: 200, down: 30}, want: "30 nodes aren’t linked", rows: 40},
-		{name: "a pair is apart", world: world{nodes: 5, apart: [][2]int{{2, 4}}}, want: "all 4 others, but the cluster has a problem\n10.0.0.2:4370 and 10.0.0.4:4370 aren’t linked with each other", rows: 4},
+		{
+			name: "a pair is apart", world: world{nodes: 5, apart: [][2]int{{2, 4}}},
+			want: "all 4 others, but the cluster has a problem\n10.0.0.2:4370 and 10.0.0.4:4370 aren’t linked with each other",
+			rows: 4,
+		},
 		{name: "two halves of 50", world: world{nodes: 50, apart: halves(50)}, want: "600 pairs of other nodes aren’t linked", rows: 20},
 		{name: "discovery fails", world: world{nodes: 3, failing: true}, want: "Topology web: discovery fails", rows: 2},
 		{name: "not ready", world: world{nodes: 3, down: 2, unready: true}, want: "No other node is ready", rows: 4},

@@ -85,7 +85,8 @@ func Start(tb testing.TB, h *hosts.Host) *Plane {
 	tb.Helper()
 	p := &Plane{Addr: netip.AddrPortFrom(h.IPv4, Port), tb: tb, host: h, dir: tb.TempDir(), programs: os.Getenv(programsVariable)}
 	if p.programs == "" {
-		tb.Fatalf("%s is not set to the directory of etcd, kube-apiserver and kube-controller-manager: .ci/kubernetes builds them and sets it", programsVariable)
+		tb.Fatalf("%s is not set to the directory of etcd, kube-apiserver and kube-controller-manager: "+
+			".ci/kubernetes builds them and sets it", programsVariable)
 	}
 	keys := newPKI(tb, net.IP(h.IPv4.AsSlice()))
 	p.CA = keys.ca
@@ -100,7 +101,8 @@ func Start(tb testing.TB, h *hosts.Host) *Plane {
 	}))
 	p.etcd = newServer(tb, h, filepath.Join(p.programs, "etcd"), "--data-dir="+filepath.Join(p.dir, "etcd"), "--unsafe-no-fsync",
 		"--listen-client-urls="+etcdURL, "--advertise-client-urls="+etcdURL,
-		"--listen-peer-urls=http://127.0.0.1:2380", "--initial-advertise-peer-urls=http://127.0.0.1:2380", "--initial-cluster=default=http://127.0.0.1:2380")
+		"--listen-peer-urls=http://127.0.0.1:2380", "--initial-advertise-peer-urls=http://127.0.0.1:2380",
+		"--initial-cluster=default=http://127.0.0.1:2380")
 	p.api = p.newAPI(keys)
 	p.manager = p.newManager()
 	p.etcd.start()
