@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
@@ -50,7 +50,10 @@ func TestEventsIdentifyTheirLink(t *testing.T) {
 	inWorld(t, nodes("a:1"), func(w *world) {
 		src := w.startOne()
 		src.report(list("a:1"))
-		up := cluster.Event{Kind: cluster.NodeConnected, Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance, Topology: "test"}
+		up := cluster.Event{
+			Kind: cluster.NodeConnected, Time: time.Now(), Node: "a:1", Instance: w.me.Links()[0].Instance,
+			Topology: "test",
+		}
 		time.Sleep(time.Minute)
 
 		events := w.sup.Events(w.Context())
@@ -104,12 +107,16 @@ func TestCausesOfADisconnect(t *testing.T) {
 		want cluster.Cause
 		back cluster.Node // linked afterwards
 	}{
-		{"broken", func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, cluster.CauseLost, "a:1"},
-		{"crashed", func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, cluster.CauseLost, ""},
-		{"closed", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, cluster.CauseLeft, ""},
-		{"restarted", func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") }, cluster.CauseLost, "a:1"},
-		{"moved", func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, cluster.CauseMoved, "b:1"},
-		{"removed", func(_ *world, src *source) { src.report(list()) }, cluster.CauseDisconnected, ""},
+		{name: "broken", end: func(w *world, _ *source) { w.net.Break("me:1", "a:1") }, want: cluster.CauseLost, back: "a:1"},
+		{name: "crashed", end: func(w *world, _ *source) { w.net.Transport("a:1").Crash() }, want: cluster.CauseLost},
+		{name: "closed", end: func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, want: cluster.CauseLeft},
+		{
+			name: "restarted",
+			end:  func(w *world, _ *source) { w.net.Transport("a:1").Crash(); w.join("a:1"); w.link("a:1", "me:1") },
+			want: cluster.CauseLost, back: "a:1",
+		},
+		{name: "moved", end: func(w *world, _ *source) { _ = w.net.Transport("a:1").Move("b:1") }, want: cluster.CauseMoved, back: "b:1"},
+		{name: "removed", end: func(_ *world, src *source) { src.report(list()) }, want: cluster.CauseDisconnected},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			src := w.startPlain(cluster.WithRemoveGrace(0))
@@ -230,18 +237,18 @@ func TestTheLogSaysHowLongALinkHasLived(t *testing.T) {
 // The supervisor has its own copy of these names, and the status page shows them.
 func TestKindsAndCausesMatchTheSupervisors(t *testing.T) {
 	t.Parallel()
-	for public, own := range map[cluster.EventKind]status.Kind{
-		cluster.NodeConnected: status.NodeConnected, cluster.NodeDisconnected: status.NodeDisconnected,
-		cluster.ConnectFailed: status.ConnectFailed, cluster.DisconnectFailed: status.DisconnectFailed,
-		cluster.StrategyFailed: status.StrategyFailed, cluster.StrategyRecovered: status.StrategyRecovered,
+	for public, own := range map[cluster.EventKind]detail.Kind{
+		cluster.NodeConnected: detail.NodeConnected, cluster.NodeDisconnected: detail.NodeDisconnected,
+		cluster.ConnectFailed: detail.ConnectFailed, cluster.DisconnectFailed: detail.DisconnectFailed,
+		cluster.StrategyFailed: detail.StrategyFailed, cluster.StrategyRecovered: detail.StrategyRecovered,
 	} {
 		if string(public) != string(own) {
 			t.Errorf("the kind %q is %q in package status", public, own)
 		}
 	}
-	for public, own := range map[cluster.Cause]status.Cause{
-		cluster.CauseLost: status.CauseLost, cluster.CauseLeft: status.CauseLeft,
-		cluster.CauseMoved: status.CauseMoved, cluster.CauseDisconnected: status.CauseDisconnected,
+	for public, own := range map[cluster.Cause]detail.Cause{
+		cluster.CauseLost: detail.CauseLost, cluster.CauseLeft: detail.CauseLeft,
+		cluster.CauseMoved: detail.CauseMoved, cluster.CauseDisconnected: detail.CauseDisconnected,
 	} {
 		if string(public) != string(own) {
 			t.Errorf("the cause %q is %q in package status", public, own)
@@ -311,12 +318,15 @@ func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
 		after       time.Duration
 		warnings    int
 	}{
-		{"dropped", list("me:1", "a:1"), list("me:1", "b:1"), time.Second, 0},
-		{"no longer hinted", hint("me:1", "a:1"), hint("me:1", "b:1"), time.Second, 0},
-		{"kept", withUnready, list("me:1", "b:1"), 10 * time.Second, 0},
-		{"cached", polled(list("me:1", "a:1", "gone:1")), polled(list("me:1", "b:1")), 40 * time.Second, 0},
-		{"cached hints", polled(hint("me:1", "a:1", "gone:1")), polled(hint("me:1", "b:1")), 40 * time.Second, 0},
-		{"outlasts a cache", polled(list("me:1", "a:1", "gone:1")), list("me:1", "b:1"), 2 * time.Minute, 2},
+		{name: "dropped", first: list("me:1", "a:1"), then: list("me:1", "b:1"), after: time.Second},
+		{name: "no longer hinted", first: hint("me:1", "a:1"), then: hint("me:1", "b:1"), after: time.Second},
+		{name: "kept", first: withUnready, then: list("me:1", "b:1"), after: 10 * time.Second},
+		{name: "cached", first: polled(list("me:1", "a:1", "gone:1")), then: polled(list("me:1", "b:1")), after: 40 * time.Second},
+		{name: "cached hints", first: polled(hint("me:1", "a:1", "gone:1")), then: polled(hint("me:1", "b:1")), after: 40 * time.Second},
+		{
+			name: "outlasts a cache", first: polled(list("me:1", "a:1", "gone:1")), then: list("me:1", "b:1"),
+			after: 2 * time.Minute, warnings: 2,
+		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inWorld(t, nodes("a:1", "b:1"), func(w *world) {

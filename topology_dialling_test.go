@@ -11,12 +11,13 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -52,9 +53,13 @@ func TestRule04_ALostNodeIsDialledImmediately(t *testing.T) {
 		lose   func(w *world)
 		within time.Duration
 	}{
-		{"lost", 50 * time.Second, func(w *world) { w.net.Break("me:1", "a:1") }, 0},
-		{"restarted", 50 * time.Second, func(w *world) { w.net.Transport("a:1").Crash(); w.join("a:1") }, 0},
-		{"a link that breaks again and again", 10 * time.Millisecond, func(w *world) { w.net.Break("me:1", "a:1") }, 100 * time.Millisecond},
+		{name: "lost", lived: 50 * time.Second, lose: func(w *world) { w.net.Break("me:1", "a:1") }, within: 0},
+		{name: "restarted", lived: 50 * time.Second, lose: func(w *world) { w.net.Transport("a:1").Crash(); w.join("a:1") }, within: 0},
+		{
+			name: "a link that breaks again and again", lived: 10 * time.Millisecond,
+			lose:   func(w *world) { w.net.Break("me:1", "a:1") },
+			within: 100 * time.Millisecond,
+		},
 	} {
 		runInWorld(t, tt.name, nodes("a:1"), func(w *world) {
 			tr := &dialRecorder{Transport: w.me, delay: time.Nanosecond} // so that no dial ends in the middle of a restart
@@ -226,7 +231,8 @@ func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
 		events := w.sup.Events(w.Context())
 		src.report(list("me:1", "other-name@me:1", "myself:1", "web:1"))
 		time.Sleep(time.Hour)
-		w.wantEvents("dialling itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks}, cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
+		w.wantEvents("dialling itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks},
+			cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
 		if n := len(tr.since(time.Time{}, "me:1")) + len(tr.since(time.Time{}, "other-name@me:1")); n > 0 {
 			w.Errorf("dialled itself %d times", n)
 		}
@@ -306,10 +312,14 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 		away time.Duration
 		want []cluster.Node
 	}{
-		{"lost", crash, hintTTL - maxBackoff - 1, nodes("a:1")},
-		{"lost for too long", crash, hintTTL, nil},
-		{"left", func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, time.Second, nil},
-		{"dropped", func(w *world, s *source) { crash(w, s); s.report(list("seed:1", "a:1")); s.drop("seed:1") }, time.Second, nil},
+		{name: "lost", lose: crash, away: hintTTL - maxBackoff - 1, want: nodes("a:1")},
+		{name: "lost for too long", lose: crash, away: hintTTL, want: nil},
+		{name: "left", lose: func(w *world, _ *source) { _ = w.net.Transport("a:1").Close() }, away: time.Second, want: nil},
+		{
+			name: "dropped",
+			lose: func(w *world, s *source) { crash(w, s); s.report(list("seed:1", "a:1")); s.drop("seed:1") },
+			away: time.Second, want: nil,
+		},
 	} {
 		runInWorld(t, tt.name, nodes("seed:1", "a:1"), func(w *world) {
 			w.link("seed:1", "a:1")
@@ -320,7 +330,7 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 			tt.lose(w, src)
 			time.Sleep(tt.away)
 			if tt.want != nil {
-				w.wantListing("a:1", status.Remembered)
+				w.wantListing("a:1", detail.Remembered)
 			} else {
 				w.wantListing("a:1", "")
 			}
@@ -328,7 +338,8 @@ func TestRule04_ALostPeerIsRemembered(t *testing.T) {
 			w.join("a:1")
 			time.Sleep(maxBackoff)
 			w.wantLinked("back", tt.want...)
-			if left := hidden.Get(w.sup).Status().Reported; len(left) > len(tt.want) || len(left) > 0 && left[0].Listing == status.Remembered {
+			if left := hidden.Get(w.sup).Status().Reported; len(left) > len(tt.want) ||
+				len(left) > 0 && left[0].Listing == detail.Remembered {
 				w.Errorf("still remembered: %+v", left)
 			}
 		})

@@ -96,58 +96,55 @@ func TestDoctor(t *testing.T) {
 		says                       says
 		noted                      bool // the check of the links has a note
 	}{
-		{"healthy", testSecret, "web", url, nil, says{"source": "2 nodes", "node " + second: "", "links": ""}, false},
+		{name: "healthy", secret: testSecret, cluster: "web", url: url, says: says{"source": "2 nodes", "node " + second: "", "links": ""}},
 		{
-			"two sources", testSecret, "web", "static://" + first + " static://" + second,
-			nil,
-			says{"source static-2": second, "links": ""},
-			false,
-		},
-		{"one seed", testSecret, "web", "static://" + second, nil, says{"links": first + " … CLUSTER_NAME"}, true},
-		{"alone", testSecret, "", "static://" + alone, nil, says{"links": alone}, true},
-		{"no secret", "", "web", url, []string{"secret"}, says{"secret": "CLUSTER_SECRET … openssl rand"}, false},
-		{"a short secret", "abc", "web", url, []string{"secret"}, says{"secret": "CLUSTER_SECRET … 3 … 16"}, false},
-		{
-			"another secret", "another secret of the tests", "web", url,
-			[]string{"secret " + first, "secret " + second},
-			says{"secret " + first: wrongSecret},
-			false,
+			name: "two sources", secret: testSecret, cluster: "web", url: "static://" + first + " static://" + second,
+			says: says{"source static-2": second, "links": ""},
 		},
 		{
-			"another cluster", testSecret, "billing", url,
-			[]string{"cluster name " + first, "cluster name " + second},
-			says{"cluster name " + first: `"web" … "billing" … ` + wrongName},
-			false,
+			name: "one seed", secret: testSecret, cluster: "web", url: "static://" + second,
+			says: says{"links": first + " … CLUSTER_NAME"}, noted: true,
+		},
+		{name: "alone", secret: testSecret, url: "static://" + alone, says: says{"links": alone}, noted: true},
+		{name: "no secret", cluster: "web", url: url, problems: []string{"secret"}, says: says{"secret": "CLUSTER_SECRET … openssl rand"}},
+		{
+			name: "a short secret", secret: "abc", cluster: "web", url: url, problems: []string{"secret"},
+			says: says{"secret": "CLUSTER_SECRET … 3 … 16"},
 		},
 		{
-			"closed port", testSecret, "web", url + "," + closed,
-			[]string{"port " + closed},
-			says{"port " + closed: tcpmesh.Advice(syscall.ECONNREFUSED)},
-			false,
+			name: "another secret", secret: "another secret of the tests", cluster: "web", url: url,
+			problems: []string{"secret " + first, "secret " + second},
+			says:     says{"secret " + first: wrongSecret},
 		},
 		{
-			"the address of another node", testSecret, "web", "static://" + impostor,
-			[]string{"address " + impostor},
-			says{"address " + impostor: errAnotherNode.Error() + " … CLUSTER_ADVERTISE=" + impostor + " "},
-			false,
+			name: "another cluster", secret: testSecret, cluster: "billing", url: url,
+			problems: []string{"cluster name " + first, "cluster name " + second},
+			says:     says{"cluster name " + first: `"web" … "billing" … ` + wrongName},
 		},
 		{
-			"each problem", testSecret, "web", url + "," + closed + "," + impostor + "," + foreign,
-			[]string{"port " + closed, "address " + impostor, "cluster name " + foreign},
-			says{"node " + second: ""},
-			false,
+			name: "closed port", secret: testSecret, cluster: "web", url: url + "," + closed,
+			problems: []string{"port " + closed},
+			says:     says{"port " + closed: tcpmesh.Advice(syscall.ECONNREFUSED)},
 		},
 		{
-			"another protocol", testSecret, "web", "static://" + web,
-			[]string{"handshake " + web},
-			says{"handshake " + web: "memberlist"},
-			false,
+			name: "the address of another node", secret: testSecret, cluster: "web", url: "static://" + impostor,
+			problems: []string{"address " + impostor},
+			says:     says{"address " + impostor: errAnotherNode.Error() + " … CLUSTER_ADVERTISE=" + impostor + " "},
 		},
 		{
-			"two nodes with one address", testSecret, "web", "static://" + first + "," + impostor,
-			[]string{"address " + impostor},
-			says{"address " + impostor: "CLUSTER_ADVERTISE"},
-			false,
+			name: "each problem", secret: testSecret, cluster: "web", url: url + "," + closed + "," + impostor + "," + foreign,
+			problems: []string{"port " + closed, "address " + impostor, "cluster name " + foreign},
+			says:     says{"node " + second: ""},
+		},
+		{
+			name: "another protocol", secret: testSecret, cluster: "web", url: "static://" + web,
+			problems: []string{"handshake " + web},
+			says:     says{"handshake " + web: "memberlist"},
+		},
+		{
+			name: "two nodes with one address", secret: testSecret, cluster: "web", url: "static://" + first + "," + impostor,
+			problems: []string{"address " + impostor},
+			says:     says{"address " + impostor: "CLUSTER_ADVERTISE"},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -222,7 +219,10 @@ func TestDoctorAsksTheSource(t *testing.T) {
 		{"no role", kubernetesAPI(t, http.StatusForbidden, forbidden), `{apiGroups: ["discovery.k8s.io"]`},
 		{"no pod is ready", kubernetesAPI(t, http.StatusOK, unready) + "&port=1", "/readyz"},
 		{"no such name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "DNS"},
-		{"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t), "name=wbe.internal. server=127.0.0.1:"},
+		{
+			"which name", "dns://wbe.internal.?port=4370&complete=true&interval=10ms&servers=" + nameserver(t),
+			"name=wbe.internal. server=127.0.0.1:",
+		},
 		{"no pod in DNS", "kubernetes-dns://prod/web?port=4370&interval=10ms&servers=" + nameserver(t), "publishNotReadyAddresses: true"},
 		{"no file", "hostsfile://" + filepath.ToSlash(t.TempDir()) + "/hosts", "hosts"},
 	} {
@@ -263,11 +263,15 @@ func nameserver(t *testing.T) (addr string) {
 		t.Fatal(err)
 	}
 	ready, ended := make(chan struct{}), make(chan error, 1)
-	server := &miekg.Server{PacketConn: conn, NotifyStartedFunc: func() { close(ready) }, Handler: miekg.HandlerFunc(func(w miekg.ResponseWriter, q *miekg.Msg) {
-		reply := new(miekg.Msg).SetRcode(q, miekg.RcodeNameError)
-		reply.RecursionAvailable = true
-		_ = w.WriteMsg(reply)
-	})}
+	server := &miekg.Server{
+		PacketConn:        conn,
+		NotifyStartedFunc: func() { close(ready) },
+		Handler: miekg.HandlerFunc(func(w miekg.ResponseWriter, q *miekg.Msg) {
+			reply := new(miekg.Msg).SetRcode(q, miekg.RcodeNameError)
+			reply.RecursionAvailable = true
+			_ = w.WriteMsg(reply)
+		}),
+	}
 	go func() { ended <- server.ActivateAndServe() }()
 	<-ready
 	t.Cleanup(func() {
@@ -318,7 +322,9 @@ func TestDiscoverWatches(t *testing.T) {
 	out, status := make(feed), make(chan int)
 	go func() {
 		defer close(out)
-		status <- run(ctx, []string{"discover", "hostsfile://" + filepath.ToSlash(hosts) + "?interval=10ms", "-watch", "-json"}, out, &bytes.Buffer{})
+		status <- run(ctx, []string{
+			"discover", "hostsfile://" + filepath.ToSlash(hosts) + "?interval=10ms", "-watch", "-json",
+		}, out, &bytes.Buffer{})
 	}()
 	first := <-out
 	write("10.0.0.2")
@@ -327,13 +333,19 @@ func TestDiscoverWatches(t *testing.T) {
 		second = <-out
 	}
 	cancel()
-	if got := []string{first, second}; <-status != exitOK || !slices.Equal(got, []string{"{\"nodes\":[\"10.0.0.1:4370\"],\"complete\":true}\n", "{\"nodes\":[\"10.0.0.2:4370\"],\"complete\":true}\n"}) {
+	want := []string{
+		"{\"nodes\":[\"10.0.0.1:4370\"],\"complete\":true}\n",
+		"{\"nodes\":[\"10.0.0.2:4370\"],\"complete\":true}\n",
+	}
+	if got := []string{first, second}; <-status != exitOK || !slices.Equal(got, want) {
 		t.Errorf("it printed %q", got)
 	}
 }
 
 func TestUsage(t *testing.T) {
-	for _, args := range [][]string{nil, {"dotcor"}, {"doctor", "-watch", "static://a"}, {"discover", "static://a", "b"}, {"discover", "-x"}} {
+	for _, args := range [][]string{
+		nil, {"dotcor"}, {"doctor", "-watch", "static://a"}, {"discover", "static://a", "b"}, {"discover", "-x"},
+	} {
 		expect(t, exitUsage, args, "usage: cluster discover")
 	}
 	expect(t, exitUsage, []string{"discover", "static://a?prot=1"}, `"prot"`, "static://HOSTS?NAME=VALUE", "port")

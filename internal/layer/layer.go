@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/libcluster-go/cluster/internal/status"
+	"github.com/libcluster-go/cluster/internal/detail"
 )
 
 // A Layer has work that needs this node's links. The supervisor calls its methods from any goroutine, and calls may
@@ -15,7 +15,7 @@ type Layer interface {
 	// Finish does the layer's part in one step of leaving the cluster. It returns nil at once if the layer has none.
 	Finish(ctx context.Context, step Step) error
 	// Describe adds the layer's part to a status. It must not block.
-	Describe(st *status.Status)
+	Describe(st *detail.Status)
 }
 
 // A Step says what a node that leaves the cluster asks of its layers.
@@ -39,8 +39,9 @@ const (
 	Crash
 )
 
-// ErrValuesLeft is wrapped by the error of a handover that has failed. Its text follows the number of values.
-var ErrValuesLeft = errors.New("values were not handed over")
+// ErrNotHandedOver is wrapped by the error of a layer whose handover has failed. The layer says what is left, in front
+// of this text.
+var ErrNotHandedOver = errors.New("not handed over")
 
 // JoinDrainAndStop joins the errors of a drain and of the stop that has followed it. The stop tries the handover again,
 // so if both report values that are left, only the stop's report stays.
@@ -92,7 +93,7 @@ func (s *Stack) Finish(ctx context.Context, step Step) error {
 }
 
 // Describe adds each layer's part to a status.
-func (s *Stack) Describe(st *status.Status) {
+func (s *Stack) Describe(st *detail.Status) {
 	for l := range s.all {
 		l.Describe(st)
 	}

@@ -53,7 +53,8 @@ func TestStaysLinked(t *testing.T) {
 					time.Sleep(10 * time.Minute)
 				})
 				warnings := strings.Count(log, "level=WARN")
-				if strings.Count(log, " node=") != 2 || warnings > 1 || (warnings == 1) != (tt.warning != "") || !strings.Contains(log, tt.warning) {
+				if strings.Count(log, " node=") != 2 || warnings > 1 ||
+					(warnings == 1) != (tt.warning != "") || !strings.Contains(log, tt.warning) {
 					t.Errorf("the log has %d warnings, want %q:\n%s", warnings, tt.warning, log)
 				}
 				if n := strings.Count(log, "no nodes found"); n > 1 {
@@ -73,17 +74,20 @@ func TestCachedAnswerWithoutPeers(t *testing.T) {
 		lasts, interval time.Duration
 		warnings        int // one that the name is missing, and one that the node is alone
 	}{
-		{"NXDOMAIN", 30 * time.Second, 0, 0},
-		{"NXDOMAIN", 30 * time.Second, 100 * time.Millisecond, 0},
-		{"NXDOMAIN", 30 * time.Second, time.Minute, 0},
-		{"NXDOMAIN", time.Minute, 0, 2},
-		{"NXDOMAIN", time.Minute, time.Minute, 2},
-		{onlySelf, 30 * time.Second, 0, 0},
-		{onlySelf, time.Minute, 0, 1},
+		{answer: "NXDOMAIN", lasts: 30 * time.Second, interval: 0, warnings: 0},
+		{answer: "NXDOMAIN", lasts: 30 * time.Second, interval: 100 * time.Millisecond, warnings: 0},
+		{answer: "NXDOMAIN", lasts: 30 * time.Second, interval: time.Minute, warnings: 0},
+		{answer: "NXDOMAIN", lasts: time.Minute, interval: 0, warnings: 2},
+		{answer: "NXDOMAIN", lasts: time.Minute, interval: time.Minute, warnings: 2},
+		{answer: onlySelf, lasts: 30 * time.Second, interval: 0, warnings: 0},
+		{answer: onlySelf, lasts: time.Minute, interval: 0, warnings: 1},
 	} {
 		t.Run(fmt.Sprintf("%s for %s with the interval %s", tt.answer, tt.lasts, tt.interval), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := Strategy{Queries: []string{"web."}, Servers: []string{"10.0.0.53"}, Network: "ip4", Complete: true, Interval: tt.interval}
+				s := Strategy{
+					Queries: []string{"web."}, Servers: []string{"10.0.0.53"}, Network: "ip4", Complete: true,
+					Interval: tt.interval,
+				}
 				f := &fake{says: map[string]string{"web. A": tt.answer}}
 				log := supervise(t, faked{s, f}, func() {
 					time.Sleep(tt.lasts)

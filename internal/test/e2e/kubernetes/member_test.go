@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/status"
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/status"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
 	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/node"
@@ -159,7 +159,8 @@ func (s *space) checkSettled(members []*member, late *member, exempt ...cluster.
 func failing(members []*member, says string) {
 	for _, m := range members {
 		m.await(fmt.Sprintf("a failure with %q", says), func(r node.Report) bool {
-			return r.State == status.SourceFailing && slices.ContainsFunc(r.Failures, func(f string) bool { return strings.Contains(f, says) })
+			return r.State == status.SourceFailing &&
+				slices.ContainsFunc(r.Failures, func(f string) bool { return strings.Contains(f, says) })
 		})
 	}
 }
