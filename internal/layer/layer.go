@@ -44,9 +44,9 @@ const (
 var ErrNotHandedOver = errors.New("not handed over")
 
 // JoinDrainAndStop joins the errors of a drain and of the stop that has followed it. The stop tries the handover again,
-// so if both report values that are left, only the stop's report stays.
+// so if both report that it has failed, only the stop's report stays.
 func JoinDrainAndStop(drainErr, stopErr error) error {
-	if !errors.Is(stopErr, ErrValuesLeft) {
+	if !errors.Is(stopErr, ErrNotHandedOver) {
 		return errors.Join(drainErr, stopErr)
 	}
 
@@ -54,7 +54,7 @@ func JoinDrainAndStop(drainErr, stopErr error) error {
 	if joined, ok := drainErr.(interface{ Unwrap() []error }); ok { // a drain joins the errors of its steps
 		parts = slices.Clone(joined.Unwrap())
 	}
-	parts = slices.DeleteFunc(parts, func(err error) bool { return errors.Is(err, ErrValuesLeft) })
+	parts = slices.DeleteFunc(parts, func(err error) bool { return errors.Is(err, ErrNotHandedOver) })
 	return errors.Join(append(parts, stopErr)...)
 }
 
