@@ -300,3 +300,14 @@ func TestRule04_AConnectThatHasBecomeSlowSucceeds(t *testing.T) {
 		}
 	})
 }
+
+func TestRule04_AHandshakeThatHasBecomeSlowSucceeds(t *testing.T) {
+	runOnSite(t, "four seconds for each round trip", func(s *site) {
+		s.form(2, hostRange(0, 2))
+		s.net.Cut(hostIP(0), hostIP(1))
+		longOutage(2 * time.Minute)
+		s.net.Delay(2 * time.Second)
+		s.net.Heal()
+		s.wantFullMeshAfter(2 * time.Minute)
+	})
+}
