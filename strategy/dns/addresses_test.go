@@ -1,8 +1,9 @@
-package cluster_test
+package dns
 
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -15,7 +16,6 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -51,10 +51,11 @@ func strategiesFor(t *testing.T, names []string, table hostTable) map[string]clu
 	return map[string]cluster.Strategy{
 		"static":    static.Strategy{Hosts: names},
 		"hostsfile": hostsfile.Strategy{Path: path},
-		"dns":       dns.Strategy{Queries: names, Resolver: resolve},
+		"dns":       Strategy{Queries: names, Resolver: resolve},
 	}
 }
 
+// This test covers the other strategies too. In the root package, it would add our DNS library to every user's go.sum.
 func TestNamesWithUselessAddresses(t *testing.T) {
 	names := []string{"web-1", "web-2", "web-3"}
 	// The answers are for a host's own name, and for the other hosts' names. N stands for the host's number.
@@ -80,7 +81,8 @@ func TestNamesWithUselessAddresses(t *testing.T) {
 						around := hidden.Ref(&config)
 						around.Network, around.Resolver = virtualMachine{around.Network}, table
 						topology := cluster.Topology{Name: "web", Strategy: strategiesFor(t, names, table)[strategy]}
-						sup, err := cluster.Start([]cluster.Topology{topology}, cluster.WithMesh(config), quiet())
+						quiet := cluster.WithLogger(slog.New(slog.DiscardHandler))
+						sup, err := cluster.Start([]cluster.Topology{topology}, cluster.WithMesh(config), quiet)
 						must(t, err)
 						defer sup.Stop()
 						all = append(all, sup)
