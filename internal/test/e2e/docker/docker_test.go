@@ -145,9 +145,9 @@ func testCompose(t *testing.T, compose string) {
 	}
 }
 
-// hostAddress returns an address at which containers reach this machine.
-func hostAddress(t *testing.T) string {
-	t.Helper()
+// testPublishedPorts links containers only through the published ports of their host.
+func testPublishedPorts(t *testing.T) {
+	t.Parallel()
 	bridge, err := net.InterfaceByName("docker0")
 	if err != nil {
 		t.Fatal(err)
@@ -156,13 +156,7 @@ func hostAddress(t *testing.T) string {
 	if err != nil || len(addrs) == 0 {
 		t.Fatalf("docker0 has no address: %v", err)
 	}
-	return addrs[0].(*net.IPNet).IP.String()
-}
-
-// testPublishedPorts links containers only through the published ports of their host.
-func testPublishedPorts(t *testing.T) {
-	t.Parallel()
-	host := hostAddress(t)
+	host := addrs[0].(*net.IPNet).IP.String()
 	line := printed(t, "\n    (docker run .*)")
 	addresses := []string{host + ":43701", host + ":43702", host + ":43703"}
 	var nodes []*program.Program

@@ -4,13 +4,11 @@ package docker_test
 
 import (
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -28,16 +26,13 @@ func testSwarm(t *testing.T, dir string) {
 	do(t, printed(t, "\n    (docker network create .*)"))
 	t.Cleanup(func() { do(t, "docker network rm "+name) })
 
-	// Docker forwards names that it doesn't know yet to a DNS server. Nothing answers at this address.
-	dns := "127.0.0.1"
 	recipe := printed(t, `\n    (docker service create (?:.*\\\n)*.*)`)
 	if os.Getenv("CLUSTER_FULL") != "" {
-		dns = denyAllNames(t)
 		recipe = strings.Replace(recipe, name+" tasks.", buildOnBusybox(t, dir)+" tasks.", 1)
 	} else {
 		recipe = regexp.MustCompile(`--health-\S+ ('.*'|\S+)`).ReplaceAllString(recipe, "")
 	}
-	createService(t, recipe, dns)
+	createService(t, recipe)
 
 	log := program.Start(t, "the service", command("docker service logs --follow "+name))
 	for _, replicas := range []int{5, 8, 5} {
@@ -48,10 +43,12 @@ func testSwarm(t *testing.T, dir string) {
 	}
 }
 
-// createService runs the recipe's command with an image that is in no registry.
-func createService(t *testing.T, recipe, dns string) {
+// createService runs the recipe's command.
+func createService(t *testing.T, recipe string) {
 	t.Helper()
-	here := "create --detach --no-resolve-image --dns " + dns + " --dns-option timeout:1 --dns-option attempts:1"
+	// The image is in no registry. Docker forwards names that it doesn't know yet to the
+	// host's DNS server, which doesn't answer in this test.
+	const here = "create --detach --no-resolve-image --dns 127.0.0.1 --dns-option timeout:1 --dns-option attempts:1"
 	shell := command("sh -ec")
 	shell.Args = append(shell.Args, strings.Replace(recipe, "create", here, 1))
 	if out, err := shell.CombinedOutput(); err != nil {
@@ -104,33 +101,4 @@ RUN ["/bin/busybox", "--install", "-s", "/bin"]
 	do(t, "docker build -t "+image+" "+context)
 	t.Cleanup(func() { do(t, "docker rmi --force "+image) })
 	return image
-}
-
-// denyAllNames runs a DNS server that says of each name that it doesn't exist, and returns its address. Until a task is
-// healthy, that is what the host's DNS server answers for the service's tasks. Without an answer, no node starts alone.
-func denyAllNames(t *testing.T) (address string) {
-	t.Helper()
-	address = hostAddress(t)
-	conn, err := new(net.ListenConfig).ListenPacket(t.Context(), "udp", address+":53")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	var server sync.WaitGroup
-	server.Go(func() {
-		for message := make([]byte, 512); ; {
-			n, from, err := conn.ReadFrom(message)
-			if err != nil {
-				return
-			}
-			// These flags turn a query into a recursive server's answer with the code NXDOMAIN (RFC 1035, 4.1.1).
-			message[2], message[3] = 0x81, 0x83
-			_, _ = conn.WriteTo(message[:n], from) // the client asks again
-		}
-	})
-	t.Cleanup(func() {
-		_ = conn.Close()
-		server.Wait()
-	})
-	return address
 }
