@@ -1,0 +1,54 @@
+// This is the rate limiter of sharing-work.md.
+
+package docs_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/rpc"
+)
+
+// countAfterACrash kills the node that has a user's count, and then counts one more request through a typed call.
+func countAfterACrash(t *testing.T, options keyed.Options[int]) (int, error) {
+	t.Helper()
+	count := rpc.Method[string, int]{Name: "count"}
+	c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+		counts, err := keyed.New(n.Supervisor, "counts", options)
+		must(t, err)
+		must(t, count.Serve(n.Supervisor, func(ctx context.Context, user string) (total int, err error) {
+			err = counts.Do(ctx, user, func(n *int) error { *n++; total = *n; return nil })
+			return total, err
+		}))
+	}})
+	owner := ownerOf(t, c, "ann")
+	caller := c.Node((owner + 1) % 3).Supervisor
+	_, err := count.CallOwner(t.Context(), caller, "ann", "ann")
+	must(t, err)
+
+	c.Crash(owner)
+	time.Sleep(time.Second)
+	return count.CallOwner(t.Context(), caller, "ann", "ann")
+}
+
+func TestRateLimiterKeepsAnsweringAfterACrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		options := keyed.Options[int]{IdleTimeout: time.Minute, MaxValues: 100_000, FailoverDelay: -1}
+		if got, err := countAfterACrash(t, options); got != 1 || err != nil {
+			t.Errorf("got %d, %v; want a count that has started from zero", got, err)
+		}
+	})
+}
+
+func TestTypedCallPassesOnErrUnavailable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if _, err := countAfterACrash(t, keyed.Options[int]{}); !errors.Is(err, keyed.ErrUnavailable) {
+			t.Errorf("got %v, want keyed.ErrUnavailable", err)
+		}
+	})
+}
