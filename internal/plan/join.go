@@ -12,7 +12,7 @@ import (
 // A new node can't tell whether it is the first, or cut off. So it first dials every node that it hears of. If a peer
 // has joined, it joins too. Otherwise it would start a cluster, which takes as many nodes as the operator has asked
 // for, and no sign of a cluster that is already running (bootstrapObstacle). Without any peer, it also gives the others
-// time to find it (aloneObstacle). The signs are best effort; see "Joining" in docs/deploying.md.
+// time to find it (aloneObstacle). The signs are best effort; see "Joining" in docs/internals.md.
 //
 // An obstacle is a sentence for the operator, which the log and /readyz show. The empty string means that there is none.
 

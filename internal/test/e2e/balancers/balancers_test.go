@@ -20,10 +20,10 @@ import (
 	"time"
 )
 
-// fromGuide returns the group of a pattern in the guide to deploying.
+// fromGuide returns the group of a pattern in the guide to load balancers.
 func fromGuide(t *testing.T, pattern string) string {
 	t.Helper()
-	guide, err := os.ReadFile("../../../../docs/deploying.md")
+	guide, err := os.ReadFile("../../../../docs/load-balancers.md")
 	if err != nil {
 		t.Fatal(err)
 	}

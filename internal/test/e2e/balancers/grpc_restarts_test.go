@@ -133,12 +133,12 @@ func TestGRPCRestartsBehindBalancers(t *testing.T) {
 // grpcConfigOf makes the changes that the guide lists for gRPC.
 func grpcConfigOf(t *testing.T, balancer string) string {
 	t.Helper()
-	text, section := configOf(t, balancer), fromGuide(t, "(?s)### gRPC(.*?)\n## ")
+	text, section := configOf(t, balancer), fromGuide(t, "(?s)\n## gRPC\n(.*)")
 	for _, change := range regexp.MustCompile(balancer+" . `(.*)` . `(.*)`").FindAllStringSubmatch(section, -1) {
 		text = strings.ReplaceAll(text, change[1], change[2])
 	}
 	if balancer == "Caddy" {
-		text = fromGuide(t, "(?s)### gRPC.*?```caddyfile\n(.*?)```") + text
+		text = fromGuide(t, "(?s)\n## gRPC\n.*?```caddyfile\n(.*?)```") + text
 	}
 	return text
 }

@@ -42,7 +42,7 @@ func testStalledRelease(a *app) {
 	g.playInIdleRooms(2)
 
 	// The good release is revision 1. A plain undo would return to the first bad release.
-	a.shell(readme.Kubernetes(a, `(kubectl rollout undo deployment/web --to-revision=)`) + "1")
+	a.shell(readme.Operating(a, `(kubectl rollout undo deployment/web --to-revision=)`) + "1")
 	a.shell("kubectl rollout status deployment/web; kubectl set env deployment/web RELEASE=good")
 	a.shell("kubectl rollout status deployment/web")
 	a.awaitPods(replicas)
