@@ -16,7 +16,8 @@ const maxMissing = 8
 //
 // If no other node answers, this node becomes ready anyway, within about 35 seconds. That way, your service also works
 // with just one instance. While a ready node is alone, it owns every key. If that is unsafe for your service, see
-// [WithBootstrapExpect]. To cover a later partition too, reject requests while [Members.Len] is less than 2.
+// [WithBootstrapExpect]. That option applies only to the start. To guard against a later partition too, reject requests
+// while [Members.Len] is less than 2.
 //
 // A node may never become ready, for example if its secret is wrong, if its strategy keeps returning errors, or if too
 // few nodes run for WithBootstrapExpect. If ctx ends before the node is ready, the error explains the problem.
