@@ -27,9 +27,9 @@ type Status struct {
 	Links []Link `json:"links"`
 	// Members lists all members, including this node.
 	Members []transport.Member `json:"members"`
-	// Awaited lists the former members that this node is waiting for, sorted. They have failed with a singleton or
-	// with values, and still have time to return. For how long, see cluster.Singleton and
-	// keyed.Options.FailoverDelay.
+	// Awaited lists the former members that this node is waiting for, sorted. Each of them failed while it ran a
+	// singleton or held values, and still has time to return. See cluster.Singleton and keyed.Options.FailoverDelay for
+	// how long the wait lasts.
 	Awaited []transport.Node `json:"awaited,omitempty"`
 	// Singletons lists all singletons of the cluster, sorted by name. It is empty after this node has left the cluster.
 	Singletons []Singleton `json:"singletons,omitempty"`
@@ -56,9 +56,9 @@ type Route struct {
 	Forwarded int64 `json:"forwarded"`
 	// EmptyKey counts the requests that ran here, because the route's Key returned "".
 	EmptyKey int64 `json:"empty_key"`
-	// Failed counts the requests that this node couldn't forward, and answered with 400, 502 or 503. No middleware
-	// sees those answers. The count includes requests that came through another node, and those whose client gave
-	// up while the owner couldn't be reached. A client that hangs up on a healthy owner doesn't count.
+	// Failed counts the requests that this node couldn't forward, and answered with 400, 502 or 503. No middleware sees
+	// those answers. The count includes requests that came through another node, and requests whose client gave up
+	// while the owner was unreachable. A request isn't counted if its client hangs up while the owner is healthy.
 	Failed int64 `json:"failed"`
 }
 
@@ -72,9 +72,10 @@ type Link struct {
 	Since time.Time `json:"since,omitzero"`
 	// RTT is the latest round-trip time. Zero means that it is unknown.
 	RTT time.Duration `json:"rtt_ns,omitempty"`
-	// NotBefore and NotAfter are the dates of the peer's certificate, or of one of its authorities if that must be
-	// renewed first. A certificate in the last tenth of its life comes first, and otherwise the one that expires first.
-	// A renewal shows within an hour. Both are zero without certificates.
+	// NotBefore and NotAfter let you alert before a peer's certificate expires. They are the dates of the certificate
+	// in the peer's chain that must be renewed first, which may be that of an authority. A certificate in the last
+	// tenth of its life counts as the most urgent. If there is none, the certificate that expires first does. After a
+	// renewal, the new dates appear within an hour. Both fields are zero if the mesh uses no certificates.
 	NotBefore time.Time `json:"not_before,omitzero"`
 	NotAfter  time.Time `json:"not_after,omitzero"`
 }
@@ -107,14 +108,14 @@ type Map struct {
 	Name string `json:"name"`
 	// Held is the number of values that this node has, or is fetching.
 	Held int `json:"held"`
-	// Moved counts the values that have come here from other nodes. If it grows between deployments, the requests for
-	// a key don't all reach the same node.
+	// Moved counts the values that have come here from other nodes. If Moved grows while no rollout is running, the
+	// requests for a key don't all reach the same node.
 	Moved int64 `json:"moved"`
-	// Lost counts the values that this node has discarded after a partition, or couldn't hand over when it left. Nobody
-	// counts the values of a node that has crashed; see NodesLost.
+	// Lost counts the values that this node has discarded after a partition, or couldn't hand over when it left. The
+	// values of a node that has crashed aren't counted anywhere, but NodesLost counts such nodes.
 	Lost int64 `json:"lost"`
 	// NodesLost counts the other nodes that were lost with values: they failed and didn't return in time, or left
-	// without handing everything over. It is zero for a map with Save.
+	// without handing everything over. NodesLost is zero for a map with Save.
 	NodesLost int64 `json:"nodes_lost"`
 	// Loads counts the calls of the map's Load function on this node.
 	Loads int64 `json:"loads"`
