@@ -32,8 +32,9 @@ const (
 // A Poller is a strategy that asks a source regularly. Unlike cluster.Poll, it lets you set every field of the
 // [Answer]. Other strategies can call its Run from their own.
 //
-// Each lookup times out after Interval, but no sooner than 5 and no later than 30 seconds. After a slow lookup, the
-// next one gets more time, up to 2 minutes. After an error, the next one comes sooner.
+// The timeout of a lookup is Interval, but at least 5 and at most 30 seconds. After a slow lookup, the next lookup gets
+// more time, up to 2 minutes. After an error, the Poller retries with a backoff, without waiting for the whole
+// Interval.
 //
 // An empty answer is often a passing fault, so it is believed only after two more lookups confirm it. The same goes
 // for a complete answer that lists only this node.
@@ -42,14 +43,15 @@ type Poller struct {
 	// fifth shorter, so that the nodes don't all ask at the same moment.
 	Interval time.Duration
 
-	// Wake triggers a lookup with each value. If it is nil or closed, only Interval does.
+	// Wake triggers an extra lookup whenever it delivers a value. If Wake is nil or closed, lookups happen only at each
+	// Interval.
 	Wake <-chan struct{}
 
 	// Authoritative skips the confirmation of an answer that lists only this node. Set it if the source has no
 	// cache, and nodes don't register there themselves.
 	Authoritative bool
 
-	// Lookup asks the source, the first time immediately. Within one Run, calls never overlap.
+	// Lookup asks the source. The first call happens as soon as Run starts. Within one Run, calls never overlap.
 	Lookup func(ctx context.Context, d Discovery) Answer
 }
 

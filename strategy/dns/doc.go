@@ -10,11 +10,11 @@
 //
 // # What an answer means
 //
-// By default, answers only add nodes: many DNS servers return a subset, such as 8 of 50
-// nodes. If the source always lists all nodes, as a headless service or a zone file does,
-// set Strategy.Complete. Nodes that are missing from its answers are then dropped after the
-// remove grace: they are no longer dialled, and your own connections to them end. A running node
-// never leaves a mesh because of DNS, since DNS may hide the nodes that aren't ready.
+// By default, answers only add nodes: many DNS servers return a subset, such as 8 of 50 nodes. If the source always
+// lists all nodes, as a headless service or a zone file does, set Strategy.Complete. Nodes that are missing from the
+// answers are then dropped after the grace period (see cluster.WithRemoveGrace): they are no longer dialled, and your
+// own connections to them end. A running node never leaves a mesh because of DNS, since DNS may hide the nodes that
+// aren't ready.
 //
 //	                                         default      Complete
 //	records                                  adds nodes   lists all nodes
@@ -24,13 +24,13 @@
 //	SERVFAIL, REFUSED and other codes        a failure    a failure
 //	no server, no answer, a broken answer    a failure    a failure
 //
-// A failure never removes a node. Its error names the query, the server, and what to check. A record that isn't a
-// valid node, such as the address 0.0.0.0, is skipped and logged; if no other record is left, that is a failure. A
-// name that has no nodes for 35 seconds causes a warning. A link-local IPv6 address without a zone, such as fe80::1,
-// can't be dialled, and is ignored.
+// A failure never removes a node. The error names the query, the server, and what to check. A record that isn't a valid
+// node, such as the address 0.0.0.0, is skipped and logged; if no other record is left, that is a failure. A name that
+// has no nodes for 35 seconds causes a warning. A link-local IPv6 address without a zone, such as fe80::1, can't be
+// dialled, and is ignored.
 //
-// If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked
-// immediately, but no answer is complete. Set Strategy.Network to "ip4" then.
+// If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked immediately, but no answer is
+// complete. In that case, set Strategy.Network to "ip4".
 //
 // Each address is a node. So if hosts have both A and AAAA records, set Strategy.Network to
 // "ip4" or "ip6".
@@ -42,15 +42,16 @@
 // the default server is this host, the default search domain is that of the host's name,
 // and the variables LOCALDOMAIN and RES_OPTIONS apply.
 //
-// The next server is asked after a failure, or after a second. The search list ends at the first name that has
-// records. Aliases (CNAME) must be resolved by the server. With Complete, the search list also ends at a name that
-// can't be looked up, because the next name may belong to other nodes. A failed AAAA query alone doesn't end it.
+// The next server is asked after a failure, or after a second. The search list ends at the first name that has records.
+// Aliases (CNAME) must be resolved by the server. With Complete, the search list also ends at a name that can't be
+// looked up, because the next name may belong to other nodes. A failed AAAA query alone doesn't end the search.
 //
 // Without Complete, a search domain that fails is ignored if the name as written has records. If only a later search
-// domain has records, their nodes are linked, but the lookup counts as failed. A final dot avoids the search list.
+// domain has records, the nodes in those records are linked, but the lookup counts as failed. A final dot avoids the
+// search list.
 //
-// One server is asked for both address families of a name, so that the answers fit together. With rotate, a node that
-// only one of two servers knows is in every other answer, and stays linked.
+// One server is asked for both address families of a name, so that the answers fit together. With the option rotate, a
+// node that only one of two servers knows appears in every second answer, and stays linked.
 //
 // If the servers find no address, /etc/hosts is consulted, unless Servers is
 // set. To use the system's other sources, such as mDNS or the resolvers of macOS and
@@ -58,9 +59,9 @@
 //
 // Windows has no resolv.conf, so a dns:// URL needs the parameter servers there.
 //
-// Queries don't use EDNS0. Answers of more than 512 bytes are fetched over TCP, so port 53
-// must be open for both. That is about 28 A records or 16 AAAA records. SRV records contain
-// names, so three or four of them can be enough.
+// Queries don't use EDNS0. Answers of more than 512 bytes are fetched over TCP, so port 53 must be open for both UDP
+// and TCP. An answer reaches that size with about 28 A records or 16 AAAA records. SRV records contain names, so three
+// or four of them can be enough.
 //
 // # What servers do
 //
@@ -77,13 +78,14 @@
 //
 // # Docker
 //
-// In Compose, the name of a service has the addresses of its running containers. In a
-// Swarm it has a single virtual address, and tasks.<service> has those of the healthy
-// tasks, so a health check must not wait for other nodes. A task that is told to stop
-// disappears immediately, a container when its process has ended; another container
-// may then get its address. The order is random, the TTL is 600 seconds, and there are
-// no AAAA records unless the network has IPv6. Names without a running container are
-// looked up by the host's DNS servers. This was observed with Docker 20.10.24.
+// In Compose, the name of a service resolves to the addresses of its running containers. In a Swarm, the name resolves
+// to a single virtual address, so use tasks.<service> instead. That name lists only the healthy tasks, so a health
+// check must not wait for other nodes.
+//
+// A Swarm task disappears from DNS as soon as it is told to stop. A Compose container disappears when its process has
+// ended. Another container may then get the same address. The order of the records is random, the TTL is 600 seconds,
+// and there are no AAAA records unless the network has IPv6. Names without a running container are looked up by the
+// host's DNS servers. This was observed with Docker 20.10.24.
 //
 //	dns.Strategy{Queries: []string{"web"}}       // Compose
 //	dns.Strategy{Queries: []string{"tasks.web"}} // Swarm, with CLUSTER_ADVERTISE={{.Task.Name}}

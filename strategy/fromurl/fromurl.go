@@ -34,8 +34,8 @@
 //
 // # Several topologies
 //
-// [Topologies] accepts several URLs, separated by spaces, semicolons or commas. Each may
-// follow a name and an equals sign:
+// [Topologies] accepts several URLs, separated by spaces, semicolons or commas. To name a topology, put the name and an
+// equals sign before its URL:
 //
 //	CLUSTER_TOPOLOGY="web=dns://web.internal jobs=dns://jobs.internal static://10.0.0.9"
 //
@@ -67,8 +67,8 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// A Parser makes a strategy from a whole URL. It gets the text, because package net/url
-// refuses lists such as static://a:4370,[::1].
+// A Parser makes a strategy from a whole URL. It gets the URL as a string, because package net/url refuses lists such
+// as static://a:4370,[::1].
 type Parser func(rawURL string) (strategy.Strategy, error)
 
 // Parse calls the parser for the scheme of rawURL, and validates the strategy that it returns.

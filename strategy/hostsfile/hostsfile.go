@@ -18,9 +18,9 @@
 // In a file whose name ends in .erlang, the dot after an unquoted name ends the term.
 // Elsewhere it makes the name fully qualified.
 //
-// Erlang asks epmd for all nodes on a listed host. Here, a host stands for one node, at
-// Strategy.Port. For several nodes on one machine, list each with its port, or use
-// strategy/local. Two names at one address are an error.
+// Erlang asks epmd for all nodes on a listed host. Here, a host stands for one node, at Strategy.Port. For several
+// nodes on one machine, list each with its port, or use strategy/local. It is an error to list two names at one
+// address, such as a@10.0.0.1 and b@10.0.0.1.
 //
 // A running node leaves a mesh 30 seconds after its line is gone from every node's file, including
 // its own. It returns when its own file has the line again. An emptied file removes no node.
@@ -32,10 +32,9 @@
 // While the file is missing, unreadable or has a line that isn't a node, no node is
 // dropped; the nodes on the other lines are linked. The log says what is wrong.
 //
-// Replace the file with a rename, as most editors do and Kubernetes does with a
-// ConfigMap. A file that is written in place may be read when only half of it is
-// there. That drops no node as long as the rest follows within the remove
-// grace. cluster.Watch has no grace period, so it passes on the half-written list.
+// Replace the file with a rename, as most editors do and Kubernetes does with a ConfigMap. A file that is written in
+// place may be read when only half of it is there. That drops no node as long as the rest follows within the grace
+// period; see cluster.WithRemoveGrace. cluster.Watch has no grace period, so it passes on the half-written list.
 //
 // In a container, mount the directory that holds the file, not the file itself. A mounted file
 // keeps its old content after a rename on the host. The log says so when that happens.
@@ -76,7 +75,7 @@ type Strategy struct {
 	//  4. .hosts.erlang in the working directory
 	//  5. .hosts.erlang in the home directory
 	//
-	// Once one has been found, it is used until Run ends.
+	// Once a file has been found, that file is used until Run ends.
 	Path string `url:"path,path"`
 
 	// Port is the port of the nodes that are listed without one. Zero means 4370, the

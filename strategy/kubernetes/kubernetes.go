@@ -26,10 +26,9 @@ const (
 	// Pods need no service, but cost the most traffic: whenever a pod changes, the whole
 	// object is sent to every node.
 	Pods Source = "Pods"
-	// Endpoints are the older API that EndpointSlices replaced in Kubernetes 1.21. They hold
-	// at most 1,000 addresses; the other pods of a larger service aren't found. They don't
-	// state which pods are terminating: such a pod counts as missing, and is dropped if
-	// its shutdown takes longer than the remove grace.
+	// Endpoints are the older API that EndpointSlices replaced in Kubernetes 1.21. They hold at most 1,000 addresses;
+	// the other pods of a larger service aren't found. They don't state which pods are terminating: such a pod counts
+	// as missing, and is dropped if its shutdown takes longer than the grace period of cluster.WithRemoveGrace.
 	Endpoints Source = "Endpoints"
 )
 
@@ -53,8 +52,8 @@ const (
 // Strategy finds pods through the Kubernetes API. Service or Selector must be
 // set. Nothing else is needed in a pod whose service account has the right role.
 //
-// A pod with an IPv4 and an IPv6 address is one node. It is found in the family of this node's
-// own address, or at its IPv4 address if that family isn't known.
+// A pod with an IPv4 and an IPv6 address is one node. The strategy reports the pod's address in the same family as this
+// node's own address. If that family isn't known, it reports the IPv4 address.
 //
 // Case and underscores don't matter in Source and Mode: "endpoint_slices" means EndpointSlices.
 type Strategy struct {

@@ -17,8 +17,8 @@
 //
 // # What can go wrong
 //
-// Processes find each other only if they use the same directory. The log names it at
-// the start. If it differs, set [Strategy.Dir]. That is the case for
+// Processes find each other only if they use the same directory. Each process logs its directory at the start. If the
+// directories differ, set [Strategy.Dir]. They differ for
 //
 //   - a process in a terminal and one that cron or systemd started, because only
 //     the terminal sets XDG_RUNTIME_DIR

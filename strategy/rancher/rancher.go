@@ -8,19 +8,17 @@
 //
 // # What an answer means
 //
-// Containers that run or are starting are in Answer.Nodes if they are healthy or have no health check.
-// The others are in Answer.Unready. That doesn't keep them out of a mesh: an unhealthy or initializing container
-// dials the others itself, joins, and owns keys. Call Supervisor.SetReady to prevent it from owning any.
+// Containers that run or are starting are in Answer.Nodes if they are healthy or have no health check. The others are
+// in Answer.Unready. That doesn't keep them out of a mesh: an unhealthy or initializing container dials the others
+// itself, joins, and owns keys. To keep such a container from owning keys, call Supervisor.SetReady.
 //
-// Containers without an address are ignored.
-// A container that shares the network of another one has the address of that one.
-// A change is noticed within a second.
+// Containers without an address are ignored. A container that shares another container's network has that container's
+// address. A change is noticed within a second.
 //
 // # What can go wrong
 //
-// On the host's network, a container isn't known to the metadata service, which then
-// answers 404 to a question about the container's own service. Set Service and Stack
-// there.
+// The metadata service doesn't know containers that use the host's network. If such a container asks for its own
+// service, the answer is 404. So set Service and Stack in such containers.
 //
 // With your own Connect function, containers in Answer.Unready aren't dialled. If your health check then waits for the
 // cluster, add "initializing" to Health. Otherwise the containers wait for each other.

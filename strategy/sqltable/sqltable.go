@@ -47,9 +47,8 @@ type Strategy struct {
 	// statement that creates it.
 	CreateTable bool `url:"createtable"`
 
-	// Interval is how often the row is renewed and the table is read. Zero means 5 s;
-	// less than 1 ms is rejected. Give all nodes the same value, because each uses its
-	// own to decide which rows have expired.
+	// Interval is how often the row is renewed and the table is read. Zero means 5 s; less than 1 ms is rejected. Give
+	// all nodes the same value, because each node uses its own Interval to decide which rows have expired.
 	Interval time.Duration `url:"interval"`
 
 	// Wake triggers a lookup whenever it delivers a value, for example because

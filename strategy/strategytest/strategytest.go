@@ -24,11 +24,10 @@
 //
 // # Time
 //
-// If neither the source nor the strategy does any I/O, set [Harness.Bubble]: each
-// check then runs in virtual time. Otherwise the suite waits in real time, for at
-// most [Harness.Within], so give the strategy a short interval. [cluster.Poll]
-// confirms an empty answer with two more lookups before it reports it. They are up
-// to five seconds apart if the interval is long.
+// If neither the source nor the strategy does any I/O, set [Harness.Bubble]: each check then runs in virtual time.
+// Otherwise the suite waits in real time, for at most [Harness.Within], so give the strategy a short interval.
+// [cluster.Poll] confirms an empty answer with two more lookups before it reports it. Those lookups are up to five
+// seconds apart if the interval is long.
 package strategytest
 
 import (
@@ -79,7 +78,7 @@ type Harness struct {
 
 // A Source is a test's source of nodes, together with the strategy that reads it.
 type Source struct {
-	// Strategy asks the source. The same value is run again, and twice at once.
+	// Strategy asks the source. The suite calls Run on this same value several times, and also twice at once.
 	Strategy strategy.Strategy
 
 	// Set makes the source list exactly these nodes, in one step if it can. It isn't called
@@ -100,9 +99,8 @@ type Fault struct {
 	// without calling it.
 	Mend func()
 
-	// Skips says that Break damages single records and the others stay readable.
-	// An answer that names the damaged ones in Skipped is then as good as one
-	// with Err.
+	// Skips says that Break damages only single records, and the other records stay readable. The suite then accepts an
+	// answer that names the damaged records in Skipped, as well as an answer with Err.
 	Skips bool
 }
 
