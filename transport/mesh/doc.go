@@ -23,20 +23,29 @@
 //
 // # Limits of topics
 //
-// [Mesh.Publish] keeps one copy of a publication for all nodes that can't take it at once, this node included. That
-// backlog holds 32 MiB. So a burst, a slow link or a short outage loses nothing, and requests overtake it.
+// If a node can't take a publication immediately, [Mesh.Publish] keeps the publication in a backlog. That applies to
+// the publishing node itself, too. The backlog holds 32 MiB, and stores each publication only once, however many nodes
+// wait for it. So a burst, a slow link or a short outage loses nothing. Requests don't wait behind the backlog.
 //
-// When the backlog is full, Publish waits for the nodes that fill it. One that takes 256 KiB within 500 ms sets the
-// pace, and the publisher logs a warning if that lasts. A slower one loses its backlog, and its subscribers get a gap.
-// Publish doesn't wait for that node again until it has taken 256 KiB. With little traffic, the backlog takes hours to
-// fill, so a stuck subscriber causes only a warning until then.
+// When the backlog is full, Publish waits for the nodes that are behind. What happens next depends on their speed:
 //
-// [Mesh.Subscribe] lists the causes of gaps. A link that doesn't come up causes one after 2 seconds. A
-// rollout causes only each new node's first gap, as long as nodes publish only once they are ready. There may be no gap
-// for a member that lives for less than a second and never links with this node. Nor is there one for a node that stops
-// without ever having reached the others, because they don't know that it has run.
+//   - If a node takes 256 KiB within 500 ms, Publish slows down to that node's pace. The publisher logs a warning if
+//     this goes on.
+//   - A slower node loses its part of the backlog. Its subscribers get a gap, which is a notice that messages may be
+//     missing. Publish doesn't wait for that node again until the node has taken 256 KiB.
 //
-// A node that stops sends its backlog for 5 more seconds, and the rest is a gap. Publications never make a stop fail.
-// On a link that is slower than about 1 Mbit/s, they can delay the last frame so much that the peer reports a lost
-// link.
+// With little traffic, the backlog takes hours to fill. Until it is full, a stuck subscriber causes only a warning.
+//
+// [Mesh.Subscribe] lists the causes of gaps. A link that doesn't come up causes a gap after 2 seconds. In a rollout,
+// each new node gets one gap when it joins. The rollout causes no other gaps, as long as nodes publish only once they
+// are ready.
+//
+// In two cases, messages can be missing without a gap:
+//
+//   - The publisher was a member for less than a second, and never linked with this node.
+//   - The publisher stopped without ever having reached the other nodes, so they don't know that it has run.
+//
+// A node that stops keeps sending its backlog for 5 seconds. Subscribers get a gap for whatever is left. Publications
+// never make a stop fail. But on a link that is slower than about 1 Mbit/s, they can delay the node's last frame so
+// much that the peer reports a lost link instead of a graceful leave.
 package mesh

@@ -40,22 +40,22 @@ type implementation interface { //nolint:interfacebloat // it has every method o
 // Self returns this node's name, with the address that it currently advertises.
 func (m *Mesh) Self() transport.Node { return hidden.Get(m).Self() }
 
-// SetSecrets changes the secret without a restart. To keep all links, set [new, old] on every node, and then
-// [new] on every node. A peer that can't prove a remaining secret within 10 seconds loses its link and streams.
-// The gossip strategy adopts the new secrets too, if it has started with the mesh's.
+// SetSecrets changes the secret without a restart. To keep all links, set [new, old] on every node, and then [new] on
+// every node. A peer that can't prove a remaining secret within 10 seconds loses its link and streams. The gossip
+// strategy adopts the new secrets too, if it started with the same secrets as the mesh.
 //
-// It fails if the secrets break the rules of Config.Secrets, or if the mesh was started without any.
+// SetSecrets fails if the secrets break the rules of Config.Secrets, or if the mesh was started without secrets.
 func (m *Mesh) SetSecrets(secrets []string) error { return hidden.Get(m).SetSecrets(secrets) }
 
-// SetMeta replaces Config.Meta. Peers see the change within about a second. It fails if meta is too large, and
-// with [ErrClosed].
+// SetMeta replaces Config.Meta. Peers see the change within about a second. SetMeta fails if meta is too large. After
+// this node has stopped, it fails with [ErrClosed].
 func (m *Mesh) SetMeta(meta map[string]string) error { return hidden.Get(m).SetMeta(meta) }
 
-// Ban keeps a node away from this one. It cuts the link and the streams with n immediately, and refuses new
-// ones until [Mesh.Unban] is called with the same name. It fails if n is invalid.
+// Ban stops this node from talking to node n. It immediately cuts the link and the streams with n, and refuses new ones
+// until [Mesh.Unban] is called with the same name. Ban fails if n is invalid.
 //
-// The ban is for n's addresses, so it outlasts a restart of n, but not a move. It applies only to this node:
-// n stays a member while other nodes are linked with it.
+// The ban covers n's addresses. So it still holds if n restarts, but not if n moves to another address. Only this node
+// enforces the ban: n stays a member while other nodes are linked with n.
 func (m *Mesh) Ban(n transport.Node) error { return hidden.Get(m).Ban(n) }
 
 // Unban lifts the ban of n, if there is one. It fails if n is invalid.

@@ -14,8 +14,8 @@ type Message struct {
 	From transport.Node
 	// Subject is the subject that it was sent to, or the topic that it was published to.
 	Subject string
-	// Data belongs to the handler. The subscribers of a topic share it, so they must not change it. Small
-	// messages that arrive together share their memory, so copy those that you keep for long.
+	// Data belongs to the handler. But the subscribers of a topic share the same Data, so they must not change it.
+	// Small messages that arrive together share one block of memory, so copy Data if you keep it for a long time.
 	Data []byte
 	// Header has the headers from [WithHeader] and the sender's [Tracer]. It is nil if there are none.
 	Header map[string]string
@@ -24,8 +24,9 @@ type Message struct {
 	Certificate *x509.Certificate
 }
 
-// A Handler handles the messages of one subject. It gets each peer's messages one at a time and in order, but
-// it runs for several peers at once. A slow handler delays only that peer's messages to that subject.
+// A Handler handles the messages of one subject. It gets each peer's messages one at a time and in order, but it runs
+// for several peers at once. If the handler is slow with one peer's message, it delays only that peer's messages to the
+// same subject.
 //
 // ctx ends when the node stops and can't wait any longer. A panic is logged, and the next message is delivered.
 type Handler func(ctx context.Context, msg Message)
@@ -33,19 +34,19 @@ type Handler func(ctx context.Context, msg Message)
 // Handle sets the handler of a subject, and replaces the previous one. Nil removes it. Messages without a
 // handler are dropped and logged.
 //
-// A subject has 1 to 255 bytes. Those that begin with "$" are reserved for this library. The error wraps
+// A subject has 1 to 255 bytes. Subjects that begin with "$" are reserved for this library. The error wraps
 // [ErrSubject] or [ErrClosed].
 func (m *Mesh) Handle(subject string, h Handler) error { return hidden.Get(m).Handle(subject, h) }
 
-// Send sends a message to the [Handler] of a node, which may be this one. It returns once the message is queued,
-// and data may be used again then. The message arrives once and in order, or else the link is reported as lost.
-// If Send fails, the message is never handled.
+// Send sends a message to the [Handler] of a node, which may be this one. Send returns once the message is queued, and
+// you may then reuse data. The message arrives once and in order, or else the link is reported as lost. If Send fails,
+// the message is never handled.
 //
 // Send waits while the handler or the network is behind, until ctx is done. If the handler takes no message for
 // Config.DownAfter, Send fails with [ErrStalled]. So handlers that send to each other can't block forever.
 //
 // The error is a [NodeError]. Its cause is [ErrNoNode], [ErrStopping], [ErrDown], [ErrStalled], [ErrTooLarge],
-// [ErrSubject], [ErrClosed], or that of ctx.
+// [ErrSubject], [ErrClosed], or the cause of ctx.
 func (m *Mesh) Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error {
 	return hidden.Get(m).Send(ctx, n, subject, data, options...)
 }
@@ -80,7 +81,7 @@ func (m *Mesh) Respond(subject string, r Responder) error { return hidden.Get(m)
 // Request sends a request to the [Responder] of a node, which may be this one, and waits for the reply until ctx
 // is done. A request is handled at most once. It may overtake other requests and messages.
 //
-// The error is a [NodeError]. Its cause is a [RemoteError], [ErrNoHandler], [ErrPanicked], or one that
+// The error is a [NodeError]. Its cause is a [RemoteError], [ErrNoHandler], [ErrPanicked], or one of the causes that
 // [Mesh.Send] lists. [NotHandled] reports whether it is safe to try again.
 func (m *Mesh) Request(
 	ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption,
@@ -93,9 +94,9 @@ type SendOption struct{ header }
 
 type header = hidden.Value[struct{ Key, Value string }]
 
-// WithHeader adds a header, which the receiver finds in [Message.Header]. A key has 1 to 255 bytes, and case
-// matters. Keys that begin with "$" are reserved for this library. All headers together may have 8 KiB, counting
-// 3 more bytes for each. Beyond these limits, the call fails with [ErrTooLarge].
+// WithHeader adds a header, which the receiver finds in [Message.Header]. A key has 1 to 255 bytes, and case matters.
+// Keys that begin with "$" are reserved for this library. All headers together may have 8 KiB, where each header counts
+// as its key plus its value plus 3 bytes. Beyond these limits, the call fails with [ErrTooLarge].
 func WithHeader(key, value string) SendOption {
 	return SendOption{hidden.New(struct{ Key, Value string }{key, value})}
 }

@@ -13,18 +13,19 @@ type Subscriber struct {
 	// Message is called for each message. It is required.
 	Message func(ctx context.Context, msg Message)
 
-	// Gap is called where messages from a node may be missing, so that the subscriber can reload its data. It
-	// isn't known which topics those messages had, so all subscribers of this node get the gap. Nil ignores gaps.
+	// Gap is called when messages from a node may be missing, so that the subscriber can reload its data. The mesh
+	// doesn't know the topics of the missing messages, so it calls Gap for all subscribers on this node. Nil ignores
+	// gaps.
 	//
-	// If reloading is slow, do it in another goroutine. Messages wait for Gap, so they could fill the publisher's
-	// backlog and cause the next gap.
+	// If reloading is slow, do it in another goroutine. Later messages wait until Gap returns, so they could fill the
+	// publisher's backlog and cause the next gap.
 	Gap func(from transport.Node)
 }
 
-// Subscribe passes the messages of a topic to s, until unsubscribe is called or this node begins to stop. Nothing
-// is stored or sent again. Where messages may be missing, s.Gap is called:
+// Subscribe passes the messages of a topic to s, until unsubscribe is called or this node begins to stop. Nothing is
+// stored or sent again. Instead, s.Gap is called whenever messages may be missing:
 //
-//   - with this node itself as the sender, when it joins the cluster after the subscription was made;
+//   - when this node joins the cluster after the subscription was made (the argument is then this node itself);
 //   - when the link with a publisher is lost or doesn't come up, and possibly again when it is back;
 //   - when a publisher has dropped messages, because this node was too slow; see [Mesh.Publish].
 //
@@ -40,16 +41,16 @@ func (m *Mesh) Subscribe(topic string, s Subscriber) (unsubscribe func(), err er
 	return hidden.Get(m).Subscribe(topic, s)
 }
 
-// Publish sends data to the topic's subscribers on all nodes, including this one. Nil means that the message was
-// accepted, and data may be used again. An error means that no node gets the message.
+// Publish sends data to the topic's subscribers on all nodes, including this one. If Publish returns nil, the message
+// was accepted, and you may reuse data. An error means that no node gets the message.
 //
 // Publish waits only when slow nodes have filled its backlog of 32 MiB; ctx limits that wait. A node that is stuck,
 // or takes less than about 512 KiB per second, loses its backlog instead. Its subscribers then get a gap; see
 // [Subscriber].
 //
-// Every message goes to every node, whatever it subscribes to. A topic has 1 to 255 bytes, and data at most
-// 1 MiB. For larger messages, or to wait for slow nodes, use [Mesh.Broadcast]. The error wraps [ErrSubject],
-// [ErrTooLarge], [ErrClosed], or the cause of ctx.
+// Every message goes to every node, even to nodes that don't subscribe to the topic. A topic has 1 to 255 bytes, and
+// data may have up to 1 MiB. For larger messages, or to wait for slow nodes, use [Mesh.Broadcast]. The error wraps
+// [ErrSubject], [ErrTooLarge], [ErrClosed], or the cause of ctx.
 func (m *Mesh) Publish(ctx context.Context, topic string, data []byte, options ...SendOption) error {
 	return hidden.Get(m).Publish(ctx, topic, data, options...)
 }
