@@ -40,17 +40,17 @@ var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's ow
 // most once, and only on a node that considers itself the owner when the request arrives. Ownership is
 // still not a lock; see [cluster.Members.Owner]. The key travels as a header, which limits its length.
 //
-// CallOwner tries again if the key has no owner, or if the owner isn't linked, is stopping, doesn't serve the
-// method, or refuses with [ErrNotOwner]. It keeps trying until ctx is done, so set a deadline. The error then wraps
+// CallOwner retries if the key has no owner, or if the owner isn't linked, is stopping, doesn't serve the method, or
+// refuses with [ErrNotOwner]. It keeps retrying until ctx is done, so give ctx a deadline. The error then wraps both
 // the cause of ctx and the last failure.
 //
 // Every member that can own a key must serve the method. So to roll out a new method, give it a Role that only the
 // new release has.
 //
-// Any other error is that of [Method.Call]. [mesh.NotHandled] reports whether the function certainly hasn't run. If the
-// owner crashes or its link breaks, the call fails with [mesh.ErrDown], at the latest after about
-// mesh.Config.DownAfter. The function may have run then. If it is safe to run twice, repeat the call, with a deadline
-// well beyond DownAfter:
+// Other errors are the same as for [Method.Call]. [mesh.NotHandled] reports whether the function certainly hasn't run.
+// If the owner crashes or its link breaks, the call fails with [mesh.ErrDown], at the latest after about
+// mesh.Config.DownAfter. In that case, the function may have run. If the function is safe to run twice, repeat the
+// call, with a deadline well beyond DownAfter:
 //
 //	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 //	defer cancel()
