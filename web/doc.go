@@ -7,25 +7,28 @@
 //
 // [Route] says how a forwarded request differs from others. These cases are rarer:
 //
-//   - A removed node finishes the routed requests that it runs or forwards, however long they take. It answers new ones
-//     with 503. It doesn't wait for requests without a key.
-//   - A stopping node stops looking for an owner after its delay, if every member that could own the key is stopping
-//     too.
+//   - A node that is removed from the cluster first finishes the routed requests that it is running or forwarding,
+//     however long they take. It answers new routed requests with 503. It doesn't wait for requests without a key.
+//   - If every member that could own a key is stopping, a stopping node looks for an owner only until its Options.Delay
+//     has passed.
 //   - The server's ReadTimeout and WriteTimeout start again after a request has waited for an owner.
-//   - Closing a listener resets a connection that the kernel has completed at that instant. That can only hit a
-//     balancer that doesn't check /readyz, such as nginx.
-//   - If an owner ends a connection or leaves, a client that is reading gets the rest. But if the owner crashes, a slow
-//     client of HTTP/1 also loses what had already reached the forwarding node.
-//   - A cut response is an error for the client, unless only the end of a connection marks its end, as with HTTP/1.0.
-//   - A handler's writes succeed while the forwarding node has room for them. If the response ends within that room,
-//     only WriteTimeout drops a stalled client.
+//   - When a stopping node closes its listener, a connection that the kernel has accepted at that instant is reset.
+//     This affects only a load balancer that doesn't check /readyz, such as nginx, because the others have stopped
+//     sending requests by then.
+//   - If the owner closes the connection or leaves the cluster, a client that keeps reading gets the rest of the
+//     response. But if the owner crashes, a slow HTTP/1 client also loses the data that had already reached the
+//     forwarding node.
+//   - If a response is cut short, the client sees an error. The exception is a response whose end is marked only by
+//     closing the connection, as with HTTP/1.0. Such a response looks complete.
+//   - A handler's writes succeed as long as the forwarding node can buffer them, even if the client isn't reading. If
+//     the whole response fits into that buffer, only the server's WriteTimeout disconnects a stalled client.
 //   - With HTTP/2, a status of 300 or more ends the request's body, because Go's client then stops sending.
 //
 // # The status page
 //
-// [Handler] serves the cluster's status as a web page and as JSON. Anyone who can read those learns the addresses and
-// metadata of all nodes, and the errors of discovery. So serve them on loopback, or next to pprof on an admin port, and
-// put only the readiness check on a public port:
+// [Handler] serves the cluster's status as a web page and as JSON. Anyone who can read these pages learns the addresses
+// and metadata of all nodes, and the errors of discovery. So serve them on loopback, or next to pprof on an admin port,
+// and put only the readiness check on a public port:
 //
 //	admin.Handle("/debug/cluster/", web.Handler(sup))
 //	public.Handle("/debug/cluster/readyz", web.Handler(sup))
@@ -40,16 +43,17 @@
 //     reason; see [cluster.Supervisor.WaitReady] and [cluster.Supervisor.Drain]. With ?members=2, it
 //     also answers 503 while fewer than two members are ready, counting this node.
 //
-// A node that is not ready only because it has too few links still answers 200 if it can reach every ready member,
-// because it can forward each request to its owner.
+// There is one exception to the rule for /readyz. If a node is not ready only because it has too few links, but it can
+// reach every ready member, it still answers 200. Such a node can forward each request to the key's owner.
 //
 // # Readiness on Kubernetes and Docker Swarm
 //
-// With ?members, pods become ready only once they have found each other. But a headless
-// service lists only pods that are ready, so they would wait for each other forever. Set
-// publishNotReadyAddresses: true on the service. Swarm lists only healthy tasks and has no
-// such setting, so don't use ?members in its health checks. Give them a start period of 60
-// seconds, because the first task waits 35 seconds for others.
+// With ?members, pods become ready only once they have found each other. But by default, a headless service lists only
+// pods that are ready, so the pods would wait for each other forever. Set publishNotReadyAddresses: true on the
+// service.
+//
+// Swarm lists only healthy tasks, and has no such setting. So don't use ?members in Swarm's health checks. Give the
+// health checks a start period of 60 seconds, because the first task waits 35 seconds for other tasks.
 package web
 
 // How a route works:

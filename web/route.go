@@ -10,8 +10,9 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// Role is the role that [Serve] gives a node with routes. Only such members own the keys of routes. If the cluster
-// has others, use this role in [cluster.Members.WithRole] and in package rpc, to get the same owners as the routes.
+// Role is the role that [Serve] gives a node with routes. Only members with this role own the keys of routes. If your
+// cluster also has members without routes, pass this role to [cluster.Members.WithRole] and to package rpc, so that
+// they choose the same owners as the routes do.
 const Role = "$http"
 
 // A Route makes [Serve] run requests on the node that owns their key:
@@ -19,9 +20,10 @@ const Role = "$http"
 //	room := web.Route{Pattern: "/rooms/{id}/", Key: func(r *http.Request) string { return r.PathValue("id") }}
 //	err := web.Serve(ctx, sup, server, web.Options{Routes: []web.Route{room}})
 //
-// Any other node forwards the request over the mesh, before the server's Handler sees it. So the whole
-// handler, with its middleware, runs at most once, on a node that considers itself the owner. Owning isn't exclusive;
-// see [cluster.Members.Owner]. During a rollout that adds a route or changes its Key, a key runs on several nodes.
+// If a request arrives at another node, that node forwards it over the mesh, before the server's Handler sees it. So
+// the whole handler, with its middleware, runs at most once, on a node that considers itself the owner. Ownership is
+// not a lock; see [cluster.Members.Owner]. During a rollout that adds a route or changes its Key, the requests for one
+// key run on several nodes.
 //
 // The handler sees the client's URL, Host, addresses and headers. Bodies stream in both directions. HTTP/2, gRPC and
 // WebSockets work; end long requests with [Moved]. A forwarded request differs in these ways:
@@ -31,38 +33,44 @@ const Role = "$http"
 //   - The server's ConnContext and ConnState aren't called on the owner.
 //   - The server's ReadTimeout and WriteTimeout also apply on the node that forwards, where the handler
 //     can't extend them.
-//   - Its response loses hop-by-hop headers, such as Connection. If the response has a Content-Length, Flush
-//     doesn't hurry its parts to the client.
-//   - Once the owner has left or closed the connection, a client that takes no data for 2 minutes loses the rest
-//     of its response. While the forwarding node stops, the limit is 10 seconds. Buffers can make a slow client look
-//     like that.
+//   - The response loses hop-by-hop headers, such as Connection. If the response has a Content-Length, Flush doesn't
+//     make the data reach the client any sooner.
+//   - After the owner has left or closed the connection, the client must keep reading. If it reads nothing for 2
+//     minutes, it loses the rest of the response. While the forwarding node stops, the limit is 10 seconds. Because of
+//     buffers on the way, a very slow client can look as if it read nothing.
 //   - With "Transfer-Encoding: identity", a response that the handler aborts may look complete, as without a route.
 //   - With HTTP/1, a handler that flushes a complete response and then keeps working delays another request.
 //
 // For HTTP/2 without TLS, set the server's Protocols. Don't use h2c.NewHandler from golang.org/x/net: it takes
 // over the connection, so its requests bypass the routes.
 //
-// A node that can't reach the owner keeps trying for mesh.Config.DownAfter and 5 seconds, but at least for 15. Then it
-// answers 503: the handler hasn't run. If the
-// owner fails after the request was sent, or is unlinked and silent for 2 seconds, the answer is 502: the handler may
-// have run. The same goes for a handler that panics, and for an upload that exceeds the server's ReadTimeout. A
-// malformed request gets 400. If only its body is broken, the handler may have run.
+// If forwarding fails, the status code tells the client whether the handler may have run:
+//
+//   - 503 means that the handler hasn't run, because the node couldn't reach the owner. The node first retries for
+//     mesh.Config.DownAfter plus 5 seconds, and for at least 15 seconds.
+//   - 502 means that the handler may have run. The owner failed after the request was sent, or it has no link with this
+//     node and was silent for 2 seconds. A handler that panics causes 502 too, and so does an upload that exceeds the
+//     server's ReadTimeout.
+//   - 400 means that the request is malformed. If only its body is broken, the handler may have run.
 //
 // These answers have a Proxy-Status header (RFC 9209), so that clients can tell them from a handler's. No middleware
 // sees them; [status.Route] counts them.
 type Route struct {
-	// Pattern selects requests, as in [http.ServeMux], whichever router your handler uses. It sees the URL that the
-	// client has sent, before any [http.StripPrefix]. The pattern /rooms/{id}/ also covers /rooms/1. If no pattern
-	// matches, the path is tried without its empty and dot segments. If that fails too, the request is handled
-	// where it arrives. Segments such as :id and * are rejected.
+	// Pattern selects requests, as in [http.ServeMux], whichever router your handler uses. The pattern is matched
+	// against the URL that the client has sent, before any [http.StripPrefix]. The pattern /rooms/{id}/ also covers
+	// /rooms/1. If no pattern matches, the path is cleaned of empty segments, "." and "..", and is matched again. If
+	// there is still no match, the request is handled where it arrives. Segments such as :id and * are rejected.
 	Pattern string
 
-	// Key returns the request's key, or "" to handle the request where it arrives. It is called on each node that
-	// the request passes, before any authentication, and the first node's result counts. Its request has no body,
-	// and must not be changed. Use r.PathValue: your router hasn't run yet, so chi.URLParam would return "".
+	// Key returns the request's key, or "" to handle the request where it arrives. Key is called before any
+	// authentication, on each node that the request passes. The first node's result decides. The request that Key gets
+	// has no body, and must not be changed.
+	//
+	// To read a part of the path, use r.PathValue. Your router hasn't run yet, so chi.URLParam would return "".
 	Key func(*http.Request) string
 
-	// Role limits the owners to the members with this role; see [cluster.WithRoles]. Empty means all with routes.
+	// Role limits the owners to the members with this role; see [cluster.WithRoles]. Empty means all members that have
+	// routes.
 	Role string
 }
 
