@@ -17,60 +17,67 @@ const (
 	longestMaxAge        = 100 * 365 * 24 * time.Hour // caps Options.MaxAge, so that adding it to a time can't overflow
 )
 
-// Options are the settings of a [Map]. Use the same on all nodes. The zero value keeps values in memory until they
-// are deleted.
+// Options are the settings of a [Map]. Use the same options on all nodes. The zero value keeps values in memory until
+// they are deleted.
 //
-// Set both Load and Save, or neither. They must not use the map. Adding or removing them in a new release makes another
-// map, as a new name does.
+// Set both Load and Save, or neither. These functions must not use the map. If a new release adds or removes them, its
+// map counts as a different map, just as if you had renamed it.
 type Options[V any] struct {
-	// IdleTimeout is how long a value stays in memory without a call of Do or View, even if it moves. It may stay up to
-	// 10 seconds longer. A node that is cut off sees no calls, so allow 30 seconds more than your clients pause. Zero
-	// means forever. Negative values are rejected. With Save, the record stays in your database.
+	// IdleTimeout is how long a value stays in memory without a call of Do or View. Moving to another node doesn't
+	// restart that time. A value may stay up to 10 seconds longer. A node that is cut off gets no calls, so set
+	// IdleTimeout to your clients' longest pause plus 30 seconds. Zero means forever. Negative values are rejected.
+	// With Save, the record stays in your database.
 	IdleTimeout time.Duration
 
 	// MaxValues limits the number of values on each node. Set it if clients choose the keys. Zero means no limit.
 	// Negative values are rejected.
 	//
-	// With Save, a full node forgets a value that hasn't been used lately, but never one that is in use. Without Save,
-	// it forgets nothing: Do fails for new keys with [ErrUnavailable], and values from other nodes are taken even
-	// beyond the limit. A rollout can double a node's values for some minutes, so allow twice its share.
+	// With Save, a full node evicts a value that hasn't been used lately, but never a value that is in use. Without
+	// Save, a full node evicts nothing, and Do fails for new keys with [ErrUnavailable]. The node still accepts values
+	// from other nodes, even beyond the limit. A rollout can double a node's values for some minutes, so set MaxValues
+	// to twice a node's usual share.
 	MaxValues int
 
-	// FailoverDelay is how long a node that has failed may take to return, before its values start from zero. Calls
-	// for keys that it may have wait during the first 3 seconds, and then fail at once with [ErrUnavailable]. A restart
-	// at the same address ends the delay. Zero means 20 seconds, and the maximum is 5 minutes. A negative value means
-	// no delay, which suits rate limits. A map with Save has none, and rejects a positive value.
+	// FailoverDelay is how long a node that has failed may take to return, before its values start from zero. Calls for
+	// keys that may be on that node wait during the first 3 seconds. After that, they fail immediately with
+	// [ErrUnavailable]. If the node restarts at the same address, the delay ends early.
+	//
+	// Zero means 20 seconds, and the maximum is 5 minutes. A negative value means no delay, which suits rate limits. A
+	// map with Save has no delay, and rejects a positive value.
 	FailoverDelay time.Duration
 
-	// Load returns a key's value from your database, or [ErrNotFound]. It must see every finished Save, so read from
-	// the primary. Values then don't move, but are loaded again, so they may have any type. Nil means that values exist
-	// only in memory. To cache that a record is missing, return a value that says so.
+	// Load returns a key's value from your database, or [ErrNotFound]. Load must see the result of every finished Save,
+	// so read from the primary database. With Load, values don't move between nodes, but are loaded again, so they may
+	// have any type. Nil means that values exist only in memory. To cache that a record is missing, return a value that
+	// says so.
 	//
-	// Load runs in its own goroutine, and a panic becomes an error. Calls that wait for the key share its value. An
-	// error, even ErrNotFound, goes only to the calls that began before Load did, and isn't cached. ctx has the values
-	// of the first caller's context. It ends when no call waits any more, and at the latest after 10 seconds or the
-	// first caller's timeout, whichever is longer.
+	// Load runs in its own goroutine, and a panic becomes an error. All calls that are waiting for the key share the
+	// loaded value. An error, even ErrNotFound, isn't cached, and goes only to the calls that began before Load did.
+	//
+	// ctx carries the values of the first caller's context. ctx ends when no call is waiting any more. At the latest,
+	// it ends after 10 seconds or after the first caller's timeout, whichever is longer.
 	Load func(ctx context.Context, key string) (V, error)
 
 	// Save stores the value after a function of Do or Each has returned nil, in the same goroutine. It may change the
 	// value, for example to count up a version. If the function or Save fails, the value is forgotten, and the next
-	// call loads it. A Save that fails may still have been stored.
+	// call loads it. Even if Save fails, the database may have stored the value.
 	//
-	// ctx doesn't end when the caller of Do gives up, because a cancelled write might still arrive after the next
-	// Load. It ends only when this node stops, so set your own timeout.
+	// ctx doesn't end when the caller of Do gives up, because a cancelled write might still arrive after the next Load.
+	// ctx ends only when this node stops, so set your own timeout.
 	Save func(ctx context.Context, key string, value *V) error
 
 	// Delete removes a key's record after a function of Do or Each has returned [Delete], unless Load has found no
 	// record. It is called like Save, and gets the value so that it can check a version. If it fails, the call returns
 	// its error, and the next call loads the record. Delete needs Save. Nil means that a map with Save can't delete.
 	//
-	// Nothing else calls Delete. IdleTimeout, MaxAge and MaxValues drop only the cached copy, so keep a session's
-	// deadline in its value.
+	// Nothing else calls Delete. IdleTimeout, MaxAge and MaxValues drop only the cached copy, and leave the record in
+	// the database. So if a record should expire, as a session does, store its deadline in the value.
 	Delete func(ctx context.Context, key string, value *V) error
 
-	// MaxAge limits how long a change by another program goes unnoticed. A call uses no value whose Load began that
-	// long before the call, even if it was saved since. So nothing is served once the database has been down that long.
-	// MaxAge needs Load. Zero means a minute. Negative values are rejected.
+	// MaxAge limits how long this map can overlook a change that another program makes in the database. If a value's
+	// Load began more than MaxAge before a call, the call loads the value again, even if the value was saved in
+	// between. So once the database has been down for MaxAge, all calls fail. MaxAge needs Load. Zero means a minute.
+	// Negative values are rejected.
 	MaxAge time.Duration
 }
 
