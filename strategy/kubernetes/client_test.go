@@ -29,7 +29,7 @@ func TestClient(t *testing.T) {
 	lists := map[string]runtime.Object{
 		"endpointslices": &discoveryv1.EndpointSliceList{Items: []discoveryv1.EndpointSlice{*sliceOf("10.0.0.2:1")}},
 		"pods":           &corev1.PodList{Items: []corev1.Pod{{Status: corev1.PodStatus{PodIP: "10.0.0.2"}}}},
-		"endpoints": &corev1.EndpointsList{ //nolint:staticcheck // for old clusters
+		"endpoints": &corev1.EndpointsList{
 			Items: []corev1.Endpoints{{Subsets: []corev1.EndpointSubset{full}}}, //nolint:staticcheck // for old clusters
 		},
 	}
