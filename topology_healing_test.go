@@ -278,27 +278,39 @@ func TestRule04_YourOwnConnectAfterAnOutage(t *testing.T) {
 }
 
 func TestRule04_AConnectThatHasBecomeSlowSucceeds(t *testing.T) {
-	inWorld(t, nil, func(w *world) {
-		f := &functions{}
-		top := f.topology("test", hosts{"a:1"})
-		work, began := top.Connect, time.Now()
-		top.Connect = func(ctx context.Context, n cluster.Node) error {
-			if time.Since(began) >= time.Minute {
-				if err := slowCall(ctx, 20*time.Second); err != nil {
-					return err
-				}
+	t.Parallel()
+	for name, slow := range map[string]func(context.Context) error{
+		"it needs 20 seconds": func(ctx context.Context) error { return slowCall(ctx, 20*time.Second) },
+		"a step that ignores the context leaves TCP no time": func(ctx context.Context) error {
+			time.Sleep(6 * time.Second)
+			if ctx.Err() != nil {
+				return &net.OpError{Op: "dial", Addr: &net.TCPAddr{}, Err: ctx.Err()}
 			}
-			return work(ctx, n)
-		}
-		w.start([]cluster.Topology{top})
-		time.Sleep(time.Minute)
-		must(w, top.Disconnect(w.Context(), "a:1"))
+			return nil
+		},
+	} {
+		runInWorld(t, name, nil, func(w *world) {
+			f := &functions{}
+			top := f.topology("test", hosts{"a:1"})
+			work, began := top.Connect, time.Now()
+			top.Connect = func(ctx context.Context, n cluster.Node) error {
+				if time.Since(began) >= time.Minute {
+					if err := slow(ctx); err != nil {
+						return err
+					}
+				}
+				return work(ctx, n)
+			}
+			w.start([]cluster.Topology{top})
+			time.Sleep(time.Minute)
+			must(w, top.Disconnect(w.Context(), "a:1"))
 
-		time.Sleep(2 * time.Minute)
-		if got := f.nodes(); len(got) != 1 {
-			w.Errorf("got the connections %v, want a:1", got)
-		}
-	})
+			time.Sleep(2 * time.Minute)
+			if got := f.nodes(); len(got) != 1 {
+				w.Errorf("got the connections %v, want a:1", got)
+			}
+		})
+	}
 }
 
 func TestRule04_AHandshakeThatHasBecomeSlowSucceeds(t *testing.T) {
@@ -309,5 +321,21 @@ func TestRule04_AHandshakeThatHasBecomeSlowSucceeds(t *testing.T) {
 		s.net.Delay(2 * time.Second)
 		s.net.Heal()
 		s.wantFullMeshAfter(2 * time.Minute)
+	})
+}
+
+// Each dial of the peer's second address takes four handshakes, because that address might be a load balancer.
+func TestRule04_ADeadAddressCausesNoExtraHandshakesWithTheOthers(t *testing.T) {
+	runOnSite(t, "a peer with two addresses", func(s *site) {
+		s.net.Boot(hostIP(1), "fd00::2").Listen(mesh.Config{Bind: ":4370", Advertise: hostIP(1)}).Start()
+		s.net.SetName("web.test", hostIP(1), "fd00::2", hostIP(2))
+		s.boot(0, hosts{"web.test"}, mesh.Config{})
+		time.Sleep(2 * time.Minute)
+
+		before := s.dials.Load()
+		time.Sleep(10 * time.Minute)
+		if got, links := (s.dials.Load()-before)/10, len(s.sups[0].Status().Links); got > 20 || links != 1 {
+			s.Errorf("got %d dials a minute and %d links; want at most 20 dials, and one link", got, links)
+		}
 	})
 }

@@ -110,20 +110,11 @@ func (t *Transport) Connect(ctx context.Context, n transport.Node) error {
 		return err
 	}
 	if !t.await(ctx, n, true) {
-		return errors.Join(unlistedError{n}, t.Snapshot().Err)
+		err := fmt.Errorf("Connect returned nil, but ListNodes doesn't list %s; list the strings that Connect got", n)
+		return contract.WithBackOff(errors.Join(err, t.Snapshot().Err)) // each such call may leak a connection
 	}
 	return nil
 }
-
-// An unlistedError reports that ListNodes doesn't show a connection that Connect claims to have made. Each such call
-// may leak a connection, so the error counts as a refusal, which has the long backoff.
-type unlistedError struct{ node transport.Node }
-
-func (e unlistedError) Error() string {
-	return fmt.Sprintf("Connect returned nil, but ListNodes doesn't list %s; list the strings that Connect got", e.node)
-}
-
-func (unlistedError) Unwrap() error { return contract.ErrRefused }
 
 // Disconnect implements [contract.Transport]. It returns nil once ListNodes no longer lists n.
 func (t *Transport) Disconnect(ctx context.Context, n transport.Node) error {

@@ -32,12 +32,15 @@ const (
 type Failure int
 
 const (
+	// NoFailure means that the dial has succeeded.
+	NoFailure Failure = iota
 	// Unreachable is any failure that the other values don't cover. For example, the name doesn't resolve, nothing
 	// listens at the address, or the handshake has timed out.
-	Unreachable Failure = iota
+	Unreachable
 	// Unanswered means that the node is unreachable because TCP has timed out while connecting.
 	Unanswered
-	// Refused means that a node has answered, but no link was made, for example because its secret is wrong.
+	// Refused means that a node has answered, but no link was made, for example because its secret is wrong. Other
+	// failures count as refusals if the transport says that they are as expensive; see contract.ErrBackOff.
 	Refused
 	// Unwanted is a refusal because one of the two nodes has banned the other, or was removed.
 	Unwanted

@@ -73,7 +73,7 @@ func (d *driver) act() Input {
 		for _, n := range d.dials {
 			kind := d.IntN(6)
 			v.Connects = append(v.Connects, Result{
-				Node: n, Err: failure, Self: kind == 0, Failure: Failure(kind % 4), Addresses: 1 + kind, Refusals: kind / 5,
+				Node: n, Err: failure, Self: kind == 0, Failure: Unreachable + Failure(kind%4), Addresses: 1 + kind, Refusals: kind / 5,
 			})
 		}
 		d.dials = nil

@@ -60,7 +60,7 @@ func (t *Table) updateRoutes() {
 
 func (t *Table) routeGained(x *target) {
 	x.dials.failures, x.dials.hasWorked = 0, true
-	x.dials.last.Failure = Unreachable // a refusal no longer holds
+	x.dials.last.Failure = NoFailure // a refusal no longer holds
 	x.route.since = t.now
 	t.setTrigger(x, nodeReached)
 }

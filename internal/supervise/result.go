@@ -24,7 +24,7 @@ func (c Config) dialResult(n transport.Node, err error) plan.Result {
 	return plan.Result{
 		Node: n, Err: err, Text: calls.Text(err), Advice: c.Advice(err),
 
-		Failure:   classify(addresses),
+		Failure:   classify(err, addresses),
 		Addresses: len(addresses),
 		Refusals:  count(addresses, isIncompatible),
 		Self:      errors.Is(err, transport.ErrSelf),
@@ -34,11 +34,11 @@ func (c Config) dialResult(n transport.Node, err error) plan.Result {
 }
 
 // classify says how far a failed dial got. If the addresses behind a name differ, the one that got furthest decides.
-func classify(addresses contract.AddressErrors) plan.Failure {
+func classify(err error, addresses contract.AddressErrors) plan.Failure {
 	switch {
-	case errors.Is(addresses, contract.ErrUnwanted):
+	case errors.Is(err, contract.ErrUnwanted):
 		return plan.Unwanted
-	case errors.Is(addresses, contract.ErrRefused), isIncompatible(addresses):
+	case errors.Is(err, contract.ErrBackOff), isIncompatible(err):
 		return plan.Refused
 	case count(addresses, isUnanswered) == len(addresses):
 		return plan.Unanswered

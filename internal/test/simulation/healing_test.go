@@ -36,7 +36,7 @@ func newHealing() healing {
 
 func (h healing) dialFailed(n cluster.Node, err error) {
 	h.failedAt[n] = time.Now()
-	for _, refusal := range []error{contract.ErrRefused, contract.ErrIncompatible} {
+	for _, refusal := range []error{contract.ErrBackOff, contract.ErrIncompatible} {
 		if errors.Is(err, refusal) {
 			h.refusedAt[n] = time.Now()
 		}
