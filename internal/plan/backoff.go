@@ -32,7 +32,7 @@ const (
 type Failure int
 
 const (
-	// NoFailure means that the dial has succeeded.
+	// NoFailure means that no failure is on record, for example because the dial has succeeded.
 	NoFailure Failure = iota
 	// Unreachable is any failure that the other values don't cover. For example, the name doesn't resolve, nothing
 	// listens at the address, or the handshake has timed out.
