@@ -16,6 +16,8 @@ const (
 	maxBackoff = 30 * time.Second
 	// A link has lasted if it was older than a second. The rest allows for the delay of its events.
 	lastingLink = time.Second + reaction
+	// listInterval is the longest time between two calls of ListNodes by one topology.
+	listInterval = 5 * time.Second
 )
 
 // retryInterval returns the longest time between two dials of a node that can't be reached.
@@ -113,9 +115,13 @@ func (p *pool) checkRedials() {
 	linked, missing := p.linkedNodes(), map[cluster.Node]bool{}
 	for target, e := range p.model.wanted() {
 		if !e.keep && !meansOneOf(target, linked) && !leadsTo(target, p.process) {
-			missing[target] = true
+			missing[target], p.missingAt[target] = true, time.Now()
 		}
 	}
+
+	// Each topology counts the unreachable nodes by its own last call of ListNodes. So a connection that another
+	// topology has just made still counts as missing. Seeds 7291 and 9668 get there.
+	maps.DeleteFunc(p.missingAt, func(_ cluster.Node, at time.Time) bool { return time.Since(at) > listInterval })
 
 	for target, e := range p.model.wanted() {
 		if e.keep || !missing[target] || p.busy[target] {
@@ -125,7 +131,7 @@ func (p *pool) checkRedials() {
 			continue // calls for one address never overlap, so Connect waits
 		}
 
-		limit := retryInterval(len(missing))
+		limit := retryInterval(len(p.missingAt))
 		if !p.returnedNil[target].IsZero() {
 			limit = maxBackoff
 		}

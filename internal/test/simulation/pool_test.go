@@ -41,6 +41,8 @@ type pool struct {
 	// returnedNil says when Connect last returned nil for a node, unless a lasting link has followed. Without such a
 	// link, the next call may wait for maxBackoff.
 	returnedNil map[cluster.Node]time.Time
+	// missingAt says when each wanted node was last seen without a link.
+	missingAt map[cluster.Node]time.Time
 }
 
 // A conn is a connection. ListNodes returns it between the times opens and closes.
@@ -55,7 +57,7 @@ func newPool(p *process) *pool {
 		process: p, conns: map[cluster.Node]*conn{},
 		given: map[cluster.Node]bool{}, everListed: map[cluster.Node]bool{},
 		busy: map[cluster.Node]bool{}, lastActive: map[cluster.Node]time.Time{}, dropping: map[string]time.Time{},
-		returnedNil: map[cluster.Node]time.Time{},
+		returnedNil: map[cluster.Node]time.Time{}, missingAt: map[cluster.Node]time.Time{},
 	}
 }
 
