@@ -186,6 +186,30 @@ func TestRepeatedCallSurvivesALossOfPower(t *testing.T) {
 	})
 }
 
+// In a rollout, one node knows a field that the other node lacks, both in the argument and in the result.
+func TestANewFieldFailsNoCall(t *testing.T) {
+	type before struct{ Count int }
+	type after struct{ Count, Discount int }
+
+	synctest.Test(t, func(t *testing.T) {
+		oldNode, newNode := pair(t, mesh.Config{})
+		oldMethod, newMethod := rpc.Method[before, before]{Name: "m"}, rpc.Method[after, after]{Name: "m"}
+		must(t, oldMethod.Serve(oldNode, func(_ context.Context, in before) (before, error) { return in, nil }))
+		must(t, newMethod.Serve(newNode, func(_ context.Context, in after) (after, error) {
+			return after{Count: in.Count + in.Discount, Discount: 5}, nil
+		}))
+
+		fromOld, err := newMethod.Call(t.Context(), newNode, oldNode.mesh.Self(), after{Count: 1, Discount: 2})
+		if want := (after{Count: 1}); err != nil || fromOld != want {
+			t.Errorf("the new node got %+v, %v; want %+v", fromOld, err, want)
+		}
+		fromNew, err := oldMethod.Call(t.Context(), oldNode, newNode.mesh.Self(), before{Count: 1})
+		if want := (before{Count: 1}); err != nil || fromNew != want {
+			t.Errorf("the old node got %+v, %v; want %+v", fromNew, err, want)
+		}
+	})
+}
+
 func TestValuesThatDoNotFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, mesh.Config{})
