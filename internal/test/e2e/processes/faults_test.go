@@ -148,11 +148,7 @@ func (f fault) run(t *testing.T) {
 	f.begin(w)
 	if f.noticed > 0 {
 		inPlace := time.Now() // begin runs programs, which takes time
-		for _, p := range f.affected {
-			other := w.node(p.other)
-			w.nodes[p.node].Await(began.Add(waitLimit), "a lost link with "+string(other), func(r report) bool { return r.Lost[other] > 0 })
-		}
-		check(t, "until it was noticed", time.Since(inPlace), f.noticed)
+		check(t, "until it was noticed", w.awaitLosses(began, f.affected).Sub(inPlace), f.noticed)
 	}
 	time.Sleep(time.Until(began.Add(f.lasts)))
 	if f.end != nil {
@@ -209,6 +205,25 @@ func (w *world) move(i int, address string) {
 	w.sh(i, fmt.Sprintf("echo 1 >/proc/sys/net/ipv4/conf/eth0/promote_secondaries\n"+
 		"ip addr add %s/24 dev eth0\nip addr del %s/24 dev eth0", address, w.addresses[i]))
 	w.addresses[i] = address
+}
+
+// awaitLosses waits until each pair's node has lost its link, and returns when the last of them got the event. It uses
+// the nodes' own times, because a report comes only every reportInterval, and later still if the node is busy.
+func (w *world) awaitLosses(since time.Time, affected []pair) (last time.Time) {
+	w.t.Helper()
+	for _, p := range affected {
+		other := w.node(p.other)
+		w.nodes[p.node].Await(since.Add(waitLimit), "a lost link with "+string(other), func(r report) bool { return r.Lost[other] > 0 })
+		r, _ := w.nodes[p.node].Report()
+		lost := r.FirstLost[other]
+		if lost.Before(since) {
+			w.t.Errorf("%s had lost its link with %s before the fault began", w.node(p.node), other)
+		}
+		if lost.After(last) {
+			last = lost
+		}
+	}
+	return last
 }
 
 // awaitApart waits until every node names a pair that isn't linked.

@@ -67,6 +67,7 @@ type report struct {
 	Linked        map[cluster.Node]time.Time // since when
 	Heard         map[cluster.Node]time.Time // when the latest message arrived
 	Lost          map[cluster.Node]int       // how often the link ended
+	FirstLost     map[cluster.Node]time.Time // when the node got the event for the first of those ends
 	Failed        map[cluster.Node]string    // the first message that didn't arrive, or request that failed
 	Wrong         string                     // the first message that arrived twice, out of order or damaged
 	Bulk          int                        // the messages of 16 MiB that arrived
@@ -88,6 +89,7 @@ type node struct {
 func run(ctx context.Context, cfg config) error {
 	n := &node{cfg: cfg, ids: maphash.MakeSeed(), sent: map[uint64]uint64{}, heard: map[uint64]uint64{}, report: report{
 		Heard: map[cluster.Node]time.Time{}, Lost: map[cluster.Node]int{}, Failed: map[cluster.Node]string{},
+		FirstLost: map[cluster.Node]time.Time{},
 	}}
 	secrets, err := os.ReadFile(cfg.Secrets)
 	if err != nil {
@@ -223,9 +225,13 @@ func (n *node) follow(ctx context.Context) {
 		case cluster.NodeConnected:
 			talk(e.Node)
 		case cluster.NodeDisconnected:
+			lost := time.Now() // before hush, which waits for the senders
 			hush[e.Node]()
 			delete(hush, e.Node)
 			n.mu.Lock()
+			if n.report.Lost[e.Node] == 0 {
+				n.report.FirstLost[e.Node] = lost
+			}
 			n.report.Lost[e.Node]++
 			n.mu.Unlock()
 		default:
