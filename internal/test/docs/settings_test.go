@@ -57,7 +57,7 @@ func TestSettingsHasEachOptionAndField(t *testing.T) {
 // A variable is a string that begins with CLUSTER_, or that is passed to package os, directly or as a constant env….
 func TestSettingsHasEachEnvironmentVariable(t *testing.T) {
 	t.Parallel()
-	variable := regexp.MustCompile(`"(CLUSTER_[A-Z_]+)"|(?:Getenv\(|LookupEnv\(|\benv\w+ += )"(\w+)"`)
+	variable := regexp.MustCompile(`"(CLUSTER_[A-Z0-9_]+)"|(?:Getenv\(|LookupEnv\(|\benv\w+ += )"(\w+)"`)
 	notShipped := regexp.MustCompile(`^examples/|^internal/test/|_test\.go$`)
 	comment := regexp.MustCompile(`(?m)^\s*//.*$`)
 
@@ -91,60 +91,104 @@ func evaluate(t *testing.T, text string) constant.Value {
 	return result.Value
 }
 
+// defaultsOfTheCode returns a constant expression for each default that is a number or a boolean. The keys are the names
+// in settings.md, or the beginnings of its descriptions.
+func defaultsOfTheCode(t *testing.T) map[string]string {
+	t.Helper()
+	const meshConfig = "internal/tcpmesh/config.go"
+	find := func(file, pattern string) string { return matches(t, file, pattern)[0] }
+	named := func(file, name string) string { return find(file, `(?m)\b`+name+` += ([^/\n]+)`) }
+	meshField := func(name string) string { return find(meshConfig, `completeField\("`+name+`", &c\.\w+, ([^,]+),`) }
+
+	downAfter := named(meshConfig, "DefaultDownAfter")
+	stop := named("internal/members/leave.go", "singletonStopTimeout") + "+" + named("stop.go", "stopTimeout")
+	handover := downAfter + "+" + named("keyed/internal/stores/stores.go", "handoverTimeout")
+
+	return map[string]string{
+		"CLUSTER_BIND": named("transport/mesh/config.go", "Port"),
+
+		"cluster.WithRemoveGrace":    named("cluster.go", "defaultRemoveGrace"),
+		"cluster.WithHintTTL":        named("cluster.go", "defaultHintTTL"),
+		"cluster.WithConnectTimeout": named("cluster.go", "defaultConnectTimeout"),
+
+		"Heartbeat":        meshField("Heartbeat"),
+		"DownAfter":        downAfter,
+		"HandshakeTimeout": meshField("HandshakeTimeout"),
+		"MaxPeers":         meshField("MaxPeers"),
+		"MaxMessage":       named("internal/tcpmesh/wire/frame.go", "MaxData"),
+		"ReceiveQueue":     named("internal/tcpmesh/flow.go", "defaultWindow"),
+		"ReceiveLarge":     meshField("ReceiveLarge"),
+		"MaxRequests":      meshField("MaxRequests"),
+
+		"dns.Strategy.Interval":         named("strategy/dns/dns.go", "defaultInterval"),
+		"hostsfile.Strategy.Interval":   named("strategy/hostsfile/hostsfile.go", "defaultInterval"),
+		"local.Strategy.Interval":       named("strategy/local/local.go", "defaultInterval"),
+		"gossip.Strategy.Interval":      named("strategy/gossip/gossip.go", "defaultInterval"),
+		"sqltable.Strategy.Interval":    named("strategy/sqltable/sqltable.go", "defaultInterval"),
+		"rancher.Strategy.Interval":     named("strategy/rancher/rancher.go", "defaultInterval"),
+		"kubernetes.Strategy.Relist":    named("strategy/kubernetes/kubernetes.go", "defaultRelist"),
+		"cluster.Topology.ListInterval": named("internal/ownconn/ownconn.go", "defaultInterval"),
+
+		"cluster.Singleton.MinMembers": find("members.go", `max\(singleton\.MinMembers, (\d+)\)`),
+		"keyed.Options.FailoverDelay":  named("keyed/options.go", "defaultFailoverDelay"),
+		"keyed.Options.MaxAge":         named("keyed/options.go", "defaultMaxAge"),
+
+		"The interval between dials of an unreachable": named("internal/plan/backoff.go", "minRetryInterval"),
+		"The longest interval between dials":           named("internal/async/timing/timing.go", "MaxBackoff"),
+		"The longest wait before a node starts alone":  named("internal/async/timing/timing.go", "CacheTimeout"),
+		"The timeout of a polled lookup":               named("strategy/poll.go", "minTimeout"),
+		"The pause of a singleton":                     named("internal/contract/snapshot.go", "MinTakeoverDelay"),
+		"The wait of a routed request":                 named("web/router.go", "defaultOwnerTimeout"),
+		"The time for handlers to finish":              named("web/serve.go", "defaultStopTimeout"),
+		"The longest `Stop`, if something is stuck":    stop,
+		"The longest `Stop` with package `keyed`":      stop + "+" + handover,
+		"The longest `Shutdown`":                       named("stop.go", "shutdownGrace"),
+
+		// These have no constant. They come from the option's comment, and from the limit of a test on real sockets.
+		"CLUSTER_BOOTSTRAP_EXPECT": find("cluster.go", `CLUSTER_BOOTSTRAP_EXPECT, or (\d+) if`),
+		"Noticing a silent host":   find("internal/test/e2e/liveness/liveness_test.go", `if last > (\S+) {`),
+
+		// The code uses these fields as they are, so their defaults are their zero values.
+		"Insecure":                    "false",
+		"cluster.Singleton.Rebalance": "false",
+		"web.Options.Delay":           "0",
+	}
+}
+
 func TestSettingsHasTheDefaultsOfTheCode(t *testing.T) {
 	t.Parallel()
-	named := func(name string) string { return `(?m)\b` + name + ` += ([^/\n]+)` }
-	meshField := func(name string) string { return `completeField\("` + name + `", &c\.\w+, ([^,]+),` }
-	const meshConfig = "internal/tcpmesh/config.go"
-
-	rows := settingsRows(t)
-	for _, tt := range []struct{ row, file, pattern string }{
-		{"cluster.WithRemoveGrace", "cluster.go", named("defaultRemoveGrace")},
-		{"cluster.WithHintTTL", "cluster.go", named("defaultHintTTL")},
-		{"cluster.WithConnectTimeout", "cluster.go", named("defaultConnectTimeout")},
-
-		{"Heartbeat", meshConfig, meshField("Heartbeat")},
-		{"DownAfter", meshConfig, named("DefaultDownAfter")},
-		{"HandshakeTimeout", meshConfig, meshField("HandshakeTimeout")},
-		{"MaxPeers", meshConfig, meshField("MaxPeers")},
-		{"MaxMessage", "internal/tcpmesh/wire/frame.go", named("MaxData")},
-		{"ReceiveQueue", "internal/tcpmesh/flow.go", named("defaultWindow")},
-		{"ReceiveLarge", meshConfig, meshField("ReceiveLarge")},
-		{"MaxRequests", meshConfig, meshField("MaxRequests")},
-
-		{"dns.Strategy.Interval", "strategy/dns/dns.go", named("defaultInterval")},
-		{"hostsfile.Strategy.Interval", "strategy/hostsfile/hostsfile.go", named("defaultInterval")},
-		{"local.Strategy.Interval", "strategy/local/local.go", named("defaultInterval")},
-		{"gossip.Strategy.Interval", "strategy/gossip/gossip.go", named("defaultInterval")},
-		{"sqltable.Strategy.Interval", "strategy/sqltable/sqltable.go", named("defaultInterval")},
-		{"rancher.Strategy.Interval", "strategy/rancher/rancher.go", named("defaultInterval")},
-		{"kubernetes.Strategy.Relist", "strategy/kubernetes/kubernetes.go", named("defaultRelist")},
-		{"cluster.Topology.ListInterval", "internal/ownconn/ownconn.go", named("defaultInterval")},
-
-		{"cluster.Singleton.MinMembers", "members.go", `max\(singleton\.MinMembers, (\d+)\)`},
-		{"keyed.Options.FailoverDelay", "keyed/options.go", named("defaultFailoverDelay")},
-		{"keyed.Options.MaxAge", "keyed/options.go", named("defaultMaxAge")},
-
-		{"The interval between dials of an unreachable", "internal/plan/backoff.go", named("minRetryInterval")},
-		{"The longest interval between dials", "internal/async/timing/timing.go", named("MaxBackoff")},
-		{"The longest wait before a node starts alone", "internal/async/timing/timing.go", named("CacheTimeout")},
-		{"The timeout of a polled lookup", "strategy/poll.go", named("minTimeout")},
-		{"The pause of a singleton", "internal/contract/snapshot.go", named("MinTakeoverDelay")},
-		{"The wait of a routed request", "web/router.go", named("defaultOwnerTimeout")},
-		{"The time for handlers to finish", "web/serve.go", named("defaultStopTimeout")},
-	} {
-		t.Run(tt.row, func(t *testing.T) {
-			documented := rows[tt.row]
-			for row, byDefault := range rows {
-				if strings.HasPrefix(row, tt.row+" ") || strings.HasPrefix(row, tt.row+",") {
-					documented = byDefault // tt.row is the beginning of a description
-				}
-			}
-
-			inCode := matches(t, tt.file, tt.pattern)[0]
-			if !constant.Compare(evaluate(t, documented), token.EQL, evaluate(t, inCode)) {
-				t.Errorf("%s says %s, but %s says %s", settingsPage, documented, tt.file, inCode)
-			}
-		})
+	compare := func(what, documented, inCode string) {
+		if !constant.Compare(evaluate(t, documented), token.EQL, evaluate(t, inCode)) {
+			t.Errorf("%s says %s for %q, but the code says %s", settingsPage, documented, what, inCode)
+		}
 	}
+
+	unchecked := map[string]string{}
+	value := regexp.MustCompile(`\d.*\b|true|false`) // such as "1 s" in "until its context ends, plus 1 s"
+	for row, byDefault := range settingsRows(t) {
+		if !strings.HasPrefix(row, "`") && value.MatchString(byDefault) { // a name is also there without its quotes
+			unchecked[row] = value.FindString(byDefault)
+		}
+	}
+
+	for name, inCode := range defaultsOfTheCode(t) {
+		found := false
+		for row, documented := range unchecked {
+			if row == name || strings.HasPrefix(row, name+" ") || strings.HasPrefix(row, name+",") {
+				compare(row, documented, inCode)
+				delete(unchecked, row)
+				found = true
+			}
+		}
+		if !found {
+			t.Errorf("%s has no default for %q; want %s", settingsPage, name, inCode)
+		}
+	}
+	for row, documented := range unchecked {
+		t.Errorf("%s says %s for %q, but nothing checks that; add it to defaultsOfTheCode", settingsPage, documented, row)
+	}
+
+	compare("WithHintTTL for cluster.Watch",
+		matches(t, settingsPage, `stays in the list, and the default is (\d+ min)`)[0],
+		matches(t, "cluster.go", `\[\]Option\{WithHintTTL\(([^)]+)\)`)[0])
 }
