@@ -48,7 +48,7 @@ func newCache[V any](sup *cluster.Supervisor, load func(context.Context, string)
 	})
 	_, err := sup.Mesh().Subscribe(topic, mesh.Subscriber{
 		Message: func(_ context.Context, m mesh.Message) { queries.Invalidate(string(m.Data)) },
-		Gap:     func(cluster.Node) { queries.InvalidateAll() },
+		Gap:     func(context.Context, cluster.Node) { queries.InvalidateAll() },
 	})
 	if err != nil {
 		return nil, err

@@ -42,7 +42,7 @@ func newChat(sup *cluster.Supervisor) (http.Handler, error) {
 	// The rooms are spread over all nodes, so a line for all of them is published.
 	_, err := sup.Mesh().Subscribe(allRooms, mesh.Subscriber{
 		Message: func(_ context.Context, m mesh.Message) { c.rooms.sayEverywhere(string(m.Data)) },
-		Gap:     func(cluster.Node) { c.rooms.sayEverywhere("You may have missed lines for all rooms.") },
+		Gap:     func(context.Context, cluster.Node) { c.rooms.sayEverywhere("You may have missed lines for all rooms.") },
 	})
 	if err != nil {
 		return nil, err

@@ -55,7 +55,7 @@ func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
 	defer context.AfterFunc(ctx, end)() // ending the link ends the waits below
 
 	deadline := time.Now().Add(drainTimeout)
-	p.Link.Drain(deadline)
+	m.drainLink(p.Link, deadline)
 	m.finish(p.Link, deadline, mesh.ErrDown)
 }
 

@@ -216,7 +216,7 @@ func (l *Ledger) Settled() bool {
 	return true
 }
 
-// Delivering reports whether some publications haven't reached the peer's subscribers.
+// Delivering reports whether some publications haven't reached the queues of the peer's subscribers.
 func (l *Ledger) Delivering() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

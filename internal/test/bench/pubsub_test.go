@@ -61,7 +61,7 @@ func subscribeMesh(ctx context.Context, _ struct{}) error {
 	_, err = m.Subscribe(subject, mesh.Subscriber{
 		Message: func(_ context.Context, msg mesh.Message) { count.handle(msg.Data) },
 		// The end of the batch may be among the dropped messages, so the benchmark would wait in vain.
-		Gap: func(transport.Node) {
+		Gap: func(context.Context, transport.Node) {
 			log.Fatal("this subscriber's backlog was dropped; the machine has probably paused for 500 ms")
 		},
 	})

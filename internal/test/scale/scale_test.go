@@ -100,7 +100,7 @@ func (w *world) start(i int) *node {
 	}))
 	_, err = n.Mesh().Subscribe("news", mesh.Subscriber{
 		Message: func(context.Context, mesh.Message) { n.messages.Add(1) },
-		Gap:     func(cluster.Node) { n.gaps.Add(1) },
+		Gap:     func(context.Context, cluster.Node) { n.gaps.Add(1) },
 	})
 	w.must(err)
 

@@ -322,7 +322,7 @@ func TestPublishes(t *testing.T) {
 		events := make(chan string, 1000)
 		_, err := topics.Subscribe("news", mesh.Subscriber{
 			Message: func(_ context.Context, m mesh.Message) { events <- fmt.Sprint(m.From, " ", len(m.Data)) },
-			Gap:     func(from transport.Node) { events <- fmt.Sprint(from, " gap") },
+			Gap:     func(_ context.Context, from transport.Node) { events <- fmt.Sprint(from, " gap") },
 		})
 		must(t, err)
 

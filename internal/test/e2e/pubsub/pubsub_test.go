@@ -60,7 +60,7 @@ func run(ctx context.Context, ips []string) error {
 		return err
 	}
 	ps := sup.Mesh()
-	c := &counter{publisher: ips[0]}
+	c := &counter{publisher: ips[0], self: ps.Self()}
 	if _, err := ps.Subscribe("numbers", mesh.Subscriber{Message: c.message, Gap: c.gap}); err != nil {
 		return err
 	}
@@ -101,6 +101,7 @@ func run(ctx context.Context, ips []string) error {
 
 type counter struct {
 	publisher string
+	self      cluster.Node // the source of the gap for a subscriber that has lost its queue
 	stuck     atomic.Bool
 
 	mu sync.Mutex
@@ -123,10 +124,10 @@ func (c *counter) message(_ context.Context, m mesh.Message) {
 	c.Last, c.InGap = number, false
 }
 
-func (c *counter) gap(from cluster.Node) {
+func (c *counter) gap(_ context.Context, from cluster.Node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if from.Host() == c.publisher {
+	if from.Host() == c.publisher || from == c.self {
 		c.InGap = true
 	}
 }
