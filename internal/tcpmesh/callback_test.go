@@ -312,7 +312,7 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 		other := c.addClosed(2)
 		p, result := c.open.peer(c.closed.id()), make(chan callResult, 1)
 		const id = "call-007"
-		c.open.changeView(func() { c.open.calls[callKey{p, id}] = result })
+		c.open.changeLinkState(func() { c.open.calls[callKey{p, id}] = result })
 
 		opening := func(claimed, prover *Mesh, id string) func(*auth.Session) []byte {
 			return func(s *auth.Session) []byte {

@@ -54,7 +54,7 @@ func (m *Mesh) describePeers() (all []Peer) {
 	for id, p := range m.peers.ByID {
 		links[id.String()] = p
 	}
-	for _, r := range m.view.Records() {
+	for _, r := range m.linkState.Records() {
 		if p := links[r.Instance]; p != nil {
 			all = append(all, Peer{r.Member, p})
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/flow"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
+	"github.com/libcluster-go/cluster/internal/tcpmesh/linkstate"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/topics"
-	"github.com/libcluster-go/cluster/internal/tcpmesh/view"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -176,7 +176,7 @@ func TestDocsSpecTimes(t *testing.T) {
 		"close":    link.CloseTimeout,
 		"drain":    drainTimeout,
 		"unlinked": topics.UnlinkedTimeout,
-		"redial":   view.RedialTimeout, "quiet": view.QuietDelay, "digest": view.MaxDelay, "pause": view.DelayPerLink,
+		"redial":   linkstate.RedialTimeout, "quiet": linkstate.QuietDelay, "digest": linkstate.MaxDelay, "pause": linkstate.DelayPerLink,
 	} {
 		code[name] = int64(d)
 	}

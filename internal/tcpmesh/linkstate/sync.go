@@ -1,4 +1,4 @@
-package view
+package linkstate
 
 import (
 	"encoding/binary"
@@ -33,23 +33,23 @@ type Sync struct {
 
 // BeginSync starts a round trip in which every peer confirms this node's state, and sends what it knows. The caller
 // must call EndSync.
-func (v *View) BeginSync() *Sync {
-	v.syncs.waiting++
-	v.syncs.latest++
-	v.encodedSync = nil
-	v.Hurry()
+func (db *Database) BeginSync() *Sync {
+	db.syncs.waiting++
+	db.syncs.latest++
+	db.encodedSync = nil
+	db.Hurry()
 
-	s := &Sync{round: v.syncs.latest, peers: make([]*peer, 0, len(v.peers))}
-	for _, p := range v.peers {
+	s := &Sync{round: db.syncs.latest, peers: make([]*peer, 0, len(db.peers))}
+	for _, p := range db.peers {
 		s.peers = append(s.peers, p)
 	}
 	return s
 }
 
 // Synced reports whether the round trip s is complete: each peer has answered, or has lost its link.
-func (v *View) Synced(s *Sync) bool {
+func (db *Database) Synced(s *Sync) bool {
 	for ; s.done < len(s.peers); s.done++ {
-		if p := s.peers[s.done]; p.answered < s.round && v.peers[p.id] == p {
+		if p := s.peers[s.done]; p.answered < s.round && db.peers[p.id] == p {
 			return false
 		}
 	}
@@ -58,10 +58,10 @@ func (v *View) Synced(s *Sync) bool {
 
 // EndSync ends the round trip s, whether it is complete or not. It returns the instances that have answered, sorted.
 // One whose link has ended since is left out, because what it said about others is gone, too.
-func (v *View) EndSync(s *Sync) (answered []string) {
-	v.syncs.waiting--
+func (db *Database) EndSync(s *Sync) (answered []string) {
+	db.syncs.waiting--
 	for _, p := range s.peers {
-		if p.answered >= s.round && v.peers[p.id] == p {
+		if p.answered >= s.round && db.peers[p.id] == p {
 			answered = append(answered, p.id.String())
 		}
 	}
@@ -71,9 +71,9 @@ func (v *View) EndSync(s *Sync) (answered []string) {
 
 // TickSync records that interval has passed, and returns for how long a peer has owed the answer to a sync frame. Like
 // silence, that is counted in ticks, so a node that was suspended blames nobody.
-func (v *View) TickSync(id wire.Instance, interval time.Duration) time.Duration {
-	p := v.peers[id]
-	if p.answered == p.asked && !v.mustAsk(p) {
+func (db *Database) TickSync(id wire.Instance, interval time.Duration) time.Duration {
+	p := db.peers[id]
+	if p.answered == p.asked && !db.mustAsk(p) {
 		p.waited = 0
 		return 0
 	}
@@ -82,47 +82,47 @@ func (v *View) TickSync(id wire.Instance, interval time.Duration) time.Duration 
 	return p.waited - interval // the first tick may have come immediately
 }
 
-func (v *View) handleSync(p *peer, payload []byte) error {
+func (db *Database) handleSync(p *peer, payload []byte) error {
 	question, err := wire.DecodeSync(payload)
 	if err != nil {
 		return err
 	}
 
 	p.question = &question
-	v.update(p)
+	db.update(p)
 	return nil
 }
 
-func (v *View) handleSynced(p *peer, payload []byte) {
+func (db *Database) handleSynced(p *peer, payload []byte) {
 	if binary.BigEndian.Uint64(payload) != p.asked || p.answered == p.asked {
 		return
 	}
 
 	p.answered, p.waited = p.asked, 0
-	if v.mustAsk(p) {
-		v.update(p)
+	if db.mustAsk(p) {
+		db.update(p)
 	}
 }
 
 // mustAsk reports whether to send a peer a new request to confirm this node's state: a caller waits for that, and the
 // previous request is answered.
-func (v *View) mustAsk(p *peer) bool {
-	return v.syncs.waiting > 0 && p.asked < v.syncs.latest && p.answered == p.asked
+func (db *Database) mustAsk(p *peer) bool {
+	return db.syncs.waiting > 0 && p.asked < db.syncs.latest && p.answered == p.asked
 }
 
 // sendSyncs asks a peer to confirm this node's state if a caller waits for that, and answers the peer's own such
 // request. All other frames must have been sent.
-func (v *View) sendSyncs(p *peer) {
-	if v.mustAsk(p) {
-		if v.encodedSync == nil {
-			known := make(map[wire.Instance]uint64, len(v.peers))
-			for id, other := range v.peers {
+func (db *Database) sendSyncs(p *peer) {
+	if db.mustAsk(p) {
+		if db.encodedSync == nil {
+			known := make(map[wire.Instance]uint64, len(db.peers))
+			for id, other := range db.peers {
 				known[id] = other.record.Revision
 			}
-			v.encodedSync = wire.Sync{Round: v.syncs.latest, Known: known}.Encode()
+			db.encodedSync = wire.Sync{Round: db.syncs.latest, Known: known}.Encode()
 		}
-		p.asked = v.syncs.latest
-		p.link.Control(wire.TypeSync, v.encodedSync)
+		p.asked = db.syncs.latest
+		p.link.Control(wire.TypeSync, db.encodedSync)
 	}
 
 	if p.question != nil {

@@ -1,4 +1,4 @@
-package view
+package linkstate
 
 import (
 	"errors"
@@ -31,7 +31,7 @@ func (w *world) announce(i int, r wire.Record) {
 	h := *w.hellos[i]
 	r.Revision = h.Revision + 1
 	h.Record, w.hellos[i] = r, &h
-	w.views[i].SetRecord(&h.Record)
+	w.databases[i].SetRecord(&h.Record)
 }
 
 // change toggles some links, and lets the nodes settle. It returns when it began.
@@ -47,13 +47,13 @@ func (w *world) change(links ...[2]int) time.Time {
 // restartAs makes node i a joining instance at the holder's address.
 func (w *world) restartAs(i int) {
 	w.hellos[i].Node = w.hellos[0].Node
-	w.views[i].Rename(w.hellos[0].Node)
+	w.databases[i].Rename(w.hellos[0].Node)
 	w.announce(i, wire.Record{State: transport.NotReady, Reason: transport.Joining})
 }
 
 // holderAt returns the holder as it is among the failed members of node i, or the zero value.
 func (w *world) holderAt(i int) contract.Tombstone {
-	for _, v := range w.views[i].Failed() {
+	for _, v := range w.databases[i].Failed() {
 		if v.Instance == w.hellos[0].Instance.String() {
 			return v
 		}
@@ -89,7 +89,7 @@ func TestNewcomerGetsTombstonesBeforeTheFirstDigest(t *testing.T) {
 		}
 
 		time.Sleep(contract.TombstoneTTL)
-		w.views[4].ExpireTombstones()
+		w.databases[4].ExpireTombstones()
 		w.wantNoFailedMember(4)
 	})
 }
@@ -107,9 +107,9 @@ func TestMemberFailsWithItsLastLink(t *testing.T) {
 func TestMemberFailsWithASilentReporter(t *testing.T) {
 	withHolder(t, [][2]int{{0, 1}, {1, 2}}, func(w *world) {
 		for range 2 {
-			w.views[2].SetSilent(w.hellos[1].Instance, true)
+			w.databases[2].SetSilent(w.hellos[1].Instance, true)
 			w.wantAwaited(time.Now(), 2)
-			w.views[2].SetSilent(w.hellos[1].Instance, false)
+			w.databases[2].SetSilent(w.hellos[1].Instance, false)
 			w.wantNoFailedMember(2)
 			time.Sleep(time.Minute)
 		}
@@ -121,11 +121,11 @@ func TestTombstoneComesBeforeTheLoss(t *testing.T) {
 		w.toggle(1, 2)
 		for range 2 { // the link is too short for a relay
 			w.toggle(0, 1)
-			w.views[1].Flush()
+			w.databases[1].Flush()
 		}
 
 		for _, f := range w.queues[[2]int{1, 2}].frames {
-			err := w.views[2].Handle(w.hellos[1].Instance, f.t, f.payload)
+			err := w.databases[2].Handle(w.hellos[1].Instance, f.t, f.payload)
 			if v := w.holderAt(2); err != nil || v.Node != "" && !v.Holds() {
 				w.t.Fatalf("after a frame of type %d: got %+v, %v; want a member with values", f.t, v, err)
 			}
@@ -190,7 +190,7 @@ func TestSuccessorDoesNotRepeatAGracefulLeave(t *testing.T) {
 
 		w.announce(3, wire.Record{State: transport.Ready})
 		time.Sleep(MaxDelay)
-		w.views[3].Flush()
+		w.databases[3].Flush()
 		if sent := w.queues[[2]int{3, 1}].frames; len(sent) != 1 || sent[0].t != wire.TypeRecord {
 			w.t.Errorf("the successor has sent %v, want only its record", sent)
 		}
@@ -227,7 +227,7 @@ func TestHolderIsAMemberOrAwaitedUntilItLeaves(t *testing.T) {
 			for range 200 {
 				w.randomStep(random)
 				for i := 1; i < 5; i++ {
-					if member := slices.ContainsFunc(w.views[i].Records(), isHolder); member == w.holderAt(i).Awaited() {
+					if member := slices.ContainsFunc(w.databases[i].Records(), isHolder); member == w.holderAt(i).Awaited() {
 						w.t.Fatalf("seed %d, node %d: member and awaited are both %t", seed, i, member)
 					}
 				}
@@ -239,7 +239,7 @@ func TestHolderIsAMemberOrAwaitedUntilItLeaves(t *testing.T) {
 				}
 			}
 			w.announce(0, wire.Record{State: transport.Stopping})
-			w.views[0].Flush()
+			w.databases[0].Flush()
 			w.deliver(0, 1)
 			for i := range 5 {
 				if w.linked(0, i) {
@@ -256,11 +256,11 @@ func (w *world) randomStep(random *rand.Rand) {
 	time.Sleep(DelayPerLink)
 	switch a, b, choice := random.IntN(5), random.IntN(5), random.IntN(8); {
 	case a == b:
-		w.views[a].Flush()
+		w.databases[a].Flush()
 	case choice < 2:
 		w.toggle(a, b)
 	case choice == 2 && w.linked(a, b):
-		w.views[a].SetSilent(w.hellos[b].Instance, true)
+		w.databases[a].SetSilent(w.hellos[b].Instance, true)
 	default:
 		w.deliver(a, b)
 	}
@@ -268,7 +268,7 @@ func (w *world) randomStep(random *rand.Rand) {
 
 func TestTombstonesAreBounded(t *testing.T) {
 	withHolder(t, [][2]int{{0, 1}, {1, 2}}, func(w *world) {
-		lost, v := w.change([2]int{0, 1}), w.views[1]
+		lost, v := w.change([2]int{0, 1}), w.databases[1]
 		for i := range MinTombstones + 10 { // a crash loop
 			h := &wire.Hello{Instance: wire.Instance{2, byte(i), byte(i >> 8)}, Node: "10.0.1.1:1"}
 			v.AddPeer(h, w.hellos[1], &queue{sent: new(0)})

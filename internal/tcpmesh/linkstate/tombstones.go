@@ -1,4 +1,4 @@
-package view
+package linkstate
 
 import (
 	"cmp"
@@ -35,8 +35,8 @@ type tombstone struct {
 	contract.Tombstone
 
 	confirmed bool   // true if the instance ceased to be a member at Since, and didn't just lose one link
-	member    bool   // true if the instance is still a member in this node's view, or is one again
-	met       bool   // true if the instance has ever been a member in this node's view
+	member    bool   // true if the instance is still a member, as far as this node knows, or is one again
+	met       bool   // true if the instance has ever been a member, as far as this node knows
 	logged    bool   // true once a warning about the keyed values that the instance lost has been queued
 	change    uint64 // the sequence number of the tombstone's last change that peers must be sent
 }
@@ -71,75 +71,75 @@ type tombstones struct {
 
 // SetLeft notes whether this node is ending all of its links on purpose. The other members haven't failed then, so it
 // keeps no tombstones.
-func (v *View) SetLeft(left bool) {
-	v.tombstones.left = left
-	if left && len(v.tombstones.byID) > 0 {
-		clear(v.tombstones.byID)
-		v.markDirty()
+func (db *Database) SetLeft(left bool) {
+	db.tombstones.left = left
+	if left && len(db.tombstones.byID) > 0 {
+		clear(db.tombstones.byID)
+		db.markDirty()
 	}
 }
 
 // keepTombstone remembers a member that may be about to fail, with its last record r, unless its tombstone is
 // at least as new. r is nil if no record has arrived.
-func (v *View) keepTombstone(id wire.Instance, n transport.Node, r *wire.Record) {
+func (db *Database) keepTombstone(id wire.Instance, n transport.Node, r *wire.Record) {
 	if r == nil {
 		r = &wire.Record{}
 	}
-	d := v.tombstones.byID[id]
+	d := db.tombstones.byID[id]
 	if d != nil && d.Revision >= r.Revision {
 		return
 	}
 
 	t := r.Tombstone(id, n)
 	if d == nil {
-		if !v.makeRoom(t.HasWork(), v.peers[id] != nil) {
+		if !db.makeRoom(t.HasWork(), db.peers[id] != nil) {
 			return
 		}
 		d = &tombstone{member: true, met: true}
 		d.Since = time.Now()
-		v.tombstones.byID[id] = d
+		db.tombstones.byID[id] = d
 	}
 	d.replace(t)
-	v.rebroadcast(d)
-	v.markDirty()
+	db.rebroadcast(d)
+	db.markDirty()
 }
 
 // keepDisplaced keeps the tombstones of the unlinked members at an address that this node or a peer has just taken.
-func (v *View) keepDisplaced(addr string) {
-	for r := range v.reports {
-		if v.own[r.id] == "" && r.node.Addr() == addr {
-			v.keepTombstone(r.id, r.node, v.bestRecord(r.id))
+func (db *Database) keepDisplaced(addr string) {
+	for r := range db.reports {
+		if db.own[r.id] == "" && r.node.Addr() == addr {
+			db.keepTombstone(r.id, r.node, db.bestRecord(r.id))
 		}
 	}
 }
 
 // isDisplaced reports whether an instance is no member because this node or a peer has its address.
-func (v *View) isDisplaced(id wire.Instance, n transport.Node) bool {
-	return v.own[id] == "" && v.ownAddrs[n.Addr()] > 0
+func (db *Database) isDisplaced(id wire.Instance, n transport.Node) bool {
+	return db.own[id] == "" && db.ownAddrs[n.Addr()] > 0
 }
 
 // handleTombstone merges a peer's tombstone frame into this node's table, and rebroadcasts it if that changes anything.
-func (v *View) handleTombstone(payload []byte) error {
+func (db *Database) handleTombstone(payload []byte) error {
 	g, err := wire.DecodeTombstone(payload)
-	if err != nil || g.ID == v.self || g.Age >= contract.TombstoneTTL {
+	if err != nil || g.ID == db.self || g.Age >= contract.TombstoneTTL {
 		return err
 	}
-	if p := v.peers[g.ID]; p != nil && p.record.Revision >= g.Revision {
+	if p := db.peers[g.ID]; p != nil && p.record.Revision >= g.Revision {
 		return nil
 	}
 
-	d, known := v.tombstones.byID[g.ID]
+	d, known := db.tombstones.byID[g.ID]
 	if !known {
-		if !v.makeRoom(g.Awaited(), false) {
+		if !db.makeRoom(g.Awaited(), false) {
 			return nil
 		}
 		d = &tombstone{Tombstone: g.Tombstone, confirmed: g.Confirmed}
 		d.Since = time.Now().Add(-g.Age)
-		v.tombstones.byID[g.ID] = d
+		db.tombstones.byID[g.ID] = d
 	}
 	if d.merge(g, time.Now()) || !known {
-		v.rebroadcast(d)
-		v.markDirty()
+		db.rebroadcast(d)
+		db.markDirty()
 	}
 	return nil
 }
@@ -164,62 +164,62 @@ func (d *tombstone) merge(g wire.Tombstone, now time.Time) (changed bool) {
 // makeRoom reports whether there is room for another tombstone. When the table is full, those of members that may
 // return with work (awaited) evict the others. A tombstone evicts one of equal priority only if this node lost the link
 // itself. Otherwise full nodes would keep telling each other what they have just deleted.
-func (v *View) makeRoom(awaited, ownLink bool) bool {
+func (db *Database) makeRoom(awaited, ownLink bool) bool {
 	switch {
-	case v.tombstones.left:
+	case db.tombstones.left:
 		return false
-	case len(v.tombstones.byID) < max(v.maxPeers, MinTombstones):
+	case len(db.tombstones.byID) < max(db.maxPeers, MinTombstones):
 		return true
 	case !awaited && !ownLink:
 		return false
-	case v.deleteOldest(false):
+	case db.deleteOldest(false):
 		return true
 	}
-	return awaited && ownLink && v.deleteOldest(true)
+	return awaited && ownLink && db.deleteOldest(true)
 }
 
 // deleteOldest deletes the oldest tombstone of a member that may return with work, or, if awaited is false, of any
 // other member. It reports false if there is none.
-func (v *View) deleteOldest(awaited bool) bool {
+func (db *Database) deleteOldest(awaited bool) bool {
 	var oldest *tombstone
 	var oldestID wire.Instance
-	for id, d := range v.tombstones.byID {
+	for id, d := range db.tombstones.byID {
 		if d.Awaited() == awaited && (oldest == nil || d.Since.Before(oldest.Since)) {
 			oldest, oldestID = d, id
 		}
 	}
 
 	if oldest != nil {
-		delete(v.tombstones.byID, oldestID)
+		delete(db.tombstones.byID, oldestID)
 	}
 	return oldest != nil
 }
 
 // ExpireTombstones forgets the instances that have been gone for contract.TombstoneTTL. The mesh calls it regularly.
-func (v *View) ExpireTombstones() {
-	for id, d := range v.tombstones.byID {
-		needed := d.member && v.peers[id] == nil
+func (db *Database) ExpireTombstones() {
+	for id, d := range db.tombstones.byID {
+		needed := d.member && db.peers[id] == nil
 		if !needed && time.Since(d.Since) >= contract.TombstoneTTL {
-			delete(v.tombstones.byID, id)
-			v.markDirty()
+			delete(db.tombstones.byID, id)
+			db.markDirty()
 		}
 	}
 }
 
 // reviewTombstones finds out which members have failed, returned or been replaced. It runs after a change is complete,
 // because a member may lose one report and gain another in the same frame.
-func (v *View) reviewTombstones() {
-	if v.tombstones.reviewed || len(v.tombstones.byID) == 0 {
+func (db *Database) reviewTombstones() {
+	if db.tombstones.reviewed || len(db.tombstones.byID) == 0 {
 		return
 	}
-	v.tombstones.reviewed = true
+	db.tombstones.reviewed = true
 
-	unlinked, ownAddr := v.unlinkedMembers(), v.own[v.self].Addr()
-	for id, d := range v.tombstones.byID {
-		p := v.peers[id]
+	unlinked, ownAddr := db.unlinkedMembers(), db.own[db.self].Addr()
+	for id, d := range db.tombstones.byID {
+		p := db.peers[id]
 		switch {
 		case p != nil && p.record.Revision >= d.Revision:
-			delete(v.tombstones.byID, id)
+			delete(db.tombstones.byID, id)
 			continue
 		case p != nil || unlinked[id] != "":
 			d.member, d.met, d.confirmed = true, true, false
@@ -227,38 +227,38 @@ func (v *View) reviewTombstones() {
 		case d.member:
 			d.member, d.confirmed, d.Since = false, true, time.Now()
 			if d.Awaited() {
-				v.rebroadcast(d)
+				db.rebroadcast(d)
 			}
 		}
 
 		// Nobody waits for a node that has left gracefully, so its replacement isn't worth another flood.
-		if !d.Replaced && !d.leftGracefully() && d.Node.Addr() == ownAddr && v.hasJoined() {
+		if !d.Replaced && !d.leftGracefully() && d.Node.Addr() == ownAddr && db.hasJoined() {
 			d.Replaced = true
-			v.rebroadcast(d)
+			db.rebroadcast(d)
 		}
 		if d.LostValues() && d.met && !d.logged {
 			d.logged = true
-			v.tombstones.losses = append(v.tombstones.losses, d.frame(id))
+			db.tombstones.losses = append(db.tombstones.losses, d.frame(id))
 		}
 	}
 }
 
 // unlinkedMembers returns the members that aren't linked with this node: those that a peer reports, and the suspects.
-func (v *View) unlinkedMembers() wire.Nodes {
+func (db *Database) unlinkedMembers() wire.Nodes {
 	members := wire.Nodes{}
-	for r := range v.reports {
-		if v.own[r.id] == "" {
+	for r := range db.reports {
+		if db.own[r.id] == "" {
 			members[r.id] = max(members[r.id], r.node) // max picks one of a moved node's two names, as in gather
 		}
 	}
-	for id, f := range v.former {
+	for id, f := range db.former {
 		if members[id] == "" && !f.redialUntil.IsZero() {
 			members[id] = f.node
 		}
 	}
 
 	for id, n := range members {
-		if v.isDisplaced(id, n) {
+		if db.isDisplaced(id, n) {
 			delete(members, id)
 		}
 	}
@@ -266,73 +266,73 @@ func (v *View) unlinkedMembers() wire.Nodes {
 }
 
 // hasJoined reports whether this node's record shows that it has heard from the members that it can reach.
-func (v *View) hasJoined() bool {
-	return v.record.State == transport.Ready || v.record.Identity != "" || v.record.Reason == transport.HeldBack
+func (db *Database) hasJoined() bool {
+	return db.record.State == transport.Ready || db.record.Identity != "" || db.record.Reason == transport.HeldBack
 }
 
 // rebroadcast schedules sending a tombstone to every peer. It skips members that never announced a state, because the
 // peers would learn nothing.
-func (v *View) rebroadcast(d *tombstone) {
+func (db *Database) rebroadcast(d *tombstone) {
 	if d.Revision > 0 {
-		v.tombstones.changes++
-		d.change = v.tombstones.changes
-		v.ensureScheduled()
+		db.tombstones.changes++
+		d.change = db.tombstones.changes
+		db.ensureScheduled()
 	}
 }
 
 // sendTombstones sends a peer the tombstones that are new or changed for it, and reports whether the link had room for
 // all.
-func (v *View) sendTombstones(p *peer) (complete bool) {
-	v.reviewTombstones()
-	if p.sentTombstones == v.tombstones.changes {
+func (db *Database) sendTombstones(p *peer) (complete bool) {
+	db.reviewTombstones()
+	if p.sentTombstones == db.tombstones.changes {
 		return true
 	}
 
 	var due []wire.Instance
-	for id, d := range v.tombstones.byID {
+	for id, d := range db.tombstones.byID {
 		if d.change > p.sentTombstones && id != p.id {
 			due = append(due, id)
 		}
 	}
 	slices.SortFunc(due, func(a, b wire.Instance) int {
-		return cmp.Compare(v.tombstones.byID[a].change, v.tombstones.byID[b].change)
+		return cmp.Compare(db.tombstones.byID[a].change, db.tombstones.byID[b].change)
 	})
 
 	for _, id := range due {
-		if v.mustWait(p) {
+		if db.mustWait(p) {
 			return false
 		}
-		d := v.tombstones.byID[id]
+		d := db.tombstones.byID[id]
 		p.sentTombstones = d.change
 		p.link.Control(wire.TypeTombstone, d.frame(id).Encode())
 	}
-	p.sentTombstones = v.tombstones.changes
+	p.sentTombstones = db.tombstones.changes
 	return true
 }
 
 // Failed returns the tombstones of the former members that haven't left gracefully, sorted by node. The result must not
 // be modified.
-func (v *View) Failed() []contract.Tombstone {
-	v.reviewTombstones()
-	if v.tombstones.failed != nil {
-		return v.tombstones.failed
+func (db *Database) Failed() []contract.Tombstone {
+	db.reviewTombstones()
+	if db.tombstones.failed != nil {
+		return db.tombstones.failed
 	}
 
-	for _, d := range v.tombstones.byID {
+	for _, d := range db.tombstones.byID {
 		if !d.member && !d.leftGracefully() {
-			v.tombstones.failed = append(v.tombstones.failed, d.Tombstone)
+			db.tombstones.failed = append(db.tombstones.failed, d.Tombstone)
 		}
 	}
-	slices.SortFunc(v.tombstones.failed, func(a, b contract.Tombstone) int {
+	slices.SortFunc(db.tombstones.failed, func(a, b contract.Tombstone) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Instance, b.Instance))
 	})
-	return v.tombstones.failed
+	return db.tombstones.failed
 }
 
 // FailedWithWork returns the tombstones of the former members that had singletons or keyed values, or have lost values.
 // They are for cluster doctor.
-func (v *View) FailedWithWork() (all []wire.Tombstone) {
-	for id, d := range v.tombstones.byID {
+func (db *Database) FailedWithWork() (all []wire.Tombstone) {
+	for id, d := range db.tombstones.byID {
 		if !d.member && (d.HasWork() || d.LostValues()) {
 			all = append(all, d.frame(id))
 		}
@@ -342,7 +342,7 @@ func (v *View) FailedWithWork() (all []wire.Tombstone) {
 
 // Losses returns the tombstones of the members that have left since the previous call, without handing over all of
 // their keyed values.
-func (v *View) Losses() (all []wire.Tombstone) {
-	all, v.tombstones.losses = v.tombstones.losses, nil
+func (db *Database) Losses() (all []wire.Tombstone) {
+	all, db.tombstones.losses = db.tombstones.losses, nil
 	return all
 }

@@ -1,4 +1,4 @@
-package view
+package linkstate
 
 import (
 	"iter"
@@ -19,7 +19,7 @@ import (
 // slow they are.
 //
 // In a healthy cluster, all link sets are the same. So a peer's link set is stored as its differences from this
-// node's own, and View.reports counts the link sets that have each node.
+// node's own, and Database.reports counts the link sets that have each node.
 
 // A linkSet holds the nodes that a peer is linked with, and the peer itself. It is nil until the peer has sent them.
 type linkSet struct {
@@ -97,130 +97,130 @@ func (p *peer) linkedWith(id wire.Instance) bool { return p.links.get(id) != "" 
 
 // setOwn adds a node to the set of this node and its peers, or renames it, and schedules telling the peers. An empty
 // name removes the instance.
-func (v *View) setOwn(id wire.Instance, n transport.Node) {
-	if old, ok := v.own[id]; ok {
-		v.digest.Toggle(id, old)
-		v.ownAddrs[old.Addr()]--
-		if v.ownAddrs[old.Addr()] == 0 {
-			delete(v.ownAddrs, old.Addr())
+func (db *Database) setOwn(id wire.Instance, n transport.Node) {
+	if old, ok := db.own[id]; ok {
+		db.digest.Toggle(id, old)
+		db.ownAddrs[old.Addr()]--
+		if db.ownAddrs[old.Addr()] == 0 {
+			delete(db.ownAddrs, old.Addr())
 		}
 	}
 	if n != "" {
-		v.digest.Toggle(id, n)
-		v.ownAddrs[n.Addr()]++
+		db.digest.Toggle(id, n)
+		db.ownAddrs[n.Addr()]++
 	}
 
-	v.differ = 0
-	for _, p := range v.peers {
-		if p.digest != v.digest {
-			v.differ++
+	db.differ = 0
+	for _, p := range db.peers {
+		if p.digest != db.digest {
+			db.differ++
 		}
 		if p.links != nil {
 			p.links.store(id, p.links.get(id), n)
 		}
 	}
 
-	v.own[id] = n
+	db.own[id] = n
 	if n == "" {
-		delete(v.own, id)
+		delete(db.own, id)
 	} else {
-		v.keepDisplaced(n.Addr())
+		db.keepDisplaced(n.Addr())
 	}
-	v.ownCopy, v.encodedChanges, v.encodedSync = nil, nil, nil
-	v.markDirty()
-	v.Schedule()
+	db.ownCopy, db.encodedChanges, db.encodedSync = nil, nil, nil
+	db.markDirty()
+	db.Schedule()
 }
 
 // ownLinks returns an immutable copy of the set of this node and its peers.
-func (v *View) ownLinks() *wire.Nodes {
-	if v.ownCopy == nil {
-		v.ownCopy = new(maps.Clone(v.own))
+func (db *Database) ownLinks() *wire.Nodes {
+	if db.ownCopy == nil {
+		db.ownCopy = new(maps.Clone(db.own))
 	}
-	return v.ownCopy
+	return db.ownCopy
 }
 
 // handlePeers applies a frame in which a peer says which links it has gained and lost.
-func (v *View) handlePeers(p *peer, payload []byte) error {
-	most := v.maxPeers + 1
+func (db *Database) handlePeers(p *peer, payload []byte) error {
+	most := db.maxPeers + 1
 	changes, err := wire.DecodeNodes(payload, most)
 	if err != nil {
 		return err
 	}
 
 	if p.links == nil {
-		p.links = newLinkSet(v.own)
+		p.links = newLinkSet(db.own)
 	}
 
-	v.forget() // or else a node that this link set brings back would have its outdated record
+	db.forget() // or else a node that this link set brings back would have its outdated record
 
 	// Removals come first, because the size of a link set is limited.
 	for id := range changes {
 		if p.linkedWith(id) && changes[id] == "" {
-			v.setEntry(p, id, "")
+			db.setEntry(p, id, "")
 		}
 	}
 	now := time.Now()
 	for id, n := range changes {
 		if n != "" && (p.links.size < most || p.linkedWith(id)) {
-			v.setEntry(p, id, n)
-			v.grewAt = now
+			db.setEntry(p, id, n)
+			db.grewAt = now
 		}
 	}
 	return nil
 }
 
 // setEntry records that p is linked with a node. An empty name removes the instance, and what p has passed on about it.
-func (v *View) setEntry(p *peer, id wire.Instance, n transport.Node) {
+func (db *Database) setEntry(p *peer, id wire.Instance, n transport.Node) {
 	old := p.links.get(id)
-	p.links.store(id, n, v.own[id])
+	p.links.store(id, n, db.own[id])
 
 	if n != "" {
 		p.links.size++
-		v.countReport(p, report{id, n}, 1)
+		db.countReport(p, report{id, n}, 1)
 	}
 	if old != "" {
 		p.links.size--
-		v.countReport(p, report{id, old}, -1)
+		db.countReport(p, report{id, old}, -1)
 	}
 	if n == "" && p.relays[id] != nil {
-		v.setRelay(p, id, nil)
+		db.setRelay(p, id, nil)
 	}
 }
 
 // countReport adds n, 1 or -1, to the number of peers that are linked with a node, and so keep it a member. A silent
 // peer doesn't count.
-func (v *View) countReport(p *peer, r report, n int) {
+func (db *Database) countReport(p *peer, r report, n int) {
 	if p.silent {
 		return
 	}
 
-	mayFail := n < 0 && v.own[r.id] == ""
-	if mayFail || v.isDisplaced(r.id, r.node) {
-		v.keepTombstone(r.id, r.node, p.relays[r.id])
+	mayFail := n < 0 && db.own[r.id] == ""
+	if mayFail || db.isDisplaced(r.id, r.node) {
+		db.keepTombstone(r.id, r.node, p.relays[r.id])
 	}
 
-	before := v.reports[r]
-	v.reports[r] = before + n
+	before := db.reports[r]
+	db.reports[r] = before + n
 	if before+n == 0 {
-		delete(v.reports, r)
+		delete(db.reports, r)
 	}
 
-	v.dirtyCounts, v.members = true, nil
+	db.dirtyCounts, db.members = true, nil
 	if before == 0 || before+n == 0 {
-		v.markDirty()
+		db.markDirty()
 	}
 }
 
 // countLinks makes all links of a peer count toward membership if n is 1, and cease to count if n is -1.
-func (v *View) countLinks(p *peer, n int) {
+func (db *Database) countLinks(p *peer, n int) {
 	for id, node := range p.links.all() {
-		v.countReport(p, report{id, node}, n)
+		db.countReport(p, report{id, node}, n)
 	}
 }
 
 // Reporters returns the instances of the peers that say they are linked with a node, sorted. Silent peers don't count.
-func (v *View) Reporters(id wire.Instance) (instances []string) {
-	for _, p := range v.peers {
+func (db *Database) Reporters(id wire.Instance) (instances []string) {
+	for _, p := range db.peers {
 		if p.linkedWith(id) && !p.silent {
 			instances = append(instances, p.id.String())
 		}
@@ -232,15 +232,15 @@ func (v *View) Reporters(id wire.Instance) (instances []string) {
 // PeersToProbe returns the peers that are still linked with a node which this one has lost since the last call.
 // Either only one link was cut, or the node has crashed and the peer is dead, too. The owner finds
 // out with a ping, and calls SetSilent.
-func (v *View) PeersToProbe() (peers []wire.Instance) {
-	v.forget()
-	for _, p := range v.peers {
+func (db *Database) PeersToProbe() (peers []wire.Instance) {
+	db.forget()
+	for _, p := range db.peers {
 		if !p.needsProbe {
 			continue
 		}
 
 		p.needsProbe = false
-		for id := range v.former {
+		for id := range db.former {
 			if p.linkedWith(id) {
 				peers = append(peers, p.id)
 				break
@@ -252,14 +252,14 @@ func (v *View) PeersToProbe() (peers []wire.Instance) {
 
 // SetSilent notes whether a peer has failed to answer a ping. While it is silent, its links keep no other node a
 // member.
-func (v *View) SetSilent(id wire.Instance, silent bool) {
-	switch p := v.peers[id]; {
+func (db *Database) SetSilent(id wire.Instance, silent bool) {
+	switch p := db.peers[id]; {
 	case p.silent == silent:
 	case silent:
-		v.countLinks(p, -1)
+		db.countLinks(p, -1)
 		p.silent = true
 	default:
 		p.silent = false
-		v.countLinks(p, 1)
+		db.countLinks(p, 1)
 	}
 }

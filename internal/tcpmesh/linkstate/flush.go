@@ -1,4 +1,4 @@
-package view
+package linkstate
 
 import (
 	"maps"
@@ -12,97 +12,99 @@ import (
 const hurryDelay = time.Millisecond
 
 // Scheduled reports whether a change is waiting to be sent to the peers.
-func (v *View) Scheduled() bool { return !v.flushBy.IsZero() }
+func (db *Database) Scheduled() bool { return !db.flushBy.IsZero() }
 
 // Schedule sets the timer for the next Flush, so that the peers learn of a change once the links are quiet.
-func (v *View) Schedule() {
-	if !v.Scheduled() {
-		v.flushBy = time.Now().Add(MaxDelay)
+func (db *Database) Schedule() {
+	if !db.Scheduled() {
+		db.flushBy = time.Now().Add(MaxDelay)
 	}
 
-	wait := max(QuietDelay, time.Until(v.pauseEnds))
-	if left := time.Until(v.flushBy); left > 0 {
-		v.Timer.Reset(min(wait, left))
+	wait := max(QuietDelay, time.Until(db.pauseEnds))
+	if left := time.Until(db.flushBy); left > 0 {
+		db.Timer.Reset(min(wait, left))
 	}
 }
 
 // ensureScheduled schedules sending the pending changes to the peers, unless that is scheduled already.
-func (v *View) ensureScheduled() {
-	if !v.Scheduled() {
-		v.Schedule()
+func (db *Database) ensureScheduled() {
+	if !db.Scheduled() {
+		db.Schedule()
 	}
 }
 
 // pause returns how long this node waits between two reports of new links to its peers. It grows with the cluster.
-func (v *View) pause() time.Duration { return min(DelayPerLink*time.Duration(len(v.peers)), MaxDelay) }
+func (db *Database) pause() time.Duration {
+	return min(DelayPerLink*time.Duration(len(db.peers)), MaxDelay)
+}
 
 // endPause schedules sending the pending changes to the peers, without the usual pause between two reports. It is for
 // changes that are more urgent than a new link.
-func (v *View) endPause() {
-	v.pauseEnds = time.Time{}
-	v.Schedule()
+func (db *Database) endPause() {
+	db.pauseEnds = time.Time{}
+	db.Schedule()
 }
 
 // Hurry schedules sending the pending changes to the peers almost at once, without waiting until links stop changing.
-func (v *View) Hurry() {
+func (db *Database) Hurry() {
 	soon := time.Now().Add(hurryDelay)
-	if !v.Scheduled() || soon.Before(v.flushBy) {
-		v.flushBy = soon
-		v.Timer.Reset(hurryDelay)
+	if !db.Scheduled() || soon.Before(db.flushBy) {
+		db.flushBy = soon
+		db.Timer.Reset(hurryDelay)
 	}
 }
 
 // Flush sends each peer the changes of membership that it hasn't been told yet.
-func (v *View) Flush() {
-	v.flushBy = time.Time{}
-	if v.flushed != v.digest {
-		v.flushed, v.pauseEnds = v.digest, time.Now().Add(v.pause())
+func (db *Database) Flush() {
+	db.flushBy = time.Time{}
+	if db.flushed != db.digest {
+		db.flushed, db.pauseEnds = db.digest, time.Now().Add(db.pause())
 	}
 
-	for _, p := range v.peers {
-		v.update(p)
+	for _, p := range db.peers {
+		db.update(p)
 	}
 }
 
 // update sends one peer the frames about membership that it lacks. They describe a state, not its history. So if the
 // link is congested, they can wait, and the peer later gets only the latest.
-func (v *View) update(p *peer) {
+func (db *Database) update(p *peer) {
 	// Tombstones go first. So the peer has them before it loses those members, and before it stops joining.
-	if v.mustWait(p) || !v.sendTombstones(p) {
+	if db.mustWait(p) || !db.sendTombstones(p) {
 		return
 	}
 
-	v.sendRecord(p)
-	v.sendListed(p)
-	v.sendLinks(p)
-	if complete := v.sendRelays(p); complete {
-		v.sendSyncs(p)
+	db.sendRecord(p)
+	db.sendListed(p)
+	db.sendLinks(p)
+	if complete := db.sendRelays(p); complete {
+		db.sendSyncs(p)
 	}
 }
 
 // mustWait reports whether a peer's link is congested, and then sets the timer to try again.
-func (v *View) mustWait(p *peer) bool {
+func (db *Database) mustWait(p *peer) bool {
 	congested := p.link.Congested()
 	if congested {
-		v.ensureScheduled()
+		db.ensureScheduled()
 	}
 	return congested
 }
 
-func (v *View) sendRecord(p *peer) {
-	if v.record.Revision <= p.sentRevision {
+func (db *Database) sendRecord(p *peer) {
+	if db.record.Revision <= p.sentRevision {
 		return
 	}
 
-	if v.encodedRecord == nil {
-		v.encodedRecord = v.record.Encode()
+	if db.encodedRecord == nil {
+		db.encodedRecord = db.record.Encode()
 	}
-	p.sentRevision = v.record.Revision
-	p.link.Control(wire.TypeRecord, v.encodedRecord)
+	p.sentRevision = db.record.Revision
+	p.link.Control(wire.TypeRecord, db.encodedRecord)
 }
 
-func (v *View) sendListed(p *peer) {
-	if p.sentUnlisted == v.unlisted[p.id] {
+func (db *Database) sendListed(p *peer) {
+	if p.sentUnlisted == db.unlisted[p.id] {
 		return
 	}
 
@@ -115,22 +117,22 @@ func (v *View) sendListed(p *peer) {
 }
 
 // sendLinks tells a peer how this node's links have changed, followed by a hash of all of them.
-func (v *View) sendLinks(p *peer) {
-	if p.sentDigest == v.digest {
+func (db *Database) sendLinks(p *peer) {
+	if p.sentDigest == db.digest {
 		return
 	}
 
-	for _, payload := range v.changesSince(p.sentLinks) {
+	for _, payload := range db.changesSince(p.sentLinks) {
 		p.link.Control(wire.TypePeers, payload)
 	}
-	p.sentLinks, p.sentDigest = v.ownLinks(), v.digest
-	p.link.Control(wire.TypeDigest, v.digest[:])
+	p.sentLinks, p.sentDigest = db.ownLinks(), db.digest
+	p.link.Control(wire.TypeDigest, db.digest[:])
 }
 
 // changesSince returns the frame payloads that tell a peer how this node's links have changed since earlier, which may
 // be nil.
-func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
-	if payloads, ok := v.encodedChanges[earlier]; ok {
+func (db *Database) changesSince(earlier *wire.Nodes) [][]byte {
+	if payloads, ok := db.encodedChanges[earlier]; ok {
 		return payloads
 	}
 
@@ -138,23 +140,23 @@ func (v *View) changesSince(earlier *wire.Nodes) [][]byte {
 	if earlier != nil {
 		before = *earlier
 	}
-	if v.encodedChanges == nil {
-		v.encodedChanges = map[*wire.Nodes][][]byte{}
+	if db.encodedChanges == nil {
+		db.encodedChanges = map[*wire.Nodes][][]byte{}
 	}
-	v.encodedChanges[earlier] = v.own.EncodeChanges(before)
-	return v.encodedChanges[earlier]
+	db.encodedChanges[earlier] = db.own.EncodeChanges(before)
+	return db.encodedChanges[earlier]
 }
 
 // sendRelays passes on to p the records of this node's other peers, if p isn't linked with them or has asked
 // for newer ones. It reports false if congestion has interrupted it.
-func (v *View) sendRelays(p *peer) (complete bool) {
-	candidates := maps.Keys(v.peers)
+func (db *Database) sendRelays(p *peer) (complete bool) {
+	candidates := maps.Keys(db.peers)
 	if p.question == nil && p.links != nil {
 		candidates = maps.Keys(p.links.differences)
 	}
 
 	for id := range candidates {
-		other := v.peers[id]
+		other := db.peers[id]
 		if other == nil || other == p || other.record.Revision <= p.sentRelays[id] {
 			continue
 		}
@@ -165,15 +167,15 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 		case p.linkedWith(id):
 			continue
 		case other.record.State == transport.Stopping: // other accepts no new links, and p may be its successor
-		case v.record.State == transport.Stopping: // this node is about to go, and perhaps no other can tell p
+		case db.record.State == transport.Stopping: // this node is about to go, and perhaps no other can tell p
 		case p.links == nil:
 			continue
-		case p.sentRelays[id] == 0 && v.mayLinkSoon(p, other):
-			v.retryRelays()
+		case p.sentRelays[id] == 0 && db.mayLinkSoon(p, other):
+			db.retryRelays()
 			continue
 		}
 
-		if v.mustWait(p) {
+		if db.mustWait(p) {
 			return false
 		}
 		if p.sentRelays == nil {
@@ -187,15 +189,15 @@ func (v *View) sendRelays(p *peer) (complete bool) {
 
 // mayLinkSoon reports whether two peers are probably about to link, or to report their link: one of them is new here,
 // and links are still being made. Otherwise a forming mesh would pass on nearly every member's state.
-func (v *View) mayLinkSoon(a, b *peer) bool {
-	isNew := min(time.Since(a.linkedAt), time.Since(b.linkedAt)) < 20*v.pause()
-	return isNew && time.Since(v.grewAt) < 2*v.pause()
+func (db *Database) mayLinkSoon(a, b *peer) bool {
+	isNew := min(time.Since(a.linkedAt), time.Since(b.linkedAt)) < 20*db.pause()
+	return isNew && time.Since(db.grewAt) < 2*db.pause()
 }
 
 // retryRelays sets the timer to try again to pass on other members' records, without making the next change wait for
 // that.
-func (v *View) retryRelays() {
-	if !v.Scheduled() {
-		v.Timer.Reset(max(QuietDelay, v.pause()/2))
+func (db *Database) retryRelays() {
+	if !db.Scheduled() {
+		db.Timer.Reset(max(QuietDelay, db.pause()/2))
 	}
 }

@@ -1,4 +1,5 @@
-// Package view keeps track of the members, and of which nodes each peer is linked with. It does no I/O.
+// Package linkstate keeps track of the members, and of which nodes each peer is linked with. It is a link-state
+// exchange over two hops, and does no I/O.
 //
 // Shortly after a node's links have changed, it tells its peers what has changed in its link set (links.go),
 // and sends a digest of the whole link set (agree.go). The members are this node, its peers, and the nodes
@@ -9,9 +10,9 @@
 // peer has said about others is kept with that peer, so it ends with the link. Only the tombstones of
 // former members outlive it (tombstones.go).
 //
-// The owner guards a View with a lock. It calls [View.Changed] after each change, and [View.Flush] whenever its Timer
+// The owner guards a Database with a lock. It calls [Database.Changed] after each change, and [Database.Flush] whenever its Timer
 // fires.
-package view
+package linkstate
 
 import (
 	"maps"
@@ -37,16 +38,16 @@ const (
 	MaxUnlinkedPairs = 1225
 )
 
-// A Link carries frames to a peer. Its methods must not wait.
-type Link interface {
+// A Sender carries frames to a peer. Its methods must not wait.
+type Sender interface {
 	// Control queues a frame.
 	Control(t wire.Type, payload []byte)
 	// Congested reports whether so many frames are queued that further ones should wait.
 	Congested() bool
 }
 
-// A View is what one node knows about the cluster.
-type View struct {
+// A Database is what one node knows about the cluster.
+type Database struct {
 	// Timer fires when Flush is due, and RedialTimer when ExpireRedials is.
 	Timer, RedialTimer *time.Timer
 
@@ -93,7 +94,7 @@ type View struct {
 
 type peer struct {
 	id       wire.Instance
-	link     Link
+	link     Sender
 	linkedAt time.Time
 	latest   *wire.Record // the newest state that the peer has announced about itself on this link
 
@@ -140,9 +141,9 @@ type former struct {
 	round uint64
 }
 
-// New returns the view of a node without links.
-func New(self *wire.Hello, maxPeers int) *View {
-	v := &View{
+// New returns the database of a node without links.
+func New(self *wire.Hello, maxPeers int) *Database {
+	v := &Database{
 		Timer: time.NewTimer(MaxDelay), RedialTimer: time.NewTimer(RedialTimeout), maxPeers: maxPeers, agreedAt: time.Now(),
 		self: self.Instance, record: &self.Record, own: wire.Nodes{},
 		peers: map[wire.Instance]*peer{}, former: map[wire.Instance]*former{},
@@ -154,88 +155,88 @@ func New(self *wire.Hello, maxPeers int) *View {
 }
 
 // Rename sets this node's name.
-func (v *View) Rename(n transport.Node) { v.setOwn(v.self, n) }
+func (db *Database) Rename(n transport.Node) { db.setOwn(db.self, n) }
 
 // AddPeer notes a new link. h is how the peer has introduced itself in the handshake, and sent is how this node has.
-func (v *View) AddPeer(h, sent *wire.Hello, l Link) {
+func (db *Database) AddPeer(h, sent *wire.Hello, l Sender) {
 	p := &peer{id: h.Instance, link: l, linkedAt: time.Now(), latest: &h.Record, record: &h.Record}
 	p.sentRevision = sent.Revision
-	if f := v.former[p.id]; f != nil && f.record.Revision > h.Revision {
+	if f := db.former[p.id]; f != nil && f.record.Revision > h.Revision {
 		p.record = f.record // the old link has overtaken the handshake
 	}
-	delete(v.former, p.id)
-	v.EndRedial(p.linkedAt, h.Addrs...) // an instance that this one replaces is no longer suspect
+	delete(db.former, p.id)
+	db.EndRedial(p.linkedAt, h.Addrs...) // an instance that this one replaces is no longer suspect
 
-	v.peers[p.id], v.grewAt = p, p.linkedAt
-	v.setOwn(p.id, h.Node)
-	v.dropOldRelays(p)
-	v.sendTombstones(p) // at once, because the peer may await a node that has left gracefully
+	db.peers[p.id], db.grewAt = p, p.linkedAt
+	db.setOwn(p.id, h.Node)
+	db.dropOldRelays(p)
+	db.sendTombstones(p) // at once, because the peer may await a node that has left gracefully
 }
 
 // RemovePeer notes that a link has ended. If it may come back, the peer is suspect, and so stays a member, for
 // RedialTimeout or until EndRedial.
-func (v *View) RemovePeer(id wire.Instance, mayReturn bool) {
-	p := v.peers[id]
-	if len(v.former) >= v.maxPeers {
-		v.forget()
+func (db *Database) RemovePeer(id wire.Instance, mayReturn bool) {
+	p := db.peers[id]
+	if len(db.former) >= db.maxPeers {
+		db.forget()
 	}
-	if len(v.former) < v.maxPeers {
-		f := &former{node: v.own[id], record: p.record, round: v.syncs.latest}
-		v.former[id] = f
+	if len(db.former) < db.maxPeers {
+		f := &former{node: db.own[id], record: p.record, round: db.syncs.latest}
+		db.former[id] = f
 		if mayReturn {
 			f.redialUntil = time.Now().Add(RedialTimeout)
-			v.ExpireRedials()
+			db.ExpireRedials()
 		}
 	}
 
-	v.keepTombstone(id, v.own[id], v.bestRecord(id))
-	v.countLinks(p, -1)
-	delete(v.peers, id)
-	for _, other := range v.peers {
+	db.keepTombstone(id, db.own[id], db.bestRecord(id))
+	db.countLinks(p, -1)
+	delete(db.peers, id)
+	for _, other := range db.peers {
 		delete(other.sentRelays, id)
 		other.needsProbe = other.needsProbe || other.linkedWith(id)
 	}
-	v.setOwn(id, "")
-	v.endPause()
+	db.setOwn(id, "")
+	db.endPause()
 }
 
 // EndRedial notes that the former peers at some addresses can't be reached, so they are no longer suspect. It ignores
 // those that were lost after the attempt began, because the reset that ended the link may have ended that attempt too.
-func (v *View) EndRedial(began time.Time, addrs ...string) {
-	for _, f := range v.former {
+func (db *Database) EndRedial(began time.Time, addrs ...string) {
+	for _, f := range db.former {
 		lostAt := f.redialUntil.Add(-RedialTimeout)
 		if !f.redialUntil.IsZero() && !lostAt.After(began) && slices.Contains(addrs, f.node.Addr()) {
 			f.redialUntil = time.Time{}
-			v.markDirty()
+			db.markDirty()
 		}
 	}
 }
 
 // ExpireRedials ends the suspicion of the former peers that haven't returned within RedialTimeout, and sets RedialTimer
 // for the next one.
-func (v *View) ExpireRedials() {
+func (db *Database) ExpireRedials() {
 	next := RedialTimeout + 1
-	for _, f := range v.former {
+	for _, f := range db.former {
 		switch left := time.Until(f.redialUntil); {
 		case f.redialUntil.IsZero():
 		case left > 0:
 			next = min(next, left)
 		default:
 			f.redialUntil = time.Time{}
-			v.markDirty()
+			db.markDirty()
 		}
 	}
 
 	if next <= RedialTimeout {
-		v.RedialTimer.Reset(next)
+		db.RedialTimer.Reset(next)
 	}
 }
 
 // forget deletes what this node remembers of former peers that are no longer members. It waits while a round trip with
 // the peers is in flight that has named one of them, because the answers leave out what this node has claimed to know.
-func (v *View) forget() {
-	maps.DeleteFunc(v.former, func(id wire.Instance, f *former) bool {
-		for _, p := range v.peers {
+func (db *Database) forget() {
+	maps.DeleteFunc(db.former, func(id wire.Instance, f *former) bool {
+		for _, p := range db.peers {
 			if p.linkedWith(id) || p.answered < p.asked && p.asked <= f.round {
 				return false
 			}
@@ -244,46 +245,46 @@ func (v *View) forget() {
 	})
 }
 
-// Handle handles a peer's frame. It ignores types that aren't about the view.
-func (v *View) Handle(from wire.Instance, t wire.Type, payload []byte) error {
-	v.SetSilent(from, false)
+// Handle handles a peer's frame. It ignores types that belong to other packages.
+func (db *Database) Handle(from wire.Instance, t wire.Type, payload []byte) error {
+	db.SetSilent(from, false)
 
-	switch p := v.peers[from]; t {
+	switch p := db.peers[from]; t {
 	case wire.TypeDigest:
-		v.handleDigest(p, payload)
+		db.handleDigest(p, payload)
 	case wire.TypePeers:
-		return v.handlePeers(p, payload)
+		return db.handlePeers(p, payload)
 	case wire.TypeRecord:
-		return v.handleRecord(p, payload)
+		return db.handleRecord(p, payload)
 	case wire.TypeRelay:
-		return v.handleRelay(p, payload)
+		return db.handleRelay(p, payload)
 	case wire.TypeTombstone:
-		return v.handleTombstone(payload)
+		return db.handleTombstone(payload)
 	case wire.TypeListed:
-		v.handleListed(p, payload)
+		db.handleListed(p, payload)
 	case wire.TypeSync:
-		return v.handleSync(p, payload)
+		return db.handleSync(p, payload)
 	case wire.TypeSynced:
-		v.handleSynced(p, payload)
+		db.handleSynced(p, payload)
 	default:
 	}
 	return nil
 }
 
 // markDirty notes that Records, Failed or Agreement has changed.
-func (v *View) markDirty() {
-	v.dirty, v.members = true, nil
-	v.tombstones.reviewed, v.tombstones.failed = false, nil
+func (db *Database) markDirty() {
+	db.dirty, db.members = true, nil
+	db.tombstones.reviewed, db.tombstones.failed = false, nil
 }
 
 // Changed reports whether Records, Failed or Agreement has changed since it last returned true. After each new
 // link in the cluster, the number of a member's reporters changes once for every peer. So those
 // numbers count only if withCounts is set.
-func (v *View) Changed(withCounts bool) bool {
-	v.reviewTombstones()
-	if !v.dirty && (!withCounts || !v.dirtyCounts) {
+func (db *Database) Changed(withCounts bool) bool {
+	db.reviewTombstones()
+	if !db.dirty && (!withCounts || !db.dirtyCounts) {
 		return false
 	}
-	v.dirty, v.dirtyCounts = false, false
+	db.dirty, db.dirtyCounts = false, false
 	return true
 }

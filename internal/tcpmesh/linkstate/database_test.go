@@ -1,4 +1,4 @@
-package view
+package linkstate
 
 import (
 	"bytes"
@@ -16,13 +16,13 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A world has views, and a queue for each direction of each link between them.
+// A world has databases, and a queue for each direction of each link between them.
 type world struct {
-	t      *testing.T
-	hellos []*wire.Hello
-	views  []*View
-	queues map[[2]int]*queue
-	sent   []int // bytes, by sender
+	t         *testing.T
+	hellos    []*wire.Hello
+	databases []*Database
+	queues    map[[2]int]*queue
+	sent      []int // bytes, by sender
 }
 
 type frame struct {
@@ -48,7 +48,7 @@ func newWorld(t *testing.T, size int) *world {
 	for i := range size {
 		h := &wire.Hello{Instance: wire.Instance{1, byte(i)}, Node: transport.Node(fmt.Sprintf("10.0.0.%d:4370", 100+i))}
 		h.Record = wire.Record{Revision: 1, State: transport.Ready}
-		w.hellos, w.views = append(w.hellos, h), append(w.views, New(h, size))
+		w.hellos, w.databases = append(w.hellos, h), append(w.databases, New(h, size))
 	}
 	return w
 }
@@ -58,7 +58,7 @@ func (w *world) linked(a, b int) bool { return w.queues[[2]int{a, b}] != nil }
 // toggle makes the link between two nodes, or ends it.
 func (w *world) toggle(a, b int) {
 	for _, pair := range [][2]int{{a, b}, {b, a}} {
-		v, own, other := w.views[pair[0]], w.hellos[pair[0]], w.hellos[pair[1]]
+		v, own, other := w.databases[pair[0]], w.hellos[pair[0]], w.hellos[pair[1]]
 		if w.queues[pair] != nil {
 			delete(w.queues, pair)
 			v.RemovePeer(other.Instance, false)
@@ -74,17 +74,17 @@ func (w *world) toggle(a, b int) {
 func (w *world) deliver(from, to int) {
 	q := w.queues[[2]int{from, to}]
 	for ; q != nil && len(q.frames) > 0; q.frames = q.frames[1:] {
-		if err := w.views[to].Handle(w.hellos[from].Instance, q.frames[0].t, q.frames[0].payload); err != nil {
+		if err := w.databases[to].Handle(w.hellos[from].Instance, q.frames[0].t, q.frames[0].payload); err != nil {
 			w.t.Fatal(err)
 		}
-		w.views[to].Changed(false)
+		w.databases[to].Changed(false)
 	}
 }
 
 // settle lets the nodes exchange their link sets, and then their relays.
 func (w *world) settle() {
 	for range 3 {
-		for _, v := range w.views {
+		for _, v := range w.databases {
 			v.Flush()
 		}
 		for pair := range w.queues {
@@ -103,7 +103,7 @@ func TestLinkSetsFollowTheLinks(t *testing.T) {
 			for range 20 {
 				switch a, b := random.IntN(size), random.IntN(size); {
 				case a == b:
-					w.views[a].Flush()
+					w.databases[a].Flush()
 				case random.IntN(3) == 0:
 					w.toggle(a, b)
 				default:
@@ -113,15 +113,15 @@ func TestLinkSetsFollowTheLinks(t *testing.T) {
 
 			w.settle()
 			for self := range size {
-				w.checkView(self)
+				w.checkDatabase(self)
 			}
 		}
 	})
 }
 
-func (w *world) checkView(self int) {
+func (w *world) checkDatabase(self int) {
 	reporters := map[transport.Node]int{w.hellos[self].Node: 0}
-	for peer := range w.views {
+	for peer := range w.databases {
 		for i, h := range w.hellos {
 			if w.linked(self, peer) && (i == peer || w.linked(peer, i)) {
 				reporters[h.Node]++
@@ -130,7 +130,7 @@ func (w *world) checkView(self int) {
 	}
 
 	got := map[transport.Node]int{}
-	for _, r := range w.views[self].Records() {
+	for _, r := range w.databases[self].Records() {
 		got[r.Node] = r.Reporters
 		if r.State != transport.Ready {
 			w.t.Fatalf("node %d lacks the record of %s", self, r.Node)
@@ -151,7 +151,7 @@ func (w *world) checkView(self int) {
 			}
 		}
 	}
-	if got := w.views[self].UnlinkedPairs(); !slices.Equal(got, apart) {
+	if got := w.databases[self].UnlinkedPairs(); !slices.Equal(got, apart) {
 		w.t.Fatalf("node %d has the unlinked pairs %v, want %v", self, got, apart)
 	}
 }
@@ -191,7 +191,7 @@ func TestLargeLinkSetTakesSeveralFrames(t *testing.T) {
 
 	w := newWorld(t, 2)
 	w.toggle(0, 1)
-	v := w.views[0]
+	v := w.databases[0]
 	v.maxPeers = size
 	for _, step := range []struct{ before, after wire.Nodes }{{nil, long}, {long, nil}} {
 		for _, payload := range step.after.EncodeChanges(step.before) {
@@ -215,7 +215,7 @@ func TestNewLinksShareFrames(t *testing.T) {
 		}
 		w.settle()
 
-		v, q := w.views[size], w.queues[[2]int{size, 0}]
+		v, q := w.databases[size], w.queues[[2]int{size, 0}]
 		runFor := func(d time.Duration) {
 			for end := time.After(d); ; {
 				select {
@@ -250,16 +250,16 @@ func TestOtherLinksDontStarveARelay(t *testing.T) {
 		w := newWorld(t, 4)
 		w.toggle(0, 1)
 		w.toggle(0, 2)
-		w.views[2].Flush()
+		w.databases[2].Flush()
 		w.deliver(2, 0)
 
 		for range 4 * 20 {
 			time.Sleep(DelayPerLink)
 			w.toggle(0, 3)
-			w.views[0].Flush()
+			w.databases[0].Flush()
 		}
 		w.deliver(0, 2)
-		if got := w.views[2].bestRecord(w.hellos[1].Instance).State; got != transport.Ready {
+		if got := w.databases[2].bestRecord(w.hellos[1].Instance).State; got != transport.Ready {
 			t.Errorf("node 2 sees node 1 as %s, want ready", got)
 		}
 	})
@@ -269,7 +269,7 @@ func TestOtherLinksDontStarveARelay(t *testing.T) {
 func TestFormingNeedsNoRelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 30)
-		for a := range w.views {
+		for a := range w.databases {
 			for b := range a {
 				w.toggle(a, b)
 				w.deliver(a, b)
@@ -278,7 +278,7 @@ func TestFormingNeedsNoRelays(t *testing.T) {
 		}
 		w.settle()
 
-		for i, v := range w.views {
+		for i, v := range w.databases {
 			for _, p := range v.peers {
 				if len(p.sentRelays) > 0 {
 					t.Fatalf("node %d has sent %d relays to one peer", i, len(p.sentRelays))
@@ -295,9 +295,9 @@ func TestStoppingRecordComesWithTheFirstLinkSet(t *testing.T) {
 		w.hellos[1].State = transport.Stopping
 		w.toggle(0, 1)
 		w.toggle(0, 2)
-		w.views[0].Flush()
+		w.databases[0].Flush()
 		w.deliver(0, 2)
-		if got := w.views[2].bestRecord(w.hellos[1].Instance).State; got != transport.Stopping {
+		if got := w.databases[2].bestRecord(w.hellos[1].Instance).State; got != transport.Stopping {
 			t.Errorf("node 2 sees node 1 as %s, want stopping", got)
 		}
 	})

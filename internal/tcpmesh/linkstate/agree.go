@@ -1,4 +1,4 @@
-package view
+package linkstate
 
 import (
 	"cmp"
@@ -12,51 +12,53 @@ import (
 
 // This file compares the nodes' link sets by their digests.
 
-func (v *View) handleDigest(p *peer, payload []byte) {
+func (db *Database) handleDigest(p *peer, payload []byte) {
 	if !p.introduced {
-		v.trustCurrentLink(p)
+		db.trustCurrentLink(p)
 		p.introduced = true
-		v.markDirty()
+		db.markDirty()
 	}
 
-	agreed := v.differ == 0
-	if p.digest != v.digest {
-		v.differ--
+	agreed := db.differ == 0
+	if p.digest != db.digest {
+		db.differ--
 	}
 	p.digest = wire.Digest(payload)
-	if p.digest != v.digest {
-		v.differ++
+	if p.digest != db.digest {
+		db.differ++
 	}
 
-	if agreed != (v.differ == 0) {
-		v.markDirty()
+	if agreed != (db.differ == 0) {
+		db.markDirty()
 	}
-	if p.digest != v.digest {
-		v.ensureScheduled() // the peer may need relays
+	if p.digest != db.digest {
+		db.ensureScheduled() // the peer may need relays
 	}
 }
 
 // Check returns whether the nodes have disagreed about their links for the given time,
 // and whether that has changed. The mesh calls it regularly.
-func (v *View) Check(after time.Duration) (diverged, changed bool) {
-	if v.differ == 0 {
-		v.agreedAt = time.Now()
+func (db *Database) Check(after time.Duration) (diverged, changed bool) {
+	if db.differ == 0 {
+		db.agreedAt = time.Now()
 	}
 
-	diverged = time.Since(v.agreedAt) >= after
-	changed, v.diverged = diverged != v.diverged, diverged
+	diverged = time.Since(db.agreedAt) >= after
+	changed, db.diverged = diverged != db.diverged, diverged
 	if changed {
-		v.markDirty()
+		db.markDirty()
 	}
 	return diverged, changed
 }
 
 // Agreement reports whether all peers are linked with the same nodes as this one, and if not, whether that has lasted
 // long.
-func (v *View) Agreement() (agreed, diverged bool) { return v.differ == 0, v.differ > 0 && v.diverged }
+func (db *Database) Agreement() (agreed, diverged bool) {
+	return db.differ == 0, db.differ > 0 && db.diverged
+}
 
 // UnlinkedPairs returns pairs of nodes that aren't linked, sorted. If there are many, it leaves some out.
-func (v *View) UnlinkedPairs() (pairs []contract.Pair) {
+func (db *Database) UnlinkedPairs() (pairs []contract.Pair) {
 	trim := func() {
 		slices.SortFunc(pairs, func(x, y contract.Pair) int { return slices.Compare(x[:], y[:]) })
 		pairs = slices.Compact(pairs)
@@ -71,23 +73,23 @@ func (v *View) UnlinkedPairs() (pairs []contract.Pair) {
 		}
 	}
 
-	unlinked := v.unlinked()
+	unlinked := db.unlinked()
 	for _, r := range unlinked {
-		add(v.own[v.self], r.node)
+		add(db.own[db.self], r.node)
 	}
 
-	for _, p := range v.peers {
+	for _, p := range db.peers {
 		if p.links == nil {
 			continue
 		}
 		for id, n := range p.links.differences {
 			if n == "" {
-				add(v.own[p.id], v.own[id])
+				add(db.own[p.id], db.own[id])
 			}
 		}
 		for _, r := range unlinked {
 			if !p.linkedWith(r.id) {
-				add(v.own[p.id], r.node)
+				add(db.own[p.id], r.node)
 			}
 		}
 	}
@@ -97,10 +99,10 @@ func (v *View) UnlinkedPairs() (pairs []contract.Pair) {
 
 // unlinked returns the first members that only peers are linked with. The limit keeps UnlinkedPairs fast if a peer
 // invents thousands.
-func (v *View) unlinked() (all []report) {
+func (db *Database) unlinked() (all []report) {
 	const most = 128
-	for r := range v.reports {
-		if v.own[r.id] == "" {
+	for r := range db.reports {
+		if db.own[r.id] == "" {
 			all = append(all, r)
 		}
 	}
