@@ -50,8 +50,8 @@ func (i *Item) cost() int {
 	return i.in.server.Limits.Cost(i.Key, len(i.Header)+len(i.Data)) + i.More.Cost(i.Subject)
 }
 
-// A Link sends frames back to the peer.
-type Link interface {
+// A Replier sends frames back to the peer.
+type Replier interface {
 	// Control sends a frame without waiting.
 	Control(t wire.Type, payload []byte)
 	// Reply sends a reply, or gives up when ctx is done. With wire.StatusNoHandler, it never waits.
@@ -65,7 +65,7 @@ type Link interface {
 type Inbox struct {
 	*sender
 	from     *wire.Hello
-	link     Link
+	link     Replier
 	loopback bool         // true if the link leads to this node itself
 	running  atomic.Int64 // the number of unfinished requests; may be read without the lock
 
@@ -75,7 +75,7 @@ type Inbox struct {
 }
 
 // NewInbox returns the inbox of a new link. The instance's previous inbox must be closed.
-func (s *Server) NewInbox(from *wire.Hello, link Link, loopback bool) *Inbox {
+func (s *Server) NewInbox(from *wire.Hello, link Replier, loopback bool) *Inbox {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	in := &Inbox{sender: s.gone[from.Instance], from: from, link: link, loopback: loopback}
