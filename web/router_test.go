@@ -279,7 +279,7 @@ func TestRoutesToAHostThatCanOnlyDialOut(t *testing.T) {
 	})
 }
 
-// One node of the pair has accepted the link, and asks the other to call back. That must use up none of the time.
+// One node of the pair has accepted the link, and asks the other for a reverse dial. That must use up none of the time.
 func TestRouteOutlastsRefusedConnections(t *testing.T) {
 	for _, tt := range []struct {
 		answer  error

@@ -63,7 +63,7 @@ package tcpmesh
 //	flow.go              the limits of flow control, the link to this node itself, and the counts of traffic
 //	topics.go            publishing and subscribing
 //	streams.go           opening and accepting streams
-//	callback.go          asking a peer to call back, if this node can't dial it for a stream
+//	reverse.go           asking a peer for a reverse dial, if this node can't dial it for a stream
 //	trace.go             headers and tracing
 //
 // What the rest of the library uses:

@@ -22,7 +22,7 @@ func (h *hexBytes) UnmarshalText(text []byte) (err error) {
 
 func TestProofVectors(t *testing.T) {
 	var all struct {
-		Keys, Proofs, Reproofs, Openings, Calls []struct {
+		Keys, Proofs, Reproofs, Openings, Reverses []struct {
 			Secret, Role                                    string
 			Key, EKM, Dialler, Acceptor, Nonce, Proof, Link hexBytes
 		}
@@ -30,7 +30,7 @@ func TestProofVectors(t *testing.T) {
 
 	b, err := os.ReadFile("../testdata/vectors.json")
 	if err = cmp.Or(err, json.Unmarshal(b, &all)); err != nil ||
-		len(all.Keys)*len(all.Proofs)*len(all.Reproofs)*len(all.Openings)*len(all.Calls) == 0 {
+		len(all.Keys)*len(all.Proofs)*len(all.Reproofs)*len(all.Openings)*len(all.Reverses) == 0 {
 		t.Fatal("no vectors:", err)
 	}
 	check := func(got, want []byte) {
@@ -57,11 +57,11 @@ func TestProofVectors(t *testing.T) {
 	for _, v := range all.Openings {
 		check((&Session{Kind: Stream, ekm: v.EKM}).OpenProof(&Session{ekm: v.Link}), v.Proof)
 	}
-	for _, v := range all.Calls {
-		call, link := &Session{Kind: Call, ekm: v.EKM}, &Session{ekm: v.Link}
-		check(call.OpenProof(link), v.Dialler)
-		call.Reverse()
-		check(call.OpenProof(link), v.Acceptor)
+	for _, v := range all.Reverses {
+		reversed, link := &Session{Kind: ReverseDial, ekm: v.EKM}, &Session{ekm: v.Link}
+		check(reversed.OpenProof(link), v.Dialler)
+		reversed.Reverse()
+		check(reversed.OpenProof(link), v.Acceptor)
 	}
 }
 

@@ -141,23 +141,23 @@ func DecodeOpen(payload []byte) (Open, error) {
 	return o, d.err
 }
 
-// A NoCall says that a node was asked to dial back for a stream, and couldn't.
-type NoCall struct {
-	ID     string // the ID of the request to dial back, of CallIDSize bytes
+// A NoReverse says that a node was asked for a reverse dial, and couldn't make it.
+type NoReverse struct {
+	ID     string // the ID of the request for the reverse dial, of ReverseIDSize bytes
 	Reason string
 }
 
 // Encode returns the payload. It shortens a long reason.
-func (n NoCall) Encode() []byte {
-	return append([]byte(n.ID), n.Reason[:min(len(n.Reason), MaxText-CallIDSize)]...)
+func (n NoReverse) Encode() []byte {
+	return append([]byte(n.ID), n.Reason[:min(len(n.Reason), MaxText-ReverseIDSize)]...)
 }
 
-// DecodeNoCall decodes a payload.
-func DecodeNoCall(payload []byte) (NoCall, error) {
+// DecodeNoReverse decodes a payload.
+func DecodeNoReverse(payload []byte) (NoReverse, error) {
 	d := decoder{rest: payload}
 	d.check(len(payload) <= MaxText, "a reason that is too long")
-	id := d.bytes(CallIDSize)
-	return NoCall{ID: string(id), Reason: Printable(string(d.rest))}, d.err
+	id := d.bytes(ReverseIDSize)
+	return NoReverse{ID: string(id), Reason: Printable(string(d.rest))}, d.err
 }
 
 // Nodes are a set of nodes, such as a node itself and those that it is linked with. In a set of

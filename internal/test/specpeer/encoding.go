@@ -36,8 +36,8 @@ const (
 	Synced    = 42
 	Listed    = 43
 	Tombstone = 45
-	CallBack  = 46
-	NoCall    = 47
+	Reverse   = 46
+	NoReverse = 47
 )
 
 // The statuses of a reply.

@@ -119,8 +119,8 @@ func (p *Peer) handle(l *link, kind int, r *reader) {
 	switch kind {
 	case Ping:
 		l.send(Pong, r.rest)
-	case CallBack:
-		l.send(NoCall, r.rest+"this peer has no streams")
+	case Reverse:
+		l.send(NoReverse, r.rest+"this peer has no streams")
 	case Challenge:
 		l.send(Reproof, p.prove(l.conn, "R"+l.role, r.rest))
 	case Backlog, Credit, Reply, Drain:

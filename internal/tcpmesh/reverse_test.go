@@ -20,18 +20,18 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// A calling is two linked meshes, of which closed has dialled the link and drops incoming connections.
-type calling struct {
+// A oneWay is two linked meshes, of which closed has dialled the link and drops incoming connections.
+type oneWay struct {
 	*testing.T
 
 	net          *fakeNet
 	open, closed *Mesh
 }
 
-func withCalling(t *testing.T, test func(c *calling)) {
+func withOneWay(t *testing.T, test func(c *oneWay)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &calling{T: t, net: newFakeNet()}
+		c := &oneWay{T: t, net: newFakeNet()}
 		c.net.SetDelay(time.Millisecond)
 		c.open = c.net.listen(t, 0, withSecret)
 		c.closed = c.addClosed(1)
@@ -40,7 +40,7 @@ func withCalling(t *testing.T, test func(c *calling)) {
 }
 
 // addClosed links another closed mesh, which has an echo service.
-func (c *calling) addClosed(i int) *Mesh {
+func (c *oneWay) addClosed(i int) *Mesh {
 	m := c.net.listen(c, i, withSecret)
 	c.firewall(i, simnet.Firewall{Inbound: true})
 	serveEcho(c.T, m)
@@ -48,7 +48,7 @@ func (c *calling) addClosed(i int) *Mesh {
 	return m
 }
 
-func (c *calling) firewall(i int, f simnet.Firewall) { c.net.booted(hostIP(i)).SetFirewall(f) }
+func (c *oneWay) firewall(i int, f simnet.Firewall) { c.net.booted(hostIP(i)).SetFirewall(f) }
 
 func serveEcho(t *testing.T, m *Mesh) {
 	t.Helper()
@@ -85,7 +85,7 @@ func wantEcho(t *testing.T, from, to *Mesh, within time.Duration) {
 }
 
 // dialOnce dials the echo service of closed, and returns only the error.
-func (c *calling) dialOnce(timeout time.Duration) error {
+func (c *oneWay) dialOnce(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(c.Context(), timeout)
 	defer cancel()
 	conn, err := c.open.Dial(ctx, c.closed.Self(), "echo")
@@ -96,7 +96,7 @@ func (c *calling) dialOnce(timeout time.Duration) error {
 }
 
 // dialsTo counts the recent dials of a host.
-func (c *calling) dialsTo(i int, since time.Time) (n int) {
+func (c *oneWay) dialsTo(i int, since time.Time) (n int) {
 	for _, d := range c.net.dialled(since) {
 		if d.to.Addr() == hostIP(i) {
 			n++
@@ -105,7 +105,7 @@ func (c *calling) dialsTo(i int, since time.Time) (n int) {
 	return n
 }
 
-func TestPeerThatCannotBeDialledCallsBack(t *testing.T) {
+func TestPeerThatCannotBeDialledDialsInReverse(t *testing.T) {
 	for name, tt := range map[string]struct {
 		answer error
 		first  time.Duration
@@ -114,7 +114,7 @@ func TestPeerThatCannotBeDialledCallsBack(t *testing.T) {
 		"rejected": {syscall.ECONNREFUSED, 100 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withCalling(t, func(c *calling) {
+			withOneWay(t, func(c *oneWay) {
 				c.firewall(1, simnet.Firewall{Inbound: true, Answer: tt.answer})
 				wantEcho(c.T, c.open, c.closed, tt.first)
 
@@ -137,8 +137,8 @@ func TestPeerThatCannotBeDialledCallsBack(t *testing.T) {
 	}
 }
 
-func TestHealthyPeerIsNotAskedToCallBack(t *testing.T) {
-	withCalling(t, func(c *calling) {
+func TestHealthyPeerIsNotAskedForAReverseDial(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		c.firewall(1, simnet.Firewall{})
 		time.Sleep(time.Second)
 		began := time.Now()
@@ -155,13 +155,13 @@ func TestHealthyPeerIsNotAskedToCallBack(t *testing.T) {
 		}
 		wantEcho(c.T, c.open, c.closed, 100*time.Millisecond)
 		if n := c.dialsTo(0, began); n > 0 {
-			c.Errorf("the peer has called back %d times", n)
+			c.Errorf("the peer has made %d reverse dials", n)
 		}
 	})
 }
 
 // The closed mesh has reached the other by its name, but isn't known by any name itself.
-func TestPeerWhoseCertificateLacksItsAddressCallsBack(t *testing.T) {
+func TestPeerWhoseCertificateLacksItsAddressDialsInReverse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, ca := newFakeNet(), newAuthority(t)
 		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(ca.config(t, "b.test")))
@@ -174,7 +174,7 @@ func TestPeerWhoseCertificateLacksItsAddressCallsBack(t *testing.T) {
 
 func TestAllAddressesOfAPeerShareOneTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &calling{T: t, net: newFakeNet()}
+		c := &oneWay{T: t, net: newFakeNet()}
 		c.net.booted(hostIP(1)).SetAddrs(hostIP(1), hostIP(2))
 		c.firewall(1, simnet.Firewall{Inbound: true})
 		c.open = c.net.listen(t, 0, nil)
@@ -188,9 +188,9 @@ func TestAllAddressesOfAPeerShareOneTimeout(t *testing.T) {
 }
 
 // The closed mesh has dialled the link through a balancer, which now picks a dead host.
-func TestCallOutlastsABalancer(t *testing.T) {
+func TestReverseDialOutlastsABalancer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &calling{T: t, net: newFakeNet()}
+		c := &oneWay{T: t, net: newFakeNet()}
 		c.open, c.closed = c.net.listen(t, 0, nil), c.net.listen(t, 1, nil)
 		c.firewall(1, simnet.Firewall{Inbound: true})
 		serveEcho(t, c.closed)
@@ -223,8 +223,8 @@ func TestStreamOutlastsTwoBalancers(t *testing.T) {
 }
 
 // One failed dial is enough to learn the way, even if its deadline is short.
-func TestBurstOfStreamsThatAreCalledBack(t *testing.T) {
-	withCalling(t, func(c *calling) {
+func TestBurstOfReverseDials(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		if err := c.dialOnce(time.Second); !errors.Is(err, context.DeadlineExceeded) {
 			c.Fatalf("the first Dial: got %v, want a timeout", err)
 		}
@@ -238,19 +238,19 @@ func TestBurstOfStreamsThatAreCalledBack(t *testing.T) {
 
 // A wait would use up the time for which a routed request keeps trying.
 func TestDialFailsAtOnceIfBothWaysAreRefused(t *testing.T) {
-	withCalling(t, func(c *calling) {
+	withOneWay(t, func(c *oneWay) {
 		c.firewall(1, simnet.Firewall{Inbound: true, Outbound: true, Answer: syscall.ECONNREFUSED})
 		for range 2 {
 			err := c.dialOnce(100 * time.Millisecond)
-			if !isUnreachable(err) || !texts.Has(err.Error(), "10.0.0.1:4370 … call back … 10.0.0.0:4370 … allow TCP") {
+			if !isUnreachable(err) || !texts.Has(err.Error(), "10.0.0.1:4370 … reverse dial … 10.0.0.0:4370 … allow TCP") {
 				c.Errorf("got %v, want the errors of both dials", err)
 			}
 		}
 	})
 }
 
-func TestWaitForACallEndsWithTheLink(t *testing.T) {
-	withCalling(t, func(c *calling) {
+func TestWaitForAReverseDialEndsWithTheLink(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		must(c, c.dialOnce(10*time.Second))
 		c.firewall(1, simnet.Firewall{Inbound: true, Outbound: true})
 		time.AfterFunc(time.Second, func() { c.net.Reset(hostIP(0), hostIP(1)) })
@@ -260,9 +260,9 @@ func TestWaitForACallEndsWithTheLink(t *testing.T) {
 	})
 }
 
-// The call of a Dial that has given up arrives, or fails, at each step of the next Dial.
-func TestLateCallDoesNotHarmTheNextDial(t *testing.T) {
-	withCalling(t, func(c *calling) {
+// The reverse dial of a Dial that has given up arrives, or fails, at each step of the next Dial.
+func TestLateReverseDialDoesNotHarmTheNextDial(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		must(c, c.dialOnce(10*time.Second))
 		abandon := func(after time.Duration) {
 			ctx, cancel := context.WithCancel(c.Context())
@@ -277,22 +277,22 @@ func TestLateCallDoesNotHarmTheNextDial(t *testing.T) {
 			must(c, c.dialOnce(100*time.Millisecond))
 
 			c.firewall(1, simnet.Firewall{Inbound: true, Outbound: true, Answer: syscall.ECONNREFUSED})
-			abandon(3500 * time.Microsecond) // its nocall is on the way
+			abandon(3500 * time.Microsecond) // its noreverse is on the way
 			c.firewall(1, simnet.Firewall{Inbound: true})
 			must(c, c.dialOnce(100*time.Millisecond))
 		}
-		if waiting := locked(c.open, func() int { return len(c.open.calls) }); waiting > 0 {
-			c.Errorf("%d calls are still expected", waiting)
+		if waiting := locked(c.open, func() int { return len(c.open.reverses) }); waiting > 0 {
+			c.Errorf("%d reverse dials are still expected", waiting)
 		}
 	})
 }
 
-// call dials a call to the open mesh, and sends an open frame with the payload. It returns the error of the answer.
-func (c *calling) call(from *Mesh, payload func(s *auth.Session) []byte) error {
+// reverseDial dials the open mesh, and sends an open frame with the payload. It returns the error of the answer.
+func (c *oneWay) reverseDial(from *Mesh, payload func(s *auth.Session) []byte) error {
 	conn, err := c.net.connect(c.Context(), from.address.Listen.Addr(), c.open.Self().Addr())
 	must(c, err)
 	defer conn.Close()
-	s, err := from.auth.Client(c.Context(), socket.NewConn(c.Context(), conn), auth.Call, "", from.auth.Keys()[0])
+	s, err := from.auth.Client(c.Context(), socket.NewConn(c.Context(), conn), auth.ReverseDial, "", from.auth.Keys()[0])
 	must(c, err)
 	must(c, s.Send(wire.TypeOpen, payload(s)))
 	_, err = s.Expect(wire.TypeOpen)
@@ -306,13 +306,13 @@ func wantRefusal(t *testing.T, what string, err error, want RefusalCode) {
 	}
 }
 
-// While a Dial waits for one peer's call, neither that peer's mistakes nor another peer can answer it or make it fail.
-func TestInvalidCallsAreRefused(t *testing.T) {
-	withCalling(t, func(c *calling) {
+// While a Dial waits for one peer's reverse dial, neither that peer's mistakes nor another peer can answer it or make it fail.
+func TestInvalidReverseDialsAreRefused(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		other := c.addClosed(2)
-		p, result := c.open.peer(c.closed.id()), make(chan callResult, 1)
+		p, result := c.open.peer(c.closed.id()), make(chan reverseResult, 1)
 		const id = "call-007"
-		c.open.changeLinkState(func() { c.open.calls[callKey{p, id}] = result })
+		c.open.changeLinkState(func() { c.open.reverses[reverseKey{p, id}] = result })
 
 		opening := func(claimed, prover *Mesh, id string) func(*auth.Session) []byte {
 			return func(s *auth.Session) []byte {
@@ -320,18 +320,18 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 				return wire.Open{From: claimed.id(), To: c.open.id(), Proof: proof, Service: id}.Encode()
 			}
 		}
-		wantRefusal(c.T, "another ID", c.call(c.closed, opening(c.closed, c.closed, "call-008")), codeNoCall)
-		wantRefusal(c.T, "no ID", c.call(c.closed, opening(c.closed, c.closed, "")), codeNoCall)
-		wantRefusal(c.T, "another peer", c.call(other, opening(other, other, id)), codeNoCall)
-		wantRefusal(c.T, "another peer's name", c.call(other, opening(c.closed, other, id)), codeNoLink)
-		wantRefusal(c.T, "the proof of a stream", c.call(c.closed, func(s *auth.Session) []byte {
+		wantRefusal(c.T, "another ID", c.reverseDial(c.closed, opening(c.closed, c.closed, "call-008")), codeNoReverse)
+		wantRefusal(c.T, "no ID", c.reverseDial(c.closed, opening(c.closed, c.closed, "")), codeNoReverse)
+		wantRefusal(c.T, "another peer", c.reverseDial(other, opening(other, other, id)), codeNoReverse)
+		wantRefusal(c.T, "another peer's name", c.reverseDial(other, opening(c.closed, other, id)), codeNoLink)
+		wantRefusal(c.T, "the proof of a stream", c.reverseDial(c.closed, func(s *auth.Session) []byte {
 			s.Reverse()
 			return opening(c.closed, c.closed, id)(s)
 		}), codeNoLink)
-		if err := c.call(c.closed, func(*auth.Session) []byte { return []byte("short") }); !auth.HungUp(err) {
-			c.Errorf("a malformed call: got %v, want the connection to end", err)
+		if err := c.reverseDial(c.closed, func(*auth.Session) []byte { return []byte("short") }); !auth.HungUp(err) {
+			c.Errorf("a malformed open frame: got %v, want the connection to end", err)
 		}
-		other.peer(c.open.id()).Link.Control(wire.TypeNoCall, wire.NoCall{ID: id}.Encode())
+		other.peer(c.open.id()).Link.Control(wire.TypeNoReverse, wire.NoReverse{ID: id}.Encode())
 
 		wantEcho(c.T, c.open, other, 10*time.Second)
 		if len(result) > 0 {
@@ -340,10 +340,10 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 	})
 }
 
-func TestProofOfACallCannotBeReflected(t *testing.T) {
-	withCalling(t, func(c *calling) {
+func TestProofOfAReverseDialCannotBeReflected(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		p := c.open.peer(c.closed.id())
-		s, err := c.open.requestCall(c.Context(), p)
+		s, err := c.open.requestReverse(c.Context(), p)
 		must(c, err)
 		defer s.Raw.Close()
 
@@ -353,9 +353,9 @@ func TestProofOfACallCannotBeReflected(t *testing.T) {
 	})
 }
 
-func TestCallThatIsNeverUsedExpires(t *testing.T) {
-	withCalling(t, func(c *calling) {
-		s, err := c.open.requestCall(c.Context(), c.open.peer(c.closed.id()))
+func TestReverseDialThatIsNeverUsedExpires(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
+		s, err := c.open.requestReverse(c.Context(), c.open.peer(c.closed.id()))
 		must(c, err)
 		defer s.Raw.Close()
 
@@ -367,32 +367,32 @@ func TestCallThatIsNeverUsedExpires(t *testing.T) {
 	})
 }
 
-func TestCallsAreBounded(t *testing.T) {
-	withCalling(t, func(c *calling) {
+func TestReverseDialsAreBounded(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		other := c.net.listen(c, 2, withSecret)
 		connect(c.T, c.closed, other)
 		must(c, c.dialOnce(10*time.Second))
 
 		c.firewall(0, simnet.Firewall{Inbound: true})
 		began := time.Now()
-		for range 10 * maxCalls {
-			c.open.peer(c.closed.id()).Link.Control(wire.TypeCallBack, []byte("call-007"))
+		for range 10 * maxReverseDials {
+			c.open.peer(c.closed.id()).Link.Control(wire.TypeReverse, []byte("call-007"))
 		}
 		time.Sleep(time.Second)
-		if n := c.dialsTo(0, began); n != maxCalls {
-			c.Errorf("the peer has dialled %d calls, want %d", n, maxCalls)
+		if n := c.dialsTo(0, began); n != maxReverseDials {
+			c.Errorf("the peer has made %d reverse dials, want %d", n, maxReverseDials)
 		}
 
-		other.peer(c.closed.id()).CallsBack.Store(true)
+		other.peer(c.closed.id()).PrefersReverse.Store(true)
 		wantEcho(c.T, other, c.closed, 100*time.Millisecond)
 		c.firewall(0, simnet.Firewall{})
 		wantEcho(c.T, c.open, c.closed, 100*time.Millisecond)
 	})
 }
 
-func TestMalformedRequestForACallCostsTheLink(t *testing.T) {
-	for _, frame := range []wire.Type{wire.TypeCallBack, wire.TypeNoCall} {
-		withCalling(t, func(c *calling) {
+func TestMalformedRequestForAReverseDialCostsTheLink(t *testing.T) {
+	for _, frame := range []wire.Type{wire.TypeReverse, wire.TypeNoReverse} {
+		withOneWay(t, func(c *oneWay) {
 			other := c.addClosed(2)
 			c.closed.peer(c.open.id()).Link.Control(frame, []byte("short"))
 			wantEcho(c.T, c.open, other, 10*time.Second)
@@ -416,7 +416,7 @@ func TestHandshakeInTheOtherDirectionRenewsNothing(t *testing.T) {
 		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(server))
 		must(t, a.connectTo(t.Context(), socket.Target{Name: "b.test:4370", Addr: b.Self().Addr()}))
 		p := a.peer(b.id())
-		_, err := a.openOnCall(t.Context(), p, "")
+		_, err := a.openReversed(t.Context(), p, "")
 		must(t, err)
 		if !p.Session.Certifies("b.test") {
 			t.Errorf("the link has the certificate for %v", p.Session.Certificate().DNSNames)
@@ -426,7 +426,7 @@ func TestHandshakeInTheOtherDirectionRenewsNothing(t *testing.T) {
 
 // A request's context has no deadline. It is cancelled when its client gives up.
 func TestCallersThatCancelFindTheWay(t *testing.T) {
-	withCalling(t, func(c *calling) {
+	withOneWay(t, func(c *oneWay) {
 		for i := range 5 {
 			ctx, cancel := context.WithCancel(c.Context())
 			time.AfterFunc(3*time.Second, cancel)
@@ -440,9 +440,9 @@ func TestCallersThatCancelFindTheWay(t *testing.T) {
 	})
 }
 
-// More Dials arrive than can be opened, so most give up just after they have asked for a call.
+// More Dials arrive than can be opened, so most give up just after they have asked for a reverse dial.
 func TestImpatientCallersFailNoPatientOne(t *testing.T) {
-	withCalling(t, func(c *calling) {
+	withOneWay(t, func(c *oneWay) {
 		c.net.SetDelay(10 * time.Millisecond)
 		must(c.T, c.dialOnce(time.Minute))
 
@@ -461,8 +461,8 @@ func TestImpatientCallersFailNoPatientOne(t *testing.T) {
 	})
 }
 
-func TestOneRefusedCallDoesNotChangeTheWay(t *testing.T) {
-	withCalling(t, func(c *calling) {
+func TestOneRefusedReverseDialDoesNotChangeTheWay(t *testing.T) {
+	withOneWay(t, func(c *oneWay) {
 		must(c.T, c.dialOnce(time.Minute))
 
 		var refused sync.WaitGroup
