@@ -50,7 +50,7 @@ func (f Failure) isRefusal() bool { return f == Refused || f == Unwanted }
 
 // backoff returns how long to wait after a failed dial or a short link. It doubles from 100 ms to 30 s, less a random
 // part of up to half. After a failed dial, retryInterval may end the wait sooner.
-func (t *Table) backoff(x *target) time.Duration {
+func (pl *Planner) backoff(x *target) time.Duration {
 	if x.isUnwanted() {
 		return timing.MaxBackoff
 	}
@@ -60,7 +60,7 @@ func (t *Table) backoff(x *target) time.Duration {
 		// The failures of an earlier outage don't count, or one passing refusal at its end would delay the link by 30 s.
 		failures = min(failures, x.dials.refusals)
 	}
-	backoff := timing.DefaultBackoff(failures+x.dials.flaps, t.cfg.Random())
+	backoff := timing.DefaultBackoff(failures+x.dials.flaps, pl.cfg.Random())
 	if x.isReported() {
 		return min(backoff, reportedBackoff)
 	}
@@ -68,21 +68,21 @@ func (t *Table) backoff(x *target) time.Duration {
 }
 
 // retryInterval returns the longest time from the start of a failed dial to the start of the next.
-func (t *Table) retryInterval(x *target) time.Duration {
+func (pl *Planner) retryInterval(x *target) time.Duration {
 	if x.dials.last.Failure.isRefusal() {
 		return timing.MaxBackoff
 	}
-	shared := time.Duration(t.unreachable) * retryPerAddress
+	shared := time.Duration(pl.unreachable) * retryPerAddress
 	return min(max(shared, minRetryInterval), timing.MaxBackoff)
 }
 
 // countUnreachable returns how many addresses this node keeps dialling although their last dial couldn't reach them.
-func (t *Table) countUnreachable() (addresses int) {
-	for _, x := range t.targets.values {
+func (pl *Planner) countUnreachable() (addresses int) {
+	for _, x := range pl.targets.values {
 		if x.trigger.kind != dialFailed || x.dials.last.Failure.isRefusal() {
 			continue
 		}
-		if state, _ := t.nextDial(x); state == scheduled || state == inFlight {
+		if state, _ := pl.nextDial(x); state == scheduled || state == inFlight {
 			addresses += x.dials.last.Addresses
 		}
 	}

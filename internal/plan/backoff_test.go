@@ -67,7 +67,7 @@ func TestWhichOtherNamesSlowTheRetries(t *testing.T) {
 			tt.answer.Complete = true
 			r.source.Update(r.now, tt.answer)
 			r.want("0s", "")
-			if got := r.table.retryInterval(r.table.targets.get("a:1")); got != tt.want {
+			if got := r.planner.retryInterval(r.planner.targets.get("a:1")); got != tt.want {
 				t.Errorf("got %s, want %s", got, tt.want)
 			}
 		})
@@ -94,7 +94,7 @@ func TestWhichFailuresLengthenTheTimeout(t *testing.T) {
 
 			var timeouts []time.Duration
 			for range 4 { // each dial begins as soon as the last has timed out
-				dials := r.table.Step(r.now, r.Input).Connect
+				dials := r.planner.Step(r.now, r.Input).Connect
 				if len(dials) != 1 {
 					t.Fatalf("after dials with the timeouts %s, got %v; want another dial", timeouts, dials)
 				}

@@ -22,66 +22,66 @@ type disconnect struct {
 	due      time.Time // when to call Disconnect again after a failure
 }
 
-func (t *Table) addDisconnect(d disconnect) {
-	if t.disconnects.get(d.node) == nil {
-		t.disconnects.add(d.node, &d)
+func (pl *Planner) addDisconnect(d disconnect) {
+	if pl.disconnects.get(d.node) == nil {
+		pl.disconnects.add(d.node, &d)
 	}
 }
 
 // disconnectNodes asks for a Disconnect of each node that is no longer wanted, unless the call has to wait.
-func (t *Table) disconnectNodes() {
-	for _, p := range t.peers.values {
-		if p.linked && t.phase == left {
-			t.addDisconnect(disconnect{node: p.link.Node, topology: p.topology, leaving: true})
+func (pl *Planner) disconnectNodes() {
+	for _, p := range pl.peers.values {
+		if p.linked && pl.phase == left {
+			pl.addDisconnect(disconnect{node: p.link.Node, topology: p.topology, leaving: true})
 		}
 	}
-	t.disconnects.deleteFunc(func(d *disconnect) bool { return !d.calling && t.isObsolete(d) })
+	pl.disconnects.deleteFunc(func(d *disconnect) bool { return !d.calling && pl.isObsolete(d) })
 
-	for _, d := range t.disconnects.values {
-		x := t.targets.get(d.node)
+	for _, d := range pl.disconnects.values {
+		x := pl.targets.get(d.node)
 		switch {
-		case t.isDisconnecting(d.node.Addr()): // one call at a time for each address
-		case !d.leaving && t.isStillUsed(d.node): // the call might close a listed node's connection
+		case pl.isDisconnecting(d.node.Addr()): // one call at a time for each address
+		case !d.leaving && pl.isStillUsed(d.node): // the call might close a listed node's connection
 		case !d.leaving && x != nil && x.dials.running: // that dial may yet make a link
-		case t.cfg.ListedElsewhere != nil && t.cfg.ListedElsewhere(d.node):
-			t.stepAt(t.now.Add(recheckElsewhere))
-		case t.requeueIfFuture(d.due): // the last call has failed
+		case pl.cfg.ListedElsewhere != nil && pl.cfg.ListedElsewhere(d.node):
+			pl.stepAt(pl.now.Add(recheckElsewhere))
+		case pl.requeueIfFuture(d.due): // the last call has failed
 		default:
 			d.calling = true
 			d.attempts++
-			t.actions.Disconnect = append(t.actions.Disconnect, d.node)
+			pl.actions.Disconnect = append(pl.actions.Disconnect, d.node)
 		}
 	}
 }
 
 // isObsolete reports whether the reason for a Disconnect is gone. If only another name lists a dropped node, it
 // isn't: Disconnect is called once that name is dropped, too.
-func (t *Table) isObsolete(d *disconnect) bool {
+func (pl *Planner) isObsolete(d *disconnect) bool {
 	if d.leaving {
-		return t.phase != left
+		return pl.phase != left
 	}
-	return t.listedTarget(d.node) != nil && t.isStillUsed(d.node)
+	return pl.listedTarget(d.node) != nil && pl.isStillUsed(d.node)
 }
 
-func (t *Table) isDisconnecting(addr string) bool {
-	return slices.ContainsFunc(t.disconnects.values, func(d *disconnect) bool {
+func (pl *Planner) isDisconnecting(addr string) bool {
+	return slices.ContainsFunc(pl.disconnects.values, func(d *disconnect) bool {
 		return d.calling && d.node.Addr() == addr
 	})
 }
 
 // disconnectEnded handles the result of a Disconnect.
-func (t *Table) disconnectEnded(r Result) {
-	d := t.disconnects.get(r.Node)
+func (pl *Planner) disconnectEnded(r Result) {
+	d := pl.disconnects.get(r.Node)
 	d.calling = false
-	stillLinked := slices.ContainsFunc(t.peers.values, func(p *peer) bool { return p.linked && p.link.Node == r.Node })
+	stillLinked := slices.ContainsFunc(pl.peers.values, func(p *peer) bool { return p.linked && p.link.Node == r.Node })
 
 	switch {
 	case r.Err != nil && !r.Unsupported:
-		d.due = t.now.Add(timing.DefaultBackoff(d.attempts, t.cfg.Random()))
-		t.emit(detail.Event{Kind: detail.DisconnectFailed, Time: t.now, Node: r.Node, Topology: d.topology, Count: d.attempts, Err: r.Err})
-	case t.phase == left && stillLinked: // the transport can't leave, so the next step must not try again
-		d.due = t.now.Add(timing.MaxBackoff)
+		d.due = pl.now.Add(timing.DefaultBackoff(d.attempts, pl.cfg.Random()))
+		pl.emit(detail.Event{Kind: detail.DisconnectFailed, Time: pl.now, Node: r.Node, Topology: d.topology, Count: d.attempts, Err: r.Err})
+	case pl.phase == left && stillLinked: // the transport can't leave, so the next step must not try again
+		d.due = pl.now.Add(timing.MaxBackoff)
 	default:
-		t.disconnects.deleteFunc(func(other *disconnect) bool { return other == d })
+		pl.disconnects.deleteFunc(func(other *disconnect) bool { return other == d })
 	}
 }

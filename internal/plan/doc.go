@@ -2,7 +2,7 @@
 // has joined or is removed.
 //
 // It is pure: time and randomness are arguments, map order decides nothing, and there is no
-// goroutine or lock. The caller passes answers to a [Source], calls [Table.Step] with what the
+// goroutine or lock. The caller passes answers to a [Source], calls [Planner.Step] with what the
 // transport shows, and carries out the [Actions].
 //
 // To find out why a name is or isn't dialled, and when, read nextDial in dial.go. backoff.go has the waits after
@@ -10,7 +10,7 @@
 //
 // # Words
 //
-// A table has three kinds of entry:
+// A planner has three kinds of entry:
 //
 //   - A listing is what one source says about a name (source.go). A name is "listed" while it has a listing,
 //     whatever that listing's state. Only sources list.
@@ -36,7 +36,7 @@
 // links (join.go, self.go). A source is "retired" when its topology is gone.
 //
 // A topology with its "own connections" has the user's Connect, Disconnect and ListNodes, "the three functions". It
-// gets a separate table, which follows the same rules as that of the mesh, except for those in ownconn.go.
+// gets a separate planner, which follows the same rules as that of the mesh, except for those in ownconn.go.
 //
 // # Invariants
 //

@@ -26,105 +26,105 @@ const (
 )
 
 // joinObstacle says why this node can't join yet, or returns "".
-func (t *Table) joinObstacle() string {
-	for _, s := range t.sources {
+func (pl *Planner) joinObstacle() string {
+	for _, s := range pl.sources {
 		if s.joinBegan.IsZero() {
-			s.joinBegan = t.now
+			s.joinBegan = pl.now
 		}
 	}
-	oneWay := t.directionObstacle()
-	if t.oneWay && oneWay == "" {
-		t.oneWayEnded = t.now
+	oneWay := pl.directionObstacle()
+	if pl.oneWay && oneWay == "" {
+		pl.oneWayEnded = pl.now
 	}
-	t.oneWay = oneWay != ""
-	for _, s := range t.sources {
+	pl.oneWay = oneWay != ""
+	for _, s := range pl.sources {
 		if !s.heard {
 			return fmt.Sprintf("topology %q has not answered yet", s.name)
 		}
 	}
 
-	if obstacle := cmp.Or(t.bootstrapObstacle(), oneWay); obstacle != "" {
+	if obstacle := cmp.Or(pl.bootstrapObstacle(), oneWay); obstacle != "" {
 		return obstacle
 	}
-	for _, x := range t.targets.values {
-		if !x.dials.tried && !t.isSelf(x.node) && t.mustTry(x.node) {
+	for _, x := range pl.targets.values {
+		if !x.dials.tried && !pl.isSelf(x.node) && pl.mustTry(x.node) {
 			return fmt.Sprintf("it is dialling %s", x.node)
 		}
 	}
 
-	if t.links() == 0 {
-		return t.aloneObstacle()
+	if pl.links() == 0 {
+		return pl.aloneObstacle()
 	}
-	return t.reportObstacle()
+	return pl.reportObstacle()
 }
 
 // bootstrapObstacle returns why this node may not start a cluster, or "" if it may, or has found one. Its copies would
 // fare the same, so waiting stalls a rollout that would replace the cluster with nodes that each own every key.
-func (t *Table) bootstrapObstacle() string {
-	if slices.ContainsFunc(t.peers.values, (*peer).hasJoined) {
+func (pl *Planner) bootstrapObstacle() string {
+	if slices.ContainsFunc(pl.peers.values, (*peer).hasJoined) {
 		return ""
 	}
-	return cmp.Or(t.refusalObstacle(), t.silenceObstacle(), t.sizeObstacle())
+	return cmp.Or(pl.refusalObstacle(), pl.silenceObstacle(), pl.sizeObstacle())
 }
 
 // sizeObstacle returns why this node can't join if it would start a cluster with too few nodes, or else "".
-func (t *Table) sizeObstacle() string {
+func (pl *Planner) sizeObstacle() string {
 	size := 1
-	for _, p := range t.peers.values {
+	for _, p := range pl.peers.values {
 		// A stalled node that is being replaced must not start a cluster with its replacement.
 		if p.linked && !p.isStopping() {
 			size++
 		}
 	}
-	if size >= t.cfg.BootstrapExpect {
+	if size >= pl.cfg.BootstrapExpect {
 		return ""
 	}
 	return fmt.Sprintf("it has %d of the %d nodes that it takes to start a cluster, counting itself; "+
 		"if others are running, look for failed lookups and dials in the log; "+
-		"otherwise start more, or lower CLUSTER_BOOTSTRAP_EXPECT", size, t.cfg.BootstrapExpect)
+		"otherwise start more, or lower CLUSTER_BOOTSTRAP_EXPECT", size, pl.cfg.BootstrapExpect)
 }
 
 // refusalObstacle returns why this node can't join if more nodes refuse it than are linked with it, or else "". Only
 // the nodes in the sources' current answers count, because an address from an older answer may belong to another
 // cluster by now.
-func (t *Table) refusalObstacle() string {
+func (pl *Planner) refusalObstacle() string {
 	var refusals int
 	var example Result
-	for _, x := range t.targets.values {
+	for _, x := range pl.targets.values {
 		namesIt := func(s *Source) bool { return s.stillNames(x.node) }
-		if x.dials.last.Refusals > 0 && slices.ContainsFunc(t.sources, namesIt) {
+		if x.dials.last.Refusals > 0 && slices.ContainsFunc(pl.sources, namesIt) {
 			refusals += x.dials.last.Refusals
 			example = x.dials.last
 		}
 	}
 
-	if refusals <= t.links() {
+	if refusals <= pl.links() {
 		return ""
 	}
 	return fmt.Sprintf("links with %d listed addresses are refused, and %d are up; between this node (%s) and %s, %s; "+
 		"if the other nodes are at fault, repair or stop them",
-		refusals, t.links(), t.self.Addr(), example.Node, example.Advice)
+		refusals, pl.links(), pl.self.Addr(), example.Node, example.Advice)
 }
 
 // directionObstacle returns why this node can't join if it can't link with a member and its own connections work in
 // only one direction, or else "". Two such nodes can't link with each other, although both link with all healthy nodes.
-func (t *Table) directionObstacle() string {
-	if t.directions.Inbound == t.directions.Outbound {
+func (pl *Planner) directionObstacle() string {
+	if pl.directions.Inbound == pl.directions.Outbound {
 		return ""
 	}
-	i := slices.IndexFunc(t.targets.values, func(x *target) bool {
-		return x.isReported() && x.route.kind == noRoute && x.dials.failures > 0 && !t.isSelf(x.node)
+	i := slices.IndexFunc(pl.targets.values, func(x *target) bool {
+		return x.isReported() && x.route.kind == noRoute && x.dials.failures > 0 && !pl.isSelf(x.node)
 	})
 	if i < 0 {
 		return ""
 	}
 
-	member := t.targets.values[i]
+	member := pl.targets.values[i]
 	fault := "no peer can dial it"
-	if t.directions.Inbound {
+	if pl.directions.Inbound {
 		fault = "it can't dial its peers"
 	}
-	advice := fmt.Sprintf("allow incoming and outgoing TCP to port %d on all nodes", t.self.Port())
+	advice := fmt.Sprintf("allow incoming and outgoing TCP to port %d on all nodes", pl.self.Port())
 	if member.dials.last.Refusals > 0 {
 		advice = member.dials.last.Advice
 	}
@@ -132,16 +132,16 @@ func (t *Table) directionObstacle() string {
 }
 
 // silenceObstacle returns why this node can't join if a running cluster doesn't answer it, or else "".
-func (t *Table) silenceObstacle() string {
+func (pl *Planner) silenceObstacle() string {
 	var silent []Node
-	for _, s := range t.sources {
+	for _, s := range pl.sources {
 		for _, n := range s.serving {
-			if t.isSelf(n) {
+			if pl.isSelf(n) {
 				// The health check ignores the cluster. So waiting would stall no rollout, and nodes that
 				// start together would wait for each other.
 				return ""
 			}
-			if x := t.targets.get(n); x != nil && x.route.kind == noRoute && x.dials.last.Silent {
+			if x := pl.targets.get(n); x != nil && x.route.kind == noRoute && x.dials.last.Silent {
 				silent = append(silent, Node(n.Addr()))
 			}
 		}
@@ -150,7 +150,7 @@ func (t *Table) silenceObstacle() string {
 	silent = slices.Compact(silent)
 
 	// One link isn't enough, because it may lead to another new node on this side of the firewall.
-	if len(silent) <= t.links() {
+	if len(silent) <= pl.links() {
 		return ""
 	}
 	return fmt.Sprintf("it gets no answer from %d of the nodes that are serving, such as %s; "+
@@ -161,25 +161,25 @@ func (t *Table) silenceObstacle() string {
 // reportObstacle returns why this node can't join yet if a peer hasn't said whom it is linked with, or if one of those
 // nodes hasn't been dialled. Otherwise it returns "". The wait is limited, because a broken peer may never say, or keep
 // naming other nodes.
-func (t *Table) reportObstacle() string {
+func (pl *Planner) reportObstacle() string {
 	var firstLink time.Time
-	for _, p := range t.peers.values {
+	for _, p := range pl.peers.values {
 		if p.linked {
 			firstLink = earlier(firstLink, p.linkedAt)
 		}
 	}
-	if !t.requeueIfFuture(firstLink.Add(reportRounds * t.cfg.ConnectTimeout)) {
+	if !pl.requeueIfFuture(firstLink.Add(reportRounds * pl.cfg.ConnectTimeout)) {
 		return ""
 	}
 
-	for _, x := range t.targets.values {
-		if !x.dials.tried && !t.isSelf(x.node) && x.isReported() {
+	for _, x := range pl.targets.values {
+		if !x.dials.tried && !pl.isSelf(x.node) && x.isReported() {
 			return fmt.Sprintf("it is dialling %s", x.node)
 		}
 	}
-	for _, p := range t.peers.values {
+	for _, p := range pl.peers.values {
 		pending := p.linked && p.record != nil && p.record.Pending
-		if pending && t.requeueIfFuture(p.linkedAt.Add(t.cfg.ConnectTimeout)) {
+		if pending && pl.requeueIfFuture(p.linkedAt.Add(pl.cfg.ConnectTimeout)) {
 			return fmt.Sprintf("%s has not reported its links yet", p.link.Node)
 		}
 	}
@@ -188,36 +188,36 @@ func (t *Table) reportObstacle() string {
 
 // mustTry reports whether this node has to dial a name before it may join. It needn't dial one that the source's latest
 // complete answer lacks.
-func (t *Table) mustTry(n Node) bool {
-	return slices.ContainsFunc(t.sources, func(s *Source) bool {
+func (pl *Planner) mustTry(n Node) bool {
+	return slices.ContainsFunc(pl.sources, func(s *Source) bool {
 		l := s.listings.get(n)
-		return l != nil && l.state != missing && t.needsDial(l)
+		return l != nil && l.state != missing && pl.needsDial(l)
 	})
 }
 
 // aloneObstacle says why this node, which has no peers, can't join alone yet, or returns "".
-func (t *Table) aloneObstacle() string {
-	if !slices.ContainsFunc(t.sources, func(s *Source) bool { return !s.retired }) {
+func (pl *Planner) aloneObstacle() string {
+	if !slices.ContainsFunc(pl.sources, func(s *Source) bool { return !s.retired }) {
 		return "no topology looks for members, and no peer is linked; " +
 			"to run alone, as in a unit test, add a topology with an empty static.Strategy"
 	}
-	if !slices.ContainsFunc(t.sources, func(s *Source) bool { return s.believed && !s.retired }) {
+	if !slices.ContainsFunc(pl.sources, func(s *Source) bool { return s.believed && !s.retired }) {
 		return "no source has answered, and no peer is linked"
 	}
 
 	// A stalled node forgets the unreachable member when its links are reset, and has outlasted the waits below.
-	if t.requeueIfFuture(t.oneWayEnded.Add(namedWait)) {
+	if pl.requeueIfFuture(pl.oneWayEnded.Add(namedWait)) {
 		return fmt.Sprintf("it has lost its last link; the node joins alone after %s", namedWait)
 	}
 
-	for _, s := range t.sources {
-		namesSelf, namesOthers := t.names(s)
-		lacksSelf := s.believed && !namesSelf && t.self != ""
+	for _, s := range pl.sources {
+		namesSelf, namesOthers := pl.names(s)
+		lacksSelf := s.believed && !namesSelf && pl.self != ""
 		fresh := s.joinBegan.Add(timing.CacheTimeout)
 
 		// The answer may come from a cache that predates this node. Other new nodes are then missing, too.
 		if lacksSelf && (namesOthers || s.hidesUnready) {
-			if t.requeueIfFuture(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
+			if pl.requeueIfFuture(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
 				return fmt.Sprintf("no peer is linked, and the answer of topology %q lacks this node and may be "+
 					"outdated; the node joins alone after %s and a new answer", s.name, timing.CacheTimeout)
 			}
@@ -228,18 +228,18 @@ func (t *Table) aloneObstacle() string {
 			// If this node can't dial, it must be dialled. But the other nodes' DNS caches may still lack it.
 			wait = timing.CacheTimeout
 		}
-		if namesOthers && t.requeueIfFuture(s.joinBegan.Add(wait)) {
+		if namesOthers && pl.requeueIfFuture(s.joinBegan.Add(wait)) {
 			return fmt.Sprintf("it can't link with any node of topology %q%s; the node joins alone after %s",
-				s.name, t.exampleOfFailure(s), wait)
+				s.name, pl.exampleOfFailure(s), wait)
 		}
 	}
 	return ""
 }
 
 // exampleOfFailure says in parentheses why one of a source's nodes isn't linked. It returns "" if no cause is known.
-func (t *Table) exampleOfFailure(s *Source) string {
+func (pl *Planner) exampleOfFailure(s *Source) string {
 	for _, n := range s.listings.keys {
-		if x := t.targets.get(n); x != nil && x.dials.last.Advice != "" && s.stillNames(n) && !t.isSelf(n) {
+		if x := pl.targets.get(n); x != nil && x.dials.last.Advice != "" && s.stillNames(n) && !pl.isSelf(n) {
 			return fmt.Sprintf(" (for %s, %s)", n, x.dials.last.Advice)
 		}
 	}
@@ -248,11 +248,11 @@ func (t *Table) exampleOfFailure(s *Source) string {
 
 // names reports whether a source lists this node, and whether it lists others. Names that its last complete answer
 // lacks don't count.
-func (t *Table) names(s *Source) (self, others bool) {
+func (pl *Planner) names(s *Source) (self, others bool) {
 	for _, l := range s.listings.values {
 		switch {
 		case l.state == missing:
-		case t.isSelf(l.node):
+		case pl.isSelf(l.node):
 			self = true
 		default:
 			others = true

@@ -23,7 +23,7 @@ type driver struct {
 	*rand.Rand
 
 	t         *testing.T
-	table     *Table
+	planner   *Planner
 	announces bool
 	now       time.Time
 	links     map[Node]contract.Link
@@ -52,13 +52,13 @@ func (d *driver) link() contract.Link {
 func (d *driver) act() Input {
 	v := Input{Snapshot: contract.Snapshot{Self: "me:1", Ended: map[string]contract.LinkEnd{d.name().Addr(): {OnPurpose: true}}}}
 	failure := []error{nil, nil, context.Canceled}[d.IntN(3)]
-	switch s := d.table.sources[d.IntN(2)]; d.IntN(12) {
+	switch s := d.planner.sources[d.IntN(2)]; d.IntN(12) {
 	case 0, 1, 2:
 		s.Update(d.now, strategy.Answer{Nodes: []Node{d.name()}, Unready: []Node{d.name()}, Complete: d.IntN(3) > 0, Err: failure})
 	case 3:
 		s.Inherit()
 	case 4:
-		d.table.Leave()
+		d.planner.Leave()
 	case 5, 6:
 		l := d.link()
 		d.links[l.Node] = l
@@ -117,12 +117,12 @@ func (d *driver) check(a Actions) {
 	}
 	d.require(len(d.up) == len(d.links), 1, d.up)
 
-	for _, p := range d.table.peers.values {
+	for _, p := range d.planner.peers.values {
 		d.require(p.linked == (key(d.links[p.link.Node]) == key(p.link)), 1, p)
 	}
 	for _, n := range a.Disconnect {
-		leaves := d.table.phase == left
-		d.require(leaves || !d.table.Lists(n), 2, n)
+		leaves := d.planner.phase == left
+		d.require(leaves || !d.planner.Lists(n), 2, n)
 		d.require((leaves || !d.announces) && !slices.Contains(d.cuts, n), 3, n)
 		d.cuts = append(d.cuts, n)
 	}
@@ -131,9 +131,9 @@ func (d *driver) check(a Actions) {
 		d.require(c.Node != "me:1" && !slices.Contains(d.cuts, Node(c.Node.Addr())), 6, c)
 		d.dials = append(d.dials, c.Node)
 	}
-	for _, x := range d.table.targets.values {
-		ofPeer := slices.ContainsFunc(d.table.peers.values, func(p *peer) bool { return p.addr() == x.node })
-		d.require(ofPeer || x.dials.running || d.table.Lists(x.node), 4, x)
+	for _, x := range d.planner.targets.values {
+		ofPeer := slices.ContainsFunc(d.planner.peers.values, func(p *peer) bool { return p.addr() == x.node })
+		d.require(ofPeer || x.dials.running || d.planner.Lists(x.node), 4, x)
 		d.require(x.dials.running == slices.Contains(d.dials, x.node), 5, x)
 	}
 }
@@ -143,13 +143,13 @@ func play(t *testing.T, seed uint64) []Actions {
 	d := &driver{Rand: rand.New(rand.NewPCG(seed, 0)), t: t, now: time.Unix(1e6, 0), links: map[Node]contract.Link{}, up: map[string]bool{}}
 	cfg := config()
 	d.announces, cfg.Random = seed%3 > 0, d.Float64
-	d.table = New(cfg)
-	d.table.Add(NewSource("x", cfg.Timing))
-	d.table.Add(NewSource("y", Timing{HintTTL: time.Second}))
+	d.planner = New(cfg)
+	d.planner.Add(NewSource("x", cfg.Timing))
+	d.planner.Add(NewSource("y", Timing{HintTTL: time.Second}))
 
 	for range 150 {
 		v := d.act()
-		a := d.table.Step(d.now, v)
+		a := d.planner.Step(d.now, v)
 		d.history = append(d.history, a)
 		d.check(a)
 	}

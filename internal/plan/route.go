@@ -27,9 +27,9 @@ const (
 
 // updateRoutes finds out which of the names to be dialled lead to linked peers, and notes those that have just gained
 // or lost their links.
-func (t *Table) updateRoutes() {
-	kinds := make(map[Node]routeKind, len(t.targets.values))
-	for _, p := range t.peers.values {
+func (pl *Planner) updateRoutes() {
+	kinds := make(map[Node]routeKind, len(pl.targets.values))
+	for _, p := range pl.peers.values {
 		if !p.linked {
 			continue
 		}
@@ -39,7 +39,7 @@ func (t *Table) updateRoutes() {
 		}
 	}
 
-	for _, x := range t.targets.values {
+	for _, x := range pl.targets.values {
 		before, now := x.route.kind, kinds[x.node]
 		x.route.kind = now
 		if now == direct || x.isReported() {
@@ -51,65 +51,65 @@ func (t *Table) updateRoutes() {
 
 		switch {
 		case before == noRoute && now != noRoute:
-			t.routeGained(x)
+			pl.routeGained(x)
 		case before != noRoute && now == noRoute:
-			t.routeLost(x)
+			pl.routeLost(x)
 		}
 	}
 }
 
-func (t *Table) routeGained(x *target) {
+func (pl *Planner) routeGained(x *target) {
 	x.dials.failures, x.dials.hasWorked = 0, true
 	x.dials.last.Failure = NoFailure // a refusal no longer holds
-	x.route.since = t.now
-	t.setTrigger(x, nodeReached)
+	x.route.since = pl.now
+	pl.setTrigger(x, nodeReached)
 }
 
-func (t *Table) routeLost(x *target) {
-	if t.now.Sub(x.route.since) < stableLinkAge {
+func (pl *Planner) routeLost(x *target) {
+	if pl.now.Sub(x.route.since) < stableLinkAge {
 		x.dials.flaps++
-		t.setTrigger(x, shortLinkEnded)
+		pl.setTrigger(x, shortLinkEnded)
 	} else {
 		x.dials.failures, x.dials.flaps = 0, 0
-		t.setTrigger(x, stableLinkEnded)
+		pl.setTrigger(x, stableLinkEnded)
 	}
-	x.route.since = t.now
+	x.route.since = pl.now
 }
 
 // isSelf reports whether a name has this node's address, or its last dial has led back here.
-func (t *Table) isSelf(n Node) bool {
-	if n.Addr() == t.self.Addr() {
+func (pl *Planner) isSelf(n Node) bool {
+	if n.Addr() == pl.self.Addr() {
 		return true
 	}
-	x := t.targets.get(n)
+	x := pl.targets.get(n)
 	return x != nil && x.dials.last.Self
 }
 
 // standsForSelf reports whether a name leads to this node and to no other. Only then does dropping the name
 // drop this node. A load balancer's address, for example, can go while the nodes behind it stay.
-func (t *Table) standsForSelf(n Node) bool {
-	if n.Addr() == t.self.Addr() {
+func (pl *Planner) standsForSelf(n Node) bool {
+	if n.Addr() == pl.self.Addr() {
 		return true
 	}
-	x := t.targets.get(n)
+	x := pl.targets.get(n)
 	return x != nil && x.route.toSelf && x.route.lastPeer == nil
 }
 
 // standsFor reports whether a name leads to a peer, and to no other node.
-func (t *Table) standsFor(n Node, p *peer) bool {
+func (pl *Planner) standsFor(n Node, p *peer) bool {
 	if p.isAt(n) {
 		return true
 	}
-	x := t.targets.get(n)
+	x := pl.targets.get(n)
 	return x != nil && x.route.lastPeer == p && !x.route.shared && !x.route.toSelf
 }
 
 // noteAliases records which peers each host name or load balancer has led to, and whether it has led to several at
 // once.
-func (t *Table) noteAliases() {
-	for _, p := range t.peers.values {
+func (pl *Planner) noteAliases() {
+	for _, p := range pl.peers.values {
 		for _, n := range p.link.Names {
-			x := t.targets.get(n)
+			x := pl.targets.get(n)
 			if x == nil || !p.linked || p.isAt(n) {
 				continue
 			}

@@ -26,31 +26,31 @@ const (
 )
 
 // emitFailure emits the event of a failed dial, and asks for one warning per series of failures.
-func (t *Table) emitFailure(x *target) {
+func (pl *Planner) emitFailure(x *target) {
 	e := detail.Event{
-		Kind: detail.ConnectFailed, Time: t.now, Node: x.node, Topology: x.need.topology, Count: x.dials.failures,
+		Kind: detail.ConnectFailed, Time: pl.now, Node: x.node, Topology: x.need.topology, Count: x.dials.failures,
 		Err: x.dials.last.Err,
 	}
-	t.emit(e)
+	pl.emit(e)
 
-	if !x.dials.warned && x.mustStay() && x.deservesWarning() && !t.mayHaveStopped(x) {
+	if !x.dials.warned && x.mustStay() && x.deservesWarning() && !pl.mayHaveStopped(x) {
 		x.dials.warned = true
-		t.warnUnreachable(e)
+		pl.warnUnreachable(e)
 	}
 }
 
 // warnUnreachable asks for a warning, unless there have been many. A source with hundreds of dead
 // addresses, or a peer that invents members, would otherwise fill the log.
-func (t *Table) warnUnreachable(e detail.Event) {
-	if t.now.Sub(t.warningsSince) >= warningPeriod {
-		t.warningsSince, t.warnings = t.now, 0
+func (pl *Planner) warnUnreachable(e detail.Event) {
+	if pl.now.Sub(pl.warningsSince) >= warningPeriod {
+		pl.warningsSince, pl.warnings = pl.now, 0
 	}
 
-	t.warnings++
-	if t.warnings <= maxWarnings {
-		t.actions.Unreachable = append(t.actions.Unreachable, e)
-	} else if t.warnings == maxWarnings+1 {
-		t.actions.MoreUnreachable = true
+	pl.warnings++
+	if pl.warnings <= maxWarnings {
+		pl.actions.Unreachable = append(pl.actions.Unreachable, e)
+	} else if pl.warnings == maxWarnings+1 {
+		pl.actions.MoreUnreachable = true
 	}
 }
 
@@ -70,25 +70,25 @@ func (x *target) deservesWarning() bool {
 
 // mayHaveStopped reports whether dials of a name may fail only because its node has stopped, as in every rollout. That
 // is ruled out if its link has broken, if peers reach it, or if it answers. Otherwise the sources decide.
-func (t *Table) mayHaveStopped(x *target) bool {
+func (pl *Planner) mayHaveStopped(x *target) bool {
 	if !x.isListed() || x.need.ofPeer || x.isReported() || x.dials.last.Refusals > 0 {
 		return false
 	}
-	return !slices.ContainsFunc(t.sources, func(s *Source) bool { return t.expects(s, x) })
+	return !slices.ContainsFunc(pl.sources, func(s *Source) bool { return pl.expects(s, x) })
 }
 
 // expects reports whether a source is sure that the node behind a name is running, so that failed dials deserve a
 // warning.
-func (t *Table) expects(s *Source, x *target) bool {
+func (pl *Planner) expects(s *Source, x *target) bool {
 	l := s.listings.get(x.node)
 	switch {
 	case l == nil || l.unready || l.state == missing:
 		return false
 	case s.asked.IsZero(): // the source isn't polled, so its answers are never outdated
 		return l.current || !x.route.endedOnPurpose
-	case !t.hadPeer && t.listsSelf(s): // the answer is newer than this node, which reaches nobody
+	case !pl.hadPeer && pl.listsSelf(s): // the answer is newer than this node, which reaches nobody
 		return l.current
 	default:
-		return l.current && t.now.Sub(x.route.since) >= outdatedFor
+		return l.current && pl.now.Sub(x.route.since) >= outdatedFor
 	}
 }

@@ -25,18 +25,18 @@ type Alone struct{ Topology, Cause string }
 
 // warn adds warnings to the result of Step, for a node that stays alone, members that stay although unlisted, and a
 // misspelt Topology.Self.
-func (t *Table) warn() {
-	t.checkAlone()
-	t.checkStaying()
-	t.checkSelf()
+func (pl *Planner) warn() {
+	pl.checkAlone()
+	pl.checkStaying()
+	pl.checkSelf()
 }
 
 // checkAlone finds the sources that work, yet leave this node with nobody to dial.
-func (t *Table) checkAlone() {
-	for _, s := range t.sources {
+func (pl *Planner) checkAlone() {
+	for _, s := range pl.sources {
 		cause := ""
-		if s.healthy && t.phase != left && t.links() == 0 {
-			cause = t.whyAlone(s)
+		if s.healthy && pl.phase != left && pl.links() == 0 {
+			cause = pl.whyAlone(s)
 		}
 		if cause == "" {
 			s.aloneSince, s.alone = time.Time{}, ""
@@ -44,26 +44,26 @@ func (t *Table) checkAlone() {
 		}
 
 		if s.aloneSince.IsZero() {
-			s.aloneSince = t.now
+			s.aloneSince = pl.now
 		}
 		wait := aloneAfter
 		if s.hidesUnready {
 			wait = outdatedFor // the answer may have been cached before the other nodes were listed
 		}
-		if !t.requeueIfFuture(s.aloneSince.Add(wait)) && s.alone != cause {
+		if !pl.requeueIfFuture(s.aloneSince.Add(wait)) && s.alone != cause {
 			s.alone = cause
-			t.actions.Alone = append(t.actions.Alone, Alone{s.name, cause})
+			pl.actions.Alone = append(pl.actions.Alone, Alone{s.name, cause})
 		}
 	}
 }
 
 // whyAlone returns the likely reason why a source leads to no other node, or "" if it lists one.
-func (t *Table) whyAlone(s *Source) string {
+func (pl *Planner) whyAlone(s *Source) string {
 	names := s.listings.keys
 	switch {
 	case len(names) == 0:
 		return "the source lists no other node; if others are running, check the name or selector that it looks for"
-	case slices.ContainsFunc(names, func(n Node) bool { return !t.isSelf(n) }):
+	case slices.ContainsFunc(names, func(n Node) bool { return !pl.isSelf(n) }):
 		return ""
 	}
 
@@ -73,7 +73,7 @@ func (t *Table) whyAlone(s *Source) string {
 	switch {
 	case len(names) > 1 && first.Addr() == names[1].Addr():
 		advice = "give each its own port, not only its own name before the @"
-	case !isIP && first.Addr() == t.self.Addr():
+	case !isIP && first.Addr() == pl.self.Addr():
 		advice = "set CLUSTER_ADVERTISE to each node's own address instead of a name that they share"
 	case !isIP:
 		advice = "check that the name isn't this container's hostname or in /etc/hosts, or use the dns strategy"
@@ -83,12 +83,12 @@ func (t *Table) whyAlone(s *Source) string {
 
 // checkStaying finds the ready peers that one of this node's sources no longer lists, but that don't leave, and asks
 // for a warning.
-func (t *Table) checkStaying() {
-	for _, s := range t.sources {
-		s.warnedEmptied = s.warnedEmptied && !t.listsMember(s)
+func (pl *Planner) checkStaying() {
+	for _, s := range pl.sources {
+		s.warnedEmptied = s.warnedEmptied && !pl.listsMember(s)
 	}
 
-	for _, p := range t.peers.values {
+	for _, p := range pl.peers.values {
 		if p.droppedBy == "" || p.warned {
 			continue
 		}
@@ -98,28 +98,28 @@ func (t *Table) checkStaying() {
 			continue
 		}
 		if p.droppedAt.IsZero() {
-			p.droppedAt = t.now
+			p.droppedAt = pl.now
 		}
-		if t.requeueIfFuture(p.droppedAt.Add(stayingAfter)) {
+		if pl.requeueIfFuture(p.droppedAt.Add(stayingAfter)) {
 			continue
 		}
 
-		switch s := t.emptiedSource(p.droppedBy); {
+		switch s := pl.emptiedSource(p.droppedBy); {
 		case s == nil:
 			p.warned = true
-			t.actions.Staying = append(t.actions.Staying, detail.Dropped{Node: p.link.Node, Topology: p.droppedBy})
+			pl.actions.Staying = append(pl.actions.Staying, detail.Dropped{Node: p.link.Node, Topology: p.droppedBy})
 		case !s.warnedEmptied:
 			s.warnedEmptied = true
-			t.actions.Emptied = append(t.actions.Emptied, s.name)
+			pl.actions.Emptied = append(pl.actions.Emptied, s.name)
 		}
 	}
 }
 
 // emptiedSource returns the source of a topology if it lists no member, or else nil. Such a source is probably
 // broken, so the user must not be told to stop the nodes that it has dropped.
-func (t *Table) emptiedSource(topology string) *Source {
-	for _, s := range t.sources {
-		if s.name == topology && !t.listsMember(s) {
+func (pl *Planner) emptiedSource(topology string) *Source {
+	for _, s := range pl.sources {
+		if s.name == topology && !pl.listsMember(s) {
 			return s
 		}
 	}
@@ -127,11 +127,11 @@ func (t *Table) emptiedSource(topology string) *Source {
 }
 
 // listsMember reports whether a source lists this node or a linked peer.
-func (t *Table) listsMember(s *Source) bool {
+func (pl *Planner) listsMember(s *Source) bool {
 	return slices.ContainsFunc(s.listings.keys, func(n Node) bool {
-		x := t.targets.get(n)
+		x := pl.targets.get(n)
 		isLinked := x != nil && x.route.kind != noRoute
-		return isLinked || t.isSelf(n)
+		return isLinked || pl.isSelf(n)
 	})
 }
 
@@ -140,14 +140,14 @@ func (t *Table) listsMember(s *Source) bool {
 //
 // A partial answer needn't list this node, so it counts only if it names this host with this node's port. If a complete
 // answer that can't be outdated does that, there is nothing to wait for.
-func (t *Table) checkSelf() {
-	if t.cfg.OwnTopology == "" || t.self == "" {
+func (pl *Planner) checkSelf() {
+	if pl.cfg.OwnTopology == "" || pl.self == "" {
 		return
 	}
 
-	for _, s := range t.sources {
-		s.selfChecked = s.selfChecked || t.listsSelf(s)
-		namesThisHost := !s.selfChecked && slices.ContainsFunc(s.listings.keys, t.mayBeSelf)
+	for _, s := range pl.sources {
+		s.selfChecked = s.selfChecked || pl.listsSelf(s)
+		namesThisHost := !s.selfChecked && slices.ContainsFunc(s.listings.keys, pl.mayBeSelf)
 		shouldListSelf := namesThisHost || s.complete && len(s.listings.keys) > 0
 		if s.selfChecked || s.retired || !shouldListSelf {
 			s.lacksSelfSince = time.Time{}
@@ -155,22 +155,22 @@ func (t *Table) checkSelf() {
 		}
 
 		if s.lacksSelfSince.IsZero() {
-			s.lacksSelfSince = t.now
+			s.lacksSelfSince = pl.now
 		}
 		certain := namesThisHost && s.complete && s.asked.IsZero()
-		if (certain || !t.requeueIfFuture(s.lacksSelfSince.Add(outdatedFor))) && s.healthy {
+		if (certain || !pl.requeueIfFuture(s.lacksSelfSince.Add(outdatedFor))) && s.healthy {
 			s.selfChecked = true
-			t.actions.LackingSelf = append(t.actions.LackingSelf, s.name)
+			pl.actions.LackingSelf = append(pl.actions.LackingSelf, s.name)
 		}
 	}
 }
 
 // mayBeSelf reports whether a name has this node's port, and a loopback address or one of this host's. It waits for the
 // first dial, in which the user's Connect may recognize its own process.
-func (t *Table) mayBeSelf(n Node) bool {
-	if x := t.targets.get(n); x == nil || !x.dials.tried || n.Port() != t.self.Port() {
+func (pl *Planner) mayBeSelf(n Node) bool {
+	if x := pl.targets.get(n); x == nil || !x.dials.tried || n.Port() != pl.self.Port() {
 		return false
 	}
 	ip, _ := n.IP()
-	return ip.IsLoopback() || slices.Contains(t.cfg.LocalHosts, n.Host())
+	return ip.IsLoopback() || slices.Contains(pl.cfg.LocalHosts, n.Host())
 }

@@ -30,7 +30,7 @@ type ownTopology struct {
 }
 
 // ownReconciler returns the reconciler that dials the nodes of a topology with its own connections, and starts it if
-// necessary. An existing one calls the new functions from now on. The caller holds mu and tables.
+// necessary. An existing one calls the new functions from now on. The caller holds mu and planners.
 func (g *Group) ownReconciler(name string, c ownconn.Config) *reconciler {
 	c.Connect, c.Disconnect = g.withCallLock(c.Connect), g.withCallLock(g.unlessListed(c.Disconnect))
 
@@ -82,15 +82,15 @@ func (g *Group) setSelfStatusOfOwn(s plan.SelfStatus) {
 }
 
 // forgetOwn forgets a removed topology with its own connections, once its nodes are disconnected. The caller holds
-// tables.
+// planners.
 func (g *Group) forgetOwn(r *reconciler) {
 	g.own = slices.DeleteFunc(g.own, func(p ownTopology) bool { return p.reconciler == r })
 	g.cfg.TransportChanged()
 }
 
-// listedByOwn reports whether any topology with its own connections lists a node. The caller holds tables.
+// listedByOwn reports whether any topology with its own connections lists a node. The caller holds planners.
 func (g *Group) listedByOwn(n transport.Node) bool {
-	return slices.ContainsFunc(g.own, func(p ownTopology) bool { return p.reconciler.table.Lists(n) })
+	return slices.ContainsFunc(g.own, func(p ownTopology) bool { return p.reconciler.planner.Lists(n) })
 }
 
 type nodeFunc = func(context.Context, transport.Node) error
@@ -104,9 +104,9 @@ func (g *Group) withCallLock(f nodeFunc) nodeFunc {
 // unlessListed skips a Disconnect whose node was listed again while the call waited for its lock.
 func (g *Group) unlessListed(disconnect nodeFunc) nodeFunc {
 	return func(ctx context.Context, n transport.Node) error {
-		g.tables.Lock()
+		g.planners.Lock()
 		listed := g.listedByOwn(n)
-		g.tables.Unlock()
+		g.planners.Unlock()
 
 		if listed {
 			return fmt.Errorf("cluster: %s stays linked, because a topology lists it again", n)

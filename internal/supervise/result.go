@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// dialResult works out what the table needs to know about the error of a Connect. The table can't do that itself,
+// dialResult works out what the planner needs to know about the error of a Connect. The planner can't do that itself,
 // because it runs under a lock, and the methods of an error may be the user's code.
 func (c Config) dialResult(n transport.Node, err error) plan.Result {
 	if err == nil {

@@ -23,24 +23,24 @@ func config() Config {
 	}
 }
 
-// A rig is a table with one source, and a transport that the test sets by hand.
+// A rig is a planner with one source, and a transport that the test sets by hand.
 type rig struct {
 	*testing.T
 	Input
 
-	table  *Table
-	source *Source
-	now    time.Time
-	events []detail.Event
+	planner *Planner
+	source  *Source
+	now     time.Time
+	events  []detail.Event
 }
 
 func newRig(t *testing.T, nodes ...Node) *rig {
 	t.Helper()
 	r := &rig{
 		T: t, Input: Input{Snapshot: contract.Snapshot{Self: "me:1", Records: []contract.Record{}}},
-		table: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0),
+		planner: New(config()), source: NewSource("web", config().Timing), now: time.Unix(1e6, 0),
 	}
-	r.table.Add(r.source)
+	r.planner.Add(r.source)
 	r.source.Update(r.now, strategy.Answer{Nodes: nodes, Complete: true})
 	return r
 }
@@ -57,14 +57,14 @@ func (r *rig) report(n Node, instance string) {
 func (r *rig) succeed(n Node) { r.Connects = append(r.Connects, Result{Node: n}) }
 func (r *rig) fail(n Node)    { r.failAs(n, Unreachable, 1) }
 
-// want runs each step that the table asks for. It checks the table's first calls, and that they
+// want runs each step that the planner asks for. It checks the planner's first calls, and that they
 // come after the given time. "+a:1" is a Connect, "-a:1" a Disconnect, and "" means no call until
 // then.
 func (r *rig) want(after, want string) {
 	r.Helper()
 	d, _ := time.ParseDuration(after)
 	for end := r.now.Add(d); ; {
-		a := r.table.Step(r.now, r.Input)
+		a := r.planner.Step(r.now, r.Input)
 		r.Connects, r.Disconnects, r.events = nil, nil, append(r.events, a.Events...)
 
 		var got strings.Builder
@@ -127,7 +127,7 @@ func TestBackoff(t *testing.T) {
 
 func TestBackoffHasJitter(t *testing.T) {
 	r := newRig(t, "a:1")
-	r.table.cfg.Random = func() float64 { return 1 }
+	r.planner.cfg.Random = func() float64 { return 1 }
 	r.want("0s", "+a:1")
 	r.fail("a:1")
 	r.want("50ms", "+a:1")
@@ -139,7 +139,7 @@ func TestAnAliasIsCheckedAgain(t *testing.T) {
 	r.link("a:1", "web:1")
 	r.link("b:1", "web:1")
 	r.want("0s", "")
-	if len(r.table.Unlinked()) != 1 {
+	if len(r.planner.Unlinked()) != 1 {
 		t.Error("the alias counts as tried before its dial has ended")
 	}
 	for pause := range strings.FieldsSeq("1s 1s 2s 4s 8s 16s 30s") {
@@ -265,7 +265,7 @@ func TestPeersThatHaveLeftAreForgotten(t *testing.T) {
 		r.want("1m", "")
 		r.Links, r.Ended = nil, map[string]contract.LinkEnd{string(n): {OnPurpose: true}}
 	}
-	if peers, targets := len(r.table.peers.byKey), len(r.table.targets.byKey); peers != 1 || targets != 2 {
+	if peers, targets := len(r.planner.peers.byKey), len(r.planner.targets.byKey); peers != 1 || targets != 2 {
 		t.Errorf("%d peers and %d targets, want 1 and 2", peers, targets)
 	}
 }
@@ -280,7 +280,7 @@ func TestAnAliasStandsForTheSuccessorOfItsPeer(t *testing.T) {
 	r.report("new:1", "1new:1")
 	r.source.Update(r.now, strategy.Answer{Nodes: []Node{r.Self}, Complete: true})
 	r.want("1m", "")
-	if got := r.table.Dropped(); len(got) != 1 || got[0].Node != "new:1" {
+	if got := r.planner.Dropped(); len(got) != 1 || got[0].Node != "new:1" {
 		t.Errorf("got %+v", got)
 	}
 }
@@ -292,7 +292,7 @@ func TestTheLastDialOfADroppedNameCausesNoWarning(t *testing.T) {
 	r.want("1m", "")
 	r.fail("a:1")
 	r.want("0s", "")
-	if logged := r.table.actions.Unreachable; len(logged) > 0 {
+	if logged := r.planner.actions.Unreachable; len(logged) > 0 {
 		t.Errorf("got %+v", logged)
 	}
 }
@@ -306,14 +306,14 @@ func TestSetDoesNotProlongAHint(t *testing.T) {
 	r.source.Inherit()
 	r.source.Update(r.now, strategy.Answer{})
 	r.want("1m", "")
-	if r.table.Lists("a:1") {
+	if r.planner.Lists("a:1") {
 		t.Error("the hint has not expired")
 	}
 }
 
 func TestALostPeerIsRememberedForAHintTTLOfMoreThanADay(t *testing.T) {
 	r := newRig(t)
-	r.table.cfg.Timing.HintTTL = 48 * time.Hour
+	r.planner.cfg.Timing.HintTTL = 48 * time.Hour
 	r.link("a:1")
 	r.want("1m", "")
 	r.Links = nil
@@ -349,7 +349,7 @@ func TestAShortLinkFromThePeerResetsTheFailures(t *testing.T) {
 	r.Links = nil
 	r.want("0s", "")
 
-	if got := r.table.Unlinked(); len(got) != 1 || strings.Contains(got[0], "refused") {
+	if got := r.planner.Unlinked(); len(got) != 1 || strings.Contains(got[0], "refused") {
 		t.Errorf("waits for %q, want a:1 without the old error", got)
 	}
 	r.want("100ms", "+a:1")
@@ -377,7 +377,7 @@ func TestANameThatLeadsToThisNodeIsCheckedLikeAnAlias(t *testing.T) {
 
 func TestEachPauseOfAnAliasIsRandom(t *testing.T) {
 	r := newRig(t, "web:1")
-	r.table.cfg.Random = func() float64 { return 1 }
+	r.planner.cfg.Random = func() float64 { return 1 }
 	for pause := range strings.FieldsSeq("0s 500ms 500ms 500ms 750ms 1.125s") {
 		r.want(pause, "+web:1")
 		r.Connects = []Result{{Node: "web:1", Err: transport.ErrSelf, Self: true}}
@@ -390,7 +390,7 @@ func TestOnlyTheFifthRefusedDialIsLogged(t *testing.T) {
 		r.want(pause, "+a:1")
 		r.fail("a:1")
 		r.want("0s", "")
-		if logged := len(r.table.actions.Unreachable) > 0; logged != (i+1 == 5) {
+		if logged := len(r.planner.actions.Unreachable) > 0; logged != (i+1 == 5) {
 			t.Errorf("failure %d: logged is %t", i+1, logged)
 		}
 	}
@@ -404,7 +404,7 @@ func TestALinkedNodeShowsNoFailedAttempts(t *testing.T) {
 	r.want("1s", "")
 
 	var st detail.Topology
-	r.table.Describe(r.source, &st)
+	r.planner.Describe(r.source, &st)
 	if n := st.Nodes[0]; !n.Linked || n.Attempts > 0 {
 		t.Errorf("got %+v", n)
 	}
@@ -418,7 +418,7 @@ func TestAnAddressIsShownAsReportedRatherThanRemembered(t *testing.T) {
 		r.Links = nil
 		r.report("a:1", successor)
 		r.want("0s", "+a:1")
-		if got := r.table.ReportedOrRemembered(); len(got) != 1 || got[0].Listing != detail.Reported {
+		if got := r.planner.ReportedOrRemembered(); len(got) != 1 || got[0].Listing != detail.Reported {
 			t.Errorf("instance %s: got %+v", successor, got)
 		}
 	}
@@ -430,7 +430,7 @@ func TestANodeThatListsOnlyItsOwnIPAddressIsAlone(t *testing.T) {
 	r.want("1m", "")
 
 	var st detail.Topology
-	r.table.Describe(r.source, &st)
+	r.planner.Describe(r.source, &st)
 	if !strings.Contains(st.Alone, "10.0.0.1:1") || !strings.Contains(st.Alone, "CLUSTER_ADVERTISE") {
 		t.Errorf("the status says %q", st.Alone)
 	}
@@ -439,13 +439,13 @@ func TestANodeThatListsOnlyItsOwnIPAddressIsAlone(t *testing.T) {
 func TestAListedNodeIsAwaitedEvenIfAnotherSourceHasAnOldHint(t *testing.T) {
 	r := newRig(t, "a:1")
 	other := NewSource("other", config().Timing)
-	r.table.Add(other)
+	r.planner.Add(other)
 	other.Update(r.now, strategy.Answer{Nodes: []Node{"a:1"}})
 	other.Update(r.now, strategy.Answer{})
 	r.want("0s", "+a:1")
 	r.fail("a:1")
 	r.want("0s", "")
-	if got := r.table.Unlinked(); len(got) != 1 {
+	if got := r.planner.Unlinked(); len(got) != 1 {
 		t.Errorf("waits for %q, want a:1", got)
 	}
 }

@@ -8,14 +8,14 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// The table does level-triggered reconciliation, as a Kubernetes controller does: each step compares the complete wanted
+// The planner does level-triggered reconciliation, as a Kubernetes controller does: each step compares the complete wanted
 // state with the complete actual one, so a missed event costs nothing. Unlike a controller, it is pure: it only
 // returns actions.
 
 // Node is a node's address, "host:port" or "name@host:port", as transport.ParseNode normalizes it.
 type Node = transport.Node
 
-// Config sets up a [Table], which decides whom to dial and to disconnect.
+// Config sets up a [Planner], which decides whom to dial and to disconnect.
 type Config struct {
 	// OwnTopology names the topology whose own Connect, Disconnect and ListNodes make the links. It is empty for the
 	// supervisor's transport.
@@ -36,9 +36,9 @@ type Config struct {
 	LocalHosts []string
 }
 
-// A Table decides which nodes one transport dials and disconnects. It holds what the discovery sources list, the names
+// A Planner decides which nodes one transport dials and disconnects. It holds what the discovery sources list, the names
 // to dial, and the known peers.
-type Table struct {
+type Planner struct {
 	cfg         Config
 	sources     []*Source
 	targets     sortedMap[Node, target]
@@ -72,7 +72,7 @@ type Table struct {
 	actions     Actions
 }
 
-// Input is what [Table.Step] learns from the transport: its links, and the results of Connect and Disconnect. Those
+// Input is what [Planner.Step] learns from the transport: its links, and the results of Connect and Disconnect. Those
 // calls must have returned before the snapshot was taken.
 type Input struct {
 	contract.Snapshot
@@ -102,7 +102,7 @@ type Result struct {
 	Refusals int
 }
 
-// Actions are what the caller of [Table.Step] must do: dial, disconnect, publish events and log warnings. Each call
+// Actions are what the caller of [Planner.Step] must do: dial, disconnect, publish events and log warnings. Each call
 // counts as in flight until an [Input] has its result.
 type Actions struct {
 	// SelfStatus says whether this node has joined or is removed. The caller announces it before it dials or
@@ -131,75 +131,75 @@ type Dial struct {
 	Timeout time.Duration
 }
 
-// New returns a Table that has no sources or peers yet.
-func New(cfg Config) *Table { return &Table{cfg: cfg, listedAt: map[string]*target{}} }
+// New returns a Planner that has no sources or peers yet.
+func New(cfg Config) *Planner { return &Planner{cfg: cfg, listedAt: map[string]*target{}} }
 
 // Add adds a topology's source of nodes. It stays until the topology is removed and all its names have expired.
-func (t *Table) Add(s *Source) { t.sources = append(t.sources, s) }
+func (pl *Planner) Add(s *Source) { pl.sources = append(pl.sources, s) }
 
 // Step compares what the sources list with what is linked, and returns whom to dial and to disconnect. Call it after
 // each change, and at Actions.Next.
-func (t *Table) Step(now time.Time, in Input) Actions {
-	t.now, t.self, t.announces, t.actions = now, in.Self, in.CarriesAnnouncements(), Actions{}
-	t.directions = in.Directions
+func (pl *Planner) Step(now time.Time, in Input) Actions {
+	pl.now, pl.self, pl.announces, pl.actions = now, in.Self, in.CarriesAnnouncements(), Actions{}
+	pl.directions = in.Directions
 
-	t.updatePeers(in.Snapshot)
-	t.expireListings()
-	t.updateTargets(in.Failed)
-	t.endCalls(in) // a dial has succeeded only if its target has a route by now
+	pl.updatePeers(in.Snapshot)
+	pl.expireListings()
+	pl.updateTargets(in.Failed)
+	pl.endCalls(in) // a dial has succeeded only if its target has a route by now
 
-	t.updateSelfStatus()
-	t.disconnectNodes() // before the dials, which avoid these addresses
-	t.dialTargets()
-	t.warn()
+	pl.updateSelfStatus()
+	pl.disconnectNodes() // before the dials, which avoid these addresses
+	pl.dialTargets()
+	pl.warn()
 
-	t.scheduleExpiry()
-	t.finishOwn()
-	return t.actions
+	pl.scheduleExpiry()
+	pl.finishOwn()
+	return pl.actions
 }
 
 // updatePeers brings the peers up to date with the transport's links, and with what the members have announced.
-func (t *Table) updatePeers(s contract.Snapshot) {
-	t.observeLinks(s.Links, s.Ended)
-	t.observeRecords(s.Records)
+func (pl *Planner) updatePeers(s contract.Snapshot) {
+	pl.observeLinks(s.Links, s.Ended)
+	pl.observeRecords(s.Records)
 }
 
 // updateTargets works out which names to dial: those that sources list, and the addresses of known peers and of
 // recently failed members. The sources come first, because a peer that they list needs no second name.
-func (t *Table) updateTargets(failed []contract.Tombstone) {
-	t.addListedTargets()
-	t.matchPeersWithListings()
-	t.forgetPeers()
-	t.addPeerTargets()
-	t.addAwaitedTargets(failed)
-	t.updateRoutes()
+func (pl *Planner) updateTargets(failed []contract.Tombstone) {
+	pl.addListedTargets()
+	pl.matchPeersWithListings()
+	pl.forgetPeers()
+	pl.addPeerTargets()
+	pl.addAwaitedTargets(failed)
+	pl.updateRoutes()
 }
 
 // endCalls applies the results of Connect and Disconnect, and forgets the names that were kept only for those calls.
-func (t *Table) endCalls(in Input) {
+func (pl *Planner) endCalls(in Input) {
 	for _, r := range in.Connects {
-		t.connectEnded(r)
+		pl.connectEnded(r)
 	}
 	for _, r := range in.Disconnects {
-		t.disconnectEnded(r)
+		pl.disconnectEnded(r)
 	}
-	t.targets.deleteFunc(func(x *target) bool { return !x.mustStay() })
+	pl.targets.deleteFunc(func(x *target) bool { return !x.mustStay() })
 }
 
 // stepAt asks the caller to run Step again at a time, unless the time is zero or has passed.
-func (t *Table) stepAt(at time.Time) {
-	if at.After(t.now) {
-		t.actions.Next = earlier(t.actions.Next, at)
+func (pl *Planner) stepAt(at time.Time) {
+	if at.After(pl.now) {
+		pl.actions.Next = earlier(pl.actions.Next, at)
 	}
 }
 
 // requeueIfFuture reports whether a time is in the future. If so, it asks the caller to run Step again then.
-func (t *Table) requeueIfFuture(at time.Time) bool {
-	t.stepAt(at)
-	return at.After(t.now)
+func (pl *Planner) requeueIfFuture(at time.Time) bool {
+	pl.stepAt(at)
+	return at.After(pl.now)
 }
 
-func (t *Table) emit(e detail.Event) { t.actions.Events = append(t.actions.Events, e) }
+func (pl *Planner) emit(e detail.Event) { pl.actions.Events = append(pl.actions.Events, e) }
 
 // isDue reports whether a deadline has come. Zero means never.
 func isDue(now, deadline time.Time) bool { return !deadline.IsZero() && !deadline.After(now) }
