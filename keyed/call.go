@@ -14,7 +14,7 @@ import (
 )
 
 // A call waits for its key's call lock, and then looks for the value: on this node, on the others, and in the database.
-// If there is none, Do gives its function a zero value. That enters the table only once the function has succeeded.
+// If there is none, Do gives its function a zero value. That enters the directory only once the function has succeeded.
 // Until then, the call's claim keeps other nodes away from the key.
 
 // A purpose says why this node needs a value.
@@ -94,7 +94,7 @@ func (m *Map[V]) release(c *call[V]) {
 // would never have the earliest claim, which wins.
 func (m *Map[V]) releaseCallLock(key string) {
 	hasNext := m.callLocks.unlock(key)
-	inherits := hasNext && (m.loads[key] != nil || !m.table.HasWon(key))
+	inherits := hasNext && (m.loads[key] != nil || !m.directory.HasWon(key))
 	if !inherits {
 		m.giveUp(key)
 	}
@@ -112,7 +112,7 @@ func (m *Map[V]) releaseCallLocks(keys []string) {
 // giveUp ends this node's claim on a key, and cancels the key's Load, if there are any.
 func (m *Map[V]) giveUp(key string) {
 	m.endLoad(key)
-	m.table.GiveUp(key)
+	m.directory.GiveUp(key)
 }
 
 // acquireLocal sets the call's value and locks inUse, if the value is usable on this node.
@@ -123,13 +123,13 @@ func (m *Map[V]) acquireLocal(ctx context.Context, c *call[V]) error {
 	}
 
 	m.updateMembers()
-	e := m.table.Entry(c.key)
+	e := m.directory.Entry(c.key)
 	if e != nil && m.isStale(c, e) {
 		// A value that can't be encoded stays usable, or else nobody could repair or delete it.
 		_ = m.dehydrateOrForget(c.key)
-		e = m.table.Entry(c.key)
+		e = m.directory.Entry(c.key)
 	} else if e != nil {
-		m.table.Use(e)
+		m.directory.Use(e)
 	}
 
 	if e == nil || e.Value == nil {
@@ -143,7 +143,7 @@ func (m *Map[V]) acquireLocal(ctx context.Context, c *call[V]) error {
 
 func (m *Map[V]) isStale(c *call[V], e *protocol.Entry) bool {
 	isTooOld := m.isCache() && c.began >= e.Expires
-	return isTooOld || m.table.NeedsRevalidation(c.key, e)
+	return isTooOld || m.directory.NeedsRevalidation(c.key, e)
 }
 
 // acquireByClaim gets a value that isn't usable on this node: from other nodes, from Load, or as a new one. Unless it
@@ -185,7 +185,7 @@ func (m *Map[V]) acquireByClaim(ctx context.Context, c *call[V]) (err error) {
 
 // store keeps a call's fetched, loaded or new value on this node, which ends the fetch of its key.
 func (m *Map[V]) store(c *call[V]) {
-	c.entry = m.table.Finish(c.key, c.value)
+	c.entry = m.directory.Finish(c.key, c.value)
 	if m.isCache() {
 		c.entry.Used, c.entry.Expires = m.now(), m.loads[c.key].expires
 		m.endLoad(c.key)
@@ -238,7 +238,7 @@ func (m *Map[V]) record(c *call[V], result error) {
 	// After a failure, a cached value may differ from the database.
 	isNew, failed := c.entry == nil, result != nil
 	if result == Delete || result == Evict || failed && (isNew || m.isCache()) {
-		m.table.Forget(c.key)
+		m.directory.Forget(c.key)
 		m.giveUp(c.key)
 		return
 	}
@@ -255,7 +255,7 @@ func (m *Map[V]) record(c *call[V], result error) {
 // isDiscarded reports whether this node has left the cluster and discarded its values while a call ran, so that the
 // call's change is lost.
 func (m *Map[V]) isDiscarded(c *call[V]) bool {
-	return m.life.Err() != nil || m.table.Entry(c.key) != c.entry
+	return m.life.Err() != nil || m.directory.Entry(c.key) != c.entry
 }
 
 // freeKeysFirst yields the keys for Each, so that a stuck key holds up no other: first those that it can use at once,
@@ -271,14 +271,14 @@ func (m *Map[V]) freeKeysFirst(yield func(string) bool) {
 	var later []string
 	for key, e := range m.scan {
 		switch _, wasLoading := busy[key]; {
-		case wasLoading, m.table.IsUnavailable(key, e):
+		case wasLoading, m.directory.IsUnavailable(key, e):
 		case m.inUse.has(key):
 			busy[key] = m.inUse[key].stuckAt // zero if it is being encoded
 		case m.callLocks.has(key) && e.Value == nil: // it is moving
 			busy[key] = 0
 		case m.callLocks.has(key): // a call is about to begin
 			busy[key] = m.now() + stuckTimeout
-		case e.Value == nil || m.table.NeedsRevalidation(key, e):
+		case e.Value == nil || m.directory.NeedsRevalidation(key, e):
 			later = append(later, key)
 		case !yield(key):
 			return

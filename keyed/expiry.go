@@ -50,7 +50,7 @@ func (m *Map[V]) sweep() {
 }
 
 func (m *Map[V]) forget(key string) {
-	m.table.Forget(key)
+	m.directory.Forget(key)
 	m.wakeViewers(key, viewerDelay)
 }
 
@@ -63,12 +63,12 @@ func (m *Map[V]) refuseNewKey() error {
 	m.log.Limited(slog.LevelWarn, "refusing new keys, because this node is full", m.name,
 		"map", m.name, "max_values", m.options.MaxValues)
 	return fmt.Errorf("%w: it is new, and %s has %d values; Options.MaxValues is %d",
-		ErrUnavailable, m.table.Self().Node, m.countValues(), m.options.MaxValues)
+		ErrUnavailable, m.directory.Self().Node, m.countValues(), m.options.MaxValues)
 }
 
 // evict brings a cache back to MaxValues, unless more values than that are busy.
 func (m *Map[V]) evict() {
-	for m.isCache() && m.options.MaxValues > 0 && m.table.Len() > m.options.MaxValues {
+	for m.isCache() && m.options.MaxValues > 0 && m.directory.Len() > m.options.MaxValues {
 		key, found := m.leastRecentlyUsed()
 		if !found {
 			return
@@ -81,7 +81,7 @@ func (m *Map[V]) evict() {
 func (m *Map[V]) leastRecentlyUsed() (oldestKey string, found bool) {
 	var oldest *protocol.Entry
 	sampled := 0
-	for key, e := range m.table.All() {
+	for key, e := range m.directory.All() {
 		if m.isBusy(key) {
 			continue
 		}

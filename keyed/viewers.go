@@ -32,7 +32,7 @@ func (m *Map[V]) addViewer(key string, e *protocol.Entry) <-chan struct{} {
 		m.viewers[strings.Clone(key)] = v
 	}
 
-	if m.table.NeedsRevalidation(key, e) { // this caller has just missed wakeAllViewers
+	if m.directory.NeedsRevalidation(key, e) { // this caller has just missed wakeAllViewers
 		m.wakeViewers(key, viewerDelay)
 	}
 	return v.changed

@@ -25,20 +25,20 @@ type reader struct {
 // return with values. Otherwise two nodes that join together could each ask everybody but the other. The sender may
 // know more, so a node that reaches only a part of the cluster still answers the others. For "get" and "drop", it is
 // enough to be a member.
-func (t *Table) CheckSender(q Message) error {
-	if t.remotes[q.From] == nil {
+func (d *Directory) CheckSender(q Message) error {
+	if d.remotes[q.From] == nil {
 		return errOtherMembers
 	}
 	if q.Op == OpGet || q.Op == OpDrop {
 		return nil // the sender has won already, so it refuses any later member itself
 	}
 
-	for _, hash := range t.memberHashes {
+	for _, hash := range d.memberHashes {
 		if _, known := slices.BinarySearch(q.Members, hash); !known {
 			return errOtherMembers
 		}
 	}
-	for _, v := range t.failed {
+	for _, v := range d.failed {
 		hash := members.HashKey(v.Instance)
 		if v.mayReturn && v.Holds() && !slices.Contains(q.Members, hash) && !slices.Contains(q.Failed, hash) {
 			return errOtherMembers
@@ -50,48 +50,48 @@ func (t *Table) CheckSender(q Message) error {
 // Answer returns the reply to a request of a member that is fetching values: "want" asks for keys, "get" reads their
 // JSON, and "drop" deletes it here. Before a "want", the caller turns the values into JSON. If it can't, it sets the
 // Err of that item.
-func (t *Table) Answer(q Message, now time.Duration) (Message, error) {
+func (d *Directory) Answer(q Message, now time.Duration) (Message, error) {
 	if q.Op != OpWant && q.Op != OpGet && q.Op != OpDrop {
 		return Message{}, fmt.Errorf("this release doesn't know the operation %d", q.Op)
 	}
-	if err := t.CheckSender(q); err != nil {
+	if err := d.CheckSender(q); err != nil {
 		return Message{}, err
 	}
 
-	sender := t.remotes[q.From]
+	sender := d.remotes[q.From]
 	reply := Message{Uses: sender.ourUses, Items: make([]Item, len(q.Items))}
 	for i, item := range q.Items {
-		e := t.entries[item.Key]
+		e := d.entries[item.Key]
 		if e != nil {
-			t.uses++ // a member that is away must learn that a value may have moved
+			d.uses++ // a member that is away must learn that a value may have moved
 		}
 
 		switch namesCopy := e != nil && e.dehydrated != nil && e.dehydrated.id == item.CopyID; {
 		case q.Op == OpWant:
-			reply.Items[i] = t.answerWant(sender, item, e)
+			reply.Items[i] = d.answerWant(sender, item, e)
 		case q.Op == OpGet && namesCopy:
 			reply.Items[i] = e.answerGet(reader{q.From, item.Time}, now)
 		case q.Op == OpDrop && namesCopy:
 			reply.Items[i].Sole = e.dehydrated.firstReader.instance == q.From
-			t.Forget(item.Key)
+			d.Forget(item.Key)
 		}
 	}
 	return reply, nil
 }
 
-func (t *Table) answerWant(sender *RemoteMember, want Item, e *Entry) Item {
-	t.clock = max(t.clock, min(want.Time, math.MaxInt64)) // so that no member can make it overflow
+func (d *Directory) answerWant(sender *RemoteMember, want Item, e *Entry) Item {
+	d.clock = max(d.clock, min(want.Time, math.MaxInt64)) // so that no member can make it overflow
 	sender.wanted[members.HashKey(want.Key)] = true
 
 	if want.Err != nil {
 		return Item{Err: want.Err}
 	}
-	if c := t.claims[want.Key]; c != nil {
-		oursIsEarlier := c.time < want.Time || c.time == want.Time && t.self.Instance < sender.Instance
+	if c := d.claims[want.Key]; c != nil {
+		oursIsEarlier := c.time < want.Time || c.time == want.Time && d.self.Instance < sender.Instance
 		if oursIsEarlier || c.won {
 			return Item{Err: errClaimed}
 		}
-		t.Fail(want.Key, errClaimed)
+		d.Fail(want.Key, errClaimed)
 	}
 
 	switch {

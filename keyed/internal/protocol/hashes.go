@@ -3,7 +3,7 @@ package protocol
 // keyHashes stores the hash of each key that this node holds. After an outage, every member asks which keys those are.
 // To read these hashes is far faster than to hash all keys again for each member.
 //
-// A hash stays in its slot, so a list can be made in pieces while the table changes.
+// A hash stays in its slot, so a list can be made in pieces while the directory changes.
 type keyHashes struct {
 	slots   []uint64 // each holds a key's hash, or zero if it is free
 	free    []int32  // the indexes of the free slots

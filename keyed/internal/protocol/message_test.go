@@ -58,7 +58,7 @@ func TestMalformedBatches(t *testing.T) {
 	}
 }
 
-// FuzzMessage gives a message to a table with a copy, as a request and as the reply to each step. Only a "drop" that
+// FuzzMessage gives a message to a directory with a copy, as a request and as the reply to each step. Only a "drop" that
 // names the copy may remove it.
 func FuzzMessage(f *testing.F) {
 	for op := range OpLastTake + 2 {
@@ -75,26 +75,26 @@ func FuzzMessage(f *testing.F) {
 			t.Errorf("%+v has become %+v, %v", q, again, err)
 		}
 
-		table, keys := newTrio()[1], []string{"k"}
-		q.Members = table.memberHashes
-		put(table, "k", "7")
-		dehydrate(table, "k")
-		dehydrateAndAnswer(table, q)
+		directory, keys := newTrio()[1], []string{"k"}
+		q.Members = directory.memberHashes
+		put(directory, "k", "7")
+		dehydrate(directory, "k")
+		dehydrateAndAnswer(directory, q)
 		namesCopy := slices.ContainsFunc(q.Items, func(item Item) bool { return item.Key == "k" && item.CopyID == 1 })
-		dropped := q.Op == OpDrop && table.remotes[q.From] != nil && namesCopy
-		if (copyOf(table, "k") == "7") == dropped || table.Len() > 1 {
-			t.Errorf("%+v has left %v", q, table.entries)
+		dropped := q.Op == OpDrop && directory.remotes[q.From] != nil && namesCopy
+		if (copyOf(directory, "k") == "7") == dropped || directory.Len() > 1 {
+			t.Errorf("%+v has left %v", q, directory.entries)
 		}
 
 		if q.Items = q.Items[:min(1, len(q.Items))]; len(q.Items) == 1 {
-			table.SetList(table.remotes["0"], q, NewKeySet(q.Keys))
-			for _, want := range table.Begin(keys, "") {
-				table.Receive(want, q)
+			directory.SetList(directory.remotes["0"], q, NewKeySet(q.Keys))
+			for _, want := range directory.Begin(keys, "") {
+				directory.Receive(want, q)
 			}
-			for _, get := range table.Win(keys) {
-				table.Receive(get, q)
+			for _, get := range directory.Win(keys) {
+				directory.Receive(get, q)
 			}
-			if drops, _, _ := table.Keep(keys, 0); len(drops) > 0 && copyOf(table, "k") == "" {
+			if drops, _, _ := directory.Keep(keys, 0); len(drops) > 0 && copyOf(directory, "k") == "" {
 				t.Errorf("after the reply %+v, a copy is dropped, but none is kept", q)
 			}
 		}

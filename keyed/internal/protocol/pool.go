@@ -46,11 +46,11 @@ func (l *listPool) mayHave(hash uint64) bool {
 
 // mayHaveByPool reports whether a slow or failed member may have a key. If its own list of keys is outdated, the union
 // of all outdated lists decides.
-func (t *Table) mayHaveByPool(p *RemoteMember, hash uint64) bool {
+func (d *Directory) mayHaveByPool(p *RemoteMember, hash uint64) bool {
 	if !p.pooled {
 		return p.mayHave(hash)
 	}
-	return p.hasWanted(hash) || t.pool.mayHave(hash)
+	return p.hasWanted(hash) || d.pool.mayHave(hash)
 }
 
 // mayHaveAnyKey reports whether nothing is known about which keys a member has, not even from an outdated list.
@@ -61,22 +61,22 @@ func (p *RemoteMember) mayHaveAnyKey() bool {
 
 // moveToPool stops trusting a member's list of its keys. It adds the list to the union of outdated lists, which still
 // limits where a key can be.
-func (t *Table) moveToPool(p *RemoteMember) {
+func (d *Directory) moveToPool(p *RemoteMember) {
 	p.pooled = p.MayHaveMap() && !p.mayHaveAnyKey()
-	t.invalidateList(p)
+	d.invalidateList(p)
 	if !p.pooled {
 		return
 	}
 
-	if t.pool.outranked == nil {
-		t.pool.outranked = map[string]func(uint64) bool{}
+	if d.pool.outranked == nil {
+		d.pool.outranked = map[string]func(uint64) bool{}
 	}
 	if p.outranked != nil {
-		t.pool.outranked[p.Instance] = p.outranked
+		d.pool.outranked[p.Instance] = p.outranked
 	}
 	for _, set := range []KeySet{p.listed, p.wantedBefore, p.wanted} {
 		if len(set) > 0 {
-			t.pool.sets, t.pool.hashes = append(t.pool.sets, set), t.pool.hashes+len(set)
+			d.pool.sets, d.pool.hashes = append(d.pool.sets, set), d.pool.hashes+len(set)
 		}
 	}
 	p.listed, p.wantedBefore, p.wanted = nil, nil, KeySet{}
@@ -84,45 +84,45 @@ func (t *Table) moveToPool(p *RemoteMember) {
 
 // invalidateAllLists stops trusting each member's list of its keys, because values may have moved unseen. It keeps only
 // the union of the lists. departed adds former members that have just left or been lost.
-func (t *Table) invalidateAllLists(departed ...*RemoteMember) {
+func (d *Directory) invalidateAllLists(departed ...*RemoteMember) {
 	// If one member may have had any key, it may have given any key to the others.
 	isComplete := !slices.ContainsFunc(departed, (*RemoteMember).mayHaveAnyKey)
 	for _, p := range departed {
-		t.moveToPool(p)
+		d.moveToPool(p)
 	}
-	for p := range t.remotesAndFailed {
-		if p.mayHaveAnyKey() && t.isMemberOrAwaited(p.Instance) {
+	for p := range d.remotesAndFailed {
+		if p.mayHaveAnyKey() && d.isMemberOrAwaited(p.Instance) {
 			isComplete = false
 		}
-		t.moveToPool(p)
+		d.moveToPool(p)
 	}
 
 	if !isComplete {
-		t.dropPool()
+		d.dropPool()
 	}
-	t.trimPool()
+	d.trimPool()
 }
 
 // trimPool discards the members' outdated lists of keys once no member is judged by them, or if they are too large.
-func (t *Table) trimPool() {
-	if len(t.pool.sets)+len(t.pool.outranked) > maxPoolParts || t.pool.hashes > maxPoolHashes {
-		t.dropPool()
+func (d *Directory) trimPool() {
+	if len(d.pool.sets)+len(d.pool.outranked) > maxPoolParts || d.pool.hashes > maxPoolHashes {
+		d.dropPool()
 	}
-	for p := range t.remotesAndFailed {
+	for p := range d.remotesAndFailed {
 		if p.pooled {
 			return
 		}
 	}
-	t.pool = listPool{}
+	d.pool = listPool{}
 }
 
 // dropPool discards the members' outdated lists of keys. Each member without a valid list may then have any key.
-func (t *Table) dropPool() {
-	t.pool = listPool{}
-	for p := range t.remotesAndFailed {
+func (d *Directory) dropPool() {
+	d.pool = listPool{}
+	for p := range d.remotesAndFailed {
 		p.pooled = false
 	}
-	for _, v := range t.failed {
+	for _, v := range d.failed {
 		v.ifBack = nil
 	}
 }

@@ -4,14 +4,14 @@
 // On a node, a key has a usable value, a dehydrated copy of one, or nothing. Outside a long partition, a usable value
 // is the only one in the cluster, and has no copies. Read the files in this order:
 //
-//	table.go    what a node holds
-//	claim.go    how a node fetches values
-//	answer.go   how the other nodes answer
-//	remotes.go  whom a node has to ask
-//	pool.go     what it still knows of a member whose list is invalid
-//	members.go  what changes when members come, leave or fail
-//	hashes.go   what lists are made from
-//	message.go  the wire format
+//	directory.go  what a node holds
+//	claim.go      how a node fetches values
+//	answer.go     how the other nodes answer
+//	remotes.go    whom a node has to ask
+//	pool.go       what it still knows of a member whose list is invalid
+//	members.go    what changes when members come, leave or fail
+//	hashes.go     what lists are made from
+//	message.go    the wire format
 package protocol
 
 import (
@@ -21,10 +21,10 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A Table is all that one node knows about one keyed map: its own values, the keys that it is fetching, and which keys
+// A Directory is all that one node knows about one keyed map: its own values, the keys that it is fetching, and which keys
 // the other members may have. Its caller guards it with a lock. No method takes a time that grows with the number of
 // values.
-type Table struct {
+type Directory struct {
 	cache         bool          // the map has Save, so values are forgotten instead of moved
 	failoverDelay time.Duration // how long a failed member has to return
 
@@ -66,7 +66,7 @@ type Table struct {
 }
 
 // An Entry exists while this node holds a key: it has either the usable value, or its JSON for other nodes to fetch.
-// Times count from any start that the table's caller chooses.
+// Times count from any start that the directory's caller chooses.
 type Entry struct {
 	Value any // the user's value; nil unless it is usable on this node
 	// Changes counts the value's changes by Do, on all nodes. If a partition leaves two values, the one with more
@@ -79,9 +79,9 @@ type Entry struct {
 	Expires time.Duration // only with Save: when the value is too old to be used
 	Parked  bool          // the value has come from another node, and hasn't been used since
 
-	slot       int32       // where Table.hashes stores the key's hash, so that it can be removed with the entry
+	slot       int32       // where Directory.hashes stores the key's hash, so that it can be removed with the entry
 	dehydrated *dehydrated // the value as JSON, which other nodes can fetch; nil while Value is set
-	epoch      uint64      // Table.epoch when the value was last known to be the only one in the cluster
+	epoch      uint64      // Directory.epoch when the value was last known to be the only one in the cluster
 }
 
 // A dehydrated is a value in the form of JSON, also called a copy. Other nodes may read it, but no call can use it.
@@ -95,27 +95,27 @@ type dehydrated struct {
 	firstReader reader // the only fetch that has read the JSON, and may repeat its "get"; zero after a second
 }
 
-// NewTable returns the empty state of one map. cache says that the map has Save. Call SetMembers before any decision.
-func NewTable(cache bool, failoverDelay time.Duration) *Table {
-	return &Table{
+// NewDirectory returns the empty state of one map. cache says that the map has Save. Call SetMembers before any decision.
+func NewDirectory(cache bool, failoverDelay time.Duration) *Directory {
+	return &Directory{
 		cache: cache, failoverDelay: failoverDelay,
 		entries: map[string]*Entry{}, claims: map[string]*claim{}, lostAddrs: map[string]bool{},
 	}
 }
 
 // Len returns the number of values on this node. Keys whose values haven't arrived yet don't count.
-func (t *Table) Len() int { return len(t.entries) }
+func (d *Directory) Len() int { return len(d.entries) }
 
 // Entry returns what this node holds for a key, the value or its JSON, or nil if it has neither.
-func (t *Table) Entry(key string) *Entry { return t.entries[key] }
+func (d *Directory) Entry(key string) *Entry { return d.entries[key] }
 
-// All yields the entries, from a random start. The table may change during the loop. An entry that is added meanwhile
+// All yields the entries, from a random start. The directory may change during the loop. An entry that is added meanwhile
 // may be left out.
-func (t *Table) All() iter.Seq2[string, *Entry] {
+func (d *Directory) All() iter.Seq2[string, *Entry] {
 	return func(yield func(string, *Entry) bool) {
-		clears := t.clears
-		for key, e := range t.entries {
-			if !yield(key, e) || t.clears != clears {
+		clears := d.clears
+		for key, e := range d.entries {
+			if !yield(key, e) || d.clears != clears {
 				return
 			}
 		}
@@ -124,50 +124,50 @@ func (t *Table) All() iter.Seq2[string, *Entry] {
 
 // Clock returns the current Lamport time. It separates the keys that this node has asked for so far, whose times are no
 // greater, from those that it asks for later.
-func (t *Table) Clock() uint64 { return t.clock }
+func (d *Directory) Clock() uint64 { return d.clock }
 
 // Epoch returns a number that changes whenever a partition may have ended, so that each value must be checked against
 // the other nodes before its next use.
-func (t *Table) Epoch() uint64 { return t.epoch }
+func (d *Directory) Epoch() uint64 { return d.epoch }
 
 // NeedsRevalidation reports whether a value must be checked against the other nodes before its next use, because the
 // other side of a partition may have used its key.
-func (t *Table) NeedsRevalidation(key string, e *Entry) bool {
+func (d *Directory) NeedsRevalidation(key string, e *Entry) bool {
 	// The lists tell a cache nothing: a member may have saved a newer value, and then forgotten it.
-	return e.epoch != t.epoch && (t.cache || len(t.whoMayHave(key)) > 0)
+	return e.epoch != d.epoch && (d.cache || len(d.whoMayHave(key)) > 0)
 }
 
 // Use notes that a call is about to use a value, which the caller has found to be current. The count of uses lets other
 // members detect that they have missed some.
-func (t *Table) Use(e *Entry) {
-	t.uses++
-	e.epoch = t.epoch
+func (d *Directory) Use(e *Entry) {
+	d.uses++
+	e.epoch = d.epoch
 }
 
 // Dehydrate replaces a usable value by its JSON.
-func (t *Table) Dehydrate(e *Entry, data string) {
-	t.setCopy(e, data)
+func (d *Directory) Dehydrate(e *Entry, data string) {
+	d.setCopy(e, data)
 	e.dehydrated.sole = true
 }
 
-func (t *Table) setCopy(e *Entry, data string) {
-	t.copyIDs++
-	e.Value, e.dehydrated = nil, &dehydrated{data: data, id: t.copyIDs}
+func (d *Directory) setCopy(e *Entry, data string) {
+	d.copyIDs++
+	e.Value, e.dehydrated = nil, &dehydrated{data: data, id: d.copyIDs}
 }
 
-// CopySize returns the length of the value's JSON. The entry must have been turned into JSON by [Table.Dehydrate].
+// CopySize returns the length of the value's JSON. The entry must have been turned into JSON by [Directory.Dehydrate].
 func (e *Entry) CopySize() int { return len(e.dehydrated.data) }
 
 // Forget removes a key's value, or its JSON, from this node.
-func (t *Table) Forget(key string) {
-	if e := t.entries[key]; e != nil {
-		t.hashes.remove(e.slot)
-		delete(t.entries, key)
+func (d *Directory) Forget(key string) {
+	if e := d.entries[key]; e != nil {
+		d.hashes.remove(e.slot)
+		delete(d.entries, key)
 	}
 }
 
 // Clear removes all values from this node, including those in the form of JSON.
-func (t *Table) Clear() {
-	t.entries, t.hashes = map[string]*Entry{}, keyHashes{}
-	t.clears++
+func (d *Directory) Clear() {
+	d.entries, d.hashes = map[string]*Entry{}, keyHashes{}
+	d.clears++
 }

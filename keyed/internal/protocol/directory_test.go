@@ -11,75 +11,75 @@ import (
 
 // In these tests, values are strings, and are their own JSON.
 
-func usable(t *Table, key string) (value string) {
-	if e := t.entries[key]; e != nil {
+func usable(d *Directory, key string) (value string) {
+	if e := d.entries[key]; e != nil {
 		value, _ = e.Value.(string)
 	}
 	return value
 }
 
-func copyOf(t *Table, key string) string {
-	if e := t.entries[key]; e != nil && e.dehydrated != nil {
+func copyOf(d *Directory, key string) string {
+	if e := d.entries[key]; e != nil && e.dehydrated != nil {
 		return e.dehydrated.data
 	}
 	return ""
 }
 
-// put gives a table a value, without asking any peer.
-func put(t *Table, key, value string) {
-	t.claims[key] = &claim{}
-	e := t.entryOfClaim(key)
+// put gives a directory a value, without asking any peer.
+func put(d *Directory, key, value string) {
+	d.claims[key] = &claim{}
+	e := d.entryOfClaim(key)
 	e.Value, e.Changes = value, 1
-	delete(t.claims, key)
+	delete(d.claims, key)
 }
 
-func dehydrate(t *Table, key string) {
-	if value := usable(t, key); value != "" {
-		t.Dehydrate(t.entries[key], value)
+func dehydrate(d *Directory, key string) {
+	if value := usable(d, key); value != "" {
+		d.Dehydrate(d.entries[key], value)
 	}
 }
 
 // dehydrateAndAnswer does what package keyed does with a request.
-func dehydrateAndAnswer(t *Table, q Message) (Message, error) {
-	if err := t.CheckSender(q); err != nil {
+func dehydrateAndAnswer(d *Directory, q Message) (Message, error) {
+	if err := d.CheckSender(q); err != nil {
 		return Message{}, err
 	}
 	if q.Op == OpList {
-		list, _ := t.BeginList(q)
+		list, _ := d.BeginList(q)
 		for more := true; more; {
-			more = t.ContinueList(list, 2)
+			more = d.ContinueList(list, 2)
 		}
 		return list.Reply, nil
 	}
 
 	if q.Op == OpWant {
 		for _, item := range q.Items {
-			dehydrate(t, item.Key)
+			dehydrate(d, item.Key)
 		}
 	}
-	return t.Answer(q, 0)
+	return d.Answer(q, 0)
 }
 
-func answerOf(t *Table, q Message) Message {
-	reply, err := dehydrateAndAnswer(t, q)
+func answerOf(d *Directory, q Message) Message {
+	reply, err := dehydrateAndAnswer(d, q)
 	if err != nil {
 		panic(err)
 	}
 	return reply
 }
 
-func getList(t, from *Table) {
+func getList(t, from *Directory) {
 	p := t.remotes[from.self.Instance]
 	reply := answerOf(from, t.RequestList(p))
 	t.SetList(p, reply, NewKeySet(reply.Keys))
 }
 
 // A trio is three nodes that have met. For the key "k", each outranks the later ones.
-type trio [3]*Table
+type trio [3]*Directory
 
 func newTrio() (c trio) {
 	for i, rank := range ranksFor("k") {
-		c[i] = NewTable(false, time.Hour)
+		c[i] = NewDirectory(false, time.Hour)
 		c[i].rank = rank
 		c.see(i, "mmm")
 	}
@@ -211,9 +211,9 @@ func TestWhichSendersAreAnswered(t *testing.T) {
 }
 
 func TestMemberThatTheMeshHasForgottenIsLost(t *testing.T) {
-	table, self := NewTable(false, contract.TombstoneTTL), []transport.Member{{Instance: "0", Self: true}}
-	table.SetMembers(time.Time{}, Members{All: self, Failed: []contract.Tombstone{{Instance: "1", Values: holding(true)}}})
-	if lost := table.SetMembers(table.NextDeadline(), Members{All: self}); len(lost) != 1 {
+	directory, self := NewDirectory(false, contract.TombstoneTTL), []transport.Member{{Instance: "0", Self: true}}
+	directory.SetMembers(time.Time{}, Members{All: self, Failed: []contract.Tombstone{{Instance: "1", Values: holding(true)}}})
+	if lost := directory.SetMembers(directory.NextDeadline(), Members{All: self}); len(lost) != 1 {
 		t.Errorf("got %v", lost)
 	}
 }
@@ -237,13 +237,13 @@ func TestPeerCantMakeTheClockOverflow(t *testing.T) {
 }
 
 func TestJoiningMemberIsTheLastChoiceOfSuccessor(t *testing.T) {
-	table := NewTable(false, 0)
-	table.SetMembers(time.Time{}, Members{All: []transport.Member{
+	directory := NewDirectory(false, 0)
+	directory.SetMembers(time.Time{}, Members{All: []transport.Member{
 		{Instance: "0", Self: true, State: transport.Stopping},
 		{Instance: "1", State: transport.NotReady, Reason: transport.Joining},
 		{Instance: "2", State: transport.NotReady, Reason: transport.HeldBack},
 	}})
-	if all := table.Successors().All; len(all) != 1 || all[0].Instance != "2" {
+	if all := directory.Successors().All; len(all) != 1 || all[0].Instance != "2" {
 		t.Errorf("got %+v", all)
 	}
 }
