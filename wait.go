@@ -88,7 +88,7 @@ func (s *Supervisor) wait(ctx context.Context, problem string, check func() (mis
 			return err
 		case len(missing) > maxMissing:
 			missing = append(missing[:maxMissing], fmt.Sprintf("and %d more", len(missing)-maxMissing))
-		case len(missing) == 0 && s.life.Stopping():
+		case len(missing) == 0 && s.lifecycle.Stopping():
 			return ErrStopped
 		case len(missing) == 0:
 			return nil
@@ -99,12 +99,12 @@ func (s *Supervisor) wait(ctx context.Context, problem string, check func() (mis
 			continue
 		case <-stepped:
 			continue
-		case <-s.life.Context().Done():
+		case <-s.lifecycle.Context().Done():
 		case <-ctx.Done():
 		}
 
 		cause := context.Cause(ctx)
-		if s.life.Stopping() {
+		if s.lifecycle.Stopping() {
 			cause = ErrStopped
 		}
 		return fmt.Errorf("cluster: %s: %s: %w", problem, strings.Join(missing, "; "), cause)

@@ -76,6 +76,6 @@ func (cc *connCache) failAbandoned() bool {
 }
 
 func (n node) logFailure(level slog.Level, kind string, code int, cause error) {
-	n.core.Life.Log.Limited(level, "can't forward a request to its key's owner", kind,
+	n.core.Lifecycle.Log.Limited(level, "can't forward a request to its key's owner", kind,
 		"status", code, "error", cause)
 }

@@ -52,24 +52,24 @@ type Dropped struct {
 
 // A FailedMember is a former member that hasn't handed over its keyed values or singletons.
 type FailedMember struct {
-	Node  transport.Node `json:"node"`
-	Since time.Time      `json:"since"`
-	Fate  Fate           `json:"fate"`
+	Node    transport.Node `json:"node"`
+	Since   time.Time      `json:"since"`
+	Outcome Outcome        `json:"fate"`
 	// Until is when this node stops waiting for the member to return. It is zero if this node doesn't wait.
 	Until time.Time `json:"until,omitzero"`
 	// Values reports whether the member had values of keyed maps, and not only singletons.
 	Values bool `json:"values"`
 }
 
-// A Fate says what has become of a failed member.
-type Fate string
+// An Outcome says what has become of a failed member.
+type Outcome string
 
-// The fates.
+// The outcomes.
 const (
-	Awaited   Fate = "awaited"   // the member still has time to return
-	Absent    Fate = "absent"    // the member hasn't returned, and this node no longer waits for it
-	Replaced  Fate = "replaced"  // another instance has taken the member's address
-	Discarded Fate = "discarded" // the member has left without handing over all of its keyed values
+	Awaited   Outcome = "awaited"   // the member still has time to return
+	Absent    Outcome = "absent"    // the member hasn't returned, and this node no longer waits for it
+	Replaced  Outcome = "replaced"  // another instance has taken the member's address
+	Discarded Outcome = "discarded" // the member has left without handing over all of its keyed values
 )
 
 // A Topology is the status of one topology, with the details of its source and of each node.

@@ -30,7 +30,7 @@ const (
 	// Remove gives up the work before the links of a removed node end. The context ends if the node is listed again, or
 	// stops. Nobody waits for a removal, so a layer logs its errors.
 	Remove
-	// Stop gives up the work for good, before the links of a stopping node end. Each layer sets its own time limit.
+	// Stop gives up the work permanently, before the links of a stopping node end. Each layer sets its own time limit.
 	Stop
 	// Hurry saves what it can without waiting for other work, because the process may exit when the context is done.
 	// The stop goes on beside it.

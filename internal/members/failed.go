@@ -25,15 +25,15 @@ func DescribeFailed(
 		s := detail.FailedMember{Node: v.Node, Since: v.Since, Values: v.Holds() || v.LostValues()}
 		switch until := v.Deadline(wait); {
 		case v.Awaited() && now.Before(until):
-			s.Fate, s.Until = detail.Awaited, until
+			s.Outcome, s.Until = detail.Awaited, until
 		case v.LostValues():
-			s.Fate = detail.Discarded
+			s.Outcome = detail.Discarded
 		case !v.Holds():
 			continue
 		case v.Replaced:
-			s.Fate = detail.Replaced
+			s.Outcome = detail.Replaced
 		default:
-			s.Fate = detail.Absent
+			s.Outcome = detail.Absent
 		}
 		shown = append(shown, s)
 	}

@@ -258,7 +258,7 @@ func (w *world) crash(number int) {
 	p := w.pod(number)
 	p.gone.Store(true)
 	p.host.Crash()
-	hidden.Get(p.sup).Life.BeginStop()
+	hidden.Get(p.sup).Lifecycle.BeginStop()
 	p.signal()
 	p.unlisted.Store(true)
 }
