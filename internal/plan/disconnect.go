@@ -78,7 +78,10 @@ func (pl *Planner) disconnectEnded(r Result) {
 	switch {
 	case r.Err != nil && !r.Unsupported:
 		d.due = pl.now.Add(timing.DefaultBackoff(d.attempts, pl.cfg.Random()))
-		pl.emit(detail.Event{Kind: detail.DisconnectFailed, Time: pl.now, Node: r.Node, Topology: d.topology, Count: d.attempts, Err: r.Err})
+		pl.emit(detail.Event{
+			Kind: detail.DisconnectFailed, Time: pl.now, Node: r.Node, Topology: d.topology, Count: d.attempts,
+			Err: r.Err,
+		})
 	case pl.phase == left && stillLinked: // the transport can't leave, so the next step must not try again
 		d.due = pl.now.Add(timing.MaxBackoff)
 	default:

@@ -8,8 +8,8 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// The planner does level-triggered reconciliation, as a Kubernetes controller does: each step compares the complete wanted
-// state with the complete actual one, so a missed event costs nothing. Unlike a controller, it is pure: it only
+// The planner does level-triggered reconciliation, as a Kubernetes controller does: each step compares the complete
+// wanted state with the complete actual one, so a missed event costs nothing. Unlike a controller, it is pure: it only
 // returns actions.
 
 // Node is a node's address, "host:port" or "name@host:port", as transport.ParseNode normalizes it.
@@ -36,8 +36,8 @@ type Config struct {
 	LocalHosts []string
 }
 
-// A Planner decides which nodes one transport dials and disconnects. It holds what the discovery sources list, the names
-// to dial, and the known peers.
+// A Planner decides which nodes one transport dials and disconnects. It holds what the discovery sources list, the
+// names to dial, and the known peers.
 type Planner struct {
 	cfg         Config
 	sources     []*Source

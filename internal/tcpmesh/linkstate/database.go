@@ -10,8 +10,8 @@
 // peer has said about others is kept with that peer, so it ends with the link. Only the tombstones of
 // former members outlive it (tombstones.go).
 //
-// The owner guards a Database with a lock. It calls [Database.Changed] after each change, and [Database.Flush] whenever its Timer
-// fires.
+// The owner guards a Database with a lock. It calls [Database.Changed] after each change, and [Database.Flush] whenever
+// its Timer fires.
 package linkstate
 
 import (

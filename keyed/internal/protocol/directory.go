@@ -21,9 +21,9 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A Directory is all that one node knows about one keyed map: its own values, the keys that it is fetching, and which keys
-// the other members may have. Its caller guards it with a lock. No method takes a time that grows with the number of
-// values.
+// A Directory is all that one node knows about one keyed map: its own values, the keys that it is fetching, and which
+// keys the other members may have. Its caller guards it with a lock. No method takes a time that grows with the number
+// of values.
 type Directory struct {
 	cache         bool          // the map has Save, so values are forgotten instead of moved
 	failoverDelay time.Duration // how long a failed member has to return
@@ -95,7 +95,8 @@ type dehydrated struct {
 	firstReader reader // the only fetch that has read the JSON, and may repeat its "get"; zero after a second
 }
 
-// NewDirectory returns the empty state of one map. cache says that the map has Save. Call SetMembers before any decision.
+// NewDirectory returns the empty state of one map. cache says that the map has Save. Call SetMembers before any
+// decision.
 func NewDirectory(cache bool, failoverDelay time.Duration) *Directory {
 	return &Directory{
 		cache: cache, failoverDelay: failoverDelay,
@@ -109,8 +110,8 @@ func (d *Directory) Len() int { return len(d.entries) }
 // Entry returns what this node holds for a key, the value or its JSON, or nil if it has neither.
 func (d *Directory) Entry(key string) *Entry { return d.entries[key] }
 
-// All yields the entries, from a random start. The directory may change during the loop. An entry that is added meanwhile
-// may be left out.
+// All yields the entries, from a random start. The directory may change during the loop. An entry that is added
+// meanwhile may be left out.
 func (d *Directory) All() iter.Seq2[string, *Entry] {
 	return func(yield func(string, *Entry) bool) {
 		clears := d.clears
