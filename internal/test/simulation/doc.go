@@ -16,11 +16,9 @@
 // In TestPool, the nodes are linked by the three functions, and each call is compared with the model.
 //
 // A failure prints its seed, what went wrong and the steps. The seed fixes the steps, but not the order
-// of goroutines or the library's random backoffs, unless .ci/replay builds the test. To repeat a rare
-// failure, find a schedule that has it:
+// of goroutines or the library's random backoffs. To see a rare failure again, repeat its seed:
 //
-//	.ci/replay ./internal/test/simulation sim.test
-//	for n in $(seq 500); do GOMAXPROCS=1 GOGC=off ./sim.test -test.run TestCluster -seed 1234 -schedule $n || break; done
+//	go test -run TestCluster -seed 1234 -count 500 -failfast
 //
 // With -v, -seed prints the nodes' logs between the steps. CLUSTER_FULL=1 runs 10,000 seeds; -seeds
 // sets any number. With -cpu 1, a seed takes about 60 ms.
