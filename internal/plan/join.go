@@ -9,12 +9,10 @@ import (
 	"github.com/libcluster-go/cluster/internal/async/timing"
 )
 
-// A new node can't tell whether it is the first, or cut off. So it first dials every node that it hears of. If a peer
+// A new node can't tell whether it is the first, or cut off, so it first dials every node that it hears of. If a peer
 // has joined, it joins too. Otherwise it would start a cluster, which takes as many nodes as the operator has asked
-// for, and no sign of a cluster that is already running (bootstrapObstacle). Without any peer, it also gives the others
-// time to find it (aloneObstacle). The signs are best effort; see "Joining" in docs/internals.md.
-//
-// An obstacle is a sentence for the operator, which the log and /readyz show. The empty string means that there is none.
+// for, and no sign of a cluster that is already running (checkBootstrap). Without any peer, it also gives the others
+// time to find it (checkAlone). The signs are best effort; see "Joining" in docs/internals.md.
 
 const (
 	// namedWait is how long a node without peers waits before it starts a cluster alone, if its sources name other
@@ -25,50 +23,62 @@ const (
 	reportRounds = 4
 )
 
-// joinObstacle says why this node can't join yet, or returns "".
-func (pl *Planner) joinObstacle() string {
+// A verdict says whether a joining node must keep waiting.
+type verdict struct {
+	wait   bool
+	reason string // why the node waits, as a sentence for the operator, which the log and /readyz show
+}
+
+func noObjection() verdict { return verdict{} }
+
+func waitBecause(format string, args ...any) verdict {
+	return verdict{wait: true, reason: fmt.Sprintf(format, args...)}
+}
+
+// checkJoin decides whether this node may join now. The first check that objects gives the reason.
+func (pl *Planner) checkJoin() verdict {
 	for _, s := range pl.sources {
 		if s.joinBegan.IsZero() {
 			s.joinBegan = pl.now
 		}
 	}
-	oneWay := pl.directionObstacle()
-	if pl.oneWay && oneWay == "" {
+	oneWay := pl.checkDirections()
+	if pl.oneWay && !oneWay.wait {
 		pl.oneWayEnded = pl.now
 	}
-	pl.oneWay = oneWay != ""
+	pl.oneWay = oneWay.wait
 	for _, s := range pl.sources {
 		if !s.heard {
-			return fmt.Sprintf("topology %q has not answered yet", s.name)
+			return waitBecause("topology %q has not answered yet", s.name)
 		}
 	}
 
-	if obstacle := cmp.Or(pl.bootstrapObstacle(), oneWay); obstacle != "" {
-		return obstacle
+	if v := cmp.Or(pl.checkBootstrap(), oneWay); v.wait {
+		return v
 	}
 	for _, x := range pl.targets.values {
 		if !x.dials.tried && !pl.isSelf(x.node) && pl.mustTry(x.node) {
-			return fmt.Sprintf("it is dialling %s", x.node)
+			return waitBecause("it is dialling %s", x.node)
 		}
 	}
 
 	if pl.links() == 0 {
-		return pl.aloneObstacle()
+		return pl.checkAlone()
 	}
-	return pl.reportObstacle()
+	return pl.checkReports()
 }
 
-// bootstrapObstacle returns why this node may not start a cluster, or "" if it may, or has found one. Its copies would
-// fare the same, so waiting stalls a rollout that would replace the cluster with nodes that each own every key.
-func (pl *Planner) bootstrapObstacle() string {
+// checkBootstrap objects if this node has found no cluster, and may not start one. Its copies would fare the same, so
+// waiting stalls a rollout that would replace the cluster with nodes that each own every key.
+func (pl *Planner) checkBootstrap() verdict {
 	if slices.ContainsFunc(pl.peers.values, (*peer).hasJoined) {
-		return ""
+		return noObjection()
 	}
-	return cmp.Or(pl.refusalObstacle(), pl.silenceObstacle(), pl.sizeObstacle())
+	return cmp.Or(pl.checkRefusals(), pl.checkSilence(), pl.checkSize())
 }
 
-// sizeObstacle returns why this node can't join if it would start a cluster with too few nodes, or else "".
-func (pl *Planner) sizeObstacle() string {
+// checkSize objects if this node would start a cluster with too few nodes.
+func (pl *Planner) checkSize() verdict {
 	size := 1
 	for _, p := range pl.peers.values {
 		// A stalled node that is being replaced must not start a cluster with its replacement.
@@ -77,17 +87,16 @@ func (pl *Planner) sizeObstacle() string {
 		}
 	}
 	if size >= pl.cfg.BootstrapExpect {
-		return ""
+		return noObjection()
 	}
-	return fmt.Sprintf("it has %d of the %d nodes that it takes to start a cluster, counting itself; "+
+	return waitBecause("it has %d of the %d nodes that it takes to start a cluster, counting itself; "+
 		"if others are running, look for failed lookups and dials in the log; "+
 		"otherwise start more, or lower CLUSTER_BOOTSTRAP_EXPECT", size, pl.cfg.BootstrapExpect)
 }
 
-// refusalObstacle returns why this node can't join if more nodes refuse it than are linked with it, or else "". Only
-// the nodes in the sources' current answers count, because an address from an older answer may belong to another
-// cluster by now.
-func (pl *Planner) refusalObstacle() string {
+// checkRefusals objects if more nodes refuse this node than are linked with it. Only the nodes in the sources' current
+// answers count, because an address from an older answer may belong to another cluster by now.
+func (pl *Planner) checkRefusals() verdict {
 	var refusals int
 	var example Result
 	for _, x := range pl.targets.values {
@@ -99,24 +108,24 @@ func (pl *Planner) refusalObstacle() string {
 	}
 
 	if refusals <= pl.links() {
-		return ""
+		return noObjection()
 	}
-	return fmt.Sprintf("links with %d listed addresses are refused, and %d are up; between this node (%s) and %s, %s; "+
+	return waitBecause("links with %d listed addresses are refused, and %d are up; between this node (%s) and %s, %s; "+
 		"if the other nodes are at fault, repair or stop them",
 		refusals, pl.links(), pl.self.Addr(), example.Node, example.Advice)
 }
 
-// directionObstacle returns why this node can't join if it can't link with a member and its own connections work in
-// only one direction, or else "". Two such nodes can't link with each other, although both link with all healthy nodes.
-func (pl *Planner) directionObstacle() string {
+// checkDirections objects if this node can't link with a member, and its own connections work in only one direction.
+// Two such nodes can't link with each other, although both link with all healthy nodes.
+func (pl *Planner) checkDirections() verdict {
 	if pl.directions.Inbound == pl.directions.Outbound {
-		return ""
+		return noObjection()
 	}
 	i := slices.IndexFunc(pl.targets.values, func(x *target) bool {
 		return x.isReported() && x.route.kind == noRoute && x.dials.failures > 0 && !pl.isSelf(x.node)
 	})
 	if i < 0 {
-		return ""
+		return noObjection()
 	}
 
 	member := pl.targets.values[i]
@@ -128,18 +137,18 @@ func (pl *Planner) directionObstacle() string {
 	if member.dials.last.Refusals > 0 {
 		advice = member.dials.last.Advice
 	}
-	return fmt.Sprintf("it can't link with the member %s, and %s; %s", member.node, fault, advice)
+	return waitBecause("it can't link with the member %s, and %s; %s", member.node, fault, advice)
 }
 
-// silenceObstacle returns why this node can't join if a running cluster doesn't answer it, or else "".
-func (pl *Planner) silenceObstacle() string {
+// checkSilence objects if a running cluster doesn't answer this node.
+func (pl *Planner) checkSilence() verdict {
 	var silent []Node
 	for _, s := range pl.sources {
 		for _, n := range s.serving {
 			if pl.isSelf(n) {
-				// The health check ignores the cluster. So waiting would stall no rollout, and nodes that
+				// Because the health check ignores the cluster, waiting would stall no rollout, and nodes that
 				// start together would wait for each other.
-				return ""
+				return noObjection()
 			}
 			if x := pl.targets.get(n); x != nil && x.route.kind == noRoute && x.dials.last.Silent {
 				silent = append(silent, Node(n.Addr()))
@@ -151,17 +160,16 @@ func (pl *Planner) silenceObstacle() string {
 
 	// One link isn't enough, because it may lead to another new node on this side of the firewall.
 	if len(silent) <= pl.links() {
-		return ""
+		return noObjection()
 	}
-	return fmt.Sprintf("it gets no answer from %d of the nodes that are serving, such as %s; "+
+	return waitBecause("it gets no answer from %d of the nodes that are serving, such as %s; "+
 		"unless they are overloaded, allow TCP to port %d between all nodes, "+
 		"or narrow the selector if those aren't nodes of this cluster", len(silent), silent[0], silent[0].Port())
 }
 
-// reportObstacle returns why this node can't join yet if a peer hasn't said whom it is linked with, or if one of those
-// nodes hasn't been dialled. Otherwise it returns "". The wait is limited, because a broken peer may never say, or keep
-// naming other nodes.
-func (pl *Planner) reportObstacle() string {
+// checkReports objects if a peer hasn't said whom it is linked with, or if one of those nodes hasn't been dialled.
+// The wait is limited, because a broken peer may never say, or keep naming other nodes.
+func (pl *Planner) checkReports() verdict {
 	var firstLink time.Time
 	for _, p := range pl.peers.values {
 		if p.linked {
@@ -169,21 +177,21 @@ func (pl *Planner) reportObstacle() string {
 		}
 	}
 	if !pl.requeueIfFuture(firstLink.Add(reportRounds * pl.cfg.ConnectTimeout)) {
-		return ""
+		return noObjection()
 	}
 
 	for _, x := range pl.targets.values {
 		if !x.dials.tried && !pl.isSelf(x.node) && x.isReported() {
-			return fmt.Sprintf("it is dialling %s", x.node)
+			return waitBecause("it is dialling %s", x.node)
 		}
 	}
 	for _, p := range pl.peers.values {
 		pending := p.linked && p.record != nil && p.record.Pending
 		if pending && pl.requeueIfFuture(p.linkedAt.Add(pl.cfg.ConnectTimeout)) {
-			return fmt.Sprintf("%s has not reported its links yet", p.link.Node)
+			return waitBecause("%s has not reported its links yet", p.link.Node)
 		}
 	}
-	return ""
+	return noObjection()
 }
 
 // mustTry reports whether this node has to dial a name before it may join. It needn't dial one that the source's latest
@@ -195,19 +203,19 @@ func (pl *Planner) mustTry(n Node) bool {
 	})
 }
 
-// aloneObstacle says why this node, which has no peers, can't join alone yet, or returns "".
-func (pl *Planner) aloneObstacle() string {
+// checkAlone objects if this node, which has no peers, must give the others more time to find it.
+func (pl *Planner) checkAlone() verdict {
 	if !slices.ContainsFunc(pl.sources, func(s *Source) bool { return !s.retired }) {
-		return "no topology looks for members, and no peer is linked; " +
-			"to run alone, as in a unit test, add a topology with an empty static.Strategy"
+		return waitBecause("no topology looks for members, and no peer is linked; " +
+			"to run alone, as in a unit test, add a topology with an empty static.Strategy")
 	}
 	if !slices.ContainsFunc(pl.sources, func(s *Source) bool { return s.believed && !s.retired }) {
-		return "no source has answered, and no peer is linked"
+		return waitBecause("no source has answered, and no peer is linked")
 	}
 
 	// A stalled node forgets the unreachable member when its links are reset, and has outlasted the waits below.
 	if pl.requeueIfFuture(pl.oneWayEnded.Add(namedWait)) {
-		return fmt.Sprintf("it has lost its last link; the node joins alone after %s", namedWait)
+		return waitBecause("it has lost its last link; the node joins alone after %s", namedWait)
 	}
 
 	for _, s := range pl.sources {
@@ -218,7 +226,7 @@ func (pl *Planner) aloneObstacle() string {
 		// The answer may come from a cache that predates this node. Other new nodes are then missing, too.
 		if lacksSelf && (namesOthers || s.hidesUnready) {
 			if pl.requeueIfFuture(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
-				return fmt.Sprintf("no peer is linked, and the answer of topology %q lacks this node and may be "+
+				return waitBecause("no peer is linked, and the answer of topology %q lacks this node and may be "+
 					"outdated; the node joins alone after %s and a new answer", s.name, timing.CacheTimeout)
 			}
 		}
@@ -229,11 +237,11 @@ func (pl *Planner) aloneObstacle() string {
 			wait = timing.CacheTimeout
 		}
 		if namesOthers && pl.requeueIfFuture(s.joinBegan.Add(wait)) {
-			return fmt.Sprintf("it can't link with any node of topology %q%s; the node joins alone after %s",
+			return waitBecause("it can't link with any node of topology %q%s; the node joins alone after %s",
 				s.name, pl.exampleOfFailure(s), wait)
 		}
 	}
-	return ""
+	return noObjection()
 }
 
 // exampleOfFailure says in parentheses why one of a source's nodes isn't linked. It returns "" if no cause is known.
