@@ -71,7 +71,8 @@ func (m Method[In, Out]) CallOwner(
 			}
 
 			backoff := timing.Backoff(failures, firstBackoff, maxBackoff)
-			cause := sleep(ctx, backoff/2+rand.N(backoff/2)) //nolint:gosec // only spreads the attempts
+			timing.Sleep(ctx, backoff/2+rand.N(backoff/2)) //nolint:gosec // only spreads the attempts
+			cause := context.Cause(ctx)
 			expired := errors.Is(ctx.Err(), context.DeadlineExceeded)
 			if errors.Is(err, mesh.ErrNoHandler) && (expired || time.Since(began) >= warnAfter) {
 				log := tcpmesh.Of(c.Mesh()).Log() //nolint:forbidigo // this layer's way into the core
@@ -124,13 +125,4 @@ func (m Method[In, Out]) owns(c Cluster, key string) bool {
 func mayPass(err error) bool {
 	passing := []error{cluster.ErrNoOwner, ErrNotOwner, mesh.ErrNoNode, mesh.ErrDown, mesh.ErrStopping, mesh.ErrNoHandler}
 	return mesh.NotHandled(err) && slices.ContainsFunc(passing, func(e error) bool { return errors.Is(err, e) })
-}
-
-// sleep waits for d. If ctx ends first, it returns the cause.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return context.Cause(ctx)
 }

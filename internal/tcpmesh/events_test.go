@@ -91,6 +91,6 @@ func (m *Mesh) Events(ctx context.Context) <-chan Event {
 		}
 		before = now
 	}
-	m.monitors[&changed] = true
+	m.monitors.Add(changed)
 	return events
 }
