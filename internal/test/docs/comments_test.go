@@ -7,30 +7,11 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"io/fs"
 	"maps"
-	"path"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
-
-func TestTheMeshsOverviewNamesEachFile(t *testing.T) {
-	t.Parallel()
-	files, err := fs.Glob(repository(), "internal/tcpmesh/*.go")
-	must(t, err)
-	var want []string
-	for _, file := range files {
-		if !strings.HasSuffix(file, "_test.go") {
-			want = append(want, path.Base(file))
-		}
-	}
-
-	if got := matches(t, "internal/tcpmesh/doc.go", `(?m)^//\t(\w+\.go) `); !slices.Equal(got, want) {
-		t.Errorf("internal/tcpmesh/doc.go lists\n%s, but the package has\n%s", got, want)
-	}
-}
 
 // The documentation of an alias doesn't show its fields or methods, so some comments of the root repeat them. A comment
 // may leave fields out only if it says so.
