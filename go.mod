@@ -2,8 +2,8 @@ module github.com/libcluster-go/cluster
 
 go 1.26.0
 
-// These versions become the minimum of every program that imports the library. So raise one only
-// for a feature that we need or for a security fix; see "Dependencies" in .github/CONTRIBUTING.md.
+// These versions become the minimum of every program that imports the library. Raise one only for a feature that we
+// need or for a security fix; see "Dependencies" in .github/CONTRIBUTING.md.
 require (
 	github.com/hashicorp/go-sockaddr v1.0.7
 	github.com/libp2p/go-yamux/v5 v5.1.0

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# hashicorp/go-sockaddr v1.0.7 treats an interface name as an unanchored regular expression. So
-# IfByName("eth1"), and with it the template {{ GetInterfaceIP "eth1" }}, which Consul, Nomad and
-# Serf have in their configuration, also matches eth10 and veth1. If one of those comes first, its
-# address is used. "^eth1$" means just that interface.
+# hashicorp/go-sockaddr v1.0.7 treats an interface name as an unanchored regular expression. IfByName("eth1"), and with
+# it the template {{ GetInterfaceIP "eth1" }}, which Consul, Nomad and Serf have in their configuration, also matches
+# eth10 and veth1. If one of those comes first, its address is used. "^eth1$" means just that interface.
 #
 # Output on 2026-12-18:
 #	eth1 matches: eth10 eth1 veth1

@@ -71,12 +71,12 @@ type Options[V any] struct {
 	// its error, and the next call loads the record. Delete needs Save. Nil means that a map with Save can't delete.
 	//
 	// Nothing else calls Delete. IdleTimeout, MaxAge and MaxValues drop only the cached copy, and leave the record in
-	// the database. So if a record should expire, as a session does, store its deadline in the value.
+	// the database. If a record should expire, as a session does, store its deadline in the value.
 	Delete func(ctx context.Context, key string, value *V) error
 
 	// MaxAge limits how long this map can overlook a change that another program makes in the database. If a value's
 	// Load began more than MaxAge before a call, the call loads the value again, even if the value was saved in
-	// between. So once the database has been down for MaxAge, all calls fail. MaxAge needs Load. Zero means a minute.
+	// between. Once the database has been down for MaxAge, all calls fail. MaxAge needs Load. Zero means a minute.
 	// Negative values are rejected.
 	MaxAge time.Duration
 }

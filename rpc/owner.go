@@ -44,7 +44,7 @@ var ErrNotOwner = errors.New("rpc: the node doesn't consider itself the key's ow
 // refuses with [ErrNotOwner]. It keeps retrying until ctx is done, so give ctx a deadline. The error then wraps both
 // the cause of ctx and the last failure.
 //
-// Every member that can own a key must serve the method. So to roll out a new method, give it a Role that only the
+// Every member that can own a key must serve the method. To roll out a new method, give it a Role that only the
 // new release has.
 //
 // Other errors are the same as for [Method.Call]. [mesh.NotHandled] reports whether the function certainly hasn't run.

@@ -27,7 +27,7 @@
 // # The status page
 //
 // [Handler] serves the cluster's status as a web page and as JSON. Anyone who can read these pages learns the addresses
-// and metadata of all nodes, and the errors of discovery. So serve them on loopback, or next to pprof on an admin port,
+// and metadata of all nodes, and the errors of discovery. Serve them on loopback, or next to pprof on an admin port,
 // and put only the readiness check on a public port:
 //
 //	admin.Handle("/debug/cluster/", web.Handler(sup))
@@ -52,8 +52,8 @@
 // pods that are ready, so the pods would wait for each other forever. Set publishNotReadyAddresses: true on the
 // service.
 //
-// Swarm lists only healthy tasks, and has no such setting. So don't use ?members in Swarm's health checks. Give the
-// health checks a start period of 60 seconds, because the first task waits 35 seconds for other tasks.
+// Don't use ?members in Swarm's health checks, because Swarm lists only healthy tasks, and has no such setting. Give
+// the health checks a start period of 60 seconds, because the first task waits 35 seconds for other tasks.
 package web
 
 // How a route works:
@@ -63,20 +63,20 @@ package web
 // request.
 //
 //   - A node has one stream to each owner, which yamux divides into substreams; see "Forwarded HTTP" in the mesh's
-//     SPEC.md. So a burst costs one TLS handshake. On the owner, a second, private server has the program's handler.
-//     Only that server believes the header with the client's address.
-//   - A substream carries one request at a time, in the client's version of HTTP, and its opening is acknowledged. So a
+//     SPEC.md. A burst of requests costs one TLS handshake. On the owner, a second, private server has the program's
+//     handler. Only that server believes the header with the client's address.
+//   - A substream carries one request at a time, in the client's version of HTTP, and its opening is acknowledged. A
 //     silent owner fails only the requests that had or found an open substream.
 //   - Substreams that write more than 16 KiB take turns, so that short requests and answers overtake downloads and
 //     uploads. On Linux, the stream also keeps few unsent bytes in the kernel.
 //   - A request that may have been sent is never sent again, because it may not be idempotent.
 //   - A node that gets a request for a key that it doesn't own backs off, and forwards the request. There are at most
 //     12 hops, so that nodes that disagree can't pass it around forever.
-//   - When an owner drains, its peers close their idle substreams, and it waits for that. So no request is lost in
-//     flight, however busy they are.
-//   - A stream can die while the link works, as on one bad path of several. So both ends ping, and a stream that is
-//     silent for twice DownAfter is replaced. That is logged, and requests count as failed even if their clients have
-//     given up (TestDeadStreamIsReplaced).
+//   - When an owner drains, its peers close their idle substreams, and it waits for that. No request is lost in flight,
+//     however busy the peers are.
+//   - A stream can die while the link works, as on one bad path of several. To notice that, both ends ping, and a
+//     stream that is silent for twice DownAfter is replaced. That is logged, and requests count as failed even if their
+//     clients have given up (TestDeadStreamIsReplaced).
 //
 // Why a restart fails no request (TestRestartsBehindBalancers):
 //

@@ -12,9 +12,9 @@ import (
 	"github.com/libcluster-go/cluster/web/internal/mux"
 )
 
-// Most clients give up before a route does. So in an outage, requests end because their clients have gone. But clients
-// also hang up on healthy owners, which is no failure. What the request was waiting for tells the two apart. If that
-// was the dial of its owner, nobody knows yet, so the request is counted when that dial ends badly.
+// In an outage, requests usually end because their clients have gone: most clients give up before a route does. But
+// clients also hang up on healthy owners, which is no failure. What the request was waiting for tells the two apart. If
+// that was the dial of its owner, nobody knows yet, so the request is counted when that dial ends badly.
 
 const (
 	// longWait is more than it takes to reach a healthy owner, even on another continent.

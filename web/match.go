@@ -62,8 +62,8 @@ func (m *matcher) add(route Route) (err error) {
 	return nil
 }
 
-// allowsEmptySegments reports whether each "//" of a path is in the open end of a pattern. So /rooms//1/ isn't
-// taken for the room "/1".
+// allowsEmptySegments reports whether each "//" of a path is in the open end of a pattern. That keeps /rooms//1/ from
+// being taken for the room "/1".
 func allowsEmptySegments(pattern, path string) bool {
 	before, _, found := strings.Cut(path, "//")
 	if !found {

@@ -20,16 +20,16 @@ const Role = "$http"
 //	room := web.Route{Pattern: "/rooms/{id}/", Key: func(r *http.Request) string { return r.PathValue("id") }}
 //	err := web.Serve(ctx, sup, server, web.Options{Routes: []web.Route{room}})
 //
-// If a request arrives at another node, that node forwards it over the mesh, before the server's Handler sees it. So
-// the whole handler, with its middleware, runs at most once, on a node that considers itself the owner. Ownership is
+// If a request arrives at another node, that node forwards it over the mesh, before the server's Handler sees it. The
+// whole handler, with its middleware, runs at most once, on a node that considers itself the owner. Ownership is
 // not a lock; see [cluster.Members.Owner]. During a rollout that adds a route or changes its Key, the requests for one
 // key run on several nodes.
 //
 // The handler sees the client's URL, Host, addresses and headers. Bodies stream in both directions. HTTP/2, gRPC and
 // WebSockets work; end long requests with [Moved]. A forwarded request differs in these ways:
 //
-//   - HTTP/1.0 becomes HTTP/1.1. If the client has used TLS, r.TLS is set, but has only the ServerName. So
-//     routes can't be combined with client certificates.
+//   - HTTP/1.0 becomes HTTP/1.1. If the client has used TLS, r.TLS is set, but has only the ServerName, which means
+//     that routes can't be combined with client certificates.
 //   - The server's ConnContext and ConnState aren't called on the owner.
 //   - The server's ReadTimeout and WriteTimeout also apply on the node that forwards, where the handler
 //     can't extend them.

@@ -25,8 +25,8 @@ const (
 
 // A cache keeps rows of a database in this node's memory.
 //
-// It stores each query from its start, instead of storing the result or using otter's loader. So an invalidation also
-// removes the queries that are running, which may have read the old row.
+// Because it stores each query from its start, instead of storing the result or using otter's loader, an invalidation
+// also removes the queries that are running, which may have read the old row.
 type cache[V any] struct {
 	mesh    *mesh.Mesh
 	load    func(ctx context.Context, key string) (V, error)

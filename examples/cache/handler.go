@@ -11,7 +11,7 @@ import (
 	"github.com/libcluster-go/cluster/web"
 )
 
-// routes sends a key's reads and writes to its owner. So a row is cached once, and clients read their own writes.
+// routes sends a key's reads and writes to its owner, so that a row is cached once and clients read their own writes.
 func routes() []web.Route {
 	return []web.Route{{Pattern: "/cache/{key}", Key: func(r *http.Request) string { return r.PathValue("key") }}}
 }

@@ -10,7 +10,7 @@ import (
 
 // A singleton is not a lock: a node that was frozen carries on until it notices that it has a successor. A
 // lease makes that harmless. Each holder gets a larger number than the one before, its fencing token, and
-// the database accepts a transaction only with the latest token. So safety depends on no clock. The lease's
+// the database accepts a transaction only with the latest token. No clock is involved in that check. The lease's
 // term only says how long a successor waits for a holder that has gone silent.
 //
 // A failover to an asynchronous replica can lose the latest token, which is then given out again.

@@ -18,8 +18,8 @@ import (
 //
 // Of two equal scores, the greater identity wins.
 
-// indexMask covers the low bits of a rendezvous score, which hold the node's index. So finding the node with the
-// highest score needs no branch.
+// indexMask covers the low bits of a rendezvous score, which hold the node's index. With the index in the score,
+// finding the best node needs no branch.
 const indexMask = 1<<20 - 1
 
 // nodeHashes holds the hash of each ready member's identity, for up to a million members.

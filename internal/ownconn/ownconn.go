@@ -1,7 +1,7 @@
 // Package ownconn makes a transport from the three functions of a cluster.Topology, whose comment says what they
 // can rely on.
 //
-// Only ListNodes says what is linked. So Connect and Disconnect call the program's function, and then call
+// Because only ListNodes says what is linked, Connect and Disconnect call the program's function, and then call
 // ListNodes until it shows the effect.
 package ownconn
 

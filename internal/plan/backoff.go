@@ -9,9 +9,9 @@ import (
 // This file decides how long a node waits after a failed dial. The backoff starts at 100 ms and doubles, because most
 // failures are short. How far it grows depends on the failure.
 //
-// A node that can't be reached may return at any moment, and until it is dialled, both sides own every key. So it is
-// dialled every 2 seconds. If more than four addresses are unreachable, they share two dials a second, until each is
-// dialled every 30 seconds.
+// A node that can't be reached is dialled every 2 seconds, because it may return at any moment, and both sides own
+// every key until it is dialled. If more than four addresses are unreachable, they share two dials a second, until each
+// is dialled every 30 seconds.
 //
 // A node that answers and refuses the link is dialled only every 30 seconds in the end. Each of those dials costs a TLS
 // handshake, and there is no outage whose end this node could miss.

@@ -80,8 +80,8 @@ func (pl *Planner) isStillUsed(n Node) bool {
 		return true
 	}
 
-	// The name has no link of its own. But disconnecting "a:1" might close the connection of "x@a:1". So
-	// the call waits while that node is listed, or until its own Disconnect has succeeded.
+	// The name has no link of its own, but disconnecting "a:1" might close the connection of "x@a:1". The call waits
+	// while that node is listed, or until its own Disconnect has succeeded.
 	return pl.listedAt[string(n)] != nil || slices.ContainsFunc(pl.peers.values, func(p *peer) bool {
 		if !p.linked || !p.link.HasName(n) {
 			return false

@@ -3,7 +3,7 @@
 // [contract.Transport].
 //
 // The mesh dials a link only when Connect is called. Two nodes that dial each other end up with one link. Nodes
-// tell their peers which nodes they are linked with, and the supervisor connects those. So one common node is
+// tell their peers which nodes they are linked with, and the supervisor connects those, so one common node is
 // enough for a full mesh.
 package tcpmesh
 

@@ -32,8 +32,7 @@
 // If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked immediately, but no answer is
 // complete. In that case, set Strategy.Network to "ip4".
 //
-// Each address is a node. So if hosts have both A and AAAA records, set Strategy.Network to
-// "ip4" or "ip6".
+// Each address is a node. If hosts have both A and AAAA records, set Strategy.Network to "ip4" or "ip6".
 //
 // # How servers are asked
 //

@@ -6,8 +6,8 @@ import (
 )
 
 // A roster holds each pod of a namespace once, although several objects may name it. A change touches only
-// the pods of the object that has changed, and only a pod that differs has its node made again. So a large
-// service that changes little costs little.
+// the pods of the object that has changed, and only a pod that differs has its node made again. The cost depends on the
+// size of the change, and not on that of the service.
 type roster struct {
 	objects map[string][]pod  // the pods that each API object names, by the object's name
 	byID    map[string]*entry // each pod once, by its UID or address

@@ -21,8 +21,8 @@ import (
 )
 
 const (
-	// spacing is the minimum time between two answers, since changes come in bursts. A changed answer makes its reader
-	// sort all pods. So the delay after it is perPod times the number of pods, up to maxSpacing.
+	// spacing is the minimum time between two answers, since changes come in bursts. Because a changed answer makes its
+	// reader sort all pods, the delay after it is perPod times the number of pods, up to maxSpacing.
 	spacing    = 20 * time.Millisecond
 	perPod     = 500 * time.Microsecond
 	maxSpacing = 500 * time.Millisecond

@@ -18,7 +18,7 @@
 // # What can go wrong
 //
 // The metadata service doesn't know containers that use the host's network. If such a container asks for its own
-// service, the answer is 404. So set Service and Stack in such containers.
+// service, the answer is 404. Set Service and Stack in such containers.
 //
 // With your own Connect function, containers in Answer.Unready aren't dialled. If your health check then waits for the
 // cluster, add "initializing" to Health. Otherwise the containers wait for each other.

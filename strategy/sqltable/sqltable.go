@@ -100,7 +100,7 @@ func (s Strategy) Run(ctx context.Context, d strategy.Discovery) error {
 	return err
 }
 
-// A worker writes this node's row and reads the table (a refresh) in the background, once at a time. So a lookup can
+// A worker writes this node's row and reads the table (a refresh) in the background, once at a time. That lets a lookup
 // report a late statement without abandoning it.
 type worker struct {
 	member  *member

@@ -53,8 +53,8 @@ func (t *swimTransport) Connect(ctx context.Context, n transport.Node) error {
 	return err
 }
 
-// resolve returns the addresses that a node stands for. Those of the other IP version are
-// left out, because this node can't reach them. So are link-local addresses without a zone.
+// resolve returns the addresses that a node stands for. It leaves out those that this node can't reach: addresses of
+// the other IP version, and link-local addresses without a zone.
 func (t *swimTransport) resolve(ctx context.Context, n transport.Node) (nodes []transport.Node, err error) {
 	if _, ok := n.IP(); ok {
 		return []transport.Node{transport.Node(n.Addr())}, nil

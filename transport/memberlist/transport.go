@@ -131,7 +131,7 @@ func (t *swimTransport) leave() {
 	t.loops.Wait()
 
 	// memberlist 0.7.0 doesn't tell its delegate whether a node left or died: Node.State is
-	// always StateAlive. So the graceful leave is announced in the profile first. If all of this
+	// always StateAlive. Instead, a node announces its graceful leave in the profile first. If all of this
 	// gets lost, the others report this node as lost.
 	t.change(func() {
 		t.profile.version++

@@ -54,7 +54,7 @@ func (m *Mesh) SetMeta(meta map[string]string) error { return hidden.Get(m).SetM
 // Ban stops this node from talking to node n. It immediately cuts the link and the streams with n, and refuses new ones
 // until [Mesh.Unban] is called with the same name. Ban fails if n is invalid.
 //
-// The ban covers n's addresses. So it still holds if n restarts, but not if n moves to another address. Only this node
+// The ban covers n's addresses. It still holds if n restarts, but not if n moves to another address. Only this node
 // enforces the ban: n stays a member while other nodes are linked with n.
 func (m *Mesh) Ban(n transport.Node) error { return hidden.Get(m).Ban(n) }
 

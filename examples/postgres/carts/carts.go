@@ -45,8 +45,8 @@ func (s store) load(ctx context.Context, id string) (c cart, err error) {
 	return c, err
 }
 
-// save writes a cart only if nobody else has. So a node that was frozen or cut off overwrites nothing, and
-// brings no deleted cart back.
+// save writes a cart only if nobody else has. That keeps a node that was frozen or cut off from overwriting a cart, or
+// from bringing a deleted cart back.
 func (s store) save(ctx context.Context, id string, c *cart) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()

@@ -1,7 +1,7 @@
 // Package ratelog limits the rate of repeated log lines.
 //
-// Unauthenticated clients can trigger some lines at will, from many addresses. So each message has
-// its own limit, and a flood of one message hides no other.
+// Unauthenticated clients can trigger some lines at will, from many addresses. Each message has its own limit, so that
+// a flood of one message hides no other.
 package ratelog
 
 import (

@@ -179,8 +179,8 @@ func (l *Ledger) Open(backlog wire.Backlog) {
 // Tick advances the stall timers, and reports whether messages are waiting for credit. Messages
 // fail if they have waited for longer than StallTimeout without any credit coming back. Later ones fail
 // too, until credit arrives; otherwise a cycle of handlers would move by one message per StallTimeout.
-// Requests keep waiting, because their responders may take as long as their callers allow. So do
-// publications, which have a limit of their own.
+// Requests keep waiting, because their responders may take as long as their callers allow. Publications keep waiting
+// too, because they have a limit of their own.
 func (l *Ledger) Tick(interval time.Duration) (waiting bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

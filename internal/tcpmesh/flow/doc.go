@@ -17,6 +17,7 @@
 // link.
 //
 // A request holds its credit until it is answered. If responders send requests themselves, the first hops
-// of a burst could hold all the credit that the second hops need. So a request with a responder's context
-// is one level deeper than the request that it serves, and each depth has its own credit and share of the budget.
+// of a burst could hold all the credit that the second hops need. To prevent that deadlock, a request with a
+// responder's context is one level deeper than the request that it serves, and each depth has its own credit and share
+// of the budget.
 package flow

@@ -14,7 +14,7 @@ const maxGrants = 4
 // A Budget divides the memory for large messages among all links of a node. Its methods may be
 // called from any goroutine.
 //
-// A message holds its reservation from its grant until its handler is done with it. So either a handler or a
+// A message holds its reservation from its grant until its handler is done with it, so either a handler or a
 // peer can be slow to release memory. A handler therefore gets only about half of what the others leave.
 // A link gets one reservation at a time, and up to maxGrants while half of the budget is spare.
 type Budget struct {

@@ -21,9 +21,9 @@ const (
 // megabytes in the buffers of both kernels.
 //
 // Each ack measures the speed of the path: the bytes that were in flight with its part, divided by the
-// time that the part took. The window is what the path carries in two round trips and the slack. So it
-// doubles with each round trip until parts begin to queue, and shrinks when they queue for longer. A
-// small message can't overtake within a part, so a part is what the path carries in the slack.
+// time that the part took. The window is what the path carries in two round trips and the slack. It doubles with each
+// round trip until parts begin to queue, and shrinks when they queue for longer. A small message can't overtake within
+// a part, so a part is what the path carries in the slack.
 type window struct {
 	size     int // how many bytes may be unacknowledged; zero until the first part
 	partSize int

@@ -10,7 +10,7 @@ import (
 )
 
 // A request is the context of a responder. Quick responders rarely look at it, and a context with a deadline is
-// a tenth of their cost. So a request makes the real context only when it is asked.
+// a tenth of their cost. To save that cost, a request makes the real context only when it is asked.
 type request struct {
 	key      wire.Key
 	deadline time.Time // when the caller stops waiting; zero if it has set no time

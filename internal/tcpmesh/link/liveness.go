@@ -44,8 +44,7 @@ func (l *Link) RTT() time.Duration { return time.Duration(l.rtt.Load()) }
 // Tick records that interval has passed, and returns how long the link has been silent. It sends a
 // ping when that reaches heartbeat. Only one goroutine may call it.
 //
-// Silence is counted in ticks and not by the clock. So a node that was suspended, and has
-// missed its ticks, doesn't declare its peers dead.
+// Silence is counted in ticks and not by the clock, so that a node that was suspended doesn't declare its peers dead.
 func (l *Link) Tick(interval, heartbeat time.Duration) time.Duration {
 	if reads := l.reads.Load(); reads != l.lastReads {
 		l.lastReads, l.silence = reads, 0

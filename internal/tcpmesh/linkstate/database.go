@@ -277,9 +277,9 @@ func (db *Database) markDirty() {
 	db.tombstones.reviewed, db.tombstones.failed = false, nil
 }
 
-// Changed reports whether Records, Failed or Agreement has changed since it last returned true. After each new
-// link in the cluster, the number of a member's reporters changes once for every peer. So those
-// numbers count only if withCounts is set.
+// Changed reports whether Records, Failed or Agreement has changed since it last returned true. The number of a
+// member's reporters counts only if withCounts is set, because it changes once for every peer after each new link in
+// the cluster.
 func (db *Database) Changed(withCounts bool) bool {
 	db.reviewTombstones()
 	if !db.dirty && (!withCounts || !db.dirtyCounts) {

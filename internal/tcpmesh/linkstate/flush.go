@@ -66,10 +66,10 @@ func (db *Database) Flush() {
 	}
 }
 
-// update sends one peer the frames about membership that it lacks. They describe a state, not its history. So if the
-// link is congested, they can wait, and the peer later gets only the latest.
+// update sends one peer the frames about membership that it lacks. Because they describe a state and not its history,
+// they can wait while the link is congested, and the peer later gets only the latest.
 func (db *Database) update(p *peer) {
-	// Tombstones go first. So the peer has them before it loses those members, and before it stops joining.
+	// Tombstones go first, so that the peer has them before it loses those members, and before it stops joining.
 	if db.mustWait(p) || !db.sendTombstones(p) {
 		return
 	}

@@ -15,10 +15,10 @@ import (
 // triggers no resynchronization.
 //
 // A node's link set has the node itself and its peers. A new peer gets the whole link set, and from then on only
-// the changes. So when a node joins or leaves, each other node sends and receives one entry per peer, however
+// the changes. When a node joins or leaves, each other node sends and receives one entry per peer, however
 // slow they are.
 //
-// In a healthy cluster, all link sets are the same. So a peer's link set is stored as its differences from this
+// Because all link sets are the same in a healthy cluster, a peer's link set is stored as its differences from this
 // node's own, and Database.reports counts the link sets that have each node.
 
 // A linkSet holds the nodes that a peer is linked with, and the peer itself. It is nil until the peer has sent them.

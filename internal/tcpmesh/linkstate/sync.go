@@ -9,7 +9,7 @@ import (
 )
 
 // A sync is a round trip to every peer. Each side sends its pending updates first, and the answer
-// also has the records of all of the answerer's peers. So if two nodes claim a singleton and are
+// also has the records of all of the answerer's peers. This ensures that if two nodes claim a singleton and are
 // linked, or have a peer in common, the later one learns of the earlier.
 //
 // The asker has most of those records already. It names their revisions, and the answerer leaves

@@ -15,7 +15,7 @@ import (
 //
 // Whenever a node loses a link with a member, or a peer's report of one, it keeps that member's tombstone. It tells
 // its peers, also later ones, and they rebroadcast whatever changes their own copy. A tombstone records a graceful
-// leave if the node was leaving, had no work and discarded no values. So a node that has missed a graceful leave learns
+// leave if the node was leaving, had no work and discarded no values. A node that has missed a graceful leave learns
 // of it from any peer.
 //
 // A member has failed once nothing makes it a member any more. Each node notes that time itself. It adopts a peer's

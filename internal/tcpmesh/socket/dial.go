@@ -24,12 +24,11 @@ import (
 //
 // A node with a few dials does them all immediately. When a large mesh forms, each node dials
 // all others, which would take two handshakes for each pair and make them all time out together.
-// So with more than [MaxUnpaced] dials, one side of each pair gives the other time to dial, and only
+// With more than [MaxUnpaced] dials, one side of each pair gives the other time to dial, and only
 // a few dials run at a time ([Dialer.Wait]).
 //
 // Some paths silently lose long packets, such as tunnels behind a firewall that drops ICMP. TCP
-// connects there, but TLS times out. So after such a timeout, the next connection to that
-// address has short packets.
+// connects there, but TLS times out. After such a timeout, the next connection to that address has short packets.
 
 const (
 	// MaxUnpaced is how many dials may run at once before they have to queue.

@@ -89,8 +89,8 @@ type dehydrated struct {
 	data string // the value's JSON
 	id   uint64 // identifies this JSON, so that a late request to delete it can't hit a newer one
 
-	// sole means that this JSON was made from the usable value, and that no member has read it yet. So there is no
-	// other copy in the cluster.
+	// sole means that there is no other copy in the cluster: this JSON was made from the usable value, and no member
+	// has read it yet.
 	sole        bool
 	firstReader reader // the only fetch that has read the JSON, and may repeat its "get"; zero after a second
 }

@@ -9,12 +9,12 @@ import "slices"
 // awaited, or says in its next reply that the lists are invalid. The reason is that nobody creates a key before it has
 // asked or awaited each node that outranks it.
 //
-// So invalid lists aren't discarded, but go into a pool, which has nothing to do with connections. A member whose list
-// is there may have any key that anybody could have by the pool, or that it has wanted since, and no other. That is
-// false after a long partition. So a claim relies on it only if the member is awaited or slow, and the repair starts
-// again when the member's list arrives.
+// Instead of being discarded, invalid lists go into a pool, which has nothing to do with connections. A member whose
+// list is there may have any key that anybody could have by the pool, or that it has wanted since, and no other.
+// Because that is false after a long partition, a claim relies on it only if the member is awaited or slow, and the
+// repair starts again when the member's list arrives.
 //
-// A member that is lost, or that leaves out of sight, sends no next reply. So that invalidates all lists too.
+// A member that is lost, or that leaves out of sight, also invalidates all lists, because it sends no next reply.
 
 // Beyond these limits, the pool of invalid lists is dropped. Each member without a valid list may then have any key.
 const (

@@ -74,7 +74,7 @@ func (c *batchConn) Write(p []byte) (int, error) {
 }
 
 // send writes the queued frames to the connection until Close. After an error it discards them, and leaves it to Read
-// to end the session. So the frames that have already arrived aren't lost.
+// to end the session, so that the frames that have already arrived aren't lost.
 func (c *batchConn) send() {
 	var records bytes.Buffer
 	var err error

@@ -115,7 +115,7 @@ func (s *Session) background(f func()) {
 	}
 }
 
-// Dial opens a substream, and waits for the server's acknowledgement. So nothing is written to a silent server.
+// Dial opens a substream, and waits for the server's acknowledgement, so that nothing is written to a silent server.
 func (s *Session) Dial(ctx context.Context) (*Substream, error) {
 	select {
 	case s.creating <- struct{}{}:

@@ -7,8 +7,8 @@ import (
 )
 
 // A session's packets may be lost while the link works, as on one bad path of several. TCP would keep trying for a
-// quarter of an hour. So both ends ping, and each ends a session on which nothing arrives. The keepalive of yamux
-// won't do: it also ends a slow session whose ping waits behind data.
+// quarter of an hour. To notice the loss sooner, both ends ping, and each ends a session on which nothing arrives. The
+// keepalive of yamux won't do: it also ends a slow session whose ping waits behind data.
 
 // pingsPerSilence is how often each end pings within the multiplexer's MaxSilence.
 const pingsPerSilence = 6

@@ -18,8 +18,8 @@
 //
 // # Concurrency
 //
-// A Plane may be used by one goroutine at a time, and its clients by any number. So may Shell, with
-// different namespaces.
+// A Plane may be used by one goroutine at a time, and its clients by any number. Shell may be called concurrently too,
+// with different namespaces.
 package controlplane
 
 import (
