@@ -18,18 +18,13 @@ import (
 	"github.com/libcluster-go/cluster/web"
 )
 
-func serveGreet(sup *cluster.Supervisor) (rpc.Method[string, string], error) {
-	greet := rpc.Method[string, string]{Name: "greet"}
-	err := greet.Serve(sup, func(_ context.Context, name string) (string, error) { return "hello, " + name, nil })
-	return greet, err
-}
-
 func TestGreeting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 2, clustertest.Options{})
 		owner := ownerOf(t, c, "room:42")
-		greet, err := serveGreet(c.Node(owner).Supervisor)
-		must(t, err)
+		greet := rpc.Method[string, string]{Name: "greet"}
+		hello := func(_ context.Context, name string) (string, error) { return "hello, " + name, nil }
+		must(t, greet.Serve(c.Node(owner).Supervisor, hello))
 
 		ctx, sup := t.Context(), c.Node(1-owner).Supervisor
 		reply, err := greet.CallOwner(ctx, sup, "room:42", "Ada") // runs on the owner of room:42
