@@ -95,11 +95,10 @@ func (a *announcer) announceAfter(wait time.Duration) {
 	a.announce()
 }
 
-// tick announces the topics that have ended, unless new topics keep taking them along. It also forgets ended links.
+// tick announces the topics that have ended, unless new topics keep taking them along.
 func (a *announcer) tick() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.unsent, func(l *link.Link, _ *unsent) bool { return l.Closed() })
 	if !a.recent {
 		a.announce()
 	}
@@ -110,6 +109,9 @@ func (a *announcer) tick() {
 func (a *announcer) answer(l *link.Link) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if l.Closed() { // its reader runs a little longer
+		return
+	}
 	if a.unsent[l] == nil {
 		list := make([]wire.TopicHash, 0, len(a.subscriptions))
 		a.unsent[l] = &unsent{list: slices.AppendSeq(list, maps.Keys(a.subscriptions))}
@@ -118,6 +120,13 @@ func (a *announcer) answer(l *link.Link) {
 	part := a.unsent[l].takePart()
 	part.Answer = true
 	l.Control(wire.TypeInterest, part.Encode())
+}
+
+// forget stops announcing on a link that has been closed.
+func (a *announcer) forget(l *link.Link) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.unsent, l)
 }
 
 // The callers of the remaining methods hold mu.

@@ -38,6 +38,8 @@ const (
 	Tombstone = 45
 	Reverse   = 46
 	NoReverse = 47
+	Query     = 48
+	Interest  = 49
 )
 
 // The statuses of a reply.
@@ -89,6 +91,15 @@ func NameSet(names ...string) string {
 	}
 	slices.Sort(hashes)
 	return String(string(slices.Compact(hashes)))
+}
+
+// Hashes encodes the number of hashes, and then each as a u32, which SPEC.md calls hashes.
+func Hashes(hashes ...uint32) string {
+	b := []byte(U16(len(hashes)))
+	for _, hash := range hashes {
+		b = binary.BigEndian.AppendUint32(b, hash)
+	}
+	return string(b)
 }
 
 // A reader takes fields off a payload. It panics if the payload ends too early, which fails the test.

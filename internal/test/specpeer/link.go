@@ -32,6 +32,8 @@ type link struct {
 	lastID              uint64
 	pending             map[uint64]chan string // the requests that wait for a reply, by ID
 
+	interest
+
 	draining, sentEnd, sentDrained bool
 }
 
@@ -71,6 +73,7 @@ func (p *Peer) addLink(conn *tls.Conn, other hello, role string) {
 	if !p.publishedAt.IsZero() {
 		l.send(Gap, U64(uint64(time.Since(p.publishedAt)))+p.Growth)
 	}
+	p.query(l)
 
 	context.AfterFunc(ctx, func() { _ = conn.NetConn().Close() })
 	p.running.Go(func() { l.write(ctx) })
@@ -127,6 +130,10 @@ func (p *Peer) handle(l *link, kind int, r *reader) {
 		p.handleAnswer(l, kind, r)
 	case Message:
 		p.handleMessage(l, r)
+	case Query:
+		p.answerQuery(l)
+	case Interest:
+		p.handleInterest(l, r)
 	case Request:
 		p.handleRequest(l, r)
 	case Record:
@@ -142,6 +149,10 @@ func (p *Peer) handleMessage(l *link, r *reader) {
 
 	if subject == topicSubject {
 		topic := r.short()
+		if topic == "" { // the age of a held publication follows, which a receiver may ignore
+			r.take(8)
+			topic = r.short()
+		}
 		p.published = append(p.published, topic+": "+r.rest)
 	}
 }

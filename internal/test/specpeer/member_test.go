@@ -204,6 +204,7 @@ func TestAnswersRequestsAndGetsTopics(t *testing.T) {
 		}
 
 		topics := m
+		p.Subscribe("news")
 		var want []string
 		for i := range 100 {
 			data := fmt.Sprintf("%20000d", i)

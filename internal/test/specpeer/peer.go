@@ -2,7 +2,7 @@
 // imports only the standard library, so its tests show that the document is enough.
 //
 // A [Peer] links with a secret, finds the other members, computes owners, sends and answers requests,
-// sends and receives publications, and claims and runs singletons. It can also act like a later
+// sends and receives publications, follows interest, and claims and runs singletons. It can also act like a later
 // release, or be made to misbehave.
 //
 // It leaves out certificates, streams, observers, large messages, removal and stopping gracefully.
@@ -56,6 +56,7 @@ type Peer struct {
 	slots     map[string]bool
 	dialling  map[string]bool // the addresses that are being dialled
 	published []string
+	topics    []string // what Subscribe was called with
 
 	changed     sync.Cond // broadcast when flow-control credit has come back, or a link drains or has ended
 	publishedAt time.Time

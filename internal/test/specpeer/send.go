@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 )
 
 // ErrNoLink means that a link doesn't exist, has ended, or accepts nothing new.
@@ -72,20 +71,6 @@ func (p *Peer) spend(l *link, a account, cost, limit int) bool {
 		p.changed.Wait()
 	}
 	return false
-}
-
-// Publish sends a publication to all peers. It waits for their flow-control credit, so it skips none. Only one
-// goroutine may call it at a time.
-func (p *Peer) Publish(topic, data string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-
-	p.publishedAt, data = time.Now(), Short(topic)+data
-	for _, l := range slices.Collect(maps.Values(p.links)) {
-		if p.spend(l, account{subject: topicSubject}, len(data)+64, l.window) {
-			l.send(Message, Short(topicSubject)+String("")+data)
-		}
-	}
 }
 
 // A ReplyError is a reply whose status isn't ok.
