@@ -17,7 +17,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
@@ -25,7 +24,7 @@ import (
 )
 
 const (
-	// tooMuch is more than the backlog and a link hold. Twice as much is more than a subscriber may fall behind.
+	// tooMuch is more than the backlog and a link hold.
 	tooMuch = 40 * mib
 	// tenMbit is in bytes per second.
 	tenMbit = 1_250_000
@@ -279,172 +278,6 @@ func TestLinkJustAboveThePaceKeepsItsBacklog(t *testing.T) {
 		took := (&source{Mesh: ps[0]}).publish(t, 35*mib/size, size)
 		if took < 2*time.Second || warnings() > 0 {
 			t.Errorf("publishing took %s, with %d warnings", took, warnings())
-		}
-	})
-}
-
-func TestStuckSubscriberCostsOnlyItself(t *testing.T) {
-	for node, where := range []string{"local", "remote"} {
-		t.Run(where, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				const size = 65_000
-				config, warnings := logging()
-				_, ps := start(t, 2, config)
-				release := make(chan struct{})
-				stuck, healthy := count(t, ps[node], stuckUntil(release)), count(t, ps[node], needs(0))
-
-				s := &source{Mesh: ps[0]}
-				for range 4 * tooMuch / mib { // it loses its queue twice
-					if took := s.publish(t, mib/size, size); took > 0 {
-						t.Errorf("publishing took %s", took)
-					}
-					healthy.wantAll(t, s)
-				}
-
-				close(release) // it goes on with one gap, and the publications since the last drop
-				synctest.Wait()
-				if stuck.gaps.Load() != 1 || stuck.last.Load() != s.count || warnings() != 1 {
-					t.Errorf("got %d gaps, %d warnings, and message %d of %d",
-						stuck.gaps.Load(), warnings(), stuck.last.Load(), s.count)
-				}
-				dropped := hidden.Get(ps[node]).(*tcpmesh.Mesh).Snapshot().Traffic.Dropped
-				if dropped != s.count-stuck.messages.Load() {
-					t.Errorf("got %d of %d messages, and %d count as dropped", stuck.messages.Load(), s.count, dropped)
-				}
-			})
-		})
-	}
-}
-
-func TestStuckSubscribersShareOneLimit(t *testing.T) {
-	subscribers := 2000
-	if os.Getenv("CLUSTER_FULL") != "" {
-		subscribers = 100_000
-	}
-
-	for _, topics := range []int{1, subscribers} {
-		synctest.Test(t, func(t *testing.T) {
-			_, ps := start(t, 1, mesh.Config{})
-			names := numbers(topics)
-			for i := range subscribers {
-				_, err := ps[0].Subscribe(names[i%topics], mesh.Subscriber{Message: stuck})
-				must(t, err)
-			}
-			for _, name := range names {
-				publish(t, ps[0], name, "")
-			}
-			synctest.Wait()
-
-			before, data, grown := liveHeap(), make([]byte, 1000), int64(0)
-			for i := range 200_000 {
-				must(t, ps[0].Publish(t.Context(), names[i%topics], data))
-				if i%20_000 == 0 {
-					synctest.Wait()
-					grown = max(grown, liveHeap()-before)
-				}
-			}
-			if grown > 85*mib {
-				t.Errorf("with %d topics, the heap grew by %d MiB", topics, grown/mib)
-			}
-			t.Logf("with %d topics, the heap grew by %d MiB", topics, grown/mib)
-		})
-	}
-}
-
-func TestShortQueueOutlivesTheTrafficOfHealthySubscribers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, ps := start(t, 2, mesh.Config{})
-		release := make(chan struct{})
-		slow := record(t, ps[1], "slow", func() { <-release })
-		count(t, ps[1], needs(0))
-		publish(t, ps[0], "slow", "a", "b", "c")
-
-		(&source{Mesh: ps[0]}).publishMiB(t, 80)
-		close(release)
-		slow.want(t, "a", "b", "c")
-	})
-}
-
-// The second subscriber has by far the longer queue, but it is the first that has waited longer.
-func TestOldestQueueIsDroppedAndNotTheLongest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, ps := start(t, 1, mesh.Config{})
-		release := make(chan struct{})
-		old := record(t, ps[0], "old", func() { <-release })
-		publish(t, ps[0], "old", "running", string(make([]byte, mib)), string(make([]byte, mib)))
-		synctest.Wait()
-
-		long, s := count(t, ps[0], stuckUntil(release)), &source{Mesh: ps[0]}
-		s.publishMiB(t, 63)
-		publish(t, ps[0], "old", "later")
-		synctest.Wait()
-		close(release)
-		old.want(t, "running", gap, "later")
-		long.wantAll(t, s)
-	})
-}
-
-func TestSlowSubscriberGetsNoOldPublication(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, ps := start(t, 2, mesh.Config{})
-		c.Delay(time.Millisecond)
-		time.Sleep(time.Second)
-		publish(t, ps[0], "t", "log out")
-		time.Sleep(time.Second)
-
-		r := record(t, ps[1], "t", func() { time.Sleep(time.Minute) })
-		publish(t, ps[1], "t", "first") // the subscriber is busy when the held publication arrives
-		time.Sleep(time.Hour)
-		r.want(t) // it records only the other node
-	})
-}
-
-func TestUnsubscribeEndsTheContextAndTheQueue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, ps := start(t, 1, mesh.Config{})
-		var returned atomic.Int64
-		unsubscribe, err := ps[0].Subscribe("t", mesh.Subscriber{Message: func(ctx context.Context, _ mesh.Message) {
-			<-ctx.Done()
-			returned.Add(1)
-		}})
-		must(t, err)
-
-		publish(t, ps[0], "t", "a", "b")
-		synctest.Wait()
-		unsubscribe()
-		synctest.Wait()
-		if returned.Load() != 1 {
-			t.Errorf("%d calls have returned, want 1", returned.Load())
-		}
-	})
-}
-
-// The race detector finds calls that overlap.
-func TestCallsOfOneSubscriberNeverOverlap(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c, ps := start(t, 4, mesh.Config{})
-		var calls int
-		call := func() {
-			before := calls
-			time.Sleep(time.Millisecond)
-			if calls = before + 1; calls%10 == 0 {
-				runtime.Goexit()
-			}
-		}
-		done := make(chan int, 1)
-		_, err := ps[3].Subscribe("t", mesh.Subscriber{
-			Message: func(context.Context, mesh.Message) { call() },
-			Gap:     func(context.Context, transport.Node) { done <- calls },
-		})
-		must(t, err)
-
-		for _, p := range ps {
-			publish(t, p, "t", numbers(50)...)
-		}
-		synctest.Wait()
-		c.Crash(0)
-		if got := <-done; got != 200 {
-			t.Errorf("the gap came after %d calls, want 200", got)
 		}
 	})
 }

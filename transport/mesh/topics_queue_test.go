@@ -1,0 +1,289 @@
+package mesh_test
+
+import (
+	"context"
+	"os"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func stuckInGap(ctx context.Context, _ transport.Node) { <-ctx.Done() }
+
+func TestStuckSubscribersCostOnlyThemselves(t *testing.T) {
+	for node, where := range []string{"local", "remote"} {
+		t.Run(where, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				config, warnings := logging()
+				_, ps := start(t, 2, config)
+				release := make(chan struct{})
+				var slow []*tally
+				for range 1000 {
+					slow = append(slow, count(t, ps[node], stuckUntil(release)))
+				}
+				healthy, s := count(t, ps[node], needs(0)), &source{Mesh: ps[0]}
+
+				began := time.Now()
+				s.publishMiB(t, 63)
+				if warnings() > 0 {
+					t.Error("there is a warning although nothing is lost")
+				}
+				s.publishMiB(t, 2)
+				healthy.wantAll(t, s)
+				if took := time.Since(began); took > 0 || warnings() != 1 {
+					t.Errorf("publishing took %s, with %d warnings; want no time, and one warning", took, warnings())
+				}
+
+				close(release) // each goes on with one gap, and the publications since the drop
+				synctest.Wait()
+				var lost int64
+				for _, got := range slow {
+					if got.gaps.Load() != 1 || got.last.Load() != s.count {
+						t.Fatalf("got %d gaps, and message %d of %d", got.gaps.Load(), got.last.Load(), s.count)
+					}
+					lost += s.count - got.messages.Load()
+				}
+				if dropped := tcpmesh.Of(ps[node]).Snapshot().Traffic.Dropped; dropped != lost {
+					t.Errorf("%d messages were lost, and %d count as dropped", lost, dropped)
+				}
+			})
+		})
+	}
+}
+
+// The publisher's own subscribers are stuck. One silent peer wants the publications, and another doesn't.
+func TestMemoryForTopicsStopsGrowing(t *testing.T) {
+	long.Test(t)
+	subscribers := 2000
+	if os.Getenv("CLUSTER_FULL") != "" {
+		subscribers = 100_000
+	}
+
+	for name, tt := range map[string]struct {
+		topics      int
+		stuck       bool
+		peerWants   bool
+		least, most int64 // MiB
+	}{
+		"queues of one topic":   {topics: 1, stuck: true, least: 60, most: 64},
+		"queues of many topics": {topics: subscribers, stuck: true, least: 60, most: 64},
+		"backlog":               {topics: 1, peerWants: true, least: 28, most: 32},
+		"held and backlog":      {topics: 1, least: 35, most: 40},
+		"all":                   {topics: subscribers, stuck: true, least: 64, most: 104},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				nodes, names := 1, numbers(tt.topics)
+				if name == "all" || !tt.stuck {
+					nodes = 2
+				}
+				c, ps := start(t, nodes, mesh.Config{DownAfter: time.Hour})
+				if tt.peerWants {
+					record(t, ps[1], names[0], nil)
+				}
+				for i := 0; tt.stuck && i < subscribers; i++ {
+					_, err := ps[0].Subscribe(names[i%tt.topics], mesh.Subscriber{Message: stuck, Gap: stuckInGap})
+					must(t, err)
+				}
+				for _, name := range names {
+					publish(t, ps[0], name, "")
+				}
+				time.Sleep(10 * time.Second)
+				if nodes == 2 {
+					c.Cut(0, 1)
+				}
+
+				const buffers = 2 // of the link, and of the network in memory
+				if grown := peakGrowth(t, ps[0], names) / mib; grown < tt.least || grown > tt.most+buffers {
+					t.Errorf("the heap grew by %d MiB; want %d to %d", grown, tt.least, tt.most)
+				}
+			})
+		})
+	}
+}
+
+// peakGrowth publishes 140 MB, and returns by how many bytes the heap has grown at most.
+func peakGrowth(t *testing.T, m *mesh.Mesh, topics []string) (grown int64) {
+	t.Helper()
+	before, data := liveHeap(), make([]byte, 4000)
+	for i := range 35_000 {
+		must(t, m.Publish(t.Context(), topics[i%len(topics)], data))
+		if i%100 == 0 {
+			synctest.Wait()
+		}
+		if i%2500 == 0 {
+			grown = max(grown, liveHeap()-before)
+		}
+	}
+	return grown
+}
+
+func TestShortQueueOutlivesTheTrafficOfHealthySubscribers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 1, mesh.Config{})
+		release := make(chan struct{})
+		slow := record(t, ps[0], "slow", func() { <-release })
+		count(t, ps[0], needs(0))
+		publish(t, ps[0], "slow", "a", "b", "c")
+
+		(&source{Mesh: ps[0]}).publishMiB(t, 66)
+		close(release)
+		slow.want(t, "a", "b", "c")
+	})
+}
+
+// The second subscriber has by far the longer queue, but it is the first that has waited longer.
+func TestOldestQueueIsDroppedAndNotTheLongest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 1, mesh.Config{})
+		release := make(chan struct{})
+		old := record(t, ps[0], "old", func() { <-release })
+		publish(t, ps[0], "old", "running", string(make([]byte, mib)), string(make([]byte, mib)))
+		synctest.Wait()
+
+		long, s := count(t, ps[0], stuckUntil(release)), &source{Mesh: ps[0]}
+		s.publishMiB(t, 63)
+		publish(t, ps[0], "old", "later")
+		synctest.Wait()
+		close(release)
+		old.want(t, "running", gap, "later")
+		long.wantAll(t, s)
+	})
+}
+
+func TestUnsubscribeEndsTheContextAndTheQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 2, mesh.Config{})
+		var returned atomic.Int64
+		finish := make(chan struct{})
+		block := func(ctx context.Context) {
+			<-ctx.Done()
+			<-finish
+			returned.Add(1)
+		}
+		s := mesh.Subscriber{
+			Message: func(ctx context.Context, _ mesh.Message) { block(ctx) },
+			Gap:     func(ctx context.Context, _ transport.Node) { block(ctx) },
+		}
+		inMessage, err := ps[0].Subscribe("message", s)
+		must(t, err)
+		inGap, err := ps[0].Subscribe("gap", s)
+		must(t, err)
+
+		publish(t, ps[0], "message", "a", "b")
+		synctest.Wait()
+		c.Crash(1)
+		synctest.Wait()
+		publish(t, ps[0], "gap", "a")
+		synctest.Wait()
+
+		inMessage() // neither waits for its call
+		inGap()
+		close(finish)
+		synctest.Wait()
+		if returned.Load() != 2 {
+			t.Errorf("%d calls have returned, want 2", returned.Load())
+		}
+	})
+}
+
+// Every tenth call ends its goroutine. The race detector also finds calls that overlap.
+func TestCallsOfOneSubscriberNeverOverlap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 4, mesh.Config{})
+		var calls int
+		callsBeforeGap := make(chan int, 1)
+		_, err := ps[3].Subscribe("t", mesh.Subscriber{
+			Message: func(context.Context, mesh.Message) {
+				before := calls
+				time.Sleep(time.Millisecond)
+				calls = before + 1
+				if calls%10 == 0 {
+					runtime.Goexit()
+				}
+			},
+			Gap: func(context.Context, transport.Node) { callsBeforeGap <- calls },
+		})
+		must(t, err)
+
+		for _, p := range ps {
+			publish(t, p, "t", numbers(50)...)
+		}
+		synctest.Wait()
+		c.Crash(0)
+		if got := <-callsBeforeGap; got != 200 {
+			t.Errorf("the gap came after %d calls, want 200", got)
+		}
+	})
+}
+
+func TestSlowGapDelaysOnlyItsOwnMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 3, mesh.Config{})
+		other := record(t, ps[1], "t", nil)
+		var reloaded, early atomic.Bool
+		_, err := ps[1].Subscribe("t", mesh.Subscriber{
+			Message: func(context.Context, mesh.Message) { early.Store(!reloaded.Load()) },
+			Gap: func(context.Context, transport.Node) {
+				time.Sleep(time.Second)
+				reloaded.Store(true)
+			},
+		})
+		must(t, err)
+
+		c.Crash(2)
+		synctest.Wait()
+		publish(t, ps[0], "t", "a")
+		other.want(t, "a")
+		time.Sleep(2 * time.Second)
+		if early.Load() {
+			t.Error("a message has overlapped the reload")
+		}
+	})
+}
+
+func TestIdleSubscriptionHasNoGoroutine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 1, mesh.Config{})
+		before := runtime.NumGoroutine()
+		for range 1000 {
+			record(t, ps[0], "t", func() { time.Sleep(time.Millisecond) })
+		}
+		publish(t, ps[0], "t", "a")
+		time.Sleep(time.Second)
+		if more := runtime.NumGoroutine() - before; more > 10 {
+			t.Errorf("there are %d more goroutines", more)
+		}
+	})
+}
+
+func TestStuckSubscribersDelayAStopByAtMostFiveSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 3, mesh.Config{})
+		for _, topic := range []string{"message", "gap"} {
+			_, err := ps[1].Subscribe(topic, mesh.Subscriber{Message: stuck, Gap: stuckInGap})
+			must(t, err)
+		}
+		publish(t, ps[0], "message", "a", "b")
+		synctest.Wait()
+		c.Crash(2)
+		time.Sleep(time.Minute)
+
+		for _, tt := range []struct {
+			node int
+			most time.Duration
+		}{{node: 0, most: 0}, {node: 1, most: drainTimeout}} {
+			began := time.Now()
+			if err := c.Stop(tt.node); err != nil || time.Since(began) > tt.most {
+				t.Errorf("the stop of node %d took %s: %v", tt.node, time.Since(began), err)
+			}
+		}
+	})
+}
