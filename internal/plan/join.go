@@ -12,7 +12,7 @@ import (
 // A new node can't tell whether it is the first, or cut off, so it first dials every node that it hears of. If a peer
 // has joined, it joins too. Otherwise it would start a cluster, which takes as many nodes as the operator has asked
 // for, and no sign of a cluster that is already running (checkBootstrap). Without any peer, it also gives the others
-// time to find it (checkAlone). The signs are best effort; see "Joining" in docs/internals.md.
+// time to find it (checkStartAlone). The signs are best effort; see "Joining" in docs/internals.md.
 
 const (
 	// namedWait is how long a node without peers waits before it starts a cluster alone, if its sources name other
@@ -63,7 +63,7 @@ func (pl *Planner) checkJoin() verdict {
 	}
 
 	if pl.links() == 0 {
-		return pl.checkAlone()
+		return pl.checkStartAlone()
 	}
 	return pl.checkReports()
 }
@@ -203,8 +203,8 @@ func (pl *Planner) mustTry(n Node) bool {
 	})
 }
 
-// checkAlone objects if this node, which has no peers, must give the others more time to find it.
-func (pl *Planner) checkAlone() verdict {
+// checkStartAlone objects if this node, which has no peers, must give the others more time to find it.
+func (pl *Planner) checkStartAlone() verdict {
 	if !slices.ContainsFunc(pl.sources, func(s *Source) bool { return !s.retired }) {
 		return waitBecause("no topology looks for members, and no peer is linked; " +
 			"to run alone, as in a unit test, add a topology with an empty static.Strategy")
