@@ -53,7 +53,10 @@ func detectDialect(ctx context.Context, conn *sql.Conn, table string) (*dialect,
 	if strings.Contains(version, "PostgreSQL") || strings.Contains(version, "CockroachDB") {
 		return &dialect{Replacer: replacer("CAST(EXTRACT(EPOCH FROM now()) AS BIGINT)", onConflict), countRunning: countInPostgres}, nil
 	}
-	return &dialect{Replacer: replacer("UNIX_TIMESTAMP()", onDuplicateKey, questionMarks...), countRunning: countInMySQL, needsCommit: true}, nil
+	return &dialect{
+		Replacer:     replacer("UNIX_TIMESTAMP()", onDuplicateKey, questionMarks...),
+		countRunning: countInMySQL, needsCommit: true,
+	}, nil
 }
 
 // Error codes from https://www.postgresql.org/docs/current/errcodes-appendix.html.

@@ -122,7 +122,10 @@ func (m *Machine) byRoute(nodes []netip.AddrPort) (best Choice) {
 			return Choice{ip: source, evidence: routed, Why: fmt.Sprintf("source address of the route to %s, a listed node", n.Addr())}
 		}
 		if best.evidence == none {
-			best = Choice{ip: source, evidence: guess, Why: fmt.Sprintf("source address of the default route, which may lead to %s", n.Addr())}
+			best = Choice{
+				ip: source, evidence: guess,
+				Why: fmt.Sprintf("source address of the default route, which may lead to %s", n.Addr()),
+			}
 		}
 	}
 	return best
