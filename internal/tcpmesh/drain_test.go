@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -22,7 +23,10 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 			c.MaxRequests = 2 // so that some requests wait
 		}
 
-		slow := func(ctx context.Context, _ mesh.Message) ([]byte, error) { return nil, sleep(ctx, 20*time.Millisecond) }
+		slow := func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+			timing.Sleep(ctx, 20*time.Millisecond)
+			return nil, context.Cause(ctx)
+		}
 		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
 		for _, m := range servers {
 			must(t, m.Respond("s", slow))
@@ -73,7 +77,8 @@ func TestCloseWaitsForRequests(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ms := newFakeNet().listenAll(t, 2, nil)
 			must(t, ms[1].Respond("s", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
-				return make([]byte, 1<<20), sleep(ctx, tt.takes)
+				timing.Sleep(ctx, tt.takes)
+				return make([]byte, 1<<20), context.Cause(ctx)
 			}))
 			connect(t, ms[0], ms[1])
 			result := make(chan error)
