@@ -54,7 +54,7 @@ type Dropped struct {
 type FailedMember struct {
 	Node    transport.Node `json:"node"`
 	Since   time.Time      `json:"since"`
-	Outcome Outcome        `json:"fate"`
+	Outcome Outcome        `json:"fate"` // the key that running nodes and doctors know
 	// Until is when this node stops waiting for the member to return. It is zero if this node doesn't wait.
 	Until time.Time `json:"until,omitzero"`
 	// Values reports whether the member had values of keyed maps, and not only singletons.
