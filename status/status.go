@@ -171,6 +171,7 @@ type Traffic struct {
 	Unsent int64 `json:"unsent"`
 	// Unhandled counts the received messages that were dropped because they had no handler.
 	Unhandled int64 `json:"unhandled"`
-	// Dropped counts the received messages that were dropped for any other reason.
+	// Dropped counts the received messages that were dropped for any other reason. A publication that slow
+	// subscribers have lost counts once for each of them.
 	Dropped int64 `json:"dropped"`
 }

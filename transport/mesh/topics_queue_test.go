@@ -58,7 +58,7 @@ func TestStuckSubscribersCostOnlyThemselves(t *testing.T) {
 	}
 }
 
-// The publisher's own subscribers are stuck. One silent peer wants the publications, and another doesn't.
+// A node publishes beside stuck subscribers of its own, or a peer that has fallen silent, or both.
 func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 	long.Test(t)
 	subscribers := 2000
@@ -69,19 +69,20 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 	for name, tt := range map[string]struct {
 		topics      int
 		stuck       bool
+		peer        bool
 		peerWants   bool
 		least, most int64 // MiB
 	}{
 		"queues of one topic":   {topics: 1, stuck: true, least: 60, most: 64},
 		"queues of many topics": {topics: subscribers, stuck: true, least: 60, most: 64},
-		"backlog":               {topics: 1, peerWants: true, least: 28, most: 32},
-		"held and backlog":      {topics: 1, least: 35, most: 40},
-		"all":                   {topics: subscribers, stuck: true, least: 64, most: 104},
+		"backlog":               {topics: 1, peer: true, peerWants: true, least: 28, most: 32},
+		"held and backlog":      {topics: 1, peer: true, least: 35, most: 40},
+		"all":                   {topics: subscribers, stuck: true, peer: true, least: 64, most: 104},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes, names := 1, numbers(tt.topics)
-				if name == "all" || !tt.stuck {
+				if tt.peer {
 					nodes = 2
 				}
 				c, ps := start(t, nodes, mesh.Config{DownAfter: time.Hour})
@@ -96,7 +97,7 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 					publish(t, ps[0], name, "")
 				}
 				time.Sleep(10 * time.Second)
-				if nodes == 2 {
+				if tt.peer {
 					c.Cut(0, 1)
 				}
 
@@ -126,6 +127,7 @@ func peakGrowth(t *testing.T, m *mesh.Mesh, topics []string) (grown int64) {
 }
 
 func TestShortQueueOutlivesTheTrafficOfHealthySubscribers(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		_, ps := start(t, 1, mesh.Config{})
 		release := make(chan struct{})
@@ -141,6 +143,7 @@ func TestShortQueueOutlivesTheTrafficOfHealthySubscribers(t *testing.T) {
 
 // The second subscriber has by far the longer queue, but it is the first that has waited longer.
 func TestOldestQueueIsDroppedAndNotTheLongest(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		_, ps := start(t, 1, mesh.Config{})
 		release := make(chan struct{})
