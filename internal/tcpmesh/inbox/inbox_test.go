@@ -85,6 +85,38 @@ func TestQueues(t *testing.T) {
 	}
 }
 
+// The handler of publications is behind when their link ends, and only one of them fits into MaxLeftover.
+func TestDroppedPublicationsOfAnEndedLinkBecomeAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(Options{
+			Limits: wire.Limits{MaxMessage: 1, Window: 1000, MaxWindow: 1000}, MaxLeftover: 65,
+			Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.DiscardHandler)),
+		})
+		defer s.Close()
+		key, got := wire.Key{Subject: wire.TopicSubject}, ""
+		s.Handle(key, Handler{
+			Func: func(_ context.Context, m *mesh.Message) ([]byte, error) {
+				time.Sleep(time.Second)
+				got += string(m.Data)
+				return nil, nil
+			},
+			Gap: func() func(transport.Node) { return func(transport.Node) { got += " gap" } },
+		})
+
+		in := s.NewInbox(&wire.Hello{}, discardLink{}, false)
+		in.Open()
+		for _, data := range []string{"a", "b", "c", "d"} {
+			if err := in.Put(Item{Key: key, Data: []byte(data)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		in.Close(nil)
+		if s.Tasks.Wait(time.Minute); got != "ab gap" {
+			t.Errorf("got %q, want two publications and one gap", got)
+		}
+	})
+}
+
 // discardLink is a link that discards everything.
 type discardLink struct{}
 

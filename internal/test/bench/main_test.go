@@ -51,6 +51,7 @@ func TestMain(m *testing.M) {
 	child.Main("mesh subscriber", subscribeMesh)
 	child.Main("NATS subscriber", subscribeNATS)
 	child.Main("NATS server", serveNATS)
+	child.Main("users", serveUsers)
 	child.Main("web", serveWeb)
 	child.Main("member", runMember)
 	child.Main("node", runNode)

@@ -27,9 +27,11 @@ func BenchmarkPublish(b *testing.B) {
 		defer m.Close()
 
 		l := load{senders: 1, size: 64, send: func(data []byte) error { return m.Publish(ctx, subject, data) }}
-		for range subscribers {
-			p := start(b, "mesh subscriber", nil)
-			must(b, m.Connect(ctx, receive[transport.Node](b, p)))
+		var nodes []transport.Node
+		for i := range subscribers {
+			p := start(b, "mesh subscriber", nodes)
+			nodes = append(nodes, receive[transport.Node](b, p))
+			must(b, m.Connect(ctx, nodes[i]))
 			l.receivers = append(l.receivers, p)
 		}
 		l.measure(b)
@@ -51,10 +53,16 @@ func BenchmarkPublish(b *testing.B) {
 	})
 }
 
-func subscribeMesh(ctx context.Context, _ struct{}) error {
+// subscribeMesh links with the earlier subscribers, because a member without a link would cause a gap.
+func subscribeMesh(ctx context.Context, earlier []transport.Node) error {
 	m, err := listenMesh()
 	if err != nil {
 		return err
+	}
+	for _, node := range earlier {
+		if err := m.Connect(ctx, node); err != nil {
+			return err
+		}
 	}
 
 	var count counter
@@ -62,7 +70,7 @@ func subscribeMesh(ctx context.Context, _ struct{}) error {
 		Message: func(_ context.Context, msg mesh.Message) { count.handle(msg.Data) },
 		// The end of the batch may be among the dropped messages, so the benchmark would wait in vain.
 		Gap: func(context.Context, transport.Node) {
-			log.Fatal("this subscriber's backlog was dropped; the machine has probably paused for 500 ms")
+			log.Fatal("this subscriber has lost messages; the machine has probably paused for a moment")
 		},
 	})
 	if err != nil {

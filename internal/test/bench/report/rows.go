@@ -17,9 +17,9 @@ const ours = "mesh"
 // rate is the only metric for which higher is better.
 const rate = "msgs/s"
 
-func allRows(nodes int) []row {
-	cluster := fmt.Sprintf("%d processes: ", nodes)
+func allRows(nodes int) []row { return append(trafficRows(), clusterRows(nodes)...) }
 
+func trafficRows() []row {
 	return []row{
 		{"CallOwner with JSON, 64 callers", "Call/JSON-64-callers", rate, "/s", "gRPC"},
 		{"CallOwner with Protocol Buffers, 64 callers", "Call/protobuf-64-callers", rate, "/s", "gRPC"},
@@ -54,6 +54,15 @@ func allRows(nodes int) []row {
 		{"HTTP route, memory per stalled download", "Route/stalled", "memory-kB", " kB", ""},
 		{"HTTP route, the same with HTTP/2", "Route/stalled-HTTP2", "memory-kB", " kB", ""},
 		{"publishing 64 B to 4 nodes, deliveries", "Publish", rate, "/s", "NATS"},
+		{"a topic for each user, CPU for a publication", "Users/steady", "cpu-µs", " µs", "NATS"},
+		{"a topic for each user, while users come and go", "Users/churn", "cpu-µs", " µs", "NATS"},
+	}
+}
+
+func clusterRows(nodes int) []row {
+	cluster := fmt.Sprintf("%d processes: ", nodes)
+
+	return []row{
 		{"owner of a key, 10 nodes", "Owner/10-nodes", "ns/op", " ns", "ckit"},
 		{"owner of a key, 100 nodes", "Owner/100-nodes", "ns/op", " ns", "ckit"},
 		{"keys of the fullest of 10 owners", "Balance", "max/mean", " × mean", "ckit"},

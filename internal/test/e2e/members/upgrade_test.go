@@ -16,7 +16,7 @@ import (
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
-const compatibleCommit = "8b72e52c661382d5710ee8482b2f50c2c8b42d70"
+const compatibleCommit = "aff79daee1c43c54d04335cad111e2c54a7a5ff5"
 
 func TestUpgradeUnderLoad(t *testing.T) {
 	if !isFull() {
@@ -35,21 +35,54 @@ func TestUpgradeUnderLoad(t *testing.T) {
 	})
 	t.Run("values and a singleton", func(t *testing.T) {
 		t.Parallel()
-		from, to := buildCounters(t, old), buildCounters(t, repository)
+		from, to := buildProgram(t, old, "counters"), buildProgram(t, repository, "counters")
 		startCaches(t, from).upgradeCounters(to)
+	})
+	t.Run("topics", func(t *testing.T) {
+		t.Parallel()
+		from, to := buildProgram(t, old, "topics"), buildProgram(t, repository, "topics")
+		startCaches(t, from).upgradeTopics(to)
 	})
 }
 
-// buildCounters builds testdata/counters.go with the library in the directory source.
-func buildCounters(t *testing.T, source string) (binary string) {
+// buildProgram builds a program of testdata with the library in the directory source.
+func buildProgram(t *testing.T, source, name string) (binary string) {
 	t.Helper()
-	file, err := filepath.Abs("testdata/counters.go")
+	file, err := filepath.Abs("testdata/" + name + ".go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	binary = filepath.Join(t.TempDir(), "counters")
+	binary = filepath.Join(t.TempDir(), name)
 	command(t, source, "go", "build", "-buildvcs=false", "-o", binary, file)
 	return binary
+}
+
+// upgradeTopics replaces each node, while random nodes publish to the new subscriptions of others. After each restart,
+// every node does so to every other, which covers both directions between the two releases.
+func (c *cacheCluster) upgradeTopics(binary string) {
+	client := func(ctx context.Context) {
+		for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+			if from, to := rand.IntN(size), rand.IntN(size); c.serving[from].Load() && c.serving[to].Load() {
+				c.publish(from, to)
+			}
+		}
+	}
+	allPairs := func() error {
+		for pair := range size * size {
+			c.publish(pair/size, pair%size)
+		}
+		return nil
+	}
+	c.restartUnderLoad(binary, size, client, allPairs)
+}
+
+// publish makes one node subscribe to a new topic, and another publish to it. All messages must arrive.
+func (c *cacheCluster) publish(from, to int) {
+	c.requests.Add(1)
+	_, err := c.get(to, fmt.Sprint("/listen/", rand.Uint64(), "/", c.net.Hosts[from].IPv4))
+	if err != nil && c.failures.Add(1) <= 10 {
+		c.t.Errorf("from node %d to node %d: %v", from, to, err)
+	}
 }
 
 // upgradeCounters replaces each node. The idle counters move only when their node stops. The busy ones also move to

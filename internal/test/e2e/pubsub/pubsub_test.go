@@ -25,8 +25,9 @@ import (
 )
 
 const (
-	burst       = 5000
-	messageSize = 12 << 10 // a burst is larger than the backlog and the largest window
+	// A burst is larger than the backlog and the largest window together, but it fits into a subscriber's queue.
+	burst       = 4500
+	messageSize = 12 << 10
 )
 
 func TestMain(m *testing.M) {
@@ -198,10 +199,10 @@ func TestEveryMessageOrAGap(t *testing.T) {
 	}
 	nodes[4].Signal(syscall.SIGUSR2)
 	publishBeside(nodes[:4])
+	publishBeside(nodes[:4])
 	nodes[4].Signal(syscall.SIGUSR2)
 	awaitLoss()
 
-	time.Sleep(2 * time.Second) // it returns its credit, and is waited for again
 	publishBeside(nodes[:4])
 	await(nodes[4:], "the whole burst", func(r report) bool { return r.Received+lost == bursts*burst && !r.InGap })
 
