@@ -156,6 +156,9 @@ func (s *story) step() {
 		s.endSubscription()
 	case dice < 75:
 		s.publish(p, s.anyTopic(), []int{8, 8, 100, 1000, 8, 8, 100, 70_000}[s.random.IntN(8)])
+	case dice < 77:
+		s.publishToNewTopic(p)
+		s.publish(p, "nobody", 300_000) // which makes it send a query
 	case dice < 93:
 		s.sleep(time.Duration(s.random.IntN(100)) * time.Millisecond)
 	case dice < 95:
@@ -203,17 +206,29 @@ func (s *story) flood(p *process) {
 	}
 }
 
-// publishAndStop stops a node right after it has published to a topic that another node has just subscribed to.
+// publishToNewTopic publishes to a topic that another node has just subscribed to. Often that node has subscribed to so
+// many others that its announcement has to wait.
+func (s *story) publishToNewTopic(p *process) {
+	topic := fmt.Sprint("new ", s.clock.Add(1))
+	if other := s.running[(p.Index+1)%len(s.running)]; other != nil {
+		for i := range s.random.IntN(24) {
+			leave, err := other.Mesh().Subscribe(fmt.Sprint(topic, " ", i), mesh.Subscriber{Message: stuck})
+			must(s.t, err)
+			synctest.Wait()
+			leave()
+		}
+		s.subscribe(other, topic)
+	}
+	s.publish(p, topic, 8)
+}
+
+// publishAndStop stops a node right after it has published.
 func (s *story) publishAndStop(p *process) {
 	if s.rollout {
 		s.sleep(2 * time.Second) // a rollout waits until the previous new node is ready
 	}
 
-	topic := fmt.Sprint("new ", s.clock.Add(1))
-	if other := s.running[(p.Index+1)%len(s.running)]; other != nil {
-		s.subscribe(other, topic)
-	}
-	s.publish(p, topic, 8)
+	s.publishToNewTopic(p)
 	s.publish(p, s.anyTopic(), 8)
 
 	s.forget(p)
