@@ -71,12 +71,14 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 		stuck       bool
 		peer        bool
 		peerWants   bool
+		tiny        bool
 		least, most int64 // MiB
 	}{
 		"queues of one topic":   {topics: 1, stuck: true, least: 60, most: 64},
 		"queues of many topics": {topics: subscribers, stuck: true, least: 60, most: 64},
 		"backlog":               {topics: 1, peer: true, peerWants: true, least: 28, most: 32},
 		"held and backlog":      {topics: 1, peer: true, least: 35, most: 40},
+		"tiny publications":     {topics: 1, peer: true, tiny: true, least: 25, most: 40},
 		"all":                   {topics: subscribers, stuck: true, peer: true, least: 64, most: 104},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -102,7 +104,7 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 				}
 
 				const buffers = 2 // of the link, and of the network in memory
-				if grown := peakGrowth(t, ps[0], names) / mib; grown < tt.least || grown > tt.most+buffers {
+				if grown := peakGrowth(t, ps[0], names, tt.tiny) / mib; grown < tt.least || grown > tt.most+buffers {
 					t.Errorf("the heap grew by %d MiB; want %d to %d", grown, tt.least, tt.most)
 				}
 			})
@@ -110,16 +112,21 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 	}
 }
 
-// peakGrowth publishes 140 MB, and returns by how many bytes the heap has grown at most.
-func peakGrowth(t *testing.T, m *mesh.Mesh, topics []string) (grown int64) {
+// peakGrowth publishes more than all limits allow, and returns by how many bytes the heap has grown at most.
+func peakGrowth(t *testing.T, m *mesh.Mesh, topics []string, tiny bool) (grown int64) {
 	t.Helper()
-	before, data := liveHeap(), make([]byte, 4000)
-	for i := range 35_000 {
+	count, data := 35_000, make([]byte, 4000)
+	if tiny {
+		count, data = 300_000, data[:6]
+	}
+
+	before := liveHeap()
+	for i := range count {
 		must(t, m.Publish(t.Context(), topics[i%len(topics)], data))
 		if i%100 == 0 {
 			synctest.Wait()
 		}
-		if i%2500 == 0 {
+		if i%(count/14) == 0 {
 			grown = max(grown, liveHeap()-before)
 		}
 	}
@@ -288,5 +295,38 @@ func TestStuckSubscribersDelayAStopByAtMostFiveSeconds(t *testing.T) {
 				t.Errorf("the stop of node %d took %s: %v", tt.node, time.Since(began), err)
 			}
 		}
+	})
+}
+
+// Another goroutine sends faster than the peer handles its messages. It must not get more time to do so.
+func TestStuckSubscriberDoesNotFailTheStop(t *testing.T) {
+	run(t, mesh.Config{}, func(w *world) {
+		_, err := w.b.Subscribe("t", mesh.Subscriber{Message: stuck})
+		w.must(err)
+		publish(w.T, w.b.Public(), "t", "a")
+		w.must(w.a.Handle("slow", func(context.Context, mesh.Message) { time.Sleep(25 * time.Millisecond) }))
+		go func() {
+			for w.b.Send(w.Context(), w.a.Self(), "slow", nil) == nil {
+				time.Sleep(10 * time.Millisecond)
+			}
+		}()
+
+		time.Sleep(100 * time.Millisecond)
+		w.must(w.b.Close())
+	})
+}
+
+func TestSubscriberCanPublishDuringTheStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 2, mesh.Config{})
+		invoices := record(t, ps[1], "invoices", nil)
+		record(t, ps[0], "orders", func() {
+			time.Sleep(time.Second)
+			publish(t, ps[0], "invoices", "done")
+		})
+
+		publish(t, ps[0], "orders", "a", "b")
+		must(t, c.Stop(0))
+		invoices.want(t, "done", "done")
 	})
 }

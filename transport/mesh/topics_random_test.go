@@ -217,6 +217,12 @@ func (s *story) publishToNewTopic(p *process) {
 			synctest.Wait()
 			leave()
 		}
+		if s.oneIn(10) { // so many that the announcement is marked as having more parts
+			for i := range 300 {
+				_, err := other.Mesh().Subscribe(fmt.Sprint(topic, " stays ", i), mesh.Subscriber{Message: stuck})
+				must(s.t, err)
+			}
+		}
 		s.subscribe(other, topic)
 	}
 	s.publish(p, topic, 8)

@@ -42,7 +42,7 @@ type announcer struct {
 	unsent        map[*link.Link]*unsent // for each peer that has sent a query
 
 	scheduled bool      // true while a goroutine is about to announce new topics
-	earliest  time.Time // when the next announcement may be made; a past time leaves room for a burst
+	earliest  time.Time // when the next announcement may be made
 	recent    bool      // true if new topics have been announced since the last tick
 }
 
@@ -69,8 +69,7 @@ func (a *announcer) add(hash wire.TopicHash) {
 	a.note(hash, true)
 	if !a.scheduled && len(a.unsent) > 0 {
 		a.scheduled = true
-		wait := max(time.Until(a.earliest), -announceBurst*announceEvery)
-		a.earliest = time.Now().Add(wait + announceEvery)
+		wait := a.reserve(time.Now())
 		a.inbox.Tasks.Go(func() { a.announceAfter(wait) })
 	}
 }
@@ -130,6 +129,18 @@ func (a *announcer) forget(l *link.Link) {
 }
 
 // The callers of the remaining methods hold mu.
+
+// reserve returns how long the next announcement must wait. It is a token bucket: each announcement moves earliest on by
+// announceEvery, and a quiet time lets earliest fall behind the clock by at most a burst.
+func (a *announcer) reserve(now time.Time) (wait time.Duration) {
+	if full := now.Add(-announceBurst * announceEvery); a.earliest.Before(full) {
+		a.earliest = full
+	}
+
+	wait = max(a.earliest.Sub(now), 0)
+	a.earliest = a.earliest.Add(announceEvery)
+	return wait
+}
 
 // note records for each peer that a hash has come or gone. Two changes of one hash cancel each other, so the changes
 // for a silent peer don't pile up.

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
@@ -84,5 +85,14 @@ func TestChangesForASilentPeerDoNotPileUp(t *testing.T) {
 	}
 	if len(u.changes) > 0 {
 		t.Errorf("%d changes wait", len(u.changes))
+	}
+}
+
+// The publisher's clock runs 5 % fast, and the subscriber's 5 % slow.
+func TestAgeIsNeverTooHigh(t *testing.T) {
+	for _, age := range []time.Duration{0, time.Millisecond, 5 * time.Second} {
+		if got, measured := understate(understate(age+age/20)), age-age/20; got > measured || got < 0 {
+			t.Errorf("an age of %s counts as %s, but the subscriber's node has measured only %s", age, got, measured)
+		}
 	}
 }

@@ -4,8 +4,8 @@ import "github.com/libcluster-go/cluster/transport/mesh"
 
 // This file has the queues of subscribers.go. They have no lock of their own.
 //
-// A queue is a linked list with many readers, each of which has a cursor. The list begins at the slowest cursor. No
-// operation visits the cursors that are behind, except arrival.waiting, so stuck subscribers cost almost no time.
+// A queue is a linked list with many readers, each of which has a cursor. The list begins at the slowest cursor. Each
+// arrival knows the cursors that point at it, so no operation has to search, and stuck subscribers cost almost no time.
 
 // An arrival is a publication or a gap in a queue.
 type arrival struct {
@@ -17,7 +17,7 @@ type arrival struct {
 	queue   *queue
 	index   int64    // how many arrivals its queue had before it
 	next    *arrival // the next arrival in its queue
-	cursors int      // how many cursors point at it
+	cursors cursors  // the cursors that point at it
 
 	number       uint64   // how many arrivals all queues together had before it
 	older, newer *arrival // its neighbours among the arrivals of all queues
@@ -25,16 +25,6 @@ type arrival struct {
 
 // isFor reports whether a subscription gets an arrival, or passes over it.
 func (a *arrival) isFor(s *subscription) bool { return a.concerns == nil || a.concerns(s) }
-
-// waiting returns the subscriptions whose cursors point at an arrival.
-func (a *arrival) waiting() (all []*subscription) {
-	for _, c := range a.queue.cursors[:a.queue.behind] {
-		if c.at == a {
-			all = append(all, c.subscription)
-		}
-	}
-	return all
-}
 
 // arrivals is a doubly linked list of what is in all queues, in the order of arrival.
 type arrivals struct {
@@ -75,42 +65,14 @@ type queue struct {
 	topic       string   // empty for the queue of gaps
 	first, last *arrival // both are nil if all cursors have caught up
 	pushed      int64    // how many arrivals the queue has ever had
-
-	// cursors begins with those that point at an arrival, and behind is their number. The others have caught up.
-	cursors []*cursor
-	behind  int
+	caughtUp    cursors  // the cursors that point at no arrival
 }
 
-// A cursor is the place of one subscription in one queue.
-type cursor struct {
-	subscription *subscription
-	queue        *queue
-	index        int      // its index in queue.cursors
-	at           *arrival // the arrival that the subscription gets next; nil if it has caught up
-}
+// hasCursors reports whether any subscription reads the queue.
+func (q *queue) hasCursors() bool { return q.first != nil || q.caughtUp.first != nil }
 
-// attach adds a cursor that has caught up.
-func (q *queue) attach(c *cursor, s *subscription) {
-	*c = cursor{subscription: s, queue: q, index: len(q.cursors)}
-	q.cursors = append(q.cursors, c)
-}
-
-// detach removes a cursor that has caught up.
-func (c *cursor) detach() {
-	q, last := c.queue, len(c.queue.cursors)-1
-	q.swap(c.index, last)
-	q.cursors[last] = nil
-	q.cursors = q.cursors[:last]
-	c.queue = nil
-}
-
-// push appends an arrival, unless the queue has no cursor. It returns the cursors that had caught up, and now point at
-// the arrival. That slice is valid until a cursor moves.
-func (q *queue) push(a *arrival, all *arrivals) []*cursor {
-	if len(q.cursors) == 0 {
-		return nil
-	}
-
+// push appends an arrival to a queue that has cursors. Those that had caught up then point at the arrival.
+func (q *queue) push(a *arrival, all *arrivals) {
 	all.add(a)
 	a.queue, a.index = q, q.pushed
 	q.pushed++
@@ -121,12 +83,52 @@ func (q *queue) push(a *arrival, all *arrivals) []*cursor {
 	}
 	q.last = a
 
-	caughtUp := q.cursors[q.behind:]
-	for _, c := range caughtUp {
+	a.cursors, q.caughtUp = q.caughtUp, cursors{}
+	for c := a.cursors.first; c != nil; c = c.next {
 		c.at = a
 	}
-	a.cursors, q.behind = len(caughtUp), len(q.cursors)
-	return caughtUp
+}
+
+// A cursor is the place of one subscription in one queue.
+type cursor struct {
+	subscription   *subscription
+	queue          *queue
+	at             *arrival // the arrival that the subscription gets next; nil if it has caught up
+	previous, next *cursor  // its neighbours among the cursors at the same place
+}
+
+// cursors is a doubly linked list of the cursors at one place of a queue.
+type cursors struct{ first *cursor }
+
+func (l *cursors) add(c *cursor) {
+	c.previous, c.next = nil, l.first
+	if l.first != nil {
+		l.first.previous = c
+	}
+	l.first = c
+}
+
+func (l *cursors) remove(c *cursor) {
+	if c.previous == nil {
+		l.first = c.next
+	} else {
+		c.previous.next = c.next
+	}
+	if c.next != nil {
+		c.next.previous = c.previous
+	}
+}
+
+// attach adds a cursor at the end of the queue.
+func (q *queue) attach(c *cursor, s *subscription) {
+	*c = cursor{subscription: s, queue: q}
+	q.caughtUp.add(c)
+}
+
+// detach removes a cursor that has caught up.
+func (c *cursor) detach() {
+	c.queue.caughtUp.remove(c)
+	*c = cursor{}
 }
 
 // moveTo moves a cursor forward to an arrival, or to the end of its queue if to is nil. It frees the arrivals that all
@@ -137,16 +139,15 @@ func (c *cursor) moveTo(to *arrival, all *arrivals) {
 	}
 
 	q := c.queue
-	c.at.cursors--
+	c.at.cursors.remove(c)
 	c.at = to
-	if to != nil {
-		to.cursors++
+	if to == nil {
+		q.caughtUp.add(c)
 	} else {
-		q.behind--
-		q.swap(c.index, q.behind)
+		to.cursors.add(c)
 	}
 
-	for q.first != nil && q.first.cursors == 0 {
+	for q.first != nil && q.first.cursors.first == nil {
 		all.remove(q.first)
 		q.first = q.first.next
 	}
@@ -161,9 +162,4 @@ func (c *cursor) remaining() int64 {
 		return 0
 	}
 	return c.queue.pushed - c.at.index
-}
-
-func (q *queue) swap(i, j int) {
-	q.cursors[i], q.cursors[j] = q.cursors[j], q.cursors[i]
-	q.cursors[i].index, q.cursors[j].index = i, j
 }

@@ -113,10 +113,11 @@ func (all *subscribers) remove(s *subscription) bool {
 
 	s.ended = true
 	all.skipAll(s)
-	if len(s.publications.queue.cursors) == 1 {
+	q := s.publications.queue
+	s.publications.detach()
+	if !q.hasCursors() {
 		delete(all.topics, s.topic)
 	}
-	s.publications.detach()
 	if s.gap != nil {
 		s.gaps.detach()
 	}
@@ -140,7 +141,7 @@ func (all *subscribers) deliver(topic []byte, m *mesh.Message, age time.Duration
 	}
 
 	// A publication that was held can be seconds older than the subscription that has made its publisher send it.
-	if age > 0 {
+	if age = understate(age); age > 0 {
 		publishedBy := time.Now().Add(-age)
 		a.concerns = func(s *subscription) bool { return !s.began.After(publishedBy) }
 	}
@@ -161,7 +162,7 @@ func (all *subscribers) deliver(topic []byte, m *mesh.Message, age time.Duration
 func (all *subscribers) prepareGap() func(from transport.Node) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if len(all.gaps.cursors) == 0 {
+	if !all.gaps.hasCursors() {
 		return nil
 	}
 
@@ -189,19 +190,23 @@ func (all *subscribers) warnOf(slowTopics []string) {
 // push appends an arrival to a queue, and schedules the subscriptions that had nothing to read there. It returns the
 // topics of the subscriptions that have lost their queues to make room.
 func (all *subscribers) push(q *queue, a *arrival) (slowTopics []string) {
-	for _, c := range q.push(a, &all.arrivals) {
+	if !q.hasCursors() {
+		return nil
+	}
+
+	q.push(a, &all.arrivals)
+	for c := a.cursors.first; c != nil; c = c.next {
 		all.schedule(c.subscription)
 	}
 
 	for all.arrivals.bytes > maxQueued {
-		for _, s := range all.arrivals.oldest.waiting() {
-			all.dropped.Add(s.publications.remaining())
-			all.skipAll(s)
-			s.lost = s.gap != nil
+		s := all.arrivals.oldest.cursors.first.subscription
+		all.dropped.Add(s.publications.remaining())
+		all.skipAll(s)
+		s.lost = s.gap != nil
 
-			if n := len(slowTopics); n == 0 || slowTopics[n-1] != s.topic {
-				slowTopics = append(slowTopics, s.topic)
-			}
+		if n := len(slowTopics); n == 0 || slowTopics[n-1] != s.topic {
+			slowTopics = append(slowTopics, s.topic)
 		}
 	}
 	return slowTopics
