@@ -36,7 +36,7 @@ package tcpmesh
 //	doc.go               this overview
 //	mesh.go              the Mesh, and how it is made and started
 //	config.go            the defaults and the checks of its settings
-//	network.go           the machine's network, which tests replace
+//	network.go           the machine's network, or the program's own
 //	address.go           the address on which this node listens, and the one that it advertises
 //	stop.go              closing the mesh, after its handlers and queues have finished
 //	errors.go            refusals and other errors, and the advice that goes with them

@@ -18,6 +18,7 @@ func (c *Conn) Batch(buf *bytes.Buffer, f func() error) error {
 	c.batch = nil
 	if err == nil {
 		_, err = buf.WriteTo(c.Conn)
+		err = connError("write", err)
 	}
 	return err
 }
@@ -30,5 +31,6 @@ func (c *Conn) Write(b []byte) (int, error) {
 	}
 	c.batchMu.Unlock()
 
-	return c.Conn.Write(b)
+	n, err := c.Conn.Write(b)
+	return n, connError("write", err)
 }

@@ -13,8 +13,8 @@ const (
 	shortSegment = 1200
 	// maxUnsent limits the bytes that wait in the kernel, where a small message can't overtake.
 	maxUnsent = 128 << 10
-	// maxLinger is how long Linger waits at most for written data to arrive. It can be long, because Linger returns as
-	// soon as everything is delivered.
+	// maxLinger is how long Linger waits at most for written data to arrive. It can be long, because Linger usually
+	// returns as soon as everything is delivered.
 	maxLinger = time.Minute
 )
 
@@ -33,8 +33,12 @@ func (c *Conn) LimitUnsent() {
 	}
 }
 
-// delivered reports whether the other host has acknowledged everything, including the end.
+// delivered reports whether the other host has acknowledged everything, including the end. Only the kernel's own
+// connections can tell.
 func (c *Conn) delivered() (ok bool) {
+	if c.raw == nil {
+		return false
+	}
 	_ = c.raw.Control(func(fd uintptr) {
 		info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
 		ok = err == nil && info.State == unix.BPF_TCP_FIN_WAIT2

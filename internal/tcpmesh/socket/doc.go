@@ -4,6 +4,7 @@
 //   - A [Dialer] connects to the addresses behind a name (dial.go), and paces many dials (pace.go).
 //   - A [Gate] accepts connections, and limits those that are in their handshake (gate.go).
 //   - A [Conn] wraps either kind of connection, and hides the operating system (conn.go).
+//   - The errors of connections that the program supplies are translated into those of package net (supplied.go).
 //
-// All socket options are best effort. Connections that aren't TCP, as in tests, work without them.
+// All socket options are best effort. Connections that aren't a [net.TCPConn] work without them.
 package socket

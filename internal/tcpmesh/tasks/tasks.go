@@ -82,7 +82,7 @@ func (g *Group) Wait(timeout time.Duration) (busy []string) {
 		return len(busy) == 0 && g.own.Load() == 0
 	})
 	if !idle && len(busy) == 0 {
-		return []string{"a callback of Config.TLS, or the mesh itself"}
+		return []string{"a callback of Config.TLS, Config.DialContext, the listener of Config.Listen, or the mesh itself"}
 	}
 	return busy
 }

@@ -179,6 +179,9 @@ func (c *conn) CloseWrite() error {
 	return nil
 }
 
+// DeliversAfterClose tells a mesh that Close loses no data, so that a closed stream needn't wait for the other end.
+func (c *conn) DeliversAfterClose() {}
+
 // SetLinger with zero makes Close reset the connection, as it does for a net.TCPConn.
 func (c *conn) SetLinger(seconds int) error {
 	c.net.mu.Lock()
