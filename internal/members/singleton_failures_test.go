@@ -3,7 +3,9 @@ package members_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -13,6 +15,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -38,30 +41,84 @@ func TestStatusCountsEachFailureOfASingleton(t *testing.T) {
 	})
 }
 
-func TestRebalanceSparesAHealthyNodeIfTheFunctionFailsSlowly(t *testing.T) {
-	for _, timeout := range []time.Duration{30 * time.Second, 127 * time.Second} {
+func TestRebalanceRarelyInterruptsAHealthyNodeForASickOne(t *testing.T) {
+	for _, timeout := range []time.Duration{0, 30 * time.Second, 127 * time.Second, 5 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
-			sick := rank(3)[0]
-			var sickStarts, healthyStarts atomic.Int32
-			clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
+			sick := rank(2)[0]
+			var interruptions atomic.Int32
+			clustertest.Start(t, 2, clustertest.Options{Mesh: rareHeartbeats(), Setup: func(ctx context.Context, n *clustertest.Node) {
 				go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Rebalance: true, Run: func(ctx context.Context) error {
 					if n.Index == sick {
-						sickStarts.Add(1)
 						timing.Sleep(ctx, timeout)
 						return errors.New("the connect has timed out")
 					}
-					healthyStarts.Add(1)
 					<-ctx.Done()
+					interruptions.Add(1)
 					return nil
 				}})
 			}})
 
-			time.Sleep(5 * time.Minute)
-			before := healthyStarts.Load()
-			time.Sleep(20 * time.Minute)
-			if again := healthyStarts.Load() - before; sickStarts.Load() != 1 || again > 0 {
-				t.Errorf("with a timeout of %s, the sick node has started %d times, and the others %d more times; want 1 and 0",
-					timeout, sickStarts.Load(), again)
+			time.Sleep(time.Hour)
+			if got := interruptions.Load(); got != 3 {
+				t.Errorf("with a timeout of %s, the job was interrupted %d times in an hour; want 3", timeout, got)
+			}
+			if timeout > 0 && !long.Enabled() {
+				return
+			}
+			time.Sleep(23 * time.Hour)
+			if got := interruptions.Load(); got != 10 {
+				t.Errorf("with a timeout of %s, the job was interrupted %d times in a day; want 10", timeout, got)
+			}
+		})
+	}
+}
+
+// rareHeartbeats saves CPU time in tests that span hours.
+func rareHeartbeats() mesh.Config {
+	return mesh.Config{Heartbeat: time.Minute, DownAfter: 2 * time.Minute}
+}
+
+func TestRebalanceSpreadsSingletonsAgainAfterAnOutage(t *testing.T) {
+	for name, tt := range map[string]struct {
+		nodes          []int
+		outage, within time.Duration
+	}{
+		"an error on one node":   {[]int{0}, 2 * time.Second, 7 * time.Minute},
+		"an error on all nodes":  {[]int{0, 1, 2}, 2 * time.Second, 7 * time.Minute},
+		"an outage on one node":  {[]int{0}, 12 * time.Minute, 15 * time.Minute},
+		"an outage on all nodes": {[]int{0, 1, 2}, 12 * time.Minute, 15 * time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var down atomic.Bool
+			c := clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
+				run := func(ctx context.Context) error {
+					for ; ctx.Err() == nil; timing.Sleep(ctx, time.Second) {
+						if down.Load() && slices.Contains(tt.nodes, n.Index) {
+							timing.Sleep(ctx, 30*time.Second)
+							return errors.New("the connect has timed out")
+						}
+					}
+					return nil
+				}
+				for i := range 12 {
+					go n.RunSingleton(ctx, cluster.Singleton{Name: fmt.Sprint("job", i), Rebalance: true, Run: run})
+				}
+			}})
+			spread := func() (nodes []cluster.Node) {
+				for _, s := range c.Node(0).Status().Singletons {
+					nodes = append(nodes, s.RunsOn...)
+				}
+				return nodes
+			}
+
+			time.Sleep(2 * time.Minute) // too short to show that the function can work
+			before := spread()
+			down.Store(true)
+			time.Sleep(tt.outage)
+			down.Store(false)
+			time.Sleep(tt.within)
+			if after := spread(); len(before) != 12 || !slices.Equal(after, before) {
+				t.Errorf("%s after %s, the singletons run on %v; want %v", tt.within, name, after, before)
 			}
 		})
 	}
