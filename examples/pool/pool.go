@@ -33,8 +33,12 @@ func (p *Pool) Connect(ctx context.Context, node cluster.Node) error {
 		return nil
 	}
 
-	// Keep-alive probes notice a host that has died without closing the connection.
-	dialer := net.Dialer{KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second}}
+	dialer := net.Dialer{
+		// Short dials notice the end of an outage sooner than one long dial.
+		Timeout: 5 * time.Second,
+		// Keep-alive probes notice a host that has died without closing the connection.
+		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: time.Second},
+	}
 	conn, err := dialer.DialContext(ctx, "tcp", node.Addr())
 	if err != nil {
 		return err

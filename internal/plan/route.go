@@ -59,7 +59,7 @@ func (pl *Planner) updateRoutes() {
 }
 
 func (pl *Planner) routeGained(x *target) {
-	x.dials.failures, x.dials.hasWorked = 0, true
+	x.dials.failures, x.dials.needed, x.dials.hasWorked = 0, 0, true
 	x.dials.last.Failure = NoFailure // a refusal no longer holds
 	x.route.since = pl.now
 	pl.setTrigger(x, nodeReached)
