@@ -17,9 +17,9 @@ func (c Config) dialResult(n transport.Node, err error) plan.Result {
 		return plan.Result{Node: n}
 	}
 
-	addresses, ok := errors.AsType[contract.AddressErrors](err)
-	if !ok {
-		addresses = contract.AddressErrors{err}
+	addresses := []error{err}
+	if several, ok := errors.AsType[*contract.AddressErrors](err); ok {
+		addresses = several.All
 	}
 	return plan.Result{
 		Node: n, Err: err, Text: calls.Text(err), Advice: c.Advice(err),
@@ -34,7 +34,7 @@ func (c Config) dialResult(n transport.Node, err error) plan.Result {
 }
 
 // classify says how far a failed dial got. If the addresses behind a name differ, the one that got furthest decides.
-func classify(err error, addresses contract.AddressErrors) plan.Failure {
+func classify(err error, addresses []error) plan.Failure {
 	switch {
 	case errors.Is(err, contract.ErrUnwanted):
 		return plan.Unwanted
