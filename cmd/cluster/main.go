@@ -32,7 +32,8 @@
 //
 // It can check the default transport, the mesh, if the mesh uses CLUSTER_SECRET. With
 // certificates, without security, with memberlist or with your own connections, only the
-// checks of the source, the names and the ports apply. It also reports a certificate that
+// checks of the source, the names and the ports apply. Run it without CLUSTER_SECRET then, or
+// it reports a failed handshake even for a healthy node. It also reports a certificate that
 // has expired or doesn't allow clientAuth, and needs no secret for that. It expects a full mesh. For a
 // source without a URL, such as sqltable, list some nodes with static://.
 //
@@ -172,6 +173,10 @@ func parseArgs(args []string) (commandLine, error) {
 	}
 	if line.watch && line.command != "discover" {
 		return line, errors.New("-watch works only with discover")
+	}
+	if strings.TrimSpace(line.url) == "" {
+		return line, fmt.Errorf("got no nodes, and CLUSTER_TOPOLOGY isn't set; give their addresses, "+
+			"as in `cluster %s 10.0.0.1 10.0.0.2`, or a URL", line.command)
 	}
 	return line, nil
 }

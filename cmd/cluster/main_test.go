@@ -107,6 +107,20 @@ func TestDoctor(t *testing.T) {
 		},
 		{name: "alone", secret: testSecret, url: "static://" + alone, says: says{"links": alone}, noted: true},
 		{name: "no secret", cluster: "web", url: url, problems: []string{"secret"}, says: says{"secret": "CLUSTER_SECRET … openssl rand"}},
+		{name: "no secret, and a closed port", cluster: "web", url: url + "," + closed, problems: []string{"secret", "port " + closed}},
+		{
+			name: "own connections", url: "static://" + web + "," + closed, problems: []string{"port " + closed},
+			says: says{"node " + web: "your own connections"},
+		},
+		{
+			name: "only the doctor lacks the name", secret: testSecret, url: url,
+			problems: []string{"cluster name " + first, "cluster name " + second},
+			says:     says{"cluster name " + first: `the doctor with CLUSTER_NAME="web"`},
+		},
+		{
+			name: "a node lacks the name too", secret: testSecret, url: "static://" + foreign + "," + alone,
+			problems: []string{"cluster name " + foreign}, says: says{"cluster name " + foreign: wrongName},
+		},
 		{
 			name: "a short secret", secret: "abc", cluster: "web", url: url, problems: []string{"secret"},
 			says: says{"secret": "CLUSTER_SECRET … 3 … 16"},
@@ -139,7 +153,7 @@ func TestDoctor(t *testing.T) {
 		{
 			name: "another protocol", secret: testSecret, cluster: "web", url: "static://" + web,
 			problems: []string{"handshake " + web},
-			says:     says{"handshake " + web: "memberlist"},
+			says:     says{"handshake " + web: "4370 … HTTP … memberlist"},
 		},
 		{
 			name: "two nodes with one address", secret: testSecret, cluster: "web", url: "static://" + first + "," + impostor,
@@ -348,6 +362,7 @@ func TestUsage(t *testing.T) {
 	} {
 		expect(t, exitUsage, args, "usage: cluster discover")
 	}
+	expect(t, exitUsage, []string{"doctor"}, "CLUSTER_TOPOLOGY … cluster doctor 10.0.0.1")
 	expect(t, exitUsage, []string{"discover", "static://a?prot=1"}, `"prot"`, "static://HOSTS?NAME=VALUE", "port")
 }
 

@@ -37,6 +37,7 @@ type survey struct {
 	local  node   // the node on this host
 
 	withoutNetwork []cluster.Node // the names from sources that can't be limited to one address family
+	withoutSecret  bool           // the doctor has no valid secret, so config has a random one
 }
 
 // A node is what the doctor has learnt by contacting one address.
