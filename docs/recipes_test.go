@@ -1,0 +1,178 @@
+package docs_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/strategy/static"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// countUsers returns the number of users on each node.
+func countUsers(ctx context.Context, sup *cluster.Supervisor, count rpc.Method[string, int], room string) ([]int, error) {
+	members := sup.Members().All()
+	counts, errs := make([]int, len(members)), make([]error, len(members))
+	var calls sync.WaitGroup
+	for i, m := range members {
+		calls.Go(func() {
+			n, err := count.Call(ctx, sup, m.Node, room)
+			if !errors.Is(err, mesh.ErrNoNode) && !errors.Is(err, mesh.ErrStopping) {
+				counts[i], errs[i] = n, err
+			}
+		})
+	}
+	calls.Wait()
+	return counts, errors.Join(errs...)
+}
+
+func TestCallAllNodesDuringRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		count := rpc.Method[string, int]{Name: "count"}
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			must(t, count.Serve(n.Supervisor, func(context.Context, string) (int, error) { return 7, nil }))
+		}})
+		c.Delay(10 * time.Millisecond)
+		sup := c.Node(0).Supervisor
+		if counts, err := countUsers(t.Context(), sup, count, "lobby"); err != nil || !slices.Equal(counts, []int{7, 7, 7}) {
+			t.Errorf("got %v and %v; want 7 from each node", counts, err)
+		}
+
+		var skipped atomic.Bool
+		var callers sync.WaitGroup
+		for i := range 200 {
+			callers.Go(func() {
+				time.Sleep(time.Duration(i) * 5 * time.Millisecond)
+				counts, err := countUsers(t.Context(), sup, count, "lobby")
+				if err != nil {
+					t.Error(err)
+				}
+				skipped.CompareAndSwap(false, slices.Contains(counts, 0))
+			})
+		}
+		must(t, c.Stop(1))
+		c.Restart(1)
+		callers.Wait()
+		if !skipped.Load() {
+			t.Error("no call has met the restarting node")
+		}
+	})
+}
+
+// A runLog stands for the table in which a job notes its last run.
+type runLog struct {
+	mu   sync.Mutex
+	runs []time.Time
+}
+
+func (l *runLog) LastRun(ctx context.Context) (last time.Time, _ error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.runs) > 0 {
+		last = l.runs[len(l.runs)-1]
+	}
+	return last, ctx.Err()
+}
+
+func (l *runLog) SetLastRun(ctx context.Context, due time.Time) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.runs = append(l.runs, due)
+	return ctx.Err()
+}
+
+func TestJobCatchesUpAfterARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db := &runLog{}
+		var starts atomic.Int32
+		writeReport := func(ctx context.Context, _ time.Time) error {
+			starts.Add(1)
+			select {
+			case <-time.After(time.Minute):
+			case <-ctx.Done():
+			}
+			return ctx.Err()
+		}
+
+		run := func(ctx context.Context) error {
+			for ctx.Err() == nil {
+				due := time.Now().Truncate(time.Hour)
+				last, err := db.LastRun(ctx)
+				if err != nil {
+					return err
+				}
+				if last.Before(due) {
+					if err := writeReport(ctx, due); err != nil {
+						return err
+					}
+					if err := db.SetLastRun(ctx, due); err != nil {
+						return err
+					}
+				}
+
+				select {
+				case <-time.After(time.Until(due.Add(time.Hour))):
+				case <-ctx.Done():
+				}
+			}
+			return nil
+		}
+		c := clustertest.Start(t, 1, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
+			go n.RunSingleton(ctx, cluster.Singleton{Name: "report", Run: run})
+		}})
+
+		// Virtual time begins on a full hour. The first restart cuts a run short, and the second comes between two runs.
+		for _, wait := range []time.Duration{time.Hour + 30*time.Second, 5 * time.Minute} {
+			time.Sleep(wait)
+			must(t, c.Stop(0))
+			c.Restart(0)
+		}
+		time.Sleep(5 * time.Minute)
+		must(t, c.Stop(0))
+		if starts.Load() != 3 || len(db.runs) != 2 {
+			t.Errorf("the job has started %d times, and has finished the runs %v; want 3 starts and 2 runs", starts.Load(), db.runs)
+		}
+	})
+}
+
+func TestGatewayFindsTheOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sup := clustertest.Start(t, 3, clustertest.Options{}).Node(0)
+		var source static.Strategy
+		for _, m := range sup.Members().All() {
+			source.Hosts = append(source.Hosts, m.Node.Addr())
+		}
+
+		var current atomic.Value
+		current.Store(cluster.Members{})
+		update := func(nodes []cluster.Node) {
+			all := make([]cluster.Member, len(nodes))
+			for i, n := range nodes {
+				all[i] = cluster.Member{Node: n, State: cluster.Ready}
+			}
+			current.Store(cluster.NewMembers(all))
+		}
+		ownerOf := func(key string) (cluster.Member, error) { return current.Load().(cluster.Members).Owner(key) }
+		if owner, err := ownerOf("early"); err == nil {
+			t.Errorf("before the first list, the owner is %s; want an error", owner.Node)
+		}
+
+		go cluster.Watch(t.Context(), source, update, quiet())
+		time.Sleep(time.Second)
+		for i := range 20 {
+			got, err := ownerOf(fmt.Sprint(i))
+			if want, _ := sup.Owner(fmt.Sprint(i)); err != nil || got.Node != want.Node {
+				t.Errorf("the owner of %d is %s (%v); want %s", i, got.Node, err, want.Node)
+			}
+		}
+	})
+}
