@@ -3,12 +3,14 @@ package tcpmesh
 import (
 	"context"
 	"crypto/tls"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -17,6 +19,16 @@ import (
 const proveWithin = 10 * time.Second
 
 const nextSecret = "a secret of the second generation"
+
+func TestRefusalNamesBothClusters(t *testing.T) {
+	t.Parallel()
+	a := listen(t, func(c *mesh.Config) { c.Cluster = "shop" })
+	b := listen(t, func(c *mesh.Config) { c.Cluster = "chat" })
+	want := fmt.Sprintf(`CLUSTER_NAME … "chat" … %s … "shop" … %s`, b.Self(), a.Self())
+	if err := a.Connect(t.Context(), b.Self()); !texts.Has(fmt.Sprint(err), want) {
+		t.Errorf("got %v; want %q", err, want)
+	}
+}
 
 func TestRefusals(t *testing.T) {
 	t.Parallel()
