@@ -1,0 +1,23 @@
+// Package ownnet_test runs clusters on networks that the program supplies through mesh.Config: WireGuard inside the
+// process, a SOCKS5 proxy, and inherited listeners. It is a module of its own, so that the library doesn't depend on
+// WireGuard and gVisor. All traffic stays on loopback.
+package ownnet_test
+
+import (
+	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) {
+	testenv.Clear()
+	goleak.VerifyTestMain(m)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
