@@ -18,14 +18,14 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// countUsers returns the number of users on each node.
-func countUsers(ctx context.Context, sup *cluster.Supervisor, count rpc.Method[string, int], room string) ([]int, error) {
+// countUsers returns the number of users in the lobby on each node.
+func countUsers(ctx context.Context, sup *cluster.Supervisor, count rpc.Method[string, int]) ([]int, error) {
 	members := sup.Members().All()
 	counts, errs := make([]int, len(members)), make([]error, len(members))
 	var calls sync.WaitGroup
 	for i, m := range members {
 		calls.Go(func() {
-			n, err := count.Call(ctx, sup, m.Node, room)
+			n, err := count.Call(ctx, sup, m.Node, "lobby")
 			if !errors.Is(err, mesh.ErrNoNode) && !errors.Is(err, mesh.ErrStopping) {
 				counts[i], errs[i] = n, err
 			}
@@ -43,7 +43,7 @@ func TestCallAllNodesDuringRestarts(t *testing.T) {
 		}})
 		c.Delay(10 * time.Millisecond)
 		sup := c.Node(0).Supervisor
-		if counts, err := countUsers(t.Context(), sup, count, "lobby"); err != nil || !slices.Equal(counts, []int{7, 7, 7}) {
+		if counts, err := countUsers(t.Context(), sup, count); err != nil || !slices.Equal(counts, []int{7, 7, 7}) {
 			t.Errorf("got %v and %v; want 7 from each node", counts, err)
 		}
 
@@ -52,7 +52,7 @@ func TestCallAllNodesDuringRestarts(t *testing.T) {
 		for i := range 200 {
 			callers.Go(func() {
 				time.Sleep(time.Duration(i) * 5 * time.Millisecond)
-				counts, err := countUsers(t.Context(), sup, count, "lobby")
+				counts, err := countUsers(t.Context(), sup, count)
 				if err != nil {
 					t.Error(err)
 				}

@@ -1,11 +1,14 @@
 package web_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -23,6 +26,17 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
 )
+
+// A dial also fails if the node was reached, and has refused the secret.
+func TestPageDoesNotCallEveryFailedDialUnreachable(t *testing.T) {
+	script, err := os.ReadFile("page.js")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if label := regexp.MustCompile(`connect_failed: "[^"]*"`).Find(script); label == nil || bytes.Contains(label, []byte("reach")) {
+		t.Errorf("the event's label is %q; want one that fits a refusal too", label)
+	}
+}
 
 func TestMain(m *testing.M) {
 	testenv.Clear()
