@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -178,6 +179,13 @@ func TestFailedDialsOfTheProgramsDialler(t *testing.T) {
 		},
 		"a refusal":    {func(context.Context) error { return errOwn }, false, "DialContext"},
 		"as in SOCKS5": {func(context.Context) error { return &net.OpError{Op: "socks connect", Err: errOwn} }, false, "DialContext"},
+		"the proxy is down": {
+			func(context.Context) error { return fmt.Errorf("%w: %w", errOwn, syscall.ECONNREFUSED) }, false, "the proxy",
+		},
+		"the proxy's name is wrong": {
+			func(context.Context) error { return fmt.Errorf("%w: %w", errOwn, &net.DNSError{IsNotFound: true}) },
+			false, "the proxy",
+		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := testnet.NewNetwork(t).Boot("10.0.0.1").Config(mesh.Config{})
