@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -135,6 +136,39 @@ func TestCloseWriteOnBareConnections(t *testing.T) {
 		_ = dialled.Close()
 		if _, err := io.ReadAll(accepted); err != nil || time.Since(began) > 0 {
 			t.Errorf("after Close, the other end reads %v after %s; want EOF immediately", err, time.Since(began))
+		}
+	})
+}
+
+// A countedConn counts how often it is closed.
+type countedConn struct {
+	net.Conn
+
+	closes *atomic.Int32
+}
+
+func (c countedConn) Close() error {
+	c.closes.Add(1)
+	return c.Conn.Close()
+}
+
+// Without CloseWrite, only TLS can tell each end that the other has finished.
+func TestBareConnectionEndsOnceBothEndsHaveClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var closes atomic.Int32
+		network, c := testnet.NewNetwork(t), mesh.Config{Secrets: []string{bareSecret}}
+		ours := network.Boot("10.0.0.1").Config(c)
+		dial := ours.DialContext
+		ours.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			return countedConn{conn, &closes}, err
+		}
+		dialled, accepted := bareStream(t, ours, network.Boot("10.0.0.2").Config(c))
+
+		_, _ = dialled.Close(), accepted.Close()
+		time.Sleep(time.Second)
+		if closes.Load() == 0 {
+			t.Error("the connection is still open a second after both ends have closed the stream")
 		}
 	})
 }
