@@ -173,6 +173,42 @@ func TestBareConnectionEndsOnceBothEndsHaveClosed(t *testing.T) {
 	})
 }
 
+// An emptyListener returns neither a connection nor an error from its first Accept.
+type emptyListener struct {
+	net.Listener
+
+	called atomic.Bool
+}
+
+func (l *emptyListener) Accept() (conn net.Conn, err error) {
+	if l.called.Swap(true) {
+		conn, err = l.Listener.Accept()
+	}
+	return conn, err
+}
+
+func TestAcceptThatReturnsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := testnet.NewNetwork(t)
+		c := network.Boot("10.0.0.1").Config(mesh.Config{})
+		listen := c.Listen
+		c.Listen = func(ctx context.Context, network, addr string) (net.Listener, error) {
+			l, err := listen(ctx, network, addr)
+			return &emptyListener{Listener: l}, err
+		}
+		m, err := tcpmesh.Listen(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer m.Close()
+
+		other := listenBare(t, network.Boot("10.0.0.2").Config(mesh.Config{}))
+		if err := other.Connect(t.Context(), m.Self()); err != nil {
+			t.Errorf("the listener accepts nothing afterwards: %v", err)
+		}
+	})
+}
+
 // crypto/tls gives a connection up for good after an error that isn't a temporary net.Error.
 func TestStreamOnABareConnectionSurvivesADeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
