@@ -37,7 +37,7 @@ func BenchmarkUsers(b *testing.B) {
 		for _, system := range []string{"mesh", "NATS"} {
 			b.Run(name+"/system="+system, func(b *testing.B) {
 				// Each node gets the same share, so the count is a multiple of the nodes.
-				count := userNodes * max(1, int(8*loadTime.Seconds()*userRate/userNodes))
+				count := userNodes * max(1, int(4*loadTime.Seconds()*userRate/userNodes))
 				nodes, pids := startUsers(b, system, usersConfig{Count: count, Churn: churn})
 				round := func() {
 					for _, p := range nodes {
