@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -37,8 +36,7 @@ const (
 	// duplicate handshakes.
 	YieldDelay = 100 * time.Millisecond
 
-	gatherDelay = time.Millisecond // how long a dial waits, so that simultaneous dials are counted together
-	maxShort    = 4096             // how many addresses with timed-out handshakes a Dialer remembers
+	maxShort = 4096 // how many addresses with timed-out handshakes a Dialer remembers
 )
 
 // A Dialer makes a node's connections. Its methods may be called from any goroutine.
@@ -48,9 +46,7 @@ type Dialer struct {
 	// Handshakes counts the dials that have gone on to ask for a link. The mesh increments it.
 	Handshakes atomic.Int64
 
-	active atomic.Int64 // how many dials are waiting or in flight
-	// paced is true if dials must queue, because more than MaxUnpaced were active when the latest began.
-	paced   atomic.Bool
+	active  atomic.Int64 // how many dials are waiting or in flight
 	limiter limiter
 
 	mu sync.Mutex
@@ -77,16 +73,11 @@ var ErrBusy = fmt.Errorf("mesh: this node was busy dialling others: %w", context
 // Wait returns when a dial of addr may begin. first is the result of DialsFirst. Unless Wait fails, the
 // caller calls done when the dial is over, and says whether the dial has made a link.
 //
+// The dial queues if more than MaxUnpaced are active, or if ctx says that so many are about to be.
+//
 // Wait fails with ErrBusy if the dial would probably not end before the deadline of ctx.
 func (d *Dialer) Wait(ctx context.Context, addr string, first bool) (done func(linked bool), err error) {
-	d.paced.Store(d.active.Add(1) > MaxUnpaced)
-
-	// Let the dials that are due together be counted before any of them goes ahead.
-	runtime.Gosched()
-	if d.active.Load() > 1 {
-		time.Sleep(gatherDelay)
-	}
-	if !d.paced.Load() {
+	if d.active.Add(1) <= MaxUnpaced && contract.Dials(ctx) <= MaxUnpaced {
 		return func(bool) { d.active.Add(-1) }, nil
 	}
 

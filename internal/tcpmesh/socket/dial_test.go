@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
 )
 
 func TestOneOfEachPairDialsFirst(t *testing.T) {
@@ -38,21 +40,16 @@ func TestWaits(t *testing.T) {
 	}{
 		{hanging: 0},
 		{hanging: MaxUnpaced - 1, connected: true},
-		{hanging: 6 * Permits, first: true, want: 313 * time.Millisecond}, // one full lease, then shorter and shorter ones
-		{hanging: 6 * Permits, want: 313 * time.Millisecond},
-		{hanging: 6 * Permits, first: true, connected: true, want: 6 * baseLease},
-		{hanging: 120 * Permits, first: true, want: 898 * time.Millisecond},
+		{hanging: 6 * Permits, first: true, want: 312 * time.Millisecond}, // one full lease, then shorter and shorter ones
+		{hanging: 6 * Permits, want: 312 * time.Millisecond},
+		{hanging: 6 * Permits, first: true, connected: true, want: 6*baseLease - time.Microsecond},
+		{hanging: 120 * Permits, first: true, want: 897 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := NewDialer(func(context.Context, string, bool) (net.Conn, error) { return &net.TCPConn{}, nil })
-			if tt.hanging > 1 {
-				done, _ := d.Wait(t.Context(), "early", true) // so that the first hanging dial waits for the rest
-				time.AfterFunc(time.Nanosecond, func() { done(false) })
-			}
-
 			for i := range tt.hanging {
 				go func() {
-					d.Wait(t.Context(), strconv.Itoa(i), true)
+					d.Wait(contract.WithDials(t.Context(), tt.hanging), strconv.Itoa(i), true)
 					if tt.connected {
 						_, _, _ = d.Dial(t.Context(), strconv.Itoa(i))
 					}
@@ -62,7 +59,7 @@ func TestWaits(t *testing.T) {
 
 			began := time.Now()
 			d.Wait(t.Context(), "last", tt.first)
-			if took := time.Since(began); took < tt.want || took > tt.want+gatherDelay {
+			if took := time.Since(began); took < tt.want || took > tt.want+time.Millisecond {
 				t.Errorf("%+v: Wait took %s, want %s", tt, took, tt.want)
 			}
 			time.Sleep(time.Minute)
@@ -98,8 +95,8 @@ func TestSlowConnectsKeepTheirPermits(t *testing.T) {
 		began := time.Now()
 		done, _ := d.Wait(t.Context(), "second", false)
 		done(false)
-		if took := time.Since(began); took != gatherDelay+YieldDelay {
-			t.Errorf("with free permits, the side that isn't first waited for %s, want %s", took, gatherDelay+YieldDelay)
+		if took := time.Since(began); took != YieldDelay {
+			t.Errorf("with free permits, the side that isn't first waited for %s, want %s", took, YieldDelay)
 		}
 	})
 }
