@@ -10,42 +10,105 @@ import (
 	"github.com/libcluster-go/cluster/web"
 )
 
+// stream answers immediately, and writes "moved" if it is told to end within a minute.
+func stream(w http.ResponseWriter, r *http.Request) {
+	http.NewResponseController(w).Flush()
+	select {
+	case <-web.Moved(r.Context()):
+		fmt.Fprint(w, "moved")
+	case <-time.After(time.Minute):
+	}
+}
+
 func TestMoved(t *testing.T) {
-	drain := func(i int) func(*site) { return func(s *site) { s.Node(i).Drain(s.Context()) } }
+	const never = time.Hour
+	drain := func(nodes ...int) func(*site) {
+		return func(s *site) {
+			for _, i := range nodes {
+				s.Node(i).Drain(s.Context())
+			}
+		}
+	}
+	stop := func(i int) func(*site) { return func(s *site) { s.stop(i) } }
+	holdBack := func(i int) func(*site) { return func(s *site) { s.Node(i).SetReady(false) } }
+	lastOwnerDrains := func(s *site) {
+		s.Node(0).SetReady(false)
+		s.Node(2).SetReady(false)
+		time.Sleep(500 * time.Millisecond)
+		s.Node(1).Drain(s.Context())
+	}
+
 	for name, tt := range map[string]struct {
 		routed bool // from node 0 to node 1; otherwise the request stays on node 0
 		event  func(*site)
-		moves  bool
+		within time.Duration // the request ends after the delay, but at most after this time
 	}{
-		"this node drains":          {false, drain(0), true},
-		"this node stops":           {false, func(s *site) { s.stop(0) }, true},
-		"another node drains":       {false, drain(1), false},
-		"not ready, without a key":  {false, func(s *site) { s.Node(0).SetReady(false) }, false},
-		"the owner drains":          {true, drain(1), true},
-		"the entry drains":          {true, drain(0), true},
-		"a third node drains":       {true, drain(2), false},
-		"the key has another owner": {true, func(s *site) { s.Node(1).SetReady(false) }, true},
+		"this node drains":          {false, drain(0), time.Minute},
+		"this node stops":           {false, stop(0), time.Minute},
+		"another node drains":       {false, drain(1), never},
+		"not ready, without a key":  {false, holdBack(0), never},
+		"the owner drains":          {true, drain(1), 0},
+		"the last owner drains":     {true, lastOwnerDrains, time.Minute},
+		"the entry drains":          {true, drain(0), 10 * time.Second},
+		"the entry stops":           {true, stop(0), 10 * time.Second},
+		"the entry, then the owner": {true, drain(0, 1), 0},
+		"a third node drains":       {true, drain(2), never},
+		"the key has another owner": {true, holdBack(1), 0},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newSite(t, func(w http.ResponseWriter, r *http.Request) {
-					http.NewResponseController(w).Flush()
-					select {
-					case <-web.Moved(r.Context()):
-						fmt.Fprint(w, "moved")
-					case <-time.After(10 * time.Second):
+		for _, delay := range []time.Duration{0, 5 * time.Second, 30 * time.Second} {
+			t.Run(fmt.Sprint(name, "/", delay), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s, url := newSite(t, stream, withDelay(delay)), "http://example.com/"
+					if tt.routed {
+						url = s.room(1)
+					}
+					result := s.getLater(url)
+					tt.event(s)
+
+					got, want := <-result, min(delay, tt.within)
+					if tt.within == never {
+						want = time.Minute
+					}
+					if got.code != 200 || (got.body == "moved") == (tt.within == never) || got.took.Truncate(time.Second) != want {
+						t.Errorf("got %+v; want it to end after %s", got, want)
 					}
 				})
-				url := "http://example.com/"
-				if tt.routed {
-					url = s.room(1)
-				}
-				result := s.getLater(url)
-				tt.event(s)
-				if got := <-result; got.code != 200 || (got.body == "moved") != tt.moves {
-					t.Errorf("got %+v; want it moved: %t", got, tt.moves)
-				}
 			})
+		}
+	}
+}
+
+// A sticky balancer sends clients to a stopping node until it notices the stop.
+func TestRequestThatBeginsDuringTheDelayIsServed(t *testing.T) {
+	for routed, want := range map[bool]time.Duration{false: time.Second, true: 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s, url := newSite(t, stream, withDelay(5*time.Second)), "http://example.com/"
+			if routed {
+				url = s.room(1)
+			}
+			go s.Stop(0)
+			time.Sleep(4 * time.Second)
+			if got := s.get(0, url); got.body != "moved" || got.took.Truncate(time.Second) != want {
+				t.Errorf("got %+v; want it to end after %s", got, want)
+			}
+			if s.stop(0); s.log.String() != "" {
+				t.Error(s.log.String())
+			}
 		})
+	}
+}
+
+func TestRemovedEntryEndsRequestsWithoutDelay(t *testing.T) {
+	var took [2]time.Duration
+	for i, delay := range []time.Duration{0, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSite(t, func(_ http.ResponseWriter, r *http.Request) { <-web.Moved(r.Context()) }, withDelay(delay))
+			result := s.getLater(s.room(1))
+			s.list("10.0.0.2", "10.0.0.3")
+			took[i] = (<-result).took
+		})
+	}
+	if (took[1] - took[0]).Abs() > time.Second {
+		t.Errorf("without and with a delay, the request took %v", took)
 	}
 }
