@@ -42,16 +42,22 @@ type stoppingError struct{}
 func (stoppingError) Error() string { return "cluster: this node is stopping or has stopped" }
 func (stoppingError) Unwrap() error { return ErrStopped }
 
-// WaitMembers waits until at least n of the [Members] are ready. This node can be one of them. If ctx ends or the
-// supervisor stops first, the error says how many are ready.
+// WaitMembers waits until this node has joined the cluster, and at least n of the [Members] are ready. This node can be
+// one of them. If ctx ends or the supervisor stops first, the error says what is missing.
 //
-// If you start with SetReady(false), call SetReady(true) before WaitMembers. That avoids a deadlock in which every node
-// waits for the others to become ready.
+// A job that stays unready with SetReady(false) should call WaitMembers(ctx, 1) before it publishes. Once that returns,
+// the job has dialled every node that it knows of.
+//
+// If all nodes start with SetReady(false), call SetReady(true) before WaitMembers. That avoids a deadlock in which
+// every node waits for the others to become ready.
 //
 // If you use your own connections instead of the mesh, this node counts towards n only if you set [Topology.Self].
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
 	return s.wait(ctx, "too few members", func() ([]string, error) {
-		view := s.members.View()
+		view, own := s.members.View(), s.members.Readiness()
+		if view.Ready() >= n && own.Reason == transport.Joining {
+			return []string{"this node must join first, but " + own.Text}, nil
+		}
 		if view.Ready() >= n {
 			return nil, nil
 		}

@@ -1,0 +1,48 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+func TestHeldBackJobCanPublishAfterWaitMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const job = 3
+		var got atomic.Int64
+		c := clustertest.Start(t, 4, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			if n.Index == job {
+				n.SetReady(false)
+				return
+			}
+			_, err := n.Mesh().Subscribe("prices", mesh.Subscriber{Message: func(context.Context, mesh.Message) { got.Add(1) }})
+			must(t, err)
+		}})
+
+		// The job's first links are up immediately, but the one with node 2 takes three seconds.
+		must(t, c.Stop(job))
+		c.Cut(job, 2)
+		time.AfterFunc(3*time.Second, c.Heal)
+		sup := c.Restart(job)
+
+		soon, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := sup.WaitMembers(soon, 1); !errors.Is(err, context.DeadlineExceeded) || !texts.Has(err.Error(), "joined") {
+			t.Errorf("while a dial is running, WaitMembers returns %v", err)
+		}
+
+		must(t, sup.WaitMembers(t.Context(), 1))
+		must(t, sup.Mesh().Publish(t.Context(), "prices", nil))
+		must(t, c.Stop(job))
+		if time.Sleep(time.Second); got.Load() != 3 {
+			t.Errorf("%d of 3 nodes have got the message", got.Load())
+		}
+	})
+}
