@@ -3,14 +3,15 @@ package main
 import (
 	"context"
 	"embed"
-	"log"
+	"encoding/json"
+	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -19,31 +20,31 @@ import (
 var page embed.FS
 
 const (
-	socketPattern = "GET /rooms/{room}/socket"
-	allRooms      = "all" // the topic for lines that begin with /all
-	maxName       = 40    // the longest name of a user, in bytes
+	maxName  = 40 // the longest name of a user, in bytes
+	maxRooms = 20 // for each socket
 
-	// patience is the time between two pings, and the time that a browser gets to answer or to read.
+	// patience is the time between two pings, and the time that a browser gets to answer one.
 	patience = 10 * time.Second
 )
 
-func routes() []web.Route {
-	return []web.Route{{Pattern: socketPattern, Key: func(r *http.Request) string { return r.PathValue("room") }}}
+// A frame is one message on a WebSocket. A browser sends join, leave, typing, say and tell. It gets hello, online, say,
+// tell and gap.
+type frame struct {
+	Op     string `json:"op"`
+	To     string `json:"to,omitempty"` // a room; in a tell, a user
+	From   string `json:"from,omitempty"`
+	Text   string `json:"text,omitempty"`
+	Typing bool   `json:"typing,omitempty"`
+
+	Users map[string][]presence.Entry[status] `json:"users,omitempty"` // a user without entries has left
+	All   bool                                `json:"all,omitempty"`   // Users has everybody, and not only changes
 }
 
-type chat struct {
-	sup   *cluster.Supervisor
-	rooms rooms // the chat rooms that this node owns
-}
+type status struct{ Typing bool }
 
 func newChat(sup *cluster.Supervisor) (http.Handler, error) {
-	c := &chat{sup: sup}
-
-	// The rooms are spread over all nodes, so a line for all of them is published.
-	_, err := sup.Mesh().Subscribe(allRooms, mesh.Subscriber{
-		Message: func(_ context.Context, m mesh.Message) { c.rooms.sayEverywhere(string(m.Data)) },
-		Gap:     func(context.Context, cluster.Node) { c.rooms.sayEverywhere("You may have missed lines for all rooms.") },
-	})
+	// A browser that reconnects within five seconds doesn't appear to leave.
+	online, err := presence.New[status](sup, "chat", presence.Options{Linger: 5 * time.Second})
 	if err != nil {
 		return nil, err
 	}
@@ -51,78 +52,138 @@ func newChat(sup *cluster.Supervisor) (http.Handler, error) {
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", http.FileServerFS(page))
 	mux.Handle("GET /readyz", web.Handler(sup))
-	mux.HandleFunc(socketPattern, c.socket)
+	mux.HandleFunc("GET /socket", func(w http.ResponseWriter, r *http.Request) {
+		user := r.FormValue("name") // a real chat would check who the user is
+		if user == "" || len(user) > maxName {
+			http.Error(w, fmt.Sprintf("the name must have 1 to %d bytes", maxName), http.StatusBadRequest)
+			return
+		}
+		conn, err := websocket.Accept(w, r, nil)
+		if err != nil {
+			return // Accept has answered
+		}
+		b := &browser{mesh: sup.Mesh(), online: online, conn: conn, user: user, rooms: map[string]room{}}
+		_ = conn.Close(websocket.StatusPolicyViolation, fmt.Sprintf("%.100s", b.serve(r.Context()))) // unless it has ended
+	})
 	return mux, nil
 }
 
-// socket serves one browser, on the owner of its room. A real chat would check who the user is.
-func (c *chat) socket(w http.ResponseWriter, r *http.Request) {
-	room, name := r.PathValue("room"), r.FormValue("name")
-	if name == "" || len(name) > maxName {
-		http.Error(w, "the name must have 1 to 40 bytes", http.StatusBadRequest)
-		return
-	}
-	conn, err := websocket.Accept(w, r, nil)
-	if err != nil {
-		return // Accept has answered
-	}
+// A browser is one WebSocket. Only the goroutine in serve uses rooms.
+type browser struct {
+	mesh   *mesh.Mesh
+	online *presence.Tracker[status]
+	conn   *websocket.Conn
+	user   string
+	rooms  map[string]room
+}
 
-	u := &user{name: name, updates: make(chan update, 256)}
-	u.updates <- update{Node: string(c.sup.Mesh().Self())}
-	c.rooms.join(room, u)
-	defer c.rooms.leave(room, u)
+// A room is a browser's membership of a room.
+type room struct {
+	me    *presence.Tracked[status]
+	leave func()
+}
 
-	// web.Serve waits for this handler, and the handler for its reader, so both can still use the cluster.
-	gone := make(chan struct{})
-	go func() {
-		defer close(gone)
-		c.read(r.Context(), conn, room, name)
+// serve handles the browser's frames until the socket ends, or a frame is refused. All writes use the socket's context,
+// because the library closes the socket if the context of a running write ends.
+func (b *browser) serve(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer func() {
+		for _, r := range b.rooms {
+			r.leave()
+		}
 	}()
-	_ = conn.Close(write(r, conn, u, gone), "") // fails if the browser has gone
-	<-gone
-}
+	defer cancel()
+	go b.keepAlive(ctx)
 
-// read passes on a browser's lines until its connection ends.
-func (c *chat) read(ctx context.Context, conn *websocket.Conn, room, name string) {
-	for {
-		_, line, err := conn.Read(ctx)
-		if err != nil {
-			return
-		}
+	unsubscribe, err := b.subscribe(ctx, "tell/"+b.user)
+	if err != nil {
+		return err
+	}
+	defer unsubscribe()
 
-		text, toAll := strings.CutPrefix(string(line), "/all ")
-		if !toAll {
-			c.rooms.say(room, name+": "+text)
-		} else if err := c.sup.Mesh().Publish(ctx, allRooms, []byte(name+" to all rooms: "+text)); err != nil {
-			log.Print(err)
+	for err = wsjson.Write(ctx, b.conn, frame{Op: "hello", From: string(b.mesh.Self())}); err == nil; {
+		var f frame
+		if err = wsjson.Read(ctx, b.conn, &f); err == nil {
+			err = b.handle(ctx, f)
 		}
 	}
+	return err
 }
 
-// write sends a browser its updates, and returns why its connection should end.
-func write(r *http.Request, conn *websocket.Conn, u *user, gone <-chan struct{}) websocket.StatusCode {
-	pings := time.Tick(patience) // they find dead browsers, and keep a proxy from closing an idle connection
-	for {
-		var send func(context.Context) error
+func (b *browser) handle(ctx context.Context, f frame) error {
+	r, isIn := b.rooms[f.To]
+	switch {
+	case f.Op == "join" && !isIn && len(b.rooms) < maxRooms:
+		return b.join(ctx, f.To)
+	case f.Op == "leave" && isIn:
+		r.leave()
+		delete(b.rooms, f.To)
+		return nil
+	case f.Op == "typing" && isIn:
+		return r.me.Update(status{Typing: f.Typing})
+	case f.Op == "say" && isIn, f.Op == "tell":
+		data, _ := json.Marshal(frame{Op: f.Op, To: f.To, From: b.user, Text: f.Text}) // strings can't fail
+		return b.mesh.Publish(ctx, f.Op+"/"+f.To, data)
+	}
+	return fmt.Errorf("can't %s %q", f.Op, f.To)
+}
+
+// subscribe passes a topic on to the browser. A browser that doesn't read blocks only its own subscriptions.
+func (b *browser) subscribe(ctx context.Context, topic string) (unsubscribe func(), err error) {
+	return b.mesh.Subscribe(topic, mesh.Subscriber{
+		Message: func(_ context.Context, m mesh.Message) { _ = b.conn.Write(ctx, websocket.MessageText, m.Data) },
+		Gap:     func(context.Context, cluster.Node) { _ = wsjson.Write(ctx, b.conn, frame{Op: "gap"}) },
+	})
+}
+
+// join subscribes before it tracks the user, so that the user hears everybody who sees the user online.
+func (b *browser) join(ctx context.Context, name string) error {
+	unsubscribe, err := b.subscribe(ctx, "say/"+name)
+	if err != nil {
+		return err
+	}
+	me, err := b.online.Track(name, b.user, status{})
+	if err != nil {
+		unsubscribe()
+		return err
+	}
+
+	inRoom, stopWatching := context.WithCancel(ctx)
+	watched := make(chan struct{})
+	go func() {
+		defer close(watched)
+		first := true
+		for users := range b.online.Watch(inRoom, name) {
+			_ = wsjson.Write(ctx, b.conn, frame{Op: "online", To: name, Users: users, All: first}) // serve notices a failure
+			first = false
+		}
+	}()
+
+	b.rooms[name] = room{me: me, leave: func() {
+		unsubscribe()
+		_ = me.Update(status{}) // or the user would seem to type while the entry lingers
+		me.Untrack()
+		stopWatching()
+		<-watched // or a late list could follow the first one after the next join
+	}}
+	return nil
+}
+
+// keepAlive closes the socket when the browser is dead, or should connect to another node. The pings also keep a proxy
+// from closing an idle socket.
+func (b *browser) keepAlive(ctx context.Context) {
+	for err := error(nil); err == nil; {
 		select {
-		case <-web.Moved(r.Context()):
-			return websocket.StatusServiceRestart
-		case <-gone:
-			return websocket.StatusNormalClosure
-		case <-pings:
-			send = conn.Ping
-		case next, ok := <-u.updates:
-			if !ok {
-				return websocket.StatusTryAgainLater
-			}
-			send = func(ctx context.Context) error { return wsjson.Write(ctx, conn, next) }
-		}
-
-		ctx, cancel := context.WithTimeout(r.Context(), patience)
-		err := send(ctx)
-		cancel()
-		if err != nil {
-			return websocket.StatusGoingAway
+		case <-ctx.Done():
+			return
+		case <-web.Moved(ctx):
+			_ = b.conn.Close(websocket.StatusServiceRestart, "") // fails if the browser has gone
+			return
+		case <-time.After(patience):
+			limit, cancel := context.WithTimeout(ctx, patience)
+			err = b.conn.Ping(limit)
+			cancel()
 		}
 	}
+	_ = b.conn.CloseNow() // fails if the ping has closed it
 }

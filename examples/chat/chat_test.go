@@ -3,8 +3,11 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +15,7 @@ import (
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -22,112 +26,159 @@ func start(t *testing.T) *clustertest.Cluster {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.Serve(&http.Server{Handler: handler}, web.Options{Routes: routes()})
+		n.Serve(&http.Server{Handler: handler}, web.Options{Delay: 5 * time.Second})
 	}})
 }
 
-// roomOf returns a room that node i owns.
-func roomOf(c *clustertest.Cluster, i int) string {
-	for room := 0; ; room++ {
-		if owner, _ := c.Node(i).Owner(fmt.Sprint(room)); owner.Self {
-			return fmt.Sprint(room)
-		}
-	}
+// A tab keeps what the page would show.
+type tab struct {
+	t    *testing.T
+	conn *websocket.Conn
+
+	mu     sync.Mutex
+	lobby  map[string][]presence.Entry[status]
+	events []string // since the last call of expect
 }
 
-// A browser keeps what the page would show. Read its fields after synctest.Wait.
-type browser struct {
-	conn   *websocket.Conn
-	online []string
-	lines  []string
-	closed websocket.StatusCode
-}
-
-func join(t *testing.T, entry *clustertest.Node, room, name string) *browser {
+// dial joins the lobby, but doesn't read yet.
+func dial(t *testing.T, entry *clustertest.Node, name string) *tab {
 	t.Helper()
-	url := "ws://example.com/rooms/" + room + "/socket?name=" + name
-	conn, _, err := websocket.Dial(t.Context(), url, &websocket.DialOptions{HTTPClient: entry.Client()}) //nolint:bodyclose // conn has it
+	options := &websocket.DialOptions{HTTPClient: entry.Client()}
+	conn, _, err := websocket.Dial(t.Context(), "ws://example.com/socket?name="+name, options) //nolint:bodyclose // conn has it
 	if err != nil {
 		t.Fatal(err)
 	}
-
-	b := &browser{conn: conn}
-	go func() {
-		for {
-			var next update
-			switch err := wsjson.Read(t.Context(), conn, &next); {
-			case err != nil:
-				b.closed = websocket.CloseStatus(err)
-				return
-			case next.Online != nil:
-				b.online = next.Online
-			case next.Line != "":
-				b.lines = append(b.lines, next.Line)
-			}
-		}
-	}()
-	synctest.Wait()
+	t.Cleanup(func() { conn.CloseNow() })
+	b := &tab{t: t, conn: conn, lobby: map[string][]presence.Entry[status]{}}
+	b.send(frame{Op: "join", To: "lobby"})
 	return b
 }
 
-func (b *browser) say(t *testing.T, line string) {
+func open(t *testing.T, entry *clustertest.Node, name string) *tab {
 	t.Helper()
-	if err := b.conn.Write(t.Context(), websocket.MessageText, []byte(line)); err != nil {
-		t.Fatal(err)
-	}
-	synctest.Wait()
+	b := dial(t, entry, name)
+	go b.read()
+	return b
 }
 
-func expect(t *testing.T, got []string, want ...string) {
-	t.Helper()
-	if !slices.Equal(got, want) {
-		t.Errorf("the page shows %q, want %q", got, want)
+func (b *tab) read() {
+	for err := error(nil); err == nil; {
+		var f frame
+		err = wsjson.Read(b.t.Context(), b.conn, &f)
+		b.mu.Lock()
+		switch {
+		case err != nil:
+			b.events = append(b.events, websocket.CloseStatus(err).String())
+		case f.Op == "online" && f.To == "lobby":
+			for user, entries := range f.Users {
+				if b.lobby[user] = entries; entries == nil {
+					delete(b.lobby, user)
+					b.events = append(b.events, user+" left")
+				}
+			}
+		case f.Op == "say", f.Op == "tell":
+			b.events = append(b.events, fmt.Sprintf("%s to %s: %.10s", f.From, f.To, f.Text))
+		case f.Op == "gap":
+			b.events = append(b.events, "gap")
+		}
+		b.mu.Unlock()
 	}
 }
 
-func TestRooms(t *testing.T) {
+func (b *tab) send(f frame) {
+	b.t.Helper()
+	if err := wsjson.Write(b.t.Context(), b.conn, f); err != nil {
+		b.t.Fatal(err)
+	}
+	time.Sleep(200 * time.Millisecond)
+}
+
+// expect checks the lobby's users, of which those who type have a star, and the new events without repetitions.
+func (b *tab) expect(users string, events ...string) {
+	b.t.Helper()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	names := slices.Sorted(maps.Keys(b.lobby))
+	for i, name := range names {
+		if slices.ContainsFunc(b.lobby[name], func(e presence.Entry[status]) bool { return e.Value.Typing }) {
+			names[i] += "*"
+		}
+	}
+	if got := slices.Compact(b.events); strings.Join(names, " ") != users || !slices.Equal(got, events) {
+		b.t.Errorf("the page shows %v and %q; want %q and %q", names, got, users, events)
+	}
+	b.events = nil
+}
+
+func TestRoomsDirectMessagesAndTyping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t)
-		alice, bob := join(t, c.Node(0), roomOf(c, 1), "alice"), join(t, c.Node(2), roomOf(c, 1), "bob")
-		carol := join(t, c.Node(0), roomOf(c, 2), "carol")
+		ada, phone, bob := open(t, c.Node(0), "ada"), open(t, c.Node(1), "ada"), open(t, c.Node(2), "bob")
 		time.Sleep(time.Minute) // several pings
 
-		alice.say(t, "hello")
-		alice.say(t, "/all lunch")
-		expect(t, bob.lines, "alice: hello", "alice to all rooms: lunch")
-		expect(t, carol.lines, "alice to all rooms: lunch")
-		expect(t, bob.online, "alice", "bob")
+		ada.send(frame{Op: "join", To: "go"})
+		bob.send(frame{Op: "join", To: "go"})
+		bob.send(frame{Op: "say", To: "go", Text: "hello"})
+		bob.send(frame{Op: "tell", To: "ada", Text: "psst"})
+		bob.send(frame{Op: "typing", To: "lobby", Typing: true})
+		ada.expect("ada bob*", "bob to go: hello", "bob to ada: psst")
+		phone.expect("ada bob*", "bob to ada: psst")
+		bob.expect("ada bob*", "bob to go: hello")
 
-		alice.conn.CloseNow()
-		synctest.Wait()
-		expect(t, bob.online, "bob")
+		bob.send(frame{Op: "leave", To: "lobby"})
+		ada.send(frame{Op: "say", To: "lobby", Text: "bye"})
+		ada.expect("ada bob", "ada to lobby: bye")
+		time.Sleep(5 * time.Second)
+		ada.expect("ada", "bob left")
+
+		bob.send(frame{Op: "say", To: "lobby", Text: "refused"})
+		bob.expect("ada bob*", "StatusPolicyViolation")
+		ada.expect("ada")
 	})
 }
 
-func TestRestart(t *testing.T) {
-	for name, stops := range map[string]int{"alice's entry": 0, "the owner": 1} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := start(t)
-				room := roomOf(c, 1)
-				alice, bob := join(t, c.Node(0), room, "alice"), join(t, c.Node(2), room, "bob")
+func TestRestartAndCrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := start(t)
+		ada, bob := open(t, c.Node(0), "ada"), open(t, c.Node(1), "bob")
 
-				if err := c.Stop(stops); err != nil {
-					t.Error(err)
-				}
-				synctest.Wait()
-				if alice.closed != websocket.StatusServiceRestart || (bob.closed != 0) != (stops == 1) {
-					t.Fatalf("alice's socket has the status %v, and bob's %v", alice.closed, bob.closed)
-				}
-				if bob.closed != 0 {
-					bob = join(t, c.Node(2), room, "bob")
-				}
-				expect(t, bob.online, "bob")
+		go c.Stop(1)
+		time.Sleep(4 * time.Second)
+		bob.expect("ada bob")
+		time.Sleep(3 * time.Second)
+		bob.expect("ada bob", "StatusServiceRestart")
 
-				join(t, c.Node(2), room, "alice").say(t, "back again")
-				expect(t, bob.online, "alice", "bob")
-				expect(t, bob.lines, "alice: back again")
-			})
-		})
-	}
+		open(t, c.Node(2), "bob").send(frame{Op: "say", To: "lobby", Text: "back"})
+		time.Sleep(time.Minute)
+		ada.expect("ada bob", "bob to lobby: back")
+
+		c.Crash(2)
+		time.Sleep(6 * time.Second)
+		ada.expect("ada", "gap", "bob left")
+	})
+}
+
+func TestBrowserThatDoesntRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := start(t)
+		ada, dead, slow := open(t, c.Node(0), "ada"), dial(t, c.Node(0), "dead"), dial(t, c.Node(0), "slow")
+		long := frame{Op: "say", To: "lobby", Text: strings.Repeat("x", 30_000)}
+		for range 100 { // more than the sockets hold
+			if err := wsjson.Write(t.Context(), ada.conn, long); err != nil {
+				t.Fatal(err)
+			}
+		}
+		ada.send(frame{Op: "say", To: "lobby", Text: "last"})
+		ada.expect("ada dead slow", "ada to lobby: xxxxxxxxxx", "ada to lobby: last")
+
+		// Leaving a room cancels the context of the blocked subscriber, which must not close the socket.
+		slow.send(frame{Op: "leave", To: "lobby"})
+		go slow.read()
+		ada.send(frame{Op: "tell", To: "slow", Text: "psst"})
+		slow.expect("ada dead slow", "ada to lobby: xxxxxxxxxx", "ada to slow: psst")
+
+		time.Sleep(2*patience + 5*time.Second)
+		ada.expect("ada", "slow left", "dead left")
+		dead.conn.CloseNow()
+	})
 }

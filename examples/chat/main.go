@@ -1,12 +1,11 @@
-// Command chat is a chat for browsers, with rooms and a list of who is online. A route takes each WebSocket to
-// the node that owns its room, so a room is ordinary state in one process. The nodes on one machine find each
-// other. Run this in several terminals, in this directory, with different ports:
+// Command chat is a chat for browsers, with rooms, direct messages, and lists of who is online and who is typing. Each
+// browser has one WebSocket, on whichever node it reaches. Start a node in this directory:
 //
-//	export CLUSTER_SECRET=a-secret-for-trying-it-out CLUSTER_BIND=127.0.0.1:0
-//	go run . -http 127.0.0.1:8081
+//	CLUSTER_SECRET=a-secret-for-trying-it-out CLUSTER_BIND=127.0.0.1:0 go run . -http 127.0.0.1:8081
 //
-// Open http://127.0.0.1:8081/ in one window and another node in a second. Then stop the node that has the room.
-// The room moves, and the browsers connect again. Nothing is stored, so they miss what is said in between.
+// Open http://127.0.0.1:8081/. Then start more nodes with other ports, which find each other, and open one window for
+// each. Stop a node and start it again: its browsers reconnect, and nobody sees them leave if that takes less than five
+// seconds. Nothing is stored, so they miss what is said in between. docs/realtime.md explains the code.
 package main
 
 import (
@@ -48,5 +47,5 @@ func run(addr string, delay time.Duration) error {
 		return err
 	}
 	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: 16 << 10}
-	return web.Serve(ctx, sup, server, web.Options{Delay: delay, Routes: routes()})
+	return web.Serve(ctx, sup, server, web.Options{Delay: delay})
 }
