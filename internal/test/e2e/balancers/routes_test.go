@@ -10,8 +10,10 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"os"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -202,4 +204,41 @@ func TestSilentOwner(t *testing.T) {
 		})
 	}
 	requests.Wait()
+}
+
+// A socket moves when its entry stops, when its room moves away, and when the room comes back.
+func TestWebSocketsBehindAStickyBalancer(t *testing.T) {
+	s := newSite(t, 3, 5*time.Second)
+	s.startBalancer("HAProxy", strings.Replace(configOf(t, "HAProxy"), "balance roundrobin", "balance source", 1))
+
+	var reconnections [30]atomic.Int64
+	var clients sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	defer clients.Wait()
+	defer cancel()
+	for room := range reconnections {
+		conn := s.dialSocket(s.front, room).conn
+		clients.Go(func() {
+			for ctx.Err() == nil {
+				for err := error(nil); conn != nil && err == nil; {
+					_, _, err = conn.Read(ctx)
+				}
+				time.Sleep(100 * time.Millisecond)
+				reconnections[room].Add(1)
+				conn, _, _ = websocket.Dial(ctx, fmt.Sprintf("ws://%s/rooms/%d/socket", s.front, room), nil) //nolint:bodyclose // conn has it
+			}
+		})
+	}
+
+	for i := range s.nodes { // one of them is the entry of all sockets
+		s.restart(i)
+		time.Sleep(4 * time.Second) // until HAProxy uses the node again
+		var counts []int64
+		for room := range reconnections {
+			counts = append(counts, reconnections[room].Swap(0))
+		}
+		if t.Logf("in the restart of node %d, the sockets reconnected %v times", i, counts); slices.Max(counts) > 3 {
+			t.Error("want at most 3")
+		}
+	}
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Package members_test checks owners and singletons with five real processes and default settings.
+// Package members_test checks owners, singletons and presence with real processes and default settings.
 package members_test
 
 import (
@@ -38,6 +38,7 @@ func TestMain(m *testing.M) {
 	child.Main(workerRole, runWorker)
 	child.Main(streamerRole, runStreamer)
 	child.Main(counterRole, runCounter)
+	child.Main(lobbyRole, runLobby)
 	testenv.Clear()
 	os.Exit(m.Run())
 }

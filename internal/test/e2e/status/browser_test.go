@@ -1,4 +1,4 @@
-// Package status_test opens the status page in headless Chromium.
+// Package status_test opens the status page and examples/chat in headless Chromium.
 package status_test
 
 import (
@@ -47,7 +47,7 @@ type page struct {
 	faults []string
 }
 
-// open opens the status page that a server serves.
+// open opens a page, which must load nothing from other addresses.
 func open(t *testing.T, browser context.Context, url string, s screen) *page {
 	t.Helper()
 	p := &page{T: t}
@@ -83,6 +83,7 @@ func (p *page) fault(what string) {
 
 func (p *page) do(steps ...chromedp.Action[chromedp.Void]) {
 	p.Helper()
+	defer time.AfterFunc(time.Minute, p.close).Stop() // a step would wait forever for a missing element
 	if err := chromedp.Do(p.ctx, steps...); err != nil {
 		p.Fatal(err)
 	}

@@ -1,0 +1,213 @@
+//go:build linux
+
+package status_test
+
+import (
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/libcluster-go/cluster/internal/test/child"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
+)
+
+const repository = "../../../.."
+
+// A chat is three processes of examples/chat.
+type chat struct {
+	*testing.T
+
+	binary string
+	env    []string
+	delay  string
+	addrs  []string // of the nodes' HTTP servers, and then a free one for a balancer
+	nodes  [3]*program.Program
+}
+
+// find returns the group of a pattern in a file of the repository.
+func (c *chat) find(file, pattern string) string {
+	c.Helper()
+	text, err := os.ReadFile(filepath.Join(repository, file))
+	match := regexp.MustCompile(pattern).FindSubmatch(text)
+	if match == nil {
+		c.Fatalf("nothing in %s matches %s: %v", file, pattern, err)
+	}
+	return string(match[1])
+}
+
+// startChat starts the nodes with the command in the example's comment.
+func startChat(t *testing.T, delay string) *chat {
+	t.Helper()
+	c := &chat{T: t, binary: filepath.Join(t.TempDir(), "chat"), delay: delay}
+	build := exec.Command("go", "build", "-C", repository+"/examples/chat", "-buildvcs=false", "-o", c.binary, ".")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+
+	c.env = strings.Fields(c.find("examples/chat/main.go", `(?m)^//\t(.*) go run \. -http \S+$`))
+	c.env = append(c.env, "XDG_RUNTIME_DIR="+t.TempDir()) // so that no other chat on this machine is found
+	var err error
+	if c.addrs, err = child.FreeAddrs(len(c.nodes) + 1); err != nil {
+		t.Fatal(err)
+	}
+	for i := range c.nodes {
+		c.start(i)
+	}
+	return c
+}
+
+func (c *chat) start(i int) {
+	c.Helper()
+	cmd := exec.Command(c.binary, "-http", c.addrs[i], "-delay", c.delay)
+	cmd.Env = c.env
+	c.nodes[i] = program.Start(c.T, fmt.Sprint("node ", i), cmd)
+	c.nodes[i].Await(time.Now().Add(time.Minute), program.Ready)
+}
+
+func (c *chat) restart(i int) {
+	c.Helper()
+	c.nodes[i].Stop(syscall.SIGTERM)
+	c.start(i)
+}
+
+// enter opens the chat in a browser of its own, and logs in.
+func (c *chat) enter(addr, name string, s screen) *page {
+	c.Helper()
+	p := open(c.T, launch(c.T), "http://"+addr+"/", s)
+	p.do(chromedp.SendKeys(chromedp.CSS("[name=name]"), name+"\n"), chromedp.WaitVisible(chromedp.CSS("#online button")))
+	return p
+}
+
+func (p *page) awaitText(id, want string) {
+	p.Helper()
+	p.await(want, fmt.Sprintf("document.getElementById(%q).innerText.includes(%q)", id, want))
+}
+
+func (p *page) awaitOnline(want string) {
+	p.Helper()
+	p.await(want, fmt.Sprintf(`[...document.querySelectorAll("#online button")].map(b => b.textContent).join(" ") === %q`, want))
+}
+
+func (p *page) enterText(id, text string) {
+	p.Helper()
+	p.do(chromedp.SendKeys(chromedp.CSS("#"+id), text))
+}
+
+func (p *page) click(selector string) {
+	p.Helper()
+	p.do(chromedp.Click(chromedp.CSS(selector)))
+}
+
+func TestChat(t *testing.T) {
+	c := startChat(t, "0s")
+	ada, bob := c.enter(c.addrs[0], "ada", screen{"light", 900}), c.enter(c.addrs[1], "bob", screen{"dark", 900})
+	cyd := c.enter(c.addrs[2], "cyd", screen{"light", 390})
+	for _, p := range []*page{ada, bob, cyd} {
+		p.awaitOnline("ada bob cyd")
+	}
+
+	ada.enterText("room", "go\n")
+	bob.enterText("room", "go\n")
+	bob.awaitOnline("ada bob")
+	ada.click("#rooms button:first-child")
+	bob.enterText("text", "Has anybody tried the new release?\n")
+	ada.awaitText("rooms", "#go (1)")
+	bob.click("#rooms button:first-child")
+
+	ada.enterText("text", "Good morning! Who is coming to lunch?\n")
+	cyd.awaitText("lines", "ada: Good morning!")
+	cyd.enterText("text", "I am. Half past twelve?\n")
+	ada.awaitText("lines", "cyd: I am.")
+	bob.click("#online button:first-child")
+	bob.enterText("text", "I'll bring the cake for Cyd's birthday.\n")
+	ada.awaitText("lines", "bob to you: I'll bring the cake")
+	cyd.enterText("text", "And where")
+	ada.awaitText("typing", "cyd is typing")
+	ada.check("chat")
+	bob.check("chat-dark")
+	cyd.check("chat-phone")
+	if text := evaluate[string](cyd, "document.body.innerText"); strings.Contains(text, "cake") || strings.Contains(text, "release") {
+		t.Errorf("cyd sees what is meant for others:\n%s", text)
+	}
+
+	c.nodes[2].Kill()
+	ada.awaitOnline("ada bob")
+	ada.awaitText("lines", "You may have missed")
+	cyd.awaitText("state", "Connecting again")
+	ada.check("chat-after-a-kill")
+	cyd.check("chat-without-a-node")
+
+	evaluate[bool](ada, `window.bobLeft = false, new MutationObserver(() => bobLeft ||= !online.innerText.includes("bob"))
+		.observe(online, {childList: true}), true`)
+	c.restart(1)
+	c.start(2)
+	bob.awaitOnline("ada bob cyd")
+	cyd.awaitOnline("ada bob cyd")
+	cyd.enterText("text", "?\n")
+	bob.awaitText("lines", "cyd: And where?")
+	bob.enterText("text", "At the usual place.\n")
+	ada.awaitText("lines", "bob: At the usual place.")
+	time.Sleep(6 * time.Second) // until the entry on bob's old node has gone
+	if evaluate[bool](ada, "bobLeft") {
+		t.Error("ada has seen bob leave during the restart")
+	}
+	bob.check("chat-after-a-restart")
+
+	bob.click("#leave")
+	bob.awaitOnline("ada bob")
+	ada.awaitOnline("ada cyd")
+}
+
+// startHAProxy runs the guide's configuration, but sends each client to one node for as long as that node is ready.
+func (c *chat) startHAProxy() (addr string) {
+	c.Helper()
+	addr = c.addrs[3]
+	config := strings.NewReplacer(
+		"bind :80", "bind "+addr, "balance roundrobin", "balance source", "/debug/cluster/readyz", "/readyz",
+		"10.0.0.1:8080", c.addrs[0], "10.0.0.2:8080", c.addrs[1], "10.0.0.3:8080", c.addrs[2],
+	).Replace(c.find("docs/load-balancers.md", "(?s)```haproxy\n(.*?)```"))
+	file := filepath.Join(c.TempDir(), "haproxy.cfg")
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil || !strings.Contains(config, "balance source") {
+		c.Fatalf("writing %q: %v", config, err)
+	}
+
+	program.Start(c.T, "HAProxy", exec.Command("haproxy", "-db", "-f", file))
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+		if response, err := http.Get("http://" + addr); err == nil {
+			response.Body.Close()
+			break
+		}
+	}
+	return addr
+}
+
+func TestChatBehindAStickyBalancer(t *testing.T) {
+	c := startChat(t, "5s")
+	ada, bob := c.enter(c.startHAProxy(), "ada", screen{"light", 900}), c.enter(c.addrs[3], "bob", screen{"light", 900})
+	evaluate[bool](ada, `window.sockets = 0, WebSocket = class extends WebSocket { constructor(url) { super(url); sockets++ } }, true`)
+
+	node := regexp.MustCompile(`[\d.]+:\d+`).FindString(evaluate[string](ada, "state.innerText"))
+	for i, p := range c.nodes {
+		if strings.Contains(p.Log(), "advertise="+node) {
+			c.restart(i)
+		}
+	}
+	time.Sleep(4 * time.Second) // until HAProxy uses the node again
+
+	bob.awaitOnline("ada bob")
+	bob.enterText("text", "still here\n")
+	ada.awaitText("lines", "bob: still here")
+	sockets := evaluate[int](ada, "sockets")
+	if t.Logf("the browser has reconnected %d times", sockets); sockets < 1 || sockets > 2 {
+		t.Error("want once or twice")
+	}
+}
