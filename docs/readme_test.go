@@ -12,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -30,6 +31,19 @@ func TestGreeting(t *testing.T) {
 		reply, err := greet.CallOwner(ctx, sup, "room:42", "Ada") // runs on the owner of room:42
 		if reply != "hello, Ada" {
 			t.Errorf("got %q, %v", reply, err)
+		}
+	})
+}
+
+func TestPresence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		online, err := presence.New[Status](clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor, "chat", presence.Options{})
+		must(t, err)
+		me, err := online.Track("lobby", "ada", Status{Typing: false}) // until me.Untrack()
+		users := online.List("lobby")                                  // on all nodes
+		must(t, err)
+		if me.Untrack(); len(users["ada"]) != 1 {
+			t.Errorf("got %v", users)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package presence_test
 
 import (
+	"fmt"
 	"runtime"
 	"testing"
 	"testing/synctest"
@@ -17,27 +18,31 @@ func liveHeap() int {
 	return int(stats.HeapAlloc)
 }
 
-func TestNewNodeLearnsALargeRoom(t *testing.T) {
+func TestNewNodeLearnsManyEntries(t *testing.T) {
 	long.Test(t)
 	const entries = 100_000
-	synctest.Test(t, func(t *testing.T) {
-		c, online := start(t, 2, 0)
-		must(0, c.Stop(1))
-		c.Delay(25 * time.Millisecond)
-		fill(online[0], "user-", entries)
-
-		before, began := liveHeap(), time.Now()
-		c.Restart(1)
-		for online[1].Count("lobby") < entries {
-			if time.Sleep(10 * time.Millisecond); time.Since(began) > 10*time.Second {
-				t.Fatalf("the new node has %d entries", online[1].Count("lobby"))
+	for rooms, limit := range map[int]int{1: 200, entries: 600} {
+		synctest.Test(t, func(t *testing.T) {
+			c, online := start(t, 2, 0)
+			must(0, c.Stop(1))
+			c.Delay(25 * time.Millisecond)
+			for i := range entries {
+				must(online[0].Track(fmt.Sprint("room-", i%rooms), fmt.Sprint("user-", i), i))
 			}
-		}
 
-		each := (liveHeap() - before) / entries
-		t.Logf("with a round trip of 50 ms, it took %s; a copied entry takes %d bytes", time.Since(began), each)
-		if each > 200 {
-			t.Error("want at most 200 bytes")
-		}
-	})
+			before, began := liveHeap(), time.Now()
+			c.Restart(1)
+			for online[1].Count(fmt.Sprint("room-", rooms-1)) < entries/rooms { // the last entry is in that room
+				if time.Sleep(10 * time.Millisecond); time.Since(began) > 10*time.Second {
+					t.Fatal("the new node hasn't learned all entries")
+				}
+			}
+
+			each := (liveHeap() - before) / entries
+			t.Logf("in %d rooms, with a round trip of 50 ms, it took %s; a copied entry takes %d bytes", rooms, time.Since(began), each)
+			if each > limit {
+				t.Errorf("want at most %d bytes", limit)
+			}
+		})
+	}
 }

@@ -37,7 +37,7 @@ func TestSettingsHasEachOptionAndField(t *testing.T) {
 	for _, e := range exports(t) {
 		name := e.String()
 		isOption := strings.HasPrefix(e.name, "With") && !strings.Contains(e.name, ".")
-		isField := regexp.MustCompile(`^(mesh\.Config|web\.Options|keyed\.Options)\.`).MatchString(name)
+		isField := regexp.MustCompile(`^(mesh\.Config|web\.Options|keyed\.Options|presence\.Options)\.`).MatchString(name)
 		if !isOption && !isField {
 			continue
 		}
@@ -138,6 +138,8 @@ func defaultsOfTheCode(t *testing.T) map[string]string {
 		"The longest wait before a node starts alone":  named("internal/async/timing/timing.go", "CacheTimeout"),
 		"The timeout of a polled lookup":               named("strategy/poll.go", "minTimeout"),
 		"The pause of a singleton":                     named("internal/contract/snapshot.go", "MinTakeoverDelay"),
+		"The time that a lost peer's users":            named("presence/peers.go", "outageLinger"),
+		"The time that a long request stays":           named("web/moved.go", "maxForwarderDelay"),
 		"The wait of a routed request":                 named("web/router.go", "defaultOwnerTimeout"),
 		"The time for handlers to finish":              named("web/serve.go", "defaultStopTimeout"),
 		"The longest `Stop`, if something is stuck":    stop,
@@ -151,6 +153,7 @@ func defaultsOfTheCode(t *testing.T) map[string]string {
 		// The code uses these fields as they are, so their defaults are their zero values.
 		"Insecure":                    "false",
 		"cluster.Singleton.Rebalance": "false",
+		"presence.Options.Linger":     "0",
 		"web.Options.Delay":           "0",
 	}
 }

@@ -132,7 +132,8 @@ func TestChat(t *testing.T) {
 	ada.awaitText("lines", "bob to you: I'll bring the cake")
 	cyd.enterText("text", "And where")
 	ada.awaitText("typing", "cyd is typing")
-	ada.check("chat")
+	ada.do(chromedp.EmulateViewport(900, 330))
+	ada.check("chat") // the picture of docs/realtime.md
 	bob.check("chat-dark")
 	cyd.check("chat-phone")
 	if text := evaluate[string](cyd, "document.body.innerText"); strings.Contains(text, "cake") || strings.Contains(text, "release") {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
@@ -45,6 +46,8 @@ func main() {
 	})
 	sup, _ := cluster.New(topologies)
 	values, _ := keyed.New(sup, "values", keyed.Options[int]{})
+	online, _ := presence.New[int](sup, "online", presence.Options{})
+	fmt.Println(online.Track, online.Watch)
 	method := rpc.Method[string, int]{Name: "method"}
 
 	fmt.Println(&canary{}, cluster.Start, cluster.Watch, cluster.Poll, sup.RunSingleton, sup.Status)

@@ -1,0 +1,345 @@
+// These are the recipes of realtime.md. Its code for WebSockets is that of examples/chat.
+
+package docs_test
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/presence"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/web"
+)
+
+// A priceCopy is a node's copy of one row of a slow database, whose version is all that matters here.
+type priceCopy struct {
+	mu             sync.Mutex
+	stored, copied int
+	failures       int // how many of the next loads fail
+}
+
+// Load reads the database immediately, but takes a second to replace the copy.
+func (p *priceCopy) Load(context.Context) error {
+	p.mu.Lock()
+	snapshot := p.stored
+	p.mu.Unlock()
+	time.Sleep(time.Second)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.failures > 0 {
+		p.failures--
+		return errors.New("the database is down")
+	}
+	p.copied = snapshot
+	return nil
+}
+
+func (p *priceCopy) ApplyIfNewer(data []byte) {
+	version, _ := strconv.Atoi(string(data))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.copied = max(p.copied, version)
+}
+
+func follow(ctx context.Context, sup *cluster.Supervisor, prices *priceCopy) error {
+	loaded := make(chan struct{})
+	defer close(loaded)
+	unsubscribe, err := sup.Mesh().Subscribe("prices", mesh.Subscriber{
+		Message: func(_ context.Context, m mesh.Message) {
+			<-loaded // or the first load could overwrite this change
+			prices.ApplyIfNewer(m.Data)
+		},
+		Gap: func(ctx context.Context, _ cluster.Node) {
+			<-loaded
+			for ctx.Err() == nil && prices.Load(ctx) != nil {
+				time.Sleep(time.Second)
+			}
+		},
+	})
+	if err != nil {
+		return err
+	}
+	if err := prices.Load(ctx); err != nil {
+		unsubscribe()
+		return err
+	}
+	return nil
+}
+
+func TestLoadsOverwriteNoChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, prices := clustertest.Start(t, 3, clustertest.Options{}), new(priceCopy)
+		store := func(version, failures int) {
+			prices.mu.Lock()
+			defer prices.mu.Unlock()
+			prices.stored, prices.failures = version, failures
+		}
+		changeDuringALoad := func(version int) {
+			time.Sleep(500 * time.Millisecond)
+			store(version, 0)
+			must(t, c.Node(1).Mesh().Publish(t.Context(), "prices", fmt.Append(nil, version)))
+		}
+		expect := func(version int) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			prices.mu.Lock()
+			defer prices.mu.Unlock()
+			if prices.copied != version {
+				t.Errorf("the copy has version %d; want %d", prices.copied, version)
+			}
+		}
+
+		go changeDuringALoad(1)
+		must(t, follow(t.Context(), c.Node(0).Supervisor, prices))
+		expect(1)
+
+		c.Crash(2)
+		changeDuringALoad(2)
+		expect(2)
+
+		store(3, 5) // and the node crashes before it publishes
+		c.Crash(1)
+		expect(3)
+	})
+}
+
+func publishFromAJob(ctx context.Context, sup *cluster.Supervisor) error {
+	sup.SetReady(false) // the job must own no keys
+	if err := sup.Start(); err != nil {
+		return err
+	}
+	defer sup.Stop() // sends what is still queued
+	if err := sup.WaitMembers(ctx, 1); err != nil {
+		return err
+	}
+	return sup.Mesh().Publish(ctx, "changed", []byte("prices"))
+}
+
+func TestJobReachesAllNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network, hosts := clustertest.NewNetwork(t), []cluster.Node{"10.0.0.1", "10.0.0.2", "10.0.0.3"}
+		newNode := func(ip string) *cluster.Supervisor {
+			topologies := []cluster.Topology{{Name: "web", Strategy: polling(services{"web": hosts})}}
+			sup, err := cluster.New(topologies, cluster.WithMesh(network.Host(ip, mesh.Config{})), quiet())
+			must(t, err)
+			t.Cleanup(sup.Stop)
+			return sup
+		}
+		got := make(chan struct{}, len(hosts))
+		for _, ip := range hosts {
+			sup := newNode(string(ip))
+			_, err := sup.Mesh().Subscribe("changed", mesh.Subscriber{Message: func(context.Context, mesh.Message) { got <- struct{}{} }})
+			must(t, errors.Join(err, sup.Start()))
+		}
+		time.Sleep(time.Minute)
+
+		network.Cut("10.0.0.9", "10.0.0.3")
+		time.AfterFunc(time.Second, network.Heal)
+		must(t, publishFromAJob(t.Context(), newNode("10.0.0.9")))
+		if time.Sleep(time.Second); len(got) != len(hosts) {
+			t.Errorf("%d nodes have got the message", len(got))
+		}
+	})
+}
+
+func say(ctx context.Context, sup *cluster.Supervisor, counters *keyed.Map[int], room, text string) (err error) {
+	var number int
+	err = counters.Do(ctx, room, func(n *int) error { *n++; number = *n; return nil })
+	if err == nil {
+		err = sup.Mesh().Publish(ctx, "say/"+room, fmt.Appendf(nil, "%d %s", number, text))
+	}
+	return err
+}
+
+func TestNumbersGiveOneOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var counters [2]*keyed.Map[int]
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			var err error
+			counters[n.Index], err = keyed.New(n.Supervisor, "counters", keyed.Options[int]{})
+			must(t, err)
+		}})
+		got := make(chan string, 3)
+		_, err := c.Node(0).Mesh().Subscribe("say/lobby", mesh.Subscriber{
+			Message: func(_ context.Context, m mesh.Message) { got <- string(m.Data) },
+		})
+		must(t, err)
+
+		must(t, say(t.Context(), c.Node(1).Supervisor, counters[1], "lobby", "a"))
+		must(t, c.Restart(1).WaitReady(t.Context()))
+		must(t, say(t.Context(), c.Node(1).Supervisor, counters[1], "lobby", "b"))
+		must(t, say(t.Context(), c.Node(0).Supervisor, counters[0], "lobby", "c"))
+		lines := []string{<-got, <-got, <-got}
+		if slices.Sort(lines); !slices.Equal(lines, []string{"1 a", "2 b", "3 c"}) {
+			t.Errorf("got %q", lines)
+		}
+	})
+}
+
+type Status struct{ Typing bool }
+
+func TestWhoIsOnline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sup := clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor
+		online, err := presence.New[Status](sup, "chat", presence.Options{Linger: 5 * time.Second})
+		must(t, err)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		users := map[string]bool{}
+		stay := func() error {
+			me, err := online.Track("lobby", "ada", Status{Typing: false})
+			if err != nil {
+				return err
+			}
+			defer me.Untrack()
+
+			for changed := range online.Watch(ctx, "lobby") { // first everybody, and then only the users that have changed
+				for user, entries := range changed {
+					users[user] = len(entries) > 0 // a user without entries has left
+				}
+			}
+			return nil
+		}
+		if must(t, stay()); !users["ada"] {
+			t.Errorf("got %v", users)
+		}
+	})
+}
+
+type service struct {
+	sup     *cluster.Supervisor
+	viewers *presence.Tracker[struct{}]
+}
+
+func (s *service) events(w http.ResponseWriter, r *http.Request) {
+	user, document := r.FormValue("user"), r.FormValue("document")
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+
+	events := make(chan string) // unbuffered, because each subscription has a queue already
+	pass := func(ctx context.Context, name string, value any) {
+		data, _ := json.Marshal(value) // JSON has no line breaks, which would end the event
+		select {
+		case events <- fmt.Sprintf("event: %s\ndata: %s\n\n", name, data):
+		case <-ctx.Done(): // the handler has returned
+		}
+	}
+
+	unsubscribe, err := s.sup.Mesh().Subscribe("user/"+user, mesh.Subscriber{
+		Message: func(ctx context.Context, m mesh.Message) { pass(ctx, "notification", string(m.Data)) },
+		Gap:     func(ctx context.Context, _ cluster.Node) { pass(ctx, "reload", nil) },
+	})
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	defer unsubscribe()
+
+	me, err := s.viewers.Track(document, user, struct{}{})
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	defer me.Untrack()
+	go func() {
+		for range s.viewers.Watch(ctx, document) { // for a large room, send only the changes
+			pass(ctx, "viewers", slices.Sorted(maps.Keys(s.viewers.List(document))))
+		}
+	}()
+
+	w.Header().Set("Content-Type", "text/event-stream")
+	control := http.NewResponseController(w)
+	for event := "retry: 1000\n\n"; ; { // the browser must reconnect well within Linger
+		control.SetWriteDeadline(time.Now().Add(15 * time.Second)) // longer than the time between pings
+		if _, err := io.WriteString(w, event); err != nil || control.Flush() != nil {
+			return
+		}
+		select {
+		case event = <-events:
+		case <-time.After(10 * time.Second):
+			event = ": ping\n\n"
+		case <-web.Moved(ctx):
+			return
+		}
+	}
+}
+
+// openEvents opens an event stream, and returns a function that returns the data of the new events, without repetitions.
+func openEvents(t *testing.T, n *clustertest.Node, user string) (news func() string) {
+	t.Helper()
+	response, err := n.Client().Get("http://example.com/?document=plan&user=" + user) //nolint:bodyclose // in Cleanup
+	must(t, err)
+	t.Cleanup(func() { response.Body.Close() })
+
+	data := make(chan string, 100)
+	go func() {
+		for lines := bufio.NewScanner(response.Body); lines.Scan(); {
+			if value, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
+				data <- value
+			}
+		}
+		data <- "end"
+	}()
+	return func() string {
+		var all []string
+		for time.Sleep(time.Second); len(data) > 0; {
+			all = append(all, <-data)
+		}
+		return strings.Join(slices.Compact(all), " ")
+	}
+}
+
+func TestEventStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			viewers, err := presence.New[struct{}](n.Supervisor, "viewers", presence.Options{Linger: 5 * time.Second})
+			must(t, err)
+			s := &service{n.Supervisor, viewers}
+			n.Serve(&http.Server{Handler: http.HandlerFunc(s.events)}, web.Options{Delay: 5 * time.Second})
+		}})
+		expect := func(news func() string, want string) {
+			t.Helper()
+			if got := news(); got != want {
+				t.Errorf("got %s; want %s", got, want)
+			}
+		}
+
+		ada := openEvents(t, c.Node(0), "ada")
+		expect(ada, `["ada"]`)
+		bob := openEvents(t, c.Node(1), "bob")
+		expect(bob, `["ada","bob"]`)
+		time.Sleep(time.Minute)
+		ctx, sup := t.Context(), c.Node(2)
+		err := sup.Mesh().Publish(ctx, "user/ada", []byte("Your report is ready."))
+		must(t, err)
+		expect(ada, `["ada","bob"] "Your report is ready."`)
+
+		c.Restart(1)
+		expect(bob, "end")
+		openEvents(t, c.Node(2), "bob")
+		time.Sleep(time.Minute)
+		expect(ada, `["ada","bob"]`)
+
+		c.Crash(2)
+		time.Sleep(5 * time.Second)
+		expect(ada, `null ["ada"]`)
+	})
+}
