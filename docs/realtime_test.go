@@ -285,7 +285,7 @@ func (s *service) events(w http.ResponseWriter, r *http.Request) {
 // openEvents opens an event stream, and returns a function that returns the data of the new events, without repetitions.
 func openEvents(t *testing.T, n *clustertest.Node, user string) (news func() string) {
 	t.Helper()
-	response, err := n.Client().Get("http://example.com/?document=plan&user=" + user) //nolint:bodyclose // in Cleanup
+	response, err := n.Client().Get("http://example.com/?document=plan&user=" + user)
 	must(t, err)
 	t.Cleanup(func() { response.Body.Close() })
 

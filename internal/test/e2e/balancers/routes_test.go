@@ -217,7 +217,7 @@ func TestWebSocketsBehindAStickyBalancer(t *testing.T) {
 	defer clients.Wait()
 	defer cancel()
 	for room := range reconnections {
-		conn := s.dialSocket(s.front, room).conn
+		conn, address := s.dialSocket(s.front, room).conn, fmt.Sprintf("ws://%s/rooms/%d/socket", s.front, room)
 		clients.Go(func() {
 			for ctx.Err() == nil {
 				for err := error(nil); conn != nil && err == nil; {
@@ -225,7 +225,7 @@ func TestWebSocketsBehindAStickyBalancer(t *testing.T) {
 				}
 				time.Sleep(100 * time.Millisecond)
 				reconnections[room].Add(1)
-				conn, _, _ = websocket.Dial(ctx, fmt.Sprintf("ws://%s/rooms/%d/socket", s.front, room), nil) //nolint:bodyclose // conn has it
+				conn, _, _ = websocket.Dial(ctx, address, nil) //nolint:bodyclose // conn has it
 			}
 		})
 	}

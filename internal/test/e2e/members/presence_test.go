@@ -98,7 +98,8 @@ func startLobby(t *testing.T, linger, reconnectAfter time.Duration) *lobby {
 	for user := range lobbyUsers {
 		l.running.Go(func() {
 			for node := user % lobbyNodes; t.Context().Err() == nil; {
-				r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, fmt.Sprint("http://", addrs[lobbyNodes+node], "/", user), nil)
+				url := fmt.Sprint("http://", addrs[lobbyNodes+node], "/", user)
+				r, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 				r.Close = true
 				response, err := http.DefaultClient.Do(r)
 				if err == nil {
