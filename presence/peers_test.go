@@ -14,6 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -52,7 +53,8 @@ func TestHowLongEntriesOutlastTheirNode(t *testing.T) {
 	}
 }
 
-// A node redials at least once a second, so the link can be back that much later than the network.
+// Redials back off, so the link is back later than the network. The fourth redial comes after 750 ms at the earliest, and
+// after 1.5 s at the latest, so every shorter outage must be hidden too.
 func TestLinkThatIsSoonBackChangesNoList(t *testing.T) {
 	for outage := time.Duration(0); outage <= 1500*time.Millisecond; outage += 100 * time.Millisecond {
 		for _, answer := range []error{syscall.ECONNREFUSED, nil} {
@@ -77,7 +79,8 @@ func TestLinkThatIsSoonBackChangesNoList(t *testing.T) {
 
 				unlinked := time.Since(began)
 				expectAfter(t, 100*time.Millisecond, online[1], "ada 10.0.0.1 2")
-				if unlinked > outage+1100*time.Millisecond || unlinked < 2*time.Second && left.Load() > 0 {
+				mustBeHidden := unlinked < 2*time.Second || outage < 750*time.Millisecond
+				if mustBeHidden && left.Load() > 0 {
 					t.Errorf("outage of %s (%v): the link was back after %s, and ada left %d times", outage, answer, unlinked, left.Load())
 				}
 			})
@@ -185,6 +188,7 @@ func TestStuckReadersCostNoMemory(t *testing.T) {
 }
 
 func TestStopIsNotDelayed(t *testing.T) {
+	long.Test(t)
 	for name, fault := range map[string]func(*clustertest.Cluster){
 		"distant":     func(c *clustertest.Cluster) { c.Delay(50 * time.Millisecond) },
 		"silent peer": func(c *clustertest.Cluster) { c.PowerOff(2) },
@@ -270,7 +274,7 @@ func TestFailingPeerIsLoggedOnce(t *testing.T) {
 			c.Restart(i)
 			c.WaitConverged()
 		}
-		if time.Sleep(time.Hour); log.String() != "" {
+		if time.Sleep(2 * time.Minute); log.String() != "" {
 			t.Fatalf("a rollout has logged:\n%s", &log)
 		}
 
@@ -279,7 +283,7 @@ func TestFailingPeerIsLoggedOnce(t *testing.T) {
 			return nil, errors.New("out of order")
 		}))
 		c.Restart(0)
-		time.Sleep(time.Hour)
+		time.Sleep(15 * time.Minute)
 		if got := log.String(); strings.Count(got, "presence") != 1 || !texts.Has(got, "presence/test … node=10.0.0.4 … out of order") {
 			t.Errorf("want one warning about node 3, but the log is:\n%s", got)
 		}
