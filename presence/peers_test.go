@@ -258,6 +258,21 @@ func TestSmallMaxMessageBlocksNothing(t *testing.T) {
 	}
 }
 
+// JSON makes some names six times as long. That must not shrink the pages so far that a legal value no longer fits.
+func TestEscapedNamesCostNoValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{MaxMessage: 8 << 10}})
+		from := must(presence.New[string](c.Node(0).Supervisor, "test", presence.Options{}))
+		to := must(presence.New[string](c.Node(1).Supervisor, "test", presence.Options{}))
+		name, large := strings.Repeat("<", 255), strings.Repeat("x", 4094)
+		for range 30 {
+			must(from.Track(name, name, ""))
+		}
+		must(from.Track("lobby", name, large))
+		expectAfter(t, time.Second, to, name+" 10.0.0.1 "+large)
+	})
+}
+
 func TestFailingPeerIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log texts.Buffer
