@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"regexp"
 	"time"
 
 	"github.com/coder/websocket"
@@ -20,7 +21,6 @@ import (
 var page embed.FS
 
 const (
-	maxName  = 40 // the longest name of a user, in bytes
 	maxRooms = 20 // for each socket
 
 	// patience is the time between two pings, and the time that a browser gets to answer one.
@@ -49,13 +49,14 @@ func newChat(sup *cluster.Supervisor) (http.Handler, error) {
 		return nil, err
 	}
 
+	validName := regexp.MustCompile(`^[\w-]{1,40}$`) // the page can whisper only to such names
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", http.FileServerFS(page))
 	mux.Handle("GET /readyz", web.Handler(sup))
 	mux.HandleFunc("GET /socket", func(w http.ResponseWriter, r *http.Request) {
-		user := r.FormValue("name") // a real chat would check who the user is
-		if user == "" || len(user) > maxName {
-			http.Error(w, fmt.Sprintf("the name must have 1 to %d bytes", maxName), http.StatusBadRequest)
+		user := r.FormValue("name") // a real chat would check who the user is, and limit the rate of frames
+		if !validName.MatchString(user) {
+			http.Error(w, "the name must have 1 to 40 ASCII letters, digits, - or _", http.StatusBadRequest)
 			return
 		}
 		conn, err := websocket.Accept(w, r, nil)

@@ -137,6 +137,23 @@ func TestRoomsDirectMessagesAndTyping(t *testing.T) {
 	})
 }
 
+// The page would take a whisper to such a name for a message to the whole room, or to somebody else.
+func TestBadNamesAreRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := start(t).Node(0).Client()
+		for _, name := range []string{"", "zo%C3%AB", "ada+bob", "ada%0A", "%FF", strings.Repeat("a", 41)} {
+			response, err := client.Get("http://example.com/socket?name=" + name)
+			if err != nil {
+				t.Fatal(err)
+			}
+			response.Body.Close()
+			if response.StatusCode != http.StatusBadRequest {
+				t.Errorf("the name %q gets %s; want 400", name, response.Status)
+			}
+		}
+	})
+}
+
 func TestRestartAndCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := start(t)
