@@ -230,7 +230,7 @@ type service struct {
 }
 
 func (s *service) events(w http.ResponseWriter, r *http.Request) {
-	user, document := r.FormValue("user"), r.FormValue("document")
+	user, document := r.FormValue("user"), r.FormValue("document") // a real service would check who the user is
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 
