@@ -1,6 +1,9 @@
 package topics
 
-import "github.com/libcluster-go/cluster/transport/mesh"
+import (
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
 
 // This file has the queues of subscribers.go. They have no lock of their own.
 //
@@ -9,7 +12,7 @@ import "github.com/libcluster-go/cluster/transport/mesh"
 
 // An arrival is a publication or a gap in a queue.
 type arrival struct {
-	message mesh.Message // a gap has only From
+	message mesh.Message // the publication, or the result of gapFrom
 	size    int          // the memory that the arrival takes, in bytes
 	// concerns reports whether a subscription is old enough to get the arrival. Nil means that all get it.
 	concerns func(*subscription) bool
@@ -22,6 +25,11 @@ type arrival struct {
 	number       uint64   // how many arrivals all queues together had before it
 	older, newer *arrival // its neighbours among the arrivals of all queues
 }
+
+// gapFrom returns the message that stands for a gap. Unlike a publication, it has no subject.
+func gapFrom(node transport.Node) mesh.Message { return mesh.Message{From: node} }
+
+func isGap(m *mesh.Message) bool { return m.Subject == "" }
 
 // isFor reports whether a subscription gets an arrival, or passes over it.
 func (a *arrival) isFor(s *subscription) bool { return a.concerns == nil || a.concerns(s) }

@@ -16,9 +16,9 @@ import (
 
 // This file gives each subscription its own queue, so that a slow subscriber costs only itself.
 //
-// A link never calls a subscriber. It appends each publication to the queue of the topic, and goes on. All
-// subscriptions of a topic read that one queue, each with its own cursor, so a publication is stored once however many
-// wait for it. It is freed when the last cursor has passed it (queue.go).
+// A link never calls a subscriber. It appends each publication to a queue that the subscriptions of its topic share,
+// and goes on. A subscription's own queue is really a cursor in that shared queue, so a publication is stored once
+// however many wait for it. It is freed when the last cursor has passed it (queue.go).
 //
 // A gap concerns all topics, so gaps have one more queue, in which each subscription with a Gap function has a second
 // cursor. Publications and gaps are numbered as they arrive. A worker takes whichever of a subscription's two cursors
@@ -168,7 +168,7 @@ func (all *subscribers) prepareGap() func(from transport.Node) {
 
 	begun := all.begun
 	return func(from transport.Node) {
-		a := &arrival{message: mesh.Message{From: from}, size: arrivalOverhead}
+		a := &arrival{message: gapFrom(from), size: arrivalOverhead}
 		a.concerns = func(s *subscription) bool { return s.number < begun }
 
 		all.mu.Lock()
@@ -218,12 +218,11 @@ func (all *subscribers) skipAll(s *subscription) {
 	s.gaps.moveTo(nil, &all.arrivals)
 }
 
-// take removes the publication or gap that a subscription gets next. A gap is a message without a subject. take reports
-// false if nothing waits.
+// take removes the publication or gap that a subscription gets next. It reports false if nothing waits.
 func (all *subscribers) take(s *subscription) (_ mesh.Message, ok bool) {
 	if s.lost {
 		s.lost = false
-		return mesh.Message{From: all.options.Inbox.Self()}, true
+		return gapFrom(all.options.Inbox.Self()), true // which stands for any node
 	}
 
 	for c := s.nextCursor(); c != nil; c = s.nextCursor() {

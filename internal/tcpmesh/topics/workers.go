@@ -97,7 +97,7 @@ func (all *subscribers) reschedule(s *subscription) {
 	all.schedule(s)
 }
 
-// call calls a subscriber with a publication, or with a gap if m has no subject. It logs a panic.
+// call calls a subscriber with a publication or a gap. It logs a panic.
 func (all *subscribers) call(s *subscription, m *mesh.Message) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -106,7 +106,7 @@ func (all *subscribers) call(s *subscription, m *mesh.Message) {
 		}
 	}()
 
-	if m.Subject == "" {
+	if isGap(m) {
 		s.gap(s.ctx, m.From)
 	} else {
 		_, _ = s.message(s.ctx, m)
