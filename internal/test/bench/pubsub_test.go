@@ -27,11 +27,9 @@ func BenchmarkPublish(b *testing.B) {
 		defer m.Close()
 
 		l := load{senders: 1, size: 64, send: func(data []byte) error { return m.Publish(ctx, subject, data) }}
-		var nodes []transport.Node
-		for i := range subscribers {
-			p := start(b, "mesh subscriber", nodes)
-			nodes = append(nodes, receive[transport.Node](b, p))
-			must(b, m.Connect(ctx, nodes[i]))
+		for range subscribers {
+			p := start(b, "mesh subscriber", m.Self())
+			must(b, m.Connect(ctx, receive[transport.Node](b, p)))
 			l.receivers = append(l.receivers, p)
 		}
 		l.measure(b)
@@ -53,24 +51,21 @@ func BenchmarkPublish(b *testing.B) {
 	})
 }
 
-// subscribeMesh links with the earlier subscribers, because a member without a link would cause a gap.
-func subscribeMesh(ctx context.Context, earlier []transport.Node) error {
+func subscribeMesh(ctx context.Context, publisher transport.Node) error {
 	m, err := listenMesh()
 	if err != nil {
 		return err
-	}
-	for _, node := range earlier {
-		if err := m.Connect(ctx, node); err != nil {
-			return err
-		}
 	}
 
 	var count counter
 	_, err = m.Subscribe(subject, mesh.Subscriber{
 		Message: func(_ context.Context, msg mesh.Message) { count.handle(msg.Data) },
-		// The end of the batch may be among the dropped messages, so the benchmark would wait in vain.
-		Gap: func(context.Context, transport.Node) {
-			log.Fatal("this subscriber has lost messages; the machine has probably paused for a moment")
+		// The end of the batch may be among the dropped messages, so the benchmark would wait in vain. The other
+		// subscribers cause gaps too, because they have no link with this one, but they publish nothing.
+		Gap: func(_ context.Context, from transport.Node) {
+			if from == publisher || from == m.Self() {
+				log.Fatal("this subscriber has lost messages; the machine has probably paused for a moment")
+			}
 		},
 	})
 	if err != nil {
