@@ -252,6 +252,13 @@ func TestFailedDialsOfTheProgramsDialler(t *testing.T) {
 		"the proxy is down": {
 			func(context.Context) error { return fmt.Errorf("%w: %w", errOwn, syscall.ECONNREFUSED) }, false, "the proxy",
 		},
+		"the dial of the proxy is refused": {
+			func(context.Context) error {
+				cause := fmt.Errorf("%w: %w", errOwn, syscall.ECONNREFUSED)
+				return &net.OpError{Op: "dial", Addr: bare.Addr("10.0.0.9:3128"), Err: cause}
+			},
+			false, "the proxy",
+		},
 		"the proxy's name is wrong": {
 			func(context.Context) error { return fmt.Errorf("%w: %w", errOwn, &net.DNSError{IsNotFound: true}) },
 			false, "the proxy",

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"net"
-	"net/netip"
 	"os"
 	"syscall"
 	"time"
@@ -50,11 +49,12 @@ func dialError(ctx context.Context, addr string, err error) error {
 	outOfTime := limited && !time.Now().Before(deadline)
 	timeout := outOfTime || isTimeout(err)
 
-	op, ok := err.(*net.OpError) //nolint:errorlint // a wrapped error may be about a proxy
-	if ok && op.Op == "dial" && op.Addr != nil && op.Timeout() == timeout {
+	// An error that names another address is about a proxy.
+	to := ParseAddrPort(addr)
+	op, ok := err.(*net.OpError) //nolint:errorlint // a wrapped error may be about a proxy, too
+	if ok && op.Op == "dial" && AddrPort(op.Addr) == to && op.Timeout() == timeout {
 		return err
 	}
-	to, _ := netip.ParseAddrPort(addr)
 	return &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(to), Err: &SuppliedDialError{err, timeout}}
 }
 
