@@ -24,7 +24,7 @@ const (
 	retryPerAddress = 500 * time.Millisecond
 
 	// reportedBackoff is the longest backoff for a node that peers report as alive, or whose link the transport
-	// expects back. The mesh keeps such a member for 2 seconds (view.RedialTimeout), which must cover a handshake too.
+	// expects back. The mesh keeps such a member for 2 seconds (linkstate.RedialTimeout), which must cover a handshake too.
 	reportedBackoff = time.Second
 )
 
