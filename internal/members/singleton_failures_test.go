@@ -42,6 +42,7 @@ func TestStatusCountsEachFailureOfASingleton(t *testing.T) {
 }
 
 func TestRebalanceRarelyInterruptsAHealthyNodeForASickOne(t *testing.T) {
+	long.Test(t)
 	for _, timeout := range []time.Duration{0, 30 * time.Second, 127 * time.Second, 5 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			sick := rank(2)[0]

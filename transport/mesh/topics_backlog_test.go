@@ -179,6 +179,7 @@ func TestSubscriberThatPublishesLosesNothing(t *testing.T) {
 }
 
 func TestRequestsOvertakeTheBacklog(t *testing.T) {
+	long.Test(t)
 	for _, size := range []int{1000, mib} {
 		synctest.Test(t, func(t *testing.T) {
 			c, ps := start(t, 2, mesh.Config{})
@@ -308,6 +309,7 @@ func liveHeap() int64 {
 }
 
 func TestStuckPeersShareTheBacklogAndTheWait(t *testing.T) {
+	long.Test(t)
 	peers, sizes := 4, []int{20_000}
 	if os.Getenv("CLUSTER_FULL") != "" {
 		peers, sizes = 20, []int{8, 20_000, mib}
