@@ -28,7 +28,8 @@ func TestTwoClusters(t *testing.T) {
 		env := []string{"CLUSTER_SECRET=" + secret, "CLUSTER_NAME=" + cluster}
 		return run(t, net.Hosts[host], list[len(list)-1], path, env, list...)
 	}
-	const bothNames = ".*(shop.*billing|billing.*shop).*"
+	// This is the mesh's warning. The supervisor may log the failed dial too, whose error also has both names.
+	const bothNames = "its_cluster=(shop this_cluster=billing|billing this_cluster=shop)"
 	by := time.Now().Add(20 * time.Second)
 	// check stops a node, which must have been linked with that host and no other.
 	check := func(p *program.Program, linked, warnings int) {
@@ -43,7 +44,7 @@ func TestTwoClusters(t *testing.T) {
 			t.Errorf("links with %q; want only %s", got, want)
 		}
 		if got := len(regexp.MustCompile(bothNames).FindAllString(p.Log(), -1)); got != warnings {
-			t.Errorf("%d lines with both names; want %d", got, warnings)
+			t.Errorf("%d warnings with both names; want %d", got, warnings)
 		}
 	}
 
