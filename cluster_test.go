@@ -15,6 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/strategy"
@@ -224,6 +225,7 @@ func TestInvalidRoles(t *testing.T) {
 // These tests check lower and upper bounds for the times in docs/failures.md, with default settings.
 
 func TestTheLongestDurationMeansNever(t *testing.T) {
+	long.Test(t)
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		const never = math.MaxInt64
 		w.net.Hang("hangs:1")
