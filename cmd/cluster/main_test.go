@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/testenv"
@@ -87,7 +88,7 @@ func TestDoctor(t *testing.T) {
 	alone, foreign := start(t, mesh.Config{}), start(t, mesh.Config{Cluster: "db"})
 	const closed = "127.0.0.1:1" // no test that listens on port 0 gets this one
 	web := other.Listener.Addr().String()
-	wrongSecret, wrongName := tcpmesh.Advice(tcpmesh.ErrWrongSecret), tcpmesh.Advice(&tcpmesh.RefusedError{Code: tcpmesh.CodeCluster})
+	wrongSecret, wrongName := tcpmesh.Advice(contract.ErrWrongSecret), tcpmesh.Advice(&contract.RefusedError{Code: contract.CodeCluster})
 
 	type says = map[string]string // for some of the checks, what their texts have; see texts.Has
 	for _, tt := range []struct {
@@ -204,11 +205,11 @@ func TestDoctorExplains(t *testing.T) {
 		{&net.DNSError{Err: "server misbehaving", Name: "web"}, "name", "DNS"},
 		{&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, "port", "firewall"},
 		{&net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}, "port", "firewall"},
-		{&tcpmesh.RefusedError{Code: tcpmesh.CodeUnwanted}, "handshake", "removed"},
-		{&tcpmesh.RefusedError{Code: tcpmesh.CodeTLS}, "handshake", "certificate"},
-		{&tcpmesh.RefusedError{Code: tcpmesh.CodeFull}, "handshake", "refuses"},
+		{&contract.RefusedError{Code: contract.CodeUnwanted}, "handshake", "removed"},
+		{&contract.RefusedError{Code: contract.CodeTLS}, "handshake", "certificate"},
+		{&contract.RefusedError{Code: contract.CodeFull}, "handshake", "refuses"},
 		{errLongPackets, "handshake", "MTU"},
-		{&mesh.NodeError{Op: "connect", Err: tcpmesh.ErrHandshakeTimeout}, "handshake", "overloaded"},
+		{&mesh.NodeError{Op: "connect", Err: contract.ErrHandshakeTimeout}, "handshake", "overloaded"},
 	} {
 		c := explain(tt.err)
 		if c.Check != tt.kind || c.Error == "" || !strings.Contains(c.Fix, tt.says) {

@@ -26,7 +26,7 @@ func (s *survey) checkReadiness(n node) check {
 	case n.Reason == transport.Joining && refusals > len(n.Links):
 		err := fmt.Errorf("it doesn't join, because %d listed nodes refuse its secret, and %d are linked with it",
 			refusals, len(n.Links))
-		return problem("readiness", err, tcpmesh.Advice(tcpmesh.ErrWrongSecret))
+		return problem("readiness", err, tcpmesh.Advice(contract.ErrWrongSecret))
 	case n.Reason == transport.Joining && len(apart) > 0:
 		err := fmt.Errorf("it doesn't join, because it can't link with %s; all of them accept connections, "+
 			"so their outgoing ones are blocked, or the path between them is cut", list(apart))
@@ -56,7 +56,7 @@ func (s *survey) checkReadiness(n node) check {
 // refusals counts the listed nodes that refuse the doctor's secret, and so that of each node that has answered.
 func (s *survey) refusals() (count int) {
 	for _, n := range s.nodes {
-		if !n.unlisted && errors.Is(n.Err, tcpmesh.ErrWrongSecret) {
+		if !n.unlisted && errors.Is(n.Err, contract.ErrWrongSecret) {
 			count++
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -38,8 +39,8 @@ func wantEvicted(t *testing.T, a, b *Mesh, stream net.Conn) {
 	}
 
 	for _, err := range []error{a.Connect(t.Context(), b.Self()), b.Connect(t.Context(), a.Self())} {
-		if codeOf(err) != CodeTLS {
-			t.Errorf("linking again: got %v, want code %s", err, CodeTLS)
+		if codeOf(err) != contract.CodeTLS {
+			t.Errorf("linking again: got %v, want code %s", err, contract.CodeTLS)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/transport"
@@ -43,9 +44,9 @@ func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
 	end := sync.OnceFunc(func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		code := CodeUnwanted
+		code := contract.CodeUnwanted
 		if p.Link.Confirmed() {
-			code = codeLeft
+			code = contract.CodeLeft
 		}
 		if m.peers.ByID[p.Instance] == p {
 			m.drop(p, reasonUnwanted, refuse(code, "disconnected by %s", m.Self()))
@@ -72,7 +73,7 @@ func (m *Mesh) Ban(n transport.Node) error {
 		m.peers.Ban(n)
 		addrs := m.peers.Addrs(n)
 		for _, p := range m.peers.Find(n) {
-			m.drop(p, reasonUnwanted, refuse(CodeUnwanted, "banned by %s", m.Self()))
+			m.drop(p, reasonUnwanted, refuse(contract.CodeUnwanted, "banned by %s", m.Self()))
 		}
 		m.cutStreams(addrs)
 	})

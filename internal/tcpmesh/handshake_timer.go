@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
 )
 
@@ -20,11 +21,11 @@ type handshakeTimer struct {
 	committed atomic.Bool
 }
 
-// timeHandshake returns a context that ends with ErrHandshakeTimeout. The caller stops the timer.
+// timeHandshake returns a context that ends with contract.ErrHandshakeTimeout. The caller stops the timer.
 func (m *Mesh) timeHandshake(ctx context.Context) (context.Context, *handshakeTimer) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	base := m.cfg.HandshakeTimeout
-	timer := time.AfterFunc(base, func() { cancel(ErrHandshakeTimeout) })
+	timer := time.AfterFunc(base, func() { cancel(contract.ErrHandshakeTimeout) })
 	return ctx, &handshakeTimer{began: time.Now(), base: base, limit: base, timer: timer, cancel: cancel}
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
@@ -115,7 +116,7 @@ func (m *Mesh) held() int64 { return int64(m.links.Budget.Used()) }
 // dialAt dials an address once. An existing link is not an error.
 func dialAt(ctx context.Context, m *Mesh, addr string) error {
 	_, err := m.dialLink(ctx, socket.Target{Name: transport.Node(addr), Addr: addr})
-	if codeOf(err) == codeDuplicate {
+	if codeOf(err) == contract.CodeDuplicate {
 		return nil
 	}
 	return err

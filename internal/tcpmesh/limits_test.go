@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -21,11 +22,11 @@ func TestMaxPeers(t *testing.T) {
 		connect(t, listen(t, nil), full)
 	}
 	extra := listen(t, nil)
-	if err := extra.Connect(t.Context(), full.Self()); !refusedWith(CodeFull)(err) {
-		t.Errorf("Connect to the full node: got %v, want code %s", err, CodeFull)
+	if err := extra.Connect(t.Context(), full.Self()); !refusedWith(contract.CodeFull)(err) {
+		t.Errorf("Connect to the full node: got %v, want code %s", err, contract.CodeFull)
 	}
-	if err := full.Connect(t.Context(), extra.Self()); !refusedWith(CodeFull)(err) {
-		t.Errorf("Connect from the full node: got %v, want code %s", err, CodeFull)
+	if err := full.Connect(t.Context(), extra.Self()); !refusedWith(contract.CodeFull)(err) {
+		t.Errorf("Connect from the full node: got %v, want code %s", err, contract.CodeFull)
 	}
 	full.Disconnect(t.Context(), full.Peers()[0].Node)
 	connect(t, extra, full)
@@ -58,8 +59,8 @@ func TestHandshakeTimeout(t *testing.T) {
 		began = time.Now()
 		err = m.Connect(t.Context(), host)
 		ne, ok := errors.AsType[*mesh.NodeError](err)
-		if took := time.Since(began); !errors.Is(err, ErrHandshakeTimeout) || !ok || ne.Node != host || took != limit {
-			t.Errorf("a silent acceptor: got %v after %s, want ErrHandshakeTimeout for %s after %s", err, took, host, limit)
+		if took := time.Since(began); !errors.Is(err, contract.ErrHandshakeTimeout) || !ok || ne.Node != host || took != limit {
+			t.Errorf("a silent acceptor: got %v after %s, want contract.ErrHandshakeTimeout for %s after %s", err, took, host, limit)
 		}
 		_ = (<-accepted).Close()
 		_ = conn.Close()

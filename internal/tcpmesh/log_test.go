@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
@@ -96,7 +97,7 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	// A refusal is logged after its connection is closed, and not at all once Close is called.
 	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection", "error=") >= 2 })
 	must(t, a.Close())
-	for cause, level := range map[error]string{ErrWrongSecret: "level=INFO", wire.ErrProtocol: "level=WARN"} {
+	for cause, level := range map[error]string{contract.ErrWrongSecret: "level=INFO", wire.ErrProtocol: "level=WARN"} {
 		if n := logs.lines(level, cause.Error()); n != 1 {
 			t.Errorf("%q was logged %d times, want once:\n%s", cause, n, logs.out)
 		}
@@ -153,7 +154,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	sendAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	eventually(t, "two warnings", func() bool { return logs.lines("level=WARN") >= 2 })
 	must(t, a.Close())
-	for _, cause := range []string{ErrHandshakeTimeout.Error(), wire.ErrProtocol.Error()} {
+	for _, cause := range []string{contract.ErrHandshakeTimeout.Error(), wire.ErrProtocol.Error()} {
 		if n := logs.lines("level=WARN", cause); n != 1 {
 			t.Errorf("%q was logged %d times, want once", cause, n)
 		}
@@ -240,7 +241,7 @@ func TestStrangersCannotFillTheLog(t *testing.T) {
 
 		stranger := fake.listen(t, 999, withTLS(ca.config(t, strings.Repeat("\x1b", 50_000))))
 		err := m.Connect(t.Context(), stranger.Self())
-		if text := fmt.Sprint(err); codeOf(err) != CodeTLS || len(text) > 2<<10 || strings.Contains(text, "\x1b") {
+		if text := fmt.Sprint(err); codeOf(err) != contract.CodeTLS || len(text) > 2<<10 || strings.Contains(text, "\x1b") {
 			t.Errorf("got %d bytes, %.200q; want a short, printable refusal", len(text), text)
 		}
 	})

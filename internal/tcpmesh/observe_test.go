@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
@@ -40,8 +41,8 @@ func TestObserve(t *testing.T) {
 			o.Node != "10.0.0.1:4370" || len(o.Links) != 2 || o.Meta["v"] != "1" {
 			t.Errorf("got %+v; want the node with its links and metadata", o)
 		}
-		if o := observe(mesh.Config{Secrets: []string{wrong}}); !errors.Is(o.Err, tcpmesh.ErrWrongSecret) || o.Node != "" {
-			t.Errorf("with a wrong secret, got %+v; want only ErrWrongSecret", o)
+		if o := observe(mesh.Config{Secrets: []string{wrong}}); !errors.Is(o.Err, contract.ErrWrongSecret) || o.Node != "" {
+			t.Errorf("with a wrong secret, got %+v; want only contract.ErrWrongSecret", o)
 		}
 		otherCluster := mesh.Config{Secrets: []string{secret}, Cluster: "other"}
 		if o := observe(otherCluster); !strings.Contains(tcpmesh.Advice(o.Err), "CLUSTER_NAME") {
@@ -61,13 +62,13 @@ func TestAdviceNamesWhatToChange(t *testing.T) {
 		err  error
 		want string
 	}{
-		{tcpmesh.ErrWrongSecret, "CLUSTER_SECRET"},
-		{&tcpmesh.RefusedError{Code: tcpmesh.CodeCluster}, "CLUSTER_NAME"},
-		{&tcpmesh.RefusedError{Code: tcpmesh.CodeAddressConflict}, "CLUSTER_ADVERTISE"},
+		{contract.ErrWrongSecret, "CLUSTER_SECRET"},
+		{&contract.RefusedError{Code: contract.CodeCluster}, "CLUSTER_NAME"},
+		{&contract.RefusedError{Code: contract.CodeAddressConflict}, "CLUSTER_ADVERTISE"},
 		{syscall.ECONNREFUSED, "CLUSTER_BIND"},
 		{&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, "firewall"},
 		{&net.DNSError{IsNotFound: true}, "DNS"},
-		{tcpmesh.ErrHandshakeTimeout, "MTU"},
+		{contract.ErrHandshakeTimeout, "MTU"},
 		{socket.ErrBusy, "CPU"},
 	} {
 		if got := tcpmesh.Advice(tt.err); !strings.Contains(got, tt.want) {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/peers"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
@@ -91,15 +92,15 @@ func (m *Mesh) tryWay(ctx context.Context, p *peers.Peer, service string, revers
 
 // withHandshakeTimeout limits ctx to the time that one handshake with a peer may take.
 func (m *Mesh) withHandshakeTimeout(ctx context.Context, p *peers.Peer) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, p.Link.ExtendTimeout(m.cfg.HandshakeTimeout), ErrHandshakeTimeout)
+	return context.WithTimeoutCause(ctx, p.Link.ExtendTimeout(m.cfg.HandshakeTimeout), contract.ErrHandshakeTimeout)
 }
 
 // isWrongWay reports whether a stream has failed, but might work if the other node dialled its connection.
 func isWrongWay(err error) bool {
 	switch codeOf(err) {
-	case codeOtherInstance, CodeTLS: // the address leads to another node, or the certificate doesn't name it
+	case contract.CodeOtherInstance, contract.CodeTLS: // the address leads to another node, or the certificate doesn't name it
 		return true
-	case codeNone:
+	case contract.CodeNone:
 		return err != nil && !errors.Is(err, mesh.ErrDown) && !errors.Is(err, mesh.ErrStopping)
 	default:
 		return false // the peer itself has answered
@@ -168,7 +169,7 @@ func (m *Mesh) deliverReverse(key reverseKey, s *auth.Session) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.endReverse(key, reverseResult{session: s}) {
-		return refuse(codeNoReverse, "%s doesn't wait for this reverse dial", m.Self())
+		return refuse(contract.CodeNoReverse, "%s doesn't wait for this reverse dial", m.Self())
 	}
 	return nil
 }

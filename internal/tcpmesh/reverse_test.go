@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
@@ -299,9 +300,9 @@ func (c *oneWay) reverseDial(from *Mesh, payload func(s *auth.Session) []byte) e
 	return err
 }
 
-func wantRefusal(t *testing.T, what string, err error, want RefusalCode) {
+func wantRefusal(t *testing.T, what string, err error, want contract.RefusalCode) {
 	t.Helper()
-	if r, ok := errors.AsType[*wire.Refusal](err); !ok || RefusalCode(r.Code) != want {
+	if r, ok := errors.AsType[*contract.RefusedError](err); !ok || r.Code != want {
 		t.Errorf("%s: got %v, want the code %s", what, err, want)
 	}
 }
@@ -320,14 +321,14 @@ func TestInvalidReverseDialsAreRefused(t *testing.T) {
 				return wire.Open{From: claimed.id(), To: c.open.id(), Proof: proof, Service: id}.Encode()
 			}
 		}
-		wantRefusal(c.T, "another ID", c.reverseDial(c.closed, opening(c.closed, c.closed, "call-008")), codeNoReverse)
-		wantRefusal(c.T, "no ID", c.reverseDial(c.closed, opening(c.closed, c.closed, "")), codeNoReverse)
-		wantRefusal(c.T, "another peer", c.reverseDial(other, opening(other, other, id)), codeNoReverse)
-		wantRefusal(c.T, "another peer's name", c.reverseDial(other, opening(c.closed, other, id)), codeNoLink)
+		wantRefusal(c.T, "another ID", c.reverseDial(c.closed, opening(c.closed, c.closed, "call-008")), contract.CodeNoReverse)
+		wantRefusal(c.T, "no ID", c.reverseDial(c.closed, opening(c.closed, c.closed, "")), contract.CodeNoReverse)
+		wantRefusal(c.T, "another peer", c.reverseDial(other, opening(other, other, id)), contract.CodeNoReverse)
+		wantRefusal(c.T, "another peer's name", c.reverseDial(other, opening(c.closed, other, id)), contract.CodeNoLink)
 		wantRefusal(c.T, "the proof of a stream", c.reverseDial(c.closed, func(s *auth.Session) []byte {
 			s.Reverse()
 			return opening(c.closed, c.closed, id)(s)
-		}), codeNoLink)
+		}), contract.CodeNoLink)
 		if err := c.reverseDial(c.closed, func(*auth.Session) []byte { return []byte("short") }); !auth.HungUp(err) {
 			c.Errorf("a malformed open frame: got %v, want the connection to end", err)
 		}
@@ -349,7 +350,7 @@ func TestProofOfAReverseDialCannotBeReflected(t *testing.T) {
 
 		// Without Reverse, this is the proof that the peer has sent.
 		open := wire.Open{From: c.open.id(), To: c.closed.id(), Proof: s.OpenProof(p.Session), Service: "echo"}
-		wantRefusal(c.T, "a reflected proof", s.Ask(wire.TypeOpen, open.Encode()), codeNoLink)
+		wantRefusal(c.T, "a reflected proof", s.Ask(wire.TypeOpen, open.Encode()), contract.CodeNoLink)
 	})
 }
 

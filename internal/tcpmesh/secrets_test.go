@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
@@ -37,8 +38,8 @@ func TestRefusals(t *testing.T) {
 		change func(*mesh.Config)
 		check  func(error) bool
 	}{
-		{"another secret", func(c *mesh.Config) { c.Secrets = []string{"another horse battery staple"} }, is(ErrWrongSecret)},
-		{"another cluster", func(c *mesh.Config) { c.Cluster = "other" }, refusedWith(CodeCluster)},
+		{"another secret", func(c *mesh.Config) { c.Secrets = []string{"another horse battery staple"} }, is(contract.ErrWrongSecret)},
+		{"another cluster", func(c *mesh.Config) { c.Cluster = "other" }, refusedWith(contract.CodeCluster)},
 		{"no TLS", func(c *mesh.Config) { c.Secrets, c.Insecure = nil, true }, func(err error) bool { return err != nil }},
 	}
 

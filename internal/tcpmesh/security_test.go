@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/socket"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
@@ -169,7 +170,7 @@ func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 		l.Control(wire.TypeDrain, nil)
 		synctest.Wait()
 		l.Control(wire.TypeEnd, nil)
-		l.Control(wire.TypeClose, refuse(codeLeft, "").wire().Encode())
+		l.Control(wire.TypeClose, wire.EncodeRefusal(refuse(contract.CodeLeft, "")))
 	}
 
 	for _, tt := range []struct {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/auth"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/flow"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/link"
@@ -118,8 +119,8 @@ func TestDocsSpecFrames(t *testing.T) {
 
 func TestDocsSpecCodes(t *testing.T) {
 	code := map[string]int{}
-	for _, n := range constants(t, "errors.go", "", "RefusalCode") {
-		code[RefusalCode(n).String()] = n
+	for _, n := range constants(t, "../contract/refusal.go", "", "RefusalCode") {
+		code[contract.RefusalCode(n).String()] = n
 	}
 	if spec := numbered(t, "## Codes"); !reflect.DeepEqual(spec, code) {
 		t.Errorf("SPEC.md has %v, the code has %v", spec, code)

@@ -11,6 +11,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/tcpmesh/wire"
 )
 
@@ -20,25 +21,14 @@ const ALPN = "libcluster/1"
 // remoteAlert is the Op of the net.OpError with which crypto/tls reports the other side's alert.
 const remoteAlert = "remote error"
 
-// A CertificateError means that one side has refused the other's certificate.
-type CertificateError struct {
-	Reason string
-	ByPeer bool
-
-	// PeerCertificate is set only on a dialler that the peer has refused. Without Config.TLS, it is unverified.
-	PeerCertificate *x509.Certificate
-}
-
-func (e *CertificateError) Error() string { return e.Reason }
-
-// explain turns a TLS error into a CertificateError if it is about a certificate. On a node without certificates, an
+// explain turns a TLS error into a refusal if it is about a certificate. On a node without certificates, an
 // early alert more likely comes from a program that is no node.
 func (a *Authenticator) explain(err error) error {
 	if own, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
-		return &CertificateError{Reason: wire.Printable("the peer's certificate: " + own.Err.Error())}
+		return &contract.RefusedError{Code: contract.CodeTLS, Reason: wire.Printable("the peer's certificate: " + own.Err.Error())}
 	}
 	if alert := alertIn(err); alert != "" && a.certificates {
-		return &CertificateError{Reason: alert, ByPeer: true}
+		return &contract.RefusedError{Code: contract.CodeTLS, Reason: alert, ByPeer: true}
 	}
 	return err
 }

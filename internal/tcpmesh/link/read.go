@@ -22,7 +22,7 @@ type reader struct {
 }
 
 // Read reads the link until it fails. The caller closes the connection. The error is a
-// *wire.Refusal if the peer has said why. other is called for the frames that are about the
+// *contract.RefusedError if the peer has said why. other is called for the frames that are about the
 // cluster. It must neither wait nor keep the payload.
 func (l *Link) Read(other func(t wire.Type, payload []byte) error) error {
 	l.session.Raw.LimitUnsent()

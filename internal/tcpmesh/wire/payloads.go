@@ -8,6 +8,7 @@ import (
 	"encoding/hex"
 	"slices"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -95,20 +96,12 @@ func (h *Hello) SameNode(other *Hello) bool {
 	return h.Node == other.Node && slices.Equal(set(h.Addrs), set(other.Addrs))
 }
 
-// A Refusal says why a node refuses or closes a connection.
-type Refusal struct { //nolint:errname // it is mainly a payload, and only also an error
-	Code   uint16
-	Reason string
+// EncodeRefusal returns the payload that says why a node refuses or closes a connection. It shortens a long reason.
+func EncodeRefusal(r *contract.RefusedError) []byte {
+	return append(binary.BigEndian.AppendUint16(nil, uint16(r.Code)), r.Reason[:min(len(r.Reason), MaxText-2)]...)
 }
 
-func (r *Refusal) Error() string { return r.Reason }
-
-// Encode returns the payload. It shortens a long reason.
-func (r *Refusal) Encode() []byte {
-	return append(binary.BigEndian.AppendUint16(nil, r.Code), r.Reason[:min(len(r.Reason), MaxText-2)]...)
-}
-
-// DecodeRefusal returns a *Refusal, or the error that says why the payload isn't one.
+// DecodeRefusal returns a *contract.RefusedError, or the error that says why the payload isn't one.
 func DecodeRefusal(payload []byte) error {
 	d := decoder{rest: payload}
 	d.check(len(payload) <= MaxText, "a reason that is too long")
@@ -116,7 +109,7 @@ func DecodeRefusal(payload []byte) error {
 	if d.err != nil {
 		return d.err
 	}
-	return &Refusal{code, Printable(string(d.rest))}
+	return &contract.RefusedError{Code: contract.RefusalCode(code), Reason: Printable(string(d.rest)), ByPeer: true}
 }
 
 // An Open asks for a stream to a service.

@@ -1,0 +1,103 @@
+package contract
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// This file says why a handshake of the mesh has failed.
+
+// ErrHandshakeTimeout means that a handshake took longer than mesh.Config.HandshakeTimeout.
+var ErrHandshakeTimeout = errors.New("mesh: the handshake took too long")
+
+// ErrWrongSecret means that the two nodes have no secret in common, or that one of them isn't a node at all. It wraps
+// [ErrIncompatible].
+var ErrWrongSecret error = secretError{}
+
+type secretError struct{}
+
+func (secretError) Error() string { return "mesh: wrong secret; both nodes need the same one" }
+func (secretError) Unwrap() error { return ErrIncompatible }
+
+// A RefusalCode says why a node refused a link or a stream.
+type RefusalCode uint16
+
+// The codes of SPEC.md. Newer nodes may send others.
+const (
+	CodeNone            RefusalCode = 0  // no reason is given, for example after a wrong proof
+	CodeProtocol        RefusalCode = 1  // the two nodes have no protocol version in common
+	CodeCluster         RefusalCode = 2  // the cluster names differ
+	CodeSelf            RefusalCode = 3  // the node dialled itself
+	CodeAddressConflict RefusalCode = 4  // another live node advertises the same address
+	CodeUnwanted        RefusalCode = 5  // one node has disconnected or banned the other, or is removed
+	CodeDuplicate       RefusalCode = 6  // the two nodes are already linked, or another handshake is ahead
+	CodeLeft            RefusalCode = 7  // the node is leaving
+	CodeMalformed       RefusalCode = 8  // the receiver has broken the protocol
+	CodeSilent          RefusalCode = 9  // nothing was received for Config.DownAfter
+	CodeTLS             RefusalCode = 10 // the certificate was refused
+	CodeFull            RefusalCode = 11 // Config.MaxPeers is reached
+	CodeSecret          RefusalCode = 12 // the peer hasn't proved a valid secret after SetSecrets
+	CodeNoService       RefusalCode = 13 // the service has no listener
+	CodeNoLink          RefusalCode = 14 // a stream was opened by a node that has no link with this one
+	CodeOtherInstance   RefusalCode = 15 // a stream was meant for an instance that is no longer at that address
+	CodeOverloaded      RefusalCode = 16 // too many streams wait to be accepted
+	CodeNoReverse       RefusalCode = 17 // a peer has made a reverse dial, but the requester has given up
+)
+
+func (c RefusalCode) String() string {
+	names := [...]string{
+		"none", "protocol", "cluster", "self", "address_conflict", "unwanted",
+		"duplicate", "left", "malformed", "silent", "tls", "full", "secret",
+		"no_service", "no_link", "other_instance", "overloaded", "no_reverse",
+	}
+	if int(c) < len(names) {
+		return names[c]
+	}
+	return fmt.Sprintf("code_%d", uint16(c))
+}
+
+// A RefusedError reports that one of two nodes refused or ended a link or a stream. Except with [CodeTLS],
+// both had already authenticated.
+type RefusedError struct {
+	// Code is the machine-readable reason.
+	Code RefusalCode
+	// Reason is the human-readable explanation.
+	Reason string
+	// ByPeer is true when the other node refused, false when this one did.
+	ByPeer bool
+	// PeerCertificate is set only on a dialler whose own certificate the peer has refused. It may be unverified.
+	PeerCertificate *x509.Certificate
+}
+
+func (e *RefusedError) Error() string {
+	by := "this node"
+	if e.ByPeer {
+		by = "the peer"
+	}
+	return fmt.Sprintf("mesh: %s refused (%s): %s", by, e.Code, e.Reason)
+}
+
+// Is matches [ErrUnwanted] for [CodeUnwanted], [transport.ErrSelf] if a node has
+// dialled itself, and [ErrIncompatible] for [CodeTLS], [CodeProtocol]
+// and the peer's [CodeAddressConflict]. Every code matches [ErrBackOff].
+func (e *RefusedError) Is(target error) bool {
+	if target == ErrBackOff {
+		return true
+	}
+
+	switch e.Code {
+	case CodeUnwanted:
+		return target == ErrUnwanted
+	case CodeSelf:
+		return target == transport.ErrSelf
+	case CodeTLS, CodeProtocol:
+		return target == ErrIncompatible
+	case CodeAddressConflict:
+		return e.ByPeer && target == ErrIncompatible
+	default:
+		return false
+	}
+}
