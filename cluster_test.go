@@ -13,11 +13,11 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
 	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -251,9 +251,9 @@ func TestTheLongestDurationMeansNever(t *testing.T) {
 }
 
 // newMesh makes a node of the cluster "web" that has no supervisor.
-func newMesh(t *testing.T) *tcpmesh.Mesh {
+func newMesh(t *testing.T) *testnet.Mesh {
 	t.Helper()
-	m, err := tcpmesh.Listen(mesh.Config{
+	m, err := testnet.Listen(mesh.Config{
 		Secrets: []string{goodSecret}, Cluster: "web", Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
 	})
 	must(t, err)

@@ -16,7 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -71,7 +71,7 @@ func TestResetBreaksOneLink(t *testing.T) {
 		time.Sleep(time.Second)
 
 		wantLinks(t, c, []int{2, 2, 2})
-		for _, p := range tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Links {
+		for _, p := range inside.Control(c.Node(0)).Snapshot().Links {
 			if isNew := time.Since(p.Since) < time.Minute; isNew != (p.Node == c.Node(1).Mesh().Self()) {
 				t.Errorf("the link with %s is %s old", p.Node, time.Since(p.Since))
 			}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/async/timing"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/layer"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -75,8 +75,7 @@ func (m Method[In, Out]) CallOwner(
 			cause := context.Cause(ctx)
 			expired := errors.Is(ctx.Err(), context.DeadlineExceeded)
 			if errors.Is(err, mesh.ErrNoHandler) && (expired || time.Since(began) >= warnAfter) {
-				log := tcpmesh.Of(c.Mesh()).Log() //nolint:forbidigo // this layer's way into the core
-				log.Once("the owner of a key doesn't serve a method", m.Name, "method", m.Name, "error", err)
+				m.warnOfUnserved(c, err)
 			}
 			if cause != nil {
 				return nil, unhandledError{fmt.Errorf("rpc: calling %s on the owner of %q: %w; last attempt: %w",
@@ -84,6 +83,14 @@ func (m Method[In, Out]) CallOwner(
 			}
 		}
 	})
+}
+
+// warnOfUnserved logs once that an owner doesn't serve the method. A Cluster that is no supervisor has no log.
+func (m Method[In, Out]) warnOfUnserved(c Cluster, err error) {
+	if sup, ok := c.(layer.Supervisor); ok {
+		log := layer.CoreOf(sup).Lifecycle.Log //nolint:forbidigo // this layer's way into the core
+		log.Once("the owner of a key doesn't serve a method", m.Name, "method", m.Name, "error", err)
+	}
 }
 
 // askOwner sends the call once to the current owner of a key.

@@ -15,7 +15,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/rpc"
@@ -40,11 +39,11 @@ func within(t *testing.T, d time.Duration) context.Context {
 // A node is a mesh whose members the test decides.
 type node struct {
 	host    *testnet.Host
-	mesh    *tcpmesh.Mesh
+	mesh    *testnet.Mesh
 	members atomic.Pointer[cluster.Members]
 }
 
-func (n *node) Mesh() *mesh.Mesh         { return n.mesh.Public() }
+func (n *node) Mesh() *mesh.Mesh         { return n.mesh.Mesh }
 func (n *node) Members() cluster.Members { return *n.members.Load() }
 
 // sees makes the given nodes the ready members, and the first of them the only worker.
@@ -137,9 +136,9 @@ func TestOwnersThatDoNotServeAreReported(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var log texts.Buffer
-			a, b := pair(t, mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			a := clustertest.Start(t, 1, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}).Node(0)
 			method := rpc.Method[int, string]{Name: "new"}
-			defer time.AfterFunc(tt.servedAfter, func() { _ = method.Serve(b, answer("b")) }).Stop()
+			defer time.AfterFunc(tt.servedAfter, func() { _ = method.Serve(a, answer("a")) }).Stop()
 
 			for range 3 {
 				_, err := method.CallOwner(within(t, tt.deadline), a, "key", 0)

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/layer"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -38,5 +38,5 @@ func (n node) adaptToDownAfter(timeout time.Duration) time.Duration {
 	if t == nil {
 		return timeout
 	}
-	return max(timeout, t.Snapshot().OutlastSilence(timeout-tcpmesh.DefaultDownAfter))
+	return max(timeout, t.Snapshot().OutlastSilence(timeout-contract.DefaultDownAfter))
 }

@@ -23,7 +23,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/internal/test/texts"
@@ -43,12 +42,13 @@ const testSecret = "a secret of the tests"
 func start(t *testing.T, config mesh.Config, others ...string) string {
 	t.Helper()
 	config.Secrets, config.Bind, config.Logger = []string{testSecret}, "127.0.0.1:0", slog.New(slog.DiscardHandler)
-	m, err := tcpmesh.Listen(config)
+	listener, err := net.Listen("tcp", config.Bind)
 	if err != nil {
 		t.Fatal(err)
 	}
+	config.Listen = func(context.Context, string, string) (net.Listener, error) { return listener, nil }
 	sup, err := cluster.Start([]cluster.Topology{{Name: "test", Strategy: static.Strategy{Hosts: others}}},
-		inside.WithTransport(m), cluster.WithLogger(config.Logger))
+		cluster.WithMesh(config), cluster.WithLogger(config.Logger))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,12 +56,11 @@ func start(t *testing.T, config mesh.Config, others ...string) string {
 		if err := inside.Stop(sup); err != nil {
 			t.Error(err)
 		}
-		m.Close()
 	})
 	if err := sup.WaitMembers(t.Context(), 1+len(others)); err != nil {
 		t.Fatal(err)
 	}
-	return m.Addr().String()
+	return listener.Addr().String()
 }
 
 // expect runs a command line and checks its exit status and what it prints; see [texts.Has].
@@ -88,7 +87,7 @@ func TestDoctor(t *testing.T) {
 	alone, foreign := start(t, mesh.Config{}), start(t, mesh.Config{Cluster: "db"})
 	const closed = "127.0.0.1:1" // no test that listens on port 0 gets this one
 	web := other.Listener.Addr().String()
-	wrongSecret, wrongName := tcpmesh.Advice(contract.ErrWrongSecret), tcpmesh.Advice(&contract.RefusedError{Code: contract.CodeCluster})
+	wrongSecret, wrongName := inside.Advice(contract.ErrWrongSecret), inside.Advice(&contract.RefusedError{Code: contract.CodeCluster})
 
 	type says = map[string]string // for some of the checks, what their texts have; see texts.Has
 	for _, tt := range []struct {
@@ -139,7 +138,7 @@ func TestDoctor(t *testing.T) {
 		{
 			name: "closed port", secret: testSecret, cluster: "web", url: url + "," + closed,
 			problems: []string{"port " + closed},
-			says:     says{"port " + closed: tcpmesh.Advice(syscall.ECONNREFUSED)},
+			says:     says{"port " + closed: inside.Advice(syscall.ECONNREFUSED)},
 		},
 		{
 			name: "the address of another node", secret: testSecret, cluster: "web", url: "static://" + impostor,
@@ -211,7 +210,7 @@ func TestDoctorExplains(t *testing.T) {
 		{errLongPackets, "handshake", "MTU"},
 		{&mesh.NodeError{Op: "connect", Err: contract.ErrHandshakeTimeout}, "handshake", "overloaded"},
 	} {
-		c := explain(tt.err)
+		c := explain(tt.err, inside.Advice(tt.err))
 		if c.Check != tt.kind || c.Error == "" || !strings.Contains(c.Fix, tt.says) {
 			t.Errorf("got %+v; want a problem of the kind %q, and a fix with %q", c, tt.kind, tt.says)
 		}
@@ -221,7 +220,7 @@ func TestDoctorExplains(t *testing.T) {
 		fixes[c.Fix] = tt.err
 	}
 
-	if c := explain(os.ErrClosed); c.Error == "" || !strings.Contains(c.Fix, "log") {
+	if c := explain(os.ErrClosed, ""); c.Error == "" || !strings.Contains(c.Fix, "log") {
 		t.Errorf("got %+v for an unknown error; want a problem that points to the log", c)
 	}
 }

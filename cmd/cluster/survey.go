@@ -12,7 +12,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -42,7 +41,7 @@ type survey struct {
 
 // A node is what the doctor has learnt by contacting one address.
 type node struct {
-	tcpmesh.Observation
+	contract.Observation
 
 	name     cluster.Node // the name that was dialled
 	unlisted bool         // no source lists the node; only a peer has named it
@@ -102,12 +101,9 @@ func (s *survey) settle(ctx context.Context) {
 func (s *survey) observe(ctx context.Context, name cluster.Node) []node {
 	ctx, cancel := context.WithTimeout(ctx, observeFor)
 	defer cancel()
-	found, err := tcpmesh.Observe(ctx, s.config, name)
-	if err != nil {
-		found = []tcpmesh.Observation{{Addr: name.Addr(), Err: err}}
-	}
+	found := mesh.Observe(ctx, s.config, name)
 
-	answered := slices.ContainsFunc(found, func(o tcpmesh.Observation) bool { return o.Instance != "" })
+	answered := slices.ContainsFunc(found, func(o contract.Observation) bool { return o.Instance != "" })
 	var nodes []node
 	for _, o := range found {
 		ip, _ := cluster.Node(o.Addr).IP()

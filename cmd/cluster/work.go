@@ -9,7 +9,6 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/members"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -23,10 +22,10 @@ func (s *survey) checkReadiness(n node) check {
 	switch refusals, apart := s.refusals(), s.unlinkedMembers(n); {
 	case n.Reason == transport.HalfConnected:
 		return problem("readiness", errHalfConnected, "check the network and the firewalls between it and the others")
-	case n.Reason == transport.Joining && refusals > len(n.Links):
+	case n.Reason == transport.Joining && len(refusals) > len(n.Links):
 		err := fmt.Errorf("it doesn't join, because %d listed nodes refuse its secret, and %d are linked with it",
-			refusals, len(n.Links))
-		return problem("readiness", err, tcpmesh.Advice(contract.ErrWrongSecret))
+			len(refusals), len(n.Links))
+		return problem("readiness", err, refusals[0].Advice)
 	case n.Reason == transport.Joining && len(apart) > 0:
 		err := fmt.Errorf("it doesn't join, because it can't link with %s; all of them accept connections, "+
 			"so their outgoing ones are blocked, or the path between them is cut", list(apart))
@@ -53,14 +52,14 @@ func (s *survey) checkReadiness(n node) check {
 	return c
 }
 
-// refusals counts the listed nodes that refuse the doctor's secret, and so that of each node that has answered.
-func (s *survey) refusals() (count int) {
+// refusals returns the listed nodes that refuse the doctor's secret, and so that of each node that has answered.
+func (s *survey) refusals() (refusing []node) {
 	for _, n := range s.nodes {
 		if !n.unlisted && errors.Is(n.Err, contract.ErrWrongSecret) {
-			count++
+			refusing = append(refusing, n)
 		}
 	}
-	return count
+	return refusing
 }
 
 // unlinkedMembers returns the nodes that have answered, and that n knows from a common peer but isn't linked with.

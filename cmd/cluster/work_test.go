@@ -13,7 +13,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/status"
@@ -243,7 +242,7 @@ func TestDoctorLooksAtNodesInUnready(t *testing.T) {
 func TestDoctorShowsWhoHasFailedWithValues(t *testing.T) {
 	g := startGroup(t, mesh.Config{}, "", "")
 	g.awaitReady(t)
-	holder := tcpmesh.Of(g[1].Mesh())
+	holder := inside.Control(g[1])
 	holder.SetHolds("rooms", true)
 	_, err := holder.Sync(t.Context())
 	if err = cmp.Or(err, g[0].Mesh().Ban(holder.Self())); err != nil {

@@ -2,6 +2,9 @@ package contract
 
 import "github.com/libcluster-go/cluster/transport"
 
+// MaxRoles is how many roles a node may announce.
+const MaxRoles = 16
+
 // A Stage says how close a node is to running a singleton, a function that runs on one node of the cluster. Each stage
 // includes those before it.
 type Stage uint8

@@ -12,7 +12,6 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 )
 
@@ -40,7 +39,7 @@ func restartAtRandom(t *testing.T, random *rand.Rand) {
 		tasks.Go(func() { wantNoLastingWait(ctx, t, n) })
 		tasks.Go(func() {
 			if n.WaitReady(ctx) == nil {
-				tcpmesh.Of(n.Mesh()).SetHolds("rooms", true) // until the mesh closes
+				inside.Control(n).SetHolds("rooms", true) // until the mesh closes
 			}
 		})
 	}})

@@ -10,13 +10,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-func offers(m *tcpmesh.Mesh) (all []contract.Offer) {
+func offers(m *testnet.Mesh) (all []contract.Offer) {
 	for _, r := range m.Snapshot().Records {
 		all = append(all, r.Offers...)
 	}
@@ -27,7 +26,7 @@ func offers(m *tcpmesh.Mesh) (all []contract.Offer) {
 func TestSyncRevealsAClaimThatWasLostWithItsLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := testnet.NewNetwork(t)
-		var all []*tcpmesh.Mesh
+		var all []*testnet.Mesh
 		for i := range 3 {
 			m := network.Boot(fmt.Sprint("10.0.0.", i+1)).Listen(mesh.Config{})
 			for _, other := range all {
@@ -90,7 +89,7 @@ func TestSyncRelaysAllRecordsHoweverLarge(t *testing.T) {
 		config := mesh.Config{Meta: map[string]string{"large": strings.Repeat("x", 16_000)}}
 		network := testnet.NewNetwork(t)
 		hub := network.Boot("10.0.1.1").Listen(config)
-		var last *tcpmesh.Mesh
+		var last *testnet.Mesh
 		for i := range 12 {
 			last = network.Boot(fmt.Sprint("10.0.0.", i+1)).Listen(config)
 			must(t, last.Connect(t.Context(), hub.Self()))

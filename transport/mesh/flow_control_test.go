@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -93,13 +93,13 @@ func TestSendFailsWithoutProgress(t *testing.T) {
 func TestCycleOfHandlersEnds(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		var done, failed atomic.Int64
-		forward := func(m *tcpmesh.Mesh, data []byte) {
+		forward := func(m *testnet.Mesh, data []byte) {
 			if err := m.Send(w.Context(), m.Snapshot().Links[0].Node, "s", data); err != nil {
 				w.wantError(err, mesh.ErrStalled)
 				failed.Add(1)
 			}
 		}
-		for _, m := range []*tcpmesh.Mesh{w.a, w.b} {
+		for _, m := range []*testnet.Mesh{w.a, w.b} {
 			m.Handle("s", func(_ context.Context, msg mesh.Message) {
 				if msg.Data[0] == 1 {
 					done.Add(1)

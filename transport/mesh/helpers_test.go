@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -25,11 +24,24 @@ const (
 	drainTimeout = 5 * time.Second
 )
 
+// withControl adds the supervisor's methods to a mesh.
+func withControl(m *mesh.Mesh) *testnet.Mesh { return &testnet.Mesh{Mesh: m, MeshControl: m.Control()} }
+
+// A fakeNet starts meshes without supervisors.
+type fakeNet struct{ mesh.FakeNet }
+
+func newFakeNet() fakeNet { return fakeNet{mesh.NewFakeNet()} }
+
+func (f fakeNet) Listen(t testing.TB, i int, change func(*mesh.Config)) *testnet.Mesh {
+	t.Helper()
+	return withControl(f.FakeNet.Listen(t, i, change))
+}
+
 // A world has two linked meshes. Usually a sends and b receives.
 type world struct {
 	*testing.T
 	net   *testnet.Network
-	a, b  *tcpmesh.Mesh
+	a, b  *testnet.Mesh
 	hosts int
 	began time.Time
 }
@@ -52,13 +64,13 @@ func runBoth(t *testing.T, cfg mesh.Config, test func(w *world)) {
 	t.Run("self", func(t *testing.T) { run(t, cfg, func(w *world) { w.a = w.b; test(w) }) })
 }
 
-func (w *world) listen(cfg mesh.Config) *tcpmesh.Mesh {
+func (w *world) listen(cfg mesh.Config) *testnet.Mesh {
 	w.hosts++
 	return w.net.Boot(fmt.Sprint("10.0.0.", w.hosts)).Listen(cfg)
 }
 
 // join returns a new mesh that is linked with another.
-func (w *world) join(to *tcpmesh.Mesh) *tcpmesh.Mesh {
+func (w *world) join(to *testnet.Mesh) *testnet.Mesh {
 	m := w.listen(mesh.Config{})
 	w.must(m.Connect(w.Context(), to.Self()))
 	synctest.Wait()
@@ -101,7 +113,7 @@ func (w *world) within(d time.Duration) context.Context {
 }
 
 // send sends n numbered messages to the subject "s".
-func (w *world) send(from, to *tcpmesh.Mesh, n, size int) {
+func (w *world) send(from, to *testnet.Mesh, n, size int) {
 	w.Helper()
 	data := make([]byte, size)
 	for i := range n {
@@ -114,7 +126,7 @@ func (w *world) send(from, to *tcpmesh.Mesh, n, size int) {
 }
 
 // count handles the messages of send, checks their order, and counts those that it has finished.
-func (w *world) count(m *tcpmesh.Mesh, work time.Duration) *atomic.Uint64 {
+func (w *world) count(m *testnet.Mesh, work time.Duration) *atomic.Uint64 {
 	var handled atomic.Uint64
 	m.Handle("s", func(_ context.Context, msg mesh.Message) {
 		time.Sleep(work)
@@ -126,7 +138,7 @@ func (w *world) count(m *tcpmesh.Mesh, work time.Duration) *atomic.Uint64 {
 }
 
 // fill sends to b until it has no room, and returns the bytes that were accepted.
-func (w *world) fill(from *tcpmesh.Mesh, subject string, size int) (bytes int) {
+func (w *world) fill(from *testnet.Mesh, subject string, size int) (bytes int) {
 	w.Helper()
 	ctx, data := w.within(time.Second), make([]byte, size)
 	for ; bytes < 64*mib; bytes += size {
@@ -145,7 +157,7 @@ func (w *world) ask(ctx context.Context, subject string, size int) error {
 }
 
 // linkEnd waits until m has no link with peer, and returns the reason.
-func linkEnd(m, peer *tcpmesh.Mesh) string {
+func linkEnd(m, peer *testnet.Mesh) string {
 	for {
 		synctest.Wait()
 		s := m.Snapshot()

@@ -2,61 +2,153 @@ package mesh
 
 import (
 	"context"
+	"log/slog"
 	"net"
+	"sync"
+	"sync/atomic"
+	"time"
 
-	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/async/logqueue"
+	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/config/secret"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/linkstate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+const (
+	// drainTimeout is how long Close waits for requests and handlers.
+	drainTimeout = 5 * time.Second
+	// maxTick is the longest interval between two checks of the links, however long a heartbeat is.
+	maxTick = 500 * time.Millisecond
+	// maxHandshakes limits the incoming handshakes in progress. At the limit, the mesh closes the
+	// oldest connection from the IPv4 address or IPv6 /64 that has the most.
+	maxHandshakes = 512
+	// divergedAfter is how long nodes may disagree about their links before the log and the status say so.
+	divergedAfter = 30 * time.Second
 )
 
 // A Mesh is this node's links with all other nodes. Supervisor.Mesh of package cluster returns it. Its methods
 // may be called from any goroutine, including from handlers.
-type Mesh struct{ face }
+type Mesh struct {
+	cfg   Config
+	log   *ratelog.Logger // queues lines, so it may be used under a lock
+	ctx   context.Context //nolint:containedctx // done once Close is called
+	stop  context.CancelCauseFunc
+	tasks *tasks.Group
 
-type face = hidden.Value[implementation]
+	address *address.Advertiser
+	names   *socket.Resolver
+	auth    *auth.Authenticator
+	gate    *socket.Gate
+	dialer  *socket.Dialer
+	links   *link.Options
+	streams *stream.Set
+	topics  *topics.Hub
+	secrets *secret.Shared // the current secrets, which the gossip strategy shares
+	tracer  atomic.Pointer[Tracer]
 
-// implementation does the work of a Mesh. It is in internal/tcpmesh.
-type implementation interface { //nolint:interfacebloat // it has every method of Mesh
-	Self() transport.Node
-	SetSecrets(secrets []string) error
-	SetMeta(meta map[string]string) error
-	SetTracer(t Tracer)
-	Ban(n transport.Node) error
-	Unban(n transport.Node) error
+	// changed wakes waiters when a peer comes, goes or confirms an announcement, or a handshake ends.
+	changed signal.Signal
+	started sync.Once
 
-	Handle(subject string, h Handler) error
-	Send(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) error
-	Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) error
+	unsent atomic.Int64 // counts the messages that were given up, for status.Traffic.Unsent
 
-	Respond(subject string, r Responder) error
-	Request(ctx context.Context, n transport.Node, subject string, data []byte, options ...SendOption) ([]byte, error)
+	mu sync.Mutex
+	// self is what this node says about itself in handshakes; may be read without mu.
+	self        atomic.Pointer[wire.Hello]
+	peers       *peers.Table
+	slots       map[wire.Instance]slot
+	linkState   *linkstate.Database
+	monitors    signal.Listeners // added and notified under mu
+	holds       map[string]bool  // whether each map of package keyed may have values, by name; peers are told
+	refuseLinks bool             // true while this node is removed, and so refuses new links; set by Announce
+	directions  directions
+	reverses    map[reverseKey]chan<- reverseResult // the reverse dials that this node waits for
 
-	Subscribe(topic string, s Subscriber) (unsubscribe func(), err error)
-	Publish(ctx context.Context, topic string, data []byte, options ...SendOption) error
+	holdsChanged uint64 // the revision of this node's record that last changed which keyed maps have values
+	confirmed    uint64 // the latest revision of this node's record that any peer has confirmed
 
-	ListenService(service string) (net.Listener, error)
-	Dial(ctx context.Context, n transport.Node, service string) (net.Conn, error)
+	// loopback is the link to this node itself; nil until its first use. It may be read without mu.
+	loopback atomic.Pointer[link.Link]
+
+	noLoopback bool // true once the mesh is too far into its stop to start the loopback link
+}
+
+func newOn(network network, cfg Config, toward ...transport.Node) (m *Mesh, err error) {
+	if err := complete(&cfg); err != nil {
+		return nil, err
+	}
+
+	m = newMesh(network, cfg)
+	m.auth, err = auth.New(cfg.Secrets, cfg.TLS)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.listen(network, toward); err != nil {
+		return nil, err
+	}
+	m.warnOfUntrimmed("Config.Secrets", cfg.Secrets)
+	m.tasks.Go(m.watchLinks)
+	m.tasks.Go(m.watchAddress)
+	return m, nil
+}
+
+// newClosed returns the mesh of a supervisor that has none.
+func newClosed() *Mesh {
+	m := newMesh(network{}, Config{Logger: slog.Default(), MaxMessage: wire.MaxData})
+	m.self.Store(&wire.Hello{})
+	m.noLoopback = true
+	m.stop(ErrNoMesh)
+	m.topics.Close(ErrNoMesh)
+	m.links.Inbox.Close()
+	return m
+}
+
+// newMesh returns a mesh without a port, a name or goroutines.
+func newMesh(network network, cfg Config) *Mesh {
+	m := &Mesh{cfg: cfg, dialer: socket.NewDialer(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
+	m.holds = map[string]bool{}
+	m.reverses = map[reverseKey]chan<- reverseResult{}
+	m.ctx, m.stop = context.WithCancelCause(context.Background())
+	m.tasks = tasks.New()
+	m.names = socket.NewResolver(m.ctx, lookUpWith(cfg.Lookup), func(f func()) { m.tasks.GoNamed("a DNS lookup", f) })
+	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
+	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return nodeAddr{m.Self()} }})
+	m.links = m.linkOptions()
+	m.topics = m.newTopics()
+	m.secrets = secret.NewShared(cfg.Secrets)
+	return m
+}
+
+// watchLinks runs the timers of all links.
+func (m *Mesh) watchLinks() {
+	interval := min(m.cfg.Heartbeat/4, maxTick)
+	for tick := time.Tick(interval); m.ctx.Err() == nil; {
+		select {
+		case <-tick:
+			m.checkLinks(interval)
+			m.tickTopics()
+		case <-m.linkState.Timer.C:
+			m.changeLinkState(m.linkState.Flush)
+		case <-m.linkState.RedialTimer.C:
+			m.changeLinkState(m.linkState.ExpireRedials)
+		case <-m.ctx.Done():
+		}
+	}
+	m.tickWhileDraining(interval)
 }
 
 // Self returns this node's name, with the address that it currently advertises.
-func (m *Mesh) Self() transport.Node { return hidden.Get(m).Self() }
-
-// SetSecrets changes the secret without a restart. To keep all links, set [new, old] on every node, and then [new] on
-// every node. A peer that can't prove a remaining secret within 10 seconds loses its link and streams. The gossip
-// strategy adopts the new secrets too, if it started with the same secrets as the mesh.
-//
-// SetSecrets fails if the secrets break the rules of Config.Secrets, or if the mesh was started without secrets.
-func (m *Mesh) SetSecrets(secrets []string) error { return hidden.Get(m).SetSecrets(secrets) }
-
-// SetMeta replaces Config.Meta. Peers see the change within about a second. SetMeta fails if meta is too large. After
-// this node has stopped, it fails with [ErrClosed].
-func (m *Mesh) SetMeta(meta map[string]string) error { return hidden.Get(m).SetMeta(meta) }
-
-// Ban stops this node from talking to node n. It immediately cuts the link and the streams with n, and refuses new ones
-// until [Mesh.Unban] is called with the same name. Ban fails if n is invalid.
-//
-// The ban covers n's addresses. It still holds if n restarts, but not if n moves to another address. Only this node
-// enforces the ban: n stays a member while other nodes are linked with n.
-func (m *Mesh) Ban(n transport.Node) error { return hidden.Get(m).Ban(n) }
-
-// Unban lifts the ban of n, if there is one. It fails if n is invalid.
-func (m *Mesh) Unban(n transport.Node) error { return hidden.Get(m).Unban(n) }
+func (m *Mesh) Self() transport.Node {
+	return m.self.Load().Node
+}

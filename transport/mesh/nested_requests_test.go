@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -41,7 +41,7 @@ func bursts() []burst {
 // run sends the burst through a ring of two nodes, and counts the requests that were answered. onward
 // returns the context of the next hop.
 func (b burst) run(w *world, onward func(context.Context) context.Context) (answered int64) {
-	ring := []*tcpmesh.Mesh{w.b, w.listen(b.config)}
+	ring := []*testnet.Mesh{w.b, w.listen(b.config)}
 	w.must(ring[1].Connect(w.Context(), w.b.Self()))
 	synctest.Wait()
 	w.began = time.Now()
@@ -63,7 +63,7 @@ func (b burst) run(w *world, onward func(context.Context) context.Context) (answ
 		})
 	}
 	for i, to := range ring {
-		from := []*tcpmesh.Mesh{ring[1-i]}
+		from := []*testnet.Mesh{ring[1-i]}
 		for range b.others {
 			from = append(from, w.join(to))
 		}
@@ -112,7 +112,7 @@ func TestMutualBurstsWait(t *testing.T) {
 		synctest.Wait()
 
 		var callers sync.WaitGroup
-		for from, to := range map[*tcpmesh.Mesh]*tcpmesh.Mesh{w.b: other, other: w.b} {
+		for from, to := range map[*testnet.Mesh]*testnet.Mesh{w.b: other, other: w.b} {
 			to.Respond("s", func(context.Context, mesh.Message) ([]byte, error) {
 				time.Sleep(time.Minute)
 				return nil, nil

@@ -8,7 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -39,7 +40,7 @@ func TestCloseDeliversInBothDirections(t *testing.T) {
 func TestBothCloseDuringFloods(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		var all sync.WaitGroup
-		for from, to := range map[*tcpmesh.Mesh]*tcpmesh.Mesh{w.a: w.b, w.b: w.a} {
+		for from, to := range map[*testnet.Mesh]*testnet.Mesh{w.a: w.b, w.b: w.a} {
 			handled := make(chan bool, 1000)
 			to.Handle("s", func(context.Context, mesh.Message) { time.Sleep(time.Millisecond); handled <- true })
 			all.Go(func() {
@@ -60,7 +61,7 @@ func TestHandlersCanSendDuringClose(t *testing.T) {
 	runBoth(t, mesh.Config{}, func(w *world) {
 		other := w.join(w.b)
 		handled := w.count(other, 0)
-		forward := func(to *tcpmesh.Mesh, subject string) mesh.Handler {
+		forward := func(to *testnet.Mesh, subject string) mesh.Handler {
 			return func(ctx context.Context, msg mesh.Message) {
 				time.Sleep(time.Millisecond)
 				w.must(w.b.Send(ctx, to.Self(), subject, msg.Data))
@@ -78,7 +79,7 @@ func TestHandlersCanSendDuringClose(t *testing.T) {
 
 func (w *world) wantStopError(err error, unhandled int, unconfirmed ...any) {
 	w.Helper()
-	stop, ok := errors.AsType[*tcpmesh.StopError](err)
+	stop, ok := errors.AsType[*contract.StopError](err)
 	if !ok {
 		w.Fatalf("got %v, want a StopError", err)
 	}
@@ -141,7 +142,7 @@ func TestBothCloseDuringAHandshake(t *testing.T) {
 				w.net.Delay(10 * time.Millisecond)
 
 				var all sync.WaitGroup
-				for _, m := range []*tcpmesh.Mesh{dialler, w.b} {
+				for _, m := range []*testnet.Mesh{dialler, w.b} {
 					w.count(m, 0)
 					all.Go(func() { time.Sleep(after); w.must(m.Close()) })
 				}

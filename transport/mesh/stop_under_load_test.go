@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -61,7 +61,7 @@ func closeUnderTraffic(w *world, seed uint64) {
 }
 
 type traffic struct {
-	nodes               []*tcpmesh.Mesh
+	nodes               []*testnet.Mesh
 	accepted, handled   atomic.Int64 // messages
 	started, notHandled sync.Map     // requests, by their first 16 bytes
 }
@@ -72,7 +72,7 @@ func (tr *traffic) respond(_ context.Context, msg mesh.Message) ([]byte, error) 
 	return msg.Data, nil
 }
 
-func (tr *traffic) send(w *world, from *tcpmesh.Mesh, random *rand.Rand) {
+func (tr *traffic) send(w *world, from *testnet.Mesh, random *rand.Rand) {
 	sizes, buf := []int{16, 30 * kib, 80 * kib, 300 * kib}, make([]byte, 300*kib)
 	for range 30 {
 		time.Sleep(time.Millisecond)

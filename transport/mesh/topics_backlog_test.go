@@ -413,7 +413,7 @@ func TestDisconnectSendsTheBacklogOrAGap(t *testing.T) {
 			a, b := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2").Listen(mesh.Config{})
 			must(t, a.Connect(t.Context(), b.Self()))
 			network.Bandwidth(4 * tenMbit)
-			got, s := count(t, b.Public(), needs(0)), &source{Mesh: a.Public()}
+			got, s := count(t, b.Mesh, needs(0)), &source{Mesh: a.Mesh}
 
 			s.publish(t, 100, 50_000)
 			ctx, cancel := context.WithTimeout(t.Context(), within)
@@ -435,15 +435,15 @@ func TestPublisherThatLeavesDuringADisconnectIsAGap(t *testing.T) {
 		network := testnet.NewNetwork(t)
 		a, b := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2").Listen(mesh.Config{})
 		must(t, a.Connect(t.Context(), b.Self()))
-		got, s := count(t, b.Public(), needs(100*time.Millisecond)), &source{Mesh: a.Public()}
+		got, s := count(t, b.Mesh, needs(100*time.Millisecond)), &source{Mesh: a.Mesh}
 		s.publish(t, 100, 50_000)
 
 		// An open request makes Disconnect wait, so that the publisher ends the link.
-		must(t, b.Public().Respond("r", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+		must(t, b.Mesh.Respond("r", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}))
-		go func() { _, _ = a.Public().Request(t.Context(), b.Self(), "r", nil) }()
+		go func() { _, _ = a.Mesh.Request(t.Context(), b.Self(), "r", nil) }()
 		synctest.Wait()
 		time.AfterFunc(time.Second, func() { _ = b.Disconnect(t.Context(), a.Self()) })
 		must(t, a.Close())

@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -50,7 +49,7 @@ func TestStuckSubscribersCostOnlyThemselves(t *testing.T) {
 					}
 					lost += s.count - got.messages.Load()
 				}
-				if dropped := tcpmesh.Of(ps[node]).Snapshot().Traffic.Dropped; dropped != lost {
+				if dropped := withControl(ps[node]).Snapshot().Traffic.Dropped; dropped != lost {
 					t.Errorf("%d messages were lost, and %d count as dropped", lost, dropped)
 				}
 			})
@@ -303,7 +302,7 @@ func TestStuckSubscriberDoesNotFailTheStop(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		_, err := w.b.Subscribe("t", mesh.Subscriber{Message: stuck})
 		w.must(err)
-		publish(w.T, w.b.Public(), "t", "a")
+		publish(w.T, w.b.Mesh, "t", "a")
 		w.must(w.a.Handle("slow", func(context.Context, mesh.Message) { time.Sleep(25 * time.Millisecond) }))
 		go func() {
 			for w.b.Send(w.Context(), w.a.Self(), "slow", nil) == nil {

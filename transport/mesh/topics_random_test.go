@@ -16,7 +16,6 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -120,7 +119,7 @@ func (s *story) anyTopic() string { return s.topics[s.random.IntN(len(s.topics))
 
 func (s *story) adopt(n *clustertest.Node) {
 	p := &process{Node: n, reached: map[*process]int64{}}
-	for _, r := range tcpmesh.Of(n.Mesh()).Snapshot().Records {
+	for _, r := range withControl(n.Mesh()).Snapshot().Records {
 		if r.Node == n.Mesh().Self() {
 			p.instance = r.Instance
 		}
@@ -332,7 +331,7 @@ func (s *story) observe(publisher *process) {
 		}
 
 		isPublisher := func(r contract.Record) bool { return r.Linked && r.Instance == publisher.instance }
-		if p == publisher || slices.ContainsFunc(tcpmesh.Of(p.Mesh()).Snapshot().Records, isPublisher) {
+		if p == publisher || slices.ContainsFunc(withControl(p.Mesh()).Snapshot().Records, isPublisher) {
 			p.reached[publisher] = s.clock.Add(1)
 		}
 	}

@@ -2,9 +2,12 @@ package mesh
 
 import (
 	"context"
+	"fmt"
+	"strings"
 
-	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
 // A Tracer follows messages, requests and publications from node to node. Package metrics
@@ -32,4 +35,63 @@ type Operation struct {
 }
 
 // SetTracer sets the tracer of all later operations, and replaces the previous one. Nil removes it.
-func (m *Mesh) SetTracer(t Tracer) { hidden.Get(m).SetTracer(t) }
+func (m *Mesh) SetTracer(t Tracer) {
+	if t == nil {
+		m.tracer.Store(nil)
+	} else {
+		m.tracer.Store(&t)
+	}
+}
+
+// begin returns the headers of something that this node sends, from its options and from the tracer. The
+// caller passes its result to done, also after an error.
+func (m *Mesh) begin(
+	ctx context.Context, op Operation, options []SendOption,
+) (h wire.Header, done func(error), err error) {
+	t, done := m.tracer.Load(), func(error) {}
+	if t == nil && len(options) == 0 {
+		return "", done, nil
+	}
+	if t == nil {
+		h, err = encodeHeader(withOptions(map[string]string{}, options)) // this map stays on the stack
+		return h, done, err
+	}
+
+	// A span outlives the call, whose caller may reuse the strings.
+	op.Node, op.Subject = transport.Node(strings.Clone(string(op.Node))), strings.Clone(op.Subject)
+	op.Header = withOptions(map[string]string{}, options)
+	done = (*t).Sending(ctx, op)
+	h, err = encodeHeader(op.Header)
+	return h, done, err
+}
+
+func withOptions(header map[string]string, options []SendOption) map[string]string {
+	for _, o := range options {
+		header[o.key] = o.value
+	}
+	return header
+}
+
+func encodeHeader(header map[string]string) (wire.Header, error) {
+	h, ok := wire.EncodeHeader(header)
+	if !ok {
+		return "", fmt.Errorf("%w: want headers of at most %d bytes, with keys of 1 to %d bytes",
+			ErrTooLarge, wire.MaxHeader, wire.MaxSubject)
+	}
+	return h, nil
+}
+
+// traced returns a handler that calls f, and tells the tracer about it if there is one.
+func (m *Mesh) traced(kind string, f inbox.Func) inbox.Func {
+	return func(ctx context.Context, msg *inbox.Message) (reply []byte, err error) {
+		t := m.tracer.Load()
+		if t == nil {
+			return f(ctx, msg)
+		}
+
+		ctx, done := (*t).Handling(ctx, Operation{Kind: kind, Node: msg.From, Subject: msg.Subject, Header: msg.Header})
+		err = ErrPanicked // stays unless f returns
+		defer func() { done(err) }()
+		return f(ctx, msg)
+	}
+}

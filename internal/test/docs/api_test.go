@@ -57,7 +57,7 @@ func isPublic(file string) bool {
 }
 
 func isInternal(spec *ast.ImportSpec) bool {
-	return strings.Contains(spec.Path.Value, library+"/internal/")
+	return strings.Contains(spec.Path.Value, "/internal/")
 }
 
 func importName(spec *ast.ImportSpec) string {
@@ -126,7 +126,8 @@ func addSpecs(d *ast.GenDecl, add adder) {
 				}
 				if i < len(s.Values) {
 					// The text of an error may change.
-					if value := types.ExprString(s.Values[i]); regexp.MustCompile(`^(errors.New|fmt.Errorf)\(`).MatchString(value) {
+					value := types.ExprString(s.Values[i])
+					if regexp.MustCompile(`^(errors.New\(|fmt.Errorf\(|flow.Err)`).MatchString(value) {
 						decl += " error"
 					} else if d.Tok == token.CONST || s.Type == nil {
 						decl += " = " + value
@@ -218,7 +219,8 @@ func TestAPIMentionsNothingInternal(t *testing.T) {
 	t.Parallel()
 	var packages []string
 	for _, file := range goFiles(t) {
-		if strings.HasPrefix(file, "internal/") && !strings.HasPrefix(file, "internal/test/e2e/") {
+		internal := strings.HasPrefix(file, "internal/") || strings.HasPrefix(file, "transport/mesh/internal/")
+		if internal && !strings.HasPrefix(file, "internal/test/e2e/") {
 			packages = append(packages, path.Base(path.Dir(file)))
 		}
 	}
@@ -232,6 +234,9 @@ func TestAPIMentionsNothingInternal(t *testing.T) {
 	for _, e := range all {
 		if found := inComment.FindString(e.doc); found != "" {
 			t.Errorf("the comment of %s mentions %s, which is internal", e, found)
+		}
+		if name := e.String(); name == "mesh.Open" || name == "mesh.Observe" {
+			continue // only this library calls them
 		}
 		for _, spec := range e.file.Imports {
 			if isInternal(spec) && regexp.MustCompile(`\b`+importName(spec)+`\.`).MatchString(e.decl) {

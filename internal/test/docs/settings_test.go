@@ -95,12 +95,12 @@ func evaluate(t *testing.T, text string) constant.Value {
 // in settings.md, or the beginnings of its descriptions.
 func defaultsOfTheCode(t *testing.T) map[string]string {
 	t.Helper()
-	const meshConfig = "internal/tcpmesh/config.go"
+	const meshConfig = "transport/mesh/config.go"
 	find := func(file, pattern string) string { return matches(t, file, pattern)[0] }
 	named := func(file, name string) string { return find(file, `(?m)\b`+name+` += ([^/\n]+)`) }
 	meshField := func(name string) string { return find(meshConfig, `completeField\("`+name+`", &c\.\w+, ([^,]+),`) }
 
-	downAfter := named(meshConfig, "DefaultDownAfter")
+	downAfter := named("internal/contract/mesh.go", "DefaultDownAfter")
 	stop := named("internal/members/leave.go", "singletonStopTimeout") + "+" + named("stop.go", "stopTimeout")
 	handover := downAfter + "+" + named("keyed/internal/stores/stores.go", "handoverTimeout")
 
@@ -115,8 +115,8 @@ func defaultsOfTheCode(t *testing.T) map[string]string {
 		"DownAfter":        downAfter,
 		"HandshakeTimeout": meshField("HandshakeTimeout"),
 		"MaxPeers":         meshField("MaxPeers"),
-		"MaxMessage":       named("internal/tcpmesh/wire/frame.go", "MaxData"),
-		"ReceiveQueue":     named("internal/tcpmesh/flow.go", "defaultWindow"),
+		"MaxMessage":       named("transport/mesh/internal/wire/frame.go", "MaxData"),
+		"ReceiveQueue":     named("transport/mesh/flow.go", "defaultWindow"),
 		"ReceiveLarge":     meshField("ReceiveLarge"),
 		"MaxRequests":      meshField("MaxRequests"),
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive // the frames read like SPEC.md
 	"github.com/libcluster-go/cluster/transport"
@@ -88,7 +88,7 @@ func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *clustertest
 func checkOthers(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
 	for _, from := range c.Running() {
-		snapshot := tcpmesh.Of(from.Mesh()).Snapshot()
+		snapshot := inside.Control(from).Snapshot()
 		for _, to := range c.Running() {
 			node := to.Mesh().Self()
 			if _, err := from.Mesh().Request(t.Context(), node, "echo", nil); err != nil {
@@ -111,7 +111,7 @@ func checkOthers(t *testing.T, c *clustertest.Cluster) {
 func checkGone(t *testing.T, c *clustertest.Cluster) {
 	t.Helper()
 	for _, n := range c.Running() {
-		if s := tcpmesh.Of(n.Mesh()).Snapshot(); len(s.Records) != 3 || !s.Agreement.Agreed {
+		if s := inside.Control(n).Snapshot(); len(s.Records) != 3 || !s.Agreement.Agreed {
 			t.Errorf(
 				"node %d has %d members, and agreed is %t; want 3 that agree",
 				n.Index,
@@ -263,7 +263,7 @@ func TestInventedMembers(t *testing.T) {
 			synctest.Wait()
 		}
 
-		if got := len(tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Records); got != maxPeers+1 {
+		if got := len(inside.Control(c.Node(0)).Snapshot().Records); got != maxPeers+1 {
 			t.Errorf("got %d members; want as many as one list may have", got)
 		}
 	})
@@ -277,7 +277,7 @@ func TestPeerWithoutSync(t *testing.T) {
 		if len(starts) != 1 {
 			t.Fatalf("got %d starts within DownAfter, want 1", len(starts))
 		}
-		if end := tcpmesh.Of(c.Node(<-starts).Mesh()).Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
+		if end := inside.Control(c.Node(<-starts)).Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
 			t.Errorf("the link's end is %+v, want silent", end)
 		}
 	})
@@ -327,7 +327,7 @@ func TestIgnoredCredit(t *testing.T) {
 		}
 
 		request := U64(0) + U8(0) + Short("slow") + String("") + strings.Repeat("x", 60_000)
-		for id := uint64(0); len(tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Ended) == 0; id++ {
+		for id := uint64(0); len(inside.Control(c.Node(0)).Snapshot().Ended) == 0; id++ {
 			p.SendAll(Request, U64(id)+request)
 			if synctest.Wait(); id*60_000 > 81<<20 {
 				t.Fatal("the member still has its link after 81 MiB of requests")
@@ -382,7 +382,7 @@ func TestUnusedReservationCostsTheLink(t *testing.T) {
 		if took := timeEcho(t, c); took < 8*time.Second || took > 10*time.Second {
 			t.Errorf("an echo of 2 MiB took %s, want the rest of DownAfter", took)
 		}
-		if end := tcpmesh.Of(m).Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
+		if end := inside.Control(c.Node(0)).Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
 			t.Errorf("the link's end is %+v, want silent", end)
 		}
 	})

@@ -17,7 +17,7 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/specpeer"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport"
@@ -64,7 +64,7 @@ func join(t *testing.T, c *clustertest.Cluster, config specpeer.Config) *specpee
 
 // recordOf returns what a node knows about a peer. Its Node is empty if that is no member.
 func recordOf(n *clustertest.Node, p *specpeer.Peer) contract.Record {
-	for _, r := range tcpmesh.Of(n.Mesh()).Snapshot().Records {
+	for _, r := range inside.Control(n).Snapshot().Records {
 		if r.Instance == hex.EncodeToString([]byte(p.Instance)) {
 			return r
 		}
@@ -115,7 +115,7 @@ func TestSendsATombstone(t *testing.T) {
 		time.Sleep(time.Second)
 
 		var empty contract.NameSet
-		got := tcpmesh.Of(c.Node(0).Mesh()).Snapshot().Failed
+		got := inside.Control(c.Node(0)).Snapshot().Failed
 		if len(got) != 1 || got[0].Maps != empty.With("carts").With("rooms") || got[0].Singletons != empty.With("billing") {
 			t.Errorf("got %+v; want a failed member with two maps and a singleton", got)
 		}
@@ -127,7 +127,7 @@ func TestBecomesAReadyMember(t *testing.T) {
 		t.Helper()
 		time.Sleep(time.Minute)
 		for _, n := range c.Running() {
-			r, s := recordOf(n, p), tcpmesh.Of(n.Mesh()).Snapshot()
+			r, s := recordOf(n, p), inside.Control(n).Snapshot()
 			if !r.Linked || r.State != transport.Ready || r.Meta["language"] != "other" ||
 				!slices.Equal(r.Roles, []string{"worker"}) {
 				t.Errorf("node %d sees %+v; want a ready peer with its role and metadata", n.Index, r)

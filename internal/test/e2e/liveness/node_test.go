@@ -17,9 +17,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -53,7 +53,7 @@ type report struct {
 }
 
 type node struct {
-	mesh *tcpmesh.Mesh
+	mesh *testnet.Mesh
 
 	mu     sync.Mutex
 	report report
@@ -77,13 +77,16 @@ func run(ctx context.Context, cfg config) error {
 	checkNow := make(chan os.Signal, 1)
 	signal.Notify(checkNow, syscall.SIGUSR1)
 
-	m, err := tcpmesh.New(mesh.Config{
+	topologies := []cluster.Topology{{Name: "all", Strategy: static.Strategy{Hosts: cfg.Hosts}}}
+	sup, err := cluster.New(topologies, cluster.WithMesh(mesh.Config{
 		Secrets:   []string{"the secret of these tests"},
 		DownAfter: cfg.DownAfter,
-	})
+	}))
 	if err != nil {
 		return err
 	}
+	defer sup.Stop()
+	m := &testnet.Mesh{Mesh: sup.Mesh(), MeshControl: inside.Control(sup)}
 	if err := m.Handle("load", func(context.Context, mesh.Message) {}); err != nil {
 		return err
 	}
@@ -94,12 +97,9 @@ func run(ctx context.Context, cfg config) error {
 	n := &node{mesh: m}
 	go n.serve(listener)
 
-	topologies := []cluster.Topology{{Name: "all", Strategy: static.Strategy{Hosts: cfg.Hosts}}}
-	sup, err := cluster.Start(topologies, inside.WithTransport(m))
-	if err != nil {
+	if err := sup.Start(); err != nil {
 		return err
 	}
-	defer sup.Stop()
 	if err := sup.WaitMembers(ctx, len(cfg.Hosts)); err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
+	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
@@ -102,7 +102,7 @@ func (d doctor) testFaults(t *testing.T) {
 	}
 	silent := &net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}
 	d.run(t, all[0], "", listed, "ok       node 10.77.0.2:4370",
-		"PROBLEM  port 10.77.0.3", tcpmesh.Advice(silent), "PROBLEM  port 10.77.0.4", tcpmesh.Advice(syscall.ECONNREFUSED),
+		"PROBLEM  port 10.77.0.3", inside.Advice(silent), "PROBLEM  port 10.77.0.4", inside.Advice(syscall.ECONNREFUSED),
 		"PROBLEM  secret 10.77.0.5", "PROBLEM  cluster name 10.77.0.6", "PROBLEM  handshake 10.77.0.7 … MTU", "status 1")
 }
 

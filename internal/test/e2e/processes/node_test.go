@@ -28,7 +28,6 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/testenv"
 	"github.com/libcluster-go/cluster/strategy/static"
@@ -130,7 +129,7 @@ func run(ctx context.Context, cfg config) error {
 // wait waits for the node to stop, and ignores missing confirmations of unstable hosts.
 func (n *node) wait() error {
 	err := inside.Stop(n.sup)
-	stop, ok := errors.AsType[*tcpmesh.StopError](err)
+	stop, ok := errors.AsType[*contract.StopError](err)
 	if !ok || stop.Unhandled > 0 {
 		return err
 	}

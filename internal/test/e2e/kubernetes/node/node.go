@@ -23,9 +23,9 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/tcpmesh"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
@@ -112,7 +112,7 @@ type quiet struct{ contract.Transport }
 // run runs a node until ctx is done.
 func run(ctx context.Context, cfg Config) error {
 	net.DefaultResolver = cfg.resolver() // the test hosts share the machine's resolv.conf
-	m, err := tcpmesh.Listen(mesh.Config{Secrets: []string{cfg.Secret}, Bind: cfg.Bind, Advertise: cfg.Bind})
+	m, err := testnet.Listen(mesh.Config{Secrets: []string{cfg.Secret}, Bind: cfg.Bind, Advertise: cfg.Bind})
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,92 @@
+package contract
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// This file has what only the mesh does and reports.
+
+// A MeshControl has the methods of a mesh that are for its supervisor, and not for programs. mesh.Open returns it.
+type MeshControl interface {
+	Transport
+	MeshWork
+
+	// Close lets messages and requests finish, and ends all links. Its error may wrap a [StopError].
+	Close() error
+
+	// Advice says what an error from Connect or net.Dial usually means, and what to do. It is empty for unknown errors.
+	Advice(err error) string
+	// IsSilence reports whether such an error means that the host hasn't answered.
+	IsSilence(err error) bool
+}
+
+// MeshWork is the part of a [MeshControl] that the supervisor passes on to its layers.
+type MeshWork interface {
+	Reporters(instance string) []string
+	AwaitRequests(ctx context.Context) error
+
+	// These keep the peers informed whether to wait for this node if it fails.
+	SetHolds(name string, holds bool)
+	AnnounceLoss(name string, values int)
+	HandoverUnconfirmed() bool
+}
+
+// DefaultDownAfter is what a zero mesh.Config.DownAfter means.
+const DefaultDownAfter = 10 * time.Second
+
+// A StopError means that the mesh's Close couldn't make sure that all accepted messages were
+// delivered. The mesh is closed anyway.
+type StopError struct {
+	// Unhandled counts the messages that this node had received, and that never reached their
+	// handlers.
+	Unhandled int
+	// Unconfirmed are the peers to or from which messages may have been lost, sorted. They report
+	// the link as lost.
+	Unconfirmed []transport.Node
+	// Waited is how long the messages had to be handled.
+	Waited time.Duration
+}
+
+func (e *StopError) Error() string {
+	var problems []string
+	if e.Unhandled > 0 {
+		problems = append(problems, fmt.Sprintf("%d received messages were not handled", e.Unhandled))
+	}
+	if len(e.Unconfirmed) > 0 {
+		problems = append(problems, fmt.Sprintf("messages to or from %v were not confirmed", e.Unconfirmed))
+	}
+	return fmt.Sprintf("mesh: stopped, but %s within %s", strings.Join(problems, " and "), e.Waited)
+}
+
+// An Observation is what the doctor has found at one address.
+type Observation struct {
+	// Addr is the "ip:port" that was dialled.
+	Addr string
+	// Err is what a failed Connect would wrap. If it isn't nil, the
+	// fields below may be empty.
+	Err error
+	// Advice says what Err usually means, and what to do about it. It may be empty.
+	Advice string
+	// Certificate is the node's certificate if the observer has none that the node accepts, and otherwise nil. It may
+	// be unverified, so it serves only for diagnosis.
+	Certificate *x509.Certificate
+
+	// Cluster is the name of the node's cluster. It is also set if Err says that the observer has another name.
+	Cluster string
+	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
+	// and offers. The fields that depend on who looks, such as Linked, are zero.
+	Record
+	// Links are the node's links, sorted. Only Node and Instance are set.
+	Links []Link
+	// Failed describes the node's former members that haven't handed over their values or singletons, sorted by node.
+	Failed []Tombstone
+	// ShortPackets means that the handshake timed out with packets of full size,
+	// but worked with short ones. The path's MTU is probably too small.
+	ShortPackets bool
+}

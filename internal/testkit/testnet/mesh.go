@@ -1,0 +1,30 @@
+package testnet
+
+import (
+	"context"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// A Mesh has both results of [mesh.Open], for a test that acts as the program and as the supervisor.
+type Mesh struct {
+	*mesh.Mesh
+	contract.MeshControl
+}
+
+// Self returns this node's name. Both embedded types have this method, so Go promotes neither.
+func (m *Mesh) Self() transport.Node { return m.Mesh.Self() }
+
+// Listen starts a mesh without a supervisor, on the network that c names. It dials only when the test says so.
+func Listen(c mesh.Config) (*Mesh, error) {
+	m, control, err := mesh.Open(&c)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	control.Monitor(ctx, cancel) // a mesh accepts peers from the first call on
+	return &Mesh{m, control}, nil
+}

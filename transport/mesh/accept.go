@@ -1,0 +1,85 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"syscall"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// serve accepts connections until the mesh is closed.
+func (m *Mesh) serve() {
+	start := func(c *socket.Accepted) { m.tasks.Go(func() { m.accept(c) }) }
+	m.gate.Serve(start, func(err error) {
+		m.log.Limited(slog.LevelWarn, "accepting failed, trying again", err.Error(), "error", err)
+	})
+}
+
+// accept does the handshake of a connection that another node has dialled.
+func (m *Mesh) accept(c *socket.Accepted) {
+	defer m.gate.Release(c)
+	ctx, timer := m.timeHandshake(m.ctx)
+	defer timer.stop()
+
+	s, err := m.auth.Server(ctx, socket.NewConn(ctx, c.Conn), func(kind auth.Kind) *wire.Hello { return m.hello(c, kind) })
+	if err == nil {
+		c.Proved.Store(true)
+		timer.allowFor(timer.elapsed()) // TLS took a round trip; only authenticated peers get extra time
+	}
+
+	switch {
+	case err != nil:
+	case s.Kind == auth.Link:
+		err = m.acceptLink(ctx, c, s)
+	case s.Kind == auth.Observer:
+		err = m.answerObserver(s)
+	default:
+		err = m.acceptStream(ctx, c, s)
+	}
+	if err != nil {
+		m.logRefusal(c, abort(ctx, c, s, err))
+	}
+}
+
+func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Session) error {
+	if err := s.ReadHello(); err != nil {
+		return err
+	}
+	defer m.releaseSlot(s)
+	if err := m.approve(ctx, s, socket.Target{}); err != nil {
+		return err
+	}
+	m.gate.Release(c)
+	return m.admit(s, socket.Target{})
+}
+
+// logRefusal logs a failed handshake, with a limit for each kind of failure and each source.
+func (m *Mesh) logRefusal(c *socket.Accepted, err error) {
+	level, msg := slog.LevelWarn, "refused a connection"
+	switch code := codeOf(err); {
+	case m.ctx.Err() != nil, code == contract.CodeDuplicate, code == contract.CodeSelf, code == contract.CodeCluster,
+		code == contract.CodeNoReverse:
+		return // harmless, or logged elsewhere
+	case errors.Is(err, io.EOF) || socket.Is(err, syscall.ECONNRESET):
+		return // a health check
+	case code == contract.CodeUnwanted:
+		// Somebody has asked for that. If the dialler needs the link, its supervisor warns.
+		level, msg = slog.LevelInfo, "no link, because one of the two nodes is removed or banned"
+	case code != contract.CodeNone:
+		msg += ": " + code.String()
+	case errors.Is(err, contract.ErrWrongSecret):
+		// The dialler may have another secret to try. Only it can know, so its supervisor warns.
+		level, msg = slog.LevelInfo, msg+": wrong secret, which is normal while the secret is being changed"
+	case errors.Is(err, contract.ErrHandshakeTimeout):
+		msg += ": timeout"
+	case errors.Is(err, wire.ErrProtocol):
+		msg += ": another protocol"
+	}
+	m.log.Limited(level, msg, c.Source.String(), "remote", socket.AddrPort(c.RemoteAddr()).Addr(), "error", err)
+}

@@ -1,0 +1,253 @@
+package mesh
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/linkstate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file chooses the advertised address, keeps it up to date, and gives advice when only the user can fix it.
+
+const (
+	// addressCheckInterval is how often a node looks at its interfaces and routes.
+	addressCheckInterval = 2 * time.Second
+	// lookUpTimeout limits the lookup of each listed host that helps to choose the address.
+	lookUpTimeout = 2 * time.Second
+	// probeTimeout limits the test of an address before it is recommended.
+	probeTimeout = time.Second
+)
+
+// listen opens the port, and sets this node's addresses and instance. The node prefers an address that leads to the
+// nodes in toward.
+func (m *Mesh) listen(network network, toward []transport.Node) error {
+	bind, err := address.Bind(m.cfg.Bind)
+	if err != nil {
+		return err
+	}
+	listener, err := network.listen(m.ctx, bind)
+	if err != nil {
+		return m.listenError(err)
+	}
+	m.gate = &socket.Gate{Listener: listener, Limit: maxHandshakes}
+
+	m.address, err = m.newAdvertiser(network, listener, bind)
+	if err != nil {
+		return errors.Join(err, listener.Close())
+	}
+	m.address.Toward = toward
+	choice, err := m.address.Choose()
+	interfacesErr := m.address.InterfacesErr()
+	if err != nil {
+		return errors.Join(err, interfacesErr, listener.Close())
+	}
+
+	self := wire.Hello{Min: wire.Version, Max: wire.Version, Cluster: m.cfg.Cluster, Limits: m.links.Inbox.Limits}
+	self.Record = wire.Record{State: transport.NotReady, Meta: m.cfg.Meta}
+	if len(self.Meta) > 0 {
+		self.Revision = 1
+	}
+	_, _ = rand.Read(self.Instance[:])
+	m.advertise(self, choice.Addrs)
+	m.linkState = linkstate.New(m.self.Load(), m.cfg.MaxPeers)
+	m.logListening(choice)
+	if interfacesErr != nil && !m.address.Fixed() {
+		m.log.Warn("can't list the network interfaces, so this node finds its address by the routes alone; "+
+			"set CLUSTER_ADVERTISE, or with systemd add AF_NETLINK to RestrictAddressFamilies", "error", interfacesErr)
+	}
+	return nil
+}
+
+// listenError adds advice to the reason why the port can't be opened.
+func (m *Mesh) listenError(err error) error {
+	advice := "want an address of this machine"
+	switch {
+	case socket.Is(err, syscall.EADDRINUSE):
+		advice = "set CLUSTER_BIND or Config.Bind to another port, or to 0 for a free one"
+	case m.cfg.Listen != nil:
+		advice = "Config.Listen has failed"
+	}
+	origin := env.Origin(m.cfg.Bind, "Config.Bind", env.Bind)
+	return fmt.Errorf("mesh: %s %q can't be listened on; %s: %w", origin, m.cfg.Bind, advice, err)
+}
+
+// newAdvertiser returns the advertiser for a listener that was opened for the address bind. It fails if the program's
+// own listener doesn't show where it can be reached, and Config.Advertise doesn't say so either.
+func (m *Mesh) newAdvertiser(network network, l net.Listener, bind string) (*address.Advertiser, error) {
+	at := socket.AddrPort(l.Addr())
+	if !at.IsValid() {
+		at = socket.ParseAddrPort(bind)
+	}
+	machine, watch, known := network.machineOf(l)
+
+	switch {
+	case at.Port() == 0:
+		return nil, fmt.Errorf("mesh: the listener of Config.Listen has the address %q, which shows no port; "+
+			"set Config.Bind to the port at which other nodes reach the listener", l.Addr())
+	case !known && at.Addr().IsUnspecified() && strings.TrimSpace(m.cfg.Advertise) == "":
+		return nil, fmt.Errorf("mesh: the listener of Config.Listen, a %T, has the address %q, which shows no host; "+
+			"set Config.Advertise (CLUSTER_ADVERTISE) to where other nodes reach the listener", l, l.Addr())
+	}
+
+	lookUp := func(host string) []netip.Addr {
+		ctx, cancel := context.WithTimeout(m.ctx, lookUpTimeout)
+		defer cancel()
+		ips, _ := m.names.Lookup(ctx, host) // the name may not exist yet
+		return ips
+	}
+	return &address.Advertiser{
+		Configured: m.cfg.Advertise, Listen: at, Machine: machine, Watch: watch, Lookup: lookUp,
+	}, nil
+}
+
+func (m *Mesh) logListening(choice address.Choice) {
+	attrs := []any{
+		"listen", m.address.Listen.String(), "advertise", strings.Join(choice.Addrs, " "), "why", choice.Why,
+		"cluster", m.cfg.Cluster,
+	}
+	if m.cfg.Cluster == "" {
+		attrs = append(attrs, "advice",
+			"CLUSTER_NAME keeps clusters apart that share a secret, but setting it later starts a new cluster")
+	}
+	m.log.Info("mesh is listening", attrs...)
+}
+
+// advertise sets this node's addresses. The caller holds mu, unless nothing runs yet.
+func (m *Mesh) advertise(self wire.Hello, addrs []string) {
+	self.Node, self.Addrs = named(m.cfg.NodeName, addrs[0]), addrs
+	m.self.Store(&self)
+}
+
+// named joins a name, which may be empty, and an address.
+func named(name, addr string) transport.Node {
+	if name != "" {
+		name += "@"
+	}
+	return transport.Node(name + addr)
+}
+
+// move makes this node advertise other addresses. The links end, and the next handshakes tell the peers the new
+// ones. The caller holds mu.
+func (m *Mesh) move(to address.Choice) {
+	before := m.Self()
+	if to.Addrs[0] == before.Addr() {
+		return
+	}
+	m.advertise(*m.self.Load(), to.Addrs)
+	m.linkState.Rename(m.Self())
+	m.log.Info("this node has another address", "before", before, "advertise", m.Self(), "why", to.Why)
+	for _, p := range m.peers.ByID {
+		m.drop(p, reasonLost, refuse(contract.CodeNone, "the address of %s has changed to %s", before, m.Self()))
+	}
+	m.notify()
+}
+
+// watchAddress follows the machine's interfaces and routes.
+func (m *Mesh) watchAddress() {
+	if locked(m, m.address.Fixed) {
+		return
+	}
+
+	watcher := m.address.Watch()
+	defer watcher.Close()
+
+	for {
+		timing.Sleep(m.ctx, addressCheckInterval)
+		if m.ctx.Err() != nil {
+			return
+		}
+
+		survey := m.address.Check(watcher)
+
+		m.mu.Lock()
+		var inUse []netip.Addr
+		for _, p := range m.peers.ByID {
+			inUse = append(inUse, socket.AddrPort(p.Session.Raw.LocalAddr()).Addr())
+		}
+		m.move(m.address.Renew(survey, inUse))
+		m.mu.Unlock()
+	}
+}
+
+// hello returns the hello frame with which this node introduces itself on an authenticated connection. If the
+// connection is for a link, it may first change the advertised address to a better one.
+func (m *Mesh) hello(conn net.Conn, kind auth.Kind) *wire.Hello {
+	local, remote := socket.AddrPort(conn.LocalAddr()), socket.AddrPort(conn.RemoteAddr())
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if kind == auth.Link && !m.address.Fixed() {
+		m.move(m.address.Connected(local.Addr(), remote.Addr(), len(m.peers.ByID) == 0))
+	}
+
+	if kind == auth.Stream || kind == auth.ReverseDial { // the link has brought the record, which may be large
+		short := *m.self.Load()
+		short.Record = wire.Record{}
+		return &short
+	}
+	return m.self.Load()
+}
+
+// warnOfGuess warns, after a dial has failed, that this node's guessed address may be wrong. If nodes register guessed
+// addresses, for example in a database, and those are unreachable, no connection can ever correct them.
+func (m *Mesh) warnOfGuess(addr string, err error) {
+	var netErr net.Error
+	timedOut := errors.As(err, &netErr) && netErr.Timeout()
+	if !timedOut && !hasNoRoute(err) {
+		return
+	}
+
+	if others := locked(m, m.address.Alternatives); len(others) > 0 {
+		const msg = "this node has guessed its address and reached no other host yet; " +
+			"if the guess is wrong, set CLUSTER_ADVERTISE"
+		m.log.Once(msg, string(m.Self()), "advertise", m.Self().Addr(), "unreachable", addr,
+			"try", "CLUSTER_ADVERTISE="+strings.Join(others, " or CLUSTER_ADVERTISE="))
+	}
+}
+
+// conflictAdvice says what the peer of a session should advertise instead of an address that
+// another node has. It names only an address at which that peer has answered. The ends of the
+// connection prove nothing, because a gateway may translate both address and port.
+func (m *Mesh) conflictAdvice(ctx context.Context, s *auth.Session, dialled socket.Target, claimed string) string {
+	const general = "each node needs its own host:port in CLUSTER_ADVERTISE, with the published port if ports are mapped"
+
+	works := dialled.Addr
+	if !s.Dialled && m.answersAt(ctx, s.Peer.Instance, origin(s)) {
+		works = origin(s).Addr
+	}
+	if works == "" || works == claimed {
+		return general
+	}
+	return fmt.Sprintf("set CLUSTER_ADVERTISE=%s on the node at that address, unless it is a load balancer; %s", works, general)
+}
+
+// origin returns the host from which a peer has dialled, with the port that it advertises.
+func origin(s *auth.Session) socket.Target {
+	addr := netip.AddrPortFrom(socket.AddrPort(s.Raw.RemoteAddr()).Addr(), uint16(s.Peer.Node.Port())).String()
+	return socket.Target{Name: transport.Node(addr), Addr: addr}
+}
+
+// answersAt reports whether dialling t reaches the node with the given instance ID.
+func (m *Mesh) answersAt(ctx context.Context, id wire.Instance, t socket.Target) bool {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	o := observer{cfg: m.cfg, auth: m.auth, connect: m.dialer.Connect}
+	return o.observe(ctx, t).Instance == id.String()
+}

@@ -1,0 +1,290 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file decides whether an authenticated connection becomes a link. Both sides call approve,
+// which may wait, and then admit, which doesn't.
+// The second half has the rules for two nodes that dial each other.
+
+// approve checks the peer of a handshake, and returns a refusal unless the session may become a link. It may lock out
+// other handshakes with that peer, so the caller must call releaseSlot. t is zero for an incoming connection.
+func (m *Mesh) approve(ctx context.Context, s *auth.Session, t socket.Target) error {
+	if err := m.verifyPeer(ctx, s); err != nil { // first, because a hello may cost another node its link
+		return err
+	}
+	self, h := m.self.Load(), s.Peer
+	switch {
+	case h.Instance == self.Instance:
+		if !h.SameNode(self) {
+			m.logCopies(self, h)
+		}
+		return refuse(contract.CodeSelf, "%s has this node's own instance", h.Node)
+	case self.CommonVersion(h) == 0:
+		return refuse(contract.CodeProtocol, "%s speaks protocol versions %d to %d, %s %d to %d",
+			h.Node, h.Min, h.Max, self.Node, self.Min, self.Max)
+	case h.Cluster != self.Cluster:
+		ours, theirs := cmp.Or(self.Cluster, "(not set)"), cmp.Or(h.Cluster, "(not set)")
+		m.log.Once("refused a node of another cluster; nodes that belong together need the same CLUSTER_NAME", h.Cluster,
+			"node", h.Node, "its_cluster", wire.Printable(theirs), "this_cluster", ours)
+		return refuse(contract.CodeCluster, "CLUSTER_NAME is %q on %s, but %q on %s", self.Cluster, self.Node, h.Cluster, h.Node)
+	}
+	if err := locked(m, func() error { return m.checkWanted(h, t) }); err != nil {
+		return err
+	}
+	if err := m.checkAddrs(ctx, s, t); err != nil {
+		return err
+	}
+	old := m.peer(h.Instance)
+	if err := m.checkOldLink(ctx, s, old); err != nil {
+		return err
+	}
+	return m.takeSlot(s, old)
+}
+
+// verifyPeer refuses an expired certificate, and asks Config.VerifyPeer about each address that
+// the peer claims.
+func (m *Mesh) verifyPeer(ctx context.Context, s *auth.Session) error {
+	if s.Expired() { // a VerifyConnection may ignore dates, but the link would end immediately
+		return refuseExpired(s)
+	}
+	if m.cfg.VerifyPeer == nil {
+		return nil
+	}
+	return m.tasks.Call(ctx, "Config.VerifyPeer", func() error {
+		for _, addr := range s.Peer.Addrs {
+			n := named(s.Peer.Node.Name(), addr)
+			if err := m.cfg.VerifyPeer(s.State(), n); err != nil {
+				return refuse(contract.CodeTLS, "VerifyPeer refused the certificate of %s: %v", n, err)
+			}
+		}
+		return nil
+	})
+}
+
+func refuseExpired(s *auth.Session) *contract.RefusedError {
+	return refuse(contract.CodeTLS, "the certificate of %s expired at %s", s.Peer.Node, s.NotAfter().Format(time.RFC3339))
+}
+
+// checkWanted refuses a peer if this node is leaving, is full or has banned it. That can change during a handshake, so
+// both approve and admit check it. The caller holds mu.
+func (m *Mesh) checkWanted(h *wire.Hello, t socket.Target) error {
+	switch {
+	case m.ctx.Err() != nil:
+		return refuse(contract.CodeLeft, "%s is leaving", m.Self())
+	case m.peers.Banned(h, t):
+		return refuse(contract.CodeUnwanted, "%s has banned %s", m.Self(), h.Node)
+	case m.refuseLinks && m.peers.ByID[h.Instance] == nil:
+		return m.refuseAll()
+	case m.peers.ByID[h.Instance] == nil && len(m.peers.ByID) >= m.cfg.MaxPeers:
+		return refuse(contract.CodeFull, "%s has %d peers, as many as Config.MaxPeers allows", m.Self(), m.cfg.MaxPeers)
+	}
+	return nil
+}
+
+// refuseAll returns the error with which a removed node refuses every new link.
+func (m *Mesh) refuseAll() error {
+	return refuse(contract.CodeUnwanted, "%s was removed, and links with no node until its source lists it again", m.Self())
+}
+
+// checkAddrs refuses a node that advertises an address of this one, or of a peer that answers a
+// ping. A peer that doesn't answer has restarted, and admit replaces it.
+func (m *Mesh) checkAddrs(ctx context.Context, s *auth.Session, t socket.Target) error {
+	conflict := func(holder *wire.Hello, addr string) error {
+		return refuse(contract.CodeAddressConflict, "%s (instance %s) and %s (instance %s) both advertise %s; %s",
+			holder.Node, holder.Instance, s.Peer.Node, s.Peer.Instance, addr, m.conflictAdvice(ctx, s, t, addr))
+	}
+	var dead *peers.Peer
+	for _, addr := range s.Peer.Addrs {
+		if self := m.self.Load(); self.Has(addr) {
+			// A node must not join alone beside a ready one. But two that start together mustn't wait for each other.
+			if s.Peer.State == transport.Ready {
+				return fmt.Errorf("%w (%w)", conflict(self, addr), contract.ErrIncompatible)
+			}
+			return conflict(self, addr)
+		}
+		if p := m.peerAt(addr); p != nil && p != dead && p.Instance != s.Peer.Instance {
+			// A peer that is draining has given up its port, but still answers.
+			tasks.Await(ctx, &m.changed, drainTimeout, func() bool { return !p.Link.Stopping() || m.peerAt(addr) != p })
+
+			alive, err := p.Link.Probe(ctx)
+			if err != nil {
+				return err
+			}
+			if alive {
+				return conflict(p.Hello, addr)
+			}
+			dead = p
+		}
+	}
+	return nil
+}
+
+// checkOldLink refuses an instance whose existing link answers a ping. If the peer asks for a new
+// link and the old one is silent, the peer has lost the old one, and admit replaces it.
+func (m *Mesh) checkOldLink(ctx context.Context, s *auth.Session, old *peers.Peer) error {
+	if old == nil {
+		return nil
+	}
+
+	deciderDialled := !s.Dialled && !m.decides(old.Instance)
+	if deciderDialled && old.SameNode(s.Peer) {
+		return nil // the decider sends a hello only after giving up the old link
+	}
+
+	// Both sides have dialled at once. A ping would prove nothing, because a busy peer may not answer in time.
+	if old.Link.Since.After(s.Began) && old.SameNode(s.Peer) {
+		return refuse(contract.CodeDuplicate, "another connection between the two was faster")
+	}
+
+	alive, err := old.Link.Probe(ctx)
+	// To a dialler, silence proves nothing: an outage may have begun during this handshake.
+	mayRecover := s.Dialled && old.SameNode(s.Peer) && !old.Link.Closed()
+	switch {
+	case err != nil:
+		return err
+	case !alive && !mayRecover:
+		return nil
+	case old.SameNode(s.Peer):
+		return refuse(contract.CodeDuplicate, "already linked")
+	}
+	m.logCopies(old.Hello, s.Peer)
+	return refuse(contract.CodeAddressConflict, "%s claims instance %s, which belongs to %s", s.Peer.Node, old.Instance, old.Node)
+}
+
+func (m *Mesh) logCopies(a, b *wire.Hello) {
+	const msg = "two nodes have the same instance, perhaps from one VM snapshot; restart the program on one of them"
+	m.log.Limited(slog.LevelWarn, msg, a.Instance.String(), "instance", a.Instance.String(), "node", a.Node, "other", b.Node)
+}
+
+// admit turns an approved session into a link, unless something has changed since the approval. The
+// acceptor's welcome is the link's first frame.
+func (m *Mesh) admit(s *auth.Session, t socket.Target) error {
+	h := s.Peer
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch err := m.checkWanted(h, t); {
+	case err != nil:
+		return err
+	case m.lostSlot(s):
+		return refuse(contract.CodeDuplicate, "another connection between the two was faster")
+	case s.Sent.Node != m.Self():
+		return refuse(contract.CodeNone, "the address of %s has changed to %s", s.Sent.Node, m.Self())
+	}
+	if err := s.Raw.Detach(); err != nil {
+		return err
+	}
+	s.Raw.HoldLink(m.longestOutage(), m.maxRetransmitBackoff(s.RTT))
+
+	if old := m.peers.ByID[h.Instance]; old != nil {
+		m.drop(old, reasonLost, refuse(contract.CodeDuplicate, "another connection replaces this one"))
+	}
+	for _, addr := range h.Addrs {
+		if old := m.peers.ByAddr[addr]; old != nil {
+			m.drop(old, reasonReplaced, refuse(contract.CodeAddressConflict, "another instance has taken the address %s", addr))
+		}
+		m.streams.CutUnlessLeft(ErrDown, func(old *wire.Hello) bool { return old.Instance != h.Instance && old.Has(addr) })
+	}
+	p := &peers.Peer{Hello: h, Session: s, Link: link.New(m.links, s), Target: t}
+	p.Opening = make(chan struct{}, maxOpening)
+	m.directions.note(s.Dialled)
+	m.topics.LinkUp(h, p.Link)
+	m.peers.Add(p)
+	m.linkState.AddPeer(h, s.Sent, p.Link)
+	m.log.Debug("peer up", "node", h.Node, "dialled", s.Dialled)
+	m.changed.Broadcast()
+	m.notify()
+	m.tasks.Go(func() { m.read(p) })
+	return nil
+}
+
+// Two nodes may dial each other at the same time. If each kept the connection that it finished
+// first, they could choose different ones and lose both. To prevent that, only one of them chooses:
+//
+//  1. The node with the smaller instance is the pair's decider. It has one slot for the pair.
+//  2. A handshake takes the slot before the decider says yes, with its hello if it has dialled
+//     and with its welcome otherwise (takeSlot).
+//  3. While the slot is taken or the pair has a live link, the decider refuses other handshakes
+//     as duplicates. Their diallers wait for the winner (awaitWinner).
+//  4. The slot expires, so that a stalled handshake can't block the pair. If another one has
+//     taken the slot since, the stalled one fails (lostSlot).
+//  5. The other node has no slot. It accepts the connection that the decider has said yes to.
+
+// slotTimeout is how long one handshake with a nearby node may exclude the pair's other handshakes.
+const slotTimeout = time.Second
+
+// A slot marks the one handshake between two nodes that may become their link, if both dial at once. The zero slot is
+// free.
+type slot struct {
+	owner   *auth.Session
+	expires time.Time
+}
+
+// decides reports whether this node chooses among simultaneous handshakes with an instance. The smaller instance does.
+func (m *Mesh) decides(id wire.Instance) bool { return m.self.Load().Instance.Less(id) }
+
+// takeSlot makes s the only handshake with its peer that may become a link, or refuses it as a duplicate. dead is the
+// old link with that peer, which hasn't answered a ping, or nil.
+func (m *Mesh) takeSlot(s *auth.Session, dead *peers.Peer) error {
+	id := s.Peer.Instance
+	if !m.decides(id) {
+		return nil
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	taken := time.Now().Before(m.slots[id].expires)
+	linkedMeanwhile := m.peers.ByID[id] != nil && m.peers.ByID[id] != dead
+	if taken || linkedMeanwhile {
+		return refuse(contract.CodeDuplicate, "another connection between the two was faster")
+	}
+
+	// The time that this handshake has needed so far shows how far away or how busy the peer is.
+	pace := max(s.RTT, time.Since(s.Began)/2)
+	m.slots[id] = slot{owner: s, expires: time.Now().Add(link.ExtendTimeout(slotTimeout, pace))}
+	return nil
+}
+
+// lostSlot reports whether s has stalled for so long that another handshake with the same peer has taken its place. The
+// caller holds mu.
+func (m *Mesh) lostSlot(s *auth.Session) bool {
+	return m.decides(s.Peer.Instance) && m.slots[s.Peer.Instance].owner != s
+}
+
+// releaseSlot lets other handshakes with the same peer proceed, if s was locking them out.
+func (m *Mesh) releaseSlot(s *auth.Session) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.slots[s.Peer.Instance].owner == s {
+		delete(m.slots, s.Peer.Instance)
+		m.changed.Broadcast()
+	}
+}
+
+// awaitWinner waits for the competing handshake, after a dial was refused as a duplicate. It returns the peer once the
+// other connection is a link, or nil when it is time to dial again.
+func (m *Mesh) awaitWinner(ctx context.Context, refused *auth.Session) (p *peers.Peer) {
+	id := refused.Peer.Instance
+	tasks.Await(ctx, &m.changed, link.ExtendTimeout(slotTimeout, refused.RTT), func() bool {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		p = m.peers.ByID[id]
+		winnerFailed := m.decides(id) && m.slots[id].owner == nil
+		return p != nil || winnerFailed
+	})
+	return p
+}

@@ -1,0 +1,63 @@
+package mesh
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+)
+
+func TestDisconnectBansNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ms := newFakeNet().listenAll(t, 2, nil)
+		for i := range 3 {
+			connect(t, ms[i%2], ms[1-i%2])
+			must(t, ms[0].Disconnect(t.Context(), ms[1].Self()))
+			synctest.Wait()
+			if peerCount(ms[0])+peerCount(ms[1]) > 0 {
+				t.Fatal("still linked after Disconnect")
+			}
+		}
+	})
+}
+
+func TestOnlyUnbanLiftsABan(t *testing.T) {
+	for _, advertise := range []string{"web-1", "192.168.0.1"} {
+		synctest.Test(t, func(t *testing.T) {
+			net := newFakeNet()
+			a, b := net.listen(t, 0, nil), net.listen(t, 1, func(c *Config) { c.Advertise = advertise })
+
+			for range 2 { // before they were ever linked, and after
+				must(t, a.Ban(b.Self()))
+				synctest.Wait()
+				if err := a.Connect(t.Context(), nodeAt(1)); !errors.Is(err, contract.ErrUnwanted) {
+					t.Errorf("Connect to the banned node returned %v; want ErrUnwanted", err)
+				}
+				if err := b.Connect(t.Context(), a.Self()); !errors.Is(err, contract.ErrUnwanted) {
+					t.Errorf("Connect from the banned node returned %v; want ErrUnwanted", err)
+				}
+
+				must(t, a.Unban(b.Self()))
+				must(t, a.Connect(t.Context(), nodeAt(1)))
+			}
+		})
+	}
+}
+
+func TestBanStopsAnEarlierConnect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		a, b := net.listen(t, 0, nil), net.listen(t, 1, func(c *Config) { c.Advertise = "web-1" })
+		cutOff(net, a, b)
+		result := make(chan error)
+		go func() { result <- a.Connect(t.Context(), nodeAt(1)) }()
+		synctest.Wait()
+
+		must(t, a.Ban(b.Self()))
+		net.heal()
+		if err := <-result; !errors.Is(err, contract.ErrUnwanted) {
+			t.Errorf("Connect returned %v; want ErrUnwanted", err)
+		}
+	})
+}

@@ -1,0 +1,68 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// Broadcast sends a message to every peer, as [Mesh.Send] does. It leaves out this node, and peers that are
+// stopping. A slow peer delays the caller, but not the other peers. If the caller must not wait for a stuck
+// peer, use [Mesh.Publish].
+//
+// The error joins a [NodeError] for each peer that misses the message. If nothing was sent, it may instead
+// wrap [ErrTooLarge], [ErrSubject], [ErrClosed], or the cause of ctx.
+//
+// A member that has no link with this node isn't a peer. It misses the message, and Broadcast still returns nil.
+func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) (err error) {
+	header, done, err := m.begin(ctx, Operation{Kind: "send", Subject: subject}, options)
+	defer func() { done(err) }()
+	if err != nil {
+		return err
+	}
+	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: header, Data: data}
+
+	all, err := m.prepareAll(ctx, subject, data)
+	if err != nil {
+		return err
+	}
+
+	var slow []*peers.Peer
+	for _, p := range all {
+		if err := p.Link.Send(ctx, flow.NoWait, msg); err != nil {
+			slow = append(slow, p)
+		}
+	}
+
+	if len(slow) == 0 {
+		return nil
+	}
+	return m.sendToSlow(ctx, slow, *msg)
+}
+
+// sendToSlow sends a broadcast to the peers that couldn't accept it immediately. It waits for them concurrently, so
+// that none delays the others.
+func (m *Mesh) sendToSlow(ctx context.Context, slow []*peers.Peer, msg wire.Message) error {
+	errs := make([]error, len(slow))
+	send := func(i int) {
+		err := slow[i].Link.Send(ctx, flow.Wait, &msg)
+
+		// ErrQueueFull comes with the cause of ctx, which may be another call's ErrStopping.
+		closing := errors.Is(err, ErrStopping) && !errors.Is(err, ErrQueueFull)
+		if !closing {
+			errs[i] = m.sendError("send", slow[i].Node, err)
+		}
+	}
+
+	var sends sync.WaitGroup
+	for i := 1; i < len(slow); i++ {
+		sends.Go(func() { send(i) })
+	}
+	send(0) // usually only one peer is slow, which then needs no goroutine
+	sends.Wait()
+	return errors.Join(errs...)
+}

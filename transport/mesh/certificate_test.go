@@ -1,0 +1,597 @@
+package mesh
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"math/big"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// An authority issues the certificates of one cluster.
+type authority struct {
+	cert *x509.Certificate
+	key  ed25519.PrivateKey
+	pool *x509.CertPool
+
+	longer time.Duration // how much longer than an hour its own certificate is valid
+}
+
+func newAuthority(t *testing.T) *authority {
+	t.Helper()
+	return newLastingAuthority(t, 0)
+}
+
+func newLastingAuthority(t *testing.T, longer time.Duration) *authority {
+	t.Helper()
+	a := &authority{pool: x509.NewCertPool(), longer: longer}
+	a.cert, a.key = a.issue(t, "authority")
+	a.pool.AddCert(a.cert)
+	return a
+}
+
+// issue creates a certificate for a name. The first call creates the authority's own.
+func (a *authority) issue(t *testing.T, name string) (*x509.Certificate, ed25519.PrivateKey) {
+	t.Helper()
+	public, key, err := ed25519.GenerateKey(rand.Reader)
+	must(t, err)
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(time.Now().UnixNano()), DNSNames: []string{name},
+		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
+
+	parent, signer := a.cert, a.key
+	if parent == nil {
+		template.IsCA, template.BasicConstraintsValid, template.ExtKeyUsage = true, true, nil
+		template.NotAfter = template.NotAfter.Add(a.longer)
+		parent, signer = template, key
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)
+	must(t, err)
+	cert, err := x509.ParseCertificate(der)
+	must(t, err)
+	return cert, key
+}
+
+func (a *authority) certificate(t *testing.T, name string) tls.Certificate {
+	t.Helper()
+	cert, key := a.issue(t, name)
+	return tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert}
+}
+
+// config returns the TLS configuration for a node.
+func (a *authority) config(t *testing.T, name string) *tls.Config {
+	t.Helper()
+	return &tls.Config{Certificates: []tls.Certificate{a.certificate(t, name)}, RootCAs: a.pool, ClientCAs: a.pool}
+}
+
+// withTLS makes a mesh use certificates instead of a secret.
+func withTLS(c *tls.Config) func(*Config) {
+	return func(cfg *Config) { cfg.Secrets, cfg.TLS = nil, c }
+}
+
+func TestHandlersSeeTheCertificate(t *testing.T) {
+	t.Parallel()
+	ours := newAuthority(t)
+	a, b := listen(t, withTLS(ours.config(t, "a"))), listen(t, withTLS(ours.config(t, "b")))
+	c, d := listen(t, nil), listen(t, nil) // their certificates prove nothing
+	connect(t, a, b)
+	connect(t, c, d)
+
+	for _, tt := range []struct {
+		from, to *control
+		want     string
+	}{{a, b, "a"}, {b, a, "b"}, {a, a, ""}, {c, d, ""}, {d, c, ""}} {
+		must(t, tt.to.Respond("who", func(_ context.Context, msg Message) ([]byte, error) {
+			if msg.Certificate == nil {
+				return nil, nil
+			}
+			return []byte(msg.Certificate.DNSNames[0]), nil
+		}))
+		if got, err := tt.from.Request(t.Context(), tt.to.Self(), "who", nil); err != nil || string(got) != tt.want {
+			t.Errorf("got %q, %v; want %q", got, err, tt.want)
+		}
+	}
+}
+
+func TestObserverWithACertificate(t *testing.T) {
+	t.Parallel()
+	ours := newAuthority(t)
+	plain := listen(t, withTLS(ours.config(t, "a")))
+	strict := listen(t, func(c *Config) {
+		withTLS(ours.config(t, "b"))(c)
+		c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { return nil }
+	})
+	connect(t, plain, strict)
+
+	cfg := Config{TLS: ours.config(t, "observer")}
+	if found, err := observeAll(t.Context(), cfg, plain.Self()); err != nil || len(found[0].Links) != 1 {
+		t.Errorf("got %+v, %v; want one link", found, err)
+	}
+	if found, err := observeAll(t.Context(), cfg, strict.Self()); err != nil ||
+		codeOf(found[0].Err) != contract.CodeTLS || len(found[0].Links) > 0 {
+		t.Errorf("with VerifyPeer, got %+v, %v; want a refusal", found, err)
+	}
+}
+
+func TestCertificates(t *testing.T) {
+	t.Parallel()
+	ours, theirs := newAuthority(t), newAuthority(t)
+	both := func(c *Config) { c.Secrets, c.TLS = []string{testSecret}, ours.config(t, "a") }
+	loose := ours.config(t, "a") // its callback tries to turn off client verification
+	loose.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		c := ours.config(t, "a")
+		c.ClientAuth, c.MinVersion, c.NextProtos = tls.NoClientCert, tls.VersionTLS10, nil
+		return c, nil
+	}
+
+	named, other := ours.config(t, "cluster.internal"), ours.config(t, "other.internal")
+	named.ServerName, other.ServerName = "cluster.internal", "other.internal"
+	tests := []struct {
+		name string
+		a, b func(*Config)
+		ok   bool
+		code contract.RefusalCode // the refusal's code; zero accepts any error
+	}{
+		{name: "one authority", a: withTLS(ours.config(t, "a")), b: withTLS(ours.config(t, "b")), ok: true},
+		{name: "same ServerName", a: withTLS(named), b: withTLS(named), ok: true},
+		{name: "different ServerName", a: withTLS(other), b: withTLS(named), code: contract.CodeTLS},
+		{name: "another authority", a: withTLS(ours.config(t, "a")), b: withTLS(theirs.config(t, "b")), code: contract.CodeTLS},
+		{name: "certificate and secret", a: both, b: both, ok: true},
+		{
+			name: "certificate and wrong secret", a: both,
+			b: func(c *Config) { both(c); c.Secrets = []string{"another horse battery staple"} },
+		},
+		{name: "one side has no secret", a: both, b: withTLS(ours.config(t, "b"))},
+		{name: "one side has no certificate", a: withTLS(ours.config(t, "a")), b: func(*Config) {}, code: contract.CodeTLS},
+		{name: "lax callback", a: withTLS(loose), b: withTLS(ours.config(t, "b")), ok: true},
+		{name: "lax callback and another authority", a: withTLS(loose), b: withTLS(theirs.config(t, "b")), code: contract.CodeTLS},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			for _, flip := range []bool{false, true} {
+				a, b := listen(t, tt.a), listen(t, tt.b)
+				if flip {
+					a, b = b, a
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+				err := a.Connect(ctx, b.Self())
+				cancel()
+				switch refusal, typed := errors.AsType[*contract.RefusedError](err); {
+				case (err == nil) != tt.ok:
+					t.Errorf("got %v, want success: %v", err, tt.ok)
+				case tt.code != contract.CodeNone && (!typed || refusal.Code != tt.code):
+					t.Errorf("got %v, want code %s", err, tt.code)
+				}
+			}
+		})
+	}
+}
+
+// In TLS 1.3, the dialler's handshake ends before the acceptor has checked its certificate.
+func TestLateAlertIsARefusal(t *testing.T) {
+	t.Parallel()
+	ours, theirs := newAuthority(t), newAuthority(t)
+	trusting := theirs.config(t, "b") // b trusts a, but a doesn't trust b
+	trusting.RootCAs = ours.pool
+	a, b := listen(t, withTLS(ours.config(t, "a"))), listen(t, withTLS(trusting))
+	for range 20 {
+		refusal, ok := errors.AsType[*contract.RefusedError](b.Connect(t.Context(), a.Self()))
+		if !ok || refusal.Code != contract.CodeTLS || !refusal.ByPeer {
+			t.Fatalf("got %v, want a refusal by the peer with code %s", refusal, contract.CodeTLS)
+		}
+	}
+}
+
+// With VerifyPeer, a certificate is valid only for its own node, so a member can't replace another
+// by forging a hello.
+func TestVerifyPeer(t *testing.T) {
+	t.Parallel()
+	ours := newAuthority(t)
+	verify := func(c *Config) {
+		c.VerifyPeer = func(state tls.ConnectionState, n transport.Node) error {
+			return state.PeerCertificates[0].VerifyHostname(n.Name())
+		}
+	}
+
+	start := func(cert, name string, change func(*Config)) *control {
+		return listen(t, func(c *Config) {
+			withTLS(ours.config(t, cert))(c)
+			verify(c)
+			c.NodeName = name
+			if change != nil {
+				change(c)
+			}
+		})
+	}
+
+	a, b := start("a", "a", nil), start("b", "b", nil)
+	connect(t, a, b)
+	impostor := start("c", "b", func(c *Config) { c.Advertise = b.Self().Addr() })
+	for _, dial := range []func() error{
+		func() error { return impostor.Connect(t.Context(), a.Self()) },
+		func() error { return dialAt(t.Context(), a, impostor.Addr().String()) },
+	} {
+		if err := dial(); !refusedWith(contract.CodeTLS)(err) || !strings.Contains(err.Error(), "VerifyPeer") {
+			t.Errorf("got %v, want code %s and a mention of VerifyPeer", err, contract.CodeTLS)
+		}
+	}
+	if p := a.Peers(); len(p) != 1 || p[0].Instance != b.id().String() {
+		t.Errorf("got peers %+v, want only b", p)
+	}
+}
+
+// New links use the certificates that the callbacks currently return.
+func TestCertificatesAreReloaded(t *testing.T) {
+	t.Parallel()
+	old, next := newAuthority(t), newAuthority(t)
+	pool := x509.NewCertPool()
+	pool.AddCert(old.cert)
+	pool.AddCert(next.cert)
+	var current atomic.Pointer[tls.Certificate]
+	first, second := old.certificate(t, "a"), next.certificate(t, "a")
+	current.Store(&first)
+	reloading := &tls.Config{
+		RootCAs: pool, ClientCAs: pool,
+		GetCertificate:       func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return current.Load(), nil },
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return current.Load(), nil },
+	}
+
+	m := listen(t, withTLS(reloading))
+	newOnly := next.config(t, "b") // trusts only the new authority
+	connect(t, m, listen(t, withTLS(&tls.Config{Certificates: old.config(t, "c").Certificates, RootCAs: pool, ClientCAs: pool})))
+	strict := listen(t, withTLS(newOnly))
+	if err := m.Connect(t.Context(), strict.Self()); !refusedWith(contract.CodeTLS)(err) {
+		t.Errorf("with the old certificate: got %v, want code %s", err, contract.CodeTLS)
+	}
+
+	current.Store(&second)
+	connect(t, m, strict)
+	connect(t, listen(t, withTLS(next.config(t, "d"))), m)
+}
+
+func TestBadTLSConfig(t *testing.T) {
+	ours := newAuthority(t)
+	change := func(f func(*tls.Config)) Config {
+		c := ours.config(t, "a")
+		f(c)
+		return Config{TLS: c, Bind: "127.0.0.1:0"}
+	}
+
+	tests := []struct {
+		name string
+		cfg  Config
+		want string
+	}{
+		{"unverified", change(func(c *tls.Config) { c.InsecureSkipVerify = true }), "Config.TLS.InsecureSkipVerify"},
+		{"no RootCAs", change(func(c *tls.Config) { c.RootCAs = nil }), "Config.TLS.RootCAs"},
+		{"TLS 1.2", change(func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }), "Config.TLS.MaxVersion"},
+		{"no ClientCAs", change(func(c *tls.Config) { c.ClientCAs = nil }), "Config.TLS.ClientCAs"},
+		{"no certificate", change(func(c *tls.Config) { c.Certificates = nil }), "GetCertificate"},
+		{"no client certificate", change(func(c *tls.Config) {
+			c.Certificates, c.GetCertificate = nil, func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return nil, nil }
+		}), "GetClientCertificate"},
+		{"insecure", Config{TLS: ours.config(t, "a"), Insecure: true}, "Config.Insecure"},
+		{"VerifyPeer without TLS", Config{
+			Secrets:    []string{testSecret},
+			VerifyPeer: func(tls.ConnectionState, transport.Node) error { return nil },
+		}, "Config.VerifyPeer"},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			m, err := listenWith(tt.cfg)
+			if m != nil {
+				m.Close()
+			}
+			if err == nil || !strings.Contains(err.Error(), tt.want) {
+				t.Errorf("got %v, want an error with %q", err, tt.want)
+			}
+		})
+	}
+}
+
+// The caller may share its tls.Config with other code.
+func TestTLSConfigIsNotModified(t *testing.T) {
+	ours := newAuthority(t)
+	c := ours.config(t, "a")
+	m := listen(t, withTLS(c))
+	connect(t, m, listen(t, withTLS(ours.config(t, "b"))))
+	if c.MinVersion != 0 || c.ClientAuth != tls.NoClientCert || c.NextProtos != nil || c.SessionTicketsDisabled {
+		t.Errorf("the config was modified: %+v", c)
+	}
+}
+
+// A config from GetConfigForClient needs only the server's fields. A nil result selects the base
+// config. Either must be able to verify clients.
+func TestGetConfigForClient(t *testing.T) {
+	t.Parallel()
+	ours := newAuthority(t)
+	cert := ours.certificate(t, "a")
+	answer := func(c *tls.Config) func(*Config) {
+		base := ours.config(t, "a")
+		base.ClientCAs = nil
+		base.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) { return c, nil }
+		return withTLS(base)
+	}
+
+	get := func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &cert, nil }
+	b := listen(t, withTLS(ours.config(t, "b")))
+	if err := b.Connect(t.Context(), listen(t, answer(&tls.Config{ClientCAs: ours.pool, GetCertificate: get})).Self()); err != nil {
+		t.Errorf("config with only the server's fields: %v", err)
+	}
+	for name, c := range map[string]*tls.Config{
+		"base config without ClientCAs":     nil,
+		"returned config without ClientCAs": {GetCertificate: get},
+	} {
+		if err := b.Connect(t.Context(), listen(t, answer(c)).Self()); err == nil {
+			t.Errorf("%s: Connect succeeded, want an error", name)
+		}
+	}
+}
+
+// go-spiffe's MTLSServerConfig sets just these three fields.
+func TestServerConfigServesBothRoles(t *testing.T) {
+	t.Parallel()
+	ca := newAuthority(t)
+	server := func(name string) *control {
+		cert := ca.certificate(t, name)
+		return listen(t, withTLS(&tls.Config{
+			ClientAuth:     tls.RequireAnyClientCert,
+			GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return &cert, nil },
+			VerifyPeerCertificate: func(raw [][]byte, _ [][]*x509.Certificate) error {
+				leaf, err := x509.ParseCertificate(raw[0])
+				if err == nil && leaf.VerifyHostname("stranger") == nil {
+					err = errors.New("not authorized")
+				}
+				return err
+			},
+		}))
+	}
+
+	a, stranger := server("a"), server("stranger")
+	connect(t, a, server("b"))
+	for from, to := range map[*control]*control{a: stranger, stranger: a} {
+		if err := from.Connect(t.Context(), to.Self()); !refusedWith(contract.CodeTLS)(err) {
+			t.Errorf("got %v, want a refused certificate", err)
+		}
+	}
+}
+
+// An error from a callback of Config.TLS is a refusal, too.
+func TestLocalVerificationFailureIsARefusal(t *testing.T) {
+	ours := newAuthority(t)
+	revoked := errors.New("revoked")
+	strict := ours.config(t, "a")
+	strict.VerifyConnection = func(tls.ConnectionState) error { return revoked }
+	a, b := listen(t, withTLS(strict)), listen(t, withTLS(ours.config(t, "b")))
+	if err := a.Connect(t.Context(), b.Self()); !refusedWith(contract.CodeTLS)(err) ||
+		errors.Is(err, wire.ErrProtocol) || !strings.Contains(err.Error(), "revoked") {
+		t.Errorf("got %v, want code %s and the callback's error", err, contract.CodeTLS)
+	}
+
+	for _, err := range []error{a.Connect(t.Context(), b.Self()), b.Connect(t.Context(), a.Self())} {
+		if !errors.Is(err, contract.ErrIncompatible) {
+			t.Errorf("got %v, want ErrIncompatible whichever side refuses", err)
+		}
+	}
+}
+
+// A member that claims the instance of a lost peer doesn't inherit that peer's host name.
+func TestImpostorDoesNotInheritAName(t *testing.T) {
+	ca, hosts := newAuthority(t), staticResolver{"db.test": loopbackOnly(), "other.test": loopbackOnly()}
+	start := func(host string) *control {
+		return listen(t, func(c *Config) { withTLS(ca.config(t, host))(c); c.Lookup = hosts.LookupNetIP })
+	}
+	named := func(m *control, host string) transport.Node {
+		_, port, _ := net.SplitHostPort(m.Self().Addr())
+		return transport.Node(net.JoinHostPort(host, port))
+	}
+
+	a, db, other := start("a.test"), start("db.test"), start("other.test")
+	must(t, a.Connect(t.Context(), named(db, "db.test")))
+	a.mu.Lock()
+	a.drop(a.peers.ByID[db.id()], ReasonLost, &contract.RefusedError{})
+	a.mu.Unlock()
+	impersonate(other, db.id())
+	must(t, a.Connect(t.Context(), named(other, "other.test")))
+	if got := peersNamed(a, named(db, "db.test")); slices.Contains(got, other.Self()) {
+		t.Errorf("db.test refers to %v, whose certificate isn't valid for that name", got)
+	}
+}
+
+// A name that resolves to a linked peer, but isn't in its certificate, must not reach it.
+func TestNameIsVerifiedForALinkedPeer(t *testing.T) {
+	ca, hosts := newAuthority(t), staticResolver{"db.test": loopbackOnly(), "evil.test": loopbackOnly()}
+	start := func(host string) *control {
+		return listen(t, func(c *Config) { withTLS(ca.config(t, host))(c); c.Lookup = hosts.LookupNetIP })
+	}
+	a, db := start("a.test"), start("db.test")
+	_, port, _ := net.SplitHostPort(db.Self().Addr())
+	must(t, a.Connect(t.Context(), transport.Node("db.test:"+port)))
+	wrong := transport.Node("evil.test:" + port)
+	if err := a.Connect(t.Context(), wrong); !refusedWith(contract.CodeTLS)(err) {
+		t.Errorf("Connect: got %v, want code %s", err, contract.CodeTLS)
+	}
+	if err := a.Send(t.Context(), wrong, "s", nil); !errors.Is(err, ErrNoNode) {
+		t.Errorf("Send: got %v, want %v", err, ErrNoNode)
+	}
+}
+
+// A member can't claim another node's address in addition to its own.
+func TestVerifyPeerSeesEveryAddress(t *testing.T) {
+	ours := newAuthority(t)
+	allowed := map[transport.Node]bool{}
+	verify := func(_ tls.ConnectionState, n transport.Node) error {
+		if !allowed[n] {
+			return errors.New("not its address")
+		}
+		return nil
+	}
+
+	a := listen(t, func(c *Config) { withTLS(ours.config(t, "a"))(c); c.VerifyPeer = verify })
+	c := listen(t, func(c *Config) {
+		withTLS(ours.config(t, "c"))(c)
+		c.NodeName, c.Advertise = "c", "127.0.0.1:1 127.0.0.1:2"
+	})
+	allowed["c@127.0.0.1:1"] = true
+	if err := c.Connect(t.Context(), a.Self()); !refusedWith(contract.CodeTLS)(err) {
+		t.Errorf("got %v, want code %s", err, contract.CodeTLS)
+	}
+}
+
+// A client without credentials sees the certificate. A generated one shows only a key.
+func TestCertificateVisibility(t *testing.T) {
+	const name = "payments.test"
+	ours := newAuthority(t)
+	secret, cert := listen(t, nil), listen(t, func(c *Config) { c.TLS = ours.config(t, name) })
+	shown := func(m *control) *x509.Certificate {
+		return newAttacker(t).dial(m).ConnectionState().PeerCertificates[0]
+	}
+	if got := shown(cert).DNSNames; len(got) != 1 || got[0] != name {
+		t.Errorf("with certificates: got DNS names %q, want %q", got, name)
+	}
+
+	one, same, other := shown(secret), shown(secret), shown(listen(t, nil))
+	if !one.Equal(same) || one.Equal(other) {
+		t.Error("with secrets: want each node to keep one certificate, and different nodes to have different ones")
+	}
+	if len(one.Subject.Names) > 0 || len(one.DNSNames) > 0 || one.NotBefore.Unix() != 0 || !one.NotAfter.Equal(other.NotAfter) {
+		t.Errorf("with secrets: got subject %s, names %q, validity %s to %s; want no names and fixed dates",
+			one.Subject, one.DNSNames, one.NotBefore, one.NotAfter)
+	}
+
+	var recorded lockedBytes
+	r := startRecorder(t, cert.Addr().String(), nil, recorded.write)
+	dialler := listen(t, func(c *Config) { c.TLS = ours.config(t, "a") })
+	if _, err := dialler.dialLink(t.Context(), socket.Target{Addr: r.addr(), Name: name + ":1"}); err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Contains(recorded.bytes(), []byte(name)) {
+		t.Error("the dialled name is missing from the recorded traffic")
+	}
+}
+
+// Certificates with only host names work for streams, whichever side dialled the link.
+func TestStreamsByName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, ours := newFakeNet(), newAuthority(t)
+		hosts := staticResolver{"a.test": {hostIP(0)}, "b.test": {hostIP(1)}}
+		start := func(i int, host string) *control {
+			m := net.listen(t, i, func(c *Config) {
+				withTLS(ours.config(t, host))(c)
+				c.Advertise, c.Lookup = host, hosts.LookupNetIP
+			})
+			if _, err := m.ListenService("s"); err != nil {
+				t.Fatal(err)
+			}
+			return m
+		}
+
+		a, b := start(0, "a.test"), start(1, "b.test")
+		connect(t, a, b)
+		for _, pair := range [][2]*control{{a, b}, {b, a}} {
+			began := time.Now()
+			conn, err := pair[0].Dial(t.Context(), pair[1].Self(), "s")
+			if took := time.Since(began); err != nil || took > 0 { // a retry would take time
+				t.Fatalf("Dial from %s to %s: got %v after %s, want immediate success", pair[0].Self(), pair[1].Self(), err, took)
+			}
+			_ = conn.Close()
+		}
+	})
+}
+
+func loopbackOnly() []netip.Addr { return []netip.Addr{netip.MustParseAddr("127.0.0.1")} }
+
+// InsecureSkipVerify applies to dialling. It admits no client that ClientCAs refuses.
+func TestInsecureSkipVerifyOnlyAffectsDialling(t *testing.T) {
+	t.Parallel()
+	ours, theirs := newAuthority(t), newAuthority(t)
+	cfg := ours.config(t, "a")
+	cfg.InsecureSkipVerify = true
+	cfg.VerifyConnection = func(tls.ConnectionState) error { return nil }
+	a := listen(t, withTLS(cfg))
+	untrusted := theirs.config(t, "b")
+	untrusted.RootCAs = ours.pool
+	if err := listen(t, withTLS(untrusted)).Connect(t.Context(), a.Self()); !refusedWith(contract.CodeTLS)(err) {
+		t.Errorf("untrusted client: got %v, want code %s", err, contract.CodeTLS)
+	}
+	connect(t, listen(t, withTLS(ours.config(t, "c"))), a)
+}
+
+// Connect returns when its context is done.
+func TestConnectDoesNotWaitForCallbacks(t *testing.T) {
+	t.Parallel()
+	ours := newAuthority(t)
+	hang := make(chan struct{})
+	a := listen(t, func(c *Config) {
+		withTLS(ours.config(t, "a"))(c)
+		c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { <-hang; return nil }
+	})
+	defer close(hang)
+	b := listen(t, withTLS(ours.config(t, "b")))
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	began := time.Now()
+	if err := a.Connect(ctx, b.Self()); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > testTimeout {
+		t.Errorf("got %v after %s, want DeadlineExceeded at the deadline", err, time.Since(began))
+	}
+}
+
+// Windows drops unread data at a reset, so a dialler there would never see the alert.
+func TestRefusedCertificateIsNotFollowedByAReset(t *testing.T) {
+	for _, certificate := range []string{"untrusted", "missing"} {
+		t.Run(certificate, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				network := newFakeNet()
+				m := network.listen(t, 0, withTLS(newAuthority(t).config(t, "a")))
+				m.Start()
+				raw, err := network.Boot(hostIP(1)).Dial(t.Context(), m.Self().Addr())
+				must(t, err)
+				defer raw.Close()
+
+				config, err := auth.SelfSigned()
+				must(t, err)
+				if certificate == "missing" {
+					config.Certificates = nil
+				}
+				conn := tls.Client(raw, config)
+				must(t, conn.HandshakeContext(t.Context()))
+				for range 2 {
+					time.Sleep(20 * time.Millisecond)
+					_, err := conn.Write([]byte("proof"))
+					must(t, err)
+				}
+				if _, err := conn.Read(make([]byte, 1)); err == nil || auth.HungUp(err) {
+					t.Errorf("got %v, want an alert", err)
+				}
+
+				must(t, raw.SetReadDeadline(time.Now().Add(m.cfg.HandshakeTimeout)))
+				if _, err := raw.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
+					t.Error("the connection outlasts HandshakeTimeout")
+				}
+			})
+		})
+	}
+}

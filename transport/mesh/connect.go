@@ -1,0 +1,323 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// balancerDials is how many times Connect dials an address that leads to this node or to a peer,
+// although neither advertises it. It may be a load balancer that picks another node next time.
+const balancerDials = 4
+
+// Connect links this node with n, and returns when messages can be sent. A host name is
+// resolved at every call and stands for all its addresses. Connect dials those that aren't
+// linked yet, except this node's own. It calls [control.Start].
+//
+// Its error is a [NodeError] with the cause: [ErrClosed], [contract.ErrWrongSecret], [contract.ErrHandshakeTimeout], a
+// [contract.RefusedError], a network error or another failure of the handshake (see [adviceFor]),
+// [transport.ErrSelf] if n leads back here, or [contract.ErrPartial] if only some of a
+// name's addresses are linked. For localhost, one of the two addresses is enough.
+//
+// With more than 20 dials at a time, they queue. A dial that would start too late for the deadline of ctx
+// fails early, with [context.DeadlineExceeded]. If the deadline passes when the handshake is nearly
+// over, the link may still come up.
+func (m *control) Connect(ctx context.Context, n transport.Node) error {
+	return m.whileOpen(ctx, "connect", n, func(ctx context.Context) error {
+		n, err := transport.ParseNode(string(n))
+		if err != nil {
+			return err
+		}
+
+		m.Start()
+		began := time.Now()
+		return m.connectFailed(ctx, n.Addr(), began, m.connectAll(ctx, n))
+	})
+}
+
+// connectAll links with the nodes at all addresses of a canonical name.
+func (m *Mesh) connectAll(ctx context.Context, n transport.Node) error {
+	targets, err := socket.Targets(ctx, n, m.names.Lookup)
+	if err != nil {
+		return err
+	}
+	if targets[0].Resolved() {
+		m.mu.Lock()
+		m.peers.Resolved(n, targets)
+		m.notify()
+		m.mu.Unlock()
+	}
+
+	// A name counts as one dial, but may stand for many.
+	dials := contract.Dials(ctx) - 1
+	for _, t := range targets {
+		if m.peerAt(t.Addr) == nil {
+			dials++
+		}
+	}
+	ctx = contract.WithDials(ctx, dials)
+
+	var foundSelf, foundAlias atomic.Bool
+	err = socket.DialAll(targets, func(t socket.Target) error {
+		began := time.Now()
+		err := m.connectTo(ctx, t)
+		if errors.Is(err, transport.ErrSelf) {
+			foundSelf.Store(true)
+		}
+		if err == nil && m.peerAt(t.Addr) == nil {
+			foundAlias.Store(true)
+		}
+		return m.connectFailed(ctx, t.Addr, began, err)
+	})
+
+	// A removed node only wants to know whether the name lists it.
+	if foundSelf.Load() && m.refusesLinks() {
+		return transport.ErrSelf
+	}
+
+	// An address that leads to a peer without being advertised, such as the peer's IPv6 address, costs handshakes at
+	// each dial of the name. A dead address beside it must not make this node repeat those every few seconds.
+	if err != nil && foundAlias.Load() {
+		return contract.WithBackOff(err)
+	}
+	return err
+}
+
+func (m *Mesh) refusesLinks() bool { return locked(m, func() bool { return m.refuseLinks }) }
+
+// connectFailed notes that an attempt that began at the given time hasn't reached an address, unless err is nil.
+// It returns the error for the caller of Connect.
+func (m *Mesh) connectFailed(ctx context.Context, addr string, began time.Time, err error) error {
+	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
+		return err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.linkState.EndRedial(began, addr)
+	m.notifyOfLinkState()
+	if !errors.Is(err, transport.ErrSelf) {
+		m.directions.suspect = true
+		m.probeDirection()
+	}
+
+	if m.refuseLinks && !errors.Is(err, transport.ErrSelf) && !errors.Is(err, contract.ErrUnwanted) {
+		return m.refuseAll()
+	}
+	return err
+}
+
+// whileOpen runs an operation that makes connections. Close cancels it and waits for it.
+func (m *Mesh) whileOpen(ctx context.Context, op string, n transport.Node, f func(context.Context) error) error {
+	m.tasks.Add("", 1)
+	defer m.tasks.Add("", -1)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.ctx, cancel)()
+	if m.ctx.Err() != nil {
+		return nodeError(op, n, context.Cause(m.ctx))
+	}
+
+	err := f(ctx)
+	if err != nil && m.ctx.Err() != nil {
+		err = context.Cause(m.ctx)
+	}
+	return nodeError(op, n, err)
+}
+
+// connectTo links with the node at one address.
+func (m *Mesh) connectTo(ctx context.Context, t socket.Target) error {
+	if m.self.Load().Has(t.Addr) || m.address.ListensAt(t.Addr) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.move(m.address.Listed(t.Addr))
+		return transport.ErrSelf
+	}
+
+	if p := m.peerAt(t.Addr); p != nil {
+		return m.found(t, p)
+	}
+
+	done, err := m.dialer.Wait(ctx, t.Addr, socket.DialsFirst(m.Self().Addr(), t.Addr))
+	if err != nil {
+		if p := m.peerAt(t.Addr); p != nil { // the other side has dialled meanwhile
+			return m.found(t, p)
+		}
+		return err
+	}
+	linked := false
+	defer func() { done(linked) }()
+
+	// The loop ends once a peer advertises the address. A dial that reaches a known node that
+	// doesn't advertise it may have gone through a load balancer, so it is repeated.
+	result := transport.ErrSelf // unless a dial reaches another node
+	for known := 0; known < balancerDials; {
+		if p := m.peerAt(t.Addr); p != nil {
+			return m.found(t, p)
+		}
+		switch s, err := m.dialLink(ctx, t); {
+		case errors.Is(err, transport.ErrSelf) && m.refusesLinks(): // another dial could only be refused
+			return err
+		case errors.Is(err, transport.ErrSelf):
+			known++
+		case codeOf(err) == contract.CodeDuplicate:
+			if p := m.awaitWinner(ctx, s); p != nil {
+				known++
+				result = m.found(t, p)
+			}
+		default:
+			linked = err == nil
+			return err
+		}
+	}
+	return result
+}
+
+// found records that a dialled name and address lead to an existing peer. Like a dial, it refuses a certificate that
+// isn't valid for the host name.
+func (m *Mesh) found(t socket.Target, p *peers.Peer) error {
+	if t.Resolved() && !p.Session.Certifies(t.Name.Host()) {
+		return refuse(contract.CodeTLS, "the certificate of %s isn't valid for %q", t.Addr, t.Name.Host())
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.Found(t, p) {
+		m.notify()
+	}
+	return nil
+}
+
+// dialLink tries once to make a link. It returns the session if a member has answered.
+//
+// Once a member has answered, the handshake gets more time, because our hello makes a link on the other side, which
+// would be lost if we then gave up. It also goes on in the background if the deadline of ctx passes.
+func (m *Mesh) dialLink(ctx context.Context, t socket.Target) (*auth.Session, error) {
+	var answered atomic.Pointer[auth.Session]
+	timedOut := func() error { return fmt.Errorf("mesh: handshake with %s: %w", t.Addr, context.Cause(ctx)) }
+	result := make(chan error, 1)
+	m.tasks.Go(func() {
+		result <- m.dial(ctx, t, auth.Link, func(handshake context.Context, s *auth.Session) error {
+			answered.Store(s)
+			if ctx.Err() != nil { // the handshake may have been interrupted already
+				return timedOut()
+			}
+			if handshake.Err() != nil {
+				return context.Cause(handshake)
+			}
+			return m.askForLink(handshake, s, t)
+		})
+	})
+
+	var err error
+	select {
+	case err = <-result:
+	case <-ctx.Done():
+		if answered.Load() != nil && pastDeadline(ctx) {
+			return nil, timedOut()
+		}
+		err = <-result // the dial ends immediately, and its error says more
+	}
+	return answered.Load(), err
+}
+
+// askForLink ends the dialler's handshake after authentication: it checks the peer, introduces this node, and starts
+// the link if the peer accepts.
+func (m *Mesh) askForLink(ctx context.Context, s *auth.Session, t socket.Target) error {
+	m.dialer.Handshakes.Add(1)
+	self := m.hello(s.Raw, auth.Link)
+	defer m.releaseSlot(s)
+
+	// A node of another cluster is asked anyway, so that it can log both names, too.
+	refusal := m.approve(ctx, s, t)
+	if refusal != nil && codeOf(refusal) != contract.CodeCluster {
+		return refusal
+	}
+	if err := s.AskForLink(self); err != nil {
+		return err
+	}
+	if refusal != nil {
+		return refusal
+	}
+	return m.admit(s, t)
+}
+
+// dial connects and authenticates, trying one secret after the other. Then finish does the rest of the
+// handshake. If anything fails, the connection is closed.
+func (m *Mesh) dial(ctx context.Context, t socket.Target, kind auth.Kind, finish func(context.Context, *auth.Session) error) (err error) {
+	for _, key := range m.auth.Keys() {
+		if err = m.dialWith(ctx, t, kind, key, finish); !errors.Is(err, contract.ErrWrongSecret) {
+			break
+		}
+	}
+	return err
+}
+
+// dialWith connects and authenticates with the key of one secret, and then calls finish for the rest of the handshake.
+func (m *Mesh) dialWith(
+	ctx context.Context, t socket.Target, kind auth.Kind, key []byte, finish func(context.Context, *auth.Session) error,
+) error {
+	// The dial has a real deadline, so that package net reports a timeout and not a cancellation.
+	dialCtx, cancel := context.WithTimeoutCause(ctx, m.cfg.HandshakeTimeout, contract.ErrHandshakeTimeout)
+	defer cancel()
+	handshake, timer := m.timeHandshake(m.ctx)
+	defer timer.stop()
+	defer timer.follow(ctx)()
+
+	conn, timedOut, err := m.dialer.Dial(dialCtx, t.Addr)
+	if err != nil {
+		m.warnOfGuess(t.Addr, err)
+		return err
+	}
+	timer.allowFor(timer.elapsed())
+
+	began := time.Now()
+	s, err := m.auth.Client(handshake, socket.NewConn(handshake, conn), kind, t.Name.Host(), key)
+	if err != nil && timer.stalled(ctx, time.Since(began)) {
+		timedOut()
+		return fmt.Errorf("%w (the node may be overloaded or frozen; otherwise check the MTU)",
+			abort(handshake, conn, nil, err))
+	}
+	if err != nil {
+		return abort(handshake, conn, s, err)
+	}
+
+	timer.allowFor(s.RTT) // a proxy nearby may have answered the dial
+	if kind == auth.Link {
+		timer.commit() // giving up now would break a link that the peer may already have
+	}
+	if err := finish(handshake, s); err != nil {
+		return abort(handshake, conn, s, err)
+	}
+	return nil
+}
+
+// abort ends a handshake that has failed, and returns the error for the user. If this node
+// refuses a member, it tells that member why.
+func abort(ctx context.Context, conn net.Conn, s *auth.Session, err error) error {
+	defer conn.Close()
+	if refusal, ok := errors.AsType[*contract.RefusedError](err); ok {
+		if authenticated := s != nil; authenticated && !refusal.ByPeer {
+			_ = conn.SetDeadline(time.Now().Add(link.CloseTimeout))
+			_ = s.Send(wire.TypeRefuse, wire.EncodeRefusal(refusal))
+		}
+		return err
+	}
+	if ctx.Err() != nil {
+		return fmt.Errorf("mesh: handshake with %s: %w", conn.RemoteAddr(), context.Cause(ctx))
+	}
+	if auth.HungUp(err) {
+		return fmt.Errorf("%w: %w", errHungUp, err)
+	}
+	return err
+}

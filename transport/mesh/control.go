@@ -1,0 +1,233 @@
+package mesh
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// Open makes the mesh of a supervisor. Package cluster calls it; programs use cluster.WithMesh and Supervisor.Mesh
+// instead. It may change in any release.
+//
+// The mesh has bound its port, but accepts no peers until the supervisor starts it through the second result. toward
+// lists nodes that it will talk to, so that it can advertise an address that they reach.
+//
+// cfg is nil if the supervisor links its nodes in another way. The mesh is then closed from the start, with [ErrNoMesh].
+func Open(cfg *Config, toward ...transport.Node) (*Mesh, contract.MeshControl, error) {
+	if cfg == nil {
+		m := newClosed()
+		return m, &control{m}, nil
+	}
+
+	m, err := newOn(networkOf(*cfg), *cfg, toward...)
+	if err != nil {
+		return nil, nil, err
+	}
+	return m, &control{m}, nil
+}
+
+// A control implements [contract.MeshControl]. Its methods aren't those of Mesh, because a program that called Close or
+// Announce would work against its supervisor.
+type control struct{ *Mesh }
+
+// Start makes the mesh accept peers. It may be called again. Connect and Monitor call it. Until then, a
+// program can register its handlers, and nodes that dial wait.
+func (m *control) Start() {
+	if m.ctx.Err() == nil {
+		m.started.Do(func() { m.tasks.Go(m.serve) })
+	}
+}
+
+// Snapshot returns this node's links, the members with their states and metadata, and the counts of
+// messages. Don't modify the result.
+//
+// A link ends for one of these reasons:
+//
+//	left      the peer called Close or Disconnect, and no message was lost
+//	lost      the connection broke, or the peer stopped before all messages were confirmed
+//	silent    nothing was received for Config.DownAfter, or in that time a sync wasn't answered
+//	          or an announced large message didn't move while other peers waited for its memory
+//	unwanted  this node called Disconnect or Ban, or the peer cut the link on purpose
+//	replaced  another node has taken the peer's address
+//	closed    this mesh was closed
+//	secret    after SetSecrets, the peer didn't prove a valid secret in time
+//	expired   the peer's certificate has expired, and it has shown no new one
+//
+// Traffic counts a message as dropped only if its link has ended, if a [contract.StopError] reports it, or if a slow
+// subscriber has lost it.
+func (m *control) Snapshot() contract.Snapshot {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	unlinked := func() []contract.Pair { return locked(m.Mesh, m.linkState.UnlinkedPairs) }
+	agreement := &contract.Agreement{UnlinkedPairs: unlinked}
+	agreement.Agreed, agreement.Diverged = m.linkState.Agreement()
+	return contract.Snapshot{
+		Cluster: m.cfg.Cluster, Self: m.Self(), Links: m.peers.Links(), Ended: m.peers.Ended(),
+		Records: m.linkState.Records(), Failed: m.linkState.Failed(), Agreement: agreement,
+		Traffic: new(m.traffic()), DownAfter: m.cfg.DownAfter, Heartbeat: m.cfg.Heartbeat,
+		Directions: m.directions.working,
+	}
+}
+
+// Monitor calls [control.Start]. Then it calls changed once, and again after each change of the
+// snapshot, until ctx is done. A change of Reporters alone may be reported half a second late.
+//
+// changed runs under the mesh's lock. It must not block or call the mesh, so it should only wake
+// another goroutine, which calls [control.Snapshot].
+func (m *control) Monitor(ctx context.Context, changed func()) {
+	m.mu.Lock()
+	remove := m.monitors.Add(changed)
+	m.mu.Unlock()
+	defer remove()
+
+	m.Start()
+	<-ctx.Done()
+}
+
+// notify tells the callers of Monitor that the snapshot has changed. The caller holds mu.
+func (m *Mesh) notify() {
+	m.linkState.Changed(true)
+	m.logLosses()
+	m.monitors.Notify()
+}
+
+// notifyOfLinkState tells the callers of Monitor if the members or their agreement have changed. The caller holds mu.
+func (m *Mesh) notifyOfLinkState() {
+	if m.linkState.Changed(false) {
+		m.notify()
+	}
+}
+
+// Announce implements [contract.Transport]. After Close, it returns [ErrClosed].
+func (m *control) Announce(a contract.Announcement) error {
+	record := wire.Record{State: a.State, Reason: a.Reason, Identity: a.Identity, Roles: a.Roles, Offers: a.Offers}
+	if err := record.Check(); err != nil {
+		return fmt.Errorf("mesh: can't announce %w", err)
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ctx.Err() != nil {
+		return context.Cause(m.ctx)
+	}
+	m.refuseLinks = a.RefuseLinks
+	m.linkState.SetLeft(a.RefuseLinks)
+	m.notifyOfLinkState()
+	m.linkState.SetUnlisted(a.Unlisted)
+	if a.State != transport.Stopping {
+		m.setJoining(a.State == transport.NotReady && (a.Reason == "" || a.Reason == transport.Joining))
+	}
+
+	old := m.self.Load().Record
+	sameState := old.State == a.State && old.Reason == a.Reason && old.Identity == a.Identity
+	if sameState && slices.Equal(old.Roles, a.Roles) && slices.Equal(old.Offers, a.Offers) {
+		return nil
+	}
+	record.Meta, record.Maps = old.Meta, old.Maps
+	if a.State != transport.Ready && a.Reason != transport.Joining { // a removed node that joins again starts at zero
+		record.Discarded, record.LossyMaps = old.Discarded, old.LossyMaps
+	}
+
+	// If a digest is already scheduled, the end of joining is sent with it. Hurrying would send
+	// that digest while links are still changing, and another would have to follow.
+	joins := old.Identity == "" && old.State == transport.NotReady && a.State == transport.Ready
+	canWait := joins && m.linkState.Scheduled()
+	m.setRecord(record)
+	if !canWait {
+		m.linkState.Hurry()
+	}
+	return nil
+}
+
+// Sync implements [contract.Transport]: it waits until the peers have confirmed this node's announcement. It takes one
+// round trip. A peer that doesn't answer within Config.DownAfter loses its link. The error is [ErrClosed] or the
+// cause of ctx.
+func (m *control) Sync(ctx context.Context) (answered []string, err error) {
+	revision := m.self.Load().Revision
+	s := locked(m.Mesh, m.linkState.BeginSync)
+	for {
+		changed := m.changed.Wait()
+		if err = context.Cause(m.ctx); err == nil {
+			err = context.Cause(ctx)
+		}
+
+		m.mu.Lock()
+		if err != nil || m.linkState.Synced(s) {
+			break
+		}
+		m.mu.Unlock()
+
+		select {
+		case <-changed:
+		case <-m.ctx.Done():
+		case <-ctx.Done():
+		}
+	}
+	defer m.mu.Unlock()
+
+	answered = m.linkState.EndSync(s)
+	if len(answered) > 0 {
+		m.confirmed = max(m.confirmed, revision)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return answered, context.Cause(m.ctx) // a closed mesh has no peers to wait for
+}
+
+// setRecord replaces what this node announces about itself, and raises the record's revision. The caller holds mu.
+func (m *Mesh) setRecord(record wire.Record) {
+	self := *m.self.Load()
+	record.Revision = self.Revision + 1
+	self.Record = record
+
+	m.self.Store(&self)
+	m.linkState.SetRecord(&self.Record)
+	m.notify()
+}
+
+// announceStopping tells the peers immediately that this node is stopping. A closed mesh can't return, so nobody
+// should wait for its values.
+func (m *Mesh) announceStopping() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if record := m.self.Load().Record; record.State != transport.Stopping || record.Holds() {
+		record.State, record.Reason, record.Maps = transport.Stopping, "", contract.NameSet{}
+		m.setRecord(record)
+	}
+	m.linkState.Flush()
+}
+
+// SetMeta replaces Config.Meta. Peers see the change within about a second. SetMeta fails if meta is too large. After
+// this node has stopped, it fails with [ErrClosed].
+func (m *Mesh) SetMeta(meta map[string]string) error {
+	if err := checkMeta("SetMeta", meta); err != nil {
+		return err
+	}
+	if err := context.Cause(m.ctx); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	record := m.self.Load().Record
+	if maps.Equal(record.Meta, meta) {
+		return nil
+	}
+
+	record.Meta = nil
+	if meta != nil {
+		record.Meta = make(map[string]string, len(meta))
+	}
+	for key, value := range meta { // the caller may reuse the strings
+		record.Meta[strings.Clone(key)] = strings.Clone(value)
+	}
+	m.setRecord(record)
+	return nil
+}

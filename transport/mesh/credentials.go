@@ -1,0 +1,106 @@
+package mesh
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/config/secret"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// TLS can't change the certificates of a connection. Instead, a link's dialler opens a stream without a
+// service, which is only a handshake. It verifies both certificates as any other handshake does,
+// and shows that it belongs to the link. The link then takes over those certificates.
+//
+// Each side watches the other's certificate. The acceptor may be unable to dial, so it asks the
+// dialler with a renew frame.
+
+// renew starts a renewal of a link's certificates. The caller holds mu.
+func (m *Mesh) renew(p *peers.Peer) {
+	if !p.Session.Dialled {
+		p.Link.Control(wire.TypeRenew, nil)
+		return
+	}
+	if p.Session.Certificate() == nil || !p.Renewing.CompareAndSwap(false, true) {
+		return
+	}
+
+	m.tasks.Go(func() {
+		defer p.Renewing.Store(false)
+		_, err := m.retryStream(m.ctx, p.Instance, auth.Stream, "")
+		if err != nil && m.ctx.Err() == nil && !p.Link.Closed() && !p.Link.Stopping() {
+			const msg = "can't check for renewed certificates, so the link may end when one expires"
+			m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node, "error", err, "advice", adviceFor(err))
+		}
+		timing.Sleep(m.ctx, auth.MinRenewalInterval/2) // so that a peer can't ask for handshakes without pause
+	})
+}
+
+// adoptCertificate ends a handshake that was made only to renew certificates, and gives the peer's new one to the link.
+// A handshake that was dialled in the other direction than the link renews nothing, because a peer may have different
+// certificates as a client and as a server.
+func (m *Mesh) adoptCertificate(s *auth.Session) {
+	if s.Dialled == s.Link.Dialled {
+		m.mu.Lock()
+		s.Link.Renew(s)
+		m.mu.Unlock()
+	}
+	_ = s.Raw.Close()
+}
+
+// warnOfExpiry warns once of each certificate of a peer that reaches the last tenth of its life. The caller holds mu.
+func (m *Mesh) warnOfExpiry(p *peers.Peer) {
+	cert, soon := p.Session.MostUrgent()
+	if !soon || cert.NotAfter.Equal(p.WarnedOfExpiry) {
+		return
+	}
+
+	p.WarnedOfExpiry = cert.NotAfter
+	key := string(cert.Signature) // many peers may share a certificate or an authority
+	m.log.Limited(slog.LevelWarn, "a peer's certificate expires soon, which will end its links; renew it", key,
+		"node", p.Node, "subject", cert.Subject.String(), "is_authority", cert.IsCA, "not_after", cert.NotAfter)
+}
+
+// SetSecrets changes the secret without a restart. To keep all links, set [new, old] on every node, and then [new] on
+// every node. A peer that can't prove a remaining secret within 10 seconds loses its link and streams. The gossip
+// strategy adopts the new secrets too, if it started with the same secrets as the mesh.
+//
+// SetSecrets fails if the secrets break the rules of Config.Secrets, or if the mesh was started without secrets.
+func (m *Mesh) SetSecrets(secrets []string) error {
+	if err := m.ended(); err != nil {
+		return err
+	}
+	if len(m.cfg.Secrets) == 0 {
+		return errors.New("mesh: SetSecrets can't be used on a mesh without Config.Secrets")
+	}
+	if err := checkSecrets("SetSecrets", secrets); err != nil {
+		return err
+	}
+	m.warnOfUntrimmed("SetSecrets", secrets)
+
+	m.mu.Lock() // so that concurrent calls leave the same secrets in both places
+	defer m.mu.Unlock()
+	if err := m.auth.SetSecrets(secrets); err != nil {
+		return err
+	}
+	m.secrets.Set(secrets)
+	return nil // checkLinks challenges the peers whose secret is no longer valid
+}
+
+// Secrets implements [secret.Sharer].
+func (m *control) Secrets() *secret.Shared { return m.secrets }
+
+// warnOfUntrimmed warns of secrets with white space around them. It warns only once for each position, because a
+// program may call SetSecrets whenever it polls a file.
+func (m *Mesh) warnOfUntrimmed(field string, secrets []string) {
+	for i, s := range secrets {
+		if secret.IsUntrimmed(s) {
+			origin := fmt.Sprintf("%s[%d]", field, i)
+			m.log.Once(secret.UntrimmedWarning, origin, "setting", origin)
+		}
+	}
+}

@@ -1,0 +1,101 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// Disconnect ends the link and the streams with n gracefully, as [control.Close] does with all peers.
+// n's new messages and requests to this node fail with [ErrStopping]. Those that were accepted, in
+// either direction, get until ctx is done to be handled, and at most 5 seconds. Then the link ends in
+// any case, and Disconnect returns nil. If no message was lost, n reports that this node has left.
+//
+// Either side may link the two nodes again, and a supervisor does so while n is listed or other
+// members are linked with it. A handshake that is in flight may do so, too. Only [Mesh.Ban] keeps n away.
+func (m *control) Disconnect(ctx context.Context, n transport.Node) error {
+	n = peers.Canonical(n)
+	m.mu.Lock()
+	linked, addrs := m.peers.Find(n), m.peers.Addrs(n)
+	m.mu.Unlock()
+
+	var links sync.WaitGroup
+	for _, p := range linked {
+		links.Go(func() { m.leave(ctx, p) })
+	}
+	links.Wait()
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cutStreams(addrs)
+	return nil
+}
+
+// leave ends one link gracefully.
+func (m *Mesh) leave(ctx context.Context, p *peers.Peer) {
+	end := sync.OnceFunc(func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		code := contract.CodeUnwanted
+		if p.Link.Confirmed() {
+			code = contract.CodeLeft
+		}
+		if m.peers.ByID[p.Instance] == p {
+			m.drop(p, reasonUnwanted, refuse(code, "disconnected by %s", m.Self()))
+		}
+	})
+	defer end()
+	defer context.AfterFunc(ctx, end)() // ending the link ends the waits below
+
+	deadline := time.Now().Add(drainTimeout)
+	m.drainLink(p.Link, deadline)
+	m.finish(p.Link, deadline, ErrDown)
+}
+
+// cutStreams cuts the streams that have outlived their links with some addresses. The caller holds mu.
+func (m *Mesh) cutStreams(addrs []string) {
+	m.streams.Cut(ErrDown, func(h *wire.Hello) bool {
+		return m.peers.ByID[h.Instance] == nil && slices.ContainsFunc(addrs, h.Has)
+	})
+}
+
+// Ban stops this node from talking to node n. It immediately cuts the link and the streams with n, and refuses new ones
+// until [Mesh.Unban] is called with the same name. Ban fails if n is invalid.
+//
+// The ban covers n's addresses. It still holds if n restarts, but not if n moves to another address. Only this node
+// enforces the ban: n stays a member while other nodes are linked with n.
+func (m *Mesh) Ban(n transport.Node) error {
+	return m.changeBan(n, func(n transport.Node) {
+		m.peers.Ban(n)
+		addrs := m.peers.Addrs(n)
+		for _, p := range m.peers.Find(n) {
+			m.drop(p, reasonUnwanted, refuse(contract.CodeUnwanted, "banned by %s", m.Self()))
+		}
+		m.cutStreams(addrs)
+	})
+}
+
+// Unban lifts the ban of n, if there is one. It fails if n is invalid.
+func (m *Mesh) Unban(n transport.Node) error {
+	return m.changeBan(n, func(n transport.Node) { m.peers.Unban(n) })
+}
+
+// changeBan calls f with the canonical form of n, and with mu held.
+func (m *Mesh) changeBan(n transport.Node, f func(transport.Node)) error {
+	n, err := transport.ParseNode(string(n))
+	if err := errors.Join(m.ended(), err); err != nil {
+		return err
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f(n)
+	return nil
+}

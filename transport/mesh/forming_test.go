@@ -1,0 +1,228 @@
+package mesh_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+// superviseAll runs n nodes that list these hosts, until the test ends.
+func superviseAll(t *testing.T, net fakeNet, n int, listed ...string) []*cluster.Supervisor {
+	t.Helper()
+	all := make([]*cluster.Supervisor, n)
+	for i := range all {
+		all[i] = supervise(t, net, i, nil, topology("web", listed...))
+	}
+	return all
+}
+
+// converge waits until all have converged, and returns how long it took.
+func converge(t *testing.T, all []*cluster.Supervisor, within time.Duration) time.Duration {
+	t.Helper()
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(t.Context(), within)
+	defer cancel()
+	for i, sup := range all {
+		if err := sup.WaitConverged(ctx); err != nil {
+			t.Errorf("node %d: %v", i, err)
+		}
+	}
+	return time.Since(began)
+}
+
+// Five nodes that list only the first converge within seconds, and again when a sixth joins. While
+// one pair is cut, all nodes report that pair and none has converged.
+func TestClusterConverges(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		all := superviseAll(t, net, 5, string(node(0)))
+		t.Logf("converged after %s", converge(t, all, 15*time.Second))
+		wantFull(t, "converged", all)
+		if took := converge(t, all, time.Second); took > 0 {
+			t.Errorf("WaitConverged on a converged cluster took %s, want 0s", took)
+		}
+
+		all = append(all, supervise(t, net, 5, nil, topology("web", string(node(0)))))
+		t.Logf("converged with a sixth node after %s", converge(t, reversed(all), 15*time.Second))
+		wantFull(t, "with a sixth node", all)
+
+		net.Cut(1, 2)
+		time.Sleep(15 * time.Second)
+		for i, sup := range all {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			apart := contract.Pair{node(1), node(2)}.String()
+			if err := sup.WaitConverged(ctx); err == nil || !strings.Contains(err.Error(), apart) {
+				t.Errorf("node %d: WaitConverged returned %v, want an error that names %s", i, err, apart)
+			}
+			cancel()
+		}
+
+		net.Heal()
+		converge(t, all, 45*time.Second)
+		wantFull(t, "healed", all)
+	})
+}
+
+// reversed returns a reversed copy. That puts the newest node, which knows the least, first.
+func reversed(all []*cluster.Supervisor) []*cluster.Supervisor {
+	all = slices.Clone(all)
+	slices.Reverse(all)
+	return all
+}
+
+// wantFull checks that every node is linked with all the others.
+func wantFull(t *testing.T, when string, all []*cluster.Supervisor) {
+	t.Helper()
+	synctest.Wait()
+	for i, sup := range all {
+		if n := len(linked(sup)); n != len(all)-1 {
+			t.Errorf("%s: node %d is linked with %d others, want %d", when, i, n, len(all)-1)
+			return
+		}
+	}
+}
+
+func handshakes(all []*cluster.Supervisor) (n int64) {
+	for _, sup := range all {
+		n += sup.Mesh().Handshakes()
+	}
+	return n
+}
+
+// Whether the nodes list each other or only a seed, they form a full mesh within a second, with
+// little more than one handshake per pair.
+func TestLargeMeshForms(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	tests := []struct {
+		name  string
+		nodes int
+		seed  bool // all nodes list only the first
+	}{
+		{"all nodes listed", mesh.ClusterSize(100), false},
+		{"one seed listed", mesh.ClusterSize(30), true},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				listed := []string{string(node(0))}
+				for i := 1; i < tt.nodes && !tt.seed; i++ {
+					listed = append(listed, string(node(i)))
+				}
+				all := superviseAll(t, newFakeNet(), tt.nodes, listed...)
+				time.Sleep(time.Second)
+				wantFull(t, "after a second", all)
+				t.Log(handshakes(all), "handshakes")
+				if got, pairs := handshakes(all), int64(tt.nodes*(tt.nodes-1)/2); got*10 > pairs*11 {
+					t.Errorf("got %d handshakes for %d pairs, want at most 1.1 per pair", got, pairs)
+				}
+			})
+		})
+	}
+}
+
+// Eight nodes are split in half for 150 s. They form a full mesh within two seconds of the repair.
+func TestPartitionHeals(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		var listed []string
+		for i := range 8 {
+			listed = append(listed, string(node(i)))
+		}
+		all := superviseAll(t, net, 8, listed...)
+		time.Sleep(10 * time.Second)
+		wantFull(t, "at first", all)
+		for i := range 4 {
+			for j := range 4 {
+				net.Cut(i, 4+j)
+			}
+		}
+
+		time.Sleep(150 * time.Second)
+		wantFull(t, "one half", all[:4])
+		wantFull(t, "the other half", all[4:])
+		net.Heal()
+		time.Sleep(2 * time.Second)
+		wantFull(t, "2 s after the repair", all)
+	})
+}
+
+// A node that only one source has dropped stays linked with all.
+func TestNodeDroppedByOneSourceStaysLinked(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net, source := newFakeNet(), make(manualStrategy)
+		all := superviseAll(t, net, 3, string(node(0)), string(node(1)), string(node(2)))
+		dropping := supervise(t, net, 3, nil, cluster.Topology{Name: "web", Strategy: source})
+		source <- cluster.Answer{Nodes: []cluster.Node{node(0), node(1), node(2)}, Complete: true}
+		time.Sleep(10 * time.Second)
+		wantFull(t, "at first", append(all, dropping))
+		source <- cluster.Answer{Nodes: []cluster.Node{node(0), node(1)}, Complete: true}
+		time.Sleep(time.Minute)
+		for range 10 {
+			wantNodes(t, "dropped", dropping, 0, 1, 2)
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
+// A manualStrategy reports the answers that are sent to it.
+type manualStrategy chan cluster.Answer
+
+func (s manualStrategy) Run(ctx context.Context, d cluster.Discovery) error {
+	for {
+		select {
+		case a := <-s:
+			d.Report(a)
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// Two nodes can't reach each other, while all others report both. The two keep dialling at a
+// moderate rate, no other link flaps, and every node reports the pair.
+func TestUnreachablePair(t *testing.T) {
+	long.Test(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net, n := newFakeNet(), mesh.ClusterSize(100)
+		net.Cut(1, 2)
+		defer net.Heal()
+		all := superviseAll(t, net, n, string(node(0)))
+		time.Sleep(30 * time.Second)
+		began, before := time.Now(), handshakes(all)
+		time.Sleep(time.Minute)
+		if dials := net.Dials(1, began) + net.Dials(2, began); dials < 8 || dials > 120 {
+			t.Errorf("the pair made %d dials in a minute, want 8 to 120", dials)
+		}
+		if more := handshakes(all) - before; more != 0 {
+			t.Errorf("got %d more handshakes in a minute, want 0", more)
+		}
+
+		for i, sup := range all {
+			want := n - 1
+			if i == 1 || i == 2 {
+				want--
+			}
+			if got := len(linked(sup)); got != want {
+				t.Errorf("node %d is linked with %d others, want %d", i, got, want)
+			}
+			if a := withControl(sup.Mesh()).Snapshot().Agreement; a.Agreed ||
+				!slices.Equal(a.UnlinkedPairs(), []contract.Pair{{node(1), node(2)}}) {
+				t.Errorf("node %d: Agreement = %+v, want only nodes 1 and 2 apart", i, a)
+			}
+		}
+	})
+}

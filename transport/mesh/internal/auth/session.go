@@ -1,0 +1,253 @@
+// Package auth secures a connection, and has both ends prove that they belong to the cluster.
+//
+// [Authenticator.Client] and [Authenticator.Server] do the first half of a handshake: TLS 1.3,
+// then the dialler's proof, then the acceptor's proof with its hello. A proof is an HMAC of a
+// value that TLS exports, so it is worthless on any other connection. Neither side sends its
+// hello before it has checked the other's proof. The user's certificates are visible earlier, and
+// whoever answers a dial can use the proof to guess a weak secret. SPEC.md has the formulas.
+//
+// The result is a [Session]. The caller uses it for the second half of the handshake, which
+// decides whether the connection is wanted. Later, a session can ask its peer for a new proof
+// when the secrets have changed.
+package auth
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// A Kind says what a connection is for. A proof for one kind is worthless for the others.
+type Kind byte
+
+// The kinds of connections.
+const (
+	Link        Kind = 'L'
+	Stream      Kind = 'S'
+	ReverseDial Kind = 'C' // a stream's connection, dialled at the acceptor's request; see Session.Reverse
+	Observer    Kind = 'O'
+)
+
+// An Authenticator holds the credentials of a node. Its methods may be called from any goroutine.
+type Authenticator struct {
+	tls          *tls.Config // the TLS configuration of all connections; nil in an insecure mesh
+	certificates bool        // true if tls comes from Config.TLS, so that certificates are verified
+	keys         atomic.Pointer[[][]byte]
+}
+
+// New returns an authenticator for secrets, for certificates that have passed CheckTLS, or for
+// both. With neither, connections are neither encrypted nor checked.
+func New(secrets []string, certificates *tls.Config) (a *Authenticator, err error) {
+	a = &Authenticator{certificates: certificates != nil}
+	if a.certificates {
+		a.tls = harden(certificates)
+	} else if len(secrets) > 0 {
+		a.tls, err = SelfSigned()
+	}
+	return a, errors.Join(err, a.SetSecrets(secrets))
+}
+
+// A Session is a connection on which both ends have authenticated.
+type Session struct {
+	Conn    net.Conn // TLS on top of Raw, or Raw itself in an insecure mesh
+	Raw     *socket.Conn
+	Kind    Kind
+	Dialled bool
+	Began   time.Time
+	Peer    *wire.Hello   // how the other node has introduced itself; on the acceptor, ReadHello sets it
+	Sent    *wire.Hello   // how this node has introduced itself; on the dialler, AskForLink sets it
+	RTT     time.Duration // the round-trip time, measured by the first call of Expect
+
+	// Link is the session of the link that a stream belongs to. It is set once the stream's opener has proved that.
+	Link *Session
+
+	credential atomic.Pointer[credential] // the peer's certificate; nil in a mesh without certificates
+	latest     atomic.Pointer[credential] // what the peer has shown last, even if an earlier credential lasts longer
+	renewAt    time.Time
+
+	reversed bool // true if the acceptor opens the stream, because it asked for a reverse dial
+
+	auth *Authenticator
+	ekm  []byte // the exported keying material, to which proofs are bound
+
+	// Challenge and Verify use these fields, and must not be called concurrently.
+	key []byte // the key derived from the secret that the peer has proved
+	// nonce is the random value for which the peer owes a new proof of the secret; nil if none.
+	nonce                 []byte
+	firstAsked, lastAsked time.Time
+}
+
+// Client runs the dialler's side of the handshake with one of Keys. The acceptor's certificate must
+// be valid for host.
+func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind, host string, key []byte) (*Session, error) {
+	s := &Session{Conn: raw, Raw: raw, Dialled: true, Began: time.Now(), auth: a, key: key}
+	config := a.tls
+	if a.certificates && config.ServerName == "" {
+		config = config.Clone()
+		config.ServerName = host
+	}
+	if err := s.secure(ctx, tls.Client, config); err != nil {
+		return nil, err
+	}
+	if err := s.bind(kind); err != nil {
+		return nil, err
+	}
+	proof := s.proof(key, "D", nil)
+	_ = s.Send(wire.TypeProof, append([]byte{byte(kind)}, proof...)) // if it fails, the read says why
+	answer, err := s.Expect(wire.TypeAnswer)
+	_, refused := errors.AsType[*contract.RefusedError](err)
+	switch {
+	case refused || err == nil && !hmac.Equal(answer[:wire.ProofSize], s.proof(key, "A", proof)):
+		return nil, contract.ErrWrongSecret
+	case a.tls != nil && alertIn(err) != "": // in TLS 1.3, the refusal of our certificate arrives only now
+		return nil, &contract.RefusedError{
+			Code: contract.CodeTLS, Reason: alertIn(err), ByPeer: true, PeerCertificate: s.State().PeerCertificates[0],
+		}
+	case err != nil:
+		return nil, err
+	}
+	s.Peer, err = wire.DecodeHello(answer[wire.ProofSize:])
+	return s, err
+}
+
+// Server runs the acceptor's side of the handshake. It calls hello once the dialler has
+// authenticated.
+func (a *Authenticator) Server(ctx context.Context, raw *socket.Conn, hello func(Kind) *wire.Hello) (*Session, error) {
+	s := &Session{Conn: raw, Raw: raw, Began: time.Now(), auth: a}
+	if err := s.secure(ctx, tls.Server, a.tls); err != nil {
+		return nil, err
+	}
+	t, payload, err := wire.Read(s.Conn, 1+wire.ProofSize)
+	if err != nil {
+		return nil, a.explain(err)
+	}
+	if t == wire.TypeProof && len(payload) == 1+wire.ProofSize && s.bind(Kind(payload[0])) == nil {
+		for _, key := range a.Keys() {
+			if proof := payload[1:]; hmac.Equal(proof, s.proof(key, "D", nil)) {
+				s.key, s.Sent = key, hello(s.Kind)
+				return s, s.Send(wire.TypeAnswer, append(s.proof(key, "A", proof), s.Sent.Encode()...))
+			}
+		}
+	}
+	_ = s.Send(wire.TypeRefuse, wire.EncodeRefusal(&contract.RefusedError{})) // no reason, so a stranger learns nothing
+	return nil, contract.ErrWrongSecret
+}
+
+// secure does the TLS handshake, unless the mesh is insecure.
+func (s *Session) secure(ctx context.Context, side func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) error {
+	if config == nil {
+		return nil
+	}
+	conn := side(s.Raw, config)
+	s.Conn = conn
+	switch err := conn.HandshakeContext(ctx); {
+	case err != nil && (HungUp(err) || ctx.Err() != nil):
+		return fmt.Errorf("mesh: the connection ended during the TLS handshake: %w", wire.PrintableError(err))
+	case err != nil:
+		refusesNode := !s.Dialled && alertIn(err) == "" && s.State().NegotiatedProtocol == ALPN
+		if refusesNode {
+			s.awaitHangUp()
+		}
+		return s.auth.explain(fmt.Errorf("%w: TLS: %w", wire.ErrProtocol, wire.PrintableError(err)))
+	case s.State().NegotiatedProtocol != ALPN:
+		return fmt.Errorf("%w: TLS without the protocol %q", wire.ErrProtocol, ALPN)
+	}
+
+	s.noteCertificate(config)
+	return nil
+}
+
+// awaitHangUp gives a dialler time to read the alert that refuses its certificate, until the handshake times out. In
+// TLS 1.3, the dialler is already sending, so closing now would reset the connection. Windows then drops the unread
+// alert (https://github.com/envoyproxy/envoy/issues/13191).
+func (s *Session) awaitHangUp() {
+	const limit = 64 << 10 // in bytes; far more than the rest of a handshake
+	_, _ = io.CopyN(io.Discard, s.Raw, limit)
+}
+
+// HungUp reports whether err means that the connection ended, rather than that its data was bad.
+func HungUp(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || ok && op.Op != remoteAlert
+}
+
+// Reverse swaps the roles on a connection that was dialled at the acceptor's request, so that the acceptor opens the
+// stream. It changes Kind, which is part of OpenProof, so neither end can answer with the proof that the other has just
+// sent.
+func (s *Session) Reverse() { s.Kind, s.reversed = Stream, true }
+
+// Opens reports whether this node is the one that opens the stream, and not the one that listens for it.
+func (s *Session) Opens() bool { return s.Dialled != s.reversed }
+
+// State returns the TLS state, which is zero in an insecure mesh.
+func (s *Session) State() (state tls.ConnectionState) {
+	if conn, ok := s.Conn.(*tls.Conn); ok {
+		state = conn.ConnectionState()
+	}
+	return state
+}
+
+// Certifies reports whether a dial of host would have accepted the peer's certificate.
+func (s *Session) Certifies(host string) bool {
+	if a := s.auth; !a.certificates || a.tls.InsecureSkipVerify || a.tls.ServerName != "" {
+		return true
+	}
+	return s.Certificate().VerifyHostname(host) == nil
+}
+
+// Send writes a frame of the handshake.
+func (s *Session) Send(t wire.Type, payload []byte) error {
+	_, err := s.Conn.Write(wire.Append(nil, t, payload))
+	return err
+}
+
+// Expect reads a frame of the handshake. If the peer refuses instead, the error is a
+// *contract.RefusedError.
+func (s *Session) Expect(want wire.Type) ([]byte, error) {
+	began := time.Now()
+	t, payload, err := wire.Read(s.Conn, wire.ProofSize+wire.MaxHello)
+	if s.RTT == 0 {
+		s.RTT = max(1, time.Since(began))
+	}
+
+	switch {
+	case err != nil || t == want:
+		return payload, err
+	case t == wire.TypeRefuse:
+		return nil, wire.DecodeRefusal(payload)
+	}
+	return nil, wire.Malformed("type %d during the handshake; want %d", t, want)
+}
+
+// ReadHello reads the frame in which the dialler introduces itself, and stores it in Peer.
+func (s *Session) ReadHello() error {
+	payload, err := s.Expect(wire.TypeHello)
+	if err == nil {
+		s.Peer, err = wire.DecodeHello(payload)
+	}
+	return err
+}
+
+// AskForLink introduces the dialler with h, and waits until the peer accepts or refuses the link.
+func (s *Session) AskForLink(h *wire.Hello) error {
+	s.Sent = h
+	return s.Ask(wire.TypeHello, h.Encode())
+}
+
+// Ask sends the dialler's last frame of the handshake, and waits until the peer accepts or refuses.
+func (s *Session) Ask(t wire.Type, payload []byte) (err error) {
+	if err = s.Send(t, payload); err == nil {
+		_, err = s.Expect(wire.TypeWelcome)
+	}
+	return err
+}

@@ -1,0 +1,168 @@
+package auth
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math/big"
+	"net"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// ALPN is the protocol's name in TLS.
+const ALPN = "libcluster/1"
+
+// remoteAlert is the Op of the net.OpError with which crypto/tls reports the other side's alert.
+const remoteAlert = "remote error"
+
+// explain turns a TLS error into a refusal if it is about a certificate. On a node without certificates, an
+// early alert more likely comes from a program that is no node.
+func (a *Authenticator) explain(err error) error {
+	if own, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return &contract.RefusedError{Code: contract.CodeTLS, Reason: wire.Printable("the peer's certificate: " + own.Err.Error())}
+	}
+	if alert := alertIn(err); alert != "" && a.certificates {
+		return &contract.RefusedError{Code: contract.CodeTLS, Reason: alert, ByPeer: true}
+	}
+	return err
+}
+
+// alertIn returns the text of the TLS alert that the other side has sent, or "" if err is no such alert.
+func alertIn(err error) string {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == remoteAlert {
+		return op.Err.Error()
+	}
+	return ""
+}
+
+// CheckTLS rejects a configuration that can't work or would accept unverified peers.
+func CheckTLS(c *tls.Config) error {
+	c = forBothRoles(c)
+	if c.GetConfigForClient == nil { // otherwise its results are checked
+		if err := checkAccepting("Config.TLS", c); err != nil {
+			return err
+		}
+	}
+	switch {
+	case c.MaxVersion != 0 && c.MaxVersion < tls.VersionTLS13:
+		return fmt.Errorf("mesh: Config.TLS.MaxVersion is %s; want TLS 1.3, or zero", tls.VersionName(c.MaxVersion))
+	case len(c.Certificates) == 0 && c.GetClientCertificate == nil:
+		return errors.New("mesh: Config.TLS has no certificate to dial peers with: set Certificates or GetClientCertificate")
+	}
+	return checkVerifying("Config.TLS", c, "RootCAs", c.RootCAs)
+}
+
+func checkAccepting(name string, c *tls.Config) error {
+	if len(c.Certificates) == 0 && c.GetCertificate == nil && c.GetClientCertificate == nil {
+		return fmt.Errorf("mesh: %s has no certificate to accept peers with: set Certificates or GetCertificate", name)
+	}
+	return checkVerifying(name, c, "ClientCAs", c.ClientCAs)
+}
+
+func checkVerifying(name string, c *tls.Config, field string, authorities *x509.CertPool) error {
+	switch {
+	case c.InsecureSkipVerify && c.VerifyConnection == nil && c.VerifyPeerCertificate == nil:
+		return fmt.Errorf("mesh: %s.InsecureSkipVerify is true, so any peer could join; "+
+			"leave it false, or set VerifyConnection or VerifyPeerCertificate", name)
+	case !c.InsecureSkipVerify && authorities == nil:
+		return fmt.Errorf("mesh: %s.%s is nil, which would trust every public authority: set it to the authority of the cluster's certificates", name, field)
+	}
+	return nil
+}
+
+// forBothRoles returns a copy of a configuration. If that is a server's in which only a callback
+// verifies, such as go-spiffe's, the copy dials with the same callback and certificate.
+func forBothRoles(c *tls.Config) *tls.Config {
+	c = c.Clone()
+	hasCallback := c.VerifyPeerCertificate != nil || c.VerifyConnection != nil
+	if c.ClientAuth != tls.RequireAnyClientCert || !hasCallback || c.RootCAs != nil || c.ClientCAs != nil {
+		return c
+	}
+
+	c.InsecureSkipVerify = true
+	if get := c.GetCertificate; get != nil && len(c.Certificates) == 0 && c.GetClientCertificate == nil {
+		c.GetClientCertificate = func(info *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			cert, err := get(&tls.ClientHelloInfo{
+				SignatureSchemes: info.SignatureSchemes, SupportedVersions: []uint16{tls.VersionTLS13},
+			})
+			return cmp.Or(cert, &tls.Certificate{}), err // a server's callback may return nil
+		}
+	}
+	return c
+}
+
+// restrict applies the settings that all connections of a mesh share.
+func restrict(c *tls.Config) *tls.Config {
+	c.MinVersion, c.MaxVersion = tls.VersionTLS13, tls.VersionTLS13
+	c.NextProtos = []string{ALPN}
+	c.SessionTicketsDisabled, c.ClientSessionCache = true, nil
+	c.DynamicRecordSizingDisabled = true // growing records leave the peer with a larger buffer
+	return c
+}
+
+// harden returns a copy of the user's configuration in which both sides verify certificates,
+// whatever its callbacks return later.
+func harden(c *tls.Config) *tls.Config {
+	c = restrict(forBothRoles(c))
+	c.ClientAuth = tls.RequireAndVerifyClientCert
+	if c.ClientCAs == nil { // allowed only if a callback decides
+		c.ClientAuth = tls.RequireAnyClientCert
+	}
+	if get := c.GetClientCertificate; get != nil && len(c.Certificates) == 0 && c.GetCertificate == nil {
+		// This is a client's configuration, such as go-spiffe's. Its certificate serves both roles.
+		c.GetCertificate = func(info *tls.ClientHelloInfo) (*tls.Certificate, error) {
+			return get(&tls.CertificateRequestInfo{SignatureSchemes: info.SignatureSchemes, Version: tls.VersionTLS13})
+		}
+	}
+	if verify := c.VerifyConnection; verify != nil {
+		c.VerifyConnection = func(state tls.ConnectionState) error { return wrapVerifyError(verify(state)) }
+	}
+	if verify := c.VerifyPeerCertificate; verify != nil {
+		c.VerifyPeerCertificate = func(raw [][]byte, chains [][]*x509.Certificate) error { return wrapVerifyError(verify(raw, chains)) }
+	}
+	if get := c.GetConfigForClient; get != nil {
+		c.GetConfigForClient = func(info *tls.ClientHelloInfo) (*tls.Config, error) {
+			other, err := get(info)
+			if err != nil {
+				return nil, err
+			}
+
+			const source = "Config.TLS.GetConfigForClient()"
+			if other == nil { // nil means c
+				return nil, checkAccepting(source, c)
+			}
+			other = harden(other)
+			return other, checkAccepting(source, other)
+		}
+	}
+	return c
+}
+
+// wrapVerifyError marks an error from a user's callback as a refused certificate.
+func wrapVerifyError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &tls.CertificateVerificationError{Err: fmt.Errorf("refused by Config.TLS: %w", err)}
+}
+
+// SelfSigned returns the configuration of a node that has only secrets. Its certificate is never
+// verified, because the proofs authenticate the node. Any client can see the certificate, so it has
+// no name and fixed dates.
+func SelfSigned() (*tls.Config, error) {
+	public, private, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		return nil, err
+	}
+	never := time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC) // RFC 5280, section 4.1.2.5
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0), NotAfter: never}
+	der, err := x509.CreateCertificate(nil, template, template, public, private)
+	cert := tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}
+	return restrict(&tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true}), err
+}

@@ -1,0 +1,115 @@
+// Package link is the connection with one peer after the handshake.
+//
+// [Link.Send] and [Link.Request] pass messages to package flow, which decides when they may go.
+//
+// [Link.Read] runs on its own goroutine. It puts messages and requests
+// into the link's inbox, hands replies to the callers that wait for them, answers pings, and
+// passes all other frames to its owner.
+//
+// A link has no timers for its heartbeat: the owner calls [Link.Tick]. The owner also calls
+// [Link.Close], at the latest when Read has returned.
+package link
+
+import (
+	"context"
+	"crypto/x509"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+const (
+	// CloseTimeout is how long a closed link may take to send what is queued.
+	CloseTimeout = time.Second
+)
+
+// Options are shared by the links of a node.
+type Options struct {
+	Flow   flow.Options
+	Inbox  *inbox.Server
+	Budget *flow.Budget
+
+	Messages, Requests atomic.Int64 // the numbers of messages and of requests that were sent
+
+	readers sync.Pool
+}
+
+// A Link is a connection with a peer. Its methods may be called from any goroutine.
+type Link struct {
+	// Since is when the link was made.
+	Since time.Time
+
+	options    *Options
+	session    *auth.Session
+	maxMessage int // the size of the largest message that the peer accepts, in bytes
+	in         *inbox.Inbox
+	out        *flow.Sender
+	parts      flow.Receiver
+	ctx        context.Context //nolint:containedctx // done once Close is called
+	cancel     context.CancelCauseFunc
+	changed    signal.Signal // broadcast at a pong, at each step of draining, and by Close
+
+	callers      atomic.Int64 // how many calls of Request are running
+	ending       atomic.Bool  // true once either of the two nodes is stopping
+	unresponsive atomic.Bool  // true if Drain has given up on the peer, which didn't answer a ping
+
+	taken       atomic.Int64 // the bytes of publications, with overhead, that the peer has queued for its subscribers
+	reads       atomic.Int64 // counts the reads that have returned bytes
+	rtt         atomic.Int64
+	previousRTT atomic.Int64
+	lastReads   int64         // the value of reads at the last Tick; only Tick uses it
+	silence     time.Duration // how long nothing has been read, counted in ticks; only Tick uses it
+
+	mu             sync.Mutex
+	lastID         uint64
+	pending        map[uint64]chan Reply // requests that wait for a reply
+	sent, received markers
+}
+
+// New turns an authenticated connection into a link. On the acceptor, it sends the welcome frame that ends the
+// handshake.
+func New(o *Options, s *auth.Session) *Link { return newLink(o, s, false) }
+
+func newLink(o *Options, s *auth.Session, loopback bool) *Link {
+	l := &Link{Since: time.Now(), options: o, session: s, pending: map[uint64]chan Reply{}}
+	l.ctx, l.cancel = context.WithCancelCause(context.Background())
+	l.maxMessage = s.Peer.Limits.MaxMessage
+	l.rtt.Store(int64(s.RTT))
+
+	l.in = o.Inbox.NewInbox(s.Peer, l, loopback)
+	l.out = flow.NewSender(&o.Flow, flow.Path{
+		Conn: s.Conn, Raw: s.Raw, Limits: s.Peer.Limits, RTT: l.steadyRTT, Crowded: l.crowded,
+	})
+	l.parts = flow.Receiver{Budget: o.Budget, Limits: o.Inbox.Limits, Control: l.Control}
+
+	if !s.Dialled {
+		l.Control(wire.TypeWelcome, nil)
+	}
+	l.in.Open()
+	return l
+}
+
+// Control sends a frame ahead of the queued messages. It never waits.
+func (l *Link) Control(t wire.Type, payload []byte) { l.out.Control(wire.Append(nil, t, payload)) }
+
+// Context returns a context that ends when the link is closed.
+func (l *Link) Context() context.Context { return l.ctx }
+
+// Certificate implements inbox.Replier.
+func (l *Link) Certificate() *x509.Certificate { return l.session.Certificate() }
+
+// await waits until ready, which is called with mu held, returns true or the link is closed.
+func (l *Link) await(ctx context.Context, timeout time.Duration, ready func() bool) {
+	tasks.Await(ctx, &l.changed, timeout, func() bool {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		return l.ctx.Err() != nil || ready()
+	})
+}

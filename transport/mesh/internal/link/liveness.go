@@ -1,0 +1,93 @@
+package link
+
+import (
+	"context"
+	"encoding/binary"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file is a heartbeat failure detector: it pings a silent peer, and measures how long the silence lasts. It counts
+// ticks instead of reading the clock, so a node that was suspended accuses nobody.
+
+const (
+	// ProbeTimeout is how long Probe waits for a sign of life from a nearby peer.
+	ProbeTimeout = time.Second
+	// RoundTrips is how many round trips ExtendTimeout adds. A whole handshake takes that many.
+	RoundTrips = 4
+)
+
+// ExtendTimeout adapts a timeout that suits a data centre to a path with the given round-trip time.
+func ExtendTimeout(base, rtt time.Duration) time.Duration {
+	return max(base, base+RoundTrips*rtt.Truncate(time.Millisecond)) // the sum may overflow
+}
+
+// ExtendTimeout adapts a timeout to this link's round-trip time.
+func (l *Link) ExtendTimeout(base time.Duration) time.Duration {
+	return ExtendTimeout(base, l.steadyRTT())
+}
+
+// steadyRTT returns the shorter of the last two round trips,
+// because one ping that an outage has held up says nothing about the distance.
+func (l *Link) steadyRTT() time.Duration {
+	rtt := l.RTT()
+	if previous := time.Duration(l.previousRTT.Load()); previous > 0 {
+		rtt = min(rtt, previous)
+	}
+	return rtt
+}
+
+// RTT returns the latest round-trip time.
+func (l *Link) RTT() time.Duration { return time.Duration(l.rtt.Load()) }
+
+// Tick records that interval has passed, and returns how long the link has been silent. It sends a
+// ping when that reaches heartbeat. Only one goroutine may call it.
+//
+// Silence is counted in ticks and not by the clock, so that a node that was suspended doesn't declare its peers dead.
+func (l *Link) Tick(interval, heartbeat time.Duration) time.Duration {
+	if reads := l.reads.Load(); reads != l.lastReads {
+		l.lastReads, l.silence = reads, 0
+		return 0
+	}
+
+	pinged := l.silence >= heartbeat // one ping is enough, because TCP retransmits it
+	l.silence += interval
+	if !pinged && l.silence >= heartbeat {
+		l.ping()
+	}
+	return l.silence
+}
+
+// ping sends a ping with the link's age as its timestamp. The peer echoes that, which gives the round-trip time.
+func (l *Link) ping() {
+	l.Control(wire.TypePing, binary.BigEndian.AppendUint64(nil, uint64(time.Since(l.Since))))
+}
+
+// handlePong handles the answer to a ping.
+func (l *Link) handlePong(payload []byte) {
+	age := uint64(time.Since(l.Since))
+	sent := min(binary.BigEndian.Uint64(payload), age) // the peer could echo anything
+	l.previousRTT.Store(l.rtt.Swap(max(1, int64(age-sent))))
+	l.changed.Broadcast()
+}
+
+// Congested reports whether so many control frames are queued that those which aren't urgent should wait.
+func (l *Link) Congested() bool { return l.out.ControlQueued() > 256<<10 }
+
+// Closed reports whether the link has ended.
+func (l *Link) Closed() bool { return l.ctx.Err() != nil }
+
+// Probe pings the peer, and reports whether anything arrives within ProbeTimeout plus a few round
+// trips. The error is the cause of ctx; the result means nothing then.
+func (l *Link) Probe(ctx context.Context) (alive bool, err error) {
+	const steps = 10 // if this process is suspended, the wait loses only one step
+	before := l.reads.Load()
+	heard := func() bool { return l.reads.Load() > before }
+
+	l.ping()
+	for range steps {
+		l.await(ctx, l.ExtendTimeout(ProbeTimeout)/steps, heard)
+	}
+	return heard() && !l.Closed(), context.Cause(ctx)
+}

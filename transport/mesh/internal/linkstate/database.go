@@ -1,0 +1,290 @@
+// Package linkstate keeps track of the members, and of which nodes each peer is linked with. It is a link-state
+// exchange over two hops, and does no I/O.
+//
+// Shortly after a node's links have changed, it tells its peers what has changed in its link set (links.go),
+// and sends a digest of the whole link set (agree.go). The members are this node, its peers, and the nodes
+// in their link sets.
+//
+// Each member has a record with its state, metadata and offers. A node sends its own to its peers,
+// and relays those of its peers to the nodes that aren't linked with them (records.go). Whatever a
+// peer has said about others is kept with that peer, so it ends with the link. Only the tombstones of
+// former members outlive it (tombstones.go).
+//
+// The owner guards a Database with a lock. It calls [Database.Changed] after each change, and [Database.Flush] whenever
+// its Timer fires.
+package linkstate
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+const (
+	// QuietDelay is how long this node's links must stay unchanged before it reports them to its peers.
+	QuietDelay = 50 * time.Millisecond
+	// MaxDelay is the longest time from a change of this node's links until the peers are told.
+	MaxDelay = time.Second
+	// DelayPerLink is how long, per link, a node waits after reporting its links before it reports new ones. Otherwise
+	// a node in a forming mesh would tell all its peers about each of its links separately.
+	DelayPerLink = 10 * time.Millisecond
+	// RedialTimeout is how long a peer whose link was lost is suspect at most. It stays a member meanwhile.
+	RedialTimeout = 2 * time.Second
+	// MaxUnlinkedPairs is how many pairs UnlinkedPairs returns at most: all pairs of 50 nodes.
+	MaxUnlinkedPairs = 1225
+)
+
+// A Sender carries frames to a peer. Its methods must not wait.
+type Sender interface {
+	// Control queues a frame.
+	Control(t wire.Type, payload []byte)
+	// Congested reports whether so many frames are queued that further ones should wait.
+	Congested() bool
+}
+
+// A Database is what one node knows about the cluster.
+type Database struct {
+	// Timer fires when Flush is due, and RedialTimer when ExpireRedials is.
+	Timer, RedialTimer *time.Timer
+
+	maxPeers   int // limits what a peer can make this node store
+	self       wire.Instance
+	record     *wire.Record // the state that this node announces about itself; it is replaced, never modified
+	peers      map[wire.Instance]*peer
+	former     map[wire.Instance]*former
+	tombstones tombstones
+
+	own     wire.Nodes  // this node's link set: the node itself and its peers
+	digest  wire.Digest // the hash of this node and its peers, by which nodes compare their links
+	flushed wire.Digest // the hash of this node's links when they were last sent to the peers
+	// ownCopy is an immutable copy of this node's links, to remember what peers were sent; nil until needed.
+	ownCopy *wire.Nodes
+	differ  int            // how many peers disagree with this node about who is linked
+	reports map[report]int // how many peers say that they are linked with each node; silent peers don't count
+
+	ownAddrs map[string]int // how many of this node and its peers have each address
+
+	unlisted map[wire.Instance]bool // the peers that this node's discovery sources don't list
+	syncs    syncs
+
+	// encodedRecord and encodedSync cache the payloads of the record and sync frames, which are the same for all peers.
+	// They are nil until they are needed.
+	encodedRecord, encodedSync []byte
+
+	// encodedChanges caches the encoded changes of this node's links, by the earlier set of links that a peer knows.
+	encodedChanges map[*wire.Nodes][][]byte
+
+	// dirty is set when Records, Failed or Agreement changes, and dirtyCounts when a member's number of reporters does.
+	// Changed reads and clears them.
+	dirty, dirtyCounts bool
+
+	members []contract.Record // caches Records until the next change
+
+	diverged bool
+	agreedAt time.Time
+	grewAt   time.Time // when this node or a peer last gained a link, which shows that the mesh is still forming
+
+	flushBy   time.Time // the latest time for the next Flush; zero if none is scheduled
+	pauseEnds time.Time // the earliest time to report further new links to the peers, which batches them
+}
+
+type peer struct {
+	id       wire.Instance
+	link     Sender
+	linkedAt time.Time
+	latest   *wire.Record // the newest state that the peer has announced about itself on this link
+
+	// record is the peer's record as this node uses it. It equals latest, except that a newer one from the
+	// previous link prevails until the peer first reports its links.
+	record *wire.Record
+
+	omitsUs bool // true if the peer's discovery sources don't list this node
+
+	digest     wire.Digest
+	introduced bool // true once the peer has first reported all the nodes that it is linked with
+	links      *linkSet
+	needsProbe bool // true if the peer reports a node that this one has lost since the last call of PeersToProbe
+	silent     bool // true if the peer has failed to answer a ping, so its links keep nobody a member
+
+	relays    map[wire.Instance]*wire.Record // the records of other members that the peer has passed on
+	relaySize int                            // the memory used by the records that the peer has passed on
+
+	// sentRevision is the revision of this node's record that the peer was last sent.
+	sentRevision   uint64
+	sentTombstones uint64 // the sequence number of the last change of a tombstone that the peer was sent
+	sentUnlisted   bool
+	sentDigest     wire.Digest
+	sentLinks      *wire.Nodes
+	// sentRelays is the revision of each other member's record that was passed on to the peer.
+	sentRelays map[wire.Instance]uint64
+
+	// asked and answered are the numbers of the last request to confirm this node's state that the peer was sent, and
+	// of the last that it has answered.
+	asked, answered uint64
+	// waited is how long the peer has been asked to confirm this node's state without answering.
+	waited   time.Duration
+	question *wire.Sync // the peer's unanswered request to confirm its state and send what is new, or nil
+}
+
+// A former is a node whose link has ended. While it is still a member, the state that it last announced is kept here,
+// until a peer passes on a newer one.
+type former struct {
+	node        transport.Node
+	record      *wire.Record
+	redialUntil time.Time // when the node ceases to be suspect; zero if it isn't suspect
+	// round is the number of the last sync request that may have told peers that this node has the member's state. The
+	// state is kept until they have answered.
+	round uint64
+}
+
+// New returns the database of a node without links.
+func New(self *wire.Hello, maxPeers int) *Database {
+	v := &Database{
+		Timer: time.NewTimer(MaxDelay), RedialTimer: time.NewTimer(RedialTimeout), maxPeers: maxPeers, agreedAt: time.Now(),
+		self: self.Instance, record: &self.Record, own: wire.Nodes{},
+		peers: map[wire.Instance]*peer{}, former: map[wire.Instance]*former{},
+		reports: map[report]int{}, ownAddrs: map[string]int{},
+		tombstones: tombstones{byID: map[wire.Instance]*tombstone{}},
+	}
+	v.Rename(self.Node)
+	return v
+}
+
+// Rename sets this node's name.
+func (db *Database) Rename(n transport.Node) { db.setOwn(db.self, n) }
+
+// AddPeer notes a new link. h is how the peer has introduced itself in the handshake, and sent is how this node has.
+func (db *Database) AddPeer(h, sent *wire.Hello, l Sender) {
+	p := &peer{id: h.Instance, link: l, linkedAt: time.Now(), latest: &h.Record, record: &h.Record}
+	p.sentRevision = sent.Revision
+	if f := db.former[p.id]; f != nil && f.record.Revision > h.Revision {
+		p.record = f.record // the old link has overtaken the handshake
+	}
+	delete(db.former, p.id)
+	db.EndRedial(p.linkedAt, h.Addrs...) // an instance that this one replaces is no longer suspect
+
+	db.peers[p.id], db.grewAt = p, p.linkedAt
+	db.setOwn(p.id, h.Node)
+	db.dropOldRelays(p)
+	db.sendTombstones(p) // at once, because the peer may await a node that has left gracefully
+}
+
+// RemovePeer notes that a link has ended. If it may come back, the peer is suspect, and so stays a member, for
+// RedialTimeout or until EndRedial.
+func (db *Database) RemovePeer(id wire.Instance, mayReturn bool) {
+	p := db.peers[id]
+	if len(db.former) >= db.maxPeers {
+		db.forget()
+	}
+	if len(db.former) < db.maxPeers {
+		f := &former{node: db.own[id], record: p.record, round: db.syncs.latest}
+		db.former[id] = f
+		if mayReturn {
+			f.redialUntil = time.Now().Add(RedialTimeout)
+			db.ExpireRedials()
+		}
+	}
+
+	db.keepTombstone(id, db.own[id], db.bestRecord(id))
+	db.countLinks(p, -1)
+	delete(db.peers, id)
+	for _, other := range db.peers {
+		delete(other.sentRelays, id)
+		other.needsProbe = other.needsProbe || other.linkedWith(id)
+	}
+	db.setOwn(id, "")
+	db.endPause()
+}
+
+// EndRedial notes that the former peers at some addresses can't be reached, so they are no longer suspect. It ignores
+// those that were lost after the attempt began, because the reset that ended the link may have ended that attempt too.
+func (db *Database) EndRedial(began time.Time, addrs ...string) {
+	for _, f := range db.former {
+		lostAt := f.redialUntil.Add(-RedialTimeout)
+		if !f.redialUntil.IsZero() && !lostAt.After(began) && slices.Contains(addrs, f.node.Addr()) {
+			f.redialUntil = time.Time{}
+			db.markDirty()
+		}
+	}
+}
+
+// ExpireRedials ends the suspicion of the former peers that haven't returned within RedialTimeout, and sets RedialTimer
+// for the next one.
+func (db *Database) ExpireRedials() {
+	next := RedialTimeout + 1
+	for _, f := range db.former {
+		switch left := time.Until(f.redialUntil); {
+		case f.redialUntil.IsZero():
+		case left > 0:
+			next = min(next, left)
+		default:
+			f.redialUntil = time.Time{}
+			db.markDirty()
+		}
+	}
+
+	if next <= RedialTimeout {
+		db.RedialTimer.Reset(next)
+	}
+}
+
+// forget deletes what this node remembers of former peers that are no longer members. It waits while a round trip with
+// the peers is in flight that has named one of them, because the answers leave out what this node has claimed to know.
+func (db *Database) forget() {
+	maps.DeleteFunc(db.former, func(id wire.Instance, f *former) bool {
+		for _, p := range db.peers {
+			if p.linkedWith(id) || p.answered < p.asked && p.asked <= f.round {
+				return false
+			}
+		}
+		return f.redialUntil.IsZero()
+	})
+}
+
+// Handle handles a peer's frame. It ignores types that belong to other packages.
+func (db *Database) Handle(from wire.Instance, t wire.Type, payload []byte) error {
+	db.SetSilent(from, false)
+
+	switch p := db.peers[from]; t {
+	case wire.TypeDigest:
+		db.handleDigest(p, payload)
+	case wire.TypePeers:
+		return db.handlePeers(p, payload)
+	case wire.TypeRecord:
+		return db.handleRecord(p, payload)
+	case wire.TypeRelay:
+		return db.handleRelay(p, payload)
+	case wire.TypeTombstone:
+		return db.handleTombstone(payload)
+	case wire.TypeListed:
+		db.handleListed(p, payload)
+	case wire.TypeSync:
+		return db.handleSync(p, payload)
+	case wire.TypeSynced:
+		db.handleSynced(p, payload)
+	default:
+	}
+	return nil
+}
+
+// markDirty notes that Records, Failed or Agreement has changed.
+func (db *Database) markDirty() {
+	db.dirty, db.members = true, nil
+	db.tombstones.reviewed, db.tombstones.failed = false, nil
+}
+
+// Changed reports whether Records, Failed or Agreement has changed since it last returned true. The number of a
+// member's reporters counts only if withCounts is set, because it changes once for every peer after each new link in
+// the cluster.
+func (db *Database) Changed(withCounts bool) bool {
+	db.reviewTombstones()
+	if !db.dirty && (!withCounts || !db.dirtyCounts) {
+		return false
+	}
+	db.dirty, db.dirtyCounts = false, false
+	return true
+}

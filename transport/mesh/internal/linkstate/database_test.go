@@ -1,0 +1,304 @@
+package linkstate
+
+import (
+	"bytes"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// A world has databases, and a queue for each direction of each link between them.
+type world struct {
+	t         *testing.T
+	hellos    []*wire.Hello
+	databases []*Database
+	queues    map[[2]int]*queue
+	sent      []int // bytes, by sender
+}
+
+type frame struct {
+	t       wire.Type
+	payload []byte
+}
+
+type queue struct {
+	frames []frame
+	sent   *int
+}
+
+func (q *queue) Congested() bool { return false }
+
+func (q *queue) Control(t wire.Type, payload []byte) {
+	q.frames = append(q.frames, frame{t, bytes.Clone(payload)})
+	*q.sent += wire.HeaderSize + len(payload)
+}
+
+func newWorld(t *testing.T, size int) *world {
+	t.Helper()
+	w := &world{t: t, queues: map[[2]int]*queue{}, sent: make([]int, size)}
+	for i := range size {
+		h := &wire.Hello{Instance: wire.Instance{1, byte(i)}, Node: transport.Node(fmt.Sprintf("10.0.0.%d:4370", 100+i))}
+		h.Record = wire.Record{Revision: 1, State: transport.Ready}
+		w.hellos, w.databases = append(w.hellos, h), append(w.databases, New(h, size))
+	}
+	return w
+}
+
+func (w *world) linked(a, b int) bool { return w.queues[[2]int{a, b}] != nil }
+
+// toggle makes the link between two nodes, or ends it.
+func (w *world) toggle(a, b int) {
+	for _, pair := range [][2]int{{a, b}, {b, a}} {
+		v, own, other := w.databases[pair[0]], w.hellos[pair[0]], w.hellos[pair[1]]
+		if w.queues[pair] != nil {
+			delete(w.queues, pair)
+			v.RemovePeer(other.Instance, false)
+			v.Changed(false)
+			continue
+		}
+		w.queues[pair] = &queue{sent: &w.sent[pair[0]]}
+		v.AddPeer(other, own, w.queues[pair])
+	}
+}
+
+// deliver passes on what one node has queued for another.
+func (w *world) deliver(from, to int) {
+	q := w.queues[[2]int{from, to}]
+	for ; q != nil && len(q.frames) > 0; q.frames = q.frames[1:] {
+		if err := w.databases[to].Handle(w.hellos[from].Instance, q.frames[0].t, q.frames[0].payload); err != nil {
+			w.t.Fatal(err)
+		}
+		w.databases[to].Changed(false)
+	}
+}
+
+// settle lets the nodes exchange their link sets, and then their relays.
+func (w *world) settle() {
+	for range 3 {
+		for _, v := range w.databases {
+			v.Flush()
+		}
+		for pair := range w.queues {
+			w.deliver(pair[0], pair[1])
+		}
+		time.Sleep(MaxDelay)
+	}
+}
+
+// Links change at random while frames are in flight. In the end, each node knows its peers' links exactly.
+func TestLinkSetsFollowTheLinks(t *testing.T) {
+	const size = 6
+	synctest.Test(t, func(t *testing.T) {
+		w, random := newWorld(t, size), rand.New(rand.NewPCG(1, 2))
+		for range 300 {
+			for range 20 {
+				switch a, b := random.IntN(size), random.IntN(size); {
+				case a == b:
+					w.databases[a].Flush()
+				case random.IntN(3) == 0:
+					w.toggle(a, b)
+				default:
+					w.deliver(a, b)
+				}
+			}
+
+			w.settle()
+			for self := range size {
+				w.checkDatabase(self)
+			}
+		}
+	})
+}
+
+func (w *world) checkDatabase(self int) {
+	reporters := map[transport.Node]int{w.hellos[self].Node: 0}
+	for peer := range w.databases {
+		for i, h := range w.hellos {
+			if w.linked(self, peer) && (i == peer || w.linked(peer, i)) {
+				reporters[h.Node]++
+			}
+		}
+	}
+
+	got := map[transport.Node]int{}
+	for _, r := range w.databases[self].Records() {
+		got[r.Node] = r.Reporters
+		if r.State != transport.Ready {
+			w.t.Fatalf("node %d lacks the record of %s", self, r.Node)
+		}
+	}
+	if !maps.Equal(got, reporters) {
+		w.t.Fatalf("node %d has the members and reporters %v, want %v", self, got, reporters)
+	}
+
+	var apart []contract.Pair
+	for a, x := range w.hellos {
+		for b, y := range w.hellos {
+			_, xIsMember := got[x.Node]
+			_, yIsMember := got[y.Node]
+			known := a == self || b == self || w.linked(self, a) || w.linked(self, b)
+			if a < b && xIsMember && yIsMember && known && !w.linked(a, b) {
+				apart = append(apart, contract.Pair{x.Node, y.Node})
+			}
+		}
+	}
+	if got := w.databases[self].UnlinkedPairs(); !slices.Equal(got, apart) {
+		w.t.Fatalf("node %d has the unlinked pairs %v, want %v", self, got, apart)
+	}
+}
+
+// The newcomer makes only one link a second, so the link sets differ for a long time.
+func TestSlowJoinCostsLinearBytes(t *testing.T) {
+	long.Test(t)
+	const bytesPerPeer = 200 // a change, a digest and a relay for the peer; its entry and record for the newcomer
+	for _, size := range []int{15, 60} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, size+1)
+			for a := range size {
+				for b := range a {
+					w.toggle(a, b)
+				}
+			}
+			w.settle()
+			clear(w.sent)
+
+			for a := range size {
+				w.toggle(a, size)
+				w.settle()
+			}
+			if most := slices.Max(w.sent[:size]); most > size*bytesPerPeer {
+				t.Errorf("one of %d nodes has sent %d bytes, want at most %d per peer", size, most, bytesPerPeer)
+			}
+		})
+	}
+}
+
+func TestLargeLinkSetTakesSeveralFrames(t *testing.T) {
+	const size = 3000
+	long := wire.Nodes{}
+	for i := range size {
+		long[wire.Instance{2, byte(i), byte(i >> 8)}] = transport.Node(fmt.Sprintf("%0255d@10.0.0.1:%d", i, 1+i))
+	}
+
+	w := newWorld(t, 2)
+	w.toggle(0, 1)
+	v := w.databases[0]
+	v.maxPeers = size
+	for _, step := range []struct{ before, after wire.Nodes }{{nil, long}, {long, nil}} {
+		for _, payload := range step.after.EncodeChanges(step.before) {
+			if err := v.Handle(w.hellos[1].Instance, wire.TypePeers, payload); err != nil || len(payload) > wire.MaxFrame {
+				t.Fatalf("a frame of %d bytes: %v", len(payload), err)
+			}
+		}
+		if got, want := len(v.Records()), 2+len(step.after); got != want {
+			t.Errorf("got %d members, want %d", got, want)
+		}
+	}
+}
+
+// A node with 50 peers gets a new link every 100 ms. Its old peers hear of several at once, but of a loss soon.
+func TestNewLinksShareFrames(t *testing.T) {
+	const old, size = 50, 80
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, size+1)
+		for i := range old {
+			w.toggle(size, i)
+		}
+		w.settle()
+
+		v, q := w.databases[size], w.queues[[2]int{size, 0}]
+		runFor := func(d time.Duration) {
+			for end := time.After(d); ; {
+				select {
+				case <-v.Timer.C:
+					v.Flush()
+				case <-end:
+					return
+				}
+			}
+		}
+		for i := old; i < size; i++ {
+			w.toggle(size, i)
+			runFor(100 * time.Millisecond)
+		}
+		digests := slices.DeleteFunc(q.frames, func(f frame) bool { return f.t != wire.TypeDigest })
+		if updates := len(digests); updates < 3 || updates > 7 {
+			t.Errorf("got %d updates in 3 s, want one or two a second", updates)
+		}
+
+		v.Flush()
+		q.frames = nil
+		w.toggle(size, 1)
+		if runFor(2 * QuietDelay); len(q.frames) == 0 {
+			t.Error("a lost link wasn't reported")
+		}
+	})
+}
+
+// Node 2 isn't linked with node 1, and node 3 keeps coming and going.
+func TestOtherLinksDontStarveARelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 4)
+		w.toggle(0, 1)
+		w.toggle(0, 2)
+		w.databases[2].Flush()
+		w.deliver(2, 0)
+
+		for range 4 * 20 {
+			time.Sleep(DelayPerLink)
+			w.toggle(0, 3)
+			w.databases[0].Flush()
+		}
+		w.deliver(0, 2)
+		if got := w.databases[2].bestRecord(w.hellos[1].Instance).State; got != transport.Ready {
+			t.Errorf("node 2 sees node 1 as %s, want ready", got)
+		}
+	})
+}
+
+// The link sets are out of date while the links come up.
+func TestFormingNeedsNoRelays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 30)
+		for a := range w.databases {
+			for b := range a {
+				w.toggle(a, b)
+				w.deliver(a, b)
+				w.deliver(b, a)
+			}
+		}
+		w.settle()
+
+		for i, v := range w.databases {
+			for _, p := range v.peers {
+				if len(p.sentRelays) > 0 {
+					t.Fatalf("node %d has sent %d relays to one peer", i, len(p.sentRelays))
+				}
+			}
+		}
+	})
+}
+
+// A successor takes the name of a node that is stopping, so it needs that record before it becomes ready.
+func TestStoppingRecordComesWithTheFirstLinkSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		w.hellos[1].State = transport.Stopping
+		w.toggle(0, 1)
+		w.toggle(0, 2)
+		w.databases[0].Flush()
+		w.deliver(0, 2)
+		if got := w.databases[2].bestRecord(w.hellos[1].Instance).State; got != transport.Stopping {
+			t.Errorf("node 2 sees node 1 as %s, want stopping", got)
+		}
+	})
+}

@@ -1,0 +1,253 @@
+package linkstate
+
+import (
+	"errors"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// The memory for the records that one peer relays is limited to RelayBase, plus RelayPerPeer for each of
+// Config.MaxPeers.
+const (
+	RelayBase    = 4 << 20
+	RelayPerPeer = 8 << 10
+)
+
+// ErrRelayIgnored means that a peer has passed on more records of other nodes than this node has room for. The link is
+// still good.
+var ErrRelayIgnored = errors.New("mesh: no room for a relayed record")
+
+// SetRecord replaces the state that this node announces about itself, and schedules sending it. The caller may call
+// Hurry.
+func (db *Database) SetRecord(r *wire.Record) {
+	db.record, db.encodedRecord = r, nil
+	db.markDirty()
+	db.endPause()
+}
+
+// SetUnlisted sets which peers this node's discovery sources don't list. Each is told, because a node that nobody lists
+// may leave.
+func (db *Database) SetUnlisted(instances []string) {
+	db.unlisted = map[wire.Instance]bool{}
+	for _, s := range instances {
+		if id, ok := wire.ParseInstance(s); ok {
+			db.unlisted[id] = true
+		}
+	}
+
+	for id, p := range db.peers {
+		if p.sentUnlisted != db.unlisted[id] {
+			db.ensureScheduled()
+		}
+	}
+}
+
+func (db *Database) handleListed(p *peer, payload []byte) {
+	if omits := payload[0] == 0; omits != p.omitsUs {
+		p.omitsUs = omits
+		db.markDirty()
+	}
+}
+
+func (db *Database) handleRecord(p *peer, payload []byte) error {
+	record, err := wire.DecodeRecord(payload)
+	if err != nil || record.Revision <= p.latest.Revision {
+		return err
+	}
+
+	p.latest = record
+	if record.Revision >= p.record.Revision {
+		db.setPeerRecord(p)
+	}
+	return nil
+}
+
+// trustCurrentLink discards what was known of a peer's state, in favour of what it has sent on its current link. It is
+// called once the peer has first reported its links. An earlier link proves nothing, because any member may have used
+// that instance for it.
+func (db *Database) trustCurrentLink(p *peer) {
+	if db.bestRecord(p.id) != p.latest {
+		db.setPeerRecord(p)
+	}
+}
+
+// setPeerRecord adopts the latest state that a peer has announced on its current link as that member's state.
+func (db *Database) setPeerRecord(p *peer) {
+	if p.latest != p.record && p.latest.Revision <= p.record.Revision {
+		for _, other := range db.peers {
+			delete(other.sentRelays, p.id) // the revision doesn't show that they need another relay
+		}
+	}
+
+	p.record, db.encodedSync = p.latest, nil
+	db.dropOldRelays(p)
+	db.markDirty()
+
+	// A peer that disagrees may not be linked with that member.
+	if db.differ > 0 {
+		db.ensureScheduled()
+	}
+}
+
+func (db *Database) handleRelay(p *peer, payload []byte) error {
+	relay, err := wire.DecodeRelay(payload)
+	if err != nil {
+		return err
+	}
+
+	id, record := relay.Instance, relay.Record
+	if id == db.self || !p.linkedWith(id) {
+		return nil
+	}
+	if own := db.directRecord(id); own != nil && own.Revision >= record.Revision {
+		if p.relays[id] != nil { // a sender's new relay always ends its old one
+			db.setRelay(p, id, nil)
+		}
+		return nil
+	}
+
+	size := p.relaySize + record.Size()
+	if old := p.relays[id]; old != nil {
+		size -= old.Size()
+	}
+	if (size-RelayBase)/RelayPerPeer >= db.maxPeers {
+		return ErrRelayIgnored
+	}
+	db.setRelay(p, id, record)
+	if n := p.links.get(id); db.isDisplaced(id, n) || db.tombstones.byID[id] != nil {
+		db.keepTombstone(id, n, record)
+	}
+	return nil
+}
+
+// setRelay stores the state of another member that p has passed on. Nil deletes it.
+func (db *Database) setRelay(p *peer, id wire.Instance, record *wire.Record) {
+	before, old := db.bestRecord(id), p.relays[id]
+	if old != nil {
+		p.relaySize -= old.Size()
+		delete(p.relays, id)
+	}
+
+	if record != nil {
+		if p.relays == nil {
+			p.relays = map[wire.Instance]*wire.Record{}
+		}
+		p.relays[id] = record
+		p.relaySize += record.Size()
+	}
+
+	// Several peers relay the same revision, and only the first one changes anything.
+	if after := db.bestRecord(id); after.Revision != before.Revision || after != before && before == old {
+		db.markDirty()
+	}
+}
+
+// dropOldRelays frees the copies of a peer's state that others have passed on, unless they are newer than the peer's
+// own.
+func (db *Database) dropOldRelays(about *peer) {
+	for _, p := range db.peers {
+		if r := p.relays[about.id]; r != nil && r.Revision <= about.record.Revision {
+			p.relaySize -= r.Size()
+			delete(p.relays, about.id)
+		}
+	}
+}
+
+// directRecord returns the latest state that a member has announced to this node directly, not through others, or nil.
+func (db *Database) directRecord(id wire.Instance) *wire.Record {
+	if p := db.peers[id]; p != nil {
+		return p.record
+	}
+	if f := db.former[id]; f != nil {
+		return f.record
+	}
+	return nil
+}
+
+// speaksForItself reports whether to ignore the copies of a member's state that others pass on. The state in a
+// handshake may be older than those, so that begins only once the member has reported its links, which follows any
+// newer state.
+func (db *Database) speaksForItself(id wire.Instance) bool {
+	p := db.peers[id]
+	return p != nil && p.introduced
+}
+
+// bestRecord returns another member's record: what it has sent itself or, if it isn't fully linked, a newer
+// copy that a peer has passed on.
+func (db *Database) bestRecord(id wire.Instance) *wire.Record {
+	best := db.directRecord(id)
+	if best == nil { // a link set has named the node, and its record is on the way
+		best = &wire.Record{State: transport.NotReady}
+	}
+	if db.speaksForItself(id) {
+		return best
+	}
+
+	for _, p := range db.peers {
+		if r := p.relays[id]; r != nil && r.Revision > best.Revision {
+			best = r
+		}
+	}
+	return best
+}
+
+// Records returns the members. The result must not be modified.
+func (db *Database) Records() []contract.Record {
+	if db.members != nil {
+		return db.members
+	}
+
+	members := db.gather()
+	for _, p := range db.peers {
+		for id, r := range p.relays {
+			if m, ok := members[id]; ok && r.Revision > m.record.Revision && !db.speaksForItself(id) {
+				m.record = r
+				members[id] = m
+			}
+		}
+	}
+
+	db.members = make([]contract.Record, 0, len(members))
+	for id, m := range members {
+		r := m.record.Describe(id, m.node)
+		r.Self, r.Linked, r.Reporters = id == db.self, db.own[id] != "", m.reporters
+		if p := db.peers[id]; p != nil {
+			r.Pending, r.OmitsSelf = !p.introduced, p.omitsUs
+		} else if f := db.former[id]; f != nil {
+			r.Suspect = !f.redialUntil.IsZero()
+		}
+		db.members = append(db.members, r)
+	}
+	return db.members
+}
+
+type member struct {
+	node      transport.Node
+	record    *wire.Record
+	reporters int
+}
+
+// gather returns the members, each with the last state that it has announced to this node directly.
+func (db *Database) gather() map[wire.Instance]member {
+	members := make(map[wire.Instance]member, len(db.own))
+	unknown := &wire.Record{State: transport.NotReady}
+	for r, reporters := range db.reports {
+		m := members[r.id] // max picks one of a moved node's two names deterministically
+		members[r.id] = member{max(m.node, r.node), unknown, m.reporters + reporters}
+	}
+
+	for id, f := range db.former {
+		if m, reported := members[id]; reported {
+			members[id] = member{m.node, f.record, m.reporters}
+		} else if !f.redialUntil.IsZero() {
+			members[id] = member{f.node, f.record, 0}
+		}
+	}
+	for id, p := range db.peers {
+		members[id] = member{db.own[id], p.record, members[id].reporters}
+	}
+	members[db.self] = member{db.own[db.self], db.record, members[db.self].reporters}
+	return members
+}

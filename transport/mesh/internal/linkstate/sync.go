@@ -1,0 +1,132 @@
+package linkstate
+
+import (
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// A sync is a round trip to every peer. Each side sends its pending updates first, and the answer
+// also has the records of all of the answerer's peers. This ensures that if two nodes claim a singleton and are
+// linked, or have a peer in common, the later one learns of the earlier.
+//
+// The asker has most of those records already. It names their revisions, and the answerer leaves
+// them out. If the asker loses one of those links meanwhile, it keeps the record (see forget).
+//
+// Rounds are numbered, and an answer counts for earlier rounds, too. A peer is asked again only
+// after it has answered, so a burst of syncs shares its frames.
+
+type syncs struct {
+	latest  uint64 // the number of the newest round trip in which peers confirm this node's state
+	waiting int    // how many callers are between BeginSync and EndSync
+}
+
+// A Sync is one round trip to every peer, after which each has this node's record and has sent what it knows. It lasts
+// from BeginSync until EndSync.
+type Sync struct {
+	round uint64
+	peers []*peer // the peers that were linked when the sync began
+	done  int     // how many peers at the front of peers have answered or lost their link
+}
+
+// BeginSync starts a round trip in which every peer confirms this node's state, and sends what it knows. The caller
+// must call EndSync.
+func (db *Database) BeginSync() *Sync {
+	db.syncs.waiting++
+	db.syncs.latest++
+	db.encodedSync = nil
+	db.Hurry()
+
+	s := &Sync{round: db.syncs.latest, peers: make([]*peer, 0, len(db.peers))}
+	for _, p := range db.peers {
+		s.peers = append(s.peers, p)
+	}
+	return s
+}
+
+// Synced reports whether the round trip s is complete: each peer has answered, or has lost its link.
+func (db *Database) Synced(s *Sync) bool {
+	for ; s.done < len(s.peers); s.done++ {
+		if p := s.peers[s.done]; p.answered < s.round && db.peers[p.id] == p {
+			return false
+		}
+	}
+	return true
+}
+
+// EndSync ends the round trip s, whether it is complete or not. It returns the instances that have answered, sorted.
+// One whose link has ended since is left out, because what it said about others is gone, too.
+func (db *Database) EndSync(s *Sync) (answered []string) {
+	db.syncs.waiting--
+	for _, p := range s.peers {
+		if p.answered >= s.round && db.peers[p.id] == p {
+			answered = append(answered, p.id.String())
+		}
+	}
+	slices.Sort(answered)
+	return answered
+}
+
+// TickSync records that interval has passed, and returns for how long a peer has owed the answer to a sync frame. Like
+// silence, that is counted in ticks, so a node that was suspended blames nobody.
+func (db *Database) TickSync(id wire.Instance, interval time.Duration) time.Duration {
+	p := db.peers[id]
+	if p.answered == p.asked && !db.mustAsk(p) {
+		p.waited = 0
+		return 0
+	}
+
+	p.waited += interval
+	return p.waited - interval // the first tick may have come immediately
+}
+
+func (db *Database) handleSync(p *peer, payload []byte) error {
+	question, err := wire.DecodeSync(payload)
+	if err != nil {
+		return err
+	}
+
+	p.question = &question
+	db.update(p)
+	return nil
+}
+
+func (db *Database) handleSynced(p *peer, payload []byte) {
+	if binary.BigEndian.Uint64(payload) != p.asked || p.answered == p.asked {
+		return
+	}
+
+	p.answered, p.waited = p.asked, 0
+	if db.mustAsk(p) {
+		db.update(p)
+	}
+}
+
+// mustAsk reports whether to send a peer a new request to confirm this node's state: a caller waits for that, and the
+// previous request is answered.
+func (db *Database) mustAsk(p *peer) bool {
+	return db.syncs.waiting > 0 && p.asked < db.syncs.latest && p.answered == p.asked
+}
+
+// sendSyncs asks a peer to confirm this node's state if a caller waits for that, and answers the peer's own such
+// request. All other frames must have been sent.
+func (db *Database) sendSyncs(p *peer) {
+	if db.mustAsk(p) {
+		if db.encodedSync == nil {
+			known := make(map[wire.Instance]uint64, len(db.peers))
+			for id, other := range db.peers {
+				known[id] = other.record.Revision
+			}
+			db.encodedSync = wire.Sync{Round: db.syncs.latest, Known: known}.Encode()
+		}
+		p.asked = db.syncs.latest
+		p.link.Control(wire.TypeSync, db.encodedSync)
+	}
+
+	if p.question != nil {
+		p.link.Control(wire.TypeSynced, binary.BigEndian.AppendUint64(nil, p.question.Round))
+		p.question = nil
+	}
+}

@@ -1,0 +1,348 @@
+package linkstate
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file remembers which members have failed, so that nobody takes over their work too early. Tombstones spread by
+// flooding, and the highest revision wins. Unlike in SWIM, a node refutes its tombstone before it hears any accusation.
+//
+// Whenever a node loses a link with a member, or a peer's report of one, it keeps that member's tombstone. It tells
+// its peers, also later ones, and they rebroadcast whatever changes their own copy. A tombstone records a graceful
+// leave if the node was leaving, had no work and discarded no values. A node that has missed a graceful leave learns
+// of it from any peer.
+//
+// A member has failed once nothing makes it a member any more. Each node notes that time itself. It adopts a peer's
+// time only from a tombstone that changes its own, so a peer that notices late starts no second wait. A member that has
+// returned in the meantime always gets a newer tombstone, because a node with work raises its revision when one of its
+// links breaks.
+//
+// Only the successor at an address declares the earlier instances replaced, and only once it has joined. By then it
+// has learned from its peers whether they left gracefully. A node that has been cut off could mistake an orderly
+// restart for a crash.
+
+// MinTombstones is how many tombstones a node can keep. If Config.MaxPeers is larger, that is the limit.
+const MinTombstones = 1024
+
+// A tombstone is what this node knows about an instance that is gone, or may be gone soon.
+type tombstone struct {
+	contract.Tombstone
+
+	confirmed bool   // true if the instance ceased to be a member at Since, and didn't just lose one link
+	member    bool   // true if the instance is still a member, as far as this node knows, or is one again
+	met       bool   // true if the instance has ever been a member, as far as this node knows
+	logged    bool   // true once a warning about the keyed values that the instance lost has been queued
+	change    uint64 // the sequence number of the tombstone's last change that peers must be sent
+}
+
+func (d *tombstone) leftGracefully() bool { return d.Leaving && !d.HasWork() && !d.LostValues() }
+
+// replace adopts the contents of t, but keeps Since and Replaced. A node that has moved isn't replaced at its new
+// address.
+func (d *tombstone) replace(t contract.Tombstone) {
+	t.Since, t.Replaced = d.Since, d.Replaced && t.Node == d.Node
+	d.Tombstone = t
+}
+
+func (d *tombstone) frame(id wire.Instance) wire.Tombstone {
+	g := wire.Tombstone{Tombstone: d.Tombstone, ID: id, Confirmed: d.confirmed}
+	if !d.member {
+		g.Age = time.Since(d.Since)
+	}
+	return g
+}
+
+type tombstones struct {
+	byID    map[wire.Instance]*tombstone
+	changes uint64 // counts the rebroadcasts, so that each peer gets only the tombstones that have changed
+	left    bool   // true while this node ends all of its links on purpose, and so keeps no tombstones
+
+	reviewed bool                 // true if membership hasn't changed since the tombstones were last checked against it
+	failed   []contract.Tombstone // caches the result of Failed until the next change
+	// losses is the former members that have lost keyed values, until Losses returns them for logging.
+	losses []wire.Tombstone
+}
+
+// SetLeft notes whether this node is ending all of its links on purpose. The other members haven't failed then, so it
+// keeps no tombstones.
+func (db *Database) SetLeft(left bool) {
+	db.tombstones.left = left
+	if left && len(db.tombstones.byID) > 0 {
+		clear(db.tombstones.byID)
+		db.markDirty()
+	}
+}
+
+// keepTombstone remembers a member that may be about to fail, with its last record r, unless its tombstone is
+// at least as new. r is nil if no record has arrived.
+func (db *Database) keepTombstone(id wire.Instance, n transport.Node, r *wire.Record) {
+	if r == nil {
+		r = &wire.Record{}
+	}
+	d := db.tombstones.byID[id]
+	if d != nil && d.Revision >= r.Revision {
+		return
+	}
+
+	t := r.Tombstone(id, n)
+	if d == nil {
+		if !db.makeRoom(t.HasWork(), db.peers[id] != nil) {
+			return
+		}
+		d = &tombstone{member: true, met: true}
+		d.Since = time.Now()
+		db.tombstones.byID[id] = d
+	}
+	d.replace(t)
+	db.rebroadcast(d)
+	db.markDirty()
+}
+
+// keepDisplaced keeps the tombstones of the unlinked members at an address that this node or a peer has just taken.
+func (db *Database) keepDisplaced(addr string) {
+	for r := range db.reports {
+		if db.own[r.id] == "" && r.node.Addr() == addr {
+			db.keepTombstone(r.id, r.node, db.bestRecord(r.id))
+		}
+	}
+}
+
+// isDisplaced reports whether an instance is no member because this node or a peer has its address.
+func (db *Database) isDisplaced(id wire.Instance, n transport.Node) bool {
+	return db.own[id] == "" && db.ownAddrs[n.Addr()] > 0
+}
+
+// handleTombstone merges a peer's tombstone frame into this node's table, and rebroadcasts it if that changes anything.
+func (db *Database) handleTombstone(payload []byte) error {
+	g, err := wire.DecodeTombstone(payload)
+	if err != nil || g.ID == db.self || g.Age >= contract.TombstoneTTL {
+		return err
+	}
+	if p := db.peers[g.ID]; p != nil && p.record.Revision >= g.Revision {
+		return nil
+	}
+
+	d, known := db.tombstones.byID[g.ID]
+	if !known {
+		if !db.makeRoom(g.Awaited(), false) {
+			return nil
+		}
+		d = &tombstone{Tombstone: g.Tombstone, confirmed: g.Confirmed}
+		d.Since = time.Now().Add(-g.Age)
+		db.tombstones.byID[g.ID] = d
+	}
+	if d.merge(g, time.Now()) || !known {
+		db.rebroadcast(d)
+		db.markDirty()
+	}
+	return nil
+}
+
+// merge adds what a peer knows, and reports whether that has changed the tombstone.
+func (d *tombstone) merge(g wire.Tombstone, now time.Time) (changed bool) {
+	confirms := g.Revision == d.Revision && g.Confirmed && !d.confirmed && !d.member
+	if g.Revision > d.Revision || confirms {
+		d.replace(g.Tombstone)
+		d.confirmed, changed = g.Confirmed, true
+		if since := now.Add(-g.Age); since.After(d.Since) {
+			d.Since = since
+		}
+	}
+
+	if g.Replaced && !d.Replaced && g.Node == d.Node {
+		d.Replaced, changed = true, true
+	}
+	return changed
+}
+
+// makeRoom reports whether there is room for another tombstone. When the table is full, those of members that may
+// return with work (awaited) evict the others. A tombstone evicts one of equal priority only if this node lost the link
+// itself. Otherwise full nodes would keep telling each other what they have just deleted.
+func (db *Database) makeRoom(awaited, ownLink bool) bool {
+	switch {
+	case db.tombstones.left:
+		return false
+	case len(db.tombstones.byID) < max(db.maxPeers, MinTombstones):
+		return true
+	case !awaited && !ownLink:
+		return false
+	case db.deleteOldest(false):
+		return true
+	}
+	return awaited && ownLink && db.deleteOldest(true)
+}
+
+// deleteOldest deletes the oldest tombstone of a member that may return with work, or, if awaited is false, of any
+// other member. It reports false if there is none.
+func (db *Database) deleteOldest(awaited bool) bool {
+	var oldest *tombstone
+	var oldestID wire.Instance
+	for id, d := range db.tombstones.byID {
+		if d.Awaited() == awaited && (oldest == nil || d.Since.Before(oldest.Since)) {
+			oldest, oldestID = d, id
+		}
+	}
+
+	if oldest != nil {
+		delete(db.tombstones.byID, oldestID)
+	}
+	return oldest != nil
+}
+
+// ExpireTombstones forgets the instances that have been gone for contract.TombstoneTTL. The mesh calls it regularly.
+func (db *Database) ExpireTombstones() {
+	for id, d := range db.tombstones.byID {
+		needed := d.member && db.peers[id] == nil
+		if !needed && time.Since(d.Since) >= contract.TombstoneTTL {
+			delete(db.tombstones.byID, id)
+			db.markDirty()
+		}
+	}
+}
+
+// reviewTombstones finds out which members have failed, returned or been replaced. It runs after a change is complete,
+// because a member may lose one report and gain another in the same frame.
+func (db *Database) reviewTombstones() {
+	if db.tombstones.reviewed || len(db.tombstones.byID) == 0 {
+		return
+	}
+	db.tombstones.reviewed = true
+
+	unlinked, ownAddr := db.unlinkedMembers(), db.own[db.self].Addr()
+	for id, d := range db.tombstones.byID {
+		p := db.peers[id]
+		switch {
+		case p != nil && p.record.Revision >= d.Revision:
+			delete(db.tombstones.byID, id)
+			continue
+		case p != nil || unlinked[id] != "":
+			d.member, d.met, d.confirmed = true, true, false
+			continue
+		case d.member:
+			d.member, d.confirmed, d.Since = false, true, time.Now()
+			if d.Awaited() {
+				db.rebroadcast(d)
+			}
+		}
+
+		// Nobody waits for a node that has left gracefully, so its replacement isn't worth another flood.
+		if !d.Replaced && !d.leftGracefully() && d.Node.Addr() == ownAddr && db.hasJoined() {
+			d.Replaced = true
+			db.rebroadcast(d)
+		}
+		if d.LostValues() && d.met && !d.logged {
+			d.logged = true
+			db.tombstones.losses = append(db.tombstones.losses, d.frame(id))
+		}
+	}
+}
+
+// unlinkedMembers returns the members that aren't linked with this node: those that a peer reports, and the suspects.
+func (db *Database) unlinkedMembers() wire.Nodes {
+	members := wire.Nodes{}
+	for r := range db.reports {
+		if db.own[r.id] == "" {
+			members[r.id] = max(members[r.id], r.node) // max picks one of a moved node's two names, as in gather
+		}
+	}
+	for id, f := range db.former {
+		if members[id] == "" && !f.redialUntil.IsZero() {
+			members[id] = f.node
+		}
+	}
+
+	for id, n := range members {
+		if db.isDisplaced(id, n) {
+			delete(members, id)
+		}
+	}
+	return members
+}
+
+// hasJoined reports whether this node's record shows that it has heard from the members that it can reach.
+func (db *Database) hasJoined() bool {
+	return db.record.State == transport.Ready || db.record.Identity != "" || db.record.Reason == transport.HeldBack
+}
+
+// rebroadcast schedules sending a tombstone to every peer. It skips members that never announced a state, because the
+// peers would learn nothing.
+func (db *Database) rebroadcast(d *tombstone) {
+	if d.Revision > 0 {
+		db.tombstones.changes++
+		d.change = db.tombstones.changes
+		db.ensureScheduled()
+	}
+}
+
+// sendTombstones sends a peer the tombstones that are new or changed for it, and reports whether the link had room for
+// all.
+func (db *Database) sendTombstones(p *peer) (complete bool) {
+	db.reviewTombstones()
+	if p.sentTombstones == db.tombstones.changes {
+		return true
+	}
+
+	var due []wire.Instance
+	for id, d := range db.tombstones.byID {
+		if d.change > p.sentTombstones && id != p.id {
+			due = append(due, id)
+		}
+	}
+	slices.SortFunc(due, func(a, b wire.Instance) int {
+		return cmp.Compare(db.tombstones.byID[a].change, db.tombstones.byID[b].change)
+	})
+
+	for _, id := range due {
+		if db.mustWait(p) {
+			return false
+		}
+		d := db.tombstones.byID[id]
+		p.sentTombstones = d.change
+		p.link.Control(wire.TypeTombstone, d.frame(id).Encode())
+	}
+	p.sentTombstones = db.tombstones.changes
+	return true
+}
+
+// Failed returns the tombstones of the former members that haven't left gracefully, sorted by node. The result must not
+// be modified.
+func (db *Database) Failed() []contract.Tombstone {
+	db.reviewTombstones()
+	if db.tombstones.failed != nil {
+		return db.tombstones.failed
+	}
+
+	for _, d := range db.tombstones.byID {
+		if !d.member && !d.leftGracefully() {
+			db.tombstones.failed = append(db.tombstones.failed, d.Tombstone)
+		}
+	}
+	slices.SortFunc(db.tombstones.failed, func(a, b contract.Tombstone) int {
+		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.Instance, b.Instance))
+	})
+	return db.tombstones.failed
+}
+
+// FailedWithWork returns the tombstones of the former members that had singletons or keyed values, or have lost values.
+// They are for cluster doctor.
+func (db *Database) FailedWithWork() (all []wire.Tombstone) {
+	for id, d := range db.tombstones.byID {
+		if !d.member && (d.HasWork() || d.LostValues()) {
+			all = append(all, d.frame(id))
+		}
+	}
+	return all
+}
+
+// Losses returns the tombstones of the members that have left since the previous call, without handing over all of
+// their keyed values.
+func (db *Database) Losses() (all []wire.Tombstone) {
+	all, db.tombstones.losses = db.tombstones.losses, nil
+	return all
+}

@@ -1,0 +1,296 @@
+// Package peers is a node's table of peers. It tracks the linked peers, their names, and the banned
+// addresses. It does no I/O.
+//
+// A peer is known by the addresses that it advertises, and by aliases: the other names through which
+// it was dialled, such as a host name or a load balancer. Aliases outlive links, so a node that
+// comes back by itself has the same names as before.
+//
+// The owner of a [Table] guards it with a lock. Only [Table.Cached] may be called without it.
+package peers
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// MaxRemembered limits how many ended links and how many aliases a table remembers.
+const MaxRemembered = 4096
+
+// A Peer is one instance of another node, for as long as its link lives.
+type Peer struct {
+	*wire.Hello
+	Session *auth.Session
+	Link    *link.Link
+	Target  socket.Target // where the link was dialled; zero if the peer dialled
+	Opening chan struct{} // a semaphore that limits the streams that are being opened to the peer
+
+	Reached  atomic.Pointer[socket.Target] // the address at which a stream to the peer was last opened
+	Renewing atomic.Bool                   // true while the link's certificates are being renewed
+	// WarnedOfExpiry is the end of the peer's last certificate whose expiry has caused a warning.
+	WarnedOfExpiry time.Time
+
+	PrefersReverse atomic.Bool // true if the next stream first tries a reverse dial, because dialling has failed
+	// ReverseDials counts the reverse dials that this node is making for the peer. The table's lock guards it.
+	ReverseDials int
+}
+
+// A Table holds the peers. Its owner reads the exported maps, and changes them through methods.
+type Table struct {
+	ByID   map[wire.Instance]*Peer
+	ByAddr map[string]*Peer // the peers, under each address that they advertise
+
+	aliases   map[string]*alias           // the other names through which peers were reached, by "host:port"
+	bans      map[string][]string         // the addresses of each banned "host:port"
+	ended     map[string]contract.LinkEnd // how the last link with each address has ended
+	endedCopy map[string]contract.LinkEnd // caches Ended until the next change
+	all       []*Peer                     // caches All until the next change
+	links     []contract.Link             // caches the result of Links until the next change or RefreshLinks
+	cache     sync.Map                    // caches Route until the next change
+}
+
+// NewTable returns an empty table.
+func NewTable() *Table {
+	return &Table{
+		ByID: map[wire.Instance]*Peer{}, ByAddr: map[string]*Peer{}, ended: map[string]contract.LinkEnd{},
+		aliases: map[string]*alias{}, bans: map[string][]string{},
+	}
+}
+
+// Add adds a peer. No other may have its instance or one of its addresses.
+func (t *Table) Add(p *Peer) {
+	t.ByID[p.Instance] = p
+	t.all = nil
+	for _, a := range p.Addrs {
+		t.ByAddr[a] = p
+	}
+	t.Found(p.Target, p)
+	t.changed()
+}
+
+// Remove removes a peer.
+func (t *Table) Remove(p *Peer, end contract.LinkEnd) {
+	delete(t.ByID, p.Instance)
+	t.all, t.endedCopy = nil, nil
+	for _, a := range p.Addrs {
+		delete(t.ByAddr, a)
+		remember(t.ended, a, end)
+	}
+	t.changed()
+}
+
+// Ended returns how the last link with each address has ended, in a map that never changes.
+func (t *Table) Ended() map[string]contract.LinkEnd {
+	if t.endedCopy == nil {
+		t.endedCopy = maps.Clone(t.ended)
+	}
+	return t.endedCopy
+}
+
+// changed empties the caches that depend on the peers and their names.
+func (t *Table) changed() {
+	t.links = nil
+	t.cache.Clear()
+}
+
+// Links describes the links, in no particular order. The result must not be modified. Its round-trip
+// times and dates stay the same until the table changes or RefreshLinks is called.
+func (t *Table) Links() []contract.Link {
+	if t.links != nil {
+		return t.links
+	}
+
+	names := t.otherNames()
+	t.links = make([]contract.Link, 0, len(t.ByID))
+	for id, p := range t.ByID {
+		l := contract.Link{
+			Link:  status.Link{Node: p.Node, Instance: id.String(), Since: p.Link.Since, RTT: p.Link.RTT()},
+			Names: names[p],
+		}
+		if cert, _ := p.Session.MostUrgent(); cert != nil {
+			l.NotBefore, l.NotAfter = cert.NotBefore, cert.NotAfter
+		}
+		t.links = append(t.links, l)
+	}
+	return t.links
+}
+
+// RefreshLinks makes the next call of Links read the round-trip times and the certificates' dates again.
+func (t *Table) RefreshLinks() { t.links = nil }
+
+// All returns the peers in a slice that never changes, so that broadcasts needn't make their own.
+func (t *Table) All() []*Peer {
+	if t.all == nil {
+		t.all = slices.Collect(maps.Values(t.ByID))
+	}
+	return t.all
+}
+
+// Find returns the peers that a canonical name currently refers to, sorted.
+func (t *Table) Find(n transport.Node) []*Peer {
+	if p := t.ByAddr[n.Addr()]; p != nil {
+		return []*Peer{p}
+	}
+	current, _ := t.behind(n.Addr())
+	slices.SortFunc(current, func(a, b *Peer) int { return cmp.Compare(a.Node, b.Node) })
+	return current
+}
+
+// Route returns the first peer that a name refers to, or nil. The name needn't be canonical.
+func (t *Table) Route(n transport.Node) *Peer {
+	found := t.Find(Canonical(n))
+	if len(found) == 0 {
+		return nil
+	}
+	t.cache.Store(transport.Node(strings.Clone(string(n))), found[0]) // the caller may reuse the string
+	return found[0]
+}
+
+// Cached returns Route's last result for n, or nil if the table has changed since. It lets senders
+// avoid the lock.
+func (t *Table) Cached(n transport.Node) *Peer {
+	found, _ := t.cache.Load(n)
+	p, _ := found.(*Peer)
+	return p
+}
+
+// Canonical returns the canonical form of a node, or the node itself if it is invalid.
+func Canonical(n transport.Node) transport.Node {
+	c, err := transport.ParseNode(string(n))
+	if err != nil {
+		return n
+	}
+	return c
+}
+
+// remember sets a key. If the map is full, it forgets a random one.
+func remember[V any](m map[string]V, key string, value V) {
+	for old := range m {
+		if len(m) < MaxRemembered {
+			break
+		}
+		delete(m, old)
+	}
+	m[key] = value
+}
+
+// aliasTimeout is how long a peer keeps a name whose DNS answers no longer contain its address. Some DNS
+// servers return only a part of the addresses each time.
+const aliasTimeout = 10 * time.Minute
+
+// An alias is a name, such as a host name or a load balancer, through which peers were reached although they don't
+// advertise it.
+type alias struct {
+	names  []transport.Node         // the alias as it was dialled, once for each different name before the @
+	addrs  map[string]time.Time     // when each address was last in a DNS answer for the alias
+	latest time.Time                // when the last DNS answer for the alias came
+	found  map[wire.Instance]string // the address at which each instance was reached through the alias
+}
+
+// Resolved notes the addresses that a name has now.
+func (t *Table) Resolved(n transport.Node, targets []socket.Target) {
+	x := t.aliases[n.Addr()]
+	if x == nil {
+		return
+	}
+	if !slices.ContainsFunc(targets, func(at socket.Target) bool { return x.addrs[at.Addr].Equal(x.latest) }) {
+		clear(x.addrs) // the name has moved to other hosts altogether
+	}
+	x.latest = time.Now()
+	for _, at := range targets {
+		x.addrs[at.Addr] = x.latest
+	}
+	maps.DeleteFunc(x.addrs, func(_ string, seen time.Time) bool { return time.Since(seen) >= aliasTimeout })
+	t.changed()
+}
+
+// Found notes that dialling a name has reached p. It reports whether that name is an alias: not the peer's own, but for
+// example a host name.
+func (t *Table) Found(at socket.Target, p *Peer) bool {
+	if at.Name == "" || at.Name == p.Node || string(at.Name) == p.Node.Addr() {
+		return false
+	}
+	x := t.aliases[at.Name.Addr()]
+	if x == nil {
+		x = &alias{addrs: map[string]time.Time{}, latest: time.Now(), found: map[wire.Instance]string{}}
+		remember(t.aliases, at.Name.Addr(), x)
+	}
+
+	maps.DeleteFunc(x.found, func(id wire.Instance, addr string) bool {
+		replaced := addr == at.Addr && p.Has(addr)
+		longGone := len(x.found) > MaxRemembered && t.ByID[id] == nil
+		return replaced || longGone
+	})
+
+	if !slices.Contains(x.names, at.Name) {
+		x.names = append(x.names, at.Name)
+	}
+	x.addrs[at.Addr], x.found[p.Instance] = x.latest, at.Addr
+	t.changed()
+	return true
+}
+
+// behind returns the peers that were reached by dialling name, such as a host name. The current ones were reached at an
+// address in its latest DNS answer. The former ones were reached at an address in a recent answer, or at an address
+// that no peer advertises, such as that of a load balancer.
+func (t *Table) behind(name string) (current, former []*Peer) {
+	x := t.aliases[name]
+	if x == nil {
+		return nil, nil
+	}
+
+	for id, addr := range x.found {
+		p, holder := t.ByID[id], t.ByAddr[addr]
+		if p == nil {
+			p = holder // a restarted node keeps the name
+		}
+
+		switch seen, recent := x.addrs[addr]; {
+		case p == nil: // the instance is no longer linked
+		case holder != nil && holder != p: // another node is there now
+		case addr != name && !p.Session.Certifies(transport.Node(name).Host()):
+		case seen.Equal(x.latest):
+			current = append(current, p)
+		case recent || holder == nil:
+			former = append(former, p)
+		}
+	}
+	return current, former
+}
+
+// otherNames returns, for each peer, the names other than its own by which it was reached, such as host names.
+func (t *Table) otherNames() map[*Peer][]transport.Node {
+	names := map[*Peer][]transport.Node{}
+	for name, x := range t.aliases {
+		for _, p := range slices.Concat(t.behind(name)) {
+			names[p] = append(names[p], x.names...)
+			slices.Sort(names[p])
+		}
+	}
+	return names
+}
+
+// Targets returns the addresses at which dials have reached a peer.
+func (t *Table) Targets(p *Peer) (targets []socket.Target) {
+	if p.Target.Addr != "" {
+		targets = append(targets, p.Target)
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.aliases)) {
+		if addr, ok := t.aliases[name].found[p.Instance]; ok {
+			targets = append(targets, socket.Target{Name: transport.Node(name), Addr: addr})
+		}
+	}
+	return targets
+}

@@ -1,0 +1,114 @@
+package topics
+
+import (
+	"log/slog"
+	"runtime/debug"
+
+	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+)
+
+// This file calls the subscribers.
+//
+// A subscription for which something has arrived waits in the run queue. A worker is a goroutine that takes the first
+// subscription from there, calls its subscriber until it has caught up, and then takes the next. Any call may block, so
+// a worker first makes sure that another worker is about to start if the run queue isn't empty. A blocked subscriber
+// then keeps one goroutine and delays nobody, while 100,000 subscribers that don't block share a few goroutines.
+
+// A runQueue is a linked list of the subscriptions that wait for a worker.
+type runQueue struct {
+	first, last *subscription
+	starting    bool // true if a worker has been started, and hasn't looked at the list yet
+}
+
+func (r *runQueue) push(s *subscription) {
+	if r.first == nil {
+		r.first = s
+	} else {
+		r.last.nextToRun = s
+	}
+	r.last = s
+}
+
+// pop removes the first subscription. It returns nil if there is none.
+func (r *runQueue) pop() *subscription {
+	s := r.first
+	if s == nil {
+		return nil
+	}
+
+	r.first, s.nextToRun = s.nextToRun, nil
+	if r.first == nil {
+		r.last = nil
+	}
+	return s
+}
+
+// schedule puts a subscription into the run queue, unless it is there or has a worker. The caller holds mu.
+func (all *subscribers) schedule(s *subscription) {
+	if !s.scheduled {
+		s.scheduled = true
+		all.runQueue.push(s)
+		all.startWorker()
+	}
+}
+
+// startWorker makes sure that a worker is about to start if the run queue isn't empty. The caller holds mu.
+func (all *subscribers) startWorker() {
+	if r := &all.runQueue; r.first != nil && !r.starting {
+		r.starting = true
+		all.options.Inbox.GoSubscribers(all.work)
+	}
+}
+
+// work is a worker. It returns when the run queue is empty.
+func (all *subscribers) work() {
+	var s *subscription
+	var m inbox.Message
+	defer func() {
+		if s != nil { // its subscriber is ending this goroutine with runtime.Goexit, as t.FailNow does
+			all.reschedule(s)
+		}
+	}()
+
+	all.mu.Lock()
+	all.runQueue.starting = false
+	for s = all.runQueue.pop(); s != nil; s = all.runQueue.pop() {
+		for !s.ended && s.ctx.Err() == nil {
+			var ok bool
+			if m, ok = all.take(s); !ok {
+				break
+			}
+
+			all.startWorker()
+			all.mu.Unlock()
+			all.call(s, &m)
+			all.mu.Lock()
+		}
+		s.scheduled = false
+	}
+	all.mu.Unlock()
+}
+
+// reschedule gives a subscription a new worker.
+func (all *subscribers) reschedule(s *subscription) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	s.scheduled = false
+	all.schedule(s)
+}
+
+// call calls a subscriber with a publication or a gap. It logs a panic.
+func (all *subscribers) call(s *subscription, m *inbox.Message) {
+	defer func() {
+		if r := recover(); r != nil {
+			all.options.Log.Limited(slog.LevelError, "a subscriber panicked", s.topic,
+				"topic", s.topic, "node", m.From, "panic", r, "stack", string(debug.Stack()))
+		}
+	}()
+
+	if isGap(m) {
+		s.gap(s.ctx, m.From)
+	} else {
+		_, _ = s.message(s.ctx, m)
+	}
+}

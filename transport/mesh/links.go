@@ -1,0 +1,259 @@
+package mesh
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/linkstate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file manages links after admit.
+
+// A reason says in one word why a link has ended, such as "left" or "lost".
+type reason string
+
+const (
+	reasonLeft     reason = "left"
+	reasonLost     reason = "lost"
+	reasonSilent   reason = "silent"
+	reasonUnwanted reason = "unwanted"
+	reasonReplaced reason = "replaced"
+	reasonClosed   reason = "closed"
+	reasonSecret   reason = "secret"
+	reasonExpired  reason = "expired"
+)
+
+// read runs a link's reader, and drops the peer when that ends.
+func (m *Mesh) read(p *peers.Peer) {
+	defer p.Session.Raw.Close() // last, so the peer is down here when its own Close returns
+	err := p.Link.Read(func(t wire.Type, payload []byte) error { return m.handleFrame(p, t, payload) })
+
+	why, answer := reasonLost, &contract.RefusedError{}
+	switch refusal, told := errors.AsType[*contract.RefusedError](err); {
+	case m.ctx.Err() != nil:
+		why = reasonClosed
+	case told && refusal.Code == contract.CodeUnwanted:
+		why = reasonUnwanted
+	case told && refusal.Code == contract.CodeLeft && p.Link.Settled():
+		why = reasonLeft
+	case errors.Is(err, wire.ErrProtocol):
+		m.log.Limited(slog.LevelWarn, "a peer broke the protocol; check which version it runs",
+			string(p.Node), "node", p.Node, "error", err)
+		answer = refuse(contract.CodeMalformed, "%v", err)
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.ByID[p.Instance] == p {
+		m.drop(p, why, answer)
+	}
+}
+
+// handleFrame handles the frames that are about the cluster and not about one link.
+func (m *Mesh) handleFrame(p *peers.Peer, t wire.Type, payload []byte) (err error) {
+	if t == wire.TypeQuery || t == wire.TypeInterest { // these are frequent, and need nothing that mu guards
+		return m.topics.HandleFrame(p.Link, t, payload)
+	}
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.peers.ByID[p.Instance] != p {
+		return nil
+	}
+
+	switch t {
+	case wire.TypeChallenge:
+		p.Link.Control(wire.TypeReproof, p.Session.Prove(payload))
+	case wire.TypeReproof:
+		p.Session.Verify(payload)
+	case wire.TypeRenew:
+		if p.Session.Dialled {
+			m.renew(p)
+		}
+	case wire.TypeReverse:
+		m.dialReverse(p, string(payload))
+	case wire.TypeNoReverse:
+		err = m.handleNoReverse(p, payload)
+	default:
+		err = m.linkState.Handle(p.Instance, t, payload)
+		m.notifyOfLinkState()
+	}
+
+	if t == wire.TypeSynced {
+		m.changed.Broadcast()
+	}
+	if errors.Is(err, linkstate.ErrRelayIgnored) {
+		const msg = "a peer relays more about other nodes than Config.MaxPeers allows; " +
+			"raise it if the cluster is that large"
+		m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node)
+		return nil
+	}
+	return err
+}
+
+// drop ends the link with a peer, and sends it refusal as the explanation. Every link ends here. The caller holds mu.
+func (m *Mesh) drop(p *peers.Peer, why reason, refusal *contract.RefusedError) {
+	cause := ErrDown
+	if m.ctx.Err() != nil {
+		cause = context.Cause(m.ctx)
+	}
+
+	// The peer of a lost link may well be alive: a proxy was replaced, or this node was frozen and the peer gave
+	// up on it. Without its peers, this node would own all keys, so they stay members while it redials.
+	m.linkState.RemovePeer(p.Instance, why == reasonLost && !p.Link.Stopping())
+	m.peers.Remove(p, contract.LinkEnd{
+		OnPurpose: why == reasonLeft || why == reasonUnwanted, Reason: string(why),
+		Routine: why == reasonClosed || p.Link.Stopping() || p.Link.NeverHeard(),
+	})
+
+	switch why {
+	case reasonLost, reasonSilent, reasonClosed: // the peer's streams may still work
+	case reasonLeft:
+		m.streams.Left(p.Instance)
+	default:
+		m.streams.Cut(cause, func(h *wire.Hello) bool { return h.Instance == p.Instance })
+	}
+	p.Link.Close(cause, refusal, m.topics.EndBacklog(p.Link))
+	disconnecting := p.Link.Draining() && m.ctx.Err() == nil // so even a peer that leaves has dropped publications
+	noGapNeeded := !disconnecting && (why == reasonLeft || why == reasonClosed)
+	m.topics.LinkDown(p.Hello, p.Link, noGapNeeded)
+	if why != reasonLeft && why != reasonClosed {
+		m.outdateTombstones()
+	}
+	m.log.Debug("peer down", "node", p.Node, "reason", string(why))
+	m.changed.Broadcast()
+	m.notify()
+}
+
+// checkLink drops a peer that is silent or whose credentials have expired. The caller holds mu.
+func (m *Mesh) checkLink(p *peers.Peer, interval time.Duration) {
+	if p.Session.RenewalDue() {
+		m.renew(p)
+	}
+	m.warnOfExpiry(p)
+	proofOverdue := p.Session.Challenge(p.Link.Control)
+	unanswered := m.linkState.TickSync(p.Instance, interval)
+	unusedReservation := p.Link.TickReservations(interval)
+	silence := p.Link.Tick(interval, m.cfg.Heartbeat)
+
+	switch {
+	case proofOverdue:
+		m.drop(p, reasonSecret, refuse(contract.CodeSecret, "the secret that you have proved is no longer valid"))
+	case p.Session.Expired():
+		m.log.Limited(slog.LevelWarn, "ending a link whose certificate has expired; renew certificates earlier",
+			string(p.Node),
+			"node", p.Node, "not_after", p.Session.NotAfter())
+		m.drop(p, reasonExpired, refuseExpired(p.Session))
+	case silence >= m.cfg.DownAfter:
+		m.drop(p, reasonSilent, refuse(contract.CodeSilent, "nothing was heard from you"))
+	case unanswered >= m.cfg.DownAfter:
+		m.log.Limited(slog.LevelWarn, "ending a link whose peer doesn't answer a sync; "+
+			"check whether that node is overloaded", string(p.Node), "node", p.Node)
+		m.drop(p, reasonSilent, refuse(contract.CodeSilent, "you haven't answered a sync"))
+	case unusedReservation >= m.cfg.DownAfter:
+		const msg = "ending a link whose peer doesn't send the large messages that it has announced; " +
+			"check that node and its network"
+		m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node)
+		m.drop(p, reasonSilent, refuse(contract.CodeSilent, "you haven't sent the large messages that you have reservations for"))
+	case silence == 0:
+		m.linkState.SetSilent(p.Instance, false)
+	}
+}
+
+// checkLinks checks all links and streams, and reports lasting disagreement.
+func (m *Mesh) checkLinks(interval time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range m.peers.ByID {
+		m.checkLink(p, interval)
+	}
+	for _, id := range m.linkState.PeersToProbe() {
+		p := m.peers.ByID[id]
+		m.tasks.Go(func() { m.probe(p) })
+	}
+	m.probeDirection()
+	m.peers.RefreshLinks()
+	m.tickCredit(interval)
+	m.streams.CutOrphans(ErrDown, func(id wire.Instance) bool { return m.peers.ByID[id] != nil })
+
+	m.linkState.ExpireTombstones()
+	m.checkAgreement()
+	if m.linkState.Changed(true) {
+		m.notify()
+	}
+}
+
+// probe pings a peer that says it is still linked with a node which this one has lost. If the peer is silent too, its
+// word no longer keeps anybody a member.
+func (m *Mesh) probe(p *peers.Peer) {
+	alive, err := p.Link.Probe(m.ctx)
+
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil && m.peers.ByID[p.Instance] == p {
+		m.linkState.SetSilent(p.Instance, !alive)
+		m.notifyOfLinkState()
+	}
+}
+
+// checkAgreement logs when the nodes have long disagreed about who is linked, and when they agree again. The caller
+// holds mu.
+func (m *Mesh) checkAgreement() {
+	const most = 16 // keeps the line short
+
+	switch diverged, changed := m.linkState.Check(max(divergedAfter, 2*m.cfg.Heartbeat)); {
+	case !changed:
+	case diverged:
+		apart := m.linkState.UnlinkedPairs()
+		m.log.Warn("some members have no link with each other; run `cluster doctor` on their hosts",
+			"apart", apart[:min(len(apart), most)])
+	case len(m.peers.ByID) > 0: // a node without peers agrees trivially
+		m.log.Info("all members are linked with each other again")
+	}
+}
+
+// changeLinkState calls f with mu held, and notifies the callers of Monitor if f has changed the membership.
+func (m *Mesh) changeLinkState(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f()
+	m.notifyOfLinkState()
+}
+
+// locked calls f with the mesh's mu held.
+func locked[T any](m *Mesh, f func() T) T {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return f()
+}
+
+func (m *Mesh) peer(id wire.Instance) *peers.Peer {
+	return locked(m, func() *peers.Peer { return m.peers.ByID[id] })
+}
+
+func (m *Mesh) peerAt(addr string) *peers.Peer {
+	return locked(m, func() *peers.Peer { return m.peers.ByAddr[addr] })
+}
+
+// allPeers returns the linked peers, in a slice that must not be changed.
+func (m *Mesh) allPeers() []*peers.Peer {
+	return locked(m, m.peers.All)
+}
+
+// longestOutage is the silence after which the mesh has ended a peer's link and streams itself.
+func (m *Mesh) longestOutage() time.Duration {
+	return max(m.cfg.DownAfter, m.cfg.DownAfter+stream.OrphanTimeout) // the sum may overflow
+}
+
+// maxRetransmitBackoff limits TCP's retransmission backoff, so that a link resumes soon after an outage.
+// It grows with DownAfter, because Linux also gives up after 15 unanswered probes of a closed
+// window.
+func (m *Mesh) maxRetransmitBackoff(rtt time.Duration) time.Duration {
+	return max(m.cfg.DownAfter/5, 2*rtt)
+}

@@ -1,0 +1,192 @@
+package mesh
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/linkstate"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// Observe asks the nodes at n for their identities and links, without linking with them. The command "cluster doctor"
+// calls it; programs use Supervisor.Status instead. It may change in any release.
+//
+// It returns one observation for each address of n. If it can't dial any, it returns a single one that says why.
+func Observe(ctx context.Context, cfg Config, n transport.Node) []contract.Observation {
+	all, err := observeAll(ctx, cfg, n)
+	if err != nil {
+		all = []contract.Observation{{Addr: n.Addr(), Err: err}}
+	}
+	for i := range all {
+		all[i].Advice = adviceFor(all[i].Err)
+	}
+	return all
+}
+
+// observeAll returns one observation for each address of n, sorted by address.
+//
+// An observer proves the secret or its certificate like a node, but makes no link and listens on
+// no port. It is in no link set, event, digest or broadcast, and it can't introduce nodes to each
+// other. From cfg, it uses Cluster, Secrets, TLS, Insecure, HandshakeTimeout, Lookup and DialContext.
+// Empty Secrets and Cluster are taken from the environment, as by [Open].
+// A node with Config.VerifyPeer refuses observers, because they have no address to verify.
+//
+// The error says that cfg or n is invalid, or wraps [contract.ErrUnresolved].
+func observeAll(ctx context.Context, cfg Config, n transport.Node) ([]contract.Observation, error) {
+	n, err := transport.ParseNode(string(n))
+	if err != nil {
+		return nil, err
+	}
+	if cfg.VerifyPeer != nil {
+		return nil, errors.New("mesh: Config.VerifyPeer is set, but nodes that use it can't be observed")
+	}
+	if err := complete(&cfg); err != nil {
+		return nil, err
+	}
+	authenticator, err := auth.New(cfg.Secrets, cfg.TLS)
+	if err != nil {
+		return nil, err
+	}
+
+	var lookups, dials sync.WaitGroup
+	defer lookups.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	targets, err := socket.Targets(ctx, n, socket.NewResolver(ctx, lookUpWith(cfg.Lookup), lookups.Go).Lookup)
+	if err != nil {
+		return nil, err
+	}
+
+	o := observer{cfg: cfg, auth: authenticator, connect: networkOf(cfg).dial}
+	all := make([]contract.Observation, len(targets))
+	for i, t := range targets {
+		dials.Go(func() { all[i] = o.observe(ctx, t) })
+	}
+	dials.Wait()
+
+	slices.SortFunc(all, func(a, b contract.Observation) int { return cmp.Compare(a.Addr, b.Addr) })
+	return all, nil
+}
+
+// An observer dials nodes without linking with them.
+type observer struct {
+	cfg     Config
+	auth    *auth.Authenticator
+	connect func(ctx context.Context, addr string, short bool) (net.Conn, error)
+}
+
+// observe tries each secret, and short packets after a timeout, as a node would.
+func (o observer) observe(ctx context.Context, t socket.Target) (found contract.Observation) {
+	for _, key := range o.auth.Keys() {
+		found = o.ask(ctx, t, key, false)
+		if errors.Is(found.Err, contract.ErrHandshakeTimeout) {
+			found = o.ask(ctx, t, key, true)
+		}
+		if !errors.Is(found.Err, contract.ErrWrongSecret) {
+			break
+		}
+	}
+	return found
+}
+
+// ask observes a node over one connection, with one secret. If short is set, it uses short packets.
+func (o observer) ask(ctx context.Context, t socket.Target, key []byte, short bool) contract.Observation {
+	ctx, cancel := context.WithTimeoutCause(ctx, o.cfg.HandshakeTimeout, contract.ErrHandshakeTimeout)
+	defer cancel()
+	conn, err := o.connect(ctx, t.Addr, short)
+	if err != nil {
+		return contract.Observation{Addr: t.Addr, Err: err}
+	}
+	defer conn.Close()
+
+	s, err := o.auth.Client(ctx, socket.NewConn(ctx, conn), auth.Observer, t.Name.Host(), key)
+	if refusal, ok := errors.AsType[*contract.RefusedError](err); ok {
+		return contract.Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err), Certificate: refusal.PeerCertificate}
+	}
+	if err != nil {
+		return contract.Observation{Addr: t.Addr, Err: abort(ctx, conn, s, err)}
+	}
+
+	h := s.Peer
+	found := contract.Observation{Addr: t.Addr, Cluster: h.Cluster, Record: h.Describe(h.Instance, h.Node), ShortPackets: short}
+	found.Links, err = readLinks(s)
+	switch {
+	case err != nil:
+		found.Err = abort(ctx, conn, s, err)
+	case h.Cluster != o.cfg.Cluster:
+		found.Err = refuse(contract.CodeCluster, "CLUSTER_NAME is %q on the node, but %q here", h.Cluster, o.cfg.Cluster)
+	default:
+		found.Failed = readTombstones(s)
+	}
+	return found
+}
+
+// readLinks reads which nodes an observed node is linked with. That is the first frame of its answer.
+func readLinks(s *auth.Session) ([]contract.Link, error) {
+	t, payload, err := wire.Read(s.Conn, wire.MaxFrame)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("mesh: reading the links of %s: %w", s.Peer.Node, err)
+	case t == wire.TypeRefuse:
+		return nil, wire.DecodeRefusal(payload)
+	case t != wire.TypePeers:
+		return nil, wire.Malformed("type %d for an observer; want %d", t, wire.TypePeers)
+	}
+
+	nodes, err := wire.DecodeNodes(payload, math.MaxInt)
+	var links []contract.Link
+	for id, n := range nodes {
+		if n != "" {
+			links = append(links, contract.Link{Link: status.Link{Node: n, Instance: id.String()}})
+		}
+	}
+	slices.SortFunc(links, func(a, b contract.Link) int { return cmp.Compare(a.Node, b.Node) })
+	return links, err
+}
+
+// readTombstones reads the tombstones that follow an observed node's links, until the node hangs up. It skips frames
+// that it doesn't understand.
+func readTombstones(s *auth.Session) (all []contract.Tombstone) {
+	for range linkstate.MinTombstones {
+		t, payload, err := wire.Read(s.Conn, wire.MaxFrame)
+		if err != nil {
+			break
+		}
+		if g, err := wire.DecodeTombstone(payload); t == wire.TypeTombstone && err == nil {
+			g.Since = time.Now().Add(-g.Age)
+			all = append(all, g.Tombstone)
+		}
+	}
+	slices.SortFunc(all, func(a, b contract.Tombstone) int { return cmp.Compare(a.Node, b.Node) })
+	return all
+}
+
+// answerObserver tells a diagnostic client, such as cluster doctor, this node's links and failed members, and hangs up.
+func (m *Mesh) answerObserver(s *auth.Session) error {
+	if m.cfg.VerifyPeer != nil {
+		return refuse(contract.CodeTLS, "%s has Config.VerifyPeer, so it answers no observers", m.Self())
+	}
+
+	nodes := wire.Nodes{}
+	for _, p := range m.allPeers() {
+		nodes[p.Instance] = p.Node
+	}
+	_ = s.Send(wire.TypePeers, nodes.Encode()) // an observer that has gone is no problem
+	for _, g := range locked(m, m.linkState.FailedWithWork) {
+		_ = s.Send(wire.TypeTombstone, g.Encode())
+	}
+	_ = s.Raw.Close()
+	return nil
+}

@@ -1,0 +1,98 @@
+package mesh_test
+
+import (
+	"errors"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
+	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
+)
+
+func TestObserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		secret, wrong := mesh.NewSecret(), mesh.NewSecret()
+		c := clustertest.Start(t, 3, clustertest.Options{
+			Mesh: mesh.Config{Secrets: []string{secret}, MaxPeers: 2, Meta: map[string]string{"v": "1"}},
+		})
+		hidden.Get(c).SetName("web", "10.0.0.1", "10.0.0.7")
+		time.Sleep(time.Minute)
+		host, events := hidden.Get(c).Boot("10.0.0.9"), c.Node(0).Mesh().Events(t.Context())
+		<-events // the snapshot
+
+		observe := func(cfg mesh.Config) contract.Observation {
+			all := mesh.Observe(t.Context(), host.Config(cfg), "web:4370")
+			if len(all) != 2 || all[1].Err == nil {
+				t.Fatalf("got %+v; want a node and a dead address", all)
+			}
+			return all[0]
+		}
+		if o := observe(mesh.Config{Secrets: []string{wrong, secret}}); o.Err != nil ||
+			o.Node != "10.0.0.1:4370" || len(o.Links) != 2 || o.Meta["v"] != "1" {
+			t.Errorf("got %+v; want the node with its links and metadata", o)
+		}
+		if o := observe(mesh.Config{Secrets: []string{wrong}}); !errors.Is(o.Err, contract.ErrWrongSecret) || o.Node != "" {
+			t.Errorf("with a wrong secret, got %+v; want only contract.ErrWrongSecret", o)
+		}
+		otherCluster := mesh.Config{Secrets: []string{secret}, Cluster: "other"}
+		if o := observe(otherCluster); !strings.Contains(o.Advice, "CLUSTER_NAME") {
+			t.Errorf("with another cluster's name, got %+v; want advice about CLUSTER_NAME", o)
+		}
+
+		select {
+		case e := <-events:
+			t.Errorf("unexpected event on the observed node: %+v", e)
+		case <-time.After(time.Minute):
+		}
+	})
+}
+
+func TestAdviceNamesWhatToChange(t *testing.T) {
+	for _, tt := range []struct {
+		err  error
+		want string
+	}{
+		{contract.ErrWrongSecret, "CLUSTER_SECRET"},
+		{&contract.RefusedError{Code: contract.CodeCluster}, "CLUSTER_NAME"},
+		{&contract.RefusedError{Code: contract.CodeAddressConflict}, "CLUSTER_ADVERTISE"},
+		{syscall.ECONNREFUSED, "CLUSTER_BIND"},
+		{&net.OpError{Op: "dial", Err: os.ErrDeadlineExceeded}, "firewall"},
+		{&net.DNSError{IsNotFound: true}, "DNS"},
+		{contract.ErrHandshakeTimeout, "MTU"},
+		{socket.ErrBusy, "CPU"},
+	} {
+		if got := inside.Advice(tt.err); !strings.Contains(got, tt.want) {
+			t.Errorf("the advice for %v is %q; want one that names %s", tt.err, got, tt.want)
+		}
+	}
+}
+
+// A node that has dialled is advised to use its source address only if it answers there.
+func TestAdviceForADialler(t *testing.T) {
+	for bind, advised := range map[string]bool{"10.0.0.3:4370": true, "10.0.0.3:5000": false} {
+		synctest.Test(t, func(t *testing.T) {
+			net := testnet.NewNetwork(t)
+			seed := net.Boot("10.0.0.1").Listen(mesh.Config{})
+			first := net.Boot("10.0.0.2").Listen(mesh.Config{Advertise: "172.17.0.2:4370"})
+			second := net.Boot("10.0.0.3").Listen(mesh.Config{Advertise: "172.17.0.2:4370", Bind: bind})
+			if err := first.Connect(t.Context(), seed.Self()); err != nil {
+				t.Fatal(err)
+			}
+
+			err := second.Connect(t.Context(), seed.Self())
+			if err == nil || strings.Contains(err.Error(), "CLUSTER_ADVERTISE=10.0.0.3:4370 ") != advised {
+				t.Errorf("bound to %s: got %v, want a refusal (that suggests the source address: %t)", bind, err, advised)
+			}
+		})
+	}
+}

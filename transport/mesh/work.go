@@ -1,0 +1,85 @@
+package mesh
+
+import (
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
+)
+
+// This file has what package keyed tells the peers, so that they know whether to wait for this node if it fails.
+
+// SetHolds notes that a map of package keyed exists, and whether it may have values, so that peers know whether to wait
+// if this node fails. The peers are told at once, and [control.Sync] waits until they know.
+func (m *control) SetHolds(name string, holds bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.holds[name] = holds
+
+	// An empty map is named too, because it may get its first value during a partition.
+	var names contract.NameSet
+	if m.holdsAny() {
+		for name := range m.holds {
+			names = names.With(name)
+		}
+	}
+	if record := m.self.Load().Record; record.Maps != names && m.ctx.Err() == nil {
+		record.Maps = names
+		m.setRecord(record)
+		m.holdsChanged = m.self.Load().Revision
+		m.linkState.Flush()
+	}
+}
+
+func (m *Mesh) holdsAny() bool { return slices.Contains(slices.Collect(maps.Values(m.holds)), true) }
+
+// HandoverUnconfirmed reports whether this node has ceased to hold values of keyed maps, but no peer has confirmed that
+// it knows.
+func (m *control) HandoverUnconfirmed() bool {
+	return locked(m.Mesh, func() bool { return !m.holdsAny() && m.confirmed < m.holdsChanged })
+}
+
+// AnnounceLoss tells the peers that this node, which is stopping or removed, has discarded values of a map. Its own
+// log may disappear with it, so each member logs the sum once this node is gone.
+func (m *control) AnnounceLoss(name string, values int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if values <= 0 || m.ctx.Err() != nil {
+		return
+	}
+
+	record := m.self.Load().Record
+	record.Discarded += uint64(values)
+	record.LossyMaps = record.LossyMaps.With(name)
+	m.setRecord(record)
+	m.linkState.Flush()
+}
+
+// logLosses warns of the nodes that have left without handing over all values of their keyed maps. The caller holds mu.
+func (m *Mesh) logLosses() {
+	for _, g := range m.linkState.Losses() {
+		const msg = "a node has left without handing over all of its values, so those are lost; " +
+			"check that its stop has enough time, and that another node has the same maps"
+		m.log.Limited(slog.LevelWarn, msg, g.Instance, "node", g.Node, "values", g.Discarded)
+	}
+}
+
+// outdateTombstones raises the revision of this node's record after a link has broken, if the node has values or
+// singletons. Some nodes may now consider it failed. The new revision lets them tell a later absence from this one,
+// even if they miss the return. The caller holds mu.
+func (m *Mesh) outdateTombstones() {
+	if self := m.self.Load(); self.Tombstone(self.Instance, self.Node).HasWork() {
+		m.setRecord(self.Record)
+	}
+}
+
+// Reporters returns the instances of the peers that report a link with a member, sorted.
+func (m *control) Reporters(instance string) []string {
+	id, ok := wire.ParseInstance(instance)
+	if !ok {
+		return nil
+	}
+	return locked(m.Mesh, func() []string { return m.linkState.Reporters(id) })
+}
