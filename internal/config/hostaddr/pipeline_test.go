@@ -9,22 +9,22 @@ import (
 	"text/template"
 	"text/template/parse"
 
+	library "github.com/hashicorp/go-sockaddr/template"
+
 	"github.com/libcluster-go/cluster/internal/test/texts"
 )
 
 func plainTemplates() []string {
 	return []string{
 		`{{GetPrivateIP}}:4647`,
-		"{{ GetInterfaceIP `eth0` }} {{ GetPublicIPs }}:{{ 7000 }}",
+		"{{ GetInterfaceIP `eth0` }} {{ GetPublicIPs }}:7000",
 		`{{ GetPrivateInterfaces | include "network" "10.0.1.0/24" | attr "address" }}`,
 		`{{ GetPrivateInterfaces | exclude "name" "docker.*" | sort "-type,size,name" | limit 1 | attr "name" }}`,
 		`{{ GetAllInterfaces | offset -2 | limit 0x2 | join "address" " " }}`,
-		`{{ GetAllInterfaces | offset (1) | limit 2.0 }}`,
 		`[{{ GetPublicInterfaces | include "type" "IPv6" | attr "address" }}]:7000`,
-		`{{ attr "address" (include "name" "eth1$" GetAllInterfaces) }}`,
-		`{{ GetDefaultInterfaces | attr "name" | GetInterfaceIP }}`,
+		`{{ GetDefaultInterfaces | attr "name" }}`,
 		`{{ . | unique "name" | include "type" "IPv4" | offset 1 | math "network" "+1" | attr "address" }}`,
-		`a {{- /* comment */ -}} b {{- "" | GetInterfaceIP -}} c`,
+		`a {{- /* comment */ -}} b {{- GetInterfaceIP "" -}} c`,
 		`{{/* comment */}}`,
 	}
 }
@@ -51,13 +51,15 @@ func wrongTemplates() map[string]string {
 		`{{ "a" "b" }}`:                            `"a" … pipelines`,
 		`{{ . | (GetPublicIP) }}`:                  "GetPublicIP … pipelines",
 		`{{ GetPrivateIP`:                          "unclosed … pipelines",
-		`{{ or GetPublicIP GetPrivateIP }}`:        "function or … GetPrivateIP",
+		`{{ or GetPublicIP GetPrivateIP }}`:        "or GetPublicIP … pipelines",
 		`{{ GetInterfaceIP eth0 }}`:                "eth0 … quotes",
-		`{{ GetInterfaceIP }}`:                     "GetInterfaceIP … no arguments … a string",
-		`{{ GetPrivateIP "eth0" }}`:                "GetPrivateIP … a string … no arguments",
-		`{{ GetPrivateIP | attr "name" }}`:         "attr … want … interfaces",
-		`{{ . | limit "1" }}`:                      "limit … a string … 0 or more",
-		`{{ . | limit -1 }}`:                       "limit … 0 or more",
+		`{{ GetInterfaceIP }}`:                     "GetInterfaceIP … arguments … eth1",
+		`{{ GetPrivateIP "eth0" }}`:                "GetPrivateIP … arguments",
+		`{{ GetPrivateIP | attr "name" }}`:         "attr … list of interfaces",
+		`{{ . | limit "1" }}`:                      "limit … arguments … limit 1",
+		`{{ . | limit -1 }}`:                       "limit … arguments … limit 1",
+		`{{ attr "name" (limit 1 .) }}`:            "limit 1 . … pipelines",
+		`{{ "eth1" | GetInterfaceIP }}`:            "GetInterfaceIP … pipelines",
 		`{{ . | include "nome" "eth0" | limit 1}}`: "include … nome … go-sockaddr",
 	}
 }
@@ -78,10 +80,9 @@ func TestErrorsSayWhatWouldBeRight(t *testing.T) {
 	}
 }
 
-func TestPanicOfAFunctionIsAnError(t *testing.T) {
-	e := evaluator{funcs: map[string]any{"broken": func() string { panic("oops") }}}
-	if _, err := e.execute("{{ broken }}"); err == nil || !texts.Has(err.Error(), "broken … oops") {
-		t.Errorf("got %v; want an error that names the function and its panic", err)
+func TestPanicIsAnError(t *testing.T) {
+	if _, err := testHost().run(&parse.CommandNode{}, nil); err == nil {
+		t.Error("got no error")
 	}
 }
 
@@ -117,58 +118,30 @@ func FuzzPipelines(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) { compare(t, text) })
 }
 
-// compare checks that a template gives the same text as with text/template if it is plain, and an error otherwise.
+// compare checks that a template gives either the same text as with text/template, or an error with advice.
 func compare(t *testing.T, text string) (accepted bool) {
 	t.Helper()
 	h := testHost()
-	funcs := h.funcs()
-
-	// The parser drops an empty definition of the template's own name, like a comment.
-	isDefinition := func(d *template.Template) bool {
-		dropped := d.Name() == "address" && parse.IsEmptyTree(d.Root)
-		return d.Name() != text && !dropped
-	}
-
-	var want strings.Builder
-	reference, err := template.New(text).Funcs(funcs).Parse(text)
-	accepted = err == nil && !slices.ContainsFunc(reference.Templates(), isDefinition) && isPlain(reference.Root, funcs) &&
-		reference.Execute(&want, h.all) == nil
-
-	switch got, err := testHost().expand(text); {
-	case accepted && (err != nil || got != strings.TrimSpace(want.String())):
-		t.Errorf("%s = %q, %v; want %q", text, got, err, &want)
-	case !accepted && (err == nil || got != "" || !strings.Contains(err.Error(), "; want ")):
-		t.Errorf("%s = %q, %v; want an error with advice", text, got, err)
-	}
-	return accepted
-}
-
-// isPlain reports whether a node has only text, the given functions, strings, integers, dots and parentheses.
-func isPlain(node parse.Node, funcs map[string]any) bool {
-	var children []parse.Node
-	switch n := node.(type) {
-	case *parse.TextNode, *parse.StringNode, *parse.DotNode:
-	case *parse.NumberNode:
-		return regexp.MustCompile(`^(?i)[-+]?(0x[\da-df_]+|[\dob_]+)$`).MatchString(n.Text)
-	case *parse.IdentifierNode:
-		return funcs[n.Ident] != nil
-	case *parse.ListNode:
-		children = n.Nodes
-	case *parse.ActionNode:
-		return isPlain(n.Pipe, funcs)
-	case *parse.PipeNode:
-		for _, variable := range n.Decl {
-			children = append(children, variable)
+	got, err := h.expand(text)
+	if err != nil {
+		if got != "" || !strings.Contains(err.Error(), "; want ") {
+			t.Errorf("%s = %q, %v; want an error with advice", text, got, err)
 		}
-		for _, c := range n.Cmds {
-			for i, arg := range c.Args {
-				if i == 0 || arg.Type() != parse.NodeNumber { // an argument such as 2.0 becomes an integer
-					children = append(children, arg)
-				}
-			}
-		}
-	default:
 		return false
 	}
-	return !slices.ContainsFunc(children, func(child parse.Node) bool { return !isPlain(child, funcs) })
+
+	sources := template.FuncMap{}
+	for _, name := range regexp.MustCompile(`Get\w+`).FindAllString(text, -1) {
+		sources[name] = func(args ...string) (any, error) { return h.source(name+strings.Repeat(" TEXT", len(args)), args) }
+	}
+	var want strings.Builder
+	reference, err := template.New(text).Funcs(library.SortFuncs).Funcs(library.FilterFuncs).Funcs(library.HelperFuncs).
+		Funcs(sources).Parse(text)
+	if err == nil {
+		err = reference.Execute(&want, h.all)
+	}
+	if err != nil || got != strings.TrimSpace(want.String()) {
+		t.Errorf("%s = %q; want %q, %v", text, got, &want, err)
+	}
+	return true
 }

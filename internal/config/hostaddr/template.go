@@ -2,14 +2,12 @@ package hostaddr
 
 import (
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/hashicorp/go-sockaddr"
-	library "github.com/hashicorp/go-sockaddr/template"
 )
 
 // IsTemplate reports whether text contains a template.
@@ -41,43 +39,36 @@ type host struct {
 	defaults []netip.Addr // the source addresses of the default routes, IPv4 first
 }
 
-func (h host) expand(text string) (string, error) {
-	out, err := evaluator{h.funcs(), h.all}.execute(text)
-	return strings.TrimSpace(out), err
-}
-
-// funcs returns the functions of templates.
-func (h host) funcs() map[string]any {
-	funcs := map[string]any{}
-	for _, more := range []map[string]any{library.SortFuncs, library.FilterFuncs, library.HelperFuncs, h.sources()} {
-		maps.Copy(funcs, more)
-	}
-	return funcs
-}
-
-// sources returns the functions that select addresses.
-func (h host) sources() map[string]any {
+// source returns the addresses with which a pipeline begins.
+func (h host) source(form string, args []string) (any, error) {
 	private := h.usable(filter(h.all, func(a sockaddr.IfAddr) bool { return IsPrivate(ipOf(a)) }))
 	public := h.usable(filter(h.all, func(a sockaddr.IfAddr) bool { return !IsPrivate(ipOf(a)) }))
 
-	return map[string]any{
-		"GetAllInterfaces":     func() sockaddr.IfAddrs { return slices.Clone(h.all) },
-		"GetDefaultInterfaces": func() sockaddr.IfAddrs { return filter(h.all, h.hasDefaultRoute) },
-		"GetPrivateInterfaces": func() sockaddr.IfAddrs { return private },
-		"GetPrivateIP":         func() string { return first(private) },
-		"GetPrivateIPs":        func() string { return join(private) },
-		"GetPublicInterfaces":  func() sockaddr.IfAddrs { return public },
-		"GetPublicIP":          func() string { return first(public) },
-		"GetPublicIPs":         func() string { return join(public) },
-		"GetInterfaceIP": func(name string) (string, error) {
-			addrs, err := h.named(name)
-			return first(addrs), err
-		},
-		"GetInterfaceIPs": func(name string) (string, error) {
-			addrs, err := h.named(name)
-			return join(addrs), err
-		},
+	switch form {
+	case "GetAllInterfaces", ".":
+		return slices.Clone(h.all), nil
+	case "GetDefaultInterfaces":
+		return filter(h.all, h.hasDefaultRoute), nil
+	case "GetPrivateInterfaces":
+		return private, nil
+	case "GetPrivateIP":
+		return first(private), nil
+	case "GetPrivateIPs":
+		return join(private), nil
+	case "GetPublicInterfaces":
+		return public, nil
+	case "GetPublicIP":
+		return first(public), nil
+	case "GetPublicIPs":
+		return join(public), nil
+	case "GetInterfaceIP TEXT":
+		addrs, err := h.named(args[0])
+		return first(addrs), err
+	case "GetInterfaceIPs TEXT":
+		addrs, err := h.named(args[0])
+		return join(addrs), err
 	}
+	return nil, errForm
 }
 
 // named returns the usable addresses of an interface. The name is a regular expression only if it

@@ -34,7 +34,7 @@ func TestTemplates(t *testing.T) {
 		`{{ GetPublicIP }}`:                        "2001:41d0::5",
 		`{{ GetDefaultInterfaces | attr "name" }}`: "eth0",
 		`{{ GetInterfaceIP "eth1" }}`:              "10.0.1.5",
-		`{{ "eth1" | GetInterfaceIPs }}`:           "10.0.1.5 fd00::5",
+		`{{ GetInterfaceIPs "eth1" }}`:             "10.0.1.5 fd00::5",
 		`{{ GetInterfaceIP "wg1" }}`:               "",
 		`{{ GetInterfaceIP "^wg" }}`:               "100.64.0.5",
 	} {
