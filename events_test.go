@@ -181,6 +181,31 @@ func TestASlowReaderOfEvents(t *testing.T) {
 	})
 }
 
+func TestEachEventIsEitherReadOrCountedAsMissed(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		src := w.startOne()
+		ctx, cancel := context.WithCancel(w.Context())
+		slow := w.sup.Events(ctx)
+		const failures = 2100 // the queue overflows twice
+		for range failures {
+			src.report(failure())
+		}
+		cancel()
+
+		total := 0
+		for e := range slow {
+			if e.Kind == cluster.EventsMissed {
+				total += e.Count
+			} else if e.Kind != cluster.CurrentLinks {
+				total++
+			}
+		}
+		if total != failures {
+			w.Errorf("%d events were read or counted as missed, want %d", total, failures)
+		}
+	})
+}
+
 // unnoticed is a transport whose changes show only when something else causes a step.
 type unnoticed struct{ *memory.Transport }
 
