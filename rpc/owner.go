@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/layer"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -70,8 +70,8 @@ func (m Method[In, Out]) CallOwner(
 				return reply, err
 			}
 
-			backoff := timing.Backoff(failures, firstBackoff, maxBackoff)
-			timing.Sleep(ctx, backoff/2+rand.N(backoff/2)) //nolint:gosec // only spreads the attempts
+			backoff := async.Backoff(failures, firstBackoff, maxBackoff)
+			async.Sleep(ctx, backoff/2+rand.N(backoff/2)) //nolint:gosec // only spreads the attempts
 			cause := context.Cause(ctx)
 			expired := errors.Is(ctx.Err(), context.DeadlineExceeded)
 			if errors.Is(err, mesh.ErrNoHandler) && (expired || time.Since(began) >= warnAfter) {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -74,13 +74,13 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 	}
 
 	usualTimeout := min(max(p.Interval, minTimeout), maxTimeout)
-	cacheEnds := time.Now().Add(timing.CacheTimeout)
+	cacheEnds := time.Now().Add(async.CacheTimeout)
 	var took time.Duration
 	var failures, emptyAnswers int
 
 	for ctx.Err() == nil {
 		began := time.Now()
-		answer := p.ask(ctx, d, timing.NextTimeout(took, usualTimeout, slowTimeout))
+		answer := p.ask(ctx, d, async.NextTimeout(took, usualTimeout, slowTimeout))
 		if ctx.Err() != nil {
 			break
 		}
@@ -89,7 +89,7 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 		delay := p.Interval - rand.N(p.Interval/5+1)
 		if answer.Err != nil {
 			failures++
-			delay = min(delay, timing.DefaultBackoff(failures, rand.Float64()))
+			delay = min(delay, async.DefaultBackoff(failures, rand.Float64()))
 		} else {
 			failures = 0
 		}
@@ -119,7 +119,7 @@ func (p Poller) Run(ctx context.Context, d Discovery) error {
 // ask makes one lookup. If the lookup ignores the end of its context, ask reports a
 // failure and keeps waiting.
 func (p Poller) ask(ctx context.Context, d Discovery, timeout time.Duration) Answer {
-	stop := timing.After(timeout+hangsAfter, func() {
+	stop := async.After(timeout+hangsAfter, func() {
 		d.Report(Answer{Err: fmt.Errorf("a lookup has not returned for %s, though its context ended after %s; "+
 			"make it return when its context ends", timeout+hangsAfter, timeout)})
 	})
@@ -134,11 +134,11 @@ func (p Poller) ask(ctx context.Context, d Discovery, timeout time.Duration) Ans
 func (p Poller) wait(ctx context.Context, delay time.Duration) {
 	due := time.Now().Add(delay)
 	select {
-	case <-timing.Due(delay):
+	case <-async.Due(delay):
 	case <-ctx.Done():
 	case _, open := <-p.Wake:
 		if !open {
-			timing.Sleep(ctx, time.Until(due))
+			async.Sleep(ctx, time.Until(due))
 		}
 	}
 }

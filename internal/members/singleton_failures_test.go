@@ -14,7 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -50,7 +50,7 @@ func TestRebalanceRarelyInterruptsAHealthyNodeForASickOne(t *testing.T) {
 			clustertest.Start(t, 2, clustertest.Options{Mesh: rareHeartbeats(), Setup: func(ctx context.Context, n *clustertest.Node) {
 				go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Rebalance: true, Run: func(ctx context.Context) error {
 					if n.Index == sick {
-						timing.Sleep(ctx, timeout)
+						async.Sleep(ctx, timeout)
 						return errors.New("the connect has timed out")
 					}
 					<-ctx.Done()
@@ -93,9 +93,9 @@ func TestRebalanceSpreadsSingletonsAgainAfterAnOutage(t *testing.T) {
 			var down atomic.Bool
 			c := clustertest.Start(t, 3, clustertest.Options{Setup: func(ctx context.Context, n *clustertest.Node) {
 				run := func(ctx context.Context) error {
-					for ; ctx.Err() == nil; timing.Sleep(ctx, time.Second) {
+					for ; ctx.Err() == nil; async.Sleep(ctx, time.Second) {
 						if down.Load() && slices.Contains(tt.nodes, n.Index) {
-							timing.Sleep(ctx, 30*time.Second)
+							async.Sleep(ctx, 30*time.Second)
 							return errors.New("the connect has timed out")
 						}
 					}
@@ -142,7 +142,7 @@ func afterAnOutage(t *testing.T) *databaseJob {
 		Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&j.log, nil))},
 		Setup: func(ctx context.Context, n *clustertest.Node) {
 			go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(ctx context.Context) error {
-				for ; ctx.Err() == nil; timing.Sleep(ctx, time.Second) {
+				for ; ctx.Err() == nil; async.Sleep(ctx, time.Second) {
 					if j.down.Load() {
 						return errors.New("the database is down")
 					}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -32,11 +32,11 @@ func (t *Tracker) Run(ctx context.Context) error {
 
 		// A step looks at every singleton, so with many of them, changes have to share a step.
 		delay := delayPerSingleton * time.Duration(len(t.announced.Offers))
-		timing.Sleep(loopCtx, delay.Truncate(time.Millisecond))
+		async.Sleep(loopCtx, delay.Truncate(time.Millisecond))
 
 		var due <-chan time.Time
 		if !next.IsZero() {
-			due = timing.Due(time.Until(next))
+			due = async.Due(time.Until(next))
 		}
 		select {
 		case <-t.wake:

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/async/calls"
-	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
@@ -54,7 +54,7 @@ func (t *Transport) Monitor(ctx context.Context, changed func()) {
 
 	for ctx.Err() == nil {
 		t.refresh(ctx, t.lists.Load())
-		timing.Sleep(ctx, t.cfg.Load().Interval)
+		async.Sleep(ctx, t.cfg.Load().Interval)
 	}
 }
 
@@ -87,11 +87,11 @@ func (t *Transport) list(ctx context.Context) {
 
 func (t *Transport) callListNodes(ctx context.Context) (nodes []transport.Node, err error) {
 	c := t.cfg.Load()
-	timeout := timing.NextTimeout(t.listTook, listTimeout, maxListTimeout)
+	timeout := async.NextTimeout(t.listTook, listTimeout, maxListTimeout)
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	stop := timing.After(timeout+hangsAfter, func() {
+	stop := async.After(timeout+hangsAfter, func() {
 		t.setError(fmt.Errorf("ListNodes has not returned, though its context ended after %s; "+
 			"make it return when its context ends", timeout))
 	})

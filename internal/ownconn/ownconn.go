@@ -15,9 +15,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/async/calls"
-	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/internal/async/timing"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -53,7 +52,7 @@ type Config struct {
 type Transport struct {
 	cfg       atomic.Pointer[Config]
 	callLocks calls.Locks // keeps the calls for one address from overlapping, and likewise those of ListNodes
-	changed   signal.Listeners
+	changed   async.Listeners
 	panics    calls.PanicLog
 	lists     atomic.Uint64 // how many calls of ListNodes have begun
 
@@ -149,7 +148,7 @@ func (t *Transport) await(ctx context.Context, n transport.Node, linked bool) bo
 		}
 
 		seen := t.lists.Load()
-		timing.Sleep(ctx, min(timing.Backoff(failures, firstBackoff, maxBackoff), time.Until(deadline)))
+		async.Sleep(ctx, min(async.Backoff(failures, firstBackoff, maxBackoff), time.Until(deadline)))
 		t.refresh(ctx, seen)
 	}
 	return true

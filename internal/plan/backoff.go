@@ -3,7 +3,7 @@ package plan
 import (
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // This file decides how long a node waits after a failed dial. The backoff starts at 100 ms and doubles, because most
@@ -52,7 +52,7 @@ func (f Failure) isRefusal() bool { return f == Refused || f == Unwanted }
 // part of up to half. After a failed dial, retryInterval may end the wait sooner.
 func (pl *Planner) backoff(x *target) time.Duration {
 	if x.isUnwanted() {
-		return timing.MaxBackoff
+		return async.MaxBackoff
 	}
 
 	failures := x.dials.failures
@@ -60,7 +60,7 @@ func (pl *Planner) backoff(x *target) time.Duration {
 		// The failures of an earlier outage don't count, or one passing refusal at its end would delay the link by 30 s.
 		failures = min(failures, x.dials.refusals)
 	}
-	backoff := timing.DefaultBackoff(failures+x.dials.flaps, pl.cfg.Random())
+	backoff := async.DefaultBackoff(failures+x.dials.flaps, pl.cfg.Random())
 	if x.isReported() {
 		return min(backoff, reportedBackoff)
 	}
@@ -70,10 +70,10 @@ func (pl *Planner) backoff(x *target) time.Duration {
 // retryInterval returns the longest time from the start of a failed dial to the start of the next.
 func (pl *Planner) retryInterval(x *target) time.Duration {
 	if x.dials.last.Failure.isRefusal() {
-		return timing.MaxBackoff
+		return async.MaxBackoff
 	}
 	shared := time.Duration(pl.unreachable) * retryPerAddress
-	return min(max(shared, minRetryInterval), timing.MaxBackoff)
+	return min(max(shared, minRetryInterval), async.MaxBackoff)
 }
 
 // countUnreachable returns how many addresses this node keeps dialling although their last dial couldn't reach them.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/detail"
 )
 
@@ -77,13 +77,13 @@ func (pl *Planner) disconnectEnded(r Result) {
 
 	switch {
 	case r.Err != nil && !r.Unsupported:
-		d.due = pl.now.Add(timing.DefaultBackoff(d.attempts, pl.cfg.Random()))
+		d.due = pl.now.Add(async.DefaultBackoff(d.attempts, pl.cfg.Random()))
 		pl.emit(detail.Event{
 			Kind: detail.DisconnectFailed, Time: pl.now, Node: r.Node, Topology: d.topology, Count: d.attempts,
 			Err: r.Err,
 		})
 	case pl.phase == left && stillLinked: // the transport can't leave, so the next step must not try again
-		d.due = pl.now.Add(timing.MaxBackoff)
+		d.due = pl.now.Add(async.MaxBackoff)
 	default:
 		pl.disconnects.deleteFunc(func(other *disconnect) bool { return other == d })
 	}

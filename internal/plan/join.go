@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // A new node can't tell whether it is the first, or cut off, so it first dials every node that it hears of. If a peer
@@ -221,20 +221,20 @@ func (pl *Planner) checkStartAlone() verdict {
 	for _, s := range pl.sources {
 		namesSelf, namesOthers := pl.names(s)
 		lacksSelf := s.believed && !namesSelf && pl.self != ""
-		fresh := s.joinBegan.Add(timing.CacheTimeout)
+		fresh := s.joinBegan.Add(async.CacheTimeout)
 
 		// The answer may come from a cache that predates this node. Other new nodes are then missing, too.
 		if lacksSelf && (namesOthers || s.hidesUnready) {
 			if pl.requeueIfFuture(fresh) || !s.asked.IsZero() && s.asked.Before(fresh) {
 				return waitBecause("no peer is linked, and the answer of topology %q lacks this node and may be "+
-					"outdated; the node joins alone after %s and a new answer", s.name, timing.CacheTimeout)
+					"outdated; the node joins alone after %s and a new answer", s.name, async.CacheTimeout)
 			}
 		}
 
 		wait := namedWait
 		if s.hidesUnready {
 			// If this node can't dial, it must be dialled. But the other nodes' DNS caches may still lack it.
-			wait = timing.CacheTimeout
+			wait = async.CacheTimeout
 		}
 		if namesOthers && pl.requeueIfFuture(s.joinBegan.Add(wait)) {
 			return waitBecause("it can't link with any node of topology %q%s; the node joins alone after %s",

@@ -15,7 +15,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -94,7 +94,7 @@ func (s *search) notify() {
 // lookup combines the pods of all namespaces into an answer. It lists a namespace again only if its watch has ended, or
 // to confirm an empty answer.
 func (s *search) lookup(ctx context.Context, d strategy.Discovery) strategy.Answer {
-	timing.Sleep(ctx, time.Until(s.next))
+	async.Sleep(ctx, time.Until(s.next))
 
 	errs := make([]error, len(s.views))
 	for i, v := range s.views {

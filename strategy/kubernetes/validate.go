@@ -12,7 +12,6 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/libcluster-go/cluster/internal/config/env"
-	"github.com/libcluster-go/cluster/internal/config/poddns"
 	"github.com/libcluster-go/cluster/internal/config/settings"
 )
 
@@ -102,7 +101,7 @@ func (s Strategy) checkNodes(problems *settings.Problems) {
 	domain := strings.ToLower(strings.TrimSuffix(s.domain(), "."))
 	used := s.Domain != "" || s.Mode == DNS || s.Mode == Hostname
 	if used && len(validation.IsDNS1123Subdomain(domain)) > 0 {
-		problems.Add("Domain (or the variable %s) is %q; want one such as %q", envDomain, s.domain(), poddns.DefaultDomain)
+		problems.Add("Domain (or the variable %s) is %q; want one such as %q", envDomain, s.domain(), env.DefaultPodDomain)
 	}
 }
 
@@ -110,7 +109,7 @@ func (s Strategy) domain() string {
 	if domain := env.Or(s.Domain, envDomain); domain != "" {
 		return domain
 	}
-	return poddns.Domain(s.resolvConf)
+	return env.PodDomain(s.resolvConf)
 }
 
 // checkAccess validates the settings that say how to reach the API server. It returns the namespace of the

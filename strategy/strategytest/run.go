@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/testkit/suite"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
@@ -103,7 +103,7 @@ func (r *run) wait(d time.Duration) (returned bool) {
 	select {
 	case <-r.done:
 		return true
-	case <-timing.Due(d):
+	case <-async.Due(d):
 		return false
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/async/logs"
 )
 
 // udpFailures is how many probes within a minute must work only by TCP before a warning. One may be a lost packet.
@@ -15,13 +15,15 @@ const udpFailures = 5
 // A swimLog passes memberlist's lines on at level Debug, and warns if UDP doesn't work. Its log.Logger makes one call
 // at a time.
 type swimLog struct {
-	to *ratelog.Logger
+	to *logs.Logger
 
 	since    time.Time // when the current minute began
 	failures int       // how many probes have worked only by TCP in the current minute
 }
 
-func newSwimLog(to *slog.Logger) *log.Logger { return log.New(&swimLog{to: ratelog.New(to)}, "", 0) }
+func newSwimLog(to *slog.Logger) *log.Logger {
+	return log.New(&swimLog{to: logs.WithLimits(to)}, "", 0)
+}
 
 func (l *swimLog) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
@@ -167,7 +167,7 @@ func (m *Mesh) watchAddress() {
 	defer watcher.Close()
 
 	for {
-		timing.Sleep(m.ctx, addressCheckInterval)
+		async.Sleep(m.ctx, addressCheckInterval)
 		if m.ctx.Err() != nil {
 			return
 		}

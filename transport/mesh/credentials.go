@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/config/secret"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
@@ -36,7 +36,7 @@ func (m *Mesh) renew(p *peers.Peer) {
 			const msg = "can't check for renewed certificates, so the link may end when one expires"
 			m.log.Limited(slog.LevelWarn, msg, string(p.Node), "node", p.Node, "error", err, "advice", adviceFor(err))
 		}
-		timing.Sleep(m.ctx, auth.MinRenewalInterval/2) // so that a peer can't ask for handshakes without pause
+		async.Sleep(m.ctx, auth.MinRenewalInterval/2) // so that a peer can't ask for handshakes without pause
 	})
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // A rolling restart fails no request, provided that callers try the next node when a request wasn't
@@ -23,7 +23,7 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 		}
 
 		slow := func(ctx context.Context, _ Message) ([]byte, error) {
-			timing.Sleep(ctx, 20*time.Millisecond)
+			async.Sleep(ctx, 20*time.Millisecond)
 			return nil, context.Cause(ctx)
 		}
 		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
@@ -76,7 +76,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ms := newFakeNet().listenAll(t, 2, nil)
 			must(t, ms[1].Respond("s", func(ctx context.Context, _ Message) ([]byte, error) {
-				timing.Sleep(ctx, tt.takes)
+				async.Sleep(ctx, tt.takes)
 				return make([]byte, 1<<20), context.Cause(ctx)
 			}))
 			connect(t, ms[0], ms[1])

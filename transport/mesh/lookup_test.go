@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
@@ -24,7 +24,7 @@ type slowResolver map[string]time.Duration
 func (r slowResolver) LookupNetIP(ctx context.Context, network, _ string) ([]netip.Addr, error) {
 	var answer <-chan time.Time
 	if delay, ok := r[network]; ok {
-		answer = timing.Due(delay)
+		answer = async.Due(delay)
 	}
 	select {
 	case <-answer:

@@ -8,9 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/logqueue"
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/async/logs"
 	"github.com/libcluster-go/cluster/internal/config/secret"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
@@ -41,7 +40,7 @@ const (
 // may be called from any goroutine, including from handlers.
 type Mesh struct {
 	cfg   Config
-	log   *ratelog.Logger // queues lines, so it may be used under a lock
+	log   *logs.Logger    // queues lines, so it may be used under a lock
 	ctx   context.Context //nolint:containedctx // done once Close is called
 	stop  context.CancelCauseFunc
 	tasks *tasks.Group
@@ -58,7 +57,7 @@ type Mesh struct {
 	tracer  atomic.Pointer[Tracer]
 
 	// changed wakes waiters when a peer comes, goes or confirms an announcement, or a handshake ends.
-	changed signal.Signal
+	changed async.Signal
 	started sync.Once
 
 	unsent atomic.Int64 // counts the messages that were given up, for status.Traffic.Unsent
@@ -69,9 +68,9 @@ type Mesh struct {
 	peers       *peers.Table
 	slots       map[wire.Instance]slot
 	linkState   *linkstate.Database
-	monitors    signal.Listeners // added and notified under mu
-	holds       map[string]bool  // whether each map of package keyed may have values, by name; peers are told
-	refuseLinks bool             // true while this node is removed, and so refuses new links; set by Announce
+	monitors    async.Listeners // added and notified under mu
+	holds       map[string]bool // whether each map of package keyed may have values, by name; peers are told
+	refuseLinks bool            // true while this node is removed, and so refuses new links; set by Announce
 	directions  directions
 	reverses    map[reverseKey]chan<- reverseResult // the reverse dials that this node waits for
 
@@ -122,7 +121,7 @@ func newMesh(network network, cfg Config) *Mesh {
 	m.ctx, m.stop = context.WithCancelCause(context.Background())
 	m.tasks = tasks.New()
 	m.names = socket.NewResolver(m.ctx, lookUpWith(cfg.Lookup), func(f func()) { m.tasks.GoNamed("a DNS lookup", f) })
-	m.log = ratelog.New(logqueue.New(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
+	m.log = logs.WithLimits(logs.Queued(cfg.Logger, func(write func()) { m.tasks.GoNamed("Config.Logger", write) }))
 	m.streams = stream.NewSet(m.ctx, stream.Options{Tasks: m.tasks, Wrap: nodeError, Local: func() net.Addr { return nodeAddr{m.Self()} }})
 	m.links = m.linkOptions()
 	m.topics = m.newTopics()

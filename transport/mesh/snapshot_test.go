@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/transport"
@@ -275,7 +275,7 @@ func TestDisconnectFinishesRequests(t *testing.T) {
 					m.Respond(
 						"s",
 						func(ctx context.Context, _ Message) ([]byte, error) {
-							timing.Sleep(ctx, 2*time.Second)
+							async.Sleep(ctx, 2*time.Second)
 							return nil, context.Cause(ctx)
 						},
 					),

@@ -15,7 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // Calls tracks running calls and goroutines. The zero value works. All methods may be called
@@ -23,7 +23,7 @@ import (
 // an HTTP handler can still log then.
 type Calls struct {
 	goroutines atomic.Int64
-	idle       signal.Signal // wakes Wait when the last goroutine has ended
+	idle       async.Signal // wakes Wait when the last goroutine has ended
 
 	mu      sync.Mutex
 	running map[*call]bool

@@ -5,12 +5,10 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
-
-	"github.com/libcluster-go/cluster/internal/redact"
 )
 
 // Safe returns err, or a replacement if its methods panic, as those of a nil pointer often do. It also removes
-// the secrets of URLs from the text; see [redact.URLs].
+// the secrets of URLs from the text; see [redactURLs].
 func Safe(err error) (safe error) {
 	if err == nil {
 		return nil
@@ -22,7 +20,7 @@ func Safe(err error) (safe error) {
 	}()
 
 	_ = errors.Is(err, errors.New(err.Error())) // calls Error, and every Is and Unwrap
-	return redact.URLs(err)
+	return redactURLs(err)
 }
 
 // Text returns the message of an error, or "" for nil.

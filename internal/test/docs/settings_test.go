@@ -134,8 +134,8 @@ func defaultsOfTheCode(t *testing.T) map[string]string {
 		"keyed.Options.MaxAge":         named("keyed/options.go", "defaultMaxAge"),
 
 		"The interval between dials of an unreachable": named("internal/plan/backoff.go", "minRetryInterval"),
-		"The longest interval between dials":           named("internal/async/timing/timing.go", "MaxBackoff"),
-		"The longest wait before a node starts alone":  named("internal/async/timing/timing.go", "CacheTimeout"),
+		"The longest interval between dials":           named("internal/async/timing.go", "MaxBackoff"),
+		"The longest wait before a node starts alone":  named("internal/async/timing.go", "CacheTimeout"),
 		"The timeout of a polled lookup":               named("strategy/poll.go", "minTimeout"),
 		"The pause of a singleton":                     named("internal/contract/snapshot.go", "MinTakeoverDelay"),
 		"The time that a lost peer's users":            named("presence/peers.go", "outageLinger"),

@@ -16,15 +16,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/transport"
 )
 
 // A Network connects nodes. Use [New] to make one.
 type Network struct {
-	changes signal.Listeners // notified when any link changes, since nodes report their links to peers
-	healed  signal.Signal    // broadcast by Heal
+	changes async.Listeners // notified when any link changes, since nodes report their links to peers
+	healed  async.Signal    // broadcast by Heal
 
 	mu    sync.Mutex
 	nodes map[string]*Transport       // by address

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -106,7 +106,7 @@ func (p *pool) work(ctx context.Context, d time.Duration) error {
 
 	p.world.unlocked(func() {
 		select {
-		case <-timing.Due(d):
+		case <-async.Due(d):
 		case <-ctx.Done():
 		}
 	})

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // maxSegment makes a long write arrive in pieces when the bandwidth is limited.
@@ -35,11 +35,11 @@ type conn struct {
 	resetOnClose  bool
 	muted         bool // true if all that this end sends is lost; see Host.MuteNewest
 
-	readable     signal.Signal
+	readable     async.Signal
 	readDeadline time.Time
 	incoming     []segment
 
-	writable      signal.Signal
+	writable      async.Signal
 	writeDeadline time.Time
 	writeClosed   bool
 	unsent        []segment // the segments that wait for a cut to heal
@@ -235,7 +235,7 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 	return c.setDeadline(&c.writeDeadline, &c.writable, t)
 }
 
-func (c *conn) setDeadline(deadline *time.Time, changed *signal.Signal, t time.Time) error {
+func (c *conn) setDeadline(deadline *time.Time, changed *async.Signal, t time.Time) error {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
 	if c.closed {

@@ -14,8 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // A Network connects hosts. Its methods may be called from any goroutine.
@@ -24,7 +23,7 @@ type Network struct {
 	// It may be changed before the first dial.
 	Buffer int
 
-	changed signal.Signal // broadcast when a dial that waits may get through
+	changed async.Signal // broadcast when a dial that waits may get through
 
 	mu        sync.Mutex // guards the network, and all of its hosts, listeners and connections
 	hosts     map[netip.Addr]*Host
@@ -179,10 +178,10 @@ func (n *Network) LookupNetIP(_ context.Context, _, name string) ([]netip.Addr, 
 
 // wait releases mu until changed is broadcast, done is closed, or the first of the times has come.
 // Zero times are ignored.
-func (n *Network) wait(changed *signal.Signal, done <-chan struct{}, times ...time.Time) {
+func (n *Network) wait(changed *async.Signal, done <-chan struct{}, times ...time.Time) {
 	var timeout <-chan time.Time
 	if set := slices.DeleteFunc(times, time.Time.IsZero); len(set) > 0 {
-		timeout = timing.Due(time.Until(slices.MinFunc(set, time.Time.Compare)))
+		timeout = async.Due(time.Until(slices.MinFunc(set, time.Time.Compare)))
 	}
 
 	rung := changed.Wait()

@@ -5,8 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // SlotsPerSuccessor lets a node prepare one batch of values while its successor works on another.
@@ -15,7 +14,7 @@ const SlotsPerSuccessor = 2
 // Slots limit the batches of values that a node is handing over, however many maps it has. Each successor has its own,
 // so that a dead one delays no other. The zero value works, and its methods may be called from any goroutine.
 type Slots struct {
-	freed signal.Signal
+	freed async.Signal
 
 	mu    sync.Mutex
 	taken map[string]int // the number of batches in flight, by the successor's instance
@@ -24,7 +23,7 @@ type Slots struct {
 // Take waits until another batch of values may be sent to the node successor, and reports whether that happened within
 // the timeout. If so, call Free after the batch.
 func (s *Slots) Take(ctx context.Context, successor string, timeout time.Duration) bool {
-	for over := timing.Due(timeout); ; {
+	for over := async.Due(timeout); ; {
 		freed := s.freed.Wait()
 		if s.takeIfFree(successor) {
 			return true

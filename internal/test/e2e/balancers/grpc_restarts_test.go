@@ -19,7 +19,7 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/web"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -192,7 +192,7 @@ func (s *site) rollGRPC(addrs ...string) {
 		for err == nil {
 			_, err = stream.Recv()
 		}
-		timing.Sleep(ctx, time.Second/2)
+		async.Sleep(ctx, time.Second/2)
 		return err
 	}
 	moved := status.Error(codes.Unavailable, "moved; call again") // a broken connection has the same code

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
+	"github.com/libcluster-go/cluster/internal/async/logs"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -39,7 +39,7 @@ func TestQueues(t *testing.T) {
 			var log strings.Builder
 			s := NewServer(Options{
 				Limits: wire.Limits{MaxMessage: 1, Window: 6 * 65, MaxWindow: 6 * 65}, MaxLeftover: 65,
-				Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.NewTextHandler(&log, nil))),
+				Tasks: tasks.New(), Log: logs.WithLimits(slog.New(slog.NewTextHandler(&log, nil))),
 			})
 			defer s.Close()
 			calls, began := make(chan byte, 999), time.Now()
@@ -89,7 +89,7 @@ func TestDroppedPublicationsOfAnEndedLinkBecomeAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewServer(Options{
 			Limits: wire.Limits{MaxMessage: 1, Window: 1000, MaxWindow: 1000}, MaxLeftover: 65,
-			Tasks: tasks.New(), Log: ratelog.New(slog.New(slog.DiscardHandler)),
+			Tasks: tasks.New(), Log: logs.WithLimits(slog.New(slog.DiscardHandler)),
 		})
 		defer s.Close()
 		key, got := wire.Key{Subject: wire.TopicSubject}, ""

@@ -18,8 +18,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/async/logs"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -53,7 +53,7 @@ type Options struct {
 	Self        func() transport.Node
 	CodeOf      func(error) string // returns the code of a responder's error
 	Tasks       *tasks.Group
-	Log         *ratelog.Logger
+	Log         *logs.Logger
 }
 
 // Counts say what became of the messages. Each that is Received ends up as Delivered, Unhandled (it has
@@ -84,8 +84,8 @@ type Server struct {
 
 	ctx      context.Context //nolint:containedctx // the context of the handlers; done once Close is called
 	cancel   context.CancelFunc
-	leftover atomic.Int64  // the bytes from ended links that wait for handlers; MaxLeftover limits them
-	idle     signal.Signal // broadcast when a Counts.busy becomes zero
+	leftover atomic.Int64 // the bytes from ended links that wait for handlers; MaxLeftover limits them
+	idle     async.Signal // broadcast when a Counts.busy becomes zero
 
 	spare chan *worker // hands a worker to an idle goroutine, to reuse its grown stack; nil ends the goroutine
 

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
@@ -54,7 +54,7 @@ type Link struct {
 	parts      flow.Receiver
 	ctx        context.Context //nolint:containedctx // done once Close is called
 	cancel     context.CancelCauseFunc
-	changed    signal.Signal // broadcast at a pong, at each step of draining, and by Close
+	changed    async.Signal // broadcast at a pong, at each step of draining, and by Close
 
 	callers      atomic.Int64 // how many calls of Request are running
 	ending       atomic.Bool  // true once either of the two nodes is stopping

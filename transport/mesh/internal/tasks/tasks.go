@@ -13,12 +13,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
 )
 
 // A Group counts what is running. Its methods may be called from any goroutine.
 type Group struct {
-	ended signal.Signal
+	ended async.Signal
 	// counts the goroutines that run the mesh's own code; there may be one for each request, so it needs no lock
 	own atomic.Int64
 
@@ -89,7 +89,7 @@ func (g *Group) Wait(timeout time.Duration) (busy []string) {
 
 // Await calls ready now and after each broadcast of changed. It reports whether ready returned true before the timeout
 // passed or ctx was done.
-func Await(ctx context.Context, changed *signal.Signal, timeout time.Duration, ready func() bool) bool {
+func Await(ctx context.Context, changed *async.Signal, timeout time.Duration, ready func() bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for rung := changed.Wait(); !ready(); rung = changed.Wait() {

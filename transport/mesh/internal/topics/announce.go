@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/timing"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -86,7 +86,7 @@ func (a *announcer) remove(hash wire.TopicHash) {
 }
 
 func (a *announcer) announceAfter(wait time.Duration) {
-	timing.Sleep(a.inbox.Context(), wait)
+	async.Sleep(a.inbox.Context(), wait)
 
 	a.mu.Lock()
 	defer a.mu.Unlock()

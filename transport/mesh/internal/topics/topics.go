@@ -33,8 +33,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/ratelog"
-	"github.com/libcluster-go/cluster/internal/async/signal"
+	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/async/logs"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
@@ -44,7 +44,7 @@ import (
 // Options set up a Hub. All fields are required.
 type Options struct {
 	Inbox    *inbox.Server
-	Log      *ratelog.Logger
+	Log      *logs.Logger
 	Unsent   *atomic.Int64 // counts the publications that were dropped, once for each node
 	Loopback func() (*link.Link, error)
 }
@@ -55,7 +55,7 @@ type Hub struct {
 	options     Options
 	subscribers *subscribers
 	announcer   *announcer
-	moved       signal.Signal // broadcast when the backlog has shrunk, and by Close
+	moved       async.Signal // broadcast when the backlog has shrunk, and by Close
 
 	mu          sync.Mutex
 	closed      error

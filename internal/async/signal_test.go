@@ -1,4 +1,4 @@
-package signal
+package async
 
 import "testing"
 

@@ -1,5 +1,4 @@
-// Package poddns finds the domain of the Kubernetes cluster in which this process runs.
-package poddns
+package env
 
 import (
 	"cmp"
@@ -8,15 +7,17 @@ import (
 	"strings"
 )
 
-// DefaultDomain is the domain of most Kubernetes clusters.
-const DefaultDomain = "cluster.local"
+// This file finds the domain of the Kubernetes cluster in which this process runs.
 
-// Domain returns the cluster's domain, without a final dot. It reads the file resolvConf, or /etc/resolv.conf if that
-// is empty. Outside of a pod, it returns [DefaultDomain].
+// DefaultPodDomain is the domain of most Kubernetes clusters.
+const DefaultPodDomain = "cluster.local"
+
+// PodDomain returns the cluster's domain, without a final dot. It reads the file resolvConf, or /etc/resolv.conf if that
+// is empty. Outside of a pod, it returns [DefaultPodDomain].
 //
 // The kubelet begins the search list with NAMESPACE.svc.DOMAIN and svc.DOMAIN; see
 // https://kubernetes.io/docs/concepts/services-networking/dns-pod-service/.
-func Domain(resolvConf string) string {
+func PodDomain(resolvConf string) string {
 	text, _ := os.ReadFile(cmp.Or(resolvConf, "/etc/resolv.conf")) // without the file, this is no pod
 	search := searchList(string(text))
 	for _, name := range search {
@@ -26,7 +27,7 @@ func Domain(resolvConf string) string {
 			return domain
 		}
 	}
-	return DefaultDomain
+	return DefaultPodDomain
 }
 
 // searchList returns the names on the last search line, which overrides earlier ones.

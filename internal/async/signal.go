@@ -1,4 +1,10 @@
-// Package signal wakes goroutines that wait for a change.
+package async
+
+import (
+	"sync"
+)
+
+// A Signal wakes goroutines that wait for a change.
 //
 //	for {
 //		changed := s.Wait() // before the check
@@ -7,13 +13,8 @@
 //		}
 //		<-changed
 //	}
-package signal
-
-import (
-	"sync"
-)
-
-// A Signal wakes goroutines after a change. Its zero value works, and its
+//
+// Its zero value works, and its
 // methods may be called from any goroutine and never block.
 type Signal struct {
 	mu sync.Mutex

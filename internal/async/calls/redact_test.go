@@ -1,4 +1,4 @@
-package redact
+package calls
 
 import (
 	"io"
@@ -12,7 +12,7 @@ func TestURLsHidesAPasswordInThePath(t *testing.T) {
 	for _, u := range []string{
 		"https://me:/hidden@host/", "https://me:12/hidden@host/", "https://token/hidden@host/", "https:/me:hidden@host/",
 	} {
-		if text := URLs(&url.Error{Op: "Get", URL: u, Err: io.EOF}).Error(); strings.Contains(text, "hidden") {
+		if text := redactURLs(&url.Error{Op: "Get", URL: u, Err: io.EOF}).Error(); strings.Contains(text, "hidden") {
 			t.Errorf("%s: got %s; want the error without the password", u, text)
 		}
 	}

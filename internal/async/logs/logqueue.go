@@ -1,7 +1,9 @@
-// Package logqueue lets code log while it holds a lock or runs a loop that must not wait:
+// Package logs queues log lines, and limits those that repeat.
+//
+// [Queued] lets code log while it holds a lock or runs a loop that must not wait:
 // the user's handler is called later, on a goroutine of its own.
 //
-//	log := logqueue.New(cfg.Logger, wg.Go)
+//	log := logs.Queued(cfg.Logger, wg.Go)
 //	mu.Lock()
 //	log.Info("peer up", "node", n) // only queues the line
 //	mu.Unlock()
@@ -9,7 +11,7 @@
 // The logger may be used from any goroutine. Lines reach the handler one at a time and in
 // order. A line's values are read later, so they must not change. With and WithGroup
 // call the handler immediately, so they aren't for code under a lock.
-package logqueue
+package logs
 
 import (
 	"context"
@@ -25,10 +27,10 @@ const (
 	limitDebug = limit / 2
 )
 
-// New returns a logger that passes its lines to the given logger asynchronously. start
+// Queued returns a logger that passes its lines to the given logger asynchronously. start
 // runs its argument on a goroutine that the caller waits for. It is called with a lock
 // held, so it must not log.
-func New(to *slog.Logger, start func(f func())) *slog.Logger {
+func Queued(to *slog.Logger, start func(f func())) *slog.Logger {
 	return slog.New(handler{to: to.Handler(), queue: &queue{start: start}})
 }
 

@@ -1,8 +1,4 @@
-// Package ratelog limits the rate of repeated log lines.
-//
-// Unauthenticated clients can trigger some lines at will, from many addresses. Each message has its own limit, so that
-// a flood of one message hides no other.
-package ratelog
+package logs
 
 import (
 	"context"
@@ -11,6 +7,11 @@ import (
 	"sync"
 	"time"
 )
+
+// This file limits the rate of repeated log lines.
+//
+// Unauthenticated clients can trigger some lines at will, from many addresses. Each message has its own limit, so that
+// a flood of one message hides no other.
 
 const (
 	interval = 10 * time.Minute
@@ -30,8 +31,10 @@ type entry struct {
 	skipped int
 }
 
-// New returns a logger that writes to another, which must not block.
-func New(to *slog.Logger) *Logger { return &Logger{Logger: to, seen: map[string]map[string]entry{}} }
+// WithLimits returns a logger that writes to another, which must not block.
+func WithLimits(to *slog.Logger) *Logger {
+	return &Logger{Logger: to, seen: map[string]map[string]entry{}}
+}
 
 // Limited logs a line at most every ten minutes for each message and key. The attribute
 // "repeated" counts the lines that were left out.

@@ -1,5 +1,5 @@
-// Package timing has the backoff, the timeouts and the timers that several packages share.
-package timing
+// Package async has the signals, backoffs, timeouts and timers that several packages share.
+package async
 
 import (
 	"context"

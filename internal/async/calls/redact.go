@@ -1,8 +1,4 @@
-// Package redact removes passwords and tokens from the URLs in errors.
-//
-// The errors of user code appear in the log, on the status page and in the answer of /readyz. Those of an HTTP client
-// quote the whole URL, which often has a token in it.
-package redact
+package calls
 
 import (
 	"net/url"
@@ -10,8 +6,13 @@ import (
 	"strings"
 )
 
-// URLs returns an error that wraps err. In its text, the URL of each *url.Error lacks user, query and fragment.
-func URLs(err error) error {
+// This file removes passwords and tokens from the URLs in errors.
+//
+// The errors of user code appear in the log, on the status page and in the answer of /readyz. Those of an HTTP client
+// quote the whole URL, which often has a token in it.
+
+// redactURLs returns an error that wraps err. In its text, the URL of each *url.Error lacks user, query and fragment.
+func redactURLs(err error) error {
 	failures := urlErrors(err)
 	if len(failures) == 0 {
 		return err

@@ -1,11 +1,11 @@
-package poddns_test
+package env_test
 
 import (
 	"os"
 	"path/filepath"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/config/poddns"
+	"github.com/libcluster-go/cluster/internal/config/env"
 )
 
 func TestDomain(t *testing.T) {
@@ -23,7 +23,7 @@ func TestDomain(t *testing.T) {
 			if err := os.WriteFile(file, []byte(tt.text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if got := poddns.Domain(file); got != tt.want {
+			if got := env.PodDomain(file); got != tt.want {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
 		})

@@ -1,4 +1,4 @@
-package ratelog
+package logs
 
 import (
 	"log/slog"
@@ -12,7 +12,7 @@ import (
 func TestLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
-		l := New(slog.New(slog.NewTextHandler(&out, nil)))
+		l := WithLimits(slog.New(slog.NewTextHandler(&out, nil)))
 		for range 2 {
 			for i := range 1000 {
 				l.Limited(slog.LevelWarn, "flood", strconv.Itoa(i))

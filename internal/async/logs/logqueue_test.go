@@ -1,4 +1,4 @@
-package logqueue_test
+package logs_test
 
 import (
 	"bytes"
@@ -11,7 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/libcluster-go/cluster/internal/async/logqueue"
+	"github.com/libcluster-go/cluster/internal/async/logs"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func TestLinesComeInOrder(t *testing.T) {
 	var out bytes.Buffer
 	var wg sync.WaitGroup
-	log := logqueue.New(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{ReplaceAttr: noTime})), wg.Go)
+	log := logs.Queued(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{ReplaceAttr: noTime})), wg.Go)
 	log.With("a", 1).Info("first")
 	log.WithGroup("g").Warn("second", "b", 2)
 	log.Debug("below the handler's level")
@@ -43,7 +43,7 @@ func TestNeverWaitsForTheHandler(t *testing.T) {
 	var mu sync.Mutex
 	var got []string
 	var wg sync.WaitGroup
-	log := logqueue.New(slog.New(handlerFunc(func(r slog.Record) {
+	log := logs.Queued(slog.New(handlerFunc(func(r slog.Record) {
 		mu.Lock()
 		defer mu.Unlock()
 		text := r.Message
@@ -81,7 +81,7 @@ func TestDebugLinesDoNotDisplaceOthers(t *testing.T) {
 	var out bytes.Buffer
 	var wait []func()
 	to := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{ReplaceAttr: noTime}))
-	log := logqueue.New(to, func(write func()) { wait = append(wait, write) })
+	log := logs.Queued(to, func(write func()) { wait = append(wait, write) })
 	for range 3000 {
 		log.Debug("tick")
 	}
