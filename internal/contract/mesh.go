@@ -12,6 +12,15 @@ import (
 
 // This file has what only the mesh does and reports.
 
+// MeshOptions are what a supervisor tells mesh.Open, besides the program's settings.
+type MeshOptions struct {
+	// Toward lists nodes that the mesh will talk to, so that it can advertise an address that they reach.
+	Toward []transport.Node
+	// Disabled is set if the supervisor links its nodes in another way. The mesh then ignores its settings, and is
+	// closed from the start, with mesh.ErrNoMesh.
+	Disabled bool
+}
+
 // A MeshControl has the methods of a mesh that are for its supervisor, and not for programs. mesh.Open returns it.
 type MeshControl interface {
 	Transport

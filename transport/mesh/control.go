@@ -12,20 +12,18 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Open makes the mesh of a supervisor. Package cluster calls it; programs use cluster.WithMesh and Supervisor.Mesh
-// instead. It may change in any release.
+// Open is for package cluster; programs use cluster.WithMesh and Supervisor.Mesh instead. The promise of compatibility
+// doesn't cover it.
 //
-// The mesh has bound its port, but accepts no peers until the supervisor starts it through the second result. toward
-// lists nodes that it will talk to, so that it can advertise an address that they reach.
-//
-// cfg is nil if the supervisor links its nodes in another way. The mesh is then closed from the start, with [ErrNoMesh].
-func Open(cfg *Config, toward ...transport.Node) (*Mesh, contract.MeshControl, error) {
-	if cfg == nil {
+// Open makes the mesh of a supervisor. The mesh has bound its port, but accepts no peers until the supervisor starts it
+// through the second result.
+func Open(cfg Config, o contract.MeshOptions) (*Mesh, contract.MeshControl, error) {
+	if o.Disabled {
 		m := newClosed()
 		return m, &control{m}, nil
 	}
 
-	m, err := newOn(networkOf(*cfg), *cfg, toward...)
+	m, err := newOn(networkOf(cfg), cfg, o.Toward...)
 	if err != nil {
 		return nil, nil, err
 	}

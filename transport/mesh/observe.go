@@ -20,10 +20,11 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// Observe asks the nodes at n for their identities and links, without linking with them. The command "cluster doctor"
-// calls it; programs use Supervisor.Status instead. It may change in any release.
+// Observe is for the command "cluster doctor"; programs use Supervisor.Status instead. The promise of compatibility
+// doesn't cover it.
 //
-// It returns one observation for each address of n. If it can't dial any, it returns a single one that says why.
+// Observe asks the nodes at n for their identities and links, without linking with them. It returns one observation for
+// each address of n. If it can't dial any, it returns a single observation that says why.
 func Observe(ctx context.Context, cfg Config, n transport.Node) []contract.Observation {
 	all, err := observeAll(ctx, cfg, n)
 	if err != nil {
