@@ -18,6 +18,7 @@ const (
 
 	paceBytes   = 256 << 10
 	paceTimeout = 500 * time.Millisecond
+	paceStep    = 50 * time.Millisecond
 
 	// warnPeriod is the time over which the waits for a recipient are added up.
 	warnPeriod = 10 * time.Second
@@ -66,15 +67,29 @@ func (h *Hub) awaitRoom(ctx context.Context) error {
 		h.waiting--
 
 		if ctx.Err() != nil {
+			h.excusePause(time.Now())
+			h.pacedAt = time.Time{} // the time until the next attempt counts, or short timeouts would keep failing
 			return context.Cause(ctx)
 		}
 	}
 	return h.closed
 }
 
+// excusePause lets at most paceStep count since its last call. This process may have been paused, which is no fault of
+// a recipient. The caller holds mu.
+func (h *Hub) excusePause(now time.Time) {
+	for _, r := range h.recipients {
+		if !h.pacedAt.IsZero() && r.pace.deadline.After(h.pacedAt) {
+			r.pace.deadline = r.pace.deadline.Add(max(now.Sub(h.pacedAt)-paceStep, 0))
+		}
+	}
+	h.pacedAt = now
+}
+
 // dropSlow discards the backlog of the recipient that is furthest behind, if that recipient hasn't made progress in time.
-// Otherwise it returns the time until the recipient's deadline. The caller holds mu.
+// Otherwise it returns the time until the next check. The caller holds mu.
 func (h *Hub) dropSlow(now time.Time) (wait time.Duration) {
+	h.excusePause(now)
 	slowest := h.furthestBehind()
 
 	// The time also runs for those that will fill the backlog next. Otherwise Publish would wait for several stuck
@@ -85,7 +100,7 @@ func (h *Hub) dropSlow(now time.Time) (wait time.Duration) {
 		}
 	}
 	if left := slowest.pace.deadline.Sub(now); left > 0 {
-		return left
+		return min(left, paceStep)
 	}
 
 	slowest.pace.taken = slowest.link.Taken() // its deadline stays in the past until it has taken paceBytes from now on

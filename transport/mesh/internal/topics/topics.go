@@ -71,6 +71,7 @@ type Hub struct {
 
 	backlog     int       // the bytes of the publications that wait for slow recipients
 	waiting     int       // how many calls of Publish wait because the backlog is full
+	pacedAt     time.Time // when excusePause was last called; zero if Publish has given up since
 	ticks       int       // how often Tick has been called in the current period of looking for slow nodes
 	periodBegan time.Time // when the current period of looking for slow nodes began; it lasts warnPeriod
 
