@@ -329,3 +329,19 @@ func TestSubscriberCanPublishDuringTheStop(t *testing.T) {
 		invoices.want(t, "done", "done")
 	})
 }
+
+func TestSubscribersMayAppendToData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 2, mesh.Config{})
+		for _, m := range ps {
+			_, err := m.Subscribe("t", mesh.Subscriber{Message: func(_ context.Context, msg mesh.Message) {
+				if spare := cap(msg.Data) - len(msg.Data); spare > 0 {
+					t.Errorf("%q has %d spare bytes, which all subscribers share", msg.Data, spare)
+				}
+			}})
+			must(t, err)
+		}
+		publish(t, ps[0], "t", numbers(20)...)
+		time.Sleep(time.Second)
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -131,6 +132,7 @@ func (all *subscribers) deliver(topic []byte, m *inbox.Message, age time.Duratio
 	a := &arrival{message: *m}
 	a.message.Data = bytes.Clone(m.Data) // or else it would keep alive the messages with which it shares a block
 	a.size = arrivalOverhead + cap(a.message.Data)
+	a.message.Data = slices.Clip(a.message.Data) // or else subscribers that append to it would overwrite each other
 	for key, value := range m.Header {
 		a.size += headerOverhead + len(key) + len(value)
 	}
