@@ -17,7 +17,7 @@ import (
 func (m *Mesh) serve() {
 	start := func(c *socket.Accepted) { m.tasks.Go(func() { m.accept(c) }) }
 	m.gate.Serve(start, func(err error) {
-		m.log.Limited(slog.LevelWarn, "accepting failed, trying again", err.Error(), "error", err)
+		m.log.Limited(slog.LevelWarn, "accepting failed", err.Error(), "error", err)
 	})
 }
 

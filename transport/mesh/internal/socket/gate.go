@@ -49,7 +49,10 @@ func (g *Gate) Serve(start func(*Accepted), report func(error)) {
 		switch {
 		case err == nil:
 			start(g.add(conn))
-		case g.closed.Load() || errors.Is(err, net.ErrClosed):
+		case g.closed.Load():
+			return
+		case errors.Is(err, net.ErrClosed):
+			report(errors.New("the listener of Config.Listen was closed, so no node can dial this one"))
 			return
 		default:
 			report(err)
