@@ -92,7 +92,7 @@ type Singleton struct {
 	// Offers is the number of members that offer to run the singleton, by calling RunSingleton.
 	Offers int `json:"offers"`
 	// Candidates is how many members could run the singleton now: they have called RunSingleton, are ready, and have
-	// enough links.
+	// enough links. A member on which it has failed may not count again until no other is left.
 	Candidates int `json:"candidates"`
 	// MinMembers is how many members the singleton needs. If your nodes set different values, this is the smallest.
 	MinMembers int `json:"min_members"`
