@@ -44,7 +44,7 @@ func (m *control) AwaitRequests(ctx context.Context) error {
 // this node has no [Handler], and the peer had confirmed everything sent to it.
 //
 // Publications never make Close fail. Their backlog is sent during the same 5 seconds, and the rest is a gap.
-// Subscribers get that time, too. They can publish in its first half, but can't send once the handlers have finished.
+// Subscribers get that time, too. In its first half, they can still send and publish with their context.
 //
 // When Close returns, all goroutines of the mesh have ended. If a handler or a function of Config
 // is still running after 5 to 8 seconds, for example because it has called Close, the error
@@ -83,12 +83,12 @@ func (m *Mesh) drain(all []*peers.Peer, deadline time.Time) {
 	}
 	links.Wait()
 
-	// This node's own work gets half of the time, because what it sends meanwhile needs time, too. Subscribers come
-	// last, and can only publish. Otherwise a stuck subscriber would let other goroutines go on sending messages.
+	// This node's own work gets half of the time, because what it sends meanwhile needs time, too. After the
+	// handlers, only subscribers may send. Otherwise a stuck subscriber would let other goroutines go on sending.
 	halfway := time.Now().Add(time.Until(deadline) / 2)
 	m.drainHandlers(halfway, deadline)
 	for _, p := range all {
-		p.Link.RefuseMessages(ErrClosed)
+		p.Link.RefuseMessages(ErrClosed, halfway)
 	}
 	m.drainLocal(halfway, m.links.Inbox.Drain)
 
@@ -113,7 +113,7 @@ func (m *Mesh) drainLink(l *link.Link, deadline time.Time) {
 // finish fails new work on a link with err, and sends its backlog of publications. The backlog may take
 // until the deadline, and a message that was accepted so late couldn't be confirmed.
 func (m *Mesh) finish(l *link.Link, deadline time.Time, err error) {
-	l.RefuseMessages(err)
+	l.RefuseMessages(err, time.Time{})
 	m.topics.Flush(l, deadline)
 	l.Finish(deadline, err)
 }
@@ -136,11 +136,8 @@ func (m *Mesh) drainLocal(deadline time.Time, drain func(deadline time.Time)) {
 func (m *Mesh) drainHandlers(halfway, deadline time.Time) {
 	m.drainLocal(halfway, m.links.Inbox.DrainMessages)
 
-	m.mu.Lock()
-	m.noLoopback = true
-	m.mu.Unlock()
-	if l := m.loopback.Load(); l != nil {
-		l.RefuseMessages(ErrClosed)
+	if l, err := m.openLoopback(); err == nil { // a subscriber may still need it
+		l.RefuseMessages(ErrClosed, halfway)
 		l.AwaitMessages(deadline)
 	}
 	m.links.Inbox.DrainMessages(deadline)
@@ -164,6 +161,7 @@ func (m *Mesh) closeLinks(all []*peers.Peer) (unconfirmed []transport.Node) {
 		}
 	}
 
+	m.noLoopback = true
 	if l := m.loopback.Swap(nil); l != nil {
 		l.Close(ErrClosed, new(contract.RefusedError), false)
 	}

@@ -300,19 +300,58 @@ func TestStuckSubscribersDelayAStopByAtMostFiveSeconds(t *testing.T) {
 // Another goroutine sends faster than the peer handles its messages. It must not get more time to do so.
 func TestStuckSubscriberDoesNotFailTheStop(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
-		_, err := w.b.Subscribe("t", mesh.Subscriber{Message: stuck})
-		w.must(err)
+		w.must(w.b.Respond("work", func(context.Context, mesh.Message) ([]byte, error) {
+			time.Sleep(7 * time.Millisecond)
+			return nil, nil
+		}))
+		retries := func(ctx context.Context, _ mesh.Message) {
+			for err := error(nil); err == nil; {
+				_, err = w.b.Request(ctx, w.b.Self(), "work", nil)
+			}
+		}
+		for _, f := range []mesh.Handler{stuck, retries} {
+			_, err := w.b.Subscribe("t", mesh.Subscriber{Message: f})
+			w.must(err)
+		}
 		publish(w.T, w.b.Mesh, "t", "a")
 		w.must(w.a.Handle("slow", func(context.Context, mesh.Message) { time.Sleep(25 * time.Millisecond) }))
 		go func() {
 			for w.b.Send(w.Context(), w.a.Self(), "slow", nil) == nil {
-				time.Sleep(10 * time.Millisecond)
+				time.Sleep(time.Millisecond)
 			}
 		}()
 
 		time.Sleep(100 * time.Millisecond)
 		w.must(w.b.Close())
 	})
+}
+
+func TestSubscriberCanSendInTheFirstHalfOfAStop(t *testing.T) {
+	for to := range 2 {
+		synctest.Test(t, func(t *testing.T) {
+			c, ps := start(t, 2, mesh.Config{})
+			var handled, answered atomic.Int64
+			must(t, ps[to].Handle("s", func(context.Context, mesh.Message) { handled.Add(1) }))
+			must(t, ps[to].Respond("s", func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }))
+			_, err := ps[0].Subscribe("t", mesh.Subscriber{Message: func(ctx context.Context, _ mesh.Message) {
+				time.Sleep(time.Second)
+				if ps[0].Send(t.Context(), ps[to].Self(), "s", nil) == nil {
+					t.Error("a message with another context was accepted")
+				}
+				_ = ps[0].Send(ctx, ps[to].Self(), "s", nil)
+				if _, err := ps[0].Request(ctx, ps[to].Self(), "s", nil); err == nil {
+					answered.Add(1)
+				}
+			}})
+			must(t, err)
+
+			publish(t, ps[0], "t", numbers(4)...)
+			must(t, c.Stop(0))
+			if handled.Load() != 2 || answered.Load() != 2 {
+				t.Errorf("node %d got %d messages and %d requests, want 2 of each", to, handled.Load(), answered.Load())
+			}
+		})
+	}
 }
 
 func TestSubscriberCanPublishDuringTheStop(t *testing.T) {

@@ -2,6 +2,8 @@ package link
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
@@ -48,13 +50,18 @@ func (l *Link) nothingAtStake() bool {
 	return l.callers.Load() == 0 && l.in.Requests() == 0 && l.out.Credit.Settled() && !l.options.Inbox.HandlesMessages()
 }
 
-// RefuseMessages fails this node's new messages and requests with err. Publications still pass.
-func (l *Link) RefuseMessages(err error) { l.out.Credit.RefuseMessages(err) }
+// RefuseMessages fails this node's new messages and requests with err. Publications still pass, and until grace, so
+// does all that subscribers send.
+func (l *Link) RefuseMessages(err error, grace time.Time) { l.out.Credit.RefuseMessages(err, grace) }
 
-// AwaitMessages waits until the deadline for pending replies, and for the confirmation of sent messages.
+// AwaitMessages waits until the deadline for the replies that are pending now, and for the confirmation of sent messages.
 func (l *Link) AwaitMessages(deadline time.Time) {
 	l.beginStop()
-	l.await(l.ctx, time.Until(deadline), func() bool { return l.callers.Load() == 0 && l.Settled() })
+	l.mu.Lock()
+	ids := slices.Collect(maps.Keys(l.pending)) // subscribers may go on making requests
+	l.mu.Unlock()
+	isPending := func(id uint64) bool { return l.pending[id] != nil }
+	l.await(l.ctx, time.Until(deadline), func() bool { return !slices.ContainsFunc(ids, isPending) && l.Settled() })
 }
 
 // Finish fails all that this node sends from now on with err. It waits until the deadline for
@@ -144,7 +151,7 @@ func (l *Link) handleMarker(t wire.Type) {
 	l.reportProgress()
 }
 
-// reportProgress advances a graceful stop after messages were confirmed or the last request has ended. It wakes the
+// reportProgress advances a graceful stop after messages were confirmed or a request has ended. It wakes the
 // waiting calls, and tells a stopping peer once this node has nothing more in flight.
 func (l *Link) reportProgress() {
 	if !l.ending.Load() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 )
 
@@ -62,7 +63,8 @@ type subscription struct {
 // goroutine, and never wait for a subscriber.
 type subscribers struct {
 	options Options
-	dropped atomic.Int64 // counts the publications that slow subscribers have lost, once for each subscriber
+	ctx     context.Context //nolint:containedctx // the parent of the subscriptions' contexts
+	dropped atomic.Int64    // counts the publications that slow subscribers have lost, once for each subscriber
 
 	mu       sync.Mutex
 	topics   map[string]*queue
@@ -73,13 +75,13 @@ type subscribers struct {
 }
 
 func newSubscribers(o Options) *subscribers {
-	return &subscribers{options: o, topics: map[string]*queue{}}
+	return &subscribers{options: o, ctx: flow.WithGrace(o.Inbox.Context()), topics: map[string]*queue{}}
 }
 
 // add begins a subscription.
 func (all *subscribers) add(topic string, message inbox.Func, gap func(context.Context, transport.Node)) *subscription {
 	s := &subscription{message: message, gap: gap, began: time.Now()}
-	s.ctx, s.cancel = context.WithCancel(all.options.Inbox.Context())
+	s.ctx, s.cancel = context.WithCancel(all.ctx)
 
 	all.mu.Lock()
 	defer all.mu.Unlock()
