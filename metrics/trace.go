@@ -3,6 +3,7 @@ package metrics
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"go.opentelemetry.io/otel/attribute"
@@ -27,7 +28,8 @@ const (
 // ends the trace.
 //
 // Spans are named like "request play" and "send greet". Those of publications are all named "publish",
-// because a program may have a topic for each user.
+// because a program may have a topic for each user. A node's subscribers share one span, which lasts for the
+// first call. The requests of packages keyed and presence never start a trace.
 func Trace(m *mesh.Mesh, provider trace.TracerProvider) {
 	m.SetTracer(tracer{provider.Tracer("github.com/libcluster-go/cluster/metrics")})
 }
@@ -54,6 +56,10 @@ func (t tracer) Handling(ctx context.Context, op mesh.Operation) (context.Contex
 }
 
 func (t tracer) start(ctx context.Context, op mesh.Operation, kind trace.SpanKind) (context.Context, func(error)) {
+	if op.Kind == "request" && strings.HasPrefix(op.Subject, "$") && !trace.SpanContextFromContext(ctx).IsValid() {
+		return ctx, func(error) {} // this library's own work, outside any trace
+	}
+
 	name := op.Kind
 	if op.Kind != "publish" {
 		name += " " + op.Subject

@@ -384,3 +384,40 @@ func TestSubscribersMayAppendToData(t *testing.T) {
 		time.Sleep(time.Second)
 	})
 }
+
+// A numberingTracer numbers what its node handles. It is its own key in the context.
+type numberingTracer struct {
+	mesh.Tracer
+
+	spans atomic.Int64
+}
+
+func (n *numberingTracer) Handling(ctx context.Context, _ mesh.Operation) (context.Context, func(error)) {
+	return context.WithValue(ctx, n, n.spans.Add(1)), func(error) {}
+}
+
+// The subscriber that has begun the spans is gone before the other.
+func TestSubscribersShareSpansButNotTheirEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, ps := start(t, 2, mesh.Config{})
+		var tracer numberingTracer
+		var calls atomic.Int64
+		ps[1].SetTracer(&tracer)
+		fast := record(t, ps[1], "t", nil)
+		_, err := ps[1].Subscribe("t", mesh.Subscriber{Message: func(ctx context.Context, _ mesh.Message) {
+			time.Sleep(time.Second)
+			if want := calls.Add(1); ctx.Value(&tracer) != want || ctx.Err() != nil {
+				t.Errorf("call %d is in span %v, and its context has the error %v", want, ctx.Value(&tracer), ctx.Err())
+			}
+		}})
+		must(t, err)
+
+		publish(t, ps[0], "t", numbers(20)...)
+		fast.want(t, numbers(20)...)
+		fast.unsubscribe()
+		time.Sleep(time.Minute)
+		if calls.Load() != 20 || tracer.spans.Load() != 20 {
+			t.Errorf("got %d calls and %d spans, want 20 of each", calls.Load(), tracer.spans.Load())
+		}
+	})
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/topics"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -18,7 +19,8 @@ type Tracer interface {
 	Sending(ctx context.Context, op Operation) (done func(error))
 
 	// Handling is called on the handler's goroutine. It returns the handler's context, which must be
-	// derived from ctx. If the handler panics, the result is [ErrPanicked].
+	// derived from ctx. If the handler panics, the result is [ErrPanicked]. For a publication, it is called
+	// only for the node's first subscriber, and all subscribers get the values of that context.
 	Handling(ctx context.Context, op Operation) (_ context.Context, done func(error))
 }
 
@@ -93,5 +95,16 @@ func (m *Mesh) traced(kind string, f inbox.Func) inbox.Func {
 		err = ErrPanicked // stays unless f returns
 		defer func() { done(err) }()
 		return f(ctx, msg)
+	}
+}
+
+// topicTracer returns the present tracer in the form that package topics needs, or nil if there is none.
+func (m *Mesh) topicTracer() topics.Tracer {
+	t := m.tracer.Load()
+	if t == nil {
+		return nil
+	}
+	return func(ctx context.Context, msg inbox.Message) (context.Context, func(error)) {
+		return (*t).Handling(ctx, Operation{Kind: "publish", Node: msg.From, Subject: msg.Subject, Header: msg.Header})
 	}
 }

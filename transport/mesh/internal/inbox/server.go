@@ -14,6 +14,7 @@ package inbox
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,9 @@ type Message struct {
 	Header      map[string]string
 	Certificate *x509.Certificate
 }
+
+// ErrPanicked is the result of a handler that has panicked. Package mesh publishes and documents it.
+var ErrPanicked = errors.New("mesh: the responder panicked")
 
 // A Func handles a message or a request. What it returns matters only for requests. It must not keep the pointer.
 type Func func(context.Context, *Message) ([]byte, error)

@@ -13,6 +13,7 @@ import (
 // An arrival is a publication or a gap in a queue.
 type arrival struct {
 	message inbox.Message // the publication, or the result of gapFrom
+	span    *span         // nil without a tracer
 	size    int           // the memory that the arrival takes, in bytes
 	// concerns reports whether a subscription is old enough to get the arrival. Nil means that all get it.
 	concerns func(*subscription) bool

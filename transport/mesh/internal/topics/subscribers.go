@@ -44,7 +44,7 @@ const (
 type subscription struct {
 	ctx     context.Context //nolint:containedctx // the context of the subscriber's calls; it ends with the subscription
 	cancel  context.CancelFunc
-	message inbox.Func
+	message Handler
 	gap     func(ctx context.Context, from transport.Node) // nil if the subscriber ignores gaps
 	topic   string
 	number  uint64 // how many subscriptions this node had begun before this one
@@ -79,7 +79,7 @@ func newSubscribers(o Options) *subscribers {
 }
 
 // add begins a subscription.
-func (all *subscribers) add(topic string, message inbox.Func, gap func(context.Context, transport.Node)) *subscription {
+func (all *subscribers) add(topic string, message Handler, gap func(context.Context, transport.Node)) *subscription {
 	s := &subscription{message: message, gap: gap, began: time.Now()}
 	s.ctx, s.cancel = context.WithCancel(all.ctx)
 
@@ -218,24 +218,25 @@ func (all *subscribers) skipAll(s *subscription) {
 }
 
 // take removes the publication or gap that a subscription gets next. It reports false if nothing waits.
-func (all *subscribers) take(s *subscription) (_ inbox.Message, ok bool) {
+func (all *subscribers) take(s *subscription) (_ inbox.Message, _ *span, ok bool) {
 	if s.lost {
 		s.lost = false
-		return gapFrom(all.options.Inbox.Self()), true // which stands for any node
+		return gapFrom(all.options.Inbox.Self()), nil, true // which stands for any node
 	}
 
 	for c := s.nextCursor(); c != nil; c = s.nextCursor() {
 		a := c.at
+		all.addSpan(a)
 		c.moveTo(a.next, &all.arrivals)
 
 		// Of consecutive gaps from one node, the last covers the others.
 		gapFollows := c == &s.gaps && s.nextCursor() == c && c.at.isFor(s)
 		covered := gapFollows && c.at.message.From == a.message.From
 		if a.isFor(s) && !covered {
-			return a.message, true
+			return a.message, a.span, true
 		}
 	}
-	return inbox.Message{}, false
+	return inbox.Message{}, nil, false
 }
 
 // nextCursor returns the cursor that points at the older arrival, or nil if nothing waits for the subscription.

@@ -9,7 +9,7 @@
 //     own subscribers through a link with itself.
 //  3. On the receiving node, the link's inbox calls Hub.receive, which appends it to its topic's queue
 //     (subscribers.go, queue.go).
-//  4. A worker calls each subscriber with it (workers.go).
+//  4. A worker calls each subscriber with it (workers.go, trace.go).
 //
 // Each side reports the gaps that it can know of. The publisher sends a gap frame
 //
@@ -44,6 +44,7 @@ import (
 // Options set up a Hub. All fields are required.
 type Options struct {
 	Inbox    *inbox.Server
+	Tracer   func() Tracer // returns the present tracer, or nil
 	Log      *logs.Logger
 	Unsent   *atomic.Int64 // counts the publications that were dropped, once for each node
 	Loopback func() (*link.Link, error)
@@ -91,8 +92,11 @@ func New(o Options) *Hub {
 	return h
 }
 
+// A Handler is called with each publication of a subscription.
+type Handler func(context.Context, inbox.Message)
+
 // Subscribe begins a subscription, and returns the function that ends it. gap may be nil.
-func (h *Hub) Subscribe(topic string, message inbox.Func, gap func(context.Context, transport.Node)) (unsubscribe func()) {
+func (h *Hub) Subscribe(topic string, message Handler, gap func(context.Context, transport.Node)) (unsubscribe func()) {
 	hash := wire.HashTopic([]byte(topic))
 	s := h.subscribers.add(topic, message, gap)
 	h.announcer.add(hash)

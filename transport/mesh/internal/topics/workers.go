@@ -63,7 +63,6 @@ func (all *subscribers) startWorker() {
 // work is a worker. It returns when the run queue is empty.
 func (all *subscribers) work() {
 	var s *subscription
-	var m inbox.Message
 	defer func() {
 		if s != nil { // its subscriber is ending this goroutine with runtime.Goexit, as t.FailNow does
 			all.reschedule(s)
@@ -74,14 +73,14 @@ func (all *subscribers) work() {
 	all.runQueue.starting = false
 	for s = all.runQueue.pop(); s != nil; s = all.runQueue.pop() {
 		for !s.ended && s.ctx.Err() == nil {
-			var ok bool
-			if m, ok = all.take(s); !ok {
+			m, sp, ok := all.take(s)
+			if !ok {
 				break
 			}
 
 			all.startWorker()
 			all.mu.Unlock()
-			all.call(s, &m)
+			all.call(s, &m, sp)
 			all.mu.Lock()
 		}
 		s.scheduled = false
@@ -98,7 +97,7 @@ func (all *subscribers) reschedule(s *subscription) {
 }
 
 // call calls a subscriber with a publication or a gap. It logs a panic.
-func (all *subscribers) call(s *subscription, m *inbox.Message) {
+func (all *subscribers) call(s *subscription, m *inbox.Message, sp *span) {
 	defer func() {
 		if r := recover(); r != nil {
 			all.options.Log.Limited(slog.LevelError, "a subscriber panicked", s.topic,
@@ -106,9 +105,12 @@ func (all *subscribers) call(s *subscription, m *inbox.Message) {
 		}
 	}()
 
-	if isGap(m) {
+	switch {
+	case isGap(m):
 		s.gap(s.ctx, m.From)
-	} else {
-		_, _ = s.message(s.ctx, m)
+	case sp != nil:
+		sp.call(s, *m)
+	default:
+		s.message(s.ctx, *m)
 	}
 }
