@@ -17,6 +17,6 @@ func ReportTraffic(provider metric.MeterProvider, counts status.Traffic) error {
 	_, err = meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
 		t.observe(o, counts)
 		return nil
-	}, t.messages, t.requests, t.waits, t.drops)
+	}, t.messages, t.requests, t.waits, t.drops, t.gaps, t.subscriptions, t.lag)
 	return err
 }

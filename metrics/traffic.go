@@ -15,7 +15,9 @@ const (
 
 // traffic holds the instruments that report the counts of a [status.Traffic].
 type traffic struct {
-	messages, requests, waits, drops metric.Int64ObservableCounter
+	messages, requests, waits, drops, gaps metric.Int64ObservableCounter
+	subscriptions                          metric.Int64ObservableUpDownCounter
+	lag                                    metric.Float64ObservableGauge
 }
 
 func newTraffic(m metric.Meter) (traffic, error) {
@@ -31,8 +33,14 @@ func newTraffic(m metric.Meter) (traffic, error) {
 		requests: counter("cluster.requests", "{request}", "Requests."),
 		waits:    counter("cluster.send.waits", "{wait}", "Times that a sender waited for a handler or the network."),
 		drops:    counter("cluster.message.drops", "{message}", "Messages that reached no handler."),
+		gaps:     counter("cluster.subscription.gaps", "{gap}", "Notices to subscribers that messages may be missing."),
 	}
-	return t, errs
+	var countErr, lagErr error
+	t.subscriptions, countErr = m.Int64ObservableUpDownCounter("cluster.subscription.count",
+		metric.WithUnit("{subscription}"), metric.WithDescription("Subscriptions to topics on this node."))
+	t.lag, lagErr = m.Float64ObservableGauge("cluster.subscription.lag",
+		metric.WithUnit("s"), metric.WithDescription("How long the oldest message has been waiting for a subscriber."))
+	return t, errors.Join(errs, countErr, lagErr)
 }
 
 func (t traffic) observe(o metric.Observer, counts status.Traffic) {
@@ -43,6 +51,9 @@ func (t traffic) observe(o metric.Observer, counts status.Traffic) {
 	o.ObserveInt64(t.requests, counts.RequestsSent, sent)
 	o.ObserveInt64(t.requests, counts.RequestsReceived, received)
 	o.ObserveInt64(t.waits, counts.Waits)
+	o.ObserveInt64(t.gaps, counts.Gaps)
+	o.ObserveInt64(t.subscriptions, int64(counts.Subscriptions))
+	o.ObserveFloat64(t.lag, counts.Lag.Seconds())
 
 	o.ObserveInt64(t.drops, counts.Unsent, metric.WithAttributes(dropKey.String("unsent")))
 	o.ObserveInt64(t.drops, counts.Unhandled, metric.WithAttributes(dropKey.String("unhandled")))

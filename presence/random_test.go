@@ -280,7 +280,9 @@ func (s *story) checkNode(when string, n *instance) {
 		}
 	}
 
+	total := 0
 	for room, users := range truth {
+		total += len(flatten(users))
 		compare("the list", room, n.tracker.List(room))
 		if n.tracker.Count(room) != len(users) || len(n.tracker.Get(room, "u0")) != len(users["u0"]) {
 			s.Fatalf("%s, Count or Get of room %s is wrong on node %d", when, room, n.Index)
@@ -291,6 +293,9 @@ func (s *story) checkNode(when string, n *instance) {
 		users := maps.Clone(v.users)
 		v.mu.Unlock()
 		compare("a watcher's view", v.room, users)
+	}
+	if got := n.Status().Trackers[0]; got.Local != len(n.entries) || got.Total != total {
+		s.Fatalf("%s, the status of node %d has %+v; want %d of %d entries", when, n.Index, got, len(n.entries), total)
 	}
 	if peers := n.tracker.Sizes().Peers; peers != linked-1 {
 		s.Fatalf("%s, node %d holds %d peers; want %d", when, n.Index, peers, linked-1)

@@ -35,6 +35,8 @@ type Status struct {
 	Singletons []Singleton `json:"singletons,omitempty"`
 	// Maps lists this node's maps of package keyed, sorted by name.
 	Maps []Map `json:"maps,omitempty"`
+	// Trackers lists this node's trackers of package presence, sorted by name.
+	Trackers []Tracker `json:"trackers,omitempty"`
 	// Topologies has the status of each topology, in the order in which they were added.
 	Topologies []Topology `json:"topologies"`
 	// Unlisted counts the nodes that this node knows only through its peers. Its own sources don't list them.
@@ -123,6 +125,15 @@ type Map struct {
 	Unavailable int64 `json:"unavailable"`
 }
 
+// A Tracker counts the entries of a presence.Tracker, including those that linger.
+type Tracker struct {
+	Name string `json:"name"`
+	// Local is the number of entries that this node has made.
+	Local int `json:"local"`
+	// Total is the number of entries of all nodes, as far as this node knows.
+	Total int `json:"total"`
+}
+
 // A Topology says how a topology's strategy is doing, and how many of its nodes are linked.
 type Topology struct {
 	Name string `json:"name"`
@@ -174,4 +185,11 @@ type Traffic struct {
 	// Dropped counts the received messages that were dropped for any other reason. A publication that slow
 	// subscribers have lost counts once for each of them.
 	Dropped int64 `json:"dropped"`
+	// Subscriptions is the number of subscriptions to topics that this node has now.
+	Subscriptions int `json:"subscriptions"`
+	// Gaps counts the calls of their Gap functions.
+	Gaps int64 `json:"gaps"`
+	// Lag is how long the oldest message or gap has been waiting on this node for a subscriber. A running call
+	// doesn't count.
+	Lag time.Duration `json:"lag_ns"`
 }

@@ -66,6 +66,7 @@ const (
 	Routes   Level = iota // requests from clients: the router of package web
 	Requests              // requests from peers: the mesh's responders, which include those of package rpc
 	Values                // what the requests work on: the maps of package keyed, in keyed/internal/stores
+	Presence              // the trackers of package presence, which only describe themselves
 	levels
 )
 

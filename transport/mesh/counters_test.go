@@ -23,6 +23,7 @@ func TestCountersAppearInTheJSON(t *testing.T) {
 		web.Handler(c.Node(0).Supervisor).ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/status.json", nil))
 		var got struct{ Traffic map[string]int }
 		w.must(json.Unmarshal(answer.Body.Bytes(), &got))
-		w.want("traffic", got.Traffic, "map[dropped:0 received:3 requests_received:0 requests_sent:0 sent:2 unhandled:3 unsent:0 waits:0]")
+		w.want("traffic", got.Traffic, "map[dropped:0 gaps:0 lag_ns:0 received:3 requests_received:0 requests_sent:0 "+
+			"sent:2 subscriptions:0 unhandled:3 unsent:0 waits:0]")
 	})
 }

@@ -98,11 +98,13 @@ func (m *Mesh) tickWhileDraining(interval time.Duration) {
 func (m *Mesh) traffic() status.Traffic {
 	out, in := m.links, m.links.Inbox
 	late := in.Late.Load()
-	return status.Traffic{
+	t := status.Traffic{
 		Sent: out.Messages.Load(), Received: in.Messages.Received.Load() + in.Publications.Received.Load() + late,
 		RequestsSent: out.Requests.Load(), RequestsReceived: in.Requests.Load(),
 		Waits: out.Flow.Waits.Load(), Unsent: m.unsent.Load(),
 		Unhandled: in.Messages.Unhandled.Load() + in.Publications.Unhandled.Load(),
-		Dropped:   in.Messages.Dropped.Load() + in.Publications.Dropped.Load() + late + m.topics.Dropped(),
+		Dropped:   in.Messages.Dropped.Load() + in.Publications.Dropped.Load() + late,
 	}
+	m.topics.Describe(&t)
+	return t
 }

@@ -2,14 +2,17 @@ package mesh_test
 
 import (
 	"context"
+	"log/slog"
 	"os"
 	"runtime"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/texts"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -419,5 +422,34 @@ func TestSubscribersShareSpansButNotTheirEnd(t *testing.T) {
 		if calls.Load() != 20 || tracer.spans.Load() != 20 {
 			t.Errorf("got %d calls and %d spans, want 20 of each", calls.Load(), tracer.spans.Load())
 		}
+	})
+}
+
+func TestStatusAndLogShowASubscriberThatIsBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log texts.Buffer
+		c, ps := start(t, 2, mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))})
+		want := func(subscriptions int, lag time.Duration, warnings int) {
+			t.Helper()
+			synctest.Wait()
+			got, warned := c.Node(1).Status().Traffic, strings.Count(log.String(), "topic=slow")
+			if got.Subscriptions != subscriptions || got.Gaps != 1 || got.Lag != lag || warned != warnings {
+				t.Errorf("got %+v and %d warnings, want %d subscriptions, one gap, %s and %d", got, warned, subscriptions, lag, warnings)
+			}
+		}
+		record(t, ps[1], "healthy", nil)
+		unsubscribe, err := ps[1].Subscribe("slow", mesh.Subscriber{Message: stuck, Gap: stuckInGap})
+		must(t, err)
+		publish(t, ps[1], "slow", "a", "b")
+		synctest.Wait() // or the gap could come first
+		began := time.Now()
+		c.Crash(0)
+
+		time.Sleep(55 * time.Second)
+		want(2, time.Since(began), 0)
+		time.Sleep(time.Minute)
+		want(2, time.Since(began), 1)
+		unsubscribe()
+		want(1, 0, 1)
 	})
 }

@@ -81,6 +81,7 @@ func (h *Hub) Tick(members []contract.Record) {
 	h.mu.Unlock()
 
 	h.announcer.tick()
+	h.subscribers.warnOfLag()
 	h.checkAbsent(members)
 }
 

@@ -1,6 +1,8 @@
 package topics
 
 import (
+	"time"
+
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 )
@@ -23,8 +25,9 @@ type arrival struct {
 	next    *arrival // the next arrival in its queue
 	cursors cursors  // the cursors that point at it
 
-	number       uint64   // how many arrivals all queues together had before it
-	older, newer *arrival // its neighbours among the arrivals of all queues
+	number       uint64        // how many arrivals all queues together had before it
+	queued       time.Duration // when it was added, since arrivals.began
+	older, newer *arrival      // its neighbours among the arrivals of all queues
 }
 
 // gapFrom returns the message that stands for a gap. Unlike a publication, it has no subject.
@@ -40,10 +43,11 @@ type arrivals struct {
 	oldest, newest *arrival
 	bytes          int    // the sum of the sizes
 	added          uint64 // how many arrivals the list has ever had
+	began          time.Time
 }
 
 func (l *arrivals) add(a *arrival) {
-	a.number, a.older = l.added, l.newest
+	a.number, a.older, a.queued = l.added, l.newest, time.Since(l.began)
 	if l.newest == nil {
 		l.oldest = a
 	} else {
@@ -53,6 +57,14 @@ func (l *arrivals) add(a *arrival) {
 	l.newest = a
 	l.bytes += a.size
 	l.added++
+}
+
+// lag returns the age of the oldest arrival, or zero if there is none.
+func (l *arrivals) lag() time.Duration {
+	if l.oldest == nil {
+		return 0
+	}
+	return time.Since(l.began) - l.oldest.queued
 }
 
 func (l *arrivals) remove(a *arrival) {

@@ -62,11 +62,13 @@ type subscription struct {
 // subscribers holds the subscriptions of a node, and all that waits for them. Its methods may be called from any
 // goroutine, and never wait for a subscriber.
 type subscribers struct {
-	options Options
-	ctx     context.Context //nolint:containedctx // the parent of the subscriptions' contexts
-	dropped atomic.Int64    // counts the publications that slow subscribers have lost, once for each subscriber
+	options  Options
+	ctx      context.Context //nolint:containedctx // the parent of the subscriptions' contexts
+	dropped  atomic.Int64    // counts the publications that slow subscribers have lost, once for each subscriber
+	gapCalls atomic.Int64
 
 	mu       sync.Mutex
+	count    int // how many subscriptions there are
 	topics   map[string]*queue
 	gaps     queue
 	arrivals arrivals // all that is in any of the queues
@@ -75,7 +77,9 @@ type subscribers struct {
 }
 
 func newSubscribers(o Options) *subscribers {
-	return &subscribers{options: o, ctx: flow.WithGrace(o.Inbox.Context()), topics: map[string]*queue{}}
+	return &subscribers{
+		options: o, ctx: flow.WithGrace(o.Inbox.Context()), topics: map[string]*queue{}, arrivals: arrivals{began: time.Now()},
+	}
 }
 
 // add begins a subscription.
@@ -93,6 +97,7 @@ func (all *subscribers) add(topic string, message Handler, gap func(context.Cont
 
 	s.topic, s.number = q.topic, all.begun
 	all.begun++
+	all.count++
 	q.attach(&s.publications, s)
 	if s.gap != nil {
 		all.gaps.attach(&s.gaps, s)
@@ -110,6 +115,7 @@ func (all *subscribers) remove(s *subscription) bool {
 	}
 
 	s.ended = true
+	all.count--
 	all.skipAll(s)
 	q := s.publications.queue
 	s.publications.detach()
@@ -181,6 +187,16 @@ func (all *subscribers) warnOf(slowTopics []string) {
 	for _, topic := range slowTopics {
 		all.options.Log.Limited(slog.LevelWarn, "a subscriber is too slow, and loses the publications that wait for it; "+
 			"check what blocks it", topic, "topic", topic)
+	}
+}
+
+// warnOfLag warns if something has waited for over a minute. By then, pings have ended the socket of a dead browser.
+func (all *subscribers) warnOfLag() {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if lag := all.arrivals.lag(); lag > time.Minute {
+		all.options.Log.Limited(slog.LevelWarn, "a subscriber is over a minute behind; check what blocks it", "",
+			"topic", all.arrivals.oldest.cursors.first.subscription.topic, "lag", lag.Round(time.Second))
 	}
 }
 

@@ -35,6 +35,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/async/logs"
+	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/inbox"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
@@ -140,8 +141,14 @@ func (h *Hub) HandleFrame(l *link.Link, t wire.Type, payload []byte) error {
 // WantGaps reports whether any subscriber wants to be told of missed publications.
 func (h *Hub) WantGaps() bool { return h.subscribers.prepareGap() != nil }
 
-// Dropped returns how many publications slow subscribers have lost, counted once for each subscriber.
-func (h *Hub) Dropped() int64 { return h.subscribers.dropped.Load() }
+// Describe adds the figures of this node's subscribers to t.
+func (h *Hub) Describe(t *status.Traffic) {
+	all := h.subscribers
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	t.Dropped += all.dropped.Load()
+	t.Subscriptions, t.Gaps, t.Lag = all.count, all.gapCalls.Load(), all.arrivals.lag()
+}
 
 // Close fails new and waiting calls of Publish with err. The backlog is still sent.
 func (h *Hub) Close(err error) {

@@ -107,6 +107,7 @@ func (all *subscribers) call(s *subscription, m *inbox.Message, sp *span) {
 
 	switch {
 	case isGap(m):
+		all.gapCalls.Add(1)
 		s.gap(s.ctx, m.From)
 	case sp != nil:
 		sp.call(s, *m)

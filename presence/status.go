@@ -1,0 +1,37 @@
+package presence
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/layer"
+	"github.com/libcluster-go/cluster/status"
+)
+
+// trackers is the layer that adds a supervisor's trackers to its status.
+type trackers struct {
+	byName sync.Map // each tracker's method counts
+}
+
+func (*trackers) Finish(context.Context, layer.Step) error { return nil }
+
+func (all *trackers) Describe(st *detail.Status) {
+	for name, counts := range all.byName.Range {
+		local, total := counts.(func() (int, int))()
+		st.Trackers = append(st.Trackers, status.Tracker{Name: name.(string), Local: local, Total: total})
+	}
+	slices.SortFunc(st.Trackers, func(a, b status.Tracker) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// counts returns the number of this node's entries, and of all entries.
+func (t *Tracker[V]) counts() (local, total int) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for _, p := range t.peers {
+		total += p.entries
+	}
+	return t.self.entries, total + t.self.entries
+}
