@@ -1,8 +1,11 @@
 package web_test
 
 import (
+	"context"
 	"fmt"
+	"io"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -111,4 +114,83 @@ func TestRemovedEntryEndsRequestsWithoutDelay(t *testing.T) {
 	if (took[1] - took[0]).Abs() > time.Second {
 		t.Errorf("without and with a delay, the request took %v", took)
 	}
+}
+
+// Many libraries serve a socket in their own goroutines, and clean up after they have closed it.
+func TestSocketThatOutlivesItsHandler(t *testing.T) {
+	for name, tt := range map[string]struct {
+		routed bool
+		stops  int
+		moves  time.Duration
+	}{"no route": {false, 0, 5 * time.Second}, "the entry": {true, 0, 5 * time.Second}, "the owner": {true, 1, 0}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var s *site
+				url, home, published := "http://example.com/", 0, make(chan error, 1)
+				s = newSite(t, func(w http.ResponseWriter, r *http.Request) {
+					conn := upgrade(w)
+					ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+					go func() {
+						defer cancel()
+						<-web.Moved(ctx)
+						conn.Close()
+						time.Sleep(10 * time.Second)
+						published <- s.Node(home).Mesh().Publish(ctx, "left", nil)
+					}()
+				}, withDelay(5*time.Second))
+				if tt.routed {
+					url, home = s.room(1), 1
+				}
+				conn, began := s.connect(0, url), time.Now()
+				time.AfterFunc(time.Minute, func() { s.Stop(tt.stops) })
+				io.ReadAll(conn)
+				conn.Close()
+				if took := time.Since(began).Truncate(time.Second); took != time.Minute+tt.moves {
+					t.Errorf("the socket ended after %s; want %s", took, time.Minute+tt.moves)
+				}
+				if err := <-published; err != nil {
+					t.Error(err)
+				}
+				if s.stop(tt.stops); strings.Contains(s.log.String(), "web.Moved") {
+					t.Error(s.log.String())
+				}
+			})
+		})
+	}
+}
+
+func TestMovedEndsWithItsOwnContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+			short, cancel := context.WithTimeout(r.Context(), time.Second)
+			defer cancel()
+			<-web.Moved(short)
+			moved := web.Moved(r.Context())
+			if web.Moved(context.WithoutCancel(r.Context())) != moved {
+				t.Error("a context that never ends has started another watch")
+			}
+			select {
+			case <-moved:
+				t.Error("the request has moved with the shorter context")
+			case <-time.After(time.Second):
+			}
+		})
+		s.get(0, "http://example.com/")
+	})
+}
+
+func TestForgottenContextDoesNotExtendTheStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+			t.Cleanup(cancel)
+			web.Moved(ctx)
+		}, withDelay(5*time.Second))
+		s.get(0, "http://example.com/")
+		began := time.Now()
+		s.stop(0)
+		if took := time.Since(began).Truncate(time.Second); took != 25*time.Second || !strings.Contains(s.log.String(), "web.Moved") {
+			t.Errorf("the stop took %s; want 25s and a warning:\n%s", took, s.log.String())
+		}
+	})
 }
