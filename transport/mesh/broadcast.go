@@ -18,15 +18,18 @@ import (
 // wrap [ErrTooLarge], [ErrSubject], [ErrClosed], or the cause of ctx.
 //
 // A member that has no link with this node isn't a peer. It misses the message, and Broadcast still returns nil.
-func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) (err error) {
+func (m *Mesh) Broadcast(ctx context.Context, subject string, data []byte, options ...SendOption) error {
 	header, done, err := m.begin(ctx, Operation{Kind: "send", Subject: subject}, options)
-	defer func() { done(err) }()
-	if err != nil {
-		return err
+	if err == nil {
+		err = m.broadcast(ctx, &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: header, Data: data})
 	}
-	msg := &wire.Message{Type: wire.TypeMessage, Subject: subject, Header: header, Data: data}
+	done(err)
+	return err
+}
 
-	all, err := m.prepareAll(ctx, subject, data)
+// broadcast queues a message on every link, beginning with those that have room for it.
+func (m *Mesh) broadcast(ctx context.Context, msg *wire.Message) error {
+	all, err := m.prepareAll(ctx, msg.Subject, msg.Data)
 	if err != nil {
 		return err
 	}
