@@ -1,6 +1,6 @@
-// Package docs_test runs the code of the README and of the guides. .ci/lint checks that those documents
+// Package guides_test runs the code of the README and of the guides. .ci/lint checks that those documents
 // show exactly this code.
-package docs_test
+package guides_test
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 // This is the rate limiter of sharing-work.md.
 
-package docs_test
+package guides_test
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 // These are the service and the tests of testing.md.
 
-package docs_test
+package guides_test
 
 import (
 	"context"

@@ -1,6 +1,6 @@
 // These are the recipes of realtime.md. Its code for WebSockets is that of examples/chat.
 
-package docs_test
+package guides_test
 
 import (
 	"bufio"

@@ -1,6 +1,6 @@
 // This is the code of forming.md and settings.md.
 
-package docs_test
+package guides_test
 
 import (
 	"context"
