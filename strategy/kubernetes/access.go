@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// contentTypes asks the API server for Protobuf, which needs a third of the time and memory of JSON.
+	// contentTypes asks the API server for Protobuf, which is cheaper to decode than JSON.
 	contentTypes = "application/vnd.kubernetes.protobuf,application/json"
 
 	// A connection that is silent for pingAfter is pinged (over HTTP/2), and closed

@@ -6,7 +6,7 @@ import (
 )
 
 // This file is an optimisation, and can be deleted without harm to anything but speed. Two plainer rules were
-// measured. Never yielding loses a fifth of the row "requests, 1 caller" in internal/test/bench. Always yielding
+// measured. Never yielding loses a fifth of BenchmarkRequests/1-caller in internal/test/bench. Always yielding
 // doubles the time of a request on a node whose processors are busy.
 
 // yield is called when a frame arrives. It has the runtime wake a second thread early, which shortens
