@@ -1,11 +1,20 @@
 package mesh
 
 import (
+	"context"
+	"errors"
+	"io"
 	"log/slog"
+	"net"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -90,4 +99,279 @@ func TestANewlineInASecretIsLogged(t *testing.T) {
 	if strings.Contains(got, testSecret) {
 		t.Errorf("the log has the secret:\n%s", got)
 	}
+}
+
+func TestMaxPeers(t *testing.T) {
+	t.Parallel()
+	full := listen(t, func(c *Config) { c.MaxPeers = 2 })
+	for range 2 {
+		connect(t, listen(t, nil), full)
+	}
+	extra := listen(t, nil)
+	if err := extra.Connect(t.Context(), full.Self()); !refusedWith(contract.CodeFull)(err) {
+		t.Errorf("Connect to the full node: got %v, want code %s", err, contract.CodeFull)
+	}
+	if err := full.Connect(t.Context(), extra.Self()); !refusedWith(contract.CodeFull)(err) {
+		t.Errorf("Connect from the full node: got %v, want code %s", err, contract.CodeFull)
+	}
+	full.Disconnect(t.Context(), full.Peers()[0].Node)
+	connect(t, extra, full)
+}
+
+// Neither side waits longer than the timeout for a silent peer.
+func TestHandshakeTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 3 * time.Second
+		net := newFakeNet()
+		m := net.listen(t, 0, func(c *Config) { c.HandshakeTimeout = limit })
+		began := time.Now()
+		conn, err := net.connect(t.Context(), hostIP(1), m.Self().Addr())
+		must(t, err)
+		if _, err := io.ReadAll(conn); err != nil && !errors.Is(err, io.ErrClosedPipe) {
+			t.Error(err)
+		}
+		if took := time.Since(began); took != limit {
+			t.Errorf("a silent dialler was closed after %s, want %s", took, limit)
+		}
+
+		const host = transport.Node("10.0.0.2:2") // m dials this address without yielding
+		silent, err := net.open(host.Addr())
+		must(t, err)
+		accepted := make(chan io.Closer, 1)
+		go func() {
+			c, _ := silent.Accept()
+			accepted <- c
+		}()
+		began = time.Now()
+		err = m.Connect(t.Context(), host)
+		ne, ok := errors.AsType[*NodeError](err)
+		if took := time.Since(began); !errors.Is(err, contract.ErrHandshakeTimeout) || !ok || ne.Node != host || took != limit {
+			t.Errorf("a silent acceptor: got %v after %s, want contract.ErrHandshakeTimeout for %s after %s", err, took, host, limit)
+		}
+		_ = (<-accepted).Close()
+		_ = conn.Close()
+	})
+}
+
+// The dialler's error reports that the acceptor closed the connection without answering, as it does
+// when it has no free slot.
+func TestHungUp(t *testing.T) {
+	t.Parallel()
+	full, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer full.Close()
+	go func() {
+		for {
+			conn, err := full.Accept()
+			if err != nil {
+				return
+			}
+			_ = conn.Close()
+		}
+	}()
+	n := transport.Node(full.Addr().String())
+	err = listen(t, nil).Connect(t.Context(), n)
+	if refused, ok := errors.AsType[*NodeError](err); !errors.Is(err, errHungUp) || !ok || refused.Node != n {
+		t.Errorf("got %v, want errHungUp for %s", err, n)
+	}
+	if adviceFor(err) == "" {
+		t.Errorf("there is no advice for %v", err)
+	}
+}
+
+func TestTooLarge(t *testing.T) {
+	t.Parallel()
+	const limit = 1000
+	small := func(c *Config) { c.MaxMessage = limit }
+	a, b := listen(t, nil), listen(t, small)
+	connect(t, a, b)
+	if err := b.Send(t.Context(), a.Self(), "s", make([]byte, limit)); err != nil {
+		t.Errorf("Send of exactly MaxMessage bytes: %v", err)
+	}
+	if err := b.Send(t.Context(), a.Self(), "s", make([]byte, limit+1)); !errors.Is(err, ErrTooLarge) {
+		t.Errorf("Send: got %v, want ErrTooLarge", err)
+	}
+	if err := b.Broadcast(t.Context(), "s", make([]byte, limit+1)); !errors.Is(err, ErrTooLarge) {
+		t.Errorf("Broadcast: got %v, want ErrTooLarge", err)
+	}
+}
+
+// Nodes with different values of MaxMessage stay linked, and the sender gets the error.
+func TestTooLargeForTheOtherNode(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct{ limit, size int }{
+		"whole": {2000, 4000}, "whole, one byte over": {2000, 2001}, "small": {10, 11},
+		"in parts": {2000, 1 << 20}, "in parts, one byte over": {100_000, 100_001},
+	} {
+		t.Run(name, func(t *testing.T) {
+			limit, size := tt.limit, tt.size
+			got := make(chan int, 9)
+			a := listen(t, nil)
+			RespondAll(t, a, map[string]Responder{
+				"large": func(context.Context, Message) ([]byte, error) { return make([]byte, size), nil },
+			})
+			b := listen(t, func(c *Config) {
+				c.MaxMessage = limit
+			})
+			RespondAll(t, b, map[string]Responder{"echo": echo})
+			HandleAll(t, b, map[string]Handler{"s": func(_ context.Context, m Message) { got <- len(m.Data) }})
+			connect(t, a, b)
+			events := b.Events(t.Context())
+			<-events // the snapshot
+			for range 2 {
+				for _, n := range []int{1, size, limit} {
+					if err := a.Send(t.Context(), b.Self(), "s", make([]byte, n)); errors.Is(err, ErrTooLarge) != (n > limit) {
+						t.Fatalf("Send of %d bytes: got %v, want ErrTooLarge only above %d", n, err, limit)
+					}
+				}
+				if first, second := <-got, <-got; first != 1 || second != limit {
+					t.Errorf("got messages of %d and %d bytes, want 1 and %d", first, second, limit)
+				}
+			}
+			if _, err := a.Request(t.Context(), b.Self(), "echo", make([]byte, size)); !errors.Is(err, ErrTooLarge) {
+				t.Errorf("a request: got %v, want ErrTooLarge", err)
+			}
+			if _, err := b.Request(t.Context(), a.Self(), "large", nil); !errors.Is(err, ErrTooLarge) {
+				t.Errorf("a reply: got %v, want ErrTooLarge", err)
+			}
+			if n := b.Snapshot().Traffic.Dropped; n != 0 {
+				t.Errorf("Dropped = %d, want 0", n)
+			}
+			if n := b.held(); n != 0 {
+				t.Errorf("%d bytes of the receive budget are in use, want 0", n)
+			}
+
+			select {
+			case e := <-events:
+				t.Errorf("the link flapped: %+v", e)
+			default:
+			}
+		})
+	}
+}
+
+// When a peer stops reading, the queue fills, and Send waits until its context ends.
+func TestQueueFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 200 * time.Millisecond
+		net := newFakeNet()
+		a, b := net.listen(t, 0, withSecret), net.listen(t, 1, withSecret)
+		connect(t, a, b)
+		synctest.Wait()
+		cutOff(net, a, b)
+
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		began := time.Now()
+		var err error
+		for err == nil {
+			err = a.Send(ctx, b.Self(), "s", make([]byte, 64<<10))
+		}
+		if took := time.Since(began); !errors.Is(err, ErrQueueFull) || !errors.Is(err, context.DeadlineExceeded) || took != timeout {
+			t.Errorf("Send: got %v after %s, want ErrQueueFull and the context's cause after %s", err, took, timeout)
+		}
+
+		var ne *NodeError
+		if !errors.As(err, &ne) || ne.Node != b.Self() || ne.Op != "send" {
+			t.Errorf("Send: got %#v, want a NodeError", err)
+		}
+	})
+}
+
+// A frozen peer delays the caller until the context or the link ends. It delays no other peer.
+func TestBroadcastWaitsForTheSlowest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 100 * time.Millisecond
+		net := newFakeNet()
+		a, stopped := net.listen(t, 0, nil), net.listen(t, 2, nil)
+		got := make(chan time.Time, 1)
+		b := net.listen(t, 1, nil)
+		HandleAll(t, b, map[string]Handler{"s": func(context.Context, Message) { got <- time.Now() }})
+		connect(t, a, b)
+		connect(t, a, stopped)
+		time.Sleep(time.Second)
+		net.partition([]*control{a, b}, []*control{stopped})
+		defer net.heal()
+		broadcast := func() (took time.Duration, err error) {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			began := time.Now()
+			err = a.Broadcast(ctx, "s", make([]byte, 1<<10))
+			if late := (<-got).Sub(began); late > 0 {
+				t.Errorf("the healthy peer got the message after %s, want 0s", late)
+			}
+			return time.Since(began), err
+		}
+
+		took, err := broadcast()
+		for err == nil && took == 0 {
+			took, err = broadcast()
+		}
+		if ne, ok := errors.AsType[*NodeError](err); !ok || ne.Node != stopped.Self() ||
+			!errors.Is(err, ErrQueueFull) || took != timeout {
+			t.Errorf("got %v after %s, want ErrQueueFull for %s after %s", err, took, stopped.Self(), timeout)
+		}
+
+		time.Sleep(a.cfg.DownAfter + time.Second)
+		if took, err := broadcast(); err != nil || took > 0 {
+			t.Errorf("after the link timed out: got %v after %s, want immediate success", err, took)
+		}
+	})
+}
+
+func TestCancelledContextSendsNothing(t *testing.T) {
+	a, b := listen(t, nil), listen(t, nil)
+	connect(t, a, b)
+	cause := errors.New("the caller has gone")
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(cause)
+	for name, send := range map[string]func() error{
+		"Send":      func() error { return a.Send(ctx, b.Self(), "s", nil) },
+		"Broadcast": func() error { return a.Broadcast(ctx, "s", nil) },
+		"Request":   func() error { _, err := a.Request(ctx, b.Self(), "s", nil); return err },
+	} {
+		if err := send(); !errors.Is(err, cause) || errors.Is(err, ErrQueueFull) {
+			t.Errorf("%s: got %v, want only the context's cause", name, err)
+		}
+	}
+}
+
+// A member can connect even during a flood from its own IP address.
+func TestFloodFromTheSameAddress(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const perSecond = 500
+		net := newFakeNet()
+		m, good := net.listen(t, 0, withSecret), net.listen(t, 1, withSecret)
+		ctx, cancel := context.WithCancel(t.Context())
+		var flood sync.WaitGroup
+		flood.Go(func() {
+			for ctx.Err() == nil {
+				conn, err := net.connect(ctx, good.address.Listen.Addr(), m.Self().Addr())
+				if err != nil {
+					return
+				}
+				flood.Go(func() {
+					_, _ = io.Copy(io.Discard, conn) // until the mesh closes it
+					_ = conn.Close()
+				})
+				time.Sleep(time.Second / perSecond)
+			}
+		})
+
+		time.Sleep(2 * time.Second)
+		began := time.Now()
+		err := errors.New("not tried")
+		for err != nil && time.Since(began) < time.Minute {
+			err = good.Connect(t.Context(), m.Self())
+		}
+		if took := time.Since(began); err != nil || took > 20*time.Second {
+			t.Errorf("connecting took %s and ended with %v, want success within 20s", took, err)
+		} else {
+			t.Logf("connected after %s", took)
+		}
+		cancel()
+		_ = m.Close()
+		flood.Wait()
+	})
 }

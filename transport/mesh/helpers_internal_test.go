@@ -1,19 +1,23 @@
 package mesh
 
 import (
+	"cmp"
 	"context"
 	"crypto/hkdf"
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/tls"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
@@ -163,3 +167,335 @@ const pacedNodes = 30
 
 // cutLink ends m's link with n on purpose, without waiting for anything.
 func cutLink(m *control, n transport.Node) error { return errors.Join(m.Ban(n), m.Unban(n)) }
+
+// Snapshots can't show that a link was down for a moment. So tests watch a mesh through events,
+// which this file derives from the calls that Monitor makes.
+
+// A Reason says why a link has ended.
+type Reason = reason
+
+// The reasons.
+const (
+	ReasonLeft     = reasonLeft
+	ReasonLost     = reasonLost
+	ReasonSilent   = reasonSilent
+	ReasonUnwanted = reasonUnwanted
+	ReasonReplaced = reasonReplaced
+	ReasonClosed   = reasonClosed
+	ReasonSecret   = reasonSecret
+	ReasonExpired  = reasonExpired
+)
+
+// A Peer is a linked member.
+type Peer struct {
+	transport.Member
+	link *peers.Peer
+}
+
+// The events.
+type (
+	Event       any
+	Snapshot    struct{ Peers []Peer } // the first one
+	PeerUp      struct{ Peer Peer }
+	PeerChanged struct{ Peer Peer } // the peer's metadata or state has changed
+	PeerDown    struct {
+		Peer   Peer
+		Reason Reason
+	}
+)
+
+// Peers returns the peers, sorted.
+func (m *Mesh) Peers() []Peer { return locked(m, m.describePeers) }
+
+func (m *Mesh) describePeers() (all []Peer) {
+	links := map[string]*peers.Peer{}
+	for id, p := range m.peers.ByID {
+		links[id.String()] = p
+	}
+	for _, r := range m.linkState.Records() {
+		if p := links[r.Instance]; p != nil {
+			all = append(all, Peer{r.Member, p})
+		}
+	}
+	slices.SortFunc(all, func(a, b Peer) int { return cmp.Compare(a.Node, b.Node) })
+	return all
+}
+
+// Events reports the changes of the peers until ctx is done. The channel is never closed.
+func (m *Mesh) Events(ctx context.Context) <-chan Event {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	events, before := make(chan Event, 1<<14), m.describePeers()
+	events <- Snapshot{before}
+
+	changed := func() {
+		if ctx.Err() != nil {
+			return
+		}
+
+		now := m.describePeers()
+		for _, p := range before {
+			if m.peers.ByID[p.link.Instance] != p.link {
+				events <- PeerDown{p, Reason(m.peers.Ended()[p.Node.Addr()].Reason)}
+			}
+		}
+		for _, p := range now {
+			switch i := slices.IndexFunc(before, func(old Peer) bool { return old.link == p.link }); {
+			case i < 0:
+				events <- PeerUp{p}
+			case before[i].State != p.State || !maps.Equal(before[i].Meta, p.Meta):
+				events <- PeerChanged{p}
+			}
+		}
+		before = now
+	}
+	m.monitors.Add(changed)
+	return events
+}
+
+// A fakeNet is the network of package clustertest, which tests inside this package can't import.
+// It boots hosts on demand and records their dials.
+type fakeNet struct {
+	*simnet.Network
+
+	mu    sync.Mutex
+	hosts map[netip.Addr]*simnet.Host
+	dials []fakeDial
+}
+
+// A fakeDial is an attempt to connect.
+type fakeDial struct {
+	at time.Time
+	to netip.AddrPort
+}
+
+func newFakeNet() *fakeNet {
+	f := &fakeNet{Network: simnet.New(), hosts: map[netip.Addr]*simnet.Host{}}
+	f.Buffer = 64 << 10 // small, so that tests can fill it
+	return f
+}
+
+// hostIP is the address of the i-th host.
+func hostIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}) }
+
+// nodeAt is the node on the i-th host.
+func nodeAt(i int) transport.Node {
+	return transport.Node(netip.AddrPortFrom(hostIP(i), Port).String())
+}
+
+// listen starts a mesh on the i-th host, at port 4370. The mesh is insecure unless change sets
+// secrets or certificates, because TLS would dominate the cost of the test.
+func (f *fakeNet) listen(t testing.TB, i int, change func(*Config)) *control {
+	t.Helper()
+	cfg := Config{Bind: netip.AddrPortFrom(hostIP(i), Port).String()}
+	if change != nil {
+		change(&cfg)
+	}
+	cfg.Insecure = len(cfg.Secrets) == 0 && cfg.TLS == nil
+	m, err := listenOn(f.host(hostIP(i)), quiet(cfg))
+	must(t, err)
+	t.Cleanup(func() { closeAtEnd(t, m) })
+	return m
+}
+
+// A movableHost is a host whose address can change.
+type movableHost struct {
+	net  *fakeNet
+	ip   netip.Addr // the initial address
+	host *simnet.Host
+}
+
+func (r *movableHost) addr() netip.Addr { return r.host.Addrs()[0] }
+
+// move gives the host a new address, and cuts the connections of the old one.
+func (r *movableHost) move(ip netip.Addr) {
+	for i := range 10 {
+		r.net.Cut(r.addr(), hostIP(i))
+	}
+	r.host.SetAddrs(ip)
+}
+
+// network boots the host.
+func (r *movableHost) network() network {
+	r.host = r.net.Boot(r.ip)
+	return networkOn(r.host)
+}
+
+// networkOn returns the network of a simulated host.
+func networkOn(h *simnet.Host) network {
+	dial := func(ctx context.Context, addr string, _ bool) (net.Conn, error) { return h.Dial(ctx, addr) }
+	return network{listen: h.Listen, dial: dial}
+}
+
+// booted returns the host with an address, and boots it if necessary.
+func (f *fakeNet) booted(ip netip.Addr) *simnet.Host {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.hosts[ip] == nil {
+		f.hosts[ip] = f.Boot(ip)
+	}
+	return f.hosts[ip]
+}
+
+// host returns one host's view of the network.
+func (f *fakeNet) host(ip netip.Addr) network {
+	n := networkOn(f.booted(ip))
+	n.dial = func(ctx context.Context, addr string, _ bool) (net.Conn, error) { return f.connect(ctx, ip, addr) }
+	return n
+}
+
+func (f *fakeNet) open(addr string) (net.Listener, error) {
+	return f.booted(netip.MustParseAddrPort(addr).Addr()).Listen(context.Background(), addr)
+}
+
+func (f *fakeNet) connect(ctx context.Context, from netip.Addr, addr string) (net.Conn, error) {
+	f.mu.Lock()
+	f.dials = append(f.dials, fakeDial{at: time.Now(), to: netip.MustParseAddrPort(addr)})
+	f.mu.Unlock()
+	return f.booted(from).Dial(ctx, addr)
+}
+
+// partition blocks the traffic between hosts of different groups.
+func (f *fakeNet) partition(groups ...[]*control) {
+	for i, g := range groups {
+		for _, other := range groups[i+1:] {
+			for _, a := range g {
+				for _, b := range other {
+					f.Cut(a.address.Listen.Addr(), b.address.Listen.Addr())
+				}
+			}
+		}
+	}
+}
+
+// blackHoles returns n nodes that don't answer the i-th host until heal.
+func (f *fakeNet) blackHoles(i, n int) (holes []transport.Node) {
+	for k := range n {
+		f.Cut(hostIP(i), hostIP(1000+k))
+		holes = append(holes, nodeAt(1000+k))
+	}
+	return holes
+}
+
+// heal undoes all cuts.
+func (f *fakeNet) heal() { f.Heal() }
+
+// powerOff silences host i. The next mesh at its address gets a new host.
+func (f *fakeNet) powerOff(i int) {
+	f.booted(hostIP(i)).PowerOff()
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.hosts, hostIP(i))
+}
+
+// dialled returns the dials since the given time.
+func (f *fakeNet) dialled(since time.Time) (dials []fakeDial) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, d := range f.dials {
+		if !d.at.Before(since) {
+			dials = append(dials, d)
+		}
+	}
+	return dials
+}
+
+// A relay is a TCP proxy that can delay or record traffic.
+type relay struct {
+	listener net.Listener
+	to       string
+	before   func()         // called before each chunk is forwarded
+	record   func(b []byte) // called with the data that the dialler sends
+	running  sync.WaitGroup
+
+	mu     sync.Mutex
+	closed bool
+	conns  []net.Conn
+}
+
+// startRelay runs a relay to an address until the test ends.
+func startRelay(t *testing.T, to string, before func()) *relay {
+	t.Helper()
+	return startRecorder(t, to, before, nil)
+}
+
+// startRecorder is like startRelay, but also passes the dialler's data to record.
+func startRecorder(t *testing.T, to string, before func(), record func([]byte)) *relay {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	r := &relay{listener: l, to: to, before: before, record: record}
+	r.running.Go(r.accept)
+	t.Cleanup(func() {
+		_ = l.Close()
+		r.mu.Lock()
+		r.closed = true
+		for _, c := range r.conns {
+			_ = c.Close()
+		}
+		r.mu.Unlock()
+		r.running.Wait()
+	})
+	return r
+}
+
+func (r *relay) addr() string { return r.listener.Addr().String() }
+
+func (r *relay) accept() {
+	for {
+		in, err := r.listener.Accept()
+		if err != nil {
+			return
+		}
+		out, err := net.Dial("tcp", r.to)
+		if err != nil || !r.track(in, out) {
+			_ = in.Close()
+			continue
+		}
+		r.running.Go(func() { r.forward(in, out, r.record) })
+		r.running.Go(func() { r.forward(out, in, nil) })
+	}
+}
+
+// track registers connections for cleanup. If the relay is already closed, it closes out and
+// returns false.
+func (r *relay) track(in, out net.Conn) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		_ = out.Close()
+		return false
+	}
+	r.conns = append(r.conns, in, out)
+	return true
+}
+
+func (r *relay) forward(from, to net.Conn, record func([]byte)) {
+	defer from.Close()
+	defer to.Close()
+	b := make([]byte, 4096)
+	for {
+		n, err := from.Read(b)
+		if err != nil {
+			return
+		}
+		if r.before != nil {
+			r.before()
+		}
+		if record != nil {
+			record(b[:n])
+		}
+		if _, err := to.Write(b[:n]); err != nil {
+			return
+		}
+	}
+}
+
+// pauseWhileLocked returns a hook that stops a relay while frozen is locked.
+func pauseWhileLocked(frozen *sync.RWMutex) func() {
+	return func() {
+		frozen.RLock()
+		defer frozen.RUnlock()
+	}
+}

@@ -1,154 +1,272 @@
-package mesh_test
+package mesh
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
+	"net/netip"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/testkit/testnet"
-	"github.com/libcluster-go/cluster/transport/mesh"
+	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/transport"
+	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 
-func TestCloseDeliversInBothDirections(t *testing.T) {
-	for name, obstacle := range map[string]func(w *world){
-		"backlog":   func(*world) {},
-		"slow link": func(w *world) { w.net.Bandwidth(20_000) },
-		"far peer":  func(w *world) { w.net.Delay(700 * time.Millisecond) },
-		"pause":     func(w *world) { w.cut(); time.AfterFunc(2*time.Second, w.net.Heal) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, mesh.Config{}, func(w *world) {
-				atA, atB := w.count(w.a, time.Millisecond), w.count(w.b, 3*time.Millisecond)
-				obstacle(w)
-				w.send(w.a, w.b, 200, 250)
-				w.send(w.b, w.a, 200, 250)
-
-				w.must(w.a.Close())
-				w.want("handled here", atA.Load(), 200)
-				w.want("reason", linkEnd(w.b, w.a), "left")
-				time.Sleep(4 * time.Millisecond) // the last one has at least reached the handler
-				w.want("handled by the peer", atB.Load(), 200)
+// Close ends the Connect calls in progress, and they start nothing afterwards.
+func TestCloseWhileConnecting(t *testing.T) {
+	t.Parallel()
+	b := listen(t, nil)
+	for i := range 100 {
+		a := listen(t, nil)
+		var connecting sync.WaitGroup
+		for range 4 {
+			connecting.Go(func() {
+				if err := a.Connect(context.Background(), b.Self()); err != nil && !errors.Is(err, ErrClosed) {
+					t.Errorf("Connect: got %v, want ErrClosed", err)
+				}
 			})
-		})
+		}
+
+		time.Sleep(time.Duration(i) * 50 * time.Microsecond) // to hit every phase of the handshake
+		if err := a.Close(); err != nil {
+			t.Error(err)
+		}
+		connecting.Wait()
 	}
 }
 
-func TestBothCloseDuringFloods(t *testing.T) {
-	run(t, mesh.Config{}, func(w *world) {
-		var all sync.WaitGroup
-		for from, to := range map[*testnet.Mesh]*testnet.Mesh{w.a: w.b, w.b: w.a} {
-			handled := make(chan bool, 1000)
-			to.Handle("s", func(context.Context, mesh.Message) { time.Sleep(time.Millisecond); handled <- true })
-			all.Go(func() {
-				accepted := 0
-				for from.Send(w.Context(), to.Self(), "s", make([]byte, 16*kib)) == nil {
-					accepted++
-				}
-				time.Sleep(time.Second)
-				w.want("handled", len(handled), accepted)
-			})
-			all.Go(func() { time.Sleep(50 * time.Millisecond); w.must(from.Close()) })
-		}
-		all.Wait()
-	})
+// A resolverFunc adapts a function to the Resolver interface.
+type resolverFunc func(host string) ([]netip.Addr, error)
+
+func (r resolverFunc) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
+	return r(host)
 }
 
-func TestHandlersCanSendDuringClose(t *testing.T) {
-	runBoth(t, mesh.Config{}, func(w *world) {
-		other := w.join(w.b)
-		handled := w.count(other, 0)
-		forward := func(to *testnet.Mesh, subject string) mesh.Handler {
-			return func(ctx context.Context, msg mesh.Message) {
-				time.Sleep(time.Millisecond)
-				w.must(w.b.Send(ctx, to.Self(), subject, msg.Data))
+// Close returns an error instead of hanging when a callback of Config calls it.
+func TestCallbacksMayCallClose(t *testing.T) {
+	t.Parallel()
+	ours := newAuthority(t)
+	tests := []struct {
+		name string
+		set  func(c *Config, f func())
+	}{
+		{"a DNS lookup", func(c *Config, f func()) {
+			c.Lookup = resolverFunc(func(string) ([]netip.Addr, error) { f(); return nil, errors.New("closed") }).LookupNetIP
+		}},
+		{"Config.VerifyPeer", func(c *Config, f func()) {
+			c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { f(); return nil }
+		}},
+	}
+
+	closed := make([]chan error, len(tests))
+	var connecting sync.WaitGroup
+	for i, tt := range tests {
+		var m *control
+		closed[i] = make(chan error, 10)
+		once := sync.OnceFunc(func() { closed[i] <- m.Close() })
+		ready := make(chan struct{})
+		m = listen(t, func(c *Config) {
+			withTLS(ours.config(t, "a"))(c)
+			tt.set(c, func() { <-ready; once() })
+		})
+		close(ready)
+		b := listen(t, withTLS(ours.config(t, "b")))
+		connecting.Go(func() {
+			_ = m.Connect(t.Context(), transport.Node("b.test:1"))
+			_ = m.Connect(t.Context(), b.Self())
+		})
+	}
+
+	for i, tt := range tests { // the cases run concurrently, because each Close waits for its timeout
+		if err := <-closed[i]; !errors.Is(err, errHandlerBusy) || !strings.Contains(err.Error(), tt.name) {
+			t.Errorf("Close: got %v, want errHandlerBusy and %s", err, tt.name)
+		}
+	}
+	connecting.Wait()
+}
+
+// Close ends the Dial and Accept calls in progress.
+func TestCloseWhileStreaming(t *testing.T) {
+	t.Parallel()
+	for i := range 50 {
+		a, b := listen(t, nil), listen(t, nil)
+		connect(t, a, b)
+		l, err := b.ListenService("s")
+		must(t, err)
+		var using sync.WaitGroup
+		for range 4 {
+			using.Go(func() {
+				if c, err := a.Dial(context.Background(), b.Self(), "s"); err == nil {
+					_ = c.Close()
+				}
+			})
+
+			using.Go(func() {
+				if c, err := l.Accept(); err == nil {
+					_ = c.Close()
+				}
+			})
+		}
+
+		using.Go(func() { _ = l.Close() })
+		time.Sleep(time.Duration(i) * 50 * time.Microsecond)
+		for _, m := range []*control{b, a} {
+			if err := m.Close(); err != nil {
+				t.Error(err)
 			}
 		}
-		w.b.Handle("s", forward(w.b, "next"))
-		w.b.Handle("next", forward(other, "s"))
-
-		w.send(w.a, w.b, 50, 8)
-		w.must(w.b.Close())
-		w.want("forwarded", handled.Load(), 50)
-		w.wantError(w.b.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrClosed)
-	})
-}
-
-func (w *world) wantStopError(err error, unhandled int, unconfirmed ...any) {
-	w.Helper()
-	stop, ok := errors.AsType[*contract.StopError](err)
-	if !ok {
-		w.Fatalf("got %v, want a StopError", err)
-	}
-	w.want("Unhandled", stop.Unhandled, unhandled)
-	w.want("Unconfirmed", stop.Unconfirmed, unconfirmed)
-	w.wantElapsed(drainTimeout, drainTimeout+2*time.Second)
-}
-
-func TestCloseCountsUnhandledMessages(t *testing.T) {
-	run(t, mesh.Config{}, func(w *world) {
-		bystander := w.join(w.b)
-		w.b.Handle("s", stuck)
-		w.send(w.a, w.b, 101, 8)
-		w.send(w.b, w.b, 11, 8)
-		time.AfterFunc(time.Second, func() {
-			w.wantError(w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStopping)
-			w.must(w.a.Broadcast(w.Context(), "s", nil))
-		})
-
-		w.wantStopError(w.b.Close(), 110, w.a.Self())
-		w.want("Dropped", w.b.Snapshot().Traffic.Dropped, 110)
-		w.want("reason at the sender", linkEnd(w.a, w.b), "lost")
-		w.want("reason elsewhere", linkEnd(bystander, w.b), "left")
-	})
-}
-
-func TestCloseNamesUnconfirmedPeers(t *testing.T) {
-	for name, fault := range map[string]func(w *world){
-		"stuck handler": func(w *world) { w.b.Handle("s", stuck); w.send(w.a, w.b, 2, 8) },
-		"cut, outgoing": func(w *world) { w.cut(); w.send(w.a, w.b, 1, 8) },
-		"cut, incoming": func(w *world) { w.cut(); w.count(w.a, 0); w.send(w.b, w.a, 1, 8) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			run(t, mesh.Config{}, func(w *world) {
-				fault(w)
-				w.wantStopError(w.a.Close(), 0, w.b.Self())
-				w.net.Heal()
-				w.want("reason", linkEnd(w.b, w.a), "lost")
-			})
-		})
+		using.Wait()
 	}
 }
 
-func TestCloseDoesNotWaitForAPeersRunningHandler(t *testing.T) {
-	run(t, mesh.Config{}, func(w *world) {
-		w.b.Handle("s", stuck)
-		w.send(w.a, w.b, 1, 8)
-		synctest.Wait()
-		w.must(w.a.Close())
-		w.wantElapsed(0, time.Second)
-	})
-}
-
-// The acceptor has a link half a round trip before the dialler, which may stop in between.
-func TestBothCloseDuringAHandshake(t *testing.T) {
-	for after := 5 * time.Millisecond; after < 120*time.Millisecond; after += 10 * time.Millisecond {
-		t.Run(after.String(), func(t *testing.T) {
-			run(t, mesh.Config{}, func(w *world) {
-				dialler := w.listen(mesh.Config{})
-				w.net.Delay(10 * time.Millisecond)
-
-				var all sync.WaitGroup
-				for _, m := range []*testnet.Mesh{dialler, w.b} {
-					w.count(m, 0)
-					all.Go(func() { time.Sleep(after); w.must(m.Close()) })
+// Close doesn't wait long for a silent peer if no message can be lost.
+func TestCloseWithUnresponsivePeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		var closing sync.WaitGroup
+		for i := range 10 {
+			m := net.listen(t, i, withSecret)
+			conn, err := net.connect(t.Context(), hostIP(100), m.Addr().String())
+			must(t, err)
+			newSpecClient(t, conn).link()
+			synctest.Wait() // its last frame must not count as a sign of life
+			closing.Go(func() {
+				began := time.Now()
+				if err := m.Close(); err != nil {
+					t.Error(err)
 				}
-				_ = dialler.Connect(w.Context(), w.b.Self())
-				all.Wait()
+				if took := time.Since(began); took > 3*link.CloseTimeout/2 {
+					t.Errorf("Close took %s, want at most %s", took, 3*link.CloseTimeout/2)
+				}
 			})
+		}
+		closing.Wait()
+	})
+}
+
+// A rolling restart fails no request, provided that callers try the next node when a request wasn't
+// sent.
+func TestRequestsDuringARollingRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newFakeNet()
+		net.SetDelay(100 * time.Microsecond)
+		serve := func(c *Config) {
+			c.MaxRequests = 2 // so that some requests wait
+		}
+
+		slow := func(ctx context.Context, _ Message) ([]byte, error) {
+			async.Sleep(ctx, 20*time.Millisecond)
+			return nil, context.Cause(ctx)
+		}
+		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
+		for _, m := range servers {
+			must(t, m.Respond("s", slow))
+			connect(t, client, m)
+		}
+		var callers sync.WaitGroup
+		var refused atomic.Int32
+		for i := range 12 {
+			callers.Go(func() {
+				for end := time.Now().Add(2 * time.Second); time.Now().Before(end); i++ {
+					if _, err := client.Request(t.Context(), nodeAt(i%3), "s", nil); errors.Is(err, ErrStopping) {
+						refused.Add(1)
+					} else if err != nil && !errors.Is(err, ErrNoNode) {
+						t.Error(err)
+					}
+				}
+			})
+		}
+
+		for i := range 9 {
+			time.Sleep(107 * time.Millisecond)
+			began := time.Now()
+			if err := servers[i%3].Close(); err != nil || time.Since(began) > 200*time.Millisecond {
+				t.Errorf("Close: got %v after %s, want nil within 200ms", err, time.Since(began))
+			}
+			servers[i%3] = net.listen(t, i%3, serve)
+			must(t, servers[i%3].Respond("s", slow))
+			connect(t, servers[i%3], client)
+		}
+		if callers.Wait(); refused.Load() == 0 {
+			t.Error("setup: no request was made while a node was stopping")
+		}
+	})
+}
+
+// Close waits up to five seconds for requests in either direction.
+func TestCloseWaitsForRequests(t *testing.T) {
+	for _, tt := range []struct {
+		closes      int // the node that closes: 0 is the caller, 1 the responder
+		takes, wait time.Duration
+		want        error
+	}{
+		{closes: 0, takes: 3 * time.Second, wait: 3 * time.Second, want: nil},
+		{closes: 1, takes: 3 * time.Second, wait: 3 * time.Second, want: nil},
+		{closes: 0, takes: time.Hour, wait: drainTimeout, want: ErrClosed},
+		{closes: 1, takes: time.Hour, wait: drainTimeout, want: ErrDown},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ms := newFakeNet().listenAll(t, 2, nil)
+			must(t, ms[1].Respond("s", func(ctx context.Context, _ Message) ([]byte, error) {
+				async.Sleep(ctx, tt.takes)
+				return make([]byte, 1<<20), context.Cause(ctx)
+			}))
+			connect(t, ms[0], ms[1])
+			result := make(chan error)
+			go func() { _, err := ms[0].Request(t.Context(), ms[1].Self(), "s", nil); result <- err }()
+			synctest.Wait()
+			began := time.Now()
+			must(t, ms[tt.closes].Close())
+			if err := <-result; !errors.Is(err, tt.want) || time.Since(began) != tt.wait {
+				t.Errorf("node %d closes: got %v after %s, want %v after %s", tt.closes, err, time.Since(began), tt.want, tt.wait)
+			}
 		})
 	}
+}
+
+// A node that takes the address of a draining node waits instead of getting an address conflict.
+func TestSuccessorWaitsForTheDrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		ms := n.listenAll(t, 2, nil)
+		connect(t, ms[0], ms[1])
+		ms[1].Respond("s", func(context.Context, Message) ([]byte, error) { time.Sleep(3 * time.Second); return nil, nil })
+		go ms[0].Request(t.Context(), nodeAt(1), "s", nil)
+		synctest.Wait()
+		go ms[1].Close()
+		time.Sleep(100 * time.Millisecond)
+		if err := n.listen(t, 1, nil).Connect(t.Context(), nodeAt(0)); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(10 * time.Second)
+	})
+}
+
+// A request to a draining node survives a network outage of over a second.
+func TestDrainOutlastsAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newFakeNet()
+		ms := n.listenAll(t, 2, nil)
+		connect(t, ms[0], ms[1])
+		ms[1].Respond("s", func(context.Context, Message) ([]byte, error) {
+			time.Sleep(20 * time.Millisecond)
+			return nil, nil
+		})
+		go func() {
+			time.Sleep(10 * time.Millisecond)
+			cutOff(n, ms[0], ms[1])
+			go ms[1].Close()
+			time.Sleep(1200 * time.Millisecond)
+			n.heal()
+		}()
+		if _, err := ms[0].Request(t.Context(), nodeAt(1), "s", nil); err != nil {
+			t.Error(err)
+		}
+		time.Sleep(10 * time.Second)
+	})
 }

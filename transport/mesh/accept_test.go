@@ -2,16 +2,25 @@ package mesh
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	mathrand "math/rand/v2"
 	"net"
 	"os"
+	"runtime"
+	"runtime/pprof"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/long"
@@ -19,6 +28,288 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
+
+// Silent connections fill all handshake slots. A member can still connect, because the busiest
+// address loses a slot. A slow member at that address is refused, and succeeds when it retries.
+func TestMaxHandshakes(t *testing.T) {
+	const limit, good = 8, 1
+	tests := []struct {
+		name    string
+		from    func(i int) int // the host of the i-th silent connection
+		late    int             // how many of them open during the good node's handshake
+		evicted []int           // the silent connections that must be closed
+		want    error
+	}{
+		{name: "from one other host", from: func(int) int { return 2 }, evicted: []int{0}},
+		{name: "from many other hosts", from: func(i int) int { return 2 + i }, evicted: []int{0}},
+		{name: "from the same host", from: func(int) int { return good }, evicted: []int{0}},
+		{name: "mostly from another host", from: func(i int) int { return good + min(i%3, 1) }, evicted: []int{1}},
+		{name: "from another host during the handshake", from: func(int) int { return 2 }, late: limit, evicted: []int{0}},
+		{
+			name: "from the same host during the handshake",
+			from: func(int) int { return good },
+			late: limit, evicted: []int{0}, want: errHungUp,
+		},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				net := newFakeNet()
+				full := net.listen(t, 0, nil)
+				full.gate.Limit = limit
+				node := net.listen(t, good, nil)
+				var s silentConns
+				defer s.closeAll()
+				node.beforeFirstWrite(func() { s.open(t, net, full, tt.late, tt.from) })
+				s.open(t, net, full, limit-tt.late, tt.from)
+				err := node.Connect(t.Context(), full.Self())
+				matches := err == nil
+				if tt.want != nil {
+					ne, ok := errors.AsType[*NodeError](err)
+					matches = ok && ne.Op == "connect" && ne.Node == full.Self() && errors.Is(err, tt.want)
+				}
+				if !matches {
+					t.Errorf("Connect: got %v, want %v", err, tt.want)
+				}
+				if err = node.Connect(t.Context(), full.Self()); err != nil {
+					t.Errorf("second Connect: %v", err)
+				}
+				if gone := s.evicted(); !slices.Equal(gone, tt.evicted) {
+					t.Errorf("connections %v were evicted, want %v", gone, tt.evicted)
+				}
+			})
+		})
+	}
+}
+
+// silentConns are connections that send nothing.
+type silentConns struct {
+	readers sync.WaitGroup
+	conns   []net.Conn
+
+	mu   sync.Mutex
+	gone []int // indexes of the connections that the mesh has closed
+}
+
+// open opens n connections, one after the other.
+func (s *silentConns) open(t *testing.T, net *fakeNet, to *control, n int, from func(i int) int) {
+	t.Helper()
+	for range n {
+		i := len(s.conns)
+		conn, err := net.connect(t.Context(), hostIP(from(i)), to.Self().Addr())
+		must(t, err)
+		s.conns = append(s.conns, conn)
+		s.readers.Go(func() {
+			if _, err := io.Copy(io.Discard, conn); err == nil {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.gone = append(s.gone, i)
+			}
+		})
+		synctest.Wait() // so that they are accepted in order
+	}
+}
+
+func (s *silentConns) evicted() []int {
+	synctest.Wait()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Sorted(slices.Values(s.gone))
+}
+
+func (s *silentConns) closeAll() {
+	for _, c := range s.conns {
+		_ = c.Close()
+	}
+	s.readers.Wait()
+}
+
+// beforeFirstWrite arranges for f to run before m's first dial sends its proof.
+func (m *Mesh) beforeFirstWrite(f func()) {
+	once := sync.OnceFunc(f)
+	dial := m.dialer.Connect
+	m.dialer.Connect = func(ctx context.Context, addr string, _ bool) (net.Conn, error) {
+		conn, err := dial(ctx, addr, false)
+		return &slowConn{conn, once}, err
+	}
+}
+
+type slowConn struct {
+	net.Conn
+	before func()
+}
+
+func (c *slowConn) Write(b []byte) (int, error) {
+	c.before()
+	return c.Conn.Write(b)
+}
+
+// A member can connect while stalled, authenticated connections fill all handshake slots.
+func TestStalledMembersDoNotBlockHandshakes(t *testing.T) {
+	t.Parallel()
+	const limit = 4
+	m, err := newControl(Config{Secrets: []string{testSecret}, Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	defer m.Close()
+	m.gate.Limit = limit
+	m.Start()
+
+	i := newIntruder(t)
+	for range limit {
+		if _, err := i.prove(m); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := listen(t, nil).Connect(t.Context(), m.Self()); err != nil {
+		t.Errorf("Connect with all slots taken: %v", err)
+	}
+}
+
+// During a flood of silent connections, random bytes and corrupted handshakes, a member can still
+// connect. No link breaks, and no goroutine leaks.
+func TestFlood(t *testing.T) {
+	long.Test(t)
+	const each = 1000
+	attacks := rounds(each) // of each kind
+	before := goleak.IgnoreCurrent()
+	a, member := listen(t, nil), listen(t, nil)
+	connect(t, a, member)
+	events := member.Events(t.Context())
+	<-events // the snapshot
+	idle := runtime.NumGoroutine()
+	bad := listen(t, nil)
+
+	silent := make([]net.Conn, 0, each)
+	for i := range each {
+		silent = append(silent, dialFrom(t, i, a))
+	}
+	var flood sync.WaitGroup
+	started, finished := make(chan struct{}), make(chan struct{})
+	once := sync.OnceFunc(func() { close(started) })
+	for w := range 4 {
+		flood.Go(func() {
+			for i := w; i < attacks; i += 4 {
+				sendRandom(dialFrom(t, i, a))
+				sendMutated(bad, dialFrom(t, i, a), i%2 == 0)
+				if i > attacks/10 {
+					once()
+				}
+			}
+		})
+	}
+	go func() { defer close(finished); flood.Wait() }()
+
+	<-started
+	good := listen(t, nil)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	if err := good.Connect(ctx, a.Self()); err != nil {
+		t.Errorf("Connect during the flood: %v", err)
+	}
+	<-finished
+	for _, c := range silent {
+		_ = c.Close()
+	}
+	for len(events) > 0 {
+		if e, ok := (<-events).(PeerDown); ok {
+			t.Errorf("a member's link flapped: %+v", e)
+		}
+	}
+
+	closeAll := func(meshes ...*control) {
+		for _, m := range meshes {
+			if err := m.Close(); err != nil {
+				t.Error(err)
+			}
+		}
+	}
+
+	closeAll(good, bad) // bad may be linked, because some flipped bits lie beyond the handshake
+	waitForGoroutines(t, idle)
+	closeAll(a, member)
+	goleak.VerifyNone(t, before)
+}
+
+// waitForGoroutines waits until the number of goroutines is back to idle. A connection's goroutines
+// must end with it, not with the mesh.
+func waitForGoroutines(t *testing.T, idle int) {
+	t.Helper()
+	timeout := time.After(testTimeout)
+	for ticker := time.NewTicker(10 * time.Millisecond); runtime.NumGoroutine() > idle; {
+		select {
+		case <-ticker.C:
+		case <-timeout:
+			var stacks strings.Builder
+			_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
+			t.Fatalf("got %d goroutines, want at most %d as before the flood:\n%s", runtime.NumGoroutine(), idle, &stacks)
+		}
+	}
+}
+
+// dialFrom connects from one of 127.0.0.2 to 127.0.0.9 where the OS has them.
+func dialFrom(t *testing.T, i int, to *control) net.Conn {
+	t.Helper()
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(2+i%8))}}
+	conn, err := d.DialContext(t.Context(), "tcp", to.Addr().String())
+	if err != nil {
+		conn, err = new(net.Dialer).DialContext(t.Context(), "tcp", to.Addr().String())
+	}
+	if err != nil {
+		t.Error(err)
+		conn, _ = net.Pipe()
+		_ = conn.Close()
+	}
+	return conn
+}
+
+func sendRandom(conn net.Conn) {
+	defer conn.Close()
+	b := make([]byte, mathrand.IntN(2048))
+	_, _ = rand.Read(b)
+	_, _ = conn.Write(b)
+}
+
+// sendMutated performs a handshake with one flipped bit, in the TLS records or in the frames
+// inside.
+func sendMutated(m *control, raw net.Conn, inside bool) {
+	defer raw.Close()
+	_ = raw.SetDeadline(time.Now().Add(100 * time.Millisecond)) // a wrong length makes both sides wait
+	records := raw
+	if !inside {
+		records = &bitFlipper{Conn: raw, at: mathrand.IntN(2000)}
+	}
+	conn := tls.Client(records, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{auth.ALPN}})
+	if conn.HandshakeContext(context.Background()) != nil {
+		return
+	}
+	frames := net.Conn(conn)
+	if inside {
+		frames = &bitFlipper{Conn: conn, at: mathrand.IntN(200)}
+	}
+	_ = writeFrame(frames, wire.TypeProof, []byte{byte(auth.Link)}, proofFor(conn, testSecret, "D", nil))
+	if t, _, err := wire.Read(conn, wire.ProofSize+wire.MaxHello); err != nil || t != wire.TypeAnswer {
+		return
+	}
+	_ = writeFrame(frames, wire.TypeHello, m.self.Load().Encode())
+	_ = conn.CloseWrite()
+	_, _ = io.Copy(io.Discard, conn)
+}
+
+// A bitFlipper flips one bit in the written data. at is the offset of that byte.
+type bitFlipper struct {
+	net.Conn
+	at int
+}
+
+func (f *bitFlipper) Write(b []byte) (int, error) {
+	if f.at >= 0 && f.at < len(b) {
+		b = append([]byte(nil), b...)
+		b[f.at] ^= 1 << mathrand.IntN(8)
+	}
+	f.at -= len(b)
+	return f.Conn.Write(b)
+}
 
 // These tests measure the figures of SECURITY.md with default settings. They spell out each
 // figure, so that they fail when a constant changes and the document doesn't.

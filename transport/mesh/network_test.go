@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/bare"
 	"github.com/libcluster-go/cluster/internal/test/texts"
@@ -352,4 +354,37 @@ func TestFunctionsOfTheNetworkThatReturnNothing(t *testing.T) {
 	if _, err := testnet.Listen(c); !texts.Has(fmt.Sprint(err), "Config.Listen") {
 		t.Errorf("got %v; want an error that names Listen", err)
 	}
+}
+
+// Port is written as a number, so that the documentation shows it.
+func TestPortIsTheOneThatTheLibraryUses(t *testing.T) {
+	if mesh.Port != settings.DefaultPort {
+		t.Errorf("mesh.Port is %d, but the library uses %d", mesh.Port, settings.DefaultPort)
+	}
+}
+
+func TestDialNeedsAListener(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 2, clustertest.Options{})
+		a, b := c.Node(0).Mesh(), c.Node(1).Mesh()
+		wantRefusal := func(when string) {
+			_, err := a.Dial(t.Context(), b.Self(), "files")
+			if e, ok := errors.AsType[*mesh.NodeError](err); !ok || e.Node != b.Self() || !errors.Is(err, mesh.ErrNoHandler) {
+				t.Errorf("%s: got %v, want a NodeError with ErrNoHandler", when, err)
+			}
+		}
+		wantRefusal("before ListenService")
+
+		listener, err := b.ListenService("files")
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn, err := a.Dial(t.Context(), b.Self(), "files")
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn.Close()
+		listener.Close()
+		wantRefusal("after the listener's Close")
+	})
 }
