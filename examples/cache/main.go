@@ -3,8 +3,8 @@
 // hosts of all nodes. Run this in examples/cache:
 //
 //	export CLUSTER_SECRET=$(openssl rand -base64 32)
-//	CLUSTER_BIND=127.0.0.1:4371 go run . -http 127.0.0.1:8081 127.0.0.1:437{1,2} &
-//	CLUSTER_BIND=127.0.0.1:4372 go run . -http 127.0.0.1:8082 127.0.0.1:437{1,2} &
+//	CLUSTER_BIND=127.0.0.1:4371 HTTP_ADDR=127.0.0.1:8081 go run . 127.0.0.1:437{1,2} &
+//	CLUSTER_BIND=127.0.0.1:4372 HTTP_ADDR=127.0.0.1:8082 go run . 127.0.0.1:437{1,2} &
 //	curl 127.0.0.1:808{1,2}/cache/{apple,pear,plum}
 //	curl -X POST 127.0.0.1:8081/cache/apple # the next GET loads it again
 //
@@ -13,8 +13,8 @@
 package main
 
 import (
+	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"log"
 	"net/http"
@@ -33,9 +33,7 @@ import (
 const balancerDelay = 2 * time.Second
 
 func main() {
-	addr := flag.String("http", "127.0.0.1:8080", "where to serve HTTP")
-	flag.Parse()
-	if err := run(*addr, flag.Args()); err != nil {
+	if err := run(cmp.Or(os.Getenv("HTTP_ADDR"), "127.0.0.1:8080"), os.Args[1:]); err != nil {
 		log.Fatal(err)
 	}
 }

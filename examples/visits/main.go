@@ -5,9 +5,9 @@
 //
 // Then run one line in each of three terminals:
 //
-//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4371 PORT=8081 ./node 127.0.0.1:437{1,2,3}
-//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4372 PORT=8082 ./node 127.0.0.1:437{1,2,3}
-//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4373 PORT=8083 ./node 127.0.0.1:437{1,2,3}
+//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4371 HTTP_ADDR=:8081 ./node 127.0.0.1:437{1,2,3}
+//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4372 HTTP_ADDR=:8082 ./node 127.0.0.1:437{1,2,3}
+//	CLUSTER_SECRET=only-for-my-laptop CLUSTER_BIND=127.0.0.1:4373 HTTP_ADDR=:8083 ./node 127.0.0.1:437{1,2,3}
 //
 // Ask each node for the same page. The page's owner counts all three visits:
 //
@@ -17,10 +17,11 @@
 // seconds instead, and then starts from zero. If you then stop the last node, it reports its counts as lost, because
 // it can't tell that crash from a partition.
 //
-// If you give a node ADMIN_PORT=6060, http://localhost:6060 shows its status page.
+// If you give a node ADMIN_ADDR=127.0.0.1:6060, http://localhost:6060 shows its status page.
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log"
@@ -60,14 +61,15 @@ func run(ctx context.Context) error {
 	}
 
 	// The status page is private, so it has its own port.
-	if port := os.Getenv("ADMIN_PORT"); port != "" {
-		go func() { log.Print(http.ListenAndServe("127.0.0.1:"+port, web.Handler(sup))) }()
+	if addr := os.Getenv("ADMIN_ADDR"); addr != "" {
+		go func() { log.Print(http.ListenAndServe(addr, web.Handler(sup))) }()
 	}
 
 	mux := http.NewServeMux()
 	mux.Handle("/pages/{name}", countVisits(sup, visits))
 	mux.Handle("/debug/cluster/readyz", web.Handler(sup)) // for your load balancer
-	server := &http.Server{Addr: ":" + os.Getenv("PORT"), Handler: mux, MaxHeaderBytes: 16 << 10}
+	addr := cmp.Or(os.Getenv("HTTP_ADDR"), "127.0.0.1:8080")
+	server := &http.Server{Addr: addr, Handler: mux, MaxHeaderBytes: 16 << 10}
 
 	// Serve starts and stops the supervisor. The delay gives a load balancer time to notice the stop.
 	page := web.Route{Pattern: "/pages/{name}", Key: pageName}

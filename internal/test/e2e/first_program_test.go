@@ -91,7 +91,7 @@ func onLaptop(t *testing.T, source string) (host *hosts.Host, nodes []*program.P
 	for _, n := range []string{"1", "2", "3"} {
 		line := readme.Find(t, `(?m)^    (CLUSTER_SECRET=\S+ CLUSTER_BIND=127.0.0.1:437`+n+` \./node .*)$`)
 		args := strings.Fields(strings.Replace(line, "./node", path, 1))
-		nodes = append(nodes, run(t, host, n, "/usr/bin/env", []string{"PORT=808" + n}, args...))
+		nodes = append(nodes, run(t, host, n, "/usr/bin/env", []string{"HTTP_ADDR=:808" + n}, args...))
 	}
 	for _, n := range nodes {
 		n.Await(time.Now().Add(15*time.Second), "(?s)"+program.Connected+".*"+program.Connected)
@@ -135,7 +135,7 @@ func TestVisitsOnALaptop(t *testing.T) {
 		host, path := hosts.New(t, 1).Hosts[0], readme.Build(t, readme.Visits(t))
 		var nodes []*program.Program
 		for _, n := range []string{"1", "2", "3"} {
-			line := strings.Replace(readme.InVisits(t, `//\t(.* PORT=808`+n+` .*)`), "./node", "exec "+path, 1)
+			line := strings.Replace(readme.InVisits(t, `//\t(.* HTTP_ADDR=:808`+n+` .*)`), "./node", "exec "+path, 1)
 			nodes = append(nodes, run(t, host, n, "/bin/bash", []string{}, "-c", line))
 		}
 		checkVisits(t, host, nodes, readme.InVisits(t, `//\tcurl (.*)`))
@@ -173,7 +173,7 @@ func TestVisitsWithstandsBadClients(t *testing.T) {
 	t.Parallel()
 	host := hosts.New(t, 1).Hosts[0]
 	source := strings.Replace(readme.Visits(t), `"visit %d`, `"visit %-3000d`, 1)
-	env := []string{"CLUSTER_SECRET=" + secret, "CLUSTER_BIND=127.0.0.1:4370", "PORT=8080", "ADMIN_PORT=6060"}
+	env := []string{"CLUSTER_SECRET=" + secret, "CLUSTER_BIND=127.0.0.1:4370", "HTTP_ADDR=:8080", "ADMIN_ADDR=127.0.0.1:6060"}
 	run(t, host, "node", readme.Build(t, source), env, "127.0.0.1").Await(time.Now().Add(15*time.Second), program.Ready)
 
 	// Before the server sends the head of a response, it waits for the rest of the request's body.

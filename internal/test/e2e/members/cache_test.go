@@ -82,8 +82,8 @@ func startCaches(t *testing.T, binary string) *cacheCluster {
 func (c *cacheCluster) start(i int, binary string) {
 	c.t.Helper()
 	host := c.net.Hosts[i]
-	cmd := host.Command(context.Background(), binary, append([]string{"-http", ":8080"}, addresses(c.net)...)...)
-	cmd.Env = append(os.Environ(), secret)
+	cmd := host.Command(context.Background(), binary, addresses(c.net)...)
+	cmd.Env = append(os.Environ(), secret, "HTTP_ADDR=:8080")
 	c.nodes[i] = program.Start(c.t, host.IPv4.String(), cmd)
 	c.all = append(c.all, c.nodes[i])
 

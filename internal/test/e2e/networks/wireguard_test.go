@@ -28,7 +28,7 @@ func TestWireGuard(t *testing.T) {
 	program := readme.Build(t, readme.Visits(t))
 	recipe := readme.Recipe(t, `## A VPN.*\n\n(?:.+\n)+\n    (.+)`)
 	for _, h := range all {
-		background(t, h, "exec env PORT=8080 ADMIN_PORT=6060 "+strings.Replace(recipe, "./node", program, 1))
+		background(t, h, "exec env HTTP_ADDR=:8080 ADMIN_ADDR=127.0.0.1:6060 "+strings.Replace(recipe, "./node", program, 1))
 	}
 	awaitLinks(t, all, 0) // the nodes run before the VPN does
 

@@ -53,7 +53,7 @@ func startChat(t *testing.T, delay string) *chat {
 		t.Fatalf("%v\n%s", err, out)
 	}
 
-	c.env = strings.Fields(c.find("examples/chat/main.go", `(?m)^//\t(.*) go run \. -http \S+$`))
+	c.env = strings.Fields(c.find("examples/chat/main.go", `(?m)^//\t(.*) HTTP_ADDR=\S+ go run \.$`))
 	c.env = append(c.env, "XDG_RUNTIME_DIR="+t.TempDir()) // so that no other chat on this machine is found
 	var err error
 	if c.addrs, err = child.FreeAddrs(len(c.nodes) + 1); err != nil {
@@ -67,8 +67,8 @@ func startChat(t *testing.T, delay string) *chat {
 
 func (c *chat) start(i int) {
 	c.Helper()
-	cmd := exec.Command(c.binary, "-http", c.addrs[i], "-delay", c.delay)
-	cmd.Env = c.env
+	cmd := exec.Command(c.binary, "-delay", c.delay)
+	cmd.Env = append([]string{"HTTP_ADDR=" + c.addrs[i]}, c.env...)
 	c.nodes[i] = program.Start(c.T, fmt.Sprint("node ", i), cmd)
 	c.nodes[i].Await(time.Now().Add(time.Minute), program.Ready)
 }

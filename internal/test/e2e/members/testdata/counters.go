@@ -4,10 +4,10 @@ package main
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"log"
 	"net/http"
+	"os"
 	"os/signal"
 	"syscall"
 	"time"
@@ -19,12 +19,10 @@ import (
 )
 
 func main() {
-	addr := flag.String("http", "", "the address of the HTTP server")
-	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 
-	sup, err := cluster.New([]cluster.Topology{{Name: "counters", Strategy: static.Strategy{Hosts: flag.Args()}}})
+	sup, err := cluster.New([]cluster.Topology{{Name: "counters", Strategy: static.Strategy{Hosts: os.Args[1:]}}})
 	must(err)
 	counters, err := keyed.New(sup, "counters", keyed.Options[int]{IdleTimeout: time.Hour})
 	must(err)
@@ -47,7 +45,7 @@ func main() {
 	})
 
 	options := web.Options{Delay: time.Second, Routes: []web.Route{{Pattern: "/count/{key}", Key: key}}}
-	must(web.Serve(ctx, sup, &http.Server{Addr: *addr, Handler: http.DefaultServeMux}, options))
+	must(web.Serve(ctx, sup, &http.Server{Addr: os.Getenv("HTTP_ADDR"), Handler: http.DefaultServeMux}, options))
 }
 
 func job(ctx context.Context) error {

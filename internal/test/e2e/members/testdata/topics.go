@@ -5,10 +5,10 @@ package main
 
 import (
 	"context"
-	"flag"
 	"fmt"
 	"log"
 	"net/http"
+	"os"
 	"os/signal"
 	"strconv"
 	"syscall"
@@ -23,12 +23,10 @@ import (
 const messages = 20
 
 func main() {
-	addr := flag.String("http", "", "the address of the HTTP server")
-	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 
-	sup, err := cluster.New([]cluster.Topology{{Name: "topics", Strategy: static.Strategy{Hosts: flag.Args()}}})
+	sup, err := cluster.New([]cluster.Topology{{Name: "topics", Strategy: static.Strategy{Hosts: os.Args[1:]}}})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -44,7 +42,7 @@ func main() {
 	handle("/listen/{topic}/{publisher}", listen)
 	http.Handle("/readyz", web.Handler(sup))
 
-	server := &http.Server{Addr: *addr, Handler: http.DefaultServeMux}
+	server := &http.Server{Addr: os.Getenv("HTTP_ADDR"), Handler: http.DefaultServeMux}
 	if err := web.Serve(ctx, sup, server, web.Options{Delay: time.Second}); err != nil {
 		log.Fatal(err)
 	}
