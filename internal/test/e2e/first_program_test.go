@@ -89,9 +89,9 @@ func onLaptop(t *testing.T, source string) (host *hosts.Host, nodes []*program.P
 	host = hosts.New(t, 1).Hosts[0] // in a namespace, the ports are free
 	path := readme.Build(t, source)
 	for _, n := range []string{"1", "2", "3"} {
-		line := readme.Find(t, `(?m)^    (CLUSTER_SECRET=\S+ CLUSTER_BIND=127.0.0.1:437`+n+` \./node .*)$`)
-		args := strings.Fields(strings.Replace(line, "./node", path, 1))
-		nodes = append(nodes, run(t, host, n, "/usr/bin/env", []string{"HTTP_ADDR=:808" + n}, args...))
+		line := readme.Find(t, `(?m)^    (CLUSTER_SECRET=\S+ CLUSTER_BIND=127.0.0.1:437`+n+` go run \./examples/basic .*)$`)
+		line = strings.Replace(line, "go run ./examples/basic", "exec "+path, 1)
+		nodes = append(nodes, run(t, host, n, "/bin/bash", []string{"HTTP_ADDR=:808" + n}, "-c", line))
 	}
 	for _, n := range nodes {
 		n.Await(time.Now().Add(15*time.Second), "(?s)"+program.Connected+".*"+program.Connected)
