@@ -11,8 +11,6 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
-
-	"github.com/libcluster-go/cluster/internal/test/child"
 )
 
 const maxNodes = 50
@@ -27,7 +25,15 @@ type options struct {
 // a step fails, 2 for a wrong command line, and 130 after an interrupt.
 func Main(runNode func(context.Context, Node) error) {
 	signal.Ignore(syscall.SIGPIPE) // a write fails instead, so that we can clean up
-	child.Main("node", func(ctx context.Context, n Node) error { return n.run(ctx, runNode) })
+
+	if dir := os.Getenv(envDir); dir != "" { // the demo has started this process
+		node := Node{Dir: dir, StatusAddr: os.Getenv(envStatusAddr)}
+		if err := node.run(runNode); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
 
 	opts, err := parseFlags()
 	if err != nil {

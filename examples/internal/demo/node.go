@@ -2,6 +2,8 @@ package demo
 
 import (
 	"context"
+	"encoding/json"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -12,7 +14,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/child"
+)
+
+// The demo passes the fields of a Node to its process in these variables.
+const (
+	envDir        = "QUICKSTART_NODE_DIR"
+	envStatusAddr = "QUICKSTART_NODE_STATUS_ADDR"
 )
 
 // A Node connects the process of one node with the demo that started it.
@@ -27,11 +34,14 @@ type report struct {
 	Links     []cluster.Node
 }
 
+// send writes a report to the standard output. That fails only if the demo is gone, which also stops the node.
+func send(r report) { _ = json.NewEncoder(os.Stdout).Encode(r) }
+
 // ShowLinks tells the demo which nodes this one is linked with.
-func (Node) ShowLinks(nodes []cluster.Node) { child.Report(report{Links: nodes}) }
+func (Node) ShowLinks(nodes []cluster.Node) { send(report{Links: nodes}) }
 
 // ShowGreeting tells the demo that a greeting has arrived.
-func (Node) ShowGreeting(from cluster.Node) { child.Report(report{GreetedBy: from}) }
+func (Node) ShowGreeting(from cluster.Node) { send(report{GreetedBy: from}) }
 
 // ServeStatus serves the page until the process exits, if this node has a StatusAddr.
 func (n Node) ServeStatus(page http.Handler) error {
@@ -48,11 +58,18 @@ func (n Node) ServeStatus(page http.Handler) error {
 	return nil
 }
 
-func (n Node) run(ctx context.Context, runNode func(context.Context, Node) error) error {
+// run runs the node until its standard input is closed, so that no node outlives the demo, even if the demo is killed.
+func (n Node) run(runNode func(context.Context, Node) error) error {
 	// A terminal sends these signals to all processes, but the demo stops the nodes itself.
 	signal.Ignore(os.Interrupt, syscall.SIGHUP)
 	slog.SetDefault(slog.New(slog.DiscardHandler)) // log lines would break the picture
 
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		defer cancel()
+		_, _ = io.Copy(io.Discard, os.Stdin)
+	}()
 	err := runNode(ctx, n)
 
 	// If the demo was killed, the last node cleans up. Remove fails while a directory is in use.

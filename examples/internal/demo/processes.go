@@ -9,23 +9,16 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/child"
 )
 
-const (
-	frameInterval = 40 * time.Millisecond
-
-	// stopTimeout is how long a node's process may take to stop. It exceeds the time for which a stopping mesh waits
-	// for a frozen peer.
-	stopTimeout = 8 * time.Second
-)
+const frameInterval = 40 * time.Millisecond
 
 // A process is a node as the demo sees it.
 type process struct {
 	name   string
 	node   cluster.Node
 	pid    int
-	child  *child.Process
+	child  *child
 	stderr strings.Builder // the process's error output; read it only after the process has exited
 
 	state     state
@@ -48,7 +41,7 @@ func (p *process) sees(other *process) bool { return slices.Contains(p.links, ot
 // exitError describes how a process has exited.
 func (p *process) exitError() error {
 	how := "exit status 0"
-	if err := p.child.Wait(); err != nil {
+	if err := p.child.wait(); err != nil {
 		how = strings.TrimSpace(err.Error() + "\n" + p.stderr.String())
 	}
 	return fmt.Errorf("%s (pid %d) has exited: %s", p.name, p.pid, how)
@@ -81,25 +74,24 @@ func (d *demo) start(i int) (*process, error) {
 		state:     started,
 		greetedBy: map[cluster.Node]bool{},
 	}
-	config := Node{Dir: d.dir}
+	env := []string{
+		envDir + "=" + d.dir, "CLUSTER_SECRET=" + d.secret, "CLUSTER_BIND=" + d.addrs[i],
+		"CLUSTER_ADVERTISE=", "CLUSTER_BOOTSTRAP_EXPECT=",
+	}
 	if i == 0 && d.stay {
-		config.StatusAddr = d.statusAddr
+		env = append(env, envStatusAddr+"="+d.statusAddr)
 	}
 
-	cmd := child.Command()
-	cmd.Env = append(cmd.Environ(), "CLUSTER_SECRET="+d.secret, "CLUSTER_BIND="+d.addrs[i],
-		"CLUSTER_ADVERTISE=", "CLUSTER_BOOTSTRAP_EXPECT=")
-	cmd.Stderr = &p.stderr
-	running, err := child.Start(cmd, "node", config)
+	running, err := startChild(env, &p.stderr)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("starting %s: %w", p.name, err)
 	}
-	p.child, p.pid = running, running.PID()
+	p.child, p.pid = running, running.process.Pid
 
 	d.readers.Go(func() {
 		for exited := false; !exited; {
 			var r report
-			exited = running.Receive(&r) != nil
+			exited = running.reports.Decode(&r) != nil
 			select {
 			case d.updates <- update{report: r, from: p, exited: exited}:
 			case <-d.closed:
@@ -115,7 +107,7 @@ func (d *demo) stopAll() {
 
 	var stopping sync.WaitGroup
 	for _, p := range d.nodes {
-		stopping.Go(func() { _ = p.child.Stop(stopTimeout) }) // the demo is over either way
+		stopping.Go(func() { _ = p.child.stop() }) // the demo is over either way
 	}
 	stopping.Wait()
 	d.readers.Wait()

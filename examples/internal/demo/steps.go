@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -32,7 +31,7 @@ type demo struct {
 }
 
 func run(ctx context.Context, opts options) error {
-	addrs, err := child.FreeAddrs(opts.size + 1)
+	addrs, err := freeAddrs(opts.size + 1)
 	if err != nil {
 		return err
 	}
@@ -108,7 +107,7 @@ func (d *demo) kill(ctx context.Context) error {
 
 	began := time.Now()
 	victim.state = killed
-	victim.child.Kill()
+	victim.child.kill()
 	if err := d.await(ctx, "the others to notice", func() bool { return d.gone(victim) }); err != nil {
 		return err
 	}
@@ -146,7 +145,7 @@ func (d *demo) restart(i int) error {
 func (d *demo) leave(ctx context.Context) error {
 	for _, p := range d.nodes {
 		p.state = left
-		if err := p.child.Stop(stopTimeout); err != nil {
+		if err := p.child.stop(); err != nil {
 			return p.exitError()
 		}
 		if err := d.await(ctx, p.name+" to leave", func() bool { return d.gone(p) }); err != nil {

@@ -1,5 +1,5 @@
-// Package child runs a function of this program in another process. The quickstart,
-// the benchmarks and the end-to-end tests start their nodes this way.
+// Package child runs a function of this program in another process. The benchmarks
+// and the end-to-end tests start their nodes this way.
 //
 // The program calls [Main] before anything else:
 //
