@@ -16,7 +16,7 @@ import (
 const (
 	// A Poller's lookup times out after the interval, clamped to minTimeout and maxTimeout. After slow lookups, the
 	// timeout grows up to slowTimeout.
-	minTimeout  = 5 * time.Second
+	minTimeout  = 5 * time.Second // documented at docs/settings.md#lookup
 	maxTimeout  = 30 * time.Second
 	slowTimeout = 2 * time.Minute
 

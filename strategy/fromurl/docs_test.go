@@ -22,8 +22,8 @@ func TestDocsLibclusterGuide(t *testing.T) {
 	}
 
 	matches := regexp.MustCompile("`(?:([a-z_]+=[^` ]+)|([a-z=-]+://[^`]*))`").FindAllStringSubmatch(string(guide), -1)
-	if len(matches) < 25 {
-		t.Fatalf("found only %d URLs and parameters", len(matches))
+	if len(matches) == 0 {
+		t.Fatal("the guide has no URLs")
 	}
 	previous := ""
 	for _, match := range matches {

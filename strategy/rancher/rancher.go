@@ -41,7 +41,7 @@ import (
 
 const (
 	defaultBaseURL  = "http://rancher-metadata/latest"
-	defaultInterval = 5 * time.Second
+	defaultInterval = 5 * time.Second // documented at rancher.Strategy.Interval
 )
 
 // Strategy discovers the containers of a service. Its zero value discovers those of

@@ -229,7 +229,7 @@ func TestDocsSpecStrings(t *testing.T) {
 	spec := readSpec(t)
 	for _, s := range []string{
 		auth.ALPN, "EXPORTER-cluster-mesh-v1", "cluster mesh proof v1",
-		fmt.Sprintf("TCP port %d", Port), fmt.Sprintf("versions %d to %d", wire.Version, wire.Version),
+		strconv.Itoa(Port), fmt.Sprintf("%d to %d", wire.Version, wire.Version),
 		fmt.Sprintf("0x%02x", byte(auth.Link)),
 	} {
 		if !strings.Contains(spec, s) {

@@ -53,7 +53,7 @@ func parse(t *testing.T, file string) *ast.File {
 }
 
 func isPublic(file string) bool {
-	return !regexp.MustCompile(`^(cmd|docs|examples)/|(^|/)internal/`).MatchString(file)
+	return !regexp.MustCompile(`^(cmd|examples)/|(^|/)internal/`).MatchString(file)
 }
 
 func isInternal(spec *ast.ImportSpec) bool {
@@ -278,7 +278,7 @@ func TestAPIThatIsMentionedExists(t *testing.T) {
 	for _, pattern := range []string{"*.md", ".github/*.md", "docs/*.md", "examples/*.md", "examples/*/*.md", "transport/*/*.md"} {
 		docs, _ := fs.Glob(repository(), pattern)
 		for _, doc := range docs {
-			check(doc, matches(t, doc, `(?s)(.+)`)[0])
+			check(doc, read(t, doc))
 		}
 	}
 }
@@ -307,7 +307,7 @@ func TestEachPackageHasAPublicExample(t *testing.T) {
 		case strings.HasSuffix(dir, "test"): // an Example has no testing.T, so the package's comment shows a test
 			comment := matches(t, dir+"/"+path.Base(dir)+".go", `(?ms)^(//\tfunc Test.*?^//\t}$)`)[0]
 			code := regexp.MustCompile(`(?m)^//\t?`).ReplaceAllString(comment, "")
-			if !strings.Contains(matches(t, dir+"/example_test.go", `(?s)(.+)`)[0], code) {
+			if !strings.Contains(read(t, dir+"/example_test.go"), code) {
 				t.Errorf("%s/example_test.go doesn't have the test in the package's comment:\n%s", dir, code)
 			}
 		default:

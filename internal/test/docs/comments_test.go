@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// The documentation of an alias doesn't show its fields or methods, so some comments of the root repeat them. A comment
-// may leave fields out only if it says so.
+// The documentation of an alias doesn't show its fields or methods, so some comments of the root repeat them. Only that
+// of Answer may leave fields out.
 func TestCommentsRepeatAliasedTypesCorrectly(t *testing.T) {
 	t.Parallel()
 	all, aliases := exports(t), map[string]string{} // such as "cluster.Node": "transport.Node"
@@ -34,7 +34,7 @@ func TestCommentsRepeatAliasedTypesCorrectly(t *testing.T) {
 		compared++
 
 		repeated, declared := membersOf(e.String(), exportsIn(t, e.pkg, code), aliases), membersOf(target, all, aliases)
-		if strings.Contains(e.doc, "For the other fields") {
+		if e.String() == "cluster.Answer" {
 			maps.DeleteFunc(declared, func(name, _ string) bool { return repeated[name] == "" })
 		}
 		if len(repeated) == 0 || !maps.Equal(repeated, declared) {

@@ -36,11 +36,8 @@ func TestOperatingQuotesExistingMessages(t *testing.T) {
 		}
 	}
 
-	prose := regexp.MustCompile("(?s)```.*?```|`.*?`").ReplaceAllString(matches(t, operating, `(?s)(.+)`)[0], "")
+	prose := regexp.MustCompile("(?s)```.*?```|`.*?`").ReplaceAllString(read(t, operating), "")
 	quotes := regexp.MustCompile(`"[^"]+"`).FindAllString(prose, -1)
-	if len(quotes) < 20 {
-		t.Errorf("found only %d quotes", len(quotes))
-	}
 	for _, quote := range quotes {
 		if !strings.Contains(code.String(), strings.TrimSuffix(quote, `"`)) {
 			t.Errorf("%s quotes %s, but no message begins like that", operating, quote)

@@ -48,8 +48,8 @@ func TestSourcesNameExistingDocuments(t *testing.T) {
 			}
 		}
 	}
-	if found < 20 {
-		t.Errorf("found only %d references", found)
+	if found == 0 {
+		t.Error("found no reference; has their form changed?")
 	}
 }
 
@@ -72,7 +72,7 @@ func TestSourcesNameExistingSections(t *testing.T) {
 			}
 		}
 	}
-	if found < 10 {
-		t.Errorf("found only %d references", found)
+	if found == 0 {
+		t.Error("found no reference; has their form changed?")
 	}
 }

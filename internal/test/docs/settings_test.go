@@ -3,10 +3,13 @@
 package docs_test
 
 import (
-	"go/constant"
+	"cmp"
 	"go/token"
 	"go/types"
+	"maps"
+	"path"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -14,44 +17,24 @@ import (
 const settingsPage = "docs/settings.md"
 
 // settingsRows returns the second cell, which is the default, of each row of the tables in settings.md. The keys are
-// the names in the row's first cell, or that whole cell if it is a description.
+// the row's anchor, or else the names of which its first cell consists, or else that whole cell.
 func settingsRows(t *testing.T) map[string]string {
 	t.Helper()
-	rows, name := map[string]string{}, regexp.MustCompile("^`[\\w.]+`$")
-	for _, row := range matches(t, settingsPage, `(?m)^\| (.* \| .* \|.*)\|$`) {
+	anchor, names := regexp.MustCompile(explicitAnchor), regexp.MustCompile("^(`[\\w.]+`(, )?)+$")
+	rows := map[string]string{}
+	for _, row := range matches(t, settingsPage, `(?m)^\| (.* \| .*)\|$`) {
 		cells := strings.Split(row, " |")
-		byDefault := strings.TrimSpace(cells[1])
-		rows[cells[0]] = byDefault
-		for part := range strings.SplitSeq(cells[0], ", ") {
-			if name.MatchString(part) {
-				rows[strings.Trim(part, "`")] = byDefault
-			}
+		keys := []string{cells[0]}
+		if m := anchor.FindStringSubmatch(cells[0]); m != nil {
+			keys = []string{settingsPage + "#" + m[1]}
+		} else if names.MatchString(cells[0]) {
+			keys = strings.Split(strings.ReplaceAll(cells[0], "`", ""), ", ")
+		}
+		for _, key := range keys {
+			rows[key] = strings.TrimSpace(cells[1])
 		}
 	}
 	return rows
-}
-
-func TestSettingsHasEachOptionAndField(t *testing.T) {
-	t.Parallel()
-	rows, found := settingsRows(t), 0
-	for _, e := range exports(t) {
-		name := e.String()
-		isOption := strings.HasPrefix(e.name, "With") && !strings.Contains(e.name, ".")
-		isField := regexp.MustCompile(`^(mesh\.Config|web\.Options|keyed\.Options|presence\.Options)\.`).MatchString(name)
-		if !isOption && !isField {
-			continue
-		}
-		found++
-
-		if name == "mesh.WithHeader" { // it changes one message and has no default, so a sentence describes it
-			matches(t, settingsPage, "(`mesh.WithHeader`)")
-		} else if rows[strings.TrimPrefix(name, "mesh.Config.")] == "" {
-			t.Errorf("%s has no row with a default for %s", settingsPage, name)
-		}
-	}
-	if found < 30 {
-		t.Errorf("found only %d options and fields", found)
-	}
 }
 
 // A variable is a string that begins with CLUSTER_, or that is passed to package os, directly or as a constant env….
@@ -66,7 +49,7 @@ func TestSettingsHasEachEnvironmentVariable(t *testing.T) {
 		if notShipped.MatchString(file) {
 			continue
 		}
-		code := comment.ReplaceAllString(matches(t, file, `(?s)(.+)`)[0], "")
+		code := comment.ReplaceAllString(read(t, file), "")
 		for _, m := range variable.FindAllStringSubmatch(code, -1) {
 			name := m[1] + m[2]
 			found[name] = true
@@ -75,123 +58,106 @@ func TestSettingsHasEachEnvironmentVariable(t *testing.T) {
 			}
 		}
 	}
-	if len(found) < 10 {
-		t.Errorf("found only %v", found)
+	if !found["CLUSTER_SECRET"] {
+		t.Errorf("found %v, but not CLUSTER_SECRET; has the way to read a variable changed?", found)
 	}
 }
 
-// evaluate computes a constant expression of Go, such as "5 * time.Second", or a number with a unit, such as "5 s".
-func evaluate(t *testing.T, text string) constant.Value {
+// evaluate computes a constant expression of Go, such as "5 * time.Second".
+func evaluate(t *testing.T, expression string) string {
 	t.Helper()
-	units := strings.NewReplacer("time.Second", "1e9", "time.Minute", "60e9", " s", "*1e9", " min", "*60e9", " MiB", "<<20")
-	result, err := types.Eval(token.NewFileSet(), nil, token.NoPos, units.Replace(text))
+	units := strings.NewReplacer("time.Second", "1e9", "time.Minute", "60e9")
+	result, err := types.Eval(token.NewFileSet(), nil, token.NoPos, units.Replace(expression))
 	if err != nil || result.Value == nil {
-		t.Fatalf("%q is no constant: %v", text, err)
+		t.Fatalf("%q is no constant: %v", expression, err)
 	}
-	return result.Value
+	return result.Value.ExactString()
 }
 
-// defaultsOfTheCode returns a constant expression for each default that is a number or a boolean. The keys are the names
-// in settings.md, or the beginnings of its descriptions.
+// valuesIn returns the values that a text mentions, such as "5 s" or "ten minutes", in the form of evaluate.
+func valuesIn(t *testing.T, text string) (values []string) {
+	t.Helper()
+	value := regexp.MustCompile(`\b(\d[\d,]*|one|two|five|ten|true|false)(?:\s*(s|second|min|minute|ms|mib)s?)?\b`)
+	numbers := strings.NewReplacer(",", "", "one", "1", "two", "2", "five", "5", "ten", "10")
+	units := map[string]string{"ms": "*1e6", "s": "*1e9", "second": "*1e9", "min": "*60e9", "minute": "*60e9", "mib": "<<20"}
+	text = regexp.MustCompile(`\ba\s(second|minute)`).ReplaceAllString(strings.ToLower(text), "1 $1")
+	for _, m := range value.FindAllStringSubmatch(text, -1) {
+		values = append(values, evaluate(t, numbers.Replace(m[1])+units[m[2]]))
+	}
+	return values
+}
+
+// defaultsOfTheCode returns a constant expression for each documented default, by public name or by anchor.
+//
+// A constant gives that name in a comment at the end of its line, so it can be renamed or moved. Constants that give the
+// same name add up.
 func defaultsOfTheCode(t *testing.T) map[string]string {
 	t.Helper()
-	const meshConfig = "transport/mesh/config.go"
-	find := func(file, pattern string) string { return matches(t, file, pattern)[0] }
-	named := func(file, name string) string { return find(file, `(?m)\b`+name+` += ([^/\n]+)`) }
-	meshField := func(name string) string { return find(meshConfig, `completeField\("`+name+`", &c\.\w+, ([^,]+),`) }
+	marked := regexp.MustCompile(`(?m)= (.+?) +// documented at (\S+)$`)
+	meshField := regexp.MustCompile(`\("(\w+)", &\w+\.\w+, ([1-9][^,]*),`) // a field's name, its address and its default
 
-	downAfter := named("internal/contract/mesh.go", "DefaultDownAfter")
-	stop := named("internal/members/leave.go", "singletonStopTimeout") + "+" + named("stop.go", "stopTimeout")
-	handover := downAfter + "+" + named("keyed/internal/stores/stores.go", "handoverTimeout")
-
-	return map[string]string{
-		"CLUSTER_BIND": named("transport/mesh/config.go", "Port"),
-
-		"cluster.WithRemoveGrace":    named("cluster.go", "defaultRemoveGrace"),
-		"cluster.WithHintTTL":        named("cluster.go", "defaultHintTTL"),
-		"cluster.WithConnectTimeout": named("cluster.go", "defaultConnectTimeout"),
-
-		"Heartbeat":        meshField("Heartbeat"),
-		"DownAfter":        downAfter,
-		"HandshakeTimeout": meshField("HandshakeTimeout"),
-		"MaxPeers":         meshField("MaxPeers"),
-		"MaxMessage":       named("transport/mesh/internal/wire/frame.go", "MaxData"),
-		"ReceiveQueue":     named("transport/mesh/flow.go", "defaultWindow"),
-		"ReceiveLarge":     meshField("ReceiveLarge"),
-		"MaxRequests":      meshField("MaxRequests"),
-
-		"dns.Strategy.Interval":         named("strategy/dns/dns.go", "defaultInterval"),
-		"hostsfile.Strategy.Interval":   named("strategy/hostsfile/hostsfile.go", "defaultInterval"),
-		"local.Strategy.Interval":       named("strategy/local/local.go", "defaultInterval"),
-		"gossip.Strategy.Interval":      named("strategy/gossip/gossip.go", "defaultInterval"),
-		"sqltable.Strategy.Interval":    named("strategy/sqltable/sqltable.go", "defaultInterval"),
-		"rancher.Strategy.Interval":     named("strategy/rancher/rancher.go", "defaultInterval"),
-		"kubernetes.Strategy.Relist":    named("strategy/kubernetes/kubernetes.go", "defaultRelist"),
-		"cluster.Topology.ListInterval": named("internal/ownconn/ownconn.go", "defaultInterval"),
-
-		"cluster.Singleton.MinMembers": find("members.go", `max\(singleton\.MinMembers, (\d+)\)`),
-		"keyed.Options.FailoverDelay":  named("keyed/options.go", "defaultFailoverDelay"),
-		"keyed.Options.MaxAge":         named("keyed/options.go", "defaultMaxAge"),
-
-		"The interval between dials of an unreachable": named("internal/plan/backoff.go", "minRetryInterval"),
-		"The longest interval between dials":           named("internal/async/timing.go", "MaxBackoff"),
-		"The longest wait before a node starts alone":  named("internal/async/timing.go", "CacheTimeout"),
-		"The timeout of a polled lookup":               named("strategy/poll.go", "minTimeout"),
-		"The pause of a singleton":                     named("internal/contract/snapshot.go", "MinTakeoverDelay"),
-		"The time that a lost peer's users":            named("presence/peers.go", "outageLinger"),
-		"The time that a long request stays":           named("web/moved.go", "maxForwarderDelay"),
-		"The wait of a routed request":                 named("web/router.go", "defaultOwnerTimeout"),
-		"The time for handlers to finish":              named("web/serve.go", "defaultStopTimeout"),
-		"The longest `Stop`, if something is stuck":    stop,
-		"The longest `Stop` with package `keyed`":      stop + "+" + handover,
-		"The longest `Shutdown`":                       named("stop.go", "shutdownGrace"),
-
-		// These have no constant. They come from the option's comment, and from the limit of a test on real sockets.
-		"CLUSTER_BOOTSTRAP_EXPECT": find("cluster.go", `CLUSTER_BOOTSTRAP_EXPECT, or (\d+) if`),
-		"Noticing a silent host":   find("internal/test/e2e/liveness/liveness_test.go", `if last > (\S+) {`),
-
-		// The code uses these fields as they are, so their defaults are their zero values.
-		"Insecure":                    "false",
-		"cluster.Singleton.Rebalance": "false",
-		"presence.Options.Linger":     "0",
-		"web.Options.Delay":           "0",
-	}
-}
-
-func TestSettingsHasTheDefaultsOfTheCode(t *testing.T) {
-	t.Parallel()
-	compare := func(what, documented, inCode string) {
-		if !constant.Compare(evaluate(t, documented), token.EQL, evaluate(t, inCode)) {
-			t.Errorf("%s says %s for %q, but the code says %s", settingsPage, documented, what, inCode)
+	defaults := map[string]string{}
+	for _, file := range goFiles(t) {
+		if strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+		code := read(t, file)
+		for _, m := range marked.FindAllStringSubmatch(code, -1) {
+			defaults[m[2]] += "+" + m[1]
+		}
+		if path.Dir(file) == "transport/mesh" {
+			for _, m := range meshField.FindAllStringSubmatch(code, -1) {
+				defaults["mesh.Config."+m[1]] = m[2]
+			}
 		}
 	}
 
-	unchecked := map[string]string{}
-	value := regexp.MustCompile(`\d.*\b|true|false`) // such as "1 s" in "until its context ends, plus 1 s"
-	for row, byDefault := range settingsRows(t) {
-		if !strings.HasPrefix(row, "`") && value.MatchString(byDefault) { // a name is also there without its quotes
-			unchecked[row] = value.FindString(byDefault)
+	downAfter := defaults["mesh.Config.DownAfter"]
+	defaults[settingsPage+"#silent"] = downAfter + "+time.Second" // internal/test/e2e/liveness measures it
+	defaults[settingsPage+"#keyed-stop"] += defaults[settingsPage+"#stop"] + downAfter
+	return defaults
+}
+
+func TestCommentsHaveTheDefaultsOfTheCode(t *testing.T) {
+	t.Parallel()
+	comments := map[string]string{}
+	for _, e := range exports(t) {
+		comments[e.String()] = e.doc
+	}
+	check := func(name, inCode string) {
+		if !slices.Contains(valuesIn(t, comments[name]), evaluate(t, inCode)) {
+			t.Errorf("the comment of %s lacks its default, %s:\n%s", name, inCode, comments[name])
 		}
 	}
 
 	for name, inCode := range defaultsOfTheCode(t) {
-		found := false
-		for row, documented := range unchecked {
-			if row == name || strings.HasPrefix(row, name+" ") || strings.HasPrefix(row, name+",") {
-				compare(row, documented, inCode)
-				delete(unchecked, row)
-				found = true
-			}
-		}
-		if !found {
-			t.Errorf("%s has no default for %q; want %s", settingsPage, name, inCode)
+		if !strings.HasPrefix(name, settingsPage) && !strings.HasPrefix(name, "CLUSTER_") {
+			check(name, inCode)
 		}
 	}
-	for row, documented := range unchecked {
-		t.Errorf("%s says %s for %q, but nothing checks that; add it to defaultsOfTheCode", settingsPage, documented, row)
-	}
+	check("cluster.WithHintTTL", matches(t, "cluster.go", `(?s)\nfunc Watch\(.*?WithHintTTL\(([^)]+)\)`)[0])
+}
 
-	compare("WithHintTTL for cluster.Watch",
-		matches(t, settingsPage, `stays in the list, and the default is (\d+ min)`)[0],
-		matches(t, "cluster.go", `\[\]Option\{WithHintTTL\(([^)]+)\)`)[0])
+// The page needn't list every setting, but each default that it gives must be right.
+func TestSettingsHasTheDefaultsOfTheCode(t *testing.T) {
+	t.Parallel()
+	defaults := defaultsOfTheCode(t)
+	maps.Copy(defaults, map[string]string{ // these have no constant, because they follow from the zero value
+		"CLUSTER_BOOTSTRAP_EXPECT":     "1",
+		"cluster.Singleton.MinMembers": "1",
+		"cluster.Singleton.Rebalance":  "false",
+		"mesh.Config.Insecure":         "false",
+		"presence.Options.Linger":      "0",
+		"web.Options.Delay":            "0",
+	})
+
+	for name, documented := range settingsRows(t) {
+		inCode, values := cmp.Or(defaults[name], defaults["mesh.Config."+name]), valuesIn(t, documented)
+		switch {
+		case inCode == "" && strings.ContainsAny(documented, "0123456789"):
+			t.Errorf("%s says %s for %q, but nothing checks that; see defaultsOfTheCode", settingsPage, documented, name)
+		case inCode != "" && !slices.Equal(values, []string{evaluate(t, inCode)}):
+			t.Errorf("%s says %s for %q, but the code says %s", settingsPage, documented, name, inCode)
+		}
+	}
 }

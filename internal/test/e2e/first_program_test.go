@@ -128,7 +128,7 @@ func TestVisitsOnALaptop(t *testing.T) {
 	t.Run("as the README says", func(t *testing.T) {
 		t.Parallel()
 		host, nodes := onLaptop(t, readme.Visits(t))
-		checkVisits(t, host, nodes, readme.Find(t, `(?m)^    curl (.*)$`))
+		checkVisits(t, host, nodes, readme.Find(t, `(?m)^    curl (.*/pages/.*)$`))
 	})
 	t.Run("as its comment says", func(t *testing.T) {
 		t.Parallel()

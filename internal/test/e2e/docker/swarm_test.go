@@ -91,7 +91,7 @@ func buildOnBusybox(t *testing.T, dir string) (image string) {
 COPY busybox /bin/busybox
 RUN ["/bin/busybox", "--install", "-s", "/bin"]
 `
-	from := printed(t, "`(FROM \\w+)` instead of `FROM scratch`")
+	from := printed(t, "(?s)# Docker Swarm\n.*?`(FROM \\w+)`")
 	dockerfile := stage + strings.Replace(printed(t, "(?s)```dockerfile\n(.*?)```"), "FROM scratch", from, 1)
 	if err := os.WriteFile(filepath.Join(context, "Dockerfile"), []byte(dockerfile), 0o600); err != nil {
 		t.Fatal(err)

@@ -44,9 +44,12 @@ func TestPods(t *testing.T) {
 	plane := controlplane.Start(t, host)
 	machine := plane.StartMachine()
 
-	recipe := readme.Recipe(t, `## Kubernetes\n\n(?:.+\n)+\n((?:    .+\n)+)`)
-	if own := readme.Kubernetes(t, `(?s)## On Kubernetes(.*)`); !strings.Contains(own, recipe) {
-		t.Errorf("the example's README lacks these commands:\n%s", recipe)
+	// Following the logs would never end.
+	recipe, _, _ := strings.Cut(readme.Kubernetes(t, readme.Commands("On Kubernetes")), "    kubectl logs")
+	for line := range strings.Lines(readme.Recipe(t, `(?s)\n## Kubernetes\n(.*?)\n#`)) {
+		if strings.HasPrefix(line, "    ") && !strings.Contains(recipe, line) {
+			t.Errorf("the example's README lacks this command of the guide:\n%s", line)
+		}
 	}
 	firstKubectl := strings.Index(recipe, "    kubectl ")
 	build, deploy := recipe[:firstKubectl], recipe[firstKubectl:]

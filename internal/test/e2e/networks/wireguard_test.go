@@ -26,7 +26,7 @@ func TestWireGuard(t *testing.T) {
 	shAll(t, all, fmt.Sprintf("cd %q; umask 077; wg genkey | tee $N | wg pubkey >$N.public", keys))
 
 	program := readme.Build(t, readme.Visits(t))
-	recipe := readme.Recipe(t, `## A VPN.*\n\n(?:.+\n)+\n    (.+)`)
+	recipe := strings.TrimSpace(readme.Recipe(t, readme.Commands("A VPN")))
 	for _, h := range all {
 		background(t, h, "exec env HTTP_ADDR=:8080 ADMIN_ADDR=127.0.0.1:6060 "+strings.Replace(recipe, "./node", program, 1))
 	}

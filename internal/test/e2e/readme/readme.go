@@ -1,5 +1,6 @@
 // Package readme takes programs, files and commands out of the project's README and its guides
-// to deploying, so that tests run them exactly as they are printed.
+// to deploying, so that tests run them exactly as they are printed. A pattern should match a heading, a name or
+// the code itself, but never a sentence.
 package readme
 
 import (
@@ -58,6 +59,12 @@ func find(tb testing.TB, file, pattern string) string {
 		tb.Fatalf("readme: nothing in %s matches %s", file, pattern)
 	}
 	return string(found[1])
+}
+
+// Commands returns a pattern for the first indented block in the section whose heading begins with the given words.
+func Commands(heading string) string {
+	const lineOfText = `(?:(?:[^#\n].*)?\n)`
+	return `(?m)^#+ ` + regexp.QuoteMeta(heading) + `.*\n` + lineOfText + `*?\n((?:    .+\n)+)`
 }
 
 // FirstProgram returns the source of the README's program that prints the members.
