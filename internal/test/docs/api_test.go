@@ -127,7 +127,7 @@ func addSpecs(d *ast.GenDecl, add adder) {
 				if i < len(s.Values) {
 					// The text of an error may change.
 					value := types.ExprString(s.Values[i])
-					if regexp.MustCompile(`^(errors.New\(|fmt.Errorf\(|flow.Err)`).MatchString(value) {
+					if regexp.MustCompile(`^(errors.New\(|fmt.Errorf\(|(flow|inbox).Err)`).MatchString(value) {
 						decl += " error"
 					} else if d.Tok == token.CONST || s.Type == nil {
 						decl += " = " + value
