@@ -13,14 +13,17 @@ import (
 
 // trackers is the layer that adds a supervisor's trackers to its status.
 type trackers struct {
-	byName sync.Map // each tracker's method counts
+	byName sync.Map // the values are counters
 }
+
+// A counter is a Tracker with any type of value.
+type counter interface{ counts() (local, total int) }
 
 func (*trackers) Finish(context.Context, layer.Step) error { return nil }
 
 func (all *trackers) Describe(st *detail.Status) {
-	for name, counts := range all.byName.Range {
-		local, total := counts.(func() (int, int))()
+	for name, t := range all.byName.Range {
+		local, total := t.(counter).counts()
 		st.Trackers = append(st.Trackers, status.Tracker{Name: name.(string), Local: local, Total: total})
 	}
 	slices.SortFunc(st.Trackers, func(a, b status.Tracker) int { return strings.Compare(a.Name, b.Name) })
