@@ -16,9 +16,13 @@ import (
 // serve accepts connections until the mesh is closed.
 func (m *Mesh) serve() {
 	start := func(c *socket.Accepted) { m.tasks.Go(func() { m.accept(c) }) }
-	m.gate.Serve(start, func(err error) {
-		m.log.Limited(slog.LevelWarn, "accepting failed", err.Error(), "error", err)
+	err := m.gate.Serve(start, func(err error) {
+		m.log.Limited(slog.LevelWarn, "accepting failed, trying again", err.Error(), "error", err)
 	})
+	if err != nil && m.ctx.Err() == nil {
+		m.log.Warn("the listener of Config.Listen was closed, so no node can dial this one; "+
+			"keep it open until the supervisor has stopped", "error", err)
+	}
 }
 
 // accept does the handshake of a connection that another node has dialled.

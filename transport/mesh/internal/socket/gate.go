@@ -38,8 +38,8 @@ type Accepted struct {
 
 // Serve calls start for each connection, until the listener is closed. start must not block, and
 // must arrange for Release to be called. Serve reports errors, such as too many open files, and
-// continues.
-func (g *Gate) Serve(start func(*Accepted), report func(error)) {
+// continues. It returns nil after Close, and an error if somebody else has closed the listener.
+func (g *Gate) Serve(start func(*Accepted), report func(error)) error {
 	for {
 		conn, err := g.Accept()
 		if err == nil && conn == nil {
@@ -50,10 +50,9 @@ func (g *Gate) Serve(start func(*Accepted), report func(error)) {
 		case err == nil:
 			start(g.add(conn))
 		case g.closed.Load():
-			return
+			return nil
 		case errors.Is(err, net.ErrClosed):
-			report(errors.New("the listener of Config.Listen was closed, so no node can dial this one"))
-			return
+			return err
 		default:
 			report(err)
 			time.Sleep(50 * time.Millisecond)
