@@ -187,7 +187,7 @@ type Traffic struct {
 	Dropped int64 `json:"dropped"`
 	// Subscriptions is the number of subscriptions to topics that this node has now.
 	Subscriptions int `json:"subscriptions"`
-	// Gaps counts the calls of their Gap functions.
+	// Gaps counts the calls of the subscribers' Gap functions.
 	Gaps int64 `json:"gaps"`
 	// Lag is how long the oldest message or gap has been waiting on this node for a subscriber. A running call
 	// doesn't count.

@@ -18,7 +18,10 @@ const (
 
 	paceBytes   = 256 << 10
 	paceTimeout = 500 * time.Millisecond
-	paceStep    = 50 * time.Millisecond
+
+	// paceStep is how often a waiting Publish checks the pace. If more time has passed between two checks, this process
+	// was paused, or no Publish was waiting.
+	paceStep = 50 * time.Millisecond
 
 	// warnPeriod is the time over which the waits for a recipient are added up.
 	warnPeriod = 10 * time.Second
@@ -75,8 +78,8 @@ func (h *Hub) awaitRoom(ctx context.Context) error {
 	return h.closed
 }
 
-// excusePause lets at most paceStep count since its last call. This process may have been paused, which is no fault of
-// a recipient. The caller holds mu.
+// excusePause postpones the recipients' deadlines by the time since the last check that exceeds paceStep. A recipient
+// can take nothing while this process is paused. The caller holds mu.
 func (h *Hub) excusePause(now time.Time) {
 	for _, r := range h.recipients {
 		if !h.pacedAt.IsZero() && r.pace.deadline.After(h.pacedAt) {

@@ -41,9 +41,9 @@ func (a *arrival) isFor(s *subscription) bool { return a.concerns == nil || a.co
 // arrivals is a doubly linked list of what is in all queues, in the order of arrival.
 type arrivals struct {
 	oldest, newest *arrival
-	bytes          int    // the sum of the sizes
-	added          uint64 // how many arrivals the list has ever had
-	began          time.Time
+	bytes          int       // the sum of the sizes
+	added          uint64    // how many arrivals the list has ever had
+	began          time.Time // arrivals note their time relative to this, which takes less memory
 }
 
 func (l *arrivals) add(a *arrival) {

@@ -34,6 +34,9 @@ const (
 	// maxQueued is how many bytes of publications and gaps may wait for the subscribers of this node.
 	maxQueued = 64 << 20
 
+	// maxLag is how long an arrival may wait without a warning. By then, pings have ended the socket of a dead browser.
+	maxLag = time.Minute
+
 	// arrivalOverhead is the memory that a queued publication or gap takes besides its data and headers, in bytes.
 	arrivalOverhead = 160
 	// headerOverhead is the most memory that one header of a publication takes besides its text, in bytes.
@@ -65,7 +68,7 @@ type subscribers struct {
 	options  Options
 	ctx      context.Context //nolint:containedctx // the parent of the subscriptions' contexts
 	dropped  atomic.Int64    // counts the publications that slow subscribers have lost, once for each subscriber
-	gapCalls atomic.Int64
+	gapCalls atomic.Int64    // counts the calls of Gap functions
 
 	mu       sync.Mutex
 	count    int // how many subscriptions there are
@@ -190,11 +193,11 @@ func (all *subscribers) warnOf(slowTopics []string) {
 	}
 }
 
-// warnOfLag warns if something has waited for over a minute. By then, pings have ended the socket of a dead browser.
+// warnOfLag warns of the subscriber that is furthest behind, if its lag exceeds maxLag.
 func (all *subscribers) warnOfLag() {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if lag := all.arrivals.lag(); lag > time.Minute {
+	if lag := all.arrivals.lag(); lag > maxLag {
 		all.options.Log.Limited(slog.LevelWarn, "a subscriber is over a minute behind; check what blocks it", "",
 			"topic", all.arrivals.oldest.cursors.first.subscription.topic, "lag", lag.Round(time.Second))
 	}
