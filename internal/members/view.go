@@ -40,6 +40,10 @@ func nextView(previous *View, all []transport.Member) *View {
 	if previous != nil && previous.Equal(&View{All: all}) {
 		return previous
 	}
+
+	for i := range all {
+		all[i].Roles = slices.Clip(all[i].Roles) // or else callers that append to them would overwrite each other
+	}
 	return index(all).withRoles()
 }
 
