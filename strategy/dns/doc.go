@@ -29,8 +29,9 @@
 // has no nodes for 35 seconds causes a warning. A link-local IPv6 address without a zone, such as fe80::1, can't be
 // dialled, and is ignored.
 //
-// If AAAA queries get no answer, as behind some firewalls, the IPv4 nodes are linked immediately, but no answer is
-// complete. In that case, set Strategy.Network to "ip4".
+// If AAAA queries fail or get no answer, the IPv4 nodes are linked immediately, but the lookup counts as failed, and a
+// sole node never becomes ready. That happens behind some firewalls, and with a dnsmasq that has no upstream server. In
+// that case, set Strategy.Network to "ip4".
 //
 // Each address is a node. If hosts have both A and AAAA records, set Strategy.Network to "ip4" or "ip6".
 //

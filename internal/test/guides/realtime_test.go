@@ -163,7 +163,7 @@ func say(ctx context.Context, sup *cluster.Supervisor, counters *keyed.Map[int],
 	var number int
 	err = counters.Do(ctx, room, func(n *int) error { *n++; number = *n; return nil })
 	if err == nil {
-		err = sup.Mesh().Publish(ctx, "say/"+room, fmt.Appendf(nil, "%d %s", number, text))
+		err = sup.Mesh().Publish(context.WithoutCancel(ctx), "say/"+room, fmt.Appendf(nil, "%d %s", number, text))
 	}
 	return err
 }
