@@ -14,9 +14,8 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -38,7 +37,7 @@ func TestInvalidTopologies(t *testing.T) {
 	connect := func(context.Context, cluster.Node) error { return nil }
 	listNodes := func(context.Context) ([]cluster.Node, error) { return nil, nil }
 	tr, err := memory.New().Join("me:1")
-	must(t, err)
+	testutil.Must(t, err)
 	for _, tt := range []struct {
 		name       string
 		topologies tops
@@ -174,15 +173,15 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	start := func(h hosts) *cluster.Supervisor {
-		w := &world{T: t, log: &texts.Buffer{}}
+		w := &world{T: t, log: &testutil.Buffer{}}
 		w.start([]cluster.Topology{{Name: "web", Strategy: h}}, inside.WithTransport(nil))
 		return w.sup
 	}
 	a := start(nil)
 	b := start(hosts{a.Mesh().Self()})
 	events := a.Events(ctx)
-	must(t, errors.Join(a.WaitMembers(ctx, 2), b.WaitMembers(ctx, 2)))
-	must(t, inside.Stop(b))
+	testutil.Must(t, errors.Join(a.WaitMembers(ctx, 2), b.WaitMembers(ctx, 2)))
+	testutil.Must(t, inside.Stop(b))
 	for e := range events {
 		if e.Kind == cluster.NodeDisconnected {
 			if e.Cause != cluster.CauseLeft {
@@ -196,7 +195,7 @@ func TestAMeshFromTheEnvironment(t *testing.T) {
 
 func TestNoMeshWhereNoneIsNeeded(t *testing.T) {
 	t.Setenv("CLUSTER_SECRET", "")
-	w := &world{T: t, log: &texts.Buffer{}}
+	w := &world{T: t, log: &testutil.Buffer{}}
 	w.start([]cluster.Topology{(&functions{}).topology("web", hosts{})}, inside.WithTransport(nil))
 	if m := w.sup.Mesh(); m.Self() != "" {
 		t.Errorf("Mesh is %v", m.Self())
@@ -225,7 +224,7 @@ func TestInvalidRoles(t *testing.T) {
 // These tests check lower and upper bounds for the times in docs/failures.md, with default settings.
 
 func TestTheLongestDurationMeansNever(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		const never = math.MaxInt64
 		w.net.Hang("hangs:1")
@@ -256,7 +255,7 @@ func newMesh(t *testing.T) *testnet.Mesh {
 	m, err := testnet.Listen(mesh.Config{
 		Secrets: []string{goodSecret}, Cluster: "web", Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
 	})
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { _ = m.Close() })
 	return m
 }
@@ -271,14 +270,14 @@ func TestWithMesh(t *testing.T) {
 	defer cancel()
 	handled := make(chan struct{})
 	sup, err := cluster.New(nil, cluster.WithMesh(mesh.Config{Bind: "127.0.0.1:0"}), quiet())
-	must(t, err)
-	t.Cleanup(func() { must(t, inside.Stop(sup)) })
-	must(t, sup.Mesh().Handle("greet", func(context.Context, mesh.Message) { close(handled) }))
-	must(t, sup.Start())
+	testutil.Must(t, err)
+	t.Cleanup(func() { testutil.Must(t, inside.Stop(sup)) })
+	testutil.Must(t, sup.Mesh().Handle("greet", func(context.Context, mesh.Message) { close(handled) }))
+	testutil.Must(t, sup.Start())
 
 	peer := newMesh(t)
-	must(t, peer.Connect(ctx, sup.Mesh().Self()))
-	must(t, peer.Broadcast(ctx, "greet", nil))
+	testutil.Must(t, peer.Connect(ctx, sup.Mesh().Self()))
+	testutil.Must(t, peer.Broadcast(ctx, "greet", nil))
 	select {
 	case <-handled:
 	case <-ctx.Done():
@@ -301,7 +300,7 @@ func (w *world) ask(interval, during time.Duration, lookup func(ctx context.Cont
 		}),
 	}}, inside.WithTransport(plain{w.me}))
 	time.Sleep(during)
-	must(w, inside.Stop(w.sup))
+	testutil.Must(w, inside.Stop(w.sup))
 	return at
 }
 
@@ -536,7 +535,7 @@ func TestWatch(t *testing.T) {
 			})
 
 			got, began := "", time.Now()
-			must(w, cluster.Watch(ctx, script, func(nodes []cluster.Node) {
+			testutil.Must(w, cluster.Watch(ctx, script, func(nodes []cluster.Node) {
 				got += fmt.Sprintf("%s%v", time.Since(began), nodes)
 				clear(nodes)
 			}, quiet()))
@@ -564,7 +563,7 @@ func TestTheHintsOfTheCurrentAnswerStay(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(w.Context(), 2*hintTTL)
 		defer cancel()
-		must(w, cluster.Watch(ctx, onChanges, func(nodes []cluster.Node) {
+		testutil.Must(w, cluster.Watch(ctx, onChanges, func(nodes []cluster.Node) {
 			if len(nodes) == 0 {
 				w.Error("the hint has expired")
 			}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -19,12 +19,12 @@ func TestRule11_ACrashIsAWarningAndAStopIsNot(t *testing.T) {
 		"level=WARN … cause=lost reason=silent":  func(c *clustertest.Cluster) { c.PowerOff(1) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var log texts.Buffer
+			var log testutil.Buffer
 			end(clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}))
 			time.Sleep(15 * time.Second)
 
 			for line := range strings.Lines(log.String()) {
-				if texts.Has(line, want) && strings.Contains(line, "node=10.0.0.2") {
+				if testutil.Has(line, want) && strings.Contains(line, "node=10.0.0.2") {
 					return
 				}
 			}

@@ -16,9 +16,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // wantEvents checks the events that are queued once all goroutines are idle.
@@ -218,7 +217,7 @@ func TestARestartBetweenTwoStepsIsReportedAsALeave(t *testing.T) {
 		time.Sleep(time.Minute)
 		events := w.sup.Events(w.Context())
 
-		must(w, w.net.Transport("a:1").Close())
+		testutil.Must(w, w.net.Transport("a:1").Close())
 		w.join("a:1")
 		w.link("a:1", "me:1")
 		src.report(list("a:1"))
@@ -321,7 +320,7 @@ func TestRule11_APlannedRestartLogsNoWarning(t *testing.T) {
 	inWorld(t, nodes("a:1", "b:1"), func(w *world) {
 		w.startOne().report(list("a:1", "b:1"))
 		time.Sleep(time.Minute)
-		must(w, w.net.Transport("a:1").Close())
+		testutil.Must(w, w.net.Transport("a:1").Close())
 		w.net.Transport("b:1").Crash()
 		time.Sleep(25 * time.Second)
 		w.wantLogged("at first", map[string]int{"node=a:1 topology=test error=": 0, "node=b:1 topology=test error=": 1})
@@ -360,7 +359,7 @@ func TestRule11_NodesThatHaveLeftAreNotLogged(t *testing.T) {
 				w.start([]cluster.Topology{{Name: "test", Strategy: src}}, cluster.WithRemoveGrace(time.Minute))
 				src.report(tt.first)
 				time.Sleep(2 * time.Second)
-				must(w, w.net.Transport("a:1").Close())
+				testutil.Must(w, w.net.Transport("a:1").Close())
 				time.Sleep(tt.after)
 				src.report(tt.then)
 				time.Sleep(5 * time.Minute)
@@ -418,7 +417,7 @@ func TestRule11_RecordsInAnotherOrderAreNoNews(t *testing.T) {
 }
 
 func TestRule11_ManyDeadAddressesDoNotFillTheLog(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	inWorld(t, nil, func(w *world) {
 		all := nodes("me:1")
 		for i := range 600 {
@@ -491,11 +490,11 @@ func TestRule11_ASilentHostIsLoggedAfterItsFirstDial(t *testing.T) {
 func TestRule11_ABanOfAListedNodeIsLoggedOnBothSides(t *testing.T) {
 	withMeshes(t, 2, func(m *meshes) {
 		m.list("10.0.0", 1, 2)
-		must(m, m.sups[0].Mesh().Ban(node2))
+		testutil.Must(m, m.sups[0].Mesh().Ban(node2))
 		time.Sleep(maxBackoff + time.Second)
 
 		for i, log := range m.logs {
-			if !texts.Has(log.String(), warning+" … has banned 10.0.0.2:4370") {
+			if !testutil.Has(log.String(), warning+" … has banned 10.0.0.2:4370") {
 				m.Errorf("node %d hasn't warned of the ban:\n%s", i+1, log)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/keyed"
@@ -127,7 +128,7 @@ func TestBootstrapExpectCountsOnlyToStartACluster(t *testing.T) {
 func TestBootstrapExpectIgnoresAStoppingPod(t *testing.T) {
 	t.Parallel()
 	withDeployment(t, "two", func(d *deployment) {
-		must(d, d.start(1, release{expect: 2})[0].sup.Drain(d.Context()))
+		testutil.Must(d, d.start(1, release{expect: 2})[0].sup.Drain(d.Context()))
 		if d.readyWithin(time.Minute, d.start(1, release{expect: 2})...) {
 			d.Fatal("the pod has started a cluster with the one that it replaces")
 		}
@@ -146,7 +147,7 @@ func TestAnyPeerThatHasJoinedIsEnough(t *testing.T) {
 			old.sup.SetReady(false)
 			d.publish()
 			if state != "held back" {
-				must(d, old.sup.Drain(d.Context()))
+				testutil.Must(d, old.sup.Drain(d.Context()))
 			}
 			d.wantReady(time.Second, d.start(1, release{expect: 3})...)
 		})
@@ -180,10 +181,10 @@ func TestWaitingNodeAcknowledgesNothingAndStopsAtOnce(t *testing.T) {
 		start := func(n cluster.Node) *cluster.Supervisor {
 			sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: hosts{node1, node2, node3}}},
 				cluster.WithMesh(network.Boot(n.Host()).Config(mesh.Config{})), cluster.WithBootstrapExpect(3), quiet())
-			must(t, err)
+			testutil.Must(t, err)
 			counts, err := keyed.New(sup, "counts", keyed.Options[int]{})
-			must(t, err)
-			must(t, sup.Start())
+			testutil.Must(t, err)
+			testutil.Must(t, sup.Start())
 
 			do := func() { results <- counts.Do(t.Context(), "key", func(n *int) error { *n++; return nil }) }
 			go do()
@@ -194,7 +195,7 @@ func TestWaitingNodeAcknowledgesNothingAndStopsAtOnce(t *testing.T) {
 		time.Sleep(time.Minute + time.Second)
 
 		began := time.Now()
-		must(t, first.Shutdown(t.Context()))
+		testutil.Must(t, first.Shutdown(t.Context()))
 		second.Stop()
 		for range cap(results) {
 			if <-results == nil {

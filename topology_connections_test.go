@@ -17,6 +17,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/ownconn"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // functions are the three functions of a topology, which link nodes in a set.
@@ -90,7 +91,7 @@ func TestFunctionsAreATransport(t *testing.T) {
 		if !slices.Equal(x.nodes(), nodes("b:1")) || !slices.Equal(y.nodes(), nodes("c:1")) {
 			w.Errorf("linked with %v and %v, want b:1 and c:1", x.nodes(), y.nodes())
 		}
-		must(w, x.set("", "b:1", false)) // the link is lost silently
+		testutil.Must(w, x.set("", "b:1", false)) // the link is lost silently
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
 		if !slices.Equal(x.nodes(), nodes("b:1")) {
@@ -260,7 +261,7 @@ func TestListIntervalIsHowLongALostLinkGoesUnnoticed(t *testing.T) {
 			events, began := w.sup.Events(w.Context()), time.Now()
 			<-events
 
-			must(w, f.set("", "a:1", false))
+			testutil.Must(w, f.set("", "a:1", false))
 			if e := <-events; e.Kind != cluster.NodeDisconnected || e.Time.Sub(began) > want || e.Time.Sub(began) < want*4/5 {
 				w.Errorf("got %s after %s, want the end of the link after %s", e.Kind, e.Time.Sub(began), want)
 			}
@@ -349,7 +350,7 @@ func TestFunctionsThatReturnEarly(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.wantLogged("never listed", map[string]int{warning: 1, "node=a:1": 1})
 
-		must(w, f.set("", "a:1", true)) // at last
+		testutil.Must(w, f.set("", "a:1", true)) // at last
 		src.drop()
 		time.Sleep(10 * time.Second)
 		w.wantPool(f)
@@ -389,12 +390,12 @@ func TestRule02_DisconnectIsCalledForEveryDroppedNode(t *testing.T) {
 				}
 				return nil
 			}}, newSource()
-			must(w, f.set("", "a:1", tt.shown))
+			testutil.Must(w, f.set("", "a:1", tt.shown))
 			w.start([]cluster.Topology{f.topology("test", src)})
 			src.report(tt.first)
 
 			dead.Store(true)
-			must(w, f.set("", "a:1", false))
+			testutil.Must(w, f.set("", "a:1", false))
 			src.report(tt.then)
 			time.Sleep(time.Hour)
 			if got := calls.Load(); got != tt.calls {
@@ -417,7 +418,7 @@ func TestRule06_ANameIsReleasedWhenTheAddressThatCoveredItIs(t *testing.T) {
 		src.report(list("db@a:1"))
 
 		src.drop("a:1")
-		must(w, f.set("", "db@a:1", false))
+		testutil.Must(w, f.set("", "db@a:1", false))
 		time.Sleep(time.Minute)
 		src.drop()
 		time.Sleep(time.Second)
@@ -430,8 +431,8 @@ func TestRule06_ANameIsReleasedWhenTheAddressThatCoveredItIs(t *testing.T) {
 func TestAPoolNextToATransportHasNoMembers(t *testing.T) {
 	inWorld(t, nil, func(w *world) {
 		w.start([]cluster.Topology{{Name: "web", Strategy: hosts{"me:1"}}, (&functions{}).topology("db", hosts{"db:1", "db:2"})})
-		must(w, w.converged(time.Second))
-		must(w, w.sup.WaitMembers(w.Context(), 1))
+		testutil.Must(w, w.converged(time.Second))
+		testutil.Must(w, w.sup.WaitMembers(w.Context(), 1))
 
 		ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
 		defer cancel()
@@ -461,7 +462,7 @@ func TestRule05_OneBadEntryOfListNodes(t *testing.T) {
 		f := &functions{linked: map[cluster.Node]bool{"no port": true}}
 		w.start([]cluster.Topology{f.topology("test", hosts{"a:1"})})
 		time.Sleep(time.Second)
-		must(w, f.set("", "a:1", false))
+		testutil.Must(w, f.set("", "a:1", false))
 		time.Sleep(5 * time.Second)
 		w.wantPool(f, "a:1", "no port")
 	})

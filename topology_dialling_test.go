@@ -15,7 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -136,7 +136,7 @@ func TestRule04_ANodeThatPeersReport(t *testing.T) {
 		time.Sleep(3 * time.Second) // an attempt every second, and time for its link to settle
 		w.wantLinked("healed", "a:1", "b:1")
 		time.Sleep(time.Minute)
-		must(w, w.net.Transport("b:1").Announce(contract.Announcement{RefuseLinks: true}))
+		testutil.Must(w, w.net.Transport("b:1").Announce(contract.Announcement{RefuseLinks: true}))
 		w.net.Break("b:1", "me:1")
 		refused := time.Now()
 		time.Sleep(10*maxBackoff - time.Second)
@@ -365,7 +365,7 @@ type meshes struct {
 	hosts   []*testnet.Host
 	sups    []*cluster.Supervisor
 	sources []*source
-	logs    []*texts.Buffer
+	logs    []*testutil.Buffer
 }
 
 func withMeshes(t *testing.T, n int, test func(m *meshes)) {
@@ -381,12 +381,12 @@ func withMeshes(t *testing.T, n int, test func(m *meshes)) {
 }
 
 func (m *meshes) add() (*cluster.Supervisor, *source) {
-	i, src, log := len(m.sups)+1, newSource(), &texts.Buffer{}
+	i, src, log := len(m.sups)+1, newSource(), &testutil.Buffer{}
 	logger := slog.New(slog.NewTextHandler(log, nil))
 	host := m.net.Boot(fmt.Sprint("10.0.0.", i), fmt.Sprint("10.1.0.", i))
 	sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: src}},
 		cluster.WithMesh(host.Config(mesh.Config{Logger: logger})), cluster.WithLogger(logger))
-	must(m, err)
+	testutil.Must(m, err)
 	m.Cleanup(sup.Stop)
 	m.hosts, m.sups, m.sources = append(m.hosts, host), append(m.sups, sup), append(m.sources, src)
 	m.logs = append(m.logs, log)
@@ -482,7 +482,7 @@ func TestWaitConvergedWhenALateNodeDials(t *testing.T) {
 		time.Sleep(time.Hour)
 		w.join("a:1")
 		w.link("a:1", "me:1")
-		must(w, w.converged(time.Millisecond))
+		testutil.Must(w, w.converged(time.Millisecond))
 	})
 }
 
@@ -494,7 +494,7 @@ func TestWaitConvergedWaitsForAllNodesOfAName(t *testing.T) {
 		w.wantMissing("one is down", "web:1")
 		w.join("b:1")
 		w.link("b:1", "me:1")
-		must(w, w.converged(time.Millisecond))
+		testutil.Must(w, w.converged(time.Millisecond))
 	})
 }
 

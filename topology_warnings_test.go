@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
@@ -24,7 +24,7 @@ import (
 func TestADeadPeerInAFileIsLoggedAsSoonAsInAStaticList(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "hosts")
-	must(t, os.WriteFile(path, []byte("me:1\na:1\n"), 0o600))
+	testutil.Must(t, os.WriteFile(path, []byte("me:1\na:1\n"), 0o600))
 
 	for name, s := range map[string]cluster.Strategy{
 		"static":    static.Strategy{Hosts: []string{"me:1", "a:1"}},
@@ -44,7 +44,7 @@ func TestADeadPeerInAFileIsLoggedAsSoonAsInAStaticList(t *testing.T) {
 			time.Sleep(time.Minute)
 
 			dead.Store(true)
-			must(w, f.set("Disconnect", "a:1", false))
+			testutil.Must(w, f.set("Disconnect", "a:1", false))
 			time.Sleep(15 * time.Second)
 			w.wantLogged("soon after the death", map[string]int{warning: 1})
 		})
@@ -54,7 +54,7 @@ func TestADeadPeerInAFileIsLoggedAsSoonAsInAStaticList(t *testing.T) {
 func TestASelfThatTheListNamesByAnotherLocalAddressIsLogged(t *testing.T) {
 	t.Parallel()
 	hostname, err := os.Hostname()
-	must(t, err)
+	testutil.Must(t, err)
 	thisHost, err := transport.ParseNodeWithPort(hostname, 9004)
 	if err != nil { // not every system has a valid host name
 		thisHost = "localhost:9004"
@@ -99,18 +99,18 @@ func TestAJoiningNodeSaysThatTheOthersHaveAnotherClusterName(t *testing.T) {
 		network := clustertest.NewNetwork(t)
 		topologies := []cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: []string{"10.0.0.1", "10.0.0.2"}}}}
 		other, err := cluster.Start(topologies, cluster.WithMesh(network.Host("10.0.0.1", mesh.Config{Cluster: "web"})), quiet())
-		must(t, err)
+		testutil.Must(t, err)
 		defer other.Stop()
 
-		var log texts.Buffer
+		var log testutil.Buffer
 		sup, err := cluster.Start(topologies, cluster.WithMesh(network.Host("10.0.0.2", mesh.Config{Cluster: "wbe"})),
 			cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-		must(t, err)
+		testutil.Must(t, err)
 		defer sup.Stop()
 		time.Sleep(time.Minute)
 
 		for line := range strings.Lines(log.String()) {
-			if texts.Has(line, "reason=joining … 10.0.0.1:4370 … CLUSTER_NAME") {
+			if testutil.Has(line, "reason=joining … 10.0.0.1:4370 … CLUSTER_NAME") {
 				return
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -23,24 +23,25 @@ func TestHeldBackJobCanPublishAfterWaitMembers(t *testing.T) {
 				return
 			}
 			_, err := n.Mesh().Subscribe("prices", mesh.Subscriber{Message: func(context.Context, mesh.Message) { got.Add(1) }})
-			must(t, err)
+			testutil.Must(t, err)
 		}})
 
 		// The job's first links are up immediately, but the one with node 2 takes three seconds.
-		must(t, c.Stop(job))
+		testutil.Must(t, c.Stop(job))
 		c.Cut(job, 2)
 		time.AfterFunc(3*time.Second, c.Heal)
 		sup := c.Restart(job)
 
 		soon, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := sup.WaitMembers(soon, 1); !errors.Is(err, context.DeadlineExceeded) || !texts.Has(err.Error(), "joined") {
+		err := sup.WaitMembers(soon, 1)
+		if !errors.Is(err, context.DeadlineExceeded) || !testutil.Has(err.Error(), "joined") {
 			t.Errorf("while a dial is running, WaitMembers returns %v", err)
 		}
 
-		must(t, sup.WaitMembers(t.Context(), 1))
-		must(t, sup.Mesh().Publish(t.Context(), "prices", nil))
-		must(t, c.Stop(job))
+		testutil.Must(t, sup.WaitMembers(t.Context(), 1))
+		testutil.Must(t, sup.Mesh().Publish(t.Context(), "prices", nil))
+		testutil.Must(t, c.Stop(job))
 		if time.Sleep(time.Second); got.Load() != 3 {
 			t.Errorf("%d of 3 nodes have got the message", got.Load())
 		}

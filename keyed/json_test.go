@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 type writeOnly int
@@ -57,7 +57,7 @@ func TestCheckType(t *testing.T) {
 		{Loop{}, "Loop"},
 	} {
 		err := checkType(reflect.TypeOf(tt.value))
-		if (err == nil) != (tt.want == "") || err != nil && !texts.Has(err.Error(), tt.want) {
+		if (err == nil) != (tt.want == "") || err != nil && !testutil.Has(err.Error(), tt.want) {
 			t.Errorf("%T: got %v, want %q", tt.value, err, tt.want)
 		}
 	}

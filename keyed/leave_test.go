@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
@@ -51,7 +51,7 @@ func TestStopOfTheSoleSurvivorBlamesNoCallback(t *testing.T) {
 		c.loseThePeer()
 		c.Node(0).Stop()
 		log := c.log.String()
-		if !texts.Has(log, "level=ERROR … 20 values … 10.0.0.2") || strings.Contains(log, "sup.Stop()") {
+		if !testutil.Has(log, "level=ERROR … 20 values … 10.0.0.2") || strings.Contains(log, "sup.Stop()") {
 			c.t.Errorf("want an error about the values, and no advice about callbacks:\n%s", log)
 		}
 	})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -63,7 +64,7 @@ func play(rooms *keyed.Map[room], conn *websocket.Conn) {
 func TestRoomsInARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-			rooms := must(keyed.New(n.Supervisor, "rooms", keyed.Options[room]{}))
+			rooms := testutil.MustGet(keyed.New(n.Supervisor, "rooms", keyed.Options[room]{}))
 			mux := http.NewServeMux()
 			mux.Handle("/rooms/{id}", websocket.Handler(func(conn *websocket.Conn) { play(rooms, conn) }))
 			route := web.Route{Pattern: "/rooms/{id}", Key: func(r *http.Request) string { return r.PathValue("id") }}
@@ -84,7 +85,8 @@ func TestRoomsInARollingRestart(t *testing.T) {
 						continue
 					}
 					_ = raw.SetDeadline(end)
-					conn, err := websocket.NewClient(must(websocket.NewConfig(fmt.Sprint("ws://x/rooms/", i/3), "http://x")), raw)
+					config := testutil.MustGet(websocket.NewConfig(fmt.Sprint("ws://x/rooms/", i/3), "http://x"))
+					conn, err := websocket.NewClient(config, raw)
 					connections[i]++
 					for state := last; err == nil && websocket.JSON.Receive(conn, &state) == nil; last = state {
 						if state.Moves < last.Moves || state.Clock < last.Clock {
@@ -103,7 +105,7 @@ func TestRoomsInARollingRestart(t *testing.T) {
 		}
 		for i := range 6 {
 			time.Sleep(4 * time.Second)
-			must(0, c.Stop(i%3))
+			testutil.Must(t, c.Stop(i%3))
 			c.Restart(i % 3)
 		}
 		players.Wait()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -28,7 +29,7 @@ func (c *counters) blockSingleton() { c.runSingleton(func() { <-c.t.Context().Do
 
 func (c *counters) blockRequest() {
 	respond := func(context.Context, mesh.Message) ([]byte, error) { <-c.t.Context().Done(); return nil, nil }
-	must(0, c.Node(0).Mesh().Respond("stuck", respond))
+	testutil.Must(c.t, c.Node(0).Mesh().Respond("stuck", respond))
 	go c.Node(1).Mesh().Request(c.t.Context(), c.Node(0).Mesh().Self(), "stuck", nil)
 	time.Sleep(time.Second)
 }
@@ -72,7 +73,7 @@ func (c *counters) shutDownUnderLoad(timeout time.Duration) {
 	}()
 	time.Sleep(time.Second)
 
-	if err := c.Node(0).Shutdown(within(c.t, timeout)); !errors.Is(err, context.DeadlineExceeded) {
+	if err := c.Node(0).Shutdown(testutil.Within(c.t, timeout)); !errors.Is(err, context.DeadlineExceeded) {
 		c.t.Errorf("got %v; want the context's error", err)
 	}
 	c.Crash(0)
@@ -87,10 +88,13 @@ func TestShutdownThatRunsOutOfTimeReportsAValueThatCantMove(t *testing.T) {
 	for _, singletonTakes := range []time.Duration{0, 700 * time.Millisecond, 3 * time.Second} {
 		numbers, makeNumbers := mapsOf[float64](2, "numbers")
 		withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
-			must(0, numbers[0].Do(c.t.Context(), "k", func(v *float64) error { *v = math.NaN(); return nil }))
+			testutil.Must(c.t, numbers[0].Do(c.t.Context(), "k", func(v *float64) error {
+				*v = math.NaN()
+				return nil
+			}))
 			c.runSingleton(func() { time.Sleep(singletonTakes) })
-			wantError(c.t, c.Node(0).Shutdown(within(c.t, 0)), "1 values … NaN")
-			wantError(c.t, c.Stop(0), "1 values … NaN")
+			testutil.WantErrorText(c.t, c.Node(0).Shutdown(testutil.Within(c.t, 0)), "1 values … NaN")
+			testutil.WantErrorText(c.t, c.Stop(0), "1 values … NaN")
 		}, makeNumbers)
 	}
 }
@@ -102,7 +106,7 @@ func TestShutdownWithoutTimeKeepsThePromptChangesOfASingleton(t *testing.T) {
 			time.Sleep(300 * time.Millisecond)
 			c.expect(0, keys, 1, time.Second)
 		})
-		must(0, c.Node(0).Shutdown(within(c.t, 0)))
+		testutil.Must(c.t, c.Node(0).Shutdown(testutil.Within(c.t, 0)))
 		c.expect(1, keys, 2, time.Second)
 	})
 }
@@ -119,7 +123,8 @@ func TestNodeThatIsCutOffReportsItsLoss(t *testing.T) {
 						c.expect(0, c.keys(0, ""), 1, noRequest)
 						cutOff(c)
 						time.Sleep(ago)
-						wantError(c.t, c.Node(0).Shutdown(within(c.t, 40*time.Second)), "20 values")
+						err := c.Node(0).Shutdown(testutil.Within(c.t, 40*time.Second))
+						testutil.WantErrorText(c.t, err, "20 values")
 					})
 				})
 			}
@@ -137,7 +142,7 @@ func TestLastNodeStopsWithoutAnErrorAfterAnEarlierFailure(t *testing.T) {
 				c.expect(0, c.keys(0, ""), 1, noRequest)
 				fail(c)
 				for _, n := range slices.Backward(c.Running()) {
-					must(0, n.Shutdown(c.t.Context()))
+					testutil.Must(c.t, n.Shutdown(c.t.Context()))
 				}
 			})
 		})
@@ -148,6 +153,6 @@ func TestEmptyNodeThatIsCutOffStopsWithoutAnError(t *testing.T) {
 	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
 		c.Cut(0, 1)
 		time.Sleep(time.Minute)
-		must(0, c.Node(0).Shutdown(c.t.Context()))
+		testutil.Must(c.t, c.Node(0).Shutdown(c.t.Context()))
 	})
 }

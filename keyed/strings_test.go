@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 )
 
@@ -21,9 +21,10 @@ func TestCallersMayReuseTheirKeys(t *testing.T) {
 				succeeded := make(chan bool, callers)
 				var all sync.WaitGroup
 				for i := range callers {
-					ctx := within(c.t, []time.Duration{time.Minute, time.Millisecond, 15 * time.Millisecond}[i%3])
+					timeout := []time.Duration{time.Minute, time.Millisecond, 15 * time.Millisecond}[i%3]
+					ctx := testutil.Within(c.t, timeout)
 					all.Go(func() {
-						texts.Lend("room", func(key string) {
+						testutil.Lend("room", func(key string) {
 							if c.maps[i%2].Do(ctx, key, func(n *int) error { *n++; time.Sleep(time.Millisecond); return nil }) == nil {
 								succeeded <- true
 							}
@@ -50,7 +51,7 @@ func TestLoadKeepsItsKeyAfterTheCallerHasGone(t *testing.T) {
 		return 0, nil
 	}
 	withCounters(t, 1, options, func(c *counters) {
-		texts.Lend("room", func(key string) { _, _ = increment(within(c.t, time.Second), c.maps[0], key) })
+		testutil.Lend("room", func(key string) { _, _ = increment(testutil.Within(c.t, time.Second), c.maps[0], key) })
 		time.Sleep(2 * time.Second)
 		if key := loaded.Load(); key != "room" {
 			c.t.Errorf("Load got the key %q; want room", key)
@@ -61,7 +62,7 @@ func TestLoadKeepsItsKeyAfterTheCallerHasGone(t *testing.T) {
 func TestUncontendedDoAllocatesNothing(t *testing.T) {
 	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
 		ctx, add := c.t.Context(), func(n *int) error { *n++; return nil }
-		if got := testing.AllocsPerRun(1000, func() { must(0, c.maps[0].Do(ctx, "room", add)) }); got > 0 {
+		if got := testing.AllocsPerRun(1000, func() { testutil.Must(c.t, c.maps[0].Do(ctx, "room", add)) }); got > 0 {
 			c.t.Errorf("Do allocates %v times; want 0", got)
 		}
 	})

@@ -9,11 +9,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
-func cpuTime() time.Duration {
+func cpuTime(b *testing.B) time.Duration {
+	b.Helper()
 	var usage syscall.Rusage
-	must(0, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	testutil.Must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
@@ -28,7 +31,7 @@ func BenchmarkChange(b *testing.B) {
 		b.Run(fmt.Sprint("users=", users), func(b *testing.B) {
 			_, online := start(b, 2, 0)
 			entries, order := fill(online[0], "user-", users), rand.Perm(users)
-			marker := must(online[0].Track("lobby", "marker", 0))
+			marker := testutil.MustGet(online[0].Track("lobby", "marker", 0))
 			seen := make(chan struct{})
 			for _, tracker := range online {
 				go func() {
@@ -42,21 +45,21 @@ func BenchmarkChange(b *testing.B) {
 			_, _ = <-seen, <-seen
 			runtime.GC()
 
-			began, changes := cpuTime(), 0
+			began, changes := cpuTime(b), 0
 			for b.Loop() {
 				for range batch {
 					i := order[changes%users]
 					if changes++; changes%2 == 0 {
-						must(0, entries[i].Update(changes))
+						testutil.Must(b, entries[i].Update(changes))
 					} else {
 						entries[i].Untrack()
-						entries[i] = must(online[0].Track("lobby", fmt.Sprint("user-", i), changes))
+						entries[i] = testutil.MustGet(online[0].Track("lobby", fmt.Sprint("user-", i), changes))
 					}
 				}
-				must(0, marker.Update(changes))
+				testutil.Must(b, marker.Update(changes))
 				_, _ = <-seen, <-seen
 			}
-			b.ReportMetric(float64(cpuTime()-began)/float64(changes), "cpu-ns/change")
+			b.ReportMetric(float64(cpuTime(b)-began)/float64(changes), "cpu-ns/change")
 			b.ReportMetric(0, "ns/op")
 		})
 	}

@@ -10,29 +10,23 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/presence"
 )
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
 
 // start starts n nodes with a tracker each. A restart replaces the node's tracker in the slice.
 func start(tb testing.TB, n int, linger time.Duration) (*clustertest.Cluster, []*presence.Tracker[int]) {
 	tb.Helper()
 	trackers := make([]*presence.Tracker[int], n)
 	return clustertest.Start(tb, n, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-		trackers[n.Index] = must(presence.New[int](n.Supervisor, "test", presence.Options{Linger: linger}))
+		trackers[n.Index] = testutil.MustGet(presence.New[int](n.Supervisor, "test", presence.Options{Linger: linger}))
 	}}), trackers
 }
 
 // fill tracks n users in the room "lobby".
 func fill(tracker *presence.Tracker[int], prefix string, n int) (entries []*presence.Tracked[int]) {
 	for i := range n {
-		entries = append(entries, must(tracker.Track("lobby", fmt.Sprint(prefix, i), i)))
+		entries = append(entries, testutil.MustGet(tracker.Track("lobby", fmt.Sprint(prefix, i), i)))
 	}
 	return entries
 }

@@ -14,14 +14,15 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/test/long"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 func TestHowLongEntriesOutlastTheirNode(t *testing.T) {
-	crash, stop := func(c *clustertest.Cluster) { c.Crash(0) }, func(c *clustertest.Cluster) { must(0, c.Stop(0)) }
+	crash, stop := func(c *clustertest.Cluster) {
+		c.Crash(0)
+	}, func(c *clustertest.Cluster) { testutil.Must(t, c.Stop(0)) }
 	refuse := func(c *clustertest.Cluster) { // node 0 stays a member, because node 2 is linked with it
 		hidden.Get(c).Block(ip(0), ip(1), syscall.ECONNREFUSED)
 		hidden.Get(c).Reset(ip(0), ip(1))
@@ -40,7 +41,7 @@ func TestHowLongEntriesOutlastTheirNode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, online := start(t, 3, tt.linger)
-				must(online[0].Track("lobby", "ada", 1))
+				testutil.MustGet(online[0].Track("lobby", "ada", 1))
 				expectAfter(t, time.Second, online[1], "ada 10.0.0.1 1")
 
 				tt.fault(c)
@@ -61,14 +62,14 @@ func TestLinkThatIsSoonBackChangesNoList(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, online := start(t, 2, 0)
 				c.Delay(5 * time.Millisecond)
-				ada := must(online[0].Track("lobby", "ada", 1))
+				ada := testutil.MustGet(online[0].Track("lobby", "ada", 1))
 				left := departures(t, online[1])
 				time.Sleep(time.Minute)
 
 				began, events := time.Now(), c.Node(1).Events(t.Context())
 				hidden.Get(c).Block(ip(0), ip(1), answer)
 				hidden.Get(c).Reset(ip(0), ip(1))
-				must(0, ada.Update(2))
+				testutil.Must(t, ada.Update(2))
 				time.Sleep(outage)
 				c.Heal()
 				for e := range events {
@@ -93,18 +94,18 @@ func TestLingerHidesAReconnection(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, online := start(t, 4, linger)
 			left := departures(t, online[3])
-			ada := must(online[0].Track("lobby", "ada", 0))
+			ada := testutil.MustGet(online[0].Track("lobby", "ada", 0))
 			time.Sleep(time.Second)
 
 			ada.Untrack()
 			c.Restart(0)
 			time.Sleep(4 * time.Second)
-			must(online[1].Track("lobby", "ada", 1))
+			testutil.MustGet(online[1].Track("lobby", "ada", 1))
 			time.Sleep(time.Minute)
 
 			c.Crash(1)
 			time.Sleep(4 * time.Second)
-			must(online[2].Track("lobby", "ada", 2))
+			testutil.MustGet(online[2].Track("lobby", "ada", 2))
 			expectAfter(t, time.Minute, online[3], "ada 10.0.0.3 2")
 			if left.Load() != want {
 				t.Errorf("with a Linger of %s, ada has left %d times; want %d", linger, left.Load(), want)
@@ -116,7 +117,7 @@ func TestLingerHidesAReconnection(t *testing.T) {
 func TestTwoInstancesAtOneAddressDontMix(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, online := start(t, 2, time.Minute)
-		must(online[0].Track("lobby", "ada", 7))
+		testutil.MustGet(online[0].Track("lobby", "ada", 7))
 		time.Sleep(time.Second)
 		c.Crash(0)
 		c.Restart(0)
@@ -129,14 +130,14 @@ func TestTwoInstancesAtOneAddressDontMix(t *testing.T) {
 func TestMissedEventsAndANewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, online := start(t, 3, 0)
-		ada := must(online[0].Track("lobby", "ada", 1))
-		must(online[1].Track("lobby", "bob", 1))
+		ada := testutil.MustGet(online[0].Track("lobby", "ada", 1))
+		testutil.MustGet(online[1].Track("lobby", "bob", 1))
 		time.Sleep(time.Second)
 
 		link := cluster.Event{Node: c.Node(0).Mesh().Self(), Instance: c.Node(0).Members().Self().Instance}
 		own := cluster.Event{Node: "10.0.0.9:1", OwnConnection: true}
 		online[2].Observe(cluster.Event{Kind: cluster.CurrentLinks, Links: []cluster.Event{link, own}})
-		must(0, ada.Update(2))
+		testutil.Must(t, ada.Update(2))
 		expectAfter(t, 3*time.Second, online[2], "ada 10.0.0.1 2")
 		if peers := online[2].Sizes().Peers; peers != 1 {
 			t.Errorf("the tracker has %d peers; want 1", peers)
@@ -157,7 +158,7 @@ func TestMissedEventsAndANewAddress(t *testing.T) {
 func TestStuckReadersCostNoMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, online := start(t, 2, 0)
-		must(online[0].Track("lobby", "ada", 0))
+		testutil.MustGet(online[0].Track("lobby", "ada", 0))
 		ghosts := fill(online[0], "ghost", 99)
 		left := departures(t, online[1])
 		go func() {
@@ -172,7 +173,7 @@ func TestStuckReadersCostNoMemory(t *testing.T) {
 			e.Untrack()
 		}
 		for i := range 10_000 {
-			must(online[0].Track("lobby", fmt.Sprint(i), i)).Untrack()
+			testutil.MustGet(online[0].Track("lobby", fmt.Sprint(i), i)).Untrack()
 		}
 		if sizes := online[0].Sizes(); sizes.Lines > 4000 || sizes.Unread > 100 {
 			t.Errorf("the tracker holds %+v", sizes)
@@ -188,7 +189,7 @@ func TestStuckReadersCostNoMemory(t *testing.T) {
 }
 
 func TestStopIsNotDelayed(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for name, fault := range map[string]func(*clustertest.Cluster){
 		"distant":     func(c *clustertest.Cluster) { c.Delay(50 * time.Millisecond) },
 		"silent peer": func(c *clustertest.Cluster) { c.PowerOff(2) },
@@ -225,14 +226,15 @@ func TestStopIsNotDelayed(t *testing.T) {
 func TestValueOfAnotherRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 3, clustertest.Options{})
-		ada := must(must(presence.New[any](c.Node(0).Supervisor, "test", presence.Options{})).Track("lobby", "ada", "text"))
+		tracker := testutil.MustGet(presence.New[any](c.Node(0).Supervisor, "test", presence.Options{}))
+		ada := testutil.MustGet(tracker.Track("lobby", "ada", "text"))
 		time.Sleep(time.Minute)
-		numbers := must(presence.New[int](c.Node(1).Supervisor, "test", presence.Options{}))
-		panics := must(presence.New[fragile](c.Node(2).Supervisor, "test", presence.Options{}))
+		numbers := testutil.MustGet(presence.New[int](c.Node(1).Supervisor, "test", presence.Options{}))
+		panics := testutil.MustGet(presence.New[fragile](c.Node(2).Supervisor, "test", presence.Options{}))
 		expectAfter(t, time.Second, numbers, "ada 10.0.0.1 error")
 		expectAfter(t, 0, panics, "ada 10.0.0.1 error")
 
-		must(0, ada.Update(7))
+		testutil.Must(t, ada.Update(7))
 		expectAfter(t, time.Second, numbers, "ada 10.0.0.1 7")
 	})
 }
@@ -242,16 +244,17 @@ func TestSmallMaxMessageBlocksNothing(t *testing.T) {
 	for maxMessage, want := range map[int]string{1000: "error", 8 << 10: large} {
 		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{MaxMessage: maxMessage}})
-			from := must(presence.New[string](c.Node(0).Supervisor, "test", presence.Options{}))
-			to := must(presence.New[string](c.Node(1).Supervisor, "test", presence.Options{}))
-			ada, bob := must(from.Track("lobby", "ada", large)), must(from.Track("lobby", "bob", large))
-			must(from.Track("lobby", "cyd", large[:600]))
+			from := testutil.MustGet(presence.New[string](c.Node(0).Supervisor, "test", presence.Options{}))
+			to := testutil.MustGet(presence.New[string](c.Node(1).Supervisor, "test", presence.Options{}))
+			ada := testutil.MustGet(from.Track("lobby", "ada", large))
+			bob := testutil.MustGet(from.Track("lobby", "bob", large))
+			testutil.MustGet(from.Track("lobby", "cyd", large[:600]))
 			expectAfter(t, time.Second, to, "ada 10.0.0.1 "+want, "bob 10.0.0.1 "+want, "cyd 10.0.0.1 "+large[:600])
 			if err := to.Get("lobby", "ada")[0].Err; err != nil && !errors.Is(err, mesh.ErrTooLarge) {
 				t.Errorf("the entry's error is %v", err)
 			}
 
-			must(0, ada.Update("small"))
+			testutil.Must(t, ada.Update("small"))
 			bob.Untrack()
 			expectAfter(t, time.Second, to, "ada 10.0.0.1 small", "cyd 10.0.0.1 "+large[:600])
 		})
@@ -262,26 +265,27 @@ func TestSmallMaxMessageBlocksNothing(t *testing.T) {
 func TestEscapedNamesCostNoValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{MaxMessage: 8 << 10}})
-		from := must(presence.New[string](c.Node(0).Supervisor, "test", presence.Options{}))
-		to := must(presence.New[string](c.Node(1).Supervisor, "test", presence.Options{}))
+		from := testutil.MustGet(presence.New[string](c.Node(0).Supervisor, "test", presence.Options{}))
+		to := testutil.MustGet(presence.New[string](c.Node(1).Supervisor, "test", presence.Options{}))
 		name, large := strings.Repeat("<", 255), strings.Repeat("x", 4094)
 		for range 30 {
-			must(from.Track(name, name, ""))
+			testutil.MustGet(from.Track(name, name, ""))
 		}
-		must(from.Track("lobby", name, large))
+		testutil.MustGet(from.Track("lobby", name, large))
 		expectAfter(t, time.Second, to, name+" 10.0.0.1 "+large)
 	})
 }
 
 func TestFailingPeerIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log texts.Buffer
+		var log testutil.Buffer
 		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 		c := clustertest.Start(t, 4, clustertest.Options{
 			Mesh: mesh.Config{Logger: logger},
 			Setup: func(_ context.Context, n *clustertest.Node) {
 				if n.Index < 2 { // node 2 has no tracker, and node 3 gets a broken one
-					must(must(presence.New[int](n.Supervisor, "test", presence.Options{Linger: time.Minute})).Track("lobby", "ada", 1))
+					tracker := testutil.MustGet(presence.New[int](n.Supervisor, "test", presence.Options{Linger: time.Minute}))
+					testutil.MustGet(tracker.Track("lobby", "ada", 1))
 				}
 			},
 		})
@@ -293,13 +297,14 @@ func TestFailingPeerIsLoggedOnce(t *testing.T) {
 			t.Fatalf("a rollout has logged:\n%s", &log)
 		}
 
-		must(0, c.Stop(1))
-		must(0, c.Node(3).Mesh().Respond("$presence/test", func(context.Context, mesh.Message) ([]byte, error) {
+		testutil.Must(t, c.Stop(1))
+		testutil.Must(t, c.Node(3).Mesh().Respond("$presence/test", func(context.Context, mesh.Message) ([]byte, error) {
 			return nil, errors.New("out of order")
 		}))
 		c.Restart(0)
 		time.Sleep(15 * time.Minute)
-		if got := log.String(); strings.Count(got, "presence") != 1 || !texts.Has(got, "presence/test … node=10.0.0.4 … out of order") {
+		got := log.String()
+		if strings.Count(got, "presence") != 1 || !testutil.Has(got, "presence/test … node=10.0.0.4 … out of order") {
 			t.Errorf("want one warning about node 3, but the log is:\n%s", got)
 		}
 	})
@@ -312,7 +317,7 @@ func FuzzMessages(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data string) {
 		synctest.Test(t, func(t *testing.T) {
 			c, online := start(t, 1, 0)
-			must(online[0].Track("lobby", "own", 1))
+			testutil.MustGet(online[0].Track("lobby", "own", 1))
 			m := c.Node(0).Mesh()
 			_, err := m.Request(t.Context(), m.Self(), "$presence/test",
 				[]byte(strings.ReplaceAll(data, "SELF", c.Node(0).Members().Self().Instance)))
@@ -320,7 +325,9 @@ func FuzzMessages(f *testing.F) {
 				t.Error(err)
 			}
 
-			must(0, m.Respond("$presence/test", func(context.Context, mesh.Message) ([]byte, error) { return []byte(data), nil }))
+			testutil.Must(t, m.Respond("$presence/test", func(context.Context, mesh.Message) ([]byte, error) {
+				return []byte(data), nil
+			}))
 			_ = online[0].Fetch(t.Context(), m.Self())
 			if len(online[0].Get("lobby", "own")) == 0 {
 				t.Error("a peer has removed this node's entry")

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,7 +16,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -35,9 +34,9 @@ func TestRandomStories(t *testing.T) {
 	switch {
 	case *seeds > 0:
 		n = *seeds
-	case os.Getenv("CLUSTER_FULL") != "":
+	case testutil.Full():
 		n = 1000
-	case long.Enabled():
+	case testutil.Long():
 		n = 20
 	}
 	for seed := *firstSeed; seed < *firstSeed+n; seed++ {
@@ -151,7 +150,7 @@ func (s *story) chapter() {
 }
 
 func (s *story) newTracker(n *instance) {
-	n.tracker = must(presence.New[int](n.Supervisor, "test", presence.Options{Linger: s.linger}))
+	n.tracker = testutil.MustGet(presence.New[int](n.Supervisor, "test", presence.Options{Linger: s.linger}))
 	s.watch(n)
 }
 
@@ -237,11 +236,11 @@ func (s *story) churn(n *instance) {
 		switch i := s.IntN(len(n.entries) + 1); {
 		case i == len(n.entries) || len(n.entries) < 60 && s.IntN(2) == 0:
 			e := &entry{room: pick(s, s.rooms...), user: fmt.Sprint("u", s.IntN(25)), value: s.lastValue}
-			e.Tracked = must(n.tracker.Track(e.room, e.user, e.value))
+			e.Tracked = testutil.MustGet(n.tracker.Track(e.room, e.user, e.value))
 			n.entries = append(n.entries, e)
 		case s.IntN(4) == 0:
 			n.entries[i].value = s.lastValue
-			must(0, n.entries[i].Update(s.lastValue))
+			testutil.Must(s, n.entries[i].Update(s.lastValue))
 		default:
 			n.entries[i].Untrack()
 			n.entries = slices.Delete(n.entries, i, i+1)

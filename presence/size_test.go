@@ -2,35 +2,26 @@ package presence_test
 
 import (
 	"fmt"
-	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
-func liveHeap() int {
-	var stats runtime.MemStats
-	runtime.GC()
-	runtime.GC() // the second run empties the pools
-	runtime.ReadMemStats(&stats)
-	return int(stats.HeapAlloc)
-}
-
 func TestNewNodeLearnsManyEntries(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	const entries = 100_000
 	for rooms, limit := range map[int]int{1: 200, entries: 600} {
 		synctest.Test(t, func(t *testing.T) {
 			c, online := start(t, 2, 0)
-			must(0, c.Stop(1))
+			testutil.Must(t, c.Stop(1))
 			c.Delay(25 * time.Millisecond)
 			for i := range entries {
-				must(online[0].Track(fmt.Sprint("room-", i%rooms), fmt.Sprint("user-", i), i))
+				testutil.MustGet(online[0].Track(fmt.Sprint("room-", i%rooms), fmt.Sprint("user-", i), i))
 			}
 
-			before, began := liveHeap(), time.Now()
+			before, began := testutil.LiveHeap(), time.Now()
 			c.Restart(1)
 			for online[1].Count(fmt.Sprint("room-", rooms-1)) < entries/rooms { // the last entry is in that room
 				if time.Sleep(10 * time.Millisecond); time.Since(began) > 10*time.Second {
@@ -38,7 +29,7 @@ func TestNewNodeLearnsManyEntries(t *testing.T) {
 				}
 			}
 
-			each := (liveHeap() - before) / entries
+			each := (testutil.LiveHeap() - before) / entries
 			t.Logf("in %d rooms, with a round trip of 50 ms, it took %s; a copied entry takes %d bytes", rooms, time.Since(began), each)
 			if each > limit {
 				t.Errorf("want at most %d bytes", limit)

@@ -15,26 +15,12 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
 
 // A node is a mesh whose members the test decides.
 type node struct {
@@ -64,7 +50,7 @@ func pair(t *testing.T, config mesh.Config) (a, b *node) {
 	net := testnet.NewNetwork(t)
 	a, b = &node{host: net.Boot("10.0.0.1")}, &node{host: net.Boot("10.0.0.2")}
 	a.mesh, b.mesh = a.host.Listen(config), b.host.Listen(config)
-	must(t, a.mesh.Connect(t.Context(), b.mesh.Self()))
+	testutil.Must(t, a.mesh.Connect(t.Context(), b.mesh.Self()))
 	synctest.Wait()
 	a.sees(b)
 	b.sees(b)
@@ -87,7 +73,7 @@ func TestCall(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			a, b := pair(t, mesh.Config{})
 			method := rpc.Method[string, string]{Name: "m", Codec: codec}
-			must(t, method.Serve(b, func(ctx context.Context, in string) (string, error) {
+			testutil.Must(t, method.Serve(b, func(ctx context.Context, in string) (string, error) {
 				r := rpc.Incoming(ctx)
 				return fmt.Sprintln(in, r.From, r.Header["k"], string(r.Data)), nil
 			}))
@@ -97,7 +83,7 @@ func TestCall(t *testing.T) {
 				t.Errorf("got %q, %v; want %q", got, err, want)
 			}
 
-			must(t, method.Serve(b, nil))
+			testutil.Must(t, method.Serve(b, nil))
 			if _, err := method.Call(t.Context(), a, b.mesh.Self(), ""); !errors.Is(err, mesh.ErrNoHandler) {
 				t.Errorf("without a function: %v", err)
 			}
@@ -111,13 +97,13 @@ func TestCodecGetsAPointerTypeAsItIs(t *testing.T) {
 		a, b := pair(t, mesh.Config{})
 		echo := func(_ context.Context, in *string) (*string, error) { return in, nil }
 		method := rpc.Method[*string, *string]{Name: "m", Codec: rawCodec{}}
-		must(t, method.Serve(b, echo))
+		testutil.Must(t, method.Serve(b, echo))
 		if got, err := method.CallOwner(t.Context(), a, "key", new("in")); err != nil || *got != "in" {
 			t.Errorf("got %v, %v; want the request", got, err)
 		}
 
 		method.Codec = nil
-		must(t, method.Serve(b, echo))
+		testutil.Must(t, method.Serve(b, echo))
 		if got, err := method.CallOwner(t.Context(), a, "key", nil); err != nil || got != nil {
 			t.Errorf("as JSON, nil became %v, %v", got, err)
 		}
@@ -135,13 +121,13 @@ func TestOwnersThatDoNotServeAreReported(t *testing.T) {
 		"short deadline": {time.Hour, 100 * time.Millisecond, 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var log texts.Buffer
+			var log testutil.Buffer
 			a := clustertest.Start(t, 1, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}}).Node(0)
 			method := rpc.Method[int, string]{Name: "new"}
 			defer time.AfterFunc(tt.servedAfter, func() { _ = method.Serve(a, answer("a")) }).Stop()
 
 			for range 3 {
-				_, err := method.CallOwner(within(t, tt.deadline), a, "key", 0)
+				_, err := method.CallOwner(testutil.Within(t, tt.deadline), a, "key", 0)
 				advised := errors.Is(err, mesh.ErrNoHandler) && strings.Contains(err.Error(), "Method.Role")
 				if advised != (tt.servedAfter > tt.deadline) {
 					t.Errorf("%s: got %v", name, err)
@@ -160,7 +146,7 @@ func TestRepeatedCallSurvivesALossOfPower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		method := rpc.Method[int, string]{Name: "m"}
 		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-			must(t, method.Serve(n, answer("ok")))
+			testutil.Must(t, method.Serve(n, answer("ok")))
 		}})
 		c.PowerOff(2)
 
@@ -168,7 +154,7 @@ func TestRepeatedCallSurvivesALossOfPower(t *testing.T) {
 		var repeats atomic.Int64
 		for key := range 20 {
 			callers.Go(func() {
-				ctx := within(t, 30*time.Second)
+				ctx := testutil.Within(t, 30*time.Second)
 				_, err := method.CallOwner(ctx, c.Node(0), strconv.Itoa(key), 0)
 				for errors.Is(err, mesh.ErrDown) && ctx.Err() == nil {
 					repeats.Add(1)
@@ -193,8 +179,10 @@ func TestANewFieldFailsNoCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		oldNode, newNode := pair(t, mesh.Config{})
 		oldMethod, newMethod := rpc.Method[before, before]{Name: "m"}, rpc.Method[after, after]{Name: "m"}
-		must(t, oldMethod.Serve(oldNode, func(_ context.Context, in before) (before, error) { return in, nil }))
-		must(t, newMethod.Serve(newNode, func(_ context.Context, in after) (after, error) {
+		testutil.Must(t, oldMethod.Serve(oldNode, func(_ context.Context, in before) (before, error) {
+			return in, nil
+		}))
+		testutil.Must(t, newMethod.Serve(newNode, func(_ context.Context, in after) (after, error) {
 			return after{Count: in.Count + in.Discount, Discount: 5}, nil
 		}))
 
@@ -213,7 +201,7 @@ func TestValuesThatDoNotFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, mesh.Config{})
 		calls := 0
-		must(t, rpc.Method[int, any]{Name: "m"}.Serve(b, func(_ context.Context, in int) (any, error) {
+		testutil.Must(t, rpc.Method[int, any]{Name: "m"}.Serve(b, func(_ context.Context, in int) (any, error) {
 			calls++
 			return []any{"text", make(chan int)}[in], nil
 		}))
@@ -247,17 +235,17 @@ func TestCallOwnerRepeatsUntilTheOwnerTakesIt(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a, b := pair(t, mesh.Config{})
-			must(t, errors.Join(method.Serve(a, answer("a")), method.Serve(b, answer("b"))))
+			testutil.Must(t, errors.Join(method.Serve(a, answer("a")), method.Serve(b, answer("b"))))
 			spoil(a, b)
 			synctest.Wait()
 
-			_, err := method.CallOwner(within(t, time.Minute), a, "", 0)
+			_, err := method.CallOwner(testutil.Within(t, time.Minute), a, "", 0)
 			if !errors.Is(err, want) || !errors.Is(err, context.DeadlineExceeded) || !mesh.NotHandled(err) {
 				t.Errorf("got %v, want %v at the deadline", err, want)
 			}
 
 			time.AfterFunc(time.Minute, func() { a.sees(a) })
-			if got, err := method.CallOwner(within(t, 61*time.Second), a, "", 0); got != "a" {
+			if got, err := method.CallOwner(testutil.Within(t, 61*time.Second), a, "", 0); got != "a" {
 				t.Errorf("after %v: got %q, %v; want the new owner's answer", want, got, err)
 			}
 		})
@@ -289,13 +277,13 @@ func TestCallOwnerNeverRunsTwice(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			a, b := pair(t, mesh.Config{})
 			var calls atomic.Int64
-			must(t, inner.Serve(a, answer("a")))
-			must(t, method.Serve(b, func(ctx context.Context, _ int) (string, error) {
+			testutil.Must(t, inner.Serve(a, answer("a")))
+			testutil.Must(t, method.Serve(b, func(ctx context.Context, _ int) (string, error) {
 				calls.Add(1)
 				return "", tt.do(ctx, a, b)
 			}))
 
-			_, err := method.CallOwner(within(t, time.Minute), a, "key", 0)
+			_, err := method.CallOwner(testutil.Within(t, time.Minute), a, "key", 0)
 			if err == nil || tt.want != nil && !errors.Is(err, tt.want) || mesh.NotHandled(err) || calls.Load() != 1 {
 				t.Errorf("%s: got %v after %d calls, want %v after one", name, err, calls.Load(), tt.want)
 			}
@@ -311,11 +299,11 @@ func TestOwnerAmongARole(t *testing.T) {
 
 		for role, want := range map[string]string{"": "map[a:true b:true]", "worker": "map[b:true]"} {
 			method := rpc.Method[int, string]{Name: "m", Role: role}
-			must(t, errors.Join(method.Serve(a, answer("a")), method.Serve(b, answer("b"))))
+			testutil.Must(t, errors.Join(method.Serve(a, answer("a")), method.Serve(b, answer("b"))))
 			owners := map[string]bool{}
 			for key := range 50 {
-				owner, err := method.CallOwner(within(t, time.Second), a, strconv.Itoa(key), 0)
-				must(t, err)
+				owner, err := method.CallOwner(testutil.Within(t, time.Second), a, strconv.Itoa(key), 0)
+				testutil.Must(t, err)
 				owners[owner] = true
 			}
 			if fmt.Sprint(owners) != want {
@@ -323,7 +311,8 @@ func TestOwnerAmongARole(t *testing.T) {
 			}
 		}
 
-		_, err := rpc.Method[int, string]{Name: "m", Role: "wroker"}.CallOwner(within(t, time.Second), a, "key", 0)
+		misspelled := rpc.Method[int, string]{Name: "m", Role: "wroker"}
+		_, err := misspelled.CallOwner(testutil.Within(t, time.Second), a, "key", 0)
 		if !errors.Is(err, cluster.ErrNoOwner) || !strings.Contains(err.Error(), "wroker") {
 			t.Errorf("got %v, want ErrNoOwner with the role", err)
 		}
@@ -340,7 +329,7 @@ func TestForwardingUnderABurst(t *testing.T) {
 		for from, to := range map[*node]*node{a: b, b: a} {
 			self := &node{mesh: from.mesh}
 			self.sees(self)
-			must(t, method.Serve(self, func(ctx context.Context, forward bool) (string, error) {
+			testutil.Must(t, method.Serve(self, func(ctx context.Context, forward bool) (string, error) {
 				time.Sleep(time.Millisecond)
 				if forward {
 					return method.CallOwner(ctx, from, "key", false)
@@ -350,7 +339,8 @@ func TestForwardingUnderABurst(t *testing.T) {
 			for range 100 {
 				callers.Go(func() {
 					time.Sleep(time.Millisecond)
-					if _, err := method.Call(within(t, 3*time.Second), from, to.mesh.Self(), true); err != nil {
+					_, err := method.Call(testutil.Within(t, 3*time.Second), from, to.mesh.Self(), true)
+					if err != nil {
 						t.Error(err)
 					}
 				})
@@ -365,7 +355,10 @@ func TestRolloutFailsNoCall(t *testing.T) {
 		method := rpc.Method[int, string]{Name: "m"}
 		var handled atomic.Int64
 		c := clustertest.Start(t, 4, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-			must(t, method.Serve(n, func(context.Context, int) (string, error) { handled.Add(1); return "", nil }))
+			testutil.Must(t, method.Serve(n, func(context.Context, int) (string, error) {
+				handled.Add(1)
+				return "", nil
+			}))
 		}})
 		c.Delay(5 * time.Millisecond)
 
@@ -374,7 +367,8 @@ func TestRolloutFailsNoCall(t *testing.T) {
 		for i := range calls {
 			callers.Go(func() {
 				time.Sleep(time.Duration(i) * 2 * time.Millisecond)
-				if _, err := method.CallOwner(within(t, 5*time.Second), c.Node(0), strconv.Itoa(i), 0); err != nil {
+				_, err := method.CallOwner(testutil.Within(t, 5*time.Second), c.Node(0), strconv.Itoa(i), 0)
+				if err != nil {
 					t.Error(err)
 				}
 			})
@@ -414,10 +408,10 @@ func TestAnOwnerPassesItsHeadersOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, mesh.Config{})
 		method := rpc.Method[int, map[string]string]{Name: "m"}
-		must(t, method.Serve(a, func(ctx context.Context, _ int) (map[string]string, error) {
+		testutil.Must(t, method.Serve(a, func(ctx context.Context, _ int) (map[string]string, error) {
 			return rpc.Incoming(ctx).Header, nil
 		}))
-		must(t, method.Serve(b, func(ctx context.Context, in int) (map[string]string, error) {
+		testutil.Must(t, method.Serve(b, func(ctx context.Context, in int) (map[string]string, error) {
 			var headers []mesh.SendOption
 			for name, value := range rpc.Incoming(ctx).Header {
 				headers = append(headers, mesh.WithHeader(name, value))
@@ -437,7 +431,7 @@ func TestCallOwnerLeavesTheOptionsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t, mesh.Config{})
 		method := rpc.Method[int, bool]{Name: "m"}
-		must(t, method.Serve(b, func(ctx context.Context, _ int) (bool, error) {
+		testutil.Must(t, method.Serve(b, func(ctx context.Context, _ int) (bool, error) {
 			return rpc.Incoming(ctx).Header != nil, nil
 		}))
 

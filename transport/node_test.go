@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -63,7 +63,7 @@ func TestParseNode(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := transport.ParseNodeWithPort(tt.in, tt.port)
 			if tt.wantErr != "" {
-				if err == nil || !texts.Has(err.Error(), tt.wantErr) {
+				if err == nil || !testutil.Has(err.Error(), tt.wantErr) {
 					t.Fatalf("ParseNodeWithPort(%q, %d) = %q, %v; want an error with %q", tt.in, tt.port, got, err, tt.wantErr)
 				}
 				return

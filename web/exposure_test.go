@@ -15,7 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -48,7 +48,7 @@ func TestErrorsOfDiscoveryLackTheSecretsOfURLs(t *testing.T) {
 			fmt.Errorf("listing: %w", &url.Error{Op: "Get", URL: `https://hidden@first/hosts?token="hidden"`, Err: io.EOF}))
 		source := cluster.Poll(time.Second, func(context.Context, cluster.Node) ([]cluster.Node, error) { return nil, failure })
 
-		var log texts.Buffer
+		var log testutil.Buffer
 		sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: source}},
 			cluster.WithMesh(clustertest.NewNetwork(t).Host("10.0.0.1", mesh.Config{})),
 			cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -63,7 +63,8 @@ func TestErrorsOfDiscoveryLackTheSecretsOfURLs(t *testing.T) {
 		for where, text := range map[string]string{
 			"the log": log.String(), "status.json": get(h, "/status.json").Body.String(), "readyz": get(h, "/readyz").Body.String(),
 		} {
-			if strings.Contains(text, "hidden") || where != "readyz" && !texts.Has(text, "http://second/ … https://first/hosts") {
+			if strings.Contains(text, "hidden") ||
+				where != "readyz" && !testutil.Has(text, "http://second/ … https://first/hosts") {
 				t.Errorf("%s has %s; want both URLs without user and query", where, text)
 			}
 		}
@@ -130,7 +131,7 @@ func failedGet(t *testing.T, broken string) error {
 // shownBy returns a node's log and status after a minute. Unless singletonErr is nil, a singleton fails with it.
 func shownBy(t *testing.T, topology cluster.Topology, singletonErr error) string {
 	t.Helper()
-	var log texts.Buffer
+	var log testutil.Buffer
 	sup, err := cluster.Start([]cluster.Topology{topology},
 		cluster.WithMesh(clustertest.NewNetwork(t).Host("10.0.0.1", mesh.Config{})),
 		cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
@@ -154,7 +155,7 @@ func TestRouteRefusesALongURL(t *testing.T) {
 			s.expect(s.get(entry, s.room(0)+"?"+strings.Repeat("%", 120<<10)), http.StatusOK, "0")
 
 			got := s.get(entry, s.room(0)+"?"+strings.Repeat("%", 128<<10))
-			if got.code != http.StatusRequestURITooLong || !texts.Has(got.body, "URL … 128 KiB") {
+			if got.code != http.StatusRequestURITooLong || !testutil.Has(got.body, "URL … 128 KiB") {
 				t.Errorf("node %d: got %d %s; want 414 and the limit", entry, got.code, got.body)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -41,7 +41,7 @@ func TestRequestsThatTimeOutInAnOutageAreFailures(t *testing.T) {
 					}
 					time.Sleep(20 * time.Second)
 					failed, log := s.Node(0).Status().Routes[0].Failed, s.log.String()
-					if failed != requests || !texts.Has(log, "status=503 error= … "+tt.logged) {
+					if failed != requests || !testutil.Has(log, "status=503 error= … "+tt.logged) {
 						t.Errorf("got %d failures; want %d, and a warning with %s:\n%s", failed, requests, tt.logged, log)
 					}
 				})

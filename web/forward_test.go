@@ -16,7 +16,7 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -349,7 +349,7 @@ func TestStalledRequestsDelayNoOther(t *testing.T) {
 func TestColdBurstTakesFewRoundTrips(t *testing.T) {
 	const roundTrip = 10 * time.Millisecond
 	requests := 150
-	if long.Enabled() {
+	if testutil.Long() {
 		requests = 1000
 	}
 	eachProtocol(t, func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/static"
@@ -55,8 +56,8 @@ func TestMemberWithoutRoutesOwnsNoneOfTheirKeys(t *testing.T) {
 
 func TestServeAddsItsRoleToARunningSupervisor(t *testing.T) {
 	s := newService(t)
-	s.must(s.sup.Start())
-	s.must(s.peer.WaitMembers(t.Context(), 2))
+	testutil.Must(s, s.sup.Start())
+	testutil.Must(s, s.peer.WaitMembers(t.Context(), 2))
 
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	go func() { s.result <- web.Serve(ctx, s.sup, s.server, web.Options{Routes: rooms()}) }()
@@ -65,9 +66,9 @@ func TestServeAddsItsRoleToARunningSupervisor(t *testing.T) {
 			break
 		}
 	}
-	s.must(ctx.Err())
+	testutil.Must(s, ctx.Err())
 	cancel()
-	s.must(<-s.result)
+	testutil.Must(s, <-s.result)
 }
 
 func TestRoleIsReservedAndNeedsRoom(t *testing.T) {

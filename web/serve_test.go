@@ -13,6 +13,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -35,26 +36,21 @@ func newService(t *testing.T) *service {
 	t.Helper()
 	c := clustertest.Start(t, 1, clustertest.Options{})
 	s := &service{T: t, peer: c.Node(0).Supervisor, mux: http.NewServeMux(), result: make(chan error, 1)}
-	s.must(s.peer.Mesh().Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }))
+	testutil.Must(s, s.peer.Mesh().Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) {
+		return m.Data, nil
+	}))
 
 	var err error
 	config := hidden.Get(c).Boot("10.0.0.2").Config(mesh.Config{})
 	s.sup, err = cluster.New([]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: []string{"10.0.0.1"}}}},
 		cluster.WithMesh(config), cluster.WithLogger(config.Logger))
-	s.must(err)
+	testutil.Must(s, err)
 
 	s.mux.Handle("/readyz", web.Handler(s.sup))
 	s.server = &http.Server{Addr: "127.0.0.1:0", Handler: s.mux, ReadHeaderTimeout: time.Minute}
 	s.client, s.url = &http.Client{Transport: &http.Transport{}}, "http://"
 	t.Cleanup(func() { s.client.CloseIdleConnections() })
 	return s
-}
-
-func (s *service) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
 }
 
 // serve returns once the peer sees the node ready.
@@ -64,8 +60,8 @@ func (s *service) serve(ctx context.Context, delay time.Duration) {
 	s.server.BaseContext = func(l net.Listener) context.Context { addr <- l.Addr(); return context.Background() }
 	go func() { s.result <- web.Serve(ctx, s.sup, s.server, web.Options{Delay: delay}) }()
 	s.url += (<-addr).String()
-	s.must(s.peer.WaitMembers(s.Context(), 2))
-	s.must(s.sup.WaitReady(s.Context()))
+	testutil.Must(s, s.peer.WaitMembers(s.Context(), 2))
+	testutil.Must(s, s.sup.WaitReady(s.Context()))
 }
 
 func (s *service) expect(path string, code int, closes bool) {
@@ -123,20 +119,20 @@ func TestServeStopsInOrder(t *testing.T) {
 		t.Errorf("the server was shut down after %s; want %s", took, delay)
 	}
 
-	s.must(<-s.result)
+	testutil.Must(s, <-s.result)
 	s.expectStopped()
 }
 
 func TestServeEndsWithEitherPart(t *testing.T) {
 	for name, stop := range map[string]func(*service){
 		"the supervisor": func(s *service) { s.sup.Stop() },
-		"the server":     func(s *service) { s.must(s.server.Close()) },
+		"the server":     func(s *service) { testutil.Must(s, s.server.Close()) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newService(t)
 			s.serve(t.Context(), time.Hour)
 			stop(s)
-			s.must(<-s.result)
+			testutil.Must(s, <-s.result)
 			s.expectStopped()
 		})
 	}
@@ -151,7 +147,7 @@ func TestServeWithTLS(t *testing.T) {
 	s.serve(t.Context(), 0)
 	s.expect("/readyz", http.StatusOK, false)
 	s.sup.Stop()
-	s.must(<-s.result)
+	testutil.Must(s, <-s.result)
 }
 
 func TestServeWithAPortInUse(t *testing.T) {

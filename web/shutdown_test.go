@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -77,7 +77,7 @@ func TestSecondServeFailsAndStopsTheNode(t *testing.T) {
 
 	second := web.Serve(t.Context(), s.sup, &http.Server{Addr: "127.0.0.1:0"}, web.Options{})
 	for _, err := range []error{second, <-s.result} {
-		if err == nil || !texts.Has(err.Error(), "twice … admin port … ListenAndServe") {
+		if err == nil || !testutil.Has(err.Error(), "twice … admin port … ListenAndServe") {
 			t.Errorf("got %v; want both calls to say how to serve an admin port", err)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
@@ -39,7 +39,7 @@ func TestPageDoesNotCallEveryFailedDialUnreachable(t *testing.T) {
 }
 
 func TestMain(m *testing.M) {
-	testenv.Clear()
+	testutil.ClearEnv()
 	goleak.VerifyTestMain(m)
 }
 

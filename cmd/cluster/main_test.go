@@ -24,15 +24,14 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 func TestMain(m *testing.M) {
-	testenv.Clear()
+	testutil.ClearEnv()
 	goleak.VerifyTestMain(m)
 }
 
@@ -63,7 +62,7 @@ func start(t *testing.T, config mesh.Config, others ...string) string {
 	return listener.Addr().String()
 }
 
-// expect runs a command line and checks its exit status and what it prints; see [texts.Has].
+// expect runs a command line and checks its exit status and what it prints; see [testutil.Has].
 func expect(t *testing.T, status int, args []string, want ...string) {
 	t.Helper()
 	var printed bytes.Buffer
@@ -71,7 +70,7 @@ func expect(t *testing.T, status int, args []string, want ...string) {
 		t.Errorf("cluster %s: exit status %d; want %d", strings.Join(args, " "), got, status)
 	}
 	for _, text := range want {
-		if !texts.Has(printed.String(), text) {
+		if !testutil.Has(printed.String(), text) {
 			t.Errorf("cluster %s printed\n%s\nwant %q", strings.Join(args, " "), printed.String(), text)
 		}
 	}
@@ -89,7 +88,7 @@ func TestDoctor(t *testing.T) {
 	web := other.Listener.Addr().String()
 	wrongSecret, wrongName := inside.Advice(contract.ErrWrongSecret), inside.Advice(&contract.RefusedError{Code: contract.CodeCluster})
 
-	type says = map[string]string // for some of the checks, what their texts have; see texts.Has
+	type says = map[string]string // for some of the checks, what their texts have; see testutil.Has
 	for _, tt := range []struct {
 		name, secret, cluster, url string
 		problems                   []string
@@ -167,7 +166,7 @@ func TestDoctor(t *testing.T) {
 			checks := examine(t, tt.url, tt.problems...)
 
 			for name, want := range tt.says {
-				if c, ok := checks[name]; !ok || !texts.Has(c.Found+c.Error+"\n"+c.Fix+"\n"+c.Note, want) {
+				if c, ok := checks[name]; !ok || !testutil.Has(c.Found+c.Error+"\n"+c.Fix+"\n"+c.Note, want) {
 					t.Errorf("the check %q is %+v; want one with %q", name, c, want)
 				}
 			}

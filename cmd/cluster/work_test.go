@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/static"
@@ -171,7 +171,7 @@ func TestDoctorFindsTwoCopiesOfASingleton(t *testing.T) {
 
 	both := slices.Concat(left, right)
 	links := "links " + slices.Min(both.addrs())
-	if c := both.examine(t, links, "singleton report")[links]; !texts.Has(c.Fix, "firewall … sources") {
+	if c := both.examine(t, links, "singleton report")[links]; !testutil.Has(c.Fix, "firewall … sources") {
 		t.Errorf("got %+v; want a fix that names both causes", c)
 	}
 }
@@ -250,7 +250,7 @@ func TestDoctorShowsWhoHasFailedWithValues(t *testing.T) {
 	}
 
 	name := "failed " + string(holder.Self())
-	if c := g[:1].examine(t, name)[name]; !texts.Has(c.Note, "FailoverDelay … default") {
+	if c := g[:1].examine(t, name)[name]; !testutil.Has(c.Note, "FailoverDelay … default") {
 		t.Errorf("got %+v, want a note that names the option, and says that its default is assumed", c)
 	}
 }

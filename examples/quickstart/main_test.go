@@ -16,8 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/libcluster-go/cluster/internal/test/testenv"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // argsEnv makes the test binary run the quickstart with these arguments.
@@ -28,7 +27,7 @@ func TestMain(m *testing.M) {
 		os.Args = append(os.Args[:1], strings.Fields(args)...)
 		main()
 	}
-	testenv.Clear()
+	testutil.ClearEnv()
 	goleak.VerifyTestMain(m)
 }
 
@@ -107,7 +106,7 @@ func TestTimeoutNamesTheStep(t *testing.T) {
 	if want := `^quickstart: .*1ns.*full mesh\n$`; code != 1 || !regexp.MustCompile(want).MatchString(stderr) {
 		t.Errorf("exit code %d, stderr %q; want 1, %q", code, stderr, want)
 	}
-	if want := "node-1 … 0 links … 0 greetings"; !texts.Has(stdout, want) {
+	if want := "node-1 … 0 links … 0 greetings"; !testutil.Has(stdout, want) {
 		t.Errorf("%q is missing:\n%s", want, stdout)
 	}
 }
@@ -129,7 +128,7 @@ func TestUsageErrors(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			stdout, stderr, code := runProgram(t, tt.args)
-			if code != tt.code || stdout != "" || !texts.Has(stderr, tt.stderr) {
+			if code != tt.code || stdout != "" || !testutil.Has(stderr, tt.stderr) {
 				t.Errorf("exit code %d, stdout %q, stderr %q", code, stdout, stderr)
 			}
 		})

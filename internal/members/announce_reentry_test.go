@@ -9,6 +9,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // A hookedTransport calls a function at the start of each Announce.
@@ -28,7 +29,7 @@ func TestAnnounceMayCallMethodsThatAnnounceNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := &hookedTransport{Transport: join(t, memory.New(), "a:1")}
 		sup := start(t, tr, listing("a:1"))
-		must(t, sup.WaitReady(t.Context()))
+		testutil.Must(t, sup.WaitReady(t.Context()))
 
 		var calls atomic.Int32
 		tr.hook.Store(new(func() {
@@ -43,8 +44,11 @@ func TestAnnounceMayCallMethodsThatAnnounceNothing(t *testing.T) {
 
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		must(t, sup.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error { cancel(); return nil }}))
-		must(t, sup.Drain(t.Context()))
+		testutil.Must(t, sup.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(context.Context) error {
+			cancel()
+			return nil
+		}}))
+		testutil.Must(t, sup.Drain(t.Context()))
 		if calls.Load() == 0 {
 			t.Error("Announce was never called")
 		}

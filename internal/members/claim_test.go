@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 const maxNodes = 5
@@ -101,7 +101,7 @@ func TestClaimsComeToRestInEveryNetwork(t *testing.T) {
 					t.Skip("there is no goroutine to watch, and the race detector makes this take minutes")
 				}
 				if n == maxNodes {
-					long.Test(t)
+					testutil.SkipUnlessLong(t)
 				}
 				t.Parallel()
 				eachNetwork(n, minMembers, func(w *network) {
@@ -217,7 +217,7 @@ func (r race) next(w *network) (all []race) {
 }
 
 func TestLateAnnouncementsStartNoSecondCopy(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	eachNetwork(3, 2, func(w *network) {
 		visited, todo := map[race]bool{{}: true}, []race{{}}
 		for len(todo) > 0 {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -20,7 +21,7 @@ func slowPair(t *testing.T) (*clustertest.Cluster, *buffer) {
 	t.Helper()
 	log := &buffer{}
 	c := clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}})
-	must(t, c.Node(0).Mesh().Respond("work", func(_ context.Context, msg mesh.Message) ([]byte, error) {
+	testutil.Must(t, c.Node(0).Mesh().Respond("work", func(_ context.Context, msg mesh.Message) ([]byte, error) {
 		d, err := time.ParseDuration(string(msg.Data))
 		time.Sleep(d)
 		return nil, err
@@ -55,8 +56,8 @@ func TestDrainWaitsForRequests(t *testing.T) {
 				c, log := slowPair(t)
 				result := work(t, c, from, time.Minute)
 				wantDrainTakesAMinute(t.Context(), t, c.Node(0))
-				must(t, c.Stop(0))
-				must(t, result())
+				testutil.Must(t, c.Stop(0))
+				testutil.Must(t, result())
 				if strings.Contains(log.String(), "level=WARN") {
 					t.Errorf("got a warning:\n%s", log)
 				}
@@ -82,7 +83,7 @@ func TestDrainIgnoresLaterRequests(t *testing.T) {
 		var draining sync.WaitGroup
 		draining.Go(func() { wantDrainTakesAMinute(t.Context(), t, c.Node(0)) })
 		time.Sleep(time.Second)
-		must(t, work(t, c, 1, 2*time.Minute)())
+		testutil.Must(t, work(t, c, 1, 2*time.Minute)())
 		draining.Wait()
 	})
 }
@@ -90,7 +91,7 @@ func TestDrainIgnoresLaterRequests(t *testing.T) {
 func TestDrainFromAResponderWaitsOnlyForTheOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, _ := slowPair(t)
-		must(t, c.Node(0).Mesh().Respond("drain", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+		testutil.Must(t, c.Node(0).Mesh().Respond("drain", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
 			wantDrainTakesAMinute(ctx, t, c.Node(0))
 			return nil, nil
 		}))
@@ -98,7 +99,7 @@ func TestDrainFromAResponderWaitsOnlyForTheOthers(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		_, err := c.Node(1).Mesh().Request(ctx, c.Node(0).Mesh().Self(), "drain", nil)
-		must(t, err)
+		testutil.Must(t, err)
 	})
 }
 
@@ -114,7 +115,7 @@ func TestARequestThatOutlastsTheStopIsReported(t *testing.T) {
 					t.Errorf("Drain returned %v, want the deadline and the subject", err)
 				}
 
-				must(t, c.Stop(0))
+				testutil.Must(t, c.Stop(0))
 				if result() == nil || strings.Count(log.String(), "cutting a request") != 1 {
 					t.Errorf("want a failed request and one warning:\n%s", log)
 				}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // A node that was frozen for 13 seconds finds that its peers have ended their links, although it has noticed
@@ -21,7 +22,7 @@ func TestThawedNodeKeepsItsMembersWhileItRedials(t *testing.T) {
 		host.SetMuted(true)
 		time.Sleep(6 * time.Second)
 		for _, peer := range c.Running()[1:] {
-			must(t, peer.Mesh().Send(t.Context(), frozen.Mesh().Self(), "s", nil))
+			testutil.Must(t, peer.Mesh().Send(t.Context(), frozen.Mesh().Self(), "s", nil))
 		}
 		time.Sleep(time.Second)
 		c.Partition([]int{0}, []int{1, 2})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -13,14 +12,12 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // Nodes restart at random, also during their first handshakes, while links stall. Only node 0 stays.
 func TestOrderlyChangesLeaveNobodyAwaited(t *testing.T) {
-	seeds := uint64(2)
-	if os.Getenv("CLUSTER_FULL") != "" {
-		seeds = 300
-	}
+	seeds := testutil.Scale(uint64(2), 300)
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { restartAtRandom(t, rand.New(rand.NewPCG(seed, 0))) })

@@ -16,7 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -24,19 +24,12 @@ import (
 // noticed is long enough for all nodes to notice a cut.
 const noticed = 12 * time.Second
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // start runs a supervisor until the test ends.
 func start(t *testing.T, tr contract.Transport, s cluster.Strategy, more ...cluster.Topology) *cluster.Supervisor {
 	t.Helper()
 	topologies := append([]cluster.Topology{{Name: "test", Strategy: s}}, more...)
 	sup, err := cluster.Start(topologies, inside.WithTransport(tr), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(sup.Stop)
 	return sup
 }
@@ -44,7 +37,7 @@ func start(t *testing.T, tr contract.Transport, s cluster.Strategy, more ...clus
 func join(t *testing.T, network *memory.Network, node cluster.Node) *memory.Transport {
 	t.Helper()
 	tr, err := network.Join(node)
-	must(t, err)
+	testutil.Must(t, err)
 	return tr
 }
 
@@ -54,7 +47,7 @@ func listing(hosts ...string) cluster.Strategy { return static.Strategy{Hosts: h
 func holdBack(_ context.Context, n *clustertest.Node) { n.SetReady(false) }
 
 // A buffer is the log of a test's supervisors.
-type buffer struct{ texts.Buffer }
+type buffer struct{ testutil.Buffer }
 
 // options makes all supervisors log into the buffer.
 func (b *buffer) options() []cluster.Option {
@@ -96,7 +89,7 @@ func wantSameOwners(t *testing.T, all ...cluster.Members) {
 	t.Helper()
 	for key := range 100 {
 		want, err := all[0].Owner(fmt.Sprint(key))
-		must(t, err)
+		testutil.Must(t, err)
 		for _, members := range all {
 			if got, _ := members.Owner(fmt.Sprint(key)); got.Node != want.Node {
 				t.Fatalf("%s gives key %d to %s, want %s", members.Self().Node, key, got.Node, want.Node)

@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -30,7 +30,7 @@ func startOn(t *testing.T, host *testnet.Host, s cluster.Strategy) *cluster.Supe
 	t.Helper()
 	sup, err := cluster.Start([]cluster.Topology{{Name: "test", Strategy: s}},
 		cluster.WithMesh(host.Config(mesh.Config{Bind: ":4370"})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(sup.Stop)
 	return sup
 }
@@ -40,12 +40,12 @@ func ownKeys(t *testing.T, sup *cluster.Supervisor, n int) (keys []int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	must(t, sup.WaitMembers(ctx, n))
+	testutil.Must(t, sup.WaitMembers(ctx, n))
 	time.Sleep(5 * time.Second)
 
 	for key := range 100 {
 		owner, err := sup.Owner(fmt.Sprint(key))
-		must(t, err)
+		testutil.Must(t, err)
 		if owner.Self {
 			keys = append(keys, key)
 		}
@@ -77,7 +77,7 @@ func TestDualStackHostGetsItsKeysBack(t *testing.T) {
 						t.Fatalf("after restart %d, %s has the keys\n%v, want\n%v", restart, sup.Mesh().Self(), got, want)
 					}
 
-					must(t, inside.Stop(sup))
+					testutil.Must(t, inside.Stop(sup))
 				}
 			})
 		})
@@ -126,7 +126,7 @@ func TestDefaultPortOfACustomStrategy(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		update := func(nodes []cluster.Node) { t.Errorf("Watch got %v, although the nodes have no port", nodes) }
-		must(t, cluster.Watch(ctx, hosts, update, cluster.WithLogger(slog.New(slog.DiscardHandler))))
+		testutil.Must(t, cluster.Watch(ctx, hosts, update, cluster.WithLogger(slog.New(slog.DiscardHandler))))
 	})
 }
 
@@ -142,15 +142,15 @@ func TestASharedNameIsLoggedOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				network, log := testnet.NewNetwork(t), &texts.Buffer{}
+				network, log := testnet.NewNetwork(t), &testutil.Buffer{}
 				start := func(ip string) *cluster.Supervisor {
 					topologies := []cluster.Topology{{Name: "test", Strategy: polling("10.0.0.1", "10.0.0.2")}}
 					sup, err := cluster.Start(topologies,
 						cluster.WithMesh(network.Boot(ip).Config(mesh.Config{NodeName: "web-0"})),
 						cluster.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
-					must(t, err)
+					testutil.Must(t, err)
 					t.Cleanup(sup.Stop)
-					must(t, sup.WaitReady(t.Context()))
+					testutil.Must(t, sup.WaitReady(t.Context()))
 					return sup
 				}
 
@@ -159,7 +159,7 @@ func TestASharedNameIsLoggedOnce(t *testing.T) {
 					network.Cut("10.0.0.1", "10.0.0.2")
 				}
 				if tt.drains {
-					must(t, first.Drain(t.Context()))
+					testutil.Must(t, first.Drain(t.Context()))
 				}
 				start("10.0.0.2")
 				network.Heal()

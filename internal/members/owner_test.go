@@ -11,6 +11,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -33,7 +34,7 @@ func TestOwnersNeverChange(t *testing.T) {
 
 	for key, want := range vectors {
 		owners, err := cluster.NewMembers(all).Owners(key, 9)
-		must(t, err)
+		testutil.Must(t, err)
 		var identities []string
 		for _, m := range owners {
 			identities = append(identities, m.Identity)
@@ -87,7 +88,7 @@ func TestOwnerErrors(t *testing.T) {
 func TestOwnerDoesNotAllocate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sup := start(t, join(t, memory.New(), "a:1"), listing("a:1"))
-		must(t, sup.WaitReady(t.Context()))
+		testutil.Must(t, sup.WaitReady(t.Context()))
 		synctest.Wait()
 
 		if n := testing.AllocsPerRun(100, func() { _, _ = sup.Owner("key") }); n > 0 {
@@ -106,7 +107,7 @@ func TestNewcomerWithACutLinkSeesAllOwners(t *testing.T) {
 		time.Sleep(time.Second)
 
 		newcomer := c.Restart(3)
-		must(t, newcomer.WaitReady(t.Context()))
+		testutil.Must(t, newcomer.WaitReady(t.Context()))
 		ready := newcomer.Members().Filter(func(m transport.Member) bool { return m.State == transport.Ready })
 		if ready.Len() != 4 {
 			t.Errorf("got the members %v, want four ready ones", newcomer.Members().All())

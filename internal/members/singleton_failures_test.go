@@ -15,8 +15,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/async"
-	"github.com/libcluster-go/cluster/internal/test/long"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -42,7 +41,7 @@ func TestStatusCountsEachFailureOfASingleton(t *testing.T) {
 }
 
 func TestRebalanceRarelyInterruptsAHealthyNodeForASickOne(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for _, timeout := range []time.Duration{0, 30 * time.Second, 127 * time.Second, 5 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			sick := rank(2)[0]
@@ -63,7 +62,7 @@ func TestRebalanceRarelyInterruptsAHealthyNodeForASickOne(t *testing.T) {
 			if got := interruptions.Load(); got != 3 {
 				t.Errorf("with a timeout of %s, the job was interrupted %d times in an hour; want 3", timeout, got)
 			}
-			if timeout > 0 && !long.Enabled() {
+			if timeout > 0 && !testutil.Long() {
 				return
 			}
 			time.Sleep(23 * time.Hour)
@@ -129,7 +128,7 @@ func TestRebalanceSpreadsSingletonsAgainAfterAnOutage(t *testing.T) {
 type databaseJob struct {
 	*clustertest.Cluster
 
-	log    texts.Buffer
+	log    testutil.Buffer
 	down   atomic.Bool
 	holder atomic.Int32 // the node that has last done the work
 }
@@ -183,7 +182,7 @@ func TestStandbyNodeForgetsOldFailures(t *testing.T) {
 
 		old := j.holder.Load()
 		j.down.Store(true)
-		must(t, j.Stop(int(old)))
+		testutil.Must(t, j.Stop(int(old)))
 		j.outage(time.Second)
 		time.Sleep(3 * time.Second)
 		if j.holder.Load() == old {

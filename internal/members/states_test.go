@@ -18,6 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -59,13 +60,13 @@ func TestLifeOfAMember(t *testing.T) {
 			t.Errorf("the peer's reason is %q", reason)
 		}
 
-		must(t, b.Drain(t.Context()))
+		testutil.Must(t, b.Drain(t.Context()))
 		b.SetReady(true) // too late
 		wantReadyz(t, b.Supervisor, http.StatusServiceUnavailable)
 		wantStates(t, cluster.NewMembers(a.Status().Members), "not_ready stopping")
 		time.Sleep(time.Minute)
 
-		must(t, c.Stop(1))
+		testutil.Must(t, c.Stop(1))
 		time.Sleep(time.Minute)
 		a.Stop()
 		want := []string{"not_ready not_ready", "not_ready ready", "not_ready not_ready", "not_ready stopping", "not_ready"}
@@ -83,15 +84,15 @@ func TestDrainedNodeStillSendsAndAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		echo := func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }
 		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-			must(t, n.Mesh().Respond("echo", echo))
+			testutil.Must(t, n.Mesh().Respond("echo", echo))
 		}})
 		c.Delay(100 * time.Millisecond)
 
-		must(t, c.Node(1).Drain(t.Context()))
+		testutil.Must(t, c.Node(1).Drain(t.Context()))
 		wantStates(t, c.Node(0).Members(), "ready stopping")
 		for i := range 2 {
 			_, err := c.Node(i).Mesh().Request(t.Context(), c.Node(1-i).Mesh().Self(), "echo", nil)
-			must(t, err)
+			testutil.Must(t, err)
 		}
 	})
 }
@@ -109,7 +110,7 @@ func TestDrainWaitsForASilentPeerUntilItIsLost(t *testing.T) {
 
 		ctx, cancel = context.WithTimeout(t.Context(), noticed)
 		defer cancel()
-		must(t, c.Node(0).Drain(ctx))
+		testutil.Must(t, c.Node(0).Drain(ctx))
 	})
 }
 
@@ -119,8 +120,8 @@ func TestClosingMeshIsSeenAsStopping(t *testing.T) {
 		network := testnet.NewNetwork(t)
 		a := network.Boot("10.0.0.1").Listen(mesh.Config{})
 		b := network.Boot("10.0.0.2").Listen(mesh.Config{})
-		must(t, b.Respond("slow", slow))
-		must(t, a.Connect(t.Context(), b.Self()))
+		testutil.Must(t, b.Respond("slow", slow))
+		testutil.Must(t, a.Connect(t.Context(), b.Self()))
 
 		go func() { _, _ = a.Request(t.Context(), b.Self(), "slow", nil) }()
 		time.Sleep(time.Second)
@@ -145,15 +146,15 @@ func TestBothEndsOfACutSeeTheSameMembers(t *testing.T) {
 		wantStates(t, c.Node(0).Members(), "ready (ready) ready")
 
 		// The two new instances have never been linked.
-		must(t, c.Restart(1).WaitReady(t.Context()))
-		must(t, c.Node(1).Mesh().SetMeta(map[string]string{"zone": "b"}))
+		testutil.Must(t, c.Restart(1).WaitReady(t.Context()))
+		testutil.Must(t, c.Node(1).Mesh().SetMeta(map[string]string{"zone": "b"}))
 		time.Sleep(time.Second)
 		wantStates(t, c.Node(1).Members(), "(ready) ready ready")
 		if m := c.Node(0).Members().All()[1]; m.Meta["zone"] != "b" || m.Instance != c.Node(1).Members().Self().Instance {
 			t.Errorf("across the cut: %+v", m)
 		}
 
-		must(t, c.Node(1).Drain(t.Context()))
+		testutil.Must(t, c.Node(1).Drain(t.Context()))
 		time.Sleep(time.Second)
 		wantStates(t, c.Node(0).Members(), "ready (stopping) ready")
 
@@ -167,7 +168,7 @@ func TestNewNodeKnowsThePeersStatesWhenItIsReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 3, clustertest.Options{})
 		c.Delay(20 * time.Millisecond)
-		must(t, c.Restart(0).WaitReady(t.Context()))
+		testutil.Must(t, c.Restart(0).WaitReady(t.Context()))
 		wantStates(t, c.Node(0).Members(), "ready ready ready")
 	})
 }
@@ -191,7 +192,7 @@ func TestIdentities(t *testing.T) {
 		network := memory.New()
 		add := func(node cluster.Node, want string) *cluster.Supervisor {
 			sup := start(t, join(t, network, node), listing("a:1"))
-			must(t, sup.WaitReady(t.Context()))
+			testutil.Must(t, sup.WaitReady(t.Context()))
 			time.Sleep(time.Second)
 			if got := sup.Members().Self().Identity; got != want {
 				t.Errorf("%s has the identity %q, want %q", node, got, want)
@@ -201,7 +202,7 @@ func TestIdentities(t *testing.T) {
 		first := add("a:1", "a:1")
 		add("app@b:1", "app")
 		add("app@c:1", "c:1")
-		must(t, add("web-0@d:1", "web-0").Drain(t.Context()))
+		testutil.Must(t, add("web-0@d:1", "web-0").Drain(t.Context()))
 		add("web-0@e:1", "web-0")
 		add("db@f:1", "db")
 		network.Cut("g:1", "a:1")
@@ -211,7 +212,7 @@ func TestIdentities(t *testing.T) {
 		network.Heal()
 		time.Sleep(time.Minute)
 		network.Transport("b:1").Crash()
-		must(t, network.Transport("a:1").Move("a:2"))
+		testutil.Must(t, network.Transport("a:1").Move("a:2"))
 		var got []string
 		for _, m := range first.Members().All() {
 			got = append(got, m.Identity)
@@ -242,9 +243,9 @@ func TestKeysHaveOwnersRightAfterWaitConverged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for range 50 {
 			sup := start(t, join(t, memory.New(), "a:1"), listing("a:1"))
-			must(t, sup.WaitConverged(t.Context()))
+			testutil.Must(t, sup.WaitConverged(t.Context()))
 			_, err := sup.Owner("key")
-			must(t, err)
+			testutil.Must(t, err)
 		}
 	})
 }
@@ -284,7 +285,7 @@ func TestRoles(t *testing.T) {
 			sup, err := cluster.Start([]cluster.Topology{{Name: "test", Strategy: listing("10.0.0.1")}}, cluster.WithRoles(roles...),
 				cluster.WithMesh(network.Boot(fmt.Sprint("10.0.0.", i+1)).Config(mesh.Config{})),
 				cluster.WithLogger(slog.New(slog.DiscardHandler)))
-			must(t, err)
+			testutil.Must(t, err)
 			t.Cleanup(sup.Stop)
 			all = append(all, sup)
 		}
@@ -336,7 +337,7 @@ func TestHalfConnectedNodeIsNotReady(t *testing.T) {
 
 		hidden.Get(c).Restore("10.0.0.1", "10.0.0.3")
 		time.Sleep(noticed)
-		must(t, c.Node(0).WaitMembers(t.Context(), 2))
+		testutil.Must(t, c.Node(0).WaitMembers(t.Context(), 2))
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -30,7 +31,7 @@ func TestSyncRevealsAClaimThatWasLostWithItsLink(t *testing.T) {
 		for i := range 3 {
 			m := network.Boot(fmt.Sprint("10.0.0.", i+1)).Listen(mesh.Config{})
 			for _, other := range all {
-				must(t, m.Connect(t.Context(), other.Self()))
+				testutil.Must(t, m.Connect(t.Context(), other.Self()))
 			}
 			all = append(all, m)
 		}
@@ -39,11 +40,11 @@ func TestSyncRevealsAClaimThatWasLostWithItsLink(t *testing.T) {
 
 		network.Cut("10.0.0.1", "10.0.0.2")
 		claim := contract.Offer{Name: "job", Stage: contract.Claiming, MinMembers: 1}
-		must(t, b.Announce(contract.Announcement{State: transport.Ready, Offers: []contract.Offer{claim}}))
+		testutil.Must(t, b.Announce(contract.Announcement{State: transport.Ready, Offers: []contract.Offer{claim}}))
 		time.Sleep(time.Second)
 
 		answered, err := a.Sync(t.Context())
-		must(t, err)
+		testutil.Must(t, err)
 		if !slices.Contains(offers(a), claim) || len(answered) != 1 {
 			t.Errorf("got the offers %v and %d answers, want the claim and one answer", offers(a), len(answered))
 		}
@@ -61,7 +62,7 @@ func TestLimitsOfAnAnnouncement(t *testing.T) {
 			many = append(many, contract.Offer{Name: fmt.Sprintf("%0128d", i), MinMembers: 1})
 		}
 		largest := contract.Announcement{State: transport.Ready, Identity: strings.Repeat("x", 512), Offers: many[:1024]}
-		must(t, a.Announce(largest))
+		testutil.Must(t, a.Announce(largest))
 		for name, wrong := range map[string]contract.Announcement{
 			"state":    {State: "resting"},
 			"identity": {State: transport.Ready, Identity: largest.Identity + "x"},
@@ -72,12 +73,12 @@ func TestLimitsOfAnAnnouncement(t *testing.T) {
 			}
 		}
 
-		must(t, b.Connect(t.Context(), a.Self()))
+		testutil.Must(t, b.Connect(t.Context(), a.Self()))
 		if n := len(offers(b)); n != 1024 {
 			t.Errorf("the new link has brought %d offers, want 1024", n)
 		}
 
-		must(t, a.Close())
+		testutil.Must(t, a.Close())
 		if _, err := a.Sync(t.Context()); !errors.Is(a.Announce(largest), mesh.ErrClosed) || !errors.Is(err, mesh.ErrClosed) {
 			t.Error("after Close: want ErrClosed")
 		}
@@ -92,11 +93,11 @@ func TestSyncRelaysAllRecordsHoweverLarge(t *testing.T) {
 		var last *testnet.Mesh
 		for i := range 12 {
 			last = network.Boot(fmt.Sprint("10.0.0.", i+1)).Listen(config)
-			must(t, last.Connect(t.Context(), hub.Self()))
+			testutil.Must(t, last.Connect(t.Context(), hub.Self()))
 		}
 
 		_, err := last.Sync(t.Context())
-		must(t, err)
+		testutil.Must(t, err)
 		lacksMeta := func(r contract.Record) bool { return len(r.Meta) == 0 }
 		if n := len(slices.DeleteFunc(slices.Clone(last.Snapshot().Records), lacksMeta)); n != 13 {
 			t.Errorf("%d members have their metadata, want 13", n)
@@ -110,7 +111,7 @@ func TestSyncLeavesOutAPeerThatIsLostAfterItsAnswer(t *testing.T) {
 		network := testnet.NewNetwork(t)
 		a, crashes, silent := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2"), network.Boot("10.0.0.3")
 		for _, h := range []*testnet.Host{crashes, silent} {
-			must(t, a.Connect(t.Context(), h.Listen(mesh.Config{}).Self()))
+			testutil.Must(t, a.Connect(t.Context(), h.Listen(mesh.Config{}).Self()))
 		}
 		time.Sleep(time.Second)
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestOnlyTheTransportOfTheMembersMakesANodeReady(t *testing.T) {
@@ -26,7 +27,7 @@ func TestOnlyTheTransportOfTheMembersMakesANodeReady(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantStates(t, sup.Members(), "not_ready")
 
-		must(t, join(t, peers, "b:1").Connect(t.Context(), "a:1"))
+		testutil.Must(t, join(t, peers, "b:1").Connect(t.Context(), "a:1"))
 		time.Sleep(time.Second)
 		wantStates(t, sup.Members(), "ready not_ready")
 	})
@@ -35,11 +36,11 @@ func TestOnlyTheTransportOfTheMembersMakesANodeReady(t *testing.T) {
 func TestRemovingAllTopologiesKeepsTheOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sup := start(t, join(t, memory.New(), "a:1"), listing("a:1"))
-		must(t, sup.WaitReady(t.Context()))
+		testutil.Must(t, sup.WaitReady(t.Context()))
 
-		must(t, sup.RemoveTopology("test"))
+		testutil.Must(t, sup.RemoveTopology("test"))
 		time.Sleep(time.Hour)
 		_, err := sup.Owner("key")
-		must(t, err)
+		testutil.Must(t, err)
 	})
 }

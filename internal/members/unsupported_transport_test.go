@@ -14,6 +14,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/ownconn"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -75,7 +76,7 @@ func TestTransportWithoutStates(t *testing.T) {
 func TestTransportWithoutANameHasNoOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sup := start(t, plain(join(t, memory.New(), "a:1"), ""), listing("a:1"))
-		must(t, sup.WaitReady(t.Context()))
+		testutil.Must(t, sup.WaitReady(t.Context()))
 
 		_, err := sup.Owner("key")
 		wantUnsupported(t, "Owner", err)
@@ -90,12 +91,12 @@ func TestNodeWithoutANameCountsOnce(t *testing.T) {
 			Name: "web", Strategy: listing("this:1"), Connect: nothing, Disconnect: nothing,
 			ListNodes: func(context.Context) ([]cluster.Node, error) { return []cluster.Node{"this:1"}, nil },
 		}})
-		must(t, err)
+		testutil.Must(t, err)
 		t.Cleanup(sup.Stop)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		must(t, sup.WaitMembers(ctx, 1))
+		testutil.Must(t, sup.WaitMembers(ctx, 1))
 		if err := sup.WaitMembers(ctx, 2); err == nil || !strings.Contains(err.Error(), "Self is empty") {
 			t.Errorf("got %v for two members; want an error that names Self", err)
 		}
@@ -140,7 +141,7 @@ func TestRefusedSingletonIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log buffer
 		sup, err := cluster.Start(nil, append(log.options(), inside.WithTransport(plain(join(t, memory.New(), "a:1"), "a:1")))...)
-		must(t, err)
+		testutil.Must(t, err)
 		defer sup.Stop()
 		go sup.RunSingleton(t.Context(), idle())
 		time.Sleep(time.Second)

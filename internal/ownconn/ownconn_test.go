@@ -15,7 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster/internal/ownconn"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -35,15 +35,6 @@ func pollFor(t *testing.T, f *ownconn.Transport, d time.Duration) {
 	f.Monitor(ctx, func() {})
 }
 
-func wantError(t *testing.T, err error, want ...string) {
-	t.Helper()
-	for _, text := range want {
-		if !texts.Has(fmt.Sprint(err), text) {
-			t.Errorf("got %v, want %q", err, text)
-		}
-	}
-}
-
 func TestSelfCanChange(t *testing.T) {
 	c := listing(func(context.Context) ([]transport.Node, error) { return nil, nil })
 	f := ownconn.New(c)
@@ -59,8 +50,8 @@ func TestSelfCanChange(t *testing.T) {
 	if err := f.Connect(t.Context(), "x@me:1"); !errors.Is(err, transport.ErrSelf) {
 		t.Errorf("got %v, want ErrSelf", err)
 	}
-	wantError(t, f.Connect(t.Context(), "a"), "missing port")
-	wantError(t, f.Disconnect(t.Context(), "a"), "missing port")
+	testutil.WantErrorText(t, f.Connect(t.Context(), "a"), "missing port")
+	testutil.WantErrorText(t, f.Disconnect(t.Context(), "a"), "missing port")
 }
 
 func TestCallsWaitForTheList(t *testing.T) {
@@ -70,10 +61,10 @@ func TestCallsWaitForTheList(t *testing.T) {
 		effect, timeout, took time.Duration
 		want                  string
 	}{
-		{name: "Connect is immediate", connect: true, timeout: time.Hour, want: "<nil>"},
+		{name: "Connect is immediate", connect: true, timeout: time.Hour},
 		{
 			name: "Connect is quick", connect: true, effect: 20 * time.Millisecond, timeout: time.Hour,
-			took: 30 * time.Millisecond, want: "<nil>",
+			took: 30 * time.Millisecond,
 		},
 		{
 			name: "Connect has no effect", connect: true, effect: time.Hour, timeout: time.Hour,
@@ -83,7 +74,7 @@ func TestCallsWaitForTheList(t *testing.T) {
 			name: "Connect times out", connect: true, effect: time.Hour, timeout: time.Second, took: time.Second,
 			want: "Connect … ListNodes … a:1",
 		},
-		{name: "Disconnect is graceful", effect: 2 * time.Second, timeout: time.Hour, took: 2130 * time.Millisecond, want: "<nil>"},
+		{name: "Disconnect is graceful", effect: 2 * time.Second, timeout: time.Hour, took: 2130 * time.Millisecond},
 		{
 			name: "Disconnect has no effect", effect: time.Hour, timeout: time.Hour, took: 3 * time.Second,
 			want: "Disconnect … ListNodes … a:1",
@@ -105,7 +96,11 @@ func TestCallsWaitForTheList(t *testing.T) {
 
 				ctx, cancel := context.WithTimeout(t.Context(), tt.timeout)
 				defer cancel()
-				wantError(t, call(ctx, "a:1"), tt.want)
+				if err := call(ctx, "a:1"); tt.want == "" {
+					testutil.Must(t, err)
+				} else {
+					testutil.WantErrorText(t, err, tt.want)
+				}
 				if took := time.Since(began); took != tt.took {
 					t.Errorf("it took %s, want %s", took, tt.took)
 				}
@@ -121,14 +116,14 @@ func TestCallsForOneAddressTakeTurns(t *testing.T) {
 		f, began := ownconn.New(c), time.Now()
 		var wg sync.WaitGroup
 		defer wg.Wait()
-		wg.Go(func() { wantError(t, f.Connect(t.Context(), "new@a:1"), "refused") })
+		wg.Go(func() { testutil.WantErrorText(t, f.Connect(t.Context(), "new@a:1"), "refused") })
 		synctest.Wait()
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		wantError(t, f.Disconnect(ctx, "b:1"), "<nil>")
-		wantError(t, f.Disconnect(ctx, "old@a:1"), "a:1 … "+context.DeadlineExceeded.Error())
-		wantError(t, f.Disconnect(t.Context(), "old@a:1"), "<nil>")
+		testutil.Must(t, f.Disconnect(ctx, "b:1"))
+		testutil.WantErrorText(t, f.Disconnect(ctx, "old@a:1"), "a:1 … "+context.DeadlineExceeded.Error())
+		testutil.Must(t, f.Disconnect(t.Context(), "old@a:1"))
 		if took := time.Since(began); took != time.Minute {
 			t.Errorf("Disconnect returned after %s, want a minute", took)
 		}
@@ -197,10 +192,10 @@ func TestASlowListGetsMoreTime(t *testing.T) {
 			return nil, ctx.Err()
 		}))
 		pollFor(t, f, time.Second)
-		wantError(t, f.Snapshot().Err, "<nil>") // the caller gave up
+		testutil.Must(t, f.Snapshot().Err) // the caller gave up
 
 		pollFor(t, f, 138*time.Second)
-		wantError(t, f.Snapshot().Err, "deadline exceeded")
+		testutil.WantErrorText(t, f.Snapshot().Err, "deadline exceeded")
 		if got, want := fmt.Sprint(timeouts), "[1s 5s 10s 20s 40s 40s]"; got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -215,10 +210,10 @@ func TestAListThatHangsIsReported(t *testing.T) {
 		go f.Monitor(t.Context(), func() {})
 
 		time.Sleep(9 * time.Second)
-		wantError(t, f.Snapshot().Err, "<nil>")
+		testutil.Must(t, f.Snapshot().Err)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
-		wantError(t, f.Connect(ctx, "a:1"), "ListNodes … context")
+		testutil.WantErrorText(t, f.Connect(ctx, "a:1"), "ListNodes … context")
 	})
 }
 
@@ -231,7 +226,7 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 	}
 
 	f := ownconn.New(c)
-	wantError(t, f.Connect(t.Context(), "a:1"), "no greeting")
+	testutil.WantErrorText(t, f.Connect(t.Context(), "a:1"), "no greeting")
 	if links := f.Snapshot().Links; len(links) != 1 {
 		t.Errorf("got the links %v, want a:1", links)
 	}
@@ -240,9 +235,9 @@ func TestTheEffectOfAFailedCallShowsImmediately(t *testing.T) {
 func TestCallsForANodeWithAName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := ownconn.New(listing(func(context.Context) ([]transport.Node, error) { return []transport.Node{"web@a:1"}, nil }))
-		wantError(t, f.Connect(t.Context(), "web@a:1"), "<nil>")
-		wantError(t, f.Connect(t.Context(), "db@a:1"), "Connect … ListNodes … db@a:1")
-		wantError(t, f.Disconnect(t.Context(), "web@a:1"), "Disconnect … ListNodes … web@a:1")
+		testutil.Must(t, f.Connect(t.Context(), "web@a:1"))
+		testutil.WantErrorText(t, f.Connect(t.Context(), "db@a:1"), "Connect … ListNodes … db@a:1")
+		testutil.WantErrorText(t, f.Disconnect(t.Context(), "web@a:1"), "Disconnect … ListNodes … web@a:1")
 	})
 }
 
@@ -252,7 +247,7 @@ func TestTheLoggerIsOptional(t *testing.T) {
 		c.Logger = nil
 		f := ownconn.New(c)
 		pollFor(t, f, time.Second)
-		wantError(t, f.Snapshot().Err, "can't list")
+		testutil.WantErrorText(t, f.Snapshot().Err, "can't list")
 	})
 }
 
@@ -264,7 +259,7 @@ func TestNoListFollowsACancelledCall(t *testing.T) {
 		return nil, nil
 	})
 	c.Connect = func(context.Context, transport.Node) error { cancel(); return ctx.Err() }
-	wantError(t, ownconn.New(c).Connect(ctx, "a:1"), "canceled")
+	testutil.WantErrorText(t, ownconn.New(c).Connect(ctx, "a:1"), "canceled")
 }
 
 func TestAListThatOutlastsItsCallerCounts(t *testing.T) {
@@ -275,6 +270,6 @@ func TestAListThatOutlastsItsCallerCounts(t *testing.T) {
 		}))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		wantError(t, f.Connect(ctx, "a:1"), "<nil>")
+		testutil.Must(t, f.Connect(ctx, "a:1"))
 	})
 }

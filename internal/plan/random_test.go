@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"reflect"
 	"slices"
 	"testing"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
@@ -157,10 +157,7 @@ func play(t *testing.T, seed uint64) []Actions {
 }
 
 func TestInvariantsHoldAndSeedsReplay(t *testing.T) {
-	seeds := uint64(40)
-	if os.Getenv("CLUSTER_FULL") != "" {
-		seeds = 2000
-	}
+	seeds := testutil.Scale(uint64(40), 2000)
 	for seed := range seeds {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			first, second := play(t, seed), play(t, seed)

@@ -10,7 +10,7 @@ import (
 
 	miekg "github.com/miekg/dns"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 const (
@@ -122,7 +122,7 @@ func replies(says map[string]string) (all []reply) {
 
 // matches reports whether err contains the text. An empty text matches only a nil error.
 func matches(err error, text string) bool {
-	return (err == nil) == (text == "") && (err == nil || texts.Has(err.Error(), text))
+	return (err == nil) == (text == "") && (err == nil || testutil.Has(err.Error(), text))
 }
 
 // TestManyFailures checks that an error stays short.
@@ -144,7 +144,7 @@ func FuzzInterpret(f *testing.F) {
 		srv + extra,
 	} {
 		p, err := message(q, text).Pack()
-		must(f, err)
+		testutil.Must(f, err)
 		f.Add(p, false)
 		f.Add(p, true)
 	}

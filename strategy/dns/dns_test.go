@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestValidate(t *testing.T) {
@@ -71,9 +72,9 @@ func TestValidate(t *testing.T) {
 // TestKubernetes checks which name is looked up.
 func TestKubernetes(t *testing.T) {
 	account := filepath.Join(t.TempDir(), "namespace")
-	must(t, os.WriteFile(account, []byte("prod\n"), 0o600))
+	testutil.Must(t, os.WriteFile(account, []byte("prod\n"), 0o600))
 	pod := filepath.Join(t.TempDir(), "resolv.conf")
-	must(t, os.WriteFile(pod, []byte("search prod.svc.k8s.test svc.k8s.test k8s.test\n"), 0o600))
+	testutil.Must(t, os.WriteFile(pod, []byte("search prod.svc.k8s.test svc.k8s.test k8s.test\n"), 0o600))
 	for name, tt := range map[string]struct {
 		k             Kubernetes
 		account       string // the file of the service account
@@ -145,7 +146,7 @@ func TestKubernetesFindsEachPodOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, err := Kubernetes{Service: "web.prod", Network: tt.network, Servers: []string{"10.0.0.53"}}.strategy("")
-				must(t, err)
+				testutil.Must(t, err)
 				s.Queries = []string{"web."}
 				f := &fake{says: map[string]string{}}
 				f.set("web. A", tt.a)

@@ -11,10 +11,10 @@ import (
 	miekg "github.com/miekg/dns"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
-func TestMain(m *testing.M) { testmain.Run(m, 8) }
+func TestMain(m *testing.M) { testutil.Main(m, 8) }
 
 // message builds a reply to q from text. The text has a response code and flags, followed
 // by records separated by "|". The items "ns" and "extra" start those sections.
@@ -137,11 +137,4 @@ type faked struct {
 
 func (s faked) Run(ctx context.Context, d cluster.Discovery) error {
 	return s.run(ctx, d, s.fake.dial)
-}
-
-func must(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
-	}
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // A report is an answer and the time when it arrived.
@@ -65,7 +66,7 @@ func watch(t *testing.T, s cluster.Strategy, d time.Duration) (reports []report,
 func resolvConf(t *testing.T, text string) Strategy {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "resolv.conf")
-	must(t, os.WriteFile(path, []byte(text), 0o600))
+	testutil.Must(t, os.WriteFile(path, []byte(text), 0o600))
 	return Strategy{Queries: []string{"web"}, Port: 4370, Network: "ip4", resolvConf: path, Complete: true}
 }
 
@@ -299,7 +300,7 @@ func TestMissingResolvConf(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := resolvConf(t, "search a\n")
 		f := &fake{says: map[string]string{"web. A": a2}}
-		must(t, os.Remove(s.resolvConf))
+		testutil.Must(t, os.Remove(s.resolvConf))
 		if reports, _ := watch(t, faked{s, f}, time.Second); !errors.Is(reports[0].Err, os.ErrNotExist) {
 			t.Errorf("the answer is %+v", reports[0])
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // TestStaysLinked checks that no node is disconnected when DNS servers disagree or fail,
@@ -109,19 +110,19 @@ func supervise(t *testing.T, s cluster.Strategy, during func()) string {
 	network := memory.New()
 	for _, n := range []cluster.Node{"10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370"} {
 		_, err := network.Join(n)
-		must(t, err)
+		testutil.Must(t, err)
 	}
 
 	var log bytes.Buffer
 	sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: s}},
 		inside.WithTransport(network.Transport("10.0.0.1:4370")), cluster.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-	must(t, err)
+	testutil.Must(t, err)
 
 	during()
 	if n := len(sup.Status().Links); n != 2 {
 		t.Errorf("%d nodes are linked, want 2", n)
 	}
-	must(t, inside.Stop(sup))
+	testutil.Must(t, inside.Stop(sup))
 	return log.String()
 }
 
@@ -139,10 +140,10 @@ func TestResolverThatFindsNoName(t *testing.T) {
 			s := Strategy{Queries: []string{"web."}, Complete: tt.complete}
 			s.Resolver = func(context.Context, string) ([]string, error) { return nil, tt.err }
 			transport, err := memory.New().Join("10.0.0.1:4370")
-			must(t, err)
+			testutil.Must(t, err)
 			sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: s}},
 				inside.WithTransport(transport), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-			must(t, err)
+			testutil.Must(t, err)
 			defer sup.Stop()
 
 			ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/gossip"
@@ -117,7 +117,7 @@ func TestParseErrorsListValidValues(t *testing.T) {
 		"local://%zz":             `invalid URL escape "%zz"`,
 		"local://?a=%zz":          `invalid URL escape "%zz"`,
 	} {
-		if _, err := fromurl.Parse(url, parsers()); err == nil || !texts.Has(err.Error(), want) {
+		if _, err := fromurl.Parse(url, parsers()); err == nil || !testutil.Has(err.Error(), want) {
 			t.Errorf("Parse(%q): %v; want an error with %q", url, err, want)
 		}
 	}
@@ -144,7 +144,7 @@ func TestTopologies(t *testing.T) {
 		"local:// dns://":         "2 of 2 … dns://",
 		"web local://":            `1 of 2 … "web"`,
 	} {
-		if _, err := fromurl.Topologies(list, parsers()); err == nil || !texts.Has(err.Error(), want) {
+		if _, err := fromurl.Topologies(list, parsers()); err == nil || !testutil.Has(err.Error(), want) {
 			t.Errorf("Topologies(%q): %v; want %q", list, err, want)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // TestPaths shows which interfaces are used, and which address each of them announces.
@@ -69,7 +70,7 @@ func TestPaths(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			paths, err := tt.s.paths(server, tt.self)
-			must(t, err)
+			testutil.Must(t, err)
 			var got []string
 			for _, p := range paths {
 				family := 6

@@ -12,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -45,14 +46,14 @@ func (o *office) startWith(ofMesh, ofGossip []string) *cluster.Supervisor {
 
 	sup, err := cluster.Start([]cluster.Topology{{Name: "test", Strategy: h}}, cluster.WithBootstrapExpect(o.bootstrapExpect),
 		cluster.WithMesh(machine.Config(mesh.Config{Secrets: ofMesh})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	must(o, err)
+	testutil.Must(o, err)
 	o.Cleanup(func() { o.stop(sup) })
 	return sup
 }
 
 func (o *office) stop(sup *cluster.Supervisor) {
 	o.Helper()
-	must(o, inside.Stop(sup))
+	testutil.Must(o, inside.Stop(sup))
 }
 
 // wantReady checks how soon a node becomes ready, and how many members it has at that moment.
@@ -60,7 +61,7 @@ func (o *office) wantReady(sup *cluster.Supervisor, within time.Duration, member
 	o.Helper()
 	ctx, cancel := context.WithTimeout(o.Context(), within)
 	defer cancel()
-	must(o, sup.WaitReady(ctx))
+	testutil.Must(o, sup.WaitReady(ctx))
 	if got := sup.Members().Len(); got != members {
 		o.Fatalf("the node is ready with %d members, want %d", got, members)
 	}
@@ -137,7 +138,7 @@ func TestAnObserverDoesNotSearch(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		answered := false
-		must(t, cluster.Watch(ctx, newHost("10.0.0.1:4370", &lan{}), func([]cluster.Node) { answered = true }))
+		testutil.Must(t, cluster.Watch(ctx, newHost("10.0.0.1:4370", &lan{}), func([]cluster.Node) { answered = true }))
 		if !answered {
 			t.Error("there is no answer after half a second")
 		}
@@ -169,10 +170,10 @@ func TestChangingTheSecretWithSetSecrets(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 
-		must(o, running.Mesh().SetSecrets([]string{newSecret, testSecret}))
+		testutil.Must(o, running.Mesh().SetSecrets([]string{newSecret, testSecret}))
 		joins(newSecret)
 		joins(testSecret)
-		must(o, running.Mesh().SetSecrets([]string{newSecret}))
+		testutil.Must(o, running.Mesh().SetSecrets([]string{newSecret}))
 		joins(newSecret)
 
 		old := newHost("10.0.0.99:4370", &o.lan).start(o)
@@ -186,14 +187,14 @@ func TestAReplacedStrategyFollowsSetSecrets(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inOffice(t, func(o *office) {
 				running := o.start(testSecret)
-				must(o, running.Mesh().SetSecrets([]string{newSecret}))
+				testutil.Must(o, running.Mesh().SetSecrets([]string{newSecret}))
 				h := newHost(running.Mesh().Self(), &o.lan)
 				h.Secrets = secrets
-				must(o, running.SetTopology(cluster.Topology{Name: "test", Strategy: h}))
+				testutil.Must(o, running.SetTopology(cluster.Topology{Name: "test", Strategy: h}))
 				time.Sleep(time.Minute)
 
 				const third = "the third secret of these tests"
-				must(o, running.Mesh().SetSecrets([]string{third}))
+				testutil.Must(o, running.Mesh().SetSecrets([]string{third}))
 				o.wantReady(o.start(third), time.Second, 2)
 			})
 		})
@@ -205,7 +206,7 @@ func TestSetSecretsLeavesASecretOfGossipAlone(t *testing.T) {
 		own := []string{"a secret only for gossip"}
 		running := o.startWith([]string{testSecret}, own)
 		time.Sleep(time.Minute)
-		must(o, running.Mesh().SetSecrets([]string{newSecret}))
+		testutil.Must(o, running.Mesh().SetSecrets([]string{newSecret}))
 
 		other := newHost("10.0.0.99:4370", &o.lan)
 		other.Secrets = own

@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 const testSecret = "a secret of these tests"
 
-func TestMain(m *testing.M) { testmain.Run(m, 8) }
+func TestMain(m *testing.M) { testutil.Main(m, 8) }
 
 // A lan carries packets between the interfaces that are connected to it.
 type lan struct {
@@ -222,12 +222,5 @@ func (h *host) mustFindOnly(tb testing.TB, nodes ...cluster.Node) {
 	defer h.mu.Unlock()
 	if len(h.found) > len(nodes) {
 		tb.Errorf("%s has found %v; want only %q", h.self, h.found, nodes)
-	}
-}
-
-func must(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
 	}
 }

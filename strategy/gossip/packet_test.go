@@ -11,13 +11,15 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // vector returns the lines of the test vector in FORMAT.md, by name.
 func vector(tb testing.TB) map[string]string {
 	tb.Helper()
 	text, err := os.ReadFile("FORMAT.md")
-	must(tb, err)
+	testutil.Must(tb, err)
 	v := map[string]string{}
 	for line := range strings.Lines(string(text)) {
 		if name, value, ok := strings.Cut(line, ": "); ok && strings.HasPrefix(line, "    ") {
@@ -31,19 +33,19 @@ func vector(tb testing.TB) map[string]string {
 func TestFormat(t *testing.T) {
 	v := vector(t)
 	nonce, err := hex.DecodeString(v["nonce"])
-	must(t, err)
+	testutil.Must(t, err)
 	key, err := hkdf.Key(sha256.New, []byte(v["secret"]), nil, "cluster gossip 2", 32)
-	must(t, err)
+	testutil.Must(t, err)
 	block, err := aes.NewCipher(key)
-	must(t, err)
+	testutil.Must(t, err)
 	gcm, err := cipher.NewGCM(block)
-	must(t, err)
+	testutil.Must(t, err)
 	packet := gcm.Seal(append([]byte("clg2"), nonce...), nonce, []byte(v["message"]), []byte("clg2"))
 	if got := hex.EncodeToString(packet); got != v["packet"] {
 		t.Errorf("the packet is %s; FORMAT.md has %s", got, v["packet"])
 	}
 	k, err := newKeys([]string{"another secret", v["secret"]})
-	must(t, err)
+	testutil.Must(t, err)
 	want := message{Cluster: "web", ID: "MNOPQRSTUVWXYZ234567ABCDEF", Node: "10.0.0.1:4370", Self: "203.0.113.1:4370", New: true}
 	if m, err := k.open(packet); err != nil || m != want {
 		t.Errorf("open returned %+v, %v; want %+v", m, err, want)
@@ -53,7 +55,7 @@ func TestFormat(t *testing.T) {
 // FuzzOpen passes arbitrary data to open, both encrypted and unencrypted.
 func FuzzOpen(f *testing.F) {
 	k, err := newKeys(nil)
-	must(f, err)
+	testutil.Must(f, err)
 	f.Add([]byte(vector(f)["message"]))
 	f.Add([]byte(`{"node":"x"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {

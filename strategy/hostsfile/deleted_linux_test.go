@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // TestReplacedMount mounts a file, as containers do, and replaces it outside with a
@@ -21,10 +22,10 @@ func TestReplacedMount(t *testing.T) {
 	write(t, outside, "10.0.0.2:4370\n")
 	write(t, inside, "")
 	if err := syscall.Mount(outside, inside, "", syscall.MS_BIND, ""); err == nil {
-		t.Cleanup(func() { must(t, syscall.Unmount(inside, syscall.MNT_DETACH)) })
+		t.Cleanup(func() { testutil.Must(t, syscall.Unmount(inside, syscall.MNT_DETACH)) })
 	} else { // without permission to mount, an open descriptor pins the old file in the same way
 		file, err := os.Open(outside)
-		must(t, err)
+		testutil.Must(t, err)
 		defer file.Close()
 		inside = fmt.Sprintf("/proc/self/fd/%d", file.Fd())
 	}

@@ -13,22 +13,17 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-func must(tb testing.TB, errs ...error) {
-	tb.Helper()
-	if err := errors.Join(errs...); err != nil {
-		tb.Fatal(err)
-	}
-}
-
 // write replaces the file in one step.
 func write(tb testing.TB, path, text string) {
 	tb.Helper()
-	must(tb, os.WriteFile(path+".new", []byte(text), 0o600), os.RemoveAll(path), os.Rename(path+".new", path))
+	testutil.Must(tb, os.WriteFile(path+".new", []byte(text), 0o600))
+	testutil.Must(tb, os.RemoveAll(path))
+	testutil.Must(tb, os.Rename(path+".new", path))
 }
 
 func lines(nodes []cluster.Node) string {
@@ -74,11 +69,14 @@ func TestConformance(t *testing.T) {
 				Strategy: Strategy{Path: path},
 				Set:      func(nodes ...cluster.Node) { text = lines(nodes); mend() },
 				Faults: map[string]strategytest.Fault{
-					"missing":     {Break: func() { must(tb, os.Remove(path)) }, Mend: mend},
-					"a directory": {Break: func() { must(tb, os.Remove(path), os.Mkdir(path, 0o700)) }, Mend: mend},
-					"a bad line":  broken("10.0.0.2:4370\n10.0.0.3 4370\n"),
-					"UTF-16":      broken("w\x00e\x00b\x00\n\x00"),
-					"too large":   broken(strings.Repeat("#\n", maxSize)),
+					"missing": {Break: func() { testutil.Must(tb, os.Remove(path)) }, Mend: mend},
+					"a directory": {Break: func() {
+						testutil.Must(tb, os.Remove(path))
+						testutil.Must(tb, os.Mkdir(path, 0o700))
+					}, Mend: mend},
+					"a bad line": broken("10.0.0.2:4370\n10.0.0.3 4370\n"),
+					"UTF-16":     broken("w\x00e\x00b\x00\n\x00"),
+					"too large":  broken(strings.Repeat("#\n", maxSize)),
 				},
 			}
 		},
@@ -122,7 +120,7 @@ func TestParse(t *testing.T) {
 			if !slices.Equal(got, tt.want) {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
-			if (err == nil) != (tt.wantErr == "") || err != nil && !texts.Has(err.Error(), tt.wantErr) {
+			if (err == nil) != (tt.wantErr == "") || err != nil && !testutil.Has(err.Error(), tt.wantErr) {
 				t.Errorf("the error is %v; want %q", err, tt.wantErr)
 			}
 		})
@@ -204,7 +202,7 @@ func TestValidate(t *testing.T) {
 		"Port … -1 … 1 to 65535":    {Port: -1},
 		"Interval … -1s … 1ms":      {Interval: -time.Second},
 	} {
-		if err := s.Validate(); err == nil || !texts.Has(err.Error(), want) {
+		if err := s.Validate(); err == nil || !testutil.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)
 		}
 	}

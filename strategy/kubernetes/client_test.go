@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest/fake"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // TestClient reads each source with the program's own client, and checks that only the selected objects
@@ -34,11 +35,11 @@ func TestClient(t *testing.T) {
 		},
 	}
 	scheme := runtime.NewScheme()
-	must(t, corev1.AddToScheme(scheme))
-	must(t, discoveryv1.AddToScheme(scheme))
+	testutil.Must(t, corev1.AddToScheme(scheme))
+	testutil.Must(t, discoveryv1.AddToScheme(scheme))
 	for _, list := range lists {
 		kinds, _, err := scheme.ObjectKinds(list)
-		must(t, err)
+		testutil.Must(t, err)
 		list.GetObjectKind().SetGroupVersionKind(kinds[0])
 	}
 

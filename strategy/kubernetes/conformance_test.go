@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 
-func TestMain(m *testing.M) { testmain.Run(m, 8) }
+func TestMain(m *testing.M) { testutil.Main(m, 8) }
 
 // dialled is a Strategy whose connections lead to an apiServer.
 type dialled struct {

@@ -11,6 +11,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func largeSlice(pods int) *discoveryv1.EndpointSlice {
@@ -80,7 +81,7 @@ func TestAChangeCostsTheSameInALargeService(t *testing.T) {
 				}
 			})
 			cancel()
-			must(t, <-done)
+			testutil.Must(t, <-done)
 		})
 		return n
 	}

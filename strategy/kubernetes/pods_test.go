@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // slice returns a slice of the service web-nodes.
@@ -210,7 +211,7 @@ func TestWhichPodsAreServing(t *testing.T) {
 
 func TestNamesHaveThePodsDomain(t *testing.T) {
 	resolvConf := filepath.Join(t.TempDir(), "resolv.conf")
-	must(t, os.WriteFile(resolvConf, []byte("search app.svc.k8s.test svc.k8s.test k8s.test\n"), 0o600))
+	testutil.Must(t, os.WriteFile(resolvConf, []byte("search app.svc.k8s.test svc.k8s.test k8s.test\n"), 0o600))
 
 	for mode, want := range map[Mode]string{
 		DNS: "[10-0-0-2.app.pod.k8s.test:4370]", Hostname: "[web-0.web-nodes.app.svc.k8s.test:4370]",

@@ -16,7 +16,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // A running value records a strategy's answers and log during one test in virtual time.
@@ -97,7 +97,8 @@ func (r *running) expect(when string, want ...string) {
 	defer r.mu.Unlock()
 	ok := len(r.answers) == len(want)
 	for i := range min(len(want), len(r.answers)) {
-		ok = ok && strings.HasPrefix(r.answers[i], strings.Split(want[i], " … ")[0]) && texts.Has(r.answers[i], want[i])
+		ok = ok && strings.HasPrefix(r.answers[i], strings.Split(want[i], " … ")[0]) &&
+			testutil.Has(r.answers[i], want[i])
 	}
 	if !ok {
 		r.Fatalf("%s, the answers are\n\t%s\nwant\n\t%s", when, strings.Join(r.answers, "\n\t"), strings.Join(want, "\n\t"))
@@ -116,7 +117,7 @@ func (r *running) expectLast(when, want string) (before []string) {
 		r.Fatalf("%s, there is no answer; want %s", when, want)
 	}
 	before, last := r.answers[:len(r.answers)-1], r.answers[len(r.answers)-1]
-	if !texts.Has(last, want) {
+	if !testutil.Has(last, want) {
 		r.Fatalf("%s, the answer is\n\t%s\nwant\n\t%s", when, last, want)
 	}
 	r.answers = nil

@@ -29,6 +29,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // An apiServer is an API server in memory, which speaks HTTP/2 over TLS. It serves the
@@ -130,13 +131,13 @@ func (a *apiServer) disconnect() {
 // write replaces a file of the service account.
 func (a *apiServer) write(name, content string) {
 	a.t.Helper()
-	must(a.t, os.WriteFile(filepath.Join(a.account, name), []byte(content), 0o600))
+	testutil.Must(a.t, os.WriteFile(filepath.Join(a.account, name), []byte(content), 0o600))
 }
 
 func (a *apiServer) read(name string) string {
 	a.t.Helper()
 	content, err := os.ReadFile(filepath.Join(a.account, name))
-	must(a.t, err)
+	testutil.Must(a.t, err)
 	return string(content)
 }
 
@@ -144,13 +145,13 @@ func (a *apiServer) read(name string) string {
 func (a *apiServer) newCertificate() tls.Certificate {
 	a.t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(a.t, err)
+	testutil.Must(a.t, err)
 	cert := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(24 * time.Hour), IsCA: true,
 		BasicConstraintsValid: true, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, &key.PublicKey, key)
-	must(a.t, err)
+	testutil.Must(a.t, err)
 	a.write("ca.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
@@ -274,12 +275,5 @@ func refuse(code int) http.HandlerFunc {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
 		_ = json.NewEncoder(w).Encode(status)
-	}
-}
-
-func must(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
 	}
 }

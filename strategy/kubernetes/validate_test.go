@@ -10,7 +10,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // TestValidate checks that each error names the field, its value, and what would be right.
@@ -32,7 +32,7 @@ contexts:
 - {name: plain, context: {cluster: plain}}
 `,
 	} {
-		must(t, os.WriteFile(path, []byte(content), 0o600))
+		testutil.Must(t, os.WriteFile(path, []byte(content), 0o600))
 	}
 	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
 	t.Setenv("KUBERNETES_SERVICE_PORT", "443")
@@ -92,7 +92,7 @@ contexts:
 			if err != nil {
 				got = err.Error()
 			}
-			if !texts.Has(got, tt.want) {
+			if !testutil.Has(got, tt.want) {
 				t.Fatalf("the result is %q; want %q", got, tt.want)
 			}
 			if err != nil && s.Run(t.Context(), cluster.Discovery{}) == nil {

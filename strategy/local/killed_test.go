@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // TestKilled checks that a process disappears from the registry when it is killed.
@@ -17,11 +18,12 @@ func TestKilled(t *testing.T) {
 	child := exec.Command(os.Args[0])
 	child.Env = append(os.Environ(), childEnv+"="+c.path)
 	output, err := child.StdoutPipe()
-	must(t, err, child.Start())
+	testutil.Must(t, err)
+	testutil.Must(t, child.Start())
 	_, err = output.Read(make([]byte, 1)) // it has registered
-	must(t, err)
+	testutil.Must(t, err)
 	both := scan(c.path, newEntry(), "")
-	must(t, child.Process.Kill())
+	testutil.Must(t, child.Process.Kill())
 	_ = child.Wait() // the error only says that it was killed
 	one := scan(c.path, newEntry(), "")
 	if len(both.Nodes) != 2 || !slices.Equal(one.Nodes, []cluster.Node{"10.0.0.2:4370"}) || len(c.files()) != 1 {

@@ -3,7 +3,6 @@ package local
 import (
 	"bytes"
 	"context"
-	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -16,16 +15,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
-
-func must(tb testing.TB, errs ...error) {
-	tb.Helper()
-	if err := errors.Join(errs...); err != nil {
-		tb.Fatal(err)
-	}
-}
 
 // A fakeProcesses simulates the other processes in a registry.
 type fakeProcesses struct {
@@ -37,7 +29,7 @@ type fakeProcesses struct {
 func newFakeProcesses(tb testing.TB, s Strategy, nodes ...cluster.Node) *fakeProcesses {
 	tb.Helper()
 	path, err := s.registry()
-	must(tb, err)
+	testutil.Must(tb, err)
 	c := &fakeProcesses{tb: tb, path: path}
 	tb.Cleanup(func() { c.set() })
 	c.set(nodes...)
@@ -51,7 +43,7 @@ func (c *fakeProcesses) set(nodes ...cluster.Node) {
 	c.entries = nil
 	for _, n := range nodes {
 		e := newEntry()
-		must(c.tb, scan(c.path, e, n).Err)
+		testutil.Must(c.tb, scan(c.path, e, n).Err)
 		c.entries = append(c.entries, e)
 	}
 	for _, e := range old {
@@ -62,7 +54,7 @@ func (c *fakeProcesses) set(nodes ...cluster.Node) {
 func (c *fakeProcesses) files() []string {
 	c.tb.Helper()
 	files, err := filepath.Glob(filepath.Join(c.path, "*"))
-	must(c.tb, err)
+	testutil.Must(c.tb, err)
 	return files
 }
 
@@ -84,21 +76,33 @@ func TestConformance(t *testing.T) {
 			if cannot.Fail == "" {
 				faults = map[string]strategytest.Fault{}
 				faults["a file instead"] = strategytest.Fault{
-					Break: func() { must(tb, os.Rename(c.path, away), os.WriteFile(c.path, nil, 0o600)) },
-					Mend:  func() { must(tb, os.Remove(c.path), os.Rename(away, c.path)) },
+					Break: func() {
+						testutil.Must(tb, os.Rename(c.path, away))
+						testutil.Must(tb, os.WriteFile(c.path, nil, 0o600))
+					},
+					Mend: func() {
+						testutil.Must(tb, os.Remove(c.path))
+						testutil.Must(tb, os.Rename(away, c.path))
+					},
 				}
 				faults["open to others"] = strategytest.Fault{
-					Break: func() { must(tb, os.Chmod(c.path, 0o750)) },
-					Mend:  func() { must(tb, os.Chmod(c.path, 0o700)) },
+					Break: func() { testutil.Must(tb, os.Chmod(c.path, 0o750)) },
+					Mend:  func() { testutil.Must(tb, os.Chmod(c.path, 0o700)) },
 				}
 				loop := filepath.Join(c.path, "loop"+suffix) // not even root can read it
 				faults["an unreadable file"] = strategytest.Fault{
-					Break: func() { must(tb, os.Symlink(filepath.Base(loop), loop)) },
-					Mend:  func() { must(tb, os.Remove(loop)) },
+					Break: func() { testutil.Must(tb, os.Symlink(filepath.Base(loop), loop)) },
+					Mend:  func() { testutil.Must(tb, os.Remove(loop)) },
 				}
 				faults["a link instead"] = strategytest.Fault{
-					Break: func() { must(tb, os.Rename(c.path, away), os.Symlink(away, c.path)) },
-					Mend:  func() { must(tb, os.Remove(c.path), os.Rename(away, c.path)) },
+					Break: func() {
+						testutil.Must(tb, os.Rename(c.path, away))
+						testutil.Must(tb, os.Symlink(away, c.path))
+					},
+					Mend: func() {
+						testutil.Must(tb, os.Remove(c.path))
+						testutil.Must(tb, os.Rename(away, c.path))
+					},
 				}
 			}
 			return strategytest.Source{Strategy: s, Set: c.set, Faults: faults}
@@ -124,12 +128,12 @@ func TestRun(t *testing.T) {
 				Report: func(cluster.Answer) {},
 			})
 		}()
-		t.Cleanup(func() { must(t, <-done) })
+		t.Cleanup(func() { testutil.Must(t, <-done) })
 		for _, change := range []func(){
 			func() {},
 			func() { self.Store(cluster.Node("10.0.0.33:4370")) },
-			func() { must(t, os.Remove(c.files()[0])) },
-			func() { must(t, os.RemoveAll(c.path)) },
+			func() { testutil.Must(t, os.Remove(c.files()[0])) },
+			func() { testutil.Must(t, os.RemoveAll(c.path)) },
 		} {
 			change()
 			time.Sleep(2 * time.Second)
@@ -150,7 +154,7 @@ func TestRun(t *testing.T) {
 // TestBadFile checks that an invalid file doesn't hide the other nodes.
 func TestBadFile(t *testing.T) {
 	c := newFakeProcesses(t, Strategy{Dir: t.TempDir()}, "10.0.0.2:4370", "what is this?")
-	must(t, os.WriteFile(filepath.Join(c.path, "notes.txt"), nil, 0o600))
+	testutil.Must(t, os.WriteFile(filepath.Join(c.path, "notes.txt"), nil, 0o600))
 	a := scan(c.path, newEntry(), "")
 	if a.Err != nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) || len(a.Skipped) != 1 {
 		t.Errorf("got %+v; want one node and one skipped file", a)
@@ -162,7 +166,7 @@ func TestMissingSelfIsAFailure(t *testing.T) {
 	defer cancel()
 
 	var got cluster.Answer
-	must(t, Strategy{Dir: t.TempDir()}.Run(ctx, cluster.Discovery{
+	testutil.Must(t, Strategy{Dir: t.TempDir()}.Run(ctx, cluster.Discovery{
 		Self:   func() cluster.Node { return "" },
 		Logger: slog.New(slog.DiscardHandler),
 		Report: func(a cluster.Answer) { got = a; cancel() },
@@ -177,12 +181,12 @@ func TestValidate(t *testing.T) {
 		"65 … 64":              {Cluster: strings.Repeat("x", 65)},
 		"Interval … -1s … 1ms": {Interval: -time.Second},
 	} {
-		if err := s.Validate(); err == nil || !texts.Has(err.Error(), want) {
+		if err := s.Validate(); err == nil || !testutil.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)
 		}
 	}
 	longest := Strategy{Dir: t.TempDir(), Cluster: strings.Repeat("/", maxCluster)}
-	must(t, longest.Validate())
+	testutil.Must(t, longest.Validate())
 	newFakeProcesses(t, longest, "10.0.0.2:4370")
 }
 
@@ -195,7 +199,7 @@ func TestNameFromTheEnvironment(t *testing.T) {
 	for name, want := range map[string]cluster.Node{"": "10.0.0.2:4370", "jobs": "10.0.0.3:4370"} {
 		ctx, cancel := context.WithCancel(t.Context())
 		var got cluster.Answer
-		must(t, Strategy{Dir: dir, Cluster: name}.Run(ctx, cluster.Discovery{
+		testutil.Must(t, Strategy{Dir: dir, Cluster: name}.Run(ctx, cluster.Discovery{
 			Self: func() cluster.Node { return "" }, Observer: true, Logger: slog.New(slog.DiscardHandler),
 			Report: func(a cluster.Answer) { got = a; cancel() },
 		}))

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // childEnv makes the test program register a node in the directory that it names.
@@ -20,6 +20,6 @@ func TestMain(m *testing.M) {
 		own.close()
 		return
 	}
-	testenv.Clear()
+	testutil.ClearEnv()
 	m.Run()
 }

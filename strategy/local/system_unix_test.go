@@ -8,12 +8,15 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // TestDefaultDir checks where the registry is, depending on the environment.
 func TestDefaultDir(t *testing.T) {
 	private, open := filepath.Join(t.TempDir(), "run"), t.TempDir()
-	must(t, os.Mkdir(private, 0o700), os.Chmod(open, 0o755))
+	testutil.Must(t, os.Mkdir(private, 0o700))
+	testutil.Must(t, os.Chmod(open, 0o755))
 	shared := "/tmp"
 	if runtime.GOOS == "linux" { // systemd's PrivateTmp doesn't hide it
 		shared = "/dev/shm"

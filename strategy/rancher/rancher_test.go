@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 
@@ -145,7 +145,7 @@ func TestPaths(t *testing.T) {
 			tt.strategy.BaseURL = web.URL + "/latest"
 			a := <-start(t, tt.strategy)
 			if !slices.Equal(a.Nodes, tt.want) || (a.Err == nil) != (tt.wantErr == "") ||
-				a.Err != nil && !texts.Has(a.Err.Error(), tt.wantErr) {
+				a.Err != nil && !testutil.Has(a.Err.Error(), tt.wantErr) {
 				t.Errorf("got %+v; want %q, %q", a, tt.want, tt.wantErr)
 			}
 			if tt.strategy.Stack != "" && a.Err != nil && strings.Contains(a.Err.Error(), "Stack") {
@@ -211,7 +211,7 @@ func TestValidate(t *testing.T) {
 		"Port … 65536 … 1 to 65535": {Port: 65536},
 		"Interval … -1s … 1ms":      {Interval: -time.Second},
 	} {
-		if err := s.Validate(); err == nil || !texts.Has(err.Error(), want) {
+		if err := s.Validate(); err == nil || !testutil.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)
 		}
 	}

@@ -3,10 +3,10 @@ package sqltable_test
 import (
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestMain(m *testing.M) {
-	testenv.Clear()
+	testutil.ClearEnv()
 	m.Run()
 }

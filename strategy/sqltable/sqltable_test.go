@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // The tests with databases are in internal/test/e2e/sql, a Go module of its own, because they
@@ -19,7 +19,7 @@ func TestValidate(t *testing.T) {
 		`Table … "nodes; DROP"`: {DB: new(sql.DB), Table: "nodes; DROP"},
 		"Interval … -1s … 1ms":  {DB: new(sql.DB), Interval: -time.Second},
 	} {
-		if err := s.Validate(); (err == nil) != (want == "") || err != nil && !texts.Has(err.Error(), want) {
+		if err := s.Validate(); (err == nil) != (want == "") || err != nil && !testutil.Has(err.Error(), want) {
 			t.Errorf("the error is %v; want %q", err, want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
@@ -67,7 +67,7 @@ func TestNodes(t *testing.T) {
 				t.Errorf("got %q, %v; want %q, an error: %t", got, err, tt.want, tt.wantErr != nil)
 			}
 			for _, want := range tt.wantErr {
-				if err != nil && !texts.Has(err.Error(), want) {
+				if err != nil && !testutil.Has(err.Error(), want) {
 					t.Errorf("the error is %q; want %q in it", err, want)
 				}
 			}

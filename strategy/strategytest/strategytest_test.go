@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
-func TestMain(m *testing.M) { testmain.Run(m, 8) }
+func TestMain(m *testing.M) { testutil.Main(m, 8) }
 
 const interval = 10 * time.Millisecond
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -19,7 +20,7 @@ func supervise(t *testing.T, n *memberlist.Transport) *cluster.Supervisor {
 	seed := static.Strategy{Hosts: []string{string(node(0))}}
 	sup, err := cluster.Start([]cluster.Topology{{Name: "all", Strategy: seed}},
 		inside.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(sup.Stop)
 	return sup
 }
@@ -49,7 +50,7 @@ func TestKilledInstanceStaysGone(t *testing.T) {
 
 				events := sup.Events(t.Context())
 				if name == "the second leaves" {
-					must(t, second.Close())
+					testutil.Must(t, second.Close())
 				} else {
 					w.kill(second)
 				}
@@ -85,7 +86,7 @@ func TestAllMembersSeeALeave(t *testing.T) {
 		nodes := newNetwork(t).startCluster(t, 12, false)
 		awaitComplete(t, "forming", nodes, 5*time.Minute)
 
-		must(t, nodes[0].Close())
+		testutil.Must(t, nodes[0].Close())
 		for _, n := range nodes[1:] {
 			s := n.Snapshot()
 			if end := s.Ended[node(0).Addr()]; !end.OnPurpose || len(s.Links) != 10 {

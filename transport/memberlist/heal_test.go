@@ -12,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 
@@ -102,7 +103,7 @@ func (w *network) startCluster(t *testing.T, size int, supervised bool) (nodes [
 		if supervised {
 			sup, err := cluster.Start([]cluster.Topology{{Name: "all", Strategy: seeds}},
 				inside.WithTransport(n), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-			must(t, err)
+			testutil.Must(t, err)
 			t.Cleanup(sup.Stop)
 		} else {
 			for _, seed := range seeds.Hosts { // all of them, because gossip may miss a node

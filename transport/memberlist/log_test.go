@@ -9,7 +9,7 @@ import (
 
 	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -21,21 +21,21 @@ type tcpOnly struct{ swim.Transport }
 func (tcpOnly) WriteTo([]byte, string) (time.Time, error) { return time.Now(), nil }
 
 // startWarning starts one of four nodes that list each other, and that write their warnings to log.
-func startWarning(t *testing.T, log *texts.Buffer, sockets swim.Transport) *cluster.Supervisor {
+func startWarning(t *testing.T, log *testutil.Buffer, sockets swim.Transport) *cluster.Supervisor {
 	t.Helper()
 	hosts := static.Strategy{Hosts: []string{string(node(0)), string(node(1)), string(node(2)), string(node(3))}}
 	settings := func(c *swim.Config) { c.Transport, c.Label = sockets, "shop" }
 	sup, err := cluster.Start([]cluster.Topology{{Name: "all", Strategy: hosts}},
 		cluster.WithLogger(slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))),
 		memberlist.With(memberlist.Config{Secrets: []string{secret}, Settings: settings}))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(sup.Stop)
 	return sup
 }
 
 func TestClosedUDPIsLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, log := newNetwork(t), &texts.Buffer{}
+		w, log := newNetwork(t), &testutil.Buffer{}
 		for i := range 4 {
 			startWarning(t, log, tcpOnly{w.host(string(node(i)))})
 		}
@@ -48,7 +48,7 @@ func TestClosedUDPIsLogged(t *testing.T) {
 
 func TestRestartsLogNoWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, log := newNetwork(t), &texts.Buffer{}
+		w, log := newNetwork(t), &testutil.Buffer{}
 		var nodes [4]*cluster.Supervisor
 		for i := range nodes {
 			nodes[i] = startWarning(t, log, w.host(string(node(i))))
@@ -66,7 +66,8 @@ func TestRestartsLogNoWarning(t *testing.T) {
 
 func TestStatusNamesTheCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		if got := startWarning(t, &texts.Buffer{}, newNetwork(t).host(string(node(0)))).Status().Cluster; got != "shop" {
+		got := startWarning(t, &testutil.Buffer{}, newNetwork(t).host(string(node(0)))).Status().Cluster
+		if got != "shop" {
 			t.Errorf("got %q; want the Label, shop", got)
 		}
 	})

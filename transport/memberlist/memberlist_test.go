@@ -16,6 +16,7 @@ import (
 
 	swim "github.com/hashicorp/memberlist"
 	secrets "github.com/libcluster-go/cluster/internal/config/secret"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -26,7 +27,7 @@ const settle = 5 * time.Second
 
 func connect(t *testing.T, from *memberlist.Transport, to transport.Node) {
 	t.Helper()
-	must(t, from.Connect(t.Context(), to))
+	testutil.Must(t, from.Connect(t.Context(), to))
 }
 
 // TestSecrets changes the secret of a running cluster. No node is lost, and the old secret
@@ -43,7 +44,7 @@ func TestSecrets(t *testing.T) {
 		go nodes[0].Monitor(t.Context(), func() { changes.Add(1) })
 		for _, step := range [][]string{{secret, next}, {next, secret}, {next}} {
 			for _, n := range nodes {
-				must(t, n.SetSecrets(step))
+				testutil.Must(t, n.SetSecrets(step))
 				time.Sleep(20 * time.Second)
 			}
 		}
@@ -83,7 +84,7 @@ func TestSockets(t *testing.T) {
 		t.Setenv("CLUSTER_NAME", name)
 		t.Setenv("CLUSTER_BIND", bind)
 		m, err := memberlist.Listen(memberlist.Config{Logger: slog.New(slog.DiscardHandler)})
-		must(t, err)
+		testutil.Must(t, err)
 		t.Cleanup(func() { _ = m.Close() })
 		return m
 	}
@@ -144,7 +145,7 @@ func TestDisconnectByName(t *testing.T) {
 		}
 		_ = b.Close()
 		time.Sleep(settle)
-		must(t, a.Disconnect(t.Context(), name))
+		testutil.Must(t, a.Disconnect(t.Context(), name))
 		connect(t, w.start(t, 1, nil), node(0))
 		time.Sleep(settle)
 		if links := a.Snapshot().Links; len(links) != 1 || len(links[0].Names) > 0 {
@@ -189,19 +190,12 @@ func pair(t *testing.T) (a, b *memberlist.Transport) {
 	return a, b
 }
 
-func wantError(t *testing.T, got, want error) {
-	t.Helper()
-	if !errors.Is(got, want) {
-		t.Errorf("got %v; want %v", got, want)
-	}
-}
-
 func TestClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t)
-		must(t, a.Close())
-		wantError(t, a.Connect(t.Context(), node(1)), net.ErrClosed)
-		wantError(t, a.SetMeta(nil), net.ErrClosed)
+		testutil.Must(t, a.Close())
+		testutil.WantError(t, a.Connect(t.Context(), node(1)), net.ErrClosed)
+		testutil.WantError(t, a.SetMeta(nil), net.ErrClosed)
 
 		if links := a.Snapshot().Links; len(links) > 0 {
 			t.Errorf("a closed node has the links %v", links)
@@ -217,12 +211,12 @@ func TestSecretsAreSharedWithGossipAndANewlineIsLogged(t *testing.T) {
 	var log strings.Builder
 	logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	m, err := memberlist.Listen(memberlist.Config{Secrets: []string{secret + "\n"}, Logger: logger})
-	must(t, err)
+	testutil.Must(t, err)
 	shared := secrets.SharedWith(secrets.NewContext(t.Context(), m), []string{secret + "\n"})
 
 	next := []string{"the secret of next year\n"}
-	must(t, m.SetSecrets(next))
-	must(t, m.Close())
+	testutil.Must(t, m.SetSecrets(next))
+	testutil.Must(t, m.Close())
 	if shared == nil || !slices.Equal(shared.Get(), next) {
 		t.Error("gossip wouldn't follow SetSecrets")
 	}

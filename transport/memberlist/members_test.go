@@ -12,6 +12,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -26,7 +27,7 @@ func TestStatesAndOwners(t *testing.T) {
 		wantStates(t, sups, transport.Ready, transport.Ready, transport.NotReady)
 
 		sups[2].SetReady(true)
-		must(t, sups[0].Drain(t.Context()))
+		testutil.Must(t, sups[0].Drain(t.Context()))
 		time.Sleep(10 * time.Millisecond) // less than a round of gossip
 		wantStates(t, sups, transport.Stopping, transport.Ready, transport.Ready)
 	})
@@ -70,7 +71,7 @@ func TestMeta(t *testing.T) {
 		wantZone(early, "east")
 
 		largest := strings.Repeat("x", 392)
-		must(t, a.SetMeta(map[string]string{"zone": largest}))
+		testutil.Must(t, a.SetMeta(map[string]string{"zone": largest}))
 		if err := a.SetMeta(map[string]string{"zone": largest + "x"}); err == nil || !strings.Contains(err.Error(), "401 bytes") {
 			t.Errorf("got %v; want an error with the size", err)
 		}
@@ -95,9 +96,10 @@ func TestAnnouncementReachesThePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := pair(t)
 		want := contract.Announcement{State: transport.NotReady, Reason: transport.Removed, Roles: []string{"web", "worker"}}
-		must(t, a.Announce(want))
+		testutil.Must(t, a.Announce(want))
 
-		wantError(t, a.Announce(contract.Announcement{Offers: []contract.Offer{{Name: "job"}}}), errors.ErrUnsupported)
+		announcement := contract.Announcement{Offers: []contract.Offer{{Name: "job"}}}
+		testutil.WantError(t, a.Announce(announcement), errors.ErrUnsupported)
 		if err := a.SetMeta(map[string]string{"zone": strings.Repeat("x", 392)}); err == nil {
 			t.Error("the metadata and the roles together are too large, but SetMeta returned nil")
 		}
@@ -125,8 +127,8 @@ func TestUnsupported(t *testing.T) {
 			return nil
 		}}
 		for _, sup := range sups {
-			wantError(t, sup.RunSingleton(ctx, job), errors.ErrUnsupported)
-			wantError(t, sup.Mesh().Send(ctx, node(0), "subject", nil), errors.ErrUnsupported)
+			testutil.WantError(t, sup.RunSingleton(ctx, job), errors.ErrUnsupported)
+			testutil.WantError(t, sup.Mesh().Send(ctx, node(0), "subject", nil), errors.ErrUnsupported)
 		}
 	})
 }

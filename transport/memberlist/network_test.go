@@ -11,6 +11,7 @@ import (
 	"time"
 
 	swim "github.com/hashicorp/memberlist"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -59,7 +60,7 @@ func (w *network) start(t testing.TB, i int, change func(*memberlist.Config)) *m
 		change(&c)
 	}
 	m, err := memberlist.Listen(c)
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { _ = m.Close() })
 	return m
 }
@@ -130,11 +131,4 @@ func (h *host) Shutdown() error {
 	delete(h.network.hosts, h.addr)
 	close(h.down)
 	return nil
-}
-
-func must(tb testing.TB, err error) {
-	tb.Helper()
-	if err != nil {
-		tb.Fatal(err)
-	}
 }

@@ -8,6 +8,7 @@ import (
 	swim "github.com/hashicorp/memberlist"
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/stoptest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 
 	"github.com/libcluster-go/cluster/transport/memberlist"
@@ -24,15 +25,15 @@ func TestStopAndShutdown(t *testing.T) {
 				memberlist.With(memberlist.Config{
 					Secrets: []string{secret}, Settings: func(c *swim.Config) { c.Transport = w.host(string(node(i))) },
 				}))
-			must(t, err)
+			testutil.Must(t, err)
 			t.Cleanup(sup.Stop)
 			sups[i] = sup
 		}
 		for _, sup := range sups[:3] {
-			must(t, sup.Start())
+			testutil.Must(t, sup.Start())
 		}
 		for _, sup := range sups[:3] {
-			must(t, sup.WaitMembers(t.Context(), 3))
+			testutil.Must(t, sup.WaitMembers(t.Context(), 3))
 		}
 
 		return stoptest.Node{

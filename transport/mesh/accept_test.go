@@ -23,7 +23,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -98,7 +98,7 @@ func (s *silentConns) open(t *testing.T, net *fakeNet, to *control, n int, from 
 	for range n {
 		i := len(s.conns)
 		conn, err := net.connect(t.Context(), hostIP(from(i)), to.Self().Addr())
-		must(t, err)
+		testutil.Must(t, err)
 		s.conns = append(s.conns, conn)
 		s.readers.Go(func() {
 			if _, err := io.Copy(io.Discard, conn); err == nil {
@@ -150,7 +150,7 @@ func TestStalledMembersDoNotBlockHandshakes(t *testing.T) {
 	t.Parallel()
 	const limit = 4
 	m, err := newControl(Config{Secrets: []string{testSecret}, Bind: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
-	must(t, err)
+	testutil.Must(t, err)
 	defer m.Close()
 	m.gate.Limit = limit
 	m.Start()
@@ -169,7 +169,7 @@ func TestStalledMembersDoNotBlockHandshakes(t *testing.T) {
 // During a flood of silent connections, random bytes and corrupted handshakes, a member can still
 // connect. No link breaks, and no goroutine leaks.
 func TestFlood(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	const each = 1000
 	attacks := rounds(each) // of each kind
 	before := goleak.IgnoreCurrent()
@@ -318,7 +318,7 @@ func (f *bitFlipper) Write(b []byte) (int, error) {
 func (f *fakeNet) rawConn(t *testing.T, host int, to *control) net.Conn {
 	t.Helper()
 	conn, err := f.connect(t.Context(), hostIP(host), to.Self().Addr())
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	synctest.Wait()
 	return conn
@@ -359,7 +359,7 @@ func TestDefaultLimitsOfHandshakes(t *testing.T) {
 // A good node loses its handshake slot only if the other 511 slots all belong to different
 // addresses.
 func TestFloodFromManyAddresses(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for addresses, wantBlocked := range map[int]bool{510: false, 511: true} {
 		t.Run(fmt.Sprint(addresses), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -373,7 +373,7 @@ func TestFloodFromManyAddresses(t *testing.T) {
 				if _, err := authenticate(t, peer, good); (err != nil) != wantBlocked {
 					t.Errorf("the good node's handshake returns %v; want it blocked: %v", err, wantBlocked)
 				}
-				must(t, stream.SetReadDeadline(time.Now().Add(time.Minute)))
+				testutil.Must(t, stream.SetReadDeadline(time.Now().Add(time.Minute)))
 				if _, err := stream.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || peerCount(m) != 1 {
 					t.Errorf("the existing stream returns %v, and there are %d links; want a timeout, and 1", err, peerCount(m))
 				}
@@ -390,7 +390,7 @@ func TestSizeOfTheFirstFrame(t *testing.T) {
 				fake := newFakeNet()
 				conn := tls.Client(fake.rawConn(t, 1, fake.listen(t, 0, withSecret)), newAttacker(t).tls)
 				_, err := conn.Write(wire.AppendHeader(nil, wire.TypeProof, size))
-				must(t, err)
+				testutil.Must(t, err)
 				wantEndAfter(t, conn, wait, wait)
 			})
 		})
@@ -409,7 +409,7 @@ func TestLongestHandshakes(t *testing.T) {
 
 			time.Sleep(5*time.Second - margin)
 			_, err := authenticate(t, m, conn)
-			must(t, err)
+			testutil.Must(t, err)
 			wantEndAfter(t, conn, time.Until(limit)-time.Second, time.Until(limit))
 		})
 	})
@@ -418,18 +418,18 @@ func TestLongestHandshakes(t *testing.T) {
 			fake := newFakeNet()
 			m, limit := fake.listen(t, 0, withSecret), time.Now().Add(85*time.Second)
 			l, err := fake.open(nodeAt(1).Addr())
-			must(t, err)
+			testutil.Must(t, err)
 			fake.Cut(hostIP(0), hostIP(1))
 			time.AfterFunc(5*time.Second-margin, fake.Heal)
 			go func() { _ = dialAt(t.Context(), m, nodeAt(1).Addr()) }()
 
 			conn, err := l.Accept()
-			must(t, err)
+			testutil.Must(t, err)
 			_, err = m.auth.Server(t.Context(), socket.NewConn(t.Context(), conn), func(auth.Kind) *wire.Hello {
 				time.Sleep(20*time.Second - 4*margin)
 				return helloOfHost(1)
 			})
-			must(t, err)
+			testutil.Must(t, err)
 			wantEndAfter(t, conn, time.Until(limit)-time.Second, time.Until(limit))
 		})
 	})
@@ -445,7 +445,7 @@ func (f *fakeNet) withStream(t *testing.T) (a, b *control, stream net.Conn) {
 	a, b = f.listen(t, 0, withSecret), f.listen(t, 1, withSecret)
 	connect(t, a, b)
 	l, err := b.ListenService("s")
-	must(t, err)
+	testutil.Must(t, err)
 	stream, _ = openStream(t, a, b, l)
 	return a, b, stream
 }
@@ -487,7 +487,7 @@ func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 					fake.Cut(hostIP(0), hostIP(1)) // so that the peer can't end the stream
 				}
 
-				must(t, tt.evict(m, peer))
+				testutil.Must(t, tt.evict(m, peer))
 				wantEndAfter(t, stream, tt.want-time.Second, tt.want)
 				if peerCount(m) > 0 {
 					t.Error("the peer is still linked")
@@ -521,8 +521,8 @@ func TestMemberThatExceedsALimitLosesItsLink(t *testing.T) {
 				m := fake.listen(t, 0, withSecret)
 				m.Handle("s", func(context.Context, Message) { <-t.Context().Done() })
 				s, err := authenticate(t, m, fake.rawConn(t, 1, m))
-				must(t, err)
-				must(t, s.AskForLink(helloOfHost(1)))
+				testutil.Must(t, err)
+				testutil.Must(t, s.AskForLink(helloOfHost(1)))
 
 				for range tt.times {
 					_, _ = s.Conn.Write(tt.frames) // fails once the link has ended
@@ -555,9 +555,9 @@ func TestTimeUntilASilentNodeIsReplaced(t *testing.T) {
 
 				fake.Cut(hostIP(0), hostIP(1))
 				s, err := authenticate(t, m, fake.rawConn(t, 2, m))
-				must(t, err)
+				testutil.Must(t, err)
 				began := time.Now()
-				must(t, s.AskForLink(hello))
+				testutil.Must(t, s.AskForLink(hello))
 				waited := time.Since(began) - roundTrip // of the hello and the welcome
 				if want := time.Second + 4*roundTrip; waited != want {
 					t.Errorf("the mesh has waited for %s, want %s", waited, want)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/address"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
@@ -66,7 +67,7 @@ func TestAdvertised(t *testing.T) {
 				return
 			}
 
-			must(t, err)
+			testutil.Must(t, err)
 			defer m.Close()
 			want := strings.ReplaceAll(tt.want, "PORT", strconv.Itoa(int(m.address.Listen.Port())))
 			if got := strings.Join(m.self.Load().Addrs, " "); got != want {
@@ -82,7 +83,7 @@ func TestFirstLogLine(t *testing.T) {
 	for cluster, want := range map[string]string{"": `cluster="" advice="CLUSTER_NAME`, "billing": "cluster=billing"} {
 		logs := newLogRecorder(nil)
 		m := listen(t, func(c *Config) { c.Cluster, c.Logger = cluster, slog.New(logs) })
-		must(t, m.Close())
+		testutil.Must(t, m.Close())
 		addr := m.Self().Addr()
 		if logs.lines("level=INFO") != 1 || logs.lines("listen="+addr, "advertise="+addr, "why=", want) != 1 {
 			t.Errorf("want one line with %s:\n%s", want, logs.out)
@@ -166,7 +167,7 @@ func TestConnectToLocalhost(t *testing.T) {
 		t.Errorf("a name of two hosts: got %v, want ErrPartial", err)
 	}
 
-	must(t, b.Close())
+	testutil.Must(t, b.Close())
 	if err := a.Connect(t.Context(), transport.Node("localhost"+port)); err == nil || errors.Is(err, contract.ErrPartial) {
 		t.Errorf("localhost without a listener: got %v, want an error other than ErrPartial", err)
 	}
@@ -178,7 +179,7 @@ func TestNonCanonicalNodeNames(t *testing.T) {
 	loopback := staticResolver{"web": {netip.AddrFrom4([4]byte{127, 0, 0, 1})}}
 	loopback["web."] = loopback["web"]
 	a, b := listen(t, func(c *Config) { c.Lookup = loopback.LookupNetIP }), listen(t, nil)
-	must(t, b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, nil }))
+	testutil.Must(t, b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, nil }))
 	if _, err := b.ListenService("s"); err != nil {
 		t.Fatal(err)
 	}
@@ -187,10 +188,10 @@ func TestNonCanonicalNodeNames(t *testing.T) {
 		n += transport.Node(port)
 		t.Run(string(n), func(t *testing.T) {
 			ctx := t.Context()
-			must(t, a.Connect(ctx, n))
+			testutil.Must(t, a.Connect(ctx, n))
 			_, requestErr := a.Request(ctx, n, "s", nil)
 			stream, dialErr := a.Dial(ctx, n, "s")
-			must(t, errors.Join(a.Send(ctx, n, "s", nil), requestErr, dialErr))
+			testutil.Must(t, errors.Join(a.Send(ctx, n, "s", nil), requestErr, dialErr))
 			_ = stream.Close()
 			if got := peersNamed(a, n); !slices.Equal(got, []transport.Node{b.Self()}) {
 				t.Errorf("the name refers to %v, want %s", got, b.Self())
@@ -222,7 +223,7 @@ func TestConnectDialsAllAddressesOfAName(t *testing.T) {
 		c.Listen = func(context.Context, string, string) (net.Listener, error) { return l, nil }
 		c.Lookup = staticResolver{"web": web, "me": web[:1]}.LookupNetIP
 		m, err := listenWith(c)
-		must(t, err)
+		testutil.Must(t, err)
 		t.Cleanup(func() { closeAtEnd(t, m) })
 		meshes = append(meshes, m)
 	}
@@ -258,7 +259,7 @@ func TestConnectDialsAllAddressesOfAName(t *testing.T) {
 		t.Errorf("unknown name: got %v, want an error that contains the name", err)
 	}
 
-	must(t, meshes[4].Close())
+	testutil.Must(t, meshes[4].Close())
 	waitUntil(t, meshes[0], "the fifth node to leave", func() bool { return peerCount(meshes[0]) == 3 })
 	if err := meshes[0].Connect(ctx, name); !errors.Is(err, contract.ErrPartial) {
 		t.Errorf("with one of five nodes down: got %v, want ErrPartial", err)
@@ -287,7 +288,7 @@ func TestConflictAdvice(t *testing.T) {
 					}
 				}
 				synctest.Wait()
-				must(t, b.Close())
+				testutil.Must(t, b.Close())
 				if n := logs.lines("level=WARN", tt.want); n != 1 {
 					t.Errorf("the acceptor logged the refusal %d times, want once:\n%s", n, logs.out)
 				}
@@ -304,7 +305,7 @@ func TestAddressChange(t *testing.T) {
 		net, logs := newFakeNet(), newLogRecorder(nil)
 		host := &movableHost{net: net, ip: hostIP(3)}
 		m, err := listenOn(host.network(), quiet(Config{Insecure: true, Logger: slog.New(logs)}))
-		must(t, err)
+		testutil.Must(t, err)
 		defer m.Close()
 		peer := net.listen(t, 1, nil)
 		keepLinked(t, []*control{m, peer})
@@ -321,7 +322,7 @@ func TestAddressChange(t *testing.T) {
 		}
 
 		l, err := m.ListenService("s")
-		must(t, err)
+		testutil.Must(t, err)
 		c, accepted := openStream(t, peer, m, l)
 		_, _ = c.Close(), accepted.Close()
 		net.heal()
@@ -349,7 +350,7 @@ func TestSameAddressOnEachHost(t *testing.T) {
 			}
 
 			m, err := listenOn(n, quiet(Config{Insecure: true}))
-			must(t, err)
+			testutil.Must(t, err)
 			defer m.Close()
 			meshes = append(meshes, m)
 		}
@@ -381,7 +382,7 @@ func TestLoopbackAddressOfAProxy(t *testing.T) {
 		net := newFakeNet()
 		proxy, _ := service.IP()
 		m, err := controlOn(net.host(hostIP(1)), quiet(Config{Insecure: true}), service)
-		must(t, err)
+		testutil.Must(t, err)
 		t.Cleanup(func() { closeAtEnd(t, m) })
 		m.Start()
 		if m.Self() != nodeAt(1) {
@@ -415,10 +416,10 @@ func TestAddressIsCorrectedWithoutAListOfInterfaces(t *testing.T) {
 		host := net.host(hostIP(1))
 		host.machine = func() *address.Machine { return &address.Machine{Err: errors.ErrUnsupported, Route: route} }
 		seed, err := listenOn(host, quiet(Config{Insecure: true, Logger: slog.New(logs)}))
-		must(t, err)
+		testutil.Must(t, err)
 		defer seed.Close()
 
-		must(t, net.listen(t, 2, nil).Connect(t.Context(), nodeAt(1)))
+		testutil.Must(t, net.listen(t, 2, nil).Connect(t.Context(), nodeAt(1)))
 		time.Sleep(time.Minute)
 		if seed.Self() != nodeAt(1) || logs.lines("level=WARN", "AF_NETLINK") != 1 {
 			t.Errorf("the seed advertises %s; want %s, and one warning:\n%s", seed.Self(), nodeAt(1), logs.out)

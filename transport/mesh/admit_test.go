@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
@@ -27,7 +27,7 @@ import (
 // Two nodes dial each other at the same moment, and send as soon as Connect returns. No message is
 // lost or reordered, and neither node goes down.
 func TestSimultaneousDials(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
@@ -98,7 +98,7 @@ func TestHalfOpenLink(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				net, a, b, alias, cut := pairWithAlias(t, aDecides)
 				defer net.heal()
-				must(t, dialAt(t.Context(), a, alias))
+				testutil.Must(t, dialAt(t.Context(), a, alias))
 				time.Sleep(time.Second)
 				cut()
 				breakLinks(a) // the cut hides this from b
@@ -200,7 +200,7 @@ func TestBanOutlastsARestart(t *testing.T) {
 		n := newFakeNet()
 		ms := n.listenAll(t, 2, nil)
 		connect(t, ms[0], ms[1])
-		must(t, ms[0].Ban(nodeAt(1)))
+		testutil.Must(t, ms[0].Ban(nodeAt(1)))
 		ms[1].Close()
 		if n.listen(t, 1, nil).Connect(t.Context(), nodeAt(0)) == nil {
 			t.Error("Connect from the banned node succeeded, want an error")
@@ -216,7 +216,7 @@ func TestBanAName(t *testing.T) {
 		cutOff(n, ms[0], ms[2])
 		go ms[0].Connect(t.Context(), "db.test:4370")
 		time.Sleep(time.Second)
-		must(t, ms[0].Ban("db.test:4370"))
+		testutil.Must(t, ms[0].Ban("db.test:4370"))
 		n.heal()
 		time.Sleep(time.Second)
 		if peerCount(ms[0]) != 0 {
@@ -230,7 +230,7 @@ func TestNameSurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newFakeNet()
 		ms := n.listenAll(t, 2, func(c *Config) { c.Lookup = staticResolver{"db.test": {hostIP(1)}}.LookupNetIP })
-		must(t, ms[0].Connect(t.Context(), "db.test:4370"))
+		testutil.Must(t, ms[0].Connect(t.Context(), "db.test:4370"))
 		ms[1].Close()
 		connect(t, n.listen(t, 1, nil), ms[0])
 		time.Sleep(time.Second)
@@ -319,7 +319,7 @@ func TestSlowHandshakeLosesNoLink(t *testing.T) {
 		beforeSending(a, wire.TypeProof, func() { time.Sleep(4 * time.Second) })
 		readWelcomeLate(a, 7*time.Second)
 
-		must(t, a.Connect(t.Context(), b.Self()))
+		testutil.Must(t, a.Connect(t.Context(), b.Self()))
 		wantFirstLink(t, a, b)
 	})
 }
@@ -338,7 +338,7 @@ func TestLateHelloReplacesNoNewLink(t *testing.T) {
 			time.AfterFunc(2*time.Second, fake.heal)
 		})
 
-		must(t, b.Connect(t.Context(), a.Self()))
+		testutil.Must(t, b.Connect(t.Context(), a.Self()))
 		wantFirstLink(t, a, b)
 	})
 }
@@ -352,7 +352,7 @@ func TestSlowHandshakeKeepsItsSlot(t *testing.T) {
 		beforeSending(b, wire.TypeHello, func() { time.Sleep(2500 * time.Millisecond) })
 
 		go func() { _ = b.Connect(t.Context(), a.Self()) }()
-		must(t, a.Connect(t.Context(), b.Self()))
+		testutil.Must(t, a.Connect(t.Context(), b.Self()))
 		wantFirstLink(t, a, b)
 	})
 }
@@ -381,7 +381,7 @@ func newIntruder(t *testing.T) *intruder {
 func (i *intruder) prove(m *control) (net.Conn, error) {
 	i.t.Helper()
 	raw, err := net.Dial("tcp", m.Addr().String())
-	must(i.t, err)
+	testutil.Must(i.t, err)
 	i.t.Cleanup(func() { _ = raw.Close() })
 	s, err := i.mesh.auth.Client(i.t.Context(), socket.NewConn(i.t.Context(), raw), auth.Link, "", i.mesh.auth.Keys()[0])
 	if err != nil {
@@ -412,13 +412,13 @@ func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 	HandleAll(t, m, map[string]Handler{"s": func(context.Context, Message) { handled.Add(1) }})
 	i := newIntruder(t)
 	conn, err := i.link(m)
-	must(t, err)
+	testutil.Must(t, err)
 	send := func() error {
 		return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s\x00\x00"), []byte("data"))
 	}
-	must(t, send())
+	testutil.Must(t, send())
 	eventually(t, "the first message", func() bool { return handled.Load() == 1 })
-	must(t, cutLink(m, i.Node))
+	testutil.Must(t, cutLink(m, i.Node))
 	for send() == nil { // until the connection is closed
 		time.Sleep(time.Millisecond)
 	}
@@ -432,16 +432,16 @@ func TestLateMessagesDoNotFailClose(t *testing.T) {
 	t.Parallel()
 	m, i := listen(t, func(*Config) {}), newIntruder(t)
 	conn, err := i.link(m)
-	must(t, err)
+	testutil.Must(t, err)
 	eventually(t, "the link", func() bool { return peerCount(m) == 1 })
-	must(t, cutLink(m, i.Node))
+	testutil.Must(t, cutLink(m, i.Node))
 
 	closed := make(chan error)
 	go func() { closed <- m.Close() }()
 	for writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s\x00\x00"), []byte("data")) == nil {
 		time.Sleep(time.Millisecond)
 	}
-	must(t, <-closed)
+	testutil.Must(t, <-closed)
 }
 
 // The limit holds even if all handshakes have passed the early check.
@@ -453,7 +453,7 @@ func TestMaxPeersWithConcurrentHandshakes(t *testing.T) {
 	checked.Add(handshakes)
 	for n := range handshakes {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
+		testutil.Must(t, err)
 		h := *m.self.Load()
 		h.Instance = wire.Instance{byte(n + 1)}
 		h.Node = transport.Node(l.Addr().String())
@@ -533,7 +533,7 @@ func TestEvictionDeadline(t *testing.T) {
 				connect(t, thief, a)
 				time.Sleep(1234 * time.Millisecond)
 				began := time.Now()
-				must(t, a.SetSecrets([]string{nextSecret}))
+				testutil.Must(t, a.SetSecrets([]string{nextSecret}))
 				for time.Since(began) < time.Minute {
 					_ = thief.Send(t.Context(), a.Self(), "s", nil)
 					time.Sleep(10 * time.Millisecond)
@@ -581,7 +581,7 @@ func TestBanDuringAHandshake(t *testing.T) {
 		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
 		a.dialer.Connect = network{dial: a.dialer.Connect}.withWriteHook(func(frame []byte) {
 			if wire.Type(frame[0]) == wire.TypeHello {
-				must(t, a.Ban(b.Self()))
+				testutil.Must(t, a.Ban(b.Self()))
 			}
 		}).dial
 		err := a.Connect(t.Context(), b.Self())
@@ -610,15 +610,15 @@ func FuzzLink(f *testing.F) {
 	f.Add(wire.Append(large, wire.TypePart, []byte("\x00\x00\x00\x00\x01sdata")))
 	net := newFakeNet()
 	m := net.listen(f, 1, nil)
-	must(f, m.Respond("s", echo))
+	testutil.Must(f, m.Respond("s", echo))
 	hello := wire.Hello{Min: wire.Version, Max: wire.Version, Node: nodeAt(2)}
 	f.Fuzz(func(t *testing.T, frames []byte) {
 		conn, err := net.connect(t.Context(), hostIP(2), m.Self().Addr())
-		must(t, err)
+		testutil.Must(t, err)
 		s, err := m.auth.Client(t.Context(), socket.NewConn(t.Context(), conn), auth.Link, "", nil)
-		must(t, err)
+		testutil.Must(t, err)
 		rand.Read(hello.Instance[:])
-		must(t, s.AskForLink(&hello))
+		testutil.Must(t, s.AskForLink(&hello))
 		_, _ = conn.Write(frames)
 		_ = conn.Close()
 		waitUntil(t, m, "the link to end", func() bool { return peerCount(m) == 0 })
@@ -630,13 +630,13 @@ func FuzzLink(f *testing.F) {
 func specFrames(t testing.TB) (frames [][]byte) {
 	t.Helper()
 	text, err := os.ReadFile("internal/testdata/vectors.json")
-	must(t, err)
+	testutil.Must(t, err)
 	var vectors struct{ Frames []struct{ Hex string } }
-	must(t, json.Unmarshal(text, &vectors))
+	testutil.Must(t, json.Unmarshal(text, &vectors))
 
 	for _, v := range vectors.Frames {
 		frame, err := hex.DecodeString(v.Hex)
-		must(t, err)
+		testutil.Must(t, err)
 		frames = append(frames, frame)
 	}
 	return frames

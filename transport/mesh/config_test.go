@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -82,18 +82,19 @@ func TestErrorsNameTheVariable(t *testing.T) {
 }
 
 func TestANewlineInASecretIsLogged(t *testing.T) {
-	var log texts.Buffer
+	var log testutil.Buffer
 	m, err := listenWith(Config{
 		Secrets: []string{testSecret, testSecret + "\n"}, Bind: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
-	must(t, err)
+	testutil.Must(t, err)
 	for range 3 {
-		must(t, m.SetSecrets([]string{testSecret + "\r\n", "\x01\xfe\x93\x07 random bytes\n"}))
+		testutil.Must(t, m.SetSecrets([]string{testSecret + "\r\n", "\x01\xfe\x93\x07 random bytes\n"}))
 	}
-	must(t, m.Close())
+	testutil.Must(t, m.Close())
 
 	got := log.String()
-	if !texts.Has(got, "newline … Config.Secrets[1] … newline … SetSecrets[0]") || strings.Count(got, "level=WARN") != 2 {
+	if !testutil.Has(got, "newline … Config.Secrets[1] … newline … SetSecrets[0]") ||
+		strings.Count(got, "level=WARN") != 2 {
 		t.Errorf("want one warning for each text with a newline, got:\n%s", got)
 	}
 	if strings.Contains(got, testSecret) {
@@ -126,7 +127,7 @@ func TestHandshakeTimeout(t *testing.T) {
 		m := net.listen(t, 0, func(c *Config) { c.HandshakeTimeout = limit })
 		began := time.Now()
 		conn, err := net.connect(t.Context(), hostIP(1), m.Self().Addr())
-		must(t, err)
+		testutil.Must(t, err)
 		if _, err := io.ReadAll(conn); err != nil && !errors.Is(err, io.ErrClosedPipe) {
 			t.Error(err)
 		}
@@ -136,7 +137,7 @@ func TestHandshakeTimeout(t *testing.T) {
 
 		const host = transport.Node("10.0.0.2:2") // m dials this address without yielding
 		silent, err := net.open(host.Addr())
-		must(t, err)
+		testutil.Must(t, err)
 		accepted := make(chan io.Closer, 1)
 		go func() {
 			c, _ := silent.Accept()
@@ -158,7 +159,7 @@ func TestHandshakeTimeout(t *testing.T) {
 func TestHungUp(t *testing.T) {
 	t.Parallel()
 	full, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.Must(t, err)
 	defer full.Close()
 	go func() {
 		for {

@@ -15,7 +15,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/test/transporttest"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
@@ -109,7 +109,7 @@ func handshakes(all []*cluster.Supervisor) (n int64) {
 // Whether the nodes list each other or only a seed, they form a full mesh within a second, with
 // little more than one handshake per pair.
 func TestLargeMeshForms(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	t.Parallel()
 	tests := []struct {
 		name  string
@@ -202,7 +202,7 @@ func (s manualStrategy) Run(ctx context.Context, d cluster.Discovery) error {
 // Two nodes can't reach each other, while all others report both. The two keep dialling at a
 // moderate rate, no other link flaps, and every node reports the pair.
 func TestUnreachablePair(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net, n := newFakeNet(), mesh.ClusterSize(100)

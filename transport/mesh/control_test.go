@@ -17,7 +17,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/linkstate"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -68,7 +68,7 @@ func watchRecord(t *testing.T, m, other *control, check func(contract.Record)) (
 func TestChainReportsItsEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ms := newFakeNet().listenAll(t, 3, nil)
-		must(
+		testutil.Must(
 			t,
 			ms[2].Announce(
 				contract.Announcement{State: transport.NotReady, Reason: transport.HeldBack, Roles: []string{"web"}},
@@ -127,7 +127,7 @@ func TestLargestAnnouncement(t *testing.T) {
 		for i := range 16 {
 			largest.Roles = append(largest.Roles, fmt.Sprintf("%064d", i))
 		}
-		must(t, a.Announce(largest))
+		testutil.Must(t, a.Announce(largest))
 		connect(t, b, a)
 		if got := recordOf(b, a).Offers; !slices.Equal(got, largest.Offers) {
 			t.Errorf("the hello has brought %d offers, want the 1024", len(got))
@@ -137,7 +137,7 @@ func TestLargestAnnouncement(t *testing.T) {
 		cutOff(net, a, b)
 		for i := range 200 {
 			largest.Identity = fmt.Sprint(i)
-			must(t, a.Announce(largest))
+			testutil.Must(t, a.Announce(largest))
 			time.Sleep(10 * time.Millisecond)
 		}
 		net.heal()
@@ -154,13 +154,13 @@ func TestAnnouncementsShareFrames(t *testing.T) {
 		calls := 0
 		stop := watchRecord(t, ms[1], ms[0], func(contract.Record) { calls++ })
 		for i := range 100 {
-			must(t, ms[0].Announce(contract.Announcement{State: transport.Ready, Identity: fmt.Sprint(i)}))
+			testutil.Must(t, ms[0].Announce(contract.Announcement{State: transport.Ready, Identity: fmt.Sprint(i)}))
 			synctest.Wait()
 		}
 		time.Sleep(time.Minute)
 
 		_, err := ms[0].Sync(t.Context()) // changes nothing
-		must(t, err)
+		testutil.Must(t, err)
 		time.Sleep(time.Minute)
 		if stop(); calls != 2 || recordOf(ms[1], ms[0]).Identity != "99" {
 			t.Errorf(
@@ -183,13 +183,14 @@ func TestEachPeerLearnsWhetherItIsListed(t *testing.T) {
 		}
 
 		check("by default", false)
-		must(t, ms[0].Announce(contract.Announcement{State: transport.Ready, Unlisted: []string{ms[1].id().String()}}))
+		announcement := contract.Announcement{State: transport.Ready, Unlisted: []string{ms[1].id().String()}}
+		testutil.Must(t, ms[0].Announce(announcement))
 		check("unlisted", true)
-		must(t, ms[0].Disconnect(t.Context(), ms[1].Self()))
+		testutil.Must(t, ms[0].Disconnect(t.Context(), ms[1].Self()))
 		synctest.Wait()
 		connect(t, ms[1], ms[0])
 		check("on a new link", true)
-		must(t, ms[0].Announce(contract.Announcement{State: transport.Ready}))
+		testutil.Must(t, ms[0].Announce(contract.Announcement{State: transport.Ready}))
 		check("listed again", false)
 	})
 }
@@ -200,7 +201,7 @@ func TestRefuseLinks(t *testing.T) {
 			c.Lookup = staticResolver{"all": {hostIP(0), hostIP(2), hostIP(9)}}.LookupNetIP
 		})
 		connect(t, ms[0], ms[1])
-		must(t, ms[0].Announce(contract.Announcement{State: transport.NotReady, RefuseLinks: true}))
+		testutil.Must(t, ms[0].Announce(contract.Announcement{State: transport.NotReady, RefuseLinks: true}))
 
 		for n, want := range map[transport.Node]error{
 			nodeAt(1): nil, nodeAt(2): contract.ErrUnwanted, nodeAt(9): contract.ErrUnwanted,
@@ -218,7 +219,7 @@ func TestRefuseLinks(t *testing.T) {
 			t.Errorf("from outside: got %v and %d peers; want ErrUnwanted, and the old link", err, peerCount(ms[0]))
 		}
 
-		must(t, ms[0].Announce(contract.Announcement{State: transport.NotReady}))
+		testutil.Must(t, ms[0].Announce(contract.Announcement{State: transport.NotReady}))
 		connect(t, ms[2], ms[0])
 	})
 }
@@ -227,7 +228,7 @@ func TestNewAcceptsNothingBeforeStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		m, err := controlOn(net.host(hostIP(0)), quiet(Config{Insecure: true, Bind: nodeAt(0).Addr()}))
-		must(t, err)
+		testutil.Must(t, err)
 		defer closeAtEnd(t, m)
 
 		other, result := net.listen(t, 1, nil), make(chan error, 1)
@@ -238,7 +239,7 @@ func TestNewAcceptsNothingBeforeStart(t *testing.T) {
 		}
 
 		go m.Monitor(t.Context(), func() {})
-		must(t, <-result)
+		testutil.Must(t, <-result)
 	})
 }
 
@@ -248,12 +249,12 @@ func TestConfigFromTheEnvironment(t *testing.T) {
 	t.Setenv("CLUSTER_BIND", "127.0.0.1:0")
 	t.Setenv("CLUSTER_ADVERTISE", "localhost")
 	m, err := listenWith(quiet(Config{}))
-	must(t, err)
+	testutil.Must(t, err)
 	defer closeAtEnd(t, m)
-	must(t, m.Announce(claim()))
+	testutil.Must(t, m.Announce(claim()))
 
 	all, err := observeAll(t.Context(), Config{}, transport.Node(m.Addr().String()))
-	must(t, err)
+	testutil.Must(t, err)
 	if o := all[0]; o.Err != nil || o.Node.Host() != "localhost" || o.State != transport.Ready ||
 		!slices.Equal(o.Offers, claim().Offers) {
 		t.Errorf("got %+v; want the node with its announcement", o)
@@ -271,7 +272,7 @@ func TestDisconnectFinishesRequests(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ms, results := fullMesh(t, newFakeNet(), 2), make(chan error, 2)
 			for _, m := range ms {
-				must(
+				testutil.Must(
 					t,
 					m.Respond(
 						"s",
@@ -289,7 +290,7 @@ func TestDisconnectFinishesRequests(t *testing.T) {
 
 			ctx, cancel := context.WithTimeout(t.Context(), tt.limit)
 			defer cancel()
-			must(t, ms[0].Disconnect(ctx, nodeAt(1)))
+			testutil.Must(t, ms[0].Disconnect(ctx, nodeAt(1)))
 			synctest.Wait()
 			for i, m := range ms {
 				if err, end := <-results, m.Snapshot().Ended[nodeAt(1-i).Addr()]; !errors.Is(err, tt.want) ||
@@ -388,7 +389,7 @@ func TestOneCutLinkHidesNoOffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newFakeNet()
 		ms := fullMesh(t, net, 3)
-		must(t, ms[1].Announce(claim()))
+		testutil.Must(t, ms[1].Announce(claim()))
 		time.Sleep(time.Second)
 
 		var unlinked atomic.Bool
@@ -414,11 +415,11 @@ func TestSyncCarriesTheClaimsOfAllPeers(t *testing.T) {
 		net := newFakeNet()
 		ms := fullMesh(t, net, 3)
 		cutOff(net, ms[0], ms[1])
-		must(t, ms[1].Announce(claim()))
+		testutil.Must(t, ms[1].Announce(claim()))
 		time.Sleep(time.Second)
 
 		answered, err := ms[0].Sync(t.Context())
-		must(t, err)
+		testutil.Must(t, err)
 		if r := recordOf(
 			ms[0],
 			ms[1],
@@ -451,7 +452,7 @@ func TestSyncIgnoresLaterPeers(t *testing.T) {
 // Links come and go, and nodes change their records. A sync must reveal what its peers knew when it
 // began, and in the end each node must know exactly the nodes within two hops, with their last records.
 func TestRandomLinksAndRecords(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	const n = 6
 	for seed := range uint64(rounds(40)) {
 		synctest.Test(t, func(t *testing.T) {
@@ -466,9 +467,9 @@ func TestRandomLinksAndRecords(t *testing.T) {
 				case 0, 1:
 					calls.Go(func() { _ = a.Connect(t.Context(), b.Self()) })
 				case 2:
-					must(t, cutLink(a, b.Self()))
+					testutil.Must(t, cutLink(a, b.Self()))
 				case 3, 4:
-					must(
+					testutil.Must(
 						t,
 						a.Announce(contract.Announcement{State: transport.Ready, Identity: fmt.Sprintf("%03d", step)}),
 					)
@@ -577,7 +578,7 @@ func TestSetMetaReachesPeers(t *testing.T) {
 		var last map[string]string
 		for i := range 100 {
 			last = map[string]string{"v": fmt.Sprint(i)}
-			must(t, a.SetMeta(last))
+			testutil.Must(t, a.SetMeta(last))
 		}
 		kept := maps.Clone(last)
 		last["v"] = "modified after SetMeta"
@@ -589,7 +590,7 @@ func TestSetMetaReachesPeers(t *testing.T) {
 			t.Errorf("got snapshot %+v, want metadata %v", s, kept)
 		}
 
-		must(t, a.SetMeta(kept))
+		testutil.Must(t, a.SetMeta(kept))
 		time.Sleep(linkstate.MaxDelay)
 		if got := changes(); len(got) > 0 {
 			t.Errorf("after setting the same metadata: got changes %v, want none", got)
@@ -602,7 +603,7 @@ func TestSetMetaReachesPeers(t *testing.T) {
 			t.Errorf("a later peer got %+v, want PeerUp with metadata %v", up, kept)
 		}
 
-		must(t, a.SetMeta(nil))
+		testutil.Must(t, a.SetMeta(nil))
 		time.Sleep(linkstate.MaxDelay)
 		if got := changes(); len(got) != 1 || len(got[0]) > 0 {
 			t.Errorf("after SetMeta(nil): got changes %v, want one to empty metadata", got)
@@ -641,7 +642,7 @@ func TestSetMetaErrors(t *testing.T) {
 				t.Errorf("the peer sees the wrong metadata: got %d pairs, want %d", len(got), len(want))
 			}
 
-			must(t, a.Close())
+			testutil.Must(t, a.Close())
 			if err := a.SetMeta(nil); !errors.Is(err, ErrClosed) {
 				t.Errorf("after Close: got %v, want ErrClosed", err)
 			}
@@ -732,7 +733,7 @@ func TestSetMetaDuringAHandshake(t *testing.T) {
 				a, err = listenOn(fake.host(hostIP(0)).withWriteHook(changeMeta), quiet(Config{
 					Insecure: true, Bind: "10.0.0.0:4370", Meta: map[string]string{"v": "old"},
 				}))
-				must(t, err)
+				testutil.Must(t, err)
 				defer a.Close()
 				b := fake.listen(t, 1, withoutTLS)
 				from, to := a, b

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
@@ -53,7 +54,7 @@ func newLastingAuthority(t *testing.T, longer time.Duration) *authority {
 func (a *authority) issue(t *testing.T, name string) (*x509.Certificate, ed25519.PrivateKey) {
 	t.Helper()
 	public, key, err := ed25519.GenerateKey(rand.Reader)
-	must(t, err)
+	testutil.Must(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(time.Now().UnixNano()), DNSNames: []string{name},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
@@ -68,9 +69,9 @@ func (a *authority) issue(t *testing.T, name string) (*x509.Certificate, ed25519
 		parent, signer = template, key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)
-	must(t, err)
+	testutil.Must(t, err)
 	cert, err := x509.ParseCertificate(der)
-	must(t, err)
+	testutil.Must(t, err)
 	return cert, key
 }
 
@@ -103,7 +104,7 @@ func TestHandlersSeeTheCertificate(t *testing.T) {
 		from, to *control
 		want     string
 	}{{a, b, "a"}, {b, a, "b"}, {a, a, ""}, {c, d, ""}, {d, c, ""}} {
-		must(t, tt.to.Respond("who", func(_ context.Context, msg Message) ([]byte, error) {
+		testutil.Must(t, tt.to.Respond("who", func(_ context.Context, msg Message) ([]byte, error) {
 			if msg.Certificate == nil {
 				return nil, nil
 			}
@@ -411,12 +412,12 @@ func TestImpostorDoesNotInheritAName(t *testing.T) {
 	}
 
 	a, db, other := start("a.test"), start("db.test"), start("other.test")
-	must(t, a.Connect(t.Context(), named(db, "db.test")))
+	testutil.Must(t, a.Connect(t.Context(), named(db, "db.test")))
 	a.mu.Lock()
 	a.drop(a.peers.ByID[db.id()], ReasonLost, &contract.RefusedError{})
 	a.mu.Unlock()
 	impersonate(other, db.id())
-	must(t, a.Connect(t.Context(), named(other, "other.test")))
+	testutil.Must(t, a.Connect(t.Context(), named(other, "other.test")))
 	if got := peersNamed(a, named(db, "db.test")); slices.Contains(got, other.Self()) {
 		t.Errorf("db.test refers to %v, whose certificate isn't valid for that name", got)
 	}
@@ -430,7 +431,7 @@ func TestNameIsVerifiedForALinkedPeer(t *testing.T) {
 	}
 	a, db := start("a.test"), start("db.test")
 	_, port, _ := net.SplitHostPort(db.Self().Addr())
-	must(t, a.Connect(t.Context(), transport.Node("db.test:"+port)))
+	testutil.Must(t, a.Connect(t.Context(), transport.Node("db.test:"+port)))
 	wrong := transport.Node("evil.test:" + port)
 	if err := a.Connect(t.Context(), wrong); !refusedWith(contract.CodeTLS)(err) {
 		t.Errorf("Connect: got %v, want code %s", err, contract.CodeTLS)
@@ -569,26 +570,26 @@ func TestRefusedCertificateIsNotFollowedByAReset(t *testing.T) {
 				m := network.listen(t, 0, withTLS(newAuthority(t).config(t, "a")))
 				m.Start()
 				raw, err := network.Boot(hostIP(1)).Dial(t.Context(), m.Self().Addr())
-				must(t, err)
+				testutil.Must(t, err)
 				defer raw.Close()
 
 				config, err := auth.SelfSigned()
-				must(t, err)
+				testutil.Must(t, err)
 				if certificate == "missing" {
 					config.Certificates = nil
 				}
 				conn := tls.Client(raw, config)
-				must(t, conn.HandshakeContext(t.Context()))
+				testutil.Must(t, conn.HandshakeContext(t.Context()))
 				for range 2 {
 					time.Sleep(20 * time.Millisecond)
 					_, err := conn.Write([]byte("proof"))
-					must(t, err)
+					testutil.Must(t, err)
 				}
 				if _, err := conn.Read(make([]byte, 1)); err == nil || auth.HungUp(err) {
 					t.Errorf("got %v, want an alert", err)
 				}
 
-				must(t, raw.SetReadDeadline(time.Now().Add(m.cfg.HandshakeTimeout)))
+				testutil.Must(t, raw.SetReadDeadline(time.Now().Add(m.cfg.HandshakeTimeout)))
 				if _, err := raw.Read(make([]byte, 1)); errors.Is(err, os.ErrDeadlineExceeded) {
 					t.Error("the connection outlasts HandshakeTimeout")
 				}
@@ -606,7 +607,7 @@ func certifiedPair(t *testing.T, first, second *tls.Config) (a, b *control, stre
 	connect(t, a, b)
 
 	l, err := b.ListenService("s")
-	must(t, err)
+	testutil.Must(t, err)
 	stream, _ = openStream(t, a, b, l)
 	return a, b, stream
 }
@@ -656,7 +657,7 @@ func TestExpiredCertificateEndsLinkAndStreams(t *testing.T) {
 				if name == "stream without a link" {
 					breakLinks(a)
 				}
-				must(t, stream.SetDeadline(time.Time{}))
+				testutil.Must(t, stream.SetDeadline(time.Time{}))
 
 				time.Sleep(2 * time.Second)
 				wantEvicted(t, a, b, stream)
@@ -685,7 +686,7 @@ func TestRenewedCertificatesKeepLinkAndStreams(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			second, acceptor := renewing(t, ca)
 			a, b, stream := certifiedPair(t, first, second)
-			must(t, stream.SetDeadline(time.Time{}))
+			testutil.Must(t, stream.SetDeadline(time.Time{}))
 			events := a.Events(t.Context())
 
 			// Each side gets its new certificate that long before its old one expires.
@@ -768,7 +769,7 @@ func TestEvictingACertificate(t *testing.T) {
 		a, b, stream := certifiedPair(t, good, stolen)
 
 		revoked.Store(true)
-		must(t, cutLink(a, b.Self()))
+		testutil.Must(t, cutLink(a, b.Self()))
 		synctest.Wait()
 		wantEvicted(t, a, b, stream)
 	})

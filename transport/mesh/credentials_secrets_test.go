@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
@@ -32,7 +32,7 @@ func TestRefusalNamesBothClusters(t *testing.T) {
 	a := listen(t, func(c *Config) { c.Cluster = "shop" })
 	b := listen(t, func(c *Config) { c.Cluster = "chat" })
 	want := fmt.Sprintf(`CLUSTER_NAME … "chat" … %s … "shop" … %s`, b.Self(), a.Self())
-	if err := a.Connect(t.Context(), b.Self()); !texts.Has(fmt.Sprint(err), want) {
+	if err := a.Connect(t.Context(), b.Self()); !testutil.Has(fmt.Sprint(err), want) {
 		t.Errorf("got %v; want %q", err, want)
 	}
 }
@@ -81,7 +81,7 @@ func TestSecretsRotate(t *testing.T) {
 func rotate(t *testing.T, meshes []*control, secrets ...string) {
 	t.Helper()
 	for _, m := range meshes {
-		must(t, m.SetSecrets(secrets))
+		testutil.Must(t, m.SetSecrets(secrets))
 		time.Sleep(time.Second)
 	}
 }
@@ -127,7 +127,7 @@ func TestRotationEvictsAStolenSecret(t *testing.T) {
 		rotate(t, rest, nextSecret, testSecret)
 		wantFull(t, "while the old secret is valid", meshes)
 		for _, m := range rest {
-			must(t, m.SetSecrets([]string{nextSecret}))
+			testutil.Must(t, m.SetSecrets([]string{nextSecret}))
 		}
 		synctest.Wait()
 		wantFull(t, "before the deadline for proofs", meshes)
@@ -170,7 +170,7 @@ func TestMistypedSecretIsCorrected(t *testing.T) {
 				meshes := newFakeNet().fullMesh(t, 4)
 				set := func(meshes []*control, secret string) {
 					for _, m := range meshes {
-						must(t, m.SetSecrets([]string{secret}))
+						testutil.Must(t, m.SetSecrets([]string{secret}))
 					}
 				}
 
@@ -194,10 +194,10 @@ func TestLateRotationKeepsLinks(t *testing.T) {
 		late, rest := meshes[0], meshes[1:]
 		events := late.Events(t.Context())
 		for _, m := range rest {
-			must(t, m.SetSecrets([]string{nextSecret}))
+			testutil.Must(t, m.SetSecrets([]string{nextSecret}))
 		}
 		time.Sleep(proveWithin - 3*time.Second)
-		must(t, late.SetSecrets([]string{nextSecret}))
+		testutil.Must(t, late.SetSecrets([]string{nextSecret}))
 		time.Sleep(time.Minute)
 		wantFull(t, "after the rotation", meshes)
 		wantNoEvents(t, events)
@@ -242,7 +242,7 @@ func TestSetSecretsDuringAHandshake(t *testing.T) {
 		c.VerifyPeer = func(tls.ConnectionState, transport.Node) error { return b.SetSecrets([]string{newer}) }
 	})
 	a := listen(t, func(c *Config) { c.Secrets, c.TLS = []string{older, newer}, ours.config(t, "a") })
-	must(t, a.Connect(t.Context(), b.Self()))
+	testutil.Must(t, a.Connect(t.Context(), b.Self()))
 }
 
 // An attacker can reach the port but knows no secret. It uses a self-signed certificate, like any
@@ -255,7 +255,7 @@ type attacker struct {
 func newAttacker(t *testing.T) *attacker {
 	t.Helper()
 	c, err := auth.SelfSigned()
-	must(t, err)
+	testutil.Must(t, err)
 	return &attacker{t, c}
 }
 
@@ -263,10 +263,10 @@ func newAttacker(t *testing.T) *attacker {
 func (a *attacker) dial(m *control) *tls.Conn {
 	a.t.Helper()
 	raw, err := net.Dial("tcp", m.Addr().String())
-	must(a.t, err)
+	testutil.Must(a.t, err)
 	a.t.Cleanup(func() { _ = raw.Close() })
 	conn := tls.Client(raw, a.tls)
-	must(a.t, conn.Handshake())
+	testutil.Must(a.t, conn.Handshake())
 	return conn
 }
 
@@ -275,15 +275,15 @@ func (a *attacker) dial(m *control) *tls.Conn {
 func (a *attacker) accept(m *control) (*tls.Conn, <-chan error) {
 	a.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(a.t, err)
+	testutil.Must(a.t, err)
 	dialled := make(chan error, 1)
 	go func() { dialled <- dialAt(context.Background(), m, l.Addr().String()) }()
 	raw, err := l.Accept()
-	must(a.t, err)
+	testutil.Must(a.t, err)
 	_ = l.Close()
 	a.t.Cleanup(func() { _ = raw.Close() })
 	conn := tls.Server(raw, a.tls)
-	must(a.t, conn.Handshake())
+	testutil.Must(a.t, conn.Handshake())
 	return conn, dialled
 }
 
@@ -337,10 +337,10 @@ func TestReplayIsRefused(t *testing.T) {
 	a, b := listen(t, nil), listen(t, nil)
 	var recorded lockedBytes
 	r := startRecorder(t, b.Addr().String(), nil, recorded.write)
-	must(t, dialAt(t.Context(), a, r.addr()))
+	testutil.Must(t, dialAt(t.Context(), a, r.addr()))
 	waitUntil(t, b, "the genuine link", func() bool { return peerCount(b) == 1 })
 	conn, err := net.Dial("tcp", b.Addr().String())
-	must(t, err)
+	testutil.Must(t, err)
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(testTimeout))
 	if _, err := conn.Write(recorded.bytes()); err != nil {
@@ -352,7 +352,7 @@ func TestReplayIsRefused(t *testing.T) {
 	fromA, _ := evil.accept(a)
 	proof := readProof(t, fromA)
 	toB := evil.dial(b)
-	must(t, writeFrame(toB, wire.TypeProof, proof))
+	testutil.Must(t, writeFrame(toB, wire.TypeProof, proof))
 	wantRefused(t, "a proof from another connection", toB)
 	if n := peerCount(b); n != 1 {
 		t.Errorf("got %d peers, want 1", n)
@@ -365,13 +365,13 @@ func TestReflectedProofIsRefused(t *testing.T) {
 	evil := newAttacker(t)
 	fromA, dialled := evil.accept(a)
 	proof := readProof(t, fromA)
-	must(t, writeFrame(fromA, wire.TypeAnswer, proof[1:], a.self.Load().Encode()))
+	testutil.Must(t, writeFrame(fromA, wire.TypeAnswer, proof[1:], a.self.Load().Encode()))
 	if err := <-dialled; !errors.Is(err, contract.ErrWrongSecret) {
 		t.Errorf("the dialler: got %v, want contract.ErrWrongSecret", err)
 	}
 
 	toA := evil.dial(a)
-	must(t, writeFrame(toA, wire.TypeProof, proof))
+	testutil.Must(t, writeFrame(toA, wire.TypeProof, proof))
 	wantRefused(t, "its own proof", toA)
 }
 
@@ -454,7 +454,7 @@ func TestFirstClaimToAnAddressWins(t *testing.T) {
 		net := newFakeNet()
 		a, node := net.listen(t, 0, nil), net.listen(t, 1, nil)
 		connect(t, a, node)
-		must(t, node.Close())
+		testutil.Must(t, node.Close())
 		member := net.listen(t, 2, func(c *Config) { c.Advertise = fmt.Sprint(hostIP(2), " ", hostIP(1)) })
 		connect(t, member, a)
 		restarted := net.listen(t, 1, nil)
@@ -467,7 +467,7 @@ func TestFirstClaimToAnAddressWins(t *testing.T) {
 		if got := peersNamed(a, restarted.Self()); len(got) != 1 || got[0] != member.Self() {
 			t.Errorf("the address refers to %v, want %s", got, member.Self())
 		}
-		must(t, member.Close())
+		testutil.Must(t, member.Close())
 		connect(t, restarted, a)
 	})
 }
@@ -482,7 +482,7 @@ type specClient struct {
 func dialSpecClient(t *testing.T, m *control) *specClient {
 	t.Helper()
 	conn, err := net.Dial("tcp", m.Addr().String())
-	must(t, err)
+	testutil.Must(t, err)
 	return newSpecClient(t, conn)
 }
 
@@ -493,7 +493,7 @@ func newSpecClient(t *testing.T, raw net.Conn) *specClient {
 	})
 	t.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(testTimeout))
-	must(t, conn.Handshake())
+	testutil.Must(t, conn.Handshake())
 	return &specClient{t, conn}
 }
 
@@ -620,11 +620,11 @@ func TestEavesdropperLearnsNothing(t *testing.T) {
 			}
 
 			a, b := listen(t, named), listen(t, named)
-			must(t, b.Handle(subject, func(context.Context, Message) { close(received) }))
+			testutil.Must(t, b.Handle(subject, func(context.Context, Message) { close(received) }))
 			var recorded lockedBytes
 			r := startRecorder(t, b.Addr().String(), nil, recorded.write)
-			must(t, dialAt(t.Context(), a, r.addr()))
-			must(t, a.Send(t.Context(), b.Self(), subject, []byte(data)))
+			testutil.Must(t, dialAt(t.Context(), a, r.addr()))
+			testutil.Must(t, a.Send(t.Context(), b.Self(), subject, []byte(data)))
 			<-received
 			traffic := recorded.bytes()
 			for _, part := range []string{name, subject, data} {
@@ -651,7 +651,7 @@ func TestImpostorLearnsOnlyTheProof(t *testing.T) {
 		}
 	}
 
-	must(t, writeFrame(conn, wire.TypeAnswer, make([]byte, wire.ProofSize), m.self.Load().Encode()))
+	testutil.Must(t, writeFrame(conn, wire.TypeAnswer, make([]byte, wire.ProofSize), m.self.Load().Encode()))
 	if err := <-dialled; !errors.Is(err, contract.ErrWrongSecret) {
 		t.Errorf("the dialler: got %v, want contract.ErrWrongSecret", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestDisconnectBansNobody(t *testing.T) {
@@ -13,7 +14,7 @@ func TestDisconnectBansNobody(t *testing.T) {
 		ms := newFakeNet().listenAll(t, 2, nil)
 		for i := range 3 {
 			connect(t, ms[i%2], ms[1-i%2])
-			must(t, ms[0].Disconnect(t.Context(), ms[1].Self()))
+			testutil.Must(t, ms[0].Disconnect(t.Context(), ms[1].Self()))
 			synctest.Wait()
 			if peerCount(ms[0])+peerCount(ms[1]) > 0 {
 				t.Fatal("still linked after Disconnect")
@@ -29,7 +30,7 @@ func TestOnlyUnbanLiftsABan(t *testing.T) {
 			a, b := net.listen(t, 0, nil), net.listen(t, 1, func(c *Config) { c.Advertise = advertise })
 
 			for range 2 { // before they were ever linked, and after
-				must(t, a.Ban(b.Self()))
+				testutil.Must(t, a.Ban(b.Self()))
 				synctest.Wait()
 				if err := a.Connect(t.Context(), nodeAt(1)); !errors.Is(err, contract.ErrUnwanted) {
 					t.Errorf("Connect to the banned node returned %v; want ErrUnwanted", err)
@@ -38,8 +39,8 @@ func TestOnlyUnbanLiftsABan(t *testing.T) {
 					t.Errorf("Connect from the banned node returned %v; want ErrUnwanted", err)
 				}
 
-				must(t, a.Unban(b.Self()))
-				must(t, a.Connect(t.Context(), nodeAt(1)))
+				testutil.Must(t, a.Unban(b.Self()))
+				testutil.Must(t, a.Connect(t.Context(), nodeAt(1)))
 			}
 		})
 	}
@@ -54,7 +55,7 @@ func TestBanStopsAnEarlierConnect(t *testing.T) {
 		go func() { result <- a.Connect(t.Context(), nodeAt(1)) }()
 		synctest.Wait()
 
-		must(t, a.Ban(b.Self()))
+		testutil.Must(t, a.Ban(b.Self()))
 		net.heal()
 		if err := <-result; !errors.Is(err, contract.ErrUnwanted) {
 			t.Errorf("Connect returned %v; want ErrUnwanted", err)

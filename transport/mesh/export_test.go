@@ -4,11 +4,11 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -53,7 +53,7 @@ func Rounds(n int) int { return rounds(n) }
 
 // ClusterSize returns n if CLUSTER_FULL is set. Otherwise it limits n, to keep go test quick.
 func ClusterSize(n int) int {
-	if os.Getenv("CLUSTER_FULL") != "" {
+	if testutil.Full() {
 		return n
 	}
 	return min(n, pacedNodes)
@@ -118,7 +118,7 @@ func listenOn(n network, cfg Config) (*control, error) {
 func HandleAll(t testing.TB, m interface{ Handle(string, Handler) error }, handlers map[string]Handler) {
 	t.Helper()
 	for subject, h := range handlers {
-		must(t, m.Handle(subject, h))
+		testutil.Must(t, m.Handle(subject, h))
 	}
 }
 
@@ -126,6 +126,6 @@ func HandleAll(t testing.TB, m interface{ Handle(string, Handler) error }, handl
 func RespondAll(t testing.TB, m *control, responders map[string]Responder) {
 	t.Helper()
 	for subject, r := range responders {
-		must(t, m.Respond(subject, r))
+		testutil.Must(t, m.Respond(subject, r))
 	}
 }

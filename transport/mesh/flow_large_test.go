@@ -16,7 +16,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -52,7 +52,7 @@ func TestLargeAndSmallStayInOrder(t *testing.T) {
 
 		data := make([]byte, 8+sizes[i%uint64(len(sizes))])
 		binary.BigEndian.PutUint64(data, i)
-		must(t, a.Send(ctx, b.Self(), "n", data))
+		testutil.Must(t, a.Send(ctx, b.Self(), "n", data))
 	}
 	for range cap(window) {
 		select {
@@ -93,7 +93,7 @@ func TestSmallMessagesOvertakeLargeOnes(t *testing.T) {
 		for range 5 {
 			time.Sleep(time.Second)
 			at := time.Now()
-			must(t, a.Send(t.Context(), b.Self(), "small", nil))
+			testutil.Must(t, a.Send(t.Context(), b.Self(), "small", nil))
 			if took := (<-small).Sub(at); took > 100*time.Millisecond {
 				t.Errorf("a small message took %s, want at most 100ms", took)
 			}
@@ -140,7 +140,7 @@ func TestLargeMessageIsCancelled(t *testing.T) {
 		if _, err := a.Request(requestCtx, b.Self(), "s", make([]byte, 8<<20)); !errors.Is(err, ErrQueueFull) {
 			t.Errorf("Request: got %v, want ErrQueueFull", err)
 		}
-		must(t, a.Send(t.Context(), b.Self(), "s", make([]byte, 100_000)))
+		testutil.Must(t, a.Send(t.Context(), b.Self(), "s", make([]byte, 100_000)))
 		if n := <-got; n != 100_000 {
 			t.Errorf("got %d bytes, want 100000", n)
 		}
@@ -165,7 +165,7 @@ func TestCloseAbortsLargeMessages(t *testing.T) {
 			go func() { sent <- a.Send(t.Context(), b.Self(), subject, make([]byte, 16<<20)) }()
 		}
 		time.Sleep(time.Second)
-		must(t, a.Close())
+		testutil.Must(t, a.Close())
 		for range 2 {
 			if err := <-sent; !errors.Is(err, ErrClosed) {
 				t.Errorf("Send: got %v, want ErrClosed", err)
@@ -182,7 +182,7 @@ func TestTooManyUnfinishedMessages(t *testing.T) {
 	m, i := listen(t, nil), newIntruder(t)
 	events := m.Events(t.Context())
 	conn, err := i.link(m)
-	must(t, err)
+	testutil.Must(t, err)
 	var frames []byte
 	for n := range uint32(10) { // only four get a reservation at a time
 		frames = wire.Append(frames, wire.TypeLarge, wire.Large{
@@ -206,7 +206,7 @@ func budgetForOne(c *Config) { c.MaxMessage, c.ReceiveLarge = 2<<20, 4<<20 }
 
 // Each node's responders hold its whole budget, and forward their requests to the other node.
 func TestForwardedRequestsGetReservations(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for _, subjects := range []int{1, 15} {
 		t.Run(fmt.Sprint(subjects, " subjects"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { forwardWithoutReservation(t, subjects) })
@@ -300,20 +300,20 @@ func TestLargeMessageMustKeepItsSubject(t *testing.T) {
 func sendLarge(t *testing.T, m *control, subject string, msg wire.Message) net.Conn {
 	t.Helper()
 	conn, err := newIntruder(t).link(m)
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { conn.Close() })
 
 	payload := slices.Concat(msg.Head(nil)[wire.HeaderSize:], msg.Data)
 	large := wire.Large{Type: msg.Type, Length: uint32(len(payload)), NeedsReservation: true, Subject: subject}
-	must(t, writeFrame(conn, wire.TypeBacklog, wire.Backlog{}.Encode()))
-	must(t, writeFrame(conn, wire.TypeLarge, large.Encode()))
+	testutil.Must(t, writeFrame(conn, wire.TypeBacklog, wire.Backlog{}.Encode()))
+	testutil.Must(t, writeFrame(conn, wire.TypeLarge, large.Encode()))
 	for frame := wire.Type(0); frame != wire.TypeGrant; {
 		frame, _, err = wire.Read(conn, wire.MaxFrame)
-		must(t, err)
+		testutil.Must(t, err)
 	}
 
 	for part := range slices.Chunk(payload, 64<<10) {
-		must(t, writeFrame(conn, wire.TypePart, binary.BigEndian.AppendUint32(nil, large.Number), part))
+		testutil.Must(t, writeFrame(conn, wire.TypePart, binary.BigEndian.AppendUint32(nil, large.Number), part))
 	}
 	return conn
 }
@@ -321,7 +321,7 @@ func sendLarge(t *testing.T, m *control, subject string, msg wire.Message) net.C
 // While 16 MiB messages flow in both directions, small requests are answered promptly and the link
 // stays up.
 func TestRequestsDuringBulkTraffic(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	const size, heartbeat = 16 << 20, 200 * time.Millisecond
 	var bytes atomic.Int64
 	configure := func(c *Config) {
@@ -330,8 +330,8 @@ func TestRequestsDuringBulkTraffic(t *testing.T) {
 
 	a, b := listen(t, configure), listen(t, configure)
 	for _, m := range []*control{a, b} {
-		must(t, m.Handle("bulk", func(_ context.Context, m Message) { bytes.Add(int64(len(m.Data))) }))
-		must(t, m.Respond("echo", echo))
+		testutil.Must(t, m.Handle("bulk", func(_ context.Context, m Message) { bytes.Add(int64(len(m.Data))) }))
+		testutil.Must(t, m.Respond("echo", echo))
 	}
 	connect(t, a, b)
 	events := [...]<-chan Event{a.Events(t.Context()), b.Events(t.Context())}

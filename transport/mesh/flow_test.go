@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -70,7 +70,7 @@ func TestStuckHandlerDelaysNothingElse(t *testing.T) {
 		w.fill(w.a, "stuck", 16*kib)
 
 		w.send(w.a, w.b, 100, 16*kib)
-		w.must(w.ask(w.Context(), "stuck", 2*mib))
+		testutil.Must(w, w.ask(w.Context(), "stuck", 2*mib))
 		synctest.Wait()
 		w.want("handled", handled.Load(), 100)
 		w.wantElapsed(time.Second, time.Second)
@@ -88,7 +88,7 @@ func TestSendFailsWithoutProgress(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		w.fill(w.a, "s", 16*kib)
 		for range 3 { // only the first waits
-			w.wantError(w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStalled)
+			testutil.WantError(w, w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStalled)
 			w.wantElapsed(downAfter, downAfter+time.Second)
 		}
 		w.want("Unsent", w.a.Snapshot().Traffic.Unsent, 4)
@@ -103,7 +103,7 @@ func TestCycleOfHandlersEnds(t *testing.T) {
 		var done, failed atomic.Int64
 		forward := func(m *testnet.Mesh, data []byte) {
 			if err := m.Send(w.Context(), m.Snapshot().Links[0].Node, "s", data); err != nil {
-				w.wantError(err, mesh.ErrStalled)
+				testutil.WantError(w, err, mesh.ErrStalled)
 				failed.Add(1)
 			}
 		}
@@ -139,9 +139,9 @@ func TestReconnectingDoesNotRefillTheWindow(t *testing.T) {
 		accepted := 0
 		for range 10 {
 			accepted += w.fill(w.a, "s", 16*kib)
-			w.must(w.a.Disconnect(w.Context(), w.b.Self()))
+			testutil.Must(w, w.a.Disconnect(w.Context(), w.b.Self()))
 			synctest.Wait()
-			w.must(w.a.Connect(w.Context(), w.b.Self()))
+			testutil.Must(w, w.a.Connect(w.Context(), w.b.Self()))
 		}
 		if accepted > 2*mib {
 			w.Errorf("%d bytes wait for the handler", accepted)
@@ -149,7 +149,7 @@ func TestReconnectingDoesNotRefillTheWindow(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		w.want("handled bytes", handled.Load(), accepted)
-		w.must(w.a.Close()) // all credit has come back
+		testutil.Must(w, w.a.Close()) // all credit has come back
 	})
 }
 
@@ -179,7 +179,7 @@ func TestNoCreditLeaks(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		w.send(w.a, w.b, 100, 32*kib)
 		for i := range 3000 {
-			w.must(w.a.Send(w.Context(), w.b.Self(), fmt.Sprint(i), nil))
+			testutil.Must(w, w.a.Send(w.Context(), w.b.Self(), fmt.Sprint(i), nil))
 		}
 		synctest.Wait()
 		w.want("Unhandled", w.b.Snapshot().Traffic.Unhandled, 3100)
@@ -187,8 +187,9 @@ func TestNoCreditLeaks(t *testing.T) {
 		w.b.Handle("s", func(context.Context, mesh.Message) { panic("test panic") })
 		w.send(w.a, w.b, 100, 32*kib)
 		w.net.Bandwidth(mib)
-		w.wantError(w.a.Send(w.within(time.Second), w.b.Self(), "s", make([]byte, 4*mib)), context.DeadlineExceeded)
-		w.must(w.a.Close())
+		err := w.a.Send(testutil.Within(w, time.Second), w.b.Self(), "s", make([]byte, 4*mib))
+		testutil.WantError(w, err, context.DeadlineExceeded)
+		testutil.Must(w, w.a.Close())
 	})
 }
 
@@ -233,7 +234,7 @@ func scarce() mesh.Config {
 // The last senders wait for much longer than DownAfter, but the queue ahead of them moves.
 func TestLargeMessagesWaitForReservations(t *testing.T) {
 	cfg, size, most := scarce(), 100*kib, int64(2)
-	if os.Getenv("CLUSTER_FULL") != "" {
+	if testutil.Full() {
 		cfg, size, most = mesh.Config{}, 16*mib, 8
 	}
 
@@ -252,7 +253,7 @@ func TestLargeMessagesWaitForReservations(t *testing.T) {
 		data := make([]byte, size)
 		for range 24 {
 			m := w.join(w.b)
-			senders.Go(func() { w.must(m.Send(w.Context(), w.b.Self(), "s", data)) })
+			senders.Go(func() { testutil.Must(w, m.Send(w.Context(), w.b.Self(), "s", data)) })
 		}
 		senders.Wait()
 		time.Sleep(9 * time.Second)
@@ -264,12 +265,12 @@ func TestStuckHandlerLeavesBudgetForOthers(t *testing.T) {
 	run(t, scarce(), func(w *world) {
 		w.b.Handle("stuck", stuck)
 		w.fill(w.join(w.b), "stuck", 100*kib)
-		w.wantError(w.a.Send(w.Context(), w.b.Self(), "stuck", make([]byte, 100*kib)), mesh.ErrStalled)
+		testutil.WantError(w, w.a.Send(w.Context(), w.b.Self(), "stuck", make([]byte, 100*kib)), mesh.ErrStalled)
 		w.wantElapsed(downAfter, downAfter+2*time.Second)
 
 		handled := w.count(w.b, 0)
 		w.send(w.a, w.b, 5, 100*kib)
-		w.must(w.a.Close())
+		testutil.Must(w, w.a.Close())
 		w.want("handled", handled.Load(), 5)
 	})
 }
@@ -283,7 +284,7 @@ func TestRepliesArriveWhileRespondersHoldTheWholeBudget(t *testing.T) {
 				time.Sleep(time.Second)
 				return w.b.Request(ctx, msg.From, "echo", msg.Data)
 			})
-			callers.Go(func() { w.must(w.ask(w.within(time.Minute), subject, 100*kib)) })
+			callers.Go(func() { testutil.Must(w, w.ask(testutil.Within(w, time.Minute), subject, 100*kib)) })
 		}
 		callers.Wait()
 	})
@@ -339,7 +340,7 @@ func TestSlowPeersDoNotHoldUpLargeReplies(t *testing.T) {
 				w.b.Respond("get", replyWith(2*mib))
 				timeReply := func() time.Duration {
 					began := time.Now()
-					w.must(w.ask(w.Context(), "get", 0))
+					testutil.Must(w, w.ask(w.Context(), "get", 0))
 					return time.Since(began)
 				}
 				alone := timeReply()
@@ -351,15 +352,15 @@ func TestSlowPeersDoNotHoldUpLargeReplies(t *testing.T) {
 					cfg := host.Config(mesh.Config{})
 					slowDown(&cfg)
 					slow, err := testnet.Listen(cfg)
-					w.must(err)
+					testutil.Must(w, err)
 					defer slow.Close()
 					slow.Respond("get", replyWith(8*mib))
-					w.must(slow.Connect(ctx, w.a.Self()))
+					testutil.Must(w, slow.Connect(ctx, w.a.Self()))
 
 					for range 20 {
 						callers.Go(func() {
 							_, err := w.a.Request(ctx, slow.Self(), "get", nil)
-							w.wantError(err, context.Canceled)
+							testutil.WantError(w, err, context.Canceled)
 						})
 					}
 					time.Sleep(100 * time.Millisecond)
@@ -403,7 +404,7 @@ func TestReaderDoesNotYieldToASlowHandler(t *testing.T) {
 		for _, subject := range subjects {
 			w.b.Handle(subject, stuck)
 			for range 60 {
-				w.must(w.a.Send(w.Context(), w.b.Self(), subject, make([]byte, 14*kib)))
+				testutil.Must(w, w.a.Send(w.Context(), w.b.Self(), subject, make([]byte, 14*kib)))
 			}
 		}
 		synctest.Wait()
@@ -412,9 +413,9 @@ func TestReaderDoesNotYieldToASlowHandler(t *testing.T) {
 		var arrived atomic.Bool
 		w.b.Handle("last", func(context.Context, mesh.Message) { arrived.Store(true) })
 		for i := range messages {
-			w.must(w.a.Send(w.Context(), w.b.Self(), subjects[i%2], nil))
+			testutil.Must(w, w.a.Send(w.Context(), w.b.Self(), subjects[i%2], nil))
 		}
-		w.must(w.a.Send(w.Context(), w.b.Self(), "last", nil))
+		testutil.Must(w, w.a.Send(w.Context(), w.b.Self(), "last", nil))
 
 		// A yield counts only if the reader has made progress, so the machine's load doesn't matter.
 		seen := map[int64]bool{}
@@ -439,7 +440,7 @@ func TestCountersAppearInTheJSON(t *testing.T) {
 		answer := httptest.NewRecorder()
 		web.Handler(c.Node(0).Supervisor).ServeHTTP(answer, httptest.NewRequest(http.MethodGet, "/status.json", nil))
 		var got struct{ Traffic map[string]int }
-		w.must(json.Unmarshal(answer.Body.Bytes(), &got))
+		testutil.Must(w, json.Unmarshal(answer.Body.Bytes(), &got))
 		w.want("traffic", got.Traffic, "map[dropped:0 gaps:0 lag_ns:0 received:3 requests_received:0 requests_sent:0 "+
 			"sent:2 subscriptions:0 unhandled:3 unsent:0 waits:0]")
 	})

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
@@ -30,7 +31,7 @@ func TestPanicIsContained(t *testing.T) {
 	}})
 	connect(t, a, b)
 	for range 2 {
-		must(t, a.Send(t.Context(), b.Self(), "s", nil))
+		testutil.Must(t, a.Send(t.Context(), b.Self(), "s", nil))
 	}
 	select {
 	case <-done:
@@ -60,7 +61,7 @@ func TestGoexitIsContained(t *testing.T) {
 	}})
 	connect(t, a, b)
 	for _, data := range []string{"exit", "exit", "stay"} {
-		must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
+		testutil.Must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
 	}
 	for _, want := range []string{"exit", "exit", "stay"} {
 		select {
@@ -86,7 +87,7 @@ func TestNoNode(t *testing.T) {
 	a, left, lost := listen(t, nil), listen(t, nil), listen(t, nil)
 	connect(t, a, left)
 	connect(t, a, lost)
-	must(t, left.Close())
+	testutil.Must(t, left.Close())
 	_ = lost.gate.Close()
 	waitUntil(t, a, "both peers to go down", func() bool {
 		breakLinks(lost)
@@ -123,11 +124,11 @@ func TestOrderAcrossDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, calls := newFakeNet(), newCallRecorder()
 		b := net.listen(t, 0, nil)
-		must(t, b.Handle("s", calls.handle))
+		testutil.Must(t, b.Handle("s", calls.handle))
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
-			must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
+			testutil.Must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
 			synctest.Wait()
 		}
 
@@ -209,7 +210,7 @@ func TestOrderAfterSilence(t *testing.T) {
 		a := net.listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
-			must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
+			testutil.Must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
 		}
 		events := b.Events(t.Context())
 		net.partition([]*control{a}, []*control{b})

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/peers"
@@ -99,13 +100,6 @@ func closeAtEnd(t testing.TB, m *control) {
 	t.Helper()
 	if err := m.Close(); errors.Is(err, errHandlerBusy) {
 		t.Error(err)
-	}
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -293,7 +287,7 @@ func (f *fakeNet) listen(t testing.TB, i int, change func(*Config)) *control {
 	}
 	cfg.Insecure = len(cfg.Secrets) == 0 && cfg.TLS == nil
 	m, err := listenOn(f.host(hostIP(i)), quiet(cfg))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { closeAtEnd(t, m) })
 	return m
 }
@@ -424,7 +418,7 @@ func startRelay(t *testing.T, to string, before func()) *relay {
 func startRecorder(t *testing.T, to string, before func(), record func([]byte)) *relay {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.Must(t, err)
 	r := &relay{listener: l, to: to, before: before, record: record}
 	r.running.Go(r.accept)
 	t.Cleanup(func() {

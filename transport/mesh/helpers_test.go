@@ -3,7 +3,6 @@ package mesh_test
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -72,24 +72,12 @@ func (w *world) listen(cfg mesh.Config) *testnet.Mesh {
 // join returns a new mesh that is linked with another.
 func (w *world) join(to *testnet.Mesh) *testnet.Mesh {
 	m := w.listen(mesh.Config{})
-	w.must(m.Connect(w.Context(), to.Self()))
+	testutil.Must(w, m.Connect(w.Context(), to.Self()))
 	synctest.Wait()
 	return m
 }
 
 func (w *world) cut() { w.net.Cut(w.a.Self().Host(), w.b.Self().Host()) }
-
-func (w *world) must(err error) {
-	w.Helper()
-	w.wantError(err, nil)
-}
-
-func (w *world) wantError(got, want error) {
-	w.Helper()
-	if !errors.Is(got, want) {
-		w.Errorf("got error %v, want %v", got, want)
-	}
-}
 
 func (w *world) want(what string, got, want any) {
 	w.Helper()
@@ -104,12 +92,6 @@ func (w *world) wantElapsed(least, most time.Duration) {
 	if took := time.Since(w.began); took < least || took > most {
 		w.Errorf("took %s, want %s to %s", took, least, most)
 	}
-}
-
-func (w *world) within(d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(w.Context(), d)
-	w.Cleanup(cancel)
-	return ctx
 }
 
 // send sends n numbered messages to the subject "s".
@@ -140,10 +122,10 @@ func (w *world) count(m *testnet.Mesh, work time.Duration) *atomic.Uint64 {
 // fill sends to b until it has no room, and returns the bytes that were accepted.
 func (w *world) fill(from *testnet.Mesh, subject string, size int) (bytes int) {
 	w.Helper()
-	ctx, data := w.within(time.Second), make([]byte, size)
+	ctx, data := testutil.Within(w, time.Second), make([]byte, size)
 	for ; bytes < 64*mib; bytes += size {
 		if err := from.Send(ctx, w.b.Self(), subject, data); err != nil {
-			w.wantError(err, mesh.ErrQueueFull)
+			testutil.WantError(w, err, mesh.ErrQueueFull)
 			return bytes
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
@@ -57,7 +57,7 @@ func TestTrafficWhileLinksBreak(t *testing.T) {
 func runRandomTraffic(t *testing.T, breaks bool) {
 	t.Helper()
 	n := uint64(3)
-	if os.Getenv("CLUSTER_NIGHTLY") != "" {
+	if testutil.Nightly() {
 		n = 100
 	}
 	for seed := range n {
@@ -232,7 +232,7 @@ func TestVersionIsNegotiated(t *testing.T) {
 				return
 			}
 
-			must(t, err)
+			testutil.Must(t, err)
 			for _, m := range meshes {
 				if got := m.Peers()[0].link.CommonVersion(m.self.Load()); got != tt.want {
 					t.Errorf("%v: got version %d, want %d", tt, got, tt.want)

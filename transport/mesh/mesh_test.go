@@ -21,13 +21,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/long"
-	"github.com/libcluster-go/cluster/internal/test/testmain"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-func TestMain(m *testing.M) { testmain.Run(m, 6) }
+func TestMain(m *testing.M) { testutil.Main(m, 6) }
 
 const testSecret = "correct horse battery staple"
 
@@ -42,7 +41,7 @@ func listen(t *testing.T, change func(*Config)) *control {
 		change(&cfg)
 	}
 	m, err := listenWith(quiet(cfg))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { closeAtEnd(t, m) })
 	return m
 }
@@ -59,7 +58,7 @@ func connect(t *testing.T, a, b *control) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	must(t, a.Connect(ctx, b.Self()))
+	testutil.Must(t, a.Connect(ctx, b.Self()))
 	waitUntil(t, b, "the acceptor's end of the link", func() bool { return b.linked(a.id()) })
 }
 
@@ -121,7 +120,7 @@ func TestConnectAndSend(t *testing.T) {
 			})
 			HandleAll(t, b, map[string]Handler{"greet": func(_ context.Context, m Message) { got <- m }})
 			connect(t, a, b)
-			must(t, a.Send(t.Context(), b.Self(), "greet", []byte("hello")))
+			testutil.Must(t, a.Send(t.Context(), b.Self(), "greet", []byte("hello")))
 			m := <-got
 			if m.From != a.Self() || m.Subject != "greet" || string(m.Data) != "hello" {
 				t.Errorf("got %+v, want the greeting from %s", m, a.Self())
@@ -316,7 +315,7 @@ func TestSilentPeerGoesDown(t *testing.T) {
 	r := startRelay(t, b.Addr().String(), pauseWhileLocked(&frozen))
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	must(t, dialAt(ctx, a, r.addr()))
+	testutil.Must(t, dialAt(ctx, a, r.addr()))
 	frozen.Lock() // the relay stops forwarding
 	defer frozen.Unlock()
 	if down := nextDown(t, events); down.Reason != ReasonSilent {
@@ -330,9 +329,9 @@ func TestCloseFromAHandler(t *testing.T) {
 	t.Parallel()
 	a, b := listen(t, nil), listen(t, nil)
 	closed := make(chan error, 1)
-	must(t, b.Handle("close", func(context.Context, Message) { closed <- b.Close() }))
+	testutil.Must(t, b.Handle("close", func(context.Context, Message) { closed <- b.Close() }))
 	connect(t, a, b)
-	must(t, a.Send(t.Context(), b.Self(), "close", nil))
+	testutil.Must(t, a.Send(t.Context(), b.Self(), "close", nil))
 	if err := <-closed; !errors.Is(err, errHandlerBusy) || !strings.Contains(err.Error(), `"close"`) {
 		t.Errorf("Close: got %v, want errHandlerBusy and the subject", err)
 	}
@@ -361,7 +360,7 @@ func TestOnlyOneSideIsInsecure(t *testing.T) {
 // A connection reset during the handshake may come from a killed node, so it isn't wire.ErrProtocol.
 func TestResetIsNotAProtocolError(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.Must(t, err)
 	reset := make(chan struct{})
 	go func() {
 		defer close(reset)
@@ -455,14 +454,14 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 
 	// A refusal is logged after its connection is closed, and not at all once Close is called.
 	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection", "error=") >= 2 })
-	must(t, a.Close())
+	testutil.Must(t, a.Close())
 	for cause, level := range map[error]string{contract.ErrWrongSecret: "level=INFO", wire.ErrProtocol: "level=WARN"} {
 		if n := logs.lines(level, cause.Error()); n != 1 {
 			t.Errorf("%q was logged %d times, want once:\n%s", cause, n, logs.out)
 		}
 	}
 
-	must(t, cluster.Close())
+	testutil.Must(t, cluster.Close())
 	for side, b := range map[string]*logRecorder{"acceptor": logs, "dialler": theirs} {
 		if b.lines("its_cluster=", "this_cluster=", "=other") != 1 {
 			t.Errorf("%s: want one log line with both cluster names, got:\n%s", side, b.out)
@@ -479,7 +478,7 @@ func TestChangingTheSecretCausesNoWarning(t *testing.T) {
 	connect(t, both, old)
 
 	eventually(t, "the refusal", func() bool { return logs.lines("wrong secret") > 0 })
-	must(t, old.Close())
+	testutil.Must(t, old.Close())
 	if logs.lines("level=WARN") > 0 {
 		t.Errorf("got warnings:\n%s", logs.out)
 	}
@@ -495,7 +494,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	connect(t, b, a)
 	for _, reset := range []bool{false, true} {
 		conn, err := net.Dial("tcp", a.Addr().String())
-		must(t, err)
+		testutil.Must(t, err)
 		if reset {
 			_ = conn.(*net.TCPConn).SetLinger(0) //nolint:forcetypeassert // the type is known
 		}
@@ -512,7 +511,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	sendAndRead(t, a, "") // until the handshake times out
 	sendAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	eventually(t, "two warnings", func() bool { return logs.lines("level=WARN") >= 2 })
-	must(t, a.Close())
+	testutil.Must(t, a.Close())
 	for _, cause := range []string{contract.ErrHandshakeTimeout.Error(), wire.ErrProtocol.Error()} {
 		if n := logs.lines("level=WARN", cause); n != 1 {
 			t.Errorf("%q was logged %d times, want once", cause, n)
@@ -527,7 +526,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 func sendAndRead(t *testing.T, m *control, text string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", m.Addr().String())
-	must(t, err)
+	testutil.Must(t, err)
 	defer conn.Close()
 	_, _ = conn.Write([]byte(text))
 	for b := make([]byte, 256); err == nil; {
@@ -550,7 +549,7 @@ func TestLoggerMayCallTheMesh(t *testing.T) {
 	m = listen(t, func(c *Config) { c.Logger = slog.New(logs) })
 	close(ready)
 	connect(t, m, listen(t, nil))
-	must(t, m.Close())
+	testutil.Must(t, m.Close())
 	for _, line := range []string{"dialled=true", "reason=closed"} {
 		if logs.lines(line) != 1 {
 			t.Errorf("want one log line with %q, got:\n%s", line, logs.out)
@@ -566,7 +565,7 @@ func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 		connect(t, b, net.listen(t, 2, nil))
 		time.Sleep(time.Minute)
 
-		must(t, b.Close())
+		testutil.Must(t, b.Close())
 		time.Sleep(time.Minute)
 		if logs.lines("level=WARN", string(b.Self())) > 0 {
 			t.Errorf("the warning names a node that has all of its links:\n%s", logs.out)
@@ -579,7 +578,7 @@ func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 
 // TLS quotes the protocols that a client has offered, and the names in a server's certificate.
 func TestStrangersCannotFillTheLog(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		logs, fake, ca := newLogRecorder(nil), newFakeNet(), newAuthority(t)
 		ours := ca.config(t, "node")
@@ -610,15 +609,15 @@ func TestStrangersCannotFillTheLog(t *testing.T) {
 func BenchmarkSend(b *testing.B) {
 	cfg := quiet(Config{Secrets: []string{testSecret}, Bind: "127.0.0.1:0"})
 	from, err := listenWith(cfg)
-	must(b, err)
+	testutil.Must(b, err)
 	defer from.Close()
 	to, err := listenWith(cfg)
-	must(b, err)
+	testutil.Must(b, err)
 	defer to.Close()
 
 	ctx, node, data := b.Context(), to.Self(), make([]byte, 64)
-	must(b, to.Handle("subject", func(context.Context, Message) {}))
-	must(b, from.Connect(ctx, node))
+	testutil.Must(b, to.Handle("subject", func(context.Context, Message) {}))
+	testutil.Must(b, from.Connect(ctx, node))
 	for b.Loop() {
 		if err := from.Send(ctx, node, "subject", data); err != nil {
 			b.Fatal(err)

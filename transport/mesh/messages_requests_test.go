@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -77,11 +78,11 @@ func TestRequest(t *testing.T) {
 		t.Errorf("a node that isn't linked: got %v, want ErrNoNode", err)
 	}
 
-	must(t, b.Respond("echo", nil))
+	testutil.Must(t, b.Respond("echo", nil))
 	if _, err := a.Request(t.Context(), b.Self(), "echo", nil); !errors.Is(err, ErrNoHandler) {
 		t.Errorf("a responder that was removed: got %v, want ErrNoHandler", err)
 	}
-	must(t, b.Close())
+	testutil.Must(t, b.Close())
 	if n := logs.lines("level=ERROR", "panic="); n != 1 {
 		t.Errorf("the responding node logged the panic %d times, want once", n)
 	}
@@ -224,7 +225,7 @@ func TestRemoteErrorIsPrintable(t *testing.T) {
 	const text = "a\nb\x1b[2J"
 	a, b := listen(t, nil), listen(t, nil)
 	connect(t, a, b)
-	must(t, b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, errors.New(text) }))
+	testutil.Must(t, b.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, errors.New(text) }))
 
 	_, err := a.Request(t.Context(), b.Self(), "s", nil)
 	if remote, ok := errors.AsType[*RemoteError](err); !ok || remote.Text != text {

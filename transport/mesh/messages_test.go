@@ -12,8 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/long"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -37,13 +36,13 @@ func TestCallersWaitBeyondTheLimit(t *testing.T) {
 
 			var callers sync.WaitGroup
 			for range tt.callers {
-				callers.Go(func() { w.must(w.ask(w.Context(), "s", tt.size)) })
+				callers.Go(func() { testutil.Must(w, w.ask(w.Context(), "s", tt.size)) })
 			}
 			synctest.Wait()
 			w.want("started", started.Load(), tt.atOnce)
 			w.want("RequestsSent", w.a.Snapshot().Traffic.RequestsSent, tt.atOnce)
 			w.want("RequestsReceived", w.b.Snapshot().Traffic.RequestsReceived, tt.atOnce)
-			w.must(w.ask(w.Context(), "other", 0))
+			testutil.Must(w, w.ask(w.Context(), "other", 0))
 
 			callers.Wait()
 			w.wantElapsed(0, time.Duration(tt.rounds)*work)
@@ -54,7 +53,7 @@ func TestCallersWaitBeyondTheLimit(t *testing.T) {
 func TestAnsweredRequestsFreeTheirSlots(t *testing.T) {
 	run(t, mesh.Config{MaxRequests: 10}, func(w *world) {
 		w.b.Respond("s", echo)
-		w.must(w.ask(w.Context(), "s", 0))
+		testutil.Must(w, w.ask(w.Context(), "s", 0))
 		synctest.Wait()
 
 		w.b.Respond("s", neverAnswer)
@@ -78,13 +77,13 @@ func TestResponderContextEndsWithTheCallers(t *testing.T) {
 		})
 
 		for range 70 { // each frees its slot
-			w.wantError(w.ask(w.within(time.Second), "s", 0), context.DeadlineExceeded)
+			testutil.WantError(w, w.ask(testutil.Within(w, time.Second), "s", 0), context.DeadlineExceeded)
 			w.want("responder", <-ended, "context deadline exceeded with 0s")
 		}
 
-		ctx, cancel := context.WithCancel(w.within(time.Minute))
+		ctx, cancel := context.WithCancel(testutil.Within(w, time.Minute))
 		time.AfterFunc(time.Second, cancel)
-		w.wantError(w.ask(ctx, "s", 100*kib), context.Canceled)
+		testutil.WantError(w, w.ask(ctx, "s", 100*kib), context.Canceled)
 		w.want("responder", <-ended, "context canceled with 59s")
 	})
 }
@@ -100,9 +99,9 @@ func TestResponderContextEndsWithTheLink(t *testing.T) {
 		})
 
 		err := w.ask(w.Context(), "s", 0)
-		w.wantError(err, mesh.ErrDown)
+		testutil.WantError(w, err, mesh.ErrDown)
 		w.want("NotHandled", mesh.NotHandled(err), false)
-		w.wantError(<-cause, mesh.ErrDown)
+		testutil.WantError(w, <-cause, mesh.ErrDown)
 	})
 }
 
@@ -125,9 +124,9 @@ func TestNotHandled(t *testing.T) {
 			"no link":              {noNode, true},
 			"no responder":         {w.ask(ctx, "nobody", 0), true},
 			"request too large":    {w.ask(ctx, "long", 2*kib), true},
-			"expired before":       {w.ask(w.within(0), "silent", 0), true},
-			"expired in the queue": {w.ask(w.within(time.Second), "busy", 0), true},
-			"expired while it ran": {w.ask(w.within(time.Second), "silent", 0), false},
+			"expired before":       {w.ask(testutil.Within(w, 0), "silent", 0), true},
+			"expired in the queue": {w.ask(testutil.Within(w, time.Second), "busy", 0), true},
+			"expired while it ran": {w.ask(testutil.Within(w, time.Second), "silent", 0), false},
 			"reply too large":      {w.ask(ctx, "long", 0), false},
 			"panic":                {w.ask(ctx, "panics", 0), false},
 			"responder's error":    {w.ask(ctx, "forwards", 0), false},
@@ -168,13 +167,13 @@ func bursts() []burst {
 // returns the context of the next hop.
 func (b burst) run(w *world, onward func(context.Context) context.Context) (answered int64) {
 	ring := []*testnet.Mesh{w.b, w.listen(b.config)}
-	w.must(ring[1].Connect(w.Context(), w.b.Self()))
+	testutil.Must(w, ring[1].Connect(w.Context(), w.b.Self()))
 	synctest.Wait()
 	w.began = time.Now()
 
 	var callers sync.WaitGroup
 	var ok atomic.Int64
-	ctx, data := w.within(time.Minute), make([]byte, b.size)
+	ctx, data := testutil.Within(w, time.Minute), make([]byte, b.size)
 	for i, m := range ring {
 		next := ring[1-i]
 		m.Respond("s", func(ctx context.Context, msg mesh.Message) ([]byte, error) {
@@ -209,7 +208,7 @@ func (b burst) run(w *world, onward func(context.Context) context.Context) (answ
 func (b burst) total() int { return 2 * b.n * (1 + b.others) }
 
 func TestForwardingWorksUnderABurst(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for _, b := range bursts() {
 		t.Run(b.String(), func(t *testing.T) {
 			run(t, b.config, func(w *world) {
@@ -225,7 +224,7 @@ func TestForwardingWorksUnderABurst(t *testing.T) {
 func TestForwardingWithAnotherContextEndsAtItsDeadline(t *testing.T) {
 	b := burst{n: 1, size: 1, hops: 1, config: mesh.Config{MaxRequests: 1}}
 	run(t, b.config, func(w *world) {
-		b.run(w, func(context.Context) context.Context { return w.within(20 * time.Second) })
+		b.run(w, func(context.Context) context.Context { return testutil.Within(w, 20*time.Second) })
 		w.wantElapsed(20*time.Second, 21*time.Second)
 	})
 }
@@ -234,7 +233,7 @@ func TestForwardingWithAnotherContextEndsAtItsDeadline(t *testing.T) {
 func TestMutualBurstsWait(t *testing.T) {
 	run(t, mesh.Config{MaxRequests: 2}, func(w *world) {
 		other := w.listen(mesh.Config{MaxRequests: 2})
-		w.must(other.Connect(w.Context(), w.b.Self()))
+		testutil.Must(w, other.Connect(w.Context(), w.b.Self()))
 		synctest.Wait()
 
 		var callers sync.WaitGroup
@@ -246,7 +245,7 @@ func TestMutualBurstsWait(t *testing.T) {
 			for range 20 {
 				callers.Go(func() {
 					_, err := from.Request(w.Context(), to.Self(), "s", nil)
-					w.must(err)
+					testutil.Must(w, err)
 				})
 			}
 		}
@@ -276,20 +275,20 @@ func TestHeadersArrive(t *testing.T) {
 			}
 			for _, size := range []int{0, 60 * kib, 64 * kib, 2 * mib} {
 				data, long := make([]byte, size), strings.Repeat("v", maxHeader-8)
-				w.must(send(data, mesh.WithHeader("a", ""), mesh.WithHeader("b", long)))
+				testutil.Must(w, send(data, mesh.WithHeader("a", ""), mesh.WithHeader("b", long)))
 				if msg := <-got; len(msg.Data) != size || len(msg.Header) != 2 || msg.Header["b"] != long {
 					w.Errorf("%s of %d bytes: got %d bytes and the headers %.20q", name, size, len(msg.Data), msg.Header)
 				}
 
-				w.must(send(data))
+				testutil.Must(w, send(data))
 				w.want("no headers", (<-got).Header == nil, true)
 			}
 
 			for key, value := range map[string]string{"": "", strings.Repeat("k", 256): "", "k": strings.Repeat("v", maxHeader-3)} {
-				w.wantError(send(nil, mesh.WithHeader(key, value)), mesh.ErrTooLarge)
+				testutil.WantError(w, send(nil, mesh.WithHeader(key, value)), mesh.ErrTooLarge)
 			}
 		}
-		w.must(w.a.Close()) // all credit has come back
+		testutil.Must(w, w.a.Close()) // all credit has come back
 	})
 }
 
@@ -303,14 +302,14 @@ func TestHeadersStayWithTheirMessage(t *testing.T) {
 		})
 		for i := range 300 {
 			if text := fmt.Sprint(i); i%3 == 0 {
-				w.must(w.a.Send(w.Context(), w.b.Self(), "s", []byte(text), mesh.WithHeader("k", text)))
+				testutil.Must(w, w.a.Send(w.Context(), w.b.Self(), "s", []byte(text), mesh.WithHeader("k", text)))
 			} else {
-				w.must(w.a.Send(w.Context(), w.b.Self(), "s", nil))
+				testutil.Must(w, w.a.Send(w.Context(), w.b.Self(), "s", nil))
 			}
 		}
 		synctest.Wait()
 		w.want("handled", handled, 300)
-		w.must(w.a.Close())
+		testutil.Must(w, w.a.Close())
 	})
 }
 
@@ -318,7 +317,7 @@ func TestHeadersNeedCredit(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		w.b.Handle("s", stuck)
 		header, accepted := mesh.WithHeader("k", strings.Repeat("v", 4*kib)), 0
-		for w.a.Send(w.within(time.Millisecond), w.b.Self(), "s", nil, header) == nil {
+		for w.a.Send(testutil.Within(w, time.Millisecond), w.b.Self(), "s", nil, header) == nil {
 			accepted++
 			synctest.Wait()
 		}
@@ -369,7 +368,7 @@ func TestBroadcastReportsEveryCancellation(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
 		w.b.Handle("s", stuck)
 		w.fill(w.a, "s", 16*kib)
-		w.wantError(w.a.Broadcast(w.cancelledBy(mesh.ErrStopping), "s", nil), mesh.ErrQueueFull)
+		testutil.WantError(w, w.a.Broadcast(w.cancelledBy(mesh.ErrStopping), "s", nil), mesh.ErrQueueFull)
 	})
 }
 
@@ -378,7 +377,7 @@ func TestCancelledTransferFailsNoOtherSender(t *testing.T) {
 		w.net.Bandwidth(100_000)
 		go w.a.Send(w.cancelledBy(mesh.ErrStalled), w.b.Self(), "s", make([]byte, 2*mib))
 		synctest.Wait()
-		w.must(w.a.Send(w.Context(), w.b.Self(), "s", nil))
+		testutil.Must(w, w.a.Send(w.Context(), w.b.Self(), "s", nil))
 	})
 }
 
@@ -417,34 +416,34 @@ func TestCallersMayReuseTheirStrings(t *testing.T) {
 	}
 	for name, works := range map[string]func(context.Context, pair) bool{
 		"Subscribe": func(ctx context.Context, p pair) bool {
-			texts.Lend("room", func(s string) { _, _ = p.b.Subscribe(s, mesh.Subscriber{Message: p.handler}) })
+			testutil.Lend("room", func(s string) { _, _ = p.b.Subscribe(s, mesh.Subscriber{Message: p.handler}) })
 			return p.a.Publish(ctx, "room", nil) == nil && p.handled() == 1
 		},
 		"Handle": func(ctx context.Context, p pair) bool {
-			texts.Lend("room", func(s string) { _ = p.b.Handle(s, p.handler) })
+			testutil.Lend("room", func(s string) { _ = p.b.Handle(s, p.handler) })
 			return p.a.Send(ctx, p.b.Self(), "room", nil) == nil && p.handled() == 1
 		},
 		"Send": func(ctx context.Context, p pair) bool {
 			_ = p.b.Handle("room", p.handler)
 			for i := range 200 { // more than one window of credit, in small and large messages
 				data := make([]byte, []int{10, 100 << 10}[i%2])
-				texts.Lend("room", func(s string) { _ = p.a.Send(ctx, p.b.Self(), s, data, mesh.WithHeader(s, s)) })
+				testutil.Lend("room", func(s string) { _ = p.a.Send(ctx, p.b.Self(), s, data, mesh.WithHeader(s, s)) })
 			}
 			return p.handled() == 200 && p.Stop(0) == nil
 		},
 		"Tracer": func(ctx context.Context, p pair) bool {
 			var tracer subjectTracer
 			p.a.SetTracer(&tracer)
-			texts.Lend("room", func(s string) { _ = p.a.Send(ctx, transport.Node(s), s, nil) })
+			testutil.Lend("room", func(s string) { _ = p.a.Send(ctx, transport.Node(s), s, nil) })
 			return tracer.sent[0].Subject == "room" && tracer.sent[0].Node == "room"
 		},
 		"ListenService": func(ctx context.Context, p pair) bool {
-			texts.Lend("room", func(s string) { _, _ = p.b.ListenService(s) })
+			testutil.Lend("room", func(s string) { _, _ = p.b.ListenService(s) })
 			conn, err := p.a.Dial(ctx, p.b.Self(), "room")
 			return err == nil && conn.Close() == nil
 		},
 		"SetMeta": func(_ context.Context, p pair) bool {
-			texts.Lend("room", func(s string) { _ = p.a.SetMeta(map[string]string{s: s}) })
+			testutil.Lend("room", func(s string) { _ = p.a.SetMeta(map[string]string{s: s}) })
 			time.Sleep(time.Second)
 			return p.Node(0).Members().Self().Meta["room"] == "room"
 		},

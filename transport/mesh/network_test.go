@@ -19,7 +19,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/bare"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/test/transporttest"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
@@ -130,7 +130,8 @@ func TestCloseWriteOnBareConnections(t *testing.T) {
 		}
 
 		dialled, accepted = bareStreamInMemory(t, mesh.Config{Insecure: true})
-		if err := closeWrite(dialled); !errors.Is(err, errors.ErrUnsupported) || !texts.Has(err.Error(), "CloseWrite … Insecure") {
+		err = closeWrite(dialled)
+		if !errors.Is(err, errors.ErrUnsupported) || !testutil.Has(err.Error(), "CloseWrite … Insecure") {
 			t.Errorf("without TLS, CloseWrite returns %v; want ErrUnsupported, with advice", err)
 		}
 		began := time.Now()
@@ -275,7 +276,8 @@ func TestFailedDialsOfTheProgramsDialler(t *testing.T) {
 			defer m.Close()
 
 			err = m.Connect(t.Context(), "10.0.0.2:4370")
-			if silent, advice := m.IsSilence(err), m.Advice(err); silent != tt.silent || !texts.Has(advice, tt.advice) {
+			silent, advice := m.IsSilence(err), m.Advice(err)
+			if silent != tt.silent || !testutil.Has(advice, tt.advice) {
 				t.Errorf("%s: silence is %t and the advice %q; want %t and %q", name, silent, advice, tt.silent, tt.advice)
 			}
 			if !errors.Is(err, errOwn) {
@@ -324,7 +326,7 @@ func TestAddressOfTheProgramsListener(t *testing.T) {
 				defer m.Close()
 				got = m.Self()
 			}
-			if got != tt.want || err != nil && !texts.Has(fmt.Sprint(err), tt.wantErr) {
+			if got != tt.want || err != nil && !testutil.Has(fmt.Sprint(err), tt.wantErr) {
 				t.Errorf("got %q and %v; want %q, or an error with %q", got, err, tt.want, tt.wantErr)
 			}
 		})
@@ -342,7 +344,7 @@ func TestFunctionsOfTheNetworkThatReturnNothing(t *testing.T) {
 	}
 	defer m.Close()
 
-	if err := m.Connect(t.Context(), "10.0.0.2:4370"); !texts.Has(fmt.Sprint(err), "Config.DialContext") {
+	if err := m.Connect(t.Context(), "10.0.0.2:4370"); !testutil.Has(fmt.Sprint(err), "Config.DialContext") {
 		t.Errorf("got %v; want an error that names DialContext", err)
 	}
 	if err := m.Connect(t.Context(), "web:4370"); !errors.Is(err, contract.ErrUnresolved) {
@@ -351,7 +353,7 @@ func TestFunctionsOfTheNetworkThatReturnNothing(t *testing.T) {
 
 	var noListener net.Listener
 	c.Listen = func(context.Context, string, string) (net.Listener, error) { return noListener, nil }
-	if _, err := testnet.Listen(c); !texts.Has(fmt.Sprint(err), "Config.Listen") {
+	if _, err := testnet.Listen(c); !testutil.Has(fmt.Sprint(err), "Config.Listen") {
 		t.Errorf("got %v; want an error that names Listen", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
@@ -53,7 +53,7 @@ func (c *oneWay) firewall(i int, f simnet.Firewall) { c.net.booted(hostIP(i)).Se
 func serveEcho(t *testing.T, m *control) {
 	t.Helper()
 	l, err := m.ListenService("echo")
-	must(t, err)
+	testutil.Must(t, err)
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			go func() {
@@ -166,7 +166,7 @@ func TestPeerWhoseCertificateLacksItsAddressDialsInReverse(t *testing.T) {
 		n, ca := newFakeNet(), newAuthority(t)
 		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(ca.config(t, "b.test")))
 		serveEcho(t, b)
-		must(t, b.connectTo(t.Context(), socket.Target{Name: "a.test:4370", Addr: a.Self().Addr()}))
+		testutil.Must(t, b.connectTo(t.Context(), socket.Target{Name: "a.test:4370", Addr: a.Self().Addr()}))
 		synctest.Wait()
 		wantEcho(t, a, b, 100*time.Millisecond)
 	})
@@ -181,9 +181,9 @@ func TestAllAddressesOfAPeerShareOneTimeout(t *testing.T) {
 		c.closed = c.net.listen(t, 1, func(cfg *Config) { cfg.Bind, cfg.Advertise = ":4370", "10.0.0.1,10.0.0.2" })
 		serveEcho(t, c.closed)
 		connect(t, c.closed, c.open)
-		must(t, c.open.connectTo(t.Context(), socket.Target{Name: "first.test:4370", Addr: "10.0.0.1:4370"}))
-		must(t, c.open.connectTo(t.Context(), socket.Target{Name: "second.test:4370", Addr: "10.0.0.2:4370"}))
-		must(t, c.dialOnce(6*time.Second))
+		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "first.test:4370", Addr: "10.0.0.1:4370"}))
+		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "second.test:4370", Addr: "10.0.0.2:4370"}))
+		testutil.Must(t, c.dialOnce(6*time.Second))
 	})
 }
 
@@ -195,13 +195,13 @@ func TestReverseDialOutlastsABalancer(t *testing.T) {
 		c.firewall(1, simnet.Firewall{Inbound: true})
 		serveEcho(t, c.closed)
 		c.net.Balance(hostIP(9), hostIP(0))
-		must(t, c.closed.Connect(t.Context(), nodeAt(9)))
+		testutil.Must(t, c.closed.Connect(t.Context(), nodeAt(9)))
 		synctest.Wait()
-		must(t, c.dialOnce(10*time.Second))
+		testutil.Must(t, c.dialOnce(10*time.Second))
 
 		c.net.powerOff(2)
 		c.net.Balance(hostIP(9), hostIP(2))
-		must(t, c.dialOnce(5*time.Second))
+		testutil.Must(t, c.dialOnce(5*time.Second))
 	})
 }
 
@@ -214,7 +214,7 @@ func TestStreamOutlastsTwoBalancers(t *testing.T) {
 		network.powerOff(2)
 		for _, balancer := range []int{8, 9} {
 			network.Balance(hostIP(balancer), hostIP(1))
-			must(t, from.Connect(t.Context(), nodeAt(balancer)))
+			testutil.Must(t, from.Connect(t.Context(), nodeAt(balancer)))
 			synctest.Wait()
 			network.Balance(hostIP(balancer), hostIP(2))
 		}
@@ -242,7 +242,8 @@ func TestDialFailsAtOnceIfBothWaysAreRefused(t *testing.T) {
 		c.firewall(1, simnet.Firewall{Inbound: true, Outbound: true, Answer: syscall.ECONNREFUSED})
 		for range 2 {
 			err := c.dialOnce(100 * time.Millisecond)
-			if !isUnreachable(err) || !texts.Has(err.Error(), "10.0.0.1:4370 … reverse dial … 10.0.0.0:4370 … allow TCP") {
+			if !isUnreachable(err) ||
+				!testutil.Has(err.Error(), "10.0.0.1:4370 … reverse dial … 10.0.0.0:4370 … allow TCP") {
 				c.Errorf("got %v, want the errors of both dials", err)
 			}
 		}
@@ -251,7 +252,7 @@ func TestDialFailsAtOnceIfBothWaysAreRefused(t *testing.T) {
 
 func TestWaitForAReverseDialEndsWithTheLink(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
-		must(c, c.dialOnce(10*time.Second))
+		testutil.Must(c, c.dialOnce(10*time.Second))
 		c.firewall(1, simnet.Firewall{Inbound: true, Outbound: true})
 		time.AfterFunc(time.Second, func() { c.net.Reset(hostIP(0), hostIP(1)) })
 		if err := c.dialOnce(2 * time.Second); !errors.Is(err, ErrDown) {
@@ -263,7 +264,7 @@ func TestWaitForAReverseDialEndsWithTheLink(t *testing.T) {
 // The reverse dial of a Dial that has given up arrives, or fails, at each step of the next Dial.
 func TestLateReverseDialDoesNotHarmTheNextDial(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
-		must(c, c.dialOnce(10*time.Second))
+		testutil.Must(c, c.dialOnce(10*time.Second))
 		abandon := func(after time.Duration) {
 			ctx, cancel := context.WithCancel(c.Context())
 			defer time.AfterFunc(after, cancel).Stop()
@@ -274,12 +275,12 @@ func TestLateReverseDialDoesNotHarmTheNextDial(t *testing.T) {
 
 		for step := range 12 {
 			abandon(time.Duration(step)*time.Millisecond + time.Microsecond)
-			must(c, c.dialOnce(100*time.Millisecond))
+			testutil.Must(c, c.dialOnce(100*time.Millisecond))
 
 			c.firewall(1, simnet.Firewall{Inbound: true, Outbound: true, Answer: syscall.ECONNREFUSED})
 			abandon(3500 * time.Microsecond) // its noreverse is on the way
 			c.firewall(1, simnet.Firewall{Inbound: true})
-			must(c, c.dialOnce(100*time.Millisecond))
+			testutil.Must(c, c.dialOnce(100*time.Millisecond))
 		}
 		if waiting := locked(c.open.Mesh, func() int { return len(c.open.reverses) }); waiting > 0 {
 			c.Errorf("%d reverse dials are still expected", waiting)
@@ -290,11 +291,11 @@ func TestLateReverseDialDoesNotHarmTheNextDial(t *testing.T) {
 // reverseDial dials the open mesh, and sends an open frame with the payload. It returns the error of the answer.
 func (c *oneWay) reverseDial(from *control, payload func(s *auth.Session) []byte) error {
 	conn, err := c.net.connect(c.Context(), from.address.Listen.Addr(), c.open.Self().Addr())
-	must(c, err)
+	testutil.Must(c, err)
 	defer conn.Close()
 	s, err := from.auth.Client(c.Context(), socket.NewConn(c.Context(), conn), auth.ReverseDial, "", from.auth.Keys()[0])
-	must(c, err)
-	must(c, s.Send(wire.TypeOpen, payload(s)))
+	testutil.Must(c, err)
+	testutil.Must(c, s.Send(wire.TypeOpen, payload(s)))
 	_, err = s.Expect(wire.TypeOpen)
 	return err
 }
@@ -344,7 +345,7 @@ func TestProofOfAReverseDialCannotBeReflected(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
 		p := c.open.peer(c.closed.id())
 		s, err := c.open.requestReverse(c.Context(), p)
-		must(c, err)
+		testutil.Must(c, err)
 		defer s.Raw.Close()
 
 		// Without Reverse, this is the proof that the peer has sent.
@@ -356,7 +357,7 @@ func TestProofOfAReverseDialCannotBeReflected(t *testing.T) {
 func TestReverseDialThatIsNeverUsedExpires(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
 		s, err := c.open.requestReverse(c.Context(), c.open.peer(c.closed.id()))
-		must(c, err)
+		testutil.Must(c, err)
 		defer s.Raw.Close()
 
 		_ = s.Raw.SetDeadline(time.Now().Add(c.closed.cfg.HandshakeTimeout + time.Second))
@@ -371,7 +372,7 @@ func TestReverseDialsAreBounded(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
 		other := c.net.listen(c, 2, withSecret)
 		connect(c.T, c.closed, other)
-		must(c, c.dialOnce(10*time.Second))
+		testutil.Must(c, c.dialOnce(10*time.Second))
 
 		c.firewall(0, simnet.Firewall{Inbound: true})
 		began := time.Now()
@@ -414,10 +415,10 @@ func TestHandshakeInTheOtherDirectionRenewsNothing(t *testing.T) {
 		server.ServerName = "a.test"
 
 		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(server))
-		must(t, a.connectTo(t.Context(), socket.Target{Name: "b.test:4370", Addr: b.Self().Addr()}))
+		testutil.Must(t, a.connectTo(t.Context(), socket.Target{Name: "b.test:4370", Addr: b.Self().Addr()}))
 		p := a.peer(b.id())
 		_, err := a.openReversed(t.Context(), p, "")
-		must(t, err)
+		testutil.Must(t, err)
 		if !p.Session.Certifies("b.test") {
 			t.Errorf("the link has the certificate for %v", p.Session.Certificate().DNSNames)
 		}
@@ -444,7 +445,7 @@ func TestCallersThatCancelFindTheWay(t *testing.T) {
 func TestImpatientCallersFailNoPatientOne(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
 		c.net.SetDelay(10 * time.Millisecond)
-		must(c.T, c.dialOnce(time.Minute))
+		testutil.Must(c.T, c.dialOnce(time.Minute))
 
 		var dials sync.WaitGroup
 		defer dials.Wait()
@@ -463,7 +464,7 @@ func TestImpatientCallersFailNoPatientOne(t *testing.T) {
 
 func TestOneRefusedReverseDialDoesNotChangeTheWay(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
-		must(c.T, c.dialOnce(time.Minute))
+		testutil.Must(c.T, c.dialOnce(time.Minute))
 
 		var refused sync.WaitGroup
 		defer refused.Wait()
@@ -471,6 +472,6 @@ func TestOneRefusedReverseDialDoesNotChangeTheWay(t *testing.T) {
 		refused.Go(func() { _ = c.dialOnce(3 * time.Second) })
 		time.Sleep(50 * time.Millisecond)
 		c.firewall(0, simnet.Firewall{})
-		must(c.T, c.dialOnce(time.Second))
+		testutil.Must(c.T, c.dialOnce(time.Second))
 	})
 }

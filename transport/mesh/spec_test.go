@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/flow"
@@ -29,7 +30,7 @@ import (
 func constants(t *testing.T, file, prefix, kind string) map[string]int {
 	t.Helper()
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
-	must(t, err)
+	testutil.Must(t, err)
 	found := map[string]int{}
 	ast.Inspect(parsed, func(n ast.Node) bool {
 		spec, ok := n.(*ast.ValueSpec)
@@ -85,7 +86,7 @@ func table(t *testing.T, heading string) (rows [][]string) {
 func readSpec(t *testing.T) string {
 	t.Helper()
 	b, err := os.ReadFile("SPEC.md")
-	must(t, err)
+	testutil.Must(t, err)
 	return string(b)
 }
 

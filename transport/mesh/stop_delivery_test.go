@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -31,7 +31,7 @@ func TestCloseDeliversInBothDirections(t *testing.T) {
 				w.send(w.a, w.b, 200, 250)
 				w.send(w.b, w.a, 200, 250)
 
-				w.must(w.a.Close())
+				testutil.Must(w, w.a.Close())
 				w.want("handled here", atA.Load(), 200)
 				w.want("reason", linkEnd(w.b, w.a), "left")
 				time.Sleep(4 * time.Millisecond) // the last one has at least reached the handler
@@ -55,7 +55,7 @@ func TestBothCloseDuringFloods(t *testing.T) {
 				time.Sleep(time.Second)
 				w.want("handled", len(handled), accepted)
 			})
-			all.Go(func() { time.Sleep(50 * time.Millisecond); w.must(from.Close()) })
+			all.Go(func() { time.Sleep(50 * time.Millisecond); testutil.Must(w, from.Close()) })
 		}
 		all.Wait()
 	})
@@ -68,16 +68,16 @@ func TestHandlersCanSendDuringClose(t *testing.T) {
 		forward := func(to *testnet.Mesh, subject string) mesh.Handler {
 			return func(ctx context.Context, msg mesh.Message) {
 				time.Sleep(time.Millisecond)
-				w.must(w.b.Send(ctx, to.Self(), subject, msg.Data))
+				testutil.Must(w, w.b.Send(ctx, to.Self(), subject, msg.Data))
 			}
 		}
 		w.b.Handle("s", forward(w.b, "next"))
 		w.b.Handle("next", forward(other, "s"))
 
 		w.send(w.a, w.b, 50, 8)
-		w.must(w.b.Close())
+		testutil.Must(w, w.b.Close())
 		w.want("forwarded", handled.Load(), 50)
-		w.wantError(w.b.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrClosed)
+		testutil.WantError(w, w.b.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrClosed)
 	})
 }
 
@@ -99,8 +99,8 @@ func TestCloseCountsUnhandledMessages(t *testing.T) {
 		w.send(w.a, w.b, 101, 8)
 		w.send(w.b, w.b, 11, 8)
 		time.AfterFunc(time.Second, func() {
-			w.wantError(w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStopping)
-			w.must(w.a.Broadcast(w.Context(), "s", nil))
+			testutil.WantError(w, w.a.Send(w.Context(), w.b.Self(), "s", nil), mesh.ErrStopping)
+			testutil.Must(w, w.a.Broadcast(w.Context(), "s", nil))
 		})
 
 		w.wantStopError(w.b.Close(), 110, w.a.Self())
@@ -132,7 +132,7 @@ func TestCloseDoesNotWaitForAPeersRunningHandler(t *testing.T) {
 		w.b.Handle("s", stuck)
 		w.send(w.a, w.b, 1, 8)
 		synctest.Wait()
-		w.must(w.a.Close())
+		testutil.Must(w, w.a.Close())
 		w.wantElapsed(0, time.Second)
 	})
 }
@@ -148,7 +148,7 @@ func TestBothCloseDuringAHandshake(t *testing.T) {
 				var all sync.WaitGroup
 				for _, m := range []*testnet.Mesh{dialler, w.b} {
 					w.count(m, 0)
-					all.Go(func() { time.Sleep(after); w.must(m.Close()) })
+					all.Go(func() { time.Sleep(after); testutil.Must(w, m.Close()) })
 				}
 				_ = dialler.Connect(w.Context(), w.b.Self())
 				all.Wait()
@@ -159,10 +159,7 @@ func TestBothCloseDuringAHandshake(t *testing.T) {
 
 // Four nodes send messages and requests of all sizes, give up on many, and stop at about the same time.
 func TestAllNodesCloseUnderMixedTraffic(t *testing.T) {
-	seeds := 3
-	if os.Getenv("CLUSTER_FULL") != "" {
-		seeds = 60
-	}
+	seeds := testutil.Scale(3, 60)
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			run(t, mesh.Config{}, func(w *world) { closeUnderTraffic(w, uint64(seed)) })
@@ -177,7 +174,7 @@ func closeUnderTraffic(w *world, seed uint64) {
 		m.Handle("s", func(context.Context, mesh.Message) { tr.handled.Add(1); time.Sleep(3 * time.Millisecond) })
 		m.Respond("s", tr.respond)
 		for _, other := range tr.nodes {
-			w.must(m.Connect(w.Context(), other.Self()))
+			testutil.Must(w, m.Connect(w.Context(), other.Self()))
 		}
 		tr.nodes = append(tr.nodes, m)
 	}
@@ -191,7 +188,7 @@ func closeUnderTraffic(w *world, seed uint64) {
 			all.Go(func() { tr.send(w, m, own) })
 		}
 		lifetime := time.Duration(20+random.IntN(8)) * time.Millisecond
-		all.Go(func() { time.Sleep(lifetime); w.must(m.Close()) })
+		all.Go(func() { time.Sleep(lifetime); testutil.Must(w, m.Close()) })
 	}
 	all.Wait()
 
@@ -219,7 +216,7 @@ func (tr *traffic) send(w *world, from *testnet.Mesh, random *rand.Rand) {
 	sizes, buf := []int{16, 30 * kib, 80 * kib, 300 * kib}, make([]byte, 300*kib)
 	for range 30 {
 		time.Sleep(time.Millisecond)
-		ctx := w.within(time.Duration(1+random.IntN(8)) * time.Millisecond)
+		ctx := testutil.Within(w, time.Duration(1+random.IntN(8))*time.Millisecond)
 		to := tr.nodes[random.IntN(len(tr.nodes))].Self()
 		id, data := fmt.Sprintf("%016x", random.Uint64()), buf[:sizes[random.IntN(len(sizes))]]
 		copy(data, id)

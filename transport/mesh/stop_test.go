@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
@@ -97,7 +98,7 @@ func TestCloseWhileStreaming(t *testing.T) {
 		a, b := listen(t, nil), listen(t, nil)
 		connect(t, a, b)
 		l, err := b.ListenService("s")
-		must(t, err)
+		testutil.Must(t, err)
 		var using sync.WaitGroup
 		for range 4 {
 			using.Go(func() {
@@ -132,7 +133,7 @@ func TestCloseWithUnresponsivePeer(t *testing.T) {
 		for i := range 10 {
 			m := net.listen(t, i, withSecret)
 			conn, err := net.connect(t.Context(), hostIP(100), m.Addr().String())
-			must(t, err)
+			testutil.Must(t, err)
 			newSpecClient(t, conn).link()
 			synctest.Wait() // its last frame must not count as a sign of life
 			closing.Go(func() {
@@ -165,7 +166,7 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 		}
 		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
 		for _, m := range servers {
-			must(t, m.Respond("s", slow))
+			testutil.Must(t, m.Respond("s", slow))
 			connect(t, client, m)
 		}
 		var callers sync.WaitGroup
@@ -189,7 +190,7 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 				t.Errorf("Close: got %v after %s, want nil within 200ms", err, time.Since(began))
 			}
 			servers[i%3] = net.listen(t, i%3, serve)
-			must(t, servers[i%3].Respond("s", slow))
+			testutil.Must(t, servers[i%3].Respond("s", slow))
 			connect(t, servers[i%3], client)
 		}
 		if callers.Wait(); refused.Load() == 0 {
@@ -212,7 +213,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ms := newFakeNet().listenAll(t, 2, nil)
-			must(t, ms[1].Respond("s", func(ctx context.Context, _ Message) ([]byte, error) {
+			testutil.Must(t, ms[1].Respond("s", func(ctx context.Context, _ Message) ([]byte, error) {
 				async.Sleep(ctx, tt.takes)
 				return make([]byte, 1<<20), context.Cause(ctx)
 			}))
@@ -221,7 +222,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 			go func() { _, err := ms[0].Request(t.Context(), ms[1].Self(), "s", nil); result <- err }()
 			synctest.Wait()
 			began := time.Now()
-			must(t, ms[tt.closes].Close())
+			testutil.Must(t, ms[tt.closes].Close())
 			if err := <-result; !errors.Is(err, tt.want) || time.Since(began) != tt.wait {
 				t.Errorf("node %d closes: got %v after %s, want %v after %s", tt.closes, err, time.Since(began), tt.want, tt.wait)
 			}

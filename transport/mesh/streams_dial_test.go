@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/auth"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
@@ -124,7 +125,7 @@ func TestDialRetriesABusyNode(t *testing.T) {
 				}
 
 				a, err := listenOn(host, quiet(Config{Insecure: true, Bind: "10.0.0.0:4370"}))
-				must(t, err)
+				testutil.Must(t, err)
 				defer a.Close()
 				connect(t, a, b)
 				hangUps.Store(tt.times)
@@ -197,7 +198,7 @@ func TestDialWaitsForASlowAddress(t *testing.T) {
 		b := net.listen(t, 1, func(c *Config) { c.Advertise = strings.Join(addrs, ",") })
 		connect(t, a, b)
 		l, err := b.ListenService("s")
-		must(t, err)
+		testutil.Must(t, err)
 		began := time.Now()
 		c, accepted := openStream(t, a, b, l)
 		if took := time.Since(began); took < a.cfg.HandshakeTimeout/8 {
@@ -217,7 +218,7 @@ func TestDialSkipsADeadAddress(t *testing.T) {
 		b := net.listen(t, 1, func(c *Config) { c.Advertise = hole.Addr() + "," + nodeAt(1).Addr() })
 		connect(t, b, a) // so a knows only the advertised addresses
 		l, err := b.ListenService("s")
-		must(t, err)
+		testutil.Must(t, err)
 		for _, limit := range []time.Duration{a.cfg.HandshakeTimeout / 2, 0} {
 			ctx, cancel := context.WithTimeout(t.Context(), a.cfg.HandshakeTimeout-time.Second)
 			began := time.Now()
@@ -228,7 +229,7 @@ func TestDialSkipsADeadAddress(t *testing.T) {
 			}
 
 			accepted, err := l.Accept()
-			must(t, err)
+			testutil.Must(t, err)
 			_, _ = c.Close(), accepted.Close()
 		}
 	})
@@ -276,7 +277,7 @@ func TestDialUsesTheLinkAddress(t *testing.T) {
 		defer n.heal()
 		b := n.listen(t, 1, func(c *Config) { c.Advertise = string(h[0]) })
 		b.ListenService("s")
-		must(t, a.Connect(t.Context(), nodeAt(1)))
+		testutil.Must(t, a.Connect(t.Context(), nodeAt(1)))
 		for range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			if _, err := a.Dial(ctx, nodeAt(1), "s"); err != nil {

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // A program may rely on the kernel's buffer, as it can with TCP. But on the stream of routes, small requests would wait
@@ -15,17 +17,17 @@ func TestOnlyReservedStreamsLimitUnsentBytes(t *testing.T) {
 	for service, want := range map[string]int{"own": 0, "$reserved": 2} {
 		a, b := listen(t, nil), listen(t, nil)
 		connect(t, a, b)
-		must(t, b.Respond("echo", echo))
+		testutil.Must(t, b.Respond("echo", echo))
 		_, err := a.Request(t.Context(), b.Self(), "echo", nil) // both ends have set up the link's socket by then
-		must(t, err)
+		testutil.Must(t, err)
 		before := limitedSockets(t, b)
 
 		l, err := b.ListenService(service)
-		must(t, err)
+		testutil.Must(t, err)
 		dialled, err := a.Dial(t.Context(), b.Self(), service)
-		must(t, err)
+		testutil.Must(t, err)
 		accepted, err := l.Accept()
-		must(t, err)
+		testutil.Must(t, err)
 		if got := limitedSockets(t, b) - before; got != want {
 			t.Errorf("%d ends of a stream to %q limit their unsent bytes, want %d", got, service, want)
 		}
@@ -42,7 +44,7 @@ func limitedSockets(t *testing.T, m *control) (count int) {
 	}
 
 	files, err := os.ReadDir("/proc/self/fd")
-	must(t, err)
+	testutil.Must(t, err)
 	for _, file := range files {
 		fd, _ := strconv.Atoi(file.Name())
 		limit, _ := unix.GetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT)

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/net/nettest"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/socket"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/stream"
@@ -30,7 +30,7 @@ func servicePair(t *testing.T, change func(*Config)) (a, b *control, l net.Liste
 	a, b = listen(t, change), listen(t, change)
 	connect(t, a, b)
 	l, err := b.ListenService("s")
-	must(t, err)
+	testutil.Must(t, err)
 	return a, b, l
 }
 
@@ -38,7 +38,7 @@ func servicePair(t *testing.T, change func(*Config)) (a, b *control, l net.Liste
 func openStream(t *testing.T, a, b *control, l net.Listener) (dialled, accepted net.Conn) {
 	t.Helper()
 	dialled, err := a.Dial(t.Context(), b.Self(), "s")
-	must(t, err)
+	testutil.Must(t, err)
 	if accepted, err = l.Accept(); err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +154,7 @@ func TestServices(t *testing.T) {
 	var waiting []net.Conn
 	for range stream.Backlog {
 		c, err := a.Dial(t.Context(), b.Self(), "s")
-		must(t, err)
+		testutil.Must(t, err)
 		waiting = append(waiting, c)
 	}
 	if _, err := a.Dial(t.Context(), b.Self(), "s"); !refusedWith(contract.CodeOverloaded)(err) {
@@ -162,14 +162,14 @@ func TestServices(t *testing.T) {
 	}
 
 	kept, err := l.Accept()
-	must(t, err)
+	testutil.Must(t, err)
 	c, err := a.Dial(t.Context(), b.Self(), "s")
 	if err != nil {
 		t.Fatalf("Dial after an Accept: %v", err)
 	}
 
 	accepted := make(chan error, 1)
-	must(t, l.Close())
+	testutil.Must(t, l.Close())
 	go func() { _, err := l.Accept(); accepted <- err }()
 	if err := <-accepted; !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Accept after Close: got %v, want net.ErrClosed", err)
@@ -195,7 +195,7 @@ func TestServices(t *testing.T) {
 	}
 
 	again, err := b.ListenService("s")
-	must(t, err)
+	testutil.Must(t, err)
 	openStream(t, a, b, again)
 }
 
@@ -264,7 +264,7 @@ func TestStreamsEndWithTheirInstance(t *testing.T) {
 				a, b := net.listen(t, 0, configure), net.listen(t, 1, configure)
 				connect(t, a, b)
 				l, err := b.ListenService("s")
-				must(t, err)
+				testutil.Must(t, err)
 				c, _ := openStream(t, a, b, l)
 				tt.end(t, net, a, b)
 				const wait = time.Second
@@ -353,7 +353,7 @@ func TestDataWrittenBeforeLeavingArrives(t *testing.T) {
 			if _, err := c2.Write(make([]byte, total)); err != nil {
 				t.Fatal(err)
 			}
-			must(t, errors.Join(c2.Close(), b.Close()))
+			testutil.Must(t, errors.Join(c2.Close(), b.Close()))
 			waitUntil(t, a, "b to leave", func() bool { return !a.linked(b.id()) })
 			tt.after(t, a, b)
 			if n, err := io.Copy(io.Discard, c1); err != nil || n != total {
@@ -366,7 +366,7 @@ func TestDataWrittenBeforeLeavingArrives(t *testing.T) {
 // One goroutine writes, while another reads to EOF and closes. All data has arrived by then, so the
 // stream ends cleanly even if Write hasn't returned yet.
 func TestCloseRacesWithACompletedWrite(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	t.Parallel()
 	a, b, l := servicePair(t, nil)
 	for range rounds(600) {
@@ -461,7 +461,7 @@ func TestHTTPOverStreams(t *testing.T) {
 		return a.Dial(ctx, b.Self(), "s")
 	}}
 	resp, err := (&http.Client{Transport: transport}).Get("http://service/")
-	must(t, err)
+	testutil.Must(t, err)
 	body, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if want := "service asked by " + string(a.Self()); err != nil || string(body) != want {
@@ -515,7 +515,7 @@ func TestHalfOpenedStreamIsNotEOF(t *testing.T) {
 		waitUntil(t, a, "the link to end", func() bool { return peerCount(a) == 0 })
 		connect(t, b, a)
 	}
-	must(t, l.Close())
+	testutil.Must(t, l.Close())
 }
 
 // Close ends a Read with net.ErrClosed, even if the other end closes at the same moment.
@@ -562,7 +562,7 @@ func TestAnswerAfterHalfClose(t *testing.T) {
 				t.Fatal(err)
 			}
 			if !tt.late {
-				must(t, halfClose(c1))
+				testutil.Must(t, halfClose(c1))
 			}
 			closed := make(chan struct{})
 			go func() {
@@ -582,7 +582,7 @@ func TestAnswerAfterHalfClose(t *testing.T) {
 					t.Fatal(err)
 				}
 				<-closed
-				must(t, halfClose(c1))
+				testutil.Must(t, halfClose(c1))
 			}
 
 			n, err := io.Copy(io.Discard, c1)

@@ -6,8 +6,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"log/slog"
-	"os"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,7 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -43,7 +41,7 @@ func (s *source) publish(t *testing.T, count, size int) time.Duration {
 	for range count {
 		s.count++
 		binary.BigEndian.PutUint64(data, uint64(s.count))
-		must(t, s.Publish(t.Context(), "t", data))
+		testutil.Must(t, s.Publish(t.Context(), "t", data))
 	}
 	return time.Since(began)
 }
@@ -82,7 +80,7 @@ func count(t *testing.T, ps *mesh.Mesh, work func(context.Context)) *tally {
 			c.inGap.Store(true)
 		},
 	})
-	must(t, err)
+	testutil.Must(t, err)
 	return c
 }
 
@@ -116,7 +114,7 @@ func logging() (mesh.Config, func() int) {
 }
 
 func TestOrdinaryUseLosesNothing(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for name, tt := range map[string]struct {
 		nodes, count, size, bandwidth int
 		work, roundTrip               time.Duration
@@ -130,7 +128,7 @@ func TestOrdinaryUseLosesNothing(t *testing.T) {
 		"narrow link":                 {nodes: 2, count: 45, size: mib, bandwidth: 100 * tenMbit / 20},
 		"peers that share a gigabit":  {nodes: 21, count: 45, size: mib, bandwidth: 100 * tenMbit / 20, long: true},
 	} {
-		if tt.long && os.Getenv("CLUSTER_FULL") == "" {
+		if tt.long && !testutil.Full() {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -160,7 +158,7 @@ func TestSubscriberThatPublishesLosesNothing(t *testing.T) {
 		_, ps := start(t, 1, mesh.Config{})
 		var invoices atomic.Int64
 		_, err := ps[0].Subscribe("invoices", mesh.Subscriber{Message: func(context.Context, mesh.Message) { invoices.Add(1) }})
-		must(t, err)
+		testutil.Must(t, err)
 		release := make(chan struct{})
 		got := count(t, ps[0], func(ctx context.Context) {
 			<-release
@@ -179,13 +177,15 @@ func TestSubscriberThatPublishesLosesNothing(t *testing.T) {
 }
 
 func TestRequestsOvertakeTheBacklog(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for _, size := range []int{1000, mib} {
 		synctest.Test(t, func(t *testing.T) {
 			c, ps := start(t, 2, mesh.Config{})
 			hidden.Get(c).Bandwidth(tenMbit)
 			got := count(t, ps[1], needs(0))
-			must(t, c.Node(1).Mesh().Respond("ping", func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }))
+			testutil.Must(t, c.Node(1).Mesh().Respond("ping", func(context.Context, mesh.Message) ([]byte, error) {
+				return nil, nil
+			}))
 
 			s := &source{Mesh: ps[0]}
 			s.publish(t, 15*mib/size, size)
@@ -222,7 +222,7 @@ func TestStopWithABacklogIsALeave(t *testing.T) {
 					s := &source{Mesh: ps[0]}
 					s.publish(t, 15*mib/tt.size, tt.size)
 					time.Sleep(time.Second)
-					must(t, c.Stop(stopped))
+					testutil.Must(t, c.Stop(stopped))
 					for e := range events {
 						if e.Kind == cluster.NodeDisconnected {
 							if e.Cause != cluster.CauseLeft {
@@ -256,14 +256,14 @@ func stopBesideASlowSubscriber(t *testing.T, slowNode int) {
 		(&source{Mesh: ps[0]}).publish(t, 300, 10_000)
 
 		// The handler's queue holds a second of work, and stays full until Send fails.
-		must(t, ps[1].Handle("m", func(context.Context, mesh.Message) { time.Sleep(10 * time.Millisecond) }))
+		testutil.Must(t, ps[1].Handle("m", func(context.Context, mesh.Message) { time.Sleep(10 * time.Millisecond) }))
 		go func() {
 			for err := error(nil); err == nil; {
 				err = ps[0].Send(t.Context(), ps[1].Self(), "m", make([]byte, 10_000))
 			}
 		}()
 		time.Sleep(time.Second)
-		must(t, c.Stop(0))
+		testutil.Must(t, c.Stop(0))
 	})
 }
 
@@ -284,7 +284,7 @@ func TestLinkJustAboveThePaceKeepsItsBacklog(t *testing.T) {
 }
 
 func TestSickNodeDelaysPublishOnce(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	for _, size := range []int{50_000, mib} {
 		synctest.Test(t, func(t *testing.T) {
 			c, ps := start(t, 3, mesh.Config{})
@@ -300,27 +300,19 @@ func TestSickNodeDelaysPublishOnce(t *testing.T) {
 	}
 }
 
-func liveHeap() int64 {
-	var stats runtime.MemStats
-	runtime.GC()
-	runtime.GC() // which empties the pools
-	runtime.ReadMemStats(&stats)
-	return int64(stats.HeapAlloc)
-}
-
 func TestStuckPeersShareTheBacklogAndTheWait(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	peers, sizes := 4, []int{20_000}
-	if os.Getenv("CLUSTER_FULL") != "" {
+	if testutil.Full() {
 		peers, sizes = 20, []int{8, 20_000, mib}
 	}
 
 	for _, size := range sizes {
 		synctest.Test(t, func(t *testing.T) {
 			c, ps := start(t, peers+1, mesh.Config{})
-			s, before, perMiB := &source{Mesh: ps[0]}, liveHeap(), max(1, mib/(size+100))
+			s, before, perMiB := &source{Mesh: ps[0]}, testutil.LiveHeap(), max(1, mib/(size+100))
 			var took time.Duration
-			var grown int64
+			var grown int
 			for step := range 100 {
 				if step < peers { // each stops at another place
 					s.publish(t, 1, 100_000)
@@ -330,7 +322,7 @@ func TestStuckPeersShareTheBacklogAndTheWait(t *testing.T) {
 					took += s.publish(t, perMiB, size)
 				}
 				if step%10 == 0 {
-					grown = max(grown, liveHeap()-before)
+					grown = max(grown, testutil.LiveHeap()-before)
 				}
 			}
 
@@ -411,14 +403,14 @@ func TestDisconnectSendsTheBacklogOrAGap(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			network := testnet.NewNetwork(t)
 			a, b := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2").Listen(mesh.Config{})
-			must(t, a.Connect(t.Context(), b.Self()))
+			testutil.Must(t, a.Connect(t.Context(), b.Self()))
 			network.Bandwidth(4 * tenMbit)
 			got, s := count(t, b.Mesh, needs(0)), &source{Mesh: a.Mesh}
 
 			s.publish(t, 100, 50_000)
 			ctx, cancel := context.WithTimeout(t.Context(), within)
 			defer cancel()
-			must(t, a.Disconnect(ctx, b.Self()))
+			testutil.Must(t, a.Disconnect(ctx, b.Self()))
 			time.Sleep(time.Minute)
 
 			if within == time.Minute {
@@ -434,19 +426,19 @@ func TestPublisherThatLeavesDuringADisconnectIsAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		network := testnet.NewNetwork(t)
 		a, b := network.Boot("10.0.0.1").Listen(mesh.Config{}), network.Boot("10.0.0.2").Listen(mesh.Config{})
-		must(t, a.Connect(t.Context(), b.Self()))
+		testutil.Must(t, a.Connect(t.Context(), b.Self()))
 		got, s := count(t, b.Mesh, needs(100*time.Millisecond)), &source{Mesh: a.Mesh}
 		s.publish(t, 100, 50_000)
 
 		// An open request makes Disconnect wait, so that the publisher ends the link.
-		must(t, b.Mesh.Respond("r", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+		testutil.Must(t, b.Mesh.Respond("r", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}))
 		go func() { _, _ = a.Mesh.Request(t.Context(), b.Self(), "r", nil) }()
 		synctest.Wait()
 		time.AfterFunc(time.Second, func() { _ = b.Disconnect(t.Context(), a.Self()) })
-		must(t, a.Close())
+		testutil.Must(t, a.Close())
 
 		time.Sleep(time.Minute)
 		if !got.inGap.Load() {

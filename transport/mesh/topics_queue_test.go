@@ -3,7 +3,6 @@ package mesh_test
 import (
 	"context"
 	"log/slog"
-	"os"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -11,8 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/long"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -62,11 +60,8 @@ func TestStuckSubscribersCostOnlyThemselves(t *testing.T) {
 
 // A node publishes beside stuck subscribers of its own, or a peer that has fallen silent, or both.
 func TestMemoryForTopicsStopsGrowing(t *testing.T) {
-	long.Test(t)
-	subscribers := 2000
-	if os.Getenv("CLUSTER_FULL") != "" {
-		subscribers = 100_000
-	}
+	testutil.SkipUnlessLong(t)
+	subscribers := testutil.Scale(2000, 100_000)
 
 	for name, tt := range map[string]struct {
 		topics      int
@@ -74,7 +69,7 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 		peer        bool
 		peerWants   bool
 		tiny        bool
-		least, most int64 // MiB
+		least, most int // MiB
 	}{
 		"queues of one topic":   {topics: 1, stuck: true, least: 60, most: 64},
 		"queues of many topics": {topics: subscribers, stuck: true, least: 60, most: 64},
@@ -95,7 +90,7 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 				}
 				for i := 0; tt.stuck && i < subscribers; i++ {
 					_, err := ps[0].Subscribe(names[i%tt.topics], mesh.Subscriber{Message: stuck, Gap: stuckInGap})
-					must(t, err)
+					testutil.Must(t, err)
 				}
 				for _, name := range names {
 					publish(t, ps[0], name, "")
@@ -115,28 +110,28 @@ func TestMemoryForTopicsStopsGrowing(t *testing.T) {
 }
 
 // peakGrowth publishes more than all limits allow, and returns by how many bytes the heap has grown at most.
-func peakGrowth(t *testing.T, m *mesh.Mesh, topics []string, tiny bool) (grown int64) {
+func peakGrowth(t *testing.T, m *mesh.Mesh, topics []string, tiny bool) (grown int) {
 	t.Helper()
 	count, data := 35_000, make([]byte, 4000)
 	if tiny {
 		count, data = 300_000, data[:6]
 	}
 
-	before := liveHeap()
+	before := testutil.LiveHeap()
 	for i := range count {
-		must(t, m.Publish(t.Context(), topics[i%len(topics)], data))
+		testutil.Must(t, m.Publish(t.Context(), topics[i%len(topics)], data))
 		if i%100 == 0 {
 			synctest.Wait()
 		}
 		if i%(count/14) == 0 {
-			grown = max(grown, liveHeap()-before)
+			grown = max(grown, testutil.LiveHeap()-before)
 		}
 	}
 	return grown
 }
 
 func TestShortQueueOutlivesTheTrafficOfHealthySubscribers(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		_, ps := start(t, 1, mesh.Config{})
 		release := make(chan struct{})
@@ -152,7 +147,7 @@ func TestShortQueueOutlivesTheTrafficOfHealthySubscribers(t *testing.T) {
 
 // The second subscriber has by far the longer queue, but it is the first that has waited longer.
 func TestOldestQueueIsDroppedAndNotTheLongest(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		_, ps := start(t, 1, mesh.Config{})
 		release := make(chan struct{})
@@ -185,9 +180,9 @@ func TestUnsubscribeEndsTheContextAndTheQueue(t *testing.T) {
 			Gap:     func(ctx context.Context, _ transport.Node) { block(ctx) },
 		}
 		inMessage, err := ps[0].Subscribe("message", s)
-		must(t, err)
+		testutil.Must(t, err)
 		inGap, err := ps[0].Subscribe("gap", s)
-		must(t, err)
+		testutil.Must(t, err)
 
 		publish(t, ps[0], "message", "a", "b")
 		synctest.Wait()
@@ -223,7 +218,7 @@ func TestCallsOfOneSubscriberNeverOverlap(t *testing.T) {
 			},
 			Gap: func(context.Context, transport.Node) { callsBeforeGap <- calls },
 		})
-		must(t, err)
+		testutil.Must(t, err)
 
 		for _, p := range ps {
 			publish(t, p, "t", numbers(50)...)
@@ -248,7 +243,7 @@ func TestSlowGapDelaysOnlyItsOwnMessages(t *testing.T) {
 				reloaded.Store(true)
 			},
 		})
-		must(t, err)
+		testutil.Must(t, err)
 
 		c.Crash(2)
 		synctest.Wait()
@@ -281,7 +276,7 @@ func TestStuckSubscribersDelayAStopByAtMostFiveSeconds(t *testing.T) {
 		c, ps := start(t, 3, mesh.Config{})
 		for _, topic := range []string{"message", "gap"} {
 			_, err := ps[1].Subscribe(topic, mesh.Subscriber{Message: stuck, Gap: stuckInGap})
-			must(t, err)
+			testutil.Must(t, err)
 		}
 		publish(t, ps[0], "message", "a", "b")
 		synctest.Wait()
@@ -303,7 +298,7 @@ func TestStuckSubscribersDelayAStopByAtMostFiveSeconds(t *testing.T) {
 // Another goroutine sends faster than the peer handles its messages. It must not get more time to do so.
 func TestStuckSubscriberDoesNotFailTheStop(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
-		w.must(w.b.Respond("work", func(context.Context, mesh.Message) ([]byte, error) {
+		testutil.Must(w, w.b.Respond("work", func(context.Context, mesh.Message) ([]byte, error) {
 			time.Sleep(7 * time.Millisecond)
 			return nil, nil
 		}))
@@ -314,10 +309,10 @@ func TestStuckSubscriberDoesNotFailTheStop(t *testing.T) {
 		}
 		for _, f := range []mesh.Handler{stuck, retries} {
 			_, err := w.b.Subscribe("t", mesh.Subscriber{Message: f})
-			w.must(err)
+			testutil.Must(w, err)
 		}
 		publish(w.T, w.b.Mesh, "t", "a")
-		w.must(w.a.Handle("slow", func(context.Context, mesh.Message) { time.Sleep(25 * time.Millisecond) }))
+		testutil.Must(w, w.a.Handle("slow", func(context.Context, mesh.Message) { time.Sleep(25 * time.Millisecond) }))
 		go func() {
 			for w.b.Send(w.Context(), w.a.Self(), "slow", nil) == nil {
 				time.Sleep(time.Millisecond)
@@ -325,7 +320,7 @@ func TestStuckSubscriberDoesNotFailTheStop(t *testing.T) {
 		}()
 
 		time.Sleep(100 * time.Millisecond)
-		w.must(w.b.Close())
+		testutil.Must(w, w.b.Close())
 	})
 }
 
@@ -334,8 +329,10 @@ func TestSubscriberCanSendInTheFirstHalfOfAStop(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c, ps := start(t, 2, mesh.Config{})
 			var handled, answered atomic.Int64
-			must(t, ps[to].Handle("s", func(context.Context, mesh.Message) { handled.Add(1) }))
-			must(t, ps[to].Respond("s", func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }))
+			testutil.Must(t, ps[to].Handle("s", func(context.Context, mesh.Message) { handled.Add(1) }))
+			testutil.Must(t, ps[to].Respond("s", func(context.Context, mesh.Message) ([]byte, error) {
+				return nil, nil
+			}))
 			_, err := ps[0].Subscribe("t", mesh.Subscriber{Message: func(ctx context.Context, _ mesh.Message) {
 				time.Sleep(time.Second)
 				if ps[0].Send(t.Context(), ps[to].Self(), "s", nil) == nil {
@@ -346,10 +343,10 @@ func TestSubscriberCanSendInTheFirstHalfOfAStop(t *testing.T) {
 					answered.Add(1)
 				}
 			}})
-			must(t, err)
+			testutil.Must(t, err)
 
 			publish(t, ps[0], "t", numbers(4)...)
-			must(t, c.Stop(0))
+			testutil.Must(t, c.Stop(0))
 			if handled.Load() != 2 || answered.Load() != 2 {
 				t.Errorf("node %d got %d messages and %d requests, want 2 of each", to, handled.Load(), answered.Load())
 			}
@@ -367,7 +364,7 @@ func TestSubscriberCanPublishDuringTheStop(t *testing.T) {
 		})
 
 		publish(t, ps[0], "orders", "a", "b")
-		must(t, c.Stop(0))
+		testutil.Must(t, c.Stop(0))
 		invoices.want(t, "done", "done")
 	})
 }
@@ -381,7 +378,7 @@ func TestSubscribersMayAppendToData(t *testing.T) {
 					t.Errorf("%q has %d spare bytes, which all subscribers share", msg.Data, spare)
 				}
 			}})
-			must(t, err)
+			testutil.Must(t, err)
 		}
 		publish(t, ps[0], "t", numbers(20)...)
 		time.Sleep(time.Second)
@@ -413,7 +410,7 @@ func TestSubscribersShareSpansButNotTheirEnd(t *testing.T) {
 				t.Errorf("call %d is in span %v, and its context has the error %v", want, ctx.Value(&tracer), ctx.Err())
 			}
 		}})
-		must(t, err)
+		testutil.Must(t, err)
 
 		publish(t, ps[0], "t", numbers(20)...)
 		fast.want(t, numbers(20)...)
@@ -427,7 +424,7 @@ func TestSubscribersShareSpansButNotTheirEnd(t *testing.T) {
 
 func TestStatusAndLogShowASubscriberThatIsBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var log texts.Buffer
+		var log testutil.Buffer
 		c, ps := start(t, 2, mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))})
 		want := func(subscriptions int, lag time.Duration, warnings int) {
 			t.Helper()
@@ -439,7 +436,7 @@ func TestStatusAndLogShowASubscriberThatIsBehind(t *testing.T) {
 		}
 		record(t, ps[1], "healthy", nil)
 		unsubscribe, err := ps[1].Subscribe("slow", mesh.Subscriber{Message: stuck, Gap: stuckInGap})
-		must(t, err)
+		testutil.Must(t, err)
 		publish(t, ps[1], "slow", "a", "b")
 		synctest.Wait() // or the gap could come first
 		began := time.Now()

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -16,6 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -26,9 +26,9 @@ import (
 func TestRandomTopics(t *testing.T) {
 	seeds := 3
 	switch {
-	case os.Getenv("CLUSTER_FULL") != "":
+	case testutil.Full():
 		seeds = 2000
-	case os.Getenv("CLUSTER_LONG") != "":
+	case testutil.Long():
 		seeds = 30
 	}
 
@@ -212,14 +212,14 @@ func (s *story) publishToNewTopic(p *process) {
 	if other := s.running[(p.Index+1)%len(s.running)]; other != nil {
 		for i := range s.random.IntN(24) {
 			leave, err := other.Mesh().Subscribe(fmt.Sprint(topic, " ", i), mesh.Subscriber{Message: stuck})
-			must(s.t, err)
+			testutil.Must(s.t, err)
 			synctest.Wait()
 			leave()
 		}
 		if s.oneIn(10) { // so many that the announcement is marked as having more parts
 			for i := range 300 {
 				_, err := other.Mesh().Subscribe(fmt.Sprint(topic, " stays ", i), mesh.Subscriber{Message: stuck})
-				must(s.t, err)
+				testutil.Must(s.t, err)
 			}
 		}
 		s.subscribe(other, topic)
@@ -287,7 +287,7 @@ func (s *story) subscribe(p *process, topic string) {
 		},
 		Gap: func(ctx context.Context, from transport.Node) { note(ctx, from, 0) },
 	})
-	must(s.t, err)
+	testutil.Must(s.t, err)
 	s.subscriptions = append(s.subscriptions, sub)
 }
 
@@ -318,7 +318,7 @@ func (s *story) publish(p *process, topic string, size int) {
 			sub.owed = append(sub.owed, publication{number, time.Now(), p, sub.on.ready.Load()})
 		}
 	}
-	must(s.t, p.Mesh().Publish(s.t.Context(), topic, data))
+	testutil.Must(s.t, p.Mesh().Publish(s.t.Context(), topic, data))
 	s.observe(p)
 }
 

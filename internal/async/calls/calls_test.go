@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/calls"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestStartReportsTheOutcome(t *testing.T) {
 	failed := errors.New("no")
 	panicked := func(err error) bool {
 		p, ok := errors.AsType[*calls.PanicError](err)
-		return ok && p.Value == "oops" && len(p.Stack) > 0 && texts.Has(p.Error(), "Connect … oops")
+		return ok && p.Value == "oops" && len(p.Stack) > 0 && testutil.Has(p.Error(), "Connect … oops")
 	}
-	exited := func(err error) bool { return err != nil && texts.Has(err.Error(), "Connect … runtime.Goexit") }
+	exited := func(err error) bool { return err != nil && testutil.Has(err.Error(), "Connect … runtime.Goexit") }
 
 	for name, tt := range map[string]struct {
 		f    func() error
@@ -48,7 +48,7 @@ func TestStuckNamesRunningCalls(t *testing.T) {
 		var c calls.Calls
 		defer c.Begin("Close")()
 		time.Sleep(3 * time.Second)
-		if got := c.Stuck(); !texts.Has(got, "Close … 3s") {
+		if got := c.Stuck(); !testutil.Has(got, "Close … 3s") {
 			t.Errorf("got %q; want the call and its duration", got)
 		}
 	})

@@ -11,7 +11,7 @@ import (
 
 	library "github.com/hashicorp/go-sockaddr/template"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func plainTemplates() []string {
@@ -74,7 +74,7 @@ func TestPlainPipelines(t *testing.T) {
 
 func TestErrorsSayWhatWouldBeRight(t *testing.T) {
 	for text, want := range wrongTemplates() {
-		if got, err := testHost().expand(text); got != "" || err == nil || !texts.Has(err.Error(), want) {
+		if got, err := testHost().expand(text); got != "" || err == nil || !testutil.Has(err.Error(), want) {
 			t.Errorf("%s = %q, %v; want an error with %q", text, got, err, want)
 		}
 	}

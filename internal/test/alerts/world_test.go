@@ -21,7 +21,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/metrics"
@@ -40,7 +40,7 @@ type world struct {
 
 	outside  *testnet.Host // where the clients run
 	began    time.Time
-	warnings texts.Buffer
+	warnings testutil.Buffer
 	logged   string // the warnings at the end of the story, before the pods are stopped
 	running  sync.WaitGroup
 	series   recording
@@ -103,13 +103,6 @@ func record(t *testing.T, story func(*world)) *world {
 	w.running.Wait()
 	time.Sleep(time.Minute) // for the last connections
 	return w
-}
-
-func (w *world) must(err error) {
-	w.Helper()
-	if err != nil {
-		w.Fatal(err)
-	}
 }
 
 func (w *world) pod(number int) *pod {
@@ -179,12 +172,12 @@ func (w *world) up(r release, first, last int) {
 		sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: w.source(r.list)}},
 			cluster.WithMesh(p.host.Config(r.mesh)), cluster.WithLogger(r.mesh.Logger),
 			cluster.WithBootstrapExpect(r.bootstrapExpect))
-		w.must(err)
+		testutil.Must(w, err)
 
 		p.sup, p.registry = sup, prometheus.NewRegistry()
 		reader, err := exporter.New(exporter.WithRegisterer(p.registry))
-		w.must(err)
-		w.must(metrics.Start(sup, metric.NewMeterProvider(metric.WithReader(reader))))
+		testutil.Must(w, err)
+		testutil.Must(w, metrics.Start(sup, metric.NewMeterProvider(metric.WithReader(reader))))
 
 		w.mu.Lock()
 		w.pods[number] = p
@@ -210,7 +203,7 @@ func (w *world) source(list string) cluster.Strategy {
 
 func (w *world) serve(p *pod) {
 	visits, err := keyed.New(p.sup, "visits", keyed.Options[int]{MaxValues: p.maxValues})
-	w.must(err)
+	testutil.Must(w, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_ = visits.Do(r.Context(), r.URL.Path, func(n *int) error { *n++; return nil }) // the map counts its errors
 	})}
@@ -218,7 +211,7 @@ func (w *world) serve(p *pod) {
 	ctx, signal := context.WithCancel(w.Context())
 	p.signal = signal
 	listener, err := p.host.TCP().Listen(ctx, p.host.IP()+":80")
-	w.must(err)
+	testutil.Must(w, err)
 	routes := []web.Route{{Pattern: "/", Key: func(r *http.Request) string { return r.URL.Path }}}
 	w.running.Go(func() {
 		defer close(p.done)
@@ -273,15 +266,15 @@ func (w *world) halve() {
 // certified returns a release whose certificates have the given lifetime. end says when the current one expires.
 func (w *world) certified(authorityLeft, lifetime time.Duration, end func() time.Time) release {
 	public, key, err := ed25519.GenerateKey(nil)
-	w.must(err)
+	testutil.Must(w, err)
 	ca := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true,
 		NotBefore: time.Now().Add(-9 * year), NotAfter: time.Now().Add(authorityLeft),
 	}
 	der, err := x509.CreateCertificate(nil, ca, ca, public, key)
-	w.must(err)
+	testutil.Must(w, err)
 	ca, err = x509.ParseCertificate(der)
-	w.must(err)
+	testutil.Must(w, err)
 	pool := x509.NewCertPool()
 	pool.AddCert(ca)
 

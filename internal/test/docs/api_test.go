@@ -16,6 +16,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 var update = flag.Bool("update", false, "rewrite .ci/api.txt") //nolint:gochecknoglobals // a flag of go test
@@ -34,7 +36,7 @@ func (e export) String() string { return strings.TrimSuffix(e.pkg+"."+e.name, ".
 // goFiles returns the paths of the repository's Go files.
 func goFiles(t *testing.T) (files []string) {
 	t.Helper()
-	must(t, fs.WalkDir(repository(), ".", func(file string, _ fs.DirEntry, err error) error {
+	testutil.Must(t, fs.WalkDir(repository(), ".", func(file string, _ fs.DirEntry, err error) error {
 		if strings.HasSuffix(file, ".go") {
 			files = append(files, file)
 		}
@@ -46,9 +48,9 @@ func goFiles(t *testing.T) (files []string) {
 func parse(t *testing.T, file string) *ast.File {
 	t.Helper()
 	code, err := fs.ReadFile(repository(), file)
-	must(t, err)
+	testutil.Must(t, err)
 	parsed, err := parser.ParseFile(token.NewFileSet(), file, code, parser.ParseComments|parser.SkipObjectResolution)
-	must(t, err)
+	testutil.Must(t, err)
 	return parsed
 }
 
@@ -193,10 +195,10 @@ func TestAPIIsListed(t *testing.T) {
 	lines = slices.Compact(lines) // a name may be declared once for each system
 
 	if *update {
-		must(t, os.WriteFile("../../../.ci/api.txt", []byte(strings.Join(lines, "")), 0o600))
+		testutil.Must(t, os.WriteFile("../../../.ci/api.txt", []byte(strings.Join(lines, "")), 0o600))
 	}
 	file, err := fs.ReadFile(repository(), ".ci/api.txt")
-	must(t, err)
+	testutil.Must(t, err)
 
 	listed, diff := slices.Collect(strings.Lines(string(file))), ""
 	for _, line := range listed {
@@ -293,7 +295,7 @@ func TestEachPackageHasAPublicExample(t *testing.T) {
 		}
 
 		code, err := fs.ReadFile(repository(), file)
-		must(t, err)
+		testutil.Must(t, err)
 		isExample := strings.Contains(string(code), "\nfunc Example")
 		runs[path.Dir(file)] = runs[path.Dir(file)] || isExample && strings.Contains(string(code), "\t// Output:")
 		if isExample && slices.ContainsFunc(parse(t, file).Imports, isInternal) {

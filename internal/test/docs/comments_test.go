@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // The documentation of an alias doesn't show its fields or methods, so some comments of the root repeat them. Only that
@@ -50,7 +52,7 @@ func TestCommentsRepeatAliasedTypesCorrectly(t *testing.T) {
 func exportsIn(t *testing.T, pkg, code string) (all []export) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "", "package "+pkg+"\n"+code, parser.SkipObjectResolution)
-	must(t, err)
+	testutil.Must(t, err)
 	addSpecs(file.Decls[0].(*ast.GenDecl), func(name, decl string, _ ...*ast.CommentGroup) {
 		all = append(all, export{pkg: pkg, name: name, decl: decl})
 	})

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 const operating = "docs/operating.md"
@@ -31,7 +33,7 @@ func TestOperatingQuotesExistingMessages(t *testing.T) {
 	for _, file := range goFiles(t) {
 		if !irrelevant.MatchString(file) {
 			b, err := fs.ReadFile(repository(), file)
-			must(t, err)
+			testutil.Must(t, err)
 			code.Write(comment.ReplaceAll(b, nil))
 		}
 	}

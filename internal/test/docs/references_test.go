@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // sources returns the text of each file that isn't a document, such as code, scripts, alerts and manifests. The lines
@@ -17,14 +19,14 @@ import (
 func sources(t *testing.T) map[string]string {
 	t.Helper()
 	files, err := exec.CommandContext(t.Context(), "git", "-C", "../../..", "ls-files", "-z").Output()
-	must(t, err)
+	testutil.Must(t, err)
 
 	continuation := regexp.MustCompile(`\n[\t ]*(?://|#)`)
 	all := map[string]string{}
 	for file := range strings.SplitSeq(strings.TrimSuffix(string(files), "\x00"), "\x00") {
 		if path.Ext(file) != ".md" {
 			text, err := fs.ReadFile(repository(), file)
-			must(t, err)
+			testutil.Must(t, err)
 			all[file] = continuation.ReplaceAllString(string(text), "")
 		}
 	}

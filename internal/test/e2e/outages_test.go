@@ -8,13 +8,14 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
@@ -25,8 +26,6 @@ const (
 	failoverDelay = 20 * time.Second // the default of package keyed
 	pageCount     = 60
 )
-
-func isFull() bool { return os.Getenv("CLUSTER_FULL") == "1" }
 
 // TestVisitsCountsThroughOutages disturbs one node of examples/visits, while clients on all hosts count.
 // Requests may fail, but each acknowledged visit must stay counted.
@@ -58,7 +57,7 @@ func TestVisitsCountsThroughOutages(t *testing.T) {
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			if tt.slow && !isFull() {
+			if tt.slow && !testutil.Full() {
 				t.Skip("set CLUSTER_FULL=1")
 			}
 			t.Parallel()
@@ -68,7 +67,7 @@ func TestVisitsCountsThroughOutages(t *testing.T) {
 				c.nodes[1].Await(time.Now().Add(time.Second), program.Disconnected) // or the fault has missed
 				c.awaitEachPage(15*time.Second, 0, 1, 2)
 			})
-			if isFull() {
+			if testutil.Full() {
 				time.Sleep(failoverDelay) // a false warning would come this late
 			}
 			c.checkCounts()
@@ -79,9 +78,7 @@ func TestVisitsCountsThroughOutages(t *testing.T) {
 
 // TestVisitsAfterACrash checks which pages work after kill -9, and when.
 func TestVisitsAfterACrash(t *testing.T) {
-	if !isFull() {
-		t.Skip("set CLUSTER_FULL=1")
-	}
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	binary := readme.Build(t, readme.Visits(t))
 

@@ -20,17 +20,11 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func quiet() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHandler)) }
 
@@ -64,13 +58,13 @@ func TestOwnStrategyAndStop(t *testing.T) {
 		network.SetName("web-1", "10.0.0.2")
 		topologies := []cluster.Topology{{Name: "web", Strategy: polling(services{"web": {"10.0.0.1", "web-1:4370"}})}}
 		stays, err := cluster.Start(topologies, cluster.WithMesh(network.Host("10.0.0.1", mesh.Config{})), quiet())
-		must(t, err)
+		testutil.Must(t, err)
 		defer stays.Stop()
 		events := stays.Events(t.Context())
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		must(t, serve(ctx, topologies, cluster.WithMesh(network.Host("10.0.0.2", mesh.Config{})), quiet()))
+		testutil.Must(t, serve(ctx, topologies, cluster.WithMesh(network.Host("10.0.0.2", mesh.Config{})), quiet()))
 		for e := range events {
 			if e.Kind == cluster.NodeDisconnected {
 				if e.Cause != cluster.CauseLeft {
@@ -120,9 +114,9 @@ func TestOwnConnections(t *testing.T) {
 		}
 
 		sup, err := cluster.Start([]cluster.Topology{topology}, quiet())
-		must(t, err)
-		t.Cleanup(func() { must(t, inside.Stop(sup)) })
-		must(t, sup.WaitMembers(t.Context(), 2))
+		testutil.Must(t, err)
+		t.Cleanup(func() { testutil.Must(t, inside.Stop(sup)) })
+		testutil.Must(t, sup.WaitMembers(t.Context(), 2))
 		if got, _ := pool.ListNodes(t.Context()); !slices.Equal(got, []cluster.Node{"10.0.0.2:8080"}) {
 			t.Errorf("connected with %v", got)
 		}
@@ -149,7 +143,7 @@ func TestJobRunsOnceAMinute(t *testing.T) {
 			Message: func(context.Context, mesh.Message) { runs.Add(1) },
 			Gap:     func(context.Context, cluster.Node) {},
 		})
-		must(t, err)
+		testutil.Must(t, err)
 
 		time.Sleep(5*time.Minute + time.Second)
 		if runs.Load() != 5 {
@@ -195,7 +189,7 @@ func fanOut(t *testing.T, sup *cluster.Supervisor, browsers *pages) {
 		Message: func(_ context.Context, m mesh.Message) { browsers.Notify(string(m.Data)) },
 		Gap:     func(context.Context, cluster.Node) { browsers.Reload() },
 	})
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(unsubscribe)
 }
 
@@ -256,9 +250,9 @@ func TestRoute(t *testing.T) {
 
 		owner := ownerOf(t, c, "42")
 		response, err := c.Node(1 - owner).Client().Get("http://example.com/rooms/42/events")
-		must(t, err)
+		testutil.Must(t, err)
 		defer response.Body.Close()
-		must(t, c.Stop(owner))
+		testutil.Must(t, c.Stop(owner))
 		if body, err := io.ReadAll(response.Body); err != nil || string(body) != fmt.Sprintln(owner) {
 			t.Errorf("got %q, %v; want a line from node %d, and a clean end", body, err, owner)
 		}
@@ -322,7 +316,7 @@ func TestTypedCall(t *testing.T) {
 		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 			var err error
 			buyAt[n.Index], err = openShop(n.Supervisor)
-			must(t, err)
+			testutil.Must(t, err)
 		}})
 		owner := ownerOf(t, c, "apples")
 		buy := buyAt[1-owner]
@@ -371,7 +365,7 @@ func TestShardedStreamEndsWhenMoved(t *testing.T) {
 		request, _ := http.NewRequest(http.MethodPost, "http://example.com/shop.Orders/Watch", nil)
 		request.Header.Set("Tenant", "a")
 		response, err := client.Do(request)
-		must(t, err)
+		testutil.Must(t, err)
 		defer response.Body.Close()
 		if got, _ := io.ReadAll(response.Body); string(got) != "1 HTTP/2.0" {
 			t.Errorf("got %q; want node 1 and HTTP/2.0", got)

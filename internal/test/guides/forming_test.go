@@ -16,7 +16,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
@@ -48,7 +48,7 @@ func startAndStop(ctx context.Context, nodes cluster.Strategy) error {
 
 func TestAnEmptyListMakesAClusterOfOne(t *testing.T) {
 	onLoopback(t)
-	must(t, startAndStop(t.Context(), static.Strategy{}))
+	testutil.Must(t, startAndStop(t.Context(), static.Strategy{}))
 }
 
 func TestSettingsInCodeKeepTheSecretOfTheEnvironment(t *testing.T) {
@@ -58,7 +58,7 @@ func TestSettingsInCodeKeepTheSecretOfTheEnvironment(t *testing.T) {
 		cluster.WithMesh(mesh.Config{DownAfter: 30 * time.Second}), // the secret still comes from CLUSTER_SECRET
 		cluster.WithConnectTimeout(10*time.Second),
 	)
-	must(t, err)
+	testutil.Must(t, err)
 	sup.Stop()
 }
 
@@ -89,12 +89,12 @@ func printEvents(ctx context.Context, sup *cluster.Supervisor, out io.Writer) {
 func TestMembersAndEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 2, clustertest.Options{})
-		var members, events texts.Buffer
+		var members, events testutil.Buffer
 		go printMembers(t.Context(), c.Node(0).Supervisor, &members)
 		go printEvents(t.Context(), c.Node(0).Supervisor, &events)
 		synctest.Wait()
 
-		must(t, c.Stop(1))
+		testutil.Must(t, c.Stop(1))
 		time.Sleep(time.Second)
 		c.Restart(1)
 		c.WaitConverged()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/rpc"
@@ -25,7 +26,7 @@ func TestGreeting(t *testing.T) {
 		owner := ownerOf(t, c, "room:42")
 		greet := rpc.Method[string, string]{Name: "greet"}
 		hello := func(_ context.Context, name string) (string, error) { return "hello, " + name, nil }
-		must(t, greet.Serve(c.Node(owner).Supervisor, hello))
+		testutil.Must(t, greet.Serve(c.Node(owner).Supervisor, hello))
 
 		ctx, sup := t.Context(), c.Node(1-owner).Supervisor
 		reply, err := greet.CallOwner(ctx, sup, "room:42", "Ada") // runs on the owner of room:42
@@ -38,10 +39,10 @@ func TestGreeting(t *testing.T) {
 func TestPresence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		online, err := presence.New[Status](clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor, "chat", presence.Options{})
-		must(t, err)
+		testutil.Must(t, err)
 		me, err := online.Track("lobby", "ada", Status{Typing: false}) // until me.Untrack()
 		users := online.List("lobby")                                  // on all nodes
-		must(t, err)
+		testutil.Must(t, err)
 		if me.Untrack(); len(users["ada"]) != 1 {
 			t.Errorf("got %v", users)
 		}
@@ -57,7 +58,7 @@ func TestPublication(t *testing.T) {
 
 		ctx, sup := t.Context(), c.Node(0)
 		err := sup.Mesh().Publish(ctx, "changed", []byte("prices"))
-		must(t, err)
+		testutil.Must(t, err)
 		time.Sleep(time.Second)
 		if _, stale := browsers.Load("prices"); stale {
 			t.Error("the message hasn't arrived")
@@ -71,15 +72,15 @@ func TestValueSurvivesItsNode(t *testing.T) {
 		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 			sup := n.Supervisor
 			visits, err := keyed.New(sup, "visits", keyed.Options[int]{IdleTimeout: time.Hour, MaxValues: 100_000})
-			must(t, err)
+			testutil.Must(t, err)
 			all[n.Index] = visits
 		}})
 
 		ctx := t.Context()
 		for i, visits := range all[:2] {
 			err := visits.Do(ctx, "home", func(n *int) error { *n++; return nil }) // one call at a time for each key
-			must(t, err)
-			must(t, c.Stop(i))
+			testutil.Must(t, err)
+			testutil.Must(t, c.Stop(i))
 		}
 		var got int
 		if _, err := all[2].View(ctx, "home", func(n *int) { got = *n }); got != 2 {
@@ -97,7 +98,7 @@ func servePages(ctx context.Context, sup *cluster.Supervisor, server *http.Serve
 func TestPageIsRouted(t *testing.T) {
 	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: static.Strategy{}}},
 		cluster.WithMesh(mesh.Config{Secrets: []string{mesh.NewSecret()}, Bind: "127.0.0.1:0"}), quiet())
-	must(t, err)
+	testutil.Must(t, err)
 	addr, served := make(chan net.Addr, 2), make(chan error, 1)
 	server := &http.Server{Addr: "127.0.0.1:0", BaseContext: func(l net.Listener) context.Context {
 		if tcp, ok := l.Addr().(*net.TCPAddr); ok {
@@ -106,11 +107,11 @@ func TestPageIsRouted(t *testing.T) {
 		return context.Background()
 	}}
 	go func() { served <- servePages(t.Context(), sup, server) }()
-	t.Cleanup(func() { must(t, <-served) })
-	must(t, sup.WaitReady(t.Context()))
+	t.Cleanup(func() { testutil.Must(t, <-served) })
+	testutil.Must(t, sup.WaitReady(t.Context()))
 
 	response, err := http.Get(fmt.Sprintf("http://%s/pages/home", <-addr))
-	must(t, err)
+	testutil.Must(t, err)
 	response.Body.Close()
 	if routes := sup.Status().Routes; len(routes) != 1 || routes[0].Local != 1 {
 		t.Errorf("the routes are %+v, want one that has taken the request", routes)

@@ -21,6 +21,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -94,7 +95,7 @@ func TestLoadsOverwriteNoChange(t *testing.T) {
 		changeDuringALoad := func(version int) {
 			time.Sleep(500 * time.Millisecond)
 			store(version, 0)
-			must(t, c.Node(1).Mesh().Publish(t.Context(), "prices", fmt.Append(nil, version)))
+			testutil.Must(t, c.Node(1).Mesh().Publish(t.Context(), "prices", fmt.Append(nil, version)))
 		}
 		expect := func(version int) {
 			t.Helper()
@@ -107,7 +108,7 @@ func TestLoadsOverwriteNoChange(t *testing.T) {
 		}
 
 		go changeDuringALoad(1)
-		must(t, follow(t.Context(), c.Node(0).Supervisor, prices))
+		testutil.Must(t, follow(t.Context(), c.Node(0).Supervisor, prices))
 		expect(1)
 
 		c.Crash(2)
@@ -138,7 +139,7 @@ func TestJobReachesAllNodes(t *testing.T) {
 		newNode := func(ip string) *cluster.Supervisor {
 			topologies := []cluster.Topology{{Name: "web", Strategy: polling(services{"web": hosts})}}
 			sup, err := cluster.New(topologies, cluster.WithMesh(network.Host(ip, mesh.Config{})), quiet())
-			must(t, err)
+			testutil.Must(t, err)
 			t.Cleanup(sup.Stop)
 			return sup
 		}
@@ -146,13 +147,13 @@ func TestJobReachesAllNodes(t *testing.T) {
 		for _, ip := range hosts {
 			sup := newNode(string(ip))
 			_, err := sup.Mesh().Subscribe("changed", mesh.Subscriber{Message: func(context.Context, mesh.Message) { got <- struct{}{} }})
-			must(t, errors.Join(err, sup.Start()))
+			testutil.Must(t, errors.Join(err, sup.Start()))
 		}
 		time.Sleep(time.Minute)
 
 		network.Cut("10.0.0.9", "10.0.0.3")
 		time.AfterFunc(time.Second, network.Heal)
-		must(t, publishFromAJob(t.Context(), newNode("10.0.0.9")))
+		testutil.Must(t, publishFromAJob(t.Context(), newNode("10.0.0.9")))
 		if time.Sleep(time.Second); len(got) != len(hosts) {
 			t.Errorf("%d nodes have got the message", len(got))
 		}
@@ -174,18 +175,18 @@ func TestNumbersGiveOneOrder(t *testing.T) {
 		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 			var err error
 			counters[n.Index], err = keyed.New(n.Supervisor, "counters", keyed.Options[int]{})
-			must(t, err)
+			testutil.Must(t, err)
 		}})
 		got := make(chan string, 3)
 		_, err := c.Node(0).Mesh().Subscribe("say/lobby", mesh.Subscriber{
 			Message: func(_ context.Context, m mesh.Message) { got <- string(m.Data) },
 		})
-		must(t, err)
+		testutil.Must(t, err)
 
-		must(t, say(t.Context(), c.Node(1).Supervisor, counters[1], "lobby", "a"))
-		must(t, c.Restart(1).WaitReady(t.Context()))
-		must(t, say(t.Context(), c.Node(1).Supervisor, counters[1], "lobby", "b"))
-		must(t, say(t.Context(), c.Node(0).Supervisor, counters[0], "lobby", "c"))
+		testutil.Must(t, say(t.Context(), c.Node(1).Supervisor, counters[1], "lobby", "a"))
+		testutil.Must(t, c.Restart(1).WaitReady(t.Context()))
+		testutil.Must(t, say(t.Context(), c.Node(1).Supervisor, counters[1], "lobby", "b"))
+		testutil.Must(t, say(t.Context(), c.Node(0).Supervisor, counters[0], "lobby", "c"))
 		lines := []string{<-got, <-got, <-got}
 		if slices.Sort(lines); !slices.Equal(lines, []string{"1 a", "2 b", "3 c"}) {
 			t.Errorf("got %q", lines)
@@ -199,7 +200,7 @@ func TestWhoIsOnline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sup := clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor
 		online, err := presence.New[Status](sup, "chat", presence.Options{Linger: 5 * time.Second})
-		must(t, err)
+		testutil.Must(t, err)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -218,7 +219,7 @@ func TestWhoIsOnline(t *testing.T) {
 			}
 			return nil
 		}
-		if must(t, stay()); !users["ada"] {
+		if testutil.Must(t, stay()); !users["ada"] {
 			t.Errorf("got %v", users)
 		}
 	})
@@ -286,7 +287,7 @@ func (s *service) events(w http.ResponseWriter, r *http.Request) {
 func openEvents(t *testing.T, n *clustertest.Node, user string) (news func() string) {
 	t.Helper()
 	response, err := n.Client().Get("http://example.com/?document=plan&user=" + user)
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { response.Body.Close() })
 
 	data := make(chan string, 100)
@@ -311,7 +312,7 @@ func TestEventStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 			viewers, err := presence.New[struct{}](n.Supervisor, "viewers", presence.Options{Linger: 5 * time.Second})
-			must(t, err)
+			testutil.Must(t, err)
 			s := &service{n.Supervisor, viewers}
 			n.Serve(&http.Server{Handler: http.HandlerFunc(s.events)}, web.Options{Delay: 5 * time.Second})
 		}})
@@ -329,7 +330,7 @@ func TestEventStreams(t *testing.T) {
 		time.Sleep(time.Minute)
 		ctx, sup := t.Context(), c.Node(2)
 		err := sup.Mesh().Publish(ctx, "user/ada", []byte("Your report is ready."))
-		must(t, err)
+		testutil.Must(t, err)
 		expect(ada, `["ada","bob"] "Your report is ready."`)
 
 		c.Restart(1)

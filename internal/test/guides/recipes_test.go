@@ -13,6 +13,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -39,7 +40,7 @@ func TestCallAllNodesDuringRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		count := rpc.Method[string, int]{Name: "count"}
 		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-			must(t, count.Serve(n.Supervisor, func(context.Context, string) (int, error) { return 7, nil }))
+			testutil.Must(t, count.Serve(n.Supervisor, func(context.Context, string) (int, error) { return 7, nil }))
 		}})
 		c.Delay(10 * time.Millisecond)
 		sup := c.Node(0).Supervisor
@@ -59,7 +60,7 @@ func TestCallAllNodesDuringRestarts(t *testing.T) {
 				skipped.CompareAndSwap(false, slices.Contains(counts, 0))
 			})
 		}
-		must(t, c.Stop(1))
+		testutil.Must(t, c.Stop(1))
 		c.Restart(1)
 		callers.Wait()
 		if !skipped.Load() {
@@ -133,11 +134,11 @@ func TestJobCatchesUpAfterARestart(t *testing.T) {
 		// Virtual time begins on a full hour. The first restart cuts a run short, and the second comes between two runs.
 		for _, wait := range []time.Duration{time.Hour + 30*time.Second, 5 * time.Minute} {
 			time.Sleep(wait)
-			must(t, c.Stop(0))
+			testutil.Must(t, c.Stop(0))
 			c.Restart(0)
 		}
 		time.Sleep(5 * time.Minute)
-		must(t, c.Stop(0))
+		testutil.Must(t, c.Stop(0))
 		if starts.Load() != 3 || len(db.runs) != 2 {
 			t.Errorf("the job has started %d times, and has finished the runs %v; want 3 starts and 2 runs", starts.Load(), db.runs)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -54,9 +55,9 @@ func (d *deployment) start(release string, topologies []cluster.Topology) *pod {
 	d.started++
 	p := &pod{release: release, host: d.network.Boot(fmt.Sprint("10.0.0.", d.started))}
 	sup, err := cluster.New(topologies, role, cluster.WithMesh(p.host.Config(mesh.Config{})), quiet())
-	must(d.T, err)
+	testutil.Must(d.T, err)
 	visits, err := keyed.New(sup, "visits", keyed.Options[int]{})
-	must(d.T, err)
+	testutil.Must(d.T, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var visit int
 		if visits.Do(r.Context(), r.URL.Path, func(n *int) error { *n++; visit = *n; return nil }) == nil {
@@ -64,7 +65,7 @@ func (d *deployment) start(release string, topologies []cluster.Topology) *pod {
 		}
 	})}
 	listener, err := p.host.TCP().Listen(d.Context(), p.host.IP()+":80")
-	must(d.T, err)
+	testutil.Must(d.T, err)
 
 	ctx, cancel := context.WithCancel(d.Context())
 	var serving sync.WaitGroup
@@ -72,7 +73,7 @@ func (d *deployment) start(release string, topologies []cluster.Topology) *pod {
 	d.Cleanup(p.stop)
 	d.pods.Store(p, nil)
 	serving.Go(func() { web.Serve(ctx, sup, server, web.Options{Listener: listener, Routes: []web.Route{room}}) })
-	must(d.T, sup.WaitReady(ctx))
+	testutil.Must(d.T, sup.WaitReady(ctx))
 	return p
 }
 
@@ -84,7 +85,7 @@ func (d *deployment) visit(p *pod, want string) {
 	defer client.CloseIdleConnections()
 	for room := range 20 {
 		response, err := client.Get(fmt.Sprintf("http://%s/rooms/%d/", p.host.IP(), room))
-		must(d.T, err)
+		testutil.Must(d.T, err)
 		got, _ := io.ReadAll(response.Body)
 		response.Body.Close()
 		if string(got) != want {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/rpc"
 )
@@ -20,8 +21,8 @@ func countAfterACrash(t *testing.T, options keyed.Options[int]) (int, error) {
 	count := rpc.Method[string, int]{Name: "count"}
 	c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 		counts, err := keyed.New(n.Supervisor, "counts", options)
-		must(t, err)
-		must(t, count.Serve(n.Supervisor, func(ctx context.Context, user string) (total int, err error) {
+		testutil.Must(t, err)
+		testutil.Must(t, count.Serve(n.Supervisor, func(ctx context.Context, user string) (total int, err error) {
 			err = counts.Do(ctx, user, func(n *int) error { *n++; total = *n; return nil })
 			return total, err
 		}))
@@ -29,7 +30,7 @@ func countAfterACrash(t *testing.T, options keyed.Options[int]) (int, error) {
 	owner := ownerOf(t, c, "ann")
 	caller := c.Node((owner + 1) % 3).Supervisor
 	_, err := count.CallOwner(t.Context(), caller, "ann", "ann")
-	must(t, err)
+	testutil.Must(t, err)
 
 	c.Crash(owner)
 	time.Sleep(time.Second)

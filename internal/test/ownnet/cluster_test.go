@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -88,7 +88,7 @@ func (s *site) start(i int) {
 	n := &node{}
 	s.nodes[i] = n
 	config, err := s.network.config(i)
-	must(s.T, err)
+	testutil.Must(s.T, err)
 	if i == victim {
 		config = n.sockets.track(config)
 	}
@@ -108,10 +108,12 @@ func (s *site) start(i int) {
 
 	topologies := []cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: hosts}}}
 	n.Supervisor, err = cluster.New(topologies, cluster.WithMesh(config), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	must(s.T, err)
-	must(s.T, n.Mesh().Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }))
+	testutil.Must(s.T, err)
+	testutil.Must(s.T, n.Mesh().Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) {
+		return m.Data, nil
+	}))
 	n.streams, err = n.Mesh().ListenService("streams")
-	must(s.T, err)
+	testutil.Must(s.T, err)
 	s.serve(n)
 }
 
@@ -157,12 +159,12 @@ func (s *site) stream(to int) (dialled, accepted net.Conn) {
 	ctx, cancel := context.WithTimeout(s.Context(), patience)
 	defer cancel()
 	dialled, err := s.nodes[0].Mesh().Dial(ctx, s.nodes[to].Mesh().Self(), "streams")
-	must(s.T, err)
+	testutil.Must(s.T, err)
 	accepted, err = s.nodes[to].streams.Accept()
-	must(s.T, err)
+	testutil.Must(s.T, err)
 
 	for _, end := range []net.Conn{dialled, accepted} {
-		must(s.T, end.SetDeadline(time.Now().Add(patience)))
+		testutil.Must(s.T, end.SetDeadline(time.Now().Add(patience)))
 		s.Cleanup(func() { _ = end.Close() })
 	}
 	return dialled, accepted
@@ -188,9 +190,9 @@ func (s *site) checkRoutes(n int) {
 	client := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
 	for key := range 30 {
 		response, err := client.Get(fmt.Sprint(s.nodes[key%n].url, "/", key))
-		must(s.T, err)
+		testutil.Must(s.T, err)
 		got, err := io.ReadAll(response.Body)
-		must(s.T, errors.Join(err, response.Body.Close()))
+		testutil.Must(s.T, errors.Join(err, response.Body.Close()))
 		if owner, _ := s.nodes[0].Owner(strconv.Itoa(key)); string(got) != string(owner.Node) {
 			s.Errorf("the answer for the key %d is %q; want %s", key, got, owner.Node)
 		}
@@ -206,12 +208,12 @@ func (s *site) checkHalfClose() {
 		}
 		return
 	}
-	must(s.T, err)
+	testutil.Must(s.T, err)
 
 	_, err = io.ReadAll(accepted)
-	must(s.T, err)
+	testutil.Must(s.T, err)
 	fmt.Fprint(accepted, "the answer")
-	must(s.T, accepted.Close())
+	testutil.Must(s.T, accepted.Close())
 	if got, err := io.ReadAll(dialled); string(got) != "the answer" || err != nil {
 		s.Errorf("after CloseWrite, got %q and %v; want the answer", got, err)
 	}
@@ -245,7 +247,7 @@ func (s *site) checkClose() {
 
 func (s *site) checkDeadline() {
 	dialled, _ := s.stream(1)
-	must(s.T, dialled.SetReadDeadline(time.Now().Add(10*time.Millisecond)))
+	testutil.Must(s.T, dialled.SetReadDeadline(time.Now().Add(10*time.Millisecond)))
 	if _, err := dialled.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		s.Errorf("after its deadline, Read returns %v; want os.ErrDeadlineExceeded", err)
 	}
@@ -262,7 +264,7 @@ func (s *site) checkHealing() {
 	s.await("advice in the status", func() bool {
 		page := httptest.NewRecorder()
 		web.Handler(s.nodes[0].Supervisor).ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/status.json", nil))
-		return texts.Has(page.Body.String(), advice)
+		return testutil.Has(page.Body.String(), advice)
 	})
 
 	s.network.setCut(victim, false)
@@ -285,7 +287,7 @@ func (s *site) checkStop() {
 	ctx, cancel := context.WithTimeout(s.Context(), patience)
 	defer cancel()
 	events, leaver := s.nodes[0].Events(ctx), s.nodes[1].Mesh().Self()
-	must(s.T, s.nodes[1].stop())
+	testutil.Must(s.T, s.nodes[1].stop())
 
 	var cause cluster.Cause
 	for e := range events {
@@ -297,5 +299,5 @@ func (s *site) checkStop() {
 	if cause != cluster.CauseLeft {
 		s.Errorf("the stop is reported as %q; want %q", cause, cluster.CauseLeft)
 	}
-	must(s.T, s.nodes[0].stop())
+	testutil.Must(s.T, s.nodes[0].stop())
 }

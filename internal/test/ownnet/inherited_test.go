@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -24,10 +25,10 @@ func newInherited(t *testing.T) network {
 	for i := range size {
 		l := listen(t, "127.0.0.1:0")
 		file, err := l.File()
-		must(t, err)
+		testutil.Must(t, err)
 		t.Cleanup(func() { _ = file.Close() })
 		n.hosts[i], n.files[i] = netip.MustParseAddrPort(l.Addr().String()), file
-		must(t, l.Close())
+		testutil.Must(t, l.Close())
 	}
 	return n
 }

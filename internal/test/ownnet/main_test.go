@@ -6,18 +6,11 @@ package ownnet_test
 import (
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"go.uber.org/goleak"
 )
 
 func TestMain(m *testing.M) {
-	testenv.Clear()
+	testutil.ClearEnv()
 	goleak.VerifyTestMain(m)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

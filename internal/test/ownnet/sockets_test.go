@@ -9,6 +9,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -20,7 +21,7 @@ type dialFunc = func(ctx context.Context, network, addr string) (net.Conn, error
 func listen(t *testing.T, addr string) *net.TCPListener {
 	t.Helper()
 	l, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	return l
 }

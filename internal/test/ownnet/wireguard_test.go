@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"golang.zx2c4.com/wireguard/conn"
 	"golang.zx2c4.com/wireguard/device"
@@ -29,23 +30,24 @@ func newWireGuard(t *testing.T) network {
 	var devices [size]*device.Device
 	for i := range size {
 		tunnel, stack, err := netstack.CreateNetTUN([]netip.Addr{w.addr(i).Addr()}, nil, device.DefaultMTU)
-		must(t, err)
+		testutil.Must(t, err)
 		w.stacks[i] = stack
 		keys[i], err = ecdh.X25519().GenerateKey(rand.Reader)
-		must(t, err)
+		testutil.Must(t, err)
 
 		w.binds[i].Bind = conn.NewStdNetBind()
 		devices[i] = device.NewDevice(tunnel, &w.binds[i], device.NewLogger(device.LogLevelSilent, ""))
 		t.Cleanup(devices[i].Close)
-		must(t, devices[i].IpcSet(fmt.Sprintf("private_key=%x\n", keys[i].Bytes())))
-		must(t, devices[i].Up())
+		testutil.Must(t, devices[i].IpcSet(fmt.Sprintf("private_key=%x\n", keys[i].Bytes())))
+		testutil.Must(t, devices[i].Up())
 	}
 
 	for i, d := range devices {
 		for j, key := range keys {
 			if i != j {
 				const peer = "public_key=%x\nendpoint=%s\nallowed_ip=%s/32\n"
-				must(t, d.IpcSet(fmt.Sprintf(peer, key.PublicKey().Bytes(), w.binds[j].udp.Load().LocalAddr(), w.addr(j).Addr())))
+				settings := fmt.Sprintf(peer, key.PublicKey().Bytes(), w.binds[j].udp.Load().LocalAddr(), w.addr(j).Addr())
+				testutil.Must(t, d.IpcSet(settings))
 			}
 		}
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
@@ -78,23 +79,16 @@ type node struct {
 // sleep returns a method that takes as long as its caller asks.
 func sleep() rpc.Method[time.Duration, bool] { return rpc.Method[time.Duration, bool]{Name: "sleep"} }
 
-func (w *world) must(err error) {
-	w.Helper()
-	if err != nil {
-		w.Fatal(err)
-	}
-}
-
 // start starts a node that serves a method, subscribes to a topic, and offers a singleton.
 func (w *world) start(i int) *node {
 	n := &node{host: w.net.Boot(w.ips[i])}
 	var err error
 	n.Supervisor, err = cluster.New([]cluster.Topology{{Name: "all", Strategy: static.Strategy{Hosts: w.ips}}},
 		cluster.WithMesh(n.host.Config(mesh.Config{})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
-	w.must(err)
+	testutil.Must(w, err)
 	w.nodes[i] = n
 
-	w.must(sleep().Serve(n, func(_ context.Context, d time.Duration) (bool, error) {
+	testutil.Must(w, sleep().Serve(n, func(_ context.Context, d time.Duration) (bool, error) {
 		time.Sleep(d)
 		return true, nil
 	}))
@@ -102,7 +96,7 @@ func (w *world) start(i int) *node {
 		Message: func(context.Context, mesh.Message) { n.messages.Add(1) },
 		Gap:     func(context.Context, cluster.Node) { n.gaps.Add(1) },
 	})
-	w.must(err)
+	testutil.Must(w, err)
 
 	job := cluster.Singleton{Name: "job", MinMembers: *size/2 + 1, Run: func(ctx context.Context) error {
 		if w.copies.Add(1) > 1 {
@@ -116,7 +110,7 @@ func (w *world) start(i int) *node {
 	}}
 	w.tasks.Go(func() { _ = n.RunSingleton(context.Background(), job) }) // the test fails if it never runs
 
-	w.must(n.Start())
+	testutil.Must(w, n.Start())
 	return n
 }
 
@@ -170,11 +164,11 @@ func (w *world) form() {
 
 // restart restarts a node gracefully, and returns how long it took to become ready.
 func (w *world) restart(i int) time.Duration {
-	w.must(w.nodes[i].Drain(w.Context()))
-	w.must(inside.Stop(w.nodes[i].Supervisor))
+	testutil.Must(w, w.nodes[i].Drain(w.Context()))
+	testutil.Must(w, inside.Stop(w.nodes[i].Supervisor))
 
 	began := time.Now()
-	w.must(w.start(i).WaitReady(w.Context()))
+	testutil.Must(w, w.start(i).WaitReady(w.Context()))
 	return time.Since(began)
 }
 
@@ -306,7 +300,7 @@ func (w *world) split() {
 	})
 	for _, side := range [][]*node{minority, majority} {
 		err := w.call(side[0], "key", 0)
-		w.must(err)
+		testutil.Must(w, err)
 		if side[0].gaps.Load() == 0 {
 			w.Error("the partition is no gap")
 		}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -15,8 +14,8 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/long"
 	. "github.com/libcluster-go/cluster/internal/test/specpeer" //nolint:revive // the frames read like SPEC.md
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -37,14 +36,6 @@ func (l *logMeter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func heap() int {
-	var stats runtime.MemStats
-	runtime.GC()
-	runtime.GC() // empties the pools
-	runtime.ReadMemStats(&stats)
-	return int(stats.HeapAlloc)
-}
-
 // abuse lets a member misbehave. It checks that the other nodes keep working within their bounds, and
 // that nothing remains once they have banned the member.
 func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *clustertest.Cluster, p *Peer)) {
@@ -53,29 +44,30 @@ func abuse(t *testing.T, ignore int, misbehave func(t *testing.T, c *clustertest
 		var log logMeter
 		c := startCluster(t, mesh.Config{MaxPeers: maxPeers, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		for _, n := range c.Running() {
-			must(
+			testutil.Must(
 				t,
 				n.Mesh().
 					Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }),
 			)
 		}
-		before := heap()
+		before := testutil.LiveHeap()
 
 		p := join(t, c, Config{Node: "bad@10.0.1.1:4370", Ignore: ignore})
 		misbehave(t, c, p)
 		time.Sleep(time.Minute)
 		checkOthers(t, c)
-		if grown := heap() - before; grown > 3*maxMemory {
+		if grown := testutil.LiveHeap() - before; grown > 3*maxMemory {
 			t.Errorf("the member costs three nodes %d KiB, want at most %d", grown>>10, 3*maxMemory>>10)
 		}
 
 		for _, n := range c.Running() {
-			must(t, n.Mesh().Ban(transport.Node(p.Node)))
+			testutil.Must(t, n.Mesh().Ban(transport.Node(p.Node)))
 		}
 		time.Sleep(3 * time.Second)
 		checkOthers(t, c)
 		checkGone(t, c)
-		if grown := heap() - before; grown > 4<<20 { // the runtime keeps a little for each goroutine that has run
+		// The runtime keeps a little for each goroutine that has run.
+		if grown := testutil.LiveHeap() - before; grown > 4<<20 {
 			t.Errorf("%d KiB remain", grown>>10)
 		}
 		if log.bytes.Load() > 512<<10 || log.longest.Load() > maxLine {
@@ -158,7 +150,7 @@ func TestForgedRecord(t *testing.T) {
 		p.SendAll(Relay, victim.Instance+Block(forge(stopping, "yes")))
 		time.Sleep(time.Second)
 
-		must(t, c.Node(1).Mesh().SetMeta(map[string]string{"own": "word"}))
+		testutil.Must(t, c.Node(1).Mesh().SetMeta(map[string]string{"own": "word"}))
 		time.Sleep(time.Second)
 		for _, m := range c.Node(0).Members().All() {
 			if string(m.Node) == victim.Node && m.Meta["own"] != "word" {
@@ -182,7 +174,7 @@ func TestForgeryEndsWithItsLink(t *testing.T) {
 			t.Fatalf("setup: got %+v, want the forgery", victim())
 		}
 
-		must(t, c.Node(0).Mesh().Ban(transport.Node(p.Node)))
+		testutil.Must(t, c.Node(0).Mesh().Ban(transport.Node(p.Node)))
 		if got := victim(); got.State != transport.Ready || len(got.Meta) > 0 {
 			t.Errorf("got %+v, want the true record", got)
 		}
@@ -201,7 +193,7 @@ func TestBorrowedInstance(t *testing.T) {
 			time.Sleep(15 * time.Second)
 
 			bad := start(t, c, "10.0.1.2", Config{Node: name, Instance: victim.Instance})
-			must(t, bad.Connect("10.0.0.1:4370"))
+			testutil.Must(t, bad.Connect("10.0.0.1:4370"))
 			bad.SendAll(Record, forge(2, "yes"))
 			if synctest.Wait(); recordOf(c.Node(0), bad).State != transport.Stopping {
 				t.Fatalf("%s: setup: got %+v, want the forgery", name, recordOf(c.Node(0), bad))
@@ -210,7 +202,7 @@ func TestBorrowedInstance(t *testing.T) {
 
 			hidden.Get(c).Restore("10.0.0.1", "10.0.0.2")
 			time.Sleep(time.Minute)
-			must(t, c.Node(1).Mesh().SetMeta(map[string]string{"own": "word"}))
+			testutil.Must(t, c.Node(1).Mesh().SetMeta(map[string]string{"own": "word"}))
 			time.Sleep(time.Second)
 			if got := recordOf(c.Node(0), bad); got.State != transport.Ready || got.Meta["own"] != "word" {
 				t.Errorf("%s: got %+v, want the victim's own record", name, got)
@@ -235,7 +227,7 @@ func TestMemberWithTwoNames(t *testing.T) {
 		synctest.Wait()
 
 		for i := range 100 {
-			must(t, c.Node(0).Mesh().SetMeta(map[string]string{"change": fmt.Sprint(i)}))
+			testutil.Must(t, c.Node(0).Mesh().SetMeta(map[string]string{"change": fmt.Sprint(i)}))
 			if got := recordOf(c.Node(0), moved); got.Node != "10.9.0.2:4370" || got.Reporters != 2 {
 				t.Fatalf("got %+v, want the greater name and both reporters", got)
 			}
@@ -244,7 +236,7 @@ func TestMemberWithTwoNames(t *testing.T) {
 }
 
 func TestInventedMembers(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		var entries []string
@@ -284,7 +276,7 @@ func TestPeerWithoutSync(t *testing.T) {
 }
 
 func TestFloodOfMembershipFrames(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	abuse(t, 0, func(t *testing.T, _ *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for i := range uint64(300) {
@@ -316,11 +308,11 @@ func TestLongTexts(t *testing.T) {
 
 // The member sends requests that stay unanswered, far beyond its credit.
 func TestIgnoredCredit(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
 		for _, n := range c.Running() {
-			must(t, n.Mesh().Respond("slow", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
+			testutil.Must(t, n.Mesh().Respond("slow", func(ctx context.Context, _ mesh.Message) ([]byte, error) {
 				<-ctx.Done()
 				return nil, nil
 			}))
@@ -350,7 +342,7 @@ func timeEcho(t *testing.T, c *clustertest.Cluster) time.Duration {
 
 	began := time.Now()
 	_, err := c.Node(1).Mesh().Request(ctx, c.Node(0).Mesh().Self(), "echo", make([]byte, 2<<20))
-	must(t, err)
+	testutil.Must(t, err)
 	return time.Since(began)
 }
 
@@ -374,7 +366,9 @@ func TestUnusedReservationCostsTheLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, mesh.Config{ReceiveLarge: 32 << 20})
 		m := c.Node(0).Mesh()
-		must(t, m.Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) { return m.Data, nil }))
+		testutil.Must(t, m.Respond("echo", func(_ context.Context, m mesh.Message) ([]byte, error) {
+			return m.Data, nil
+		}))
 		p := join(t, c, Config{Node: "bad@10.0.1.1:4370"})
 		announce(p, 0, Request, "echo")
 		time.Sleep(time.Second)

@@ -19,19 +19,13 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/specpeer"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 const secret = "correct horse battery staple"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func startCluster(t *testing.T, config mesh.Config) *clustertest.Cluster {
 	t.Helper()
@@ -44,11 +38,11 @@ func start(t *testing.T, c *clustertest.Cluster, ip string, config specpeer.Conf
 	t.Helper()
 	network := hidden.Get(c).Boot(ip).TCP()
 	listener, err := network.Listen(t.Context(), ip+":4370")
-	must(t, err)
+	testutil.Must(t, err)
 
 	config.Listener, config.Dial, config.Secret = listener, network.Dial, secret
 	p, err := specpeer.Start(config)
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(p.Close)
 	return p
 }
@@ -57,7 +51,7 @@ func start(t *testing.T, c *clustertest.Cluster, ip string, config specpeer.Conf
 func join(t *testing.T, c *clustertest.Cluster, config specpeer.Config) *specpeer.Peer {
 	t.Helper()
 	p := start(t, c, transport.Node(config.Node).Host(), config)
-	must(t, p.Connect(c.Node(0).Mesh().Self().Addr()))
+	testutil.Must(t, p.Connect(c.Node(0).Mesh().Self().Addr()))
 	time.Sleep(3 * time.Second)
 	return p
 }
@@ -135,11 +129,11 @@ func TestBecomesAReadyMember(t *testing.T) {
 			if !s.Agreement.Agreed || len(s.Ended) > 0 {
 				t.Errorf("node %d: agreed is %t, and these links have ended: %v", n.Index, s.Agreement.Agreed, s.Ended)
 			}
-			must(t, n.WaitMembers(t.Context(), 4))
+			testutil.Must(t, n.WaitMembers(t.Context(), 4))
 		}
 
-		must(t, c.Node(1).Drain(t.Context()))
-		must(t, c.Stop(1)) // fails unless the peer confirms the stop
+		testutil.Must(t, c.Node(1).Drain(t.Context()))
+		testutil.Must(t, c.Stop(1)) // fails unless the peer confirms the stop
 	})
 }
 
@@ -208,7 +202,7 @@ func TestAnswersRequestsAndGetsTopics(t *testing.T) {
 		var want []string
 		for i := range 100 {
 			data := fmt.Sprintf("%20000d", i)
-			must(t, topics.Publish(t.Context(), "news", []byte(data)))
+			testutil.Must(t, topics.Publish(t.Context(), "news", []byte(data)))
 			want = append(want, "news: "+data)
 		}
 		if synctest.Wait(); !slices.Equal(p.Published(), want) {
@@ -325,7 +319,7 @@ func TestPublishes(t *testing.T) {
 			Message: func(_ context.Context, m mesh.Message) { events <- fmt.Sprint(m.From, " ", len(m.Data)) },
 			Gap:     func(_ context.Context, from transport.Node) { events <- fmt.Sprint(from, " gap") },
 		})
-		must(t, err)
+		testutil.Must(t, err)
 
 		var want []string
 		for size := 20_000; size < 20_100; size++ {
@@ -336,7 +330,7 @@ func TestPublishes(t *testing.T) {
 
 		late := start(t, c, "10.0.1.2", specpeer.Config{Node: "late@10.0.1.2:4370", Growth: p.Growth})
 		late.Publish("news", "missed")
-		must(t, late.Connect("10.0.0.2:4370"))
+		testutil.Must(t, late.Connect("10.0.0.2:4370"))
 		late.Publish("news", "x")
 		want = append(want, late.Node+" gap", late.Node+" 1")
 		time.Sleep(time.Second)
@@ -350,7 +344,7 @@ func TestPublishes(t *testing.T) {
 		}
 
 		p.Publish("news", "on its way")
-		must(t, c.Stop(1)) // fails unless the peer confirms the stop
+		testutil.Must(t, c.Stop(1)) // fails unless the peer confirms the stop
 	})
 }
 
@@ -361,7 +355,7 @@ func TestSendsRequests(t *testing.T) {
 			p := join(t, c, specpeer.Config{Node: "guest@10.0.1.1:4370", Growth: growth})
 			double := rpc.Method[int, int]{Name: "double"}
 			for _, n := range c.Running() {
-				must(t, double.Serve(n, func(_ context.Context, in int) (int, error) {
+				testutil.Must(t, double.Serve(n, func(_ context.Context, in int) (int, error) {
 					time.Sleep(time.Millisecond)
 					return 2 * in, nil
 				}))

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/long"
 	"github.com/libcluster-go/cluster/internal/test/specpeer"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -27,16 +27,16 @@ func TestAnnouncesItsTopics(t *testing.T) {
 		t.Helper()
 		c.Delay(10 * time.Millisecond)
 		m := c.Node(0).Mesh()
-		must(t, m.Publish(t.Context(), "later", []byte("confirmed to be unwanted")))
+		testutil.Must(t, m.Publish(t.Context(), "later", []byte("confirmed to be unwanted")))
 		time.Sleep(6 * time.Second)
 
 		p.Subscribe("news")
 		p.Subscribe("later")
-		must(t, m.Publish(t.Context(), "news", []byte("held")))
-		must(t, m.Publish(t.Context(), "other", []byte("unwanted")))
+		testutil.Must(t, m.Publish(t.Context(), "news", []byte("held")))
+		testutil.Must(t, m.Publish(t.Context(), "other", []byte("unwanted")))
 		time.Sleep(time.Second)
-		must(t, m.Publish(t.Context(), "news", []byte("direct")))
-		must(t, c.Stop(0))
+		testutil.Must(t, m.Publish(t.Context(), "news", []byte("direct")))
+		testutil.Must(t, c.Stop(0))
 		wantPublished(t, p, "news: held", "news: direct")
 	})
 }
@@ -52,7 +52,7 @@ func TestFollowsTheInterestOfItsPeers(t *testing.T) {
 			_, err := c.Node(1).Mesh().Subscribe(fmt.Sprint(i), mesh.Subscriber{
 				Message: func(context.Context, mesh.Message) { got.Add(1) },
 			})
-			must(t, err)
+			testutil.Must(t, err)
 		}
 
 		for i := 0; i < 2*topics; i += topics / 10 {
@@ -75,7 +75,7 @@ func TestPeerThatIgnoresQueriesGetsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, mesh.Config{})
 		p := join(t, c, specpeer.Config{Node: "old@10.0.1.1:4370", Ignore: specpeer.Query})
-		must(t, c.Node(0).Mesh().Publish(t.Context(), "news", []byte("x")))
+		testutil.Must(t, c.Node(0).Mesh().Publish(t.Context(), "news", []byte("x")))
 		synctest.Wait()
 		wantPublished(t, p, "news: x")
 	})
@@ -83,7 +83,7 @@ func TestPeerThatIgnoresQueriesGetsEverything(t *testing.T) {
 
 // The peer keeps replacing its hashes, and then adds more than the limit.
 func TestPeerCannotExhaustMemoryWithHashes(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		const part, limit, maxBytes = 1 << 15, 1 << 20, 20 << 20 // as in SECURITY.md
 		c := clustertest.Start(t, 1, clustertest.Options{Mesh: mesh.Config{Secrets: []string{secret}}})
@@ -96,15 +96,15 @@ func TestPeerCannotExhaustMemoryWithHashes(t *testing.T) {
 			return specpeer.Hashes(all...)
 		}
 
-		before := heap()
+		before := testutil.LiveHeap()
 		for first := 0; first < 3*limit; first += part {
 			p.SendAll(specpeer.Interest, "\x00\x00"+hashes(first)+hashes(first-limit))
 			synctest.Wait()
 		}
-		if grown := heap() - before; grown > maxBytes {
+		if grown := testutil.LiveHeap() - before; grown > maxBytes {
 			t.Errorf("the hashes take %d MiB", grown>>20)
 		}
-		must(t, c.Node(0).Mesh().Publish(t.Context(), "news", []byte("held")))
+		testutil.Must(t, c.Node(0).Mesh().Publish(t.Context(), "news", []byte("held")))
 		synctest.Wait()
 		wantPublished(t, p)
 
@@ -112,10 +112,10 @@ func TestPeerCannotExhaustMemoryWithHashes(t *testing.T) {
 			p.SendAll(specpeer.Interest, "\x00\x00"+hashes(first)+specpeer.Hashes())
 			synctest.Wait()
 		}
-		if grown := heap() - before; grown > 2<<20 {
+		if grown := testutil.LiveHeap() - before; grown > 2<<20 {
 			t.Errorf("beyond the limit, the hashes take %d MiB", grown>>20)
 		}
-		must(t, c.Node(0).Mesh().Publish(t.Context(), "news", []byte("direct")))
+		testutil.Must(t, c.Node(0).Mesh().Publish(t.Context(), "news", []byte("direct")))
 		synctest.Wait()
 		wantPublished(t, p, "news: held", "news: direct")
 	})

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestWireFormat(t *testing.T) {
@@ -52,7 +52,7 @@ func TestMalformedBatches(t *testing.T) {
 		"item 2 of 2 … 1025 … 1024": Message{Items: []Item{{}, {Key: strings.Repeat("x", 1025)}}}.Encode(),
 		"item 2 of 2 … 41 … 40":     two[:len(two)-1],
 	} {
-		if q, err := Decode(b); err == nil || !texts.Has(err.Error(), want) || q.Items != nil {
+		if q, err := Decode(b); err == nil || !testutil.Has(err.Error(), want) || q.Items != nil {
 			t.Errorf("got %d items and %v, want %q", len(q.Items), err, want)
 		}
 	}

@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // fromGuide returns the group of a pattern in the guide to load balancers.
@@ -130,13 +132,13 @@ func (s *site) startBalancer(balancer, text string) {
 		text = strings.Replace(text, "{", "{\nadmin off", 1) // or all would share one port
 		args = []string{"run", "--adapter", "caddyfile", "--config", file}
 	}
-	s.must(os.WriteFile(file, []byte(text), 0o600))
+	testutil.Must(s, os.WriteFile(file, []byte(text), 0o600))
 
 	cmd := exec.CommandContext(s.Context(), program, args...)
 	cmd.Env = []string{"HOME=" + dir}
 	cmd.Stderr = &s.log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	s.must(cmd.Start())
+	testutil.Must(s, cmd.Start())
 	s.Cleanup(func() { cmd.Wait() })
 
 	s.await(program, func() bool {

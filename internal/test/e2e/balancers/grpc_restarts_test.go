@@ -20,6 +20,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/web"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -158,7 +159,7 @@ func (s *site) dialGRPC(addrs []string, connections *atomic.Int64) testpb.TestSe
 	}
 	conn, err := grpc.NewClient("list:///service",
 		grpc.WithResolvers(list), grpc.WithContextDialer(dial), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	s.must(err)
+	testutil.Must(s, err)
 	s.Cleanup(func() { conn.Close() })
 	return testpb.NewTestServiceClient(conn)
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -30,7 +30,7 @@ import (
 
 func TestMain(m *testing.M) {
 	child.Main("node", runNode)
-	testenv.Clear()
+	testutil.ClearEnv()
 	m.Run()
 }
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/coder/websocket"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 type socket struct {
@@ -33,11 +34,11 @@ func (s *site) dialSocket(entry string, room int) socket {
 	id := fmt.Sprint(s.lastID.Add(1))
 	address := fmt.Sprintf("ws://%s/rooms/%d/socket?id=%s", entry, room, id)
 	conn, _, err := websocket.Dial(ctx, address, nil) //nolint:bodyclose // conn has it
-	s.must(err)
+	testutil.Must(s, err)
 	s.Cleanup(func() { conn.CloseNow() })
 
 	_, owner, err := conn.Read(ctx)
-	s.must(err)
+	testutil.Must(s, err)
 	return socket{conn, id, entry, string(owner)}
 }
 
@@ -110,7 +111,7 @@ func TestCopiedHeadersGainNothing(t *testing.T) {
 	entry, room := s.forwarded()
 
 	var copied http.Header
-	s.must(json.Unmarshal([]byte(s.send(request("GET", "http://"+entry+"/observer", nil)).text), &copied))
+	testutil.Must(s, json.Unmarshal([]byte(s.send(request("GET", "http://"+entry+"/observer", nil)).text), &copied))
 	if !strings.Contains(fmt.Sprint(copied), "remote") {
 		t.Fatalf("a forwarded request has the headers %v; want the client's address among them", copied)
 	}
@@ -131,10 +132,10 @@ func TestCopiedHeadersGainNothing(t *testing.T) {
 func (s *site) peakMemory(i int) (kB int) {
 	s.Helper()
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.nodes[i].PID()))
-	s.must(err)
+	testutil.Must(s, err)
 	_, rest, _ := strings.Cut(string(status), "VmHWM:")
 	_, err = fmt.Sscan(rest, &kB)
-	s.must(err)
+	testutil.Must(s, err)
 	return kB
 }
 
@@ -143,7 +144,7 @@ func TestLargeUpload(t *testing.T) {
 	s := newSite(t, 3, 0)
 	entry, room := s.forwarded()
 	zeros, err := os.Open("/dev/zero")
-	s.must(err)
+	testutil.Must(s, err)
 	defer zeros.Close()
 
 	before := []int{s.peakMemory(0), s.peakMemory(1)}
@@ -187,7 +188,7 @@ func TestKilledOwner(t *testing.T) {
 func TestSilentOwner(t *testing.T) {
 	s := newSite(t, 3, 0)
 	entry, room := s.forwarded() // leaves an idle stream, which the first request takes
-	s.must(s.nodes[1].Signal(syscall.SIGSTOP))
+	testutil.Must(s, s.nodes[1].Signal(syscall.SIGSTOP))
 
 	var requests sync.WaitGroup
 	for i := range 14 {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -32,7 +32,7 @@ type site struct {
 	client  *http.Client
 	lastID  atomic.Int64
 	unread  atomic.Bool // a node has stopped without reading from a connection that it had accepted
-	log     texts.Buffer
+	log     testutil.Buffer
 	readers sync.WaitGroup
 
 	mu   sync.Mutex
@@ -78,19 +78,12 @@ func newSite(t *testing.T, nodes int, delay time.Duration, changes ...func(*conf
 	return s
 }
 
-func (s *site) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
-}
-
 func (s *site) start(i int) {
 	s.Helper()
 	cmd := child.Command()
 	cmd.Stderr = &s.log
 	p, err := child.Start(cmd, "node", s.configs[i])
-	s.must(err)
+	testutil.Must(s, err)
 	s.nodes[i] = p
 	s.Cleanup(p.Kill)
 
@@ -140,7 +133,7 @@ func (s *site) restart(i int) {
 
 func (s *site) stop(i int) {
 	s.Helper()
-	s.must(s.nodes[i].Signal(syscall.SIGTERM))
+	testutil.Must(s, s.nodes[i].Signal(syscall.SIGTERM))
 	defer time.AfterFunc(patience, s.nodes[i].Kill).Stop()
 	if err := s.nodes[i].Wait(); err != nil {
 		s.Errorf("node %d: %v", i, err)

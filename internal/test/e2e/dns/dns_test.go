@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	miekg "github.com/miekg/dns"
 )
@@ -215,6 +215,6 @@ func TestChanges(t *testing.T) {
 	})
 	stop()
 	expect("an error", func(a cluster.Answer) bool {
-		return a.Err != nil && texts.Has(a.Err.Error(), addr+" … "+syscall.ECONNREFUSED.Error())
+		return a.Err != nil && testutil.Has(a.Err.Error(), addr+" … "+syscall.ECONNREFUSED.Error())
 	})
 }

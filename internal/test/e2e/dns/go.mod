@@ -4,7 +4,10 @@ go 1.26.0
 
 require github.com/coredns/coredns v1.15.0
 
-require github.com/hashicorp/go-sockaddr v1.0.7 // indirect
+require (
+	github.com/hashicorp/go-sockaddr v1.0.7 // indirect
+	go.uber.org/goleak v1.3.0 // indirect
+)
 
 require (
 	github.com/apparentlymart/go-cidr v1.1.1 // indirect

@@ -5,10 +5,10 @@ package dns_test
 import (
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestMain(m *testing.M) {
-	testenv.Clear()
+	testutil.ClearEnv()
 	m.Run()
 }

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 )
@@ -92,7 +94,7 @@ func TestRecipes(t *testing.T) {
 	do(t, compose+"build")
 
 	t.Run("Compose", func(t *testing.T) { testCompose(t, compose) })
-	if os.Getenv("CLUSTER_FULL") != "" {
+	if testutil.Full() {
 		t.Run("Compose with a hostname", testHostname)
 		t.Run("two projects on one network", testTwoProjects)
 		t.Run("gossip on an internal network", testInternalNetwork)

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
 
@@ -27,7 +29,7 @@ func testSwarm(t *testing.T, dir string) {
 	t.Cleanup(func() { do(t, "docker network rm "+name) })
 
 	recipe := printed(t, `\n    (docker service create (?:.*\\\n)*.*)`)
-	if os.Getenv("CLUSTER_FULL") != "" {
+	if testutil.Full() {
 		recipe = strings.Replace(recipe, name+" tasks.", buildOnBusybox(t, dir)+" tasks.", 1)
 	} else {
 		recipe = regexp.MustCompile(`--health-\S+ ('.*'|\S+)`).ReplaceAllString(recipe, "")

@@ -14,7 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/gossip"
 	"github.com/libcluster-go/cluster/strategy/static"
 
@@ -23,7 +23,7 @@ import (
 
 func TestMain(m *testing.M) {
 	process.Main(run)
-	testenv.Clear()
+	testutil.ClearEnv()
 	os.Exit(m.Run())
 }
 

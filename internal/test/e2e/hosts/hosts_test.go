@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
-	testenv.Clear()
+	testutil.ClearEnv()
 	os.Exit(m.Run())
 }
 

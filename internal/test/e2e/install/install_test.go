@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
@@ -74,7 +76,7 @@ func (u *user) testController(t *testing.T) {
 		}
 	}
 
-	if os.Getenv("CLUSTER_FULL") != "" { // it takes minutes with an empty build cache
+	if testutil.Full() { // it takes minutes with an empty build cache
 		u.run(t, dir, "go", "build")
 	}
 }

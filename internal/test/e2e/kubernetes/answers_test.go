@@ -9,6 +9,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -131,7 +132,7 @@ func testAccess(s *space) {
 	server := s.plane.Forward()
 	admin := s.plane.Config()
 	file := filepath.Join(s.TempDir(), "kubeconfig")
-	s.must(clientcmd.WriteToFile(api.Config{
+	testutil.Must(s, clientcmd.WriteToFile(api.Config{
 		Clusters: map[string]*api.Cluster{"e2e": {Server: server, CertificateAuthorityData: s.plane.CA}},
 		AuthInfos: map[string]*api.AuthInfo{
 			"certificate": {ClientCertificateData: admin.CertData, ClientKeyData: admin.KeyData},

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -66,7 +67,7 @@ func testCompaction(s *space) {
 	late := s.silent(members, "late", s.free[5])
 	ctx := s.Context()
 	before, err := s.api.DiscoveryV1().EndpointSlices(s.name).List(ctx, metav1.ListOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 
 	s.plane.StopAPI()
 	s.net.Isolate(s.server)
@@ -74,7 +75,7 @@ func testCompaction(s *space) {
 	s.setReady(late.name, true)
 	s.awaitSlice(late.name, "")
 	after, err := s.api.CoreV1().Pods(s.name).List(ctx, metav1.ListOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 	s.plane.Compact(ctx, after.ResourceVersion)
 	s.plane.StopAPI() // it has a cache of its own
 	s.plane.StartAPI()

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -31,13 +31,11 @@ const (
 	grace = 3 * time.Second
 	// podHosts is the number of hosts for pods.
 	podHosts = 10
-	// nightly names the variable that makes outages last a minute instead of seconds.
-	nightly = "CLUSTER_NIGHTLY"
 )
 
 func TestMain(m *testing.M) {
 	node.Main()
-	testenv.Clear()
+	testutil.ClearEnv()
 	os.Exit(m.Run())
 }
 
@@ -95,7 +93,7 @@ func (r *rig) addNode(t *testing.T) {
 
 // outage returns how long an outage lasts.
 func outage() time.Duration {
-	if os.Getenv(nightly) != "" {
+	if testutil.Nightly() {
 		return time.Minute
 	}
 	return 12 * time.Second

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	authv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -55,7 +56,7 @@ func newSpaceFor(t *testing.T, r *rig, key string) *space {
 	ctx := t.Context()
 	_, err := s.api.CoreV1().Namespaces().Create(ctx,
 		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: s.name}}, metav1.CreateOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 	s.addAccount(account)
 	s.serve(service, corev1.ServiceSpec{})
 	t.Cleanup(func() { // so that no other test's pods share the addresses, or are cut off
@@ -78,14 +79,7 @@ func (s *space) serve(name string, spec corev1.ServiceSpec) {
 	_, err := s.api.CoreV1().Services(s.name).Create(s.Context(), &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec,
 	}, metav1.CreateOptions{})
-	s.must(err)
-}
-
-func (s *space) must(err error) {
-	s.Helper()
-	if err != nil {
-		s.Fatal(err)
-	}
+	testutil.Must(s, err)
 }
 
 // rule returns a rule for one resource, such as "discovery.k8s.io/endpointslices".
@@ -99,20 +93,20 @@ func (s *space) grant(account string, rules []rbacv1.PolicyRule) {
 	s.Helper()
 	ctx, meta := s.Context(), metav1.ObjectMeta{Name: account}
 	_, err := s.api.RbacV1().Roles(s.name).Create(ctx, &rbacv1.Role{ObjectMeta: meta, Rules: rules}, metav1.CreateOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 	_, err = s.api.RbacV1().RoleBindings(s.name).Create(ctx, &rbacv1.RoleBinding{
 		ObjectMeta: meta,
 		Subjects:   []rbacv1.Subject{{Kind: "ServiceAccount", Name: account, Namespace: s.name}},
 		RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "Role", Name: account},
 	}, metav1.CreateOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 }
 
 // revoke takes the rules away.
 func (s *space) revoke(account string) {
 	s.Helper()
-	s.must(s.api.RbacV1().RoleBindings(s.name).Delete(s.Context(), account, metav1.DeleteOptions{}))
-	s.must(s.api.RbacV1().Roles(s.name).Delete(s.Context(), account, metav1.DeleteOptions{}))
+	testutil.Must(s, s.api.RbacV1().RoleBindings(s.name).Delete(s.Context(), account, metav1.DeleteOptions{}))
+	testutil.Must(s, s.api.RbacV1().Roles(s.name).Delete(s.Context(), account, metav1.DeleteOptions{}))
 }
 
 // addAccount creates a service account.
@@ -120,7 +114,7 @@ func (s *space) addAccount(name string) {
 	s.Helper()
 	_, err := s.api.CoreV1().ServiceAccounts(s.name).Create(s.Context(),
 		&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 }
 
 // token returns a token for a service account. If bound isn't nil, the token is valid
@@ -132,7 +126,7 @@ func (s *space) token(account string, bound *corev1.Pod) string {
 		request.Spec.BoundObjectRef = &authv1.BoundObjectReference{Kind: "Pod", APIVersion: "v1", Name: bound.Name, UID: bound.UID}
 	}
 	got, err := s.api.CoreV1().ServiceAccounts(s.name).CreateToken(s.Context(), account, request, metav1.CreateOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 	return got.Status.Token
 }
 
@@ -149,8 +143,8 @@ func (s *space) mount(token string) (dir string) {
 // write replaces a file in one step, as kubelet does.
 func (s *space) write(path, text string) {
 	s.Helper()
-	s.must(os.WriteFile(path+".new", []byte(text), 0o600))
-	s.must(os.Rename(path+".new", path))
+	testutil.Must(s, os.WriteFile(path+".new", []byte(text), 0o600))
+	testutil.Must(s, os.Rename(path+".new", path))
 }
 
 // create creates a pod that runs on a host and isn't ready.
@@ -168,7 +162,7 @@ func (s *space) create(name string, h *hosts.Host) *corev1.Pod {
 			}},
 		},
 	}, metav1.CreateOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 	s.assignHost(name, h)
 	return pod
 }
@@ -191,13 +185,14 @@ func (s *space) patch(name, status string) {
 	s.Helper()
 	_, err := s.api.CoreV1().Pods(s.name).Patch(s.Context(),
 		name, types.StrategicMergePatchType, []byte(status), metav1.PatchOptions{}, "status")
-	s.must(err)
+	testutil.Must(s, err)
 }
 
 // delete deletes a pod. It is terminating until delete is called again with zero.
 func (s *space) delete(name string, period int64) {
 	s.Helper()
-	s.must(s.api.CoreV1().Pods(s.name).Delete(s.Context(), name, metav1.DeleteOptions{GracePeriodSeconds: &period}))
+	options := metav1.DeleteOptions{GracePeriodSeconds: &period}
+	testutil.Must(s, s.api.CoreV1().Pods(s.name).Delete(s.Context(), name, options))
 }
 
 // awaitSlice waits until the service's endpoint slice lists a pod as ready, and
@@ -225,7 +220,7 @@ func (s *space) awaitListed(what string, met func(listed map[string]bool) bool) 
 	ctx, cancel := context.WithTimeout(s.Context(), soon)
 	defer cancel()
 	w, err := s.api.DiscoveryV1().EndpointSlices(s.name).Watch(ctx, metav1.ListOptions{})
-	s.must(err)
+	testutil.Must(s, err)
 	defer w.Stop()
 	for e := range w.ResultChan() {
 		slice, ok := e.Object.(*discoveryv1.EndpointSlice)

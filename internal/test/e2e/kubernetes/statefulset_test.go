@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -18,7 +19,7 @@ func testHaltedRollout(s *space) {
 	const broken = "broken:latest"
 	sets := s.api.AppsV1().StatefulSets(s.name)
 	s.shell("kubectl apply -f manifests/rbac.yaml -f manifests/statefulset.yaml")
-	s.Cleanup(func() { s.must(sets.Delete(context.Background(), "web", metav1.DeleteOptions{})) })
+	s.Cleanup(func() { testutil.Must(s, sets.Delete(context.Background(), "web", metav1.DeleteOptions{})) })
 
 	// The controller writes its status last, so it has acted on all that the status shows.
 	awaitReady := func(n int32) {

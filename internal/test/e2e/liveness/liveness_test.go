@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
 )
@@ -54,7 +56,7 @@ func (w *world) await(what string, met func(report) bool) {
 
 func (w *world) repeatOutages() {
 	w.Outage(5 * time.Second)
-	for i := range shortOrFull(0, 24) {
+	for i := range testutil.Scale(0, 24) {
 		time.Sleep(6*time.Second + time.Duration(i)*130*time.Millisecond) // all phases of the heartbeat
 		w.Outage(5 * time.Second)
 	}
@@ -76,13 +78,6 @@ func (w *world) wantNothingLost() {
 	}
 }
 
-func shortOrFull[T any](short, full T) T {
-	if os.Getenv("CLUSTER_FULL") != "" {
-		return full
-	}
-	return short
-}
-
 // Each packet is lost on its own. With segmentation offload, the bridge would drop 20 packets at once. Such bursts
 // occasionally end a link; see "Limits" in docs/failures.md.
 func TestPacketLoss(t *testing.T) {
@@ -90,7 +85,7 @@ func TestPacketLoss(t *testing.T) {
 	w := newWorld(t, 0, "ip link set eth0 gso_max_segs 1")
 
 	w.Lose(5, w.Hosts...)
-	time.Sleep(shortOrFull(12*time.Second, 5*time.Minute))
+	time.Sleep(testutil.Scale(12*time.Second, 5*time.Minute))
 	w.Heal(w.Hosts...)
 	w.wantNothingLost()
 }
@@ -120,7 +115,7 @@ func TestFrozenPeer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 0)
 
-	for range shortOrFull(1, 10) {
+	for range testutil.Scale(1, 10) {
 		time.Sleep(3300 * time.Millisecond)
 		w.nodes[0].Signal(syscall.SIGSTOP)
 		time.Sleep(7 * time.Second)
@@ -133,8 +128,8 @@ func TestLongerDownAfter(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, time.Minute)
 
-	w.Outage(shortOrFull(12*time.Second, 20*time.Second))
-	time.Sleep(shortOrFull(0, 40*time.Second)) // until DownAfter has passed
+	w.Outage(testutil.Scale(12*time.Second, 20*time.Second))
+	time.Sleep(testutil.Scale(0, 40*time.Second)) // until DownAfter has passed
 	w.wantNothingLost()
 }
 

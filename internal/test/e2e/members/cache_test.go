@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
@@ -31,7 +33,7 @@ const (
 func TestCacheInARollingRestart(t *testing.T) {
 	t.Parallel()
 	binary := buildCache(t, repository)
-	startCaches(t, binary).restartCaches(binary, repeats(3, 40))
+	startCaches(t, binary).restartCaches(binary, testutil.Scale(3, 40))
 }
 
 func command(t *testing.T, dir, name string, args ...string) {
@@ -144,7 +146,7 @@ func (c *cacheCluster) agree() error {
 
 // load is one client.
 func (c *cacheCluster) load(ctx context.Context) {
-	pause := time.Second / time.Duration(repeats(50, 250))
+	pause := time.Second / time.Duration(testutil.Scale(50, 250))
 	for ; ctx.Err() == nil; time.Sleep(pause) {
 		i, key := rand.IntN(size), fmt.Sprint(rand.IntN(1000))
 		if !c.serving[i].Load() {

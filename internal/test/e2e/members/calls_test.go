@@ -14,6 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/web"
@@ -83,9 +84,7 @@ func awaitWorker(t *testing.T, p *child.Process) {
 }
 
 func TestLongCallsInARollingRestart(t *testing.T) {
-	if !isFull() {
-		t.Skip("takes a minute; set CLUSTER_FULL=1")
-	}
+	testutil.SkipUnlessFull(t) // it takes a minute
 	t.Parallel()
 
 	// Only its client is used.

@@ -16,7 +16,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 
@@ -39,18 +39,8 @@ func TestMain(m *testing.M) {
 	child.Main(streamerRole, runStreamer)
 	child.Main(counterRole, runCounter)
 	child.Main(lobbyRole, runLobby)
-	testenv.Clear()
+	testutil.ClearEnv()
 	os.Exit(m.Run())
-}
-
-func isFull() bool { return os.Getenv("CLUSTER_FULL") == "1" }
-
-// repeats returns how often to do something.
-func repeats(short, full int) int {
-	if isFull() {
-		return full
-	}
-	return short
 }
 
 // A report is the state of a process that runs the job.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -175,7 +176,7 @@ func TestUsersOfAKilledNodeGo(t *testing.T) {
 func TestLingerHidesARollingRestart(t *testing.T) {
 	t.Parallel()
 	l := startLobby(t, 5*time.Second, 4*time.Second)
-	for n := range repeats(3, 30) {
+	for n := range testutil.Scale(3, 30) {
 		i := n % lobbyNodes
 		if err := l.nodes[i].Stop(patience); err != nil {
 			t.Error(err)

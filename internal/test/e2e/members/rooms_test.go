@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
@@ -93,7 +95,7 @@ func TestRoomsInARollingRestart(t *testing.T) {
 		})
 	}
 
-	restarts := repeats(3, 40)
+	restarts := testutil.Scale(3, 40)
 	for n := range restarts {
 		i := n % size
 		c.serving[i].Store(false)

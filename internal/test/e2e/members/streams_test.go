@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/web"
 
@@ -56,9 +57,7 @@ func runStreamer(ctx context.Context, hosts []string) error {
 
 func TestForwardedStreamsSurvive(t *testing.T) {
 	t.Parallel()
-	if !isFull() {
-		t.Skip("needs CLUSTER_FULL=1")
-	}
+	testutil.SkipUnlessFull(t)
 
 	const entry, owner = 0, 1
 	for name, tt := range map[string]struct {

@@ -14,15 +14,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // compatibleCommit is the oldest commit whose nodes must work together with today's.
 const compatibleCommit = "aff79daee1c43c54d04335cad111e2c54a7a5ff5"
 
 func TestUpgradeUnderLoad(t *testing.T) {
-	if !isFull() {
-		t.Skip("builds an older commit; set CLUSTER_FULL=1")
-	}
+	testutil.SkipUnlessFull(t) // it builds an older commit
 	t.Parallel()
 
 	old := t.TempDir()

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
 
@@ -35,7 +37,7 @@ func TestVPN(t *testing.T) {
 }
 
 func TestNetworksThatNeedNoSettings(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	const balancer = `ip addr add 10.96.0.9/32 dev lo
 		nft add table ip lb
@@ -79,7 +81,7 @@ func TestNetworksThatNeedNoSettings(t *testing.T) {
 // ECS Service Connect writes two addresses into /etc/hosts. The first leads to a proxy, for which NAT stands in here.
 // The second leads nowhere in a network without IPv6.
 func TestServiceConnect(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 3).Hosts
 	shAll(t, all, `echo 1 >/proc/sys/net/ipv4/conf/all/route_localnet
@@ -97,7 +99,7 @@ func TestServiceConnect(t *testing.T) {
 }
 
 func TestTemporaryAddressesAreAvoided(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 2).Hosts
 	shAll(t, all, `cd /proc/sys/net/ipv6/conf/eth0; echo 0 >accept_dad; echo 2 >use_tempaddr
@@ -116,7 +118,7 @@ func TestTemporaryAddressesAreAvoided(t *testing.T) {
 }
 
 func TestTemplates(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	const docker = "ip link add docker0 type bridge; ip addr add 172.17.0.1/16 dev docker0; ip link set docker0 up\n"
 	for _, tt := range []struct{ setup, setting, want string }{

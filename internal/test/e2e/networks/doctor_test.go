@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
@@ -39,7 +39,7 @@ func TestDoctor(t *testing.T) {
 }
 
 // run runs the doctor after a script, which may mount files and set the host's name. Its output,
-// which ends with the exit status, must contain the wanted texts; see [texts.Has].
+// which ends with the exit status, must contain the wanted texts; see [testutil.Has].
 func (d doctor) run(t *testing.T, h *hosts.Host, script string, listed []string, want ...string) string {
 	t.Helper()
 	script += "\n" + string(d) + " doctor static://" + strings.Join(listed, ",") + "; echo status $?"
@@ -52,7 +52,7 @@ func (d doctor) run(t *testing.T, h *hosts.Host, script string, listed []string,
 	}
 
 	for _, text := range want {
-		if !texts.Has(string(out), text) {
+		if !testutil.Has(string(out), text) {
 			t.Errorf("the doctor doesn't say %q", text)
 		}
 	}
@@ -85,7 +85,7 @@ func (d doctor) testLoad(t *testing.T) {
 }
 
 func (d doctor) testFaults(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 7).Hosts
 	sh(t, all[2], drop("tcp dport 4370"))
@@ -107,7 +107,7 @@ func (d doctor) testFaults(t *testing.T) {
 }
 
 func (d doctor) testMappedPorts(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	tasks, outside := mappedPorts(t, "172.26.64")
 	cfg := config{Hosts: outside}
@@ -125,7 +125,7 @@ func (d doctor) testMappedPorts(t *testing.T) {
 }
 
 func (d doctor) testSharedName(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all, web := hosts.New(t, 2).Hosts, []string{"web"}
 	names := tempFile(t, "10.77.0.1 web\n10.77.0.2 web\n")

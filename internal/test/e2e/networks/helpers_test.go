@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/process"
@@ -26,19 +26,11 @@ const secret = "CLUSTER_SECRET=a secret of the tests of networks"
 
 func TestMain(m *testing.M) {
 	process.Main(run)
-	testenv.Clear()
+	testutil.ClearEnv()
 	os.Exit(m.Run())
 }
 
 type node = process.Process[report]
-
-// onlyInFullRun skips the test of a rarer situation, to keep the default run short.
-func onlyInFullRun(t *testing.T) {
-	t.Helper()
-	if os.Getenv("CLUSTER_FULL") == "" {
-		t.Skip("set CLUSTER_FULL=1 to run it")
-	}
-}
 
 // soon returns a deadline that even a busy machine can meet.
 func soon() time.Time { return time.Now().Add(time.Minute) }

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
 
@@ -39,7 +41,7 @@ func mappedPorts(t *testing.T, subnet string) (tasks []*hosts.Host, outside []st
 }
 
 func TestStreamsUseMappedPorts(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	tasks, outside := mappedPorts(t, "172.26.$N")
 	nodes := startAll(t, tasks, config{Hosts: outside})

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 )
 
@@ -64,7 +66,7 @@ func TestDNSRemovesNobody(t *testing.T) {
 // The only record is that of a load balancer, which is the first host. Its new address has only one
 // backend so far.
 func TestBalancerMoves(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 5).Hosts
 	sh(t, all[0], `echo 1 >/proc/sys/net/ipv4/ip_forward
@@ -83,7 +85,7 @@ func TestBalancerMoves(t *testing.T) {
 }
 
 func TestOutageWhileTheSeedIsDown(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	net := hosts.New(t, 4)
 	nodes := startAll(t, net.Hosts, config{Hosts: []string{"10.77.0.1"}})
@@ -108,7 +110,7 @@ func TestOutageWhileTheSeedIsDown(t *testing.T) {
 
 // This test isn't parallel, because running nodes must answer within gossip's first round.
 func TestWaitConvergedWaitsForPeers(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	wantTwoPeers := func(t *testing.T, n *node) {
 		t.Helper()
 		n.Await(soon(), "convergence", func(r report) bool { return r.Converged })
@@ -143,7 +145,7 @@ func TestWaitConvergedWaitsForPeers(t *testing.T) {
 
 // Two clusters share a secret. A node of one gets an address that the other still dials.
 func TestAddressIsReusedByAnotherCluster(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 3).Hosts
 	list := startDNS(t, all[0], "10.77.0.1 10.77.0.2")
@@ -165,7 +167,7 @@ func TestAddressIsReusedByAnotherCluster(t *testing.T) {
 // As on ECS, DNS returns a changing subset, and another interface has the same link-local
 // address in each task.
 func TestSelectionOfRecords(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 4).Hosts
 	shAll(t, all, "ip link add agent type bridge; ip addr add 169.254.172.2/22 dev agent; ip link set agent up")
@@ -178,7 +180,7 @@ func TestSelectionOfRecords(t *testing.T) {
 
 // As on Fly.io, the default route is IPv4, and DNS lists addresses in a private IPv6 network.
 func TestOnlyIPv6ReachesPeers(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 3).Hosts
 	shAll(t, all, uplink("172.19.$N.2/29")+"ip -4 addr flush dev eth0")

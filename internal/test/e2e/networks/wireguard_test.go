@@ -12,13 +12,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 )
 
 // TestWireGuard runs the guide's recipe for a VPN over wireguard-go. The mesh's port is closed outside the tunnel.
 func TestWireGuard(t *testing.T) {
-	onlyInFullRun(t)
+	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 3).Hosts
 	shAll(t, all, "ip route add default dev eth0\n"+drop("iifname eth0 tcp dport 4370"))

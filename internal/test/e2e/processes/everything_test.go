@@ -5,9 +5,10 @@ package processes_test
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 const (
@@ -28,7 +29,7 @@ type chaos struct {
 func TestRandomFaultsUnderLoad(t *testing.T) {
 	t.Parallel()
 	span := 30 * time.Second
-	if os.Getenv("CLUSTER_NIGHTLY") != "" {
+	if testutil.Nightly() {
 		span = 10 * time.Minute
 	}
 	w := &chaos{

@@ -4,13 +4,13 @@ package processes_test
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // A fault happens to nodes that are linked and talk to each other.
@@ -39,7 +39,7 @@ const (
 // TestFaults checks which nodes notice each fault, and how soon the cluster recovers.
 func TestFaults(t *testing.T) {
 	partition := 40 * time.Second
-	if os.Getenv("CLUSTER_NIGHTLY") != "" {
+	if testutil.Nightly() {
 		partition = 150 * time.Second
 	}
 	var halves []pair

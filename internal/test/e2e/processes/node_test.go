@@ -29,7 +29,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 
@@ -38,7 +38,7 @@ import (
 
 func TestMain(m *testing.M) {
 	process.Main(run)
-	testenv.Clear()
+	testutil.ClearEnv()
 	os.Exit(m.Run())
 }
 

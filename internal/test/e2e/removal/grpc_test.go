@@ -13,6 +13,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
@@ -81,7 +82,7 @@ func (p *pool) held() map[cluster.Node]*grpc.ClientConn {
 func TestPoolReleasesTheClientsOfDeadNodes(t *testing.T) {
 	t.Parallel()
 	addrs, err := child.FreeAddrs(3)
-	must(t, err)
+	testutil.Must(t, err)
 	survivor, dead := cluster.Node(addrs[0]), cluster.Node(addrs[1]) // the third never runs
 	start(t, "grpc", survivor)
 	victim := start(t, "grpc", dead)
@@ -91,11 +92,11 @@ func TestPoolReleasesTheClientsOfDeadNodes(t *testing.T) {
 		Name: "backends", Strategy: hostsfile.Strategy{Path: string(hosts)},
 		Connect: p.connect, Disconnect: p.disconnect, ListNodes: p.listNodes,
 	}}, cluster.WithRemoveGrace(grace), cluster.WithLogger(slog.New(slog.NewTextHandler(t.Output(), nil))))
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() {
-		must(t, inside.Stop(sup))
+		testutil.Must(t, inside.Stop(sup))
 		for n := range p.held() {
-			must(t, p.disconnect(context.Background(), n))
+			testutil.Must(t, p.disconnect(context.Background(), n))
 		}
 	})
 	awaitLinks := func(want int) {
@@ -127,5 +128,5 @@ func TestPoolReleasesTheClientsOfDeadNodes(t *testing.T) {
 		t.Errorf("the dead node's client is %s", state)
 	}
 	_, err = healthpb.NewHealthClient(before[survivor]).Check(t.Context(), &healthpb.HealthCheckRequest{})
-	must(t, err)
+	testutil.Must(t, err)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/detail"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -36,7 +37,7 @@ type meshCluster struct {
 func startMeshCluster(t *testing.T) *meshCluster {
 	t.Helper()
 	addrs, err := child.FreeAddrs(6)
-	must(t, err)
+	testutil.Must(t, err)
 	c := &meshCluster{
 		t: t, nodes: addrs[:3], urls: map[string]string{}, hosts: newHostsFile(t, addrs[:3]...),
 		journal: filepath.Join(t.TempDir(), "journal"),
@@ -103,7 +104,7 @@ func TestEmptyingTheFile(t *testing.T) {
 	}
 	time.Sleep(3 * time.Second) // long enough for a removal to show
 
-	must(t, c.checkCluster(c.nodes))
+	testutil.Must(t, c.checkCluster(c.nodes))
 	for _, n := range c.nodes {
 		if now := c.links(n); !maps.EqualFunc(now, links[n], time.Time.Equal) {
 			t.Errorf("the links of %s have changed from %v to %v", n, links[n], now)
@@ -160,8 +161,8 @@ func (c *meshCluster) load(nodes []string) (stop func()) {
 func (c *meshCluster) status(node string) (s detail.Status) {
 	c.t.Helper()
 	text, err := c.ask(node, "/status.json")
-	must(c.t, err)
-	must(c.t, json.Unmarshal([]byte(text), &s))
+	testutil.Must(c.t, err)
+	testutil.Must(c.t, json.Unmarshal([]byte(text), &s))
 	return s
 }
 
@@ -222,7 +223,7 @@ func (c *meshCluster) awaitCluster(nodes []string) {
 func (c *meshCluster) readJournal() []string {
 	c.t.Helper()
 	text, err := os.ReadFile(c.journal)
-	must(c.t, err)
+	testutil.Must(c.t, err)
 	return strings.Split(strings.TrimSpace(string(text)), "\n")
 }
 

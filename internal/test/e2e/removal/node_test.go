@@ -14,7 +14,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/hostsfile"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -28,7 +28,7 @@ const (
 func TestMain(m *testing.M) {
 	child.Main("node", runNode)
 	child.Main("grpc", runGRPCServer)
-	testenv.Clear()
+	testutil.ClearEnv()
 	os.Exit(m.Run())
 }
 
@@ -92,7 +92,7 @@ func start(t *testing.T, role string, config any) *child.Process {
 	cmd := child.Command()
 	cmd.Stderr = &log
 	p, err := child.Start(cmd, role, config)
-	must(t, err)
+	testutil.Must(t, err)
 	t.Cleanup(func() {
 		p.Kill()
 		if t.Failed() {
@@ -115,15 +115,8 @@ func newHostsFile(t *testing.T, nodes ...string) hostsFile {
 // list replaces the file in one step.
 func (f hostsFile) list(t *testing.T, nodes ...string) {
 	t.Helper()
-	must(t, os.WriteFile(string(f)+".new", []byte(strings.Join(nodes, "\n")), 0o600))
-	must(t, os.Rename(string(f)+".new", string(f)))
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.Must(t, os.WriteFile(string(f)+".new", []byte(strings.Join(nodes, "\n")), 0o600))
+	testutil.Must(t, os.Rename(string(f)+".new", string(f)))
 }
 
 // eventually waits until check returns nil.

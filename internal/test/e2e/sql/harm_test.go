@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"net"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
 )
 
@@ -53,10 +53,7 @@ func awaitAnswer(t *testing.T, answers <-chan cluster.Answer, text string) clust
 func TestLockUsesNoMoreSessions(t *testing.T) {
 	t.Parallel()
 	const size = 20
-	lockFor := 15 * time.Second
-	if os.Getenv("CLUSTER_FULL") != "" {
-		lockFor = 2 * time.Minute
-	}
+	lockFor := testutil.Scale(15*time.Second, 2*time.Minute)
 
 	s := startMariaDB(t)
 	admin := s.open(t)

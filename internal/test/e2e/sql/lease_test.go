@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
@@ -71,14 +72,14 @@ func testFrozenBetweenTransactions(l *leaseTest) {
 func testFrozenInsideATransaction(l *leaseTest) {
 	// A lock holds the transaction up after it has checked the token.
 	tx, err := l.db.Begin()
-	l.must(err)
+	testutil.Must(l, err)
 	_, err = tx.Exec("LOCK TABLE reports")
-	l.must(err)
+	testutil.Must(l, err)
 	await(l, "the holder waits for the lock", func() bool {
 		return l.count("pg_locks WHERE NOT granted AND relation = 'reports'::regclass") > 0
 	})
 	l.signal(l.holder, syscall.SIGSTOP)
-	l.must(tx.Rollback())
+	testutil.Must(l, tx.Rollback())
 
 	l.resumeAfterTakeover("writing a report")
 }
@@ -86,7 +87,7 @@ func testFrozenInsideATransaction(l *leaseTest) {
 func testStoppedHolder(l *leaseTest) {
 	stopped := time.Now()
 	l.signal(l.holder, syscall.SIGTERM)
-	l.must(l.holder.cmd.Wait())
+	testutil.Must(l, l.holder.cmd.Wait())
 	l.awaitReport(l.successor)
 	if took := time.Since(stopped); took > 8*time.Second {
 		l.Errorf("the successor has taken %s, as if it had waited for the lease to expire", took)
@@ -113,16 +114,9 @@ func (l *leaseTest) resumeAfterTakeover(failure string) {
 	}
 }
 
-func (l *leaseTest) must(err error) {
-	l.Helper()
-	if err != nil {
-		l.Fatal(err)
-	}
-}
-
 func (l *leaseTest) count(rows string, args ...any) (n int) {
 	l.Helper()
-	l.must(l.db.QueryRow("SELECT count(*) FROM "+rows, args...).Scan(&n))
+	testutil.Must(l, l.db.QueryRow("SELECT count(*) FROM "+rows, args...).Scan(&n))
 	return n
 }
 
@@ -133,22 +127,22 @@ func (l *leaseTest) awaitReport(n *leaseNode) {
 
 func (l *leaseTest) signal(n *leaseNode, signal syscall.Signal) {
 	l.Helper()
-	l.must(n.cmd.Process.Signal(signal))
+	testutil.Must(l, n.cmd.Process.Signal(signal))
 }
 
 func (l *leaseTest) start(binary, dsn string) *leaseNode {
 	l.Helper()
 	addrs, err := child.FreeAddrs(1)
-	l.must(err)
+	testutil.Must(l, err)
 	file, err := os.CreateTemp(l.TempDir(), "log")
-	l.must(err)
+	testutil.Must(l, err)
 	defer file.Close()
 
 	n := &leaseNode{addr: addrs[0], log: file.Name(), cmd: exec.CommandContext(l.Context(), binary)}
 	n.cmd.Env = append(os.Environ(), "DATABASE_URL="+dsn+" application_name="+n.addr,
 		"CLUSTER_SECRET=only-for-this-test", "CLUSTER_BIND="+n.addr)
 	n.cmd.Stderr, n.cmd.SysProcAttr = file, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	l.must(n.cmd.Start())
+	testutil.Must(l, n.cmd.Start())
 	l.Cleanup(func() {
 		_ = n.cmd.Wait() // the test's context has killed it
 		if text, _ := os.ReadFile(n.log); l.Failed() {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) {
 	child.Main("node", func(ctx context.Context, hosts []string) error { return cluster.Run(ctx, topologies(hosts)) })
-	testenv.Clear()
+	testutil.ClearEnv()
 	m.Run()
 }
 

@@ -20,8 +20,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/internal/test/testenv"
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -48,7 +47,7 @@ type config struct {
 
 func TestMain(m *testing.M) {
 	child.Main("node", runNode)
-	testenv.Clear()
+	testutil.ClearEnv()
 	m.Run()
 }
 
@@ -96,7 +95,7 @@ func TestSIGTERMLosesNoValueAndFailsNoRunningRequest(t *testing.T) {
 			}
 			checks.Wait()
 
-			warns := texts.Has(stops.log.String(), "WARN … sup.Shutdown")
+			warns := testutil.Has(stops.log.String(), "WARN … sup.Shutdown")
 			if warns != (name == "go web.Serve") || strings.Contains(stops.log.String(), "level=ERROR") {
 				t.Errorf("the log is:\n%s", stops.log.String())
 			}
@@ -187,7 +186,7 @@ type node struct {
 	config
 
 	t     *testing.T
-	log   texts.Buffer
+	log   testutil.Buffer
 	visit func(key string) (count int, err error)
 }
 

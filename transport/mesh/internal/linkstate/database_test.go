@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/test/long"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
@@ -158,7 +158,7 @@ func (w *world) checkDatabase(self int) {
 
 // The newcomer makes only one link a second, so the link sets differ for a long time.
 func TestSlowJoinCostsLinearBytes(t *testing.T) {
-	long.Test(t)
+	testutil.SkipUnlessLong(t)
 	const bytesPerPeer = 200 // a change, a digest and a relay for the peer; its entry and record for the newcomer
 	for _, size := range []int{15, 60} {
 		synctest.Test(t, func(t *testing.T) {

@@ -1,6 +1,6 @@
 //go:build race && unix
 
-package testmain
+package testutil
 
 import (
 	"os"

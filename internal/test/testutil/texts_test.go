@@ -1,9 +1,9 @@
-package texts_test
+package testutil_test
 
 import (
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/texts"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestHas(t *testing.T) {
@@ -16,7 +16,7 @@ func TestHas(t *testing.T) {
 		"70000 … Port":         false,
 		"Port … Port":          false,
 	} {
-		if texts.Has(text, want) != has {
+		if testutil.Has(text, want) != has {
 			t.Errorf("Has(%q, %q) is %t", text, want, !has)
 		}
 	}

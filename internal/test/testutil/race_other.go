@@ -1,5 +1,5 @@
 //go:build !race || !unix
 
-package testmain
+package testutil
 
 func skipExitSleep() {}

@@ -1,12 +1,12 @@
-// Package texts helps tests to check logs and errors without depending on their wording.
-package texts
+package testutil
 
 import (
 	"strings"
 	"sync"
 )
 
-// Has reports whether text contains the parts of want in their order. The parts are separated by
+// Has checks a log or an error without depending on its wording.
+// It reports whether text contains the parts of want in their order. The parts are separated by
 // " … ", and should be values or names of settings, as in "Port … 65536 … 65535".
 func Has(text, want string) bool {
 	for part := range strings.SplitSeq(want, " … ") {
