@@ -13,7 +13,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// These tests need promtool. .ci/alerts installs it, and runs them.
+// These tests need promtool. `.ci/run alerts` installs it, and runs them.
 
 const (
 	day  = 24 * time.Hour

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Package balancers_test runs HTTP services with routes as processes on loopback, with real clients and
-// behind real load balancers. .ci/balancers runs it.
+// behind real load balancers. `.ci/run balancers` runs it.
 package balancers_test
 
 import (

@@ -84,7 +84,7 @@ func buildOnBusybox(t *testing.T, dir string) (image string) {
 	t.Helper()
 	busybox, err := exec.LookPath("busybox")
 	if err != nil {
-		t.Fatalf("the health check needs a static busybox, which .ci/docker provides: %v", err)
+		t.Fatalf("the health check needs a static busybox, which `.ci/run docker` provides: %v", err)
 	}
 	context := t.TempDir()
 	do(t, "cp "+busybox+" "+filepath.Join(dir, "node")+" "+context)

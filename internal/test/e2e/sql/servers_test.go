@@ -44,7 +44,7 @@ func startPostgres(t testing.TB) *server {
 	t.Helper()
 	bin, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
 	if len(bin) == 0 {
-		t.Fatal("PostgreSQL is missing; .ci/sql installs it")
+		t.Fatal("PostgreSQL is missing; `.ci/run sql` installs it")
 	}
 	dir := newDir(t)
 	run(t, dir, bin[0]+"/initdb", "-D", "data", "-U", "test", "-A", "trust", "--no-sync")
