@@ -3,6 +3,7 @@ package hostaddr
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"text/template/parse"
@@ -18,7 +19,7 @@ const wantPipeline = `want plain pipelines, such as {{ GetPrivateIP }}, {{ GetIn
 	`{{ GetAllInterfaces | include "name" "eth1" | limit 1 | attr "address" }}; ` +
 	"see https://pkg.go.dev/github.com/hashicorp/go-sockaddr/template"
 
-var errForm = errors.New("not supported here, or not with these arguments")
+var errForm = errors.New("unknown function, or one in the wrong place or with the wrong arguments")
 
 // expand replaces each pipeline in text with its result.
 func (h host) expand(text string) (string, error) {
@@ -66,6 +67,13 @@ func (h host) run(c *parse.CommandNode, piped any) (result any, err error) {
 		return text.Text, nil
 	}
 
+	if slices.ContainsFunc(c.Args, func(arg parse.Node) bool { return arg.Type() == parse.NodePipe }) {
+		return nil, errors.New("parentheses aren't supported")
+	}
+	if c.Args[0].Type() == parse.NodeNumber {
+		return nil, errors.New("a number can only be the argument of limit or offset")
+	}
+
 	form := c.Args[0].String() // with a word for each argument, as in "limit NUMBER"
 	var args []string
 	for _, arg := range c.Args[1:] {
@@ -85,7 +93,7 @@ func (h host) run(c *parse.CommandNode, piped any) (result any, err error) {
 	case sockaddr.IfAddrs:
 		return refine(form, args, piped)
 	default:
-		return nil, errors.New("it doesn't follow a list of interfaces")
+		return nil, errors.New("only a list of interfaces can be piped into a function, but this one gets text")
 	}
 }
 

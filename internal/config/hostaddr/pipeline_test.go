@@ -46,7 +46,7 @@ func wrongTemplates() map[string]string {
 		`{{ GetAllInterfaces.Len }}`:               ".Len … pipelines",
 		`{{ attr "name" nil }}`:                    "nil … pipelines",
 		`{{ -0xe00000 }}`:                          "0xe00000 … pipelines",
-		`{{ 1e6 }}`:                                "1e6 … pipelines",
+		`{{ 1e6 }}`:                                "1e6 … number … pipelines",
 		`{{ . | limit 1.5 }}`:                      "1.5 … pipelines",
 		`{{ "a" "b" }}`:                            `"a" … pipelines`,
 		`{{ . | (GetPublicIP) }}`:                  "GetPublicIP … pipelines",
@@ -58,8 +58,8 @@ func wrongTemplates() map[string]string {
 		`{{ GetPrivateIP | attr "name" }}`:         "attr … list of interfaces",
 		`{{ . | limit "1" }}`:                      "limit … arguments … limit 1",
 		`{{ . | limit -1 }}`:                       "limit … arguments … limit 1",
-		`{{ attr "name" (limit 1 .) }}`:            "limit 1 . … pipelines",
-		`{{ "eth1" | GetInterfaceIP }}`:            "GetInterfaceIP … pipelines",
+		`{{ attr "name" (limit 1 .) }}`:            "limit 1 . … parentheses … pipelines",
+		`{{ "eth1" | GetInterfaceIP }}`:            "GetInterfaceIP … text … pipelines",
 		`{{ . | include "nome" "eth0" | limit 1}}`: "include … nome … go-sockaddr",
 	}
 }

@@ -39,7 +39,7 @@ type host struct {
 	defaults []netip.Addr // the source addresses of the default routes, IPv4 first
 }
 
-// source returns the addresses with which a pipeline begins.
+// source returns the addresses with which a pipeline begins. form is the function's name, with a word for each argument.
 func (h host) source(form string, args []string) (any, error) {
 	private := h.usable(filter(h.all, func(a sockaddr.IfAddr) bool { return IsPrivate(ipOf(a)) }))
 	public := h.usable(filter(h.all, func(a sockaddr.IfAddr) bool { return !IsPrivate(ipOf(a)) }))
