@@ -205,6 +205,21 @@ func TestEachEventIsEitherReadOrCountedAsMissed(t *testing.T) {
 	})
 }
 
+func TestEventsAfterAStopEndWithTheCurrentLinks(t *testing.T) {
+	inWorld(t, nil, func(w *world) {
+		w.startOne()
+		w.sup.Stop()
+
+		events := w.sup.Events(w.Context())
+		if first := <-events; first.Kind != cluster.CurrentLinks {
+			w.Errorf("the first event is %+v, want CurrentLinks", first)
+		}
+		if e, open := <-events; open {
+			w.Errorf("got %+v, want a closed channel", e)
+		}
+	})
+}
+
 // unnoticed is a transport whose changes show only when something else causes a step.
 type unnoticed struct{ *memory.Transport }
 

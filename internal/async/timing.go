@@ -1,4 +1,5 @@
-// Package async has the signals, backoffs, timeouts and timers that several packages share.
+// Package async has the ways to wait that several packages share: signals, backoffs, timeouts and timers. A helper
+// belongs here if it needs only the standard library, and knows nothing about nodes.
 package async
 
 import (

@@ -1,5 +1,5 @@
-// Package calls tracks calls of user code, so that a shutdown can name the ones that
-// haven't returned.
+// Package calls has what the library needs to call user code safely. It recovers panics, keeps calls from overlapping,
+// and removes secrets from their errors. It also tracks calls, so that a shutdown can name those that haven't returned:
 //
 //	var c calls.Calls
 //	c.Start("Connect(a:1)", connect, func(err error) { … })

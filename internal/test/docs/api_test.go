@@ -228,8 +228,8 @@ func TestAPIMentionsNothingInternal(t *testing.T) {
 	}
 	all := exports(t)
 	packages = slices.DeleteFunc(packages, func(name string) bool {
-		// Examples in comments use the standard library's signal, and variables named members.
-		return name == "signal" || name == "members" || slices.ContainsFunc(all, func(e export) bool { return e.pkg == name })
+		// Examples in comments use variables named members.
+		return name == "members" || slices.ContainsFunc(all, func(e export) bool { return e.pkg == name })
 	})
 	inComment := regexp.MustCompile(`\binternal/\w+|\b(` + strings.Join(slices.Compact(packages), "|") + `)\.[A-Z]\w*`)
 

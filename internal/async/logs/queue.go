@@ -1,4 +1,5 @@
-// Package logs queues log lines, and limits those that repeat.
+// Package logs has what stands between the library and the user's log handler: a queue, and limits for the lines that
+// repeat ([WithLimits]).
 //
 // [Queued] lets code log while it holds a lock or runs a loop that must not wait:
 // the user's handler is called later, on a goroutine of its own.
