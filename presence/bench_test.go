@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"runtime/metrics"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/presence"
 )
 
 func cpuTime(b *testing.B) time.Duration {
@@ -63,4 +66,63 @@ func BenchmarkChange(b *testing.B) {
 			b.ReportMetric(0, "ns/op")
 		})
 	}
+}
+
+// BenchmarkLargeRoom has 2,000 users of one room on each of two nodes, and 2,000 watchers on the first node. The second
+// node stops. The benchmark reports the CPU time until every watcher knows, the peak of the heap, and the longest wait
+// of a call in another room. That wait is in CPU time too, so that a busy machine doesn't inflate it.
+//
+//	go test ./presence -run '^$' -bench LargeRoom -benchtime 5x
+func BenchmarkLargeRoom(b *testing.B) {
+	const users = 2000
+	var total, longestWait time.Duration
+	var peak uint64
+	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
+
+	for b.Loop() {
+		c, online := start(b, 2, 0)
+		fill(online[0], "here-", users)
+		fill(online[1], "there-", users)
+		testutil.Await(b, time.Minute, "all users", func() bool { return online[0].Count("lobby") == 2*users })
+		informed := watchLobby(b, online[0], users, users)
+		runtime.GC()
+
+		began := cpuTime(b)
+		go c.Stop(1)
+		for ; informed.Load() < users; time.Sleep(time.Millisecond) {
+			called := cpuTime(b)
+			online[0].Get("another room", "ada")
+			longestWait = max(longestWait, cpuTime(b)-called)
+			metrics.Read(heap)
+			peak = max(peak, heap[0].Value.Uint64())
+		}
+		total += cpuTime(b) - began
+		testutil.Must(b, c.Stop(0))
+	}
+	b.ReportMetric(total.Seconds()*1000/float64(b.N), "cpu-ms/op")
+	b.ReportMetric(longestWait.Seconds()*1000, "wait-cpu-ms")
+	b.ReportMetric(float64(peak)/1e6, "peak-MB")
+	b.ReportMetric(0, "ns/op")
+}
+
+// watchLobby starts n watchers, and counts those that have seen a number of changes after their first list.
+func watchLobby(b *testing.B, tracker *presence.Tracker[int], n, changes int) *atomic.Int64 {
+	b.Helper()
+	var informed atomic.Int64
+	for range n {
+		started := make(chan struct{})
+		go func() {
+			seen, first := 0, true
+			for changed := range tracker.Watch(b.Context(), "lobby") {
+				if first {
+					first = false
+					close(started)
+				} else if seen += len(changed); seen == changes {
+					informed.Add(1)
+				}
+			}
+		}()
+		<-started
+	}
+	return &informed
 }
