@@ -129,7 +129,9 @@ func TestAlertsFireInOutages(t *testing.T) {
 		"crash": {
 			"ValuesLost", after(release{}, 3, func(w *world) { w.crash(1); w.up(release{}, 4, 4) }),
 		},
-		"full map": {"RequestsFail", steady(release{maxValues: 3}, 3)},
+		"stuck subscriber": {"SubscriberBehind", after(release{}, 2, func(w *world) { w.subscribe(1, day) })},
+		"slow subscriber":  {"SubscriberBehind", after(release{}, 2, func(w *world) { w.subscribe(1, 2*time.Second) })},
+		"full map":         {"RequestsFail", steady(release{maxValues: 3}, 3)},
 		"requests time out": {"RequestsFail", after(release{}, 3, func(w *world) {
 			w.pod(1).sup.SetReady(false) // so that the peers close their streams
 			time.Sleep(time.Second)
@@ -156,6 +158,11 @@ func TestAlertsFireInOutages(t *testing.T) {
 			}
 			if slices.Contains(alerts, "SingletonNotRunningOnce") {
 				wrong = append(wrong, "absent("+panel(t, "Stuck singletons")+" == 1)")
+			}
+			if slices.Contains(alerts, "SubscriberBehind") {
+				wrong = append(wrong, "absent("+panel(t, "Lag of subscribers")+" > 60)",
+					"absent("+panel(t, "Subscriptions")+" == 2)", "absent("+panel(t, "Entries of presence")+" == 2)",
+					"absent("+panel(t, "Gaps per minute")+" == 0)")
 			}
 			judge(t, inVirtualTime(t, tt.story).series, wrong)
 		})
@@ -191,6 +198,13 @@ func TestAlertsAreSilentInRoutine(t *testing.T) {
 				w.databaseFails.Store(fails)
 				w.sourceFails.Store(fails)
 				time.Sleep(5 * time.Second)
+			}
+		})},
+		// The pings of examples/chat end a socket within 20 seconds. Here, some browser is dead all the time.
+		"dead browsers": {story: after(release{}, 2, func(w *world) {
+			for range 80 {
+				time.AfterFunc(20*time.Second, w.subscribe(1, day))
+				time.Sleep(10 * time.Second)
 			}
 		})},
 		"short-lived certificates": {story: func(w *world) { w.up(w.certified(9*year, 6*time.Minute, renewed), 1, 3) }},

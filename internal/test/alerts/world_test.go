@@ -19,18 +19,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	exporter "go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/sdk/metric"
+
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/metrics"
+	"github.com/libcluster-go/cluster/presence"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
-	"github.com/prometheus/client_golang/prometheus"
-	exporter "go.opentelemetry.io/otel/exporters/prometheus"
-	"go.opentelemetry.io/otel/sdk/metric"
 )
 
 // A world runs pods in virtual time, sends them a request each second, and records their metrics.
@@ -61,7 +64,7 @@ type release struct {
 	failAfter             time.Duration // when the singleton fails after each start; zero means never
 }
 
-// A pod is a service with a route, a map and a singleton.
+// A pod is a service with a route, a map, a singleton, a subscriber and a user who is online.
 type pod struct {
 	release
 
@@ -182,9 +185,20 @@ func (w *world) up(r release, first, last int) {
 		w.mu.Lock()
 		w.pods[number] = p
 		w.mu.Unlock()
+		w.subscribe(number, 100*time.Millisecond)
+		online := testutil.MustGet(presence.New[int](sup, "chat", presence.Options{}))
+		testutil.MustGet(online.Track("lobby", ip(number), 0))
 		w.serve(p)
 		w.running.Go(func() { w.offer(p) })
 	}
+}
+
+// subscribe gives a pod a subscriber that takes some time for each message. Each request causes one message.
+func (w *world) subscribe(number int, each time.Duration) (unsubscribe func()) {
+	return testutil.MustGet(w.pod(number).sup.Mesh().Subscribe("visits", mesh.Subscriber{
+		Message: func(ctx context.Context, _ mesh.Message) { async.Sleep(ctx, each) },
+		Gap:     func(context.Context, cluster.Node) {},
+	}))
 }
 
 func (w *world) source(list string) cluster.Strategy {
@@ -206,6 +220,7 @@ func (w *world) serve(p *pod) {
 	testutil.Must(w, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_ = visits.Do(r.Context(), r.URL.Path, func(n *int) error { *n++; return nil }) // the map counts its errors
+		_ = p.sup.Mesh().Publish(context.WithoutCancel(r.Context()), "visits", nil)     // fails only after a crash
 	})}
 
 	ctx, signal := context.WithCancel(w.Context())
