@@ -6,6 +6,8 @@
 // Open http://127.0.0.1:8081/. Then start more nodes with other ports, which find each other, and open one window for
 // each. Stop a node and start it again: its browsers reconnect, and nobody sees them leave if that takes less than five
 // seconds. Nothing is stored, so they miss what is said in between. docs/realtime.md explains the code.
+//
+// If you give a node ADMIN_ADDR=127.0.0.1:6060, http://localhost:6060 shows its status page.
 package main
 
 import (
@@ -46,6 +48,12 @@ func run(addr string, delay time.Duration) error {
 	if err != nil {
 		return err
 	}
+
+	// The status page is private, so it has its own port.
+	if addr := os.Getenv("ADMIN_ADDR"); addr != "" {
+		go func() { log.Print(http.ListenAndServe(addr, web.Handler(sup))) }()
+	}
+
 	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: 16 << 10}
 	return web.Serve(ctx, sup, server, web.Options{Delay: delay})
 }

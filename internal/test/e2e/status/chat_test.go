@@ -29,7 +29,7 @@ type chat struct {
 	binary string
 	env    []string
 	delay  string
-	addrs  []string // of the nodes' HTTP servers, and then a free one for a balancer
+	addrs  []string // of the nodes' HTTP servers, of a balancer, and of the first node's status page
 	nodes  [3]*program.Program
 }
 
@@ -56,7 +56,7 @@ func startChat(t *testing.T, delay string) *chat {
 	c.env = strings.Fields(c.find("examples/chat/main.go", `(?m)^//\t(.*) HTTP_ADDR=\S+ go run \.$`))
 	c.env = append(c.env, "XDG_RUNTIME_DIR="+t.TempDir()) // so that no other chat on this machine is found
 	var err error
-	if c.addrs, err = child.FreeAddrs(len(c.nodes) + 1); err != nil {
+	if c.addrs, err = child.FreeAddrs(len(c.nodes) + 2); err != nil {
 		t.Fatal(err)
 	}
 	for i := range c.nodes {
@@ -69,6 +69,9 @@ func (c *chat) start(i int) {
 	c.Helper()
 	cmd := exec.Command(c.binary, "-delay", c.delay)
 	cmd.Env = append([]string{"HTTP_ADDR=" + c.addrs[i]}, c.env...)
+	if i == 0 {
+		cmd.Env = append(cmd.Env, "ADMIN_ADDR="+c.addrs[4])
+	}
 	c.nodes[i] = program.Start(c.T, fmt.Sprint("node ", i), cmd)
 	c.nodes[i].Await(time.Now().Add(time.Minute), program.Ready)
 }
@@ -140,12 +143,20 @@ func TestChat(t *testing.T) {
 		t.Errorf("cyd sees what is meant for others:\n%s", text)
 	}
 
+	status := open(t, launch(t), "http://"+c.addrs[4]+"/", screen{"light", 1000})
+	status.awaitText("topics", "3 subscriptions")
+	status.awaitText("trackers", "chat\t2\t5")
+	status.check("chat-status")
+
 	c.nodes[2].Kill()
 	ada.awaitOnline("ada bob")
 	ada.awaitText("lines", "You may have missed")
 	cyd.awaitText("state", "Connecting again")
 	ada.check("chat-after-a-kill")
 	cyd.check("chat-without-a-node")
+	status.awaitText("topics", "3 gaps")
+	status.awaitText("trackers", "chat\t2\t4")
+	status.check("chat-status-after-a-kill")
 
 	evaluate[bool](ada, `window.bobLeft = false, new MutationObserver(() => bobLeft ||= !online.innerText.includes("bob"))
 		.observe(online, {childList: true}), true`)
