@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -192,5 +193,32 @@ func TestForgottenContextDoesNotExtendTheStop(t *testing.T) {
 		if took := time.Since(began).Truncate(time.Second); took != 25*time.Second || !strings.Contains(s.log.String(), "web.Moved") {
 			t.Errorf("the stop took %s; want 25s and a warning:\n%s", took, s.log.String())
 		}
+	})
+}
+
+// A removed node gets no publications, so its browsers would hear nobody.
+func TestRemovedNodeEndsItsOwnRequestsAfterTheDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		moved := make(chan time.Time, 1)
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+			select {
+			case <-web.Moved(r.Context()):
+			case <-time.After(5 * time.Minute):
+			}
+			moved <- time.Now()
+		}, withDelay(5*time.Second))
+		result := s.getLater("http://example.com/")
+
+		s.list("10.0.0.2", "10.0.0.3")
+		for members := range s.Node(0).WatchMembers(t.Context()) {
+			if members.Self().Reason == transport.Removed {
+				break
+			}
+		}
+		removed := time.Now()
+		if after := (<-moved).Sub(removed); after != 5*time.Second {
+			t.Errorf("the request ended %s after the removal; want 5s", after)
+		}
+		<-result
 	})
 }

@@ -190,3 +190,27 @@ func TestStandbyNodeForgetsOldFailures(t *testing.T) {
 		}
 	})
 }
+
+// The job fails only on the hour, long after any backoff. The two sick nodes rank above the healthy one.
+func TestScheduledJobGetsPastTwoSickNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		healthy := rank(3)[2]
+		var completed atomic.Int32
+		clustertest.Start(t, 3, clustertest.Options{Mesh: rareHeartbeats(), Setup: func(ctx context.Context, n *clustertest.Node) {
+			go n.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(ctx context.Context) error {
+				for {
+					async.Sleep(ctx, time.Hour)
+					if ctx.Err() != nil || n.Index != healthy {
+						return errors.New("no space left on device")
+					}
+					completed.Add(1)
+				}
+			}})
+		}})
+
+		time.Sleep(4*time.Hour + time.Minute)
+		if got := completed.Load(); got != 2 {
+			t.Errorf("%d of 4 runs were completed; want all but one for each sick node", got)
+		}
+	})
+}

@@ -465,3 +465,30 @@ func TestCallersMayReuseTheirStrings(t *testing.T) {
 		})
 	}
 }
+
+// Small messages that arrive together share a block of memory.
+func TestHandlersAndCallersMayAppendToData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ms := start(t, 2, mesh.Config{})
+		c.Delay(time.Millisecond)
+		check := func(data []byte) {
+			time.Sleep(time.Second) // until the others have arrived
+			clear(data[len(data):cap(data)])
+			time.Sleep(time.Second)
+			if string(data) != "intact" {
+				t.Errorf("got %q", data)
+			}
+		}
+		testutil.Must(t, ms[1].Handle("s", func(_ context.Context, m mesh.Message) { check(m.Data) }))
+		testutil.Must(t, ms[1].Respond("s", func(_ context.Context, m mesh.Message) ([]byte, error) {
+			check(m.Data)
+			return m.Data, nil
+		}))
+
+		for range 10 {
+			testutil.Must(t, ms[0].Send(t.Context(), ms[1].Self(), "s", []byte("intact")))
+			go func() { check(testutil.MustGet(ms[0].Request(t.Context(), ms[1].Self(), "s", []byte("intact")))) }()
+		}
+		time.Sleep(time.Minute)
+	})
+}

@@ -9,12 +9,14 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/config/settings"
 	"github.com/libcluster-go/cluster/internal/contract"
@@ -389,4 +391,31 @@ func TestDialNeedsAListener(t *testing.T) {
 		listener.Close()
 		wantRefusal("after the listener's Close")
 	})
+}
+
+func TestOnlyAListenerThatTheProgramClosesCausesAWarning(t *testing.T) {
+	for name, tt := range map[string]struct {
+		event    func(*testnet.Host, net.Listener)
+		warnings int
+	}{
+		"closed":  {func(_ *testnet.Host, l net.Listener) { l.Close() }, 1},
+		"crashed": {func(h *testnet.Host, _ net.Listener) { h.Crash() }, 0},
+		"stopped": {func(*testnet.Host, net.Listener) {}, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log testutil.Buffer
+			host := testnet.NewNetwork(t).Boot("10.0.0.1")
+			config := host.Config(mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			listener := testutil.MustGet(host.TCP().Listen(t.Context(), "10.0.0.1:4370"))
+			config.Listen = func(context.Context, string, string) (net.Listener, error) { return listener, nil }
+			sup := testutil.MustGet(cluster.Start(nil, cluster.WithMesh(config), cluster.WithLogger(config.Logger)))
+
+			tt.event(host, listener)
+			time.Sleep(time.Minute)
+			sup.Stop()
+			if got := strings.Count(log.String(), "Config.Listen"); got != tt.warnings {
+				t.Errorf("%s: got %d warnings, want %d:\n%s", name, got, tt.warnings, log.String())
+			}
+		})
+	}
 }
