@@ -1,16 +1,15 @@
 package main
 
 import (
-	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
-	"math/big"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -22,19 +21,10 @@ func startWithCertificate(t *testing.T, usages ...x509.ExtKeyUsage) string {
 
 func startCertifiedFor(t *testing.T, left time.Duration, usages ...x509.ExtKeyUsage) string {
 	t.Helper()
-	public, key, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(left), ExtKeyUsage: usages}
-	der, err := x509.CreateCertificate(nil, template, template, public, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-
+	cert := testutil.Certificate(&x509.Certificate{NotAfter: time.Now().Add(left), ExtKeyUsage: usages}, nil)
 	config := mesh.Config{Bind: "127.0.0.1:0", TLS: &tls.Config{
 		RootCAs: x509.NewCertPool(), ClientCAs: x509.NewCertPool(),
-		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
+		Certificates: []tls.Certificate{cert},
 	}}
 	sup, err := cluster.Start(nil, cluster.WithMesh(config), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 	if err != nil {

@@ -245,7 +245,8 @@ func TestNameSurvivesARestart(t *testing.T) {
 	})
 }
 
-// These tests stand for nodes that lack CPU time while a large mesh forms. No link may come up and go down again.
+// The next four tests stand for nodes that lack CPU time while a large mesh forms.
+// No link may come up and go down again.
 
 // beforeSending calls f before a node writes a type of frame on a connection that it has dialled.
 func beforeSending(m *control, t wire.Type, f func()) {
@@ -417,7 +418,7 @@ func TestNothingIsDeliveredAfterADisconnect(t *testing.T) {
 		return writeFrame(conn, wire.TypeMessage, []byte{1}, []byte("s\x00\x00"), []byte("data"))
 	}
 	testutil.Must(t, send())
-	eventually(t, "the first message", func() bool { return handled.Load() == 1 })
+	testutil.Await(t, testTimeout, "the first message", func() bool { return handled.Load() == 1 })
 	testutil.Must(t, cutLink(m, i.Node))
 	for send() == nil { // until the connection is closed
 		time.Sleep(time.Millisecond)
@@ -433,7 +434,7 @@ func TestLateMessagesDoNotFailClose(t *testing.T) {
 	m, i := listen(t, func(*Config) {}), newIntruder(t)
 	conn, err := i.link(m)
 	testutil.Must(t, err)
-	eventually(t, "the link", func() bool { return peerCount(m) == 1 })
+	testutil.Await(t, testTimeout, "the link", func() bool { return peerCount(m) == 1 })
 	testutil.Must(t, cutLink(m, i.Node))
 
 	closed := make(chan error)
@@ -622,7 +623,7 @@ func FuzzLink(f *testing.F) {
 		_, _ = conn.Write(frames)
 		_ = conn.Close()
 		waitUntil(t, m, "the link to end", func() bool { return peerCount(m) == 0 })
-		eventually(t, "the receive budget to be released", func() bool { return m.held() == 0 })
+		testutil.Await(t, testTimeout, "the receive budget to be released", func() bool { return m.held() == 0 })
 	})
 }
 

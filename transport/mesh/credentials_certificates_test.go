@@ -3,13 +3,10 @@ package mesh
 import (
 	"bytes"
 	"context"
-	"crypto/ed25519"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/netip"
 	"os"
@@ -30,11 +27,8 @@ import (
 
 // An authority issues the certificates of one cluster.
 type authority struct {
-	cert *x509.Certificate
-	key  ed25519.PrivateKey
+	own  tls.Certificate
 	pool *x509.CertPool
-
-	longer time.Duration // how much longer than an hour its own certificate is valid
 }
 
 func newAuthority(t *testing.T) *authority {
@@ -42,43 +36,29 @@ func newAuthority(t *testing.T) *authority {
 	return newLastingAuthority(t, 0)
 }
 
+// newLastingAuthority returns an authority whose own certificate is valid for an hour plus longer.
 func newLastingAuthority(t *testing.T, longer time.Duration) *authority {
 	t.Helper()
-	a := &authority{pool: x509.NewCertPool(), longer: longer}
-	a.cert, a.key = a.issue(t, "authority")
-	a.pool.AddCert(a.cert)
+	template := validForAnHour("authority")
+	template.IsCA, template.BasicConstraintsValid = true, true
+	template.NotAfter = template.NotAfter.Add(longer)
+	a := &authority{own: testutil.Certificate(template, nil), pool: x509.NewCertPool()}
+	a.pool.AddCert(a.own.Leaf)
 	return a
 }
 
-// issue creates a certificate for a name. The first call creates the authority's own.
-func (a *authority) issue(t *testing.T, name string) (*x509.Certificate, ed25519.PrivateKey) {
-	t.Helper()
-	public, key, err := ed25519.GenerateKey(rand.Reader)
-	testutil.Must(t, err)
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(time.Now().UnixNano()), DNSNames: []string{name},
-		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore:   time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+func validForAnHour(name string) *x509.Certificate {
+	return &x509.Certificate{
+		DNSNames: []string{name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 	}
-
-	parent, signer := a.cert, a.key
-	if parent == nil {
-		template.IsCA, template.BasicConstraintsValid, template.ExtKeyUsage = true, true, nil
-		template.NotAfter = template.NotAfter.Add(a.longer)
-		parent, signer = template, key
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, public, signer)
-	testutil.Must(t, err)
-	cert, err := x509.ParseCertificate(der)
-	testutil.Must(t, err)
-	return cert, key
 }
 
 func (a *authority) certificate(t *testing.T, name string) tls.Certificate {
 	t.Helper()
-	cert, key := a.issue(t, name)
-	return tls.Certificate{Certificate: [][]byte{cert.Raw}, PrivateKey: key, Leaf: cert}
+	template := validForAnHour(name)
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+	return testutil.Certificate(template, &a.own)
 }
 
 // config returns the TLS configuration for a node.
@@ -249,8 +229,8 @@ func TestCertificatesAreReloaded(t *testing.T) {
 	t.Parallel()
 	old, next := newAuthority(t), newAuthority(t)
 	pool := x509.NewCertPool()
-	pool.AddCert(old.cert)
-	pool.AddCert(next.cert)
+	pool.AddCert(old.own.Leaf)
+	pool.AddCert(next.own.Leaf)
 	var current atomic.Pointer[tls.Certificate]
 	first, second := old.certificate(t, "a"), next.certificate(t, "a")
 	current.Store(&first)
@@ -639,8 +619,8 @@ func TestExpiredCertificateEndsLinkAndStreams(t *testing.T) {
 				}
 				newCA := newAuthority(t)
 				valid := newCA.config(t, "node")
-				oldCA.pool.AddCert(newCA.cert)
-				newCA.pool.AddCert(oldCA.cert)
+				oldCA.pool.AddCert(newCA.own.Leaf)
+				newCA.pool.AddCert(oldCA.own.Leaf)
 
 				first, second := valid, expiring
 				switch name {

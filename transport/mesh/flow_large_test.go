@@ -65,7 +65,7 @@ func TestLargeAndSmallStayInOrder(t *testing.T) {
 	for f := range failed {
 		t.Error(f)
 	}
-	eventually(t, "the receive budget to be released", func() bool { return b.held() == 0 })
+	testutil.Await(t, testTimeout, "the receive budget to be released", func() bool { return b.held() == 0 })
 }
 
 // While a large message takes seconds to cross a slow network, pings, requests and small messages
@@ -278,7 +278,7 @@ func TestUnreadReplyDoesNotKeepItsRequest(t *testing.T) {
 
 	sendLarge(t, m, "get", wire.Message{Type: wire.TypeRequest, ID: 1, Subject: "get", Data: make([]byte, 2<<20)})
 	request := <-requests
-	eventually(t, "the request is freed", func() bool {
+	testutil.Await(t, testTimeout, "the request is freed", func() bool {
 		runtime.GC()
 		return request.Value() == nil
 	})
@@ -293,7 +293,7 @@ func TestLargeMessageMustKeepItsSubject(t *testing.T) {
 
 	conn := sendLarge(t, m, "other", wire.Message{Type: wire.TypeMessage, Subject: "real", Data: make([]byte, 2<<20)})
 	_, _ = io.Copy(io.Discard, conn) // until the link ends
-	eventually(t, "the reservation is released", func() bool { return m.held() == 0 })
+	testutil.Await(t, testTimeout, "the reservation is released", func() bool { return m.held() == 0 })
 }
 
 // sendLarge links with m, announces a message for a subject, and sends it. It grants no reservation for a reply.

@@ -214,14 +214,13 @@ func TestBroadcastWaitsAndNamesAStuckPeer(t *testing.T) {
 
 func TestHandleTakesConstantTime(t *testing.T) {
 	run(t, mesh.Config{}, func(w *world) {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		for i := range 10_000 {
-			w.b.Handle(fmt.Sprint(i), stuck)
-		}
-		runtime.ReadMemStats(&after)
-		if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 10*mib {
-			w.Errorf("10,000 handlers allocate %d bytes", allocated)
+		size := allocated(func() {
+			for i := range 10_000 {
+				w.b.Handle(fmt.Sprint(i), stuck)
+			}
+		})
+		if size > 10*mib {
+			w.Errorf("10,000 handlers allocate %d bytes", size)
 		}
 	})
 }

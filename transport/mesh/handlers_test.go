@@ -146,18 +146,6 @@ func TestOrderAcrossDisconnect(t *testing.T) {
 	})
 }
 
-// eventually polls for a condition that no event reports.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for timeout := time.After(testTimeout); !ok(); {
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-timeout:
-			t.Fatalf("timed out after %s waiting for %s", testTimeout, what)
-		}
-	}
-}
-
 // A callRecorder records the calls of a handler or a responder, and how many overlap.
 type callRecorder struct {
 	hold chan struct{} // closed to let the calls end

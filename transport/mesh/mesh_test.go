@@ -453,7 +453,9 @@ func TestRefusalsAreLoggedOnce(t *testing.T) {
 	}
 
 	// A refusal is logged after its connection is closed, and not at all once Close is called.
-	eventually(t, "two refusals", func() bool { return logs.lines("refused a connection", "error=") >= 2 })
+	testutil.Await(t, testTimeout, "two refusals", func() bool {
+		return logs.lines("refused a connection", "error=") >= 2
+	})
 	testutil.Must(t, a.Close())
 	for cause, level := range map[error]string{contract.ErrWrongSecret: "level=INFO", wire.ErrProtocol: "level=WARN"} {
 		if n := logs.lines(level, cause.Error()); n != 1 {
@@ -477,7 +479,7 @@ func TestChangingTheSecretCausesNoWarning(t *testing.T) {
 	both := listen(t, func(c *Config) { c.Secrets = append([]string{NewSecret()}, c.Secrets...) })
 	connect(t, both, old)
 
-	eventually(t, "the refusal", func() bool { return logs.lines("wrong secret") > 0 })
+	testutil.Await(t, testTimeout, "the refusal", func() bool { return logs.lines("wrong secret") > 0 })
 	testutil.Must(t, old.Close())
 	if logs.lines("level=WARN") > 0 {
 		t.Errorf("got warnings:\n%s", logs.out)
@@ -510,7 +512,7 @@ func TestRoutineConnectionsAreNotLogged(t *testing.T) {
 	}
 	sendAndRead(t, a, "") // until the handshake times out
 	sendAndRead(t, a, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-	eventually(t, "two warnings", func() bool { return logs.lines("level=WARN") >= 2 })
+	testutil.Await(t, testTimeout, "two warnings", func() bool { return logs.lines("level=WARN") >= 2 })
 	testutil.Must(t, a.Close())
 	for _, cause := range []string{contract.ErrHandshakeTimeout.Error(), wire.ErrProtocol.Error()} {
 		if n := logs.lines("level=WARN", cause); n != 1 {

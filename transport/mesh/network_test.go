@@ -28,8 +28,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// These tests run the mesh on connections that are nothing but a net.Conn. The module internal/test/ownnet runs
-// clusters on real networks that a program supplies.
+// Most of these tests run the mesh on connections that are nothing but a net.Conn. The module internal/test/ownnet
+// runs clusters on real networks that a program supplies.
 
 const bareSecret = "the secret of the bare network"
 

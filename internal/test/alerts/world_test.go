@@ -2,14 +2,12 @@ package alerts_test
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
 	"slices"
@@ -280,25 +278,16 @@ func (w *world) halve() {
 
 // certified returns a release whose certificates have the given lifetime. end says when the current one expires.
 func (w *world) certified(authorityLeft, lifetime time.Duration, end func() time.Time) release {
-	public, key, err := ed25519.GenerateKey(nil)
-	testutil.Must(w, err)
-	ca := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true,
+	ca := testutil.Certificate(&x509.Certificate{
+		Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true,
 		NotBefore: time.Now().Add(-9 * year), NotAfter: time.Now().Add(authorityLeft),
-	}
-	der, err := x509.CreateCertificate(nil, ca, ca, public, key)
-	testutil.Must(w, err)
-	ca, err = x509.ParseCertificate(der)
-	testutil.Must(w, err)
+	}, nil)
 	pool := x509.NewCertPool()
-	pool.AddCert(ca)
+	pool.AddCert(ca.Leaf)
 
 	issue := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		leaf := &x509.Certificate{
-			SerialNumber: big.NewInt(2), DNSNames: []string{"node"}, NotBefore: end().Add(-lifetime), NotAfter: end(),
-		}
-		der, err := x509.CreateCertificate(nil, leaf, ca, public, key)
-		return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
+		leaf := &x509.Certificate{DNSNames: []string{"node"}, NotBefore: end().Add(-lifetime), NotAfter: end()}
+		return new(testutil.Certificate(leaf, &ca)), nil
 	}
 	config := &tls.Config{RootCAs: pool, ClientCAs: pool, ServerName: "node", GetClientCertificate: issue}
 	return release{mesh: mesh.Config{TLS: config}}

@@ -20,7 +20,7 @@ func TestLoadBalancer(t *testing.T) {
 	path := readme.Build(t, readme.Visits(t))
 	net := hosts.New(t, 5)
 	balancer := net.Hosts[4]
-	sh(t, balancer, `echo 1 >/proc/sys/net/ipv4/ip_forward
+	balancer.Shell(t, `echo 1 >/proc/sys/net/ipv4/ip_forward
 		nft add table ip lb
 		nft add chain ip lb in '{ type nat hook prerouting priority dstnat; }'
 		nft add chain ip lb out '{ type nat hook postrouting priority srcnat; }'
@@ -40,7 +40,7 @@ func TestLoadBalancer(t *testing.T) {
 		await(by, pair[0], pair[1])
 	}
 	time.Sleep(3 * time.Second) // until all have dialled; a dial that reaches a linked node isn't logged
-	sh(t, balancer, `nft flush chain ip lb in
+	balancer.Shell(t, `nft flush chain ip lb in
 		nft add rule ip lb in tcp dport 4370 dnat to numgen inc mod 4 map \
 			{ 0 : 10.77.0.1, 1 : 10.77.0.2, 2 : 10.77.0.3, 3 : 10.77.0.4 }`)
 	by = time.Now().Add(30 * time.Second)

@@ -47,8 +47,8 @@ func TestDNSStrategy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			net := hosts.New(t, 2)
-			sh(t, net.Hosts[0], "ip addr add fe80::1/64 dev eth0 nodad")
-			sh(t, net.Hosts[1], "ip addr add fe80::53/64 dev eth0 nodad")
+			net.Hosts[0].Shell(t, "ip addr add fe80::1/64 dev eth0 nodad")
+			net.Hosts[1].Shell(t, "ip addr add fe80::53/64 dev eth0 nodad")
 
 			dir := t.TempDir()
 			for file, text := range map[string]string{"resolv.conf": tt.resolvConf, "hosts": tt.hostsFile} {

@@ -63,7 +63,7 @@ func TestVisitsOnThreeHosts(t *testing.T) {
 			net := hosts.New(t, 3)
 			var list []string
 			for i, h := range net.Hosts {
-				sh(t, h, "ip addr flush dev eth0\n"+fmt.Sprintf(tt.setup, i+1)+containers)
+				h.Shell(t, "ip addr flush dev eth0\n"+fmt.Sprintf(tt.setup, i+1)+containers)
 				list = append(list, fmt.Sprintf(tt.address, i+1))
 			}
 			var nodes []*program.Program

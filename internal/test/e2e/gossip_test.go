@@ -97,14 +97,6 @@ func (w *warnings) String() string {
 	return w.lines.String()
 }
 
-// sh runs a script on a host, which must succeed.
-func sh(t *testing.T, h *hosts.Host, script string) {
-	t.Helper()
-	if out, err := h.Command(t.Context(), "sh", "-ec", script).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v: %s", script, err, out)
-	}
-}
-
 // gossipers are the processes by their nodes.
 type gossipers map[cluster.Node]*process.Process[gossipReport]
 
@@ -174,7 +166,7 @@ func TestGossip(t *testing.T) {
 				if strings.Contains(setup, "%") {
 					setup = fmt.Sprintf(setup, i+1)
 				}
-				sh(t, h, bridge+setup)
+				h.Shell(t, bridge+setup)
 			}
 			all := gossipers{}
 			for i, h := range net.Hosts {

@@ -4,12 +4,13 @@ package e2e_test
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
@@ -64,12 +65,8 @@ type poolCluster struct {
 func newPoolCluster(t *testing.T) poolCluster {
 	t.Helper()
 
-	dir := t.TempDir()
-	p := poolCluster{t, hosts.New(t, 1).Hosts[0], filepath.Join(dir, "pool"), filepath.Join(dir, "hosts.txt")}
-	if out, err := exec.Command("go", "build", "-C", "../../../examples/pool", "-o", p.binary).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	return p
+	host, binary := hosts.New(t, 1).Hosts[0], testutil.Build(t, "../../../examples/pool", ".")
+	return poolCluster{t, host, binary, filepath.Join(t.TempDir(), "hosts.txt")}
 }
 
 // list replaces the file of hosts in one step.

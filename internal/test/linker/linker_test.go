@@ -5,9 +5,9 @@ package linker_test
 import (
 	"bytes"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 const program = "testdata/main.go"
@@ -15,13 +15,7 @@ const program = "testdata/main.go"
 // One call that looks a method up by name, such as Execute of text/template, makes the linker keep the exported methods
 // of the whole program. That can double its size.
 func TestUnusedMethodsAreRemoved(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "program")
-	build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-w", "-o", path, program)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v\n%s", build, err, out)
-	}
-
-	binary := read(t, path)
+	binary := testutil.MustGet(os.ReadFile(testutil.Build(t, ".", program)))
 	if !bytes.Contains(binary, []byte("main.(*canary).String")) {
 		t.Fatal("the program lacks the name of a method that it calls")
 	}
@@ -36,19 +30,10 @@ func TestProgramUsesEveryStrategy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	source := read(t, program)
+	source := testutil.MustGet(os.ReadFile(program))
 	for _, e := range entries {
 		if e.IsDir() && e.Name() != "strategytest" && !bytes.Contains(source, []byte("/strategy/"+e.Name()+`"`)) {
 			t.Errorf("%s doesn't use strategy/%s", program, e.Name())
 		}
 	}
-}
-
-func read(t *testing.T, path string) []byte {
-	t.Helper()
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
 }

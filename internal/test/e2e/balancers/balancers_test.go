@@ -141,7 +141,7 @@ func (s *site) startBalancer(balancer, text string) {
 	testutil.Must(s, cmd.Start())
 	s.Cleanup(func() { cmd.Wait() })
 
-	s.await(program, func() bool {
+	testutil.Await(s, patience, program, func() bool {
 		code := s.send(request("GET", "http://"+s.front+"/", nil)).code
 		return code == http.StatusNotFound || code == http.StatusMethodNotAllowed // the latter from grpc-go
 	})

@@ -203,7 +203,7 @@ func (s *site) rollGRPC(addrs ...string) {
 		callers.Go(func() { repeat(moved, follow, &streams) })
 	}
 
-	s.await("the first calls", func() bool { return calls.Load() > 100 })
+	testutil.Await(s, patience, "the first calls", func() bool { return calls.Load() > 100 })
 	for i := range s.nodes {
 		began := time.Now()
 		s.stop(i)

@@ -68,7 +68,7 @@ func TestWebSocketsInARollingRestart(t *testing.T) {
 			if err := <-ended; websocket.CloseStatus(err) != websocket.StatusServiceRestart {
 				t.Errorf("%+v ended with %v", ws, err)
 			}
-			s.await(`"left" of `+ws.id, func() bool { return s.count(s.left, ws.id) == 1 })
+			testutil.Await(s, patience, `"left" of `+ws.id, func() bool { return s.count(s.left, ws.id) == 1 })
 			delete(open, ws)
 			if ws.owner != stopping.HTTP {
 				onlyEntry++
@@ -87,7 +87,7 @@ func (s *site) occupy(entry string, room, n int, pause string) <-chan answer {
 	for range n {
 		r := s.newRequest("POST", entry, room, "pause="+pause, nil)
 		go func() { answers <- s.send(r) }()
-		s.await("a handler", func() bool { return s.count(s.runs, idOf(r)) > 0 })
+		testutil.Await(s, patience, "a handler", func() bool { return s.count(s.runs, idOf(r)) > 0 })
 	}
 	return answers
 }

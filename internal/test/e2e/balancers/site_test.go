@@ -107,18 +107,9 @@ func (s *site) start(i int) {
 	})
 }
 
-func (s *site) await(what string, done func() bool) {
-	s.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.Fatalf("waited %s for %s", patience, what)
-		}
-	}
-}
-
 func (s *site) awaitReady(i int, query string) {
 	s.Helper()
-	s.await(fmt.Sprint("node ", i), func() bool {
+	testutil.Await(s, patience, fmt.Sprint("node ", i), func() bool {
 		return s.send(request("GET", "http://"+s.configs[i].HTTP+"/debug/cluster/readyz"+query, nil)).code == http.StatusOK
 	})
 }
@@ -195,7 +186,7 @@ func (s *site) send(r *http.Request) answer {
 func (s *site) forwarded() (entry string, room int) {
 	s.Helper()
 	entry = s.configs[0].HTTP
-	s.await("a room of node 1", func() bool {
+	testutil.Await(s, patience, "a room of node 1", func() bool {
 		room++
 		return s.send(s.newRequest("GET", entry, room, "", nil)).Node == s.configs[1].HTTP
 	})

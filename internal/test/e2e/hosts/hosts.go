@@ -227,6 +227,16 @@ func (h *Host) Command(ctx context.Context, program string, args ...string) *exe
 	return cmd
 }
 
+// Shell runs a script on the host, and returns its output. The script must succeed.
+func (h *Host) Shell(tb testing.TB, script string) string {
+	tb.Helper()
+	out, err := h.Command(tb.Context(), "sh", "-ec", script).CombinedOutput()
+	if err != nil {
+		tb.Fatalf("%s: %v: %s", script, err, out)
+	}
+	return strings.TrimSpace(string(out))
+}
+
 // Cut drops all packets between any two of these hosts, in both directions.
 func (n *Net) Cut(hosts ...*Host) {
 	n.tb.Helper()

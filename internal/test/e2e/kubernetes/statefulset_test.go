@@ -4,7 +4,6 @@ package kubernetes_test
 
 import (
 	"context"
-	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
@@ -23,7 +22,7 @@ func testHaltedRollout(s *space) {
 
 	// The controller writes its status last, so it has acted on all that the status shows.
 	awaitReady := func(n int32) {
-		s.await("the StatefulSet to count its ready pods", func() bool {
+		testutil.Await(s, soon, "the StatefulSet to count its ready pods", func() bool {
 			set, err := sets.Get(s.Context(), "web", metav1.GetOptions{})
 			return err == nil && set.Status.ObservedGeneration == set.Generation && set.Status.ReadyReplicas == n
 		})
@@ -69,19 +68,10 @@ func (s *space) shell(script string) {
 // awaitPod waits until a pod exists with this image.
 func (s *space) awaitPod(name, image string) (pod *corev1.Pod) {
 	s.Helper()
-	s.await(name+" to have the image "+image, func() bool {
+	testutil.Await(s, soon, name+" to have the image "+image, func() bool {
 		var err error
 		pod, err = s.api.CoreV1().Pods(s.name).Get(s.Context(), name, metav1.GetOptions{})
 		return err == nil && pod.Spec.Containers[0].Image == image
 	})
 	return pod
-}
-
-func (s *space) await(what string, met func() bool) {
-	s.Helper()
-	for deadline := time.Now().Add(soon); !met(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			s.Fatalf("waited %s for %s", soon, what)
-		}
-	}
 }

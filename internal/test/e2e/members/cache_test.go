@@ -47,9 +47,7 @@ func command(t *testing.T, dir, name string, args ...string) {
 
 func buildCache(t *testing.T, source string) (binary string) {
 	t.Helper()
-	binary = filepath.Join(t.TempDir(), "cache")
-	command(t, source, "go", "build", "-C", "examples/cache", "-buildvcs=false", "-o", binary, ".")
-	return binary
+	return testutil.Build(t, filepath.Join(source, "examples/cache"), ".")
 }
 
 // A cacheCluster runs examples/cache, or a program with the same arguments, on each host. It is also their load
@@ -89,22 +87,11 @@ func (c *cacheCluster) start(i int, binary string) {
 	c.nodes[i] = program.Start(c.t, host.IPv4.String(), cmd)
 	c.all = append(c.all, c.nodes[i])
 
-	c.eventually(func() error {
+	testutil.Eventually(c.t, patience, func() error {
 		_, err := c.get(i, "/readyz")
 		return err
 	})
 	c.serving[i].Store(true)
-}
-
-func (c *cacheCluster) eventually(check func() error) {
-	c.t.Helper()
-	deadline := time.Now().Add(patience)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			c.t.Fatal(err)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
 }
 
 func (c *cacheCluster) get(i int, path string) (string, error) {
@@ -186,7 +173,7 @@ func (c *cacheCluster) restartUnderLoad(binary string, restarts int, client func
 		<-removed
 
 		c.start(i, binary)
-		c.eventually(check)
+		testutil.Eventually(c.t, patience, check)
 	}
 
 	c.t.Logf("%d of %d requests have failed in %d restarts", c.failures.Load(), c.requests.Load(), restarts)

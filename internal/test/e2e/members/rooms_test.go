@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -39,7 +38,7 @@ func (c *roomsCluster) start(i int) {
 	cmd.Env = append(os.Environ(), secret, topology, "HTTP_ADDR=:8080")
 	c.nodes[i] = program.Start(c.t, host.IPv4.String(), cmd)
 
-	c.eventually(func() error {
+	testutil.Eventually(c.t, patience, func() error {
 		_, err := c.get(i, "/debug/cluster/readyz")
 		return err
 	})
@@ -69,10 +68,10 @@ func (c *roomsCluster) play(room string, number int) {
 
 func TestRoomsInARollingRestart(t *testing.T) {
 	t.Parallel()
-	c := &roomsCluster{cacheCluster: cacheCluster{t: t, net: hosts.New(t, size)}, binary: filepath.Join(t.TempDir(), "rooms")}
+	c := &roomsCluster{cacheCluster: cacheCluster{t: t, net: hosts.New(t, size)}}
 	c.client = &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: c.net.Hosts[0].Dial}}
 	t.Cleanup(c.client.CloseIdleConnections)
-	command(t, repository, "go", "build", "-buildvcs=false", "-o", c.binary, "./examples/rooms")
+	c.binary = testutil.Build(t, repository, "./examples/rooms")
 	for i := range size {
 		c.start(i)
 	}

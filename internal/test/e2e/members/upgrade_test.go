@@ -60,13 +60,7 @@ func withHTTPFlag(t *testing.T, binary string) (script string) {
 // buildProgram builds a program of testdata with the library in the directory source.
 func buildProgram(t *testing.T, source, name string) (binary string) {
 	t.Helper()
-	file, err := filepath.Abs("testdata/" + name + ".go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	binary = filepath.Join(t.TempDir(), name)
-	command(t, source, "go", "build", "-buildvcs=false", "-o", binary, file)
-	return binary
+	return testutil.Build(t, source, testutil.MustGet(filepath.Abs("testdata/"+name+".go")))
 }
 
 // upgradeTopics replaces each node, while random nodes publish to the new subscriptions of others. After each restart,
@@ -104,7 +98,7 @@ func (c *cacheCluster) upgradeCounters(binary string) {
 	for key := range idleKeys {
 		c.count(key%size, fmt.Sprint("idle", key), 1)
 	}
-	c.eventually(c.runsOneJob)
+	testutil.Eventually(c.t, patience, c.runsOneJob)
 
 	c.restartUnderLoad(binary, size, c.countBusyKeys, c.runsOneJob)
 

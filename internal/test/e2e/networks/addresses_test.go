@@ -104,7 +104,7 @@ func TestTemporaryAddressesAreAvoided(t *testing.T) {
 	all := hosts.New(t, 2).Hosts
 	shAll(t, all, `cd /proc/sys/net/ipv6/conf/eth0; echo 0 >accept_dad; echo 2 >use_tempaddr
 		ip addr add 2001:db8::$N/64 dev eth0 mngtmpaddr nodad valid_lft 3600 preferred_lft 3600`)
-	route := func() string { return sh(t, all[1], "ip route get 2001:db8::1") }
+	route := func() string { return all[1].Shell(t, "ip route get 2001:db8::1") }
 	for deadline := soon(); strings.Contains(route(), "src 2001:db8::2 "); time.Sleep(100 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the kernel doesn't prefer a temporary address")
@@ -112,7 +112,7 @@ func TestTemporaryAddressesAreAvoided(t *testing.T) {
 	}
 
 	awaitMesh(startAll(t, all, config{Hosts: []string{"[2001:db8::1]"}}), "[2001:db8::")
-	if sockets := sh(t, all[1], "ss -tn state established"); !strings.Contains(sockets, "[2001:db8::2]") {
+	if sockets := all[1].Shell(t, "ss -tn state established"); !strings.Contains(sockets, "[2001:db8::2]") {
 		t.Errorf("the link doesn't use the stable address:\n%s", sockets)
 	}
 }
@@ -131,7 +131,7 @@ func TestTemplates(t *testing.T) {
 		{docker + "ip route add default dev eth0", "CLUSTER_ADVERTISE={{ GetPrivateIP }}", "10.77.0.1:4370"},
 	} {
 		h := hosts.New(t, 1).Hosts[0]
-		sh(t, h, tt.setup)
+		h.Shell(t, tt.setup)
 		if r, _ := start(t, h, config{}, tt.setting).Report(); string(r.Self) != tt.want {
 			t.Errorf("with %s, the node is %s; want %s", tt.setting, r.Self, tt.want)
 		}

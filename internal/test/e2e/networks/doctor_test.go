@@ -5,8 +5,6 @@ package networks_test
 import (
 	"net"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -22,11 +20,7 @@ type doctor string
 
 func TestDoctor(t *testing.T) {
 	t.Parallel()
-	d := doctor(filepath.Join(t.TempDir(), "cluster"))
-	build := exec.CommandContext(t.Context(), "go", "build", "-C", "../../../..", "-ldflags=-s -w", "-o", string(d), "./cmd/cluster")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
+	d := doctor(testutil.Build(t, "../../../..", "./cmd/cluster"))
 
 	t.Run("a service under load sees nothing", d.testLoad)
 	t.Run("each fault is reported", d.testFaults)
@@ -88,10 +82,10 @@ func (d doctor) testFaults(t *testing.T) {
 	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 7).Hosts
-	sh(t, all[2], drop("tcp dport 4370"))
+	all[2].Shell(t, drop("tcp dport 4370"))
 	start(t, all[4], config{}, "CLUSTER_SECRET=another secret of the tests")
 	start(t, all[5], config{}, "CLUSTER_NAME=billing")
-	sh(t, all[6], drop("meta length > 1280"))
+	all[6].Shell(t, drop("meta length > 1280"))
 	shAll(t, all, "ip link set eth0 gso_max_segs 1")
 	start(t, all[6], config{})
 	awaitMesh(startAll(t, all[:2], config{Hosts: []string{"10.77.0.1"}}), "")

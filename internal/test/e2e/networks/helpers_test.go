@@ -52,21 +52,11 @@ func startAll(t *testing.T, on []*hosts.Host, cfg config, env ...string) (nodes 
 	return nodes
 }
 
-// sh runs a script on a host, and returns its output.
-func sh(t *testing.T, h *hosts.Host, script string) string {
-	t.Helper()
-	out, err := h.Command(t.Context(), "sh", "-ec", script).CombinedOutput()
-	if err != nil {
-		t.Fatalf("%s: %v: %s", script, err, out)
-	}
-	return strings.TrimSpace(string(out))
-}
-
 // shAll runs a script on each host, with $N counting them from 1.
 func shAll(t *testing.T, on []*hosts.Host, script string) {
 	t.Helper()
 	for i, h := range on {
-		sh(t, h, fmt.Sprintf("N=%d\n%s", i+1, script))
+		h.Shell(t, fmt.Sprintf("N=%d\n%s", i+1, script))
 	}
 }
 

@@ -4,13 +4,11 @@ package networks_test
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"io"
-	"math/big"
 	"net/http"
 	"os"
 	"os/signal"
@@ -21,6 +19,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
@@ -30,9 +29,8 @@ import (
 
 // A site is a node that routes HTTP requests to the owners of their paths. Each response names its node.
 type site struct {
-	Certificate []byte // in DER; without one, the node uses the secret
-	Key         ed25519.PrivateKey
-	Roots       [][]byte
+	Certificate, Key []byte   // in PEM; without them, the node uses the secret
+	Roots            [][]byte // in PEM
 }
 
 func (s site) meshConfig() (mesh.Config, error) {
@@ -40,15 +38,11 @@ func (s site) meshConfig() (mesh.Config, error) {
 		return mesh.Config{}, nil
 	}
 	pool := x509.NewCertPool()
-	for _, der := range s.Roots {
-		root, err := x509.ParseCertificate(der)
-		if err != nil {
-			return mesh.Config{}, err
-		}
-		pool.AddCert(root)
+	for _, root := range s.Roots {
+		pool.AppendCertsFromPEM(root)
 	}
-	own := []tls.Certificate{{Certificate: [][]byte{s.Certificate}, PrivateKey: s.Key}}
-	return mesh.Config{TLS: &tls.Config{Certificates: own, RootCAs: pool, ClientCAs: pool}}, nil
+	own, err := tls.X509KeyPair(s.Certificate, s.Key)
+	return mesh.Config{TLS: &tls.Config{Certificates: []tls.Certificate{own}, RootCAs: pool, ClientCAs: pool}}, err
 }
 
 func (s site) serve(ctx context.Context, source cluster.Strategy) error {
@@ -89,15 +83,11 @@ func namedSites(t *testing.T, n int) []site {
 	t.Helper()
 	sites, roots := make([]site, n), make([][]byte, n)
 	for i := range sites {
-		public, key, _ := ed25519.GenerateKey(nil)
 		template := &x509.Certificate{
-			SerialNumber: big.NewInt(1), DNSNames: []string{fmt.Sprintf("n%d.test", i+1)}, NotAfter: time.Now().Add(time.Hour),
+			DNSNames: []string{fmt.Sprintf("n%d.test", i+1)}, NotAfter: time.Now().Add(time.Hour),
 		}
-		der, err := x509.CreateCertificate(nil, template, template, public, key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		sites[i], roots[i] = site{Certificate: der, Key: key, Roots: roots}, der
+		cert, key := testutil.PEM(testutil.Certificate(template, nil))
+		sites[i], roots[i] = site{Certificate: cert, Key: key, Roots: roots}, cert
 	}
 	return sites
 }
@@ -117,7 +107,7 @@ func TestHostThatCannotBeDialledFailsNoRequest(t *testing.T) {
 				sites = namedSites(t, 4)
 			}
 			if tt.firewall {
-				sh(t, all[3], drop("iifname eth0 tcp dport 4370"))
+				all[3].Shell(t, drop("iifname eth0 tcp dport 4370"))
 			}
 
 			names := map[string]string{"/etc/hosts": tempFile(t, "10.77.0.1 n1.test\n10.77.0.2 n2.test\n10.77.0.3 n3.test\n")}

@@ -30,11 +30,11 @@ func mappedPorts(t *testing.T, subnet string) (tasks []*hosts.Host, outside []st
 
 	for i, task := range tasks {
 		machine, port := machines[i/2], 20001+i
-		vars := fmt.Sprintf("N=%d; S=%s; T=%d; PORT=%d; NS=%s\n", i/2+1, subnet, i%2+2, port, sh(t, task, "ip netns identify 2>/dev/null"))
+		vars := fmt.Sprintf("N=%d; S=%s; T=%d; PORT=%d; NS=%s\n", i/2+1, subnet, i%2+2, port, task.Shell(t, "ip netns identify 2>/dev/null"))
 		net.Unplug(task)
-		sh(t, machine, vars+`ip link add task$T type veth peer name eth0 netns $NS; ip link set task$T master nomad up
+		machine.Shell(t, vars+`ip link add task$T type veth peer name eth0 netns $NS; ip link set task$T master nomad up
 			nft add rule ip nat in ip saddr != $S.$T tcp dport $PORT dnat to $S.$T:4370`)
-		sh(t, task, vars+"ip addr add $S.$T/24 dev eth0; ip link set eth0 up; ip route add default via $S.1")
+		task.Shell(t, vars+"ip addr add $S.$T/24 dev eth0; ip link set eth0 up; ip route add default via $S.1")
 		outside = append(outside, fmt.Sprintf("%s:%d", machine.IPv4, port))
 	}
 	return tasks, outside

@@ -69,7 +69,7 @@ func TestBalancerMoves(t *testing.T) {
 	testutil.SkipUnlessFull(t)
 	t.Parallel()
 	all := hosts.New(t, 5).Hosts
-	sh(t, all[0], `echo 1 >/proc/sys/net/ipv4/ip_forward
+	all[0].Shell(t, `echo 1 >/proc/sys/net/ipv4/ip_forward
 		ip addr add 10.77.0.100/32 dev eth0
 		nft add table ip lb
 		nft add chain ip lb in '{ type nat hook prerouting priority dstnat; }'

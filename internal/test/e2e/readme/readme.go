@@ -4,13 +4,14 @@
 package readme
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // root returns the directory of the library's module.
@@ -95,16 +96,7 @@ func Libcluster(tb testing.TB, pattern string) string {
 // which needs no shared libraries. Both are deleted when the test ends.
 func Build(tb testing.TB, source string) string {
 	tb.Helper()
-	dir := tb.TempDir()
-	file, program := filepath.Join(dir, "main.go"), filepath.Join(dir, "node")
-	if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
-		tb.Fatal(err)
-	}
-	cmd := exec.CommandContext(context.Background(), "go", "build", "-o", program, file)
-	cmd.Dir = root(tb)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		tb.Fatalf("readme: go build: %v\n%s", err, out)
-	}
-	return program
+	file := filepath.Join(tb.TempDir(), "main.go")
+	testutil.Must(tb, os.WriteFile(file, []byte(source), 0o600))
+	return testutil.Build(tb, root(tb), file, "CGO_ENABLED=0")
 }

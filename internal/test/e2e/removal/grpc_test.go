@@ -101,7 +101,7 @@ func TestPoolReleasesTheClientsOfDeadNodes(t *testing.T) {
 	})
 	awaitLinks := func(want int) {
 		t.Helper()
-		eventually(t, func() error {
+		testutil.Eventually(t, patience, func() error {
 			if links := sup.Status().Links; len(links) != want {
 				return fmt.Errorf("the links are %v; want %d", links, want)
 			}
@@ -118,7 +118,7 @@ func TestPoolReleasesTheClientsOfDeadNodes(t *testing.T) {
 	}
 
 	hosts.list(t, addrs[0])
-	eventually(t, func() error {
+	testutil.Eventually(t, patience, func() error {
 		if held := slices.Collect(maps.Keys(p.held())); !slices.Equal(held, []cluster.Node{survivor}) {
 			return fmt.Errorf("the pool holds clients for %v; want only %s", held, survivor)
 		}

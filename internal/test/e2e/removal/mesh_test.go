@@ -64,7 +64,7 @@ func TestDeletingAndRestoringALine(t *testing.T) {
 	c.hosts.list(t, others...)
 	c.awaitCluster(others)
 	successor := c.awaitJob(others)
-	eventually(t, func() error { return c.checkLinks(removed, []string{removed}) })
+	testutil.Eventually(t, patience, func() error { return c.checkLinks(removed, []string{removed}) })
 	if _, err := c.ask(removed, "/readyz"); !errors.Is(err, errUnavailable) {
 		t.Errorf("/readyz of the removed node gives %v; want 503", err)
 	}
@@ -94,7 +94,7 @@ func TestEmptyingTheFile(t *testing.T) {
 
 	c.hosts.list(t)
 	for _, n := range c.nodes {
-		eventually(t, func() error {
+		testutil.Eventually(t, patience, func() error {
 			// A topology shows a node until its grace period ends. Dropped would advise stopping healthy nodes.
 			if st := c.status(n); len(st.Topologies[0].Nodes) > 0 || len(st.Dropped) > 0 {
 				return fmt.Errorf("%s has %v in its topology, and %v in Dropped; want none", n, st.Topologies[0].Nodes, st.Dropped)
@@ -217,7 +217,7 @@ func (c *meshCluster) checkCluster(nodes []string) error {
 
 func (c *meshCluster) awaitCluster(nodes []string) {
 	c.t.Helper()
-	eventually(c.t, func() error { return c.checkCluster(nodes) })
+	testutil.Eventually(c.t, patience, func() error { return c.checkCluster(nodes) })
 }
 
 func (c *meshCluster) readJournal() []string {
@@ -230,7 +230,7 @@ func (c *meshCluster) readJournal() []string {
 // awaitJob waits until the job has started on one of the nodes, and returns that.
 func (c *meshCluster) awaitJob(nodes []string) (runner string) {
 	c.t.Helper()
-	eventually(c.t, func() error {
+	testutil.Eventually(c.t, patience, func() error {
 		journal := c.readJournal()
 		runner = strings.TrimPrefix(journal[len(journal)-1], "start ")
 		if !slices.Contains(nodes, runner) {

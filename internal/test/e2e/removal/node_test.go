@@ -118,15 +118,3 @@ func (f hostsFile) list(t *testing.T, nodes ...string) {
 	testutil.Must(t, os.WriteFile(string(f)+".new", []byte(strings.Join(nodes, "\n")), 0o600))
 	testutil.Must(t, os.Rename(string(f)+".new", string(f)))
 }
-
-// eventually waits until check returns nil.
-func eventually(t *testing.T, check func() error) {
-	t.Helper()
-	deadline := time.Now().Add(patience)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-		time.Sleep(50 * time.Millisecond)
-	}
-}

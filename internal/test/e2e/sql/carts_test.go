@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
@@ -48,7 +49,9 @@ func TestCarts(t *testing.T) {
 		},
 		"a partition": func(s *shop) {
 			s.net.Isolate(s.net.Hosts[0])
-			await(s, "both sides write the same carts", func() bool { return s.conflicts.Load() >= 10 })
+			testutil.Await(s, timeout, "both sides write the same carts", func() bool {
+				return s.conflicts.Load() >= 10
+			})
 			s.net.Heal(s.net.Hosts...)
 		},
 	} {
@@ -220,7 +223,7 @@ func (s *shop) underLoad(fault func(*shop)) {
 func (s *shop) awaitItemsFromEachHost() {
 	for host := range s.byHost {
 		want := s.byHost[host].Load() + 20
-		await(s, "each host adds items", func() bool { return s.byHost[host].Load() >= want })
+		testutil.Await(s, timeout, "each host adds items", func() bool { return s.byHost[host].Load() >= want })
 	}
 }
 
@@ -228,7 +231,7 @@ func (s *shop) awaitItemsFromEachHost() {
 func (s *shop) check() {
 	for host := range s.nodes {
 		for cart := range carts {
-			await(s, fmt.Sprintf("host %d shows each acknowledged item of cart %d once", host, cart), func() bool {
+			testutil.Await(s, timeout, fmt.Sprintf("host %d shows each acknowledged item of cart %d once", host, cart), func() bool {
 				items, _ := s.request(host, http.MethodGet, fmt.Sprint(cart))
 				for item := range s.acknowledged[cart].Range {
 					if items[item.(string)] != 1 {

@@ -218,7 +218,9 @@ func checkStalledWrites(t *testing.T, s *server) {
 
 	answers, stop := discover(t, sqltable.Strategy{DB: s.open(t)}, selfIs("10.0.0.1:4370"))
 	defer stop()
-	await(t, "the other node is reported", func() bool { return len(awaitAnswer(t, answers, "still waiting").Nodes) == 1 })
+	testutil.Await(t, timeout, "the other node is reported", func() bool {
+		return len(awaitAnswer(t, answers, "still waiting").Nodes) == 1
+	})
 }
 
 // checkAbandoned checks that a node whose connections time out leaves one statement waiting
@@ -242,7 +244,7 @@ func checkAbandoned(t *testing.T, s *server, db *sql.DB, waiting string) {
 		awaitAnswer(t, answers, "an earlier statement")
 	}
 	admin := s.open(t)
-	await(t, "one statement waits", func() bool { return count(t, admin, waiting) == 1 })
+	testutil.Await(t, timeout, "one statement waits", func() bool { return count(t, admin, waiting) == 1 })
 
 	_ = lock.Rollback()
 	awaitAnswer(t, answers, "")

@@ -57,7 +57,7 @@ func TestLease(t *testing.T) {
 }
 
 func testFrozenBetweenTransactions(l *leaseTest) {
-	await(l, "the holder is frozen outside of a transaction", func() bool {
+	testutil.Await(l, timeout, "the holder is frozen outside of a transaction", func() bool {
 		l.signal(l.holder, syscall.SIGSTOP)
 		time.Sleep(200 * time.Millisecond) // until the server has done what it was sent
 		if l.count("pg_stat_activity WHERE application_name = $1 AND xact_start IS NOT NULL", l.holder.addr) == 0 {
@@ -75,7 +75,7 @@ func testFrozenInsideATransaction(l *leaseTest) {
 	testutil.Must(l, err)
 	_, err = tx.Exec("LOCK TABLE reports")
 	testutil.Must(l, err)
-	await(l, "the holder waits for the lock", func() bool {
+	testutil.Await(l, timeout, "the holder waits for the lock", func() bool {
 		return l.count("pg_locks WHERE NOT granted AND relation = 'reports'::regclass") > 0
 	})
 	l.signal(l.holder, syscall.SIGSTOP)
@@ -108,7 +108,7 @@ func (l *leaseTest) resumeAfterTakeover(failure string) {
 	l.signal(l.successor, syscall.SIGCONT)
 
 	all := l.count("reports")
-	await(l, "the reports go on", func() bool { return l.count("reports") >= all+3 })
+	testutil.Await(l, timeout, "the reports go on", func() bool { return l.count("reports") >= all+3 })
 	if after := l.count(old); after != before {
 		l.Errorf("the old holder has written %d reports with its old token", after-before)
 	}
@@ -122,7 +122,9 @@ func (l *leaseTest) count(rows string, args ...any) (n int) {
 
 func (l *leaseTest) awaitReport(n *leaseNode) {
 	l.Helper()
-	await(l, n.addr+" writes a report", func() bool { return l.count("reports WHERE node = $1", n.addr) > 0 })
+	testutil.Await(l, timeout, n.addr+" writes a report", func() bool {
+		return l.count("reports WHERE node = $1", n.addr) > 0
+	})
 }
 
 func (l *leaseTest) signal(n *leaseNode, signal syscall.Signal) {

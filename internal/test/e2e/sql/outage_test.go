@@ -15,6 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/hidden"
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/memory"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -76,7 +77,7 @@ func (n *nodes) add() {
 func (n *nodes) await(what string, met func(detail.Topology) bool) {
 	n.t.Helper()
 	for _, sup := range n.sups {
-		await(n.t, what, func() bool { return met(hidden.Get(sup).Status().Topologies[0]) })
+		testutil.Await(n.t, timeout, what, func() bool { return met(hidden.Get(sup).Status().Topologies[0]) })
 	}
 }
 
@@ -120,12 +121,14 @@ func TestNoNodeIsDisconnected(t *testing.T) {
 					}
 					s.stop()
 					first := func() detail.Topology { return hidden.Get(n.sups[0]).Status().Topologies[0] }
-					await(t, "the database is down", func() bool { return first().Failures >= 2 })
+					testutil.Await(t, timeout, "the database is down", func() bool { return first().Failures >= 2 })
 					run(t, s.dir, "rm", "-r", "data")
 					run(t, s.dir, "mv", "backup", "data")
 					s.start(t)
 					restored := time.Now()
-					await(t, "the first node has read the old table", func() bool { return first().LastAnswer.Sub(restored) > time.Second })
+					testutil.Await(t, timeout, "the first node has read the old table", func() bool {
+						return first().LastAnswer.Sub(restored) > time.Second
+					})
 					_ = connection.Close()
 				})
 			})

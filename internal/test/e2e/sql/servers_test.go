@@ -15,6 +15,7 @@ import (
 
 	_ "github.com/go-sql-driver/mysql"
 	_ "github.com/jackc/pgx/v5/stdlib"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	_ "modernc.org/sqlite"
 )
 
@@ -154,7 +155,7 @@ func (s *server) start(t testing.TB) {
 		t.Fatal(err)
 	}
 	db := s.open(t)
-	await(t, s.command[0]+" answers", func() bool { return db.Ping() == nil })
+	testutil.Await(t, timeout, s.command[0]+" answers", func() bool { return db.Ping() == nil })
 }
 
 // stop ends the server, unless it has ended already.
@@ -186,16 +187,6 @@ func execute(t testing.TB, db *sql.DB, statements ...string) {
 	for _, s := range statements {
 		if _, err := db.Exec(s); err != nil {
 			t.Fatalf("%s: %v", s, err)
-		}
-	}
-}
-
-// await waits until a condition is met.
-func await(t testing.TB, what string, met func() bool) {
-	t.Helper()
-	for began := time.Now(); !met(); time.Sleep(10 * time.Millisecond) {
-		if time.Since(began) > timeout {
-			t.Fatalf("timed out after %s waiting until %s", timeout, what)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
@@ -47,11 +48,7 @@ func (c *chat) find(file, pattern string) string {
 // startChat starts the nodes with the command in the example's comment.
 func startChat(t *testing.T, delay string) *chat {
 	t.Helper()
-	c := &chat{T: t, binary: filepath.Join(t.TempDir(), "chat"), delay: delay}
-	build := exec.Command("go", "build", "-C", repository+"/examples/chat", "-buildvcs=false", "-o", c.binary, ".")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	c := &chat{T: t, binary: testutil.Build(t, repository+"/examples/chat", "."), delay: delay}
 
 	c.env = strings.Fields(c.find("examples/chat/main.go", `(?m)^//\t(.*) HTTP_ADDR=\S+ go run \.$`))
 	c.env = append(c.env, "XDG_RUNTIME_DIR="+t.TempDir()) // so that no other chat on this machine is found

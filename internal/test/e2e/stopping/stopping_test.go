@@ -216,13 +216,10 @@ func (n *node) awaitServing() {
 	if err := n.Receive(&joined); err != nil || joined != "<nil>" {
 		n.t.Fatalf("%s hasn't joined: %s, %v:\n%s", n.Addr, joined, err, n.log.String())
 	}
-	for deadline := time.Now().Add(patience); ; time.Sleep(10 * time.Millisecond) {
-		if _, err := n.visit("first"); err == nil {
-			return
-		} else if time.Now().After(deadline) {
-			n.t.Fatal(err)
-		}
-	}
+	testutil.Eventually(n.t, patience, func() error {
+		_, err := n.visit("first")
+		return err
+	})
 }
 
 // httpClient doesn't use GET, which Go's client may repeat.

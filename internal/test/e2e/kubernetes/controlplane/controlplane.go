@@ -88,7 +88,7 @@ func Start(tb testing.TB, h *hosts.Host) *Plane {
 		tb.Fatalf("%s is not set to the directory of etcd, kube-apiserver and kube-controller-manager: "+
 			".ci/kubernetes builds them and sets it", programsVariable)
 	}
-	keys := newPKI(tb, net.IP(h.IPv4.AsSlice()))
+	keys := newPKI(net.IP(h.IPv4.AsSlice()))
 	p.CA = keys.ca
 	p.admin = p.config(rest.TLSClientConfig{CertData: keys.adminCert, KeyData: keys.adminKey}, "")
 	client, err := kubernetes.NewForConfig(p.admin)

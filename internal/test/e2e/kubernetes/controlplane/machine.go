@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -17,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -172,12 +172,9 @@ func (m *Machine) Load(name, fromDocker string) {
 func (m *Machine) LoadProgram(name, pkg string) {
 	tb := m.plane.tb
 	tb.Helper()
-	dir, temporary := tb.TempDir(), fmt.Sprintf("cluster-e2e-%d:latest", os.Getpid())
-	build := exec.CommandContext(tb.Context(), "go", "build", "-o", filepath.Join(dir, "program"), pkg)
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		tb.Fatalf("%s: %v\n%s", build, err, out)
-	}
+	dir := tb.TempDir()
+	testutil.Must(tb, os.Rename(testutil.Build(tb, ".", pkg, "CGO_ENABLED=0"), filepath.Join(dir, "program")))
+	temporary := fmt.Sprintf("cluster-e2e-%d:latest", os.Getpid())
 
 	m.run(`tar -cC "$1" program | docker import -c 'USER 65532' -c 'ENTRYPOINT ["/program"]' - "$2"`, dir, temporary)
 	m.Load(name, temporary)
