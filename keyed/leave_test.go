@@ -18,7 +18,7 @@ import (
 func TestRemovedNodeThatIsHeldBackHandsOver(t *testing.T) {
 	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
 		keys := c.keys(0, "")
-		c.expect(0, keys, 1, time.Second)
+		c.incrementTo(0, keys, 1, time.Second)
 		c.Node(1).SetReady(false)
 
 		// Like a health check, the program reacts as soon as its node is removed.
@@ -35,13 +35,13 @@ func TestRemovedNodeThatIsHeldBackHandsOver(t *testing.T) {
 		if reason := c.Node(0).Members().Self().Reason; reason != transport.Removed {
 			c.t.Errorf("the node isn't ready because it is %s; want %s", reason, transport.Removed)
 		}
-		c.expect(2, keys, 2, 5*time.Second)
+		c.incrementTo(2, keys, 2, 5*time.Second)
 	})
 }
 
 // loseThePeer gives node 0 values, and leaves it as the sole survivor of a crash.
 func (c *counters) loseThePeer() {
-	c.expect(0, c.keys(0, ""), 1, time.Second)
+	c.incrementTo(0, c.keys(0, ""), 1, time.Second)
 	c.Crash(1)
 	time.Sleep(time.Minute)
 }

@@ -78,7 +78,7 @@ func (c *counters) shutDownUnderLoad(timeout time.Duration) {
 	}
 	c.Crash(0)
 	for key, n := range <-acknowledged {
-		c.expect(1, []string{key}, n+1, time.Second)
+		c.incrementTo(1, []string{key}, n+1, time.Second)
 	}
 	time.Sleep(time.Minute)
 	c.wantNodesLost(0)
@@ -104,10 +104,10 @@ func TestShutdownWithoutTimeKeepsThePromptChangesOfASingleton(t *testing.T) {
 		keys := c.keys(1, "")
 		c.runSingleton(func() {
 			time.Sleep(300 * time.Millisecond)
-			c.expect(0, keys, 1, time.Second)
+			c.incrementTo(0, keys, 1, time.Second)
 		})
 		testutil.Must(c.t, c.Node(0).Shutdown(testutil.Within(c.t, 0)))
-		c.expect(1, keys, 2, time.Second)
+		c.incrementTo(1, keys, 2, time.Second)
 	})
 }
 
@@ -120,7 +120,7 @@ func TestNodeThatIsCutOffReportsItsLoss(t *testing.T) {
 			for _, ago := range []time.Duration{0, 25 * time.Second, 10 * time.Minute} {
 				t.Run(fmt.Sprint(name, " ", ago, " ago, FailoverDelay ", delay), func(t *testing.T) {
 					withCounters(t, 2, keyed.Options[int]{FailoverDelay: delay}, func(c *counters) {
-						c.expect(0, c.keys(0, ""), 1, noRequest)
+						c.incrementTo(0, c.keys(0, ""), 1, noRequest)
 						cutOff(c)
 						time.Sleep(ago)
 						err := c.Node(0).Shutdown(testutil.Within(c.t, 40*time.Second))
@@ -139,7 +139,7 @@ func TestLastNodeStopsWithoutAnErrorAfterAnEarlierFailure(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
-				c.expect(0, c.keys(0, ""), 1, noRequest)
+				c.incrementTo(0, c.keys(0, ""), 1, noRequest)
 				fail(c)
 				for _, n := range slices.Backward(c.Running()) {
 					testutil.Must(c.t, n.Shutdown(c.t.Context()))

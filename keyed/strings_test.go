@@ -36,7 +36,7 @@ func TestCallersMayReuseTheirKeys(t *testing.T) {
 				if len(succeeded) < callers/3 {
 					c.t.Errorf("only %d calls have succeeded; want all patient ones", len(succeeded))
 				}
-				c.expect(0, []string{"room"}, len(succeeded)+1, time.Second)
+				c.incrementTo(0, []string{"room"}, len(succeeded)+1, time.Second)
 			})
 		})
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -121,7 +122,7 @@ func (s *site) dialOwner() net.Conn {
 // fakeOwner makes a node without routes own keys.
 func fakeOwner(n *clustertest.Node, serve func(net.Conn)) {
 	hidden.Get(n.Supervisor).Tracker.AddRole(web.Role)
-	l, _ := n.Mesh().ListenService("$http/1")
+	l := testutil.MustGet(n.Mesh().ListenService("$http/1"))
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			go func() {

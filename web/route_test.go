@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -39,24 +40,7 @@ type site struct {
 	http2 bool // for client
 
 	runs          atomic.Int64 // how often the handler has run
-	log, errorLog syncBuffer
-}
-
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.Write(p)
-}
-
-func (b *syncBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.String()
+	log, errorLog testutil.Buffer
 }
 
 // newSite serves the route of rooms, unless change sets others.
@@ -119,7 +103,7 @@ func nothing(http.ResponseWriter, *http.Request) {}
 // room returns the URL of a room that node i owns.
 func (s *site) room(i int) string {
 	for id := 0; ; id++ {
-		if owner, _ := s.Node(i).Owner(fmt.Sprint(id)); owner.Self {
+		if owner := testutil.MustGet(s.Node(i).Owner(fmt.Sprint(id))); owner.Self {
 			return fmt.Sprintf("http://example.com/rooms/%d/", id)
 		}
 	}

@@ -72,7 +72,11 @@ func (s *service) expect(path string, code int, closes bool) {
 		return
 	}
 	defer r.Body.Close()
-	if body, _ := io.ReadAll(r.Body); r.StatusCode != code || r.Close != closes {
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		s.Errorf("%s: %v", path, err)
+	}
+	if r.StatusCode != code || r.Close != closes {
 		s.Errorf("%s: %s %s, closes the connection: %t; want %d, %t", path, r.Status, body, r.Close, code, closes)
 	}
 }

@@ -91,7 +91,7 @@ func wantSameOwners(t *testing.T, all ...cluster.Members) {
 		want, err := all[0].Owner(fmt.Sprint(key))
 		testutil.Must(t, err)
 		for _, members := range all {
-			if got, _ := members.Owner(fmt.Sprint(key)); got.Node != want.Node {
+			if got := testutil.MustGet(members.Owner(fmt.Sprint(key))); got.Node != want.Node {
 				t.Fatalf("%s gives key %d to %s, want %s", members.Self().Node, key, got.Node, want.Node)
 			}
 		}
@@ -206,7 +206,7 @@ func (j *job) wantSmooth(pause time.Duration) {
 // rank returns the nodes of a clustertest cluster in the order in which they own the job.
 func rank(nodes int) (indexes []int) {
 	members := numbered(nodes)
-	owners, _ := members.Owners("job", nodes)
+	owners := testutil.MustGet(members.Owners("job", nodes))
 	for _, owner := range owners {
 		indexes = append(indexes, slices.IndexFunc(members.All(), func(m transport.Member) bool { return m.Node == owner.Node }))
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
@@ -62,7 +63,7 @@ func (r *rig) fail(n Node)    { r.failAs(n, Unreachable, 1) }
 // then.
 func (r *rig) want(after, want string) {
 	r.Helper()
-	d, _ := time.ParseDuration(after)
+	d := testutil.MustGet(time.ParseDuration(after))
 	for end := r.now.Add(d); ; {
 		a := r.planner.Step(r.now, r.Input)
 		r.Connects, r.Disconnects, r.events = nil, nil, append(r.events, a.Events...)

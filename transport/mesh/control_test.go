@@ -523,7 +523,7 @@ func checkSync(t *testing.T, seed uint64, a *control, all []*control) {
 		}
 	}
 
-	answered, _ := a.Sync(t.Context())
+	answered := testutil.MustGet(a.Sync(t.Context()))
 	records := a.Snapshot().Records
 	for c, peers := range knew {
 		for _, p := range peers {

@@ -134,8 +134,8 @@ func writeFrame(conn net.Conn, t wire.Type, payload ...[]byte) error {
 // proofFor computes a proof as SPEC.md describes it.
 func proofFor(conn *tls.Conn, secret, label string, answered []byte) []byte {
 	state := conn.ConnectionState()
-	ekm, _ := state.ExportKeyingMaterial("EXPORTER-cluster-mesh-v1", []byte("L"), 32)
-	key, _ := hkdf.Key(sha256.New, []byte(secret), nil, "cluster mesh proof v1", 32)
+	ekm := testutil.MustGet(state.ExportKeyingMaterial("EXPORTER-cluster-mesh-v1", []byte("L"), 32))
+	key := testutil.MustGet(hkdf.Key(sha256.New, []byte(secret), nil, "cluster mesh proof v1", 32))
 	mac := hmac.New(sha256.New, key)
 	mac.Write(slices.Concat([]byte(label+"L"), ekm, answered))
 	return mac.Sum(nil)

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
 	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 	"github.com/libcluster-go/cluster/internal/test/e2e/readme"
@@ -155,7 +157,8 @@ func checkVisits(t *testing.T, host *hosts.Host, nodes []*program.Program, urls 
 		if err != nil {
 			t.Fatal(err)
 		}
-		body, _ := io.ReadAll(response.Body)
+		body, err := io.ReadAll(response.Body)
+		testutil.Must(t, err)
 		_ = response.Body.Close()
 		if want := fmt.Sprintf("visit %d,", i+1); !strings.HasPrefix(string(body), want) {
 			t.Errorf("%s answers %q, want %q", url, body, want)
@@ -202,7 +205,8 @@ func TestVisitsWithstandsBadClients(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%.200v", err)
 		}
-		body, _ := io.ReadAll(response.Body)
+		body, err := io.ReadAll(response.Body)
+		testutil.Must(t, err)
 		_ = response.Body.Close()
 		if response.StatusCode != tt.code || len(body) < tt.size {
 			t.Errorf("%.40s: got %s with %d bytes; want %d", tt.url, response.Status, len(body), tt.code)

@@ -125,7 +125,10 @@ func (s *site) visit(page string) {
 	defer response.Body.Close()
 
 	var n int
-	body, _ := io.ReadAll(response.Body)
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		s.Errorf("%s: %v", page, err)
+	}
 	if _, err := fmt.Sscanf(string(body), "visit %d", &n); err != nil {
 		s.Errorf("%s: %s: %s", page, response.Status, body)
 	}

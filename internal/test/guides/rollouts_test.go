@@ -86,7 +86,7 @@ func (d *deployment) visit(p *pod, want string) {
 	for room := range 20 {
 		response, err := client.Get(fmt.Sprintf("http://%s/rooms/%d/", p.host.IP(), room))
 		testutil.Must(d.T, err)
-		got, _ := io.ReadAll(response.Body)
+		got := testutil.MustGet(io.ReadAll(response.Body))
 		response.Body.Close()
 		if string(got) != want {
 			d.Errorf("room %d: got %q; want %q", room, got, want)

@@ -180,7 +180,8 @@ func (s *site) checkRequest() {
 	ctx, cancel := context.WithTimeout(s.Context(), patience)
 	defer cancel()
 	data := bytes.Repeat([]byte("0123456789abcdef"), dataSize/16)
-	if reply, err := s.nodes[0].Mesh().Request(ctx, s.nodes[1].Mesh().Self(), "echo", data); !bytes.Equal(reply, data) {
+	reply, err := s.nodes[0].Mesh().Request(ctx, s.nodes[1].Mesh().Self(), "echo", data)
+	if err != nil || !bytes.Equal(reply, data) {
 		s.Errorf("the reply has %d bytes, and the error is %v; want the request's %d bytes", len(reply), err, len(data))
 	}
 }
@@ -193,7 +194,7 @@ func (s *site) checkRoutes(n int) {
 		testutil.Must(s.T, err)
 		got, err := io.ReadAll(response.Body)
 		testutil.Must(s.T, errors.Join(err, response.Body.Close()))
-		if owner, _ := s.nodes[0].Owner(strconv.Itoa(key)); string(got) != string(owner.Node) {
+		if owner := testutil.MustGet(s.nodes[0].Owner(strconv.Itoa(key))); string(got) != string(owner.Node) {
 			s.Errorf("the answer for the key %d is %q; want %s", key, got, owner.Node)
 		}
 	}

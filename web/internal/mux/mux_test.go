@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 )
 
@@ -47,10 +48,10 @@ func withPair(t *testing.T, test func(*pair)) {
 	synctest.Test(t, func(t *testing.T) {
 		network := testnet.NewNetwork(t)
 		network.Delay(roundTrip / 2)
-		l, _ := network.Boot("10.0.0.1").TCP().Listen(t.Context(), "10.0.0.1:80")
+		l := testutil.MustGet(network.Boot("10.0.0.1").TCP().Listen(t.Context(), "10.0.0.1:80"))
 		defer l.Close()
-		dialled, _ := network.Boot("10.0.0.2").TCP().Dial(t.Context(), "10.0.0.1:80")
-		accepted, _ := l.Accept()
+		dialled := testutil.MustGet(network.Boot("10.0.0.2").TCP().Dial(t.Context(), "10.0.0.1:80"))
+		accepted := testutil.MustGet(l.Accept())
 
 		p := &pair{T: t, network: network, conn: countedConn{Conn: dialled}}
 		p.mux.MaxSilence, p.mux.OnSilence = 3*time.Minute, func(*Session) { t.Error("the session is silent") }

@@ -30,7 +30,8 @@ func mappedPorts(t *testing.T, subnet string) (tasks []*hosts.Host, outside []st
 
 	for i, task := range tasks {
 		machine, port := machines[i/2], 20001+i
-		vars := fmt.Sprintf("N=%d; S=%s; T=%d; PORT=%d; NS=%s\n", i/2+1, subnet, i%2+2, port, task.Shell(t, "ip netns identify 2>/dev/null"))
+		namespace := task.Shell(t, "ip netns identify 2>/dev/null")
+		vars := fmt.Sprintf("N=%d; S=%s; T=%d; PORT=%d; NS=%s\n", i/2+1, subnet, i%2+2, port, namespace)
 		net.Unplug(task)
 		machine.Shell(t, vars+`ip link add task$T type veth peer name eth0 netns $NS; ip link set task$T master nomad up
 			nft add rule ip nat in ip saddr != $S.$T tcp dport $PORT dnat to $S.$T:4370`)

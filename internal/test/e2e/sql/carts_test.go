@@ -231,7 +231,8 @@ func (s *shop) awaitItemsFromEachHost() {
 func (s *shop) check() {
 	for host := range s.nodes {
 		for cart := range carts {
-			testutil.Await(s, timeout, fmt.Sprintf("host %d shows each acknowledged item of cart %d once", host, cart), func() bool {
+			what := fmt.Sprintf("host %d shows each acknowledged item of cart %d once", host, cart)
+			testutil.Await(s, timeout, what, func() bool {
 				items, _ := s.request(host, http.MethodGet, fmt.Sprint(cart))
 				for item := range s.acknowledged[cart].Range {
 					if items[item.(string)] != 1 {

@@ -233,7 +233,10 @@ func httpClient(t *testing.T, addr string) func(string) (int, error) {
 			return 0, fmt.Errorf("%w: %w", errNoAnswer, err)
 		}
 		defer response.Body.Close()
-		body, _ := io.ReadAll(response.Body)
+		body, err := io.ReadAll(response.Body)
+		if err != nil {
+			return 0, err
+		}
 		return strconv.Atoi(string(body)) // its error quotes that of the handler
 	}
 }
