@@ -124,7 +124,7 @@ func (b *browser) handle(ctx context.Context, f frame) error {
 		return r.me.Update(status{Typing: f.Typing})
 	case f.Op == "say" && isIn, f.Op == "tell":
 		data, _ := json.Marshal(frame{Op: f.Op, To: f.To, From: b.user, Text: f.Text}) // strings can't fail
-		return b.mesh.Publish(context.WithoutCancel(ctx), f.Op+"/"+f.To, data) // even if the browser has just gone
+		return b.mesh.Publish(context.WithoutCancel(ctx), f.Op+"/"+f.To, data)
 	}
 	return fmt.Errorf("can't %s %q", f.Op, f.To)
 }

@@ -17,10 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-	exporter "go.opentelemetry.io/otel/exporters/prometheus"
-	"go.opentelemetry.io/otel/sdk/metric"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/hidden"
@@ -32,6 +28,9 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
+	"github.com/prometheus/client_golang/prometheus"
+	exporter "go.opentelemetry.io/otel/exporters/prometheus"
+	"go.opentelemetry.io/otel/sdk/metric"
 )
 
 // A world runs pods in virtual time, sends them a request each second, and records their metrics.
