@@ -7,7 +7,7 @@ help:
 	@echo 'make test      run the short tests of the public modules'
 	@echo 'make lint      run the linters, and check the documents'
 	@echo 'make fmt       format the code and its imports'
-	@echo 'make bench     compare with gRPC, NATS and others; ROWS=requests selects some rows'
+	@echo 'make bench     compare with gRPC, NATS and others; ROWS=Typed selects some rows'
 	@echo 'make ci        run what every change has to pass; needs Linux, root and Docker'
 	@echo 'make ci-full   also run the long tests, and those with large servers'
 

@@ -32,8 +32,13 @@ const (
 	joins = 3
 )
 
-// BenchmarkCluster starts one process per node. It measures how they form a cluster, what an idle node
-// costs, and what each node pays when another one joins.
+// BenchmarkCluster starts one process per node. It measures how they form a cluster, what an idle node costs, and what
+// each node pays when another one joins. All start at once, and have formed when each is linked with all others and
+// sees them ready.
+//
+// The alternative is the same supervisor on transport/memberlist, which has memberlist's settings for a LAN, with
+// encryption and without compression. The idle period ends before memberlist's first periodic exchange of complete
+// lists. Resident memory includes the runtime and the garbage, but not the kernel's socket buffers.
 func BenchmarkCluster(b *testing.B) {
 	for _, name := range []string{"mesh", "memberlist"} {
 		b.Run("system="+name, func(b *testing.B) {

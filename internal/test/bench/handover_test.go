@@ -27,6 +27,9 @@ func scaled(values int) int {
 }
 
 // BenchmarkValuesMove measures the CPU time of three nodes while one of them gives all its values to the others.
+//
+// The alternative is resharding on three servers of Redis Cluster, with TLS and without replicas or persistence. It
+// moves 1,000 keys at a time, and hash tags keep the keys in 100 slots, because each slot costs time.
 func BenchmarkValuesMove(b *testing.B) {
 	values := scaled(100_000)
 	move := func(b *testing.B, size int) {
@@ -35,13 +38,12 @@ func BenchmarkValuesMove(b *testing.B) {
 		before := cpuOf(b, c.pids)
 		c.ask(0, "drain")
 		b.ReportMetric(float64((cpuOf(b, c.pids)-before).Microseconds())/float64(values), "cpu-µs")
+		b.ReportMetric(c.bytesPerValue, "B/value")
 		c.wantArrived(values)
 	}
 
 	b.Run("counter/system=mesh", func(b *testing.B) { move(b, 0) })
-	b.Run("counter/system=Redis", func(b *testing.B) { reshard(b, values, scaled(5461), 1) }) // a third of all slots
-	b.Run("counter/system=tagged-Redis", func(b *testing.B) { reshard(b, values, 100, 1000) })
-	b.Run("counter/system=tuned-Redis", func(b *testing.B) { reshard(b, values, 100, 1000, "--cluster-pipeline", "1000") })
+	b.Run("counter/system=Redis", func(b *testing.B) { reshard(b, values) })
 	b.Run("1kB/system=mesh", func(b *testing.B) { move(b, 1000) })
 }
 
@@ -155,8 +157,9 @@ func (c *holders) wantArrived(values int) {
 
 // reshard moves the lowest slots of one Redis server to two others. They have all its values, in groups that share a
 // hash tag. The CPU time of redis-cli is reported separately.
-func reshard(b *testing.B, values, slots, groupSize int, flags ...string) {
+func reshard(b *testing.B, values int) {
 	b.Helper()
+	const slots, groupSize = 100, 1000
 	ctx := b.Context()
 	servers, pids := startRedisCluster(b)
 	first := servers[0].Options().Addr
@@ -165,10 +168,10 @@ func reshard(b *testing.B, values, slots, groupSize int, flags ...string) {
 	var cli time.Duration
 	before := cpuOf(b, pids)
 	for i, half := range []int{slots / 2, slots - slots/2} {
-		cli += redisCLI(b, append([]string{
-			"reshard", first, "--cluster-slots", strconv.Itoa(half),
+		cli += redisCLI(b, []string{
+			"reshard", first, "--cluster-pipeline", "1000", "--cluster-slots", strconv.Itoa(half),
 			"--cluster-from", servers[0].ClusterMyID(ctx).Val(), "--cluster-to", servers[1+i].ClusterMyID(ctx).Val(),
-		}, flags...))
+		})
 	}
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(float64((cpuOf(b, pids)-before).Microseconds())/float64(values), "cpu-µs")
@@ -183,12 +186,13 @@ func startRedisCluster(b *testing.B) (servers []*redis.Client, pids []int) {
 	b.Helper()
 	addrs, err := child.FreeAddrs(6)
 	must(b, err)
+	pemFile := writeCertificate(b)
 	for i, addr := range addrs[:3] {
 		_, busPort, _ := strings.Cut(addrs[3+i], ":")
 		// By default, the emptied server would become a replica, and copy values back.
-		pids = append(pids, startRedis(b, addr,
+		pids = append(pids, startRedis(b, addr, pemFile, "--tls-cluster", "yes", "--tls-ca-cert-file", pemFile,
 			"--cluster-enabled", "yes", "--cluster-port", busPort, "--cluster-allow-replica-migration", "no"))
-		server := redis.NewClient(&redis.Options{Addr: addr})
+		server := redis.NewClient(&redis.Options{Addr: addr, TLSConfig: clientTLS()})
 		b.Cleanup(func() { server.Close() })
 		servers = append(servers, server)
 	}
@@ -235,7 +239,8 @@ func redisCLI(b *testing.B, args []string) time.Duration {
 	b.Helper()
 	ctx, cancel := context.WithTimeout(b.Context(), timeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "redis-cli", append([]string{"--cluster-yes", "--cluster"}, args...)...)
+	cmd := exec.CommandContext(ctx, "redis-cli", "--tls", "--insecure", "--cluster-yes", "--cluster")
+	cmd.Args = append(cmd.Args, args...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		b.Fatalf("%s: %v\n%s", cmd, err, out[max(0, len(out)-1000):])
 	}

@@ -17,23 +17,21 @@ import (
 const ownNamespace = "BENCH_OWN_NAMESPACE"
 
 // BenchmarkHeal drops all packets between three processes for two minutes. It reports the time from the repair until
-// all links are back.
+// all links are back. That is mostly a random wait for the next dial, so a ratio with another system would mean little.
 func BenchmarkHeal(b *testing.B) {
-	for _, name := range []string{"mesh", "memberlist"} {
-		b.Run("system="+name, func(b *testing.B) {
-			if os.Getenv(ownNamespace) == "" {
-				setup := "ip link set lo up; export " + ownNamespace + "=1"
-				inNamespace(b, setup, "heal-s", "-test.bench=^BenchmarkHeal$/"+name, fmt.Sprint("-outage=", *cutTime))
-				return
-			}
-			for b.Loop() {
-				b.ReportMetric(measureHealing(b, name).Seconds(), "heal-s")
-			}
-		})
-	}
+	b.Run("system=mesh", func(b *testing.B) {
+		if os.Getenv(ownNamespace) == "" {
+			setup := "ip link set lo up; export " + ownNamespace + "=1"
+			inNamespace(b, setup, "heal-s", "-test.bench=^BenchmarkHeal$", fmt.Sprint("-outage=", *cutTime))
+			return
+		}
+		for b.Loop() {
+			b.ReportMetric(measureHealing(b).Seconds(), "heal-s")
+		}
+	})
 }
 
-func measureHealing(b *testing.B, transport string) time.Duration {
+func measureHealing(b *testing.B) time.Duration {
 	b.Helper()
 	const size = 3
 	hosts, err := child.FreeAddrs(size)
@@ -42,7 +40,7 @@ func measureHealing(b *testing.B, transport string) time.Duration {
 	var nodes members
 	defer func() { nodes.kill() }()
 	for _, bind := range hosts {
-		nodes = append(nodes, start(b, "node", memberConfig{Transport: transport, Bind: bind, Hosts: hosts}))
+		nodes = append(nodes, start(b, "node", memberConfig{Bind: bind, Hosts: hosts}))
 	}
 	awaitLinks(b, nodes, size-1)
 	time.Sleep(2 * time.Second) // a link that ends in its first second has a backoff of its own

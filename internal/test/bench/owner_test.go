@@ -25,14 +25,16 @@ type sharder struct {
 
 func sharders() []sharder { return []sharder{{"mesh", membersOwner}, {"ckit", ckitOwner}} }
 
-// BenchmarkOwner compares Members.Owner with a ring of grafana/ckit. Both hash the key.
+// BenchmarkOwner compares Members.Owner with a ring of grafana/ckit. Both hash a key of 12 bytes. The ring has 256
+// tokens for each node, the smaller of the two numbers that ckit recommends. Its Lookup allocates, because it can
+// return several owners.
 func BenchmarkOwner(b *testing.B) {
 	var keys [4096]string
 	for i := range keys {
 		keys[i] = key(i)
 	}
 
-	for _, size := range []int{10, 100} {
+	for _, size := range []int{10, 100, 1000} {
 		for _, s := range sharders() {
 			b.Run(fmt.Sprintf("%d-nodes/system=%s", size, s.name), func(b *testing.B) {
 				owner := s.build(nodeNames(size))
@@ -55,31 +57,27 @@ func BenchmarkBalance(b *testing.B) {
 	nodes := nodeNames(size)
 	leaving, staying := nodes[0], nodes[1:]
 
-	for _, s := range sharders() {
-		b.Run("system="+s.name, func(b *testing.B) {
-			ownerBefore, ownerAfter := s.build(nodes), s.build(staying)
+	ownerBefore, ownerAfter := membersOwner(nodes), membersOwner(staying)
 
-			owned := map[string]int{}
-			for b.Loop() {
-				clear(owned)
-				for i := range keys {
-					before, errBefore := ownerBefore(key(i))
-					after, errAfter := ownerAfter(key(i))
-					if errBefore != nil || errAfter != nil {
-						b.Fatal(errBefore, errAfter)
-					}
-					if before != leaving && after != before {
-						b.Fatalf("%s moved from %s to %s when %s left", key(i), before, after, leaving)
-					}
-					owned[before]++
-				}
+	owned := map[string]int{}
+	for b.Loop() {
+		clear(owned)
+		for i := range keys {
+			before, errBefore := ownerBefore(key(i))
+			after, errAfter := ownerAfter(key(i))
+			if errBefore != nil || errAfter != nil {
+				b.Fatal(errBefore, errAfter)
 			}
-
-			fullest := slices.Max(slices.Collect(maps.Values(owned)))
-			b.ReportMetric(0, "ns/op")
-			b.ReportMetric(float64(fullest)/(keys/size), "max/mean")
-		})
+			if before != leaving && after != before {
+				b.Fatalf("%s moved from %s to %s when %s left", key(i), before, after, leaving)
+			}
+			owned[before]++
+		}
 	}
+
+	fullest := slices.Max(slices.Collect(maps.Values(owned)))
+	b.ReportMetric(0, "ns/op")
+	b.ReportMetric(float64(fullest)/(keys/size), "max/mean")
 }
 
 func TestOwnerDoesNotAllocate(t *testing.T) {
@@ -94,7 +92,7 @@ func key(i int) string { return "user/" + strconv.Itoa(1_000_000+i) }
 func nodeNames(n int) []string {
 	var nodes []string
 	for i := range n {
-		nodes = append(nodes, fmt.Sprintf("10.0.0.%d:4370", i+1))
+		nodes = append(nodes, fmt.Sprintf("10.0.%d.%d:4370", i/250, i%250+1))
 	}
 	return nodes
 }
@@ -117,7 +115,7 @@ func ckitOwner(nodes []string) ownerFunc {
 	for _, node := range nodes {
 		peers = append(peers, peer.Peer{Name: node, State: peer.StateParticipant})
 	}
-	ring := shard.Ring(512)
+	ring := shard.Ring(256)
 	ring.SetPeers(peers)
 
 	return func(key string) (string, error) {

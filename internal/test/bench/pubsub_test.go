@@ -15,8 +15,11 @@ import (
 	"github.com/nats-io/nats.go"
 )
 
-// BenchmarkPublish publishes 64 bytes to four other processes, and counts each delivery.
-// The CPU time of NATS doesn't include its server.
+// BenchmarkPublish publishes 64 bytes to four other processes as fast as it can, and counts each delivery. A lost
+// message fails the benchmark.
+//
+// NATS has TLS, a write buffer of the mesh's size, and unlimited queues in its subscribers. Its server is a sixth
+// process on the same CPUs, so each message makes two hops. The reported CPU time doesn't include that server.
 func BenchmarkPublish(b *testing.B) {
 	const subscribers = 4
 
@@ -37,7 +40,7 @@ func BenchmarkPublish(b *testing.B) {
 
 	b.Run("system=NATS", func(b *testing.B) {
 		url := receive[string](b, start(b, "NATS server", nil))
-		conn, err := nats.Connect(url, nats.Secure(clientTLS()))
+		conn, err := nats.Connect(url, nats.Secure(clientTLS()), nats.WriteBufferSize(64<<10))
 		must(b, err)
 		defer conn.Close()
 

@@ -17,8 +17,8 @@ import (
 // downtime is how long a killed node stays away. The others fail to dial it and back off.
 const downtime = 500 * time.Millisecond
 
-// BenchmarkRestart kills one of 20 processes and starts it again. It reports the median
-// times until all others have noticed, and until all links are back.
+// BenchmarkRestart kills one of 20 processes, and starts it again at the same address. It reports the median times from
+// the kill until all others have noticed, and from the new process's call of cluster.Start until all links are back.
 func BenchmarkRestart(b *testing.B) {
 	size := 20
 	if testing.Short() {

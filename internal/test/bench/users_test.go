@@ -30,8 +30,12 @@ const (
 	userRate = 50
 )
 
-// BenchmarkUsers gives each user a topic, and publishes 200 bytes to random users at a steady rate. It reports the CPU
-// time of all processes for one publication, including that of the NATS server and of idling.
+// BenchmarkUsers gives each of 100,000 users on ten processes a topic, and publishes 200 bytes to random users at a
+// steady rate. With churn, ten users also come, and ten go, each second on each process. It reports the CPU time of all
+// processes for one publication, including that of the NATS server and of idling. A lost message fails the benchmark.
+//
+// NATS has one server with TLS, and each client has one channel for all its subscriptions. A tenth of the publications
+// are for the publisher's own process, which the mesh serves without the network.
 func BenchmarkUsers(b *testing.B) {
 	for name, churn := range map[string]int{"steady": 0, "churn": 10} {
 		for _, system := range []string{"mesh", "NATS"} {

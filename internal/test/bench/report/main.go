@@ -1,164 +1,151 @@
-// Command report runs the benchmarks in alternating rounds and prints a table of the
-// medians. Run it in internal/test/bench:
+// Command report runs the benchmarks in alternating rounds, and makes tables of the medians. Run it in
+// internal/test/bench:
 //
-//	go run ./report -update                   # rewrites README.md's table and plot
-//	go run ./report -rows requests -rounds 3  # only prints some rows
-//	go run ./report -rows requests -update    # keeps the results of the other rows
+//	go run ./report -update                # measures all rows into results.txt, and then does what -render does
+//	go run ./report -render                # writes the documents' tables and the plot from results.txt
+//	go run ./report -rows Typed -rounds 3  # only prints some rows, and leaves their values in last.out
+//
+// An update keeps its values in update.out until it has them all. If it is interrupted, the same command continues it,
+// provided that the commit and the date are still the same.
 //
 // Arguments after -- are passed to the benchmarks.
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 )
 
+const resultsFile = "results.txt"
+
 func main() {
 	pattern := flag.String("rows", "", "measure only the rows whose title matches this `regexp`")
 	rounds := flag.Int("rounds", 5, "how often to measure each row")
-	nodes := flag.Int("nodes", 100, "the size of the cluster that forms and idles")
-	update := flag.Bool("update", false, "rewrite results.txt, results.svg and the table in README.md")
+	nodes := flag.Int("nodes", publishedNodes, "the size of the cluster that forms and idles")
+	updating := flag.Bool("update", false, "measure all rows, and rewrite results.txt, the tables and the plot")
+	rendering := flag.Bool("render", false, "rewrite the tables and the plot from results.txt, without measuring")
 	flag.Parse()
 
-	if err := run(context.Background(), *pattern, *rounds, *nodes, *update); err != nil {
+	var err error
+	switch altered := *pattern != "" || *nodes != publishedNodes || flag.NArg() > 0; {
+	case *rendering:
+		err = render()
+	case *updating && (altered || *rounds < 3):
+		err = errors.New("-update needs all benchmarks as they are, and at least 3 rounds; remove the other arguments")
+	case *updating:
+		err = update(context.Background(), *rounds)
+	default:
+		err = printRows(context.Background(), *pattern, *rounds, *nodes)
+	}
+	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, pattern string, rounds, nodes int, update bool) error {
+func printRows(ctx context.Context, pattern string, rounds, nodes int) error {
 	if rounds < 1 {
 		return fmt.Errorf("-rounds is %d; want at least 1", rounds)
 	}
-	if update && flag.NArg() > 0 {
-		return errors.New("-update needs the benchmarks as they are; remove the other arguments")
+	wanted, err := regexp.Compile(pattern)
+	if err != nil {
+		return fmt.Errorf("-rows: %w", err)
 	}
-	rows, err := selectRows(pattern, nodes)
+	rows := slices.DeleteFunc(allRows(nodes), func(r row) bool { return !wanted.MatchString(r.title) })
+	if len(rows) == 0 {
+		return fmt.Errorf("-rows %q matches no row; README.md has their titles", pattern)
+	}
+
+	r := &run{names: benchmarks(rows), rounds: rounds, path: "last.out"}
+	r.flags = append([]string{fmt.Sprint("-nodes=", nodes)}, flag.Args()...)
+	if err := r.measure(ctx); err != nil {
+		return err
+	}
+	rep, err := summarize(rows, r.output)
 	if err != nil {
 		return err
 	}
 
-	output, err := measure(ctx, rows, rounds, nodes)
+	fmt.Print(rep.fullTable())
+	if len(rep.sizing) > 0 {
+		fmt.Print("\n", rep.sizingTable())
+	}
+	return nil
+}
+
+func update(ctx context.Context, rounds int) error {
+	changes, err := command(ctx, "git", "status", "--porcelain")
 	if err != nil {
 		return err
 	}
-	if update && pattern != "" {
-		earlier, err := os.ReadFile("results.txt")
+	if changes != "" {
+		return fmt.Errorf("the tables name a commit, so commit these changes first:\n%s", changes)
+	}
+	warnIfBusy()
+
+	r := &run{names: benchmarks(allRows(publishedNodes)), rounds: rounds, path: "update.out", resume: true, retries: 2}
+	r.flags = []string{fmt.Sprint("-nodes=", publishedNodes)}
+	if err := r.measure(ctx); err != nil {
+		return err
+	}
+	if err := os.Rename(r.path, resultsFile); err != nil {
+		return err
+	}
+	return render()
+}
+
+func render() error {
+	output, err := os.ReadFile(resultsFile)
+	if err != nil {
+		return err
+	}
+	rep, err := summarize(allRows(publishedNodes), output)
+	if err != nil {
+		return err
+	}
+
+	fmt.Print(rep.fullTable())
+	for _, s := range rep.sections() {
+		before, _, after, err := s.read()
 		if err != nil {
 			return err
 		}
-		output = append(without(earlier, benchmarks(rows)), output...)
-		rows = allRows(nodes)
-	}
-	results, err := summarize(rows, output)
-	if err != nil {
-		return err
-	}
-
-	text := table(results, rounds)
-	fmt.Print(text)
-	if !update {
-		return nil
-	}
-	return errors.Join(
-		os.WriteFile("results.txt", output, 0o644),
-		replaceTable("README.md", text),
-		savePlot("results.svg", results),
-	)
-}
-
-// without removes the lines of some benchmarks from an output.
-func without(output []byte, names []string) (rest []byte) {
-	for line := range bytes.Lines(output) {
-		if !slices.ContainsFunc(names, func(name string) bool { return bytes.HasPrefix(line, []byte("Benchmark"+name)) }) {
-			rest = append(rest, line...)
+		if err := os.WriteFile(s.path, []byte(before+s.text+after), 0o644); err != nil {
+			return err
 		}
 	}
-	return rest
+	return savePlot("results.svg", rep.comparisons)
 }
 
-func selectRows(pattern string, nodes int) ([]row, error) {
-	wanted, err := regexp.Compile(pattern)
+// A section is the generated text between two markers of a document.
+type section struct{ path, marker, text string }
+
+func (r report) sections() []section {
+	return []section{
+		{"README.md", "results", r.fullTable() + "\n![The ratios of the table](results.svg)\n"},
+		{"README.md", "sizing", r.sizingTable()},
+		{"../../../README.md", "results", r.shortTable()},
+	}
+}
+
+// read splits the document at the section's current text.
+func (s section) read() (before, current, after string, err error) {
+	content, err := os.ReadFile(s.path)
 	if err != nil {
-		return nil, fmt.Errorf("-rows: %w", err)
+		return "", "", "", err
 	}
 
-	rows := slices.DeleteFunc(allRows(nodes), func(r row) bool { return !wanted.MatchString(r.title) })
-	if len(rows) == 0 {
-		return nil, fmt.Errorf("-rows %q matches no row; README.md has their titles", pattern)
+	begin, end := "<!-- begin "+s.marker+" -->\n", "<!-- end "+s.marker+" -->\n"
+	before, rest, _ := strings.Cut(string(content), begin)
+	current, after, found := strings.Cut(rest, end)
+	if !found {
+		return "", "", "", fmt.Errorf("%s needs the lines %q and %q", s.path, begin, end)
 	}
-	return rows, nil
-}
-
-// measure runs each benchmark once per round, in a new process, and returns all output.
-func measure(ctx context.Context, rows []row, rounds, nodes int) ([]byte, error) {
-	dir, err := os.MkdirTemp("", "bench")
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = os.RemoveAll(dir) }()
-
-	binary := filepath.Join(dir, "bench.test")
-	if out, err := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-o", binary, ".").CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("building the benchmarks: %w\n%s", err, out)
-	}
-
-	var output []byte
-	names := benchmarks(rows)
-	for round := range rounds {
-		log.Printf("round %d of %d", round+1, rounds)
-		for _, name := range names {
-			lines, err := runBenchmark(ctx, binary, name, nodes)
-			if err != nil {
-				return nil, err
-			}
-			output = append(output, lines...)
-		}
-
-		slices.Reverse(names) // so that no system always runs first
-	}
-	return output, nil
-}
-
-// benchmarks returns the names of the benchmarks that the rows need, each once.
-func benchmarks(rows []row) []string {
-	var names []string
-	for _, r := range rows {
-		for _, system := range r.systems() {
-			if name := r.name(system); !slices.Contains(names, name) {
-				names = append(names, name)
-			}
-		}
-	}
-	return names
-}
-
-// runBenchmark returns the line with the benchmark's result.
-func runBenchmark(ctx context.Context, binary, name string, nodes int) ([]byte, error) {
-	exactly := "^Benchmark" + strings.ReplaceAll(name, "/", "$/^") + "$"
-	args := []string{"-test.run=^$", "-test.bench=" + exactly, "-test.benchtime=200ms", fmt.Sprint("-nodes=", nodes)}
-	args = append(args, flag.Args()...)
-
-	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Stderr = os.Stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w\n%s", name, err, out)
-	}
-
-	for line := range bytes.Lines(out) {
-		if bytes.HasPrefix(line, []byte("Benchmark")) {
-			return line, nil
-		}
-	}
-	return nil, fmt.Errorf("%s printed no result:\n%s", name, out)
+	return before + begin, current, end + after, nil
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"image/color"
 	"os"
@@ -26,7 +27,7 @@ func savePlot(path string, results []result) error {
 		if r.other == "" {
 			continue
 		}
-		if err := addBar(p, float64(len(titles)), median(r.ratios())); err != nil {
+		if err := addBar(p, float64(len(titles)), r); err != nil {
 			return fmt.Errorf("plotting %q: %w", r.title, err)
 		}
 		titles = append(titles, fmt.Sprintf("%s (%s)", r.title, r.other))
@@ -40,13 +41,13 @@ func savePlot(path string, results []result) error {
 		ticks = append(ticks, plot.Tick{Value: value, Label: fmt.Sprintf("%g×", value)})
 	}
 	p.X.Scale, p.X.Tick.Marker = plot.LogScale{}, ticks
-	p.X.Min, p.X.Max = p.X.Min/6, p.X.Max*2 // room for the labels, also in a wider font
-	p.X.Label.Text = "cluster relative to the alternative; right is better"
+	p.X.Min, p.X.Max = p.X.Min/5, p.X.Max*3 // room for the labels, also in a wider font
+	p.X.Label.Text = "cluster relative to the alternative; right is better; lines show the range"
 
 	for _, style := range []*text.Style{&p.X.Label.TextStyle, &p.X.Tick.Label, &p.Y.Tick.Label} {
 		style.Font.Variant = "Sans"
 	}
-	return saveSVG(path, p, 620, vg.Length(50+20*len(titles)))
+	return saveSVG(path, p, 700, vg.Length(50+20*len(titles)))
 }
 
 func saveSVG(path string, p *plot.Plot, width, height vg.Length) error {
@@ -64,29 +65,33 @@ func saveSVG(path string, p *plot.Plot, width, height vg.Length) error {
 	return os.WriteFile(path, portable, 0o644)
 }
 
-// addBar draws a bar from 1 to the ratio, with the ratio at its end.
-func addBar(p *plot.Plot, y, ratio float64) error {
-	end := plotter.XY{X: ratio, Y: y}
-	bar, err := plotter.NewLine(plotter.XYs{{X: 1, Y: y}, end})
-	if err != nil {
-		return err
-	}
-	label, err := plotter.NewLabels(plotter.XYLabels{XYs: plotter.XYs{end}, Labels: []string{fmt.Sprintf("%.2f×", ratio)}})
-	if err != nil {
+// addBar draws a bar from 1 to the median ratio, a line for the range, and a label beyond both.
+func addBar(p *plot.Plot, y float64, r result) error {
+	ratios := r.ratios()
+	ratio := median(ratios)
+	low, high := plotter.XY{X: slices.Min(ratios), Y: y}, plotter.XY{X: slices.Max(ratios), Y: y}
+
+	bar, barErr := plotter.NewLine(plotter.XYs{{X: 1, Y: y}, {X: ratio, Y: y}})
+	spread, spreadErr := plotter.NewLine(plotter.XYs{low, high})
+	label, labelErr := plotter.NewLabels(
+		plotter.XYLabels{XYs: plotter.XYs{high}, Labels: []string{fmt.Sprintf("%.2f×", ratio)}})
+	if err := errors.Join(barErr, spreadErr, labelErr); err != nil {
 		return err
 	}
 
 	style := &label.TextStyle[0]
 	style.Font.Variant, style.YAlign = "Sans", text.YCenter
-	bar.Width = 12
-	if ratio >= 1 {
-		bar.Color = color.RGBA{R: 0, G: 114, B: 178, A: 255}
-		label.Offset.X = 4
-	} else {
-		bar.Color = color.RGBA{R: 213, G: 94, B: 0, A: 255}
-		label.Offset.X, style.XAlign = -4, text.XRight
+	bar.Width, label.Offset.X = 12, 4
+	switch r.verdict() {
+	case win:
+		bar.Color = color.RGBA{R: 86, G: 180, B: 233, A: 255}
+	case tie:
+		bar.Color, label.Labels[0] = color.Gray{Y: 180}, tie
+	case loss:
+		bar.Color = color.RGBA{R: 230, G: 159, B: 0, A: 255}
+		label.XYs[0], label.Offset.X, style.XAlign = low, -7, text.XRight
 	}
 
-	p.Add(bar, label)
+	p.Add(bar, spread, label)
 	return nil
 }

@@ -3,69 +3,113 @@
 package main
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
 
-const output = `
-BenchmarkA/system=mesh-2 1 4321000 msgs/s 10 ns/op
-BenchmarkA/system=other-2 1 1000000 msgs/s 5 ns/op
-BenchmarkA/system=other-2 1 1000000 msgs/s 5 ns/op
-BenchmarkA/system=mesh-2 1 2000000 msgs/s 20 ns/op
-BenchmarkA/system=mesh-2 1 9000000 msgs/s 50 ns/op
-BenchmarkA/system=other-2 1 1000000 msgs/s 5 ns/op
+const output = `commit: 0123abcd
+date: 2026-01-02
+rounds: 3
+alternatives: other v1.2.3
+BenchmarkA/system=mesh-2 1 4321000 msgs/s 10 ns/op 10 B/op
+BenchmarkA/system=other-2 1 1000000 msgs/s 5 ns/op 9 B/op
+# failed: A/system=other
+BenchmarkA/system=other-2 1 1000000 msgs/s 5 ns/op 20 B/op
+BenchmarkA/system=mesh-2 1 2000000 msgs/s 20 ns/op 10 B/op
+BenchmarkA/system=mesh-2 1 9000000 msgs/s 50 ns/op 10 B/op 1 once
+BenchmarkA/system=other-2 1 1000000 msgs/s 5 ns/op 30 B/op
 `
 
-func TestTableAndPlot(t *testing.T) {
-	results, err := summarize([]row{
-		{title: "rate", benchmark: "A", metric: rate, unit: "/s", other: "other"},
-		{title: "time", benchmark: "A", metric: "ns/op", unit: " ns", other: "other"},
-		{title: "alone", benchmark: "A", metric: "ns/op", unit: " ns"},
+func TestTablesAndPlot(t *testing.T) {
+	rep, err := summarize([]row{
+		{page, "rate", "A", rate, "/s", "other"},
+		{front, "time", "A", "ns/op", " ns", "other"},
+		{page, "size", "A", "B/op", " B", "other"},
+		{sizing, "alone", "A", "ns/op", " ns", ""},
 	}, []byte(output))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	readme, err := os.ReadFile("../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(t.TempDir(), "README.md")
-	if err := os.WriteFile(path, readme, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := replaceTable(path, table(results, 3)); err != nil {
-		t.Fatal(err)
-	}
-	wantInFile(t, path, "# Performance", "## Repeat it",
-		"| rate | 4,320,000/s | other: 1,000,000/s | **4.32** (2.00 to 9.00) |",
-		"| time | 20.0 ns | other: 5.00 ns | **0.25** (0.10 to 0.50) |",
-		"| alone | 20.0 ns |  |  |")
+	wantIn(t, rep.fullTable(), "commit 0123abcd on 2026-01-02", "other v1.2.3", "were repeated: 1.",
+		"| rate | 4,320,000/s | other: 1,000,000/s | **win** 4.32 (2.00–9.00) |",
+		"| time | 20.0 ns | other: 5.00 ns | **loss** 0.25 (0.10–0.50) |",
+		"| size | 10.0 B | other: 20.0 B | **tie** 2.00 (0.90–3.00) |")
+	wantIn(t, rep.shortTable(), "0123abcd", "---|\n| time | 20.0 ns | other: 5.00 ns | **loss** 0.25 |\n\n")
+	wantIn(t, rep.sizingTable(), "0123abcd", "| alone | 20.0 ns (10.0–50.0) |")
 
-	path = filepath.Join(t.TempDir(), "plot.svg")
-	if err := savePlot(path, results); err != nil {
+	path := filepath.Join(t.TempDir(), "plot.svg")
+	if err := savePlot(path, rep.comparisons); err != nil {
 		t.Fatal(err)
 	}
-	wantInFile(t, path, "rate (other)", "4.32×", "0.25×", "sans-serif")
+	svg, _ := os.ReadFile(path)
+	wantIn(t, string(svg), "rate (other)", "4.32×", "0.25×", ">tie<", "sans-serif")
 }
 
-func TestMissingMetricIsAnError(t *testing.T) {
-	if _, err := summarize([]row{{title: "size", benchmark: "A", metric: "B/op", unit: " B", other: "other"}}, []byte(output)); err == nil {
-		t.Error("got a result for a metric that wasn't reported")
+func TestMissingRoundIsAnError(t *testing.T) {
+	for _, metric := range []string{"never", "once"} {
+		if _, err := summarize([]row{{benchmark: "A", metric: metric}}, []byte(output)); err == nil {
+			t.Errorf("got a result for a metric that was %s reported", metric)
+		}
 	}
 }
 
-func wantInFile(t *testing.T, path string, texts ...string) {
+func TestRunContinuesOnlyAtTheSameCommit(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "update.out")
+	for _, step := range []struct {
+		header, failing string
+		want            []string
+	}{
+		{"commit: 1\n", "B", []string{"A", "B", "B"}},
+		{"commit: 1\n", "", []string{"B", "B", "A"}},
+		{"commit: 2\n", "", []string{"A", "B", "B", "A"}},
+	} {
+		var got []string
+		r := &run{names: []string{"A", "B"}, rounds: 2, retries: 1, path: path, resume: true}
+		err := r.allRounds(step.header, func(name string) (string, error) {
+			got = append(got, name)
+			if name == step.failing {
+				return "", errors.New("lost a message")
+			}
+			return "Benchmark" + name + "-2 1 10 ns/op", nil
+		})
+		if !slices.Equal(got, step.want) || (err != nil) != (step.failing != "") {
+			t.Errorf("%q: ran %q, with the error %v", step, got, err)
+		}
+	}
+}
+
+// No figure may be adjusted by hand, or published without its values.
+func TestDocumentsShowTheResults(t *testing.T) {
+	t.Chdir("..")
+	var rep report
+	results, err := os.ReadFile(resultsFile)
+	measured := !errors.Is(err, fs.ErrNotExist)
+	if measured {
+		if rep, err = summarize(allRows(publishedNodes), results); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, s := range rep.sections() {
+		if !measured {
+			s.text = "Not yet measured.\n"
+		}
+		if _, got, _, err := s.read(); err != nil || got != s.text {
+			t.Errorf("%s differs from %s; run go run ./report -render. Got %v and:\n%s", s.path, resultsFile, err, got)
+		}
+	}
+}
+
+func wantIn(t *testing.T, content string, texts ...string) {
 	t.Helper()
-
-	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
 	for _, text := range texts {
-		if !strings.Contains(string(content), text) {
+		if !strings.Contains(content, text) {
 			t.Errorf("%q is missing from:\n%s", text, content)
 		}
 	}

@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math"
-	"os"
 	"regexp"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,8 +19,16 @@ type result struct {
 	ourValues, otherValues []float64
 }
 
-// summarize finds each row's values in the output of the benchmarks.
-func summarize(rows []row, output []byte) ([]result, error) {
+// A report is what the output of one run says.
+type report struct {
+	header              map[string]string
+	failures            int
+	comparisons, sizing []result
+}
+
+// summarize finds each row's values in the output of a run. It fails unless each row has all its rounds.
+func summarize(rows []row, output []byte) (report, error) {
+	rep := report{header: map[string]string{}, failures: bytes.Count(output, []byte(failureMark))}
 	type key struct{ name, metric string }
 	values := map[key][]float64{}
 	procs := regexp.MustCompile(`-\d+$`) // go test appends GOMAXPROCS to a name
@@ -31,8 +37,11 @@ func summarize(rows []row, output []byte) ([]result, error) {
 	for reader.Scan() {
 		switch record := reader.Result().(type) {
 		case *benchfmt.SyntaxError:
-			return nil, record
+			return rep, record
 		case *benchfmt.Result:
+			for _, c := range record.Config {
+				rep.header[c.Key] = string(c.Value)
+			}
 			name := procs.ReplaceAllString(record.Name.String(), "")
 			for _, v := range record.Values {
 				if v.OrigUnit != "" { // the reader has converted nanoseconds to seconds
@@ -44,16 +53,20 @@ func summarize(rows []row, output []byte) ([]result, error) {
 		}
 	}
 
-	var results []result
 	for _, r := range rows {
-		for _, system := range r.systems() {
-			if len(values[key{r.name(system), r.metric}]) == 0 {
-				return nil, fmt.Errorf("%s didn't report %s", r.name(system), r.metric)
+		for _, name := range r.names() {
+			if got, want := len(values[key{name, r.metric}]), rep.header["rounds"]; strconv.Itoa(got) != want {
+				return rep, fmt.Errorf("%s has reported %s in %d rounds; want %s", name, r.metric, got, want)
 			}
 		}
-		results = append(results, result{r, values[key{r.name(ours), r.metric}], values[key{r.name(r.other), r.metric}]})
+		res := result{r, values[key{r.name(ours), r.metric}], values[key{r.name(r.other), r.metric}]}
+		if r.place == sizing {
+			rep.sizing = append(rep.sizing, res)
+		} else {
+			rep.comparisons = append(rep.comparisons, res)
+		}
 	}
-	return results, reader.Err()
+	return rep, reader.Err()
 }
 
 // ratios returns how many times better this library was in each round. Comparing within
@@ -75,28 +88,81 @@ func median(values []float64) float64 {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// table formats the results as Markdown.
-func table(results []result, rounds int) string {
-	var b strings.Builder
-	b.WriteString("| work | cluster | alternative | ratio (range) |\n| --- | ---: | ---: | ---: |\n")
+// The verdicts of a comparison.
+const win, tie, loss = "win", "tie", "loss"
 
+// verdict calls it a tie if the range of the ratios includes 1, when it is rounded as in the table.
+func (r result) verdict() string {
+	switch ratios := r.ratios(); {
+	case math.Round(100*slices.Min(ratios)) > 100:
+		return win
+	case math.Round(100*slices.Max(ratios)) < 100:
+		return loss
+	default:
+		return tie
+	}
+}
+
+// ourCell returns this library's median. It has the range too, if that is wanted and no ratio shows it.
+func (r result) ourCell(withRange bool) string {
+	cell := number(median(r.ourValues)) + r.unit
+	if withRange && r.other == "" {
+		cell += fmt.Sprintf(" (%s–%s)", number(slices.Min(r.ourValues)), number(slices.Max(r.ourValues)))
+	}
+	return cell
+}
+
+// table formats comparisons as Markdown.
+func table(results []result, withRanges bool) string {
+	var b strings.Builder
+	b.WriteString("| work | `cluster` | alternative | ratio |\n|---|---:|---:|---|\n")
 	for _, r := range results {
 		var other, ratio string
 		if ratios := r.ratios(); len(ratios) > 0 {
 			other = r.other + ": " + number(median(r.otherValues)) + r.unit
-			ratio = fmt.Sprintf("**%.2f** (%.2f to %.2f)", median(ratios), slices.Min(ratios), slices.Max(ratios))
+			ratio = fmt.Sprintf("**%s** %.2f", r.verdict(), median(ratios))
+			if withRanges {
+				ratio += fmt.Sprintf(" (%.2f–%.2f)", slices.Min(ratios), slices.Max(ratios))
+			}
 		}
-		fmt.Fprintf(&b, "| %s | %s%s | %s | %s |\n", r.title, number(median(r.ourValues)), r.unit, other, ratio)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", r.title, r.ourCell(withRanges), other, ratio)
 	}
+	return b.String()
+}
 
-	fmt.Fprintf(&b, "\nMedians of %d rounds; %s, %s/%s, %d CPUs. A ratio above 1 means that `cluster` is better.\n",
-		rounds, runtime.Version(), runtime.GOOS, runtime.GOARCH, runtime.NumCPU())
+// fullTable returns all comparisons, and says where they come from.
+func (r report) fullTable() string {
+	h := r.header
+	text := table(r.comparisons, true) + fmt.Sprintf(
+		"\nThese are the medians and ranges of %s rounds, at commit %s on %s, with %s on %s and %s CPUs.\n",
+		h["rounds"], h["commit"], h["date"], h["go"], h["platform"], h["cpus"])
+	text += "The alternatives are " + h["alternatives"] + ".\n"
+	if r.failures > 0 {
+		text += fmt.Sprintf("Measurements that failed and were repeated: %d.\n", r.failures)
+	}
+	return text
+}
+
+// shortTable returns the comparisons for the project's README.
+func (r report) shortTable() string {
+	chosen := slices.DeleteFunc(slices.Clone(r.comparisons), func(r result) bool { return r.place != front })
+	h := r.header
+	return table(chosen, false) + fmt.Sprintf("\nWe measured commit %s on %s, with %s and %s CPUs.\n",
+		h["commit"], h["date"], h["go"], h["cpus"])
+}
+
+func (r report) sizingTable() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "| cost | at commit %s |\n|---|---:|\n", r.header["commit"])
+	for _, res := range r.sizing {
+		fmt.Fprintf(&b, "| %s | %s |\n", res.title, res.ourCell(true))
+	}
 	return b.String()
 }
 
 // number rounds to three significant digits and separates thousands.
 func number(value float64) string {
-	if value < 100 {
+	if value < 99.95 {
 		return fmt.Sprintf("%#.3g", value)
 	}
 
@@ -106,22 +172,4 @@ func number(value float64) string {
 		digits = digits[:i] + "," + digits[i:]
 	}
 	return digits
-}
-
-// replaceTable replaces the text between two markers in a file.
-func replaceTable(path, text string) error {
-	const begin, end = "<!-- begin results -->\n", "<!-- end results -->\n"
-
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	before, rest, _ := strings.Cut(string(content), begin)
-	_, after, found := strings.Cut(rest, end)
-	if !found {
-		return fmt.Errorf("%s needs the lines %q and %q", path, begin, end)
-	}
-
-	const image = "\n![The ratios of the table](results.svg)\n"
-	return os.WriteFile(path, []byte(before+begin+text+image+end+after), 0o644)
 }
