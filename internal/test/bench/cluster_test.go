@@ -19,6 +19,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/memberlist"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -60,7 +61,7 @@ func BenchmarkCluster(b *testing.B) {
 func measureCluster(b *testing.B, transport string, size int) map[string]float64 {
 	b.Helper()
 	addrs, err := child.FreeAddrs(size + joins)
-	must(b, err)
+	testutil.Must(b, err)
 
 	var all members
 	defer func() { all.kill() }()
@@ -80,7 +81,7 @@ func measureCluster(b *testing.B, transport string, size int) map[string]float64
 
 	joining := first.cost(b, func() {
 		for _, p := range all[size:] {
-			must(b, p.Signal(startSignal))
+			testutil.Must(b, p.Signal(startSignal))
 			receive[memberReport](b, p)
 			time.Sleep(*idleTime / 2)
 		}
@@ -115,7 +116,7 @@ type members []*child.Process
 func (m members) signal(tb testing.TB, s os.Signal) {
 	tb.Helper()
 	for _, p := range m {
-		must(tb, p.Signal(s))
+		testutil.Must(tb, p.Signal(s))
 	}
 }
 
@@ -156,7 +157,7 @@ func (m members) cpuTime(tb testing.TB) (sum time.Duration) {
 	for _, p := range m {
 		var t unix.Timespec
 		clock := int32(^p.PID()<<3 | 2) // what clock_getcpuclockid(3) returns
-		must(tb, unix.ClockGettime(clock, &t))
+		testutil.Must(tb, unix.ClockGettime(clock, &t))
 		sum += time.Duration(t.Nano())
 	}
 	return sum
@@ -168,11 +169,11 @@ func (m members) residentMemory(tb testing.TB) (bytes float64) {
 	tb.Helper()
 	for _, p := range m {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-		must(tb, err)
+		testutil.Must(tb, err)
 		_, rest, _ := strings.Cut(string(status), "RssAnon:")
 		var kibibytes float64
 		_, err = fmt.Sscan(rest, &kibibytes)
-		must(tb, err)
+		testutil.Must(tb, err)
 		bytes += 1024 * kibibytes
 	}
 	return bytes / float64(len(m))
@@ -182,9 +183,9 @@ func (m members) residentMemory(tb testing.TB) (bytes float64) {
 func loopbackBytes(tb testing.TB) float64 {
 	tb.Helper()
 	text, err := os.ReadFile("/sys/class/net/lo/statistics/tx_bytes")
-	must(tb, err)
+	testutil.Must(tb, err)
 	bytes, err := strconv.ParseFloat(strings.TrimSpace(string(text)), 64)
-	must(tb, err)
+	testutil.Must(tb, err)
 	return bytes
 }
 

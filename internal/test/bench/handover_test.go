@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/redis/go-redis/v9"
 )
 
@@ -113,7 +114,7 @@ func startHolders(b *testing.B, values, size int) *holders {
 	b.Helper()
 	b.ReportMetric(0, "ns/op")
 	addrs, err := child.FreeAddrs(8)
-	must(b, err)
+	testutil.Must(b, err)
 	c := &holders{b: b, mesh: addrs[:4], http: addrs[4:], size: size}
 	for range 3 {
 		c.add()
@@ -138,7 +139,7 @@ func (c *holders) add() {
 func (c *holders) ask(node int, command string) (result float64) {
 	c.b.Helper()
 	response, err := (&http.Client{Timeout: timeout}).Post("http://"+c.http[node]+"/"+command, "", nil)
-	must(c.b, err)
+	testutil.Must(c.b, err)
 	defer response.Body.Close()
 	if _, err := fmt.Fscan(response.Body, &result); err != nil {
 		c.b.Fatalf("%s on node %d: %v", command, node, err)
@@ -163,7 +164,7 @@ func reshard(b *testing.B, values int) {
 	ctx := b.Context()
 	servers, pids := startRedisCluster(b)
 	first := servers[0].Options().Addr
-	must(b, fillRedis(ctx, servers[0], values, slots, groupSize))
+	testutil.Must(b, fillRedis(ctx, servers[0], values, slots, groupSize))
 
 	var cli time.Duration
 	before := cpuOf(b, pids)
@@ -185,7 +186,7 @@ func reshard(b *testing.B, values int) {
 func startRedisCluster(b *testing.B) (servers []*redis.Client, pids []int) {
 	b.Helper()
 	addrs, err := child.FreeAddrs(6)
-	must(b, err)
+	testutil.Must(b, err)
 	pemFile := writeCertificate(b)
 	for i, addr := range addrs[:3] {
 		_, busPort, _ := strings.Cut(addrs[3+i], ":")
@@ -202,7 +203,7 @@ func startRedisCluster(b *testing.B) (servers []*redis.Client, pids []int) {
 	defer cancel()
 	for _, server := range servers {
 		for !strings.Contains(server.ClusterInfo(ctx).Val(), "cluster_state:ok") {
-			must(b, ctx.Err())
+			testutil.Must(b, ctx.Err())
 			time.Sleep(50 * time.Millisecond)
 		}
 	}

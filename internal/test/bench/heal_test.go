@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // ownNamespace is set in a process that has a network namespace to itself, and so may drop all packets.
@@ -35,7 +36,7 @@ func measureHealing(b *testing.B) time.Duration {
 	b.Helper()
 	const size = 3
 	hosts, err := child.FreeAddrs(size)
-	must(b, err)
+	testutil.Must(b, err)
 
 	var nodes members
 	defer func() { nodes.kill() }()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 // A counter counts the messages that reach a receiver's handler. An empty message marks
@@ -48,13 +49,13 @@ func (l load) measure(b *testing.B) {
 
 	// Buffers and flow control windows need some round trips to grow.
 	warmUp, err := l.run(b, *loadTime/5+10*l.roundTrip)
-	must(b, err)
+	testutil.Must(b, err)
 
 	var delivered float64
 	var cpu time.Duration
 	for b.Loop() {
 		batch, err := l.run(b, *loadTime+10*l.roundTrip)
-		must(b, err)
+		testutil.Must(b, err)
 
 		delivered += float64(batch.Messages)
 		cpu = batch.CPU - warmUp.CPU
@@ -71,8 +72,8 @@ func (l load) run(tb testing.TB, duration time.Duration) (totals, error) {
 	tb.Helper()
 
 	sent, err := l.sendFor(duration)
-	must(tb, err)
-	must(tb, l.send(nil))
+	testutil.Must(tb, err)
+	testutil.Must(tb, l.send(nil))
 
 	var sum totals
 	for _, p := range l.receivers {
@@ -121,7 +122,7 @@ func TestLostMessageFailsTheBenchmark(t *testing.T) {
 
 	l := load{send: c.send, senders: 1, size: 64, receivers: []*child.Process{server}}
 	_, err := l.run(t, time.Millisecond)
-	must(t, err)
+	testutil.Must(t, err)
 
 	dropped := false
 	l.send = func(data []byte) error {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/nats-io/nats-server/v2/server"
@@ -26,13 +27,13 @@ func BenchmarkPublish(b *testing.B) {
 	b.Run("system=mesh", func(b *testing.B) {
 		ctx := b.Context()
 		m, err := listenMesh()
-		must(b, err)
+		testutil.Must(b, err)
 		defer m.Close()
 
 		l := load{senders: 1, size: 64, send: func(data []byte) error { return m.Publish(ctx, subject, data) }}
 		for range subscribers {
 			p := start(b, "mesh subscriber", m.Self())
-			must(b, m.Connect(ctx, receive[transport.Node](b, p)))
+			testutil.Must(b, m.Connect(ctx, receive[transport.Node](b, p)))
 			l.receivers = append(l.receivers, p)
 		}
 		l.measure(b)
@@ -41,7 +42,7 @@ func BenchmarkPublish(b *testing.B) {
 	b.Run("system=NATS", func(b *testing.B) {
 		url := receive[string](b, start(b, "NATS server", nil))
 		conn, err := nats.Connect(url, nats.Secure(clientTLS()), nats.WriteBufferSize(64<<10))
-		must(b, err)
+		testutil.Must(b, err)
 		defer conn.Close()
 
 		l := load{senders: 1, size: 64, send: func(data []byte) error { return conn.Publish(subject, data) }}
@@ -81,11 +82,9 @@ func subscribeMesh(ctx context.Context, publisher transport.Node) error {
 }
 
 func serveNATS(ctx context.Context, _ struct{}) error {
-	tlsConfig, err := serverTLS()
-	if err != nil {
-		return err
-	}
-	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, TLSConfig: tlsConfig, NoSigs: true})
+	s, err := server.NewServer(&server.Options{
+		Host: "127.0.0.1", Port: server.RANDOM_PORT, TLSConfig: serverTLS(), NoSigs: true,
+	})
 	if err != nil {
 		return err
 	}

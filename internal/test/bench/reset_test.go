@@ -13,6 +13,7 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/hidden"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 )
 
@@ -28,7 +29,7 @@ func BenchmarkValuesReset(b *testing.B) {
 	c.Cluster = clustertest.Start(b, nodes, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 		var err error
 		c.counts[n.Index], err = keyed.New(n.Supervisor, "counts", keyed.Options[int64]{})
-		must(b, err)
+		testutil.Must(b, err)
 	}})
 	c.createOnEachNode()
 
@@ -67,7 +68,7 @@ func (c *resetCluster) create(node, values int) {
 		c.lastKey++
 		key := strconv.Itoa(c.lastKey)
 		if owner, _ := members.Owner(key); owner.Self {
-			must(c.b, c.counts[node].Do(c.b.Context(), key, func(n *int64) error { *n++; return nil }))
+			testutil.Must(c.b, c.counts[node].Do(c.b.Context(), key, func(n *int64) error { *n++; return nil }))
 			c.created++
 		}
 	}

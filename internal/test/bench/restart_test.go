@@ -11,6 +11,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/internal/test/inside"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
@@ -27,7 +28,7 @@ func BenchmarkRestart(b *testing.B) {
 
 	b.Run("system=mesh", func(b *testing.B) {
 		hosts, err := child.FreeAddrs(size)
-		must(b, err)
+		testutil.Must(b, err)
 
 		nodes := make([]*child.Process, size)
 		for i := range nodes {

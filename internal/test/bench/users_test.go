@@ -18,6 +18,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/nats-io/nats.go"
@@ -45,7 +46,7 @@ func BenchmarkUsers(b *testing.B) {
 				nodes, pids := startUsers(b, system, usersConfig{Count: count, Churn: churn})
 				round := func() {
 					for _, p := range nodes {
-						must(b, p.Signal(syscall.SIGUSR1))
+						testutil.Must(b, p.Signal(syscall.SIGUSR1))
 					}
 					for _, p := range nodes {
 						receive[bool](b, p)
@@ -77,7 +78,7 @@ func startUsers(b *testing.B, system string, config usersConfig) (nodes []*child
 	b.Helper()
 	var err error
 	config.Hosts, err = child.FreeAddrs(userNodes)
-	must(b, err)
+	testutil.Must(b, err)
 	if system == "NATS" {
 		server := start(b, "NATS server", nil)
 		config.NATS, pids = receive[string](b, server), []int{server.PID()}
