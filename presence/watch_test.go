@@ -4,9 +4,13 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/presence"
 )
 
@@ -40,4 +44,35 @@ func TestWatchersShareChangesButNotTheirMaps(t *testing.T) {
 			}
 		}
 	})
+}
+
+// When a node stops, all its users reconnect at once. The test counts first lists instead of time, so that a busy
+// machine can't fail it.
+func TestFirstListsOfALargeRoomDoNotStallAnother(t *testing.T) {
+	testutil.SkipUnlessLong(t)
+	const users, watchers = 20_000, 100
+	_, online := start(t, 1, 0)
+	fill(online[0], "user-", users)
+
+	var listed atomic.Int64
+	var all sync.WaitGroup
+	defer all.Wait()
+	for range watchers {
+		all.Go(func() {
+			for range online[0].Watch(t.Context(), "lobby") {
+				listed.Add(1)
+				break
+			}
+		})
+	}
+
+	var most int64
+	for ; listed.Load() < watchers; time.Sleep(time.Millisecond) {
+		before := listed.Load()
+		testutil.MustGet(online[0].Track("another room", "ada", 0))
+		most = max(most, listed.Load()-before)
+	}
+	if most > watchers/2 {
+		t.Errorf("a login in another room has waited for %d of %d first lists", most, watchers)
+	}
 }
