@@ -3,12 +3,14 @@ package presence_test
 import (
 	"fmt"
 	"iter"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/presence"
@@ -75,4 +77,23 @@ func TestFirstListsOfALargeRoomDoNotStallAnother(t *testing.T) {
 	if most > watchers/2 {
 		t.Errorf("a login in another room has waited for %d of %d first lists", most, watchers)
 	}
+}
+
+func TestIdleWatcherKeepsNoMap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, online := start(t, 1, 0)
+		fill(online[0], "user-", 1)
+		var yielded weak.Pointer[presence.Entry[int]]
+		go func() {
+			for users := range online[0].Watch(t.Context(), "lobby") {
+				yielded = weak.Make(&users["user-0"][0])
+			}
+		}()
+
+		synctest.Wait()
+		runtime.GC()
+		if yielded.Value() != nil {
+			t.Error("the first list is still in memory")
+		}
+	})
 }
