@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/web"
 )
@@ -220,5 +221,25 @@ func TestRemovedNodeEndsItsOwnRequestsAfterTheDelay(t *testing.T) {
 			t.Errorf("the request ended %s after the removal; want 5s", after)
 		}
 		<-result
+	})
+}
+
+func TestNewContextDoesNotBeginTheDelayAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, func(_ http.ResponseWriter, r *http.Request) {
+			for range 20 {
+				ctx, cancel := context.WithTimeout(r.Context(), 2*time.Second)
+				<-web.Moved(ctx)
+				moved := ctx.Err() == nil
+				if cancel(); moved {
+					return
+				}
+			}
+		}, withDelay(5*time.Second))
+		result := s.getLater("http://example.com/")
+		testutil.Must(t, s.Node(0).Drain(t.Context()))
+		if took := (<-result).took; took.Truncate(time.Second) != 5*time.Second {
+			t.Errorf("the request ended after %s; want 5s", took)
+		}
 	})
 }

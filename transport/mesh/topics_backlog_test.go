@@ -446,3 +446,24 @@ func TestPublisherThatLeavesDuringADisconnectIsAGap(t *testing.T) {
 		}
 	})
 }
+
+// The time between two calls of Publish isn't a pause of the publisher, so it counts against a dead host.
+func TestImpatientPublisherFailsOnlyOnceForADeadHost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, ps := start(t, 2, mesh.Config{})
+		record(t, ps[1], "t", nil)
+		time.Sleep(time.Second)
+		c.PowerOff(1)
+
+		failures, data := 0, make([]byte, 1<<20)
+		for range 50 {
+			if ps[0].Publish(testutil.Within(t, 10*time.Millisecond), "t", data) != nil {
+				failures++
+				time.Sleep(time.Second)
+			}
+		}
+		if failures != 1 {
+			t.Errorf("%d calls have failed; want one", failures)
+		}
+	})
+}
