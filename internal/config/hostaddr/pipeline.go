@@ -44,7 +44,7 @@ func (h host) expand(text string) (string, error) {
 		}
 
 		var result any
-		for _, c := range action.Pipe.Cmds {
+		for _, c := range sourceFirst(action.Pipe.Cmds) {
 			var err error
 			if result, err = h.run(c, result); err != nil {
 				return "", fmt.Errorf("%s: %w; %s", c, err, wantPipeline)
@@ -53,6 +53,17 @@ func (h host) expand(text string) (string, error) {
 		fmt.Fprint(&out, result)
 	}
 	return strings.TrimSpace(out.String()), nil
+}
+
+// sourceFirst rewrites `attr "name" GetAllInterfaces` as `GetAllInterfaces | attr "name"`, which means the same.
+func sourceFirst(commands []*parse.CommandNode) []*parse.CommandNode {
+	args := commands[0].Args
+	last := len(args) - 1
+	isSource := args[last].String() == "." || strings.HasPrefix(args[last].String(), "Get")
+	if last == 0 || !isSource {
+		return commands
+	}
+	return append([]*parse.CommandNode{{Args: args[last:]}, {Args: args[:last]}}, commands[1:]...)
 }
 
 // run runs one command of a pipeline. piped is the result of the previous command, or nil if there is none.

@@ -23,6 +23,8 @@ func plainTemplates() []string {
 		`{{ GetAllInterfaces | offset -2 | limit 0x2 | join "address" " " }}`,
 		`[{{ GetPublicInterfaces | include "type" "IPv6" | attr "address" }}]:7000`,
 		`{{ GetDefaultInterfaces | attr "name" }}`,
+		`{{ attr "address" GetAllInterfaces }}`,
+		`{{ include "name" "eth0" . | attr "address" }}`,
 		`{{ . | unique "name" | include "type" "IPv4" | offset 1 | math "network" "+1" | attr "address" }}`,
 		`a {{- /* comment */ -}} b {{- GetInterfaceIP "" -}} c`,
 		`{{/* comment */}}`,
