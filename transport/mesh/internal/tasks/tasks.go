@@ -75,12 +75,19 @@ func (g *Group) Call(ctx context.Context, name string, f func() error) error {
 // Wait waits until nothing is running. After the timeout, it returns the names of the user code
 // that is still running.
 func (g *Group) Wait(timeout time.Duration) (busy []string) {
-	idle := Await(context.Background(), &g.ended, timeout, func() bool {
+	isIdle := func() bool {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		busy = slices.Sorted(maps.Keys(g.running))
 		return len(busy) == 0 && g.own.Load() == 0
-	})
+	}
+
+	// The time is counted in steps, so that a pause of this process uses up only one of them.
+	const step = 100 * time.Millisecond
+	idle := isIdle()
+	for left := timeout; left > 0 && !idle; left -= step {
+		idle = Await(context.Background(), &g.ended, min(left, step), isIdle)
+	}
 	if !idle && len(busy) == 0 {
 		return []string{"a callback of Config.TLS, Config.DialContext, the listener of Config.Listen, or the mesh itself"}
 	}

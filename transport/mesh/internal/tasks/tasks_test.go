@@ -23,3 +23,20 @@ func TestWaitReturnsBusyTasks(t *testing.T) {
 		}
 	})
 }
+
+// Virtual time can't pause a process, so the test stalls Wait by holding the group's lock.
+func TestWaitDoesNotBlameATaskForAPause(t *testing.T) {
+	const timeout = time.Second
+	g := New()
+	g.GoNamed("healthy", func() {
+		time.Sleep(20 * time.Millisecond)
+		g.mu.Lock()
+		g.ended.Broadcast()
+		time.Sleep(timeout)
+		g.mu.Unlock()
+		time.Sleep(20 * time.Millisecond)
+	})
+	if busy := g.Wait(timeout); len(busy) > 0 {
+		t.Errorf("Wait blames %q", busy)
+	}
+}
