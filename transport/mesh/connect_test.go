@@ -1,0 +1,82 @@
+package mesh
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"testing"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+func TestConnectAndSend(t *testing.T) {
+	tests := []struct {
+		name   string
+		debug  string
+		change func(*Config)
+		curve  tls.CurveID // the key exchange; zero without TLS
+	}{
+		{name: "default", debug: "tlsmlkem=1", change: func(*Config) {}, curve: tls.X25519MLKEM768},
+		{name: "without ML-KEM", change: func(*Config) {}, curve: tls.X25519},
+		{name: "insecure", change: withoutTLS, curve: 0},
+	}
+
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Setenv("GODEBUG", tt.debug)
+			got := make(chan Message, 1)
+			a := listen(t, tt.change)
+			b := listen(t, func(c *Config) {
+				tt.change(c)
+				c.NodeName, c.Meta = "bob", map[string]string{"zone": "z1"}
+			})
+			HandleAll(t, b, map[string]Handler{"greet": func(_ context.Context, m Message) { got <- m }})
+			connect(t, a, b)
+			testutil.Must(t, a.Send(t.Context(), b.Self(), "greet", []byte("hello")))
+			m := <-got
+			if m.From != a.Self() || m.Subject != "greet" || string(m.Data) != "hello" {
+				t.Errorf("got %+v, want the greeting from %s", m, a.Self())
+			}
+
+			waitUntil(t, a, "the peer to be listed", func() bool { return peerCount(a) == 1 })
+			p := a.Peers()[0]
+			if p.Node != b.Self() || p.Node.Name() != "bob" || p.Meta["zone"] != "z1" ||
+				!p.link.Session.Dialled || p.Instance != b.id().String() {
+				t.Errorf("got peer %+v, want b as a dialled peer with its name, metadata and instance", p)
+			}
+			if curve := curveOf(a, b); curve != tt.curve {
+				t.Errorf("got key exchange %s, want %s", curve, tt.curve)
+			}
+		})
+	}
+}
+
+// curveOf returns the key exchange of a's link with b.
+func curveOf(a, b *control) tls.CurveID { return a.peer(b.id()).Session.State().CurveID }
+
+func is(target error) func(error) bool {
+	return func(err error) bool { return errors.Is(err, target) }
+}
+
+func refusedWith(code contract.RefusalCode) func(error) bool {
+	return func(err error) bool {
+		var re *contract.RefusedError
+		return errors.As(err, &re) && re.Code == code
+	}
+}
+
+func TestNeverLinksToItself(t *testing.T) {
+	m := listen(t, nil)
+	if err := m.Connect(t.Context(), m.Self()); !errors.Is(err, transport.ErrSelf) {
+		t.Errorf("own address: got %v, want ErrSelf", err)
+	}
+	// Behind a relay, only the handshake reveals that the address leads back to this node.
+	r := startRelay(t, m.Addr().String(), nil)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	if err := dialAt(ctx, m, r.addr()); !errors.Is(err, transport.ErrSelf) {
+		t.Errorf("through a relay: got %v, want ErrSelf", err)
+	}
+}
