@@ -248,6 +248,6 @@ func (m *Mesh) answersAt(ctx context.Context, id wire.Instance, t socket.Target)
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
-	o := observer{cfg: m.cfg, auth: m.auth, connect: m.dialer.Connect}
+	o := observer{cfg: *m.cfg, auth: m.auth, connect: m.dialer.Connect}
 	return o.observe(ctx, t).Instance == id.String()
 }

@@ -3,6 +3,7 @@ package mesh
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
@@ -375,4 +376,13 @@ func TestFloodFromTheSameAddress(t *testing.T) {
 		_ = m.Close()
 		flood.Wait()
 	})
+}
+
+func TestPrintingAMeshShowsNoSecret(t *testing.T) {
+	secret := NewSecret()
+	m := newMesh(network{}, Config{Secrets: []string{secret}, Logger: slog.Default()})
+	defer m.stop(ErrClosed)
+	if text := fmt.Sprintf("%v %+[1]v %#[1]v", m); strings.Contains(text, secret) {
+		t.Error(text)
+	}
 }

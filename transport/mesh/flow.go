@@ -25,7 +25,7 @@ const (
 )
 
 func (m *Mesh) linkOptions() *link.Options {
-	cfg := &m.cfg
+	cfg := m.cfg
 	limits := wire.Limits{MaxMessage: cfg.MaxMessage, Window: defaultWindow, MaxWindow: defaultMaxWindow, MaxRequests: cfg.MaxRequests}
 	if cfg.ReceiveQueue > 0 {
 		limits.Window, limits.MaxWindow = cfg.ReceiveQueue, cfg.ReceiveQueue

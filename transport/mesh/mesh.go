@@ -39,7 +39,7 @@ const (
 // A Mesh is this node's links with all other nodes. Supervisor.Mesh of package cluster returns it. Its methods
 // may be called from any goroutine, including from handlers.
 type Mesh struct {
-	cfg   Config
+	cfg   *Config         // a pointer, so that printing a Mesh shows no secrets
 	log   *logs.Logger    // queues lines, so it may be used under a lock
 	ctx   context.Context //nolint:containedctx // done once Close is called
 	stop  context.CancelCauseFunc
@@ -115,7 +115,7 @@ func newClosed() *Mesh {
 
 // newMesh returns a mesh without a port, a name or goroutines.
 func newMesh(network network, cfg Config) *Mesh {
-	m := &Mesh{cfg: cfg, dialer: socket.NewDialer(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
+	m := &Mesh{cfg: &cfg, dialer: socket.NewDialer(network.dial), peers: peers.NewTable(), slots: map[wire.Instance]slot{}}
 	m.holds = map[string]bool{}
 	m.reverses = map[reverseKey]chan<- reverseResult{}
 	m.ctx, m.stop = context.WithCancelCause(context.Background())

@@ -19,8 +19,10 @@ type Tracer interface {
 	Sending(ctx context.Context, op Operation) (done func(error))
 
 	// Handling is called on the handler's goroutine. It returns the handler's context, which must be
-	// derived from ctx. If the handler panics, the result is [ErrPanicked]. For a publication, it is called
-	// only for the node's first subscriber, and all subscribers get the values of that context.
+	// derived from ctx. If the handler panics, the result is [ErrPanicked].
+	//
+	// For a publication, Handling is called only for the node's first subscriber, and the result is that of the first
+	// call. All subscribers get the values of the returned context, but not its deadline.
 	Handling(ctx context.Context, op Operation) (_ context.Context, done func(error))
 }
 
