@@ -12,7 +12,8 @@ import (
 // A new node can't tell whether it is the first, or cut off, so it first dials every node that it hears of. If a peer
 // has joined, it joins too. Otherwise it would start a cluster, which takes as many nodes as the operator has asked
 // for, and no sign of a cluster that is already running (checkBootstrap). Without any peer, it also gives the others
-// time to find it (checkStartAlone). The signs are best effort; see "Joining" in docs/internals.md.
+// time to find it (checkStartAlone). The signs are best effort. For example, a node can forget a refusal after an
+// outage, and an overloaded pod that fails its probe doesn't count as a sign of a running cluster.
 
 const (
 	// namedWait is how long a node without peers waits before it starts a cluster alone, if its sources name other

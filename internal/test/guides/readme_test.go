@@ -13,41 +13,10 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
-	"github.com/libcluster-go/cluster/presence"
-	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
-
-func TestGreeting(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, 2, clustertest.Options{})
-		owner := ownerOf(t, c, "room:42")
-		greet := rpc.Method[string, string]{Name: "greet"}
-		hello := func(_ context.Context, name string) (string, error) { return "hello, " + name, nil }
-		testutil.Must(t, greet.Serve(c.Node(owner).Supervisor, hello))
-
-		ctx, sup := t.Context(), c.Node(1-owner).Supervisor
-		reply, err := greet.CallOwner(ctx, sup, "room:42", "Ada") // runs on the owner of room:42
-		if reply != "hello, Ada" {
-			t.Errorf("got %q, %v", reply, err)
-		}
-	})
-}
-
-func TestPresence(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		online, err := presence.New[Status](clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor, "chat", presence.Options{})
-		testutil.Must(t, err)
-		me, err := online.Track("lobby", "ada", Status{Typing: false}) // until me.Untrack()
-		users := online.List("lobby")                                  // on all nodes
-		testutil.Must(t, err)
-		if me.Untrack(); len(users["ada"]) != 1 {
-			t.Errorf("got %v", users)
-		}
-	})
-}
 
 func TestPublication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"github.com/libcluster-go/cluster"
 )
 
-// This file says who is in the cluster, after "Removal" and "Joining" in docs/internals.md:
+// This file says who is in the cluster, after "Removal" and "Joining" in DESIGN.md:
 //
 // A ready node is removed when one of its own sources has dropped it, that source's answer lists a
 // ready peer that it is linked with, and no node lists it. The node and that peer must have been ready

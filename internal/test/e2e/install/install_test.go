@@ -88,15 +88,13 @@ func TestCheckout(t *testing.T) {
 		t.Fatal(err)
 	}
 	parent := t.TempDir()
-	if err := os.Symlink(checkout, filepath.Join(parent, "cluster")); err != nil {
+	if err := os.Symlink(checkout, filepath.Join(parent, "any name")); err != nil {
 		t.Fatal(err)
 	}
-	dir := filepath.Join(parent, "node")
-	write(t, dir, "main.go", readme.FirstProgram(t))
 
 	u := &user{env: []string{"GOFLAGS=-trimpath -buildvcs=false", "CGO_ENABLED=0"}}
-	u.run(t, dir, "sh", "-ec", readme.Find(t, `(?s)(    go mod init .*?)\n\n`))
-	if _, err := os.Stat(filepath.Join(dir, "node")); err != nil {
+	u.run(t, parent, "sh", "-ec", "cd 'any name'\n"+readme.Find(t, readme.Commands("Import the module")))
+	if _, err := os.Stat(filepath.Join(parent, "my-node", "node")); err != nil {
 		t.Errorf("the commands built no program: %v", err)
 	}
 }
