@@ -26,6 +26,7 @@ import (
 
 const (
 	userNodes    = 10
+	otherNodes   = userNodes - 1
 	usersPerNode = 10_000
 	// userRate is how many messages each node publishes in a second.
 	userRate = 50
@@ -35,14 +36,14 @@ const (
 // steady rate. With churn, ten users also come, and ten go, each second on each process. It reports the CPU time of all
 // processes for one publication, including that of the NATS server and of idling. A lost message fails the benchmark.
 //
-// NATS has one server with TLS, and each client has one channel for all its subscriptions. A tenth of the publications
-// are for the publisher's own process, which the mesh serves without the network.
+// NATS has one server with TLS, and each client has one channel for all its subscriptions. No publication is for the
+// publisher's own process, because only the mesh would serve it without the network.
 func BenchmarkUsers(b *testing.B) {
 	for name, churn := range map[string]int{"steady": 0, "churn": 10} {
 		for _, system := range []string{"mesh", "NATS"} {
 			b.Run(name+"/system="+system, func(b *testing.B) {
-				// Each node gets the same share, so the count is a multiple of the nodes.
-				count := userNodes * max(1, int(4*loadTime.Seconds()*userRate/userNodes))
+				// Each node gets the same share, so the count is a multiple of the other nodes.
+				count := otherNodes * max(1, int(4*loadTime.Seconds()*userRate/otherNodes))
 				nodes, pids := startUsers(b, system, usersConfig{Count: count, Churn: churn})
 				round := func() {
 					for _, p := range nodes {
@@ -186,7 +187,7 @@ func serveUsers(ctx context.Context, config usersConfig) error {
 
 func userTopic(node, user int) string { return fmt.Sprintf("user.%d.%d", node, user) }
 
-// round publishes to the users of each node in turn, while other users come and go.
+// round publishes to the users of each other node in turn, while other users come and go.
 func (b bus) round(config usersConfig) error {
 	var churn sync.WaitGroup
 	var churnErr error
@@ -206,7 +207,7 @@ func (b bus) round(config usersConfig) error {
 
 	data := make([]byte, 200)
 	err := paced(config.Count, userRate, func(i int) error {
-		return b.publish(userTopic((config.Index+i)%userNodes, rand.N(usersPerNode)), data)
+		return b.publish(userTopic((config.Index+1+i%otherNodes)%userNodes, rand.N(usersPerNode)), data)
 	})
 	churn.Wait()
 	return errors.Join(err, churnErr)
