@@ -81,6 +81,8 @@ func IsLeaving(state transport.State, reason transport.Reason) bool {
 
 // A NameSet is a Bloom filter with one hash function and 256 bits. It summarizes the names of maps or singletons in a
 // fixed size, so some names share a bit. The zero value is empty.
+//
+// After a crash, an unrelated map or singleton whose name shares a bit waits for the failed node too.
 type NameSet [32]byte
 
 // With returns the set with a name added.

@@ -142,6 +142,8 @@ func (pl *Planner) checkDirections() verdict {
 }
 
 // checkSilence objects if a running cluster doesn't answer this node.
+//
+// A pod that refuses the connection isn't silent, because pods without this library do that too.
 func (pl *Planner) checkSilence() verdict {
 	var silent []Node
 	for _, s := range pl.sources {

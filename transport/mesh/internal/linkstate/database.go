@@ -175,6 +175,9 @@ func (db *Database) AddPeer(h, sent *wire.Hello, l Sender) {
 
 // RemovePeer notes that a link has ended. If it may come back, the peer is suspect, and so stays a member, for
 // RedialTimeout or until EndRedial.
+//
+// Only the two ends of a link suspect each other. A third node that knew of one end only through that link loses the
+// member immediately, and may own its keys for a moment. Singletons and values still wait there.
 func (db *Database) RemovePeer(id wire.Instance, mayReturn bool) {
 	p := db.peers[id]
 	if len(db.former) >= db.maxPeers {
