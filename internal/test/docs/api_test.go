@@ -22,8 +22,6 @@ import (
 
 var update = flag.Bool("update", false, "rewrite .ci/api.txt") //nolint:gochecknoglobals // a flag of go test
 
-const library = "github.com/libcluster-go/cluster"
-
 // An export is a name that programs can use, or a package's comment.
 type export struct {
 	pkg, name string // "mesh" and "Mesh.Send"; the name of a package's comment is empty
