@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -143,4 +144,11 @@ func TestSlowHandshakes(t *testing.T) {
 			t.Errorf("without a queue, got %v", err)
 		}
 	})
+}
+
+func TestAnAnswerWithoutAddressesDeniesTheName(t *testing.T) {
+	_, err := Targets(t.Context(), "web:1", func(context.Context, string) ([]netip.Addr, error) { return nil, nil })
+	if !IsNotFound(err) {
+		t.Errorf("got %v, want an error that says that the name doesn't exist", err)
+	}
 }
