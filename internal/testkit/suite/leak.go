@@ -20,8 +20,12 @@ func Do(group string, f func()) {
 
 // Left returns the stacks of the goroutines that were started under Do with this group, and have leaked. It gives them
 // a second to end.
-func Left(group string) string {
+func Left(group string) string { return LeftAfter(group, func() {}) }
+
+// LeftAfter is like [Left], but calls release each time before it looks for goroutines.
+func LeftAfter(group string, release func()) string {
 	for backoff := time.Millisecond; ; backoff *= 2 {
+		release()
 		left := stacks(group)
 		if left == "" || backoff > time.Second/2 {
 			return left
