@@ -44,7 +44,8 @@ func overHTTP(t testing.TB, client *http.Client, nodes []cluster.Node) (Source, 
 }
 
 func TestASharedClientIsNoLeak(t *testing.T) {
-	for name, client := range map[string]*http.Client{"default": http.DefaultClient, "own": {Transport: &http.Transport{}}} {
+	clients := map[string]*http.Client{"default": http.DefaultClient, "own": {Transport: &http.Transport{}}}
+	for name, client := range clients {
 		t.Run(name, func(t *testing.T) {
 			Test(t, Harness{Cannot: Cannot{Fail: "not needed"}, New: func(t testing.TB, nodes ...cluster.Node) Source {
 				source, _ := overHTTP(t, client, nodes)
