@@ -278,6 +278,17 @@ func (n *Net) Heal(hosts ...*Host) {
 	n.Lose(0, hosts...)
 }
 
+// HealOneWay lets all packets from some hosts to others pass again. The opposite direction stays as it is.
+func (n *Net) HealOneWay(from, to []*Host) {
+	n.tb.Helper()
+	for _, a := range from {
+		for _, b := range to {
+			delete(n.faults, direction{a.port, b.port})
+		}
+	}
+	n.applyFaults()
+}
+
 func (n *Net) set(f fault, a, b *Host) {
 	for _, d := range []direction{{a.port, b.port}, {b.port, a.port}} {
 		if f == 0 || a == b {
