@@ -17,11 +17,11 @@ func TestOwnPauseDoesNotCountAgainstARecipient(t *testing.T) {
 			recipients: []*recipient{{link: new(link.Link), behind: maxBacklog}},
 		}
 		began := time.Now()
-		h.dropSlow(began)
+		h.dropSlowLocked(began)
 
 		var waited time.Duration // after the pause
 		for wait := time.Duration(1); wait > 0 && waited < time.Minute; waited += wait {
-			wait = h.dropSlow(began.Add(pause + waited))
+			wait = h.dropSlowLocked(began.Add(pause + waited))
 		}
 		if waited < 450*time.Millisecond || waited > 500*time.Millisecond {
 			t.Errorf("after a pause of %s, a stuck recipient got %s; want 450 to 500 ms", pause, waited)
