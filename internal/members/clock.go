@@ -2,13 +2,13 @@ package members
 
 import "time"
 
-// A clock holds the time of one iteration (step) of the tracker's loop, and collects when the next is needed.
+// A clock holds the time of one iteration (step) of the manager's loop, and collects when the next is needed.
 type clock struct {
 	now  time.Time
-	next time.Time // when the tracker's loop must run again; zero means when something happens
+	next time.Time // when the manager's loop must run again; zero means when something happens
 }
 
-// requeueIfFuture reports whether a time is in the future. If so, it makes the tracker's loop run again then.
+// requeueIfFuture reports whether a time is in the future. If so, it makes the manager's loop run again then.
 func (c *clock) requeueIfFuture(at time.Time) bool {
 	if !at.After(c.now) {
 		return false
