@@ -1,0 +1,51 @@
+package supervise
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/libcluster-go/cluster/internal/async/calls"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/status"
+)
+
+// A quietTransport reports no changes of its links, so a stop always learns of them before the reconciler does.
+type quietTransport struct {
+	contract.Transport
+
+	links []contract.Link
+}
+
+func (*quietTransport) Monitor(ctx context.Context, _ func()) { <-ctx.Done() }
+
+func (q *quietTransport) Snapshot() contract.Snapshot {
+	return contract.Snapshot{Self: "10.0.0.1:4370", Links: q.links}
+}
+
+func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		quiet := &quietTransport{links: []contract.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
+		var goroutines calls.Calls
+		var got []detail.Kind
+		g := NewGroup(Config{
+			Transport: quiet, DialUntilClose: true, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
+			Publish:       func(e detail.Event) { got = append(got, e.Kind) },
+			SetSelfStatus: func(plan.SelfStatus) {},
+		})
+		g.Start(t.Context())
+		synctest.Wait()
+
+		quiet.links = nil
+		g.Close()
+		goroutines.Wait()
+
+		if want := []detail.Kind{detail.NodeConnected, detail.NodeDisconnected}; !slices.Equal(got, want) {
+			t.Errorf("the events are %v, want %v", got, want)
+		}
+	})
+}
