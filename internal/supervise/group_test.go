@@ -21,7 +21,10 @@ type quietTransport struct {
 	links []contract.Link
 }
 
-func (*quietTransport) Monitor(ctx context.Context, _ func()) { <-ctx.Done() }
+func (*quietTransport) Monitor(ctx context.Context, changed func()) {
+	changed()
+	<-ctx.Done()
+}
 
 func (q *quietTransport) Snapshot() contract.Snapshot {
 	return contract.Snapshot{Self: "10.0.0.1:4370", Links: q.links}
@@ -35,7 +38,7 @@ func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 		g := NewGroup(Config{
 			Transport: quiet, DialUntilClose: true, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
 			Publish:       func(e detail.Event) { got = append(got, e.Kind) },
-			SetSelfStatus: func(plan.SelfStatus) {},
+			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		g.Start(t.Context())
 		synctest.Wait()
@@ -46,6 +49,9 @@ func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 
 		if want := []detail.Kind{detail.NodeConnected, detail.NodeDisconnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
+		}
+		if missing := g.NotConverged(); slices.Contains(missing, "the links have just changed") {
+			t.Errorf("got %q after the last step; want no pending change", missing)
 		}
 	})
 }
