@@ -70,6 +70,14 @@ func canDial(from, to *machine) bool {
 	return from == to || !from.firewall.Outbound && !to.firewall.Inbound
 }
 
+// isRefused reports whether a firewall answers one machine's dials of another with an error.
+func isRefused(from, to *machine) bool {
+	if from.firewall.Outbound {
+		return from.firewall.Answer != nil
+	}
+	return to.firewall.Inbound && to.firewall.Answer != nil
+}
+
 func (w *world) heal() {
 	if w.cutCount() == 0 && !slices.ContainsFunc(w.machines, (*machine).isClosed) {
 		return
