@@ -150,6 +150,70 @@ func TestStalledHandshake(t *testing.T) {
 	}
 }
 
+// An outage holds up the decider's welcome, and a message behind it. The decider gives up that link, and makes another.
+func TestLateWelcomeYieldsToANewerLink(t *testing.T) {
+	for _, newerEnds := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			_, a, b, _, _ := pairWithAlias(t, false)
+			got := make(chan string, 2)
+			HandleAll(t, a, map[string]Handler{"s": func(_ context.Context, m Message) { got <- string(m.Data) }})
+			readWelcomeLate(a, 4*time.Second)
+			go func() { _ = dialAt(testutil.Within(t, time.Second), a, b.Self().Addr()) }()
+			time.Sleep(time.Second)
+			testutil.Must(t, b.Send(t.Context(), a.Self(), "s", []byte("old")))
+			synctest.Wait()
+			breakLinks(b)
+			synctest.Wait()
+
+			testutil.Must(t, b.Connect(t.Context(), a.Self()))
+			testutil.Must(t, b.Send(t.Context(), a.Self(), "s", []byte("new")))
+			time.Sleep(time.Second)
+			newer := a.peer(b.id())
+			if newerEnds {
+				breakLinks(b)
+			}
+			time.Sleep(time.Minute)
+
+			if first := <-got; first != "new" || len(got) > 0 {
+				t.Errorf("newerEnds=%t: got %q and %d more; want only the new message", newerEnds, first, len(got))
+			}
+			if !newerEnds && a.peer(b.id()) != newer {
+				t.Error("the late welcome has ended the newer link")
+			}
+		})
+	}
+}
+
+func TestLateWelcomeYieldsToARestartedNode(t *testing.T) {
+	for _, aDecides := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			net, a, b, _, _ := pairWithAlias(t, aDecides)
+			readWelcomeLate(a, 4*time.Second)
+			go func() { _ = dialAt(testutil.Within(t, time.Second), a, b.Self().Addr()) }()
+			time.Sleep(time.Second)
+			breakLinks(b)
+			_ = b.Close()
+
+			restarted := net.listen(t, 3, func(c *Config) { c.Advertise = b.Self().Addr() })
+			testutil.Must(t, restarted.Connect(t.Context(), a.Self()))
+			wantFirstLink(t, a, restarted)
+		})
+	}
+}
+
+// The decider's hello is held up until another handshake has taken its slot.
+func TestLateHelloYieldsToANewerLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, _, _ := pairWithAlias(t, true)
+		beforeSending(a, wire.TypeHello, func() { time.Sleep(4 * time.Second) })
+		go func() { _ = a.Connect(t.Context(), b.Self()) }()
+		time.Sleep(2 * time.Second)
+
+		testutil.Must(t, b.Connect(t.Context(), a.Self()))
+		wantFirstLink(t, a, b)
+	})
+}
+
 // A node that advertises an unreachable address can still link by dialling.
 func TestOnlyOneSideCanDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
