@@ -214,6 +214,23 @@ func TestLateHelloYieldsToANewerLink(t *testing.T) {
 	})
 }
 
+// The decider's own handshake loses its slot after b has accepted it. If b held on to that link, both would be lost.
+func TestWelcomeReplacesALinkThatNeverWorked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, a, b, _, _ := pairWithAlias(t, true)
+		readWelcomeLate(a, 4*time.Second)
+		beforeSending(b, wire.TypeHello, func() { time.Sleep(3 * time.Second) })
+		go func() { _ = b.Connect(t.Context(), a.Self()) }()
+		time.Sleep(time.Second)
+		go func() { _ = a.Connect(t.Context(), b.Self()) }()
+		time.Sleep(time.Minute)
+
+		if s := a.Snapshot(); len(s.Links) != 1 || len(s.Ended) != 0 {
+			t.Errorf("the decider has the links %v, and %v have ended; want one link, and none ended", s.Links, s.Ended)
+		}
+	})
+}
+
 // A node that advertises an unreachable address can still link by dialling.
 func TestOnlyOneSideCanDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
