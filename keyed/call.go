@@ -70,7 +70,9 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
 		if c.purpose != forEach && errors.Is(err, ErrUnavailable) {
 			m.counts.Unavailable++
 		}
-		m.releaseCallLock(c.key)
+		if ctx.Err() == nil || !m.adoptFetch(c.key) {
+			m.releaseCallLock(c.key)
+		}
 		return err
 	}
 	m.inUse[c.key] = keyLock{stuckAt: m.now() + stuckTimeout, waiting: m.inUse[c.key].waiting}

@@ -87,6 +87,7 @@ func (d *Directory) answerWant(sender *RemoteMember, want Item, e *Entry) Item {
 		return Item{Err: want.Err}
 	}
 	if c := d.claims[want.Key]; c != nil {
+		c.contested = true
 		oursIsEarlier := c.time < want.Time || c.time == want.Time && d.self.Instance < sender.Instance
 		if oursIsEarlier || c.won {
 			return Item{Err: errClaimed}
