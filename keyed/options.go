@@ -38,6 +38,13 @@ type Options[V any] struct {
 	// to twice a node's usual share.
 	MaxValues int
 
+	// MaxQueries keeps a map useful while its database is overloaded. Set it to twice the size of this node's pool of
+	// connections. While that many calls of Load, Save and Delete are running on this node, Do waits before it calls
+	// its function, and so does a View that needs Load. A call that has waited for nine tenths of its timeout fails
+	// with [ErrUnavailable]. Calls that have begun aren't held back, so more queries may run for a moment. MaxQueries
+	// needs Save. Zero means no limit. Negative values are rejected.
+	MaxQueries int
+
 	// FailoverDelay is how long a node that has failed may take to return, before its values start from zero. Calls for
 	// keys that may be on that node wait during the first 3 seconds. After that, they fail immediately with
 	// [ErrUnavailable]. If the node restarts at the same address, the delay ends early.
@@ -87,6 +94,8 @@ func (o Options[V]) validate() error {
 		return fmt.Errorf("Options.IdleTimeout is %s; want zero or more", o.IdleTimeout)
 	case o.MaxValues < 0:
 		return fmt.Errorf("Options.MaxValues is %d; want zero or more", o.MaxValues)
+	case o.MaxQueries < 0, o.MaxQueries > 0 && o.Save == nil:
+		return fmt.Errorf("Options.MaxQueries is %d; want zero, or more if Options.Save is set", o.MaxQueries)
 	case o.MaxAge < 0:
 		return fmt.Errorf("Options.MaxAge is %s; want zero or more", o.MaxAge)
 	case o.FailoverDelay > contract.TombstoneTTL:
