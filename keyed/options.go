@@ -84,7 +84,7 @@ type Options[V any] struct {
 	// MaxAge limits how long this map can overlook a change that another program makes in the database. If a value's
 	// Load began more than MaxAge before a call, the call loads the value again, even if the value was saved in
 	// between. Once the database has been down for MaxAge, all calls fail. MaxAge needs Load. Zero means a minute.
-	// Negative values are rejected.
+	// Negative values are rejected. To spread the queries, a value expires up to a tenth earlier.
 	MaxAge time.Duration
 }
 
