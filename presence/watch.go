@@ -3,8 +3,6 @@ package presence
 import (
 	"context"
 	"iter"
-	"maps"
-	"slices"
 	"strings"
 	"sync"
 )
@@ -70,9 +68,10 @@ func (w *watcher[V]) readAll() map[string][]Entry[V] {
 
 	t := w.tracker
 	t.mu.Lock()
-	defer t.mu.Unlock()
 	w.unread = w.all.acquire()
-	return t.rooms.list(w.room, maps.Keys(t.rooms.users[w.room]))
+	users := t.rooms.snapshot(w.room)
+	t.mu.Unlock()
+	return list(users)
 }
 
 // readChanges returns the users that have changed since the watcher's last read.
@@ -80,7 +79,10 @@ func (w *watcher[V]) readChanges() map[string][]Entry[V] {
 	t, set := w.tracker, w.unread
 	t.mu.Lock()
 	if set.list == nil {
-		set.list = t.rooms.list(w.room, maps.Keys(set.changed))
+		set.list = make([]userRecords[V], 0, len(set.changed))
+		for user := range set.changed {
+			set.list = append(set.list, userRecords[V]{user, t.rooms.users[w.room][user]})
+		}
 	}
 	shared := set.list
 	w.all.release(set)
@@ -89,11 +91,7 @@ func (w *watcher[V]) readChanges() map[string][]Entry[V] {
 
 	set.copying.Lock()
 	defer set.copying.Unlock()
-	own := make(map[string][]Entry[V], len(shared))
-	for user, entries := range shared {
-		own[user] = slices.Clone(entries)
-	}
-	return own
+	return list(shared)
 }
 
 func (w *watcher[V]) close() {
@@ -124,9 +122,9 @@ type changeSet[V any] struct {
 	copying sync.Mutex    // lets one watcher at a time copy the list, or thousands of them would occupy all CPUs
 
 	// The tracker's mu guards the rest.
-	readers int                   // how many watchers share the set
-	changed map[string]bool       // the users that have changed, and whether each was listed at the last read
-	list    map[string][]Entry[V] // caches the entries of the changed users; it is replaced, but never modified
+	readers int              // how many watchers share the set
+	changed map[string]bool  // the users that have changed, and whether each was listed at the last read
+	list    []userRecords[V] // caches the records of the changed users; it is replaced, but never modified
 }
 
 // acquire returns the set that collects the room's changes from now on.
