@@ -99,3 +99,16 @@ func TestAbandonedFetchesAreBounded(t *testing.T) {
 		}
 	})
 }
+
+// If each call waited for an abandoned fetch and then began its own, it would abandon that one too.
+func TestAbandonedFetchServesTheNextCall(t *testing.T) {
+	for _, options := range []keyed.Options[int]{{}, new(database).options(0)} {
+		withCounters(t, 2, options, func(c *counters) {
+			call := c.incrementer(0, c.keys(1, "")[0], 0)
+			time.Sleep(time.Second)
+			c.Delay(400 * time.Millisecond)
+			_ = call(testutil.Within(c.t, time.Millisecond))
+			testutil.Must(c.t, call(testutil.Within(c.t, 1200*time.Millisecond)))
+		})
+	}
+}
