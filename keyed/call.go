@@ -38,6 +38,7 @@ type call[V any] struct {
 	// failure, and so may share its result.
 	number uint64
 	began  time.Duration // when the call began, by the map's clock; set only in a map with Save
+	turn   *turn         // its wait for the call lock
 	value  *V
 	entry  *protocol.Entry // where this node stores the value; nil while the value is new
 }
@@ -45,7 +46,7 @@ type call[V any] struct {
 // acquire finds a call's value, on this node, on another or in the database, and locks its key against other calls and
 // peers. Unless it fails, the caller calls release.
 // May release m.mu.
-func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
+func (m *Map[V]) acquire(ctx context.Context, c *call[V]) (err error) {
 	if err := protocol.CheckKey(c.key); err != nil {
 		return err
 	}
@@ -58,11 +59,11 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
 	if m.isCache() { // other maps needn't pay for the clock
 		c.began = m.now()
 	}
-	if err := m.lock(ctx, m.callLocks, c.key); err != nil {
+	if c.turn, err = m.lock(ctx, m.callLocks, c.key); err != nil {
 		return fmt.Errorf("waiting for an earlier call for the same key: %w", err)
 	}
 
-	err := m.acquireLocal(ctx, c)
+	err = m.acquireLocal(ctx, c)
 	if err == nil && c.value == nil {
 		err = m.acquireByClaim(ctx, c)
 	}
@@ -70,6 +71,7 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
 		if c.purpose != forEach && errors.Is(err, ErrUnavailable) {
 			m.counts.Unavailable++
 		}
+		c.turn.end(ctx)
 		if ctx.Err() == nil || !m.adoptFetch(c.key) {
 			m.releaseCallLock(c.key)
 		}
@@ -79,7 +81,8 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
 	return nil
 }
 
-func (m *Map[V]) release(c *call[V]) {
+func (m *Map[V]) release(ctx context.Context, c *call[V]) {
+	c.turn.end(ctx)
 	switch {
 	case c.entry == nil:
 		m.creating--
@@ -120,7 +123,7 @@ func (m *Map[V]) giveUp(key string) {
 // acquireLocal sets the call's value and locks inUse, if the value is usable on this node.
 // May release m.mu.
 func (m *Map[V]) acquireLocal(ctx context.Context, c *call[V]) error {
-	if err := m.lock(ctx, m.inUse, c.key); err != nil {
+	if _, err := m.lock(ctx, m.inUse, c.key); err != nil {
 		return err
 	}
 
@@ -165,7 +168,7 @@ func (m *Map[V]) acquireByClaim(ctx context.Context, c *call[V]) (err error) {
 		return ErrNotFound
 	}
 
-	if err := m.lock(ctx, m.inUse, c.key); err != nil {
+	if _, err := m.lock(ctx, m.inUse, c.key); err != nil {
 		return err
 	}
 	switch {
@@ -307,7 +310,7 @@ func (m *Map[V]) visit(ctx context.Context, key string, f func(string, *V) error
 	case err != nil:
 		return m.wrap(err)
 	}
-	defer m.release(&c)
+	defer m.release(ctx, &c)
 
 	return m.apply(ctx, &c, func(v *V) error { return f(key, v) })
 }

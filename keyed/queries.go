@@ -1,7 +1,6 @@
 package keyed
 
 import (
-	"container/list"
 	"context"
 	"fmt"
 	"log/slog"
@@ -11,27 +10,8 @@ import (
 // Save outlives its caller, so a queue in the database's pool would fill with writes that nobody waits for. With
 // MaxQueries, calls queue here instead, where they can still give up. They hold no key meanwhile, so cached reads pass.
 // Only running queries count, so a slow function, a busy key or a silent peer takes no room.
-//
-// The oldest call goes first, until several of those in a row have run out of time. Then the newest go first for a
-// moment (adaptive LIFO). Nobody starves, because only the oldest can cause that.
 
-const (
-	maxLate        = 4 // so that a few impatient callers reorder nothing
-	refillInterval = 25 * time.Millisecond
-)
-
-type queue struct {
-	turns     list.List // of *turn, the oldest first
-	late      int       // how many of the oldest calls in a row have run out of time
-	lifoUntil time.Duration
-	refilling bool
-}
-
-type turn struct {
-	granted   chan struct{}
-	began     time.Duration
-	wasOldest bool // when it left the queue
-}
+const refillInterval = 25 * time.Millisecond
 
 func (m *Map[V]) room() int { return m.options.MaxQueries - int(m.queries.Load()) }
 
@@ -48,12 +28,11 @@ func (m *Map[V]) needsTurn(c *call[V]) bool {
 // awaitTurn waits until the database has room for a call. Unless it fails, the caller calls endTurn at its end.
 // May release m.mu.
 func (m *Map[V]) awaitTurn(ctx context.Context, c *call[V]) (*turn, error) {
-	q, t := &m.queue, &turn{began: c.began}
-	if m.room() > min(q.turns.Len(), m.options.MaxQueries/2) { // overtake only to use an idle connection
-		return t, nil
+	if m.room() > min(m.queue.len(), m.options.MaxQueries/2) { // overtake only to use an idle connection
+		return nil, nil
 	}
-	if !q.refilling {
-		q.refilling, q.late = true, 0
+	if !m.refilling {
+		m.refilling = true
 		time.AfterFunc(refillInterval, m.onRefill)
 	}
 
@@ -63,17 +42,11 @@ func (m *Map[V]) awaitTurn(ctx context.Context, c *call[V]) (*turn, error) {
 		wait, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
 		defer cancel()
 	}
-	t.granted = make(chan struct{})
-	place := q.turns.PushBack(t)
-	err := m.await(wait, t.granted)
-	if err == nil {
-		return t, nil
-	}
-	if q.remove(place); !m.needsTurn(c) { // another call has loaded the value
+	t, err := m.waitIn(wait, &m.queue)
+	if err == nil || !m.needsTurn(c) { // another call may have loaded the value
 		return t, nil
 	}
 
-	m.noteEnd(wait, t)
 	m.log.Limited(slog.LevelWarn, "calls fail while they wait for the database", m.name,
 		"map", m.name, "max_queries", m.options.MaxQueries)
 	if ctx.Err() == nil {
@@ -83,39 +56,15 @@ func (m *Map[V]) awaitTurn(ctx context.Context, c *call[V]) (*turn, error) {
 	return nil, fmt.Errorf("waiting for the database, with Options.MaxQueries of %d: %w", m.options.MaxQueries, err)
 }
 
-func (q *queue) remove(place *list.Element) *turn {
-	t, _ := place.Value.(*turn)
-	t.wasOldest = place == q.turns.Front()
-	q.turns.Remove(place)
-	return t
-}
-
-func (m *Map[V]) noteEnd(ctx context.Context, t *turn) {
-	switch q := &m.queue; {
-	case !t.wasOldest:
-	case ctx.Err() == nil:
-		q.late = 0
-	default:
-		if q.late++; q.late >= maxLate {
-			q.lifoUntil = m.now() + (m.now()-t.began)/2
-		}
-	}
-}
-
 func (m *Map[V]) endTurn(ctx context.Context, t *turn) {
-	m.noteEnd(ctx, t)
+	t.end(ctx)
 	m.admit(1)
 }
 
 // admit lets up to n waiting calls begin.
 func (m *Map[V]) admit(n int) {
-	q := &m.queue
-	for range min(n, m.room(), q.turns.Len()) {
-		next := q.turns.Front()
-		if m.now() < q.lifoUntil {
-			next = q.turns.Back()
-		}
-		close(q.remove(next).granted)
+	for range min(n, m.room(), m.queue.len()) {
+		m.queue.wakeNext()
 	}
 }
 
@@ -124,7 +73,7 @@ func (m *Map[V]) onRefill() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.admit(m.options.MaxQueries)
-	if m.queue.refilling = m.queue.turns.Len() > 0; m.queue.refilling {
+	if m.refilling = m.queue.len() > 0; m.refilling {
 		time.AfterFunc(refillInterval, m.onRefill)
 	}
 }
