@@ -43,6 +43,9 @@ type Options[V any] struct {
 	// its function, and so does a View that needs Load. A call that has waited for nine tenths of its timeout fails
 	// with [ErrUnavailable]. Calls that have begun aren't held back, so more queries may run for a moment. MaxQueries
 	// needs Save. Zero means no limit. Negative values are rejected.
+	//
+	// A query counts until it returns, so Save and Delete need a timeout, and none of the three may use this map. A stop
+	// doesn't wait for the calls that are held back, unless it waits for their handlers.
 	MaxQueries int
 
 	// FailoverDelay is how long a node that has failed may take to return, before its values start from zero. Calls for

@@ -13,7 +13,12 @@ import (
 
 const refillInterval = 25 * time.Millisecond
 
-func (m *Map[V]) room() int { return m.options.MaxQueries - int(m.queries.Load()) }
+func (m *Map[V]) room() int {
+	if m.life.Err() != nil { // the calls will fail, and needn't wait for queries that ignore the stop
+		return m.options.MaxQueries
+	}
+	return m.options.MaxQueries - int(m.queries.Load())
+}
 
 // needsTurn reports whether MaxQueries applies to a call of Do or View.
 func (m *Map[V]) needsTurn(c *call[V]) bool {
