@@ -26,6 +26,9 @@ type Offer struct {
 	MinMembers int
 }
 
+// NeedsLeases reports whether the node claims or runs the singleton, and needs other nodes for that.
+func (o Offer) NeedsLeases() bool { return o.Stage >= Claiming && o.MinMembers > 1 }
+
 // An Announcement is what a node tells the other members about itself. The transport may keep its
 // slices, so the caller must not change them later.
 type Announcement struct {

@@ -246,6 +246,25 @@ func DecodeSync(payload []byte) (Sync, error) {
 	return s, d.err
 }
 
+// EncodeNames returns the payload of a bound frame.
+func EncodeNames(names []string) []byte {
+	b := binary.BigEndian.AppendUint16(nil, uint16(len(names)))
+	for _, name := range names {
+		b = appendName(b, name)
+	}
+	return b
+}
+
+// DecodeNames decodes the payload of a bound frame. It ignores fields that a later version appends.
+func DecodeNames(payload []byte) (names []string, err error) {
+	d := decoder{rest: payload}
+	for range d.count(MaxOffers, "too many names") {
+		names = append(names, string(d.name()))
+	}
+	d.check(slices.IsSorted(names), "unsorted names")
+	return names, d.err
+}
+
 // count reads the number of a list's entries. It returns zero if that is above most.
 func (d *decoder) count(most int, problem string) int {
 	n := int(d.uint16())
