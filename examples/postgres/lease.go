@@ -15,8 +15,8 @@ import (
 //
 // A failover to an asynchronous replica can lose the latest token, which is then given out again.
 
-// term is how long a lease lasts without renewal. It must be longer than the pauses between two transactions, and
-// between two statements of one.
+// term is how long a lease lasts without renewal. It must be longer than a transaction, and than the pause between two.
+// It also limits each wait for the database: the kernel takes 15 minutes to give up on a server that has lost power.
 const term = 10 * time.Second
 
 var errFenced = errors.New("the write was refused, because another node has taken the lease")
@@ -33,11 +33,13 @@ type lease struct {
 func acquire(ctx context.Context, db *sql.DB, name string) (*lease, error) {
 	l := &lease{db: db, name: name}
 	for {
-		err := db.QueryRowContext(ctx, `
+		attempt, cancel := context.WithTimeout(ctx, term)
+		err := db.QueryRowContext(attempt, `
 			INSERT INTO leases VALUES ($1, 1, clock_timestamp() + make_interval(secs => $2))
 			ON CONFLICT (name) DO UPDATE SET token = leases.token + 1, expires = excluded.expires
 			WHERE leases.expires < clock_timestamp()
 			RETURNING token`, name, term.Seconds()).Scan(&l.token)
+		cancel()
 		switch {
 		case err == nil:
 			return l, nil
@@ -54,7 +56,10 @@ func acquire(ctx context.Context, db *sql.DB, name string) (*lease, error) {
 }
 
 // write calls f in a transaction, and renews the lease. It fails with errFenced if there is a newer token.
-func (l *lease) write(ctx context.Context, f func(*sql.Tx) error) error {
+func (l *lease) write(ctx context.Context, f func(context.Context, *sql.Tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, term)
+	defer cancel()
+
 	tx, err := l.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -78,7 +83,7 @@ func (l *lease) write(ctx context.Context, f func(*sql.Tx) error) error {
 		return err
 	}
 
-	if err := f(tx); err != nil {
+	if err := f(ctx, tx); err != nil {
 		return err
 	}
 	return tx.Commit()

@@ -94,7 +94,7 @@ func writeReports(ctx context.Context, db *sql.DB, self cluster.Node) error {
 	defer l.release(ctx)
 
 	for {
-		err := l.write(ctx, func(tx *sql.Tx) error {
+		err := l.write(ctx, func(ctx context.Context, tx *sql.Tx) error {
 			_, err := tx.ExecContext(ctx, "INSERT INTO reports (node, token) VALUES ($1, $2)", string(self), l.token)
 			return err
 		})
