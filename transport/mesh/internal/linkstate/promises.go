@@ -20,19 +20,22 @@ type promise struct {
 	until    time.Time // ignored in a promise to this node itself
 }
 
+type records = map[wire.Instance]*wire.Record
+
 // Promise grants a peer's claims until the given time, and tells it the exceptions. It must precede the pong.
 func (db *Database) Promise(id wire.Instance, until time.Time) {
 	p := db.peers[id]
 	p.promisedUntil = until
-	if bound := db.grant(id, p.record, until); !slices.Equal(bound, p.sentBound) {
+	if bound := db.grant(id, p.record, p.relays, until); !slices.Equal(bound, p.sentBound) {
 		p.sentBound = bound
 		p.link.Control(wire.TypeBound, wire.EncodeNames(bound))
+		db.nextRound() // the claimant may know that the holder has stopped; see mustAsk
 	}
 }
 
 // GrantWaiting grants the claims that have waited for the end of another promise, and this node's new ones.
 func (db *Database) GrantWaiting() {
-	if bound := db.grant(db.self, db.record, time.Time{}); !slices.Equal(bound, db.bound) {
+	if bound := db.grant(db.self, db.record, nil, time.Time{}); !slices.Equal(bound, db.bound) {
 		db.bound, db.dirty = bound, true
 	}
 	for id, p := range db.peers {
@@ -44,7 +47,7 @@ func (db *Database) GrantWaiting() {
 
 // ExpirePromises forgets the promises that have ended. The mesh calls it regularly.
 func (db *Database) ExpirePromises() {
-	maps.DeleteFunc(db.promises, func(name string, v promise) bool { return !db.binds(name, v) })
+	maps.DeleteFunc(db.promises, func(name string, v promise) bool { return !db.binds(name, v, nil) })
 	db.GrantWaiting()
 }
 
@@ -55,12 +58,12 @@ func (db *Database) Bound() []string { return db.bound }
 func (db *Database) SendRecord(id wire.Instance) { db.sendRecord(db.peers[id]) }
 
 // grant promises a node the singletons that it claims or runs, and returns those that are promised to another.
-func (db *Database) grant(id wire.Instance, r *wire.Record, until time.Time) (bound []string) {
+func (db *Database) grant(id wire.Instance, r *wire.Record, relays records, until time.Time) (bound []string) {
 	for _, o := range r.Offers {
 		if !o.NeedsLeases() {
 			continue
 		}
-		if v := db.promises[o.Name]; v.to != id && db.binds(o.Name, v) {
+		if v := db.promises[o.Name]; v.to != id && db.binds(o.Name, v, relays) {
 			bound = append(bound, o.Name)
 		} else {
 			db.promises[o.Name] = promise{id, r.Revision, until}
@@ -69,8 +72,9 @@ func (db *Database) grant(id wire.Instance, r *wire.Record, until time.Time) (bo
 	return bound
 }
 
-// binds reports whether a promise still holds.
-func (db *Database) binds(name string, v promise) bool {
+// binds reports whether a promise still holds. A claimant's relays count even beside the holder's own link, which may
+// have stalled.
+func (db *Database) binds(name string, v promise, relays records) bool {
 	if v.to == db.self {
 		return claims(db.record, name)
 	}
@@ -78,6 +82,9 @@ func (db *Database) binds(name string, v promise) bool {
 		return false
 	}
 	r := db.bestRecord(v.to)
+	if news := relays[v.to]; news != nil && news.Revision > r.Revision {
+		r = news
+	}
 	return time.Now().Before(v.until) && (r.Revision <= v.revision || claims(r, name))
 }
 

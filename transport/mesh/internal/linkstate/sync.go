@@ -35,15 +35,19 @@ type Sync struct {
 // must call EndSync.
 func (db *Database) BeginSync() *Sync {
 	db.syncs.waiting++
-	db.syncs.latest++
-	db.encodedSync = nil
-	db.Hurry()
+	db.nextRound()
 
 	s := &Sync{round: db.syncs.latest, peers: make([]*peer, 0, len(db.peers))}
 	for _, p := range db.peers {
 		s.peers = append(s.peers, p)
 	}
 	return s
+}
+
+func (db *Database) nextRound() {
+	db.syncs.latest++
+	db.encodedSync = nil
+	db.Hurry()
 }
 
 // Synced reports whether the round trip s is complete: each peer has answered, or has lost its link.
@@ -99,15 +103,18 @@ func (db *Database) handleSynced(p *peer, payload []byte) {
 	}
 
 	p.answered, p.waited = p.asked, 0
+	if len(p.sentBound) > 0 {
+		db.Promise(p.id, p.promisedUntil)
+	}
 	if db.mustAsk(p) {
 		db.update(p)
 	}
 }
 
-// mustAsk reports whether to send a peer a new request to confirm this node's state: a caller waits for that, and the
-// previous request is answered.
+// mustAsk reports whether to send a peer a new request to confirm this node's state: a caller waits for that or the
+// peer for a promise, and the previous request is answered.
 func (db *Database) mustAsk(p *peer) bool {
-	return db.syncs.waiting > 0 && p.asked < db.syncs.latest && p.answered == p.asked
+	return (db.syncs.waiting > 0 || len(p.sentBound) > 0) && p.asked < db.syncs.latest && p.answered == p.asked
 }
 
 // sendSyncs asks a peer to confirm this node's state if a caller waits for that, and answers the peer's own such
