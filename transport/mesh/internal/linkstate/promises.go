@@ -13,6 +13,9 @@ import (
 // This file is the grantor's side of a lease, as in PaxosLease. A node promises each singleton to one claimant at a
 // time, which may be itself. It tells the other claimants that it is bound, so that they don't count it.
 
+// maxPromises limits the memory that peers can take by claiming ever new names. Further claims wait.
+const maxPromises = 64 * wire.MaxOffers
+
 // A promise ends when its time is up, or when a later record of the claimant has no claim. Links don't matter.
 type promise struct {
 	to       wire.Instance
@@ -63,7 +66,8 @@ func (db *Database) grant(id wire.Instance, r *wire.Record, relays records, unti
 		if !o.NeedsLeases() {
 			continue
 		}
-		if v := db.promises[o.Name]; v.to != id && db.binds(o.Name, v, relays) {
+		v, known := db.promises[o.Name]
+		if !known && len(db.promises) >= maxPromises || v.to != id && db.binds(o.Name, v, relays) {
 			bound = append(bound, o.Name)
 		} else {
 			db.promises[o.Name] = promise{id, r.Revision, until}
