@@ -40,7 +40,7 @@ func (m *Mesh) accept(c *socket.Accepted) {
 	switch {
 	case err != nil:
 	case s.Kind == auth.Link:
-		err = m.acceptLink(ctx, c, s)
+		err = m.acceptLink(ctx, c, s, timer)
 	case s.Kind == auth.Observer:
 		err = m.answerObserver(s)
 	default:
@@ -51,13 +51,18 @@ func (m *Mesh) accept(c *socket.Accepted) {
 	}
 }
 
-func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Session) error {
+func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Session, timer *handshakeTimer) error {
 	if err := s.ReadHello(); err != nil {
 		return err
 	}
-	defer m.releaseSlot(s)
 	if err := m.approve(ctx, s, socket.Target{}); err != nil {
 		return err
+	}
+	if !m.decides(s.Peer.Instance) {
+		timer.commit()
+		if err := s.OfferLink(); err != nil {
+			return err
+		}
 	}
 	m.gate.Release(c)
 	return m.admit(s, socket.Target{})

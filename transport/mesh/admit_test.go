@@ -143,8 +143,8 @@ func TestStalledHandshake(t *testing.T) {
 			if err := b.Connect(t.Context(), a.Self()); err != nil || !a.linked(b.id()) {
 				t.Errorf("aDecides=%t: got %v, linked: %t; want a link", aDecides, err, a.linked(b.id()))
 			}
-			if took := time.Since(began); took > slotTimeout+100*time.Millisecond {
-				t.Errorf("aDecides=%t: Connect took %s, want about %s at most", aDecides, took, slotTimeout)
+			if took := time.Since(began); took > followTimeout+100*time.Millisecond {
+				t.Errorf("aDecides=%t: Connect took %s, want about %s at most", aDecides, took, followTimeout)
 			}
 		})
 	}
@@ -201,7 +201,7 @@ func TestLateWelcomeYieldsToARestartedNode(t *testing.T) {
 	}
 }
 
-// The decider's hello is held up until another handshake has taken its slot.
+// The decider's hello is held up until another handshake has made a link.
 func TestLateHelloYieldsToANewerLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _, _ := pairWithAlias(t, true)
@@ -214,7 +214,7 @@ func TestLateHelloYieldsToANewerLink(t *testing.T) {
 	})
 }
 
-// The decider's own handshake loses its slot after b has accepted it. If b held on to that link, both would be lost.
+// The decider's own handshake is overtaken after b has welcomed it. If b held on to that one, both would be lost.
 func TestWelcomeReplacesALinkThatNeverWorked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _, _ := pairWithAlias(t, true)
@@ -425,7 +425,7 @@ func TestLateHelloReplacesNoNewLink(t *testing.T) {
 	})
 }
 
-// Both dial. The decider's handshake has been slow from the start, and its end takes more than slotTimeout.
+// Both dial. The decider's handshake has been slow from the start, and its end takes more than followTimeout.
 func TestSlowHandshakeKeepsItsSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _, _ := pairWithAlias(t, true)
@@ -700,6 +700,7 @@ func FuzzLink(f *testing.F) {
 		s, err := m.auth.Client(t.Context(), socket.NewConn(t.Context(), conn), auth.Link, "", nil)
 		testutil.Must(t, err)
 		rand.Read(hello.Instance[:])
+		copy(hello.Instance[:], "\xff\xff\xff\xff") // so that m decides, and links whatever follows
 		testutil.Must(t, s.AskForLink(&hello))
 		_, _ = conn.Write(frames)
 		_ = conn.Close()

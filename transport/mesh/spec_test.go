@@ -171,7 +171,7 @@ func TestDocsSpecTimes(t *testing.T) {
 	for name, d := range map[string]time.Duration{
 		"HandshakeTimeout": c.HandshakeTimeout, "Heartbeat": c.Heartbeat, "DownAfter": c.DownAfter,
 		"conflict": link.ProbeTimeout,
-		"slot":     slotTimeout,
+		"follow":   followTimeout,
 		"prove":    auth.ProveWithin,
 		"ask":      auth.ChallengeInterval,
 		"close":    link.CloseTimeout,

@@ -43,6 +43,7 @@ type Authenticator struct {
 	tls          *tls.Config // the TLS configuration of all connections; nil in an insecure mesh
 	certificates bool        // true if tls comes from Config.TLS, so that certificates are verified
 	keys         atomic.Pointer[[][]byte]
+	numbers      atomic.Uint64
 }
 
 // New returns an authenticator for secrets, for certificates that have passed CheckTLS, or for
@@ -63,7 +64,8 @@ type Session struct {
 	Raw     *socket.Conn
 	Kind    Kind
 	Dialled bool
-	Began   time.Time
+	Number  uint64        // orders the handshakes of this node; see TakeNumber
+	Backlog []byte        // the payload of the first frame of the link, if OfferLink has read it
 	Peer    *wire.Hello   // how the other node has introduced itself; on the acceptor, ReadHello sets it
 	Sent    *wire.Hello   // how this node has introduced itself; on the dialler, AskForLink sets it
 	RTT     time.Duration // the round-trip time, measured by the first call of Expect
@@ -90,7 +92,7 @@ type Session struct {
 // Client runs the dialler's side of the handshake with one of Keys. The acceptor's certificate must
 // be valid for host.
 func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind, host string, key []byte) (*Session, error) {
-	s := &Session{Conn: raw, Raw: raw, Dialled: true, Began: time.Now(), auth: a, key: key}
+	s := &Session{Conn: raw, Raw: raw, Dialled: true, auth: a, key: key}
 	config := a.tls
 	if a.certificates && config.ServerName == "" {
 		config = config.Clone()
@@ -116,6 +118,7 @@ func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind,
 	case err != nil:
 		return nil, err
 	}
+	s.TakeNumber()
 	s.Peer, err = wire.DecodeHello(answer[wire.ProofSize:])
 	return s, err
 }
@@ -123,7 +126,7 @@ func (a *Authenticator) Client(ctx context.Context, raw *socket.Conn, kind Kind,
 // Server runs the acceptor's side of the handshake. It calls hello once the dialler has
 // authenticated.
 func (a *Authenticator) Server(ctx context.Context, raw *socket.Conn, hello func(Kind) *wire.Hello) (*Session, error) {
-	s := &Session{Conn: raw, Raw: raw, Began: time.Now(), auth: a}
+	s := &Session{Conn: raw, Raw: raw, auth: a}
 	if err := s.secure(ctx, tls.Server, a.tls); err != nil {
 		return nil, err
 	}
@@ -135,6 +138,7 @@ func (a *Authenticator) Server(ctx context.Context, raw *socket.Conn, hello func
 		for _, key := range a.Keys() {
 			if proof := payload[1:]; hmac.Equal(proof, s.proof(key, "D", nil)) {
 				s.key, s.Sent = key, hello(s.Kind)
+				s.TakeNumber()
 				return s, s.Send(wire.TypeAnswer, append(s.proof(key, "A", proof), s.Sent.Encode()...))
 			}
 		}
@@ -215,7 +219,7 @@ func (s *Session) Send(t wire.Type, payload []byte) error {
 // *contract.RefusedError.
 func (s *Session) Expect(want wire.Type) ([]byte, error) {
 	began := time.Now()
-	t, payload, err := wire.Read(s.Conn, wire.ProofSize+wire.MaxHello)
+	t, payload, err := wire.Read(s.Conn, wire.MaxFrame)
 	if s.RTT == 0 {
 		s.RTT = max(1, time.Since(began))
 	}
@@ -243,6 +247,18 @@ func (s *Session) AskForLink(h *wire.Hello) error {
 	s.Sent = h
 	return s.Ask(wire.TypeHello, h.Encode())
 }
+
+// OfferLink welcomes the dialler, and waits until it has made its end of the link, or refuses.
+func (s *Session) OfferLink() (err error) {
+	s.TakeNumber()
+	if err = s.Send(wire.TypeWelcome, nil); err == nil {
+		s.Backlog, err = s.Expect(wire.TypeBacklog)
+	}
+	return err
+}
+
+// TakeNumber gives s a higher Number than any other session of this node has.
+func (s *Session) TakeNumber() { s.Number = s.auth.numbers.Add(1) }
 
 // Ask sends the dialler's last frame of the handshake, and waits until the peer accepts or refuses.
 func (s *Session) Ask(t wire.Type, payload []byte) (err error) {
