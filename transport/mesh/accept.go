@@ -65,7 +65,7 @@ func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Sessi
 		}
 	}
 	m.gate.Release(c)
-	return m.admit(s, socket.Target{})
+	return m.admit(ctx, s, socket.Target{})
 }
 
 // logRefusal logs a failed handshake, with a limit for each kind of failure and each source.

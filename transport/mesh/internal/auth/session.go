@@ -70,6 +70,8 @@ type Session struct {
 	Sent    *wire.Hello   // how this node has introduced itself; on the dialler, AskForLink sets it
 	RTT     time.Duration // the round-trip time, measured by the first call of Expect
 
+	Silent []wire.Instance // the peers that have one of Peer's addresses, and haven't answered a ping
+
 	// Link is the session of the link that a stream belongs to. It is set once the stream's opener has proved that.
 	Link *Session
 
