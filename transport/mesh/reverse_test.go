@@ -166,7 +166,7 @@ func TestPeerWhoseCertificateLacksItsAddressDialsInReverse(t *testing.T) {
 		n, ca := newFakeNet(), newAuthority(t)
 		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(ca.config(t, "b.test")))
 		serveEcho(t, b)
-		testutil.Must(t, b.connectTo(t.Context(), socket.Target{Name: "a.test:4370", Addr: a.Self().Addr()}))
+		testutil.Must(t, b.connectTo(t.Context(), socket.Target{Name: "a.test:4370", Addr: a.Self().Addr()}, nil))
 		synctest.Wait()
 		wantEcho(t, a, b, 100*time.Millisecond)
 	})
@@ -181,8 +181,8 @@ func TestAllAddressesOfAPeerShareOneTimeout(t *testing.T) {
 		c.closed = c.net.listen(t, 1, func(cfg *Config) { cfg.Bind, cfg.Advertise = ":4370", "10.0.0.1,10.0.0.2" })
 		serveEcho(t, c.closed)
 		connect(t, c.closed, c.open)
-		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "first.test:4370", Addr: "10.0.0.1:4370"}))
-		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "second.test:4370", Addr: "10.0.0.2:4370"}))
+		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "first.test:4370", Addr: "10.0.0.1:4370"}, nil))
+		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "second.test:4370", Addr: "10.0.0.2:4370"}, nil))
 		testutil.Must(t, c.dialOnce(6*time.Second))
 	})
 }
@@ -415,7 +415,7 @@ func TestHandshakeInTheOtherDirectionRenewsNothing(t *testing.T) {
 		server.ServerName = "a.test"
 
 		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(server))
-		testutil.Must(t, a.connectTo(t.Context(), socket.Target{Name: "b.test:4370", Addr: b.Self().Addr()}))
+		testutil.Must(t, a.connectTo(t.Context(), socket.Target{Name: "b.test:4370", Addr: b.Self().Addr()}, nil))
 		p := a.peer(b.id())
 		_, err := a.openReversed(t.Context(), p, "")
 		testutil.Must(t, err)
