@@ -33,8 +33,11 @@ func put(d *Directory, key, value string) {
 	delete(d.claims, key)
 }
 
+// dehydrate turns a usable value into a copy. A cache forgets the value instead.
 func dehydrate(d *Directory, key string) {
-	if value := usable(d, key); value != "" {
+	if d.cache {
+		d.Forget(key)
+	} else if value := usable(d, key); value != "" {
 		d.Dehydrate(d.entries[key], value)
 	}
 }
@@ -294,6 +297,28 @@ func TestCopyThatIsReadBeforeItsDropIsNotSole(t *testing.T) {
 
 		if c.deliver(drops); c[0].Result("k") == nil {
 			t.Errorf("node 0 may use the value, although node %d has the copy %q", reader, copyOf(c[reader], "k"))
+		}
+	}
+}
+
+// A cache gives its claim up if Load fails, or if its caller has left.
+func TestCacheThatGivesUpKeepsAskingOnlyAMemberThatItHasRefused(t *testing.T) {
+	for _, refuses := range []bool{false, true} {
+		c := newTrio()
+		for _, d := range c {
+			d.cache = true
+		}
+		c.fetch(1)
+		c[1].Finish("k", "v")
+
+		c.fetch(0)
+		if refuses && c.fetch(1) == nil {
+			t.Fatal("node 0 has won the key, but hasn't refused node 1")
+		}
+		c[0].GiveUp("k")
+
+		if asks := len(c[0].Begin([]string{"k"}, "")) > 0; asks != refuses {
+			t.Errorf("node 0 has refused node 1: %t; it asks node 1 again: %t", refuses, asks)
 		}
 	}
 }
