@@ -13,9 +13,9 @@ import (
 	"github.com/libcluster-go/cluster/keyed/internal/protocol"
 )
 
-// A call waits for its key's call lock, and then looks for the value: on this node, on the others, and in the database.
-// If there is none, Do gives its function a zero value. That enters the directory only once the function has succeeded.
-// Until then, the call's claim keeps other nodes away from the key.
+// A call waits for the database if MaxQueries demands it, and for its key's call lock. Then it looks for the value: on
+// this node, on the others, and in the database. If there is none, Do gives its function a zero value. That enters the
+// directory only once the function has succeeded. Until then, the call's claim keeps other nodes away from the key.
 
 // A purpose says why this node needs a value.
 type purpose int
@@ -38,15 +38,18 @@ type call[V any] struct {
 	// failure, and so may share its result.
 	number uint64
 	began  time.Duration // when the call began, by the map's clock; set only in a map with Save
-	turn   *turn         // its wait for the call lock
 	value  *V
 	entry  *protocol.Entry // where this node stores the value; nil while the value is new
+
+	isLimited    bool  // MaxQueries applies to the call
+	databaseTurn *turn // the call's wait for the database
+	keyTurn      *turn // the call's wait for its call lock
 }
 
 // acquire finds a call's value, on this node, on another or in the database, and locks its key against other calls and
 // peers. Unless it fails, the caller calls release.
 // May release m.mu.
-func (m *Map[V]) acquire(ctx context.Context, c *call[V]) (err error) {
+func (m *Map[V]) acquire(ctx context.Context, c *call[V]) error {
 	if err := protocol.CheckKey(c.key); err != nil {
 		return err
 	}
@@ -54,12 +57,25 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) (err error) {
 		return context.Cause(ctx)
 	}
 
+	if err := m.awaitDatabase(ctx, c); err != nil {
+		return err
+	}
+	if err := m.acquireKey(ctx, c); err != nil {
+		m.leaveDatabase(ctx, c)
+		return err
+	}
+	return nil
+}
+
+// acquireKey is the part of acquire that follows the wait for the database.
+// May release m.mu.
+func (m *Map[V]) acquireKey(ctx context.Context, c *call[V]) (err error) {
 	m.calls++
 	c.number = m.calls
 	if m.isCache() { // other maps needn't pay for the clock
 		c.began = m.now()
 	}
-	if c.turn, err = m.lock(ctx, m.callLocks, c.key); err != nil {
+	if c.keyTurn, err = m.lock(ctx, m.callLocks, c.key); err != nil {
 		return fmt.Errorf("waiting for an earlier call for the same key: %w", err)
 	}
 
@@ -71,8 +87,10 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) (err error) {
 		if c.purpose != forEach && errors.Is(err, ErrUnavailable) {
 			m.counts.Unavailable++
 		}
-		c.turn.end(ctx)
-		if ctx.Err() == nil || !m.adoptFetch(c.key) {
+		c.keyTurn.end(ctx)
+		if ctx.Err() != nil && m.mayFinishFetch(c.key) {
+			m.finishFetch(c.key)
+		} else {
 			m.releaseCallLock(c.key)
 		}
 		return err
@@ -82,7 +100,7 @@ func (m *Map[V]) acquire(ctx context.Context, c *call[V]) (err error) {
 }
 
 func (m *Map[V]) release(ctx context.Context, c *call[V]) {
-	c.turn.end(ctx)
+	c.keyTurn.end(ctx)
 	switch {
 	case c.entry == nil:
 		m.creating--
@@ -92,6 +110,7 @@ func (m *Map[V]) release(ctx context.Context, c *call[V]) {
 	m.inUse.unlock(c.key)
 	m.releaseCallLock(c.key)
 	m.evict() // in case all values were busy when this one was stored
+	m.leaveDatabase(ctx, c)
 }
 
 // releaseCallLock passes a key to the next call that waits for it. That call inherits a running Load, so that it can
@@ -129,7 +148,7 @@ func (m *Map[V]) acquireLocal(ctx context.Context, c *call[V]) error {
 
 	m.updateMembers()
 	e := m.directory.Entry(c.key)
-	if e != nil && m.isStale(c, e) {
+	if e != nil && m.isStale(c.key, e, c.began) {
 		// A value that can't be encoded stays usable, or else nobody could repair or delete it.
 		_ = m.dehydrateOrForget(c.key)
 		e = m.directory.Entry(c.key)
@@ -146,9 +165,10 @@ func (m *Map[V]) acquireLocal(ctx context.Context, c *call[V]) error {
 	return nil
 }
 
-func (m *Map[V]) isStale(c *call[V], e *protocol.Entry) bool {
-	isTooOld := m.isCache() && c.began >= e.Expires
-	return isTooOld || m.directory.NeedsRevalidation(c.key, e)
+// isStale reports whether a call that began at the given time must fetch or load a key's value again.
+func (m *Map[V]) isStale(key string, e *protocol.Entry, began time.Duration) bool {
+	isTooOld := m.isCache() && began >= e.Expires
+	return isTooOld || m.directory.NeedsRevalidation(key, e)
 }
 
 // acquireByClaim gets a value that isn't usable on this node: from other nodes, from Load, or as a new one. Unless it

@@ -39,13 +39,16 @@ type Options[V any] struct {
 	MaxValues int
 
 	// MaxQueries keeps a map useful while its database is overloaded. Set it to twice the size of this node's pool of
-	// connections. While that many calls of Load, Save and Delete are running on this node, Do waits before it calls
-	// its function, and so does a View that needs Load. A call that has waited for nine tenths of its timeout fails
-	// with [ErrUnavailable]. Calls that have begun aren't held back, so more queries may run for a moment. MaxQueries
-	// needs Save. Zero means no limit. Negative values are rejected.
+	// connections. MaxQueries needs Save. Zero means no limit. Negative values are rejected.
 	//
-	// A query counts until it returns, so Save and Delete need a timeout, and none of the three may use this map. A stop
-	// doesn't wait for the calls that are held back, unless it waits for their handlers.
+	// While that many calls of Load, Save and Delete are running for this map on this node, Do waits before it calls its
+	// function, even if that function would return [Unchanged] or [Evict]. View waits only if it needs Load, and Each
+	// doesn't wait. A call that has waited for nine tenths of its timeout fails with [ErrUnavailable]. Calls that have
+	// begun aren't held back, so more queries may run for a moment.
+	//
+	// A query counts until it returns. Give Save and Delete a timeout, or queries that hang can block all writes. A Load
+	// that uses its own map can wait for itself. A stop fails the calls that are still waiting, unless they were made by
+	// a handler that the stop waits for.
 	MaxQueries int
 
 	// FailoverDelay is how long a node that has failed may take to return, before its values start from zero. Calls for
@@ -87,7 +90,7 @@ type Options[V any] struct {
 	// MaxAge limits how long this map can overlook a change that another program makes in the database. If a value's
 	// Load began more than MaxAge before a call, the call loads the value again, even if the value was saved in
 	// between. Once the database has been down for MaxAge, all calls fail. MaxAge needs Load. Zero means a minute.
-	// Negative values are rejected. To spread the queries, a value expires up to a tenth earlier.
+	// Negative values are rejected. To spread the queries over time, each value expires up to a tenth of MaxAge early.
 	MaxAge time.Duration
 }
 
@@ -97,8 +100,8 @@ func (o Options[V]) validate() error {
 		return fmt.Errorf("Options.IdleTimeout is %s; want zero or more", o.IdleTimeout)
 	case o.MaxValues < 0:
 		return fmt.Errorf("Options.MaxValues is %d; want zero or more", o.MaxValues)
-	case o.MaxQueries < 0, o.MaxQueries > 0 && o.Save == nil:
-		return fmt.Errorf("Options.MaxQueries is %d; want zero, or more if Options.Save is set", o.MaxQueries)
+	case o.MaxQueries < 0:
+		return fmt.Errorf("Options.MaxQueries is %d; want zero or more", o.MaxQueries)
 	case o.MaxAge < 0:
 		return fmt.Errorf("Options.MaxAge is %s; want zero or more", o.MaxAge)
 	case o.FailoverDelay > contract.TombstoneTTL:
@@ -115,6 +118,9 @@ func (o Options[V]) validate() error {
 	case o.Load == nil && o.MaxAge > 0:
 		return fmt.Errorf("Options.MaxAge is %s, but Options.Load is nil; want zero; "+
 			"to let values in memory expire, set Options.IdleTimeout", o.MaxAge)
+	case o.Save == nil && o.MaxQueries > 0:
+		return fmt.Errorf("Options.MaxQueries is %d, but Options.Save is nil; want zero, "+
+			"because values in memory need no queries", o.MaxQueries)
 	case o.Save != nil && o.FailoverDelay > 0:
 		return fmt.Errorf("Options.FailoverDelay is %s, but Options.Save is set; want zero, "+
 			"because saved values wait for no node", o.FailoverDelay)

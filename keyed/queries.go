@@ -7,38 +7,54 @@ import (
 	"time"
 )
 
-// Save outlives its caller, so a queue in the database's pool would fill with writes that nobody waits for. With
-// MaxQueries, calls queue here instead, where they can still give up. They hold no key meanwhile, so cached reads pass.
-// Only running queries count, so a slow function, a busy key or a silent peer takes no room.
+// This file carries out Options.MaxQueries. A Save outlives its caller, so under overload, the database's pool would
+// fill with writes that nobody waits for. Calls wait here instead, where they can still give up. They hold no key
+// meanwhile, so cached reads pass them.
+//
+// Only running queries count against the limit. A call that has been admitted reserves nothing, because it may first
+// wait for a busy key, a silent peer or its own slow function, while the database is idle. Each call that ends admits
+// one more, and admitRegularly hands out the capacity that admitted calls don't use.
 
-const refillInterval = 25 * time.Millisecond
+// admitInterval is how long the database may have spare capacity before waiting calls get it.
+const admitInterval = 25 * time.Millisecond
 
-func (m *Map[V]) room() int {
+// needsDatabase reports whether MaxQueries applies to a call.
+func (m *Map[V]) needsDatabase(c *call[V]) bool {
+	switch {
+	case m.options.MaxQueries == 0, c.purpose == forEach:
+		return false
+	case c.purpose == forDo:
+		return true
+	case m.loads[c.key] != nil: // View shares that Load
+		return false
+	}
+	e := m.directory.Entry(c.key)
+	return e == nil || m.isStale(c.key, e, m.now())
+}
+
+// spareQueries returns how many more queries may run. The result can be negative.
+func (m *Map[V]) spareQueries() int {
 	if m.life.Err() != nil { // the calls will fail, and needn't wait for queries that ignore the stop
 		return m.options.MaxQueries
 	}
 	return m.options.MaxQueries - int(m.queries.Load())
 }
 
-// needsTurn reports whether MaxQueries applies to a call of Do or View.
-func (m *Map[V]) needsTurn(c *call[V]) bool {
-	if m.options.MaxQueries == 0 {
-		return false
-	}
-	c.began = m.now()
-	e := m.directory.Entry(c.key)
-	return c.purpose == forDo || m.loads[c.key] == nil && (e == nil || m.isStale(c, e))
-}
-
-// awaitTurn waits until the database has room for a call. Unless it fails, the caller calls endTurn at its end.
+// awaitDatabase waits until the database can take a call. Unless it fails, the caller calls leaveDatabase at its end.
 // May release m.mu.
-func (m *Map[V]) awaitTurn(ctx context.Context, c *call[V]) (*turn, error) {
-	if m.room() > min(m.queue.len(), m.options.MaxQueries/2) { // overtake only to use an idle connection
-		return nil, nil
+func (m *Map[V]) awaitDatabase(ctx context.Context, c *call[V]) (err error) {
+	if c.isLimited = m.needsDatabase(c); !c.isLimited {
+		return nil
 	}
-	if !m.refilling {
-		m.refilling = true
-		time.AfterFunc(refillInterval, m.onRefill)
+
+	// A call overtakes the queue only if there is capacity for all waiting calls, or if a connection is idle. The advice
+	// for MaxQueries is twice the size of the pool.
+	if m.spareQueries() > min(m.databaseQueue.len(), m.options.MaxQueries/2) {
+		return nil
+	}
+	if !m.admitting {
+		m.admitting = true
+		m.spawn(&m.background, m.admitRegularly)
 	}
 
 	wait := ctx
@@ -47,44 +63,43 @@ func (m *Map[V]) awaitTurn(ctx context.Context, c *call[V]) (*turn, error) {
 		wait, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
 		defer cancel()
 	}
-	t, err := m.waitIn(wait, &m.queue)
-	if err == nil || !m.needsTurn(c) { // another call may have loaded the value
-		return t, nil
+	if c.databaseTurn, err = m.waitIn(wait, &m.databaseQueue); err == nil {
+		return nil
 	}
 
-	m.log.Limited(slog.LevelWarn, "calls fail while they wait for the database", m.name,
-		"map", m.name, "max_queries", m.options.MaxQueries)
 	if ctx.Err() == nil {
+		if !m.needsDatabase(c) { // another call has loaded the value meanwhile
+			return nil
+		}
 		m.counts.Unavailable++
 		err = ErrUnavailable
 	}
-	return nil, fmt.Errorf("waiting for the database, with Options.MaxQueries of %d: %w", m.options.MaxQueries, err)
+	m.log.Limited(slog.LevelWarn, "calls fail while they wait for the database", m.name,
+		"map", m.name, "max_queries", m.options.MaxQueries)
+	return fmt.Errorf("%w: the database is busy; Options.MaxQueries is %d", err, m.options.MaxQueries)
 }
 
-func (m *Map[V]) endTurn(ctx context.Context, t *turn) {
-	t.end(ctx)
-	m.admit(1)
+// leaveDatabase lets a waiting call take the place of a call that has ended.
+func (m *Map[V]) leaveDatabase(ctx context.Context, c *call[V]) {
+	if c.isLimited {
+		c.databaseTurn.end(ctx)
+		m.admit(1)
+	}
 }
 
 // admit lets up to n waiting calls begin.
 func (m *Map[V]) admit(n int) {
-	for range min(n, m.room(), m.queue.len()) {
-		m.queue.wakeNext()
+	for range min(n, m.spareQueries(), m.databaseQueue.len()) {
+		m.databaseQueue.wakeNext()
 	}
 }
 
-// onRefill hands out the room that admitted calls don't use, for as long as calls are waiting.
-func (m *Map[V]) onRefill() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.admit(m.options.MaxQueries)
-	if m.refilling = m.queue.len() > 0; m.refilling {
-		time.AfterFunc(refillInterval, m.onRefill)
+// admitRegularly hands out the database's spare capacity, for as long as calls are waiting.
+// May release m.mu.
+func (m *Map[V]) admitRegularly() {
+	for m.databaseQueue.len() > 0 {
+		m.sleep(m.life, admitInterval, nil)
+		m.admit(m.options.MaxQueries)
 	}
-}
-
-// countQuery counts a call of Load, Save or Delete, until done is called. It runs without mu.
-func (m *Map[V]) countQuery() (done func()) {
-	m.queries.Add(1)
-	return func() { m.queries.Add(-1) }
+	m.admitting = false
 }

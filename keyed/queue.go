@@ -6,49 +6,44 @@ import (
 	"time"
 )
 
+// Calls wait in a queue for a key, and with MaxQueries also for the database. The oldest call usually goes first. Under
+// overload, that order fails: the queue grows until each call has used up its timeout when its turn comes, so all work
+// is done for callers that have left. The queue notices that when several of its oldest calls run out of time. For a
+// moment, it then serves the newest calls, which still have most of their time. This is adaptive LIFO, from Ben
+// Maurer's "Fail at Scale" (2015).
+//
+// Only the oldest call can start or prolong that moment, by running out of time. A handover has no timeout, so once it
+// is the oldest, the moment passes, and the handover goes next.
+
 const (
-	maxLate = 4           // so that a few impatient callers reorder nothing
-	maxLIFO = time.Second // how long newer calls may overtake the oldest waiter, which may be a handover
+	// lateCallsForLIFO is how many of the oldest calls must run out of time before the newest go first. It is above one,
+	// so that a caller that hangs up doesn't reverse a healthy queue.
+	lateCallsForLIFO = 4
+	// maxLIFO limits how long the newest calls go first after a late call, so that a stop's handover isn't late itself.
+	maxLIFO = time.Second
 )
 
-// A queue holds the calls that wait for a key or for the database. The oldest goes first. But if the oldest keep giving
-// up, the next ones would probably run too late as well. The newest then go first, for half as long as the last of
-// those has waited, up to maxLIFO (adaptive LIFO). Nobody starves, because only the oldest can cause that.
+// A queue holds the calls that wait for a key or for the database. The zero value is empty. The map's mu guards it.
 type queue struct {
 	waiting   list.List // of *turn, the oldest first
-	late      int       // how many of the oldest have given up lately
-	lifoUntil time.Time // applies once late has reached maxLate
+	lateCalls int       // how many of the oldest calls have run out of time in a series; see turn.end
+	lifoUntil time.Time // until then, the newest call goes first, if lateCalls has reached lateCallsForLIFO
 }
 
-// A turn is one call's wait in a queue. It is nil if the call didn't have to wait.
+// A turn is one call's wait in a queue. A call that didn't have to wait has a nil turn.
 type turn struct {
 	queue     *queue
 	began     time.Time
-	granted   chan struct{}
-	wasOldest bool // when it left the queue
+	granted   chan struct{} // closed when the call may go on
+	wasOldest bool          // no older call was waiting when this call left the queue
 }
 
+// len returns the number of waiting calls. q may be nil.
 func (q *queue) len() int {
 	if q == nil {
 		return 0
 	}
 	return q.waiting.Len()
-}
-
-// wakeNext ends the wait of one call. The queue must not be empty.
-func (q *queue) wakeNext() {
-	next := q.waiting.Front()
-	if q.late >= maxLate && time.Until(q.lifoUntil) > 0 {
-		next = q.waiting.Back()
-	}
-	close(q.remove(next).granted)
-}
-
-func (q *queue) remove(place *list.Element) *turn {
-	t, _ := place.Value.(*turn)
-	t.wasOldest = place == q.waiting.Front()
-	q.waiting.Remove(place)
-	return t
 }
 
 // waitIn waits until wakeNext picks this call. It fails only with the cause of ctx.
@@ -63,14 +58,35 @@ func (m *Map[V]) waitIn(ctx context.Context, q *queue) (*turn, error) {
 	return t, nil
 }
 
-// end notes whether a call has run out of time. If its work ends with ctx, that may never happen within the queue.
+// wakeNext ends the wait of one call. The queue must not be empty.
+func (q *queue) wakeNext() {
+	next := q.waiting.Front()
+	if q.lateCalls >= lateCallsForLIFO && time.Now().Before(q.lifoUntil) {
+		next = q.waiting.Back()
+	}
+	close(q.remove(next).granted)
+}
+
+func (q *queue) remove(place *list.Element) *turn {
+	t, _ := place.Value.(*turn)
+	t.wasOldest = place == q.waiting.Front()
+	q.waiting.Remove(place)
+	return t
+}
+
+// end tells the queue whether a call has run out of time. A call that has got its turn calls end after its work,
+// because under overload, the time often runs out only during that work.
 func (t *turn) end(ctx context.Context) {
 	if t == nil || !t.wasOldest || ctx.Err() == nil {
 		return
 	}
+
 	q := t.queue
-	if t.began.After(q.lifoUntil) {
-		q.late = 0
+	if t.began.After(q.lifoUntil) { // the last late call was too long ago to be part of the same overload
+		q.lateCalls = 0
 	}
-	q.late, q.lifoUntil = q.late+1, time.Now().Add(min(time.Since(t.began)/2, maxLIFO))
+	q.lateCalls++
+
+	// Once the newest calls have gone first for half of a timeout, the oldest get another chance.
+	q.lifoUntil = time.Now().Add(min(time.Since(t.began)/2, maxLIFO))
 }

@@ -10,53 +10,63 @@ import (
 	"github.com/libcluster-go/cluster/keyed"
 )
 
+// The key can serve 100 calls a second, and gets 333.
 func TestOverloadedKeyServesCallersInTime(t *testing.T) {
-	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
-		call := c.incrementer(0, "k", 10*time.Millisecond)
-		stop := offer(3*time.Millisecond, 200*time.Millisecond, call)
-		time.Sleep(5 * time.Second)
-		if err := call(testutil.Within(c.t, time.Second)); err != nil {
-			c.t.Errorf("a patient caller starves: %v", err)
-		}
-		if served := stop(); served < 450 {
-			c.t.Errorf("%d calls were served in time; want about 500", served)
-		}
-	})
+	for name, work := range map[string]func(context.Context){
+		"the function ignores its caller": func(context.Context) { time.Sleep(10 * time.Millisecond) },
+		// Such callers give up just after they have got the key, and never in its queue.
+		"the function ends with its caller": func(ctx context.Context) { async.Sleep(ctx, 10*time.Millisecond) },
+	} {
+		withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
+			call := func(ctx context.Context) error {
+				return c.maps[0].Do(ctx, "k", func(*int) error { work(ctx); return nil })
+			}
+			stop := offer(3*time.Millisecond, 200*time.Millisecond, call)
+			time.Sleep(5 * time.Second)
+
+			if err := call(testutil.Within(c.t, time.Second)); err != nil {
+				c.t.Errorf("if %s, a patient caller starves: %v", name, err)
+			}
+			if served := stop(); served < 450 {
+				c.t.Errorf("if %s, %d calls are served in time; want about 500", name, served)
+			}
+		})
+	}
 }
 
 // The handover queues for the key like a call, so the newer calls must not overtake it for long.
 func TestStopOfAnOverloadedSlowKey(t *testing.T) {
 	for _, timeout := range []time.Duration{2 * time.Second, 15 * time.Second} {
 		withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
-			defer offer(490*time.Millisecond, timeout, c.incrementer(1, "k", 1500*time.Millisecond))()
+			stop := offer(490*time.Millisecond, timeout, c.incrementer(1, "k", 1500*time.Millisecond))
+			defer stop()
 			time.Sleep(5 * timeout)
 			testutil.Must(c.t, c.Stop(1))
 		})
 	}
 }
 
+// Each burst fits into its timeouts only if it stays in order. The hang-ups of separate bursts must not add up.
 func TestOneHangUpReordersNoBurst(t *testing.T) {
 	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
 		call := c.incrementer(0, "k", 100*time.Millisecond)
-		for _, timeout := range []time.Duration{time.Second, 90 * time.Millisecond} {
-			go func() { _ = call(testutil.Within(c.t, timeout)) }()
+		start := func(timeout time.Duration) <-chan error {
+			result := make(chan error, 1)
+			go func() { result <- call(testutil.Within(c.t, timeout)) }()
 			time.Sleep(time.Millisecond)
+			return result
 		}
-		time.AfterFunc(time.Millisecond, func() { _ = call(c.t.Context()) })
-		testutil.Must(c.t, call(testutil.Within(c.t, 150*time.Millisecond)))
-		time.Sleep(time.Second)
-	})
-}
 
-// Such callers give up just after they have got the key, and never in its queue.
-func TestOverloadedKeyWhoseFunctionEndsWithItsCaller(t *testing.T) {
-	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
-		stop := offer(3*time.Millisecond, 200*time.Millisecond, func(ctx context.Context) error {
-			return c.maps[0].Do(ctx, "k", func(*int) error { async.Sleep(ctx, 10*time.Millisecond); return nil })
-		})
-		time.Sleep(5 * time.Second)
-		if served := stop(); served < 450 {
-			c.t.Errorf("%d calls were served in time; want about 500", served)
+		start(time.Second)
+		var last <-chan error
+		for range 10 { // the key is always busy, so it keeps its queue
+			hangsUp, next := start(90*time.Millisecond), start(150*time.Millisecond)
+			start(time.Second)
+			last = start(time.Second)
+			testutil.WantError(c.t, <-hangsUp, context.DeadlineExceeded)
+			testutil.Must(c.t, <-next)
+			time.Sleep(101 * time.Millisecond) // the last call has just begun
 		}
+		testutil.Must(c.t, <-last)
 	})
 }
