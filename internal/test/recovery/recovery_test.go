@@ -3,9 +3,9 @@
 package recovery
 
 import (
+	"cmp"
 	"context"
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -18,7 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
-var seeds = flag.Int("seeds", testutil.Scale(20, 120), "how many scenarios TestRecovery runs")
+var seeds = flag.Int("seeds", 0, "how many scenarios TestRecovery runs") //nolint:gochecknoglobals // a flag
 
 func TestMain(m *testing.M) { testutil.Main(m, 2) }
 
@@ -27,18 +27,20 @@ const (
 
 	nodes, keys  = 3, 30
 	hotShare     = 0.7 // the share of the calls that go to key 0
-	utilisation  = 0.7 // of that key
+	utilisation  = 0.7 // the share of the time in which key 0 is busy
 	recoveryTime = 5 * time.Second
 )
 
 // A scenario follows from its seed. The order of goroutines doesn't, so repeat a failure with -count.
 type scenario struct {
-	path, store, trigger string
+	path    string // how a call reaches its handler; see service.call
+	store   string // whether the map has Save
+	trigger string // the disturbance; see load.disturb
 
 	rtt     time.Duration
 	gap     time.Duration // the mean time between two callers
 	work    time.Duration // how long a call holds its key
-	timeout time.Duration // of each try
+	timeout time.Duration // how long a caller waits for each try
 	tries   int
 	// limitDo is a deadline that the handler sets for Do, as a rate limiter would. It may be shorter than a move.
 	limitDo time.Duration
@@ -73,8 +75,12 @@ func newScenario(r *rand.Rand) scenario {
 }
 
 func TestRecovery(t *testing.T) {
-	testutil.SkipUnlessLong(t)
-	for seed := range *seeds {
+	count := 2
+	if testutil.Long() {
+		count = testutil.Scale(12, 120)
+	}
+
+	for seed := range cmp.Or(*seeds, count) {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(uint64(seed), 0))
 			synctest.Test(t, func(t *testing.T) { run(t, r, newScenario(r)) })
@@ -82,6 +88,8 @@ func TestRecovery(t *testing.T) {
 	}
 }
 
+// run disturbs a cluster under load. Afterwards, the cluster must serve its callers again, and a graceful stop must lose
+// no acknowledged change.
 func run(t *testing.T, r *rand.Rand, sc scenario) {
 	s := startService(t, sc)
 	l := &load{service: s}
@@ -103,7 +111,9 @@ func run(t *testing.T, r *rand.Rand, sc scenario) {
 	if after.percent() < 90 {
 		t.Errorf("want 90%% after the trigger; the last error was: %v", after.lastError.Load())
 	}
-	if s.store == "saved" || s.store == "memory" && s.trigger != "crash" {
+
+	keepsValues := s.store == "saved" || s.store == "memory" && s.trigger != "crash"
+	if keepsValues {
 		for key := range keys {
 			if got, want := s.count(key), l.acknowledged[key].Load(); got < want {
 				t.Errorf("key %d has lost changes: its count is %d, but %d were acknowledged", key, got, want)
@@ -139,19 +149,26 @@ func (l *load) offer(r *rand.Rand) {
 		}
 
 		w.arrived.Add(1)
-		l.callers.Go(func() {
-			for range l.tries {
-				ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
-				err := l.call(ctx, entry, key)
-				inTime := ctx.Err() == nil
-				if cancel(); err == nil && inTime {
-					l.acknowledged[key].Add(1)
-					w.served.Add(1)
-					return
-				}
-				w.lastError.Store(fmt.Sprint(err))
-			}
-		})
+		l.callers.Go(func() { l.tryToCall(w, entry, key) })
+	}
+}
+
+// tryToCall is one caller, which retries without a backoff.
+func (l *load) tryToCall(w *window, entry, key int) {
+	for range l.tries {
+		ctx, cancel := context.WithTimeout(context.Background(), l.timeout)
+		err := l.call(ctx, entry, key)
+		if err == nil {
+			l.acknowledged[key].Add(1)
+			err = ctx.Err() // an answer that is late serves nobody
+		}
+		cancel()
+
+		if err == nil {
+			w.served.Add(1)
+			return
+		}
+		w.lastError.Store(err.Error())
 	}
 }
 

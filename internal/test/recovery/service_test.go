@@ -19,7 +19,7 @@ import (
 	"github.com/libcluster-go/cluster/web"
 )
 
-var increment = rpc.Method[string, bool]{Name: "increment"}
+func increment() rpc.Method[string, bool] { return rpc.Method[string, bool]{Name: "increment"} }
 
 // A service counts calls for each key.
 type service struct {
@@ -33,8 +33,9 @@ type service struct {
 	down    [nodes]atomic.Bool // the load balancer avoids these nodes
 	slow    atomic.Bool        // the work or the database takes ten times as long
 
-	rows     sync.Map
-	receipts sync.Map // by a publication's data, the function that tells its publisher that it was handled
+	rows         sync.Map     // the database
+	publications atomic.Int64 // gives each publication its own data
+	receipts     sync.Map     // by a publication's data, the function that tells its publisher that it was handled
 }
 
 func startService(t *testing.T, sc scenario) *service {
@@ -79,7 +80,7 @@ func (s *service) setUp(_ context.Context, n *clustertest.Node) {
 	}
 	s.maps[n.Index].Store(testutil.MustGet(keyed.New(n.Supervisor, "counts", options)))
 
-	testutil.Must(s.t, increment.Serve(n, func(ctx context.Context, key string) (bool, error) {
+	testutil.Must(s.t, increment().Serve(n, func(ctx context.Context, key string) (bool, error) {
 		return true, s.do(ctx, n.Index, key)
 	}))
 	if s.path == "route" {
@@ -117,6 +118,7 @@ func (s *service) subscribe(node int) {
 	}
 }
 
+// call increments a key's count. The load balancer sends the call to the node entry, unless that is down.
 func (s *service) call(ctx context.Context, entry, key int) error {
 	if s.path == "sticky" { // the load balancer picks a node for each key, but usually not its owner
 		entry = (1 + key/nodes) % nodes
@@ -127,7 +129,7 @@ func (s *service) call(ctx context.Context, entry, key int) error {
 
 	switch name := s.names[key]; s.path {
 	case "rpc":
-		_, err := increment.CallOwner(ctx, s.Node(entry), name, name)
+		_, err := increment().CallOwner(ctx, s.Node(entry), name, name)
 		return err
 	case "route":
 		request := testutil.MustGet(http.NewRequestWithContext(ctx, http.MethodPost, "http://service/"+name, nil))
@@ -142,7 +144,7 @@ func (s *service) call(ctx context.Context, entry, key int) error {
 	case "topic":
 		waiting, handled := context.WithCancel(ctx)
 		defer handled()
-		id := fmt.Sprintf("%p", waiting)
+		id := fmt.Sprint(s.publications.Add(1))
 		s.receipts.Store(id, func() { handled() })
 		err := s.Node(entry).Mesh().Publish(ctx, name, []byte(id))
 		<-waiting.Done()
