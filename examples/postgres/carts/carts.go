@@ -22,6 +22,9 @@ type cart struct {
 // was written, and the next call loads the cart again.
 var errConflict = errors.New("the cart has changed meanwhile; try again")
 
+// queryTimeout keeps a query that hangs from holding its cart, and one of MaxQueries, for long.
+const queryTimeout = 5 * time.Second
+
 type store struct{ db *pgxpool.Pool }
 
 func newCarts(sup *cluster.Supervisor, db *pgxpool.Pool) (*keyed.Map[cart], error) {
@@ -32,12 +35,16 @@ func newCarts(sup *cluster.Supervisor, db *pgxpool.Pool) (*keyed.Map[cart], erro
 		Delete:      s.delete,
 		IdleTimeout: 10 * time.Minute,
 		MaxValues:   100_000,
-		MaxAge:      time.Minute, // by then, a change by another program shows
+		MaxQueries:  2 * int(db.Config().MaxConns), // under overload, further calls wait, and are refused in time
+		MaxAge:      time.Minute,                   // by then, a change by another program shows
 	})
 }
 
 // load reads a cart from the database. It must see every finished save, so it can't read from a replica.
 func (s store) load(ctx context.Context, id string) (c cart, err error) {
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
 	err = s.db.QueryRow(ctx, "SELECT items, version FROM carts WHERE id = $1", id).Scan(&c.items, &c.version)
 	if errors.Is(err, pgx.ErrNoRows) {
 		return cart{}, keyed.ErrNotFound
@@ -48,7 +55,7 @@ func (s store) load(ctx context.Context, id string) (c cart, err error) {
 // save writes a cart only if nobody else has. That keeps a node that was frozen or cut off from overwriting a cart, or
 // from bringing a deleted cart back.
 func (s store) save(ctx context.Context, id string, c *cart) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
 	items, err := json.Marshal(c.items) // without prepared statements, pgx doesn't know that the column is JSON
@@ -74,7 +81,7 @@ func (s store) save(ctx context.Context, id string, c *cart) error {
 
 // delete removes a cart's row. It checks the version like save, so it can't remove items that this node has never seen.
 func (s store) delete(ctx context.Context, id string, c *cart) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 
 	result, err := s.db.Exec(ctx, "DELETE FROM carts WHERE id = $1 AND version = $2", id, c.version)

@@ -107,7 +107,19 @@ func newHandler(carts *keyed.Map[cart]) http.Handler {
 		err := carts.Do(r.Context(), r.PathValue("id"), func(*cart) error { return keyed.Delete })
 		reply(w, map[string]int{}, err)
 	})
-	return mux
+	return withTimeout(mux)
+}
+
+// errTimeout ends a call that is still waiting for its cart. It never interrupts a save, so nothing has been changed.
+var errTimeout = errors.New("the request has timed out")
+
+// withTimeout gives each request a deadline, so that an overloaded map can refuse it while its client still waits.
+func withTimeout(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeoutCause(r.Context(), 4*time.Second, errTimeout)
+		defer cancel()
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
 }
 
 func reply(w http.ResponseWriter, items map[string]int, err error) {
@@ -116,7 +128,10 @@ func reply(w http.ResponseWriter, items map[string]int, err error) {
 		http.Error(w, "there is no such cart", http.StatusNotFound)
 	case errors.Is(err, errConflict):
 		http.Error(w, errConflict.Error(), http.StatusConflict)
-	case errors.Is(err, keyed.ErrUnavailable):
+	case errors.Is(err, errTimeout):
+		log.Print(err) // it says what the call was waiting for
+		http.Error(w, "the cart is busy; try again", http.StatusServiceUnavailable)
+	case errors.Is(err, keyed.ErrUnavailable): // the map logs the cause
 		http.Error(w, "the cart is unavailable; try again", http.StatusServiceUnavailable)
 	case err != nil: // the change may have been saved
 		log.Print(err)

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"os/exec"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -157,6 +158,44 @@ func TestCartsAreDeleted(t *testing.T) {
 	execute(t, db, `DELETE FROM carts`)
 	expect(http.MethodPost, "ann/pear", http.StatusConflict, nil)
 	expect(http.MethodPost, "ann/pear", http.StatusOK, pear)
+}
+
+// TestCartsUnderOverload makes each write take a second, so the pool can save only a few of the changes in time.
+func TestCartsUnderOverload(t *testing.T) {
+	t.Parallel()
+	binary, schema := buildExample(t, "./carts")
+	s := &shop{T: t, net: hosts.New(t, 3), binary: binary, dsn: startPostgres(t).dsn}
+	db := open(t, "pgx", s.dsn+" default_query_exec_mode=simple_protocol")
+	execute(t, db, schema)
+	execute(t, db, `
+		CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1); RETURN NEW; END';
+		CREATE TRIGGER slow BEFORE INSERT OR UPDATE ON carts FOR EACH ROW EXECUTE FUNCTION slow()`)
+	s.dsn += " pool_max_conns=4"
+	s.start(0)
+	s.nodes[0].Await(time.Now().Add(timeout), program.Ready)
+
+	// Some requests wait for the database, and the others for one popular cart.
+	statuses := make([]int, 100)
+	cartOf := func(i int) string { return fmt.Sprint(max(i, 9)) }
+	var clients sync.WaitGroup
+	for i := range statuses {
+		clients.Go(func() { _, statuses[i] = s.request(0, http.MethodPost, fmt.Sprint(cartOf(i), "/", i)) })
+		time.Sleep(20 * time.Millisecond)
+	}
+	clients.Wait()
+
+	for i, status := range statuses {
+		var saved bool
+		query := `SELECT EXISTS (SELECT FROM carts WHERE id = $1 AND items::jsonb ? $2)`
+		testutil.Must(t, db.QueryRow(query, cartOf(i), fmt.Sprint(i)).Scan(&saved))
+		if status == http.StatusOK && !saved || status == http.StatusServiceUnavailable && saved {
+			t.Errorf("request %d got %d; its item is saved: %t", i, status, saved)
+		}
+	}
+	if !slices.Contains(statuses, http.StatusOK) || !slices.Contains(statuses, http.StatusServiceUnavailable) {
+		t.Errorf("got %v; want both successes and refusals", statuses)
+	}
+	s.nodes[0].Await(time.Now().Add(timeout), "max_queries=8")
 }
 
 const carts = 12
