@@ -32,10 +32,13 @@ type Options[V any] struct {
 	// MaxValues limits the number of values on each node. Set it if clients choose the keys. Zero means no limit.
 	// Negative values are rejected.
 	//
-	// With Save, a full node evicts a value that hasn't been used lately, but never a value that is in use. Without
-	// Save, a full node evicts nothing, and Do fails for new keys with [ErrUnavailable]. The node still accepts values
-	// from other nodes, even beyond the limit. A rollout can double a node's values for some minutes, so set MaxValues
-	// to twice a node's usual share.
+	// With Save, a full node evicts a value that hasn't been used lately, but never a value that is in use. Keep
+	// MaxValues at twice the number of keys that callers of View are watching, or they keep evicting and loading each
+	// other's values.
+	//
+	// Without Save, a full node evicts nothing, and Do fails for new keys with [ErrUnavailable]. The node still accepts
+	// values from other nodes, even beyond the limit. A rollout can double a node's values for some minutes, so set
+	// MaxValues to twice a node's usual share.
 	MaxValues int
 
 	// MaxQueries keeps a map useful while its database is overloaded. Set it to twice the size of this node's pool of
