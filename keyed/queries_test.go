@@ -4,30 +4,32 @@ import (
 	"context"
 	"errors"
 	"strconv"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/rpc"
 )
 
-// A pool is a database with two connections. A query takes 40 ms, so the pool serves 50 a second.
+// A pool is a database with two connections. A query usually takes 40 ms, so the pool serves 50 a second.
 type pool struct {
 	connections chan struct{}
+	queryTime   time.Duration
 	keys        atomic.Int64
 	hangsUntil  atomic.Int64 // in Unix nanoseconds; until then, queries ignore their contexts too
 	slowLoads   atomic.Bool  // otherwise only Save needs a connection
 }
 
-func (p *pool) query() {
+func (p *pool) query(ctx context.Context) error {
 	p.connections <- struct{}{}
-	time.Sleep(40*time.Millisecond + max(0, time.Until(time.Unix(0, p.hangsUntil.Load()))))
-	<-p.connections
+	defer func() { <-p.connections }()
+	time.Sleep(time.Until(time.Unix(0, p.hangsUntil.Load())))
+	async.Sleep(ctx, p.queryTime)
+	return ctx.Err()
 }
 
 func (p *pool) newKey() string { return strconv.FormatInt(p.keys.Add(1), 10) }
@@ -35,13 +37,13 @@ func (p *pool) newKey() string { return strconv.FormatInt(p.keys.Add(1), 10) }
 // withPool runs a test on nodes whose maps have the advised MaxQueries.
 func withPool(t *testing.T, nodes int, test func(c *counters, p *pool)) {
 	t.Helper()
-	p := new(pool)
+	p := &pool{queryTime: 40 * time.Millisecond}
 	withCounters(t, nodes, keyed.Options[int]{
 		MaxQueries: 4,
-		Save:       func(context.Context, string, *int) error { p.query(); return nil },
-		Load: func(context.Context, string) (int, error) {
+		Save:       func(ctx context.Context, _ string, _ *int) error { return p.query(ctx) },
+		Load: func(ctx context.Context, _ string) (int, error) {
 			if p.slowLoads.Load() {
-				p.query()
+				return 1, p.query(ctx)
 			}
 			return 1, nil
 		},
@@ -49,17 +51,6 @@ func withPool(t *testing.T, nodes int, test func(c *counters, p *pool)) {
 		p.connections = make(chan struct{}, 2)
 		test(c, p)
 	})
-}
-
-// burst starts n calls one after the other. wait returns their errors.
-func burst(c *counters, n int, timeout time.Duration, call func(context.Context) error) (wait func() error) {
-	errs := make([]error, n)
-	var calls sync.WaitGroup
-	for i := range n {
-		calls.Go(func() { errs[i] = call(testutil.Within(c.t, timeout)) })
-		synctest.Wait()
-	}
-	return func() error { calls.Wait(); return errors.Join(errs...) }
 }
 
 // writer returns a call that changes a new key on node 0.
@@ -97,10 +88,15 @@ func TestMaxQueriesKeepsAnOverloadedMapUseful(t *testing.T) {
 	})
 }
 
+// These callers hang up without a deadline, as in HTTP. Load ends with its caller, so they give up just after their
+// turn has come, and never in the queue.
 func TestMaxQueriesLimitsLoads(t *testing.T) {
 	withPool(t, 1, func(c *counters, p *pool) {
 		p.slowLoads.Store(true)
-		stop := offer(5*time.Millisecond, time.Second, func(ctx context.Context) error {
+		stop := offer(5*time.Millisecond, time.Second, func(client context.Context) error {
+			ctx, hangUp := context.WithCancel(context.Background())
+			defer hangUp()
+			context.AfterFunc(client, hangUp)
 			_, err := read(ctx, c.maps[0], p.newKey())
 			return err
 		})
@@ -116,6 +112,10 @@ func TestMaxQueriesRefusesNoInnocentCall(t *testing.T) {
 	for name, run := range map[string]func(c *counters, p *pool) error{
 		"a burst that fits into its timeout": func(c *counters, p *pool) error {
 			return burst(c, 42, time.Second, p.writer(c))()
+		},
+		"a large burst for a fast database": func(c *counters, p *pool) error {
+			p.queryTime = 2 * time.Millisecond
+			return burst(c, 800, time.Second, p.writer(c))()
 		},
 		"a patient job that loads for 12 seconds": func(c *counters, p *pool) error {
 			p.slowLoads.Store(true)

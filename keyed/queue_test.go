@@ -2,6 +2,7 @@ package keyed_test
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -68,5 +69,24 @@ func TestOneHangUpReordersNoBurst(t *testing.T) {
 			time.Sleep(101 * time.Millisecond) // the last call has just begun
 		}
 		testutil.Must(c.t, <-last)
+	})
+}
+
+// Half of these callers' timeout would be longer than a stop waits for its handover.
+func TestNewestCallsGoFirstForAtMostASecond(t *testing.T) {
+	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
+		stuck := burst(c, 1, time.Second, c.incrementer(0, "k", time.Minute))
+		call := c.incrementer(0, "k", 10*time.Millisecond)
+		for range 10 {
+			late := burst(c, 1, time.Minute-time.Second/2, call)
+			defer func() { testutil.WantError(c.t, late(), context.DeadlineExceeded) }()
+			time.Sleep(time.Millisecond)
+		}
+		oldest := burst(c, 1, time.Minute+time.Second, call)
+
+		time.Sleep(time.Minute - time.Second)
+		stop := offer(5*time.Millisecond, 2*time.Second, call)
+		defer stop()
+		testutil.Must(c.t, errors.Join(stuck(), oldest()))
 	})
 }
