@@ -80,8 +80,8 @@ func (w *watcher[V]) readChanges() map[string][]Entry[V] {
 	t.mu.Lock()
 	if set.list == nil {
 		set.list = make([]userRecords[V], 0, len(set.changed))
-		for user := range set.changed {
-			set.list = append(set.list, userRecords[V]{user, t.rooms.users[w.room][user]})
+		for user, c := range set.changed {
+			set.list = append(set.list, userRecords[V]{user, c.records})
 		}
 	}
 	shared := set.list
@@ -115,22 +115,28 @@ type watchers[V any] struct {
 	newest *changeSet[V] // the set that has seen no change yet; nil if there is none
 }
 
-// A changeSet holds names, and no history. However slow its watchers are, it holds no more than the users that the room
+// A changeSet holds no history. However slow its watchers are, it holds no more than the users that the room
 // has now, and those that it had at their last read.
 type changeSet[V any] struct {
 	wake    chan struct{} // closed at the first change
 	copying sync.Mutex    // lets one watcher at a time copy the list, or thousands of them would occupy all CPUs
 
 	// The tracker's mu guards the rest.
-	readers int              // how many watchers share the set
-	changed map[string]bool  // the users that have changed, and whether each was listed at the last read
+	readers int // how many watchers share the set
+	changed map[string]changedUser[V]
 	list    []userRecords[V] // caches the records of the changed users; it is replaced, but never modified
+}
+
+// A changedUser has the user's records, because looking up many users in their room would hold the lock for long.
+type changedUser[V any] struct {
+	records   []record[V] // the user's latest records
+	wasListed bool        // the user was in the room at the last read
 }
 
 // acquire returns the set that collects the room's changes from now on.
 func (all *watchers[V]) acquire() *changeSet[V] {
 	if all.newest == nil {
-		all.newest = &changeSet[V]{changed: map[string]bool{}, wake: make(chan struct{})}
+		all.newest = &changeSet[V]{changed: map[string]changedUser[V]{}, wake: make(chan struct{})}
 		all.sets[all.newest] = true
 	}
 	all.newest.readers++
@@ -149,14 +155,19 @@ func (all *watchers[V]) release(set *changeSet[V]) {
 }
 
 // note adds a user to every set, and wakes the watchers that had nothing to read.
-func (all *watchers[V]) note(user string, wasListed, isListed bool) {
+func (all *watchers[V]) note(user string, wasListed bool, records []record[V]) {
 	for set := range all.sets {
 		set.list = nil
-		if _, unread := set.changed[user]; !unread {
-			set.changed[user] = wasListed
+		c, unread := set.changed[user]
+		if !unread {
+			c.wasListed = wasListed
 		}
-		if cameAndWent := !set.changed[user] && !isListed; cameAndWent {
+		c.records = records
+
+		if cameAndWent := !c.wasListed && len(records) == 0; cameAndWent {
 			delete(set.changed, user)
+		} else {
+			set.changed[user] = c
 		}
 	}
 
