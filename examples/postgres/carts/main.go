@@ -114,6 +114,7 @@ func newHandler(carts *keyed.Map[cart]) http.Handler {
 var errTimeout = errors.New("the request has timed out")
 
 // withTimeout gives each request a deadline, so that an overloaded map can refuse it while its client still waits.
+// Choose a shorter timeout than your clients have.
 func withTimeout(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeoutCause(r.Context(), 4*time.Second, errTimeout)
@@ -134,7 +135,9 @@ func reply(w http.ResponseWriter, items map[string]int, err error) {
 	case errors.Is(err, keyed.ErrUnavailable): // the map logs the cause
 		http.Error(w, "the cart is unavailable; try again", http.StatusServiceUnavailable)
 	case err != nil: // the change may have been saved
-		log.Print(err)
+		if !errors.Is(err, context.Canceled) { // under overload, clients that hang up would flood the log
+			log.Print(err)
+		}
 		http.Error(w, "loading, saving or deleting the cart has failed", http.StatusInternalServerError)
 	default:
 		w.Header().Set("Content-Type", "application/json")
