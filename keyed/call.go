@@ -76,7 +76,7 @@ func (m *Map[V]) acquireKey(ctx context.Context, c *call[V]) (err error) {
 		c.began = m.now()
 	}
 	if c.keyTurn, err = m.lock(ctx, m.callLocks, c.key); err != nil {
-		return fmt.Errorf("waiting for an earlier call for the same key: %w", err)
+		return fmt.Errorf("waiting for an earlier call for the same key, or for its request to another node: %w", err)
 	}
 
 	err = m.acquireLocal(ctx, c)

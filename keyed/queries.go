@@ -63,7 +63,7 @@ func (m *Map[V]) awaitDatabase(ctx context.Context, c *call[V]) (err error) {
 		wait, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
 		defer cancel()
 	}
-	if c.databaseTurn, err = m.waitIn(wait, &m.databaseQueue); err == nil {
+	if c.databaseTurn, err = m.awaitTurn(wait, m.databaseQueue.add()); err == nil {
 		return nil
 	}
 

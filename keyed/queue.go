@@ -12,8 +12,8 @@ import (
 // moment, it then serves the newest calls, which still have most of their time. This is adaptive LIFO, from Ben
 // Maurer's "Fail at Scale" (2015).
 //
-// Only the oldest call can start or prolong that moment, by running out of time. A handover has no timeout, so once it
-// is the oldest, the moment passes, and the handover goes next.
+// Only the oldest call can start or prolong that moment, by running out of time. A patient call therefore can't starve:
+// once it is the oldest, the moment passes, and it goes next. A handover that has waited too long counts as the oldest.
 
 const (
 	// lateCallsForLIFO is how many of the oldest calls must run out of time before the newest go first. It is above one,
@@ -33,6 +33,7 @@ type queue struct {
 // A turn is one call's wait in a queue. A call that didn't have to wait has a nil turn.
 type turn struct {
 	queue     *queue
+	place     *list.Element
 	began     time.Time
 	granted   chan struct{} // closed when the call may go on
 	wasOldest bool          // no older call was waiting when this call left the queue
@@ -46,13 +47,25 @@ func (q *queue) len() int {
 	return q.waiting.Len()
 }
 
-// waitIn waits until wakeNext picks this call. It fails only with the cause of ctx.
-// May release m.mu.
-func (m *Map[V]) waitIn(ctx context.Context, q *queue) (*turn, error) {
+// add puts a new turn at the end of the queue. The caller passes it to awaitTurn.
+func (q *queue) add() *turn {
 	t := &turn{queue: q, began: time.Now(), granted: make(chan struct{})}
-	place := q.waiting.PushBack(t)
+	t.place = q.waiting.PushBack(t)
+	return t
+}
+
+// addAsOldest is like add, but puts the turn ahead of all others.
+func (q *queue) addAsOldest() *turn {
+	t := q.add()
+	q.waiting.MoveToFront(t.place)
+	return t
+}
+
+// awaitTurn waits until wakeNext picks t, and returns t. It fails only with the cause of ctx.
+// May release m.mu.
+func (m *Map[V]) awaitTurn(ctx context.Context, t *turn) (*turn, error) {
 	if err := m.await(ctx, t.granted); err != nil {
-		q.remove(place).end(ctx)
+		t.queue.remove(t.place).end(ctx)
 		return nil, err
 	}
 	return t, nil

@@ -3,9 +3,11 @@ package keyed_test
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/keyed"
@@ -43,6 +45,27 @@ func TestStopOfAnOverloadedSlowKey(t *testing.T) {
 			defer stop()
 			time.Sleep(5 * timeout)
 			testutil.Must(c.t, c.Stop(1))
+		})
+	}
+}
+
+// A stop serves a short backlog. A long backlog would outlast the stop, so its calls must fail instead of the handover.
+func TestStopBehindABacklogOfPatientCalls(t *testing.T) {
+	for calls, want := range map[int]error{40: nil, 600: cluster.ErrStopped} {
+		withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+			c.incrementTo(1, []string{"k"}, 1, time.Second)
+			var served atomic.Int64
+			wait := burst(c, calls, time.Hour, func(ctx context.Context) error {
+				err := c.incrementer(1, "k", 100*time.Millisecond)(ctx)
+				if err == nil {
+					served.Add(1)
+				}
+				return err
+			})
+
+			testutil.Must(c.t, c.Stop(1))
+			testutil.WantError(c.t, wait(), want)
+			c.incrementTo(0, []string{"k"}, int(served.Load())+2, time.Second)
 		})
 	}
 }
