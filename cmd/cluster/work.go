@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
@@ -82,15 +83,8 @@ func (s *survey) checkSingletons() (checks []check) {
 		nodes = append(nodes, s.local) // its outside address can't be reached from here
 	}
 
-	var records []contract.Record
-	for _, n := range nodes {
-		if hasLeft := n.Reason == transport.Removed && len(n.Links) == 0; !hasLeft {
-			records = append(records, n.Record)
-		}
-	}
-
 	unheard := unheardPeers(nodes)
-	for _, singleton := range members.Singletons(records) {
+	for _, singleton := range members.Singletons(snapshotOf(nodes)) {
 		c := check{Check: "singleton", Singleton: singleton.Name}
 		switch copies := len(singleton.RunsOn); {
 		case copies == 0 && len(unheard) > 0:
@@ -111,6 +105,29 @@ func (s *survey) checkSingletons() (checks []check) {
 		checks = append(checks, c)
 	}
 	return checks
+}
+
+// snapshotOf puts together what some nodes have said about singletons. Nodes don't show their promises, so it assumes
+// that a singleton is still promised to a node that has recently failed with it.
+func snapshotOf(nodes []node) (s contract.Snapshot) {
+	for _, n := range nodes {
+		if hasLeft := n.Reason == transport.Removed && len(n.Links) == 0; !hasLeft {
+			s.Records, s.DownAfter = append(s.Records, n.Record), max(s.DownAfter, n.DownAfter)
+		}
+	}
+
+	for _, n := range nodes {
+		for _, o := range n.Offers {
+			mayBePromised := func(v contract.Tombstone) bool {
+				return v.Singletons.MayHave(o.Name) && time.Since(v.Since) < s.PromiseTime()
+			}
+			if o.MinMembers > 1 && slices.ContainsFunc(n.Failed, mayBePromised) {
+				s.Bound = append(s.Bound, o.Name)
+			}
+		}
+	}
+	slices.Sort(s.Bound)
+	return s
 }
 
 // unheardPeers returns the peers of the nodes that have answered, if those peers haven't answered themselves.

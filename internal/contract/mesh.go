@@ -91,6 +91,8 @@ type Observation struct {
 	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
 	// and offers. The fields that depend on who looks, such as Linked, are zero.
 	Record
+	// DownAfter is the node's setting, or zero if the node doesn't say.
+	DownAfter time.Duration
 	// Links are the node's links, sorted. Only Node and Instance are set.
 	Links []Link
 	// Failed describes the node's former members that haven't handed over their values or singletons, sorted by node.

@@ -121,7 +121,10 @@ func (o observer) ask(ctx context.Context, t socket.Target, key []byte, short bo
 	}
 
 	h := s.Peer
-	found := contract.Observation{Addr: t.Addr, Cluster: h.Cluster, Record: h.Describe(h.Instance, h.Node), ShortPackets: short}
+	found := contract.Observation{
+		Addr: t.Addr, Cluster: h.Cluster, Record: h.Describe(h.Instance, h.Node),
+		DownAfter: h.DownAfter, ShortPackets: short,
+	}
 	found.Links, err = readLinks(s)
 	switch {
 	case err != nil:

@@ -10,40 +10,41 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh/internal/wire"
 )
 
-// This file is the grantor's side of a lease, as in PaxosLease. A node promises each singleton to one claimant at a
-// time, which may be itself. It tells the other claimants that it is bound, so that they don't count it.
+// This file is the grantor's side of a lease, as in PaxosLease; transport/mesh/leases.go is the holder's side.
+//
+// A node promises each singleton to one claimant at a time, which may be the node itself. The pong that answers a
+// renewal promises the peer all of its claims. If some of them are promised to another node, this node is bound, and
+// lists those exceptions before the pong. It sends the list again when that changes.
+//
+// A promise ends when its time is up, or when a later record of the claimant lacks the claim. Links don't matter. That
+// record may be held up on a stalled link, while the successor already has it. A node that is bound therefore syncs
+// with the successor, whose answer relays the record.
 
 // maxPromises limits the memory that peers can take by claiming ever new names. Further claims wait.
 const maxPromises = 64 * wire.MaxOffers
 
-// A promise ends when its time is up, or when a later record of the claimant has no claim. Links don't matter.
+// A promise says which node this one supports as the holder of a singleton.
 type promise struct {
 	to       wire.Instance
-	revision uint64
+	revision uint64    // the revision of the claimant's record that had the claim
 	until    time.Time // ignored in a promise to this node itself
 }
 
-type records = map[wire.Instance]*wire.Record
-
-// Promise grants a peer's claims until the given time, and tells it the exceptions. It must precede the pong.
+// Promise grants a peer's claims until the given time, and tells the peer the exceptions. The pong must follow it.
 func (db *Database) Promise(id wire.Instance, until time.Time) {
 	p := db.peers[id]
 	p.promisedUntil = until
-	if bound := db.grant(id, p.record, p.relays, until); !slices.Equal(bound, p.sentBound) {
-		p.sentBound = bound
-		p.link.Control(wire.TypeBound, wire.EncodeNames(bound))
-		db.nextRound() // the claimant may know that the holder has stopped; see mustAsk
-	}
+	db.grantPeer(p)
 }
 
-// GrantWaiting grants the claims that have waited for the end of another promise, and this node's new ones.
+// GrantWaiting grants this node's new claims, and all claims that have waited for a promise that has now ended.
 func (db *Database) GrantWaiting() {
-	if bound := db.grant(db.self, db.record, nil, time.Time{}); !slices.Equal(bound, db.bound) {
+	if bound := db.grant(db.self, db.record, time.Time{}); !slices.Equal(bound, db.bound) {
 		db.bound, db.dirty = bound, true
 	}
-	for id, p := range db.peers {
+	for _, p := range db.peers {
 		if len(p.sentBound) > 0 {
-			db.Promise(id, p.promisedUntil)
+			db.grantPeer(p)
 		}
 	}
 }
@@ -54,20 +55,30 @@ func (db *Database) ExpirePromises() {
 	db.GrantWaiting()
 }
 
-// Bound returns the singletons that this node claims, but has promised to another, sorted.
-func (db *Database) Bound() []string { return db.bound }
+func (db *Database) grantPeer(p *peer) {
+	bound := db.grant(p.id, p.record, p.promisedUntil)
+	if slices.Equal(bound, p.sentBound) {
+		return
+	}
 
-// SendRecord sends a peer this node's record now, if it lacks that.
-func (db *Database) SendRecord(id wire.Instance) { db.sendRecord(db.peers[id]) }
+	p.sentBound, db.dirty = bound, true
+	p.link.Control(wire.TypeBound, bound.Encode())
+	if len(bound) > 0 {
+		db.nextRound() // see mustAsk
+	}
+}
 
-// grant promises a node the singletons that it claims or runs, and returns those that are promised to another.
-func (db *Database) grant(id wire.Instance, r *wire.Record, relays records, until time.Time) (bound []string) {
+// grant promises a node the singletons that its record claims or runs, and returns those that have to wait.
+func (db *Database) grant(id wire.Instance, r *wire.Record, until time.Time) (bound wire.Bound) {
 	for _, o := range r.Offers {
 		if !o.NeedsLeases() {
 			continue
 		}
-		v, known := db.promises[o.Name]
-		if !known && len(db.promises) >= maxPromises || v.to != id && db.binds(o.Name, v, relays) {
+
+		old, known := db.promises[o.Name]
+		taken := known && old.to != id && db.binds(o.Name, old, db.peers[id])
+		full := !known && len(db.promises) >= maxPromises
+		if taken || full {
 			bound = append(bound, o.Name)
 		} else {
 			db.promises[o.Name] = promise{id, r.Revision, until}
@@ -76,25 +87,53 @@ func (db *Database) grant(id wire.Instance, r *wire.Record, relays records, unti
 	return bound
 }
 
-// binds reports whether a promise still holds. A claimant's relays count even beside the holder's own link, which may
-// have stalled.
-func (db *Database) binds(name string, v promise, relays records) bool {
+// binds reports whether a promise still holds. successor is the peer that asks for the singleton now, or nil.
+func (db *Database) binds(name string, v promise, successor *peer) bool {
 	if v.to == db.self {
 		return claims(db.record, name)
+	}
+	if !time.Now().Before(v.until) {
+		return false
 	}
 	if d := db.tombstones.byID[v.to]; d != nil && d.Revision > v.revision && !d.Singletons.MayHave(name) {
 		return false
 	}
-	r := db.bestRecord(v.to)
-	if news := relays[v.to]; news != nil && news.Revision > r.Revision {
-		r = news
+
+	releases := func(r *wire.Record) bool { return r != nil && r.Revision > v.revision && !claims(r, name) }
+	if successor != nil && releases(successor.relays[v.to]) { // bestRecord ignores relays about a linked node
+		return false
 	}
-	return time.Now().Before(v.until) && (r.Revision <= v.revision || claims(r, name))
+	return !releases(db.bestRecord(v.to))
 }
 
+// claims reports whether a record claims or runs a singleton, and needs promises for that.
 func claims(r *wire.Record, name string) bool {
 	at, found := slices.BinarySearchFunc(r.Offers, name, func(o contract.Offer, name string) int {
 		return strings.Compare(o.Name, name)
 	})
 	return found && r.Offers[at].NeedsLeases()
 }
+
+func (db *Database) handleBound(p *peer, payload []byte) error {
+	bound, err := wire.DecodeBound(payload)
+	if err == nil {
+		p.bound, db.dirty = bound, true
+	}
+	return err
+}
+
+// BoundAt returns this node's claims that a peer has promised to another node, sorted.
+func (db *Database) BoundAt(id wire.Instance) []string { return db.peers[id].bound }
+
+// Bound returns the singletons for which this node knows of a claim that waits for a promise to end, sorted.
+func (db *Database) Bound() []string {
+	all := slices.Clone(db.bound)
+	for _, p := range db.peers {
+		all = append(append(all, p.bound...), p.sentBound...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// SendRecord sends a peer this node's record now, if the peer lacks it.
+func (db *Database) SendRecord(id wire.Instance) { db.sendRecord(db.peers[id]) }

@@ -104,17 +104,18 @@ func (db *Database) handleSynced(p *peer, payload []byte) {
 
 	p.answered, p.waited = p.asked, 0
 	if len(p.sentBound) > 0 {
-		db.Promise(p.id, p.promisedUntil)
+		db.grantPeer(p) // the answer may have relayed the end of the claim that binds this node
 	}
 	if db.mustAsk(p) {
 		db.update(p)
 	}
 }
 
-// mustAsk reports whether to send a peer a new request to confirm this node's state: a caller waits for that or the
-// peer for a promise, and the previous request is answered.
+// mustAsk reports whether to send a peer a new request to confirm this node's state: the previous request is
+// answered, and either a caller waits for that, or the peer waits for a promise and may know that it has ended.
 func (db *Database) mustAsk(p *peer) bool {
-	return (db.syncs.waiting > 0 || len(p.sentBound) > 0) && p.asked < db.syncs.latest && p.answered == p.asked
+	wanted := db.syncs.waiting > 0 || len(p.sentBound) > 0
+	return wanted && p.asked < db.syncs.latest && p.answered == p.asked
 }
 
 // sendSyncs asks a peer to confirm this node's state if a caller waits for that, and answers the peer's own such

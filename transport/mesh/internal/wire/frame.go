@@ -72,7 +72,7 @@ const (
 	TypeQuery    Type = 48 // no payload; asks the receiver for the changes of its interest
 	TypeInterest Type = 49 // an Interest: changes of the topics that the sender subscribes to
 
-	TypeBound Type = 50 // names: the receiver's claims that the sender has promised to another node
+	TypeBound Type = 50 // a Bound: the receiver's claims that the sender has promised to another node
 )
 
 // Sizes in bytes, and other limits.

@@ -246,22 +246,25 @@ func DecodeSync(payload []byte) (Sync, error) {
 	return s, d.err
 }
 
-// EncodeNames returns the payload of a bound frame.
-func EncodeNames(names []string) []byte {
+// A Bound lists the receiver's claims that the sender has promised to another node. It is sorted.
+type Bound []string
+
+// Encode returns the payload.
+func (names Bound) Encode() []byte {
 	b := binary.BigEndian.AppendUint16(nil, uint16(len(names)))
 	for _, name := range names {
-		b = appendName(b, name)
+		b = appendString(b, name)
 	}
 	return b
 }
 
-// DecodeNames decodes the payload of a bound frame. It ignores fields that a later version appends.
-func DecodeNames(payload []byte) (names []string, err error) {
+// DecodeBound decodes a payload. It ignores fields that a later version appends.
+func DecodeBound(payload []byte) (names Bound, err error) {
 	d := decoder{rest: payload}
-	for range d.count(MaxOffers, "too many names") {
-		names = append(names, string(d.name()))
+	for range d.count(MaxOffers, "too many singletons") {
+		names = append(names, d.string())
 	}
-	d.check(slices.IsSorted(names), "unsorted names")
+	d.check(slices.IsSorted(names), "unsorted singletons")
 	return names, d.err
 }
 
