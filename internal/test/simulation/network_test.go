@@ -24,6 +24,7 @@ const (
 type outage struct {
 	began, ended time.Time
 	active       bool
+	reset        bool // the connections were reset meanwhile
 }
 
 func pairOf(a, b *machine) [2]int { return [2]int{min(a.index, b.index), max(a.index, b.index)} }
@@ -57,7 +58,7 @@ func (w *world) cut(a, b *machine) {
 func (w *world) beginOutage(a, b *machine) {
 	o := w.outages[pairOf(a, b)]
 	if !o.active && time.Since(o.ended) > reaction { // otherwise the last outage goes on
-		o.began = time.Now()
+		o.began, o.reset = time.Now(), false
 	}
 	o.active = true
 	w.outages[pairOf(a, b)] = o
@@ -91,7 +92,7 @@ func (w *world) heal() {
 	w.network.Heal()
 	for pair, o := range w.outages {
 		if o.active {
-			w.outages[pair] = outage{began: o.began, ended: time.Now()}
+			w.outages[pair] = outage{began: o.began, ended: time.Now(), reset: o.reset}
 		}
 	}
 }
