@@ -1,6 +1,7 @@
 package members_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,6 +102,7 @@ func wantSameOwners(t *testing.T, all ...cluster.Members) {
 // A job is a singleton that records where it runs.
 type job struct {
 	t          *testing.T
+	name       string // empty means "job"
 	minMembers int
 	cleanup    time.Duration // how long it takes to return
 	rebalance  bool
@@ -122,7 +124,8 @@ func (j *job) runOn(ctx context.Context, sup *cluster.Supervisor, index int) {
 	j.t.Cleanup(call.Wait)
 	call.Go(func() {
 		run := func(ctx context.Context) error { return j.run(ctx, index) }
-		singleton := cluster.Singleton{Name: "job", MinMembers: j.minMembers, Rebalance: j.rebalance, Run: run}
+		name := cmp.Or(j.name, "job")
+		singleton := cluster.Singleton{Name: name, MinMembers: j.minMembers, Rebalance: j.rebalance, Run: run}
 		if err := sup.RunSingleton(ctx, singleton); err != nil {
 			j.t.Error(err)
 		}
