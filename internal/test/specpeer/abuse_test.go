@@ -264,13 +264,32 @@ func TestInventedMembers(t *testing.T) {
 func TestPeerWithoutSync(t *testing.T) {
 	abuse(t, Sync, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
 		t.Helper()
-		starts := runJob(t, c, "job")
+		starts := runJob(t, c, "job", 1)
 		time.Sleep(12 * time.Second)
 		if len(starts) != 1 {
 			t.Fatalf("got %d starts within DownAfter, want 1", len(starts))
 		}
 		if end := inside.Control(c.Node(<-starts)).Snapshot().Ended[transport.Node(p.Node).Addr()]; end.Reason != "silent" {
 			t.Errorf("the link's end is %+v, want silent", end)
+		}
+	})
+}
+
+func TestMalformedBoundCostsOnlyItsLink(t *testing.T) {
+	abuse(t, 0, func(t *testing.T, c *clustertest.Cluster, p *Peer) {
+		t.Helper()
+		starts := runJob(t, c, "job", 2)
+		<-starts
+		p.SendAll(Bound, List("job", "a name that is out of order"))
+		time.Sleep(time.Second)
+
+		for _, n := range c.Running() {
+			if _, ended := inside.Control(n).Snapshot().Ended[transport.Node(p.Node).Addr()]; !ended {
+				t.Errorf("node %d has kept the link", n.Index)
+			}
+		}
+		if len(starts) > 0 {
+			t.Error("the job has started again")
 		}
 	})
 }

@@ -40,6 +40,7 @@ const (
 	NoReverse = 47
 	Query     = 48
 	Interest  = 49
+	Bound     = 50
 )
 
 // The statuses of a reply.
@@ -156,6 +157,7 @@ type record struct {
 	identity string
 	roles    []string
 	stages   map[string]int // how close the member is to running each singleton, by name
+	claims   []string       // the singletons with a minimum above 1 that the member claims or runs, sorted
 }
 
 func decodeRecord(encoded string) record {
@@ -172,6 +174,9 @@ func decodeRecord(encoded string) record {
 		offer := reader{entry}
 		singleton := offer.short()
 		decoded.stages[singleton] = min(int(offer.number(1)), running)
+		if minimum := offer.number(2); minimum > 1 && decoded.stages[singleton] >= claiming {
+			decoded.claims = append(decoded.claims, singleton)
+		}
 	}
 	return decoded
 }

@@ -26,6 +26,9 @@ type link struct {
 	// asked is the numbers of the last sync frame sent to the peer, and of the last that it has answered.
 	asked, answered uint64
 
+	renewedAt time.Time // when the peer's last renewal has arrived
+	sentBound []string  // the peer's claims that this node has promised to another
+
 	window, maxRequests int // the limits that the peer has announced
 	inUse               map[account]int
 	hasBacklog          bool
@@ -121,6 +124,10 @@ func (p *Peer) handle(l *link, kind int, r *reader) {
 
 	switch kind {
 	case Ping:
+		if isRenewal := r.rest[0] >= 0x80; isRenewal {
+			l.renewedAt = time.Now()
+			p.grant(l)
+		}
 		l.send(Pong, r.rest)
 	case Reverse:
 		l.send(NoReverse, r.rest+"this peer has no streams")

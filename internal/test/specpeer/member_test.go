@@ -67,16 +67,17 @@ func recordOf(n *clustertest.Node, p *specpeer.Peer) contract.Record {
 }
 
 // runJob offers a singleton on all nodes. The channel receives the node of each start.
-func runJob(t *testing.T, c *clustertest.Cluster, name string) <-chan int {
+func runJob(t *testing.T, c *clustertest.Cluster, name string, minMembers int) <-chan int {
 	t.Helper()
 	starts := make(chan int, 100)
 	for _, n := range c.Running() {
 		go func() {
-			_ = n.RunSingleton(t.Context(), cluster.Singleton{Name: name, Run: func(ctx context.Context) error {
+			run := func(ctx context.Context) error {
 				starts <- n.Index
 				<-ctx.Done()
 				return nil
-			}})
+			}
+			_ = n.RunSingleton(t.Context(), cluster.Singleton{Name: name, MinMembers: minMembers, Run: run})
 		}()
 	}
 	return starts
@@ -214,7 +215,7 @@ func TestAnswersRequestsAndGetsTopics(t *testing.T) {
 func TestTakesPartInSingletons(t *testing.T) {
 	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
 		t.Helper()
-		ours, theirs := runJob(t, c, "ours"), runJob(t, c, "theirs")
+		ours, theirs := runJob(t, c, "ours", 1), runJob(t, c, "theirs", 1)
 		time.Sleep(2 * time.Second)
 		if len(ours) != 1 || len(theirs) != 0 {
 			t.Errorf("got %d starts, and %d of the job that the peer runs; want 1 and 0", len(ours), len(theirs))
@@ -224,6 +225,34 @@ func TestTakesPartInSingletons(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		if len(theirs) != 1 {
 			t.Errorf("got %d starts after the peer has given up its job, want 1", len(theirs))
+		}
+	})
+}
+
+func TestKeepsItsPromises(t *testing.T) {
+	forBothReleases(t, func(t *testing.T, c *clustertest.Cluster, p *specpeer.Peer) {
+		t.Helper()
+		starts := runJob(t, c, "ours", 2)
+		first := c.Node(<-starts)
+		first.SetReady(false)
+		time.Sleep(time.Second)
+		if len(starts) != 1 {
+			t.Fatalf("got %d starts after a handover, want 1", len(starts))
+		}
+
+		c.Crash(<-starts)
+		time.Sleep(8 * time.Second)
+		var bound []string
+		for _, n := range c.Running() {
+			bound = append(bound, inside.Control(n).Snapshot().Leases[hex.EncodeToString([]byte(p.Instance))].Bound...)
+		}
+		if !slices.Equal(bound, []string{"ours"}) {
+			t.Errorf("after a crash, the peer is bound for %q, want the job", bound)
+		}
+
+		time.Sleep(4 * time.Second)
+		if len(starts) != 1 {
+			t.Errorf("got %d starts after the promises have ended, want 1", len(starts))
 		}
 	})
 }

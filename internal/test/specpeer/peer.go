@@ -2,8 +2,8 @@
 // imports only the standard library, so its tests show that the document is enough.
 //
 // A [Peer] links with a secret, finds the other members, computes owners, sends and answers requests,
-// sends and receives publications, follows interest, and claims and runs singletons. It can also act like a later
-// release, or be made to misbehave.
+// sends and receives publications, follows interest, and claims, runs and promises singletons. It can also act like a
+// later release, or be made to misbehave.
 //
 // It leaves out certificates, streams, observers, large messages, removal and stopping gracefully.
 // It has no timeouts on links, so it doesn't notice silent peers. It neither cancels requests nor
@@ -63,7 +63,8 @@ type Peer struct {
 	ready       bool
 	role        string
 	jobs        map[string]*job
-	round       uint64 // the number of the latest sync, a round trip in which all peers confirm this node's state
+	promises    map[string]promise // by singleton
+	round       uint64             // the number of the latest sync, in which all peers confirm this node's state
 }
 
 // Start starts a peer that is not ready. The caller must call Close.
@@ -78,7 +79,7 @@ func Start(c Config) (*Peer, error) {
 		Config: c, tls: config, record: strings.Repeat("\x00", 18) + c.recordEnd(),
 		links: map[string]*link{}, records: map[string]string{}, slots: map[string]bool{}, dialling: map[string]bool{},
 	}
-	p.changed.L, p.jobs = &p.mu, map[string]*job{}
+	p.changed.L, p.jobs, p.promises = &p.mu, map[string]*job{}, map[string]promise{}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.running.Go(p.serve)
 	p.running.Go(p.tick)
@@ -139,6 +140,9 @@ func (p *Peer) tick() {
 		}
 		p.revise()
 		for _, l := range p.links {
+			if len(l.sentBound) > 0 {
+				p.grant(l)
+			}
 			p.update(l, nil)
 			p.ask(l)
 		}
