@@ -15,8 +15,8 @@ import (
 //
 // A failover to an asynchronous replica can lose the latest token, which is then given out again.
 
-// term is how long a lease lasts without renewal. It must be longer than a transaction, and than the pause between two.
-// It also limits each wait for the database: the kernel takes 15 minutes to give up on a server that has lost power.
+// term is how long a lease lasts without renewal. It must be longer than a transaction plus the pause before the next.
+// It also limits each wait for the database, because the kernel takes 15 minutes to give up on a server without power.
 const term = 10 * time.Second
 
 var errFenced = errors.New("the write was refused, because another node has taken the lease")

@@ -34,6 +34,7 @@ func TestLease(t *testing.T) {
 	for name, test := range map[string]func(*leaseTest){
 		"frozen between two transactions": testFrozenBetweenTransactions,
 		"frozen inside a transaction":     testFrozenInsideATransaction,
+		"a query that hangs":              testHangingQuery,
 		"stopped":                         testStoppedHolder,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -82,6 +83,18 @@ func testFrozenInsideATransaction(l *leaseTest) {
 	testutil.Must(l, tx.Rollback())
 
 	l.resumeAfterTakeover("writing a report")
+}
+
+// A query that waits for a lock stands for one whose server has lost power.
+func testHangingQuery(l *leaseTest) {
+	tx, err := l.db.Begin()
+	testutil.Must(l, err)
+	_, err = tx.Exec("LOCK TABLE reports")
+	testutil.Must(l, err)
+	awaitLog(l.T, l.holder.log, "writing a report")
+	testutil.Must(l, tx.Rollback())
+
+	l.awaitReport(l.successor)
 }
 
 func testStoppedHolder(l *leaseTest) {
