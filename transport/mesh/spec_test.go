@@ -175,6 +175,7 @@ func TestDocsSpecTimes(t *testing.T) {
 		"prove":    auth.ProveWithin,
 		"ask":      auth.ChallengeInterval,
 		"close":    link.CloseTimeout,
+		"margin":   contract.PromiseMargin,
 		"drain":    drainTimeout,
 		"unlinked": topics.UnlinkedTimeout,
 		"redial":   linkstate.RedialTimeout, "quiet": linkstate.QuietDelay, "digest": linkstate.MaxDelay, "pause": linkstate.DelayPerLink,

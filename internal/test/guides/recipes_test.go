@@ -96,28 +96,33 @@ func TestJobCatchesUpAfterARestart(t *testing.T) {
 		db := &runLog{}
 		var starts atomic.Int32
 		writeReport := func(ctx context.Context, _ time.Time) error {
-			starts.Add(1)
+			takes := time.Minute
+			if starts.Add(1) == 1 {
+				takes = 24 * time.Hour // the database has fallen silent
+			}
 			select {
-			case <-time.After(time.Minute):
+			case <-time.After(takes):
 			case <-ctx.Done():
 			}
 			return ctx.Err()
 		}
 
+		catchUp := func(ctx context.Context, due time.Time) error {
+			ctx, cancel := context.WithTimeout(ctx, 10*time.Minute) // no node takes over from a query that hangs
+			defer cancel()
+			if last, err := db.LastRun(ctx); err != nil || !last.Before(due) {
+				return err
+			}
+			if err := writeReport(ctx, due); err != nil {
+				return err
+			}
+			return db.SetLastRun(ctx, due)
+		}
 		run := func(ctx context.Context) error {
 			for ctx.Err() == nil {
 				due := time.Now().Truncate(time.Hour)
-				last, err := db.LastRun(ctx)
-				if err != nil {
+				if err := catchUp(ctx, due); err != nil {
 					return err
-				}
-				if last.Before(due) {
-					if err := writeReport(ctx, due); err != nil {
-						return err
-					}
-					if err := db.SetLastRun(ctx, due); err != nil {
-						return err
-					}
 				}
 
 				select {
@@ -139,8 +144,8 @@ func TestJobCatchesUpAfterARestart(t *testing.T) {
 		}
 		time.Sleep(5 * time.Minute)
 		testutil.Must(t, c.Stop(0))
-		if starts.Load() != 3 || len(db.runs) != 2 {
-			t.Errorf("the job has started %d times, and has finished the runs %v; want 3 starts and 2 runs", starts.Load(), db.runs)
+		if starts.Load() != 4 || len(db.runs) != 2 {
+			t.Errorf("the job has started %d times, and has finished the runs %v; want 4 starts and 2 runs", starts.Load(), db.runs)
 		}
 	})
 }
