@@ -26,6 +26,7 @@ type process struct {
 	addrs          []cluster.Node // node and its aliases
 	started, ended time.Time
 	killed, silent bool
+	endedAlone     bool            // it had no link when it began to stop
 	ctx            context.Context // ends with the process
 	cancel         context.CancelFunc
 	sup            *cluster.Supervisor
@@ -90,7 +91,7 @@ func (w *world) start(m *machine) {
 // stop tells the process to stop. The channel is closed once it has.
 func (p *process) stop() <-chan struct{} {
 	w, stopped := p.world, make(chan struct{})
-	p.ended = time.Now()
+	p.ended, p.endedAlone = time.Now(), len(p.linked) == 0
 	p.cancel()
 	inside.BeginStop(p.sup)
 
