@@ -40,7 +40,7 @@ func (m *Mesh) accept(c *socket.Accepted) {
 	switch {
 	case err != nil:
 	case s.Kind == auth.Link:
-		err = m.acceptLink(ctx, c, s, timer)
+		err = m.acceptLink(ctx, c, &attempt{Session: s}, timer)
 	case s.Kind == auth.Observer:
 		err = m.answerObserver(s)
 	default:
@@ -51,21 +51,24 @@ func (m *Mesh) accept(c *socket.Accepted) {
 	}
 }
 
-func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *auth.Session, timer *handshakeTimer) error {
+// acceptLink ends the acceptor's handshake after authentication.
+func (m *Mesh) acceptLink(ctx context.Context, c *socket.Accepted, s *attempt, timer *handshakeTimer) error {
 	if err := s.ReadHello(); err != nil {
 		return err
 	}
-	if err := m.approve(ctx, s, socket.Target{}); err != nil {
+	if err := m.approve(ctx, s); err != nil {
 		return err
 	}
+
 	if !m.decides(s.Peer.Instance) {
-		timer.commit()
+		timer.commit() // the welcome may make a link on the other side
 		if err := s.OfferLink(); err != nil {
 			return err
 		}
 	}
 	m.gate.Release(c)
-	return m.admit(ctx, s, socket.Target{})
+	_, err := m.admit(ctx, s)
+	return err
 }
 
 // logRefusal logs a failed handshake, with a limit for each kind of failure and each source.

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -186,17 +187,104 @@ func TestLateWelcomeYieldsToANewerLink(t *testing.T) {
 
 func TestLateWelcomeYieldsToARestartedNode(t *testing.T) {
 	for _, aDecides := range []bool{true, false} {
+		for _, newerEnds := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				net, a, b, _, _ := pairWithAlias(t, aDecides)
+				readWelcomeLate(a, 4*time.Second)
+				go func() { _ = dialAt(testutil.Within(t, time.Second), a, b.Self().Addr()) }()
+				time.Sleep(time.Second)
+				breakLinks(b)
+				_ = b.Close()
+
+				restarted := net.listen(t, 3, func(c *Config) { c.Advertise = b.Self().Addr() })
+				testutil.Must(t, restarted.Connect(t.Context(), a.Self()))
+				if !newerEnds {
+					wantFirstLink(t, a, restarted)
+					return
+				}
+
+				breakLinks(restarted)
+				synctest.Wait()
+				events := a.Events(t.Context())
+				time.Sleep(5 * time.Second)
+				wantNoEvents(t, events)
+			})
+		}
+	}
+}
+
+// A dead instance's welcome makes a link during its successor's handshake.
+func TestLateWelcomeGetsNoSuccessorRefused(t *testing.T) {
+	for _, successor := range []wire.Instance{{0, 1}, {0xff, 0xff}} {
 		synctest.Test(t, func(t *testing.T) {
-			net, a, b, _, _ := pairWithAlias(t, aDecides)
-			readWelcomeLate(a, 4*time.Second)
-			go func() { _ = dialAt(testutil.Within(t, time.Second), a, b.Self().Addr()) }()
+			net, a, b, _, _ := pairWithAlias(t, false)
+			readWelcomeLate(a, 2*time.Second)
+			go func() { _ = dialAt(t.Context(), a, b.Self().Addr()) }()
 			time.Sleep(time.Second)
-			breakLinks(b)
-			_ = b.Close()
+			cutOff(net, a, b) // as if b had lost power
+			defer net.heal()
 
 			restarted := net.listen(t, 3, func(c *Config) { c.Advertise = b.Self().Addr() })
-			testutil.Must(t, restarted.Connect(t.Context(), a.Self()))
-			wantFirstLink(t, a, restarted)
+			impersonate(restarted, successor)
+			_, err := a.dialLink(t.Context(), socket.Target{Addr: nodeAt(3).Addr()}) // Connect would hide a refusal
+			if err != nil || !a.linked(successor) {
+				t.Errorf("successor %s: got %v, want a link", successor, err)
+			}
+		})
+	}
+}
+
+// Two live nodes with one address or one instance link with a third. Their handshakes overlap, so neither finds the
+// other's link in its first checks.
+func TestLaterTwinIsRefused(t *testing.T) {
+	for _, shared := range []string{"address", "instance"} {
+		for role, instance := range map[string]wire.Instance{"decider": {1}, "follower": {200}} {
+			for _, twinsDial := range []bool{true, false} {
+				t.Run(fmt.Sprintf("one %s, by the %s, twinsDial=%t", shared, role, twinsDial), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) { raceTwins(t, shared, instance, twinsDial) })
+				})
+			}
+		}
+	}
+}
+
+func raceTwins(t *testing.T, shared string, seedInstance wire.Instance, twinsDial bool) {
+	t.Helper()
+	net := newFakeNet()
+	net.SetDelay(10 * time.Millisecond)
+	advertise, instance := nodeAt(1), wire.Instance{101}
+	if shared == "instance" {
+		advertise, instance = nodeAt(2), wire.Instance{100}
+	}
+	seed, first := net.listen(t, 0, nil), net.listen(t, 1, nil)
+	second := net.listen(t, 2, func(c *Config) { c.Advertise = advertise.Addr() })
+	impersonate(seed, seedInstance)
+	impersonate(first, wire.Instance{100})
+	impersonate(second, instance)
+
+	dial := func(twin *control, host int) error {
+		if twinsDial {
+			return twin.Connect(t.Context(), seed.Self())
+		}
+		return seed.Connect(t.Context(), nodeAt(host))
+	}
+	go func() { _ = dial(first, 1) }() // wantFirstLink checks the outcome
+	time.Sleep(time.Millisecond)
+	if err := dial(second, 2); !refusedWith(contract.CodeAddressConflict)(err) {
+		t.Errorf("the later dial: got %v, want an address conflict", err)
+	}
+	wantFirstLink(t, seed, first)
+}
+
+// A follower that has accepted makes its end of the link after the decider, and Connect waits for that.
+func TestConnectReturnsWhenBothEndsAreLinked(t *testing.T) {
+	for _, aDecides := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			net, a, b, _, _ := pairWithAlias(t, aDecides)
+			net.SetDelay(10 * time.Millisecond)
+			if err := a.Connect(t.Context(), b.Self()); err != nil || !b.linked(a.id()) {
+				t.Errorf("aDecides=%t: got %v, b linked: %t; want a link", aDecides, err, b.linked(a.id()))
+			}
 		})
 	}
 }
@@ -426,7 +514,7 @@ func TestLateHelloReplacesNoNewLink(t *testing.T) {
 }
 
 // Both dial. The decider's handshake has been slow from the start, and its end takes more than followTimeout.
-func TestSlowHandshakeKeepsItsSlot(t *testing.T) {
+func TestSlowHandshakeAndAnotherMakeOneLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, a, b, _, _ := pairWithAlias(t, true)
 		beforeSending(a, wire.TypeProof, func() { time.Sleep(time.Second) })

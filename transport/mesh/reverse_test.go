@@ -181,8 +181,10 @@ func TestAllAddressesOfAPeerShareOneTimeout(t *testing.T) {
 		c.closed = c.net.listen(t, 1, func(cfg *Config) { cfg.Bind, cfg.Advertise = ":4370", "10.0.0.1,10.0.0.2" })
 		serveEcho(t, c.closed)
 		connect(t, c.closed, c.open)
-		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "first.test:4370", Addr: "10.0.0.1:4370"}, nil))
-		testutil.Must(t, c.open.connectTo(t.Context(), socket.Target{Name: "second.test:4370", Addr: "10.0.0.2:4370"}, nil))
+		first := socket.Target{Name: "first.test:4370", Addr: "10.0.0.1:4370"}
+		second := socket.Target{Name: "second.test:4370", Addr: "10.0.0.2:4370"}
+		testutil.Must(t, c.open.connectTo(t.Context(), first, nil))
+		testutil.Must(t, c.open.connectTo(t.Context(), second, nil))
 		testutil.Must(t, c.dialOnce(6*time.Second))
 	})
 }

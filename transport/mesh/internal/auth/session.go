@@ -43,7 +43,7 @@ type Authenticator struct {
 	tls          *tls.Config // the TLS configuration of all connections; nil in an insecure mesh
 	certificates bool        // true if tls comes from Config.TLS, so that certificates are verified
 	keys         atomic.Pointer[[][]byte]
-	numbers      atomic.Uint64
+	lastNumber   atomic.Uint64 // the highest Session.Number so far
 }
 
 // New returns an authenticator for secrets, for certificates that have passed CheckTLS, or for
@@ -69,8 +69,6 @@ type Session struct {
 	Peer    *wire.Hello   // how the other node has introduced itself; on the acceptor, ReadHello sets it
 	Sent    *wire.Hello   // how this node has introduced itself; on the dialler, AskForLink sets it
 	RTT     time.Duration // the round-trip time, measured by the first call of Expect
-
-	Silent []wire.Instance // the peers that have one of Peer's addresses, and haven't answered a ping
 
 	// Link is the session of the link that a stream belongs to. It is set once the stream's opener has proved that.
 	Link *Session
@@ -220,8 +218,13 @@ func (s *Session) Send(t wire.Type, payload []byte) error {
 // Expect reads a frame of the handshake. If the peer refuses instead, the error is a
 // *contract.RefusedError.
 func (s *Session) Expect(want wire.Type) ([]byte, error) {
+	limit := wire.ProofSize + wire.MaxHello
+	if want == wire.TypeBacklog {
+		limit = wire.MaxFrame
+	}
+
 	began := time.Now()
-	t, payload, err := wire.Read(s.Conn, wire.MaxFrame)
+	t, payload, err := wire.Read(s.Conn, limit)
 	if s.RTT == 0 {
 		s.RTT = max(1, time.Since(began))
 	}
@@ -260,7 +263,7 @@ func (s *Session) OfferLink() (err error) {
 }
 
 // TakeNumber gives s a higher Number than any other session of this node has.
-func (s *Session) TakeNumber() { s.Number = s.auth.numbers.Add(1) }
+func (s *Session) TakeNumber() { s.Number = s.auth.lastNumber.Add(1) }
 
 // Ask sends the dialler's last frame of the handshake, and waits until the peer accepts or refuses.
 func (s *Session) Ask(t wire.Type, payload []byte) (err error) {

@@ -191,7 +191,6 @@ func (l *Link) Close(err error, why *contract.RefusedError, gap bool) {
 		l.in.WarnUnanswered()
 	}
 	l.cancel(err)
-	l.opened.Broadcast()
 	l.out.Refuse(err)
 	l.in.Close(err)
 

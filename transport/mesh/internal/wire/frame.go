@@ -31,7 +31,7 @@ const (
 	TypeProof     Type = 1
 	TypeAnswer    Type = 2  // the acceptor's proof of the secret, and the Hello that describes it
 	TypeHello     Type = 3  // the Hello with which the dialler describes itself and asks for a link
-	TypeWelcome   Type = 4  // no payload; accepts the connection, and ends the handshake
+	TypeWelcome   Type = 4  // no payload; accepts the connection
 	TypeRefuse    Type = 5  // a refusal, which ends a handshake
 	TypePing      Type = 8  // 8 bytes that the receiver echoes in a pong
 	TypePong      Type = 9  // the 8 bytes of the ping
