@@ -11,12 +11,16 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"slices"
 	"time"
 )
 
 const (
 	handshakeTimeout = 5 * time.Second
-	codeDuplicate    = 6
+	conflictTimeout  = time.Second
+
+	codeAddressConflict = 4
+	codeDuplicate       = 6
 
 	// maxMessage is so small that nobody may send this node a large message.
 	maxMessage  = 32 << 10
@@ -63,6 +67,7 @@ func (p *Peer) hello() string {
 type hello struct {
 	Member
 
+	addrs               []string
 	window, maxRequests int
 }
 
@@ -72,7 +77,7 @@ func parseHello(payload string) (m hello) {
 	m.Instance = r.take(16)
 	r.string()
 	m.Node = r.string()
-	r.list()
+	m.addrs = append(r.list(), address(m.Node))
 	r.take(4)
 	m.window = max(int(r.number(4)), 1)
 	r.take(4)
@@ -109,17 +114,19 @@ func (p *Peer) dial(conn *tls.Conn) error {
 		return errors.New("proof_A is invalid")
 	}
 
-	other := parseHello(answer[32:])
-	if !p.takeSlot(conn, other.Instance) {
-		return nil
+	h := &handshake{conn: conn, other: parseHello(answer[32:]), role: "D", number: p.numbers.Add(1)}
+	_ = conn.SetDeadline(time.Now().Add(2 * handshakeTimeout))
+	if err := p.check(h); err != nil {
+		return err
 	}
-	defer p.freeSlot(other.Instance)
+	if p.oldLink(h) != nil {
+		return refusal(codeDuplicate)
+	}
 
 	if _, err := exchange(conn, Hello, p.hello(), Welcome); err != nil {
 		return err
 	}
-	p.addLink(conn, other, "D")
-	return nil
+	return p.finish(h)
 }
 
 // accept does the acceptor's side of the handshake. It accepts only links.
@@ -133,49 +140,142 @@ func (p *Peer) accept(conn *tls.Conn) error {
 		return errors.New("proof_D is invalid")
 	}
 
+	h := &handshake{conn: conn, role: "A", number: p.numbers.Add(1)}
 	payload, err := exchange(conn, Answer, p.prove(conn, "A", proof[1:])+p.hello(), Hello)
 	if err != nil {
 		return err
 	}
 
-	other := parseHello(payload)
-	if !p.takeSlot(conn, other.Instance) {
-		return nil
-	}
-	defer p.freeSlot(other.Instance)
-
-	if _, err := conn.Write(frame(Welcome, p.Growth)); err != nil {
+	h.other = parseHello(payload)
+	if err := p.check(h); err != nil {
 		return err
 	}
-	p.addLink(conn, other, "A")
+
+	if p.decides(h) {
+		if old := p.oldLink(h); old != nil && p.isAlive(old) {
+			return refusal(codeDuplicate)
+		}
+		return p.finish(h)
+	}
+
+	h.number = p.numbers.Add(1)
+	_ = conn.SetDeadline(time.Now().Add(2 * handshakeTimeout))
+	if h.backlog, err = exchange(conn, Welcome, p.Growth, Backlog); err != nil {
+		return err
+	}
+	return p.finish(h)
+}
+
+// A handshake is a connection whose other side has introduced itself.
+type handshake struct {
+	conn    *tls.Conn
+	other   hello
+	role    string // "D" if this side has dialled, and "A" otherwise
+	number  uint64
+	silent  []*link // the rivals that haven't answered a ping
+	backlog string  // the dialler's first frame, if this side has accepted as the follower
+}
+
+// A refusal is the code with which this node refuses a handshake.
+type refusal int
+
+func (r refusal) Error() string { return fmt.Sprint("refused the other node with code ", int(r)) }
+
+func (p *Peer) decides(h *handshake) bool { return p.Instance < h.other.Instance }
+
+// oldLink returns the link that this node already has with the other node, or nil.
+func (p *Peer) oldLink(h *handshake) *link {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if l := p.links[h.other.Instance]; l != nil && !h.isRival(l) {
+		return l
+	}
 	return nil
 }
 
-// takeSlot reports whether a handshake may become the pair's link. If not, it refuses the handshake.
-func (p *Peer) takeSlot(conn net.Conn, instance string) bool {
-	p.mu.Lock()
-	decides := p.Instance < instance
-	taken := decides && (p.slots[instance] || p.links[instance] != nil)
-	p.slots[instance] = p.slots[instance] || !taken
-	p.mu.Unlock()
-
-	if taken {
-		_, _ = conn.Write(frame(Refuse, U16(codeDuplicate)))
-		_ = conn.Close()
+func (h *handshake) isRival(l *link) bool {
+	if l.instance == h.other.Instance {
+		return l.node != h.other.Node || !slices.Equal(l.addrs, h.other.addrs)
 	}
-	return !taken
+	return slices.ContainsFunc(l.addrs, func(addr string) bool { return slices.Contains(h.other.addrs, addr) })
 }
 
-func (p *Peer) freeSlot(instance string) {
+// check refuses a handshake that is fenced off, or has a rival that is alive.
+func (p *Peer) check(h *handshake) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	delete(p.slots, instance)
+	return p.checkLocked(h)
+}
+
+// checkLocked releases the mutex while it pings a rival, and then starts over.
+func (p *Peer) checkLocked(h *handshake) error {
+	isFenced := func(key string) bool { return h.number < p.fences[key] }
+	if isFenced(h.other.Instance) || slices.ContainsFunc(h.other.addrs, isFenced) {
+		return refusal(codeDuplicate)
+	}
+	if slices.Contains(h.other.addrs, address(p.Node)) {
+		return refusal(codeAddressConflict)
+	}
+
+	for _, l := range p.links {
+		if !h.isRival(l) || slices.Contains(h.silent, l) {
+			continue
+		}
+		p.mu.Unlock()
+		alive := p.isAlive(l)
+		p.mu.Lock()
+		if alive {
+			return refusal(codeAddressConflict)
+		}
+		h.silent = append(h.silent, l)
+		return p.checkLocked(h)
+	}
+	return nil
+}
+
+// isAlive pings a link, and reports whether anything comes back in time.
+func (p *Peer) isAlive(l *link) bool {
+	const step = 10 * time.Millisecond
+	before := l.received.Load()
+	l.send(Ping, U64(0))
+	for range conflictTimeout / step {
+		if time.Sleep(step); l.received.Load() > before || p.ctx.Err() != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// finish makes this node's end of the link, unless the checks fail now.
+func (p *Peer) finish(h *handshake) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.checkLocked(h); err != nil {
+		return err
+	}
+
+	for _, addr := range h.other.addrs {
+		p.fences[addr] = h.number
+	}
+	p.fences[h.other.Instance] = h.number
+	if p.decides(h) {
+		p.fences[h.other.Instance] = p.numbers.Add(1)
+	}
+
+	for _, l := range h.silent {
+		l.end()
+	}
+	p.addLink(h)
+	return nil
 }
 
 // shake runs one side of the handshake, and closes the connection if that fails.
 func shake(conn *tls.Conn, side func(*tls.Conn) error) error {
 	_ = conn.SetDeadline(time.Now().Add(handshakeTimeout))
 	err := side(conn)
+	if code, refused := errors.AsType[refusal](err); refused {
+		_, _ = conn.Write(frame(Refuse, U16(int(code))))
+	}
 	if err != nil {
 		_ = conn.NetConn().Close()
 	}

@@ -4,16 +4,19 @@ import (
 	"context"
 	"crypto/tls"
 	"maps"
+	"sync/atomic"
 	"time"
 )
 
 // A link is the connection with one peer. The peer's mutex guards its fields.
 type link struct {
 	instance, node string
+	addrs          []string
 	role           string // "D" if this side has dialled, and "A" otherwise
 	conn           *tls.Conn
 	queue          chan []byte
 	end            context.CancelFunc
+	received       atomic.Int64 // counts the frames that have arrived
 
 	record string // the newest state that the peer has announced about itself on this link, encoded
 	digest string
@@ -49,23 +52,28 @@ func (l *link) send(kind int, payload string) {
 	}
 }
 
-func (p *Peer) addLink(conn *tls.Conn, other hello, role string) {
+// addLink starts a link. The caller holds the mutex.
+func (p *Peer) addLink(h *handshake) {
+	conn, other := h.conn, h.other
 	_ = conn.SetDeadline(time.Time{})
 	ctx, end := context.WithCancel(p.ctx)
 	l := &link{
-		instance: other.Instance, node: other.Node, role: role, conn: conn, queue: make(chan []byte, 4096), end: end,
-		relays: map[string]string{}, sentRelays: map[string]uint64{},
+		instance: other.Instance, node: other.Node, addrs: other.addrs, role: h.role, conn: conn,
+		queue: make(chan []byte, 4096), end: end, relays: map[string]string{}, sentRelays: map[string]uint64{},
 		window: other.window, maxRequests: other.maxRequests, inUse: map[account]int{}, pending: map[uint64]chan string{},
 	}
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
 	if old := p.links[l.instance]; old != nil {
 		old.end()
 	}
 	p.links[l.instance] = l
 	p.handleRecord(l, other.Record)
 
+	if h.backlog != "" {
+		p.handleAnswer(l, Backlog, &reader{h.backlog})
+	} else if h.role == "A" {
+		l.send(Welcome, p.Growth)
+	}
 	if p.Growth == "" {
 		l.send(Backlog, List())
 	} else {
@@ -100,6 +108,7 @@ func (p *Peer) read(l *link) {
 		if err != nil || kind == Close || kind == Refuse {
 			break
 		}
+		l.received.Add(1)
 		if kind != p.Ignore {
 			p.handle(l, kind, &reader{payload})
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/specpeer"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/rpc"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -36,8 +37,13 @@ func startCluster(t *testing.T, config mesh.Config) *clustertest.Cluster {
 // start starts a peer without links on a new host.
 func start(t *testing.T, c *clustertest.Cluster, ip string, config specpeer.Config) *specpeer.Peer {
 	t.Helper()
-	network := hidden.Get(c).Boot(ip).TCP()
-	listener, err := network.Listen(t.Context(), ip+":4370")
+	return startOn(t, hidden.Get(c).Boot(ip), config)
+}
+
+func startOn(t *testing.T, host *testnet.Host, config specpeer.Config) *specpeer.Peer {
+	t.Helper()
+	network := host.TCP()
+	listener, err := network.Listen(t.Context(), host.Node().Addr())
 	testutil.Must(t, err)
 
 	config.Listener, config.Dial, config.Secret = listener, network.Dial, secret

@@ -19,6 +19,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -47,14 +48,15 @@ type Peer struct {
 	cancel  context.CancelFunc
 	tls     *tls.Config
 	running sync.WaitGroup
+	numbers atomic.Uint64 // the last number that a handshake has taken
 
 	mu     sync.Mutex
 	record string
 	links  map[string]*link // the links, by the instance at their other end
 	// records is the encoded state that each member has announced to this node directly, by instance.
 	records   map[string]string
-	slots     map[string]bool
-	dialling  map[string]bool // the addresses that are being dialled
+	fences    map[string]uint64 // the lowest number that a handshake may have, by instance and by address
+	dialling  map[string]bool   // the addresses that are being dialled
 	published []string
 	topics    []string // what Subscribe was called with
 
@@ -77,7 +79,8 @@ func Start(c Config) (*Peer, error) {
 	c.Instance = cmp.Or(c.Instance, rand.Text()[:16])
 	p := &Peer{
 		Config: c, tls: config, record: strings.Repeat("\x00", 18) + c.recordEnd(),
-		links: map[string]*link{}, records: map[string]string{}, slots: map[string]bool{}, dialling: map[string]bool{},
+		links: map[string]*link{}, records: map[string]string{}, fences: map[string]uint64{},
+		dialling: map[string]bool{},
 	}
 	p.changed.L, p.jobs, p.promises = &p.mu, map[string]*job{}, map[string]promise{}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
