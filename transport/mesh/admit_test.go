@@ -484,14 +484,16 @@ func TestDeadlineAfterTheHelloLosesNoLink(t *testing.T) {
 }
 
 func TestSlowHandshakeLosesNoLink(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, a, b, _, _ := pairWithAlias(t, true)
-		beforeSending(a, wire.TypeProof, func() { time.Sleep(4 * time.Second) })
-		readWelcomeLate(a, 7*time.Second)
+	for _, beforeProof := range []time.Duration{0, 4 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			_, a, b, _, _ := pairWithAlias(t, true)
+			beforeSending(a, wire.TypeProof, func() { time.Sleep(beforeProof) })
+			readWelcomeLate(a, 7*time.Second)
 
-		testutil.Must(t, a.Connect(t.Context(), b.Self()))
-		wantFirstLink(t, a, b)
-	})
+			testutil.Must(t, a.Connect(t.Context(), b.Self()))
+			wantFirstLink(t, a, b)
+		})
+	}
 }
 
 // Both dial. When the slower hello arrives, its sender is too busy to answer a ping on the new link.
