@@ -504,7 +504,8 @@ func TestHalfOpenedStreamIsNotEOF(t *testing.T) {
 	t.Parallel()
 	a, b, l := servicePair(t, withoutTLS)
 	for i := range rounds(60) {
-		time.AfterFunc(time.Duration(i)*5*time.Microsecond, func() { _ = cutLink(b, a.Self()) })
+		cut := make(chan error, 1)
+		time.AfterFunc(time.Duration(i)*5*time.Microsecond, func() { cut <- cutLink(b, a.Self()) })
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond) // b would wait a second for the link
 		c, err := a.Dial(ctx, b.Self(), "s")
 		if cancel(); err == nil {
@@ -512,6 +513,7 @@ func TestHalfOpenedStreamIsNotEOF(t *testing.T) {
 				t.Fatal("cut stream: got io.EOF, want a reset")
 			}
 		}
+		testutil.Must(t, <-cut) // a is banned until then
 		waitUntil(t, a, "the link to end", func() bool { return peerCount(a) == 0 })
 		connect(t, b, a)
 	}
