@@ -27,6 +27,7 @@ type process struct {
 	started, ended time.Time
 	killed, silent bool
 	endedAlone     bool            // it had no link when it began to stop
+	isStopping     bool            // its graceful stop has begun, but hasn't ended
 	ctx            context.Context // ends with the process
 	cancel         context.CancelFunc
 	sup            *cluster.Supervisor
@@ -91,7 +92,7 @@ func (w *world) start(m *machine) {
 // stop tells the process to stop. The channel is closed once it has.
 func (p *process) stop() <-chan struct{} {
 	w, stopped := p.world, make(chan struct{})
-	p.ended, p.endedAlone = time.Now(), len(p.linked) == 0
+	p.ended, p.endedAlone, p.isStopping = time.Now(), len(p.linked) == 0, true
 	p.cancel()
 	inside.BeginStop(p.sup)
 
@@ -101,6 +102,7 @@ func (p *process) stop() <-chan struct{} {
 
 		w.mu.Lock()
 		defer w.mu.Unlock()
+		p.isStopping = false
 		if took := time.Since(p.ended); took > stopTime {
 			w.failf("rule 8: %s took %s to stop: %v", p, took, err)
 		}
