@@ -1,58 +1,100 @@
 package plan
 
 import (
-	"errors"
+	"os"
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// The source answers every second, and no dial succeeds.
-func TestFailedLookupsLeaveTimeToFindTheOthers(t *testing.T) {
-	failure := strategy.Answer{Err: errors.New("SERVFAIL")}
-	list := func(nodes ...Node) strategy.Answer { return strategy.Answer{Nodes: nodes, Complete: true} }
-	ready := func(nodes ...Node) strategy.Answer {
-		return strategy.Answer{Nodes: nodes, Complete: true, HidesUnready: true}
+// These are the rules of "Joining" in DESIGN.md.
+
+func hasJoined(r *rig) bool { return r.status.Joining == "" && r.status.RemovedBy == "" }
+
+func TestJoiningAlone(t *testing.T) {
+	const s = time.Second
+	lookUp := func(r *rig) { r.source.Update(r.now, strategy.Answer{Nodes: nodes("a"), Complete: true, Asked: r.now}) }
+
+	checkRules(t, nil, hasJoined, []rule{
+		{"the source is silent", nil, never},
+		{"the source fails", after(sourceFails), never},
+		{"there is no topology", after(lists("me"), topologyRemoved), never},
+		{"nobody is listed", after(lists("")), 0},
+		{"only this node is listed", after(lists("me")), 0},
+		{"only its alias is listed", after(leadHere("web"), lists("web")), 0},
+		{"the others are no longer listed", after(hang("a"), lists("me a"), lists("me")), 0},
+		{"the others are down", after(lists("me a")), 10 * s},
+		{"a dial hasn't ended", after(hang("a"), lists("me a")), never},
+
+		{"the list lacks this node", after(lists("a")), 35 * s},
+		{"the others' caches may lack this node", after(listsOnlyReady("me a")), 35 * s},
+		{"an empty list may hide new nodes", after(listsOnlyReady("")), 35 * s},
+		{"no lookup has outlasted the cache", after(lookUp), never},
+		{"a lookup has outlasted the cache", after(lookUp, wait(35*s), lookUp), 0},
+	})
+}
+
+// Failed lookups count towards the wait, but must leave the node time to find the others.
+func TestJoiningAloneAfterFailedLookups(t *testing.T) {
+	const s = time.Second
+	checkRules(t, nil, hasJoined, []rule{
+		{"others are listed", after(sourceFails, wait(40*s), lists("me a")), 10 * s},
+		{"only this node is listed", after(sourceFails, wait(40*s), lists("me")), 0},
+		{"no ready node is listed", after(sourceFails, wait(40*s), listsOnlyReady("")), 10 * s},
+		{"the failures end early in a long wait", after(sourceFails, wait(20*s), listsOnlyReady("a")), 15 * s},
+		{"the failures end late in a long wait", after(sourceFails, wait(30*s), listsOnlyReady("a")), 10 * s},
+		{
+			"a new name follows later failures",
+			after(listsOnlyReady(""), wait(5*s), sourceFails, wait(29*s), listsOnlyReady("a")), 10 * s,
+		},
+		{"no new name follows later failures", after(lists("me a"), wait(5*s), sourceFails, wait(3*s), lists("me a")), 2 * s},
+	})
+}
+
+func TestJoiningARunningCluster(t *testing.T) {
+	const s = time.Second
+	pending := func(m *contract.Record) { m.Pending = true }
+	oneWay := func(r *rig) { r.Directions.Outbound = true }
+
+	checkRules(t, after(member("a")), hasJoined, []rule{
+		{"the source is silent", nil, never},
+		{"the source fails", after(sourceFails), 0},
+		{"other nodes refuse it", after(refuse("b c"), lists("me a b c")), 0},
+		{"a listed node is being dialled", after(hang("b"), lists("me a b")), never},
+		{"a reported node is being dialled", after(hang("b"), member("b", unlinked), lists("me a")), 20 * s},
+		{"the peer hasn't reported its links", after(member("a", pending), lists("me a")), 5 * s},
+		{"a node is listed later", after(member("a", pending), lists("me a"), wait(s), hang("b"), lists("me a b")), 4 * s},
+
+		{"a member is unreachable", after(member("b", unlinked), lists("me a")), 0},
+		{"nobody has dialled it", after(oneWay, lists("me a b")), 0},
+		{"both at once", after(oneWay, member("b", unlinked), lists("me a")), never},
+		{"and then its links end", after(oneWay, member("b", unlinked), lists("me a"), wait(60*s), allLinksEnd), 10 * s},
+	})
+}
+
+func TestJoiningANewCluster(t *testing.T) {
+	expect := func(n int) event { return func(r *rig) { r.planner.cfg.BootstrapExpect = n } }
+	silent := dialsEnd("b c", &Result{Err: os.ErrClosed, Failure: Unanswered, Silent: true})
+	serving := func(hosts string) event {
+		return answers(strategy.Answer{Nodes: nodes("me a b c"), Serving: nodes(hosts), Complete: true})
 	}
-	type answers map[int]strategy.Answer // each is repeated from that second on
 
-	for _, tt := range []struct {
-		name    string
-		answers answers
-		joins   int // in seconds
-	}{
-		{"no failure", answers{0: list("me:1", "a:1")}, 10},
-		{"others after failures", answers{0: failure, 40: list("me:1", "a:1")}, 50},
-		{"only this node after failures", answers{0: failure, 40: list("me:1")}, 40},
-		{"no ready node after failures", answers{0: failure, 40: ready()}, 50},
-		{"failures early in a long wait", answers{0: failure, 20: ready("a:1")}, 35},
-		{"failures late in a long wait", answers{0: failure, 30: ready("a:1")}, 40},
-		{"a new name after later failures", answers{0: ready(), 5: failure, 34: ready("a:1")}, 44},
-		{"no news after later failures", answers{0: list("me:1", "a:1"), 5: failure, 8: list("me:1", "a:1")}, 10},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			r := newRig(t)
-			r.planner, r.source = New(config()), NewSource("web", config().Timing)
-			r.planner.Add(r.source)
+	checkRules(t, after(member("a", stillJoining), lists("me a b c")), hasJoined, []rule{
+		{"it has enough nodes", after(expect(2)), 0},
+		{"it has too few", after(expect(3)), never},
+		{"a stopping node doesn't count", after(expect(3), member("b", stopping)), never},
+		{"an unlinked node doesn't count", after(expect(3), member("b", unlinked)), never},
+		{"a node that has joined is enough", after(expect(5), member("b", heldBack)), 0},
 
-			var answer strategy.Answer
-			for second := 0; second <= tt.joins; second++ {
-				if next, changes := tt.answers[second]; changes {
-					answer = next
-				}
-				r.source.Update(r.now, answer)
-				r.Connects = nil
-				for _, d := range r.planner.Step(r.now, r.Input).Connect {
-					r.fail(d.Node)
-				}
+		{"as many refuse as are linked", after(refuse("b")), 0},
+		{"more refuse than are linked", after(refuse("b c")), never},
+		{"those are no longer listed", after(refuse("b c"), wait(time.Second), lists("me a")), 0},
 
-				waits := r.planner.Step(r.now, r.Input).SelfStatus.Joining
-				if joined := waits == ""; joined != (second == tt.joins) {
-					t.Fatalf("after %d s, the node waits because %q; want it to join at %d s", second, waits, tt.joins)
-				}
-				r.now = r.now.Add(time.Second)
-			}
-		})
-	}
+		{"as many serving nodes are silent as are linked", after(silent, serving("b")), 0},
+		{"more are silent than linked", after(silent, serving("b c")), never},
+		{"they are down, but not silent", after(serving("b c")), 0},
+		{"this node counts as serving, too", after(silent, serving("me b c")), 0},
+	})
 }

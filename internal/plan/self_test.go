@@ -1,0 +1,61 @@
+package plan
+
+import (
+	"testing"
+	"time"
+)
+
+// These are the rules of "Removal" in DESIGN.md. The numbers are those of its three conditions.
+
+func isRemoved(r *rig) bool { return r.status.RemovedBy != "" }
+
+// readyPair is a cluster of two, in which only this node's own source lists it.
+func readyPair() []event {
+	return after(member("me"), member("a", omitsMe), lists("me a"), wait(time.Minute))
+}
+
+func TestRemoval(t *testing.T) {
+	const s = time.Second
+	checkRules(t, readyPair(), isRemoved, []rule{
+		{"all conditions hold", after(lists("a")), 30 * s},
+
+		{"1: its source lists it", nil, never},
+		{"1: its source lists an alias", after(leadHere("web"), lists("web a")), never},
+		{"1: its source drops that alias", after(leadHere("web"), lists("web a"), wait(60*s), lists("a")), 30 * s},
+		{"1: its source drops another node", after(lists("me a b"), lists("me a")), never},
+		{"1: the answer is partial", after(hints("a")), never},
+		{"1: only a hint has expired", after(newStrategy, hints("a")), never},
+		{"1: the source hides unready nodes", after(listsOnlyReady("a")), never},
+		{"1: the topology is removed", after(topologyRemoved), never},
+
+		{"2: the list is emptied", after(lists("")), never},
+		{"2: the list names another cluster", after(lists("x y")), never},
+		{"2: the list fills up again", after(lists(""), wait(60*s), lists("a")), 30 * s},
+		{"2: the peer isn't ready", after(member("a", omitsMe, heldBack), lists("a")), never},
+		{"2: this node isn't ready", after(member("me", heldBack), lists("a")), never},
+		{"2: it becomes ready", after(member("me", heldBack), lists("a"), wait(60*s), member("me")), 30 * s},
+		{
+			"2: a failure pauses that time",
+			after(lists(""), wait(60*s), lists("a"), wait(10*s), sourceFails, wait(60*s), lists("a")), 20 * s,
+		},
+
+		{"3: a peer lists it", after(member("a"), lists("a")), never},
+		{"3: that peer drops it", after(member("a"), lists("a"), wait(60*s), member("a", omitsMe)), 0},
+		{"3: but the source fails", after(member("a"), lists("a"), wait(60*s), sourceFails, member("a", omitsMe)), never},
+		{"3: an unlinked member may list it", after(member("b", unlinked), lists("a")), never},
+		{"3: a new name may lead to it", after(hang("web"), lists("web a")), never},
+	})
+}
+
+func TestJoiningAfterARemoval(t *testing.T) {
+	removed := append(readyPair(), lists("a"), wait(time.Minute))
+	leave := func(r *rig) { r.planner.Leave() }
+
+	checkRules(t, removed, hasJoined, []rule{
+		{"only a peer lists it", after(member("a")), never},
+		{"its source lists it", after(lists("me a")), 0},
+		{"its links are still ending", after(leave, wait(time.Second), lists("me a")), never},
+		{"it waits for the others again", after(leave, allLinksEnd, wait(time.Minute), lists("me a")), 10 * time.Second},
+		{"it dials the others again", after(leave, allLinksEnd, wait(time.Minute), hang("a"), lists("me a")), never},
+	})
+}
