@@ -1,4 +1,4 @@
-package members_test
+package cluster_test
 
 import (
 	"context"
@@ -17,9 +17,9 @@ import (
 
 // slowPair returns two nodes. Node 0 answers "work" after the time that the request names, whether or not
 // the caller still waits.
-func slowPair(t *testing.T) (*clustertest.Cluster, *buffer) {
+func slowPair(t *testing.T) (*clustertest.Cluster, *testutil.Buffer) {
 	t.Helper()
-	log := &buffer{}
+	log := &testutil.Buffer{}
 	c := clustertest.Start(t, 2, clustertest.Options{Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(log, nil))}})
 	testutil.Must(t, c.Node(0).Mesh().Respond("work", func(_ context.Context, msg mesh.Message) ([]byte, error) {
 		d, err := time.ParseDuration(string(msg.Data))

@@ -1,4 +1,4 @@
-package layer_test
+package cluster_test
 
 import (
 	"context"
@@ -16,8 +16,6 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 	"github.com/libcluster-go/cluster/web"
 )
-
-func TestMain(m *testing.M) { testutil.Main(m, 2) }
 
 // While node 1 is removed, its routed request causes a peer's request, which outlasts it and then changes a value. In
 // any other order of the layers, that change would come after the last handover.
