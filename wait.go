@@ -48,8 +48,8 @@ func (stoppingError) Unwrap() error { return ErrStopped }
 // A job that stays unready with SetReady(false) should call WaitMembers(ctx, 1) before it publishes. Once that returns,
 // the job has dialled every node that it knows of.
 //
-// If all nodes start with SetReady(false), call SetReady(true) before WaitMembers. That avoids a deadlock in which
-// every node waits for the others to become ready.
+// If all nodes start with SetReady(false), and need their peers before they can become ready, call WaitMembers(ctx, 0).
+// It waits only until this node has joined. With a higher n, every node would wait for the others to become ready.
 //
 // If you use your own connections instead of the mesh, this node counts towards n only if you set [Topology.Self].
 func (s *Supervisor) WaitMembers(ctx context.Context, n int) error {
