@@ -36,7 +36,7 @@ func TestBootstrapExpectStallsBadRollouts(t *testing.T) {
 		for _, size := range rolloutSizes() {
 			for order, stopsFirst := range map[string]bool{"starts first": false, "stops first": true} {
 				withDeployment(t, fmt.Sprint(name, "/", size, "/", order), func(d *deployment) {
-					d.wantReady(time.Second, d.start(size, release{expect: 2})...)
+					d.wantReady(time.Second, d.deploy(size, release{expect: 2})...)
 					d.repair(d.wantStall(bad, stopsFirst), size)
 				})
 			}
@@ -46,14 +46,14 @@ func TestBootstrapExpectStallsBadRollouts(t *testing.T) {
 
 // wantStall rolls out a bad release, and returns the pod at which it stalls. That is the first, or the second if one
 // direction works.
-func (d *deployment) wantStall(bad release, stopsFirst bool) *pod {
+func (d *deployment) wantStall(bad release, stopsFirst bool) *instance {
 	d.Helper()
 	oneWay := bad.firewall.Inbound != bad.firewall.Outbound
-	for i, old := range slices.Clone(d.pods) {
+	for i, old := range slices.Clone(d.instances) {
 		if stopsFirst {
 			d.remove(old)
 		}
-		next := d.start(1, bad)[0]
+		next := d.deploy(1, bad)[0]
 		if !d.readyWithin(70*time.Second, next) {
 			cause := "1 of the 2 … CLUSTER_BOOTSTRAP_EXPECT"
 			seesSilence := d.api && bad.firewall != (simnet.Firewall{}) && bad.firewall.Answer == nil
@@ -67,7 +67,7 @@ func (d *deployment) wantStall(bad release, stopsFirst bool) *pod {
 		if i > 0 || !oneWay {
 			break
 		}
-		d.wantOneCluster(len(d.pods))
+		d.wantOneCluster(len(d.instances))
 		d.remove(old)
 	}
 	d.Fatal("the rollout goes on")
@@ -75,11 +75,11 @@ func (d *deployment) wantStall(bad release, stopsFirst bool) *pod {
 }
 
 // repair replaces the stalled pod, and then all others, with a good release.
-func (d *deployment) repair(stalled *pod, size int) {
+func (d *deployment) repair(stalled *instance, size int) {
 	d.Helper()
 	good := release{expect: 2}
 	d.remove(stalled)
-	d.wantReady(6*time.Second, d.start(size-len(d.pods), good)...)
+	d.wantReady(6*time.Second, d.deploy(size-len(d.instances), good)...)
 	if stalled, _ := d.rollOut(good); stalled != nil {
 		d.Fatalf("the repaired release has stalled: %s", stalled.sup.Status().NotReady)
 	}
@@ -89,7 +89,7 @@ func (d *deployment) repair(stalled *pod, size int) {
 
 func (d *deployment) wantOneCluster(size int) {
 	d.Helper()
-	for _, p := range d.pods {
+	for _, p := range d.instances {
 		if got := p.sup.Members().Len(); got != size {
 			d.Errorf("%s has %d members, want %d", p.host.IP(), got, size)
 		}
@@ -100,7 +100,7 @@ func (d *deployment) wantOneCluster(size int) {
 func TestBootstrapExpectStallsAPodWithACopiedAddress(t *testing.T) {
 	t.Parallel()
 	withDeployment(t, "copied", func(d *deployment) {
-		d.wantReady(time.Second, d.start(1, release{})...)
+		d.wantReady(time.Second, d.deploy(1, release{})...)
 		if stalled, _ := d.rollOut(release{expect: 2, mesh: mesh.Config{Advertise: string(node1)}}); stalled == nil {
 			d.Fatal("the rollout has finished")
 		}
@@ -111,25 +111,25 @@ func TestBootstrapExpectCountsOnlyToStartACluster(t *testing.T) {
 	t.Parallel()
 	withDeployment(t, "three", func(d *deployment) {
 		three := release{expect: 3}
-		pods := d.start(2, three)
+		pods := d.deploy(2, three)
 		if d.readyWithin(100*time.Second, pods[0]) || pods[1].isReady() {
 			d.Fatal("two pods have started a cluster")
 		}
-		last := d.start(1, three)[0]
-		d.wantReady(time.Second, d.pods...)
+		last := d.deploy(1, three)[0]
+		d.wantReady(time.Second, d.instances...)
 
 		d.remove(pods[0])
 		d.remove(pods[1])
 		time.Sleep(time.Minute)
-		d.wantReady(time.Second, last, d.start(1, three)[0])
+		d.wantReady(time.Second, last, d.deploy(1, three)[0])
 	})
 }
 
 func TestBootstrapExpectIgnoresAStoppingPod(t *testing.T) {
 	t.Parallel()
 	withDeployment(t, "two", func(d *deployment) {
-		testutil.Must(d, d.start(1, release{expect: 2})[0].sup.Drain(d.Context()))
-		if d.readyWithin(time.Minute, d.start(1, release{expect: 2})...) {
+		testutil.Must(d, d.deploy(1, release{expect: 2})[0].sup.Drain(d.Context()))
+		if d.readyWithin(time.Minute, d.deploy(1, release{expect: 2})...) {
 			d.Fatal("the pod has started a cluster with the one that it replaces")
 		}
 	})
@@ -140,7 +140,7 @@ func TestAnyPeerThatHasJoinedIsEnough(t *testing.T) {
 	t.Parallel()
 	for _, state := range []string{"held back", "stopping", "stopping, and never ready"} {
 		withDeployment(t, state, func(d *deployment) {
-			old := d.start(1, release{})[0]
+			old := d.deploy(1, release{})[0]
 			if state != "stopping, and never ready" {
 				d.wantReady(time.Second, old)
 			}
@@ -149,7 +149,7 @@ func TestAnyPeerThatHasJoinedIsEnough(t *testing.T) {
 			if state != "held back" {
 				testutil.Must(d, old.sup.Drain(d.Context()))
 			}
-			d.wantReady(time.Second, d.start(1, release{expect: 3})...)
+			d.wantReady(time.Second, d.deploy(1, release{expect: 3})...)
 		})
 	}
 }

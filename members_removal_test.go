@@ -3,7 +3,6 @@ package cluster_test
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -24,35 +23,35 @@ import (
 // it. Node 3 is the one that is removed.
 
 // wantCluster checks that some nodes are ready, agree, and have no member besides each other.
-func (m *meshes) wantCluster(when string, nodes ...int) {
-	m.Helper()
+func (f *fleet) wantCluster(when string, nodes ...int) {
+	f.Helper()
 	for _, i := range nodes {
-		st := hidden.Get(m.sups[i-1]).Status()
+		st := hidden.Get(f.node(i).sup).Status()
 		notReady := slices.ContainsFunc(st.Members, func(m transport.Member) bool { return m.State != transport.Ready })
 		if !st.Agreed || len(st.Members) != len(nodes) || notReady {
-			m.Errorf("%s: node %d has the members %+v, want the nodes %v", when, i, st.Members, nodes)
+			f.Errorf("%s: node %d has the members %+v, want the nodes %v", when, i, st.Members, nodes)
 		}
 	}
 }
 
 // wantRemoved checks that a node has left.
-func (m *meshes) wantRemoved(when string, i int) {
-	m.Helper()
-	sup := m.sups[i-1]
+func (f *fleet) wantRemoved(when string, i int) {
+	f.Helper()
+	sup := f.node(i).sup
 	_, err := sup.Owner("key")
 	if self := sup.Members().Self(); self.Reason != transport.Removed || len(linked(sup)) > 0 {
-		m.Errorf("%s: node %d is %+v, and is linked with %v", when, i, self, linked(sup))
+		f.Errorf("%s: node %d is %+v, and is linked with %v", when, i, self, linked(sup))
 	}
-	testutil.WantError(m, err, cluster.ErrNoOwner)
+	testutil.WantError(f, err, cluster.ErrNoOwner)
 }
 
 // wantOldLinks checks that no link is newer than a time.
-func (m *meshes) wantOldLinks(since time.Time) {
-	m.Helper()
-	for i, sup := range m.sups {
-		for _, l := range hidden.Get(sup).Status().LinkDetails {
+func (f *fleet) wantOldLinks(since time.Time) {
+	f.Helper()
+	for i, n := range f.instances {
+		for _, l := range hidden.Get(n.sup).Status().LinkDetails {
 			if l.Since.After(since) {
-				m.Errorf("the link of node %d with %s was replaced", i+1, l.Node)
+				f.Errorf("the link of node %d with %s was replaced", i+1, l.Node)
 			}
 		}
 	}
@@ -62,24 +61,24 @@ func TestRule13_ARemovedNodeLeavesUntilItIsListedAgain(t *testing.T) {
 	t.Parallel()
 	for _, network := range []string{"10.0.0", "10.1.0"} { // by the nodes' own addresses, and by aliases
 		t.Run(network, func(t *testing.T) {
-			withMeshes(t, 3, func(m *meshes) {
-				m.list(network, 1, 2, 3)
+			inFleet(t, 3, func(f *fleet) {
+				f.list(network, 1, 2, 3)
 				began := time.Now()
-				m.list(network, 1, 2)
-				m.wantCluster("removed", 1, 2)
-				m.wantRemoved("removed", 3)
-				m.wantOldLinks(began)
+				f.list(network, 1, 2)
+				f.wantCluster("removed", 1, 2)
+				f.wantRemoved("removed", 3)
+				f.wantOldLinks(began)
 
-				m.add()
-				m.list(network, 1, 2, 4)
-				m.tell(list(node1, node2, node3, node4), 1, 2, 4)
+				f.add(release{})
+				f.list(network, 1, 2, 4)
+				f.tell(list(node1, node2, node3, node4), 1, 2, 4)
 				time.Sleep(time.Hour)
-				m.wantCluster("only the others list it", 1, 2, 4)
-				m.wantRemoved("only the others list it", 3)
+				f.wantCluster("only the others list it", 1, 2, 4)
+				f.wantRemoved("only the others list it", 3)
 
-				m.tell(list(node1, cluster.Node(network+".3:4370")), 3)
+				f.tell(list(node1, cluster.Node(network+".3:4370")), 3)
 				time.Sleep(time.Second)
-				m.wantCluster("its own source lists it", 1, 2, 3, 4)
+				f.wantCluster("its own source lists it", 1, 2, 3, 4)
 			})
 		})
 	}
@@ -90,24 +89,24 @@ func TestRule13_ARemovedNodeLeavesUntilItIsListedAgain(t *testing.T) {
 func TestRule13_ARemovedNodeFindsItselfBehindASharedName(t *testing.T) {
 	for _, shared := range []cluster.Node{"web:4370", "10.2.0.1:4370"} {
 		t.Run(string(shared), func(t *testing.T) {
-			withMeshes(t, 3, func(m *meshes) {
-				m.net.Delay(50 * time.Millisecond)
-				m.list("10.0.0", 1, 2, 3)
-				m.list("10.0.0", 1, 2)
-				m.wantRemoved("removed", 3)
+			inFleet(t, 3, func(f *fleet) {
+				f.net.Delay(50 * time.Millisecond)
+				f.list("10.0.0", 1, 2, 3)
+				f.list("10.0.0", 1, 2)
+				f.wantRemoved("removed", 3)
 
-				m.net.SetName("web", "10.0.0.1", "10.0.0.2", "10.0.0.3")
-				m.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2", "10.0.0.3")
-				m.tell(list(shared), 1, 2, 3)
-				ctx, cancel := context.WithTimeout(m.Context(), time.Hour)
+				f.net.SetName("web", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+				f.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2", "10.0.0.3")
+				f.tell(list(shared), 1, 2, 3)
+				ctx, cancel := context.WithTimeout(f.Context(), time.Hour)
 				defer cancel()
-				testutil.Must(m, m.sups[2].WaitReady(ctx))
-				if got := linked(m.sups[2]); len(got) != 2 {
+				testutil.Must(f, f.node(3).sup.WaitReady(ctx))
+				if got := linked(f.node(3).sup); len(got) != 2 {
 					t.Errorf("node 3 became ready when it was linked with %v, want both others", got)
 				}
 
 				time.Sleep(time.Hour)
-				m.wantCluster("the name leads to it, too", 1, 2, 3)
+				f.wantCluster("the name leads to it, too", 1, 2, 3)
 			})
 		})
 	}
@@ -118,22 +117,22 @@ func TestRule13_ARemovedNodeFindsItselfBehindASharedName(t *testing.T) {
 func TestRule13_ARemovedNodeBehindABalancerRemovesNoOther(t *testing.T) {
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withMeshes(t, 3, func(m *meshes) {
-				m.net.Delay(50 * time.Millisecond)
-				m.list("10.0.0", 1, 2, 3)
-				m.list("10.0.0", 1, 2)
+			inFleet(t, 3, func(f *fleet) {
+				f.net.Delay(50 * time.Millisecond)
+				f.list("10.0.0", 1, 2, 3)
+				f.list("10.0.0", 1, 2)
 
 				random, backends := rand.New(rand.NewPCG(seed, 0)), make([]string, 500)
 				for i := range backends {
 					backends[i] = fmt.Sprint("10.0.0.", 1+random.IntN(3))
 				}
-				m.net.Balance("10.2.0.1", backends...)
-				m.tell(list("10.2.0.1:4370"), 1, 2, 3)
+				f.net.Balance("10.2.0.1", backends...)
+				f.tell(list("10.2.0.1:4370"), 1, 2, 3)
 
 				for end := time.Now().Add(2 * removeGrace); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-					for _, sup := range m.sups[:2] {
-						if self := sup.Members().Self(); self.State != transport.Ready {
-							m.Fatalf("%s is not ready: %s", self.Node, self.Reason)
+					for _, n := range f.instances[:2] {
+						if self := n.sup.Members().Self(); self.State != transport.Ready {
+							f.Fatalf("%s is not ready: %s", self.Node, self.Reason)
 						}
 					}
 				}
@@ -143,27 +142,27 @@ func TestRule13_ARemovedNodeBehindABalancerRemovesNoOther(t *testing.T) {
 }
 
 func TestRule13_ANodeThatIsListedAgainWhileItLeavesGetsNewLinksFirst(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.net.Delay(50 * time.Millisecond)
-		m.list("10.0.0", 1, 2, 3)
-		sup, echo := m.sups[2], func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }
-		testutil.Must(m, m.sups[0].Mesh().Respond("echo", echo))
+	inFleet(t, 3, func(f *fleet) {
+		f.net.Delay(50 * time.Millisecond)
+		f.list("10.0.0", 1, 2, 3)
+		sup, echo := f.node(3).sup, func(context.Context, mesh.Message) ([]byte, error) { return nil, nil }
+		testutil.Must(f, f.node(1).sup.Mesh().Respond("echo", echo))
 
 		// A request in progress keeps the links from ending at once.
-		testutil.Must(m, sup.Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
+		testutil.Must(f, sup.Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
 			time.Sleep(4 * time.Second)
 			return nil, nil
 		}))
-		m.tell(list(node1, node2), 1, 2, 3)
+		f.tell(list(node1, node2), 1, 2, 3)
 		time.Sleep(removeGrace)
-		go func() { _, _ = m.sups[0].Mesh().Request(m.Context(), node3, "slow", nil) }()
+		go func() { _, _ = f.node(1).sup.Mesh().Request(f.Context(), node3, "slow", nil) }()
 		time.Sleep(2 * time.Second)
-		m.tell(list(node1, node2, node3), 3)
+		f.tell(list(node1, node2, node3), 3)
 
-		testutil.Must(m, sup.WaitReady(m.Context()))
+		testutil.Must(f, sup.WaitReady(f.Context()))
 		for range 50 {
-			_, err := sup.Mesh().Request(m.Context(), node1, "echo", nil)
-			testutil.Must(m, err)
+			_, err := sup.Mesh().Request(f.Context(), node1, "echo", nil)
+			testutil.Must(f, err)
 		}
 	})
 }
@@ -171,52 +170,52 @@ func TestRule13_ANodeThatIsListedAgainWhileItLeavesGetsNewLinksFirst(t *testing.
 func TestRule02_WhatRemovesNobody(t *testing.T) {
 	t.Parallel()
 	without := list(node1, node2)
-	for name, change := range map[string]func(m *meshes){
-		"only a peer drops it":          func(m *meshes) { m.tell(without, 1) },
-		"only the peers drop it":        func(m *meshes) { m.tell(without, 1, 2) },
-		"one peer still lists it":       func(m *meshes) { m.tell(without, 2, 3) },
-		"all lists are emptied":         func(m *meshes) { m.tell(list(), 1, 2, 3) },
-		"all lists name another set":    func(m *meshes) { m.tell(list("10.0.0.8:4370", "10.0.0.9:4370"), 1, 2, 3) },
-		"each lists only the next":      func(m *meshes) { m.tell(list(node2), 1); m.tell(list(node3), 2); m.tell(list(node1), 3) },
-		"the lists switch to aliases":   func(m *meshes) { m.list("10.1.0", 1, 2, 3) },
-		"the answers are partial":       func(m *meshes) { m.tell(hint(node1, node2), 1, 2, 3) },
-		"its source fails in the grace": func(m *meshes) { m.tell(without, 1, 2, 3); m.tell(failure(), 3) },
-		"its source fails before the last peer drops it": func(m *meshes) {
-			m.tell(without, 2, 3)
+	for name, change := range map[string]func(f *fleet){
+		"only a peer drops it":          func(f *fleet) { f.tell(without, 1) },
+		"only the peers drop it":        func(f *fleet) { f.tell(without, 1, 2) },
+		"one peer still lists it":       func(f *fleet) { f.tell(without, 2, 3) },
+		"all lists are emptied":         func(f *fleet) { f.tell(list(), 1, 2, 3) },
+		"all lists name another set":    func(f *fleet) { f.tell(list("10.0.0.8:4370", "10.0.0.9:4370"), 1, 2, 3) },
+		"each lists only the next":      func(f *fleet) { f.tell(list(node2), 1); f.tell(list(node3), 2); f.tell(list(node1), 3) },
+		"the lists switch to aliases":   func(f *fleet) { f.list("10.1.0", 1, 2, 3) },
+		"the answers are partial":       func(f *fleet) { f.tell(hint(node1, node2), 1, 2, 3) },
+		"its source fails in the grace": func(f *fleet) { f.tell(without, 1, 2, 3); f.tell(failure(), 3) },
+		"its source fails before the last peer drops it": func(f *fleet) {
+			f.tell(without, 2, 3)
 			time.Sleep(time.Minute)
-			m.tell(failure(), 3)
-			m.tell(without, 1)
+			f.tell(failure(), 3)
+			f.tell(without, 1)
 		},
-		"the answers hide the unready": func(m *meshes) {
-			m.tell(cluster.Answer{Nodes: without.Nodes, Complete: true, HidesUnready: true}, 1, 2, 3)
+		"the answers hide the unready": func(f *fleet) {
+			f.tell(cluster.Answer{Nodes: without.Nodes, Complete: true, HidesUnready: true}, 1, 2, 3)
 		},
-		"a peer keeps it": func(m *meshes) {
-			m.tell(without, 2, 3)
-			m.tell(cluster.Answer{Nodes: without.Nodes, Unready: nodes(node3), Complete: true}, 1)
+		"a peer keeps it": func(f *fleet) {
+			f.tell(without, 2, 3)
+			f.tell(cluster.Answer{Nodes: without.Nodes, Unready: nodes(node3), Complete: true}, 1)
 		},
-		"another topology of its own lists it": func(m *meshes) {
-			testutil.Must(m, m.sups[2].SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node3}}))
-			m.tell(without, 1, 2, 3)
+		"another topology of its own lists it": func(f *fleet) {
+			testutil.Must(f, f.node(3).sup.SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node3}}))
+			f.tell(without, 1, 2, 3)
 		},
-		"all remove their topology": func(m *meshes) {
-			for _, sup := range m.sups {
-				testutil.Must(m, sup.RemoveTopology("web"))
+		"all remove their topology": func(f *fleet) {
+			for _, n := range f.instances {
+				testutil.Must(f, n.sup.RemoveTopology("web"))
 			}
 		},
-		"it removes the topology that lists it": func(m *meshes) {
-			testutil.Must(m, m.sups[2].SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node1}}))
-			testutil.Must(m, m.sups[2].RemoveTopology("web"))
-			m.tell(without, 1, 2)
+		"it removes the topology that lists it": func(f *fleet) {
+			testutil.Must(f, f.node(3).sup.SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node1}}))
+			testutil.Must(f, f.node(3).sup.RemoveTopology("web"))
+			f.tell(without, 1, 2)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withMeshes(t, 3, func(m *meshes) {
-				m.list("10.0.0", 1, 2, 3)
+			inFleet(t, 3, func(f *fleet) {
+				f.list("10.0.0", 1, 2, 3)
 				began := time.Now()
-				change(m)
+				change(f)
 				time.Sleep(5 * time.Minute)
-				m.wantCluster("later", 1, 2, 3)
-				m.wantOldLinks(began)
+				f.wantCluster("later", 1, 2, 3)
+				f.wantOldLinks(began)
 			})
 		})
 	}
@@ -226,17 +225,17 @@ func TestRule13_OnlyAReadyNodeWithAReadyPeerIsRemoved(t *testing.T) {
 	t.Parallel()
 	for name, heldBack := range map[string]int{"it is not ready": 2, "its peer is not ready": 1} {
 		t.Run(name, func(t *testing.T) {
-			withMeshes(t, 2, func(m *meshes) {
-				m.list("10.0.0", 1, 2)
-				m.sups[heldBack-1].SetReady(false)
-				m.list("10.0.0", 1)
-				m.wantLinks("dropped", 1, 1)
+			inFleet(t, 2, func(f *fleet) {
+				f.list("10.0.0", 1, 2)
+				f.node(heldBack).sup.SetReady(false)
+				f.list("10.0.0", 1)
+				f.wantLinks("dropped", 1, 1)
 
-				m.sups[heldBack-1].SetReady(true)
+				f.node(heldBack).sup.SetReady(true)
 				time.Sleep(removeGrace - time.Second)
-				m.wantLinks("the list may still notice", 1, 1)
+				f.wantLinks("the list may still notice", 1, 1)
 				time.Sleep(3 * time.Second)
-				m.wantRemoved("both are ready", 2)
+				f.wantRemoved("both are ready", 2)
 			})
 		})
 	}
@@ -244,128 +243,127 @@ func TestRule13_OnlyAReadyNodeWithAReadyPeerIsRemoved(t *testing.T) {
 
 // All health checks have failed, and the hosts return to the list one by one.
 func TestRule13_AListThatFillsAgainRemovesNobody(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.list("10.0.0", 1, 2, 3)
+	inFleet(t, 3, func(f *fleet) {
+		f.list("10.0.0", 1, 2, 3)
 		began, all := time.Now(), nodes(node1, node2, node3)
-		m.list("10.0.0")
+		f.list("10.0.0")
 		for i := range all {
-			m.tell(list(all[:i+1]...), 1, 2, 3)
+			f.tell(list(all[:i+1]...), 1, 2, 3)
 			time.Sleep(5 * time.Second)
-			m.wantCluster("while the list fills", 1, 2, 3)
+			f.wantCluster("while the list fills", 1, 2, 3)
 		}
-		m.wantOldLinks(began)
+		f.wantOldLinks(began)
 	})
 }
 
 func TestRule13_AFailurePausesTheGraceOfARecoveredNode(t *testing.T) {
-	withMeshes(t, 2, func(m *meshes) {
-		m.list("10.0.0", 1, 2)
-		m.sups[1].SetReady(false)
-		m.list("10.0.0", 1)
-		m.sups[1].SetReady(true)
+	inFleet(t, 2, func(f *fleet) {
+		f.list("10.0.0", 1, 2)
+		f.node(2).sup.SetReady(false)
+		f.list("10.0.0", 1)
+		f.node(2).sup.SetReady(true)
 		time.Sleep(removeGrace / 2)
 
-		m.tell(failure(), 2)
+		f.tell(failure(), 2)
 		time.Sleep(time.Minute)
-		m.tell(list(node1), 2)
+		f.tell(list(node1), 2)
 		time.Sleep(removeGrace/2 - time.Second)
-		m.wantCluster("the failure doesn't count", 1, 2)
+		f.wantCluster("the failure doesn't count", 1, 2)
 		time.Sleep(3 * time.Second)
-		m.wantRemoved("the time before it does", 2)
+		f.wantRemoved("the time before it does", 2)
 	})
 }
 
 // A kept name isn't dialled, so no dial shows that it leads to this node.
 func TestRule13_ANameThatComesBackInUnreadyCountsAsListed(t *testing.T) {
-	withMeshes(t, 2, func(m *meshes) {
-		m.list("10.1.0", 1, 2)
-		m.list("10.1.0")
-		m.tell(cluster.Answer{Nodes: nodes(node1), Unready: nodes("10.1.0.2:4370"), Complete: true}, 2)
+	inFleet(t, 2, func(f *fleet) {
+		f.list("10.1.0", 1, 2)
+		f.list("10.1.0")
+		f.tell(cluster.Answer{Nodes: nodes(node1), Unready: nodes("10.1.0.2:4370"), Complete: true}, 2)
 		time.Sleep(time.Minute)
-		m.wantCluster("it is kept", 1, 2)
+		f.wantCluster("it is kept", 1, 2)
 	})
 }
 
 func TestRule13_ANewNameIsTriedBeforeThisNodeLeaves(t *testing.T) {
-	withMeshes(t, 2, func(m *meshes) {
-		m.net.Delay(50 * time.Millisecond)
-		m.list("10.0.0", 1, 2)
-		m.tell(list(node1), 1)
+	inFleet(t, 2, func(f *fleet) {
+		f.net.Delay(50 * time.Millisecond)
+		f.list("10.0.0", 1, 2)
+		f.tell(list(node1), 1)
 		time.Sleep(time.Minute)
-		m.tell(list(node1), 2)
+		f.tell(list(node1), 2)
 		time.Sleep(removeGrace - time.Millisecond)
-		m.tell(list(node1, "10.1.0.2:4370"), 2)
+		f.tell(list(node1, "10.1.0.2:4370"), 2)
 
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
-			m.wantCluster("its alias is being dialled", 1, 2)
+			f.wantCluster("its alias is being dialled", 1, 2)
 		}
 	})
 }
 
 // A balancer leads to one node after the other, so its address stands for none of them.
 func TestRule13_ABalancersOldAddressRemovesNobody(t *testing.T) {
-	withMeshes(t, 2, func(m *meshes) {
-		m.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2")
-		m.tell(list(node1), 1)
-		m.tell(list("10.2.0.1:4370"), 2)
+	inFleet(t, 2, func(f *fleet) {
+		f.net.Balance("10.2.0.1", "10.0.0.1", "10.0.0.2")
+		f.tell(list(node1), 1)
+		f.tell(list("10.2.0.1:4370"), 2)
 		time.Sleep(time.Minute)
 
-		m.list("10.0.0", 1)
-		m.wantCluster("the balancer was dropped", 1, 2)
+		f.list("10.0.0", 1)
+		f.wantCluster("the balancer was dropped", 1, 2)
 	})
 }
 
 // A node can't tell such a balancer from its own public address. Seed 1171 of the simulation has found this limit.
 func TestRule13_ABalancerThatLedANodeOnlyToItselfDropsIt(t *testing.T) {
-	withMeshes(t, 2, func(m *meshes) {
-		m.net.Balance("10.2.0.1", "10.0.0.2")
-		m.list("10.2.0", 1)
-		m.net.Balance("10.2.0.2", "10.0.0.1")
-		m.list("10.2.0", 2)
-		m.wantRemoved("the new balancer hasn't chosen it yet", 2)
+	inFleet(t, 2, func(f *fleet) {
+		f.net.Balance("10.2.0.1", "10.0.0.2")
+		f.list("10.2.0", 1)
+		f.net.Balance("10.2.0.2", "10.0.0.1")
+		f.list("10.2.0", 2)
+		f.wantRemoved("the new balancer hasn't chosen it yet", 2)
 
-		m.net.Balance("10.2.0.2", "10.0.0.2")
+		f.net.Balance("10.2.0.2", "10.0.0.2")
 		time.Sleep(2 * maxBackoff)
-		m.wantCluster("the new balancer has chosen it", 1, 2)
+		f.wantCluster("the new balancer has chosen it", 1, 2)
 	})
 }
 
 func TestRule13_ARemovedNodeThatRestartsJoinsAgain(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.list("10.0.0", 1, 2, 3)
-		m.list("10.0.0", 1, 2)
-		testutil.Must(m, inside.Stop(m.sups[2]))
+	inFleet(t, 3, func(f *fleet) {
+		f.list("10.0.0", 1, 2, 3)
+		f.list("10.0.0", 1, 2)
+		testutil.Must(f, inside.Stop(f.node(3).sup))
 
-		m.sups, m.sources = m.sups[:2], m.sources[:2]
-		m.add()
-		m.list("10.0.0", 1, 2)
-		m.wantCluster("its new source has never listed it", 1, 2, 3)
+		f.start(ip(3), nil, release{})
+		f.list("10.0.0", 1, 2)
+		f.wantCluster("its new source has never listed it", 1, 2, 3)
 	})
 }
 
 func TestRule13_ARemovedNodeFinishesItsWork(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.net.Delay(5 * time.Millisecond)
-		m.list("10.0.0", 1, 2, 3)
-		ctx, cancel := context.WithCancel(m.Context())
+	inFleet(t, 3, func(f *fleet) {
+		f.net.Delay(5 * time.Millisecond)
+		f.list("10.0.0", 1, 2, 3)
+		ctx, cancel := context.WithCancel(f.Context())
 		var wait sync.WaitGroup
 		defer wait.Wait()
 		defer cancel()
 
 		// The singleton starts on node 3, and takes longer to return than Stop would wait.
 		var copies, starts, returns atomic.Int32
-		for _, sup := range slices.Backward(m.sups) {
-			testutil.Must(m, sup.Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
+		for _, n := range slices.Backward(f.instances) {
+			testutil.Must(f, n.sup.Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
 				time.Sleep(3 * time.Second)
 				return nil, nil
 			}))
 			wait.Go(func() {
 				defer returns.Add(1)
-				_ = sup.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(ctx context.Context) error {
+				_ = n.sup.RunSingleton(ctx, cluster.Singleton{Name: "job", Run: func(ctx context.Context) error {
 					defer copies.Add(-1)
 					if starts.Add(1); copies.Add(1) > 1 {
-						m.Error("the singleton runs twice")
+						f.Error("the singleton runs twice")
 					}
 					<-ctx.Done()
 					time.Sleep(time.Minute)
@@ -375,71 +373,63 @@ func TestRule13_ARemovedNodeFinishesItsWork(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 
-		m.tell(list(node1, node2), 1, 2, 3)
+		f.tell(list(node1, node2), 1, 2, 3)
 		for key := range 1000 {
 			time.Sleep(100 * time.Millisecond)
-			owner, _ := m.sups[0].Owner(fmt.Sprint(key))
+			owner, _ := f.node(1).sup.Owner(fmt.Sprint(key))
 			wait.Go(func() {
-				if _, err := m.sups[0].Mesh().Request(m.Context(), owner.Node, "slow", nil); err != nil {
-					m.Errorf("request %d: %v", key, err)
+				if _, err := f.node(1).sup.Mesh().Request(f.Context(), owner.Node, "slow", nil); err != nil {
+					f.Errorf("request %d: %v", key, err)
 				}
 			})
 		}
 
-		m.wantRemoved("at the end", 3)
+		f.wantRemoved("at the end", 3)
 		if copies.Load() != 1 || starts.Load() != 2 || returns.Load() != 0 {
-			m.Errorf("%d copies run after %d starts, and RunSingleton has returned %d times", copies.Load(), starts.Load(), returns.Load())
+			f.Errorf("%d copies run after %d starts, and RunSingleton has returned %d times", copies.Load(), starts.Load(), returns.Load())
 		}
 	})
 }
 
 func TestRule13_ARemovedNodeAnswersALongRequest(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.list("10.0.0", 1, 2, 3)
-		testutil.Must(m, m.sups[2].Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
+	inFleet(t, 3, func(f *fleet) {
+		f.list("10.0.0", 1, 2, 3)
+		testutil.Must(f, f.node(3).sup.Mesh().Respond("slow", func(context.Context, mesh.Message) ([]byte, error) {
 			time.Sleep(2 * time.Minute)
 			return nil, nil
 		}))
 
-		m.tell(list(node1, node2), 1, 2, 3)
-		_, err := m.sups[0].Mesh().Request(m.Context(), node3, "slow", nil)
-		testutil.Must(m, err)
+		f.tell(list(node1, node2), 1, 2, 3)
+		_, err := f.node(1).sup.Mesh().Request(f.Context(), node3, "slow", nil)
+		testutil.Must(f, err)
 		time.Sleep(time.Second)
-		m.wantRemoved("after the request", 3)
+		f.wantRemoved("after the request", 3)
 	})
 }
 
 func TestRule11_ADroppedNodeThatStaysIsLoggedOnce(t *testing.T) {
-	withMeshes(t, 2, func(m *meshes) {
-		log, src := &testutil.Buffer{}, newSource()
-		sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: src}},
-			cluster.WithMesh(m.net.Boot("10.0.0.3").Config(mesh.Config{})), cluster.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
-		testutil.Must(m, err)
-		m.Cleanup(sup.Stop)
-
-		src.report(list(node1, node2, node3))
-		m.list("10.0.0", 1, 2, 3)
-		src.report(list(node1, node3))
+	inFleet(t, 3, func(f *fleet) {
+		f.list("10.0.0", 1, 2, 3)
+		f.tell(list(node1, node3), 3)
 		time.Sleep(time.Hour)
 
-		dropped := hidden.Get(sup).Status().Dropped
-		if strings.Count(log.String(), warning) != 1 || len(dropped) != 1 ||
-			dropped[0].Node != node2 || !strings.Contains(log.String(), "DNS") {
-			m.Errorf("the status has %+v, and the log:\n%s", dropped, log)
+		log, dropped := f.node(3).log.String(), hidden.Get(f.node(3).sup).Status().Dropped
+		if strings.Count(log, warning) != 1 || len(dropped) != 1 || dropped[0].Node != node2 || !strings.Contains(log, "DNS") {
+			f.Errorf("the status has %+v, and the log:\n%s", dropped, log)
 		}
 	})
 }
 
 func TestRule11_AnEmptiedListIsLoggedOnceAndBlamesNoNode(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
+	inFleet(t, 3, func(f *fleet) {
 		for times := 1; times <= 2; times++ {
-			m.list("10.0.0", 1, 2, 3)
-			m.tell(list(), 1)
+			f.list("10.0.0", 1, 2, 3)
+			f.tell(list(), 1)
 			time.Sleep(3 * time.Minute)
 
-			log, dropped := m.logs[0].String(), hidden.Get(m.sups[0]).Status().Dropped
+			log, dropped := f.node(1).log.String(), hidden.Get(f.node(1).sup).Status().Dropped
 			if strings.Count(log, warning) != times || strings.Count(log, "empty") != times || len(dropped) > 0 {
-				m.Fatalf("the status has %+v; want %d warnings of the empty list:\n%s", dropped, times, log)
+				f.Fatalf("the status has %+v; want %d warnings of the empty list:\n%s", dropped, times, log)
 			}
 		}
 	})
@@ -460,22 +450,23 @@ func TestAnUnlistedNodeIsLoggedWithoutATopology(t *testing.T) {
 
 // A removed node keeps dialling the listed names, in case one leads to itself, and refuses the others.
 func TestRule11_OnlyTheRemovedNodeWarnsOfItsRemoval(t *testing.T) {
-	withMeshes(t, 3, func(m *meshes) {
-		m.list("10.0.0", 1, 2, 3)
-		m.list("10.0.0", 1, 2)
+	inFleet(t, 3, func(f *fleet) {
+		f.list("10.0.0", 1, 2, 3)
+		f.list("10.0.0", 1, 2)
 		time.Sleep(15 * time.Minute) // a warning may be repeated after ten
-		m.wantRemoved("removed", 3)
+		f.wantRemoved("removed", 3)
 
 		for i, want := range []int{0, 0, 1} {
-			if got := strings.Count(m.logs[i].String(), warning); got != want {
-				m.Errorf("node %d has logged %d warnings, want %d:\n%s", i+1, got, want, m.logs[i])
+			log := f.node(i + 1).log.String()
+			if got := strings.Count(log, warning); got != want {
+				f.Errorf("node %d has logged %d warnings, want %d:\n%s", i+1, got, want, log)
 			}
 		}
 
-		m.tell(list(node1, node2, node3), 1)
+		f.tell(list(node1, node2, node3), 1)
 		time.Sleep(time.Minute)
-		if log := m.logs[0].String(); !testutil.Has(log, warning+" … 10.0.0.3:4370 was removed") {
-			m.Errorf("node 1 lists the removed node, but doesn't warn that it is refused:\n%s", log)
+		if log := f.node(1).log.String(); !testutil.Has(log, warning+" … 10.0.0.3:4370 was removed") {
+			f.Errorf("node 1 lists the removed node, but doesn't warn that it is refused:\n%s", log)
 		}
 	})
 }

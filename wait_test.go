@@ -13,6 +13,22 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
+// All nodes need their peers before they can become ready, so no node can wait for a ready one.
+func TestWaitMembersOfZeroEndsInAColdStartOfHeldBackNodes(t *testing.T) {
+	inFleet(t, 3, func(f *fleet) {
+		for _, n := range f.instances {
+			n.sup.SetReady(false)
+		}
+		sup := f.node(1).sup
+		testutil.WantError(f, sup.WaitMembers(testutil.Within(f, time.Second), 0), context.DeadlineExceeded)
+
+		f.tell(list(node1, node2, node3), 1, 2, 3)
+		testutil.Must(f, sup.WaitMembers(testutil.Within(f, time.Second), 0))
+		f.wantLinks("after the wait", 2, 2, 2)
+		testutil.WantError(f, sup.WaitMembers(testutil.Within(f, time.Minute), 1), context.DeadlineExceeded)
+	})
+}
+
 func TestHeldBackJobCanPublishAfterWaitMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const job = 3
