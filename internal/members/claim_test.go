@@ -239,6 +239,7 @@ func TestLateAnnouncementsStartNoSecondCopy(t *testing.T) {
 func TestWhatCountsTowardsMinMembers(t *testing.T) {
 	suspect := []contender{{instance: "b", suspect: true}}
 	linked := []contender{{instance: "b", linked: true}}
+	expired := []contender{{instance: "b", linked: true, noLease: true}}
 	for name, tt := range map[string]struct {
 		stage    contract.Stage
 		others   []contender
@@ -251,6 +252,7 @@ func TestWhatCountsTowardsMinMembers(t *testing.T) {
 		},
 		"an answer starts it":            {stage: contract.Claiming, others: linked, answered: []string{"b"}, want: contract.Running},
 		"unless that node doesn't offer": {stage: contract.Claiming, others: linked, answered: []string{"c"}, want: contract.Claiming},
+		"or its lease has ended since":   {stage: contract.Claiming, others: expired, answered: []string{"b"}, want: contract.Claiming},
 	} {
 		c := election{
 			self: contender{instance: "a", stage: tt.stage}, others: tt.others, minMembers: 2,
