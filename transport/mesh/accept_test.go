@@ -55,10 +55,10 @@ func TestMaxHandshakes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := newFakeNet()
-				full := net.listen(t, 0, nil)
+				net := NewFakeNet()
+				full := net.Listen(t, 0, nil)
 				full.gate.Limit = limit
-				node := net.listen(t, good, nil)
+				node := net.Listen(t, good, nil)
 				var s silentConns
 				defer s.closeAll()
 				node.beforeFirstWrite(func() { s.open(t, net, full, tt.late, tt.from) })
@@ -93,7 +93,7 @@ type silentConns struct {
 }
 
 // open opens n connections, one after the other.
-func (s *silentConns) open(t *testing.T, net *fakeNet, to *control, n int, from func(i int) int) {
+func (s *silentConns) open(t *testing.T, net *FakeNet, to *control, n int, from func(i int) int) {
 	t.Helper()
 	for range n {
 		i := len(s.conns)
@@ -315,7 +315,7 @@ func (f *bitFlipper) Write(b []byte) (int, error) {
 // figure, so that they fail when a constant changes and the document doesn't.
 
 // rawConn connects a host with a mesh, and sends nothing.
-func (f *fakeNet) rawConn(t *testing.T, host int, to *control) net.Conn {
+func (f *FakeNet) rawConn(t *testing.T, host int, to *control) net.Conn {
 	t.Helper()
 	conn, err := f.connect(t.Context(), hostIP(host), to.Self().Addr())
 	testutil.Must(t, err)
@@ -343,8 +343,8 @@ func wantEndAfter(t *testing.T, conn net.Conn, least, most time.Duration) {
 
 func TestDefaultLimitsOfHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fake := newFakeNet()
-		m := fake.listen(t, 0, withSecret)
+		fake := NewFakeNet()
+		m := fake.Listen(t, 0, withSecret)
 		var conns []net.Conn
 		for range 512 + 1 {
 			conns = append(conns, fake.rawConn(t, 1, m))
@@ -352,7 +352,7 @@ func TestDefaultLimitsOfHandshakes(t *testing.T) {
 
 		wantEndAfter(t, conns[0], 0, 0)
 		wantEndAfter(t, conns[1], 5*time.Second, 5*time.Second)
-		connect(t, fake.listen(t, 1, withSecret), m) // the failures haven't banned the address
+		connect(t, fake.Listen(t, 1, withSecret), m) // the failures haven't banned the address
 	})
 }
 
@@ -363,7 +363,7 @@ func TestFloodFromManyAddresses(t *testing.T) {
 	for addresses, wantBlocked := range map[int]bool{510: false, 511: true} {
 		t.Run(fmt.Sprint(addresses), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fake := newFakeNet()
+				fake := NewFakeNet()
 				m, peer, stream := fake.withStream(t)
 				good := fake.rawConn(t, 2, m)
 				for i := range 1100 {
@@ -387,8 +387,8 @@ func TestSizeOfTheFirstFrame(t *testing.T) {
 	for size, wait := range map[int]time.Duration{33: 5 * time.Second, 34: 0} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fake := newFakeNet()
-				conn := tls.Client(fake.rawConn(t, 1, fake.listen(t, 0, withSecret)), newAttacker(t).tls)
+				fake := NewFakeNet()
+				conn := tls.Client(fake.rawConn(t, 1, fake.Listen(t, 0, withSecret)), newAttacker(t).tls)
 				_, err := conn.Write(wire.AppendHeader(nil, wire.TypeProof, size))
 				testutil.Must(t, err)
 				wantEndAfter(t, conn, wait, wait)
@@ -403,8 +403,8 @@ func TestLongestHandshakes(t *testing.T) {
 	const margin = 10 * time.Millisecond
 	t.Run("incoming", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			fake := newFakeNet()
-			m := fake.listen(t, 0, withSecret)
+			fake := NewFakeNet()
+			m := fake.Listen(t, 0, withSecret)
 			conn, limit := fake.rawConn(t, 1, m), time.Now().Add(25*time.Second)
 
 			time.Sleep(5*time.Second - margin)
@@ -415,8 +415,8 @@ func TestLongestHandshakes(t *testing.T) {
 	})
 	t.Run("outgoing", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			fake := newFakeNet()
-			m, limit := fake.listen(t, 0, withSecret), time.Now().Add(85*time.Second)
+			fake := NewFakeNet()
+			m, limit := fake.Listen(t, 0, withSecret), time.Now().Add(85*time.Second)
 			l, err := fake.open(nodeAt(1).Addr())
 			testutil.Must(t, err)
 			fake.Cut(hostIP(0), hostIP(1))
@@ -440,9 +440,9 @@ func helloOfHost(i int) *wire.Hello {
 }
 
 // withStream links the hosts 0 and 1, and returns the first one's end of a stream between them.
-func (f *fakeNet) withStream(t *testing.T) (a, b *control, stream net.Conn) {
+func (f *FakeNet) withStream(t *testing.T) (a, b *control, stream net.Conn) {
 	t.Helper()
-	a, b = f.listen(t, 0, withSecret), f.listen(t, 1, withSecret)
+	a, b = f.Listen(t, 0, withSecret), f.Listen(t, 1, withSecret)
 	connect(t, a, b)
 	l, err := b.ListenService("s")
 	testutil.Must(t, err)
@@ -478,7 +478,7 @@ func TestTimeUntilEvictedStreamsEnd(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fake := newFakeNet()
+				fake := NewFakeNet()
 				m, peer, stream := fake.withStream(t)
 				time.Sleep(time.Second + time.Millisecond) // just after a check of the links
 				tt.before(m, peer)
@@ -517,8 +517,8 @@ func TestMemberThatExceedsALimitLosesItsLink(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fake := newFakeNet()
-				m := fake.listen(t, 0, withSecret)
+				fake := NewFakeNet()
+				m := fake.Listen(t, 0, withSecret)
 				m.Handle("s", func(context.Context, Message) { <-t.Context().Done() })
 				s, err := authenticate(t, m, fake.rawConn(t, 1, m))
 				testutil.Must(t, err)
@@ -546,9 +546,9 @@ func TestTimeUntilASilentNodeIsReplaced(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fake := newFakeNet()
+				fake := NewFakeNet()
 				fake.SetDelay(roundTrip / 2)
-				m, holder := fake.listen(t, 0, withSecret), fake.listen(t, 1, withSecret)
+				m, holder := fake.Listen(t, 0, withSecret), fake.Listen(t, 1, withSecret)
 				connect(t, m, holder)
 				time.Sleep(time.Minute) // pings measure the round trip
 				hello := helloOfHost(2)

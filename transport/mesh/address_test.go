@@ -277,9 +277,9 @@ func TestConflictAdvice(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net, logs := newFakeNet(), newLogRecorder(nil)
-				a := net.listen(t, 1, func(c *Config) { c.Advertise = tt.advertise })
-				b := net.listen(t, 2, func(c *Config) { c.Advertise, c.Logger = tt.advertise, slog.New(logs) })
+				net, logs := NewFakeNet(), newLogRecorder(nil)
+				a := net.Listen(t, 1, func(c *Config) { c.Advertise = tt.advertise })
+				b := net.Listen(t, 2, func(c *Config) { c.Advertise, c.Logger = tt.advertise, slog.New(logs) })
 				for range 3 {
 					err := a.Connect(t.Context(), nodeAt(2))
 					if !refusedWith(contract.CodeAddressConflict)(err) || !strings.Contains(err.Error(), tt.want) ||
@@ -302,12 +302,12 @@ func TestConflictAdvice(t *testing.T) {
 func TestAddressChange(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, logs := newFakeNet(), newLogRecorder(nil)
+		net, logs := NewFakeNet(), newLogRecorder(nil)
 		host := &movableHost{net: net, ip: hostIP(3)}
 		m, err := listenOn(host.network(), quiet(Config{Insecure: true, Logger: slog.New(logs)}))
 		testutil.Must(t, err)
 		defer m.Close()
-		peer := net.listen(t, 1, nil)
+		peer := net.Listen(t, 1, nil)
 		keepLinked(t, []*control{m, peer})
 		time.Sleep(2 * time.Second)
 		before := peer.Snapshot().Links
@@ -325,8 +325,8 @@ func TestAddressChange(t *testing.T) {
 		testutil.Must(t, err)
 		c, accepted := openStream(t, peer, m, l)
 		_, _ = c.Close(), accepted.Close()
-		net.heal()
-		connect(t, net.listen(t, 3, nil), peer)
+		net.Heal()
+		connect(t, net.Listen(t, 3, nil), peer)
 	})
 }
 
@@ -335,7 +335,7 @@ func TestAddressChange(t *testing.T) {
 func TestSameAddressOnEachHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, gateway := newFakeNet(), netip.MustParseAddr("172.18.0.3")
+		net, gateway := NewFakeNet(), netip.MustParseAddr("172.18.0.3")
 		var meshes []*control
 		for i := range 3 {
 			n := (&movableHost{net: net, ip: hostIP(i + 1)}).network()
@@ -379,7 +379,7 @@ func TestLoopbackAddressOfAProxy(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const service transport.Node = "127.255.0.1:4370"
-		net := newFakeNet()
+		net := NewFakeNet()
 		proxy, _ := service.IP()
 		m, err := controlOn(net.host(hostIP(1)), quiet(Config{Insecure: true}), service)
 		testutil.Must(t, err)
@@ -393,7 +393,7 @@ func TestLoopbackAddressOfAProxy(t *testing.T) {
 		if err := m.Connect(t.Context(), service); !errors.Is(err, transport.ErrSelf) {
 			t.Errorf("with one task: got %v, want ErrSelf", err)
 		}
-		net.listen(t, 2, nil)
+		net.Listen(t, 2, nil)
 		net.Balance(proxy, hostIP(1), hostIP(2))
 		if err := m.Connect(t.Context(), service); err != nil || peerCount(m) != 1 {
 			t.Errorf("with two tasks: got %v and %d peers, want nil and 1", err, peerCount(m))
@@ -406,7 +406,7 @@ func TestLoopbackAddressOfAProxy(t *testing.T) {
 func TestAddressIsCorrectedWithoutAListOfInterfaces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, logs := newFakeNet(), newLogRecorder(nil)
+		net, logs := NewFakeNet(), newLogRecorder(nil)
 		route := func(to netip.Addr) netip.Addr {
 			if netip.MustParsePrefix("10.0.0.0/24").Contains(to) {
 				return hostIP(1)
@@ -419,7 +419,7 @@ func TestAddressIsCorrectedWithoutAListOfInterfaces(t *testing.T) {
 		testutil.Must(t, err)
 		defer seed.Close()
 
-		testutil.Must(t, net.listen(t, 2, nil).Connect(t.Context(), nodeAt(1)))
+		testutil.Must(t, net.Listen(t, 2, nil).Connect(t.Context(), nodeAt(1)))
 		time.Sleep(time.Minute)
 		if seed.Self() != nodeAt(1) || logs.lines("level=WARN", "AF_NETLINK") != 1 {
 			t.Errorf("the seed advertises %s; want %s, and one warning:\n%s", seed.Self(), nodeAt(1), logs.out)
@@ -431,9 +431,9 @@ func TestAddressIsCorrectedWithoutAListOfInterfaces(t *testing.T) {
 func TestClonedInstanceIsRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, logs := newFakeNet(), newLogRecorder(nil)
-		peer := net.listen(t, 0, func(c *Config) { c.Logger = slog.New(logs) })
-		first, second := net.listen(t, 1, nil), net.listen(t, 2, nil)
+		net, logs := NewFakeNet(), newLogRecorder(nil)
+		peer := net.Listen(t, 0, func(c *Config) { c.Logger = slog.New(logs) })
+		first, second := net.Listen(t, 1, nil), net.Listen(t, 2, nil)
 		impersonate(second, first.id())
 		connect(t, first, peer)
 		if err := second.Connect(t.Context(), peer.Self()); !refusedWith(contract.CodeAddressConflict)(err) {

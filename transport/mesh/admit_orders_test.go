@@ -103,7 +103,7 @@ func indexOfStep(steps []raceStep, name string) int {
 type dialRace struct {
 	*testing.T
 
-	net          *fakeNet
+	net          *FakeNet
 	diallers     string                     // the nodes that dial connections 1 and 2
 	disturbances func(*dialRace) []raceStep // nil once a disturbance has happened
 	order        []string                   // the names of the steps so far
@@ -127,7 +127,7 @@ func otherNode(node byte) byte { return 'A' + 'B' - node }
 
 func newDialRace(t *testing.T, diallers string, disturbances func(*dialRace) []raceStep) *dialRace {
 	t.Helper()
-	r := &dialRace{T: t, net: newFakeNet(), diallers: diallers, disturbances: disturbances, nodes: map[byte]*racer{}}
+	r := &dialRace{T: t, net: NewFakeNet(), diallers: diallers, disturbances: disturbances, nodes: map[byte]*racer{}}
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the order of events:\n%s", strings.Join(r.order, "\n"))

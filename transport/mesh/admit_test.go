@@ -31,12 +31,12 @@ func TestSimultaneousDials(t *testing.T) {
 	testutil.SkipUnlessLong(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		for round := range 300 {
 			var got [2][]byte
 			var ms [2]*control
 			for i := range ms {
-				ms[i] = net.listen(t, 2*round+i, nil)
+				ms[i] = net.Listen(t, 2*round+i, nil)
 				HandleAll(t, ms[i], map[string]Handler{
 					"n": func(_ context.Context, m Message) { got[i] = append(got[i], m.Data[0]) },
 				})
@@ -77,10 +77,10 @@ func TestSimultaneousDials(t *testing.T) {
 
 // pairWithAlias starts two nodes and gives b a second address. cut blocks only the path from a to
 // that address.
-func pairWithAlias(t *testing.T, aDecides bool) (net *fakeNet, a, b *control, alias string, cut func()) {
+func pairWithAlias(t *testing.T, aDecides bool) (net *FakeNet, a, b *control, alias string, cut func()) {
 	t.Helper()
-	net = newFakeNet()
-	a, b = net.listen(t, 0, nil), net.listen(t, 1, nil)
+	net = NewFakeNet()
+	a, b = net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 	if a.id().Less(b.id()) != aDecides {
 		a, b = b, a
 	}
@@ -98,7 +98,7 @@ func TestHalfOpenLink(t *testing.T) {
 		for _, aDials := range []bool{true, false} {
 			synctest.Test(t, func(t *testing.T) {
 				net, a, b, alias, cut := pairWithAlias(t, aDecides)
-				defer net.heal()
+				defer net.Heal()
 				testutil.Must(t, dialAt(t.Context(), a, alias))
 				time.Sleep(time.Second)
 				cut()
@@ -130,7 +130,7 @@ func TestStalledHandshake(t *testing.T) {
 	for _, aDecides := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			net, a, b, alias, cut := pairWithAlias(t, aDecides)
-			defer net.heal()
+			defer net.Heal()
 			a.dialer.Connect = network{dial: a.dialer.Connect}.withWriteHook(func(frame []byte) {
 				if wire.Type(frame[0]) == wire.TypeHello {
 					cut()
@@ -196,7 +196,7 @@ func TestLateWelcomeYieldsToARestartedNode(t *testing.T) {
 				breakLinks(b)
 				_ = b.Close()
 
-				restarted := net.listen(t, 3, func(c *Config) { c.Advertise = b.Self().Addr() })
+				restarted := net.Listen(t, 3, func(c *Config) { c.Advertise = b.Self().Addr() })
 				testutil.Must(t, restarted.Connect(t.Context(), a.Self()))
 				if !newerEnds {
 					wantFirstLink(t, a, restarted)
@@ -222,9 +222,9 @@ func TestLateWelcomeGetsNoSuccessorRefused(t *testing.T) {
 			go func() { _ = dialAt(t.Context(), a, b.Self().Addr()) }()
 			time.Sleep(time.Second)
 			cutOff(net, a, b) // as if b had lost power
-			defer net.heal()
+			defer net.Heal()
 
-			restarted := net.listen(t, 3, func(c *Config) { c.Advertise = b.Self().Addr() })
+			restarted := net.Listen(t, 3, func(c *Config) { c.Advertise = b.Self().Addr() })
 			impersonate(restarted, successor)
 			_, err := a.dialLink(t.Context(), socket.Target{Addr: nodeAt(3).Addr()}) // Connect would hide a refusal
 			if err != nil || !a.linked(successor) {
@@ -250,14 +250,14 @@ func TestLaterTwinIsRefused(t *testing.T) {
 
 func raceTwins(t *testing.T, shared string, seedInstance wire.Instance, twinsDial bool) {
 	t.Helper()
-	net := newFakeNet()
+	net := NewFakeNet()
 	net.SetDelay(10 * time.Millisecond)
 	advertise, instance := nodeAt(1), wire.Instance{101}
 	if shared == "instance" {
 		advertise, instance = nodeAt(2), wire.Instance{100}
 	}
-	seed, first := net.listen(t, 0, nil), net.listen(t, 1, nil)
-	second := net.listen(t, 2, func(c *Config) { c.Advertise = advertise.Addr() })
+	seed, first := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
+	second := net.Listen(t, 2, func(c *Config) { c.Advertise = advertise.Addr() })
 	impersonate(seed, seedInstance)
 	impersonate(first, wire.Instance{100})
 	impersonate(second, instance)
@@ -322,10 +322,10 @@ func TestWelcomeReplacesALinkThatNeverWorked(t *testing.T) {
 // A node that advertises an unreachable address can still link by dialling.
 func TestOnlyOneSideCanDial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		hole := net.blackHoles(0, 1)[0]
-		defer net.heal()
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, func(c *Config) { c.Advertise = hole.Addr() })
+		net := NewFakeNet()
+		hole := net.BlackHoles(0, 1)[0]
+		defer net.Heal()
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, func(c *Config) { c.Advertise = hole.Addr() })
 		dialled := make(chan error)
 		go func() { dialled <- a.Connect(t.Context(), b.Self()) }()
 		time.Sleep(time.Second)
@@ -343,8 +343,8 @@ func TestOnlyOneSideCanDial(t *testing.T) {
 // although its peer hasn't noticed the outage.
 func TestRestartAfterAPowerCut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 		connect(t, a, b)
 		synctest.Wait()
 		net.powerOff(1)
@@ -353,7 +353,7 @@ func TestRestartAfterAPowerCut(t *testing.T) {
 		if peerCount(a) != 1 {
 			t.Fatal("setup: the peer noticed the power cut before the restart")
 		}
-		restarted := net.listen(t, 1, nil)
+		restarted := net.Listen(t, 1, nil)
 		began := time.Now()
 		if err := restarted.Connect(t.Context(), a.Self()); err != nil || time.Since(began) > 1100*time.Millisecond {
 			t.Errorf("Connect: got %v after %s, want nil within 1.1s", err, time.Since(began))
@@ -366,12 +366,12 @@ func TestRestartAfterAPowerCut(t *testing.T) {
 
 func TestBanOutlastsARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newFakeNet()
+		n := NewFakeNet()
 		ms := n.listenAll(t, 2, nil)
 		connect(t, ms[0], ms[1])
 		testutil.Must(t, ms[0].Ban(nodeAt(1)))
 		ms[1].Close()
-		if n.listen(t, 1, nil).Connect(t.Context(), nodeAt(0)) == nil {
+		if n.Listen(t, 1, nil).Connect(t.Context(), nodeAt(0)) == nil {
 			t.Error("Connect from the banned node succeeded, want an error")
 		}
 	})
@@ -380,13 +380,13 @@ func TestBanOutlastsARestart(t *testing.T) {
 // Banning a name also bans those of its addresses that are still being dialled.
 func TestBanAName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newFakeNet()
+		n := NewFakeNet()
 		ms := n.listenAll(t, 3, func(c *Config) { c.Lookup = staticResolver{"db.test": {hostIP(1), hostIP(2)}}.LookupNetIP })
 		cutOff(n, ms[0], ms[2])
 		go ms[0].Connect(t.Context(), "db.test:4370")
 		time.Sleep(time.Second)
 		testutil.Must(t, ms[0].Ban("db.test:4370"))
-		n.heal()
+		n.Heal()
 		time.Sleep(time.Second)
 		if peerCount(ms[0]) != 0 {
 			t.Errorf("got links %+v after Disconnect, want none", ms[0].Snapshot().Links)
@@ -397,11 +397,11 @@ func TestBanAName(t *testing.T) {
 // A restarted node keeps its host name, even if it dials first.
 func TestNameSurvivesARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newFakeNet()
+		n := NewFakeNet()
 		ms := n.listenAll(t, 2, func(c *Config) { c.Lookup = staticResolver{"db.test": {hostIP(1)}}.LookupNetIP })
 		testutil.Must(t, ms[0].Connect(t.Context(), "db.test:4370"))
 		ms[1].Close()
-		connect(t, n.listen(t, 1, nil), ms[0])
+		connect(t, n.Listen(t, 1, nil), ms[0])
 		time.Sleep(time.Second)
 		if err := ms[0].Send(t.Context(), "db.test:4370", "s", nil); err != nil {
 			t.Error(err)
@@ -507,7 +507,7 @@ func TestLateHelloReplacesNoNewLink(t *testing.T) {
 			}
 			time.Sleep(100 * time.Millisecond) // for the first frames
 			cut()
-			time.AfterFunc(2*time.Second, fake.heal)
+			time.AfterFunc(2*time.Second, fake.Heal)
 		})
 
 		testutil.Must(t, b.Connect(t.Context(), a.Self()))
@@ -668,13 +668,13 @@ func TestConflictWaitsForTheProbe(t *testing.T) {
 	for _, timeout := range []time.Duration{100 * time.Millisecond, 10 * time.Second} {
 		t.Run(timeout.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := newFakeNet()
-				a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+				net := NewFakeNet()
+				a, b := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 				connect(t, a, b)
-				c := net.listen(t, 2, func(c *Config) { c.Advertise = "10.0.0.2 " + b.Self().Addr() })
+				c := net.Listen(t, 2, func(c *Config) { c.Advertise = "10.0.0.2 " + b.Self().Addr() })
 				events := a.Events(t.Context())
 				cutOff(net, a, b)
-				time.AfterFunc(400*time.Millisecond, net.heal) // delays b's answer to the probe
+				time.AfterFunc(400*time.Millisecond, net.Heal) // delays b's answer to the probe
 				ctx, cancel := context.WithTimeout(t.Context(), timeout)
 				defer cancel()
 				if err := dialAt(ctx, a, c.Self().Addr()); err == nil {
@@ -693,15 +693,15 @@ func TestEvictionDeadline(t *testing.T) {
 	for _, heartbeat := range []time.Duration{5 * time.Second, 5 * time.Minute} {
 		t.Run(heartbeat.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := newFakeNet()
+				net := NewFakeNet()
 				var last atomic.Int64
-				a := net.listen(t, 0, func(c *Config) {
+				a := net.Listen(t, 0, func(c *Config) {
 					withSecret(c)
 					c.Heartbeat = heartbeat
 				})
 				HandleAll(t, a, map[string]Handler{"s": func(context.Context, Message) { last.Store(time.Now().UnixNano()) }})
 
-				thief := net.listen(t, 1, withSecret)
+				thief := net.Listen(t, 1, withSecret)
 				connect(t, thief, a)
 				time.Sleep(1234 * time.Millisecond)
 				began := time.Now()
@@ -749,8 +749,8 @@ func TestNameIsVerifiedForAnIncomingLink(t *testing.T) {
 // Ban also stops a handshake that has already been approved.
 func TestBanDuringAHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 		a.dialer.Connect = network{dial: a.dialer.Connect}.withWriteHook(func(frame []byte) {
 			if wire.Type(frame[0]) == wire.TypeHello {
 				testutil.Must(t, a.Ban(b.Self()))
@@ -780,8 +780,8 @@ func FuzzLink(f *testing.F) {
 	large := wire.Append(nil, wire.TypeLarge,
 		wire.Large{Type: wire.TypeMessage, Length: 70_000, NeedsReservation: true, Subject: "s"}.Encode())
 	f.Add(wire.Append(large, wire.TypePart, []byte("\x00\x00\x00\x00\x01sdata")))
-	net := newFakeNet()
-	m := net.listen(f, 1, nil)
+	net := NewFakeNet()
+	m := net.Listen(f, 1, nil)
 	testutil.Must(f, m.Respond("s", echo))
 	hello := wire.Hello{Min: wire.Version, Max: wire.Version, Node: nodeAt(2)}
 	f.Fuzz(func(t *testing.T, frames []byte) {

@@ -17,13 +17,12 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/inside"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/internal/test/transporttest"
-	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // superviseAll runs n nodes that list these hosts, until the test ends.
-func superviseAll(t *testing.T, net fakeNet, n int, listed ...string) []*cluster.Supervisor {
+func superviseAll(t *testing.T, net *mesh.FakeNet, n int, listed ...string) []*cluster.Supervisor {
 	t.Helper()
 	all := make([]*cluster.Supervisor, n)
 	for i := range all {
@@ -51,7 +50,7 @@ func converge(t *testing.T, all []*cluster.Supervisor, within time.Duration) tim
 func TestClusterConverges(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := mesh.NewFakeNet()
 		all := superviseAll(t, net, 5, string(node(0)))
 		t.Logf("converged after %s", converge(t, all, 15*time.Second))
 		wantFull(t, "converged", all)
@@ -63,7 +62,7 @@ func TestClusterConverges(t *testing.T) {
 		t.Logf("converged with a sixth node after %s", converge(t, reversed(all), 15*time.Second))
 		wantFull(t, "with a sixth node", all)
 
-		net.Cut(1, 2)
+		net.CutHosts(1, 2)
 		time.Sleep(15 * time.Second)
 		for i, sup := range all {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -127,7 +126,7 @@ func TestLargeMeshForms(t *testing.T) {
 				for i := 1; i < tt.nodes && !tt.seed; i++ {
 					listed = append(listed, string(node(i)))
 				}
-				all := superviseAll(t, newFakeNet(), tt.nodes, listed...)
+				all := superviseAll(t, mesh.NewFakeNet(), tt.nodes, listed...)
 				time.Sleep(time.Second)
 				wantFull(t, "after a second", all)
 				t.Log(handshakes(all), "handshakes")
@@ -143,7 +142,7 @@ func TestLargeMeshForms(t *testing.T) {
 func TestPartitionHeals(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := mesh.NewFakeNet()
 		var listed []string
 		for i := range 8 {
 			listed = append(listed, string(node(i)))
@@ -153,7 +152,7 @@ func TestPartitionHeals(t *testing.T) {
 		wantFull(t, "at first", all)
 		for i := range 4 {
 			for j := range 4 {
-				net.Cut(i, 4+j)
+				net.CutHosts(i, 4+j)
 			}
 		}
 
@@ -170,7 +169,7 @@ func TestPartitionHeals(t *testing.T) {
 func TestNodeDroppedByOneSourceStaysLinked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, source := newFakeNet(), make(manualStrategy)
+		net, source := mesh.NewFakeNet(), make(manualStrategy)
 		all := superviseAll(t, net, 3, string(node(0)), string(node(1)), string(node(2)))
 		dropping := supervise(t, net, 3, nil, cluster.Topology{Name: "web", Strategy: source})
 		source <- cluster.Answer{Nodes: []cluster.Node{node(0), node(1), node(2)}, Complete: true}
@@ -205,8 +204,8 @@ func TestUnreachablePair(t *testing.T) {
 	testutil.SkipUnlessLong(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, n := newFakeNet(), mesh.ClusterSize(100)
-		net.Cut(1, 2)
+		net, n := mesh.NewFakeNet(), mesh.ClusterSize(100)
+		net.CutHosts(1, 2)
 		defer net.Heal()
 		all := superviseAll(t, net, n, string(node(0)))
 		time.Sleep(30 * time.Second)
@@ -243,7 +242,7 @@ const chaosHosts = 4
 type chaosCluster struct {
 	t     *testing.T
 	r     *rand.Rand
-	net   fakeNet
+	net   *mesh.FakeNet
 	hosts [chaosHosts]chaosHost
 	began time.Time
 	log   []string
@@ -263,7 +262,7 @@ func TestWantedNodesAreNeverDisconnected(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &chaosCluster{t: t, r: rand.New(rand.NewPCG(seed, 0)), net: newFakeNet(), began: time.Now()}
+				c := &chaosCluster{t: t, r: rand.New(rand.NewPCG(seed, 0)), net: mesh.NewFakeNet(), began: time.Now()}
 				c.run()
 				if t.Failed() {
 					for _, line := range c.log {
@@ -323,7 +322,7 @@ func (c *chaosCluster) injectFault(i int) {
 	case 2:
 		other := (i + 1 + c.r.IntN(chaosHosts-1)) % chaosHosts
 		c.note("the network between hosts %d and %d is cut", i, other)
-		c.net.Cut(i, other)
+		c.net.CutHosts(i, other)
 	case 3:
 		c.note("the network heals")
 		c.net.Heal()
@@ -361,8 +360,8 @@ func (c *chaosCluster) note(format string, args ...any) {
 func TestConformance(t *testing.T) {
 	transporttest.Test(t, transporttest.Harness{Bubble: true, New: func(t testing.TB) transporttest.Network {
 		t.Helper()
-		fake := newFakeNet()
-		var second *testnet.Mesh
+		fake := mesh.NewFakeNet()
+		var second *mesh.Mesh
 		const down = 9
 		secret := mesh.NewSecret()
 		hosts := map[string][]netip.Addr{"b.test": {mesh.HostIP(1)}, "partial.test": {mesh.HostIP(1), mesh.HostIP(down)}}
@@ -372,11 +371,11 @@ func TestConformance(t *testing.T) {
 			Start: func(i int) (contract.Transport, func()) {
 				m := fake.Listen(t, i, func(c *mesh.Config) { c.Lookup, c.Secrets = resolver(hosts).LookupNetIP, []string{secret} })
 				if i == 1 {
-					second = m
+					second = m.Mesh
 				}
 				return m, func() { _ = m.Close() }
 			},
-			Crash: func() { mesh.Crash(second.Mesh) },
+			Crash: func() { mesh.Crash(second) },
 			Stranger: func() transport.Node {
 				return fake.Listen(t, 5, func(c *mesh.Config) { c.Secrets = []string{mesh.NewSecret()} }).Self()
 			},

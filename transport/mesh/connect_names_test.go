@@ -54,7 +54,7 @@ func node(i int) cluster.Node {
 }
 
 // peersNamed returns the peers that m knows by a name.
-func peersNamed(m *testnet.Mesh, name cluster.Node) (nodes []cluster.Node) {
+func peersNamed(m contract.Transport, name cluster.Node) (nodes []cluster.Node) {
 	for _, l := range m.Snapshot().Links {
 		if slices.Contains(l.Names, name) {
 			nodes = append(nodes, l.Node)
@@ -68,7 +68,7 @@ func topology(name string, hosts ...string) cluster.Topology {
 }
 
 // supervise runs topologies on the i-th host until the test ends. z may be nil.
-func supervise(t *testing.T, net fakeNet, i int, z *zone, topologies ...cluster.Topology) *cluster.Supervisor {
+func supervise(t *testing.T, net *mesh.FakeNet, i int, z *zone, topologies ...cluster.Topology) *cluster.Supervisor {
 	t.Helper()
 	config := net.Config(i)
 	if z != nil {
@@ -124,7 +124,7 @@ func wantNodes(t *testing.T, when string, sup *cluster.Supervisor, hosts ...int)
 func TestNameWithFiveAddresses(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{hosts: []int{0, 1, 2, 3, 4}}
+		net, z := mesh.NewFakeNet(), &zone{hosts: []int{0, 1, 2, 3, 4}}
 		var sups []*cluster.Supervisor
 		for i := range 5 {
 			sups = append(sups, supervise(t, net, i, z, topology("web", "web:4370")))
@@ -170,13 +170,13 @@ func TestRestartWhileAnotherHostIsCutOff(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				net, z := newFakeNet(), &zone{hosts: []int{1, 2}}
+				net, z := mesh.NewFakeNet(), &zone{hosts: []int{1, 2}}
 				first := net.Listen(t, 1, nil)
 				net.Listen(t, 2, nil)
 				sup := supervise(t, net, 0, z, topology("web", "web:4370"))
 				time.Sleep(10 * time.Second)
 				wantNodes(t, "at first", sup, 1, 2)
-				net.Cut(0, 2)
+				net.CutHosts(0, 2)
 				time.Sleep(13 * time.Second) // 2 is lost, and is being dialled
 				z.set(tt.hosts...)
 				if err := first.Close(); err != nil {
@@ -208,7 +208,7 @@ func TestRestartWhileAnotherHostIsCutOff(t *testing.T) {
 func TestUnresolvableNameProtectsLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{}
+		net, z := mesh.NewFakeNet(), &zone{}
 		var sups []*cluster.Supervisor
 		for i := range 3 {
 			sups = append(sups, supervise(t, net, i, z, topology("web", string(node(0)), string(node(1)), string(node(2)))))
@@ -232,13 +232,13 @@ func TestUnresolvableNameProtectsLinks(t *testing.T) {
 func TestNameFailsOver(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{hosts: []int{1}}
+		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
 		net.Listen(t, 1, nil)
 		net.Listen(t, 2, nil)
 		sup := supervise(t, net, 0, z, topology("leader", "web:4370"), topology("all", string(node(1)), string(node(2))))
 		m := withControl(sup.Mesh())
 		time.Sleep(time.Minute)
-		net.Cut(0, 1)
+		net.CutHosts(0, 1)
 		z.set(2)
 		time.Sleep(time.Minute)
 		net.Heal()
@@ -254,14 +254,14 @@ func TestNameFailsOver(t *testing.T) {
 func TestNamesSurviveAnOutage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{hosts: []int{1}}
+		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
 		m := net.Listen(t, 0, func(c *mesh.Config) { c.Lookup = z.LookupNetIP })
 		other := net.Listen(t, 1, nil)
 		if err := m.Connect(t.Context(), "web:4370"); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {
-			net.Cut(0, 1)
+			net.CutHosts(0, 1)
 			time.Sleep(20 * time.Second)
 			if got := peersNamed(m, "web:4370"); len(got) > 0 {
 				t.Errorf("during the outage, the name refers to %v, want no peer", got)
@@ -285,7 +285,7 @@ func TestNamesSurviveAnOutage(t *testing.T) {
 // Two topologies want the same node, one by its address and one by a host name.
 func TestTwoNamesOfOneNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{hosts: []int{1}}
+		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
 		byAddr, byName := topology("by-address", string(node(1))), topology("by-name", "web:4370")
 		sup := supervise(t, net, 0, z, byAddr, byName)
 		other := supervise(t, net, 1, z, topology("own", string(node(0)), string(node(1))))
@@ -314,7 +314,7 @@ func TestBlackHolesInATopology(t *testing.T) {
 	for _, good := range []int{1, 3000} { // sorts before or after the black holes
 		t.Run(string(node(good)), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := newFakeNet()
+				net := mesh.NewFakeNet()
 				defer net.Heal()
 				hosts := []string{string(node(good))}
 				for _, n := range net.BlackHoles(0, 500) {
@@ -342,7 +342,7 @@ func TestBlackHolesInATopology(t *testing.T) {
 func TestUnwantedNodeBacksOff(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{}
+		net, z := mesh.NewFakeNet(), &zone{}
 		a := supervise(t, net, 0, z, topology("b", string(node(1))))
 		b := supervise(t, net, 1, z, topology("a", string(node(0))))
 		time.Sleep(time.Minute)
@@ -400,12 +400,12 @@ func nextRefusal(t *testing.T, events <-chan cluster.Event) time.Time {
 func TestReplacementThatDialsFirstIsKept(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{hosts: []int{1}}
+		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
 		net.Listen(t, 1, nil)
 		sup := supervise(t, net, 0, z, topology("web", "web:4370"))
 		time.Sleep(20 * time.Second)
 		wantNodes(t, "at first", sup, 1)
-		net.Cut(0, 1)
+		net.CutHosts(0, 1)
 		defer net.Heal()
 		next := net.Listen(t, 2, func(c *mesh.Config) { c.Advertise = string(node(1)) })
 		events := next.Events(t.Context())
@@ -429,7 +429,7 @@ func TestReplacementThatDialsFirstIsKept(t *testing.T) {
 func TestNameMovesToAnotherHost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, z := newFakeNet(), &zone{hosts: []int{1}}
+		net, z := mesh.NewFakeNet(), &zone{hosts: []int{1}}
 		got := make(chan int, 1)
 		for i := 1; i < 3; i++ {
 			mesh.HandleAll(t, net.Listen(t, i, nil), map[string]mesh.Handler{"s": func(context.Context, mesh.Message) { got <- i }})
@@ -455,8 +455,8 @@ func TestNameMovesToAnotherHost(t *testing.T) {
 func TestJoinThroughALoadBalancer(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		net.Balance(9, 1, 0, 3, 2)
+		net := mesh.NewFakeNet()
+		net.Balance(mesh.HostIP(9), mesh.HostIP(1), mesh.HostIP(0), mesh.HostIP(3), mesh.HostIP(2))
 		all := superviseAll(t, net, 4, string(node(9)))
 		time.Sleep(35 * time.Second)
 		wantFull(t, "after 35 s", all)

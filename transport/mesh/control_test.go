@@ -36,7 +36,7 @@ func findRecord(records []contract.Record, of *control) contract.Record {
 }
 
 // fullMesh returns n meshes that are linked with each other and agree on that.
-func fullMesh(t *testing.T, net *fakeNet, n int) []*control {
+func fullMesh(t *testing.T, net *FakeNet, n int) []*control {
 	t.Helper()
 	ms := net.listenAll(t, n, nil)
 	for i, m := range ms {
@@ -67,7 +67,7 @@ func watchRecord(t *testing.T, m, other *control, check func(contract.Record)) (
 
 func TestChainReportsItsEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ms := newFakeNet().listenAll(t, 3, nil)
+		ms := NewFakeNet().listenAll(t, 3, nil)
 		testutil.Must(
 			t,
 			ms[2].Announce(
@@ -116,9 +116,9 @@ func TestChainReportsItsEnds(t *testing.T) {
 
 func TestLargestAnnouncement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a := net.listen(t, 0, func(c *Config) { c.Meta = map[string]string{"k": strings.Repeat("x", wire.MaxMeta-5)} })
-		b := net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a := net.Listen(t, 0, func(c *Config) { c.Meta = map[string]string{"k": strings.Repeat("x", wire.MaxMeta-5)} })
+		b := net.Listen(t, 1, nil)
 
 		largest := contract.Announcement{State: transport.Ready, Identity: strings.Repeat("x", 512)}
 		for i := range 1024 {
@@ -140,7 +140,7 @@ func TestLargestAnnouncement(t *testing.T) {
 			testutil.Must(t, a.Announce(largest))
 			time.Sleep(10 * time.Millisecond)
 		}
-		net.heal()
+		net.Heal()
 		time.Sleep(time.Second)
 		if r := recordOf(b, a); !r.Linked || r.Identity != "199" {
 			t.Errorf("after an outage: linked %t with identity %.20q; want the last one", r.Linked, r.Identity)
@@ -150,7 +150,7 @@ func TestLargestAnnouncement(t *testing.T) {
 
 func TestAnnouncementsShareFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ms := fullMesh(t, newFakeNet(), 2)
+		ms := fullMesh(t, NewFakeNet(), 2)
 		calls := 0
 		stop := watchRecord(t, ms[1], ms[0], func(contract.Record) { calls++ })
 		for i := range 100 {
@@ -174,7 +174,7 @@ func TestAnnouncementsShareFrames(t *testing.T) {
 
 func TestEachPeerLearnsWhetherItIsListed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ms := fullMesh(t, newFakeNet(), 3)
+		ms := fullMesh(t, NewFakeNet(), 3)
 		check := func(when string, want bool) {
 			time.Sleep(linkstate.MaxDelay)
 			if one, other := recordOf(ms[1], ms[0]), recordOf(ms[2], ms[0]); one.OmitsSelf != want || other.OmitsSelf {
@@ -197,7 +197,7 @@ func TestEachPeerLearnsWhetherItIsListed(t *testing.T) {
 
 func TestRefuseLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ms := newFakeNet().listenAll(t, 3, func(c *Config) {
+		ms := NewFakeNet().listenAll(t, 3, func(c *Config) {
 			c.Lookup = staticResolver{"all": {hostIP(0), hostIP(2), hostIP(9)}}.LookupNetIP
 		})
 		connect(t, ms[0], ms[1])
@@ -226,12 +226,12 @@ func TestRefuseLinks(t *testing.T) {
 
 func TestNewAcceptsNothingBeforeStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		m, err := controlOn(net.host(hostIP(0)), quiet(Config{Insecure: true, Bind: nodeAt(0).Addr()}))
 		testutil.Must(t, err)
 		defer closeAtEnd(t, m)
 
-		other, result := net.listen(t, 1, nil), make(chan error, 1)
+		other, result := net.Listen(t, 1, nil), make(chan error, 1)
 		go func() { result <- other.Connect(t.Context(), m.Self()) }()
 		time.Sleep(time.Second)
 		if len(result) > 0 {
@@ -270,7 +270,7 @@ func TestDisconnectFinishesRequests(t *testing.T) {
 		want  error
 	}{{time.Minute, nil}, {time.Second, ErrDown}} {
 		synctest.Test(t, func(t *testing.T) {
-			ms, results := fullMesh(t, newFakeNet(), 2), make(chan error, 2)
+			ms, results := fullMesh(t, NewFakeNet(), 2), make(chan error, 2)
 			for _, m := range ms {
 				testutil.Must(
 					t,
@@ -304,20 +304,20 @@ func TestDisconnectFinishesRequests(t *testing.T) {
 
 func TestResetPeerStaysAMember(t *testing.T) {
 	for name, tt := range map[string]struct {
-		end    func(net *fakeNet, b *control)
+		end    func(net *FakeNet, b *control)
 		redial bool
 		want   time.Duration
 	}{
-		"nobody redials":   {func(_ *fakeNet, b *control) { breakLinks(b) }, false, linkstate.RedialTimeout},
-		"the redial fails": {func(_ *fakeNet, b *control) { crash(b) }, true, 0},
+		"nobody redials":   {func(_ *FakeNet, b *control) { breakLinks(b) }, false, linkstate.RedialTimeout},
+		"the redial fails": {func(_ *FakeNet, b *control) { crash(b) }, true, 0},
 		"the redial hangs": {
-			func(net *fakeNet, b *control) { breakLinks(b); synctest.Wait(); net.powerOff(1) }, true, linkstate.RedialTimeout,
+			func(net *FakeNet, b *control) { breakLinks(b); synctest.Wait(); net.powerOff(1) }, true, linkstate.RedialTimeout,
 		},
-		"it leaves": {func(_ *fakeNet, b *control) { _ = b.Close() }, false, 0},
+		"it leaves": {func(_ *FakeNet, b *control) { _ = b.Close() }, false, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := newFakeNet()
+				net := NewFakeNet()
 				ms := fullMesh(t, net, 2)
 				time.Sleep(130 * time.Millisecond) // between two ticks
 				var gone time.Time
@@ -347,7 +347,7 @@ func TestResetPeerStaysAMember(t *testing.T) {
 // When both ends dial, one dial can outlast the link that the other has made.
 func TestDialFromBeforeTheLossIsNoRedial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		ms := net.listenAll(t, 2, nil)
 		net.SetDelay(linkstate.RedialTimeout)
 		ctx, cancel := context.WithTimeout(t.Context(), linkstate.RedialTimeout/2)
@@ -371,7 +371,7 @@ func TestDialFromBeforeTheLossIsNoRedial(t *testing.T) {
 
 func TestSilentPeerKeepsNoCrashedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		ms := fullMesh(t, net, 4)
 		net.powerOff(3)
 		crash(ms[1])
@@ -387,7 +387,7 @@ func TestSilentPeerKeepsNoCrashedMember(t *testing.T) {
 
 func TestOneCutLinkHidesNoOffer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		ms := fullMesh(t, net, 3)
 		testutil.Must(t, ms[1].Announce(claim()))
 		time.Sleep(time.Second)
@@ -403,7 +403,7 @@ func TestOneCutLinkHidesNoOffer(t *testing.T) {
 		if !unlinked.Load() {
 			t.Error("the link has survived the cut")
 		}
-		net.heal()
+		net.Heal()
 		connect(t, ms[0], ms[1])
 		time.Sleep(time.Minute)
 	})
@@ -412,7 +412,7 @@ func TestOneCutLinkHidesNoOffer(t *testing.T) {
 // The asker still seems to be linked with the claimant when the third node answers.
 func TestSyncCarriesTheClaimsOfAllPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		ms := fullMesh(t, net, 3)
 		cutOff(net, ms[0], ms[1])
 		testutil.Must(t, ms[1].Announce(claim()))
@@ -432,8 +432,8 @@ func TestSyncCarriesTheClaimsOfAllPeers(t *testing.T) {
 
 func TestSyncIgnoresLaterPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		ms, late := fullMesh(t, net, 2), net.listen(t, 2, nil)
+		net := NewFakeNet()
+		ms, late := fullMesh(t, net, 2), net.Listen(t, 2, nil)
 		cutOff(net, ms[0], ms[1])
 		done := make(chan []string, 1)
 		go func() { answered, _ := ms[0].Sync(t.Context()); done <- answered }()
@@ -456,7 +456,7 @@ func TestRandomLinksAndRecords(t *testing.T) {
 	const n = 6
 	for seed := range uint64(rounds(40)) {
 		synctest.Test(t, func(t *testing.T) {
-			r, net := rand.New(rand.NewPCG(seed, 0)), newFakeNet()
+			r, net := rand.New(rand.NewPCG(seed, 0)), NewFakeNet()
 			net.SetDelay(time.Duration(r.IntN(20)) * time.Millisecond)
 			ms := net.listenAll(t, n, nil)
 
@@ -558,9 +558,9 @@ func metaOf(m, other *control) map[string]string {
 // the start.
 func TestSetMetaReachesPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a := net.listen(t, 0, func(c *Config) { c.Meta = map[string]string{"zone": "z1", "v": "0"} })
-		b := net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a := net.Listen(t, 0, func(c *Config) { c.Meta = map[string]string{"zone": "z1", "v": "0"} })
+		b := net.Listen(t, 1, nil)
 		connect(t, a, b)
 		events := b.Events(t.Context())
 		<-events // the snapshot
@@ -595,7 +595,7 @@ func TestSetMetaReachesPeers(t *testing.T) {
 		if got := changes(); len(got) > 0 {
 			t.Errorf("after setting the same metadata: got changes %v, want none", got)
 		}
-		c := net.listen(t, 2, nil)
+		c := net.Listen(t, 2, nil)
 		laterEvents := c.Events(t.Context())
 		<-laterEvents
 		connect(t, c, a)
@@ -664,12 +664,12 @@ func pairs(n int) map[string]string {
 func TestSetMetaRacesWithLinks(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a := net.listen(t, 0, nil)
+		net := NewFakeNet()
+		a := net.Listen(t, 0, nil)
 		var others []*control
 		var racing sync.WaitGroup
 		for i := range 40 {
-			b := net.listen(t, i+1, nil)
+			b := net.Listen(t, i+1, nil)
 			others = append(others, b)
 			racing.Go(func() {
 				for j := range 3 {
@@ -717,7 +717,7 @@ func TestSetMetaDuringAHandshake(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fake := newFakeNet()
+				fake := NewFakeNet()
 				var a *control
 				changeMeta := func(b []byte) {
 					if wire.Type(b[0]) != tt.hello {
@@ -735,7 +735,7 @@ func TestSetMetaDuringAHandshake(t *testing.T) {
 				}))
 				testutil.Must(t, err)
 				defer a.Close()
-				b := fake.listen(t, 1, withoutTLS)
+				b := fake.Listen(t, 1, withoutTLS)
 				from, to := a, b
 				if tt.hello == wire.TypeAnswer {
 					from, to = b, a

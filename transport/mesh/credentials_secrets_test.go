@@ -87,7 +87,7 @@ func rotate(t *testing.T, meshes []*control, secrets ...string) {
 }
 
 // fullMesh starts n meshes that are all linked.
-func (f *fakeNet) fullMesh(t *testing.T, n int) []*control {
+func (f *FakeNet) fullMesh(t *testing.T, n int) []*control {
 	t.Helper()
 	meshes := f.listenAll(t, n, withSecret)
 	keepLinked(t, meshes)
@@ -100,7 +100,7 @@ func (f *fakeNet) fullMesh(t *testing.T, n int) []*control {
 func TestRotationDropsNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		meshes := net.fullMesh(t, 5)
 		var events []<-chan Event
 		for _, m := range meshes {
@@ -111,7 +111,7 @@ func TestRotationDropsNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		wantFull(t, "after the rotation", meshes)
 		wantNoEvents(t, events...)
-		newcomer := net.listen(t, 5, func(c *Config) { c.Secrets = []string{nextSecret} })
+		newcomer := net.Listen(t, 5, func(c *Config) { c.Secrets = []string{nextSecret} })
 		connect(t, newcomer, meshes[0])
 	})
 }
@@ -120,7 +120,7 @@ func TestRotationDropsNothing(t *testing.T) {
 func TestRotationEvictsAStolenSecret(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		meshes := net.fullMesh(t, 6)
 		thief, rest := meshes[5], meshes[:5]
 		events := rest[0].Events(t.Context())
@@ -148,7 +148,7 @@ func TestRotationEvictsAStolenSecret(t *testing.T) {
 func TestRotationWithALongRoundTrip(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		net.SetDelay(auth.ChallengeInterval * 3 / 4)
 		meshes := net.listenAll(t, 2, func(c *Config) { withSecret(c); c.HandshakeTimeout = time.Minute })
 		connect(t, meshes[0], meshes[1])
@@ -167,7 +167,7 @@ func TestMistypedSecretIsCorrected(t *testing.T) {
 	for name, typo := range map[string]string{"mistyped": "a secret of the secnod generation", "not updated": testSecret} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				meshes := newFakeNet().fullMesh(t, 4)
+				meshes := NewFakeNet().fullMesh(t, 4)
 				set := func(meshes []*control, secret string) {
 					for _, m := range meshes {
 						testutil.Must(t, m.SetSecrets([]string{secret}))
@@ -190,7 +190,7 @@ func TestMistypedSecretIsCorrected(t *testing.T) {
 // A node that gets the new secret within 10 seconds of the others loses no link.
 func TestLateRotationKeepsLinks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		meshes := newFakeNet().fullMesh(t, 3)
+		meshes := NewFakeNet().fullMesh(t, 3)
 		late, rest := meshes[0], meshes[1:]
 		events := late.Events(t.Context())
 		for _, m := range rest {
@@ -451,13 +451,13 @@ func TestInstanceCannotBeHijacked(t *testing.T) {
 // Without VerifyPeer, a member can take the address of a node that is restarting.
 func TestFirstClaimToAnAddressWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a, node := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a, node := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 		connect(t, a, node)
 		testutil.Must(t, node.Close())
-		member := net.listen(t, 2, func(c *Config) { c.Advertise = fmt.Sprint(hostIP(2), " ", hostIP(1)) })
+		member := net.Listen(t, 2, func(c *Config) { c.Advertise = fmt.Sprint(hostIP(2), " ", hostIP(1)) })
 		connect(t, member, a)
-		restarted := net.listen(t, 1, nil)
+		restarted := net.Listen(t, 1, nil)
 		if err := restarted.Connect(t.Context(), a.Self()); !refusedWith(contract.CodeAddressConflict)(err) {
 			t.Errorf("Connect from the restarted node: got %v, want code %s", err, contract.CodeAddressConflict)
 		}

@@ -11,7 +11,7 @@ import (
 
 func TestDisconnectBansNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ms := newFakeNet().listenAll(t, 2, nil)
+		ms := NewFakeNet().listenAll(t, 2, nil)
 		for i := range 3 {
 			connect(t, ms[i%2], ms[1-i%2])
 			testutil.Must(t, ms[0].Disconnect(t.Context(), ms[1].Self()))
@@ -26,8 +26,8 @@ func TestDisconnectBansNobody(t *testing.T) {
 func TestOnlyUnbanLiftsABan(t *testing.T) {
 	for _, advertise := range []string{"web-1", "192.168.0.1"} {
 		synctest.Test(t, func(t *testing.T) {
-			net := newFakeNet()
-			a, b := net.listen(t, 0, nil), net.listen(t, 1, func(c *Config) { c.Advertise = advertise })
+			net := NewFakeNet()
+			a, b := net.Listen(t, 0, nil), net.Listen(t, 1, func(c *Config) { c.Advertise = advertise })
 
 			for range 2 { // before they were ever linked, and after
 				testutil.Must(t, a.Ban(b.Self()))
@@ -48,15 +48,15 @@ func TestOnlyUnbanLiftsABan(t *testing.T) {
 
 func TestBanStopsAnEarlierConnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, func(c *Config) { c.Advertise = "web-1" })
+		net := NewFakeNet()
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, func(c *Config) { c.Advertise = "web-1" })
 		cutOff(net, a, b)
 		result := make(chan error)
 		go func() { result <- a.Connect(t.Context(), nodeAt(1)) }()
 		synctest.Wait()
 
 		testutil.Must(t, a.Ban(b.Self()))
-		net.heal()
+		net.Heal()
 		if err := <-result; !errors.Is(err, contract.ErrUnwanted) {
 			t.Errorf("Connect returned %v; want ErrUnwanted", err)
 		}

@@ -1,48 +1,14 @@
 package mesh
 
 import (
-	"context"
 	"net"
 	"net/netip"
 	"testing"
-	"time"
 
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/transport"
 )
-
-// A FakeNet exposes fakeNet to the tests that need a supervisor, which package mesh can't import.
-type FakeNet struct{ net *fakeNet }
-
-// NewFakeNet returns a network without hosts.
-func NewFakeNet() FakeNet { return FakeNet{newFakeNet()} }
-
-// Listen starts a mesh on the i-th host.
-func (f FakeNet) Listen(t testing.TB, i int, change func(*Config)) *Mesh {
-	t.Helper()
-	return f.net.listen(t, i, change).Mesh
-}
-
-// Config returns the settings for a supervisor's mesh on the i-th host.
-func (f FakeNet) Config(i int) Config {
-	host := f.net.host(hostIP(i))
-	return quiet(Config{
-		Bind: nodeAt(i).Addr(), Insecure: true,
-		Listen:      func(ctx context.Context, _, addr string) (net.Listener, error) { return host.listen(ctx, addr) },
-		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return host.dial(ctx, addr, false) },
-	})
-}
-
-// Dials counts the dials to the i-th host since the given time.
-func (f FakeNet) Dials(i int, since time.Time) (n int) {
-	for _, d := range f.net.dialled(since) {
-		if d.to.Addr() == hostIP(i) {
-			n++
-		}
-	}
-	return n
-}
 
 // Crash simulates a killed process: m's connections close without notice.
 func Crash(m *Mesh) { crash(&control{m}) }
@@ -61,24 +27,6 @@ func ClusterSize(n int) int {
 
 // HostIP is the address of the i-th host.
 func HostIP(i int) netip.Addr { return hostIP(i) }
-
-// Balance makes the i-th host a round-robin load balancer for the others.
-func (f FakeNet) Balance(i int, others ...int) {
-	var backends []netip.Addr
-	for _, other := range others {
-		backends = append(backends, hostIP(other))
-	}
-	f.net.Balance(hostIP(i), backends...)
-}
-
-// Cut blocks the traffic between two hosts until Heal.
-func (f FakeNet) Cut(i, j int) { f.net.Cut(hostIP(i), hostIP(j)) }
-
-// BlackHoles returns n nodes that don't answer the i-th host until Heal.
-func (f FakeNet) BlackHoles(i, n int) []transport.Node { return f.net.blackHoles(i, n) }
-
-// Heal undoes all cuts.
-func (f FakeNet) Heal() { f.net.heal() }
 
 // Handshakes counts the connections that m has dialled for links and on which both sides
 // authenticated, including those that turned out to be duplicates.

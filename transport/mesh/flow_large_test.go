@@ -74,11 +74,11 @@ func TestSmallMessagesOvertakeLargeOnes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size, perSecond = 16 << 20, 1 << 20
-		net := newFakeNet()
+		net := NewFakeNet()
 		net.SetBandwidth(perSecond)
 		large, small := make(chan time.Time, 1), make(chan time.Time, 1)
-		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, nil)
+		a := net.Listen(t, 0, nil)
+		b := net.Listen(t, 1, nil)
 		RespondAll(t, b, map[string]Responder{"echo": echo})
 		HandleAll(t, b, map[string]Handler{
 			"large": func(context.Context, Message) { large <- time.Now() },
@@ -118,11 +118,11 @@ func TestSmallMessagesOvertakeLargeOnes(t *testing.T) {
 func TestLargeMessageIsCancelled(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		net.SetBandwidth(1 << 20)
 		got := make(chan int, 1)
-		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, nil)
+		a := net.Listen(t, 0, nil)
+		b := net.Listen(t, 1, nil)
 		HandleAll(t, b, map[string]Handler{"s": func(_ context.Context, m Message) { got <- len(m.Data) }})
 		connect(t, a, b)
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -155,9 +155,9 @@ func TestLargeMessageIsCancelled(t *testing.T) {
 func TestCloseAbortsLargeMessages(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		net.SetBandwidth(1 << 20)
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 		connect(t, a, b)
 		events := b.Events(t.Context())
 		sent := make(chan error, 2)
@@ -216,9 +216,9 @@ func TestForwardedRequestsGetReservations(t *testing.T) {
 
 func forwardWithoutReservation(t *testing.T, subjects int) {
 	t.Helper()
-	f := newFakeNet()
+	f := NewFakeNet()
 	limits := func(c *Config) { c.MaxMessage, c.ReceiveLarge = 2<<20, (subjects+1)*2<<20 }
-	nodes := []*control{f.listen(t, 0, limits), f.listen(t, 1, limits)}
+	nodes := []*control{f.Listen(t, 0, limits), f.Listen(t, 1, limits)}
 	for i, m := range nodes {
 		responders := map[string]Responder{"store": func(context.Context, Message) ([]byte, error) { return nil, nil }}
 		for s := range subjects {

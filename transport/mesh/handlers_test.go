@@ -122,10 +122,10 @@ func TestNoNode(t *testing.T) {
 // Messages from a node that is disconnected and reconnected are handled one at a time, in order.
 func TestOrderAcrossDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, calls := newFakeNet(), newCallRecorder()
-		b := net.listen(t, 0, nil)
+		net, calls := NewFakeNet(), newCallRecorder()
+		b := net.Listen(t, 0, nil)
 		testutil.Must(t, b.Handle("s", calls.handle))
-		a := net.listen(t, 1, nil)
+		a := net.Listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
 			testutil.Must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
@@ -189,13 +189,13 @@ func (c *callRecorder) snapshot() (got []string, peak int) {
 // of the next link.
 func TestOrderAfterSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, calls := newFakeNet(), newCallRecorder()
-		b := net.listen(t, 0, func(c *Config) {
+		net, calls := NewFakeNet(), newCallRecorder()
+		b := net.Listen(t, 0, func(c *Config) {
 			c.Heartbeat, c.DownAfter = 100*time.Millisecond, 500*time.Millisecond
 		})
 		HandleAll(t, b, map[string]Handler{"s": calls.handle})
 
-		a := net.listen(t, 1, nil)
+		a := net.Listen(t, 1, nil)
 		connect(t, a, b)
 		send := func(data string) {
 			testutil.Must(t, a.Send(t.Context(), b.Self(), "s", []byte(data)))
@@ -208,7 +208,7 @@ func TestOrderAfterSilence(t *testing.T) {
 			t.Fatalf("got reason %s, want %s", down.Reason, ReasonSilent)
 		}
 
-		net.heal()
+		net.Heal()
 		time.Sleep(link.CloseTimeout / 2)
 		connect(t, a, b)
 		send("3")

@@ -31,16 +31,16 @@ func withoutTLS(c *Config) { c.Secrets, c.Insecure = nil, true }
 func withSecret(c *Config) { c.Secrets = []string{testSecret} }
 
 // listenAll starts n meshes, each on its own host.
-func (f *fakeNet) listenAll(t *testing.T, n int, change func(*Config)) []*control {
+func (f *FakeNet) listenAll(t *testing.T, n int, change func(*Config)) []*control {
 	t.Helper()
 	meshes := make([]*control, n)
 	for i := range meshes {
-		meshes[i] = f.listen(t, i, change)
+		meshes[i] = f.Listen(t, i, change)
 	}
 	return meshes
 }
 
-func cutOff(net *fakeNet, a, b *control) { net.partition([]*control{a}, []*control{b}) }
+func cutOff(net *FakeNet, a, b *control) { net.partition([]*control{a}, []*control{b}) }
 
 // wantFull checks that every mesh is linked with all the others.
 func wantFull(t *testing.T, when string, meshes []*control) {
@@ -78,7 +78,7 @@ func keepLinked(t *testing.T, meshes []*control) {
 
 // alias gives m's host a second address, which it doesn't advertise. A node that dials it learns
 // which peer it has reached only during the handshake.
-func (f *fakeNet) alias(m *control, i int) (addr string) {
+func (f *FakeNet) alias(m *control, i int) (addr string) {
 	f.Balance(hostIP(i), m.address.Listen.Addr())
 	return netip.AddrPortFrom(hostIP(i), Port).String()
 }
@@ -247,9 +247,9 @@ func (m *Mesh) Events(ctx context.Context) <-chan Event {
 	return events
 }
 
-// A fakeNet is the network of package clustertest, which tests inside this package can't import.
-// It boots hosts on demand and records their dials.
-type fakeNet struct {
+// A FakeNet wraps the simulated network, because tests inside this package can't import package clustertest. It boots
+// hosts on demand and records their dials. It is exported for the tests that need a supervisor.
+type FakeNet struct {
 	*simnet.Network
 
 	mu    sync.Mutex
@@ -263,8 +263,8 @@ type fakeDial struct {
 	to netip.AddrPort
 }
 
-func newFakeNet() *fakeNet {
-	f := &fakeNet{Network: simnet.New(), hosts: map[netip.Addr]*simnet.Host{}}
+func NewFakeNet() *FakeNet {
+	f := &FakeNet{Network: simnet.New(), hosts: map[netip.Addr]*simnet.Host{}}
 	f.Buffer = 64 << 10 // small, so that tests can fill it
 	return f
 }
@@ -277,9 +277,9 @@ func nodeAt(i int) transport.Node {
 	return transport.Node(netip.AddrPortFrom(hostIP(i), Port).String())
 }
 
-// listen starts a mesh on the i-th host, at port 4370. The mesh is insecure unless change sets
+// Listen starts a mesh on the i-th host, at port 4370. The mesh is insecure unless change sets
 // secrets or certificates, because TLS would dominate the cost of the test.
-func (f *fakeNet) listen(t testing.TB, i int, change func(*Config)) *control {
+func (f *FakeNet) Listen(t testing.TB, i int, change func(*Config)) *control {
 	t.Helper()
 	cfg := Config{Bind: netip.AddrPortFrom(hostIP(i), Port).String()}
 	if change != nil {
@@ -292,9 +292,19 @@ func (f *fakeNet) listen(t testing.TB, i int, change func(*Config)) *control {
 	return m
 }
 
+// Config returns the settings for a supervisor's mesh on the i-th host.
+func (f *FakeNet) Config(i int) Config {
+	host := f.host(hostIP(i))
+	return quiet(Config{
+		Bind: nodeAt(i).Addr(), Insecure: true,
+		Listen:      func(ctx context.Context, _, addr string) (net.Listener, error) { return host.listen(ctx, addr) },
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return host.dial(ctx, addr, false) },
+	})
+}
+
 // A movableHost is a host whose address can change.
 type movableHost struct {
-	net  *fakeNet
+	net  *FakeNet
 	ip   netip.Addr // the initial address
 	host *simnet.Host
 }
@@ -322,7 +332,7 @@ func networkOn(h *simnet.Host) network {
 }
 
 // booted returns the host with an address, and boots it if necessary.
-func (f *fakeNet) booted(ip netip.Addr) *simnet.Host {
+func (f *FakeNet) booted(ip netip.Addr) *simnet.Host {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.hosts[ip] == nil {
@@ -332,17 +342,17 @@ func (f *fakeNet) booted(ip netip.Addr) *simnet.Host {
 }
 
 // host returns one host's view of the network.
-func (f *fakeNet) host(ip netip.Addr) network {
+func (f *FakeNet) host(ip netip.Addr) network {
 	n := networkOn(f.booted(ip))
 	n.dial = func(ctx context.Context, addr string, _ bool) (net.Conn, error) { return f.connect(ctx, ip, addr) }
 	return n
 }
 
-func (f *fakeNet) open(addr string) (net.Listener, error) {
+func (f *FakeNet) open(addr string) (net.Listener, error) {
 	return f.booted(netip.MustParseAddrPort(addr).Addr()).Listen(context.Background(), addr)
 }
 
-func (f *fakeNet) connect(ctx context.Context, from netip.Addr, addr string) (net.Conn, error) {
+func (f *FakeNet) connect(ctx context.Context, from netip.Addr, addr string) (net.Conn, error) {
 	f.mu.Lock()
 	f.dials = append(f.dials, fakeDial{at: time.Now(), to: netip.MustParseAddrPort(addr)})
 	f.mu.Unlock()
@@ -350,7 +360,7 @@ func (f *fakeNet) connect(ctx context.Context, from netip.Addr, addr string) (ne
 }
 
 // partition blocks the traffic between hosts of different groups.
-func (f *fakeNet) partition(groups ...[]*control) {
+func (f *FakeNet) partition(groups ...[]*control) {
 	for i, g := range groups {
 		for _, other := range groups[i+1:] {
 			for _, a := range g {
@@ -362,8 +372,8 @@ func (f *fakeNet) partition(groups ...[]*control) {
 	}
 }
 
-// blackHoles returns n nodes that don't answer the i-th host until heal.
-func (f *fakeNet) blackHoles(i, n int) (holes []transport.Node) {
+// BlackHoles returns n nodes that don't answer the i-th host until Heal.
+func (f *FakeNet) BlackHoles(i, n int) (holes []transport.Node) {
 	for k := range n {
 		f.Cut(hostIP(i), hostIP(1000+k))
 		holes = append(holes, nodeAt(1000+k))
@@ -371,11 +381,11 @@ func (f *fakeNet) blackHoles(i, n int) (holes []transport.Node) {
 	return holes
 }
 
-// heal undoes all cuts.
-func (f *fakeNet) heal() { f.Heal() }
+// CutHosts blocks the traffic between two hosts until Heal.
+func (f *FakeNet) CutHosts(i, j int) { f.Cut(hostIP(i), hostIP(j)) }
 
 // powerOff silences host i. The next mesh at its address gets a new host.
-func (f *fakeNet) powerOff(i int) {
+func (f *FakeNet) powerOff(i int) {
 	f.booted(hostIP(i)).PowerOff()
 
 	f.mu.Lock()
@@ -384,7 +394,7 @@ func (f *fakeNet) powerOff(i int) {
 }
 
 // dialled returns the dials since the given time.
-func (f *fakeNet) dialled(since time.Time) (dials []fakeDial) {
+func (f *FakeNet) dialled(since time.Time) (dials []fakeDial) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, d := range f.dials {
@@ -393,6 +403,11 @@ func (f *fakeNet) dialled(since time.Time) (dials []fakeDial) {
 		}
 	}
 	return dials
+}
+
+// Dials counts the dials to the i-th host since the given time.
+func (f *FakeNet) Dials(i int, since time.Time) int {
+	return len(slices.DeleteFunc(f.dialled(since), func(d fakeDial) bool { return d.to.Addr() != hostIP(i) }))
 }
 
 // A relay is a TCP proxy that can delay or record traffic.

@@ -27,16 +27,6 @@ const (
 // withControl adds the supervisor's methods to a mesh.
 func withControl(m *mesh.Mesh) *testnet.Mesh { return &testnet.Mesh{Mesh: m, MeshControl: m.Control()} }
 
-// A fakeNet starts meshes without supervisors.
-type fakeNet struct{ mesh.FakeNet }
-
-func newFakeNet() fakeNet { return fakeNet{mesh.NewFakeNet()} }
-
-func (f fakeNet) Listen(t testing.TB, i int, change func(*mesh.Config)) *testnet.Mesh {
-	t.Helper()
-	return withControl(f.FakeNet.Listen(t, i, change))
-}
-
 // A world has two linked meshes. Usually a sends and b receives.
 type world struct {
 	*testing.T

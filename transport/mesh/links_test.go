@@ -72,11 +72,11 @@ func runRandomTraffic(t *testing.T, breaks bool) {
 func newTrafficTest(t *testing.T, r *rand.Rand, breaks bool) *trafficTest {
 	t.Helper()
 	k := &trafficTest{t: t, breaks: breaks, sent: map[destination]uint64{}, next: map[destination]uint64{}}
-	net := newFakeNet()
+	net := NewFakeNet()
 	net.SetBandwidth(1 << (17 + r.IntN(4)))
 	net.SetDelay(time.Duration(r.IntN(20)) * time.Millisecond)
 	for i := range k.nodes {
-		k.nodes[i] = net.listen(t, i, nil)
+		k.nodes[i] = net.Listen(t, i, nil)
 		RespondAll(t, k.nodes[i], map[string]Responder{"r": func(_ context.Context, m Message) ([]byte, error) {
 			time.Sleep(time.Duration(binary.BigEndian.Uint64(m.Data)))
 			return m.Data, nil
@@ -213,7 +213,7 @@ func TestVersionIsNegotiated(t *testing.T) {
 		{[2]uint16{v, v}, [2]uint16{0, 0}, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			meshes := newFakeNet().listenAll(t, 2, nil)
+			meshes := NewFakeNet().listenAll(t, 2, nil)
 			for i, versions := range [][2]uint16{tt.a, tt.b} {
 				h := *meshes[i].self.Load()
 				h.Min, h.Max = versions[0], versions[1]
@@ -244,7 +244,7 @@ func TestVersionIsNegotiated(t *testing.T) {
 
 func TestUnknownFramesChangeNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		meshes := newFakeNet().listenAll(t, 2, nil)
+		meshes := NewFakeNet().listenAll(t, 2, nil)
 		connect(t, meshes[0], meshes[1])
 		time.Sleep(time.Minute)
 

@@ -163,13 +163,13 @@ func TestRestartAtTheSameAddress(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := newFakeNet() // another test could take a real port while it is free
-				a, b := net.listen(t, 0, withSecret), net.listen(t, 1, withSecret)
+				net := NewFakeNet() // another test could take a real port while it is free
+				a, b := net.Listen(t, 0, withSecret), net.Listen(t, 1, withSecret)
 				events := a.Events(t.Context())
 				connect(t, a, b)
 				tt.end(b)
 
-				restarted := net.listen(t, 1, withSecret)
+				restarted := net.Listen(t, 1, withSecret)
 				connect(t, restarted, a)
 				if down := nextDown(t, events); down.Reason != tt.want || down.Peer.Instance != b.id().String() {
 					t.Errorf("got %+v, want reason %s", down, tt.want)
@@ -192,14 +192,14 @@ func crash(m *control) {
 // A new node can take the address of a host that has failed.
 func TestNewcomerReplacesASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 		events := a.Events(t.Context())
 		connect(t, a, b)
 		synctest.Wait() // a frame that is still on its way would count as a sign of life
 		cutOff(net, a, b)
 
-		next := net.listen(t, 2, func(c *Config) { c.Advertise = b.Self().Addr() })
+		next := net.Listen(t, 2, func(c *Config) { c.Advertise = b.Self().Addr() })
 		connect(t, next, a)
 		if down := nextDown(t, events); down.Reason != ReasonReplaced || down.Peer.Instance != b.id().String() {
 			t.Errorf("got %+v, want reason %s", down, ReasonReplaced)
@@ -491,10 +491,10 @@ func TestLoggerMayCallTheMesh(t *testing.T) {
 
 func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net, logs := newFakeNet(), newLogRecorder(nil)
-		a, b := net.listen(t, 0, func(c *Config) { c.Logger = slog.New(logs) }), net.listen(t, 1, nil)
+		net, logs := NewFakeNet(), newLogRecorder(nil)
+		a, b := net.Listen(t, 0, func(c *Config) { c.Logger = slog.New(logs) }), net.Listen(t, 1, nil)
 		connect(t, a, b)
-		connect(t, b, net.listen(t, 2, nil))
+		connect(t, b, net.Listen(t, 2, nil))
 		time.Sleep(time.Minute)
 
 		testutil.Must(t, b.Close())
@@ -512,10 +512,10 @@ func TestLosingTheLastPeerIsNotLoggedAsAgreement(t *testing.T) {
 func TestStrangersCannotFillTheLog(t *testing.T) {
 	testutil.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
-		logs, fake, ca := newLogRecorder(nil), newFakeNet(), newAuthority(t)
+		logs, fake, ca := newLogRecorder(nil), NewFakeNet(), newAuthority(t)
 		ours := ca.config(t, "node")
 		ours.ServerName = "node"
-		m := fake.listen(t, 0, func(c *Config) { c.TLS, c.Logger = ours, slog.New(logs) })
+		m := fake.Listen(t, 0, func(c *Config) { c.TLS, c.Logger = ours, slog.New(logs) })
 
 		protocols := slices.Repeat([]string{strings.Repeat("\x1b", 255)}, 200)
 		for i := range 300 {
@@ -529,7 +529,7 @@ func TestStrangersCannotFillTheLog(t *testing.T) {
 			t.Errorf("got %d lines with %d bytes; want 256 of at most 2 KiB", lines, logs.out.Len())
 		}
 
-		stranger := fake.listen(t, 999, withTLS(ca.config(t, strings.Repeat("\x1b", 50_000))))
+		stranger := fake.Listen(t, 999, withTLS(ca.config(t, strings.Repeat("\x1b", 50_000))))
 		err := m.Connect(t.Context(), stranger.Self())
 		if text := fmt.Sprint(err); codeOf(err) != contract.CodeTLS || len(text) > 2<<10 || strings.Contains(text, "\x1b") {
 			t.Errorf("got %d bytes, %.200q; want a short, printable refusal", len(text), text)

@@ -144,9 +144,9 @@ func TestRequestEndsWithContextOrLink(t *testing.T) {
 // An unanswered request ends exactly at its deadline, and the link stays up.
 func TestUnansweredRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a := net.Listen(t, 0, nil)
+		b := net.Listen(t, 1, nil)
 		RespondAll(t, b, map[string]Responder{"never": func(ctx context.Context, _ Message) ([]byte, error) {
 			<-ctx.Done()
 			return nil, context.Cause(ctx)
@@ -180,15 +180,15 @@ func TestRequestsAcrossAReconnect(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net, calls := newFakeNet(), newCallRecorder()
-				b := net.listen(t, 0, func(c *Config) {
+				net, calls := NewFakeNet(), newCallRecorder()
+				b := net.Listen(t, 0, func(c *Config) {
 					c.MaxRequests = 1
 				})
 				RespondAll(t, b, map[string]Responder{"s": func(_ context.Context, msg Message) ([]byte, error) {
 					return calls.respond(t.Context(), msg) // it ignores the end of the link
 				}})
 
-				a := net.listen(t, 1, nil)
+				a := net.Listen(t, 1, nil)
 				ask := func(data string) {
 					if _, err := a.Request(t.Context(), b.Self(), "s", []byte(data)); err != nil && !errors.Is(err, ErrDown) {
 						t.Error(err)

@@ -24,16 +24,16 @@ import (
 type oneWay struct {
 	*testing.T
 
-	net          *fakeNet
+	net          *FakeNet
 	open, closed *control
 }
 
 func withOneWay(t *testing.T, test func(c *oneWay)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		c := &oneWay{T: t, net: newFakeNet()}
+		c := &oneWay{T: t, net: NewFakeNet()}
 		c.net.SetDelay(time.Millisecond)
-		c.open = c.net.listen(t, 0, withSecret)
+		c.open = c.net.Listen(t, 0, withSecret)
 		c.closed = c.addClosed(1)
 		test(c)
 	})
@@ -41,7 +41,7 @@ func withOneWay(t *testing.T, test func(c *oneWay)) {
 
 // addClosed links another closed mesh, which has an echo service.
 func (c *oneWay) addClosed(i int) *control {
-	m := c.net.listen(c, i, withSecret)
+	m := c.net.Listen(c, i, withSecret)
 	c.firewall(i, simnet.Firewall{Inbound: true})
 	serveEcho(c.T, m)
 	connect(c.T, m, c.open)
@@ -163,8 +163,8 @@ func TestHealthyPeerIsNotAskedForAReverseDial(t *testing.T) {
 // The closed mesh has reached the other by its name, but isn't known by any name itself.
 func TestPeerWhoseCertificateLacksItsAddressDialsInReverse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, ca := newFakeNet(), newAuthority(t)
-		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(ca.config(t, "b.test")))
+		n, ca := NewFakeNet(), newAuthority(t)
+		a, b := n.Listen(t, 0, withTLS(ca.config(t, "a.test"))), n.Listen(t, 1, withTLS(ca.config(t, "b.test")))
 		serveEcho(t, b)
 		testutil.Must(t, b.connectTo(t.Context(), socket.Target{Name: "a.test:4370", Addr: a.Self().Addr()}, nil))
 		synctest.Wait()
@@ -174,11 +174,11 @@ func TestPeerWhoseCertificateLacksItsAddressDialsInReverse(t *testing.T) {
 
 func TestAllAddressesOfAPeerShareOneTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &oneWay{T: t, net: newFakeNet()}
+		c := &oneWay{T: t, net: NewFakeNet()}
 		c.net.booted(hostIP(1)).SetAddrs(hostIP(1), hostIP(2))
 		c.firewall(1, simnet.Firewall{Inbound: true})
-		c.open = c.net.listen(t, 0, nil)
-		c.closed = c.net.listen(t, 1, func(cfg *Config) { cfg.Bind, cfg.Advertise = ":4370", "10.0.0.1,10.0.0.2" })
+		c.open = c.net.Listen(t, 0, nil)
+		c.closed = c.net.Listen(t, 1, func(cfg *Config) { cfg.Bind, cfg.Advertise = ":4370", "10.0.0.1,10.0.0.2" })
 		serveEcho(t, c.closed)
 		connect(t, c.closed, c.open)
 		first := socket.Target{Name: "first.test:4370", Addr: "10.0.0.1:4370"}
@@ -192,8 +192,8 @@ func TestAllAddressesOfAPeerShareOneTimeout(t *testing.T) {
 // The closed mesh has dialled the link through a balancer, which now picks a dead host.
 func TestReverseDialOutlastsABalancer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &oneWay{T: t, net: newFakeNet()}
-		c.open, c.closed = c.net.listen(t, 0, nil), c.net.listen(t, 1, nil)
+		c := &oneWay{T: t, net: NewFakeNet()}
+		c.open, c.closed = c.net.Listen(t, 0, nil), c.net.Listen(t, 1, nil)
 		c.firewall(1, simnet.Firewall{Inbound: true})
 		serveEcho(t, c.closed)
 		c.net.Balance(hostIP(9), hostIP(0))
@@ -210,8 +210,8 @@ func TestReverseDialOutlastsABalancer(t *testing.T) {
 // Two balancers have led to the peer, and now both pick a dead host.
 func TestStreamOutlastsTwoBalancers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := newFakeNet()
-		from, to := network.listen(t, 0, nil), network.listen(t, 1, nil)
+		network := NewFakeNet()
+		from, to := network.Listen(t, 0, nil), network.Listen(t, 1, nil)
 		serveEcho(t, to)
 		network.powerOff(2)
 		for _, balancer := range []int{8, 9} {
@@ -372,7 +372,7 @@ func TestReverseDialThatIsNeverUsedExpires(t *testing.T) {
 
 func TestReverseDialsAreBounded(t *testing.T) {
 	withOneWay(t, func(c *oneWay) {
-		other := c.net.listen(c, 2, withSecret)
+		other := c.net.Listen(c, 2, withSecret)
 		connect(c.T, c.closed, other)
 		testutil.Must(c, c.dialOnce(10*time.Second))
 
@@ -409,14 +409,14 @@ func TestMalformedRequestForAReverseDialCostsTheLink(t *testing.T) {
 // The link's certificate decides which host names lead to the peer.
 func TestHandshakeInTheOtherDirectionRenewsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, ca := newFakeNet(), newLastingAuthority(t, time.Hour)
+		n, ca := NewFakeNet(), newLastingAuthority(t, time.Hour)
 		server := ca.config(t, "b.test")
 		time.Sleep(time.Minute)
 		asClient := ca.certificate(t, "client.test")
 		server.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &asClient, nil }
 		server.ServerName = "a.test"
 
-		a, b := n.listen(t, 0, withTLS(ca.config(t, "a.test"))), n.listen(t, 1, withTLS(server))
+		a, b := n.Listen(t, 0, withTLS(ca.config(t, "a.test"))), n.Listen(t, 1, withTLS(server))
 		testutil.Must(t, a.connectTo(t.Context(), socket.Target{Name: "b.test:4370", Addr: b.Self().Addr()}, nil))
 		p := a.peer(b.id())
 		_, err := a.openReversed(t.Context(), p, "")

@@ -128,10 +128,10 @@ func TestCloseWhileStreaming(t *testing.T) {
 // Close doesn't wait long for a silent peer if no message can be lost.
 func TestCloseWithUnresponsivePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		var closing sync.WaitGroup
 		for i := range 10 {
-			m := net.listen(t, i, withSecret)
+			m := net.Listen(t, i, withSecret)
 			conn, err := net.connect(t.Context(), hostIP(100), m.Addr().String())
 			testutil.Must(t, err)
 			newSpecClient(t, conn).link()
@@ -154,7 +154,7 @@ func TestCloseWithUnresponsivePeer(t *testing.T) {
 // sent.
 func TestRequestsDuringARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		net.SetDelay(100 * time.Microsecond)
 		serve := func(c *Config) {
 			c.MaxRequests = 2 // so that some requests wait
@@ -164,7 +164,7 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 			async.Sleep(ctx, 20*time.Millisecond)
 			return nil, context.Cause(ctx)
 		}
-		servers, client := net.listenAll(t, 3, serve), net.listen(t, 9, nil)
+		servers, client := net.listenAll(t, 3, serve), net.Listen(t, 9, nil)
 		for _, m := range servers {
 			testutil.Must(t, m.Respond("s", slow))
 			connect(t, client, m)
@@ -189,7 +189,7 @@ func TestRequestsDuringARollingRestart(t *testing.T) {
 			if err := servers[i%3].Close(); err != nil || time.Since(began) > 200*time.Millisecond {
 				t.Errorf("Close: got %v after %s, want nil within 200ms", err, time.Since(began))
 			}
-			servers[i%3] = net.listen(t, i%3, serve)
+			servers[i%3] = net.Listen(t, i%3, serve)
 			testutil.Must(t, servers[i%3].Respond("s", slow))
 			connect(t, servers[i%3], client)
 		}
@@ -212,7 +212,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 		{closes: 1, takes: time.Hour, wait: drainTimeout, want: ErrDown},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			ms := newFakeNet().listenAll(t, 2, nil)
+			ms := NewFakeNet().listenAll(t, 2, nil)
 			testutil.Must(t, ms[1].Respond("s", func(ctx context.Context, _ Message) ([]byte, error) {
 				async.Sleep(ctx, tt.takes)
 				return make([]byte, 1<<20), context.Cause(ctx)
@@ -233,7 +233,7 @@ func TestCloseWaitsForRequests(t *testing.T) {
 // A node that takes the address of a draining node waits instead of getting an address conflict.
 func TestSuccessorWaitsForTheDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newFakeNet()
+		n := NewFakeNet()
 		ms := n.listenAll(t, 2, nil)
 		connect(t, ms[0], ms[1])
 		ms[1].Respond("s", func(context.Context, Message) ([]byte, error) { time.Sleep(3 * time.Second); return nil, nil })
@@ -241,7 +241,7 @@ func TestSuccessorWaitsForTheDrain(t *testing.T) {
 		synctest.Wait()
 		go ms[1].Close()
 		time.Sleep(100 * time.Millisecond)
-		if err := n.listen(t, 1, nil).Connect(t.Context(), nodeAt(0)); err != nil {
+		if err := n.Listen(t, 1, nil).Connect(t.Context(), nodeAt(0)); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(10 * time.Second)
@@ -251,7 +251,7 @@ func TestSuccessorWaitsForTheDrain(t *testing.T) {
 // A request to a draining node survives a network outage of over a second.
 func TestDrainOutlastsAStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newFakeNet()
+		n := NewFakeNet()
 		ms := n.listenAll(t, 2, nil)
 		connect(t, ms[0], ms[1])
 		ms[1].Respond("s", func(context.Context, Message) ([]byte, error) {
@@ -263,7 +263,7 @@ func TestDrainOutlastsAStall(t *testing.T) {
 			cutOff(n, ms[0], ms[1])
 			go ms[1].Close()
 			time.Sleep(1200 * time.Millisecond)
-			n.heal()
+			n.Heal()
 		}()
 		if _, err := ms[0].Request(t.Context(), nodeAt(1), "s", nil); err != nil {
 			t.Error(err)

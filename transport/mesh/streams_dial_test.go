@@ -62,8 +62,8 @@ func TestDialRefusals(t *testing.T) {
 // A stream from an instance without a link is refused within a second.
 func TestDialNoLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
+		net := NewFakeNet()
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
 		connect(t, a, b)
 		impersonate(a, wire.Instance{1})
 		began := time.Now()
@@ -78,10 +78,10 @@ func TestBurstOfStreams(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const burst = 4 * maxOpening
-		net := newFakeNet()
+		net := NewFakeNet()
 		net.SetBandwidth(1 << 20) // so that handshakes take time
-		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, nil)
+		a := net.Listen(t, 0, nil)
+		b := net.Listen(t, 1, nil)
 		b.gate.Limit = 2 * maxOpening
 		connect(t, a, b)
 		if _, err := b.ListenService("s"); err != nil {
@@ -108,8 +108,8 @@ func TestDialRetriesABusyNode(t *testing.T) {
 	}{{"a few times", 3, nil}, {"always", math.MaxInt32, errHungUp}} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fake := newFakeNet()
-				b := fake.listen(t, 1, withoutTLS)
+				fake := NewFakeNet()
+				b := fake.Listen(t, 1, withoutTLS)
 				if _, err := b.ListenService("s"); err != nil {
 					t.Fatal(err)
 				}
@@ -147,9 +147,9 @@ func (hungUpConn) Read([]byte) (int, error) { return 0, io.EOF }
 // Queued dials keep their callers' deadlines, and end with the link.
 func TestStreamsToASilentNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		a, b := net.listen(t, 0, nil), net.listen(t, 1, nil)
-		other := net.listen(t, 2, nil)
+		net := NewFakeNet()
+		a, b := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
+		other := net.Listen(t, 2, nil)
 		connect(t, a, b)
 		connect(t, a, other)
 		connect(t, b, other)
@@ -157,7 +157,7 @@ func TestStreamsToASilentNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		net.partition([]*control{a}, []*control{b})
-		defer net.heal()
+		defer net.Heal()
 		errs := make(chan error, 10*maxOpening)
 		began := time.Now()
 		for range cap(errs) {
@@ -187,15 +187,15 @@ func TestStreamsToASilentNode(t *testing.T) {
 // An address that has worked before gets more than an equal share of the timeout.
 func TestDialWaitsForASlowAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
+		net := NewFakeNet()
 		net.SetDelay(200 * time.Millisecond)
 		addrs := []string{nodeAt(1).Addr()}
-		for _, hole := range net.blackHoles(0, 7) {
+		for _, hole := range net.BlackHoles(0, 7) {
 			addrs = append(addrs, hole.Addr())
 		}
-		defer net.heal()
-		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, func(c *Config) { c.Advertise = strings.Join(addrs, ",") })
+		defer net.Heal()
+		a := net.Listen(t, 0, nil)
+		b := net.Listen(t, 1, func(c *Config) { c.Advertise = strings.Join(addrs, ",") })
 		connect(t, a, b)
 		l, err := b.ListenService("s")
 		testutil.Must(t, err)
@@ -211,11 +211,11 @@ func TestDialWaitsForASlowAddress(t *testing.T) {
 // An unresponsive address leaves time for the others, and the next Dial skips it.
 func TestDialSkipsADeadAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newFakeNet()
-		hole := net.blackHoles(0, 1)[0]
-		defer net.heal()
-		a := net.listen(t, 0, nil)
-		b := net.listen(t, 1, func(c *Config) { c.Advertise = hole.Addr() + "," + nodeAt(1).Addr() })
+		net := NewFakeNet()
+		hole := net.BlackHoles(0, 1)[0]
+		defer net.Heal()
+		a := net.Listen(t, 0, nil)
+		b := net.Listen(t, 1, func(c *Config) { c.Advertise = hole.Addr() + "," + nodeAt(1).Addr() })
 		connect(t, b, a) // so a knows only the advertised addresses
 		l, err := b.ListenService("s")
 		testutil.Must(t, err)
@@ -271,11 +271,11 @@ func TestStreamsCannotBeImpersonated(t *testing.T) {
 // The advertised address doesn't answer, but the address of the link does.
 func TestDialUsesTheLinkAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newFakeNet()
-		a := n.listen(t, 0, nil)
-		h := n.blackHoles(0, 1)
-		defer n.heal()
-		b := n.listen(t, 1, func(c *Config) { c.Advertise = string(h[0]) })
+		n := NewFakeNet()
+		a := n.Listen(t, 0, nil)
+		h := n.BlackHoles(0, 1)
+		defer n.Heal()
+		b := n.Listen(t, 1, func(c *Config) { c.Advertise = string(h[0]) })
 		b.ListenService("s")
 		testutil.Must(t, a.Connect(t.Context(), nodeAt(1)))
 		for range 3 {

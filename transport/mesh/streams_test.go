@@ -204,64 +204,64 @@ func TestStreamsEndWithTheirInstance(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name string
-		end  func(t *testing.T, net *fakeNet, a, b *control)
+		end  func(t *testing.T, net *FakeNet, a, b *control)
 		ends bool
 	}{
-		{"lost", func(_ *testing.T, _ *fakeNet, _, b *control) { breakLinks(b) }, false},
-		{"disconnected locally", func(t *testing.T, _ *fakeNet, a, b *control) { t.Helper(); _ = cutLink(a, b.Self()) }, true},
-		{"disconnected by the peer", func(t *testing.T, _ *fakeNet, a, b *control) { t.Helper(); _ = cutLink(b, a.Self()) }, true},
-		{"left", func(_ *testing.T, _ *fakeNet, _, b *control) { _ = b.Close() }, true},
-		{"evicted", func(_ *testing.T, _ *fakeNet, a, _ *control) {
+		{"lost", func(_ *testing.T, _ *FakeNet, _, b *control) { breakLinks(b) }, false},
+		{"disconnected locally", func(t *testing.T, _ *FakeNet, a, b *control) { t.Helper(); _ = cutLink(a, b.Self()) }, true},
+		{"disconnected by the peer", func(t *testing.T, _ *FakeNet, a, b *control) { t.Helper(); _ = cutLink(b, a.Self()) }, true},
+		{"left", func(_ *testing.T, _ *FakeNet, _, b *control) { _ = b.Close() }, true},
+		{"evicted", func(_ *testing.T, _ *FakeNet, a, _ *control) {
 			_ = a.SetSecrets([]string{nextSecret})
 			time.Sleep(proveWithin + time.Second)
 		}, true},
-		{"lost after a rotation", func(t *testing.T, _ *fakeNet, a, b *control) {
+		{"lost after a rotation", func(t *testing.T, _ *FakeNet, a, b *control) {
 			t.Helper()
 			rotate(t, []*control{a, b}, nextSecret, testSecret)
 			rotate(t, []*control{a, b}, nextSecret)
 			breakLinks(b)
 			time.Sleep(time.Minute)
 		}, false},
-		{"lost, then disconnected locally", func(t *testing.T, _ *fakeNet, a, b *control) {
+		{"lost, then disconnected locally", func(t *testing.T, _ *FakeNet, a, b *control) {
 			t.Helper()
 			loseLink(a, b)
 			_ = cutLink(a, b.Self())
 		}, true},
-		{"lost, then disconnected by the peer", func(t *testing.T, _ *fakeNet, a, b *control) {
+		{"lost, then disconnected by the peer", func(t *testing.T, _ *FakeNet, a, b *control) {
 			t.Helper()
 			loseLink(a, b)
 			_ = cutLink(b, a.Self())
 		}, true},
-		{"lost, then evicted", func(_ *testing.T, _ *fakeNet, a, b *control) {
+		{"lost, then evicted", func(_ *testing.T, _ *FakeNet, a, b *control) {
 			loseLink(a, b)
 			_ = a.SetSecrets([]string{nextSecret})
 			time.Sleep(stream.OrphanTimeout + time.Second)
 		}, true},
-		{"announces a stop but keeps its streams", func(_ *testing.T, _ *fakeNet, a, b *control) {
+		{"announces a stop but keeps its streams", func(_ *testing.T, _ *FakeNet, a, b *control) {
 			b.peer(a.id()).Link.Control(wire.TypeDrain, nil)
 			synctest.Wait()
 			loseLink(a, b)
 			b.stop(ErrClosed) // so that b doesn't reset the streams itself
 			time.Sleep(stream.OrphanTimeout + time.Second)
 		}, true},
-		{"another instance has its address", func(t *testing.T, net *fakeNet, a, b *control) {
+		{"another instance has its address", func(t *testing.T, net *FakeNet, a, b *control) {
 			t.Helper()
 			breakLinks(b)
 			_ = b.gate.Close()
-			connect(t, net.listen(t, 1, withSecret), a)
+			connect(t, net.Listen(t, 1, withSecret), a)
 		}, true},
 	}
 
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				net := newFakeNet()
+				net := NewFakeNet()
 				configure := func(c *Config) {
 					withSecret(c)
 					c.Lookup = staticResolver{"b.test": {hostIP(1)}}.LookupNetIP
 				}
 
-				a, b := net.listen(t, 0, configure), net.listen(t, 1, configure)
+				a, b := net.Listen(t, 0, configure), net.Listen(t, 1, configure)
 				connect(t, a, b)
 				l, err := b.ListenService("s")
 				testutil.Must(t, err)
