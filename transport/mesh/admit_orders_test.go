@@ -235,12 +235,12 @@ func (r *dialRace) failures() (steps []raceStep) {
 // restarts kills a node, and starts its successor. What the node has sent still arrives.
 func (r *dialRace) restarts() (steps []raceStep) {
 	restart := func(node, instance byte) {
-		crash(r.nodes[node].control)
 		for conn, ends := range r.ends {
 			if ends != nil {
 				r.breakEnd(conn, node)
 			}
 		}
+		crash(r.nodes[node].control)
 		r.start(node, instance)
 	}
 
@@ -254,7 +254,7 @@ func (r *dialRace) restarts() (steps []raceStep) {
 
 func (r *dialRace) breakEnd(conn int, node byte) {
 	r.broken[conn] = true
-	_ = r.ends[conn][node].Close()
+	r.ends[conn][node].fail()
 }
 
 // take takes a step, and checks that it doesn't end the newest link, which is the decider's. Only a broken connection
@@ -264,7 +264,7 @@ func (r *dialRace) take(name string) {
 	i := indexOfStep(steps, name)
 	r.order = append(r.order, name)
 	if i < 0 {
-		r.Error("the last step has become impossible, so the meshes aren't deterministic")
+		r.Errorf("%q has become impossible, so the meshes aren't deterministic", name)
 		return
 	}
 
@@ -356,6 +356,7 @@ type heldConn struct {
 	flowing  bool // writes are no longer held back
 	released bool // nor is the hang-up
 	closed   bool
+	failed   bool
 }
 
 func (c *heldConn) isClosed() bool {
@@ -371,11 +372,12 @@ func (c *heldConn) Read(b []byte) (int, error) {
 	return c.Conn.Read(b)
 }
 
+// Write still works after Close. Otherwise the scheduler would decide whether a link's last frames are sent.
 func (c *heldConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.closed:
+	case c.failed:
 		return 0, net.ErrClosed
 	case c.flowing:
 		return c.Conn.Write(b)
@@ -399,6 +401,14 @@ func (c *heldConn) Close() error {
 		return c.Conn.Close()
 	}
 	return c.SetReadDeadline(time.Now())
+}
+
+// fail closes the connection, and loses what is written from now on.
+func (c *heldConn) fail() {
+	c.mu.Lock()
+	c.failed = true
+	c.mu.Unlock()
+	_ = c.Close()
 }
 
 // next names what deliver would pass on, or returns "" if there is nothing.
