@@ -72,10 +72,10 @@ func inFleet(t *testing.T, n int, test func(f *fleet)) {
 	})
 }
 
-// runInFleet is inFleet for a subtest.
-func runInFleet(t *testing.T, name string, n int, test func(f *fleet)) {
+// runInFleet is inFleet for a subtest, in a fleet that begins without nodes.
+func runInFleet(t *testing.T, name string, test func(f *fleet)) {
 	t.Helper()
-	t.Run(name, func(t *testing.T) { inFleet(t, n, test) })
+	t.Run(name, func(t *testing.T) { inFleet(t, 0, test) })
 }
 
 func (f *fleet) node(i int) *instance {

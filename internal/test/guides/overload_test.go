@@ -14,7 +14,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/web"
 )
 
@@ -49,7 +48,11 @@ func TestLimitRefusesTheExcessButNotTheReadinessCheck(t *testing.T) {
 		}})
 		owner := ownerOf(t, c, "ann")
 		get := func(node int, path string) int {
-			response := testutil.MustGet(c.Node(node).Client().Get("http://service" + path))
+			response, err := c.Node(node).Client().Get("http://service" + path)
+			if err != nil {
+				t.Error(err)
+				return 0
+			}
 			response.Body.Close()
 			return response.StatusCode
 		}

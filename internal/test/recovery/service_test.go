@@ -39,6 +39,7 @@ type service struct {
 }
 
 func startService(t *testing.T, sc scenario) *service {
+	t.Helper()
 	s := &service{scenario: sc, t: t}
 	s.Cluster = clustertest.Start(t, nodes, clustertest.Options{Setup: s.setUp})
 	for i := 0; len(s.names) < keys; i++ {
