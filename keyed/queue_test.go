@@ -70,6 +70,21 @@ func TestStopBehindABacklogOfPatientCalls(t *testing.T) {
 	}
 }
 
+// The process may exit as soon as Shutdown returns, so the handover can't wait for the backlog then.
+func TestShortShutdownBehindABacklogOfPatientCalls(t *testing.T) {
+	for _, timeout := range []time.Duration{0, 3 * time.Second, 8 * time.Second} {
+		withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+			c.incrementTo(1, []string{"k"}, 1, time.Second)
+			wait := burst(c, 600, time.Hour, c.incrementer(1, "k", 100*time.Millisecond))
+
+			if err := c.Node(1).Shutdown(testutil.Within(c.t, timeout)); c.status(0).Held != 1 {
+				c.t.Errorf("after a Shutdown of %s, the successor lacks the value: %v", timeout, err)
+			}
+			testutil.WantError(c.t, wait(), cluster.ErrStopped)
+		})
+	}
+}
+
 // Each burst fits into its timeouts only if it stays in order. The hang-ups of separate bursts must not add up.
 func TestOneHangUpReordersNoBurst(t *testing.T) {
 	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
