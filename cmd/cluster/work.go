@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/contract"
@@ -107,26 +106,14 @@ func (s *survey) checkSingletons() (checks []check) {
 	return checks
 }
 
-// snapshotOf puts together what some nodes have said about singletons. Nodes don't show their promises, so it assumes
-// that a singleton is still promised to a node that has recently failed with it.
+// snapshotOf puts together what some nodes have said about singletons.
 func snapshotOf(nodes []node) (s contract.Snapshot) {
 	for _, n := range nodes {
 		if hasLeft := n.Reason == transport.Removed && len(n.Links) == 0; !hasLeft {
 			s.Records, s.DownAfter = append(s.Records, n.Record), max(s.DownAfter, n.DownAfter)
 		}
+		s.Failed = append(s.Failed, n.Failed...)
 	}
-
-	for _, n := range nodes {
-		for _, o := range n.Offers {
-			mayBePromised := func(v contract.Tombstone) bool {
-				return v.Singletons.MayHave(o.Name) && time.Since(v.Since) < s.PromiseTime()
-			}
-			if o.MinMembers > 1 && slices.ContainsFunc(n.Failed, mayBePromised) {
-				s.Bound = append(s.Bound, o.Name)
-			}
-		}
-	}
-	slices.Sort(s.Bound)
 	return s
 }
 
