@@ -36,6 +36,7 @@ func TestTheLongestBackoffDependsOnTheFailure(t *testing.T) {
 		"ten addresses are unreachable":  {Unreachable, 10, start + "3.2s 5s 5s"},
 		"a hundred are unreachable":      {Unreachable, 100, start + "3.2s 6.4s 12.8s 25.6s 30s 30s"},
 		"the node refuses":               {Refused, 1, start + "3.2s 6.4s 12.8s 25.6s 30s 30s"},
+		"a balancer leads to a ban":      {Unwanted, 1, start + "3.2s 6.4s 12.8s 25.6s 30s 30s"},
 	} {
 		t.Run(name, func(t *testing.T) { newRig(t, "a:1").wantPauses(tt.pauses, tt.failure, tt.addresses) })
 	}

@@ -114,9 +114,7 @@ func refuse(hosts string) event {
 	return dialsEnd(hosts, &Result{Err: os.ErrClosed, Failure: Refused, Refusals: 1})
 }
 
-func leadHere(hosts string) event {
-	return dialsEnd(hosts, &Result{Err: transport.ErrSelf, Self: true})
-}
+func webLeadsHere(r *rig) { dialsEnd("web", &Result{Err: transport.ErrSelf, Self: true})(r) }
 
 // member sets a member's record. Unless the traits say otherwise, the member is linked and ready, and lists this node.
 func member(host string, traits ...func(*contract.Record)) event {

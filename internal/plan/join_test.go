@@ -23,7 +23,7 @@ func TestJoiningAlone(t *testing.T) {
 		{"there is no topology", after(lists("me"), topologyRemoved), never},
 		{"nobody is listed", after(lists("")), 0},
 		{"only this node is listed", after(lists("me")), 0},
-		{"only its alias is listed", after(leadHere("web"), lists("web")), 0},
+		{"only its alias is listed", after(webLeadsHere, lists("web")), 0},
 		{"the others are no longer listed", after(hang("a"), lists("me a"), lists("me")), 0},
 		{"the others are down", after(lists("me a")), 10 * s},
 		{"a dial hasn't ended", after(hang("a"), lists("me a")), never},
@@ -57,12 +57,14 @@ func TestJoiningARunningCluster(t *testing.T) {
 	const s = time.Second
 	pending := func(m *contract.Record) { m.Pending = true }
 	oneWay := func(r *rig) { r.Directions.Outbound = true }
+	unready := answers(strategy.Answer{Nodes: nodes("me a"), Unready: nodes("b"), Complete: true})
 
 	checkRules(t, after(member("a")), hasJoined, []rule{
 		{"the source is silent", nil, never},
 		{"the source fails", after(sourceFails), 0},
 		{"other nodes refuse it", after(refuse("b c"), lists("me a b c")), 0},
 		{"a listed node is being dialled", after(hang("b"), lists("me a b")), never},
+		{"an unready node is being dialled", after(hang("b"), unready), never},
 		{"a reported node is being dialled", after(hang("b"), member("b", unlinked), lists("me a")), 20 * s},
 		{"the peer hasn't reported its links", after(member("a", pending), lists("me a")), 5 * s},
 		{"a node is listed later", after(member("a", pending), lists("me a"), wait(s), hang("b"), lists("me a b")), 4 * s},

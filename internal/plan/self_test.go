@@ -16,12 +16,15 @@ func readyPair() []event {
 
 func TestRemoval(t *testing.T) {
 	const s = time.Second
+	balancer := func(r *rig) { webLeadsHere(r); r.Links[0].Names = nodes("web") } // it leads to both nodes
+
 	checkRules(t, readyPair(), isRemoved, []rule{
 		{"all conditions hold", after(lists("a")), 30 * s},
 
 		{"1: its source lists it", nil, never},
-		{"1: its source lists an alias", after(leadHere("web"), lists("web a")), never},
-		{"1: its source drops that alias", after(leadHere("web"), lists("web a"), wait(60*s), lists("a")), 30 * s},
+		{"1: its source lists an alias", after(webLeadsHere, lists("web a")), never},
+		{"1: its source drops that alias", after(webLeadsHere, lists("web a"), wait(60*s), lists("a")), 30 * s},
+		{"1: its source drops a balancer", after(balancer, lists("web a"), wait(60*s), lists("a")), never},
 		{"1: its source drops another node", after(lists("me a b"), lists("me a")), never},
 		{"1: the answer is partial", after(hints("a")), never},
 		{"1: only a hint has expired", after(newStrategy, hints("a")), never},
