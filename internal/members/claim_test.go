@@ -244,6 +244,7 @@ func TestWhatCountsTowardsMinMembers(t *testing.T) {
 		stage    contract.Stage
 		others   []contender
 		answered []string
+		bound    bool
 		want     contract.Stage
 	}{
 		"a link that is being replaced keeps it": {stage: contract.Running, others: suspect, want: contract.Running},
@@ -253,10 +254,13 @@ func TestWhatCountsTowardsMinMembers(t *testing.T) {
 		"an answer starts it":            {stage: contract.Claiming, others: linked, answered: []string{"b"}, want: contract.Running},
 		"unless that node doesn't offer": {stage: contract.Claiming, others: linked, answered: []string{"c"}, want: contract.Claiming},
 		"or its lease has ended since":   {stage: contract.Claiming, others: expired, answered: []string{"b"}, want: contract.Claiming},
+		"or another peer has promised it to a rival": {
+			stage: contract.Claiming, others: linked, answered: []string{"b"}, bound: true, want: contract.Claiming,
+		},
 	} {
 		c := election{
 			self: contender{instance: "a", stage: tt.stage}, others: tt.others, minMembers: 2,
-			ready: true, synced: true, answered: tt.answered,
+			ready: true, synced: true, answered: tt.answered, bound: tt.bound,
 		}
 		if got := c.next(); got != tt.want {
 			t.Errorf("%s: got the stage %d, want %d", name, got, tt.want)
