@@ -234,6 +234,31 @@ func TestLateWelcomeGetsNoSuccessorRefused(t *testing.T) {
 	}
 }
 
+// A dead instance's welcome makes a link while two live nodes with its address wait for theirs. Both handshakes then
+// ping the dead one, so the later twin doesn't find the earlier one among its rivals.
+func TestLaterTwinIsRefusedBesideADeadInstance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := NewFakeNet()
+		seed, dead := net.Listen(t, 0, nil), net.Listen(t, 1, nil)
+		twin := func(c *Config) { c.Advertise = dead.Self().Addr() }
+		first, second := net.Listen(t, 2, twin), net.Listen(t, 3, twin)
+		impersonate(seed, wire.Instance{0, 1})
+		readWelcomeLate(seed, 2*time.Second)
+
+		for host := 1; host <= 3; host++ {
+			go func() { _, _ = seed.dialLink(t.Context(), socket.Target{Addr: nodeAt(host).Addr()}) }()
+			time.Sleep(200 * time.Millisecond)
+		}
+		cutOff(net, seed, dead) // as if it had lost power
+		defer net.Heal()
+
+		time.Sleep(5 * time.Second)
+		if !seed.linked(first.id()) || seed.linked(second.id()) {
+			t.Errorf("the links are %v, want only one with the instance %s", seed.Snapshot().Links, first.id())
+		}
+	})
+}
+
 // Two live nodes with one address or one instance link with a third. Their handshakes overlap, so neither finds the
 // other's link in its first checks.
 func TestLaterTwinIsRefused(t *testing.T) {
