@@ -41,6 +41,7 @@ func TestJoiningAloneAfterFailedLookups(t *testing.T) {
 	const s = time.Second
 	checkRules(t, nil, hasJoined, []rule{
 		{"others are listed", after(sourceFails, wait(40*s), lists("me a")), 10 * s},
+		{"the first lookup is only slow", after(wait(12*s), lists("me a")), 10 * s},
 		{"only this node is listed", after(sourceFails, wait(40*s), lists("me")), 0},
 		{"no ready node is listed", after(sourceFails, wait(40*s), listsOnlyReady("")), 10 * s},
 		{"the failures end early in a long wait", after(sourceFails, wait(20*s), listsOnlyReady("a")), 15 * s},
