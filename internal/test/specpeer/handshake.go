@@ -195,7 +195,8 @@ func (p *Peer) oldLink(h *handshake) *link {
 
 func (h *handshake) isRival(l *link) bool {
 	if l.instance == h.other.Instance {
-		return l.node != h.other.Node || !slices.Equal(l.addrs, h.other.addrs)
+		sorted := func(addrs []string) []string { return slices.Sorted(slices.Values(addrs)) }
+		return l.node != h.other.Node || !slices.Equal(sorted(l.addrs), sorted(h.other.addrs))
 	}
 	return slices.ContainsFunc(l.addrs, func(addr string) bool { return slices.Contains(h.other.addrs, addr) })
 }
