@@ -58,6 +58,7 @@ func (q *queue) add() *turn {
 func (q *queue) addAsOldest() *turn {
 	t := q.add()
 	q.waiting.MoveToFront(t.place)
+	q.lateCalls = 0 // otherwise the newest calls might still go first
 	return t
 }
 

@@ -85,6 +85,23 @@ func TestShortShutdownBehindABacklogOfPatientCalls(t *testing.T) {
 	}
 }
 
+// While the newest calls go first, the place of the oldest is the worst. With 2.3 seconds, the handover has become the
+// oldest by itself, so the end of its first wait counts as a late call.
+func TestShortShutdownOfAnOverloadedKey(t *testing.T) {
+	for _, timeout := range []time.Duration{0, time.Second, 2300 * time.Millisecond} {
+		withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+			c.incrementTo(1, []string{"k"}, 1, time.Second)
+			stop := offer(7*time.Millisecond, 2*time.Second, c.incrementer(1, "k", 100*time.Millisecond))
+			defer stop()
+			time.Sleep(10*time.Second + 20*time.Millisecond) // during a call, so that newer calls arrive before the next turn
+
+			if err := c.Node(1).Shutdown(testutil.Within(c.t, timeout)); c.status(0).Held != 1 {
+				c.t.Errorf("after a Shutdown of %s, the successor lacks the value: %v", timeout, err)
+			}
+		})
+	}
+}
+
 // Each burst fits into its timeouts only if it stays in order. The hang-ups of separate bursts must not add up.
 func TestOneHangUpReordersNoBurst(t *testing.T) {
 	withCounters(t, 1, keyed.Options[int]{}, func(c *counters) {
