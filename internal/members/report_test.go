@@ -1,0 +1,41 @@
+package members_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+func TestPromiseIsInferredFromATombstone(t *testing.T) {
+	for _, tt := range []struct {
+		name       string
+		minMembers []int // of each member's offer
+		failedWith string
+		ago        time.Duration
+		want       bool
+	}{
+		{"the holder has just failed", []int{2, 2}, "job", 0, true},
+		{"the promise has ended", []int{2, 2}, "job", time.Minute, false},
+		{"the node ran another singleton", []int{2, 2}, "other", 0, false},
+		{"the singleton needs no promises", []int{1, 1}, "job", 0, false},
+		{"the first offer needs no promises", []int{1, 2}, "job", 0, false},
+		{"the second offer needs no promises", []int{2, 1}, "job", 0, false},
+	} {
+		failed := contract.Tombstone{Since: time.Now().Add(-tt.ago), Singletons: contract.NameSet{}.With(tt.failedWith)}
+		snapshot := contract.Snapshot{DownAfter: 10 * time.Second, Failed: []contract.Tombstone{failed}}
+		for _, n := range tt.minMembers {
+			snapshot.Records = append(snapshot.Records, contract.Record{
+				Member: transport.Member{State: transport.Ready},
+				Offers: []contract.Offer{{Name: "job", Stage: contract.Candidate, MinMembers: n}},
+			})
+		}
+
+		if problem := members.Singletons(snapshot)[0].Problem; strings.Contains(problem, "promise") != tt.want {
+			t.Errorf("if %s, the problem is %q", tt.name, problem)
+		}
+	}
+}
