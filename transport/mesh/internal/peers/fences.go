@@ -1,7 +1,6 @@
 package peers
 
 import (
-	"maps"
 	"slices"
 	"time"
 
@@ -33,14 +32,4 @@ func (t *Table) FenceAddrs(h *wire.Hello, number uint64) {
 func (t *Table) Fenced(h *wire.Hello, number uint64) bool {
 	fenced := func(key string) bool { return number < t.fences[key].number }
 	return fenced(h.Instance.String()) || slices.ContainsFunc(h.Addrs, fenced)
-}
-
-// expireFences is called when a peer is removed, because only then can unused fences pile up. It looks at them at
-// most once a minute, so that many short links cost no quadratic time.
-func (t *Table) expireFences() {
-	if time.Since(t.swept) < time.Minute {
-		return
-	}
-	t.swept = time.Now()
-	maps.DeleteFunc(t.fences, func(_ string, f fence) bool { return time.Since(f.made) >= fenceTimeout })
 }
