@@ -96,6 +96,19 @@ func sourceFails(r *rig)       { r.source.Update(r.now, strategy.Answer{Err: os.
 func newStrategy(r *rig)       { r.source.Inherit() }
 func topologyRemoved(r *rig)   { r.source.Retire(r.now) }
 
+// secondSource adds another topology, to whose source these events happen.
+func secondSource(events ...event) event {
+	return func(r *rig) {
+		first := r.source
+		r.source = NewSource("other", config().Timing)
+		r.planner.Add(r.source)
+		for _, e := range events {
+			e(r)
+		}
+		r.source = first
+	}
+}
+
 func listsOnlyReady(hosts string) event {
 	return answers(strategy.Answer{Nodes: nodes(hosts), Complete: true, HidesUnready: true})
 }

@@ -20,6 +20,8 @@ func TestJoiningAlone(t *testing.T) {
 	checkRules(t, nil, hasJoined, []rule{
 		{"the source is silent", nil, never},
 		{"the source fails", after(sourceFails), never},
+		{"a second source is silent", after(lists("me"), secondSource()), never},
+		{"a second source fails", after(lists("me"), secondSource(sourceFails)), 0},
 		{"there is no topology", after(lists("me"), topologyRemoved), never},
 		{"nobody is listed", after(lists("")), 0},
 		{"only this node is listed", after(lists("me")), 0},
@@ -50,6 +52,7 @@ func TestJoiningAloneAfterFailedLookups(t *testing.T) {
 			"a new name follows later failures",
 			after(listsOnlyReady(""), wait(5*s), sourceFails, wait(29*s), listsOnlyReady("a")), 10 * s,
 		},
+		{"a new name follows no failure", after(lists("me a"), wait(5*s), lists("me a b")), 5 * s},
 		{"no new name follows later failures", after(lists("me a"), wait(5*s), sourceFails, wait(3*s), lists("me a")), 2 * s},
 	})
 }
@@ -79,6 +82,7 @@ func TestJoiningARunningCluster(t *testing.T) {
 
 func TestJoiningANewCluster(t *testing.T) {
 	expect := func(n int) event { return func(r *rig) { r.planner.cfg.BootstrapExpect = n } }
+	hasIdentity := func(m *contract.Record) { m.Identity = "b" }
 	silent := dialsEnd("b c", &Result{Err: os.ErrClosed, Failure: Unanswered, Silent: true})
 	serving := func(hosts string) event {
 		return answers(strategy.Answer{Nodes: nodes("me a b c"), Serving: nodes(hosts), Complete: true})
@@ -90,6 +94,7 @@ func TestJoiningANewCluster(t *testing.T) {
 		{"a stopping node doesn't count", after(expect(3), member("b", stopping)), never},
 		{"an unlinked node doesn't count", after(expect(3), member("b", unlinked)), never},
 		{"a node that has joined is enough", after(expect(5), member("b", heldBack)), 0},
+		{"even if it is draining", after(expect(5), member("b", stopping, hasIdentity)), 0},
 
 		{"as many refuse as are linked", after(refuse("b")), 0},
 		{"more refuse than are linked", after(refuse("b c")), never},

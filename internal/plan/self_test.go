@@ -22,6 +22,8 @@ func TestRemoval(t *testing.T) {
 		{"all conditions hold", after(lists("a")), 30 * s},
 
 		{"1: its source lists it", nil, never},
+		{"1: a second source lists it", after(secondSource(lists("me")), lists("a")), never},
+		{"1: a second source has never listed it", after(secondSource(lists("a")), lists("a")), 30 * s},
 		{"1: its source lists an alias", after(webLeadsHere, lists("web a")), never},
 		{"1: its source drops that alias", after(webLeadsHere, lists("web a"), wait(60*s), lists("a")), 30 * s},
 		{"1: its source drops a balancer", after(balancer, lists("web a"), wait(60*s), lists("a")), never},
@@ -45,6 +47,7 @@ func TestRemoval(t *testing.T) {
 		{"3: a peer lists it", after(member("a"), lists("a")), never},
 		{"3: that peer drops it", after(member("a"), lists("a"), wait(60*s), member("a", omitsMe)), 0},
 		{"3: but the source fails", after(member("a"), lists("a"), wait(60*s), sourceFails, member("a", omitsMe)), never},
+		{"3: one of two peers lists it", after(member("b"), lists("a b")), never},
 		{"3: an unlinked member may list it", after(member("b", unlinked), lists("a")), never},
 		{"3: a new name may lead to it", after(hang("web"), lists("web a")), never},
 	})
