@@ -32,3 +32,24 @@ func TestRule11_ACrashIsAWarningAndAStopIsNot(t *testing.T) {
 		})
 	}
 }
+
+func TestRule11_ARolloutLogsNoWarning(t *testing.T) {
+	t.Parallel()
+	withDeployment(t, "three pods", func(d *deployment) {
+		pods := []*instance{d.add(release{}), d.add(release{}), d.add(release{})}
+		d.wantReady(time.Minute, pods...)
+		for _, old := range pods[:3] {
+			pods = append(pods, d.add(release{}))
+			d.wantReady(time.Minute, pods[len(pods)-1])
+			d.remove(old)
+			d.publish()
+		}
+		time.Sleep(5 * time.Minute)
+
+		for _, p := range pods {
+			if log := p.log.String(); strings.Contains(log, warning) {
+				d.Errorf("%s has warned:\n%s", p.host.IP(), log)
+			}
+		}
+	})
+}

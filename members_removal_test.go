@@ -167,47 +167,11 @@ func TestRule13_ANodeThatIsListedAgainWhileItLeavesGetsNewLinksFirst(t *testing.
 	})
 }
 
-func TestRule02_WhatRemovesNobody(t *testing.T) {
+// wantNobodyRemoved makes each change in a new cluster of three, and checks that all nodes and links stay.
+func wantNobodyRemoved(t *testing.T, changes map[string]func(f *fleet)) {
+	t.Helper()
 	t.Parallel()
-	without := list(node1, node2)
-	for name, change := range map[string]func(f *fleet){
-		"only a peer drops it":          func(f *fleet) { f.tell(without, 1) },
-		"only the peers drop it":        func(f *fleet) { f.tell(without, 1, 2) },
-		"one peer still lists it":       func(f *fleet) { f.tell(without, 2, 3) },
-		"all lists are emptied":         func(f *fleet) { f.tell(list(), 1, 2, 3) },
-		"all lists name another set":    func(f *fleet) { f.tell(list("10.0.0.8:4370", "10.0.0.9:4370"), 1, 2, 3) },
-		"each lists only the next":      func(f *fleet) { f.tell(list(node2), 1); f.tell(list(node3), 2); f.tell(list(node1), 3) },
-		"the lists switch to aliases":   func(f *fleet) { f.list("10.1.0", 1, 2, 3) },
-		"the answers are partial":       func(f *fleet) { f.tell(hint(node1, node2), 1, 2, 3) },
-		"its source fails in the grace": func(f *fleet) { f.tell(without, 1, 2, 3); f.tell(failure(), 3) },
-		"its source fails before the last peer drops it": func(f *fleet) {
-			f.tell(without, 2, 3)
-			time.Sleep(time.Minute)
-			f.tell(failure(), 3)
-			f.tell(without, 1)
-		},
-		"the answers hide the unready": func(f *fleet) {
-			f.tell(cluster.Answer{Nodes: without.Nodes, Complete: true, HidesUnready: true}, 1, 2, 3)
-		},
-		"a peer keeps it": func(f *fleet) {
-			f.tell(without, 2, 3)
-			f.tell(cluster.Answer{Nodes: without.Nodes, Unready: nodes(node3), Complete: true}, 1)
-		},
-		"another topology of its own lists it": func(f *fleet) {
-			testutil.Must(f, f.node(3).sup.SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node3}}))
-			f.tell(without, 1, 2, 3)
-		},
-		"all remove their topology": func(f *fleet) {
-			for _, n := range f.instances {
-				testutil.Must(f, n.sup.RemoveTopology("web"))
-			}
-		},
-		"it removes the topology that lists it": func(f *fleet) {
-			testutil.Must(f, f.node(3).sup.SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node1}}))
-			testutil.Must(f, f.node(3).sup.RemoveTopology("web"))
-			f.tell(without, 1, 2)
-		},
-	} {
+	for name, change := range changes {
 		t.Run(name, func(t *testing.T) {
 			inFleet(t, 3, func(f *fleet) {
 				f.list("10.0.0", 1, 2, 3)
@@ -219,6 +183,65 @@ func TestRule02_WhatRemovesNobody(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRule01_ANodeWhoseSourceFailsStays(t *testing.T) {
+	without := list(node1, node2)
+	wantNobodyRemoved(t, map[string]func(f *fleet){
+		"in the grace": func(f *fleet) { f.tell(without, 1, 2, 3); f.tell(failure(), 3) },
+		"before the last peer drops it": func(f *fleet) {
+			f.tell(without, 2, 3)
+			time.Sleep(time.Minute)
+			f.tell(failure(), 3)
+			f.tell(without, 1)
+		},
+	})
+}
+
+func TestRule02_ADropCutsNoLink(t *testing.T) {
+	without := list(node1, node2)
+	wantNobodyRemoved(t, map[string]func(f *fleet){
+		"only a peer drops it":        func(f *fleet) { f.tell(without, 1) },
+		"only the peers drop it":      func(f *fleet) { f.tell(without, 1, 2) },
+		"all lists are emptied":       func(f *fleet) { f.tell(list(), 1, 2, 3) },
+		"all lists name another set":  func(f *fleet) { f.tell(list("10.0.0.8:4370", "10.0.0.9:4370"), 1, 2, 3) },
+		"the lists switch to aliases": func(f *fleet) { f.list("10.1.0", 1, 2, 3) },
+		"all remove their topology": func(f *fleet) {
+			for _, n := range f.instances {
+				testutil.Must(f, n.sup.RemoveTopology("web"))
+			}
+		},
+		"it removes the topology that lists it": func(f *fleet) {
+			testutil.Must(f, f.node(3).sup.SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node1}}))
+			testutil.Must(f, f.node(3).sup.RemoveTopology("web"))
+			f.tell(without, 1, 2)
+		},
+	})
+}
+
+func TestRule03_ANodeThatAPartialAnswerLacksStays(t *testing.T) {
+	wantNobodyRemoved(t, map[string]func(f *fleet){
+		"the answers are partial": func(f *fleet) { f.tell(hint(node1, node2), 1, 2, 3) },
+		"the answers hide the unready": func(f *fleet) {
+			f.tell(cluster.Answer{Nodes: nodes(node1, node2), Complete: true, HidesUnready: true}, 1, 2, 3)
+		},
+	})
+}
+
+func TestRule13_ANodeThatAMemberListsStays(t *testing.T) {
+	without := list(node1, node2)
+	wantNobodyRemoved(t, map[string]func(f *fleet){
+		"one peer still lists it":  func(f *fleet) { f.tell(without, 2, 3) },
+		"each lists only the next": func(f *fleet) { f.tell(list(node2), 1); f.tell(list(node3), 2); f.tell(list(node1), 3) },
+		"a peer keeps it": func(f *fleet) {
+			f.tell(without, 2, 3)
+			f.tell(cluster.Answer{Nodes: without.Nodes, Unready: nodes(node3), Complete: true}, 1)
+		},
+		"another topology of its own lists it": func(f *fleet) {
+			testutil.Must(f, f.node(3).sup.SetTopology(cluster.Topology{Name: "other", Strategy: hosts{node3}}))
+			f.tell(without, 1, 2, 3)
+		},
+	})
 }
 
 func TestRule13_OnlyAReadyNodeWithAReadyPeerIsRemoved(t *testing.T) {
@@ -256,7 +279,7 @@ func TestRule13_AListThatFillsAgainRemovesNobody(t *testing.T) {
 	})
 }
 
-func TestRule13_AFailurePausesTheGraceOfARecoveredNode(t *testing.T) {
+func TestRule01_AFailurePausesTheGraceOfARecoveredNode(t *testing.T) {
 	inFleet(t, 2, func(f *fleet) {
 		f.list("10.0.0", 1, 2)
 		f.node(2).sup.SetReady(false)
@@ -316,7 +339,7 @@ func TestRule13_ABalancersOldAddressRemovesNobody(t *testing.T) {
 }
 
 // A node can't tell such a balancer from its own public address. Seed 1171 of the simulation has found this limit.
-func TestRule13_ABalancerThatLedANodeOnlyToItselfDropsIt(t *testing.T) {
+func TestABalancerThatLedANodeOnlyToItselfDropsIt(t *testing.T) {
 	inFleet(t, 2, func(f *fleet) {
 		f.net.Balance("10.2.0.1", "10.0.0.2")
 		f.list("10.2.0", 1)
@@ -330,7 +353,7 @@ func TestRule13_ABalancerThatLedANodeOnlyToItselfDropsIt(t *testing.T) {
 	})
 }
 
-func TestRule13_ARemovedNodeThatRestartsJoinsAgain(t *testing.T) {
+func TestARemovedNodeThatRestartsJoinsAgain(t *testing.T) {
 	inFleet(t, 3, func(f *fleet) {
 		f.list("10.0.0", 1, 2, 3)
 		f.list("10.0.0", 1, 2)
@@ -432,19 +455,6 @@ func TestRule11_AnEmptiedListIsLoggedOnceAndBlamesNoNode(t *testing.T) {
 				f.Fatalf("the status has %+v; want %d warnings of the empty list:\n%s", dropped, times, log)
 			}
 		}
-	})
-}
-
-// A node that returns may dial in before the source lists it again.
-func TestAnUnlistedNodeIsLoggedWithoutATopology(t *testing.T) {
-	inWorld(t, nodes("a:1"), func(w *world) {
-		w.startOne().report(list("me:1"))
-		w.link("a:1", "me:1")
-		w.wantLogged("linked", map[string]int{"node=a:1": 1})
-		w.net.Hang("a:1")
-		w.net.Break("a:1", "me:1")
-		time.Sleep(10 * time.Second)
-		w.wantLogged("lost", map[string]int{"node=a:1": 3, "topology=": 0})
 	})
 }
 

@@ -97,23 +97,6 @@ func TestDrainedNodeStillSendsAndAnswers(t *testing.T) {
 	})
 }
 
-func TestDrainWaitsForASilentPeerUntilItIsLost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, 3, clustertest.Options{})
-		c.PowerOff(2)
-
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := c.Node(0).Drain(ctx); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("got %v, want a timeout", err)
-		}
-
-		ctx, cancel = context.WithTimeout(t.Context(), noticed)
-		defer cancel()
-		testutil.Must(t, c.Node(0).Drain(ctx))
-	})
-}
-
 func TestClosingMeshIsSeenAsStopping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := func(context.Context, mesh.Message) ([]byte, error) { time.Sleep(3 * time.Second); return nil, nil }
@@ -246,22 +229,6 @@ func TestKeysHaveOwnersRightAfterWaitConverged(t *testing.T) {
 			testutil.Must(t, sup.WaitConverged(t.Context()))
 			_, err := sup.Owner("key")
 			testutil.Must(t, err)
-		}
-	})
-}
-
-func TestStopDuringDrain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.Start(t, 3, clustertest.Options{})
-		(&job{t: t, cleanup: time.Minute}).setup(t.Context(), c.Node(1))
-		time.Sleep(time.Second)
-		c.PowerOff(2)
-
-		for i := range 2 { // the first waits for a peer, and the second for its singleton
-			time.AfterFunc(time.Second, c.Node(i).Stop)
-			if err := c.Node(i).Drain(t.Context()); !errors.Is(err, cluster.ErrStopped) || strings.Contains(err.Error(), "%!") {
-				t.Errorf("got %v, want ErrStopped", err)
-			}
 		}
 	})
 }

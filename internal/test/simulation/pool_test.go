@@ -168,7 +168,7 @@ func (p *pool) disconnect(ctx context.Context, n cluster.Node) error {
 	w := p.world
 	p.dropping[n.Addr()] = time.Now()
 	if !p.model.everDropped[n] {
-		w.failf("rules 1 to 3: %s calls Disconnect for %s, which no source has dropped", p, n)
+		w.failf("rules 1, 3 and 12: %s calls Disconnect for %s, which no source has dropped", p, n)
 	}
 	protects := func(target cluster.Node, e *entry) bool { return means(target, n) && time.Since(e.since) > reaction }
 	if p.model.wants(protects) {
@@ -249,7 +249,7 @@ func (p *pool) checkSettled() {
 	}
 	for _, n := range open {
 		if !isWanted(n) {
-			w.failf("rule 2: %s still has a connection to %s, which it has dropped\n%+v", p, n, p.sup.Status())
+			w.failf("rule 12: %s still has a connection to %s, which it has dropped\n%+v", p, n, p.sup.Status())
 		}
 	}
 	for n := range p.given {
