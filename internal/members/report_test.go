@@ -22,8 +22,8 @@ func TestPromiseIsInferredFromATombstone(t *testing.T) {
 		{"the promise has ended", []int{2, 2}, "job", time.Minute, false},
 		{"the node ran another singleton", []int{2, 2}, "other", 0, false},
 		{"the singleton needs no promises", []int{1, 1}, "job", 0, false},
-		{"the first offer needs no promises", []int{1, 2}, "job", 0, false},
-		{"the second offer needs no promises", []int{2, 1}, "job", 0, false},
+		{"only the second offer needs promises", []int{1, 2}, "job", 0, true},
+		{"only the first offer needs promises", []int{2, 1}, "job", 0, true},
 	} {
 		failed := contract.Tombstone{Since: time.Now().Add(-tt.ago), Singletons: contract.NameSet{}.With(tt.failedWith)}
 		snapshot := contract.Snapshot{DownAfter: 10 * time.Second, Failed: []contract.Tombstone{failed}}
