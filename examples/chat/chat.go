@@ -162,9 +162,9 @@ func (b *browser) join(ctx context.Context, name string) error {
 
 	b.rooms[name] = room{me: me, leave: func() {
 		unsubscribe()
+		stopWatching()          // before the update, so that this browser isn't told of it
 		_ = me.Update(status{}) // or the user would seem to type while the entry lingers
 		me.Untrack()
-		stopWatching()
 		<-watched // or a late list could follow the first one after the next join
 	}}
 	return nil
