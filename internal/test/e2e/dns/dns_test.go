@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	miekg "github.com/miekg/dns"
@@ -100,12 +101,11 @@ func writeZone(t *testing.T, dir string, serial uint32, sizes ...int) {
 // startCoreDNS serves the zone in dir, and returns the address.
 func startCoreDNS(t *testing.T, dir string, serial uint32) (addr string, stop func()) {
 	t.Helper()
-	c, err := net.ListenPacket("udp", "127.0.0.1:0")
+	addrs, err := child.FreeAddrs(1) // CoreDNS needs the port for TCP, too
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr = c.LocalAddr().String()
-	_ = c.Close()
+	addr = addrs[0]
 	_, port, _ := net.SplitHostPort(addr)
 	write(t, filepath.Join(dir, "Corefile"),
 		fmt.Sprintf(".:%s {\n\tbind 127.0.0.1\n\terrors\n\tloadbalance\n\tfile zone web.test. {\n\t\treload 100ms\n\t}\n}\n", port))
