@@ -18,6 +18,7 @@ import (
 func TestUnusedStreamRestsAndCloses(t *testing.T) {
 	eachProtocol(t, func(t *testing.T) {
 		s := newSite(t, nothing)
+		s.Delay(time.Millisecond) // otherwise the scheduler decides whether heartbeats cross, and so how many there are
 		network := hidden.Get(s.Cluster)
 		traffic := func() int64 {
 			time.Sleep(3100 * time.Millisecond)
