@@ -226,3 +226,17 @@ func TestBootstrapExpectFromTheEnvironment(t *testing.T) {
 	_, err := cluster.New(nil, cluster.WithBootstrapExpect(-1))
 	wantLines(t, err, []string{"WithBootstrapExpect(-1)"})
 }
+
+// The running node is listed only by the source that fails.
+func TestNodeDoesNotStartAloneWhileOneSourceFails(t *testing.T) {
+	inWorld(t, nodes("a:1"), func(w *world) {
+		failing := newSource()
+		w.start([]cluster.Topology{{Name: "empty", Strategy: hosts{}}, {Name: "real", Strategy: failing}})
+		failing.report(failure())
+		testutil.WantErrorText(w, w.sup.WaitReady(testutil.Within(w, 5*time.Minute)), `"real"`)
+
+		failing.report(list("a:1"))
+		testutil.Must(w, w.sup.WaitReady(testutil.Within(w, time.Minute)))
+		w.wantLinked("after the source has recovered", "a:1")
+	})
+}
