@@ -96,7 +96,7 @@ func (p *program) blockingCalls() (failing, returning []blockingCall) {
 		{"cluster.Supervisor.RunSingleton", func(ctx context.Context) error { return p.sup.RunSingleton(ctx, job) }},
 		{"cluster.Supervisor.WatchMembers", func(ctx context.Context) error { _ = slices.Collect(p.sup.WatchMembers(ctx)); return nil }},
 		{"cluster.Supervisor.Events", func(ctx context.Context) error {
-			for range p.sup.Events(ctx) { //nolint:revive // only the end matters
+			for range p.sup.Events(ctx) {
 			}
 			return nil
 		}},
@@ -141,7 +141,7 @@ func TestNoCallWaitsOnAStoppedNode(t *testing.T) {
 			p.wantNoCallToWait(t)
 			began := time.Now()
 			<-changed
-			_, _ = io.Copy(io.Discard, stream) // only its end matters
+			_, _ = io.Copy(io.Discard, stream)
 			if took := time.Since(began); took > 100*time.Millisecond { // viewers hear that late of any move
 				t.Errorf("a viewer and a stream have waited for %s", took)
 			}
