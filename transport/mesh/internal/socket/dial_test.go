@@ -41,9 +41,9 @@ func TestWaits(t *testing.T) {
 	}{
 		{hanging: 0},
 		{hanging: MaxUnpaced - 1, connected: true},
-		{hanging: 6 * Permits, first: true, want: 312 * time.Millisecond}, // one full lease, then shorter and shorter ones
+		{hanging: 6 * Permits, first: true, want: 312 * time.Millisecond}, // one full timeout, then shorter and shorter ones
 		{hanging: 6 * Permits, want: 312 * time.Millisecond},
-		{hanging: 6 * Permits, first: true, connected: true, want: 6*baseLease - time.Microsecond},
+		{hanging: 6 * Permits, first: true, connected: true, want: 6*basePermitTimeout - time.Microsecond},
 		{hanging: 120 * Permits, first: true, want: 897 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {

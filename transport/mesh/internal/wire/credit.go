@@ -88,11 +88,11 @@ func DecodeCredit(payload []byte) (Credit, error) {
 	return c, d.err
 }
 
-// A Backlog tells a peer that has reconnected how much flow-control credit its messages from earlier links still use.
-type Backlog []Credit
+// A Debt tells a peer that has reconnected how much flow-control credit its messages from earlier links still use.
+type Debt []Credit
 
 // Encode returns the payload. It leaves out the entries that might not fit.
-func (l Backlog) Encode() []byte {
+func (l Debt) Encode() []byte {
 	l = l[:min(len(l), MaxFrame/(9+MaxSubject))]
 	b := binary.BigEndian.AppendUint16(nil, uint16(len(l)))
 	for _, c := range l {
@@ -101,8 +101,8 @@ func (l Backlog) Encode() []byte {
 	return b
 }
 
-// DecodeBacklog decodes a payload. It ignores fields that a later version appends.
-func DecodeBacklog(payload []byte) (l Backlog, err error) {
+// DecodeDebt decodes a payload. It ignores fields that a later version appends.
+func DecodeDebt(payload []byte) (l Debt, err error) {
 	d := decoder{rest: payload}
 	for n := d.uint16(); n > 0 && d.err == nil; n-- {
 		c, err := DecodeCredit(d.bytes(int(d.uint16())))
