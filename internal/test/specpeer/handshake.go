@@ -160,7 +160,7 @@ func (p *Peer) accept(conn *tls.Conn) error {
 
 	h.number = p.numbers.Add(1)
 	_ = conn.SetDeadline(time.Now().Add(2 * handshakeTimeout))
-	if h.backlog, err = exchange(conn, Welcome, p.Growth, Backlog); err != nil {
+	if h.debt, err = exchange(conn, Welcome, p.Growth, Debt); err != nil {
 		return err
 	}
 	return p.finish(h)
@@ -168,12 +168,12 @@ func (p *Peer) accept(conn *tls.Conn) error {
 
 // A handshake is a connection whose other side has introduced itself.
 type handshake struct {
-	conn    *tls.Conn
-	other   hello
-	role    string // "D" if this side has dialled, and "A" otherwise
-	number  uint64
-	silent  []*link // the rivals that haven't answered a ping
-	backlog string  // the dialler's first frame, if this side has accepted as the follower
+	conn   *tls.Conn
+	other  hello
+	role   string // "D" if this side has dialled, and "A" otherwise
+	number uint64
+	silent []*link // the rivals that haven't answered a ping
+	debt   string  // the dialler's first frame, if this side has accepted as the follower
 }
 
 // A refusal is the code with which this node refuses a handshake.

@@ -34,7 +34,7 @@ type link struct {
 
 	window, maxRequests int // the limits that the peer has announced
 	inUse               map[account]int
-	hasBacklog          bool
+	hasDebt             bool
 	lastID              uint64
 	pending             map[uint64]chan string // the requests that wait for a reply, by ID
 
@@ -69,15 +69,15 @@ func (p *Peer) addLink(h *handshake) {
 	p.links[l.instance] = l
 	p.handleRecord(l, other.Record)
 
-	if h.backlog != "" {
-		p.handleAnswer(l, Backlog, &reader{h.backlog})
+	if h.debt != "" {
+		p.handleAnswer(l, Debt, &reader{h.debt})
 	} else if h.role == "A" {
 		l.send(Welcome, p.Growth)
 	}
 	if p.Growth == "" {
-		l.send(Backlog, List())
+		l.send(Debt, List())
 	} else {
-		l.send(Backlog, List(U32(0)+U8(0)+U8(0)+Short("unused")+p.Growth)+p.Growth)
+		l.send(Debt, List(U32(0)+U8(0)+U8(0)+Short("unused")+p.Growth)+p.Growth)
 		l.send(200, p.Growth)
 		l.send(Listed, U8(1)+p.Growth)
 	}
@@ -142,7 +142,7 @@ func (p *Peer) handle(l *link, kind int, r *reader) {
 		l.send(NoReverse, r.rest+"this peer has no streams")
 	case Challenge:
 		l.send(Reproof, p.prove(l.conn, "R"+l.role, r.rest))
-	case Backlog, Credit, Reply, Drain:
+	case Debt, Credit, Reply, Drain:
 		p.handleAnswer(l, kind, r)
 	case Message:
 		p.handleMessage(l, r)

@@ -26,12 +26,12 @@ func readCredit(r *reader) (account, int) {
 // handleAnswer handles the frames that concern what this node has sent.
 func (p *Peer) handleAnswer(l *link, kind int, r *reader) {
 	switch kind {
-	case Backlog:
+	case Debt:
 		for _, entry := range r.list() {
 			a, amount := readCredit(&reader{entry})
 			l.inUse[a] += amount
 		}
-		l.hasBacklog = true
+		l.hasDebt = true
 	case Credit:
 		a, amount := readCredit(r)
 		l.inUse[a] = max(l.inUse[a]-amount, 0)
@@ -64,7 +64,7 @@ func (p *Peer) handleAnswer(l *link, kind int, r *reader) {
 // draining.
 func (p *Peer) spend(l *link, a account, cost, limit int) bool {
 	for p.links[l.instance] == l && !l.draining {
-		if l.hasBacklog && l.inUse[a] < limit {
+		if l.hasDebt && l.inUse[a] < limit {
 			l.inUse[a] += cost
 			return true
 		}
