@@ -80,7 +80,7 @@ func (s *Session) Renew(later *Session) {
 		s.credential.Store(c)
 	}
 	if old := s.latest.Swap(c); byExpiry(old.chain[0], c.chain[0]) != 0 {
-		s.renewAt = time.Time{}
+		s.renewAt = time.Time{} // RenewalDue plans the next check by the new date
 	}
 }
 
@@ -94,7 +94,7 @@ func (s *Session) RenewalDue() bool {
 	if now.After(c.expires()) { // the link lives on an earlier certificate
 		c = s.credential.Load()
 	}
-	due := !s.renewAt.IsZero()
+	due := !s.renewAt.IsZero() // the first call for a certificate only plans a check
 	s.renewAt = now.Add(c.untilNextCheck(now))
 	return due
 }
