@@ -37,18 +37,24 @@ func TestWaits(t *testing.T) {
 	for _, tt := range []struct {
 		hanging          int
 		connected, first bool
+		timedOutBefore   bool
 		want             time.Duration
 	}{
 		{hanging: 0},
 		{hanging: MaxUnpaced - 1, connected: true},
-		{hanging: 6 * Permits, first: true, want: 312 * time.Millisecond}, // one full timeout, then shorter and shorter ones
+		{hanging: 6 * Permits, first: true, want: 312 * time.Millisecond}, // permits expire sooner and sooner
 		{hanging: 6 * Permits, want: 312 * time.Millisecond},
 		{hanging: 6 * Permits, first: true, connected: true, want: 6*basePermitTimeout - time.Microsecond},
+		{hanging: 6 * Permits, first: true, connected: true, timedOutBefore: true, want: 312 * time.Millisecond},
 		{hanging: 120 * Permits, first: true, want: 897 * time.Millisecond},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			d := NewDialer(func(context.Context, string, bool) (net.Conn, error) { return &net.TCPConn{}, nil })
 			for i := range tt.hanging {
+				if tt.timedOutBefore {
+					_, timedOut, _ := d.Dial(t.Context(), strconv.Itoa(i))
+					timedOut()
+				}
 				go func() {
 					d.Wait(contract.WithDials(t.Context(), tt.hanging), strconv.Itoa(i), true)
 					if tt.connected {
