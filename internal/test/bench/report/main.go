@@ -105,7 +105,7 @@ func render() error {
 	if err != nil {
 		return err
 	}
-	rep, err := summarize(publishedRows(output), output)
+	rep, err := summarize(allRows(publishedNodes), output)
 	if err != nil {
 		return err
 	}
@@ -121,12 +121,6 @@ func render() error {
 		}
 	}
 	return savePlot("results.svg", rep.comparisons)
-}
-
-// publishedRows leaves out the rows whose benchmark is newer than the results. They appear with the next update.
-func publishedRows(results []byte) []row {
-	isNew := func(r row) bool { return !resultLine(r.name(ours)).Match(results) }
-	return slices.DeleteFunc(allRows(publishedNodes), isNew)
 }
 
 // A section is the generated text between two markers of a document.
