@@ -37,17 +37,17 @@ func savePlot(path string, results []result) error {
 	p.Y.Min, p.Y.Max = -0.7, float64(len(titles))
 
 	var ticks plot.ConstantTicks
-	for _, value := range []float64{0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30} {
+	for _, value := range []float64{0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100} {
 		ticks = append(ticks, plot.Tick{Value: value, Label: fmt.Sprintf("%g×", value)})
 	}
 	p.X.Scale, p.X.Tick.Marker = plot.LogScale{}, ticks
-	p.X.Min, p.X.Max = p.X.Min/5, p.X.Max*3 // room for the labels, also in a wider font
+	p.X.Min, p.X.Max = p.X.Min/15, p.X.Max*3 // room for the labels, also in a wider font
 	p.X.Label.Text = "cluster relative to the alternative; right is better; lines show the range"
 
 	for _, style := range []*text.Style{&p.X.Label.TextStyle, &p.X.Tick.Label, &p.Y.Tick.Label} {
 		style.Font.Variant = "Sans"
 	}
-	return saveSVG(path, p, 700, vg.Length(50+20*len(titles)))
+	return saveSVG(path, p, 800, vg.Length(50+20*len(titles)))
 }
 
 func saveSVG(path string, p *plot.Plot, width, height vg.Length) error {
