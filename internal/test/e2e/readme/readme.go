@@ -92,11 +92,11 @@ func Libcluster(tb testing.TB, pattern string) string {
 	return find(tb, "docs/libcluster.md", pattern)
 }
 
-// Build builds a program that uses the library and returns the path of the executable,
-// which needs no shared libraries. Both are deleted when the test ends.
-func Build(tb testing.TB, source string) string {
+// Build builds a program that uses the library and returns the path of the executable, as [testutil.Build] does.
+// Both are deleted when the test ends.
+func Build(tb testing.TB, source string, env ...string) string {
 	tb.Helper()
 	file := filepath.Join(tb.TempDir(), "main.go")
 	testutil.Must(tb, os.WriteFile(file, []byte(source), 0o600))
-	return testutil.Build(tb, root(tb), file, "CGO_ENABLED=0")
+	return testutil.Build(tb, root(tb), file, env...)
 }
