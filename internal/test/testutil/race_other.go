@@ -2,4 +2,6 @@
 
 package testutil
 
+const raceDetector = false
+
 func skipExitSleep() {}

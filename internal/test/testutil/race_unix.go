@@ -7,6 +7,8 @@ import (
 	"syscall"
 )
 
+const raceDetector = true
+
 // skipExitSleep restarts this process without the race detector's sleep of one second at
 // exit. That sleep is for goroutines that are still running, and these tests leave none.
 func skipExitSleep() {
