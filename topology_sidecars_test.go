@@ -30,10 +30,10 @@ func TestRule05_AddressesThatNeverAnswerDelayNoRedial(t *testing.T) {
 		"a short outage":                {nodes: 2, dead: 14, stalled: 2, outage: time.Second},
 		"a long outage":                 {nodes: 2, dead: 14, stalled: 2, outage: 15 * time.Second},
 	} {
-		for phase := range time.Duration(testutil.Scale(2, 5)) { // the dials of dead addresses time out every 5 seconds
+		for phase := range testutil.Scale(2, 5) { // the dials of dead addresses time out every 5 seconds
 			runInFleet(t, name, func(f *fleet) {
 				s := startBehindSidecars(f, tt.nodes, tt.dead, tt.stalled)
-				time.Sleep(15*time.Second + 3*phase*time.Second)
+				time.Sleep(time.Duration(15+3*phase) * time.Second)
 				s.wantCount(0, 1)
 				if tt.lateAnswer > 0 {
 					s.reset(&s.late, 1500*time.Millisecond)
