@@ -12,7 +12,7 @@ import (
 // twoPages fills the first page, so that the slice with 10.0.0.2 is on the second.
 func twoPages(a *apiServer) dialled {
 	a.set(slice("a", of("first", "10.0.0.3", conditions{})))
-	for i := range pageSize {
+	for i := range 500 {
 		a.set(slice(fmt.Sprint("empty-", i)))
 	}
 	return a.strategy()

@@ -3,6 +3,7 @@ package socket
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"strconv"
@@ -156,5 +157,15 @@ func TestAnAnswerWithoutAddressesDeniesTheName(t *testing.T) {
 	_, err := Targets(t.Context(), "web:1", func(context.Context, string) ([]netip.Addr, error) { return nil, nil })
 	if !IsNotFound(err) {
 		t.Errorf("got %v, want an error that says that the name doesn't exist", err)
+	}
+}
+
+func TestAddressesWithShortPacketsAreBounded(t *testing.T) {
+	d := NewDialer(nil)
+	for i := range 5000 {
+		d.SetShort(fmt.Sprint("10.0.0.1:", i), true)
+	}
+	if len(d.short) > 4096 {
+		t.Errorf("%d addresses are kept, want at most 4,096", len(d.short))
 	}
 }
