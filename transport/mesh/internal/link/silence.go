@@ -29,7 +29,7 @@ func (l *Link) tickUnanswered(interval time.Duration) {
 		// ordinary ping won't do: a busy link is silent only in outages, so it would take their length for its round
 		// trip. A renewal can only shorten the round trip. It is harmless, because it promises nothing to a node
 		// without claims, and a node with claims may renew as often as it likes.
-		l.RenewLease(0)
+		l.PingEvenIfBusy(0)
 	}
 
 	// A shorter time than ProbeTimeout would slow down the calls to an overloaded peer. The first tick had passed
