@@ -17,7 +17,7 @@ func TestContextEndsOnlyTheHandshake(t *testing.T) {
 		defer cancel()
 		a, b := net.Pipe()
 		attached, detached := NewConn(ctx, a), NewConn(ctx, b)
-		detached.Strict = detached.Detach() == nil
+		detached.EOFIsError = detached.Detach() == nil
 		if _, err := attached.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) || attached.Detach() == nil {
 			t.Errorf("after the context ended: Read returned %v, want a timeout and Detach to fail", err)
 		}
