@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy/strategytest"
 	"github.com/miekg/dns"
 )
 
@@ -56,16 +57,23 @@ func TestShortListDropsNoNode(t *testing.T) {
 	const enough = 21
 	var queries atomic.Int32
 	serveSRV(t, func() int {
-		switch queries.Add(1) {
-		case 1:
+		if queries.Add(1) == 1 {
 			return 3
-		case enough:
-			cancel()
 		}
 		return 2
 	})
 	poller := cloud("provider=srv service=cluster domain=web.test")
 	poller.Interval = 10 * time.Millisecond
+
+	// Stop between two lookups, so that none is still using the resolver when the test restores it.
+	lookup := poller.Lookup
+	poller.Lookup = func(ctx context.Context, d cluster.Discovery) cluster.Answer {
+		answer := lookup(ctx, d)
+		if queries.Load() >= enough {
+			cancel()
+		}
+		return answer
+	}
 
 	var nodes []cluster.Node
 	if err := cluster.Watch(ctx, poller, func(now []cluster.Node) { nodes = now }); err != nil {
@@ -76,4 +84,36 @@ func TestShortListDropsNoNode(t *testing.T) {
 	if n := queries.Load(); n < enough || !slices.Equal(nodes, want) {
 		t.Errorf("after %d queries, the nodes are %v; want %v", n, nodes, want)
 	}
+}
+
+func TestStrategyFollowsTheContract(t *testing.T) {
+	newSource := func(t testing.TB, nodes ...cluster.Node) strategytest.Source {
+		t.Helper()
+		var state, listed atomic.Value
+		listed.Store(nodes)
+		client, closeClient := context.WithCancel(t.Context())
+		addrs := func() (hosts []string, _ error) {
+			switch state.Load() {
+			case "down":
+				return nil, net.ErrClosed
+			case "frozen":
+				<-client.Done() // this call hangs even after the cloud has recovered
+			case "panicking":
+				panic("a provider has a bug")
+			}
+			for _, node := range listed.Load().([]cluster.Node) {
+				hosts = append(hosts, string(node))
+			}
+			return hosts, nil
+		}
+
+		faults := map[string]strategytest.Fault{}
+		for _, name := range []string{"down", "frozen", "panicking"} {
+			faults[name] = strategytest.Fault{Break: func() { state.Store(name) }, Mend: func() { state.Store("") }}
+		}
+		set := func(nodes ...cluster.Node) { listed.Store(nodes) }
+		return strategytest.Source{Strategy: poll(addrs), Set: set, Faults: faults, CloseClient: closeClient}
+	}
+	harness := strategytest.Harness{New: newSource, NeverComplete: true, Bubble: true, Within: 5 * time.Minute}
+	strategytest.Test(t, harness)
 }
