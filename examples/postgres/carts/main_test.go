@@ -1,0 +1,43 @@
+package main
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/keyed"
+)
+
+func TestMain(m *testing.M) {
+	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE", "BOOTSTRAP_EXPECT"} {
+		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
+	}
+	m.Run()
+}
+
+func TestALongIDIsTheClientsMistake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var handler http.Handler
+		clustertest.Start(t, 1, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			carts, err := keyed.New(n.Supervisor, "carts", keyed.Options[cart]{Load: store{}.load, Save: store{}.save})
+			if err != nil {
+				t.Fatal(err)
+			}
+			handler = newHandler(carts)
+		}})
+
+		path := "/carts/" + strings.Repeat("a", 1025)
+		for method, url := range map[string]string{"GET": path, "POST": path + "/tea", "DELETE": path} {
+			w := httptest.NewRecorder()
+			handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, url, nil))
+			if w.Code != http.StatusBadRequest {
+				t.Errorf("%s: got %d, want 400", method, w.Code)
+			}
+		}
+	})
+}
