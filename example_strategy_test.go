@@ -1,0 +1,77 @@
+package cluster_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/strategy"
+)
+
+// A Catalogue is the client of your service catalogue. Its methods return when ctx ends.
+type Catalogue interface {
+	// List returns all nodes.
+	List(ctx context.Context) ([]cluster.Node, error)
+
+	// Watch calls changed after each change, until ctx ends or the connection fails.
+	Watch(ctx context.Context, changed func()) error
+}
+
+// CatalogueStrategy finds the nodes in a Catalogue.
+type CatalogueStrategy struct{ Catalogue Catalogue }
+
+// Run keeps its state in local variables, because it can be called again, and twice at once.
+func (s CatalogueStrategy) Run(ctx context.Context, d cluster.Discovery) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	wake, watchErr := make(chan struct{}, 1), make(chan error, 1)
+	go func() {
+		defer cancel() // Run then returns, and the supervisor calls it again after a backoff
+		watchErr <- s.Catalogue.Watch(ctx, func() {
+			select {
+			case wake <- struct{}{}:
+			default: // a lookup is already due
+			}
+		})
+	}()
+
+	// To a watch, a frozen catalogue looks like one without changes. The Poller notices, because its lookups time out.
+	err := strategy.Poller{Interval: 10 * time.Second, Wake: wake, Lookup: s.lookup}.Run(ctx, d)
+	cancel()
+	return errors.Join(err, <-watchErr)
+}
+
+func (s CatalogueStrategy) lookup(ctx context.Context, _ cluster.Discovery) cluster.Answer {
+	nodes, err := s.Catalogue.List(ctx)
+	return cluster.Answer{Nodes: nodes, Err: err, Complete: true}
+}
+
+// This strategy follows a source that announces its changes. Package strategy/strategytest can test yours.
+func ExampleStrategy() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+
+	// To link the nodes instead of printing them, give the strategy to cluster.Start in a Topology.
+	source := CatalogueStrategy{Catalogue: fixedCatalogue{"web1:4370", "web2:4370"}}
+	err := cluster.Watch(ctx, source, func(nodes []cluster.Node) {
+		fmt.Println(nodes)
+		cancel() // ends the example
+	})
+	if err != nil {
+		fmt.Println(err)
+	}
+	// Output: [web1:4370 web2:4370]
+}
+
+// A fixedCatalogue never changes.
+type fixedCatalogue []cluster.Node
+
+func (c fixedCatalogue) List(context.Context) ([]cluster.Node, error) { return c, nil }
+
+func (fixedCatalogue) Watch(ctx context.Context, _ func()) error {
+	<-ctx.Done()
+	return nil
+}
