@@ -4,6 +4,7 @@ package guides_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,10 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/strategy/dns"
+	"github.com/libcluster-go/cluster/strategy/fromurl"
+	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -23,6 +28,20 @@ func (s addOnly) Run(ctx context.Context, d cluster.Discovery) error {
 		report(a)
 	}
 	return s.Strategy.Run(ctx, d)
+}
+
+func (s addOnly) Validate() error {
+	if v, ok := s.Strategy.(strategy.Validator); ok {
+		return v.Validate()
+	}
+	return nil
+}
+
+func (s addOnly) Nodes() ([]cluster.Node, error) {
+	if l, ok := s.Strategy.(strategy.Lister); ok {
+		return l.Nodes()
+	}
+	return nil, nil
 }
 
 // shrinking lists two nodes for a minute, and then only the first.
@@ -58,5 +77,33 @@ func TestWrappedStrategyRemovesNoNode(t *testing.T) {
 				t.Errorf("%T leaves %d members, want %d", source, got, want)
 			}
 		})
+	}
+}
+
+func TestWrappedStrategyIsValidated(t *testing.T) {
+	onLoopback(t)
+	sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: addOnly{strategy.Poller{}}}}, quiet())
+	if err == nil {
+		sup.Stop()
+	}
+	testutil.WantErrorText(t, err, "interval")
+}
+
+// On a host with several addresses, the mesh chooses the one that is in this list.
+func TestWrappedStrategyListsItsNodesInAdvance(t *testing.T) {
+	var wrapped strategy.Lister = addOnly{static.Strategy{Hosts: []string{"10.0.0.1:4370"}}}
+	if nodes, err := wrapped.Nodes(); err != nil || !slices.Equal(nodes, []cluster.Node{"10.0.0.1:4370"}) {
+		t.Errorf("got %v, %v; want the static list", nodes, err)
+	}
+}
+
+func TestURLsForDNSClusterAreValid(t *testing.T) {
+	parsers := map[string]fromurl.Parser{
+		"dns":    fromurl.Fields(dns.Strategy{}),
+		"static": fromurl.Fields(static.Strategy{}),
+	}
+	const urls = "dns://web.internal,jobs.internal?network=ip6&interval=5s dns://web?srv=true&port=4370 static://"
+	if topologies, err := fromurl.Topologies(urls, parsers); len(topologies) != 3 {
+		t.Errorf("got %v, %v; want 3 topologies", topologies, err)
 	}
 }
