@@ -115,18 +115,15 @@ func (c *credential) untilNextCheck(now time.Time) time.Duration {
 	return max(wait, MinRenewalInterval)
 }
 
-// noteCertificate keeps the certificate of a handshake. It reads tls.Config.Time only now, because
-// Expired is called under locks.
-func (s *Session) noteCertificate(config *tls.Config) {
+// noteCertificate keeps the certificate of a handshake. It keeps the skew too, because Expired is called under locks,
+// and so can't call tls.Config.Time.
+func (s *Session) noteCertificate(skew time.Duration) {
 	if !s.auth.certificates {
 		return
 	}
 
 	state := s.State()
-	c := &credential{leaf: state.PeerCertificates[0], chain: longestLasting(state)}
-	if config.Time != nil {
-		c.skew = time.Since(config.Time())
-	}
+	c := &credential{leaf: state.PeerCertificates[0], chain: longestLasting(state), skew: skew}
 	s.credential.Store(c)
 	s.latest.Store(c)
 }
