@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/test/child"
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
@@ -82,7 +83,7 @@ func command(t *testing.T, h *hosts.Host, to string) *exec.Cmd {
 		t.Fatal(err)
 	}
 	cmd := h.Command(t.Context(), self)
-	cmd.Env = append(os.Environ(), pingVariable+"="+to, "GORACE=atexit_sleep_ms=0")
+	cmd.Env = append(os.Environ(), pingVariable+"="+to, child.HaltOnRace)
 	return cmd
 }
 
@@ -100,6 +101,7 @@ func answer(t *testing.T, h *hosts.Host) {
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
+		child.WantNoCrash(t, "the process that answers", cmd.ProcessState)
 	})
 	if _, err := out.Read(make([]byte, 10)); err != nil {
 		t.Fatal(err)
