@@ -31,7 +31,7 @@ func TestRule05_AddressesThatNeverAnswerDelayNoRedial(t *testing.T) {
 		"a long outage":                 {nodes: 2, dead: 14, stalled: 2, outage: 15 * time.Second},
 	} {
 		for phase := range testutil.Scale(2, 5) { // the dials of dead addresses time out every 5 seconds
-			runInFleet(t, name, func(f *fleet) {
+			runInFleet(t, fmt.Sprint(name, ", phase ", phase), func(f *fleet) {
 				s := startBehindSidecars(f, tt.nodes, tt.dead, tt.stalled)
 				time.Sleep(time.Duration(15+3*phase) * time.Second)
 				s.wantCount(0, 1)
@@ -96,7 +96,7 @@ func (s *sidecars) dial(ctx context.Context, from *instance, addr string) (net.C
 	switch near, far := net.Pipe(); {
 	case strings.HasPrefix(addr, deadNet):
 		return near, nil
-	case strings.HasPrefix(addr, stalledNet): // sends only the first byte of its answer
+	case strings.HasPrefix(addr, stalledNet): // sends only the first byte of a TLS handshake
 		time.AfterFunc(600*time.Millisecond, func() { far.Read(make([]byte, 4096)); far.Write([]byte{22}) })
 		return near, nil
 	case s.refusing.Load():
