@@ -84,7 +84,7 @@ func pingEcho(conn net.Conn) error {
 
 // Three functions replace the mesh with your own connections. examples/pool is a whole program, which also sends data.
 func ExampleTopology() {
-	pool := &EchoPool{Dial: dialEcho} // for real servers, use new(net.Dialer).DialContext
+	pool := &EchoPool{Dial: dialEcho} // for real servers, use a net.Dialer with a Timeout of 5 seconds
 	defer pool.Close()
 
 	sup, err := cluster.Start([]cluster.Topology{{
