@@ -23,6 +23,9 @@ type EchoPool struct {
 
 // Connect waits for an answer, because a frozen process or a proxy also accepts a dial.
 func (p *EchoPool) Connect(ctx context.Context, node cluster.Node) error {
+	if _, connected := p.conns.Load(node); connected {
+		return nil
+	}
 	conn, err := p.Dial(ctx, "tcp", node.Addr())
 	if err != nil {
 		return err
