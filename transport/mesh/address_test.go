@@ -373,6 +373,22 @@ func TestSameAddressOnEachHost(t *testing.T) {
 	})
 }
 
+// Two Docker hosts give their containers the same private address, so a dial for a lost peer can lead to this node.
+func TestRequestForALostPeerDoesNotRunHere(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := NewFakeNet()
+		m := net.Listen(t, 1, nil)
+		testutil.Must(t, m.Respond("s", func(context.Context, Message) ([]byte, error) { return nil, nil }))
+		net.Balance(hostIP(2), hostIP(1))
+		if err := m.Connect(t.Context(), nodeAt(2)); !errors.Is(err, transport.ErrSelf) {
+			t.Fatalf("Connect: got %v, want ErrSelf", err)
+		}
+		if _, err := m.Request(t.Context(), nodeAt(2), "s", nil); !errors.Is(err, ErrNoNode) {
+			t.Errorf("Request: got %v, want ErrNoNode", err)
+		}
+	})
+}
+
 // ECS Service Connect maps a service to 127.255.0.1, where a proxy picks one of its tasks. See
 // aws/amazon-ecs-service-connect-agent#120.
 func TestLoopbackAddressOfAProxy(t *testing.T) {
