@@ -77,7 +77,7 @@ func TestSenderWaitsForAcks(t *testing.T) {
 		for r.receive(t); r.receiver.Budget.Used() > 0; {
 			r.receive(t)
 		}
-		if want := minWindow/minPart + 1; r.parts != want {
+		if want := 5; r.parts != want { // four fill the smallest window, and the ack makes room for another
 			t.Errorf("got %d parts, want %d", r.parts, want)
 		}
 	})
@@ -172,6 +172,37 @@ func TestWindowFollowsThePath(t *testing.T) {
 			t.Errorf("%s: %.2f of the path is used, and parts queue for %s; want all, and at most %s",
 				name, used, queued, tt.queued)
 		}
+	}
+}
+
+func TestWindowAndPartsAreBounded(t *testing.T) {
+	var w window
+	now := time.Now()
+	for range 3 { // the window would double in each round trip
+		for !w.full() {
+			w.send(16<<20, now, 100*time.Millisecond)
+		}
+		now = now.Add(100 * time.Millisecond)
+		for w.inFlight > 0 {
+			w.ack(now)
+		}
+	}
+	if w.size != 64<<20 || w.partSize != 128<<10 {
+		t.Errorf("the window has %d bytes, and a part %d; want 64 MiB and 128 KiB", w.size, w.partSize)
+	}
+}
+
+func TestALinkReservesMemoryForFourMessages(t *testing.T) {
+	const size = 100_000
+	r := Receiver{Budget: NewBudget(1 << 30), Limits: wire.Limits{MaxMessage: size}, Control: func(wire.Type, []byte) {}}
+	for n := range uint32(10) {
+		large := wire.Large{Number: n, Type: wire.TypeReply, Length: size, NeedsReservation: true}
+		if err := r.Begin(large.Encode()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := r.Budget.Used() / size; got != 4 {
+		t.Errorf("memory is reserved for %d messages, want 4", got)
 	}
 }
 
