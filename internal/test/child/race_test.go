@@ -4,6 +4,8 @@ package child_test
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
 	"sync"
 	"testing"
 
@@ -20,6 +22,14 @@ func TestMain(m *testing.M) {
 		counters.Wait()
 		child.Report(count)
 		<-ctx.Done()
+		return nil
+	})
+	child.Main("server", func(context.Context, any) error {
+		server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("planted") }))
+		defer server.Close()
+		if response, err := http.Get(server.URL); err == nil {
+			response.Body.Close()
+		}
 		return nil
 	})
 	m.Run()
@@ -43,5 +53,13 @@ func TestRaceInAKilledChildFailsTheTest(t *testing.T) {
 		if p.Kill(); test.failed != want {
 			t.Errorf("with %d goroutines, the test has failed: %t", goroutines, test.failed)
 		}
+	}
+}
+
+func TestPanicInAHandlerFailsTheTest(t *testing.T) {
+	test, cmd := &probe{TB: t}, child.Command()
+	cmd.Stderr = nil
+	if err := child.Start(test, cmd, "server", nil).Wait(); err != nil || !test.failed {
+		t.Errorf("the child has ended with %v, and the test has failed: %t; want nil and true", err, test.failed)
 	}
 }
