@@ -34,8 +34,8 @@ func TestIdleSocketKeepsOnlyASmallBuffer(t *testing.T) {
 		"many large, then a small one": append(slices.Repeat([]int{20_000}, 1000), 100),
 	} {
 		r := &messageReader{sizes: sizes}
-		if new(buffers).copy(io.Discard, r); r.idleBuffer != smallBuffer {
-			t.Errorf("%s: the idle socket keeps %d bytes; want %d", name, r.idleBuffer, smallBuffer)
+		if new(buffers).copy(io.Discard, r); r.idleBuffer != 1<<10 {
+			t.Errorf("%s: the idle socket keeps %d bytes; want 1 KiB", name, r.idleBuffer)
 		}
 	}
 }
