@@ -42,7 +42,8 @@ func (s Strategy) listen(ctx context.Context, p path) (socket, error) {
 	config := net.ListenConfig{Control: sharePort}
 	conn, err := config.ListenPacket(ctx, network, ":"+strconv.Itoa(s.Port))
 	if err != nil {
-		return nil, fmt.Errorf("gossip: UDP port %d can't be opened; if another program uses it, set Port to another one on all nodes: %w", s.Port, err)
+		return nil, fmt.Errorf("gossip: UDP port %d can't be opened; if another program uses it, free the port, "+
+			"or change Port on all nodes, which starts a new cluster without the old values: %w", s.Port, err)
 	}
 	udp := &udpSocket{UDPConn: conn.(*net.UDPConn)}
 	if err := udp.join(p, s.Port, s.TTL); err != nil {
