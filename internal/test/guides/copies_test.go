@@ -40,7 +40,7 @@ func TestCopyRecoversWithoutAGap(t *testing.T) {
 					prices.stored = 1
 					prices.mu.Unlock()
 				}
-				_ = c.Node(0).Mesh().Publish(context.Background(), "prices", []byte("1")) // the copies show that it is lost
+				_ = c.Node(0).Mesh().Publish(context.Background(), "prices", []byte("1")) // it reaches no other node
 				c.Restart(0)
 				c.Heal()
 				time.Sleep(time.Minute)

@@ -1,0 +1,260 @@
+// These tests follow the remedies in our errors, warnings and guides, in clusters that hold values and run a singleton.
+
+package guides_test
+
+import (
+	"errors"
+	"fmt"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/transport/mesh"
+)
+
+const (
+	oldSecret = "an old secret, 0123456789"
+	newSecret = "a new secret, 9876543210"
+)
+
+func withSecrets(secrets ...string) release { return release{mesh: mesh.Config{Secrets: secrets}} }
+
+// The remedy is to use the secret that most ready nodes have.
+func TestNodeWithAnotherSecret(t *testing.T) {
+	for _, hosts := range []int{2, 3, 4} {
+		t.Run(fmt.Sprint(hosts, " hosts"), func(t *testing.T) {
+			withFleet(t, func(f *fleet) {
+				f.listHosts(hosts)
+				first := f.scaleUp(hosts, withSecrets(oldSecret))[0]
+				f.fill()
+				stalled := f.restart(first, withSecrets(newSecret))
+
+				f.restart(stalled, withSecrets(f.secretOfMostReadyNodes()))
+				f.wantNoHarm()
+			})
+		})
+	}
+}
+
+// secretOfMostReadyNodes ends the test after a tie, because an operator couldn't follow the advice.
+func (f *fleet) secretOfMostReadyNodes() string {
+	f.Helper()
+	ready, votes := 0, map[string]int{}
+	for _, p := range f.running() {
+		if p.Members().Self().State == cluster.Ready {
+			votes[p.release.mesh.Secrets[0]]++
+			ready++
+		}
+	}
+	for secret, n := range votes {
+		if 2*n > ready {
+			return secret
+		}
+	}
+	f.Fatalf("most ready nodes have no secret in common: %v", votes)
+	return ""
+}
+
+// The remedy is to go back to the original name wherever it differs, even if most nodes have the new name by then.
+func TestNodesWithAnotherName(t *testing.T) {
+	for name, test := range map[string]struct{ hosts, renamed, expect int }{
+		"the rollout stalls":           {hosts: 3, renamed: 1, expect: 2},
+		"one of two nodes is alone":    {hosts: 2, renamed: 1},
+		"the rollout has nearly ended": {hosts: 4, renamed: 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFleet(t, func(f *fleet) {
+				original := release{expect: test.expect}
+				f.listHosts(test.hosts)
+				all := f.scaleUp(test.hosts, original)
+				f.fill()
+				for _, p := range all[:test.renamed] {
+					f.restart(p, release{mesh: mesh.Config{Cluster: "web"}, expect: test.expect})
+				}
+
+				for _, p := range f.running() {
+					if p.release.mesh.Cluster != original.mesh.Cluster {
+						f.restart(p, original)
+					}
+				}
+				if test.expect == 0 {
+					f.resetPeak() // the renamed nodes were a second cluster until the remedy
+				}
+				f.wantNoHarm()
+			})
+		})
+	}
+}
+
+// The remedy is to start the new process after the old one has exited, instead of giving it another port.
+func TestPortOfAProcessThatIsStillStopping(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		f.listHosts(3)
+		var configs []mesh.Config
+		for host := 1; host <= 3; host++ {
+			config := f.network.Boot(hostIP(host)).Config(mesh.Config{})
+			testutil.MustGet(f.launch(host, release{}, config))
+			configs = append(configs, config)
+		}
+		time.Sleep(10 * time.Second)
+		f.fill()
+
+		for i, old := range f.running() {
+			testutil.Must(f.T, old.Drain(f.Context()))
+			_, err := f.launch(old.host, release{}, configs[i])
+			testutil.WantError(f.T, err, syscall.EADDRINUSE)
+
+			f.stop(old)
+			f.becomesReady(testutil.MustGet(f.launch(old.host, release{}, configs[i])))
+		}
+		f.wantNoHarm()
+	})
+}
+
+// The remedy is to give each running node its own name. The rollouts keep overlapping, or the values would be lost.
+func TestSoleReplicaWithAFixedName(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		named := func(name string) release { return release{mesh: mesh.Config{NodeName: name}} }
+		f.scaleUp(1, named("web"))
+		f.fill()
+		f.roll(named("web"))
+		if self := f.running()[0].Members().Self(); self.Identity == "web" {
+			f.Error("the successor has got the name, so there is nothing to remedy")
+		}
+
+		f.roll(named("web-3"))
+		if self := f.running()[0].Members().Self(); self.Identity != "web-3" {
+			f.Errorf("the node gets its keys by %q; want its name", self.Identity)
+		}
+		f.wantNoHarm()
+	})
+}
+
+// The remedy is to undo the release. The next release adds a field instead of changing one, and keeps the map's name.
+func TestReleaseThatChangesAType(t *testing.T) {
+	type (
+		original struct{ Price int }
+		changed  struct{ Price string }
+		extended struct {
+			Price int
+			Text  string
+		}
+	)
+	withFleet(t, func(f *fleet) {
+		var v1 *keyed.Map[original]
+		var v2 *keyed.Map[changed]
+		var v3 *keyed.Map[extended]
+		f.scaleUp(4, releaseWithMap(&v1))
+		f.fill()
+		for i := range valueCount {
+			testutil.Must(f.T, v1.Do(f.Context(), fmt.Sprint(i), func(v *original) error { v.Price = 1; return nil }))
+		}
+
+		bad := f.scaleUp(1, releaseWithMap(&v2))[0]
+		for i := range valueCount {
+			if err := v2.Do(f.Context(), fmt.Sprint(i), func(*changed) error { return nil }); err == nil {
+				f.Fatalf("the release can read value %d, so there is nothing to remedy", i)
+			}
+		}
+		f.stop(bad)
+		f.roll(releaseWithMap(&v3))
+
+		kept := 0
+		for i := range valueCount {
+			_, _ = v3.View(f.Context(), fmt.Sprint(i), func(v *extended) { kept += v.Price }) // kept shows a failure
+		}
+		if kept != valueCount {
+			f.Errorf("%d of %d prices are left", kept, valueCount)
+		}
+		f.wantNoHarm()
+	})
+}
+
+// releaseWithMap returns a release with a further map. Each of its processes stores that map in latest when it starts.
+func releaseWithMap[V any](latest **keyed.Map[V]) release {
+	return release{setup: func(sup *cluster.Supervisor) {
+		*latest = testutil.MustGet(keyed.New(sup, "prices", keyed.Options[V]{}))
+	}}
+}
+
+// Each Deployment starts one pod at a time, so "Choose CLUSTER_BOOTSTRAP_EXPECT" in deploying.md gives 1 + 1, plus 1.
+func TestBadReleaseOfTwoDeploymentsStalls(t *testing.T) {
+	const expect = 3
+	withFleet(t, func(f *fleet) {
+		pod := func(role, name string) release {
+			return release{role: role, mesh: mesh.Config{Cluster: name}, expect: expect}
+		}
+		f.scaleUp(3, pod("web", "prod"))
+		f.scaleUp(3, pod("worker", "prod"))
+		f.fill()
+
+		bad := []*process{f.start(pod("web", "typo")), f.start(pod("worker", "typo"))}
+		for _, p := range bad {
+			if f.becomesReady(p) {
+				f.Errorf("the bad %s is ready, so its rollout goes on", p.release.role)
+			}
+		}
+		f.stop(bad...)
+		f.wantNoHarm()
+	})
+}
+
+// The guides advise these changes for all nodes. While they roll out, the nodes' settings differ.
+func TestSettingsThatChangeOnAllNodes(t *testing.T) {
+	timeouts := func(heartbeat, downAfter time.Duration) release {
+		return release{mesh: mesh.Config{Heartbeat: heartbeat, DownAfter: downAfter}}
+	}
+	for name, releases := range map[string][]release{
+		"a longer DownAfter":    {{}, timeouts(0, 30*time.Second)},
+		"a quicker failover":    {{}, timeouts(500*time.Millisecond, 4*time.Second)},
+		"less idle traffic":     {{}, timeouts(5*time.Second, 13*time.Second)},
+		"a larger MaxMessage":   {{mesh: mesh.Config{MaxMessage: 1 << 20}}, {}},
+		"a higher MinMembers":   {{minMembers: 2}, {minMembers: 3}},
+		"a longer failover":     {{}, {values: keyed.Options[int]{FailoverDelay: 30 * time.Second}}},
+		"a secret in two steps": {withSecrets(oldSecret), withSecrets(newSecret, oldSecret), withSecrets(newSecret)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFleet(t, func(f *fleet) {
+				f.scaleUp(4, releases[0])
+				f.fill()
+				for _, r := range releases[1:] {
+					f.roll(r)
+				}
+				f.wantNoHarm()
+			})
+		})
+	}
+}
+
+// The remedy is to add nodes, and then to restart the full ones one by one.
+func TestFullMapGetsRoom(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		r := release{values: keyed.Options[int]{MaxValues: valueCount / 4}}
+		full := f.scaleUp(4, r)
+		f.fill()
+		refusals := func() (n int) {
+			for _, p := range f.running() {
+				if errors.Is(p.values.Do(f.Context(), "new", func(*int) error { return keyed.Delete }), keyed.ErrUnavailable) {
+					n++
+				}
+			}
+			return n
+		}
+
+		f.scaleUp(4, r)
+		if n := refusals(); n != len(full) {
+			f.Errorf("%d nodes refuse a new key; want the %d full ones", n, len(full))
+		}
+		for _, p := range full {
+			f.restart(p, r)
+		}
+		time.Sleep(2 * time.Minute) // the values move on to their owners
+		if n := refusals(); n > 0 {
+			f.Errorf("%d nodes still refuse a new key", n)
+		}
+		f.wantNoHarm()
+	})
+}
