@@ -181,6 +181,7 @@ func releaseWithMap[V any](latest **keyed.Map[V]) release {
 }
 
 // Each Deployment starts one pod at a time, so "Choose CLUSTER_BOOTSTRAP_EXPECT" in deploying.md gives 1 + 1, plus 1.
+// That number is also for the Deployment with one replica. Otherwise its bad pod would start a cluster for the others.
 func TestBadReleaseOfTwoDeploymentsStalls(t *testing.T) {
 	const expect = 3
 	withFleet(t, func(f *fleet) {
@@ -188,7 +189,7 @@ func TestBadReleaseOfTwoDeploymentsStalls(t *testing.T) {
 			return release{role: role, mesh: mesh.Config{Cluster: name}, expect: expect}
 		}
 		f.scaleUp(3, pod("web", "prod"))
-		f.scaleUp(3, pod("worker", "prod"))
+		f.scaleUp(1, pod("worker", "prod"))
 		f.fill()
 
 		bad := []*process{f.start(pod("web", "typo")), f.start(pod("worker", "typo"))}
