@@ -22,6 +22,28 @@ const (
 
 func withSecrets(secrets ...string) release { return release{mesh: mesh.Config{Secrets: secrets}} }
 
+// The remedy is to undo the rollout. It hasn't waited for readiness, so most ready nodes have the new secret by now.
+func TestRolloutWithAnotherSecret(t *testing.T) {
+	withFleet(t, func(f *fleet) {
+		f.listHosts(4)
+		all := f.scaleUp(4, withSecrets(oldSecret))
+		f.fill()
+		var changed []*process
+		for _, p := range all[:3] {
+			changed = append(changed, f.restart(p, withSecrets(newSecret)))
+		}
+		if f.secretOfMostReadyNodes() != newSecret {
+			f.Fatal("the rollout has stalled, so the other remedy would do")
+		}
+
+		for _, p := range changed {
+			f.restart(p, withSecrets(oldSecret))
+		}
+		f.resetPeak() // the changed nodes were a second cluster until the remedy
+		f.wantNoHarm()
+	})
+}
+
 // The remedy is to use the secret that most ready nodes have.
 func TestNodeWithAnotherSecret(t *testing.T) {
 	for _, hosts := range []int{2, 3, 4} {
