@@ -19,17 +19,18 @@ func (f *fleet) servers(mostNodes int) (n int) {
 
 func TestGuardLetsAtMostOneSideServe(t *testing.T) {
 	for name, test := range map[string]struct {
-		nodes, cutOff, replaced int
-		want                    int
+		nodes, surge, cutOff, replaced int
+		want                           int
 	}{
 		"2 and 3 nodes":                 {nodes: 5, cutOff: 2, want: 1},
 		"two equal zones, at the price": {nodes: 4, cutOff: 2, want: 0},
-		"a zone is replaced":            {nodes: 4, cutOff: 2, replaced: 2, want: 1},
-		"the larger zone is replaced":   {nodes: 3, cutOff: 2, replaced: 2, want: 1},
+		"a zone is replaced":            {nodes: 4, surge: 1, cutOff: 2, replaced: 2, want: 1},
+		"the larger zone is replaced":   {nodes: 3, surge: 1, cutOff: 2, replaced: 2, want: 1},
+		"one of two nodes is replaced":  {nodes: 2, surge: 1, cutOff: 1, replaced: 1, want: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				mostNodes := test.nodes + test.replaced
+				mostNodes := test.nodes + test.surge
 				all := f.scaleUp(test.nodes, release{})
 				if n := f.servers(mostNodes); n != 1 {
 					f.Errorf("%d nodes serve the key before the partition; want 1", n)
