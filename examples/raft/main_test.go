@@ -6,7 +6,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	for _, setting := range []string{"SECRET", "NAME", "NODE_NAME", "BIND", "ADVERTISE", "BOOTSTRAP_EXPECT"} {
+	for _, setting := range []string{
+		"SECRET", "SECRET_FALLBACK", "NAME", "NODE_NAME", "BIND", "ADVERTISE", "BOOTSTRAP_EXPECT",
+	} {
 		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
 	}
 	m.Run()
