@@ -51,7 +51,8 @@ func (s *sockets) refresh(self transport.Node) (changed bool, err error) {
 	if now := time.Now(); now.Sub(s.looked) >= lookInterval {
 		found, err := s.network.interfaces()
 		if err != nil {
-			return false, err
+			return false, fmt.Errorf("gossip: the network interfaces can't be listed; "+
+				"with systemd, add AF_NETLINK to RestrictAddressFamilies: %w", err)
 		}
 		s.looked, s.interfaces = now, found
 	}
