@@ -5,6 +5,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -56,7 +57,8 @@ func open(t *testing.T, browser context.Context, url string, s screen) *page {
 		case *runtime.EventExceptionThrown:
 			p.fault((&chromedp.ExceptionError{ExceptionDetails: e.ExceptionDetails}).Error())
 		case *network.EventRequestWillBeSent:
-			if to := e.Request.URL; !strings.HasPrefix(to, url) && !strings.HasPrefix(to, "data:") {
+			to := withoutPassword(e.Request.URL)
+			if !strings.HasPrefix(to, withoutPassword(url)) && !strings.HasPrefix(to, "data:") {
 				p.fault("a request to " + to)
 			}
 		}
@@ -73,6 +75,10 @@ func open(t *testing.T, browser context.Context, url string, s screen) *page {
 		chromedp.Navigate(url),
 	)
 	return p
+}
+
+func withoutPassword(url string) string {
+	return regexp.MustCompile(`^http://[^/]*@`).ReplaceAllString(url, "http://")
 }
 
 func (p *page) fault(what string) {

@@ -2,6 +2,7 @@ package status_test
 
 import (
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -37,4 +38,23 @@ func TestNameAndMetadata(t *testing.T) {
 			t.Errorf("the page doesn't say why a node is alone: %s", text)
 		}
 	}
+}
+
+// A browser's fetch refuses a URL with a password, and a relative URL inherits the password of its page.
+func TestPasswordInTheURL(t *testing.T) {
+	status := web.Handler(clustertest.Start(t, 3, clustertest.Options{}).Node(0).Supervisor)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, password, _ := r.BasicAuth(); password != "example" {
+			w.Header().Set("WWW-Authenticate", `Basic realm="admin"`)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		status.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+
+	url := strings.Replace(server.URL, "//", "//admin:example@", 1) + "/debug/cluster/"
+	p := open(t, launch(t), url, screen{"light", 1000})
+	p.await("the status", "document.querySelector('header').innerText.includes('linked with both others')")
+	p.check("password")
 }
