@@ -51,6 +51,11 @@ type game struct {
 
 func exposeGame(a *app) *game {
 	a.shell("kubectl expose deployment web --port=80 --target-port=http")
+	return awaitGame(a)
+}
+
+// awaitGame waits until the service web leads to the pods.
+func awaitGame(a *app) *game {
 	ip := a.shell("kubectl get service web -o jsonpath={.spec.clusterIP}")
 	g := &game{app: a, url: "http://" + ip}
 	client := a.client(false)
