@@ -38,7 +38,7 @@ func run(self string, hosts []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 
-	listener, err := net.Listen("tcp", self)
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", self)
 	if err != nil {
 		return err
 	}
