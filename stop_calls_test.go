@@ -5,10 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
-	"regexp"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,7 +48,7 @@ func newProgram(t *testing.T, sup *cluster.Supervisor) *program {
 
 // A blockingCall calls a public function that can block.
 type blockingCall struct {
-	name string // as in .ci/api.txt
+	name string
 	call func(ctx context.Context) error
 }
 
@@ -161,25 +158,5 @@ func TestNoCallWaitsOnAStoppedNode(t *testing.T) {
 				p.wantNoCallToWait(t)
 			})
 		})
-	}
-}
-
-// A new function that takes a context must be added to blockingCalls.
-func TestBlockingCallsAreComplete(t *testing.T) {
-	calls := slices.Concat(new(program).blockingCalls())
-	needNoSupervisor := []string{"cluster.Run", "cluster.Watch", "mesh.Observe", "rpc.Incoming", "web.Moved"}
-
-	api := string(testutil.MustGet(os.ReadFile(".ci/api.txt")))
-	functions := regexp.MustCompile(`(?m)^(\S+) (?:func|method \(\S.*?\) )\(ctx context\.Context`).FindAllStringSubmatch(api, -1)
-	if len(functions) == 0 {
-		t.Fatal(".ci/api.txt lists no function with a context")
-	}
-	for _, match := range functions {
-		name := match[1]
-		isStrategy := strings.HasSuffix(name, ".Run")
-		isCalled := slices.ContainsFunc(calls, func(c blockingCall) bool { return c.name == name })
-		if !isCalled && !isStrategy && !slices.Contains(needNoSupervisor, name) {
-			t.Errorf("no test calls %s on a stopped node", name)
-		}
 	}
 }

@@ -15,6 +15,29 @@ import (
 	"github.com/libcluster-go/cluster/rpc"
 )
 
+func TestValueSurvivesItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var all [3]*keyed.Map[int]
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			sup := n.Supervisor
+			visits, err := keyed.New(sup, "visits", keyed.Options[int]{IdleTimeout: time.Hour, MaxValues: 100_000})
+			testutil.Must(t, err)
+			all[n.Index] = visits
+		}})
+
+		ctx := t.Context()
+		for i, visits := range all[:2] {
+			err := visits.Do(ctx, "home", func(n *int) error { *n++; return nil }) // one call at a time for each key
+			testutil.Must(t, err)
+			testutil.Must(t, c.Stop(i))
+		}
+		var got int
+		if _, err := all[2].View(ctx, "home", func(n *int) { got = *n }); got != 2 {
+			t.Errorf("got %d, %v; want 2", got, err)
+		}
+	})
+}
+
 // countAfterACrash kills the node that has a user's count, and then counts one more request through a typed call.
 func countAfterACrash(t *testing.T, options keyed.Options[int]) (int, error) {
 	t.Helper()
