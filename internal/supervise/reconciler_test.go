@@ -7,7 +7,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/contract"
 )
 
-// The root package's tests cover most of this package. There, a step takes no time.
+// The tests in internal/test/supervisor cover most of this package. There, a step takes no time.
 func TestBatchTime(t *testing.T) {
 	for _, tt := range []struct {
 		step           time.Duration

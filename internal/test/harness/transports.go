@@ -1,0 +1,144 @@
+package harness
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/test/memory"
+)
+
+// A DialRecorder is a transport that records when each node was dialled.
+type DialRecorder struct {
+	*memory.Transport
+
+	Delay time.Duration // how long each Connect takes; it goes on even if its context has ended
+
+	mu sync.Mutex
+	at map[cluster.Node][]time.Time
+}
+
+func (d *DialRecorder) Connect(ctx context.Context, n cluster.Node) error {
+	d.mu.Lock()
+	if d.at == nil {
+		d.at = map[cluster.Node][]time.Time{}
+	}
+	d.at[n] = append(d.at[n], time.Now())
+	d.mu.Unlock()
+
+	if d.Delay > 0 {
+		time.Sleep(d.Delay)
+		ctx = context.WithoutCancel(ctx)
+	}
+	return d.Transport.Connect(ctx, n)
+}
+
+// Since returns the times at which a node was dialled, starting at the given time.
+func (d *DialRecorder) Since(from time.Time, n cluster.Node) []time.Time {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(d.at[n]), func(at time.Time) bool { return at.Before(from) })
+}
+
+// A FakeAgreement is a transport whose Agreement the test sets. It reports changes only then.
+type FakeAgreement struct {
+	*memory.Transport
+
+	Pending atomic.Bool // no peer's first report has arrived
+	Changed async.Listeners
+
+	mu    sync.Mutex
+	Agree contract.Agreement
+}
+
+func (o *FakeAgreement) Monitor(ctx context.Context, changed func()) {
+	defer o.Changed.Add(changed)()
+	<-ctx.Done()
+}
+
+func (o *FakeAgreement) Snapshot() contract.Snapshot {
+	s := o.Transport.Snapshot()
+	for i := range s.Records {
+		s.Records[i].Pending = o.Pending.Load()
+	}
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	s.Agreement = new(o.Agree)
+	return s
+}
+
+func (o *FakeAgreement) Set(a contract.Agreement) {
+	o.mu.Lock()
+	o.Agree = a
+	o.mu.Unlock()
+	o.Changed.Notify()
+}
+
+// Functions are the three functions of a topology, which link nodes in a set.
+type Functions struct {
+	Pool   string                // Topology.Pool
+	Before func(op string) error // called first; nil does nothing
+	Slow   time.Duration         // how long ListNodes takes to return what it has seen
+
+	mu     sync.Mutex
+	Linked map[cluster.Node]bool
+}
+
+func (f *Functions) Topology(name string, s cluster.Strategy) cluster.Topology {
+	return cluster.Topology{
+		Name: name, Strategy: s, Pool: f.Pool,
+		Connect:    func(_ context.Context, n cluster.Node) error { return f.Set("Connect", n, true) },
+		Disconnect: func(_ context.Context, n cluster.Node) error { return f.Set("Disconnect", n, false) },
+		ListNodes: func(context.Context) ([]cluster.Node, error) {
+			if f.Before != nil {
+				if err := f.Before("ListNodes"); err != nil {
+					return nil, err
+				}
+			}
+			seen := f.Nodes()
+			time.Sleep(f.Slow)
+			return seen, nil
+		},
+	}
+}
+
+func (f *Functions) Set(op string, n cluster.Node, linked bool) error {
+	if f.Before != nil {
+		if err := f.Before(op); err != nil {
+			return err
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.Linked == nil {
+		f.Linked = map[cluster.Node]bool{}
+	}
+	delete(f.Linked, n)
+	if linked {
+		f.Linked[n] = true
+	}
+	return nil
+}
+
+func (f *Functions) Nodes() []cluster.Node {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Sorted(maps.Keys(f.Linked))
+}
+
+// SlowCall succeeds after d, unless ctx ends first.
+func SlowCall(ctx context.Context, d time.Duration) error {
+	select {
+	case <-async.Due(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
