@@ -56,7 +56,7 @@ func ExampleStrategy() {
 
 	// To link the nodes instead of printing them, give the strategy to cluster.Start in a Topology.
 	source := CatalogueStrategy{Catalogue: fixedCatalogue{"web1:4370", "web2:4370"}}
-	err := cluster.Watch(ctx, source, func(nodes []cluster.Node) {
+	err := cluster.WatchNodes(ctx, source, func(nodes []cluster.Node) {
 		fmt.Println(nodes)
 		cancel() // ends the example
 	})

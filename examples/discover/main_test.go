@@ -78,7 +78,7 @@ func TestShortListDropsNoNode(t *testing.T) {
 	}
 
 	var nodes []cluster.Node
-	if err := cluster.Watch(ctx, poller, func(now []cluster.Node) { nodes = now }); err != nil {
+	if err := cluster.WatchNodes(ctx, poller, func(now []cluster.Node) { nodes = now }); err != nil {
 		t.Fatal(err)
 	}
 

@@ -1,4 +1,4 @@
-// Package balancer puts an HTTP load balancer on [cluster.Watch] under load, for tests of rollouts.
+// Package balancer puts an HTTP load balancer on [cluster.WatchNodes] under load, for tests of rollouts.
 package balancer
 
 import (
@@ -38,7 +38,7 @@ func Start(tb testing.TB, source cluster.Strategy, transport *http.Transport) (b
 	running.Go(func() {
 		update := func(nodes []cluster.Node) { b.backends.Store(&nodes) }
 		log := slog.New(slog.NewTextHandler(tb.Output(), nil))
-		if err := cluster.Watch(ctx, source, update, cluster.WithLogger(log)); err != nil {
+		if err := cluster.WatchNodes(ctx, source, update, cluster.WithLogger(log)); err != nil {
 			tb.Error(err)
 		}
 	})

@@ -172,7 +172,7 @@ func TestGatewayFindsTheOwner(t *testing.T) {
 			t.Errorf("before the first list, the owner is %s; want an error", owner.Node)
 		}
 
-		go cluster.Watch(t.Context(), source, update, quiet())
+		go cluster.WatchNodes(t.Context(), source, update, quiet())
 		time.Sleep(time.Second)
 		for i := range 20 {
 			got, err := ownerOf(fmt.Sprint(i))

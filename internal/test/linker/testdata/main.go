@@ -50,7 +50,7 @@ func main() {
 	fmt.Println(online.Track, online.Watch)
 	method := rpc.Method[string, int]{Name: "method"}
 
-	fmt.Println(&canary{}, cluster.Start, cluster.Watch, cluster.Poll, sup.RunSingleton, sup.Status)
+	fmt.Println(&canary{}, cluster.Start, cluster.WatchNodes, cluster.Poll, sup.RunSingleton, sup.Status)
 	fmt.Println(values.Do, values.Each, method.Serve, method.CallOwner)
 	fmt.Println(web.Serve(ctx, sup, &http.Server{Handler: web.Handler(sup)}, web.Options{}))
 }
