@@ -12,14 +12,13 @@
 //
 // Each node writes only its own entries, and keeps a copy of its peers' entries. Reads are local, and no call waits for
 // another node. Every node needs memory for all entries: under 200 bytes for an entry with a small value, plus about
-// 400 bytes for each room. There is no traffic while nothing changes. While changes keep coming, a change can take
-// 20 ms times the number of peers to spread.
+// 400 bytes for each room. While changes keep coming, a change can take 20 ms times the number of peers to spread.
 //
 // # Failures
 //
 // When the link with a peer is lost, that peer's entries stay listed for 2 seconds, or for [Options.Linger] if that is
-// longer. This holds even if the peer is still a member. A link that is back within 1.5 seconds changes no list, and
-// after a longer outage the lists repair themselves. A peer that falls silent keeps its link for mesh.Config.DownAfter.
+// longer. This holds even if the peer is still a member. After a longer outage the lists repair themselves. A peer that
+// falls silent keeps its link for mesh.Config.DownAfter.
 //
 // A missing entry is no proof that a user is offline. A new node can be ready before its lists are complete, and it
 // never learns the lingering entries of a node that has gone. docs/realtime.md says what each fault costs.
