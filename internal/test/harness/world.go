@@ -22,7 +22,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
-// Defaults that the documentation promises.
+// The supervisor's default times.
 const (
 	RemoveGrace = 30 * time.Second
 	ForgetAfter = 10 * time.Minute
