@@ -115,6 +115,7 @@ func essentials(e cluster.Event) cluster.Event {
 	return e
 }
 
+// WantReadyAfter checks how long WaitReady takes.
 func WantReadyAfter(t *testing.T, sup *cluster.Supervisor, least, most time.Duration) {
 	t.Helper()
 	began := time.Now()
@@ -145,6 +146,7 @@ func (w *World) WantMissing(when string, want ...string) {
 	}
 }
 
+// WantPool checks which nodes a pool has once all goroutines are idle.
 func (w *World) WantPool(f *Functions, want ...cluster.Node) {
 	w.Helper()
 	synctest.Wait()

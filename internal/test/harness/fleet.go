@@ -55,8 +55,15 @@ type Release struct {
 	Silence  func(addr string) time.Duration // how long a dial waits before it reaches the network
 }
 
-const Node1, Node2, Node3, Node4 cluster.Node = "10.0.0.1:4370", "10.0.0.2:4370", "10.0.0.3:4370", "10.0.0.4:4370"
+// The first nodes of a fleet.
+const (
+	Node1 cluster.Node = "10.0.0.1:4370"
+	Node2 cluster.Node = "10.0.0.2:4370"
+	Node3 cluster.Node = "10.0.0.3:4370"
+	Node4 cluster.Node = "10.0.0.4:4370"
+)
 
+// IP returns the address of a node of a fleet.
 func IP(node int) string { return fmt.Sprint("10.0.0.", node) }
 
 // InFleet runs a parallel test in virtual time, in a fleet that begins with n nodes.
@@ -78,6 +85,7 @@ func RunInFleet(t *testing.T, name string, test func(f *Fleet)) {
 	t.Run(name, func(t *testing.T) { InFleet(t, 0, test) })
 }
 
+// Node returns the latest instance of a node.
 func (f *Fleet) Node(i int) *Instance {
 	return f.Instances[slices.IndexFunc(f.Instances, func(n *Instance) bool { return n.Host.IP() == IP(i) })]
 }
@@ -114,6 +122,7 @@ func (f *Fleet) Start(ip string, strategy cluster.Strategy, r Release) *Instance
 	return n
 }
 
+// MeshConfig returns the settings of an instance's mesh, whose dials and lookups the fleet controls.
 func (f *Fleet) MeshConfig(n *Instance) mesh.Config {
 	host := n.Host.Config(n.Mesh)
 	config := host
@@ -155,6 +164,7 @@ func (f *Fleet) List(network string, hosts ...int) {
 	time.Sleep(RemoveGrace + MaxBackoff)
 }
 
+// WantLinks checks how many links each node has.
 func (f *Fleet) WantLinks(when string, want ...int) {
 	f.Helper()
 	var got []int

@@ -24,6 +24,7 @@ type DialRecorder struct {
 	at map[cluster.Node][]time.Time
 }
 
+// Connect implements [contract.Transport].
 func (d *DialRecorder) Connect(ctx context.Context, n cluster.Node) error {
 	d.mu.Lock()
 	if d.at == nil {
@@ -57,11 +58,13 @@ type FakeAgreement struct {
 	Agree contract.Agreement
 }
 
+// Monitor implements [contract.Transport].
 func (o *FakeAgreement) Monitor(ctx context.Context, changed func()) {
 	defer o.Changed.Add(changed)()
 	<-ctx.Done()
 }
 
+// Snapshot implements [contract.Transport].
 func (o *FakeAgreement) Snapshot() contract.Snapshot {
 	s := o.Transport.Snapshot()
 	for i := range s.Records {
@@ -74,6 +77,7 @@ func (o *FakeAgreement) Snapshot() contract.Snapshot {
 	return s
 }
 
+// Set replaces the agreement, and reports the change.
 func (o *FakeAgreement) Set(a contract.Agreement) {
 	o.mu.Lock()
 	o.Agree = a
@@ -91,6 +95,7 @@ type Functions struct {
 	Linked map[cluster.Node]bool
 }
 
+// Topology returns a topology with the three functions.
 func (f *Functions) Topology(name string, s cluster.Strategy) cluster.Topology {
 	return cluster.Topology{
 		Name: name, Strategy: s, Pool: f.Pool,
@@ -109,6 +114,7 @@ func (f *Functions) Topology(name string, s cluster.Strategy) cluster.Topology {
 	}
 }
 
+// Set links or unlinks a node, unless Before fails for the operation.
 func (f *Functions) Set(op string, n cluster.Node, linked bool) error {
 	if f.Before != nil {
 		if err := f.Before(op); err != nil {
@@ -127,6 +133,7 @@ func (f *Functions) Set(op string, n cluster.Node, linked bool) error {
 	return nil
 }
 
+// Nodes returns the linked nodes, sorted.
 func (f *Functions) Nodes() []cluster.Node {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -141,4 +148,13 @@ func SlowCall(ctx context.Context, d time.Duration) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// A Sluggish transport delays each step of the planner, as a busy processor does.
+type Sluggish struct{ contract.Transport }
+
+// Snapshot implements [contract.Transport].
+func (s Sluggish) Snapshot() contract.Snapshot {
+	time.Sleep(time.Millisecond)
+	return s.Transport.Snapshot()
 }

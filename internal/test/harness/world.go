@@ -32,6 +32,7 @@ const (
 	RetryInterval = 2 * time.Second // between two dials of a node, while only a few are unreachable
 )
 
+// Quiet discards the log.
 func Quiet() cluster.Option { return cluster.WithLogger(slog.New(slog.DiscardHandler)) }
 
 // A World is a network of nodes, of which me:1 runs the supervisor.
@@ -46,6 +47,7 @@ type World struct {
 	functions contract.Transport // see UseFunctions
 }
 
+// NewWorld returns a world with these other nodes, whose supervisor hasn't started.
 func NewWorld(t *testing.T, others ...cluster.Node) *World {
 	t.Helper()
 	w := &World{T: t, Net: memory.New(), Logs: &testutil.Buffer{}}
@@ -69,6 +71,7 @@ func RunInWorld(t *testing.T, name string, others []cluster.Node, test func(w *W
 	t.Run(name, func(t *testing.T) { InWorld(t, others, test) })
 }
 
+// Join adds a node to the network.
 func (w *World) Join(n cluster.Node) *memory.Transport {
 	w.Helper()
 	tr, err := w.Net.Join(n)
@@ -115,6 +118,7 @@ func (w *World) StartOwn(opts ...cluster.Option) *Source {
 	return w.StartOne(append(opts, w.UseFunctions(w.Me))...)
 }
 
+// Set adds or replaces topologies, and waits for the effect.
 func (w *World) Set(topologies ...cluster.Topology) {
 	w.Helper()
 	for _, t := range inside.WithFunctions(w.functions, topologies...) {
@@ -123,6 +127,7 @@ func (w *World) Set(topologies ...cluster.Topology) {
 	synctest.Wait()
 }
 
+// Remove removes a topology, and waits for the effect.
 func (w *World) Remove(name string) {
 	w.Helper()
 	testutil.Must(w, w.Sup.RemoveTopology(name))
@@ -152,14 +157,6 @@ func (w *World) Ask(interval, during time.Duration, lookup func(ctx context.Cont
 	time.Sleep(during)
 	testutil.Must(w, inside.Stop(w.Sup))
 	return at
-}
-
-// A Sluggish transport delays each step of the planner, as a busy processor does.
-type Sluggish struct{ contract.Transport }
-
-func (s Sluggish) Snapshot() contract.Snapshot {
-	time.Sleep(time.Millisecond)
-	return s.Transport.Snapshot()
 }
 
 // RunSlowSingleton offers a singleton on one node. Once its context has ended, it takes that long to return.
