@@ -115,6 +115,39 @@ func TestAddingSaveKeepsTheValues(t *testing.T) {
 	})
 }
 
+// A minute after a restart, values move back to their owner, even if no client uses them. Here, that happens while the
+// nodes copy. The second copy finds such values only if it begins when all nodes have finished the first.
+func TestCopyingValuesThatMove(t *testing.T) {
+	for name, test := range map[string]struct {
+		order    []int
+		complete bool
+	}{
+		"all nodes, and then all again": {[]int{0, 1, 0, 1}, true},
+		"twice on one after the other":  {[]int{0, 0, 1, 1}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, maps := startWithRows(t, 2, func() keyed.Options[row] { return keyed.Options[row]{} })
+				for key := range valueCount {
+					testutil.Must(t, maps[0].Do(t.Context(), fmt.Sprint(key), increment))
+				}
+				c.Restart(0)
+
+				db := newTable()
+				for _, node := range test.order {
+					testutil.Must(t, maps[node].Each(t.Context(), db.copyFrom))
+					if node == 0 {
+						time.Sleep(45 * time.Second)
+					}
+				}
+				if got := db.total(); (got == valueCount) != test.complete {
+					t.Errorf("the database has %d of %d values; want all: %t", got, valueCount, test.complete)
+				}
+			})
+		})
+	}
+}
+
 func TestSaveWithAVersionLosesNoChangeInAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := newTable()

@@ -205,10 +205,12 @@ func (f *fleet) cutOff(zone ...*process) {
 	}
 }
 
-// fill spreads the values over the running processes.
-func (f *fleet) fill() {
+// fill spreads the values over some processes, by default over all that run.
+func (f *fleet) fill(processes ...*process) {
 	f.Helper()
-	processes := f.running()
+	if processes == nil {
+		processes = f.running()
+	}
 	for i := range valueCount {
 		add := func(n *int) error { *n++; return nil }
 		testutil.Must(f.T, processes[i%len(processes)].values.Do(f.Context(), fmt.Sprint(i), add))

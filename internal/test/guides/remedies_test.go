@@ -80,6 +80,38 @@ func (f *fleet) secretOfMostReadyNodes() string {
 	return ""
 }
 
+// One node was forgotten in a change of the secret. Gossip's warning says to give the newer nodes the older secret as
+// their fallback. If it replaced their secret, the last of them would have no successor.
+func TestNodeThatMissedAChangeOfTheSecret(t *testing.T) {
+	for name, test := range map[string]struct {
+		remedy release
+		kept   int
+	}{
+		"as a fallback":    {withSecrets(newSecret, oldSecret), valueCount},
+		"as a replacement": {withSecrets(oldSecret), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFleet(t, func(f *fleet) {
+				f.listHosts(3)
+				forgotten := f.scaleUp(1, withSecrets(oldSecret))[0]
+				newer := f.scaleUp(2, withSecrets(newSecret, oldSecret))
+				for _, p := range newer {
+					testutil.Must(f.T, p.Mesh().SetSecrets([]string{newSecret}))
+				}
+				time.Sleep(time.Minute)
+				f.fill(newer...)
+
+				for _, p := range newer {
+					f.restart(p, test.remedy)
+				}
+				if kept := f.kept(forgotten); kept != test.kept {
+					f.Errorf("%d values are left; want %d", kept, test.kept)
+				}
+			})
+		})
+	}
+}
+
 // The remedy is to go back to the original name wherever it differs, even if most nodes have the new name by then.
 func TestNodesWithAnotherName(t *testing.T) {
 	for name, test := range map[string]struct{ hosts, renamed, expect int }{
@@ -223,6 +255,29 @@ func TestBadReleaseOfTwoDeploymentsStalls(t *testing.T) {
 		f.stop(bad...)
 		f.wantNoHarm()
 	})
+}
+
+// For Deployments with one replica each, the same table gives 2. Its rule for larger ones would give 3.
+func TestTwoDeploymentsWithOneReplicaEach(t *testing.T) {
+	for expect, starts := range map[int]bool{2: true, 3: false} {
+		withFleet(t, func(f *fleet) {
+			f.start(release{role: "worker", expect: expect})
+			if ready := f.becomesReady(f.start(release{expect: expect})); ready != starts {
+				f.Fatalf("with %d, a cold start becomes ready: %t; want %t", expect, ready, starts)
+			}
+			if !starts {
+				return
+			}
+
+			f.fill()
+			bad := f.start(release{mesh: mesh.Config{Cluster: "typo"}, expect: expect})
+			if f.becomesReady(bad) {
+				f.Error("the bad release of one Deployment is ready, so its rollout goes on")
+			}
+			f.stop(bad)
+			f.wantNoHarm()
+		})
+	}
 }
 
 // The guides advise these changes for all nodes. While they roll out, the nodes' settings differ.
