@@ -31,6 +31,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/child"
 )
 
 // Tests that need hosts are skipped if the environment variable SkipVariable is SkipValue.
@@ -189,17 +191,14 @@ func (n *Net) Unplug(h *Host) {
 // them, they fail with "no route to host" once the kernel's own entry has expired.
 func (n *Net) Pin(h *Host) {
 	n.tb.Helper()
-	mac, err := h.Command(n.tb.Context(), "cat", "/sys/class/net/eth0/address").CombinedOutput()
-	if err != nil {
-		n.tb.Fatalf("hosts: reading the MAC address of %s: %v: %s", h.IPv4, err, mac)
-	}
+	mac := h.Shell(n.tb, "cat /sys/class/net/eth0/address")
 	for _, other := range n.Hosts {
 		if other == h {
 			continue
 		}
 		for _, addr := range []netip.Addr{h.IPv4, h.IPv6} {
 			n.ip("-n", other.namespace, "neighbour", "replace", addr.String(),
-				"lladdr", strings.TrimSpace(string(mac)), "dev", "eth0", "nud", "permanent")
+				"lladdr", mac, "dev", "eth0", "nud", "permanent")
 		}
 	}
 }
@@ -224,6 +223,13 @@ func (n *Net) ipWith(stdin string, args ...string) {
 func (h *Host) Command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "ip", append([]string{"netns", "exec", h.namespace, program}, args...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // ip becomes the program
+	return cmd
+}
+
+// Self returns a command that runs the test's own executable on the host. env adds variables ("NAME=value").
+func (h *Host) Self(env ...string) *exec.Cmd {
+	cmd := h.Command(context.Background(), child.Command().Path)
+	cmd.Env = append(os.Environ(), env...)
 	return cmd
 }
 

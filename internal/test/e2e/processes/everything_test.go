@@ -55,7 +55,7 @@ func TestRandomFaultsUnderLoad(t *testing.T) {
 	for i := range stableNodes {
 		w.checkStableNodes(i)
 		for v, ended := range w.ended {
-			if r, _ := w.nodes[i].Report(); r.Lost[w.node(v)] > ended {
+			if r := w.nodes[i].Report(); r.Lost[w.node(v)] > ended {
 				t.Errorf("%s has lost %s %d times; it has left %d times", w.node(i), w.node(v), r.Lost[w.node(v)], ended)
 			}
 		}
@@ -124,7 +124,7 @@ func (w *chaos) clear() {
 // checkStableNodes fails the test if a node has reported a problem, or has lost a stable node.
 func (w *chaos) checkStableNodes(i int) {
 	w.t.Helper()
-	if r, _ := w.nodes[i].Report(); r.Wrong != "" {
+	if r := w.nodes[i].Report(); r.Wrong != "" {
 		w.t.Errorf("%s: %s", w.node(i), r.Wrong)
 	}
 	for other := range stableNodes {
@@ -136,7 +136,7 @@ func (w *chaos) checkStableNodes(i int) {
 func (w *chaos) allUseSecrets() bool {
 	for _, n := range w.nodes {
 		if n != nil {
-			if r, _ := n.Report(); r.Secrets != w.secrets {
+			if r := n.Report(); r.Secrets != w.secrets {
 				return false
 			}
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
-	"github.com/libcluster-go/cluster/internal/test/e2e/process"
+	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
 
 // waitLimit limits each wait. It is generous, so that a failing test can report the actual time.
@@ -27,13 +27,13 @@ type world struct {
 	config    config
 	secrets   string // the file's content
 	addresses []string
-	nodes     []*process.Process[report]
+	nodes     []*program.Func[report]
 }
 
 // newWorld makes hosts, runs a script on each, and starts their nodes.
 func newWorld(t *testing.T, n int, cfg config, setup string) *world {
 	t.Helper()
-	w := &world{Net: hosts.New(t, n), t: t, config: cfg, nodes: make([]*process.Process[report], n)}
+	w := &world{Net: hosts.New(t, n), t: t, config: cfg, nodes: make([]*program.Func[report], n)}
 	w.config.Secrets = filepath.Join(t.TempDir(), "secrets")
 	w.setSecrets("secret-0-of-these-tests")
 	for i, h := range w.Hosts {
@@ -49,7 +49,7 @@ func newWorld(t *testing.T, n int, cfg config, setup string) *world {
 
 func (w *world) start(i int) {
 	w.t.Helper()
-	w.nodes[i] = process.Start[report](w.t, w.Hosts[i], string(w.node(i)), w.config)
+	w.nodes[i] = program.StartFunc[report](w.t, string(w.node(i)), w.Hosts[i].Self(), w.config)
 }
 
 // restart starts a node that has ended, and waits until it is up.
@@ -108,7 +108,7 @@ func (w *world) awaitLinks(since time.Time) (first, last time.Time) {
 		w.nodes[p.node].Await(since.Add(waitLimit), what, func(r report) bool {
 			return !r.Linked[other].IsZero() && r.Heard[other].After(since)
 		})
-		r, _ := w.nodes[p.node].Report()
+		r := w.nodes[p.node].Report()
 		if linked := r.Linked[other]; linked.After(since) {
 			if first.IsZero() || linked.Before(first) {
 				first = linked
