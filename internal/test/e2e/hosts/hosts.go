@@ -94,6 +94,14 @@ func New(tb testing.TB, n int) *Net {
 	return net
 }
 
+// Addresses returns the IPv4 addresses of the hosts.
+func (n *Net) Addresses() (all []string) {
+	for _, h := range n.Hosts {
+		all = append(all, h.IPv4.String())
+	}
+	return all
+}
+
 // checkRequirements returns an error that names the missing privilege or program.
 func checkRequirements(user int, look func(program string) (path string, err error)) error {
 	const instead = "or set " + SkipVariable + "=" + SkipValue + " to skip the tests that need hosts"

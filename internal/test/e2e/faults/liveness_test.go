@@ -1,0 +1,118 @@
+//go:build linux
+
+package faults_test
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
+)
+
+// These tests check on real sockets that only DownAfter ends a link. With CLUSTER_FULL=1 they take six minutes, if
+// -parallel lets them all run at once.
+
+const idleStreams = 3 // from each node to each other
+
+// startFour starts four nodes. Nodes 0 and 1 keep each other busy, node 2 sends to node 0, and the other four links are
+// idle. All pairs have idle streams.
+func startFour(t *testing.T, downAfter time.Duration, setup string) *world {
+	t.Helper()
+	w := newWorld(t, 4, config{DownAfter: downAfter, IdleStreams: idleStreams}, setup)
+	for i, to := range []string{w.addresses[1], w.addresses[0], w.addresses[0], ""} {
+		w.config.LoadTo = to
+		w.start(i)
+	}
+	w.awaitAll("all links and streams", func(r report) bool { return r.Opened == 3*idleStreams })
+	time.Sleep(time.Second) // the traffic gets going
+	return w
+}
+
+func (w *world) repeatOutages() {
+	w.Outage(5 * time.Second)
+	for i := range testutil.Scale(0, 24) {
+		time.Sleep(6*time.Second + time.Duration(i)*130*time.Millisecond) // all phases of the heartbeat
+		w.Outage(5 * time.Second)
+	}
+}
+
+// wantNothingLost checks all links and streams, once a fault's last effects have had time to show.
+func (w *world) wantNothingLost() {
+	w.t.Helper()
+	time.Sleep(8 * time.Second)
+	for _, n := range w.nodes {
+		n.Signal(checkSignal)
+	}
+	w.awaitAll("an echo on each idle stream", func(r report) bool { return r.Checked == 3*idleStreams })
+
+	for i, n := range w.nodes {
+		if r := n.Report(); len(r.Lost) > 0 || len(r.Failed) > 0 || r.Wrong != "" {
+			w.t.Errorf("node %d lost links at %v; failures: %q %s", i, r.FirstLost, r.Failed, r.Wrong)
+		}
+	}
+}
+
+// Each packet is lost on its own. With segmentation offload, the bridge would drop 20 packets at once. Such bursts
+// occasionally end a link; see "Limits" in docs/failures.md.
+func TestPacketLoss(t *testing.T) {
+	t.Parallel()
+	w := startFour(t, 0, singlePackets)
+
+	w.Lose(5, w.Hosts...)
+	time.Sleep(testutil.Scale(12*time.Second, 5*time.Minute))
+	w.Heal(w.Hosts...)
+	w.wantNothingLost()
+}
+
+func TestOutagesOfFiveSeconds(t *testing.T) {
+	t.Parallel()
+	w := startFour(t, 0, "")
+
+	w.repeatOutages()
+	w.wantNothingLost()
+}
+
+// With a timeout of 260 ms instead of 200, TCP's fifth retransmission would be too late for a ping.
+func TestOutageWithSlowRetransmission(t *testing.T) {
+	t.Parallel()
+	if _, err := os.Stat("/proc/sys/net/ipv4/tcp_rto_max_ms"); err != nil {
+		t.Skip("kernels before Linux 6.15 can't limit the pause between retransmissions")
+	}
+	w := startFour(t, 0, "ip route replace 10.77.0.0/24 dev eth0 rto_min 260ms")
+
+	time.Sleep(time.Second) // until the first pings are due
+	w.repeatOutages()
+	w.wantNothingLost()
+}
+
+func TestFrozenPeer(t *testing.T) {
+	t.Parallel()
+	w := startFour(t, 0, "")
+
+	for range testutil.Scale(1, 10) {
+		time.Sleep(3300 * time.Millisecond)
+		w.freeze(0)
+		time.Sleep(7 * time.Second)
+		w.thaw(0)
+	}
+	w.wantNothingLost()
+}
+
+func TestLongerDownAfter(t *testing.T) {
+	t.Parallel()
+	w := startFour(t, time.Minute, "")
+
+	w.Outage(testutil.Scale(12*time.Second, 20*time.Second))
+	time.Sleep(testutil.Scale(0, 40*time.Second)) // until DownAfter has passed
+	w.wantNothingLost()
+}
+
+func TestCutIsNoticed(t *testing.T) {
+	t.Parallel()
+	w := startFour(t, 0, "")
+
+	w.Cut(w.Hosts...)
+	cut := time.Now()
+	check(t, "until it was noticed", w.awaitLosses(cut, pairs(4)).Sub(cut), 11*time.Second)
+}
