@@ -1,7 +1,7 @@
 //go:build linux
 
-// Package members_test restarts and upgrades whole programs under load, one node after another.
-package members_test
+// Package rollouts_test restarts and upgrades whole programs under load, one node after another.
+package rollouts_test
 
 import (
 	"context"
@@ -72,7 +72,8 @@ type cacheCluster struct {
 	requests, failures atomic.Int64
 }
 
-func startCaches(t *testing.T, binary string) *cacheCluster {
+// newCacheCluster makes the hosts, and starts nothing.
+func newCacheCluster(t *testing.T) *cacheCluster {
 	t.Helper()
 	c := &cacheCluster{t: t, net: hosts.New(t, size)}
 	c.client = &http.Client{
@@ -80,24 +81,32 @@ func startCaches(t *testing.T, binary string) *cacheCluster {
 		Transport: &http.Transport{DialContext: c.net.Hosts[0].Dial, MaxIdleConnsPerHost: clients},
 	}
 	t.Cleanup(c.client.CloseIdleConnections)
+	return c
+}
 
+func startCaches(t *testing.T, binary string) *cacheCluster {
+	t.Helper()
+	c := newCacheCluster(t)
 	for i := range size {
 		c.start(i, binary)
 	}
 	return c
 }
 
-// start starts a node, and gives it requests as soon as it is ready.
 func (c *cacheCluster) start(i int, binary string) {
 	c.t.Helper()
-	host := c.net.Hosts[i]
-	cmd := host.Command(context.Background(), binary, c.net.Addresses()...)
-	cmd.Env = append(os.Environ(), secret, "HTTP_ADDR=:8080")
-	c.nodes[i] = program.Start(c.t, host.IPv4.String(), cmd)
+	c.startCommand(i, c.net.Hosts[i].Command(context.Background(), binary, c.net.Addresses()...), "/readyz")
+}
+
+// startCommand starts a node, and gives it requests as soon as it answers the probe.
+func (c *cacheCluster) startCommand(i int, cmd *exec.Cmd, probe string) {
+	c.t.Helper()
+	cmd.Env = append(cmd.Environ(), secret, "HTTP_ADDR=:8080")
+	c.nodes[i] = program.Start(c.t, c.net.Hosts[i].IPv4.String(), cmd)
 	c.all = append(c.all, c.nodes[i])
 
 	testutil.Eventually(c.t, patience, func() error {
-		_, err := c.get(i, "/readyz")
+		_, err := c.get(i, probe)
 		return err
 	})
 	c.serving[i].Store(true)

@@ -1,13 +1,12 @@
 //go:build linux
 
-package members_test
+package rollouts_test
 
 import (
 	"context"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"strings"
 	"sync"
@@ -17,14 +16,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/test/testutil"
-
-	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
-	"github.com/libcluster-go/cluster/internal/test/e2e/program"
 )
 
 // A roomsCluster runs examples/rooms on each host, and is its load balancer. It never retries.
 type roomsCluster struct {
-	cacheCluster
+	*cacheCluster
 
 	binary string
 	moves  atomic.Int64
@@ -32,17 +28,9 @@ type roomsCluster struct {
 
 func (c *roomsCluster) start(i int) {
 	c.t.Helper()
-	host := c.net.Hosts[i]
-	cmd := host.Command(context.Background(), c.binary, "-delay", (2 * balancerLag).String())
-	topology := "CLUSTER_TOPOLOGY=static://" + strings.Join(c.net.Addresses(), ",")
-	cmd.Env = append(os.Environ(), secret, topology, "HTTP_ADDR=:8080")
-	c.nodes[i] = program.Start(c.t, host.IPv4.String(), cmd)
-
-	testutil.Eventually(c.t, patience, func() error {
-		_, err := c.get(i, "/debug/cluster/readyz")
-		return err
-	})
-	c.serving[i].Store(true)
+	cmd := c.net.Hosts[i].Command(context.Background(), c.binary, "-delay", (2 * balancerLag).String())
+	cmd.Env = append(os.Environ(), "CLUSTER_TOPOLOGY=static://"+strings.Join(c.net.Addresses(), ","))
+	c.startCommand(i, cmd, "/debug/cluster/readyz")
 }
 
 // play makes the given move of a room through any node, and checks that the room remembers all earlier ones.
@@ -68,10 +56,7 @@ func (c *roomsCluster) play(room string, number int) {
 
 func TestRoomsInARollingRestart(t *testing.T) {
 	t.Parallel()
-	c := &roomsCluster{cacheCluster: cacheCluster{t: t, net: hosts.New(t, size)}}
-	c.client = &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: c.net.Hosts[0].Dial}}
-	t.Cleanup(c.client.CloseIdleConnections)
-	c.binary = testutil.Build(t, repository, "./examples/rooms")
+	c := &roomsCluster{cacheCluster: newCacheCluster(t), binary: testutil.Build(t, repository, "./examples/rooms")}
 	for i := range size {
 		c.start(i)
 	}

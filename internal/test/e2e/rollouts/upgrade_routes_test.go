@@ -1,6 +1,6 @@
 //go:build linux
 
-package members_test
+package rollouts_test
 
 import (
 	"context"
