@@ -32,7 +32,8 @@ func startJobs(t *testing.T) *jobCluster {
 
 func (c *jobCluster) awaitMembers(i, n int) report {
 	c.t.Helper()
-	return c.await(i, fmt.Sprint(n, " members"), func(r report) bool { return r.ReadyMembers == n && r.LinkedMembers == n })
+	met := func(r report) bool { return r.ReadyMembers == n && r.LinkedMembers == n }
+	return c.await(i, fmt.Sprint(n, " members"), met)
 }
 
 // awaitJob waits until the job runs on one node and on no other.
@@ -64,7 +65,7 @@ func (c *jobCluster) awaitHealthy() {
 	}
 
 	var on []int
-	testutil.Await(c.t, waitLimit, "the job on exactly one node", func() bool { on = c.runningOn(); return len(on) == 1 })
+	testutil.Await(c.t, waitLimit, "the job on one node", func() bool { on = c.runningOn(); return len(on) == 1 })
 	others := slices.DeleteFunc(slices.Clone(c.rank), func(i int) bool { return i == on[0] })
 	c.order = slices.Concat(on, others)
 }
