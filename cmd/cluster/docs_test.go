@@ -3,18 +3,13 @@
 package main
 
 import (
-	"os"
-	"regexp"
 	"testing"
+
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 )
 
 func TestDocsURLs(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/deploying.md")
-	urls := regexp.MustCompile("(dns|static)://[^\\s\"`]+").FindAllString(string(guide), -1)
-	if len(urls) == 0 {
-		t.Fatal("the guide has no URLs:", err)
-	}
-	for _, url := range urls {
+	for _, url := range testutil.FindAll(t, "docs/deploying.md", "((?:dns|static)://[^\\s\"`]+)") {
 		if _, err := parseSources(url, t.Output()); err != nil {
 			t.Error(err)
 		}

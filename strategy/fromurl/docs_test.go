@@ -3,11 +3,11 @@
 package fromurl_test
 
 import (
-	"os"
 	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 )
 
@@ -16,12 +16,9 @@ import (
 func TestDocsLibclusterGuide(t *testing.T) {
 	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
 	t.Setenv("KUBERNETES_SERVICE_PORT", "443")
-	guide, err := os.ReadFile("../../docs/libcluster.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	guide := testutil.Read(t, "docs/libcluster.md")
 
-	matches := regexp.MustCompile("`(?:([a-z_]+=[^` ]+)|([a-z=-]+://[^`]*))`").FindAllStringSubmatch(string(guide), -1)
+	matches := regexp.MustCompile("`(?:([a-z_]+=[^` ]+)|([a-z=-]+://[^`]*))`").FindAllStringSubmatch(guide, -1)
 	if len(matches) == 0 {
 		t.Fatal("the guide has no URLs")
 	}

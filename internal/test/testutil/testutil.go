@@ -54,12 +54,18 @@ func Within(tb testing.TB, d time.Duration) context.Context {
 // Eventually polls until check returns nil. After the timeout, it ends the test with the last error.
 func Eventually(tb testing.TB, timeout time.Duration, check func() error) {
 	tb.Helper()
-	began := time.Now()
-	for err := check(); err != nil; err = check() {
+	for began := time.Now(); ; {
+		asked := time.Now()
+		err := check()
+		if err == nil {
+			return
+		}
 		if time.Since(began) > timeout {
 			tb.Fatalf("after %s: %v", timeout, err)
 		}
-		time.Sleep(10 * time.Millisecond)
+
+		// A costly check, such as one that starts a command, must leave the CPUs to what it waits for.
+		time.Sleep(10*time.Millisecond + min(4*time.Since(asked), 200*time.Millisecond))
 	}
 }
 

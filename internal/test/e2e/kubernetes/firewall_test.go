@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/libcluster-go/cluster/internal/test/testutil"
 	corev1 "k8s.io/api/core/v1"
 )
 
@@ -16,7 +17,7 @@ import (
 // OpenAgentsInc/openagents#1709. The machine's network plugin ignores policies, so nftables does that.
 func testFirewall(a *app) {
 	a.deploy(singletonImage)
-	a.await("the singleton", func() bool { return len(a.logged("JOB starts")) > 0 })
+	testutil.Await(a, scriptWithin, "the singleton", func() bool { return len(a.logged("JOB starts")) > 0 })
 	stop := a.background(a.watchForTwoClusters)
 	defer stop()
 
@@ -26,7 +27,7 @@ func testFirewall(a *app) {
 	a.shell("kubectl rollout restart deployment/web")
 
 	// The warning comes after a minute, which is longer than any node waits before it joins alone.
-	a.await("a warning that names the port", func() bool {
+	testutil.Await(a, scriptWithin, "a warning that names the port", func() bool {
 		if now := a.podsInService(); !slices.Equal(now, names) {
 			a.Fatalf("the rollout has replaced %s by %s", names, now)
 		}

@@ -54,10 +54,14 @@ func testLeastRoles(s *space) {
 				k.Client, k.Namespaces = fromConfig(t, s.plane.TokenConfig(s.token(account, nil))), []string{s.name}
 				answers := ask(t, k, "")
 				if len(verbs) == 2 {
-					answers.awaitAnswer([]cluster.Node{cluster.Node(bind(s.free[0]))}, nil)
+					want := cluster.Answer{Nodes: s.at(ipv4, port, 0)}
+					if k.Source != kubernetes.Endpoints { // they don't say which pods pass their health check
+						want.Serving = want.Nodes
+					}
+					awaitAnswer(answers, want)
 					return
 				}
-				got := answers.await("failure", func(a cluster.Answer) bool { return a.Err != nil })
+				got := answers.Await("failure", func(a cluster.Answer) bool { return a.Err != nil })
 				if !strings.Contains(got.Err.Error(), missing) {
 					t.Errorf("the error is %q, want %q in it", got.Err, missing)
 				}

@@ -1,10 +1,8 @@
 package sql_test
 
 import (
-	"context"
 	"database/sql"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -12,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/test/e2e/discovery"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
@@ -75,30 +74,10 @@ func TestLockedFor20Minutes(t *testing.T) {
 	})
 }
 
-// discover runs a strategy and returns its answers. stop waits until Run has returned.
-func discover(t *testing.T, s sqltable.Strategy, self func() cluster.Node) (answers chan cluster.Answer, stop func()) {
+// discover runs a strategy on the node 10.0.0.1:4370.
+func discover(t *testing.T, s sqltable.Strategy) *discovery.Run {
 	t.Helper()
-	answers = make(chan cluster.Answer, 100)
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() {
-		done <- s.Run(ctx, cluster.Discovery{
-			Self:   self,
-			Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
-			Report: func(a cluster.Answer) {
-				select {
-				case answers <- a:
-				case <-ctx.Done():
-				}
-			},
-		})
-	}()
-	return answers, func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Error(err)
-		}
-	}
+	return discovery.Start(t, s, discovery.Self("10.0.0.1:4370"), timeout)
 }
 
 // checkRows checks which rows a node reads, writes and deletes.
@@ -108,9 +87,9 @@ func checkRows(t *testing.T, db *sql.DB) {
 	var self atomic.Value
 	self.Store(cluster.Node("10.0.0.1:4370"))
 	// With this interval, rows expire after ten hours.
-	answers, stop := discover(t, sqltable.Strategy{DB: db, Cluster: "web", CreateTable: true, Interval: time.Hour, Wake: wake},
-		func() cluster.Node { return self.Load().(cluster.Node) })
-	if a := awaitAnswer(t, answers, ""); !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.1:4370"}) {
+	answers := discovery.Start(t, sqltable.Strategy{DB: db, Cluster: "web", CreateTable: true, Interval: time.Hour, Wake: wake},
+		func() cluster.Node { return self.Load().(cluster.Node) }, timeout)
+	if a := awaitAnswer(answers, ""); !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.1:4370"}) {
 		t.Fatalf("at the start, got %+v; want only this node", a)
 	}
 	const other = "INSERT INTO cluster_nodes SELECT '%s', '%s', '10.0.0.%d:4370', " +
@@ -122,12 +101,12 @@ func checkRows(t *testing.T, db *sql.DB) {
 		fmt.Sprintf(other, "of another cluster", "Web", 5, 0))
 	self.Store(cluster.Node("10.0.0.6:4370"))
 	wake <- struct{}{}
-	a := <-answers
+	a := answers.Next()
 	slices.Sort(a.Nodes)
 	if a.Err != nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370", "10.0.0.6:4370"}) {
 		t.Errorf("after the changes, got %+v; want the one that is alive, and this node at its new address", a)
 	}
-	stop()
+	answers.Stop()
 	var left string
 	const summary = "SELECT CONCAT(MIN(id), ', ', MAX(id), ', ', COUNT(*)) FROM cluster_nodes"
 	if err := db.QueryRow(summary).Scan(&left); err != nil || left != "alive, of another cluster, 2" {
@@ -140,10 +119,8 @@ func TestReadOnly(t *testing.T) {
 	t.Parallel()
 	s := newSQLite(t)
 	execute(t, s.open(t), createTable, "INSERT INTO cluster_nodes VALUES ('other', '', '10.0.0.2:4370', strftime('%s', 'now'))")
-	answers, stop := discover(t, sqltable.Strategy{DB: open(t, "sqlite", s.dsn+"?_pragma=query_only(1)")},
-		func() cluster.Node { return "10.0.0.1:4370" })
-	defer stop()
-	if a := <-answers; a.Err == nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) {
+	answers := discover(t, sqltable.Strategy{DB: open(t, "sqlite", s.dsn+"?_pragma=query_only(1)")})
+	if a := answers.Next(); a.Err == nil || !slices.Equal(a.Nodes, []cluster.Node{"10.0.0.2:4370"}) {
 		t.Errorf("got %+v; want the other node and an error", a)
 	}
 }
