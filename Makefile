@@ -19,10 +19,10 @@ test:
 	go test -C metrics ./...
 
 lint:
-	.ci/lint
+	.ci/run lint
 
 fmt:
-	.ci/lint fmt
+	.ci/run lint fmt
 
 bench:
 	go run -C internal/test/bench ./report -rows '$(ROWS)'

@@ -110,7 +110,7 @@ func checkRequirements(user int, look func(program string) (path string, err err
 	}
 	for _, p := range []struct{ program, pkg string }{{"ip", "iproute2"}, {"nft", "nftables"}} {
 		if _, err := look(p.program); err != nil {
-			return fmt.Errorf("hosts: %s is not installed: install the package %s (.ci/e2e does), %s", p.program, p.pkg, instead)
+			return fmt.Errorf("hosts: %s is not installed: install the package %s (`.ci/run e2e` does), %s", p.program, p.pkg, instead)
 		}
 	}
 	return nil
