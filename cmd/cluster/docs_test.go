@@ -5,7 +5,7 @@ package main
 import (
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 func TestDocsURLs(t *testing.T) {

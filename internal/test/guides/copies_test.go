@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // Node 0 changes the database, but the other nodes get neither its message nor a later gap. The sample of "Reload after

@@ -6,7 +6,7 @@ package ownnet_test
 import (
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"go.uber.org/goleak"
 )
 

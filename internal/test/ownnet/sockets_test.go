@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 

@@ -5,7 +5,7 @@ package scale_test
 import (
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 func TestMain(m *testing.M) {

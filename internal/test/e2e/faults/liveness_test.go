@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // These tests check on real sockets that only DownAfter ends a link. With CLUSTER_FULL=1 they take six minutes, if

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // These tests heal a cut in one direction first, so that the kernel's late retransmissions arrive on a dead link.

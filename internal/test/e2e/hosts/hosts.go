@@ -32,7 +32,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/testkit/child"
 )
 
 // Tests that need hosts are skipped if the environment variable SkipVariable is SkipValue.

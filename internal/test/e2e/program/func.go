@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async"
-	"github.com/libcluster-go/cluster/internal/test/child"
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/child"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // A Func is a program that runs a function of the test. The function reports its state as an R, with [child.Report].

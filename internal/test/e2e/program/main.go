@@ -3,7 +3,7 @@ package program
 import (
 	"context"
 
-	"github.com/libcluster-go/cluster/internal/test/child"
+	"github.com/libcluster-go/cluster/internal/testkit/child"
 )
 
 const role = "test process"

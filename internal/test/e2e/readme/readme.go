@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // Commands returns a pattern for [testutil.Find]. It matches the first indented block in the section whose heading

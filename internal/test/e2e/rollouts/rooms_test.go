@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // A roomsCluster runs examples/rooms on each host, and is its load balancer. It never retries.

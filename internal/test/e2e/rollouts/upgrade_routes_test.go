@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async"
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 //nolint:gochecknoglobals // a flag

@@ -7,7 +7,7 @@ import (
 
 	"github.com/centrifugal/centrifuge"
 	"github.com/gorilla/websocket"
-	"github.com/libcluster-go/cluster/internal/test/testutil"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/web"
 )
 
