@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/e2e/discovery"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/discovery"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 	client "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"

@@ -21,8 +21,8 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/hosts"
-	"github.com/libcluster-go/cluster/internal/test/e2e/program"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/e2e/discovery"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/discovery"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
