@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/discovery"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/discovery"
 )
 
 // createTable is the statement in the package's documentation.
