@@ -26,6 +26,7 @@ func Self(n cluster.Node) func() cluster.Node { return func() cluster.Node { ret
 
 // Start runs a strategy, which must return no error. The timeout limits each wait for an answer.
 func Start(tb testing.TB, s cluster.Strategy, self func() cluster.Node, timeout time.Duration) *Run {
+	tb.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &Run{tb: tb, timeout: timeout, answers: make(chan cluster.Answer, 10_000)}
 	report := func(a cluster.Answer) {
