@@ -2,7 +2,7 @@ package guides_test
 
 import (
 	"context"
-	"slices"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -15,28 +15,27 @@ const heartbeatInterval = 5 * time.Second
 
 // heartbeats is a strategy whose nodes only broadcast their addresses, as with PostgreSQL's NOTIFY.
 type heartbeats struct {
-	provisionalFor time.Duration
+	// isProvisional gets the time since the start, and the time for which the node has listened without failure.
+	isProvisional func(running, listening time.Duration) bool
 
 	mu        sync.Mutex
 	listeners []func(sender cluster.Node)
+	downUntil time.Time
 }
 
 func (h *heartbeats) Run(ctx context.Context, d cluster.Discovery) error {
 	began := time.Now()
 	h.mu.Lock()
 	h.listeners = append(h.listeners, func(sender cluster.Node) {
-		d.Report(cluster.Answer{Nodes: []cluster.Node{sender}, Provisional: time.Since(began) < h.provisionalFor})
+		listening := min(time.Since(began), time.Since(h.downUntil))
+		d.Report(cluster.Answer{Nodes: []cluster.Node{sender}, Provisional: h.isProvisional(time.Since(began), listening)})
 	})
 	h.mu.Unlock()
 
 	for {
-		h.mu.Lock()
-		listeners := slices.Clone(h.listeners)
-		h.mu.Unlock()
-		for _, hear := range listeners {
-			hear(d.Self())
+		if err := h.broadcast(d.Self()); err != nil {
+			d.Report(cluster.Answer{Err: err})
 		}
-
 		select {
 		case <-time.After(heartbeatInterval):
 		case <-ctx.Done():
@@ -45,24 +44,51 @@ func (h *heartbeats) Run(ctx context.Context, d cluster.Discovery) error {
 	}
 }
 
+func (h *heartbeats) broadcast(sender cluster.Node) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if time.Now().Before(h.downUntil) {
+		return errors.New("the source is down")
+	}
+	for _, hear := range h.listeners {
+		hear(sender)
+	}
+	return nil
+}
+
+func (h *heartbeats) failFor(d time.Duration) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.downUntil = time.Now().Add(d)
+}
+
 // This follows "Your own strategy" in forming.md.
 func TestStrategyOnHeartbeatsStartsNoSecondCluster(t *testing.T) {
+	advised := func(_, listening time.Duration) bool { return listening < 2*heartbeatInterval }
+	atFirst := func(running, _ time.Duration) bool { return running < 2*heartbeatInterval }
+	never := func(_, _ time.Duration) bool { return false }
+
 	for _, tt := range []struct {
-		name           string
-		provisionalFor time.Duration
-		wantMembers    int // when the fourth node becomes ready
+		name          string
+		isProvisional func(running, listening time.Duration) bool
+		outage        time.Duration // begins when the fourth node starts
+		wantMembers   int           // when that node becomes ready
 	}{
-		{"as advised", 2 * heartbeatInterval, 4},
-		{"without Provisional", 0, 1},
+		{name: "as advised", isProvisional: advised, wantMembers: 4},
+		{name: "as advised, in an outage", isProvisional: advised, outage: 3 * heartbeatInterval, wantMembers: 4},
+		{name: "without Provisional", isProvisional: never, wantMembers: 1},
+		{name: "only at first, in an outage", isProvisional: atFirst, outage: 3 * heartbeatInterval, wantMembers: 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				f.strategy = &heartbeats{provisionalFor: tt.provisionalFor}
+				source := &heartbeats{isProvisional: tt.isProvisional}
+				f.strategy = source
 				f.network.Delay(time.Millisecond)
 				f.scaleUp(1, release{}) // a sole node becomes ready
 				f.scaleUp(2, release{})
 				time.Sleep(heartbeatInterval / 2)
 
+				source.failFor(tt.outage)
 				p := f.start(release{})
 				testutil.Must(f, p.WaitReady(testutil.Within(f, time.Minute)))
 				if got := p.Members().Len(); got != tt.wantMembers {
