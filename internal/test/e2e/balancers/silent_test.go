@@ -24,6 +24,9 @@ func TestSilentHostBehindBalancers(t *testing.T) {
 			s := newSite(t, 0)
 			s.startBalancer(balancer, configOf(t, balancer))
 			_, room := s.forwarded() // its owner survives
+
+			// Just after its start, HAProxy drops a server at the first failed check, which would hide the fault.
+			time.Sleep(3 * time.Second)
 			s.silence(2)
 
 			// All requests start at once, so a third of them go to the silent host before any health check notices it.
