@@ -60,7 +60,7 @@ func (r *recorder) QueryContext(_ context.Context, query string, args []driver.N
 }
 
 // Nodes of different releases share the table. You may reword a statement, but the names, the types and the contents of
-// the columns must stay. For example, renewed is the Unix time in seconds.
+// the columns must stay. For example, renewed is the Unix time in seconds, and cluster may be empty.
 func TestTableIsFixed(t *testing.T) {
 	const onConflict = "ON CONFLICT (id) DO UPDATE SET node = excluded.node, renewed = excluded.renewed"
 	for _, tt := range []struct{ version, versionQuery, one, three, now, update string }{
@@ -78,16 +78,18 @@ func TestTableIsFixed(t *testing.T) {
 		},
 	} {
 		server := &recorder{versionQuery: tt.versionQuery, version: tt.version}
-		synctest.Test(t, func(t *testing.T) {
-			db := sql.OpenDB(server)
-			defer db.Close()
-			testutil.Must(t, sqltable.Strategy{DB: db, CreateTable: true}.Run(testutil.Within(t, time.Second), strategy.Discovery{
-				Self:    func() transport.Node { return "a@10.0.0.1:4370" },
-				Cluster: "Web",
-				Logger:  slog.New(slog.DiscardHandler),
-				Report:  func(strategy.Answer) {},
-			}))
-		})
+		for _, name := range []string{"Web", ""} {
+			synctest.Test(t, func(t *testing.T) {
+				db := sql.OpenDB(server)
+				defer db.Close()
+				testutil.Must(t, sqltable.Strategy{DB: db, CreateTable: true}.Run(testutil.Within(t, time.Second), strategy.Discovery{
+					Self:    func() transport.Node { return "a@10.0.0.1:4370" },
+					Cluster: name,
+					Logger:  slog.New(slog.DiscardHandler),
+					Report:  func(strategy.Answer) {},
+				}))
+			})
+		}
 
 		for _, want := range []string{
 			"CREATE TABLE IF NOT EXISTS cluster_nodes (id VARCHAR(26) NOT NULL PRIMARY KEY, " +
@@ -95,6 +97,7 @@ func TestTableIsFixed(t *testing.T) {
 			"INSERT INTO cluster_nodes (id, cluster, node, renewed) VALUES (" + tt.three + ", " + tt.now + ") " +
 				tt.update + " | ID | Web | a@10.0.0.1:4370",
 			"SELECT id, cluster, node, renewed, " + tt.now + " FROM cluster_nodes WHERE cluster = " + tt.one + " | Web",
+			"SELECT id, cluster, node, renewed, " + tt.now + " FROM cluster_nodes WHERE cluster = " + tt.one + " | ",
 			"DELETE FROM cluster_nodes WHERE id = " + tt.one + " | ID",
 		} {
 			if !slices.Contains(server.statements, want) {
