@@ -4,11 +4,14 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
 
 const heartbeatInterval = 5 * time.Second
@@ -19,18 +22,29 @@ type heartbeats struct {
 	isProvisional func(running, listening time.Duration) bool
 
 	mu        sync.Mutex
-	listeners []func(sender cluster.Node)
+	listeners map[context.Context]func(sender cluster.Node) // by the context of their Run
 	downUntil time.Time
 }
+
+func newHeartbeats(isProvisional func(running, listening time.Duration) bool) *heartbeats {
+	return &heartbeats{isProvisional: isProvisional, listeners: map[context.Context]func(cluster.Node){}}
+}
+
+func asAdvised(_, listening time.Duration) bool { return listening < 2*heartbeatInterval }
 
 func (h *heartbeats) Run(ctx context.Context, d cluster.Discovery) error {
 	began := time.Now()
 	h.mu.Lock()
-	h.listeners = append(h.listeners, func(sender cluster.Node) {
+	h.listeners[ctx] = func(sender cluster.Node) {
 		listening := min(time.Since(began), time.Since(h.downUntil))
 		d.Report(cluster.Answer{Nodes: []cluster.Node{sender}, Provisional: h.isProvisional(time.Since(began), listening)})
-	})
+	}
 	h.mu.Unlock()
+	defer func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		delete(h.listeners, ctx)
+	}()
 
 	for {
 		if err := h.broadcast(d.Self()); err != nil {
@@ -64,7 +78,6 @@ func (h *heartbeats) failFor(d time.Duration) {
 
 // This follows "Your own strategy" in forming.md.
 func TestStrategyOnHeartbeatsStartsNoSecondCluster(t *testing.T) {
-	advised := func(_, listening time.Duration) bool { return listening < 2*heartbeatInterval }
 	atFirst := func(running, _ time.Duration) bool { return running < 2*heartbeatInterval }
 	never := func(_, _ time.Duration) bool { return false }
 
@@ -74,14 +87,14 @@ func TestStrategyOnHeartbeatsStartsNoSecondCluster(t *testing.T) {
 		outage        time.Duration // begins when the fourth node starts
 		wantMembers   int           // when that node becomes ready
 	}{
-		{name: "as advised", isProvisional: advised, wantMembers: 4},
-		{name: "as advised, in an outage", isProvisional: advised, outage: 3 * heartbeatInterval, wantMembers: 4},
+		{name: "as advised", isProvisional: asAdvised, wantMembers: 4},
+		{name: "as advised, in an outage", isProvisional: asAdvised, outage: 3 * heartbeatInterval, wantMembers: 4},
 		{name: "without Provisional", isProvisional: never, wantMembers: 1},
 		{name: "only at first, in an outage", isProvisional: atFirst, outage: 3 * heartbeatInterval, wantMembers: 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				source := &heartbeats{isProvisional: tt.isProvisional}
+				source := newHeartbeats(tt.isProvisional)
 				f.strategy = source
 				f.network.Delay(time.Millisecond)
 				f.scaleUp(1, release{}) // a sole node becomes ready
@@ -97,4 +110,32 @@ func TestStrategyOnHeartbeatsStartsNoSecondCluster(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestStrategyOnHeartbeatsPassesStrategytest(t *testing.T) {
+	newSource := func(tb testing.TB, nodes ...cluster.Node) strategytest.Source {
+		tb.Helper()
+		h := newHeartbeats(asAdvised)
+		var senders atomic.Pointer[[]cluster.Node]
+		senders.Store(&nodes)
+
+		var sending sync.WaitGroup
+		tb.Cleanup(sending.Wait)
+		sending.Go(func() {
+			for tb.Context().Err() == nil {
+				time.Sleep(heartbeatInterval)
+				for _, sender := range *senders.Load() {
+					_ = h.broadcast(sender) // a heartbeat is lost while the source is down
+				}
+			}
+		})
+
+		outage := strategytest.Fault{Break: func() { h.failFor(time.Hour) }, Mend: func() { h.failFor(0) }}
+		set := func(nodes ...cluster.Node) {
+			synctest.Wait() // lets a round of heartbeats end
+			senders.Store(&nodes)
+		}
+		return strategytest.Source{Strategy: h, Set: set, Faults: map[string]strategytest.Fault{"down": outage}}
+	}
+	strategytest.Test(t, strategytest.Harness{New: newSource, NeverComplete: true, Bubble: true})
 }
