@@ -1,0 +1,53 @@
+package members
+
+import (
+	"sync"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// holders caches where each singleton runs. Only Holder fills it, so programs that call no singleton don't pay for it.
+type holders struct {
+	mu      sync.Mutex
+	changes uint64 // the manager's count of changes when byName was computed
+	// byName has an entry for each singleton that a member offers. The entry is zero unless a ready member runs it.
+	byName map[string]holder
+}
+
+type holder struct {
+	node     transport.Node
+	instance string
+}
+
+// Holder returns the ready member that runs a singleton, or "". Of two copies, it takes the one that will stay; see
+// contender.beats. offered reports whether any member offers the singleton.
+func (m *Manager) Holder(singleton string) (node transport.Node, offered bool) {
+	h := &m.holders
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	// Once Run has returned, nobody counts the changes; see Roster.
+	if changes := m.changes.Load(); h.byName == nil || h.changes != changes || m.done.Load() {
+		h.changes, h.byName = changes, holdersIn(m.cfg.Snapshot().Records)
+	}
+	found, offered := h.byName[singleton]
+	return found.node, offered
+}
+
+func holdersIn(records []contract.Record) map[string]holder {
+	byName := map[string]holder{}
+	for _, r := range records {
+		for _, o := range r.Offers {
+			best, known := byName[o.Name]
+			runs := o.Stage == contract.Running && r.State == transport.Ready
+			switch {
+			case runs && (best.node == "" || r.Instance < best.instance):
+				byName[o.Name] = holder{r.Node, r.Instance}
+			case !known:
+				byName[o.Name] = holder{}
+			}
+		}
+	}
+	return byName
+}
