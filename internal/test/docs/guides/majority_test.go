@@ -97,7 +97,7 @@ func TestSingletonOutlastsScalingIn(t *testing.T) {
 	}
 }
 
-// "Blue-green deployments and preview releases" in deploying.md separates releases by roles, and not by cluster names.
+// "Blue-green deployments and preview releases" in rollouts.md separates releases by roles, and not by cluster names.
 func TestPreviewReleaseRunsNoSecondCopy(t *testing.T) {
 	withFleet(t, func(f *fleet) {
 		live := f.scaleUp(3, release{role: "v1", expect: 2, minMembers: 2})
