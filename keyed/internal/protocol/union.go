@@ -9,8 +9,8 @@ import "slices"
 // each node that outranks it. If A outranks B and C for a third key, neither of them has that key, and A can create it
 // without waiting for them.
 //
-// For that reason, invalid lists aren't discarded, but go into a pool. A member whose list is there may have any key
-// that the pool allows, or that it has asked for since, and no other.
+// For that reason, invalid lists aren't discarded, but are added to that union. A member whose list is there may have
+// any key that the union allows, or that it has asked for since, and no other.
 //
 // The invariant, which TestWalks checks, is this: if a key exists elsewhere, the lists together name a member that has
 // it, or is awaited, or says in its next reply that the lists are invalid.
@@ -20,26 +20,26 @@ import "slices"
 //
 // A member that is lost, or that leaves out of sight, also invalidates all lists, because it sends no next reply.
 
-// Beyond these limits, the pool of invalid lists is dropped. Each member without a valid list may then have any key.
+// Beyond these limits, the union of invalid lists is dropped. Each member without a valid list may then have any key.
 const (
-	// maxPoolParts limits how many outdated lists of members' keys, and their members' ranks, are kept. Each slows
+	// maxUnionParts limits how many outdated lists of members' keys, and their members' ranks, are kept. Each slows
 	// every fetch.
-	maxPoolParts  = 1024
-	maxPoolHashes = 1 << 20
+	maxUnionParts  = 1024
+	maxUnionHashes = 1 << 20
 )
 
-// A listPool is the union of the members' lists of keys that a partition has made unreliable. A single one may be
+// A listUnion is the union of the members' lists of keys that a partition has made unreliable. A single one may be
 // wrong, but together they still show which keys can't exist elsewhere. It keeps their sets as they are, because to
 // merge them would take time for each key.
-type listPool struct {
+type listUnion struct {
 	// ranksBelowUs holds, for each member whose list of keys is kept here, a function that reports whether this node has
 	// the higher rendezvous score for a key. If not, the key may exist without being in any list.
 	ranksBelowUs map[string]func(hash uint64) bool
 	sets         []KeySet
-	hashes       int // the total number of key hashes in sets, which maxPoolHashes limits
+	hashes       int // the total number of key hashes in sets, which maxUnionHashes limits
 }
 
-func (l *listPool) mayHave(hash uint64) bool {
+func (l *listUnion) mayHave(hash uint64) bool {
 	for _, ranksBelowUs := range l.ranksBelowUs {
 		if !ranksBelowUs(hash) {
 			return true
@@ -48,85 +48,85 @@ func (l *listPool) mayHave(hash uint64) bool {
 	return slices.ContainsFunc(l.sets, func(set KeySet) bool { return set[hash] })
 }
 
-// mayHaveByPool reports whether a slow or failed member may have a key. If its own list of keys is outdated, the union
+// mayHaveByUnion reports whether a slow or failed member may have a key. If its own list of keys is outdated, the union
 // of all outdated lists decides.
-func (d *Directory) mayHaveByPool(p *RemoteMember, hash uint64) bool {
-	if !p.pooled {
+func (d *Directory) mayHaveByUnion(p *RemoteMember, hash uint64) bool {
+	if !p.inUnion {
 		return p.mayHave(hash)
 	}
-	return p.hasWanted(hash) || d.pool.mayHave(hash)
+	return p.hasWanted(hash) || d.union.mayHave(hash)
 }
 
 // mayHaveAnyKey reports whether nothing is known about which keys a member has, not even from an outdated list.
 func (p *RemoteMember) mayHaveAnyKey() bool {
 	hasList := p.hasValidList && p.ranksBelowUs != nil
-	return p.MayHaveMap() && !hasList && !p.pooled
+	return p.MayHaveMap() && !hasList && !p.inUnion
 }
 
-// moveToPool stops trusting a member's list of its keys. It adds the list to the union of outdated lists, which still
+// moveToUnion stops trusting a member's list of its keys. It adds the list to the union of outdated lists, which still
 // limits where a key can be.
-func (d *Directory) moveToPool(p *RemoteMember) {
-	p.pooled = p.MayHaveMap() && !p.mayHaveAnyKey()
+func (d *Directory) moveToUnion(p *RemoteMember) {
+	p.inUnion = p.MayHaveMap() && !p.mayHaveAnyKey()
 	d.invalidateList(p)
-	if !p.pooled {
+	if !p.inUnion {
 		return
 	}
 
-	if d.pool.ranksBelowUs == nil {
-		d.pool.ranksBelowUs = map[string]func(uint64) bool{}
+	if d.union.ranksBelowUs == nil {
+		d.union.ranksBelowUs = map[string]func(uint64) bool{}
 	}
 	if p.ranksBelowUs != nil {
-		d.pool.ranksBelowUs[p.Instance] = p.ranksBelowUs
+		d.union.ranksBelowUs[p.Instance] = p.ranksBelowUs
 	}
 	for _, set := range []KeySet{p.listed, p.wantedBefore, p.wanted} {
 		if len(set) > 0 {
-			d.pool.sets, d.pool.hashes = append(d.pool.sets, set), d.pool.hashes+len(set)
+			d.union.sets, d.union.hashes = append(d.union.sets, set), d.union.hashes+len(set)
 		}
 	}
 	p.listed, p.wantedBefore, p.wanted = nil, nil, KeySet{}
 }
 
 // invalidateAllLists stops trusting each member's list of its keys, because values may have moved unseen. It keeps only
-// the union of the lists. departed adds former members that have just left or been lost.
+// the union of the lists. departed adds the former members that have just departed; see members.go.
 func (d *Directory) invalidateAllLists(departed ...*RemoteMember) {
 	// If one member may have had any key, it may have given any key to the others.
 	isComplete := !slices.ContainsFunc(departed, (*RemoteMember).mayHaveAnyKey)
 	for _, p := range departed {
-		d.moveToPool(p)
+		d.moveToUnion(p)
 	}
 	for p := range d.remotesAndFailed {
 		if p.mayHaveAnyKey() && d.isMemberOrAwaited(p.Instance) {
 			isComplete = false
 		}
-		d.moveToPool(p)
+		d.moveToUnion(p)
 	}
 
 	if !isComplete {
-		d.dropPool()
+		d.dropUnion()
 	}
-	d.trimPool()
+	d.trimUnion()
 }
 
-// trimPool discards the members' outdated lists of keys once no member is judged by them, or if they are too large.
-func (d *Directory) trimPool() {
-	if len(d.pool.sets)+len(d.pool.ranksBelowUs) > maxPoolParts || d.pool.hashes > maxPoolHashes {
-		d.dropPool()
+// trimUnion discards the members' outdated lists of keys once no member is judged by them, or if they are too large.
+func (d *Directory) trimUnion() {
+	if len(d.union.sets)+len(d.union.ranksBelowUs) > maxUnionParts || d.union.hashes > maxUnionHashes {
+		d.dropUnion()
 	}
 	for p := range d.remotesAndFailed {
-		if p.pooled {
+		if p.inUnion {
 			return
 		}
 	}
-	d.pool = listPool{}
+	d.union = listUnion{}
 }
 
-// dropPool discards the members' outdated lists of keys. Each member without a valid list may then have any key.
-func (d *Directory) dropPool() {
-	d.pool = listPool{}
+// dropUnion discards the members' outdated lists of keys. Each member without a valid list may then have any key.
+func (d *Directory) dropUnion() {
+	d.union = listUnion{}
 	for p := range d.remotesAndFailed {
-		p.pooled = false
+		p.inUnion = false
 	}
 	for _, v := range d.failed {
-		v.ifBack = nil
+		v.onReturn = nil
 	}
 }
