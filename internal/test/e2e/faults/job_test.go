@@ -11,7 +11,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
-// A jobCluster has five nodes that offer the job.
+// A jobCluster has five nodes that offer the job. A run lasts until its call has been cancelled.
 type jobCluster struct {
 	*world
 
@@ -21,7 +21,7 @@ type jobCluster struct {
 
 func startJobs(t *testing.T) *jobCluster {
 	t.Helper()
-	c := &jobCluster{world: newWorld(t, 5, config{Job: true}, "")}
+	c := &jobCluster{world: newWorld(t, 5, config{Job: true, JobCall: true}, "")}
 	c.startAll()
 	for _, node := range c.awaitMembers(0, len(c.nodes)).Rank {
 		c.rank = append(c.rank, slices.Index(c.addresses, node.Host()))
@@ -110,7 +110,7 @@ func TestJobOnAFrozenNode(t *testing.T) {
 		ended = old
 	}
 
-	t.Logf("the overlap ended %s after the node resumed, including %s for the job to return", ended.Sub(resumed), cleanupTime)
+	t.Logf("the overlap ended %s after the node resumed, including the call's grace", ended.Sub(resumed))
 	if ended.Sub(resumed) > time.Second {
 		t.Error("want at most 1s")
 	}
@@ -127,7 +127,7 @@ func TestJobInAPartition(t *testing.T) {
 
 		pauses := c.pauses()
 		overlap, took := -pauses[len(pauses)-1], time.Since(cut)
-		t.Logf("moved after %s; overlap %s, including %s for the job to return", took, overlap, cleanupTime)
+		t.Logf("moved after %s; overlap %s, including the call's grace", took, overlap)
 		if took > 15*time.Second || overlap > 0 {
 			t.Error("want it to move soon after DownAfter, without an overlap")
 		}
