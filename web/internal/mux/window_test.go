@@ -91,7 +91,10 @@ func TestStalledReadersHoldLessWithinADataCentre(t *testing.T) {
 					client.Close()
 				}
 				time.Sleep(time.Second)
-				if b := &p.mux.budget; b.grown != 0 || b.grownNear != 0 {
+				b := &p.mux.budget
+				b.mu.Lock()
+				defer b.mu.Unlock()
+				if b.grown != 0 || b.grownNear != 0 {
 					p.Errorf("%d bytes weren't returned, and %d for near sessions", b.grown, b.grownNear)
 				}
 			})
@@ -113,19 +116,20 @@ func TestReservesOfDistantSessionsLetNearWindowsGrow(t *testing.T) {
 }
 
 // Each of the two halves of a window must cause a grant, whatever the sizes of frames and reads.
-func TestWindowThatCannotGrowIsUsedInFull(t *testing.T) {
+func TestDistantWindowThatCannotGrowIsUsedInFull(t *testing.T) {
 	withPair(t, func(p *pair) {
-		const windows = 20
+		const windows, size = 20, distantFactor * minWindow
+		p = newMeasuredPair(p.T, p.mux, distant, distant)
 		p.mux.budget.grown = maxGrowth
 		client, server := p.open()
 		go func() {
-			for frame := range slices.Chunk(make([]byte, windows*minWindow), 25_000) {
+			for frame := range slices.Chunk(make([]byte, windows*size), 25_000) {
 				server.Write(frame)
 			}
 		}()
 
 		began := time.Now()
-		for left, buf := windows*minWindow, make([]byte, 30_000); left > 0; {
+		for left, buf := windows*size, make([]byte, 30_000); left > 0; {
 			left -= testutil.MustGet(client.Read(buf))
 		}
 		if trips := time.Since(began) / roundTrip; trips > windows+1 {
