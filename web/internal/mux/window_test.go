@@ -137,3 +137,28 @@ func TestDistantWindowThatCannotGrowIsUsedInFull(t *testing.T) {
 		}
 	})
 }
+
+// However large the windows are, a short answer waits only for the batch that is being sent, and shares the next.
+func TestShortAnswerOvertakesDistantDownloads(t *testing.T) {
+	for _, bytesPerSecond := range []int{100e6 / 8, 1e6 / 8} {
+		withPair(t, func(p *pair) {
+			p = newMeasuredPair(p.T, p.mux, distant, distant)
+			client, server := p.open()
+			p.download(8, turnBytes)
+			p.network.Bandwidth(bytesPerSecond)
+			batch := time.Second * maxBatch / time.Duration(bytesPerSecond)
+			time.Sleep(40 * batch) // the windows grow
+
+			for range 5 {
+				began := time.Now()
+				client.Write([]byte{1})
+				testutil.MustGet(server.Read(make([]byte, 1)))
+				server.Write([]byte{1})
+				testutil.MustGet(client.Read(make([]byte, 1)))
+				if took, limit := time.Since(began), roundTrip+2*batch; took > limit {
+					p.Errorf("at %d bytes per second, an answer takes %s; want at most %s", bytesPerSecond, took, limit)
+				}
+			}
+		})
+	}
+}
