@@ -107,7 +107,7 @@ func TestReservesOfDistantSessionsLetNearWindowsGrow(t *testing.T) {
 		far := newMeasuredPair(p.T, p.mux, distant, distant)
 		for range 100 {
 			client, _ := far.open()
-			client.Reserve(maxGrowth)
+			client.session.Reserve(maxGrowth)
 		}
 		if held, _ := p.stall(1, 2<<20); held < 1<<20 {
 			p.Errorf("the window holds %d bytes; want at least 1 MiB", held)
