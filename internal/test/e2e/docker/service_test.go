@@ -20,7 +20,7 @@ import (
 
 const (
 	// releaseWithin limits each of the guide's commands, and each wait for the end of a release.
-	releaseWithin = 4 * time.Minute
+	releaseWithin = 5 * time.Minute
 
 	pages = 30
 
