@@ -64,7 +64,8 @@ func (s *service) composeFile() string { return s.printed(composeBlock) + "    d
 func (s *service) nextRelease(line string) {
 	s.Helper()
 	s.releases++
-	write(s.T, s.dir, "Dockerfile", fmt.Sprintf("%sENV RELEASE=%d\n%s\n", dockerfile(s.T, s.dir, s.name), s.releases, line))
+	more := fmt.Sprintf("ENV RELEASE=%d\n%s\n", s.releases, line)
+	write(s.T, s.dir, "Dockerfile", dockerfile(s.T, s.dir, s.name)+more)
 }
 
 // shell runs a script in a new shell.
@@ -113,8 +114,9 @@ func (s *service) visit(after string) {
 	if len(replicas) == 0 {
 		s.Fatalf("after %s, no replica runs", after)
 	}
+	url := fmt.Sprint("127.0.0.1:8080/debug/cluster/readyz?members=", len(replicas))
 	for _, id := range replicas {
-		s.awaitReady(fmt.Sprintf("docker exec %s wget -qO- 127.0.0.1:8080/debug/cluster/readyz?members=%d", id, len(replicas)))
+		s.awaitReady("docker exec " + id + " wget -qO- " + url)
 	}
 	for _, id := range replicas {
 		s.visits++
