@@ -130,7 +130,7 @@ func (s *service) visit(after string) {
 // wantUnset checks that the recipe follows the platform's row in the table for CLUSTER_BOOTSTRAP_EXPECT.
 func (s *service) wantUnset(platform, recipe string) {
 	s.Helper()
-	row := s.printed(`(?s)# Choose CLUSTER_BOOTSTRAP_EXPECT\n.*?\n\| \[` + platform + `\][^|]*\| ([^|]*) \|`)
+	row := testutil.Find(s, "docs/rollouts.md", `(?s)# Choose CLUSTER_BOOTSTRAP_EXPECT\n.*?\n\| \[`+platform+`\][^|]*\| ([^|]*) \|`)
 	if row != "leave it unset" || strings.Contains(recipe, "CLUSTER_BOOTSTRAP_EXPECT") {
 		s.Fatalf("the table says %q for %s, but the test runs:\n%s", row, platform, recipe)
 	}
