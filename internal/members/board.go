@@ -1,0 +1,168 @@
+package members
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// This file turns the members' records into the contenders for each singleton, and has placement.go choose among them.
+
+// A rival is this node, or another member that offers any singleton.
+type rival struct {
+	contender contender // has only the fields that are the same for all singletons
+	nodeHash  uint64
+	self      bool
+	offers    []contract.Offer // sorted by name; nil for this node, whose announced offers may be out of date
+
+	lease   contract.Lease
+	expired bool // the lease has ended, or there is none
+}
+
+// rivalsIn returns the rivals in the order of their instances, so that all nodes place the singletons alike. identity
+// and ready are this node's.
+func rivalsIn(c *plan.Clock, s contract.Snapshot, identity string, ready bool) []rival {
+	rivals := []rival{{contender: contender{ready: ready}, nodeHash: hashIdentity(identity), self: true}}
+	for _, r := range s.Records {
+		if r.Self {
+			rivals[0].contender.instance = r.Instance
+		} else if len(r.Offers) > 0 {
+			lease := s.Leases[r.Instance]
+			rivals = append(rivals, rival{
+				contender: contender{instance: r.Instance, ready: r.State == transport.Ready, linked: r.Linked, suspect: r.Suspect},
+				nodeHash:  hashIdentity(r.Identity), offers: r.Offers, lease: lease, expired: c.DueOrRequeue(lease.End),
+			})
+		}
+	}
+
+	slices.SortFunc(rivals, func(a, b rival) int { return cmp.Compare(a.contender.instance, b.contender.instance) })
+	for i := range rivals {
+		rivals[i].contender.member = uint16(i)
+	}
+	return rivals
+}
+
+// notePromises marks the contenders whose promise for a singleton this node lacks. claimed is when this node announced
+// its claim.
+func notePromises(others []contender, rivals []rival, name string, claimed time.Time) {
+	for i := range others {
+		r := &rivals[others[i].member]
+		others[i].unpromised = r.expired || !r.lease.Covers(name, claimed)
+	}
+}
+
+// An entry is one of this node's singletons, with those of its changing facts that affect the placement.
+type entry struct {
+	singleton *singleton
+	stage     contract.Stage
+	orphaned  bool
+}
+
+// A board has the placements of this node's singletons, and what they were computed from.
+//
+// With 1,000 singletons on 30 nodes, there are 30,000 contenders. Most steps of the loop change none of them, because
+// they follow a failed dial, a ping, or news of other nodes' links. If each step computed the contenders again, a
+// rollout would take about twice the CPU time.
+type board struct {
+	rivals  []rival
+	entries []entry
+
+	placements []placement      // one for each entry
+	loads      map[string]loads // by group
+	contenders []contender      // the memory that the placements share
+}
+
+// update computes the placements again, unless nothing has changed. The entries are sorted by name.
+func (b *board) update(rivals []rival, entries []entry) {
+	if slices.Equal(entries, b.entries) && slices.EqualFunc(rivals, b.rivals, sameOffers) {
+		return
+	}
+	b.rivals, b.entries = rivals, entries
+	b.findContenders()
+
+	b.loads = map[string]loads{}
+	for i, r := range rivals {
+		for _, o := range r.offers {
+			if o.Stage >= contract.Claiming {
+				b.loadsOf(GroupOf(o.Name))[i]++
+			}
+		}
+	}
+
+	self, groups := slices.IndexFunc(rivals, func(r rival) bool { return r.self }), map[string][]*placement{}
+	for i, e := range entries {
+		groups[e.singleton.group] = append(groups[e.singleton.group], &b.placements[i])
+		if e.stage >= contract.Claiming {
+			b.loadsOf(e.singleton.group)[self]++
+		}
+	}
+	for name, group := range groups {
+		place(group, b.loadsOf(name))
+	}
+}
+
+// sameOffers reports whether two rivals are certainly the same contenders. A transport never changes a record, so
+// offers at the same address are equal.
+func sameOffers(a, b rival) bool {
+	return a.contender == b.contender && a.nodeHash == b.nodeHash &&
+		len(a.offers) == len(b.offers) && (len(a.offers) == 0 || &a.offers[0] == &b.offers[0])
+}
+
+func (b *board) loadsOf(group string) loads {
+	if b.loads[group] == nil {
+		b.loads[group] = make(loads, len(b.rivals))
+	}
+	return b.loads[group]
+}
+
+// findContenders makes a placement for each entry. All offers are sorted by name, so one pass over them is enough.
+func (b *board) findContenders() {
+	var self rival
+	rest := make([][]contract.Offer, len(b.rivals)) // the offers of each rival that haven't been passed
+	for i, r := range b.rivals {
+		rest[i] = r.offers
+		if r.self {
+			self = r
+		}
+	}
+
+	b.placements = slices.Grow(b.placements[:0], len(b.entries))
+	b.contenders = slices.Grow(b.contenders[:0], len(b.entries)*len(b.rivals))
+	for _, e := range b.entries {
+		s, first := e.singleton, len(b.contenders)
+		key := HashKey(s.Name)
+		for i := range b.rivals {
+			if offer := takeOffer(&rest[i], s.Name); offer != nil {
+				b.addContender(&b.rivals[i], key, offer.Stage, offer.Priority)
+			}
+		}
+		b.addContender(&self, key, e.stage, uint8(s.Priority))
+
+		p := placement{key: key, contenders: b.contenders[first:], orphaned: e.orphaned, rebalance: s.Rebalance}
+		b.placements = append(b.placements, p)
+	}
+}
+
+func (b *board) addContender(r *rival, key uint64, stage contract.Stage, priority uint8) {
+	b.contenders = append(b.contenders, r.contender)
+	c := &b.contenders[len(b.contenders)-1]
+	c.score, c.stage, c.priority = score(key, r.nodeHash, 0), stage, priority
+}
+
+// takeOffer returns the offer with a name, or nil. It removes all offers up to that name from the sorted list.
+func takeOffer(offers *[]contract.Offer, name string) *contract.Offer {
+	for ; len(*offers) > 0; *offers = (*offers)[1:] {
+		switch offer := &(*offers)[0]; {
+		case offer.Name == name:
+			*offers = (*offers)[1:]
+			return offer
+		case offer.Name > name:
+			return nil
+		}
+	}
+	return nil
+}
