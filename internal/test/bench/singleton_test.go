@@ -45,6 +45,23 @@ func BenchmarkSingleton(b *testing.B) {
 	}
 }
 
+// BenchmarkCallOwner reports the CPU time and the allocations of a call whose function doesn't use rpc.Moved, on both
+// ends together. Use it to compare two commits.
+func BenchmarkCallOwner(b *testing.B) {
+	buy := rpc.Method[order, item]{Name: "buy"}
+	caller, names := startShops(b, buy, 3, 1)
+
+	b.ReportAllocs()
+	began := cpuTime()
+	for b.Loop() {
+		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		receipt, err := buy.CallOwner(ctx, caller, names[0], newOrder(3))
+		cancel()
+		testutil.Must(b, checkReceipt(receipt.Count, 3, err))
+	}
+	b.ReportMetric(float64(cpuTime()-began)/float64(b.N), "cpu-ns/op")
+}
+
 const callsPerTurn = 64 * 100
 
 // startShops returns a node that isn't ready, and so owns no key and runs no singleton, and the singletons' names.

@@ -30,6 +30,7 @@ func (r *run) checkMachine(ctx context.Context) (header string, err error) {
 	var versions []string
 	for _, m := range []struct{ name, path string }{
 		{"memberlist", "github.com/hashicorp/memberlist"},
+		{"hashicorp/raft", "github.com/hashicorp/raft"},
 		{"ckit", "github.com/grafana/ckit"},
 		{"client-go", "k8s.io/client-go"},
 		{"grpc-go", "google.golang.org/grpc"},

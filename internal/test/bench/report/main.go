@@ -105,7 +105,7 @@ func render() error {
 	if err != nil {
 		return err
 	}
-	rep, err := summarize(allRows(publishedNodes), output)
+	rep, err := summarize(publishedRows(output), output)
 	if err != nil {
 		return err
 	}
