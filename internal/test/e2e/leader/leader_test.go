@@ -120,7 +120,8 @@ func TestRestartOfTheHolderEndsTheWait(t *testing.T) {
 func TestLivingHolderKeepsItsPromises(t *testing.T) {
 	testutil.SkipUnlessFull(t) // it waits for the promises to end
 	t.Parallel()
-	const filter = "nft add table ip f; nft add chain ip f c '{ type filter hook %s priority 0; }'; nft add rule ip f c %s"
+	const filter = "nft add table ip f; nft add chain ip f c '{ type filter hook %s priority 0; }'; " +
+		"nft add rule ip f c %s"
 	startStandby := func(w *world, holder config) {
 		w.start(3, holder)
 		w.nodes[3].Await(time.Now().Add(waitLimit), "that it listens", func(r report) bool { return r.Linked > 0 })

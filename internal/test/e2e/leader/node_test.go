@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 		signalled, stop := signal.NotifyContext(context.Background(), goAhead)
 		defer stop()
 		if len(cfg.Backends) > 0 {
-			return runProxy(ctx, cfg.Backends, signalled)
+			return runProxy(ctx, signalled, cfg.Backends)
 		}
 		return (&node{cfg: cfg, released: signalled.Done()}).run(ctx)
 	})
@@ -94,8 +94,8 @@ func (n *node) run(ctx context.Context) error {
 	work.Go(func() { n.watchMembers(ctx) })
 	work.Go(func() {
 		// Only the stop of the node ends the singleton, as in a program that uses web.Serve.
-		singleton := cluster.Singleton{Name: "leader", MinMembers: n.cfg.MinMembers, Priority: n.cfg.Priority, Run: n.lead}
-		if err := n.sup.RunSingleton(context.WithoutCancel(ctx), singleton); err != nil {
+		s := cluster.Singleton{Name: "leader", MinMembers: n.cfg.MinMembers, Priority: n.cfg.Priority, Run: n.lead}
+		if err := n.sup.RunSingleton(context.WithoutCancel(ctx), s); err != nil {
 			panic(err)
 		}
 	})

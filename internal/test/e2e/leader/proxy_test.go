@@ -10,7 +10,7 @@ import (
 
 // runProxy forwards the mesh's port to the first backend, and once switched has ended, to the second. The switch resets
 // the clients' connections, but tells the first backend nothing. The port stays open all the time.
-func runProxy(ctx context.Context, backends []string, switched context.Context) error {
+func runProxy(ctx, switched context.Context, backends []string) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", ":4370")
 	if err != nil {
 		return err
