@@ -1,4 +1,4 @@
-package members_test
+package singleton_test
 
 import (
 	"context"
