@@ -277,7 +277,7 @@ func TestHandoverBesideAStalledLink(t *testing.T) {
 
 // The successor and the old holder are a majority, while the third node is still bound by its promise to that holder.
 // If the successor started now, it would have to stop again as soon as the old holder is gone.
-func TestSuccessorWaitsForABoundPeer(t *testing.T) {
+func TestSuccessorWaitsForAPeerThatRefusesIt(t *testing.T) {
 	var stallsAfter time.Duration
 	withTrios(t, 0, 0, func(c *trio) {
 		c.nodes[1].SetReady(false)

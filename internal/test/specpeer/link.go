@@ -29,8 +29,8 @@ type link struct {
 	// asked is the numbers of the last sync frame sent to the peer, and of the last that it has answered.
 	asked, answered uint64
 
-	renewedAt time.Time // when the peer's last renewal has arrived
-	sentBound []string  // the peer's claims that this node has promised to another
+	renewedAt   time.Time // when the peer's last renewal has arrived
+	refusedByUs []string  // the peer's claims that this node has promised to another
 
 	window, maxRequests int // the limits that the peer has announced
 	inUse               map[account]int

@@ -17,18 +17,18 @@ type promise struct {
 
 // grant promises a peer the singletons that it claims or runs, and tells it the exceptions if those have changed.
 func (p *Peer) grant(l *link) {
-	var bound []string
+	var refused []string
 	for _, singleton := range decodeRecord(l.record).claims {
 		if old := p.promises[singleton]; old.instance != l.instance && p.binds(old, singleton) {
-			bound = append(bound, singleton)
+			refused = append(refused, singleton)
 		} else {
 			p.promises[singleton] = promise{l.instance, revisionOf(l.record), l.renewedAt.Add(promiseTime)}
 		}
 	}
 
-	if !slices.Equal(bound, l.sentBound) {
-		l.sentBound = bound
-		l.send(Bound, List(bound...)+p.Growth)
+	if !slices.Equal(refused, l.refusedByUs) {
+		l.refusedByUs = refused
+		l.send(Refused, List(refused...)+p.Growth)
 	}
 }
 

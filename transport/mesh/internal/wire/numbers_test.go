@@ -51,7 +51,7 @@ func TestTypesAreFixed(t *testing.T) {
 		"TypeNoReverse": {TypeNoReverse, 47},
 		"TypeQuery":     {TypeQuery, 48},
 		"TypeInterest":  {TypeInterest, 49},
-		"TypeBound":     {TypeBound, 50},
+		"TypeRefused":   {TypeRefused, 50},
 	} {
 		if !tt.want.Known() {
 			t.Errorf("Known lacks %s, so a link would skip that frame", name)
