@@ -4,8 +4,15 @@ import (
 	"context"
 	"crypto/tls"
 	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
+)
+
+// The codes with which a peer closes a link on purpose.
+const (
+	codeUnwanted = 5
+	codeLeft     = 7
 )
 
 // A link is the connection with one peer. The peer's mutex guards its fields.
@@ -13,6 +20,7 @@ type link struct {
 	instance, node string
 	addrs          []string
 	role           string // "D" if this side has dialled, and "A" otherwise
+	since          time.Time
 	conn           *tls.Conn
 	queue          chan []byte
 	end            context.CancelFunc
@@ -58,7 +66,7 @@ func (p *Peer) addLink(h *handshake) {
 	_ = conn.SetDeadline(time.Time{})
 	ctx, end := context.WithCancel(p.ctx)
 	l := &link{
-		instance: other.Instance, node: other.Node, addrs: other.addrs, role: h.role, conn: conn,
+		instance: other.Instance, node: other.Node, addrs: other.addrs, role: h.role, since: time.Now(), conn: conn,
 		queue: make(chan []byte, 4096), end: end, relays: map[string]string{}, sentRelays: map[string]uint64{},
 		window: other.window, maxRequests: other.maxRequests, inUse: map[account]int{}, pending: map[uint64]chan string{},
 	}
@@ -103,9 +111,11 @@ func (l *link) write(ctx context.Context) {
 }
 
 func (p *Peer) read(l *link) {
+	onPurpose := false
 	for {
 		kind, payload, err := readFrame(l.conn)
 		if err != nil || kind == Close || kind == Refuse {
+			onPurpose = kind == Close && slices.Contains([]string{U16(codeLeft), U16(codeUnwanted)}, payload[:2])
 			break
 		}
 		l.received.Add(1)
@@ -118,6 +128,9 @@ func (p *Peer) read(l *link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	maps.DeleteFunc(p.links, func(_ string, other *link) bool { return other == l })
+	if !onPurpose {
+		p.recountSides()
+	}
 	for _, other := range p.links {
 		delete(other.sentRelays, l.instance)
 	}
