@@ -3,14 +3,18 @@
 package guides_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // servers counts the processes that own one key, and pass the guard of "Give each key an owner" in sharing-work.md.
-func (f *fleet) servers(mostNodes int) (n int) {
+func (f *fleet) servers(minMembers int) (n int) {
 	for _, p := range f.running() {
-		if owner, err := p.Owner("room:42"); err == nil && owner.Self && p.Members().Len() > mostNodes/2 {
+		if owner, err := p.Owner("room:42"); err == nil && owner.Self && p.Members().Len() >= minMembers {
 			n++
 		}
 	}
@@ -19,29 +23,55 @@ func (f *fleet) servers(mostNodes int) (n int) {
 
 func TestGuardLetsAtMostOneSideServe(t *testing.T) {
 	for name, test := range map[string]struct {
-		nodes, surge, cutOff, replaced int
-		want                           int
+		nodes, cutOff, replaced int
+		want                    int
 	}{
 		"2 and 3 nodes":                 {nodes: 5, cutOff: 2, want: 1},
 		"two equal zones, at the price": {nodes: 4, cutOff: 2, want: 0},
-		"a zone is replaced":            {nodes: 4, surge: 1, cutOff: 2, replaced: 2, want: 1},
-		"the larger zone is replaced":   {nodes: 3, surge: 1, cutOff: 2, replaced: 2, want: 1},
-		"one of two nodes is replaced":  {nodes: 2, surge: 1, cutOff: 1, replaced: 1, want: 1},
+		"a zone is replaced":            {nodes: 4, cutOff: 2, replaced: 2, want: 1},
+		"the larger zone is replaced":   {nodes: 3, cutOff: 2, replaced: 2, want: 1},
+		"one of two nodes is replaced":  {nodes: 2, cutOff: 1, replaced: 1, want: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				mostNodes := test.nodes + test.surge
+				minMembers := max(test.nodes/2, test.replaced) + 1 // a majority, and more than a zone that gets replaced
 				all := f.scaleUp(test.nodes, release{})
-				if n := f.servers(mostNodes); n != 1 {
+				if n := f.servers(minMembers); n != 1 {
 					f.Errorf("%d nodes serve the key before the partition; want 1", n)
 				}
 
 				f.cutOff(all[:test.cutOff]...)
 				time.Sleep(30 * time.Second)
 				f.scaleUp(test.replaced, release{})
-				if n := f.servers(mostNodes); n != test.want {
+				if n := f.servers(minMembers); n != test.want {
 					f.Errorf("%d nodes serve the key; want %d", n, test.want)
 				}
+			})
+		})
+	}
+}
+
+// MinMembers is a majority of the replicas. A rollout doubles the nodes, as our Deployment and our recipe for Compose do.
+// A majority of those nodes would never run the job again.
+func TestMajorityOfTheReplicasRunsTheJobWithoutAWarning(t *testing.T) {
+	for _, replicas := range []int{2, 3, 4, testutil.Scale(5, 20)} {
+		t.Run(fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
+			withFleet(t, func(f *fleet) {
+				var log testutil.Buffer
+				r := release{expect: 2, minMembers: replicas/2 + 1, log: &log}
+				old := f.scaleUp(replicas, r)
+				pods := f.scaleUp(replicas, r)
+				time.Sleep(time.Minute)
+				f.stop(old...)
+				time.Sleep(6 * time.Minute)
+				f.wantCopies(1)
+				if strings.Contains(log.String(), "min_members") {
+					f.Errorf("a node warns of MinMembers:\n%s", &log)
+				}
+
+				f.cutOff(pods[:(replicas-1)/2]...)
+				time.Sleep(time.Minute)
+				f.wantCopies(1)
 			})
 		})
 	}
