@@ -34,11 +34,14 @@ func TestALongIDIsTheClientsMistake(t *testing.T) {
 		}})
 
 		path := "/carts/" + strings.Repeat("a", 1025)
-		for method, url := range map[string]string{"GET": path, "POST": path + "/tea", "DELETE": path} {
+		for _, request := range []string{
+			"GET " + path, "POST " + path + "/tea", "DELETE " + path, "GET /carts/caf%E9", "POST /carts/ann/a%00b",
+		} {
+			method, url, _ := strings.Cut(request, " ")
 			w := httptest.NewRecorder()
 			handler.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), method, url, nil))
 			if w.Code != http.StatusBadRequest {
-				t.Errorf("%s: got %d, want 400", method, w.Code)
+				t.Errorf("%.30s: got %d, want 400", request, w.Code)
 			}
 		}
 	})
