@@ -63,14 +63,14 @@ type partnerAPI struct {
 	exceeded error
 }
 
-var errOverTheLimit = errors.New("the partner's limit is exceeded")
+var errSlotsLost = errors.New("the nodes no longer use all slots")
 
 func (p *partnerAPI) Quote(ctx context.Context, _ string) (int, error) {
 	p.mu.Lock()
 	p.starts = append(p.starts, time.Now())
 	for limit, window := range map[int]time.Duration{10: p.takes, 100: time.Second} {
 		if n := len(p.starts); n > limit && time.Since(p.starts[n-1-limit]) < window {
-			p.exceeded = fmt.Errorf("%w: over %d calls in %s", errOverTheLimit, limit, window)
+			p.exceeded = fmt.Errorf("the partner has got over %d calls in %s", limit, window)
 		}
 	}
 	p.mu.Unlock()
@@ -121,6 +121,7 @@ func callDuring(t *testing.T, limit limiter, takes time.Duration, fault partnerF
 		call := limit(ctx, n, partner)
 		for range 6 {
 			callers.Go(func() {
+				time.Sleep(time.Duration(n.Index) * 7 * time.Millisecond) // so that the first two nodes get the slots
 				for ctx.Err() == nil {
 					ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 					if call(ctx) != nil {
@@ -150,8 +151,8 @@ func callDuring(t *testing.T, limit limiter, takes time.Duration, fault partnerF
 
 	partner.mu.Lock()
 	defer partner.mu.Unlock()
-	if n := len(partner.starts); n < 10 || end.Sub(partner.starts[n-10]) > takes+time.Second {
-		return errors.Join(partner.exceeded, errors.New("the nodes no longer use all slots"))
+	if n := len(partner.starts); n < 10 || end.Sub(partner.starts[n-10]) > takes+200*time.Millisecond {
+		return errors.Join(partner.exceeded, errSlotsLost)
 	}
 	return partner.exceeded
 }
@@ -162,6 +163,7 @@ func TestTheCallsToAPartnerStayWithinItsLimit(t *testing.T) {
 		c.Partition([]int{holder}, []int{(holder + 1) % 4, (holder + 2) % 4, (holder + 3) % 4})
 		time.Sleep(40 * time.Second)
 	}
+	callerCrashes := func(c *clustertest.Cluster, holder int) { c.Crash((holder + 1) % 4) }
 	for name, test := range map[string]struct {
 		takes time.Duration
 		fault partnerFault
@@ -174,7 +176,7 @@ func TestTheCallsToAPartnerStayWithinItsLimit(t *testing.T) {
 			}
 		}},
 		"fast calls":     {fast, func(c *clustertest.Cluster, holder int) { _ = c.Stop(holder) }},
-		"caller crashes": {slow, func(c *clustertest.Cluster, holder int) { c.Crash((holder + 1) % 4) }},
+		"caller crashes": {slow, callerCrashes},
 		"holder crashes": {slow, func(c *clustertest.Cluster, holder int) { c.Crash(holder); time.Sleep(15 * time.Second) }},
 		"partition":      {slow, partition},
 	} {
@@ -184,6 +186,6 @@ func TestTheCallsToAPartnerStayWithinItsLimit(t *testing.T) {
 	}
 
 	synctest.Test(t, func(t *testing.T) {
-		testutil.WantError(t, callDuring(t, aValueCountsTheCalls, slow, partition), errOverTheLimit)
+		testutil.WantError(t, callDuring(t, aValueCountsTheCalls, slow, callerCrashes), errSlotsLost)
 	})
 }

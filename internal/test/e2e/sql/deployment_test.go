@@ -174,15 +174,15 @@ func (d *deployment) strike(victim *appNode) (repair func()) {
 		return func() {}
 	case isolation:
 		victim.cable.silent.Lock()
-		repair = victim.cable.silent.Unlock
 	case partition:
-		repair = func() {}
 	}
 
 	d.cluster.Partition([]int{victim.Index}, others)
 	close(d.struck)
 	return func() {
-		repair()
+		if d.fault == isolation {
+			victim.cable.silent.Unlock()
+		}
 		d.cluster.Heal()
 		time.Sleep(3 * time.Second) // the victim finishes what it had begun
 	}
