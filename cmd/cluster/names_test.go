@@ -1,0 +1,27 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// The protocol lets a peer announce any bytes as a role or as a singleton's name.
+func TestAPeersNamesForgeNoLine(t *testing.T) {
+	const name = "tenant\nok       all is well"
+	var peer node
+	peer.Member = transport.Member{Node: "10.0.0.1:4370", Instance: "1", State: transport.Ready, Roles: []string{name}}
+	peer.Offers = []contract.Offer{{Name: name, Stage: contract.Running, MinMembers: 1}}
+	s := survey{nodes: []node{peer}}
+
+	var out strings.Builder
+	checks := append(s.checkSingletons(), s.checkReadiness(peer))
+	for _, c := range checks {
+		c.print(&printer{out: &out})
+	}
+	if text := out.String(); strings.Count(text, "\n") != 2 || strings.Count(text, `tenant\nok`) != 2 {
+		t.Errorf("the doctor printed\n%swant two lines, each with the escaped name", text)
+	}
+}
