@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/rpc"
@@ -58,6 +60,10 @@ func callPartner(ctx context.Context, partner *partnerAPI) error {
 type partnerAPI struct {
 	takes time.Duration
 
+	// A node that clustertest crashes keeps running for a moment. These end its calls, and ignore its further calls.
+	reset   async.Signal
+	ignores atomic.Bool
+
 	mu       sync.Mutex
 	starts   []time.Time
 	exceeded error
@@ -66,6 +72,9 @@ type partnerAPI struct {
 var errSlotsLost = errors.New("the nodes no longer use all slots")
 
 func (p *partnerAPI) Quote(ctx context.Context, _ string) (int, error) {
+	if p.ignores.Load() {
+		return 0, errors.New("the caller has crashed")
+	}
 	p.mu.Lock()
 	p.starts = append(p.starts, time.Now())
 	for limit, window := range map[int]time.Duration{10: p.takes, 100: time.Second} {
@@ -74,7 +83,20 @@ func (p *partnerAPI) Quote(ctx context.Context, _ string) (int, error) {
 		}
 	}
 	p.mu.Unlock()
-	return 1, pause(ctx, p.takes)
+
+	select {
+	case <-time.After(p.takes):
+	case <-p.reset.Next():
+	case <-ctx.Done():
+	}
+	return 1, ctx.Err()
+}
+
+// nextStart returns a time just after the next round of calls has begun.
+func (p *partnerAPI) nextStart() time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.starts[len(p.starts)-1].Add(p.takes + 50*time.Millisecond)
 }
 
 // A limiter sets a node up, and returns the function with which that node calls the partner.
@@ -109,8 +131,14 @@ func aValueCountsTheCalls(_ context.Context, n *clustertest.Node, partner *partn
 	}
 }
 
+type partnerTest struct {
+	*clustertest.Cluster
+
+	partner *partnerAPI
+}
+
 // A partnerFault strikes the node that runs the singleton, or else node 0.
-type partnerFault func(c *clustertest.Cluster, holder int)
+type partnerFault func(c partnerTest, holder int)
 
 // callDuring keeps four nodes calling through a fault. Its error says if they exceed the limit, or stop using it.
 func callDuring(t *testing.T, limit limiter, takes time.Duration, fault partnerFault) error {
@@ -140,7 +168,7 @@ func callDuring(t *testing.T, limit limiter, takes time.Duration, fault partnerF
 			holder = n.Index
 		}
 	}
-	fault(c, holder)
+	fault(partnerTest{c, partner}, holder)
 	time.Sleep(5 * time.Second)
 	end := time.Now()
 	for _, n := range c.Running() {
@@ -159,25 +187,35 @@ func callDuring(t *testing.T, limit limiter, takes time.Duration, fault partnerF
 
 func TestTheCallsToAPartnerStayWithinItsLimit(t *testing.T) {
 	const slow, fast = 1900 * time.Millisecond, 10 * time.Millisecond
-	partition := func(c *clustertest.Cluster, holder int) {
+	partition := func(c partnerTest, holder int) {
 		c.Partition([]int{holder}, []int{(holder + 1) % 4, (holder + 2) % 4, (holder + 3) % 4})
 		time.Sleep(40 * time.Second)
 	}
-	callerCrashes := func(c *clustertest.Cluster, holder int) { c.Crash((holder + 1) % 4) }
+	callerCrashes := func(c partnerTest, holder int) { c.Crash((holder + 1) % 4) }
 	for name, test := range map[string]struct {
 		takes time.Duration
 		fault partnerFault
 	}{
-		"rollout": {slow, func(c *clustertest.Cluster, _ int) {
+		"rollout": {slow, func(c partnerTest, _ int) {
 			for old := range 4 {
 				_ = c.Add().WaitReady(context.Background())
 				_ = c.Stop(old)
 				time.Sleep(3 * time.Second)
 			}
 		}},
-		"fast calls":     {fast, func(c *clustertest.Cluster, holder int) { _ = c.Stop(holder) }},
+		"holder crashes and restarts": {slow, func(c partnerTest, holder int) {
+			time.Sleep(time.Until(c.partner.nextStart())) // the partner has only just got the last calls
+			c.partner.ignores.Store(true)
+			c.Crash(holder)
+			c.partner.reset.Broadcast()
+			time.Sleep(300 * time.Millisecond)
+			c.partner.ignores.Store(false)
+			c.Restart(holder)
+			time.Sleep(10 * time.Second)
+		}},
+		"fast calls":     {fast, func(c partnerTest, holder int) { _ = c.Stop(holder) }},
 		"caller crashes": {slow, callerCrashes},
-		"holder crashes": {slow, func(c *clustertest.Cluster, holder int) { c.Crash(holder); time.Sleep(15 * time.Second) }},
+		"holder crashes": {slow, func(c partnerTest, holder int) { c.Crash(holder); time.Sleep(15 * time.Second) }},
 		"partition":      {slow, partition},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -188,17 +188,15 @@ func tryQueue(d *deployment, obvious bool) error {
 
 func TestAJobThatGetsANewTimeWhileItRunsStaysDue(t *testing.T) {
 	t.Parallel()
-	t.Run("queue", func(t *testing.T) {
-		d := newDeployment(t, startPostgres(t), "")
-		execute(t, d.db, `INSERT INTO jobs VALUES ('reminder', '', now())`)
-		testutil.Must(t, runNextJob(t.Context(), d.db, func(context.Context, string, string) error {
-			execute(t, d.db, `UPDATE jobs SET due = now() + interval '1 day'`)
-			return nil
-		}))
-		if d.jobsAreDone() {
-			t.Error("the new time is lost")
-		}
-	})
+	d := newDeployment(t, startPostgres(t), "")
+	execute(t, d.db, `INSERT INTO jobs VALUES ('reminder', '', now())`)
+	testutil.Must(t, runNextJob(t.Context(), d.db, func(context.Context, string, string) error {
+		execute(t, d.db, `UPDATE jobs SET due = now() + interval '1 day'`)
+		return nil
+	}))
+	if d.jobsAreDone() {
+		t.Error("the new time is lost")
+	}
 }
 
 type Charge struct{ IdempotencyKey, Order string }
@@ -237,9 +235,8 @@ func tryPayment(d *deployment, obvious bool) error {
 	err := d.run(func(n *appNode) func(context.Context) {
 		provider := paymentProvider{receiver{d, n, &charged}, &keys}
 		if obvious {
-			return func(ctx context.Context) {
-				underARowLock(ctx, n.db, func(ctx context.Context, order string) error { return provider.Charge(ctx, Charge{Order: order}) })
-			}
+			charge := func(ctx context.Context, order string) error { return provider.Charge(ctx, Charge{Order: order}) }
+			return func(ctx context.Context) { underARowLock(ctx, n.db, charge) }
 		}
 		return func(ctx context.Context) { chargeOrders(ctx, n.db, provider) }
 	}, d.jobsAreDone)
@@ -363,10 +360,11 @@ func tryUsage(d *deployment, obvious bool) error {
 	var events, refused, mayBeLost atomic.Int64
 	err := d.run(func(n *appNode) func(context.Context) {
 		var m meter
-		count, collect := func(context.Context) error { m.add("ann"); return nil }, func(context.Context) {}
+		counter := countLocally
 		if obvious {
-			count, collect = countInValues(n, &m)
+			counter = countInValues
 		}
+		count, collect := counter(n, &m)
 		return func(ctx context.Context) {
 			var unwritten int64
 			flush := func() {
@@ -392,6 +390,10 @@ func tryUsage(d *deployment, obvious bool) error {
 		"%d of %d events are stored, and %d more were refused", stored, events.Load(), refused.Load()))
 }
 
+func countLocally(_ *appNode, m *meter) (count func(context.Context) error, collect func(context.Context)) {
+	return func(context.Context) error { m.add("ann"); return nil }, func(context.Context) {}
+}
+
 func countInValues(n *appNode, m *meter) (count func(context.Context) error, collect func(context.Context)) {
 	counts := testutil.MustGet(keyed.New(n.Supervisor, "counts", keyed.Options[int]{}))
 	count = func(ctx context.Context) error {
@@ -407,10 +409,8 @@ func countInValues(n *appNode, m *meter) (count func(context.Context) error, col
 	}
 }
 
-// A use is the time in which a node has made IDs with one number.
-type use struct {
-	node, number int
-}
+// A use says that a node has made IDs with a number.
+type use struct{ node, number int }
 
 // The obvious program takes the node's position among the members.
 func tryNumber(d *deployment, obvious bool) error {
@@ -421,20 +421,20 @@ func tryNumber(d *deployment, obvious bool) error {
 	err := d.run(func(n *appNode) func(context.Context) {
 		return func(ctx context.Context) {
 			l := &numberLease{holder: rand.Text()}
-			at := l.at
 			if obvious {
 				_ = n.WaitReady(ctx)
 				position := slices.IndexFunc(n.Members().All(), func(m cluster.Member) bool { return m.Self })
-				at = func(time.Time) (int, error) { return position, nil }
+				l.latest.Store(&grant{position, time.Now().Add(time.Hour)})
+			} else {
+				var renewals sync.WaitGroup
+				defer renewals.Wait()
+				_ = l.renew(ctx, n.db)
+				renewals.Go(func() { every(ctx, 5*time.Second, func() { _ = l.renew(ctx, n.db) }) })
 			}
 
-			var renewals sync.WaitGroup
-			defer renewals.Wait()
-			_ = l.renew(ctx, n.db)
-			renewals.Go(func() { every(ctx, 5*time.Second, func() { _ = l.renew(ctx, n.db) }) })
 			every(ctx, 100*time.Millisecond, func() {
 				now := time.Now()
-				if number, err := at(now); d.worstMoment(n) && err == nil {
+				if number, err := l.at(now); d.worstMoment(n) && err == nil {
 					mu.Lock()
 					defer mu.Unlock()
 					u := use{n.Index, number}

@@ -66,7 +66,7 @@ type appNode struct {
 func newDeployment(t *testing.T, postgres *server, f fault) *deployment {
 	t.Helper()
 	config := testutil.MustGet(pgx.ParseConfig(postgres.dsn))
-	config.Database = t.Name()[strings.Index(t.Name(), "/"):]
+	config.Database = t.Name()
 	admin := postgres.open(t)
 	execute(t, admin, "CREATE DATABASE "+pgx.Identifier{config.Database}.Sanitize())
 	testutil.Must(t, admin.Close())
