@@ -22,13 +22,13 @@ import "slices"
 
 // Beyond these limits, the union of invalid lists is dropped. Each member without a valid list may then have any key.
 const (
-	// maxUnionParts limits how many outdated lists of members' keys, and their members' ranks, are kept. Each slows
+	// maxUnionParts limits how many invalid lists of members' keys, and their members' ranks, are kept. Each slows
 	// every fetch.
 	maxUnionParts  = 1024
 	maxUnionHashes = 1 << 20
 )
 
-// A listUnion is the union of the members' lists of keys that a partition has made unreliable. A single one may be
+// A listUnion is the union of the members' lists of keys that a partition has made invalid. A single one may be
 // wrong, but together they still show which keys can't exist elsewhere. It keeps their sets as they are, because to
 // merge them would take time for each key.
 type listUnion struct {
@@ -48,8 +48,8 @@ func (l *listUnion) mayHave(hash uint64) bool {
 	return slices.ContainsFunc(l.sets, func(set KeySet) bool { return set[hash] })
 }
 
-// mayHaveByUnion reports whether a slow or failed member may have a key. If its own list of keys is outdated, the union
-// of all outdated lists decides.
+// mayHaveByUnion reports whether a slow or failed member may have a key. If its own list of keys is invalid, the union
+// of all invalid lists decides.
 func (d *Directory) mayHaveByUnion(p *RemoteMember, hash uint64) bool {
 	if !p.inUnion {
 		return p.mayHave(hash)
@@ -57,13 +57,13 @@ func (d *Directory) mayHaveByUnion(p *RemoteMember, hash uint64) bool {
 	return p.hasWanted(hash) || d.union.mayHave(hash)
 }
 
-// mayHaveAnyKey reports whether nothing is known about which keys a member has, not even from an outdated list.
+// mayHaveAnyKey reports whether nothing is known about which keys a member has, not even from an invalid list.
 func (p *RemoteMember) mayHaveAnyKey() bool {
 	hasList := p.hasValidList && p.ranksBelowUs != nil
 	return p.MayHaveMap() && !hasList && !p.inUnion
 }
 
-// moveToUnion stops trusting a member's list of its keys. It adds the list to the union of outdated lists, which still
+// moveToUnion stops trusting a member's list of its keys. It adds the list to the union of invalid lists, which still
 // limits where a key can be.
 func (d *Directory) moveToUnion(p *RemoteMember) {
 	p.inUnion = p.MayHaveMap() && !p.mayHaveAnyKey()
@@ -107,7 +107,7 @@ func (d *Directory) invalidateAllLists(departed ...*RemoteMember) {
 	d.trimUnion()
 }
 
-// trimUnion discards the members' outdated lists of keys once no member is judged by them, or if they are too large.
+// trimUnion discards the members' invalid lists of keys once no member is judged by them, or if they are too large.
 func (d *Directory) trimUnion() {
 	if len(d.union.sets)+len(d.union.ranksBelowUs) > maxUnionParts || d.union.hashes > maxUnionHashes {
 		d.dropUnion()
@@ -120,7 +120,7 @@ func (d *Directory) trimUnion() {
 	d.union = listUnion{}
 }
 
-// dropUnion discards the members' outdated lists of keys. Each member without a valid list may then have any key.
+// dropUnion discards the members' invalid lists of keys. Each member without a valid list may then have any key.
 func (d *Directory) dropUnion() {
 	d.union = listUnion{}
 	for p := range d.remotesAndFailed {
