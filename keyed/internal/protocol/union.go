@@ -51,7 +51,7 @@ func (l *listUnion) mayHave(hash uint64) bool {
 // mayHaveByUnion reports whether a slow or failed member may have a key. If its own list of keys is invalid, the union
 // of all invalid lists decides.
 func (d *Directory) mayHaveByUnion(p *RemoteMember, hash uint64) bool {
-	if !p.inUnion {
+	if p.list != listInUnion {
 		return p.mayHave(hash)
 	}
 	return p.hasWanted(hash) || d.union.mayHave(hash)
@@ -59,19 +59,20 @@ func (d *Directory) mayHaveByUnion(p *RemoteMember, hash uint64) bool {
 
 // mayHaveAnyKey reports whether nothing is known about which keys a member has, not even from an invalid list.
 func (p *RemoteMember) mayHaveAnyKey() bool {
-	hasList := p.hasValidList && p.ranksBelowUs != nil
-	return p.MayHaveMap() && !hasList && !p.inUnion
+	hasList := p.list == listValid && p.ranksBelowUs != nil
+	return p.MayHaveMap() && !hasList && p.list != listInUnion
 }
 
 // moveToUnion stops trusting a member's list of its keys. It adds the list to the union of invalid lists, which still
 // limits where a key can be.
 func (d *Directory) moveToUnion(p *RemoteMember) {
-	p.inUnion = p.MayHaveMap() && !p.mayHaveAnyKey()
+	limitsKeys := p.MayHaveMap() && !p.mayHaveAnyKey()
 	d.invalidateList(p)
-	if !p.inUnion {
+	if !limitsKeys {
 		return
 	}
 
+	p.list = listInUnion
 	if d.union.ranksBelowUs == nil {
 		d.union.ranksBelowUs = map[string]func(uint64) bool{}
 	}
@@ -113,7 +114,7 @@ func (d *Directory) trimUnion() {
 		d.dropUnion()
 	}
 	for p := range d.remotesAndFailed {
-		if p.inUnion {
+		if p.list == listInUnion {
 			return
 		}
 	}
@@ -124,7 +125,9 @@ func (d *Directory) trimUnion() {
 func (d *Directory) dropUnion() {
 	d.union = listUnion{}
 	for p := range d.remotesAndFailed {
-		p.inUnion = false
+		if p.list == listInUnion {
+			p.list = listUnknown
+		}
 	}
 	for _, v := range d.failed {
 		v.onReturn = nil
