@@ -88,7 +88,7 @@ func (d *Directory) moveToUnion(p *RemoteMember) {
 }
 
 // invalidateAllLists stops trusting each member's list of its keys, because values may have moved unseen. It keeps only
-// the union of the lists. departed adds the former members that have just departed; see members.go.
+// the union of the lists. departed adds the former members that have just departed; see invalidateIfDeparted.
 func (d *Directory) invalidateAllLists(departed ...*RemoteMember) {
 	// If one member may have had any key, it may have given any key to the others.
 	isComplete := !slices.ContainsFunc(departed, (*RemoteMember).mayHaveAnyKey)
