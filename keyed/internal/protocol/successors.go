@@ -1,8 +1,6 @@
 package protocol
 
 import (
-	"time"
-
 	"github.com/libcluster-go/cluster/internal/contract"
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/transport"
@@ -68,14 +66,8 @@ func (v *failedMember) couldTakeValues() bool {
 // only logs its loss.
 func (d *Directory) LostSuccessor() transport.Node { return d.lostSuccessor }
 
-// updateLostSuccessor notes a successor whose tombstone has expired with its failover delay. It forgets the lost
-// successor if a member can take the values instead.
-func (d *Directory) updateLostSuccessor(now time.Time, failedBefore map[string]*failedMember) {
-	for _, v := range failedBefore {
-		if v.mayReturn && v.couldTakeValues() && d.hasExpired(v, now) {
-			d.lostSuccessor = v.Node
-		}
-	}
+// forgetLostSuccessorIfReplaced forgets the lost successor if a member can take the values instead.
+func (d *Directory) forgetLostSuccessorIfReplaced() {
 	for _, p := range d.remotes {
 		if p.MayHaveMap() && !contract.IsLeaving(p.State, p.Reason) {
 			d.lostSuccessor = ""
