@@ -22,15 +22,14 @@ import "slices"
 
 // Beyond these limits, the union of invalid lists is dropped. Each member without a valid list may then have any key.
 const (
-	// maxUnionParts limits how many invalid lists of members' keys, and their members' ranks, are kept. Each slows
-	// every fetch.
+	// maxUnionParts limits how many sets of keys and how many ranks the union keeps, because each slows every fetch.
 	maxUnionParts  = 1024
 	maxUnionHashes = 1 << 20
 )
 
-// A listUnion is the union of the members' lists of keys that a partition has made invalid. A single one may be
-// wrong, but together they still show which keys can't exist elsewhere. It keeps their sets as they are, because to
-// merge them would take time for each key.
+// A listUnion is the union of the members' invalid lists. A single list may be wrong, but together they still show
+// which keys can't exist elsewhere. The union keeps the lists' sets as they are, because to merge them would take time
+// for each key.
 type listUnion struct {
 	// ranksBelowUs holds, for each member whose list of keys is kept here, a function that reports whether this node has
 	// the higher rendezvous score for a key. If not, the key may exist without being in any list.
@@ -108,7 +107,7 @@ func (d *Directory) invalidateAllLists(departed ...*RemoteMember) {
 	d.trimUnion()
 }
 
-// trimUnion discards the members' invalid lists of keys once no member is judged by them, or if they are too large.
+// trimUnion discards the union if it is too large, or once no member's list is in it.
 func (d *Directory) trimUnion() {
 	if len(d.union.sets)+len(d.union.ranksBelowUs) > maxUnionParts || d.union.hashes > maxUnionHashes {
 		d.dropUnion()
@@ -121,7 +120,7 @@ func (d *Directory) trimUnion() {
 	d.union = listUnion{}
 }
 
-// dropUnion discards the members' invalid lists of keys. Each member without a valid list may then have any key.
+// dropUnion discards the union. Each member without a valid list may then have any key.
 func (d *Directory) dropUnion() {
 	d.union = listUnion{}
 	for p := range d.remotesAndFailed {
