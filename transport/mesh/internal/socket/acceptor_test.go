@@ -37,18 +37,18 @@ func TestBusiestAddressLosesASlot(t *testing.T) {
 
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			g := &Gate{Limit: len(tt.from)}
+			a := &Acceptor{Limit: len(tt.from)}
 			var all []*fakeConn
 			for i, addr := range tt.from {
 				all = append(all, &fakeConn{from: addr})
-				g.add(all[i]).Proved.Store(slices.Contains(tt.proved, i))
+				a.add(all[i]).Proved.Store(slices.Contains(tt.proved, i))
 			}
 
-			g.add(&fakeConn{from: "10.0.0.99"})
+			a.add(&fakeConn{from: "10.0.0.99"})
 			for i, c := range all {
-				if c.closed != (i == tt.victim) || len(g.pending) != g.Limit {
+				if c.closed != (i == tt.victim) || len(a.pending) != a.Limit {
 					t.Errorf("connection %d: closed = %v with %d pending, want only connection %d closed",
-						i, c.closed, len(g.pending), tt.victim)
+						i, c.closed, len(a.pending), tt.victim)
 				}
 			}
 		})

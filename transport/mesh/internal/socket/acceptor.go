@@ -12,13 +12,13 @@ import (
 
 // This file accepts connections, and limits how many of them may be in their handshake.
 //
-// At the limit, a [Gate] closes the oldest connection of the source that has the most. A flood from one source then
-// doesn't block other sources, and a fast node can connect even from the same source. A source is an IPv4 address or an
-// IPv6 /64.
+// At the limit, an [Acceptor] closes the oldest connection of the source that has the most. A flood from one source
+// then doesn't block other sources, and a fast node can connect even from the same source. A source is an IPv4 address
+// or an IPv6 /64.
 
-// A Gate is a listener that limits how many connections may be in their handshake. Its methods may be called from any
-// goroutine.
-type Gate struct {
+// An Acceptor is a listener that limits how many connections may be in their handshake. Its methods may be called from
+// any goroutine.
+type Acceptor struct {
 	net.Listener
 	Limit int
 
@@ -28,7 +28,7 @@ type Gate struct {
 	pending []*Accepted // the connections that are in their handshake, oldest first
 }
 
-// Accepted is a connection that a Gate has accepted.
+// Accepted is a connection that an Acceptor has accepted.
 type Accepted struct {
 	net.Conn
 	Source netip.Prefix
@@ -39,17 +39,17 @@ type Accepted struct {
 // Serve calls start for each connection, until the listener is closed. start must not block, and
 // must arrange for Release to be called. Serve reports errors, such as too many open files, and
 // continues. It returns nil after Close, and an error if somebody else has closed the listener.
-func (g *Gate) Serve(start func(*Accepted), report func(error)) error {
+func (a *Acceptor) Serve(start func(*Accepted), report func(error)) error {
 	for {
-		conn, err := g.Accept()
+		conn, err := a.Accept()
 		if err == nil && conn == nil {
 			err = errors.New("the listener of Config.Listen has returned neither a connection nor an error")
 		}
 
 		switch {
 		case err == nil:
-			start(g.add(conn))
-		case g.closed.Load():
+			start(a.add(conn))
+		case a.closed.Load():
 			return nil
 		case errors.Is(err, net.ErrClosed):
 			return err
@@ -61,25 +61,25 @@ func (g *Gate) Serve(start func(*Accepted), report func(error)) error {
 }
 
 // Close closes the listener, which ends Serve. Further calls do nothing.
-func (g *Gate) Close() error {
-	if g.closed.Swap(true) {
+func (a *Acceptor) Close() error {
+	if a.closed.Swap(true) {
 		return nil
 	}
-	return g.Listener.Close()
+	return a.Listener.Close()
 }
 
-func (g *Gate) add(conn net.Conn) *Accepted {
+func (a *Acceptor) add(conn net.Conn) *Accepted {
 	c, ip := &Accepted{Conn: conn}, AddrPort(conn.RemoteAddr()).Addr()
 	c.Source, _ = ip.Prefix(min(ip.BitLen(), 64))
 
-	g.mu.Lock()
-	if len(g.pending) >= g.Limit {
-		i := victim(g.pending)
-		defer g.pending[i].Close() // runs without the lock, because Close may be the program's code
-		g.pending = slices.Delete(g.pending, i, i+1)
+	a.mu.Lock()
+	if len(a.pending) >= a.Limit {
+		i := victim(a.pending)
+		defer a.pending[i].Close() // runs without the lock, because Close may be the program's code
+		a.pending = slices.Delete(a.pending, i, i+1)
 	}
-	g.pending = append(g.pending, c)
-	g.mu.Unlock()
+	a.pending = append(a.pending, c)
+	a.mu.Unlock()
 	return c
 }
 
@@ -104,9 +104,9 @@ func victim(pending []*Accepted) (index int) {
 	return index
 }
 
-// Release notes that a handshake is over, so the gate won't close its connection.
-func (g *Gate) Release(c *Accepted) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.pending = slices.DeleteFunc(g.pending, func(other *Accepted) bool { return other == c })
+// Release notes that a handshake is over, so the acceptor won't close its connection.
+func (a *Acceptor) Release(c *Accepted) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.pending = slices.DeleteFunc(a.pending, func(other *Accepted) bool { return other == c })
 }
