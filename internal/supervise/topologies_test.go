@@ -39,22 +39,22 @@ func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 		quiet := &quietTransport{links: []contract.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
 		var goroutines usercode.Group
 		var got []detail.Kind
-		g := NewGroup(Config{
+		ts := NewTopologies(Config{
 			Transport: quiet, Mesh: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
 			Publish:       func(e detail.Event) { got = append(got, e.Kind) },
 			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
-		g.Start(t.Context())
+		ts.Start(t.Context())
 		synctest.Wait()
 
 		quiet.links = nil
-		g.Close()
+		ts.Close()
 		goroutines.Wait(time.Minute)
 
 		if want := []detail.Kind{detail.NodeConnected, detail.NodeDisconnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
 		}
-		if missing := g.NotConverged(); slices.Contains(missing, "the links have just changed") {
+		if missing := ts.NotConverged(); slices.Contains(missing, "the links have just changed") {
 			t.Errorf("got %q after the last step; want no pending change", missing)
 		}
 	})
@@ -75,18 +75,18 @@ func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 		quiet := &quietTransport{links: []contract.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
 		var goroutines usercode.Group
 		var got []detail.Kind
-		g := NewGroup(Config{
+		ts := NewTopologies(Config{
 			Transport: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
 			Publish:       func(e detail.Event) { got = append(got, e.Kind) },
 			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
-		g.Start(slowParent{ctx})
+		ts.Start(slowParent{ctx})
 		synctest.Wait()
 
 		stop()
-		g.Close()
-		g.main.change(func() { quiet.links = nil }) // a dial fails because the transport is closed
+		ts.Close()
+		ts.main.change(func() { quiet.links = nil }) // a dial fails because the transport is closed
 		time.Sleep(2 * time.Second)
 		goroutines.Wait(time.Minute)
 
@@ -116,16 +116,16 @@ func TestStrategyWaitsForAllThatItReplaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var goroutines usercode.Group
 		quiet := slog.New(slog.DiscardHandler)
-		g := NewGroup(Config{
+		ts := NewTopologies(Config{
 			Transport: &quietTransport{}, Calls: &goroutines, Log: quiet, StrategyLog: quiet,
 			Publish: func(detail.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
-		g.Start(ctx)
+		ts.Start(ctx)
 
 		port := &portStrategy{t: t}
 		for range 3 {
-			_ = g.Set(Topology{Name: "web", Strategy: port})
+			_ = ts.Set(Topology{Name: "web", Strategy: port})
 			synctest.Wait()
 		}
 		time.Sleep(time.Second)
@@ -158,24 +158,24 @@ func TestConvergesThoughTheSourceAnswersDuringEachStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var goroutines usercode.Group
 		log := slog.New(slog.DiscardHandler)
-		g := NewGroup(Config{
+		ts := NewTopologies(Config{
 			Transport: &slowTransport{}, Calls: &goroutines, Log: log, StrategyLog: log,
 			Publish: func(detail.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
-		if err := g.Set(Topology{Name: "web", Strategy: restlessSource{}}); err != nil {
+		if err := ts.Set(Topology{Name: "web", Strategy: restlessSource{}}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		g.Start(ctx)
+		ts.Start(ctx)
 
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
-		if missing := g.NotConverged(); len(missing) > 0 {
+		if missing := ts.NotConverged(); len(missing) > 0 {
 			t.Errorf("not converged: %q", missing)
 		}
 
 		cancel()
 		goroutines.Wait(time.Minute)
-		g.Close()
+		ts.Close()
 	})
 }
