@@ -1,0 +1,258 @@
+package plan
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/status"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// An instance is one run of another node, linked or not. It is forgotten once neither this node nor any of its peers is
+// linked with it, unless its link broke recently.
+type instance struct {
+	link     contract.Link // the current or last link; only Node and Instance if there was none
+	linked   bool
+	linkedAt time.Time        // when Step first saw the current link
+	emitted  bool             // NodeConnected was emitted for the current link
+	lostAt   time.Time        // when the link broke; zero unless the instance is still redialled because of that
+	record   *contract.Record // what the instance has announced; nil unless it is a member
+	topology string           // the pool, or else the first topology that lists the instance, or the last one that did
+
+	// droppedBy is the topology whose source has stopped listing the instance. It is empty after a new listing.
+	droppedBy string
+	staying   Timer // for how long the instance has been both dropped and ready
+	warned    bool  // the log has said that the instance is still a member, although no longer listed
+}
+
+// key identifies the instance at the other end of a link.
+func key(l contract.Link) string { return cmp.Or(l.Instance, string(l.Node)) }
+
+func (inst *instance) addr() Node { return Node(inst.link.Node.Addr()) }
+
+// isAt reports whether n is the instance's own name or address. Without instance IDs, the part before
+// the @ is all that distinguishes a node from its successor at the same address.
+func (inst *instance) isAt(n Node) bool {
+	if inst.link.Instance == "" {
+		return n == inst.link.Node || n == inst.addr()
+	}
+	return n.Addr() == inst.link.Node.Addr()
+}
+
+// isReported reports whether peers are linked with the instance, or the transport expects its link back.
+func (inst *instance) isReported() bool {
+	return inst.record != nil && (inst.record.Reporters > 0 || inst.record.Suspect)
+}
+
+func (inst *instance) isRemembered() bool { return !inst.lostAt.IsZero() }
+
+func (inst *instance) isReady() bool {
+	return inst.linked && inst.record != nil && inst.record.State == transport.Ready
+}
+
+// hasJoined reports whether the instance is linked, and belongs to a running cluster. It needn't be ready: the last
+// node of a cluster may be draining, and its values are lost unless its replacement joins.
+func (inst *instance) hasJoined() bool {
+	r := inst.record
+	return inst.linked && r != nil && contract.HasJoined(r.State, r.Reason, r.Identity)
+}
+
+func (inst *instance) isStopping() bool {
+	return inst.record != nil && inst.record.State == transport.Stopping
+}
+
+// drop notes that a source has stopped listing the instance. If its link broke earlier, that is no longer a reason to
+// redial it. If the link breaks later, it is redialled as usual.
+func (inst *instance) drop(topology string) {
+	inst.droppedBy, inst.staying, inst.lostAt = topology, Timer{}, time.Time{}
+}
+
+// ensureInstance returns the instance at the other end of a link, which it adds if necessary.
+func (pl *Planner) ensureInstance(l contract.Link) *instance {
+	inst := pl.instances.get(key(l))
+	if inst == nil {
+		inst = &instance{link: l, topology: pl.cfg.Pool}
+		pl.instances.add(key(l), inst)
+	}
+	return inst
+}
+
+// observeLinks compares the transport's links with those at the last call, and notes which have begun or ended.
+func (pl *Planner) observeLinks(links []contract.Link, ended map[string]contract.LinkEnd) {
+	current := make(map[*instance]*contract.Link, len(links))
+	for i, l := range links {
+		current[pl.ensureInstance(l)] = &links[i]
+	}
+
+	for _, inst := range pl.instances.values {
+		l := current[inst]
+		if inst.linked && !inst.continues(l) {
+			pl.linkEnded(inst, l, ended[inst.link.Node.Addr()])
+		}
+		if l == nil {
+			continue
+		}
+
+		inst.link = *l
+		if !inst.linked {
+			inst.linked, inst.linkedAt, inst.emitted, inst.lostAt = true, pl.now, false, time.Time{}
+			pl.hadPeer = true
+		}
+	}
+	pl.noteAliases()
+}
+
+// continues reports whether l, which may be nil, is the link that the instance had at the last step.
+// A replaced link may have lost messages, so it counts as new even if no step saw the gap. The user's own
+// connections, which have no instance IDs, are exempt. Their Since says only when ListNodes began to list the node.
+func (inst *instance) continues(l *contract.Link) bool {
+	if l == nil || l.Node != inst.link.Node {
+		return false
+	}
+	return l.Instance == "" || l.Since.Equal(inst.link.Since)
+}
+
+// linkEnded handles the end of an instance's link. next is the link that has replaced it, or nil.
+func (pl *Planner) linkEnded(inst *instance, next *contract.Link, end contract.LinkEnd) {
+	d := pl.disconnects.get(inst.link.Node)
+	closedLate := pl.isOwn() && inst.droppedBy != "" // ListNodes may show a Disconnect long after the call
+	disconnected := closedLate || d != nil && d.attempts > 0
+
+	cause := detail.CauseLost
+	switch {
+	case disconnected:
+		cause = detail.CauseDisconnected
+	case next != nil && next.Node != inst.link.Node:
+		cause = detail.CauseMoved
+	case end.OnPurpose:
+		cause = detail.CauseLeft
+	}
+	event := pl.disconnected(inst, cause, end.Reason)
+	event.Unexpected = cause == detail.CauseLost && !inst.mayBeRoutine(next, end)
+	pl.emit(event)
+
+	inst.linked = false
+
+	// An instance whose link has broken is dialled again, even if no source lists it. That isn't done with the user's
+	// own connections, which have no instance IDs. There, a node that has stopped looks like one that has crashed, and
+	// no Disconnect would ever follow the Connect of a node that isn't listed.
+	if !disconnected && !end.OnPurpose && inst.link.Instance != "" {
+		inst.lostAt = pl.now
+	}
+
+	for _, n := range append([]Node{inst.link.Node, inst.addr()}, inst.link.Names...) {
+		x := pl.targets.get(n)
+		if x == nil {
+			continue
+		}
+		x.reach.endedOnPurpose = end.OnPurpose
+
+		// Suppose that one host name leads to A and B, and B's link ends. The name still leads to A, so updateReach
+		// sees no change. Without this trigger, the name wouldn't be dialled until its next recheck.
+		if pl.now.Sub(inst.linkedAt) >= stableLinkAge {
+			pl.setTrigger(x, dialNow)
+		}
+	}
+}
+
+// mayBeRoutine reports whether the loss of an instance's link may be part of a start or a stop.
+func (inst *instance) mayBeRoutine(next *contract.Link, end contract.LinkEnd) bool {
+	cannotTell := inst.link.Instance == "" // with your own connections, a stop looks like a crash
+	relinked := next != nil && next.Instance == inst.link.Instance
+	return cannotTell || relinked || end.Routine
+}
+
+func (pl *Planner) disconnected(inst *instance, cause detail.Cause, reason string) detail.Event {
+	return detail.Event{
+		Kind: detail.NodeDisconnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
+		Topology: inst.topology, Cause: cause, Reason: reason, Duration: pl.now.Sub(inst.link.Since),
+	}
+}
+
+// observeRecords notes which instances are members, and what they have announced.
+func (pl *Planner) observeRecords(records []contract.Record) {
+	for _, inst := range pl.instances.values {
+		inst.record = nil
+	}
+
+	for i, r := range records {
+		if r.Self {
+			pl.ready = r.State == transport.Ready
+			continue
+		}
+
+		inst := pl.ensureInstance(contract.Link{Link: status.Link{Node: r.Node, Instance: r.Instance}})
+		inst.record = &records[i]
+		if !inst.linked {
+			inst.link.Node = r.Node
+		}
+	}
+}
+
+// listedAs returns the name under which a source lists the instance, or nil if none does.
+func (pl *Planner) listedAs(inst *instance) *target {
+	if x := pl.listedTarget(inst.link.Node); x != nil {
+		return x
+	}
+	if x := pl.listedAt[inst.link.Node.Addr()]; x != nil && inst.isAt(x.node) {
+		return x
+	}
+	for _, n := range inst.link.Names {
+		if x := pl.listedTarget(n); x != nil {
+			return x
+		}
+	}
+	return nil
+}
+
+// matchInstancesWithListings notes which topology lists each instance. It also emits the events of new links, now that
+// their topology is known.
+func (pl *Planner) matchInstancesWithListings() {
+	pl.unlistedLinkAt = time.Time{}
+	for _, inst := range pl.instances.values {
+		if x := pl.listedAs(inst); x != nil {
+			inst.topology, inst.droppedBy, inst.warned = cmp.Or(pl.cfg.Pool, x.need.topology), "", false
+		} else if inst.linked {
+			pl.unlistedLinkAt = later(pl.unlistedLinkAt, inst.linkedAt)
+		}
+
+		if inst.linked && !inst.emitted {
+			inst.emitted = true
+			pl.emit(detail.Event{
+				Kind: detail.NodeConnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
+				Topology: inst.topology,
+			})
+		}
+	}
+}
+
+// forgetInstances stops redialling an instance whose link broke, after Timing.ForgetAfter or when another instance has
+// its address. It deletes the instances that no longer matter.
+func (pl *Planner) forgetInstances() {
+	taken := map[Node]bool{}
+	if slices.ContainsFunc(pl.instances.values, (*instance).isRemembered) {
+		for _, inst := range pl.instances.values {
+			taken[inst.addr()] = taken[inst.addr()] || inst.linked
+		}
+	}
+
+	pl.instances.deleteFunc(func(inst *instance) bool {
+		if inst.isRemembered() && (taken[inst.addr()] || pl.DueOrRequeue(inst.lostAt.Add(pl.cfg.Timing.ForgetAfter))) {
+			inst.lostAt = time.Time{}
+		}
+		return !inst.linked && inst.record == nil && !inst.isRemembered()
+	})
+}
+
+// links returns the number of peers.
+func (pl *Planner) links() (n int) {
+	for _, inst := range pl.instances.values {
+		if inst.linked {
+			n++
+		}
+	}
+	return n
+}
