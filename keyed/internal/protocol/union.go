@@ -22,15 +22,14 @@ import "slices"
 
 // Beyond these limits, the union of invalid lists is dropped. Each member without a valid list may then have any key.
 const (
-	// maxUnionParts limits how many outdated lists of members' keys, and their members' ranks, are kept. Each slows
-	// every fetch.
+	// maxUnionParts limits how many sets of keys and how many ranks the union keeps, because each slows every fetch.
 	maxUnionParts  = 1024
 	maxUnionHashes = 1 << 20
 )
 
-// A listUnion is the union of the members' lists of keys that a partition has made unreliable. A single one may be
-// wrong, but together they still show which keys can't exist elsewhere. It keeps their sets as they are, because to
-// merge them would take time for each key.
+// A listUnion is the union of the members' invalid lists. A single list may be wrong, but together they still show
+// which keys can't exist elsewhere. The union keeps the lists' sets as they are, because to merge them would take time
+// for each key.
 type listUnion struct {
 	// ranksBelowUs holds, for each member whose list of keys is kept here, a function that reports whether this node has
 	// the higher rendezvous score for a key. If not, the key may exist without being in any list.
@@ -48,30 +47,31 @@ func (l *listUnion) mayHave(hash uint64) bool {
 	return slices.ContainsFunc(l.sets, func(set KeySet) bool { return set[hash] })
 }
 
-// mayHaveByUnion reports whether a slow or failed member may have a key. If its own list of keys is outdated, the union
-// of all outdated lists decides.
+// mayHaveByUnion reports whether a slow or failed member may have a key. If its own list of keys is invalid, the union
+// of all invalid lists decides.
 func (d *Directory) mayHaveByUnion(p *RemoteMember, hash uint64) bool {
-	if !p.inUnion {
+	if p.list != listInUnion {
 		return p.mayHave(hash)
 	}
 	return p.hasWanted(hash) || d.union.mayHave(hash)
 }
 
-// mayHaveAnyKey reports whether nothing is known about which keys a member has, not even from an outdated list.
+// mayHaveAnyKey reports whether nothing is known about which keys a member has, not even from an invalid list.
 func (p *RemoteMember) mayHaveAnyKey() bool {
-	hasList := p.hasValidList && p.ranksBelowUs != nil
-	return p.MayHaveMap() && !hasList && !p.inUnion
+	hasList := p.list == listValid && p.ranksBelowUs != nil
+	return p.MayHaveMap() && !hasList && p.list != listInUnion
 }
 
-// moveToUnion stops trusting a member's list of its keys. It adds the list to the union of outdated lists, which still
+// moveToUnion stops trusting a member's list of its keys. It adds the list to the union of invalid lists, which still
 // limits where a key can be.
 func (d *Directory) moveToUnion(p *RemoteMember) {
-	p.inUnion = p.MayHaveMap() && !p.mayHaveAnyKey()
+	limitsKeys := p.MayHaveMap() && !p.mayHaveAnyKey()
 	d.invalidateList(p)
-	if !p.inUnion {
+	if !limitsKeys {
 		return
 	}
 
+	p.list = listInUnion
 	if d.union.ranksBelowUs == nil {
 		d.union.ranksBelowUs = map[string]func(uint64) bool{}
 	}
@@ -87,7 +87,7 @@ func (d *Directory) moveToUnion(p *RemoteMember) {
 }
 
 // invalidateAllLists stops trusting each member's list of its keys, because values may have moved unseen. It keeps only
-// the union of the lists. departed adds the former members that have just departed; see members.go.
+// the union of the lists. departed adds the former members that have just departed; see invalidateIfDeparted.
 func (d *Directory) invalidateAllLists(departed ...*RemoteMember) {
 	// If one member may have had any key, it may have given any key to the others.
 	isComplete := !slices.ContainsFunc(departed, (*RemoteMember).mayHaveAnyKey)
@@ -107,24 +107,26 @@ func (d *Directory) invalidateAllLists(departed ...*RemoteMember) {
 	d.trimUnion()
 }
 
-// trimUnion discards the members' outdated lists of keys once no member is judged by them, or if they are too large.
+// trimUnion discards the union if it is too large, or once no member's list is in it.
 func (d *Directory) trimUnion() {
 	if len(d.union.sets)+len(d.union.ranksBelowUs) > maxUnionParts || d.union.hashes > maxUnionHashes {
 		d.dropUnion()
 	}
 	for p := range d.remotesAndFailed {
-		if p.inUnion {
+		if p.list == listInUnion {
 			return
 		}
 	}
 	d.union = listUnion{}
 }
 
-// dropUnion discards the members' outdated lists of keys. Each member without a valid list may then have any key.
+// dropUnion discards the union. Each member without a valid list may then have any key.
 func (d *Directory) dropUnion() {
 	d.union = listUnion{}
 	for p := range d.remotesAndFailed {
-		p.inUnion = false
+		if p.list == listInUnion {
+			p.list = listUnknown
+		}
 	}
 	for _, v := range d.failed {
 		v.onReturn = nil
