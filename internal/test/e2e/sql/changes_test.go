@@ -163,7 +163,7 @@ func (a *accounts) change(changes int) (rows, cpuSeconds, medianMilliseconds flo
 		clients.Wait()
 	})
 
-	periodic := min(sums["full reads"], float64(len(a.nodes))*math.Ceil(time.Since(began).Seconds()/30))
+	periodic := min(sums["full reads"], float64(len(a.nodes))*max(1, math.Round(time.Since(began).Seconds()/30)))
 	slices.Sort(took)
 	return sums["rows"] - periodic*float64(a.count), sums["cpu"], 1000 * took[changes/2].Seconds()
 }
