@@ -55,7 +55,7 @@ func TestNamesMustBePlainText(t *testing.T) {
 					"ServeSingleton": failure(method.ServeSingleton(ctx, answer)),
 					"CallOwner":      failure(method.CallOwner(ctx, sup, "key", 0)),
 					"CallSingleton":  failure(method.CallSingleton(ctx, sup, "leader", 0)),
-					"tasks.Call":     failure(tasks.Call(t.Context(), sup, method, "group", "id", 0)),
+					"tasks.Call":     failure(tasks.Call(ctx, sup, method, "group", "id", 0)),
 				} {
 					if !errors.Is(err, contract.ErrNotPlain) || !contract.IsPlain(err.Error()) {
 						t.Errorf("%s %q: got the error %q; want one line that says what is allowed", what, name, err)
