@@ -111,7 +111,7 @@ func (l *link) write(ctx context.Context) {
 }
 
 func (p *Peer) read(l *link) {
-	onPurpose := false
+	var onPurpose bool
 	for {
 		kind, payload, err := readFrame(l.conn)
 		if err != nil || kind == Close || kind == Refuse {
