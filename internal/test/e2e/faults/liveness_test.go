@@ -54,7 +54,7 @@ func (w *world) wantNothingLost() {
 }
 
 // Each packet is lost on its own. With segmentation offload, the bridge would drop 20 packets at once. Such bursts
-// occasionally end a link; see "Limits" in docs/failures.md.
+// occasionally end a link; see "Networks" in docs/limits.md.
 func TestPacketLoss(t *testing.T) {
 	t.Parallel()
 	w := startFour(t, 0, singlePackets)
