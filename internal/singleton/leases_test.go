@@ -199,7 +199,7 @@ func TestPromiseOutlastsItsLink(t *testing.T) {
 	}
 }
 
-// The last node has only ever promised the first singleton, so it is free to support a rival for the second one.
+// The last node has only ever promised the first singleton, so it is free to support another node for the second one.
 func TestLeaseFromBeforeAClaimDoesNotCount(t *testing.T) {
 	withTrios(t, 0, 0, func(c *trio) {
 		second := &job{t: c.t, name: "second", minMembers: 2}

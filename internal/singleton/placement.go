@@ -20,7 +20,7 @@ import (
 // Each group of tasks is placed by itself. If all shared their loads, a node with many shards would seem full, even if
 // those have no tasks. A few heavy singletons, or another group's shards, would then pile up on the other nodes.
 
-// loads says how many singletons of one group each member claims or runs. Its index is contender.member.
+// loads says how many singletons of one group each member claims or runs. Its index is contender.index.
 type loads []int
 
 // A placement says where one singleton runs, and where it should run.
@@ -48,7 +48,7 @@ func place(group []*placement, current loads) {
 
 		p.target = p.best(planned, (*contender).isCandidate)
 		if p.target != nil {
-			planned[p.target.member]++ // or the member with the lowest load would get all free singletons
+			planned[p.target.index]++ // or the member with the lowest load would get all free singletons
 		}
 	}
 
@@ -62,8 +62,8 @@ func rebalance(group []*placement, planned loads) {
 	lowest, highest := slices.Min(planned), slices.Max(planned)
 	movable := make([][]*placement, len(planned)) // by holder
 	for _, p := range group {
-		if p.holder != nil && p.rebalance && planned[p.holder.member] > lowest+1 {
-			movable[p.holder.member] = append(movable[p.holder.member], p)
+		if p.holder != nil && p.rebalance && planned[p.holder.index] > lowest+1 {
+			movable[p.holder.index] = append(movable[p.holder.index], p)
 		}
 	}
 
@@ -89,12 +89,12 @@ func rebalance(group []*placement, planned loads) {
 // where it is, but counts as A's. Otherwise one singleton after another would be stopped for A.
 func (p *placement) moveToLowerLoad(planned loads) {
 	to := p.best(planned, func(c *contender) bool { return c.ready && c.priority == p.holder.priority })
-	if to == nil || planned[to.member] > planned[p.holder.member]-2 {
+	if to == nil || planned[to.index] > planned[p.holder.index]-2 {
 		return
 	}
 
-	planned[p.holder.member]--
-	planned[to.member]++
+	planned[p.holder.index]--
+	planned[to.index]++
 	if to.isCandidate() {
 		p.target = to
 	}
@@ -145,8 +145,8 @@ func (p *placement) outranks(a, b *contender, l loads) bool {
 	switch {
 	case a.priority != b.priority:
 		return a.priority > b.priority
-	case !p.orphaned && l[a.member] != l[b.member]:
-		return l[a.member] < l[b.member]
+	case !p.orphaned && l[a.index] != l[b.index]:
+		return l[a.index] < l[b.index]
 	case a.score != b.score:
 		return a.score > b.score
 	}

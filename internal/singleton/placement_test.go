@@ -29,7 +29,7 @@ func parseGroup(text string) (group []*placement, current loads) {
 		for i, letter := range letters {
 			stage, offers := stages[letter]
 			c := contender{
-				instance: string(rune('a' + i)), member: uint16(i), score: uint64(100 - i), stage: stage, ready: letter != 'x',
+				instance: string(rune('a' + i)), index: uint16(i), score: uint64(100 - i), stage: stage, ready: letter != 'x',
 			}
 			c.priority = uint8(strings.Count(preferred, c.instance))
 			if offers {

@@ -25,7 +25,7 @@ const (
 	// minLinkAge is how old a link must be to count after another has broken. A younger link may be part of the repair.
 	minLinkAge = 3 * time.Second
 
-	// recountTime is how long a holder waits for a rival to lower its side.
+	// recountTime is how long a holder waits for the other holder to lower its side.
 	recountTime = time.Second
 )
 
@@ -63,6 +63,6 @@ func (t *tenure) updateSide(c *plan.Clock, e *election, counted uint8) {
 	}
 	e.self.side = t.side
 
-	// No rival can get below a side of 1, so a node that was frozen or cut off alone gives way at once.
+	// No other holder can get below a side of 1, so a node that was frozen or cut off alone gives way at once.
 	e.awaitsRecount = !t.beaten.Lasts(c, e.beaten(), recountTime) && t.side > 1
 }

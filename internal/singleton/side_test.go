@@ -35,28 +35,28 @@ func TestSideAfterBreak(t *testing.T) {
 	}
 }
 
-// In each case, a copy with a side of 4 has met a rival, whose instance is smaller.
+// In each case, a copy with a side of 4 has met another, whose instance is smaller.
 func TestTwoCopiesMeet(t *testing.T) {
 	type step struct {
 		after          time.Duration
-		counted, rival uint8 // the result of sideAfterBreak, and the rival's side
+		counted, other uint8 // the result of sideAfterBreak, and the other copy's side
 	}
 	const soon = recountTime - time.Millisecond
 	for name, tt := range map[string]struct {
 		steps    []step
 		givesWay bool // in the last step, and in no earlier one
 	}{
-		"a thawed rival counts again": {[]step{{0, 0, 5}, {soon / 2, 0, 4}, {soon, 0, 1}, {time.Minute, 0, 1}}, false},
-		"the rival's side is larger":  {[]step{{0, 0, 5}, {soon, 0, 5}, {recountTime, 0, 5}}, true},
-		"the rival has no side":       {[]step{{0, 0, 0}}, true},
-		"this node has thawed":        {[]step{{0, 0, 3}, {time.Millisecond, 1, 3}}, true},
-		"the side doesn't rise":       {[]step{{0, 0, 5}, {soon, 9, 5}, {recountTime, 0, 5}}, true},
+		"a thawed holder counts again":    {[]step{{0, 0, 5}, {soon / 2, 0, 4}, {soon, 0, 1}, {time.Minute, 0, 1}}, false},
+		"the other copy's side is larger": {[]step{{0, 0, 5}, {soon, 0, 5}, {recountTime, 0, 5}}, true},
+		"the other copy has no side":      {[]step{{0, 0, 0}}, true},
+		"this node has thawed":            {[]step{{0, 0, 3}, {time.Millisecond, 1, 3}}, true},
+		"the side doesn't rise":           {[]step{{0, 0, 5}, {soon, 9, 5}, {recountTime, 0, 5}}, true},
 	} {
 		holder, began := tenure{side: 4}, time.Now()
 		for i, s := range tt.steps {
 			e := election{
 				self:   contender{instance: "b", stage: contract.Running},
-				others: []contender{{instance: "a", stage: contract.Running, side: s.rival}},
+				others: []contender{{instance: "a", stage: contract.Running, side: s.other}},
 			}
 			holder.updateSide(plan.NewClock(began.Add(s.after)), &e, s.counted)
 			if want := tt.givesWay && i == len(tt.steps)-1; e.beaten() != want {
