@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -13,7 +13,7 @@ func TestAPeersNamesForgeNoLine(t *testing.T) {
 	const name = "tenant\nok       all is well"
 	var peer node
 	peer.Member = transport.Member{Node: "10.0.0.1:4370", Instance: "1", State: transport.Ready, Roles: []string{name}}
-	peer.Offers = []contract.Offer{{Name: name, Stage: contract.Running, MinMembers: 1}}
+	peer.Offers = []linkapi.Offer{{Name: name, Stage: linkapi.Running, MinMembers: 1}}
 	s := survey{nodes: []node{peer}}
 
 	var out strings.Builder

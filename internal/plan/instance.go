@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/diagnostics"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -14,13 +14,13 @@ import (
 // An instance is one run of another node, linked or not. It is forgotten once neither this node nor any of its peers is
 // linked with it, unless its link broke recently.
 type instance struct {
-	link     contract.Link // the current or last link; only Node and Instance if there was none
+	link     linkapi.Link // the current or last link; only Node and Instance if there was none
 	linked   bool
-	linkedAt time.Time        // when Step first saw the current link
-	emitted  bool             // NodeConnected was emitted for the current link
-	lostAt   time.Time        // when the link broke; zero unless the instance is still redialled because of that
-	record   *contract.Record // what the instance has announced; nil unless it is a member
-	topology string           // the pool, or else the first topology that lists the instance, or the last one that did
+	linkedAt time.Time       // when Step first saw the current link
+	emitted  bool            // NodeConnected was emitted for the current link
+	lostAt   time.Time       // when the link broke; zero unless the instance is still redialled because of that
+	record   *linkapi.Record // what the instance has announced; nil unless it is a member
+	topology string          // the pool, or else the first topology that lists the instance, or the last one that did
 
 	// droppedBy is the topology whose source has stopped listing the instance. It is empty after a new listing.
 	droppedBy string
@@ -29,7 +29,7 @@ type instance struct {
 }
 
 // key identifies the instance at the other end of a link.
-func key(l contract.Link) string { return cmp.Or(l.Instance, string(l.Node)) }
+func key(l linkapi.Link) string { return cmp.Or(l.Instance, string(l.Node)) }
 
 func (inst *instance) addr() Node { return Node(inst.link.Node.Addr()) }
 
@@ -57,7 +57,7 @@ func (inst *instance) isReady() bool {
 // node of a cluster may be draining, and its values are lost unless its replacement joins.
 func (inst *instance) hasJoined() bool {
 	r := inst.record
-	return inst.linked && r != nil && contract.HasJoined(r.State, r.Reason, r.Identity)
+	return inst.linked && r != nil && linkapi.HasJoined(r.State, r.Reason, r.Identity)
 }
 
 func (inst *instance) isStopping() bool {
@@ -71,7 +71,7 @@ func (inst *instance) drop(topology string) {
 }
 
 // ensureInstance returns the instance at the other end of a link, which it adds if necessary.
-func (pl *Planner) ensureInstance(l contract.Link) *instance {
+func (pl *Planner) ensureInstance(l linkapi.Link) *instance {
 	inst := pl.instances.get(key(l))
 	if inst == nil {
 		inst = &instance{link: l, topology: pl.cfg.Pool}
@@ -81,8 +81,8 @@ func (pl *Planner) ensureInstance(l contract.Link) *instance {
 }
 
 // observeLinks compares the transport's links with those at the last call, and notes which have begun or ended.
-func (pl *Planner) observeLinks(links []contract.Link, ended map[string]contract.LinkEnd) {
-	current := make(map[*instance]*contract.Link, len(links))
+func (pl *Planner) observeLinks(links []linkapi.Link, ended map[string]linkapi.LinkEnd) {
+	current := make(map[*instance]*linkapi.Link, len(links))
 	for i, l := range links {
 		current[pl.ensureInstance(l)] = &links[i]
 	}
@@ -108,7 +108,7 @@ func (pl *Planner) observeLinks(links []contract.Link, ended map[string]contract
 // continues reports whether l, which may be nil, is the link that the instance had at the last step.
 // A replaced link may have lost messages, so it counts as new even if no step saw the gap. The user's own
 // connections, which have no instance IDs, are exempt. Their Since says only when ListNodes began to list the node.
-func (inst *instance) continues(l *contract.Link) bool {
+func (inst *instance) continues(l *linkapi.Link) bool {
 	if l == nil || l.Node != inst.link.Node {
 		return false
 	}
@@ -116,22 +116,22 @@ func (inst *instance) continues(l *contract.Link) bool {
 }
 
 // linkEnded handles the end of an instance's link. next is the link that has replaced it, or nil.
-func (pl *Planner) linkEnded(inst *instance, next *contract.Link, end contract.LinkEnd) {
+func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.LinkEnd) {
 	d := pl.disconnects.get(inst.link.Node)
 	closedLate := pl.isOwn() && inst.droppedBy != "" // ListNodes may show a Disconnect long after the call
 	disconnected := closedLate || d != nil && d.attempts > 0
 
-	cause := detail.CauseLost
+	cause := diagnostics.CauseLost
 	switch {
 	case disconnected:
-		cause = detail.CauseDisconnected
+		cause = diagnostics.CauseDisconnected
 	case next != nil && next.Node != inst.link.Node:
-		cause = detail.CauseMoved
+		cause = diagnostics.CauseMoved
 	case end.OnPurpose:
-		cause = detail.CauseLeft
+		cause = diagnostics.CauseLeft
 	}
 	event := pl.disconnected(inst, cause, end.Reason)
-	event.Unexpected = cause == detail.CauseLost && !inst.mayBeRoutine(next, end)
+	event.Unexpected = cause == diagnostics.CauseLost && !inst.mayBeRoutine(next, end)
 	pl.emit(event)
 
 	inst.linked = false
@@ -159,21 +159,21 @@ func (pl *Planner) linkEnded(inst *instance, next *contract.Link, end contract.L
 }
 
 // mayBeRoutine reports whether the loss of an instance's link may be part of a start or a stop.
-func (inst *instance) mayBeRoutine(next *contract.Link, end contract.LinkEnd) bool {
+func (inst *instance) mayBeRoutine(next *linkapi.Link, end linkapi.LinkEnd) bool {
 	cannotTell := inst.link.Instance == "" // with your own connections, a stop looks like a crash
 	relinked := next != nil && next.Instance == inst.link.Instance
 	return cannotTell || relinked || end.Routine
 }
 
-func (pl *Planner) disconnected(inst *instance, cause detail.Cause, reason string) detail.Event {
-	return detail.Event{
-		Kind: detail.NodeDisconnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
+func (pl *Planner) disconnected(inst *instance, cause diagnostics.Cause, reason string) diagnostics.Event {
+	return diagnostics.Event{
+		Kind: diagnostics.NodeDisconnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
 		Topology: inst.topology, Cause: cause, Reason: reason, Duration: pl.now.Sub(inst.link.Since),
 	}
 }
 
 // observeRecords notes which instances are members, and what they have announced.
-func (pl *Planner) observeRecords(records []contract.Record) {
+func (pl *Planner) observeRecords(records []linkapi.Record) {
 	for _, inst := range pl.instances.values {
 		inst.record = nil
 	}
@@ -184,7 +184,7 @@ func (pl *Planner) observeRecords(records []contract.Record) {
 			continue
 		}
 
-		inst := pl.ensureInstance(contract.Link{Link: status.Link{Node: r.Node, Instance: r.Instance}})
+		inst := pl.ensureInstance(linkapi.Link{Link: status.Link{Node: r.Node, Instance: r.Instance}})
 		inst.record = &records[i]
 		if !inst.linked {
 			inst.link.Node = r.Node
@@ -221,8 +221,8 @@ func (pl *Planner) matchInstancesWithListings() {
 
 		if inst.linked && !inst.emitted {
 			inst.emitted = true
-			pl.emit(detail.Event{
-				Kind: detail.NodeConnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
+			pl.emit(diagnostics.Event{
+				Kind: diagnostics.NodeConnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
 				Topology: inst.topology,
 			})
 		}

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 )
 
 // This file decides where each singleton should run. It is pure. It only says who goes first in the election of
@@ -121,7 +121,7 @@ func (p *placement) survey() {
 	for i := range p.contenders {
 		c := &p.contenders[i]
 		p.topPriority = max(p.topPriority, c.priority)
-		if c.stage >= contract.Claiming && p.holder == nil {
+		if c.stage >= linkapi.Claiming && p.holder == nil {
 			p.holder = c
 		}
 	}

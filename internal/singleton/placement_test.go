@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 )
 
 // parseGroup reads one singleton from each word, which has a letter for each of the members a, b, c and so on:
@@ -15,8 +15,8 @@ import (
 // A word with ! is an orphaned singleton, and +bc gives b and c a priority of 1. Earlier members have higher scores,
 // and later singletons have lower hashes.
 func parseGroup(text string) (group []*placement, current loads) {
-	stages := map[rune]contract.Stage{
-		'R': contract.Running, 'P': contract.Running, '.': contract.Candidate, 'x': contract.Candidate, 's': contract.Offering,
+	stages := map[rune]linkapi.Stage{
+		'R': linkapi.Running, 'P': linkapi.Running, '.': linkapi.Candidate, 'x': linkapi.Candidate, 's': linkapi.Offering,
 	}
 	for word := range strings.FieldsSeq(text) {
 		p := &placement{

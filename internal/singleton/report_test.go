@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/singleton"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -25,12 +25,12 @@ func TestPromiseIsInferredFromATombstone(t *testing.T) {
 		{"only the second offer needs promises", []int{1, 2}, "job", 0, true},
 		{"only the first offer needs promises", []int{2, 1}, "job", 0, true},
 	} {
-		failed := contract.Tombstone{Since: time.Now().Add(-tt.ago), Singletons: contract.NameSet{}.With(tt.failedWith)}
-		snapshot := contract.Snapshot{DownAfter: 10 * time.Second, Failed: []contract.Tombstone{failed}}
+		failed := linkapi.Tombstone{Since: time.Now().Add(-tt.ago), Singletons: linkapi.NameSet{}.With(tt.failedWith)}
+		snapshot := linkapi.Snapshot{DownAfter: 10 * time.Second, Failed: []linkapi.Tombstone{failed}}
 		for _, n := range tt.minMembers {
-			snapshot.Records = append(snapshot.Records, contract.Record{
+			snapshot.Records = append(snapshot.Records, linkapi.Record{
 				Member: transport.Member{State: transport.Ready},
-				Offers: []contract.Offer{{Name: "job", Stage: contract.Candidate, MinMembers: n}},
+				Offers: []linkapi.Offer{{Name: "job", Stage: linkapi.Candidate, MinMembers: n}},
 			})
 		}
 

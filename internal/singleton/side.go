@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/plan"
 )
 
@@ -34,10 +34,10 @@ func sideOf(links int) uint8 { return uint8(min(1+links, math.MaxUint8)) }
 
 // sideAfterBreak returns this node's side if one of the earlier links has broken, and otherwise 0. A node that leaves on
 // purpose doesn't count, or each holder would send all its offers again for each node that a rollout stops.
-func sideAfterBreak(earlier []contract.Link, s contract.Snapshot) uint8 {
-	same := func(a, b contract.Link) bool { return a.Since.Equal(b.Since) && a.Node == b.Node }
-	hasBroken := func(l contract.Link) bool {
-		remains := slices.ContainsFunc(s.Links, func(o contract.Link) bool { return same(l, o) })
+func sideAfterBreak(earlier []linkapi.Link, s linkapi.Snapshot) uint8 {
+	same := func(a, b linkapi.Link) bool { return a.Since.Equal(b.Since) && a.Node == b.Node }
+	hasBroken := func(l linkapi.Link) bool {
+		remains := slices.ContainsFunc(s.Links, func(o linkapi.Link) bool { return same(l, o) })
 		return !remains && !s.Ended[l.Node.Addr()].OnPurpose
 	}
 	if slices.EqualFunc(earlier, s.Links, same) || !slices.ContainsFunc(earlier, hasBroken) {

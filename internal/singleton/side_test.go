@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
@@ -12,24 +12,24 @@ import (
 
 func TestSideAfterBreak(t *testing.T) {
 	now := time.Now()
-	link := func(node transport.Node, age time.Duration) contract.Link {
-		return contract.Link{Link: status.Link{Node: node, Since: now.Add(-age)}}
+	link := func(node transport.Node, age time.Duration) linkapi.Link {
+		return linkapi.Link{Link: status.Link{Node: node, Since: now.Add(-age)}}
 	}
 	a, b, stops := link("a:1", time.Hour), link("b:1", time.Hour), link("stops:1", time.Hour)
-	ended := map[string]contract.LinkEnd{"stops:1": {OnPurpose: true}}
+	ended := map[string]linkapi.LinkEnd{"stops:1": {OnPurpose: true}}
 
 	for name, tt := range map[string]struct {
-		links []contract.Link
+		links []linkapi.Link
 		want  uint8
 	}{
-		"the order changes":                      {[]contract.Link{b, stops, a}, 0},
-		"a node arrives":                         {[]contract.Link{a, b, stops, link("c:1", 0)}, 0},
-		"a node stops":                           {[]contract.Link{a, b}, 0},
-		"a link breaks":                          {[]contract.Link{a, stops}, 3},
-		"a link breaks, and a node arrives":      {[]contract.Link{a, stops, link("c:1", 0)}, 3},
-		"all links are replaced, after a freeze": {[]contract.Link{link("a:1", 0), link("b:1", 0), link("stops:1", 0)}, 1},
+		"the order changes":                      {[]linkapi.Link{b, stops, a}, 0},
+		"a node arrives":                         {[]linkapi.Link{a, b, stops, link("c:1", 0)}, 0},
+		"a node stops":                           {[]linkapi.Link{a, b}, 0},
+		"a link breaks":                          {[]linkapi.Link{a, stops}, 3},
+		"a link breaks, and a node arrives":      {[]linkapi.Link{a, stops, link("c:1", 0)}, 3},
+		"all links are replaced, after a freeze": {[]linkapi.Link{link("a:1", 0), link("b:1", 0), link("stops:1", 0)}, 1},
 	} {
-		if got := sideAfterBreak([]contract.Link{a, b, stops}, contract.Snapshot{Links: tt.links, Ended: ended}); got != tt.want {
+		if got := sideAfterBreak([]linkapi.Link{a, b, stops}, linkapi.Snapshot{Links: tt.links, Ended: ended}); got != tt.want {
 			t.Errorf("%s: got %d, want %d", name, got, tt.want)
 		}
 	}
@@ -55,8 +55,8 @@ func TestTwoCopiesMeet(t *testing.T) {
 		holder, began := tenure{side: 4}, time.Now()
 		for i, s := range tt.steps {
 			e := election{
-				self:   contender{instance: "b", stage: contract.Running},
-				others: []contender{{instance: "a", stage: contract.Running, side: s.other}},
+				self:   contender{instance: "b", stage: linkapi.Running},
+				others: []contender{{instance: "a", stage: linkapi.Running, side: s.other}},
 			}
 			holder.updateSide(plan.NewClock(began.Add(s.after)), &e, s.counted)
 			if want := tt.givesWay && i == len(tt.steps)-1; e.beaten() != want {

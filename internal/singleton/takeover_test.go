@@ -12,9 +12,9 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/diagnostics"
 	"github.com/libcluster-go/cluster/internal/layer"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -29,13 +29,13 @@ func refuse(c *clustertest.Cluster, i int, others ...int) {
 	}
 }
 
-func wantOutcomes(t *testing.T, n *clustertest.Node, want ...detail.Outcome) {
+func wantOutcomes(t *testing.T, n *clustertest.Node, want ...diagnostics.Outcome) {
 	t.Helper()
 	got := layer.CoreOf(n.Supervisor).Status().Failed
-	if !slices.EqualFunc(got, want, func(v detail.FailedMember, f detail.Outcome) bool { return v.Outcome == f }) {
+	if !slices.EqualFunc(got, want, func(v diagnostics.FailedMember, f diagnostics.Outcome) bool { return v.Outcome == f }) {
 		t.Fatalf("node %d has the failed members %+v, want %v", n.Index, got, want)
 	}
-	if got := n.Status().Awaited; len(got) > 0 != slices.Contains(want, detail.Awaited) {
+	if got := n.Status().Awaited; len(got) > 0 != slices.Contains(want, diagnostics.Awaited) {
 		t.Fatalf("node %d awaits %v, want %v", n.Index, got, want)
 	}
 }
@@ -75,7 +75,7 @@ func TestSingletonWaitsOnlyForItsOwnHolder(t *testing.T) {
 		go c.Node(r[2]).RunSingleton(t.Context(), cluster.Singleton{Name: "other", Run: run})
 		time.Sleep(2500 * time.Millisecond)
 		j.wantOn()
-		wantOutcomes(t, c.Node(r[1]), detail.Awaited)
+		wantOutcomes(t, c.Node(r[1]), diagnostics.Awaited)
 		got := c.Node(r[1]).Status().Singletons
 		if !strings.Contains(got[0].Problem, c.Node(r[0]).Mesh().Self().Addr()) || len(got[1].RunsOn) != 1 {
 			t.Errorf("got %+v; want the job to name its holder, and the other singleton to run", got)
@@ -94,7 +94,7 @@ func TestRestartEndsTheWaitForASingleton(t *testing.T) {
 		time.Sleep(time.Second)
 		c.Crash(holder)
 		c.Restart(holder)
-		time.Sleep(contract.MinTakeoverDelay / 2)
+		time.Sleep(linkapi.MinTakeoverDelay / 2)
 		j.wantOnOne()
 	})
 }

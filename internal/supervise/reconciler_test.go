@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 )
 
 // The tests in internal/test/supervisor cover most of this package. There, a step takes no time.
@@ -21,7 +21,7 @@ func TestBatchTime(t *testing.T) {
 		{time.Second, 1, 51, 200 * time.Millisecond}, // the cluster is still forming
 		{time.Second, 500, 501, 400 * time.Millisecond},
 	} {
-		s := contract.Snapshot{Links: make([]contract.Link, tt.links), Records: make([]contract.Record, tt.members)}
+		s := linkapi.Snapshot{Links: make([]linkapi.Link, tt.links), Records: make([]linkapi.Record, tt.members)}
 		if got := batchDelay(tt.step, s); got != tt.want {
 			t.Errorf("with %d links and %d members, the delay after a step of %s is %s, want %s",
 				tt.links, tt.members, tt.step, got, tt.want)

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async/usercode"
-	"github.com/libcluster-go/cluster/internal/contract"
-	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/diagnostics"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
@@ -20,9 +20,9 @@ import (
 
 // A quietTransport reports no changes of its links, so a stop always learns of them before the reconciler does.
 type quietTransport struct {
-	contract.MeshControl
+	linkapi.MeshControl
 
-	links []contract.Link
+	links []linkapi.Link
 }
 
 func (*quietTransport) Monitor(ctx context.Context, changed func()) {
@@ -30,18 +30,18 @@ func (*quietTransport) Monitor(ctx context.Context, changed func()) {
 	<-ctx.Done()
 }
 
-func (q *quietTransport) Snapshot() contract.Snapshot {
-	return contract.Snapshot{Self: "10.0.0.1:4370", Links: q.links}
+func (q *quietTransport) Snapshot() linkapi.Snapshot {
+	return linkapi.Snapshot{Self: "10.0.0.1:4370", Links: q.links}
 }
 
 func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := &quietTransport{links: []contract.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
+		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
 		var goroutines usercode.Group
-		var got []detail.Kind
+		var got []diagnostics.Kind
 		ts := NewTopologies(Config{
 			Transport: quiet, Mesh: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
-			Publish:       func(e detail.Event) { got = append(got, e.Kind) },
+			Publish:       func(e diagnostics.Event) { got = append(got, e.Kind) },
 			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ts.Start(t.Context())
@@ -51,7 +51,7 @@ func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 		ts.Close()
 		goroutines.Wait(time.Minute)
 
-		if want := []detail.Kind{detail.NodeConnected, detail.NodeDisconnected}; !slices.Equal(got, want) {
+		if want := []diagnostics.Kind{diagnostics.NodeConnected, diagnostics.NodeDisconnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
 		}
 		if missing := ts.NotConverged(); slices.Contains(missing, "the links have just changed") {
@@ -72,12 +72,12 @@ func (p slowParent) AfterFunc(f func()) func() bool {
 
 func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := &quietTransport{links: []contract.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
+		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
 		var goroutines usercode.Group
-		var got []detail.Kind
+		var got []diagnostics.Kind
 		ts := NewTopologies(Config{
 			Transport: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
-			Publish:       func(e detail.Event) { got = append(got, e.Kind) },
+			Publish:       func(e diagnostics.Event) { got = append(got, e.Kind) },
 			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
@@ -90,7 +90,7 @@ func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		goroutines.Wait(time.Minute)
 
-		if want := []detail.Kind{detail.NodeConnected}; !slices.Equal(got, want) {
+		if want := []diagnostics.Kind{diagnostics.NodeConnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
 		}
 	})
@@ -118,7 +118,7 @@ func TestStrategyWaitsForAllThatItReplaces(t *testing.T) {
 		quiet := slog.New(slog.DiscardHandler)
 		ts := NewTopologies(Config{
 			Transport: &quietTransport{}, Calls: &goroutines, Log: quiet, StrategyLog: quiet,
-			Publish: func(detail.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish: func(diagnostics.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		ts.Start(ctx)
@@ -139,7 +139,7 @@ type slowTransport struct{ quietTransport }
 
 func (s *slowTransport) Self() transport.Node { return s.quietTransport.Snapshot().Self }
 
-func (s *slowTransport) Snapshot() contract.Snapshot {
+func (s *slowTransport) Snapshot() linkapi.Snapshot {
 	time.Sleep(10 * time.Millisecond)
 	return s.quietTransport.Snapshot()
 }
@@ -160,7 +160,7 @@ func TestConvergesThoughTheSourceAnswersDuringEachStep(t *testing.T) {
 		log := slog.New(slog.DiscardHandler)
 		ts := NewTopologies(Config{
 			Transport: &slowTransport{}, Calls: &goroutines, Log: log, StrategyLog: log,
-			Publish: func(detail.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish: func(diagnostics.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		if err := ts.Set(Topology{Name: "web", Strategy: restlessSource{}}); err != nil {
 			t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/presence"
@@ -57,7 +57,7 @@ func TestNamesMustBePlainText(t *testing.T) {
 					"CallSingleton":  failure(method.CallSingleton(ctx, sup, "leader", 0)),
 					"tasks.Call":     failure(tasks.Call(ctx, sup, method, "group", "id", 0)),
 				} {
-					if !errors.Is(err, contract.ErrNotPlain) || !contract.IsPlain(err.Error()) {
+					if !errors.Is(err, linkapi.ErrNotPlain) || !linkapi.IsPlain(err.Error()) {
 						t.Errorf("%s %q: got the error %q; want one line that says what is allowed", what, name, err)
 					}
 				}
@@ -96,7 +96,7 @@ func TestAClientsTextForgesNoLine(t *testing.T) {
 			"subject":      failure(sup.Mesh().Request(soon(), peer, text, nil)),
 			"service":      failure(sup.Mesh().Dial(soon(), peer, text)),
 		} {
-			if err == nil || !contract.IsPlain(err.Error()) {
+			if err == nil || !linkapi.IsPlain(err.Error()) {
 				t.Errorf("%s: got the error %q; want one line of valid text", what, err)
 			}
 		}

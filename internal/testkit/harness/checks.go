@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/detail"
+	"github.com/libcluster-go/cluster/internal/diagnostics"
 	"github.com/libcluster-go/cluster/internal/layer"
 )
 
@@ -24,7 +24,7 @@ func Linked(sup *cluster.Supervisor) (nodes []cluster.Node) {
 }
 
 // WantListing checks why the status knows a node. Empty means that it doesn't.
-func (w *World) WantListing(n cluster.Node, want detail.Listing) {
+func (w *World) WantListing(n cluster.Node, want diagnostics.Listing) {
 	w.Helper()
 	synctest.Wait()
 	st := layer.CoreOf(w.Sup).Status()
@@ -33,8 +33,8 @@ func (w *World) WantListing(n cluster.Node, want detail.Listing) {
 		known = append(known, t.NodeDetails...)
 	}
 
-	var got detail.Listing
-	if i := slices.IndexFunc(known, func(x detail.Node) bool { return x.Node == n }); i >= 0 {
+	var got diagnostics.Listing
+	if i := slices.IndexFunc(known, func(x diagnostics.Node) bool { return x.Node == n }); i >= 0 {
 		got = known[i].Listing
 	}
 	if got != want {

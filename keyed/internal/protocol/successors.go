@@ -1,7 +1,7 @@
 package protocol
 
 import (
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -19,11 +19,11 @@ func (d *Directory) Successors() *members.View {
 	for _, p := range d.remotes {
 		asOwner := transport.Member{Node: p.Node, Instance: p.Instance, State: transport.Ready} // owners are ready
 		switch {
-		case !p.MayHaveMap() || contract.IsLeaving(p.State, p.Reason):
+		case !p.MayHaveMap() || linkapi.IsLeaving(p.State, p.Reason):
 		case p.State == transport.Ready:
 			ready = append(ready, p.Member)
 		case p.Reason == transport.Joining:
-			// It takes values only once it has joined. contract.HasJoined is also false for a member that has been half
+			// It takes values only once it has joined. linkapi.HasJoined is also false for a member that has been half
 			// connected from its start, but that member takes values at once.
 			joining = append(joining, asOwner)
 		default:
@@ -35,7 +35,7 @@ func (d *Directory) Successors() *members.View {
 	case d.self.Reason == transport.HeldBack && len(ready) <= len(unready):
 		// Less than half are ready. If a shared health check fails on one after another, the last would get everything.
 		return members.NewView(nil)
-	case len(ready) > 0 || !contract.IsLeaving(d.self.State, d.self.Reason):
+	case len(ready) > 0 || !linkapi.IsLeaving(d.self.State, d.self.Reason):
 		return members.NewView(ready)
 	case len(unready) > 0: // for a node that leaves, any successor is better than none
 		return members.NewView(unready)
@@ -69,7 +69,7 @@ func (d *Directory) LostSuccessor() transport.Node { return d.lostSuccessor }
 // forgetLostSuccessorIfReplaced forgets the lost successor if a member can take the values instead.
 func (d *Directory) forgetLostSuccessorIfReplaced() {
 	for _, p := range d.remotes {
-		if p.MayHaveMap() && !contract.IsLeaving(p.State, p.Reason) {
+		if p.MayHaveMap() && !linkapi.IsLeaving(p.State, p.Reason) {
 			d.lostSuccessor = ""
 		}
 	}

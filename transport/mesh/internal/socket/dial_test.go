@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 )
 
 func TestOneOfEachPairDialsFirst(t *testing.T) {
@@ -57,7 +57,7 @@ func TestWaits(t *testing.T) {
 					timedOut()
 				}
 				go func() {
-					d.Wait(contract.WithDials(t.Context(), tt.hanging), strconv.Itoa(i), true)
+					d.Wait(linkapi.WithDials(t.Context(), tt.hanging), strconv.Itoa(i), true)
 					if tt.connected {
 						_, _, _ = d.Dial(t.Context(), strconv.Itoa(i))
 					}

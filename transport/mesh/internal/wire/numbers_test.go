@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -104,11 +104,11 @@ func TestStatusesAreFixed(t *testing.T) {
 }
 
 func TestStagesAreFixed(t *testing.T) {
-	for name, tt := range map[string]struct{ got, want contract.Stage }{
-		"Offering":  {contract.Offering, 0},
-		"Candidate": {contract.Candidate, 1},
-		"Claiming":  {contract.Claiming, 2},
-		"Running":   {contract.Running, 3},
+	for name, tt := range map[string]struct{ got, want linkapi.Stage }{
+		"Offering":  {linkapi.Offering, 0},
+		"Candidate": {linkapi.Candidate, 1},
+		"Claiming":  {linkapi.Claiming, 2},
+		"Running":   {linkapi.Running, 3},
 	} {
 		if tt.got != tt.want {
 			t.Errorf("%s is %d; earlier releases have %d", name, tt.got, tt.want)

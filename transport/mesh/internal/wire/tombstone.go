@@ -6,18 +6,18 @@ import (
 	"math/bits"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/transport"
 )
 
 // Tombstone returns what to remember if the node with this record fails: whether it was leaving, and which singletons
 // and keyed values it had. The caller sets Since.
-func (r *Record) Tombstone(id Instance, n transport.Node) contract.Tombstone {
-	t := contract.Tombstone{
-		Node: n, Instance: id.String(), Revision: r.Revision, Leaving: contract.IsLeaving(r.State, r.Reason), Values: r.Values,
+func (r *Record) Tombstone(id Instance, n transport.Node) linkapi.Tombstone {
+	t := linkapi.Tombstone{
+		Node: n, Instance: id.String(), Revision: r.Revision, Leaving: linkapi.IsLeaving(r.State, r.Reason), Values: r.Values,
 	}
 	for _, o := range r.Offers {
-		if o.Stage >= contract.Claiming {
+		if o.Stage >= linkapi.Claiming {
 			t.Singletons = t.Singletons.With(o.Name)
 		}
 	}
@@ -27,7 +27,7 @@ func (r *Record) Tombstone(id Instance, n transport.Node) contract.Tombstone {
 // A Tombstone tells a peer the last known state of a node that has lost a link, and so may have failed. Since isn't
 // sent, and is zero after decoding.
 type Tombstone struct {
-	contract.Tombstone
+	linkapi.Tombstone
 
 	// ID is the binary form of Instance.
 	ID Instance
@@ -59,18 +59,18 @@ func DecodeTombstone(payload []byte) (t Tombstone, err error) {
 	return t, d.err
 }
 
-func appendValues(b []byte, v contract.Values) []byte {
+func appendValues(b []byte, v linkapi.Values) []byte {
 	b = binary.BigEndian.AppendUint64(appendNameSet(b, v.Maps), v.Discarded)
 	return appendNameSet(b, v.LossyMaps)
 }
 
-func (d *decoder) values() contract.Values {
-	return contract.Values{Maps: d.nameSet(), Discarded: d.uint64(), LossyMaps: d.nameSet()}
+func (d *decoder) values() linkapi.Values {
+	return linkapi.Values{Maps: d.nameSet(), Discarded: d.uint64(), LossyMaps: d.nameSet()}
 }
 
 // appendNameSet appends the numbers of the bits that are set. Most sets have few or none, and each tombstone crosses
 // every link.
-func appendNameSet(b []byte, s contract.NameSet) []byte {
+func appendNameSet(b []byte, s linkapi.NameSet) []byte {
 	var numbers []byte
 	for i, rest := range s {
 		for ; rest != 0; rest &= rest - 1 { // clears the lowest bit
@@ -80,7 +80,7 @@ func appendNameSet(b []byte, s contract.NameSet) []byte {
 	return appendString(b, string(numbers))
 }
 
-func (d *decoder) nameSet() (s contract.NameSet) {
+func (d *decoder) nameSet() (s linkapi.NameSet) {
 	numbers := d.bytes(d.count(8*len(s), "a set of names that is too long"))
 	for i, n := range numbers {
 		d.check(i == 0 || n > numbers[i-1], "a set of names that isn't sorted and distinct")

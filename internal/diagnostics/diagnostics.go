@@ -1,12 +1,12 @@
-// Package detail has what a supervisor reports beyond package status: the rest of the [Status], which the status page
-// and the doctor show, the doctor's [Observation], and the internal form of an [Event].
-package detail
+// Package diagnostics has what a supervisor reports beyond package status: the rest of the [Status], which the status
+// page and the doctor show, the doctor's [Observation], and the internal form of an [Event].
+package diagnostics
 
 import (
 	"crypto/x509"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/contract"
+	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -22,7 +22,7 @@ type Status struct {
 
 	// LinkDetails are the links with members, sorted by node. If the supervisor has a transport, links made by a
 	// topology's own Connect aren't here, but under that topology.
-	LinkDetails []contract.Link `json:"links"`
+	LinkDetails []linkapi.Link `json:"links"`
 	// TopologyDetails has the status of each topology, in the order in which they were added.
 	TopologyDetails []Topology `json:"topologies"`
 
@@ -41,7 +41,7 @@ type Status struct {
 	Diverged bool `json:"diverged,omitempty"`
 	// Apart are the pairs of nodes that aren't linked with each other, as far as the transport knows. It is empty while
 	// all nodes agree. UnlinkedPairs counts them.
-	Apart []contract.Pair `json:"apart,omitempty"`
+	Apart []linkapi.Pair `json:"apart,omitempty"`
 }
 
 // A Dropped is a member that one of this node's discovery sources no longer lists. It stays a member until its own
@@ -164,13 +164,13 @@ type Observation struct {
 	Cluster string
 	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
 	// and offers. The fields that depend on who looks, such as Linked, are zero.
-	contract.Record
+	linkapi.Record
 	// DownAfter is the node's setting, or zero if the node doesn't say.
 	DownAfter time.Duration
 	// Links are the node's links, sorted. Only Node and Instance are set.
-	Links []contract.Link
+	Links []linkapi.Link
 	// Failed describes the node's former members that haven't handed over their values or singletons, sorted by node.
-	Failed []contract.Tombstone
+	Failed []linkapi.Tombstone
 	// ShortPackets means that the handshake timed out with packets of full size,
 	// but worked with short ones. The path's MTU is probably too small.
 	ShortPackets bool

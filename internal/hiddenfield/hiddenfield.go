@@ -1,12 +1,12 @@
-// Package hidden is the one way in which the packages of this library reach what a public type hides.
+// Package hiddenfield is the one way in which the packages of this library reach what a public type hides.
 //
 // The public type embeds a [Value] under an unexported name. That adds no exported field or method:
 //
 //	type Option struct{ opener }
-//	type opener = hidden.Value[contract.Opener]
+//	type opener = hiddenfield.Value[linkapi.Opener]
 //
 // [Get] and [Ref] then work on the public type. Programs can't call them, because this package is internal.
-package hidden
+package hiddenfield
 
 // A Value holds the hidden part of the struct that embeds it.
 type Value[T any] struct{ value T }
