@@ -176,6 +176,7 @@ func TestManyLoginsBreakNoLink(t *testing.T) {
 	w := newWorld(t, 3, config{Tasks: tasks, Groups: 1, Login: 2 * time.Millisecond})
 	for range w.Hosts {
 		w.add("GOMAXPROCS=1")
+		defer w.nodes[len(w.nodes)-1].Kill() // each stop would make the other nodes repeat thousands of logins
 	}
 	w.awaitReady()
 	began := time.Now()
