@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/layer"
 	"github.com/libcluster-go/cluster/internal/testkit/inside"
 	"github.com/libcluster-go/cluster/internal/testkit/simnet"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
@@ -550,6 +551,18 @@ func TestRestartedHolderSaysThatItsSingletonWaitsForAPromise(t *testing.T) {
 		for i, n := range c.nodes {
 			if problem := n.Status().Singletons[0].Problem; !testutil.Has(problem, "promise … DownAfter") {
 				c.t.Errorf("node %d reports %q", i, problem)
+			}
+		}
+	})
+}
+
+// A holder that was frozen has lost its leases, and must not beat its successor by the side that it had before.
+func TestAHolderWithLeasesAnnouncesNoSide(t *testing.T) {
+	withTrios(t, 10*time.Second, 10*time.Second, func(c *trio) {
+		c.wantOn(0)
+		for _, r := range layer.CoreOf(c.nodes[1]).Mesh.Snapshot().Records {
+			if len(r.Offers) != 1 || r.Offers[0].Side != 0 {
+				c.t.Errorf("%s offers %+v; want one offer without a side", r.Node, r.Offers)
 			}
 		}
 	})

@@ -86,7 +86,7 @@ func ends(r report) int   { return r.Ends }
 func TestColdStartSpreadsTheTasks(t *testing.T) {
 	testutil.SkipUnlessFull(t) // package tasks tests the rule in virtual time
 	const nodes, tasks = 5, 5000
-	w := newWorld(t, nodes, config{Tasks: tasks, Groups: 1, Memory: 64 << 10})
+	w := newWorld(t, nodes, config{Tasks: tasks, Memory: 64 << 10})
 	w.add()
 	w.awaitReady()
 	for range nodes - 1 {
@@ -120,7 +120,7 @@ func TestReturningNodeCancelsNoHealthyCopy(t *testing.T) {
 		for name, outage := range map[string]func(*world, int) (repair func()){"cut off": cutOff, "frozen": freeze} {
 			t.Run(fmt.Sprint(name, " ", trial), func(t *testing.T) {
 				t.Parallel()
-				w := newWorld(t, 5, config{Tasks: 1000, Groups: 1})
+				w := newWorld(t, 5, config{Tasks: 1000})
 				for range w.Hosts {
 					w.add()
 				}
@@ -173,7 +173,7 @@ func TestManyLoginsBreakNoLink(t *testing.T) {
 		tasks = 100_000
 	}
 
-	w := newWorld(t, 3, config{Tasks: tasks, Groups: 1, Login: 2 * time.Millisecond})
+	w := newWorld(t, 3, config{Tasks: tasks, Login: 2 * time.Millisecond})
 	for range w.Hosts {
 		w.add("GOMAXPROCS=1")
 		defer w.nodes[len(w.nodes)-1].Kill() // each stop would make the other nodes repeat thousands of logins

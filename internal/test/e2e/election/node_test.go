@@ -7,7 +7,6 @@ package election_test
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"os"
 	"runtime"
 	"strconv"
@@ -39,7 +38,6 @@ type config struct {
 	Hosts []string // to link with
 
 	Tasks  int
-	Groups int           // how many groups share the tasks
 	Memory int           // how many bytes each task holds
 	Login  time.Duration // how much CPU time each task needs before it counts as running
 }
@@ -50,8 +48,7 @@ type report struct {
 	Copies       []uint8 // how many copies of each task run here; the leader is the last
 	Starts, Ends int
 	MostRunning  int
-	LastStart    time.Time // all hosts share one clock
-	PeakMemory   int       // resident, in kB
+	PeakMemory   int // resident, in kB
 }
 
 func (r report) running() int { return r.Starts - r.Ends }
@@ -67,10 +64,8 @@ type node struct {
 func (n *node) run(ctx context.Context) error {
 	sup := testutil.MustGet(cluster.New([]cluster.Topology{{Name: "e2e", Strategy: static.Strategy{Hosts: n.cfg.Hosts}}}))
 	untilStop := context.WithoutCancel(ctx)
-	for i := range n.cfg.Groups {
-		if err := tasks.Start(untilStop, sup, n.group(i)); err != nil {
-			return err
-		}
+	if err := tasks.Start(untilStop, sup, n.group()); err != nil {
+		return err
 	}
 	if err := sup.Start(); err != nil {
 		return err
@@ -91,14 +86,14 @@ func (n *node) run(ctx context.Context) error {
 	return sup.Shutdown(untilStop)
 }
 
-// group returns one of the groups. A task's configuration is its index in report.Copies.
-func (n *node) group(index int) tasks.Group[int] {
+// group returns the tasks. A task's configuration is its index in report.Copies.
+func (n *node) group() tasks.Group[int] {
 	all := map[string]int{}
-	for i := index; i < n.cfg.Tasks; i += n.cfg.Groups {
+	for i := range n.cfg.Tasks {
 		all[strconv.Itoa(i)] = i
 	}
 	list := func(context.Context, []string) (map[string]int, error) { return all, nil }
-	return tasks.Group[int]{Name: fmt.Sprint("group ", index), List: list, Run: n.work}
+	return tasks.Group[int]{Name: "work", List: list, Run: n.work}
 }
 
 // work is the function of each task, and of the leader.
@@ -109,7 +104,7 @@ func (n *node) work(ctx context.Context, _ string, index int) error {
 	n.mu.Lock()
 	n.report.Copies[index]++
 	n.report.Starts++
-	n.report.MostRunning, n.report.LastStart = max(n.report.MostRunning, n.report.running()), time.Now()
+	n.report.MostRunning = max(n.report.MostRunning, n.report.running())
 	n.mu.Unlock()
 
 	<-ctx.Done()
