@@ -128,7 +128,8 @@ const jobCount = 60
 func (d *deployment) addJobs() {
 	testutil.Must(d.t, transact(d.t.Context(), d.db, func(ctx context.Context, tx *sql.Tx) (err error) {
 		for i := 0; i < 2*jobCount && err == nil; i++ {
-			err = addJob(ctx, tx, fmt.Sprint(i/2), fmt.Sprint("order ", i/2), time.Now().Add(time.Duration(i)*50*time.Millisecond))
+			due := time.Now().Add(time.Duration(i) * 50 * time.Millisecond)
+			err = addJob(ctx, tx, fmt.Sprint("charge/", i/2), fmt.Sprint("order ", i/2), due)
 		}
 		return err
 	}))
@@ -186,19 +187,6 @@ func tryQueue(d *deployment, obvious bool) error {
 		"%d of %d jobs have run, with %d repeats", sent.names(), jobCount, sent.repeats()))
 }
 
-func TestAJobThatGetsANewTimeWhileItRunsStaysDue(t *testing.T) {
-	t.Parallel()
-	d := newDeployment(t, startPostgres(t), "")
-	execute(t, d.db, `INSERT INTO jobs VALUES ('reminder', '', now())`)
-	testutil.Must(t, runNextJob(t.Context(), d.db, func(context.Context, string, string) error {
-		execute(t, d.db, `UPDATE jobs SET due = now() + interval '1 day'`)
-		return nil
-	}))
-	if d.jobsAreDone() {
-		t.Error("the new time is lost")
-	}
-}
-
 type Charge struct{ IdempotencyKey, Order string }
 
 type paymentProvider struct {
@@ -212,6 +200,10 @@ func (p paymentProvider) Charge(ctx context.Context, c Charge) error {
 		return nil
 	}
 	return p.act(ctx, c.Order)
+}
+
+type mailServer interface {
+	SendReceipt(ctx context.Context, order string) error
 }
 
 // underARowLock is the obvious way to act once: it locks a job's row, acts, and marks the row.
@@ -238,7 +230,7 @@ func tryPayment(d *deployment, obvious bool) error {
 			charge := func(ctx context.Context, order string) error { return provider.Charge(ctx, Charge{Order: order}) }
 			return func(ctx context.Context) { underARowLock(ctx, n.db, charge) }
 		}
-		return func(ctx context.Context) { chargeOrders(ctx, n.db, provider) }
+		return func(ctx context.Context) { runJobs(ctx, n.db, provider, nil) }
 	}, d.jobsAreDone)
 	return errors.Join(err, harmIf(charged.names() != jobCount || charged.repeats() > 0,
 		"%d of %d orders are charged, and %d of them twice", charged.names(), jobCount, charged.repeats()))
@@ -270,10 +262,14 @@ func tryWithoutAKey(d *deployment, obvious bool) error {
 		"%d of %d jobs have run, with %d repeats", sent.names(), jobCount, sent.repeats()))
 }
 
-// A tokenProvider gives out tokens that need a refresh after 100 ms.
-type tokenProvider struct{ receiver }
+type tokenProvider interface {
+	Refresh(ctx context.Context, token string) (Token, error)
+}
 
-func (p tokenProvider) Refresh(ctx context.Context, token string) (Token, error) {
+// shortTokens gives out tokens that need a refresh after 100 ms.
+type shortTokens struct{ receiver }
+
+func (p shortTokens) Refresh(ctx context.Context, token string) (Token, error) {
 	if err := p.act(ctx, token); err != nil {
 		return Token{}, err
 	}
@@ -287,7 +283,7 @@ func tryLock(d *deployment, obvious bool) error {
 	var spent tally
 	var spentBefore int // when the fault was 8 seconds old
 	err := d.run(func(n *appNode) func(context.Context) {
-		provider := tokenProvider{receiver{d, n, &spent}}
+		provider := shortTokens{receiver{d, n, &spent}}
 		get := func(ctx context.Context) { _, _ = accessToken(ctx, n.db, provider, "ann") }
 		if obvious {
 			get = refreshInDo(n, provider)
@@ -356,7 +352,7 @@ func tryMigration(d *deployment, obvious bool) error {
 
 // The fault strikes while a batch is on its way. The obvious program counts in values, which their holders write.
 func tryUsage(d *deployment, obvious bool) error {
-	d.worstQuery = `{"ann":`
+	d.worstQuery = `{"7":`
 	var events, refused, mayBeLost atomic.Int64
 	err := d.run(func(n *appNode) func(context.Context) {
 		var m meter
@@ -391,7 +387,7 @@ func tryUsage(d *deployment, obvious bool) error {
 }
 
 func countLocally(_ *appNode, m *meter) (count func(context.Context) error, collect func(context.Context)) {
-	return func(context.Context) error { m.add("ann"); return nil }, func(context.Context) {}
+	return func(context.Context) error { m.add(7); return nil }, func(context.Context) {}
 }
 
 func countInValues(n *appNode, m *meter) (count func(context.Context) error, collect func(context.Context)) {
@@ -400,9 +396,9 @@ func countInValues(n *appNode, m *meter) (count func(context.Context) error, col
 		return counts.Do(context.WithoutCancel(ctx), "ann", func(events *int) error { *events++; return nil })
 	}
 	return count, func(ctx context.Context) {
-		_ = counts.Each(ctx, func(customer string, events *int) error {
+		_ = counts.Each(ctx, func(_ string, events *int) error {
 			for ; *events > 0; *events-- {
-				m.add(customer)
+				m.add(7)
 			}
 			return nil
 		})

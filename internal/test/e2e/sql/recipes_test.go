@@ -7,18 +7,26 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// This file has the code of docs/database.md. The tables come from the guide itself. attacks_test.go tests the code.
+// This file has the code of docs/database.md. The tables come from the guide itself. attacks_test.go runs the code
+// through faults, and details_test.go checks its timeouts and special cases.
 
 func transact(ctx context.Context, db *sql.DB, f func(context.Context, *sql.Tx) error) error {
-	// A client that hangs up, or a stop, must not undo the record of something that has already happened.
+	conn, err := db.Conn(ctx) // a caller that gives up stops waiting for a connection
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+
+	// A client that hangs up, or a stop, must not undo the record of something that f has already done.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()
-	tx, err := db.BeginTx(ctx, nil)
+	tx, err := conn.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
@@ -69,7 +77,7 @@ func work(ctx context.Context, db *sql.DB, do func(ctx context.Context, id, payl
 			continue
 		}
 		if !errors.Is(err, sql.ErrNoRows) {
-			slog.Warn("can't run a job", "error", err)
+			slog.Warn("can't use the queue", "error", err)
 		}
 		select {
 		case <-time.After(time.Second):
@@ -92,17 +100,27 @@ func runNextJob(ctx context.Context, db *sql.DB, do func(ctx context.Context, id
 		return err
 	}
 	if err := do(ctx, id, payload); err != nil {
-		return fmt.Errorf("job %q: %s", id, err.Error()) // with %w, the job's own sql.ErrNoRows wouldn't be logged
+		slog.Warn("a job has failed, and stays in the queue", "job", id, "error", err)
+		return nil // the other jobs needn't wait
 	}
 
+	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // the job may have used up its time
+	defer cancel()
 	// If somebody has given the job a new time meanwhile, it stays due.
 	_, err = db.ExecContext(ctx, `UPDATE jobs SET due = NULL WHERE id = $1 AND due = $2`, id, claimedUntil)
 	return err
 }
 
-func chargeOrders(ctx context.Context, db *sql.DB, provider paymentProvider) {
+func runJobs(ctx context.Context, db *sql.DB, provider paymentProvider, mail mailServer) {
 	work(ctx, db, func(ctx context.Context, id, payload string) error {
-		return provider.Charge(ctx, Charge{IdempotencyKey: id, Order: payload})
+		switch kind, _, _ := strings.Cut(id, "/"); kind {
+		case "charge":
+			return provider.Charge(ctx, Charge{IdempotencyKey: id, Order: payload})
+		case "receipt":
+			return mail.SendReceipt(ctx, payload)
+		default:
+			return fmt.Errorf("this release doesn't know jobs of the kind %q", kind)
+		}
 	})
 }
 
@@ -112,20 +130,26 @@ type Token struct {
 }
 
 func accessToken(ctx context.Context, db *sql.DB, provider tokenProvider, account string) (string, error) {
+	const query = `SELECT access, refresh, expires FROM tokens WHERE account = $1`
 	var t Token
-	err := transact(ctx, db, func(ctx context.Context, tx *sql.Tx) error {
-		err := tx.QueryRowContext(ctx, `SELECT access, refresh, expires FROM tokens WHERE account = $1 FOR UPDATE`,
-			account).Scan(&t.Access, &t.Refresh, &t.Expires)
+	err := db.QueryRowContext(ctx, query, account).Scan(&t.Access, &t.Refresh, &t.Expires)
+	if err != nil || time.Until(t.Expires) > time.Minute {
+		return t.Access, err // most calls need no lock
+	}
+
+	err = transact(ctx, db, func(detached context.Context, tx *sql.Tx) error {
+		// This query uses ctx, so that a caller that gives up stops waiting for the lock, and frees its connection.
+		err := tx.QueryRowContext(ctx, query+` FOR UPDATE`, account).Scan(&t.Access, &t.Refresh, &t.Expires)
 		if err != nil || time.Until(t.Expires) > time.Minute {
 			return err // another node may have refreshed the token while this one waited for the lock
 		}
 
-		call, cancel := context.WithTimeout(ctx, 10*time.Second) // ends before the database takes the lock away
+		call, cancel := context.WithTimeout(detached, 10*time.Second) // ends before the database takes the lock away
 		defer cancel()
 		if t, err = provider.Refresh(call, t.Refresh); err != nil {
 			return err
 		}
-		_, err = tx.ExecContext(ctx, `UPDATE tokens SET access = $2, refresh = $3, expires = $4 WHERE account = $1`,
+		_, err = tx.ExecContext(detached, `UPDATE tokens SET access = $2, refresh = $3, expires = $4 WHERE account = $1`,
 			account, t.Access, t.Refresh, t.Expires)
 		return err
 	})
@@ -141,6 +165,7 @@ func migrate(ctx context.Context, db *sql.DB, name, statements string) error {
 
 	_, err = tx.ExecContext(ctx, `SET LOCAL idle_in_transaction_session_timeout = '15s';
 		SELECT pg_advisory_xact_lock(4370); -- any number that nothing else locks
+		SET LOCAL lock_timeout = '2s'; -- while a statement waits for a table, all later queries wait behind it
 		CREATE TABLE IF NOT EXISTS migrations (name TEXT PRIMARY KEY)`)
 	if err != nil {
 		return err
@@ -160,23 +185,23 @@ func migrate(ctx context.Context, db *sql.DB, name, statements string) error {
 
 type meter struct {
 	mu     sync.Mutex
-	counts map[string]int // by customer
+	counts map[int64]int // by account
 
 	unwritten []batch // only flush uses it
 }
 
 type batch struct {
 	id     string
-	counts map[string]int
+	counts map[int64]int
 }
 
-func (m *meter) add(customer string) {
+func (m *meter) add(account int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.counts == nil {
-		m.counts = map[string]int{}
+		m.counts = map[int64]int{}
 	}
-	m.counts[customer]++
+	m.counts[account]++
 }
 
 func (m *meter) flush(ctx context.Context, db *sql.DB) error {
@@ -189,7 +214,7 @@ func (m *meter) flush(ctx context.Context, db *sql.DB) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
 	defer cancel()
 	for ; len(m.unwritten) > 0; m.unwritten = m.unwritten[1:] {
-		_, err := db.ExecContext(ctx, `INSERT INTO usage SELECT $1, key, value::bigint FROM json_each_text($2)
+		_, err := db.ExecContext(ctx, `INSERT INTO usage SELECT $1, key::bigint, value::bigint FROM json_each_text($2)
 			ON CONFLICT DO NOTHING`, m.unwritten[0].id, m.unwritten[0].counts)
 		if err != nil {
 			return err // the batch may have been stored, so the next flush repeats it with the same ID
