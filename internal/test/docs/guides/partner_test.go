@@ -69,7 +69,10 @@ type partnerAPI struct {
 	exceeded error
 }
 
-var errSlotsLost = errors.New("the nodes no longer use all slots")
+var (
+	errOverLimit = errors.New("the partner's limit is exceeded")
+	errSlotsLost = errors.New("the nodes no longer use all slots")
+)
 
 func (p *partnerAPI) Quote(ctx context.Context, _ string) (int, error) {
 	if p.ignores.Load() {
@@ -79,7 +82,7 @@ func (p *partnerAPI) Quote(ctx context.Context, _ string) (int, error) {
 	p.starts = append(p.starts, time.Now())
 	for limit, window := range map[int]time.Duration{10: p.takes, 100: time.Second} {
 		if n := len(p.starts); n > limit && time.Since(p.starts[n-1-limit]) < window {
-			p.exceeded = fmt.Errorf("the partner has got over %d calls in %s", limit, window)
+			p.exceeded = fmt.Errorf("%w: over %d calls in %s", errOverLimit, limit, window)
 		}
 	}
 	p.mu.Unlock()
@@ -183,6 +186,13 @@ func callDuring(t *testing.T, limit limiter, takes time.Duration, fault partnerF
 		return errors.Join(partner.exceeded, errSlotsLost)
 	}
 	return partner.exceeded
+}
+
+// This is why the guide sends a partner that is slower than callTimeout to slots in the database.
+func TestASlowPartnerGetsTooManyCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		testutil.WantError(t, callDuring(t, oneSingletonCalls, 6*time.Second, func(partnerTest, int) {}), errOverLimit)
+	})
 }
 
 func TestTheCallsToAPartnerStayWithinItsLimit(t *testing.T) {
