@@ -13,10 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
 	"github.com/libcluster-go/cluster/internal/testkit/child"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
 )
 
 // wholeTableCommit is the last commit at which each Refresh read all tasks.
