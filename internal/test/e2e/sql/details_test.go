@@ -226,7 +226,8 @@ func checkDebouncedDigest(d *deployment) {
 	execute(t, d.db, `CREATE TABLE events (text TEXT)`, `CREATE TABLE received (key TEXT PRIMARY KEY, text TEXT)`)
 	addEvent := func(text string) {
 		execute(t, d.db, `INSERT INTO events VALUES ('`+text+`');
-			INSERT INTO jobs VALUES ('digest/ann', '', now()) ON CONFLICT (id) DO UPDATE SET due = excluded.due`)
+			INSERT INTO jobs VALUES ('digest/ann', '', now())
+			ON CONFLICT (id) DO UPDATE SET due = excluded.due, attempts = 0`)
 	}
 	runAll := func(afterSending error) {
 		do := func(ctx context.Context, id, payload string) error {
