@@ -430,7 +430,9 @@ func tryNumber(d *deployment, obvious bool) error {
 
 			every(ctx, 100*time.Millisecond, func() {
 				now := time.Now()
-				if number, err := l.at(now); d.worstMoment(n) && err == nil {
+				number, err := l.at(now)
+				// The fault waits until all three nodes have used their numbers, because the check below counts them.
+				if alive := users.names() < 3 || d.worstMoment(n); alive && err == nil {
 					mu.Lock()
 					defer mu.Unlock()
 					u := use{n.Index, number}
