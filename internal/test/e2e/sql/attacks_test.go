@@ -431,7 +431,7 @@ func tryNumber(d *deployment, obvious bool) error {
 			every(ctx, 100*time.Millisecond, func() {
 				now := time.Now()
 				number, err := l.at(now)
-				// The fault waits until all three nodes have used their numbers, because the check below counts them.
+				// The fault waits until all three nodes have made an ID, because wanted includes the victim.
 				if alive := users.names() < 3 || d.worstMoment(n); alive && err == nil {
 					mu.Lock()
 					defer mu.Unlock()
