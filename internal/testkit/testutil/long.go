@@ -39,3 +39,12 @@ func Scale[T any](usually, inFull T) T {
 	}
 	return usually
 }
+
+// Repeat is like [Scale] for a number of repetitions or a duration that would take minutes in the full run. It returns
+// nightly if both [Full] and [Nightly] are true.
+func Repeat[T any](usually, inFull, nightly T) T {
+	if Full() && Nightly() {
+		return nightly
+	}
+	return Scale(usually, inFull)
+}

@@ -3,10 +3,13 @@
 package testutil
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"regexp"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -87,4 +90,23 @@ func LiveHeap() int {
 	runtime.GC() // a sync.Pool survives one collection
 	runtime.ReadMemStats(&stats)
 	return int(stats.HeapAlloc)
+}
+
+// Goroutines counts the goroutines in the caller's synctest bubble, once they are all blocked. Unlike
+// runtime.NumGoroutine, it leaves out other tests' goroutines and those that have just ended.
+func Goroutines() int {
+	synctest.Wait()
+	stacks := make([]byte, 1<<20)
+	n := runtime.Stack(stacks, true)
+	for n == len(stacks) {
+		stacks = make([]byte, 2*n)
+		n = runtime.Stack(stacks, true)
+	}
+
+	// The caller comes first, under a heading such as "goroutine 7 [running, synctest bubble 3]:".
+	bubble := regexp.MustCompile(`synctest bubble \d+\]:`).Find(stacks[:n])
+	if bubble == nil {
+		panic("testutil: the stack traces don't name the bubble")
+	}
+	return bytes.Count(stacks[:n], bubble)
 }
