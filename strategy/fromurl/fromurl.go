@@ -73,7 +73,7 @@ type Parser func(rawURL string) (strategy.Strategy, error)
 
 // Parse calls the parser for the scheme of rawURL, and validates the strategy that it returns.
 // The keys of parsers are schemes in lower case. If there is no parser for the scheme, the
-// error names the valid ones.
+// error names the valid ones. Validation errors name the URL's parameters rather than the strategy's fields.
 func Parse(rawURL string, parsers map[string]Parser) (strategy.Strategy, error) {
 	entries := splitList(rawURL)
 	if len(entries) > 1 {
@@ -176,7 +176,7 @@ func (e entry) parse(parsers map[string]Parser) (strategy.Strategy, error) {
 	}
 	if v, ok := s.(strategy.Validator); ok {
 		if err := v.Validate(); err != nil {
-			return nil, fmt.Errorf("%s:// URL: %w", e.scheme(), err)
+			return nil, fmt.Errorf("%s:// URL: %w", e.scheme(), inURLTerms(s, err))
 		}
 	}
 	return s, nil
