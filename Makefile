@@ -20,6 +20,7 @@ test:
 
 lint:
 	.ci/run lint
+	.ci/run docs
 
 fmt:
 	.ci/run lint fmt

@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
-// These tests check on real sockets that only DownAfter ends a link. With CLUSTER_FULL=1 they take six minutes, if
+// These tests check on real sockets that only DownAfter ends a link. With CLUSTER_FULL=1 they take three minutes, if
 // -parallel lets them all run at once.
 
 const idleStreams = 3 // from each node to each other
@@ -31,8 +31,9 @@ func startFour(t *testing.T, downAfter time.Duration, setup string) *world {
 
 func (w *world) repeatOutages() {
 	w.Outage(5 * time.Second)
-	for i := range testutil.Scale(0, 24) {
-		time.Sleep(6*time.Second + time.Duration(i)*130*time.Millisecond) // all phases of the heartbeat
+	more := testutil.Repeat[time.Duration](0, 10, 24)
+	for i := range more {
+		time.Sleep(6*time.Second + 3120*time.Millisecond*i/more) // all phases of the heartbeat
 		w.Outage(5 * time.Second)
 	}
 }
@@ -60,7 +61,7 @@ func TestPacketLoss(t *testing.T) {
 	w := startFour(t, 0, singlePackets)
 
 	w.Lose(5, w.Hosts...)
-	time.Sleep(testutil.Scale(12*time.Second, 5*time.Minute))
+	time.Sleep(testutil.Repeat(12*time.Second, 2*time.Minute, 5*time.Minute))
 	w.Heal(w.Hosts...)
 	w.wantNothingLost()
 }

@@ -15,10 +15,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
-const (
-	rollouts             = 10
-	idleRooms, busyRooms = 200, 10
-)
+const idleRooms, busyRooms = 200, 10
 
 // testRooms plays in examples/rooms through a service while its pods are replaced and scaled.
 func testRooms(a *app) {
@@ -27,7 +24,7 @@ func testRooms(a *app) {
 	g.playInIdleRooms(1)
 	stop := g.startPlayers()
 
-	began := time.Now()
+	began, rollouts := time.Now(), testutil.Repeat(3, 3, 10)
 	for range rollouts {
 		a.shell("kubectl rollout restart deployment/web; kubectl rollout status deployment/web")
 	}

@@ -42,7 +42,7 @@ func TestMain(m *testing.M) {
 func TestCacheInARollingRestart(t *testing.T) {
 	t.Parallel()
 	binary := buildCache(t, repository)
-	startCaches(t, binary).restartCaches(binary, testutil.Scale(3, 40))
+	startCaches(t, binary).restartCaches(binary, testutil.Repeat(3, 10, 40))
 }
 
 func command(t *testing.T, dir, name string, args ...string) {

@@ -79,7 +79,7 @@ func TestRoomsInARollingRestart(t *testing.T) {
 		})
 	}
 
-	restarts := testutil.Scale(3, 40)
+	restarts := testutil.Repeat(3, 10, 40)
 	for n := range restarts {
 		i := n % size
 		c.serving[i].Store(false)
