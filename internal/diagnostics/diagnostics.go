@@ -130,6 +130,8 @@ type Node struct {
 	// Linked says whether the node is linked, and Since when that last changed.
 	Linked bool      `json:"linked"`
 	Since  time.Time `json:"since,omitzero"`
+	// Left is true if the node left gracefully, and nothing suggests that another one runs there now.
+	Left bool `json:"left,omitempty"`
 
 	// Attempts counts the failed attempts to connect since the node was last linked.
 	// LastError is the latest one's error, and NextAttempt when the next one is due.

@@ -55,6 +55,6 @@ func TestPasswordInTheURL(t *testing.T) {
 
 	url := strings.Replace(server.URL, "//", "//admin:example@", 1) + "/debug/cluster/"
 	p := open(t, launch(t), url, screen{"light", 1000})
-	p.await("the status", "document.querySelector('header').innerText.includes('linked with both others')")
+	p.await("the status", "document.querySelector('header').innerText.includes('connected to both peers')")
 	p.check("password")
 }
