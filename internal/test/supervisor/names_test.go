@@ -12,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/linkapi"
+	"github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/keyed"
 	"github.com/libcluster-go/cluster/presence"
@@ -37,7 +38,7 @@ func idleTasks(name string, ids ...string) tasks.Group[int] {
 
 func TestNamesMustBePlainText(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		clustertest.Start(t, 1, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+		harness.StartCluster(t, 1, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
 			for _, name := range []string{"caf\xe9", "two\nlines"} {
 				ctx, sup, method := testutil.Within(t, time.Second), n.Supervisor, rpc.Method[int, int]{Name: name}
 				answer := func(context.Context, int) (int, error) { return 0, nil }
@@ -72,7 +73,7 @@ func TestAClientsTextForgesNoLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log testutil.Buffer
 		var values *keyed.Map[int]
-		c := clustertest.Start(t, 2, clustertest.Options{
+		c := harness.StartCluster(t, 2, clustertest.Options{
 			Mesh: mesh.Config{Logger: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))},
 			Setup: func(ctx context.Context, n *clustertest.Node) {
 				values = testutil.MustGet(keyed.New(n.Supervisor, "values", keyed.Options[int]{}))

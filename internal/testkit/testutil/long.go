@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Three switches keep a plain "go test ./..." quick. Any value but the empty one turns a switch on.
+// These switches keep a plain "go test ./..." quick. Any value but the empty one turns a switch on.
 
 // Long reports whether the tests that need much CPU time run, as in ".ci/run".
 func Long() bool { return os.Getenv("CLUSTER_LONG") != "" || Full() }
@@ -15,6 +15,9 @@ func Full() bool { return os.Getenv("CLUSTER_FULL") != "" }
 
 // Nightly reports whether tests take their longest form, as in ".ci/run nightly".
 func Nightly() bool { return os.Getenv("CLUSTER_NIGHTLY") != "" }
+
+// Wrap reports whether topologies on the mesh get a pass-through Connect, as in ".ci/run wrapped".
+func Wrap() bool { return os.Getenv("CLUSTER_WRAP") != "" }
 
 // SkipUnlessLong skips a test unless [Long] is true.
 func SkipUnlessLong(tb testing.TB) {
