@@ -139,9 +139,9 @@ type Node struct {
 	Attempts    int       `json:"attempts,omitempty"`
 	LastError   string    `json:"last_error,omitempty"`
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
-	// Advice says what LastError usually means, and what to do about it. It is empty for
-	// unknown errors, which include most errors of the user's own connections.
-	Advice string `json:"advice,omitempty"`
+	// Hint says what to do about LastError, as in the log. It is empty for unknown errors, which include most errors
+	// of custom connections.
+	Hint string `json:"hint,omitempty"`
 
 	// DropAt is when a node that discovery no longer lists will be dropped. It is zero while discovery fails.
 	DropAt time.Time `json:"drop_at,omitzero"`

@@ -54,7 +54,7 @@ func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 		if want := []diagnostics.Kind{diagnostics.NodeConnected, diagnostics.NodeDisconnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
 		}
-		if missing := ts.NotConverged(); slices.Contains(missing, "the links have just changed") {
+		if missing := ts.NotConverged(); slices.Contains(missing, "the connections just changed") {
 			t.Errorf("got %q after the last step; want no pending change", missing)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async/logs"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -51,8 +52,8 @@ func (s *sockets) refresh(self transport.Node) (changed bool, err error) {
 	if now := time.Now(); now.Sub(s.looked) >= lookInterval {
 		found, err := s.network.interfaces()
 		if err != nil {
-			return false, fmt.Errorf("gossip: the network interfaces can't be listed; "+
-				"with systemd, add AF_NETLINK to RestrictAddressFamilies: %w", err)
+			return false, logs.WithHint(fmt.Errorf("gossip: the network interfaces can't be listed: %w", err),
+				"with systemd, add AF_NETLINK to RestrictAddressFamilies")
 		}
 		s.looked, s.interfaces = now, found
 	}

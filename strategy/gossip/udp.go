@@ -10,6 +10,8 @@ import (
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
+
+	"github.com/libcluster-go/cluster/internal/async/logs"
 )
 
 // sendTimeout bounds a send, which blocks only if the interface is stuck.
@@ -42,8 +44,8 @@ func (s Strategy) listen(ctx context.Context, p path) (socket, error) {
 	config := net.ListenConfig{Control: sharePort}
 	conn, err := config.ListenPacket(ctx, network, ":"+strconv.Itoa(s.Port))
 	if err != nil {
-		return nil, fmt.Errorf("gossip: UDP port %d can't be opened; if another program uses it, free the port, "+
-			"or change Port on all nodes, which starts a new cluster without the old values: %w", s.Port, err)
+		return nil, logs.WithHint(fmt.Errorf("gossip: UDP port %d can't be opened: %w", s.Port, err),
+			"check whether another program uses the UDP port in Port")
 	}
 	udp := &udpSocket{UDPConn: conn.(*net.UDPConn)}
 	if err := udp.join(p, s.Port, s.TTL); err != nil {

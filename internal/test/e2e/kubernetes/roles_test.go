@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
 )
 
@@ -36,7 +37,7 @@ func testLeastRoles(s *space) {
 	s.setReady("web-0", true)
 	for _, src := range sources() {
 		group, resource, _ := strings.Cut(src.resource, "/")
-		missing := fmt.Sprintf(`its Role in namespace %q needs the rule {apiGroups: [%q], resources: [%q], verbs: ["list", "watch"]}`,
+		missing := fmt.Sprintf("in namespace %q … its Role needs {apiGroups: [%q], resources: [%s], verbs: [list, watch]}",
 			s.name, group, resource)
 		for name, verbs := range map[string][]string{
 			"list and watch": {"list", "watch"},
@@ -62,7 +63,7 @@ func testLeastRoles(s *space) {
 					return
 				}
 				got := answers.Await("failure", func(a cluster.Answer) bool { return a.Err != nil })
-				if !strings.Contains(got.Err.Error(), missing) {
+				if !testutil.Has(got.Err.Error(), missing) {
 					t.Errorf("the error is %q, want %q in it", got.Err, missing)
 				}
 			})
