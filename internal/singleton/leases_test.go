@@ -350,7 +350,7 @@ func TestExpiredLeaseIsLogged(t *testing.T) {
 
 		warnings := 0
 		for line := range strings.Lines(c.log.String()) {
-			if testutil.Has(line, "WARN … DownAfter … name=job") {
+			if testutil.Has(line, "WARN … name=job … DownAfter") {
 				warnings++
 			}
 		}
@@ -549,7 +549,7 @@ func TestRestartedHolderSaysThatItsSingletonWaitsForAPromise(t *testing.T) {
 		time.Sleep(5 * time.Second)
 
 		for i, n := range c.nodes {
-			if problem := n.Status().Singletons[0].Problem; !testutil.Has(problem, "promise … DownAfter") {
+			if problem := n.Status().Singletons[0].Problem; !testutil.Has(problem, "lease … DownAfter") {
 				c.t.Errorf("node %d reports %q", i, problem)
 			}
 		}

@@ -6,5 +6,5 @@ const (
 	Connected    = "node connected"
 	Disconnected = "node disconnected"
 	Ready        = "this node is ready"
-	NodeLost     = "a node is lost"
+	NodeLost     = "any state it had is lost"
 )
