@@ -19,8 +19,8 @@ import (
 const maxMessage, maxHint = 70, 100
 
 var (
-	// The last two files are in the core's packages, but log only for a program that uses a layer.
-	layerFiles = regexp.MustCompile(`^(layers|keyed|tasks|web|rpc|presence|metrics|internal/(singleton|work))/|^singleton\.go$|^transport/mesh/work\.go$`)
+	// work.go logs only for a program that uses a layer. hint.go only passes hints on, which are checked at their source.
+	layerFiles = regexp.MustCompile(`^(layers|keyed|tasks|web|rpc|presence|metrics|internal/(singleton|work))/|^singleton\.go$|^transport/mesh/work\.go$|/logs/hint\.go$`)
 	layerTerms = regexp.MustCompile(`\b(values|singletons?|keys?|tasks?|leaders?)\b`)
 )
 
@@ -48,24 +48,25 @@ func TestTheCheckOfLogLinesFindsMistakes(t *testing.T) {
 	t.Parallel()
 	x := func(n int) string { return strings.Repeat("x", n) }
 	for body, want := range map[string]string{
-		`log.Warn("` + x(70) + `", "hint", "` + x(100) + `")`:                      "",
-		`log.Debug(err.Error())`:                                                   "",
-		`log.Info("` + x(71) + `")`:                                                "71 characters",
-		`log.Limited(slog.LevelWarn, "a"+"` + x(70) + `", key)`:                    "71 characters",
-		`say(1, "` + x(71) + `") }; func say(n int, m string) { log.Warn(m)`:       "71 characters",
-		`log.Warn("a", "hint", "this loses values")`:                               "layer",
-		`log.Warn("it broke; fix it")`:                                             "semicolon",
-		`log.Warn("lost " + err.Error())`:                                          "isn't constant",
-		`m := "lost"; m += err.Error(); log.Warn(m)`:                               "isn't constant",
-		`log.Warn(fmt.Sprintf("lost %d", 1))`:                                      "isn't constant",
-		`log.Warn("a", "hint", "b", "hint", "c")`:                                  "last",
-		`log.Warn("a", "advice", "b")`:                                             `"hint"`,
-		`log.Info("a", "hint", "b")`:                                               "INFO",
-		`log.Warn("a", "hint", "CLUSTER_` + x(90) + `")`:                           "101 characters",
-		`log.Warn("a", "hint", fmt.Sprintf("` + x(96) + `%d", port))`:              "101 characters",
-		`log.Warn("a", "hint", strings.Join(all, " or "))`:                         "no known limit",
-		`_ = logs.WithHint(err, h()) }; func h() string { return "` + x(101) + `"`: "101 characters",
-		`_ = T{Hint: "` + x(101) + `"}; _ = []any{"hint", t.Hint}`:                 "101 characters",
+		`log.Warn("` + x(70) + `", "hint", "` + x(100) + `")`:                                                        "",
+		`log.Debug(err.Error())`:                                                                                     "",
+		`log.Info("` + x(71) + `")`:                                                                                  "71 characters",
+		`log.Limited(slog.LevelWarn, "a"+"` + x(70) + `", key)`:                                                      "71 characters",
+		`say(1, "` + x(71) + `") }; func say(n int, m string) { log.Warn(m)`:                                         "71 characters",
+		`log.Warn("a", "hint", "this loses values")`:                                                                 "layer",
+		`log.Warn("it broke; fix it")`:                                                                               "semicolon",
+		`log.Warn("lost " + err.Error())`:                                                                            "isn't constant",
+		`m := "lost"; m += err.Error(); log.Warn(m)`:                                                                 "isn't constant",
+		`log.Warn(fmt.Sprintf("lost %d", 1))`:                                                                        "isn't constant",
+		`log.Warn("a", "hint", "b", "hint", "c")`:                                                                    "last",
+		`log.Warn("a", "advice", "b")`:                                                                               `"hint"`,
+		`log.Info("a", "hint", "b")`:                                                                                 "INFO",
+		`log.Warn("a", "hint", "CLUSTER_` + x(90) + `")`:                                                             "101 characters",
+		`log.Warn("a", "hint", fmt.Sprintf("` + x(96) + `%d", port))`:                                                "101 characters",
+		`log.Warn("a", "hint", strings.Join(all, " or "))`:                                                           "no known limit",
+		`_ = logs.WithHint(err, h()) }; func h() string { return "` + x(101) + `"`:                                   "101 characters",
+		`_, h, _ := strings.Cut("a; ` + x(101) + `", "; "); _ = []any{"hint", h}`:                                    "101 characters",
+		`_ = T{Hint: "` + x(101) + `"}; _ = []any{"hint", t.Hint}`:                                                   "101 characters",
 		`_, h := SplitAdvice(a); log.Warn("a", "hint", h) }; func Advice() string { return f() + ": ` + x(101) + `"`: "101 characters",
 	} {
 		p := newProgram()

@@ -234,6 +234,12 @@ func (p *program) textsOfCall(s site, call *ast.CallExpr, formats bool) (all []s
 				all = append(all, advice[i+2:])
 			}
 		}
+	case fn == "Cut" && s.result == 1 && isString(call.Args[1], "; "):
+		for _, text := range p.texts(s.with(call.Args[0]), true) {
+			if _, hint, ok := strings.Cut(text, "; "); ok {
+				all = append(all, hint)
+			}
+		}
 	default:
 		return p.follow(formats, s.nameFor("result", fn, s.result))
 	}
