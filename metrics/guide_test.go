@@ -7,7 +7,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	client "github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.opentelemetry.io/otel/exporters/prometheus"
@@ -27,7 +27,7 @@ func observe(sup *cluster.Supervisor, admin *http.ServeMux) error {
 		return err
 	}
 	admin.Handle("/metrics", promhttp.Handler()) // github.com/prometheus/client_golang/prometheus/promhttp
-	admin.Handle("/debug/cluster/", web.Handler(sup))
+	admin.Handle("/debug/cluster/", statushttp.Handler(sup))
 	return nil
 }
 

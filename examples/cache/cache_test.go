@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/web"
+	"github.com/libcluster-go/cluster/layers/web"
 )
 
 func startCache[V any](t *testing.T, n *clustertest.Node, load func(context.Context, string) (V, error)) *cache[V] {

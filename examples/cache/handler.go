@@ -8,7 +8,8 @@ import (
 	"net/http"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/web"
+	"github.com/libcluster-go/cluster/layers/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 )
 
 // routes sends a key's reads and writes to its owner, so that a row is cached once and clients read their own writes.
@@ -18,7 +19,7 @@ func routes() []web.Route {
 
 func newHandler(sup *cluster.Supervisor, rows *cache[string]) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /readyz", web.Handler(sup))
+	mux.Handle("GET /readyz", statushttp.Handler(sup))
 
 	mux.HandleFunc("GET /cache/{key}", func(w http.ResponseWriter, r *http.Request) {
 		switch row, err := rows.get(r.Context(), r.PathValue("key")); {

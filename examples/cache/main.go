@@ -24,8 +24,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/layers/web"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/web"
 )
 
 // balancerDelay is how long a stopping node keeps serving. It must be longer than the load balancer needs to notice

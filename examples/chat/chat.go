@@ -12,9 +12,10 @@ import (
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/presence"
+	"github.com/libcluster-go/cluster/layers/presence"
+	"github.com/libcluster-go/cluster/layers/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/web"
 )
 
 //go:embed index.html
@@ -52,7 +53,7 @@ func newChat(sup *cluster.Supervisor) (http.Handler, error) {
 	validName := regexp.MustCompile(`^[\w-]{1,40}$`) // the page can whisper only to such names
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", http.FileServerFS(page))
-	mux.Handle("GET /readyz", web.Handler(sup))
+	mux.Handle("GET /readyz", statushttp.Handler(sup))
 	mux.HandleFunc("GET /socket", func(w http.ResponseWriter, r *http.Request) {
 		user := r.FormValue("name") // a real chat would check who the user is, and limit the rate of frames
 		if !validName.MatchString(user) {

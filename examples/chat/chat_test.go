@@ -15,8 +15,8 @@ import (
 	"github.com/coder/websocket"
 	"github.com/coder/websocket/wsjson"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/presence"
-	"github.com/libcluster-go/cluster/web"
+	"github.com/libcluster-go/cluster/layers/presence"
+	"github.com/libcluster-go/cluster/layers/web"
 )
 
 func start(t *testing.T) *clustertest.Cluster {

@@ -22,8 +22,9 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/layers/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	"github.com/libcluster-go/cluster/strategy/local"
-	"github.com/libcluster-go/cluster/web"
 )
 
 func main() {
@@ -51,7 +52,7 @@ func run(addr string, delay time.Duration) error {
 
 	// The status page is private, so it has its own port.
 	if addr := os.Getenv("ADMIN_ADDR"); addr != "" {
-		go func() { log.Print(http.ListenAndServe(addr, web.Handler(sup))) }()
+		go func() { log.Print(http.ListenAndServe(addr, statushttp.Handler(sup))) }()
 	}
 
 	server := &http.Server{Addr: addr, Handler: handler, ReadHeaderTimeout: 5 * time.Second, MaxHeaderBytes: 16 << 10}

@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/layers/keyed"
 )
 
 func TestMain(m *testing.M) {

@@ -23,7 +23,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/child"
 	"github.com/libcluster-go/cluster/internal/testkit/inside"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/singleton"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
@@ -148,7 +149,7 @@ func runMeshLeader(ctx context.Context, config leaderConfig) error {
 	caller.Go(func() {
 		followLeader(ctx, func() (int, error) { return who.CallSingleton(ctx, sup, "leader", struct{}{}) })
 	})
-	err = sup.RunSingleton(ctx, cluster.Singleton{Name: "leader", MinMembers: 2, Run: lead})
+	err = singleton.Run(ctx, sup, singleton.Job{Name: "leader", MinMembers: 2, Run: lead})
 	err = errors.Join(err, inside.Stop(sup))
 	caller.Wait()
 	return err

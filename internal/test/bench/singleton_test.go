@@ -11,7 +11,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/singleton"
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
@@ -95,7 +96,7 @@ func startShops(b *testing.B, buy rpc.Method[order, item], nodes, singletons int
 	for i := range singletons {
 		names = append(names, key(i))
 		for _, sup := range all {
-			go func() { _ = sup.RunSingleton(b.Context(), cluster.Singleton{Name: key(i), Run: run}) }()
+			go func() { _ = singleton.Run(b.Context(), sup, singleton.Job{Name: key(i), Run: run}) }()
 		}
 	}
 	for _, name := range names {

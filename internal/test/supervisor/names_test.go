@@ -14,11 +14,12 @@ import (
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/keyed"
-	"github.com/libcluster-go/cluster/presence"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/keyed"
+	"github.com/libcluster-go/cluster/layers/presence"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/singleton"
+	"github.com/libcluster-go/cluster/layers/tasks"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/tasks"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -48,7 +49,7 @@ func TestNamesMustBePlainText(t *testing.T) {
 				for what, err := range map[string]error{
 					"role":           failure(cluster.New(nil, cluster.WithRoles(name))),
 					"topology":       sup.SetTopology(topology),
-					"singleton":      sup.RunSingleton(ctx, cluster.Singleton{Name: name, Run: idle}),
+					"singleton":      singleton.Run(ctx, sup, singleton.Job{Name: name, Run: idle}),
 					"group":          tasks.Start(t.Context(), sup, idleTasks(name)),
 					"map":            failure(keyed.New(sup, name, keyed.Options[int]{})),
 					"tracker":        failure(presence.New[int](sup, name, presence.Options{})),

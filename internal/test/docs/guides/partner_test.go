@@ -10,12 +10,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/keyed"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/keyed"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/singleton"
 )
 
 // This file follows "Limit the calls to a partner" in docs/singletons.md.
@@ -108,7 +108,7 @@ type limiter func(ctx context.Context, n *clustertest.Node, partner *partnerAPI)
 func oneSingletonCalls(ctx context.Context, n *clustertest.Node, partner *partnerAPI) func(context.Context) error {
 	sup := n.Supervisor
 	run := func(ctx context.Context) error { return callPartner(ctx, partner) }
-	go sup.RunSingleton(ctx, cluster.Singleton{Name: "partner", MinMembers: 3, Run: run}) // 3 of 4 or 5 nodes
+	go singleton.Run(ctx, sup, singleton.Job{Name: "partner", MinMembers: 3, Run: run}) // 3 of 4 or 5 nodes
 	return func(ctx context.Context) error {
 		_, err := Quote.CallSingleton(ctx, sup, "partner", "tea")
 		return err

@@ -19,8 +19,9 @@ import (
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/testkit/child"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+	"github.com/libcluster-go/cluster/layers/singleton"
+	"github.com/libcluster-go/cluster/layers/tasks"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/tasks"
 	"github.com/libcluster-go/cluster/transport"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
@@ -75,7 +76,7 @@ func (n *node) run(ctx context.Context) error {
 	defer leader.Wait()
 	leader.Go(func() {
 		lead := func(ctx context.Context) error { return n.work(ctx, "", n.cfg.Tasks) }
-		if err := sup.RunSingleton(untilStop, cluster.Singleton{Name: "leader", Run: lead}); err != nil {
+		if err := singleton.Run(untilStop, sup, singleton.Job{Name: "leader", Run: lead}); err != nil {
 			panic(err)
 		}
 	})

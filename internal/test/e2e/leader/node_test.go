@@ -17,7 +17,8 @@ import (
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/testkit/child"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/singleton"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
@@ -94,8 +95,8 @@ func (n *node) run(ctx context.Context) error {
 	work.Go(func() { n.watchMembers(ctx) })
 	work.Go(func() {
 		// Only the stop of the node ends the singleton, as in a program that uses web.Serve.
-		s := cluster.Singleton{Name: "leader", MinMembers: n.cfg.MinMembers, Priority: n.cfg.Priority, Run: n.lead}
-		if err := n.sup.RunSingleton(context.WithoutCancel(ctx), s); err != nil {
+		s := singleton.Job{Name: "leader", MinMembers: n.cfg.MinMembers, Priority: n.cfg.Priority, Run: n.lead}
+		if err := singleton.Run(context.WithoutCancel(ctx), n.sup, s); err != nil {
 			panic(err)
 		}
 	})

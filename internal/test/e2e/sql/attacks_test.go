@@ -15,7 +15,8 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/layers/keyed"
+	"github.com/libcluster-go/cluster/layers/singleton"
 )
 
 // errHarm is what a trial reports if its program has done what the recipe is there to prevent.
@@ -329,7 +330,7 @@ func tryMigration(d *deployment, obvious bool) error {
 	err := d.run(func(n *appNode) func(context.Context) {
 		return func(ctx context.Context) {
 			if obvious {
-				go n.RunSingleton(ctx, cluster.Singleton{Name: "migrate", Run: func(ctx context.Context) error {
+				go singleton.Run(ctx, n.Supervisor, singleton.Job{Name: "migrate", Run: func(ctx context.Context) error {
 					err := migrate(ctx, n.db, "1", statements)
 					<-ctx.Done()
 					return err

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/web"
 )
 
 func TestNameAndMetadata(t *testing.T) {
@@ -21,7 +21,7 @@ func TestNameAndMetadata(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	server := httptest.NewServer(web.Handler(c.Node(0).Supervisor))
+	server := httptest.NewServer(statushttp.Handler(c.Node(0).Supervisor))
 	t.Cleanup(server.Close)
 
 	browser := launch(t)
@@ -42,7 +42,7 @@ func TestNameAndMetadata(t *testing.T) {
 
 // A browser's fetch refuses a URL with a password, and a relative URL inherits the password of its page.
 func TestPasswordInTheURL(t *testing.T) {
-	status := web.Handler(clustertest.Start(t, 3, clustertest.Options{}).Node(0).Supervisor)
+	status := statushttp.Handler(clustertest.Start(t, 3, clustertest.Options{}).Node(0).Supervisor)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, password, _ := r.BasicAuth(); password != "example" {
 			w.Header().Set("WWW-Authenticate", `Basic realm="admin"`)

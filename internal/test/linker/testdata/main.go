@@ -8,9 +8,12 @@ import (
 	"os"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/keyed"
-	"github.com/libcluster-go/cluster/presence"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/keyed"
+	"github.com/libcluster-go/cluster/layers/presence"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/singleton"
+	"github.com/libcluster-go/cluster/layers/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/gossip"
@@ -20,7 +23,6 @@ import (
 	"github.com/libcluster-go/cluster/strategy/rancher"
 	"github.com/libcluster-go/cluster/strategy/sqltable"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/web"
 )
 
 type canary struct{}
@@ -50,7 +52,7 @@ func main() {
 	fmt.Println(online.Track, online.Watch)
 	method := rpc.Method[string, int]{Name: "method"}
 
-	fmt.Println(&canary{}, cluster.Start, cluster.WatchNodes, cluster.Poll, sup.RunSingleton, sup.Status)
+	fmt.Println(&canary{}, cluster.Start, cluster.WatchNodes, cluster.Poll, singleton.Run(ctx, sup, singleton.Job{}), sup.Status)
 	fmt.Println(values.Do, values.Each, method.Serve, method.CallOwner)
-	fmt.Println(web.Serve(ctx, sup, &http.Server{Handler: web.Handler(sup)}, web.Options{}))
+	fmt.Println(web.Serve(ctx, sup, &http.Server{Handler: statushttp.Handler(sup)}, web.Options{}))
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/layers/singleton"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -65,7 +66,7 @@ func work(ctx context.Context) error {
 
 func offerSingletons(t *testing.T, sup *cluster.Supervisor) {
 	for i := range *count {
-		go sup.RunSingleton(t.Context(), cluster.Singleton{Name: fmt.Sprint("job ", i), Rebalance: true, Run: work})
+		go singleton.Run(t.Context(), sup, singleton.Job{Name: fmt.Sprint("job ", i), Rebalance: true, Run: work})
 	}
 }
 

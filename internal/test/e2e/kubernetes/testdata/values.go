@@ -13,10 +13,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/keyed"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/keyed"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
-	"github.com/libcluster-go/cluster/web"
 )
 
 type room struct {
@@ -57,8 +58,8 @@ func main() {
 		}
 		fmt.Fprintf(w, `{"Moves": %d}`, fewest)
 	})
-	http.Handle("/debug/cluster/readyz", web.Handler(sup))
-	go http.ListenAndServe(os.Getenv("ADMIN_ADDR"), web.Handler(sup))
+	http.Handle("/debug/cluster/readyz", statushttp.Handler(sup))
+	go http.ListenAndServe(os.Getenv("ADMIN_ADDR"), statushttp.Handler(sup))
 	must(web.Serve(ctx, sup, &http.Server{Addr: ":8080"}, web.Options{Delay: 5 * time.Second}))
 
 	var usage syscall.Rusage

@@ -13,9 +13,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/keyed"
+	"github.com/libcluster-go/cluster/layers/keyed"
+	"github.com/libcluster-go/cluster/layers/singleton"
+	"github.com/libcluster-go/cluster/layers/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/web"
 )
 
 func main() {
@@ -26,10 +28,10 @@ func main() {
 	must(err)
 	counters, err := keyed.New(sup, "counters", keyed.Options[int]{IdleTimeout: time.Hour})
 	must(err)
-	go func() { log.Print(sup.RunSingleton(ctx, cluster.Singleton{Name: "job", MinMembers: 3, Run: job})) }()
+	go func() { log.Print(singleton.Run(ctx, sup, singleton.Job{Name: "job", MinMembers: 3, Run: job})) }()
 
 	key := func(r *http.Request) string { return r.PathValue("key") }
-	http.Handle("/readyz", web.Handler(sup))
+	http.Handle("/readyz", statushttp.Handler(sup))
 	http.HandleFunc("/count/{key}", func(w http.ResponseWriter, r *http.Request) {
 		var count int
 		err := counters.Do(r.Context(), key(r), func(n *int) error {

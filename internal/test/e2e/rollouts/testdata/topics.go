@@ -15,9 +15,10 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/layers/web"
+	"github.com/libcluster-go/cluster/status/statushttp"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"github.com/libcluster-go/cluster/web"
 )
 
 const messages = 20
@@ -40,7 +41,7 @@ func main() {
 	}
 	handle("/publish/{topic}", publish)
 	handle("/listen/{topic}/{publisher}", listen)
-	http.Handle("/readyz", web.Handler(sup))
+	http.Handle("/readyz", statushttp.Handler(sup))
 
 	server := &http.Server{Addr: os.Getenv("HTTP_ADDR"), Handler: http.DefaultServeMux}
 	if err := web.Serve(ctx, sup, server, web.Options{Delay: time.Second}); err != nil {

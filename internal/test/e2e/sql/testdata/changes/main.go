@@ -22,9 +22,10 @@ import (
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/rpc"
+	"github.com/libcluster-go/cluster/layers/rpc"
+	"github.com/libcluster-go/cluster/layers/singleton"
+	"github.com/libcluster-go/cluster/layers/tasks"
 	"github.com/libcluster-go/cluster/strategy/static"
-	"github.com/libcluster-go/cluster/tasks"
 )
 
 type account struct {
@@ -57,7 +58,7 @@ func main() {
 		*field = func(ctx context.Context, ids []string) (map[string]account, error) { return list(ctx, db, ids) }
 	}
 	must(tasks.Start(ctx, sup, group))
-	go sup.RunSingleton(ctx, cluster.Singleton{Name: "leader", Run: func(ctx context.Context) error { return serve(ctx, 0) }})
+	go singleton.Run(ctx, sup, singleton.Job{Name: "leader", Run: func(ctx context.Context) error { return serve(ctx, 0) }})
 	must(sup.Start())
 
 	http.HandleFunc("/change/{id}", func(w http.ResponseWriter, r *http.Request) {
