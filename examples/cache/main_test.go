@@ -9,7 +9,7 @@ func TestMain(m *testing.M) {
 	for _, setting := range []string{
 		"SECRET", "SECRET_FALLBACK", "NAME", "NODE_NAME", "BIND", "ADVERTISE", "BOOTSTRAP_EXPECT",
 	} {
-		os.Unsetenv("CLUSTER_" + setting) // your shell may have exported it
+		os.Unsetenv("LIBCLUSTER_" + setting) // your shell may have exported it
 	}
 	m.Run()
 }

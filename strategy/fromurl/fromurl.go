@@ -1,13 +1,13 @@
 // Package fromurl makes strategies from URLs, so that the same program finds its
 // nodes in different ways on a laptop and in production:
 //
-//	topologies, err := fromurl.Topologies(os.Getenv("CLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
+//	topologies, err := fromurl.Topologies(os.Getenv("LIBCLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
 //		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
 //		"local":      fromurl.Fields(local.Strategy{}),
 //	})
 //
-// CLUSTER_TOPOLOGY=kubernetes://prod/web-nodes finds the pods of a service, and
-// CLUSTER_TOPOLOGY=local:// finds the processes on the same machine. Only the strategies
+// LIBCLUSTER_TOPOLOGY=kubernetes://prod/web-nodes finds the pods of a service, and
+// LIBCLUSTER_TOPOLOGY=local:// finds the processes on the same machine. Only the strategies
 // that the program names are compiled into it.
 //
 // # URLs
@@ -37,7 +37,7 @@
 // [Topologies] accepts several URLs, separated by spaces, semicolons or commas. To name a topology, put the name and an
 // equals sign before its URL:
 //
-//	CLUSTER_TOPOLOGY="web=dns://web.internal jobs=dns://jobs.internal static://10.0.0.9"
+//	LIBCLUSTER_TOPOLOGY="web=dns://web.internal jobs=dns://jobs.internal static://10.0.0.9"
 //
 // # Your own strategies
 //
@@ -164,7 +164,7 @@ func (e entry) parse(parsers map[string]Parser) (strategy.Strategy, error) {
 	if parse == nil {
 		valid := strings.Join(slices.Sorted(maps.Keys(parsers)), ":// or ") + "://"
 		if e.url == "" {
-			return nil, fmt.Errorf("the URL is empty, perhaps because CLUSTER_TOPOLOGY isn't set; want one that begins with %s", valid)
+			return nil, fmt.Errorf("the URL is empty, perhaps because LIBCLUSTER_TOPOLOGY isn't set; want one that begins with %s", valid)
 		}
 		start := regexp.MustCompile(`^[^:]*:?/*`).FindString(e.url) // the rest may have a password
 		return nil, fmt.Errorf("the URL begins with %.20q; want %s", start, valid)

@@ -26,7 +26,7 @@ const (
 
 	// These lines of a Dockerfile make a release bad.
 	exitsAtOnce = "ENV HTTP_ADDR=no-port"
-	wrongSecret = `ENTRYPOINT ["env", "CLUSTER_SECRET=not-what-the-replicas-have", "/node"]`
+	wrongSecret = `ENTRYPOINT ["env", "LIBCLUSTER_SECRET=not-what-the-replicas-have", "/node"]`
 	crashesLate = `ENTRYPOINT ["sh", "-c", "/node $0 & sleep 20; exit 1"]`
 )
 
@@ -127,11 +127,11 @@ func (s *service) visit(after string) {
 	}
 }
 
-// wantUnset checks that the recipe follows the platform's row in the table for CLUSTER_BOOTSTRAP_EXPECT.
+// wantUnset checks that the recipe follows the platform's row in the table for LIBCLUSTER_BOOTSTRAP_EXPECT.
 func (s *service) wantUnset(platform, recipe string) {
 	s.Helper()
-	row := testutil.Find(s, "docs/rollouts.md", `(?s)# Choose CLUSTER_BOOTSTRAP_EXPECT\n.*?\n\| \[`+platform+`\][^|]*\| ([^|]*) \|`)
-	if row != "leave it unset" || strings.Contains(recipe, "CLUSTER_BOOTSTRAP_EXPECT") {
+	row := testutil.Find(s, "docs/rollouts.md", `(?s)# Choose LIBCLUSTER_BOOTSTRAP_EXPECT\n.*?\n\| \[`+platform+`\][^|]*\| ([^|]*) \|`)
+	if row != "leave it unset" || strings.Contains(recipe, "LIBCLUSTER_BOOTSTRAP_EXPECT") {
 		s.Fatalf("the table says %q for %s, but the test runs:\n%s", row, platform, recipe)
 	}
 }

@@ -20,7 +20,7 @@ const (
 	// waitLimit limits each wait. It is shorter than the minute after which Rebalance would hide a fault.
 	waitLimit = 30 * time.Second
 
-	secret = "CLUSTER_SECRET=the secret of these tests"
+	secret = "LIBCLUSTER_SECRET=the secret of these tests"
 )
 
 // A world has one process on each of its hosts.

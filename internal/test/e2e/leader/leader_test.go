@@ -32,7 +32,7 @@ func newWorld(t *testing.T, n int) *world {
 
 func (w *world) start(i int, cfg config) {
 	w.t.Helper()
-	cmd := w.Hosts[i].Self("CLUSTER_SECRET=the secret of these tests")
+	cmd := w.Hosts[i].Self("LIBCLUSTER_SECRET=the secret of these tests")
 	w.nodes[i] = program.StartFunc[report](w.t, w.Addresses()[i], cmd, cfg)
 	w.started = append(w.started, w.nodes[i])
 }

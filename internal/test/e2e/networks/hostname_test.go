@@ -48,12 +48,12 @@ func (d doctor) testOwnHostName(t *testing.T) {
 				if source != "static" {
 					cfg.URL = url
 				}
-				nodes = append(nodes, start(t, h, cfg, "CLUSTER_BIND="+h.IPv4.String()))
+				nodes = append(nodes, start(t, h, cfg, "LIBCLUSTER_BIND="+h.IPv4.String()))
 			}
 			awaitMesh(nodes, "10.77.0.")
 
 			setup := fmt.Sprintf("hostname web1; mount --bind %s /etc/hosts; mount --bind %s /etc/resolv.conf\n"+
-				"export CLUSTER_BIND=10.77.0.1", debianHosts(t, 1), resolvConf)
+				"export LIBCLUSTER_BIND=10.77.0.1", debianHosts(t, 1), resolvConf)
 			d.runWithURL(t, all[0], setup, url, "all nodes are connected to each other\n", "status 0")
 			time.Sleep(12 * time.Second) // a listed node that doesn't answer gets 10 seconds to start
 			for _, n := range nodes {

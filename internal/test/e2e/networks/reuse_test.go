@@ -60,7 +60,7 @@ func TestServicesDoNotMergeAtAReusedAddress(t *testing.T) {
 				all := hosts.New(t, 2).Hosts
 				cfg, delist := startRegistry(t, all)
 				cfg.Grace = patience
-				billing := startAll(t, all, cfg, "CLUSTER_NAME="+tt.billing)
+				billing := startAll(t, all, cfg, "LIBCLUSTER_NAME="+tt.billing)
 				awaitMesh(billing, "")
 				billing[0].Await(soon(), "two listed nodes", func(r report) bool { return r.Listed == 2 })
 
@@ -68,7 +68,7 @@ func TestServicesDoNotMergeAtAReusedAddress(t *testing.T) {
 				delist()
 				billing[0].Await(soon(), "one listed node", func(r report) bool { return r.Listed == 1 })
 
-				search := start(t, all[1], config{}, "CLUSTER_NAME="+tt.search)
+				search := start(t, all[1], config{}, "LIBCLUSTER_NAME="+tt.search)
 				time.Sleep(5 * time.Second) // an unreachable node is dialed at least every 2 seconds
 				if r := search.NextReport(); r.Ups > 0 {
 					t.Errorf("the two services merged: %+v", r)

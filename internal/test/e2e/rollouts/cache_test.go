@@ -30,7 +30,7 @@ const (
 	balancerLag = 500 * time.Millisecond
 	clients     = 4
 	size        = 5
-	secret      = "CLUSTER_SECRET=the-secret-of-these-tests"
+	secret      = "LIBCLUSTER_SECRET=the-secret-of-these-tests"
 	patience    = time.Minute // limits each wait
 )
 

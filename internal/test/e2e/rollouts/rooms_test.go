@@ -29,7 +29,7 @@ type roomsCluster struct {
 func (c *roomsCluster) start(i int) {
 	c.t.Helper()
 	cmd := c.net.Hosts[i].Command(context.Background(), c.binary, "-delay", (2 * balancerLag).String())
-	cmd.Env = append(os.Environ(), "CLUSTER_TOPOLOGY=static://"+strings.Join(c.net.Addresses(), ","))
+	cmd.Env = append(os.Environ(), "LIBCLUSTER_TOPOLOGY=static://"+strings.Join(c.net.Addresses(), ","))
 	c.startCommand(i, cmd, "/debug/cluster/readyz")
 }
 

@@ -100,7 +100,7 @@ func startAccounts(b *testing.B, postgres *server, binary, table string, count i
 
 	for i, addr := range a.nodes {
 		cmd := exec.Command(binary, append([]string{postgres.dsn, table, addr}, addrs[:3]...)...)
-		cmd.Env = append(cmd.Environ(), "CLUSTER_BIND="+addrs[i], "CLUSTER_SECRET="+secret)
+		cmd.Env = append(cmd.Environ(), "LIBCLUSTER_BIND="+addrs[i], "LIBCLUSTER_SECRET="+secret)
 		program.Start(b, fmt.Sprint(table, " ", i), cmd)
 	}
 	return a
