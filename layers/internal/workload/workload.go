@@ -1,7 +1,7 @@
-// Package work has what the layers of one node share: its singletons, and the order in which they give up their work.
+// Package workload has what the layers of one node share: its singletons, and the order in which they give up their work.
 //
-// A [Work] is the supervisor's [layer.Hook], and stop.go has that order. The first use of any layer attaches it.
-package work
+// A [Workload] is the supervisor's [layer.Hook], and stop.go has that order. The first use of any layer attaches it.
+package workload
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// A Work is all that the layers do on one node.
-type Work struct {
+// A Workload is all that the layers do on one node.
+type Workload struct {
 	// Singletons are those that this node offers. The set also finds the singletons of other nodes.
 	Singletons *election.Set
 
@@ -25,15 +25,15 @@ type Work struct {
 }
 
 var (
-	_ layer.Hook     = (*Work)(nil)
-	_ layer.Testable = (*Work)(nil)
+	_ layer.Hook     = (*Workload)(nil)
+	_ layer.Testable = (*Workload)(nil)
 )
 
-// Of returns a node's Work. The first call attaches it, which may be at any time, even during or after the stop.
-func Of(core *layer.Core) *Work {
-	w := layer.Find[*Work](core.Layers)
+// Of returns a node's Workload. The first call attaches it, which may be at any time, even during or after the stop.
+func Of(core *layer.Core) *Workload {
+	w := layer.Find[*Workload](core.Layers)
 	if w == nil {
-		w = layer.Attach(core.Layers, &Work{Singletons: election.NewSet(core.Members.Loop()), core: core})
+		w = layer.Attach(core.Layers, &Workload{Singletons: election.NewSet(core.Members.Loop()), core: core})
 	}
 
 	// The hook comes before the election. A stop announces itself, and then looks for the hook. If it finds none, the
@@ -48,22 +48,22 @@ func Attach[L layer.Layer](core *layer.Core, l L) L {
 	return layer.Attach(core.Layers, l)
 }
 
-func (w *Work) routes() Routes  { return layer.Find[Routes](w.core.Layers) }
-func (w *Work) values() Values  { return layer.Find[Values](w.core.Layers) }
-func (w *Work) driver() *Driver { return layer.Find[*Driver](w.core.Layers) }
+func (w *Workload) routes() Routes  { return layer.Find[Routes](w.core.Layers) }
+func (w *Workload) values() Values  { return layer.Find[Values](w.core.Layers) }
+func (w *Workload) driver() *Driver { return layer.Find[*Driver](w.core.Layers) }
 
 // AddStatus implements [layer.Layer].
-func (w *Work) AddStatus(st *diagnostics.Status) { w.Singletons.AddFailures(st.Singletons) }
+func (w *Workload) AddStatus(st *diagnostics.Status) { w.Singletons.AddFailures(st.Singletons) }
 
 // Discard implements [layer.Testable].
-func (w *Work) Discard() {
+func (w *Workload) Discard() {
 	if values := w.values(); values != nil {
 		values.Close()
 	}
 }
 
 // Failed implements [layer.Testable].
-func (w *Work) Failed() bool { return w.driver().Failed }
+func (w *Workload) Failed() bool { return w.driver().Failed }
 
 // Routes is the router of package web.
 type Routes interface {
