@@ -19,7 +19,7 @@ func routes() []web.Route {
 
 func newHandler(sup *cluster.Supervisor, rows *cache[string]) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /readyz", statushttp.Handler(sup))
+	mux.Handle("GET /readyz", statushttp.ReadinessHandler(sup))
 
 	mux.HandleFunc("GET /cache/{key}", func(w http.ResponseWriter, r *http.Request) {
 		switch row, err := rows.get(r.Context(), r.PathValue("key")); {

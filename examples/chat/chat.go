@@ -53,7 +53,7 @@ func newChat(sup *cluster.Supervisor) (http.Handler, error) {
 	validName := regexp.MustCompile(`^[\w-]{1,40}$`) // the page can whisper only to such names
 	mux := http.NewServeMux()
 	mux.Handle("GET /{$}", http.FileServerFS(page))
-	mux.Handle("GET /readyz", statushttp.Handler(sup))
+	mux.Handle("GET /readyz", statushttp.ReadinessHandler(sup))
 	mux.HandleFunc("GET /socket", func(w http.ResponseWriter, r *http.Request) {
 		user := r.FormValue("name") // a real chat would check who the user is, and limit the rate of frames
 		if !validName.MatchString(user) {

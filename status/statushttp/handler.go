@@ -1,24 +1,17 @@
 package statushttp
 
 import (
-	"cmp"
 	"context"
 	"embed"
 	"encoding/json"
-	"errors"
-	"fmt"
-	"log/slog"
 	"net/http"
 	"path"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/diagnostics"
 	"github.com/libcluster-go/cluster/internal/layer"
-	"github.com/libcluster-go/cluster/transport"
 )
 
 //go:embed page.html page.css page.js
@@ -35,15 +28,17 @@ type report struct {
 }
 
 type handler struct {
-	sup    *cluster.Supervisor
 	core   *layer.Core
+	probe  http.Handler
 	recent recent
 }
 
-// Handler returns a handler that serves the status page of sup, the status as JSON, and /readyz. See the package
-// documentation. Handler starts one goroutine, which ends when sup has stopped.
+// Handler returns a handler for the status page of sup. Mount it at a path that ends in a slash, on a private port. It
+// also serves the status as JSON and the readiness probe, as described in the package documentation.
+//
+// Handler starts one goroutine, which ends when sup has stopped.
 func Handler(sup *cluster.Supervisor) http.Handler {
-	h := &handler{sup: sup, core: layer.CoreOf(sup)}
+	h := &handler{core: layer.CoreOf(sup), probe: ReadinessHandler(sup)}
 	go h.recent.follow(sup.Events(context.Background()))
 	return h
 }
@@ -61,7 +56,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		current := report{h.core.Status(), time.Now(), h.recent.list()}
 		_ = json.NewEncoder(w).Encode(current) // fails if the client has gone
 	case name == "readyz":
-		h.ready(w, r)
+		h.probe.ServeHTTP(w, r)
 	default:
 		http.ServeFileFS(w, r, files, name)
 	}
@@ -76,47 +71,4 @@ func isClean(urlPath string) bool {
 		clean += "/"
 	}
 	return rooted == clean && !strings.Contains(path.Dir(rooted), "/readyz")
-}
-
-var errNoWait = errors.New("ask again later")
-
-// ready checks readiness once. It doesn't wait, because probes are repeated.
-func (h *handler) ready(w http.ResponseWriter, r *http.Request) {
-	if served, ok := r.Context().Value(layer.RequestKey{}).(layer.Request); ok && served.ProbeProblem() != "" {
-		// Load balancers report only the status code, so log the problem too.
-		fact, hint, _ := strings.Cut(served.ProbeProblem(), "; ")
-		h.core.Lifecycle.Log.Limited(slog.LevelWarn, "another node may answer this node's probe", "", "error", fact, "hint", hint)
-		http.Error(w, served.ProbeProblem(), http.StatusInternalServerError)
-		return
-	}
-
-	query := r.URL.Query()
-	n, err := strconv.Atoi(cmp.Or(query.Get("members"), "0"))
-	if err != nil || n < 0 || query.Has("nodes") {
-		http.Error(w, fmt.Sprintf("the query is %.100q; want none, or how many members must be ready, counting this node, "+
-			"such as members=2", r.URL.RawQuery), http.StatusBadRequest)
-		return
-	}
-
-	ctx, cancel := context.WithCancelCause(r.Context())
-	cancel(errNoWait)
-	if !canForward(h.sup.Members()) {
-		err = h.sup.WaitReady(ctx)
-	}
-	if err == nil {
-		err = h.sup.WaitMembers(ctx, n)
-	}
-	if err != nil {
-		http.Error(w, strings.TrimSuffix(err.Error(), ": "+errNoWait.Error()), http.StatusServiceUnavailable)
-		return
-	}
-	fmt.Fprintln(w, "ready")
-}
-
-// canForward reports whether this node lacks links, but keys have owners, and it is linked with all of them.
-func canForward(members cluster.Members) bool {
-	_, err := members.Owner("")
-	outOfReach := func(m transport.Member) bool { return m.State == transport.Ready && !m.Linked }
-	return members.Self().Reason == transport.HalfConnected && err == nil &&
-		!slices.ContainsFunc(members.All(), outOfReach)
 }

@@ -31,7 +31,7 @@ func main() {
 	go func() { log.Print(singleton.Run(ctx, sup, singleton.Job{Name: "job", MinMembers: 3, Run: job})) }()
 
 	key := func(r *http.Request) string { return r.PathValue("key") }
-	http.Handle("/readyz", statushttp.Handler(sup))
+	http.Handle("/readyz", statushttp.ReadinessHandler(sup))
 	http.HandleFunc("/count/{key}", func(w http.ResponseWriter, r *http.Request) {
 		var count int
 		err := counters.Do(r.Context(), key(r), func(n *int) error {

@@ -26,7 +26,7 @@ func main() {
 	sup, err := cluster.New([]cluster.Topology{{Name: "routes", Strategy: static.Strategy{Hosts: os.Args[1:]}}})
 	must(err)
 
-	http.Handle("/readyz", statushttp.Handler(sup))
+	http.Handle("/readyz", statushttp.ReadinessHandler(sup))
 	http.HandleFunc("/keys/{key}/log", func(http.ResponseWriter, *http.Request) { log.Print("HANDLED") })
 	http.HandleFunc("/keys/{key}/echo", func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, err := http.NewResponseController(w).Hijack()

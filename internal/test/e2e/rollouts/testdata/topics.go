@@ -41,7 +41,7 @@ func main() {
 	}
 	handle("/publish/{topic}", publish)
 	handle("/listen/{topic}/{publisher}", listen)
-	http.Handle("/readyz", statushttp.Handler(sup))
+	http.Handle("/readyz", statushttp.ReadinessHandler(sup))
 
 	server := &http.Server{Addr: os.Getenv("HTTP_ADDR"), Handler: http.DefaultServeMux}
 	if err := web.Serve(ctx, sup, server, web.Options{Delay: time.Second}); err != nil {
