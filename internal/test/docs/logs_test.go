@@ -20,7 +20,7 @@ const maxMessage, maxHint = 70, 100
 
 var (
 	// work.go logs only for a program that uses a layer. hint.go only passes hints on, which are checked at their source.
-	layerFiles = regexp.MustCompile(`^(layers|keyed|tasks|web|rpc|presence|metrics|internal/(singleton|work))/|^singleton\.go$|^transport/mesh/work\.go$|/logs/hint\.go$`)
+	layerFiles = regexp.MustCompile(`^(layers|metrics)/|^transport/mesh/work\.go$|/logs/hint\.go$`)
 	layerTerms = regexp.MustCompile(`\b(values|singletons?|keys?|tasks?|leaders?)\b`)
 )
 
@@ -61,7 +61,7 @@ func TestTheCheckOfLogLinesFindsMistakes(t *testing.T) {
 		`log.Warn("a", "hint", "b", "hint", "c")`:                                                                    "last",
 		`log.Warn("a", "advice", "b")`:                                                                               `"hint"`,
 		`log.Info("a", "hint", "b")`:                                                                                 "INFO",
-		`log.Warn("a", "hint", "CLUSTER_` + x(90) + `")`:                                                             "101 characters",
+		`log.Warn("a", "hint", "` + x(101) + `")`:                                                                    "101 characters",
 		`log.Warn("a", "hint", fmt.Sprintf("` + x(96) + `%d", port))`:                                                "101 characters",
 		`log.Warn("a", "hint", strings.Join(all, " or "))`:                                                           "no known limit",
 		`_ = logs.WithHint(err, h()) }; func h() string { return "` + x(101) + `"`:                                   "101 characters",
@@ -99,8 +99,8 @@ func (p *program) checkLogs() (problems []string, messages, hints int) {
 				switch {
 				case strings.Contains(text, unknown):
 					report(msg, "the message %q isn't constant", text)
-				case length(text) > maxMessage:
-					report(msg, "the message %q has %d characters; want at most %d", text, length(text), maxMessage)
+				case len(text) > maxMessage:
+					report(msg, "the message %q has %d characters; want at most %d", text, len(text), maxMessage)
 				case strings.Contains(text, ";"):
 					report(msg, "the message %q has a semicolon; want one fact, and any advice in a hint", text)
 				}
@@ -124,19 +124,14 @@ func (p *program) checkLogs() (problems []string, messages, hints int) {
 					checkTerms(items[i], text)
 					if strings.Contains(text, unknown) {
 						report(items[i], "the hint %q has a part with no known limit; put it in an attribute", text)
-					} else if length(text) > maxHint {
-						report(items[i], "the hint %q has %d characters; want at most %d", text, length(text), maxHint)
+					} else if len(text) > maxHint {
+						report(items[i], "the hint %q has %d characters; want at most %d", text, len(text), maxHint)
 					}
 				}
 			}
 		}
 	}
 	return problems, messages, hints
-}
-
-// length counts each environment variable as if it began with LIBCLUSTER_.
-func length(text string) int {
-	return len(regexp.MustCompile(`\bCLUSTER_`).ReplaceAllString(text, "LIBCLUSTER_"))
 }
 
 // messageOf returns the message of a call that may log at INFO or above, or nil.
