@@ -7,7 +7,6 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/status/statushttp"
 	client "github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"go.opentelemetry.io/otel/exporters/prometheus"
@@ -27,7 +26,6 @@ func observe(sup *cluster.Supervisor, admin *http.ServeMux) error {
 		return err
 	}
 	admin.Handle("/metrics", promhttp.Handler()) // github.com/prometheus/client_golang/prometheus/promhttp
-	admin.Handle("/debug/cluster/", statushttp.Handler(sup))
 	return nil
 }
 
@@ -42,5 +40,4 @@ func TestCodeOfTheGuide(t *testing.T) {
 	server := httptest.NewServer(admin)
 	defer server.Close()
 	scrape(t, server.URL+"/metrics", []string{`cluster_link_count\S* 1`})
-	scrape(t, server.URL+"/debug/cluster/readyz", []string{"ready"})
 }

@@ -22,7 +22,7 @@ func Root(tb testing.TB) string {
 
 const rootModule = "module github.com/libcluster-go/cluster\n"
 
-// Read returns the text of a file of the repository. The path starts at the root, as in "docs/forming.md".
+// Read returns the text of a file of the repository. The path starts at the root, as in "docs/discovery.md".
 func Read(tb testing.TB, file string) string {
 	tb.Helper()
 	text, err := os.ReadFile(filepath.Join(Root(tb), file))

@@ -130,7 +130,6 @@ func (r report) sections() []section {
 	return []section{
 		{"README.md", "results", r.fullTable() + "\n![The ratios of the table](results.svg)\n"},
 		{"README.md", "sizing", r.sizingTable()},
-		{"../../../README.md", "results", r.shortTable()},
 	}
 }
 

@@ -55,7 +55,7 @@ func (w *world) wantNothingLost() {
 }
 
 // Each packet is lost on its own. With segmentation offload, the bridge would drop 20 packets at once. Such bursts
-// occasionally end a link; see "Networks" in docs/limits.md.
+// occasionally end a link; see "Unusual networks" in docs/limits.md.
 func TestPacketLoss(t *testing.T) {
 	t.Parallel()
 	w := startFour(t, 0, singlePackets)
