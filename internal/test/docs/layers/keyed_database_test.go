@@ -1,6 +1,6 @@
-// These tests follow "Values in a database" in values.md.
+// These tests follow "Back the map with a database" in layers/docs/keyed.md.
 
-package guides_test
+package layers_test
 
 import (
 	"context"
@@ -16,6 +16,9 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/layers/keyed"
 )
+
+// valueCount is how many keys the tests use.
+const valueCount = 200
 
 type row struct{ Count, Version int }
 
@@ -245,4 +248,56 @@ func holding(ctx context.Context, slots chan struct{}, f func() error) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// A cartStore is a table with the functions that the guide names.
+type cartStore struct{ *table }
+
+type Cart = row
+
+func (s cartStore) Load(ctx context.Context, key string) (Cart, error) {
+	cart, err := s.load(ctx, key)
+	if cart.Version == 0 {
+		return cart, keyed.ErrNotFound
+	}
+	return cart, err
+}
+
+func (s cartStore) Save(ctx context.Context, key string, c *Cart) error { return s.save(ctx, key, c) }
+
+func (s cartStore) Delete(_ context.Context, key string, _ *Cart) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.rows, key)
+	return nil
+}
+
+func TestCrashLosesNoSavedCart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := cartStore{newTable()}
+		var all [2]*keyed.Map[Cart]
+		c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			sup := n.Supervisor
+			carts, err := keyed.New(sup, "carts", keyed.Options[Cart]{
+				Load:       store.Load,   // returns keyed.ErrNotFound if there's no row
+				Save:       store.Save,   // runs after your function returns nil
+				Delete:     store.Delete, // runs after it returns keyed.Delete
+				MaxValues:  100_000,      // a full node evicts values instead of refusing keys
+				MaxQueries: 20,           // start with twice the size of your connection pool
+			})
+			testutil.Must(t, err)
+			all[n.Index] = carts
+		}})
+
+		testutil.Must(t, all[0].Do(t.Context(), "ann", increment))
+		c.Crash(0)
+		testutil.Must(t, all[1].Do(testutil.Within(t, 2*time.Second), "ann", increment))
+		if got := store.total(); got != 2 {
+			t.Errorf("the cart has %d items; want 2", got)
+		}
+		testutil.Must(t, all[1].Do(t.Context(), "ann", func(*Cart) error { return keyed.Delete }))
+		if got := store.total(); got != 0 {
+			t.Errorf("the deleted cart has %d items", got)
+		}
+	})
 }

@@ -1,11 +1,10 @@
-// This is the recipe "Call a connected device" of realtime.md.
+// This test runs the code of Example_devices through reconnects and failures.
 
-package guides_test
+package presence_test
 
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"slices"
 	"sync"
@@ -13,57 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/layers/presence"
-	"github.com/libcluster-go/cluster/layers/rpc"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
-
-type (
-	Command struct{ Device string }
-	Answer  struct{}
-)
-
-const ErrOffline = mesh.ErrorCode("offline")
-
-//nolint:gochecknoglobals // a method is declared once, as in a program
-var command = rpc.Method[Command, Answer]{Name: "command"}
-
-func attach(online *presence.Tracker[int64], conns *sync.Map, device string, conn io.Closer) (func(), error) {
-	// A new connection must beat the old one even if this node's clock is behind.
-	me, err := online.Track("devices", device, max(time.Now().UnixMilli(), newest(online, device).Value+1))
-	if err != nil {
-		return nil, err
-	}
-	if old, ok := conns.Swap(device, conn); ok {
-		_ = old.(io.Closer).Close()
-	}
-	return func() { me.Untrack(); conns.CompareAndDelete(device, conn) }, nil
-}
-
-func newest(online *presence.Tracker[int64], device string) (found presence.Entry[int64]) {
-	for _, e := range online.Get("devices", device) {
-		if e.Value > found.Value {
-			found = e
-		}
-	}
-	return found
-}
-
-func callDevice(ctx context.Context, sup *cluster.Supervisor, online *presence.Tracker[int64], c Command) (Answer, error) {
-	for giveUp := time.Now().Add(3 * time.Second); ; time.Sleep(100 * time.Millisecond) {
-		answer, err := Answer{}, error(ErrOffline)
-		if e := newest(online, c.Device); e.Node != "" {
-			answer, err = command.Call(ctx, sup, e.Node, c)
-		}
-		notSent := errors.Is(err, ErrOffline) || mesh.NotHandled(err)
-		if !notSent || ctx.Err() != nil || time.Now().After(giveUp) {
-			return answer, err
-		}
-	}
-}
 
 // A lamp is a device, with the three nodes to which it can connect.
 type lamp struct {

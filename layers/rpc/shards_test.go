@@ -1,8 +1,9 @@
-package guides_test
+// These tests run the code of Example_shards through a deploy, a crash and a partition.
+
+package rpc_test
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"sync"
@@ -13,45 +14,12 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/layers/rpc"
 	"github.com/libcluster-go/cluster/layers/singleton"
-	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// This file follows "Shard data that loads slowly" in docs/sharing-work.md.
+type indexPart int
 
-func search(shard int) rpc.Method[string, Hits] {
-	return rpc.Method[string, Hits]{Name: "search", Role: fmt.Sprint("shard-", shard)}
-}
-
-func serveShard(ctx context.Context, sup *cluster.Supervisor, shard int) error {
-	index, err := loadIndex(ctx, shard)
-	if err != nil {
-		return err
-	}
-	if err := search(shard).Serve(sup, index.search); err != nil {
-		return err
-	}
-	sup.SetReady(true)
-	return nil
-}
-
-func queryShard(ctx context.Context, sup *cluster.Supervisor, shard int, query string) (Hits, error) {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	hits, err := search(shard).CallOwner(ctx, sup, rand.Text(), query) // a random key chooses any copy
-	if errors.Is(err, mesh.ErrDown) {
-		hits, err = search(shard).CallOwner(ctx, sup, rand.Text(), query)
-	}
-	return hits, err
-}
-
-type (
-	Hits      struct{ Shard int }
-	indexPart int
-)
-
-func loadIndex(ctx context.Context, shard int) (indexPart, error) {
+func loadIndex(ctx context.Context, shard int) (index, error) {
 	return indexPart(shard), pause(ctx, 20*time.Second)
 }
 
@@ -81,7 +49,8 @@ type searchService struct {
 func fixedShards() searchService {
 	return searchService{query: queryShard, setup: func(ctx context.Context, n *clustertest.Node) {
 		n.SetReady(false)
-		go serveShard(ctx, n.Supervisor, n.Index%indexShards)
+		shard := n.Index % indexShards
+		go serveShard(n.Supervisor, shard, func() (index, error) { return loadIndex(ctx, shard) })
 	}}
 }
 

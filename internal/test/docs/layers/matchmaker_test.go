@@ -1,6 +1,6 @@
-// This is the recipe "Call a singleton" of singletons.md.
+// These tests keep a leader's state in a keyed map, and check what a deploy and a crash do to it.
 
-package guides_test
+package layers_test
 
 import (
 	"context"
@@ -57,7 +57,7 @@ func storeEachChange(lobbies *keyed.Map[Lobby]) func(context.Context) error {
 	return run
 }
 
-// saveAtTheEnd is the guide's alternative. The lobby lives in Run's loop.
+// saveAtTheEnd follows the doc comment of ServeSingleton. The lobby lives in Run's loop.
 func saveAtTheEnd(lobbies *keyed.Map[Lobby]) func(context.Context) error {
 	return func(ctx context.Context) error {
 		var lobby Lobby
@@ -154,7 +154,7 @@ func matchmakerNode(t *testing.T, c *clustertest.Cluster) int {
 	panic("no node runs the singleton")
 }
 
-// The stop has no time left for a last Do, which is why the guide stores each change.
+// The stop has no time left for a last Do, which is why the guide says to store each change.
 func TestMatchmakerKeepsItsStateInALateStop(t *testing.T) {
 	for other := 1; other <= 2; other++ {
 		t.Run(fmt.Sprint("silent node ", other), func(t *testing.T) {
