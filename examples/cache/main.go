@@ -1,15 +1,5 @@
-// Command cache is a read-only cache in front of a database. A route shards it over the cluster, a topic
-// invalidates it, and maypok86/otter limits its size and age. cache.go is the part to copy. The arguments are the
-// hosts of all nodes. Run this in examples/cache:
-//
-//	export LIBCLUSTER_SECRET=$(openssl rand -base64 32)
-//	LIBCLUSTER_BIND=127.0.0.1:4371 HTTP_ADDR=127.0.0.1:8081 go run . 127.0.0.1:437{1,2} &
-//	LIBCLUSTER_BIND=127.0.0.1:4372 HTTP_ADDR=127.0.0.1:8082 go run . 127.0.0.1:437{1,2} &
-//	curl 127.0.0.1:808{1,2}/cache/{apple,pear,plum}
-//	curl -X POST 127.0.0.1:8081/cache/apple # the next GET loads it again
-//
-// Nodes can be restarted one by one without a failed request, if the load balancer stops using a node
-// within balancerDelay after its /readyz fails.
+// Command cache is a sharded, read-only cache in front of a database. cache.go is the part to copy. The arguments are
+// the hosts of all nodes. README.md says how to run it.
 package main
 
 import (
