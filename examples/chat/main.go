@@ -5,7 +5,7 @@
 //
 // Open http://127.0.0.1:8081/. Then start more nodes with other ports, which find each other, and open one window for
 // each. Stop a node and start it again: its browsers reconnect, and nobody sees them leave if that takes less than five
-// seconds. Nothing is stored, so they miss what is said in between. docs/realtime.md explains the code.
+// seconds. Nothing is stored, so they miss what is said in between. See layers/docs/realtime.md.
 //
 // If you give a node ADMIN_ADDR=127.0.0.1:6060, http://localhost:6060 shows its status page.
 package main

@@ -21,5 +21,5 @@
 // falls silent keeps its link for mesh.Config.DownAfter.
 //
 // A missing entry is no proof that a user is offline. A new node can be ready before its lists are complete, and it
-// never learns the lingering entries of a node that has gone. docs/realtime.md says what each fault costs.
+// never learns the lingering entries of a node that has gone. The guide is layers/docs/presence.md.
 package presence

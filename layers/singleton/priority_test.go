@@ -82,7 +82,7 @@ func TestASingletonLeavesPreferredNodesThatItCrashes(t *testing.T) {
 	})
 }
 
-// This follows the advice of "Choose where it runs" in docs/singletons.md.
+// This follows the doc comment of Job.Priority.
 func TestASingletonIsMovedByHand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j, r := &job{t: t, minMembers: 2, priorities: map[int]int{}}, rank(3)
