@@ -76,7 +76,7 @@ func (h *heartbeats) failFor(d time.Duration) {
 	h.downUntil = time.Now().Add(d)
 }
 
-// This follows "Your own strategy" in forming.md.
+// This follows "Avoid starting a second cluster" in docs/extending.md.
 func TestStrategyOnHeartbeatsStartsNoSecondCluster(t *testing.T) {
 	atFirst := func(running, _ time.Duration) bool { return running < 2*heartbeatInterval }
 	never := func(_, _ time.Duration) bool { return false }

@@ -1,4 +1,4 @@
-// These tests follow the advice against a second owner of a key, and against a second copy of a singleton.
+// These tests follow the advice against a second copy of a singleton.
 
 package guides_test
 
@@ -10,46 +10,6 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
-
-// servers counts the processes that own one key, and pass the guard of "Give each key an owner" in sharing-work.md.
-func (f *fleet) servers(minMembers int) (n int) {
-	for _, p := range f.running() {
-		if owner, err := p.Owner("room:42"); err == nil && owner.Self && p.Members().Len() >= minMembers {
-			n++
-		}
-	}
-	return n
-}
-
-func TestGuardLetsAtMostOneSideServe(t *testing.T) {
-	for name, test := range map[string]struct {
-		nodes, cutOff, replaced int
-		want                    int
-	}{
-		"2 and 3 nodes":                 {nodes: 5, cutOff: 2, want: 1},
-		"two equal zones, at the price": {nodes: 4, cutOff: 2, want: 0},
-		"a zone is replaced":            {nodes: 4, cutOff: 2, replaced: 2, want: 1},
-		"the larger zone is replaced":   {nodes: 3, cutOff: 2, replaced: 2, want: 1},
-		"one of two nodes is replaced":  {nodes: 2, cutOff: 1, replaced: 1, want: 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withFleet(t, func(f *fleet) {
-				minMembers := max(test.nodes/2, test.replaced) + 1 // a majority, and more than a zone that gets replaced
-				all := f.scaleUp(test.nodes, release{})
-				if n := f.servers(minMembers); n != 1 {
-					f.Errorf("%d nodes serve the key before the partition; want 1", n)
-				}
-
-				f.cutOff(all[:test.cutOff]...)
-				time.Sleep(30 * time.Second)
-				f.scaleUp(test.replaced, release{})
-				if n := f.servers(minMembers); n != test.want {
-					f.Errorf("%d nodes serve the key; want %d", n, test.want)
-				}
-			})
-		})
-	}
-}
 
 // MinMembers is a majority of the replicas. A rollout doubles the nodes, as our Deployment and our recipe for Compose do.
 // A majority of those nodes would never run the job again.
@@ -127,7 +87,7 @@ func TestSingletonOutlastsScalingIn(t *testing.T) {
 	}
 }
 
-// "Blue-green deployments and preview releases" in rollouts.md separates releases by roles, and not by cluster names.
+// "Roles" in docs/members.md separates releases by roles, and not by cluster names.
 func TestPreviewReleaseRunsNoSecondCopy(t *testing.T) {
 	withFleet(t, func(f *fleet) {
 		live := f.scaleUp(3, release{role: "v1", expect: 2, minMembers: 2})

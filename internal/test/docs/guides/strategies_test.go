@@ -16,7 +16,8 @@ func TestStrategiesFollowTheContract(t *testing.T) {
 	for name, newStrategy := range map[string]func(*expiringStore, chan struct{}) cluster.Strategy{
 		"polling": func(s *expiringStore, _ chan struct{}) cluster.Strategy { return polling(s) },
 		"pushed":  func(s *expiringStore, changed chan struct{}) cluster.Strategy { return pushed(s.List, changed) },
-		"addOnly": func(s *expiringStore, _ chan struct{}) cluster.Strategy { return addOnly{polling(s)} },
+		"healthy": func(s *expiringStore, _ chan struct{}) cluster.Strategy { return pollHealthy(s) },
+		"hosts":   func(s *expiringStore, _ chan struct{}) cluster.Strategy { return pollHosts(hostsOf{s}) },
 		"registered": func(s *expiringStore, _ chan struct{}) cluster.Strategy {
 			s.ignoresCancel = true
 			return registered{s}
@@ -39,7 +40,7 @@ func TestStrategiesFollowTheContract(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			// A second after a failure, the suite stops the strategy early in its next lookup.
 			harness := strategytest.Harness{New: newSource, Bubble: true, Quiet: time.Second}
-			harness.NeverComplete = name == "addOnly"
+			harness.NeverComplete = name == "healthy"
 			strategytest.Test(t, harness)
 		})
 	}
@@ -110,6 +111,10 @@ func (s *expiringStore) List(ctx context.Context) (nodes []cluster.Node, _ error
 	return append(nodes, s.listed...), nil
 }
 
-func (s *expiringStore) hosts(ctx context.Context, _ string) ([]cluster.Node, error) {
+func (s *expiringStore) Hosts(ctx context.Context, _ string) ([]cluster.Node, error) {
+	return s.List(ctx)
+}
+
+func (s *expiringStore) HealthyNodes(ctx context.Context, _ string) ([]cluster.Node, error) {
 	return s.List(ctx)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy/static"
 )
 
+// This follows the comment of cluster.NewMembers.
 func TestGatewayFindsTheOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sup := clustertest.Start(t, 3, clustertest.Options{}).Node(0)

@@ -1,9 +1,10 @@
-// This is the strategy of libcluster.md.
+// These tests run the code of ExampleStrategy_wrap.
 
-package guides_test
+package strategy_test
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -13,36 +14,9 @@ import (
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/strategy"
-	"github.com/libcluster-go/cluster/strategy/dns"
-	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
-
-type addOnly struct{ cluster.Strategy }
-
-func (s addOnly) Run(ctx context.Context, d cluster.Discovery) error {
-	report := d.Report
-	d.Report = func(a cluster.Answer) {
-		a.Complete = false
-		report(a)
-	}
-	return s.Strategy.Run(ctx, d)
-}
-
-func (s addOnly) Validate() error {
-	if v, ok := s.Strategy.(strategy.Validator); ok {
-		return v.Validate()
-	}
-	return nil
-}
-
-func (s addOnly) Nodes() ([]cluster.Node, error) {
-	if l, ok := s.Strategy.(strategy.Lister); ok {
-		return l.Nodes()
-	}
-	return nil, nil
-}
 
 // shrinking lists two nodes for a minute, and then only the first.
 type shrinking struct{}
@@ -64,7 +38,7 @@ func TestWrappedStrategyRemovesNoNode(t *testing.T) {
 			network := clustertest.NewNetwork(t)
 			start := func(ip string) *cluster.Supervisor {
 				sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: source}},
-					cluster.WithMesh(network.Host(ip, mesh.Config{})), quiet())
+					cluster.WithMesh(network.Host(ip, mesh.Config{})), cluster.WithLogger(slog.New(slog.DiscardHandler)))
 				testutil.Must(t, err)
 				t.Cleanup(sup.Stop)
 				return sup
@@ -81,8 +55,8 @@ func TestWrappedStrategyRemovesNoNode(t *testing.T) {
 }
 
 func TestWrappedStrategyIsValidated(t *testing.T) {
-	onLoopback(t)
-	sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: addOnly{strategy.Poller{}}}}, quiet())
+	sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: addOnly{strategy.Poller{}}}},
+		cluster.WithMesh(clustertest.NewNetwork(t).Host("10.0.0.1", mesh.Config{})))
 	if err == nil {
 		sup.Stop()
 	}
@@ -94,16 +68,5 @@ func TestWrappedStrategyListsItsNodesInAdvance(t *testing.T) {
 	var wrapped strategy.Lister = addOnly{static.Strategy{Hosts: []string{"10.0.0.1:4370"}}}
 	if nodes, err := wrapped.Nodes(); err != nil || !slices.Equal(nodes, []cluster.Node{"10.0.0.1:4370"}) {
 		t.Errorf("got %v, %v; want the static list", nodes, err)
-	}
-}
-
-func TestURLsForDNSClusterAreValid(t *testing.T) {
-	parsers := map[string]fromurl.Parser{
-		"dns":    fromurl.Fields(dns.Strategy{}),
-		"static": fromurl.Fields(static.Strategy{}),
-	}
-	const urls = "dns://web.internal,jobs.internal?network=ip6&interval=5s dns://web?srv=true&port=4370 static://"
-	if topologies, err := fromurl.Topologies(urls, parsers); len(topologies) != 3 {
-		t.Errorf("got %v, %v; want 3 topologies", topologies, err)
 	}
 }

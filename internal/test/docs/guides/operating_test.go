@@ -1,0 +1,50 @@
+// This is the code of docs/operating.md. remedies_test.go follows its advice, and package metrics has its other snippet.
+
+package guides_test
+
+import (
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+	"github.com/libcluster-go/cluster/status/statushttp"
+	"github.com/libcluster-go/cluster/strategy/static"
+)
+
+func TestOnlyTheProbeIsPublic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sup := clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor
+		admin, public := http.NewServeMux(), http.NewServeMux()
+		admin.Handle("/debug/cluster/", statushttp.Handler(sup)) // github.com/libcluster-go/cluster/status/statushttp
+		public.Handle("/readyz", statushttp.ReadinessHandler(sup))
+
+		for _, path := range []string{"/debug/cluster/", "/debug/cluster/status.json"} {
+			if private, open := statusOf(admin, path), statusOf(public, path); private != http.StatusOK || open != http.StatusNotFound {
+				t.Errorf("%s: got %d on the admin port and %d on the public one, want 200 and 404", path, private, open)
+			}
+		}
+		if code := statusOf(public, "/readyz"); code != http.StatusOK {
+			t.Errorf("the probe got %d, want 200", code)
+		}
+	})
+}
+
+func TestEveryLogLineHasTheAttribute(t *testing.T) {
+	onLoopback(t)
+	var log testutil.Buffer
+	slog := slog.New(slog.NewTextHandler(&log, nil))
+	option := cluster.WithLogger(slog.With("component", "cluster"))
+	sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: static.Strategy{}}}, option)
+	testutil.Must(t, err)
+	testutil.Must(t, sup.WaitReady(t.Context()))
+	sup.Stop()
+
+	if text := log.String(); text == "" || strings.Count(text, "component=cluster") != strings.Count(text, "\n") {
+		t.Errorf("want the attribute on every line:\n%s", text)
+	}
+}
