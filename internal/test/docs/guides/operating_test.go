@@ -24,7 +24,8 @@ func TestOnlyTheProbeIsPublic(t *testing.T) {
 		public.Handle("/readyz", statushttp.ReadinessHandler(sup))
 
 		for _, path := range []string{"/debug/cluster/", "/debug/cluster/status.json"} {
-			if private, open := statusOf(admin, path), statusOf(public, path); private != http.StatusOK || open != http.StatusNotFound {
+			private, open := statusOf(admin, path), statusOf(public, path)
+			if private != http.StatusOK || open != http.StatusNotFound {
 				t.Errorf("%s: got %d on the admin port and %d on the public one, want 200 and 404", path, private, open)
 			}
 		}
