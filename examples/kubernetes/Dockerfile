@@ -5,6 +5,6 @@ COPY bin/kubernetes /node
 COPY bin/cluster /cluster
 # A number, because runAsNonRoot can't check a name.
 USER 65532:65532
-# The links between the nodes, the probe, and the metrics.
+# The mesh, the probe, and the metrics.
 EXPOSE 4370 8080 9464
 ENTRYPOINT ["/node"]

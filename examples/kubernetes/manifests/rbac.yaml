@@ -1,5 +1,5 @@
-# The pods may only see which pods are behind a service. The documentation of package
-# strategy/kubernetes lists the rules for other sources.
+# The pods need permission only to see which pods are behind a Service. If you set the strategy's Source,
+# package strategy/kubernetes lists the rules that you need instead.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -8,7 +8,7 @@ metadata:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: web
+  name: web-nodes
 rules:
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
@@ -17,11 +17,11 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: web
+  name: web-nodes
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: web
+  name: web-nodes
 subjects:
   - kind: ServiceAccount
     name: web

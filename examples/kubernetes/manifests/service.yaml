@@ -1,5 +1,4 @@
-# The pods find each other through this service. If they also serve users, give them a
-# second service for that.
+# The pods find each other through this Service. Use a separate one for client traffic.
 apiVersion: v1
 kind: Service
 metadata:
@@ -7,8 +6,7 @@ metadata:
 spec:
   # Headless: pods connect to each other, not to a shared address.
   clusterIP: None
-  # Publish pods that aren't ready. Otherwise pods whose readiness waits for the cluster
-  # never find each other, and names such as web-0.web-nodes don't resolve in time.
+  # Pods must find each other before they're ready.
   publishNotReadyAddresses: true
   selector:
     cluster: web
@@ -16,7 +14,8 @@ spec:
     - name: cluster
       port: 4370
 ---
-# When machines are drained, one pod leaves at a time, so a singleton keeps its majority.
+# When machines are drained, evict one pod at a time. Keep the label off your Jobs, because Kubernetes refuses
+# evictions if this budget selects a Job's pod, even a finished one.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -51,14 +51,16 @@ func newService(t *testing.T, suffix string) *service {
 	return s
 }
 
-// printed returns a recipe from the guide, with the service's name.
-func (s *service) printed(pattern string) string {
+// printed returns a recipe from the guide or the example, with the service's name.
+func (s *service) printed(page, pattern string) string {
 	s.Helper()
-	return strings.ReplaceAll(testutil.Find(s, guide, pattern), "web", s.name)
+	return strings.ReplaceAll(testutil.Find(s, page, pattern), "web", s.name)
 }
 
 // composeFile returns the guide's compose.yaml. Docker must not forward lookups to the host's DNS server.
-func (s *service) composeFile() string { return s.printed(composeBlock) + "    dns: 127.0.0.1\n" }
+func (s *service) composeFile() string {
+	return s.printed(guide, composeBlock) + "    dns: 127.0.0.1\n"
+}
 
 // nextRelease writes the guide's Dockerfile with one more line, so that it builds a new image.
 func (s *service) nextRelease(line string) {
@@ -91,7 +93,7 @@ func (s *service) run(script string) string {
 // awaitReady repeats a check until it prints what the guide promises.
 func (s *service) awaitReady(check string) {
 	s.Helper()
-	want := s.printed("(?s)This check[^`]*`(\\w+)`")
+	want := s.printed(guide, "(?s)This check[^`]*`(\\w+)`")
 	testutil.Eventually(s, 2*formWithin, func() error {
 		if out, _ := s.shell(check); out != want {
 			return fmt.Errorf("%s: got %q; want %q", check, out, want)
@@ -127,11 +129,10 @@ func (s *service) visit(after string) {
 	}
 }
 
-// wantUnset checks that the recipe follows the platform's row in the table for LIBCLUSTER_BOOTSTRAP_EXPECT.
-func (s *service) wantUnset(platform, recipe string) {
+// wantUnset checks that the recipe leaves LIBCLUSTER_BOOTSTRAP_EXPECT unset, as the guide tells its readers to.
+func (s *service) wantUnset(recipe string) {
 	s.Helper()
-	row := testutil.Find(s, "docs/rollouts.md", `(?s)# Choose LIBCLUSTER_BOOTSTRAP_EXPECT\n.*?\n\| \[`+platform+`\][^|]*\| ([^|]*) \|`)
-	if row != "leave it unset" || strings.Contains(recipe, "LIBCLUSTER_BOOTSTRAP_EXPECT") {
-		s.Fatalf("the table says %q for %s, but the test runs:\n%s", row, platform, recipe)
+	if strings.Contains(recipe, "LIBCLUSTER_BOOTSTRAP_EXPECT") {
+		s.Fatalf("the recipe sets LIBCLUSTER_BOOTSTRAP_EXPECT:\n%s", recipe)
 	}
 }

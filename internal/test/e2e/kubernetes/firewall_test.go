@@ -81,7 +81,7 @@ func (a *app) checkProbeOfStalledPod(cause string) {
 	if len(stalled) != 1 {
 		a.Fatalf("%d pods aren't ready, want 1", len(stalled))
 	}
-	response, err := a.client(false).Get("http://" + stalled[0].Status.PodIP + ":8080/debug/cluster/readyz")
+	response, err := a.client(false).Get("http://" + stalled[0].Status.PodIP + ":8080/readyz")
 	if err != nil {
 		a.Fatal(err)
 	}

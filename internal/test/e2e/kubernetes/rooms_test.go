@@ -58,7 +58,7 @@ func awaitGame(a *app) *game {
 	ip := a.shell("kubectl get service web -o jsonpath={.spec.clusterIP}")
 	g := &game{app: a, url: "http://" + ip}
 	client := a.client(false)
-	testutil.Await(a, scriptWithin, "kube-proxy to serve "+g.url, func() bool { return get(client, g.url+"/debug/cluster/readyz", nil) })
+	testutil.Await(a, scriptWithin, "kube-proxy to serve "+g.url, func() bool { return get(client, g.url+"/readyz", nil) })
 
 	// A probe that came before the rule of kube-proxy has left a conntrack entry without NAT. For two minutes,
 	// a move that gets the same source port would match that entry, and fail with "no route to host".

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/readme"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // testValues applies the README's settings for values, and moves 50,000 of 1 kB within their memory limit.
 func testValues(a *app) {
 	a.deploy(valuesImage)
-	a.shell(a.commands("If you keep values"))
+	a.shell(testutil.Find(a, manual, readme.Block("kubectl patch")))
 	a.awaitPods(replicas)
 	for _, pod := range a.pods() {
 		if limit := pod.Spec.Containers[0].Resources.Limits.Memory().String(); limit != "128Mi" {

@@ -30,7 +30,7 @@ func (c *roomsCluster) start(i int) {
 	c.t.Helper()
 	cmd := c.net.Hosts[i].Command(context.Background(), c.binary, "-delay", (2 * balancerLag).String())
 	cmd.Env = append(os.Environ(), "LIBCLUSTER_TOPOLOGY=static://"+strings.Join(c.net.Addresses(), ","))
-	c.startCommand(i, cmd, "/debug/cluster/readyz")
+	c.startCommand(i, cmd, "/readyz")
 }
 
 // play makes the given move of a room through any node, and checks that the room remembers all earlier ones.

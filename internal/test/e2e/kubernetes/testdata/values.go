@@ -58,7 +58,7 @@ func main() {
 		}
 		fmt.Fprintf(w, `{"Moves": %d}`, fewest)
 	})
-	http.Handle("/debug/cluster/readyz", statushttp.ReadinessHandler(sup))
+	http.Handle("/readyz", statushttp.ReadinessHandler(sup))
 	go http.ListenAndServe(os.Getenv("ADMIN_ADDR"), statushttp.Handler(sup))
 	must(web.Serve(ctx, sup, &http.Server{Addr: ":8080"}, web.Options{Delay: 5 * time.Second}))
 
