@@ -11,21 +11,21 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// An instance is one run of another node, linked or not. It is forgotten once neither this node nor any of its peers is
-// linked with it, unless its link broke recently.
+// An instance is one run of another node, connected or not. It's forgotten once neither this node nor any peer is
+// connected to it, unless its connection broke recently.
 type instance struct {
-	link     linkapi.Link // the current or last link; only Node and Instance if there was none
+	link     linkapi.Link // the current or last connection; only Node and Instance are set if there was none
 	linked   bool
 	linkedAt time.Time       // when Step first saw the current link
 	emitted  bool            // NodeConnected was emitted for the current link
-	lostAt   time.Time       // when the link broke; zero unless the instance is still redialled because of that
+	lostAt   time.Time       // when the connection broke; zero unless that's still a reason to redial
 	record   *linkapi.Record // what the instance has announced; nil unless it is a member
 	topology string          // the pool, or else the first topology that lists the instance, or the last one that did
 
-	// droppedBy is the topology whose source has stopped listing the instance. It is empty after a new listing.
+	// droppedBy is the topology whose source dropped the instance. It's cleared when the instance is listed again.
 	droppedBy string
-	staying   Timer // for how long the instance has been both dropped and ready
-	warned    bool  // the log has said that the instance is still a member, although no longer listed
+	staying   Timer // how long the instance has been both dropped and ready
+	warned    bool  // we've logged that the instance was dropped but is still a member
 }
 
 // key identifies the instance at the other end of a link.
@@ -42,7 +42,7 @@ func (inst *instance) isAt(n Node) bool {
 	return n.Addr() == inst.link.Node.Addr()
 }
 
-// isReported reports whether peers are linked with the instance, or the transport expects its link back.
+// isReported reports whether peers are connected to the instance, or the transport expects it to reconnect.
 func (inst *instance) isReported() bool {
 	return inst.record != nil && (inst.record.Reporters > 0 || inst.record.Suspect)
 }
@@ -53,8 +53,8 @@ func (inst *instance) isReady() bool {
 	return inst.linked && inst.record != nil && inst.record.State == transport.Ready
 }
 
-// hasJoined reports whether the instance is linked, and belongs to a running cluster. It needn't be ready: the last
-// node of a cluster may be draining, and its values are lost unless its replacement joins.
+// hasJoined reports whether the instance is connected and belongs to a running cluster. It doesn't have to be ready.
+// The last node of a cluster may be draining, and its state is lost unless its replacement joins.
 func (inst *instance) hasJoined() bool {
 	r := inst.record
 	return inst.linked && r != nil && linkapi.HasJoined(r.State, r.Reason, r.Identity)
@@ -64,13 +64,13 @@ func (inst *instance) isStopping() bool {
 	return inst.record != nil && inst.record.State == transport.Stopping
 }
 
-// drop notes that a source has stopped listing the instance. If its link broke earlier, that is no longer a reason to
-// redial it. If the link breaks later, it is redialled as usual.
+// drop records that a source stopped listing the instance. A connection that broke earlier is no longer a reason to
+// redial it, but one that breaks later still is.
 func (inst *instance) drop(topology string) {
 	inst.droppedBy, inst.staying, inst.lostAt = topology, Timer{}, time.Time{}
 }
 
-// ensureInstance returns the instance at the other end of a link, which it adds if necessary.
+// ensureInstance returns the instance at the other end of a link, and adds it if necessary.
 func (pl *Planner) ensureInstance(l linkapi.Link) *instance {
 	inst := pl.instances.get(key(l))
 	if inst == nil {
@@ -80,7 +80,7 @@ func (pl *Planner) ensureInstance(l linkapi.Link) *instance {
 	return inst
 }
 
-// observeLinks compares the transport's links with those at the last call, and notes which have begun or ended.
+// observeLinks compares the transport's connections with those of the last step, and records which ones began or ended.
 func (pl *Planner) observeLinks(links []linkapi.Link, ended map[string]linkapi.LinkEnd) {
 	current := make(map[*instance]*linkapi.Link, len(links))
 	for i, l := range links {
@@ -105,9 +105,9 @@ func (pl *Planner) observeLinks(links []linkapi.Link, ended map[string]linkapi.L
 	pl.noteAliases()
 }
 
-// continues reports whether l, which may be nil, is the link that the instance had at the last step.
-// A replaced link may have lost messages, so it counts as new even if no step saw the gap. The user's own
-// connections, which have no instance IDs, are exempt. Their Since says only when ListNodes began to list the node.
+// continues reports whether l, which may be nil, is the connection that the instance had at the last step. A replaced
+// connection may have lost messages, so it counts as new even if no step saw the gap. That doesn't apply to custom
+// connections, which have no instance IDs. Their Since says only when ListNodes first returned the node.
 func (inst *instance) continues(l *linkapi.Link) bool {
 	if l == nil || l.Node != inst.link.Node {
 		return false
@@ -115,7 +115,7 @@ func (inst *instance) continues(l *linkapi.Link) bool {
 	return l.Instance == "" || l.Since.Equal(inst.link.Since)
 }
 
-// linkEnded handles the end of an instance's link. next is the link that has replaced it, or nil.
+// linkEnded handles the end of an instance's connection. next is the connection that replaced it, or nil.
 func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.LinkEnd) {
 	d := pl.disconnects.get(inst.link.Node)
 	closedLate := pl.isOwn() && inst.droppedBy != "" // ListNodes may show a Disconnect long after the call
@@ -136,9 +136,9 @@ func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.Lin
 
 	inst.linked = false
 
-	// An instance whose link has broken is dialled again, even if no source lists it. That isn't done with the user's
-	// own connections, which have no instance IDs. There, a node that has stopped looks like one that has crashed, and
-	// no Disconnect would ever follow the Connect of a node that isn't listed.
+	// When a connection breaks, we redial the instance even if no source lists it. Custom connections are the exception.
+	// They have no instance IDs, so a node that stopped looks like one that crashed, and connecting to an unlisted node
+	// would never be followed by a Disconnect.
 	if !disconnected && !end.OnPurpose && inst.link.Instance != "" {
 		inst.lostAt = pl.now
 	}
@@ -150,17 +150,17 @@ func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.Lin
 		}
 		x.reach.endedOnPurpose = end.OnPurpose
 
-		// Suppose that one host name leads to A and B, and B's link ends. The name still leads to A, so updateReach
-		// sees no change. Without this trigger, the name wouldn't be dialled until its next recheck.
+		// Suppose one host name leads to both A and B, and the connection to B ends. The name still leads to A, so
+		// updateReach sees no change. Without this trigger, the name wouldn't be dialed until its next recheck.
 		if pl.now.Sub(inst.linkedAt) >= stableLinkAge {
 			pl.setTrigger(x, dialNow)
 		}
 	}
 }
 
-// mayBeRoutine reports whether the loss of an instance's link may be part of a start or a stop.
+// mayBeRoutine reports whether the loss of a connection could be part of a normal startup or shutdown.
 func (inst *instance) mayBeRoutine(next *linkapi.Link, end linkapi.LinkEnd) bool {
-	cannotTell := inst.link.Instance == "" // with your own connections, a stop looks like a crash
+	cannotTell := inst.link.Instance == "" // with custom connections, a shutdown looks like a crash
 	relinked := next != nil && next.Instance == inst.link.Instance
 	return cannotTell || relinked || end.Routine
 }
@@ -172,7 +172,7 @@ func (pl *Planner) disconnected(inst *instance, cause diagnostics.Cause, reason 
 	}
 }
 
-// observeRecords notes which instances are members, and what they have announced.
+// observeRecords records which instances are members and what they've announced.
 func (pl *Planner) observeRecords(records []linkapi.Record) {
 	for _, inst := range pl.instances.values {
 		inst.record = nil
@@ -208,8 +208,8 @@ func (pl *Planner) listedAs(inst *instance) *target {
 	return nil
 }
 
-// matchInstancesWithListings notes which topology lists each instance. It also emits the events of new links, now that
-// their topology is known.
+// matchInstancesWithListings records which topology lists each instance. It also emits the events for new connections,
+// now that their topology is known.
 func (pl *Planner) matchInstancesWithListings() {
 	pl.unlistedLinkAt = time.Time{}
 	for _, inst := range pl.instances.values {
@@ -229,8 +229,8 @@ func (pl *Planner) matchInstancesWithListings() {
 	}
 }
 
-// forgetInstances stops redialling an instance whose link broke, after Timing.ForgetAfter or when another instance has
-// its address. It deletes the instances that no longer matter.
+// forgetInstances stops redialing a lost instance after Timing.ForgetAfter, or when another instance takes its address.
+// It then deletes the instances that no longer matter.
 func (pl *Planner) forgetInstances() {
 	taken := map[Node]bool{}
 	if slices.ContainsFunc(pl.instances.values, (*instance).isRemembered) {

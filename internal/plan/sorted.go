@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// A sortedMap is a map that is iterated in the order of its keys, so that the same input
-// always leads to the same decisions. The zero value is empty.
+// A sortedMap is a map that iterates in key order, so that the same input always leads to the same decisions. The zero
+// value is empty.
 type sortedMap[K cmp.Ordered, V any] struct {
 	byKey  map[K]*V
 	keys   []K
