@@ -1,19 +1,18 @@
-// Package fromurl makes strategies from URLs, so that the same program finds its
-// nodes in different ways on a laptop and in production:
+// Package fromurl builds strategies from URLs, so that the same program can find its nodes one way on a laptop and
+// another way in production:
 //
 //	topologies, err := fromurl.Topologies(os.Getenv("LIBCLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
 //		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),
 //		"local":      fromurl.Fields(local.Strategy{}),
 //	})
 //
-// LIBCLUSTER_TOPOLOGY=kubernetes://prod/web-nodes finds the pods of a service, and
-// LIBCLUSTER_TOPOLOGY=local:// finds the processes on the same machine. Only the strategies
-// that the program names are compiled into it.
+// LIBCLUSTER_TOPOLOGY=kubernetes://prod/web-nodes then finds the pods of a Service, and LIBCLUSTER_TOPOLOGY=local://
+// finds processes on the same machine. Only the strategies that you name are compiled into your program.
 //
 // # URLs
 //
-// With [Fields], a URL sets fields of a strategy. All other fields keep the values that the
-// program gave them. For the strategies of this module, URLs look like these:
+// With [Fields], a URL sets some of a strategy's fields, and the others keep the values that you gave them. For the
+// built-in strategies, URLs look like this:
 //
 //	static://10.0.0.1,10.0.0.2:4371
 //	hostsfile:///etc/cluster/hosts
@@ -26,33 +25,31 @@
 //	rancher://?service=SERVICE
 //	sqltable://CLUSTER?table=TABLE
 //
-// Every part may be left out. The parameters are named by the url tags of the strategy's
-// fields. Case doesn't matter in schemes, parameter names and keywords such as true or
-// pods, and names may have underscores: broadcast_only. Lists are separated by commas;
-// spaces and empty items are ignored. Durations have a unit, such as 5s. A URL can't set
-// secrets or turn security off.
+// Every part is optional. Parameters are named after the url tags of the strategy's fields, and may contain
+// underscores, as in broadcast_only. Schemes, parameter names, and keywords such as true or pods are case-insensitive.
+// Lists are separated by commas, and spaces and empty items are ignored. Durations need a unit, as in 5s. A URL can't
+// set secrets or turn off security.
 //
 // # Several topologies
 //
-// [Topologies] accepts several URLs, separated by spaces, semicolons or commas. To name a topology, put the name and an
-// equals sign before its URL:
+// [Topologies] accepts several URLs, separated by spaces, semicolons, or commas. To name a topology, put the name and
+// an equals sign before its URL:
 //
 //	LIBCLUSTER_TOPOLOGY="web=dns://web.internal jobs=dns://jobs.internal static://10.0.0.9"
 //
 // # Your own strategies
 //
-// Any function can be a [Parser], for example one that opens the database that the URL names.
+// Any function can be a [Parser], such as one that opens the database named in the URL.
 //
-// [Fields] works with any strategy that is a struct, not a pointer to one. A URL can set only
-// the exported fields that have a url tag:
+// [Fields] works with any strategy that's a struct, but not with a pointer to one. A URL can set only exported fields
+// that have a url tag:
 //
 //	Timeout time.Duration `url:"timeout"`      // ?timeout=5s
 //	Region  string        `url:"region,host"`  // ?region=eu, or scheme://eu
 //	Service string        `url:"service,path"` // ?service=web, or scheme://eu/web
 //
-// With the options "path,default", scheme://web sets the path instead of the host. A field
-// can be a string, bool, int, [time.Duration], []string, [encoding.TextUnmarshaler], or a
-// pointer to one of these.
+// With the options "path,default", scheme://web sets the path instead of the host. A field can be a string, bool, int,
+// time.Duration, []string, encoding.TextUnmarshaler, or a pointer to one of those.
 package fromurl
 
 import (
@@ -67,13 +64,13 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// A Parser makes a strategy from a whole URL. It gets the URL as a string, because package net/url refuses lists such
+// A Parser builds a strategy from a whole URL. It gets the URL as a string, because package net/url rejects lists such
 // as static://a:4370,[::1].
 type Parser func(rawURL string) (strategy.Strategy, error)
 
-// Parse calls the parser for the scheme of rawURL, and validates the strategy that it returns.
-// The keys of parsers are schemes in lower case. If there is no parser for the scheme, the
-// error names the valid ones. Validation errors name the URL's parameters rather than the strategy's fields.
+// Parse calls the parser for the scheme of rawURL, and validates the strategy it returns. The keys of parsers are
+// lowercase schemes. If there's no parser for the scheme, the error lists the valid ones. Validation errors name the
+// URL's parameters rather than the strategy's fields.
 func Parse(rawURL string, parsers map[string]Parser) (strategy.Strategy, error) {
 	entries := splitList(rawURL)
 	if len(entries) > 1 {
@@ -87,8 +84,8 @@ func Parse(rawURL string, parsers map[string]Parser) (strategy.Strategy, error) 
 	return s, nil
 }
 
-// Topologies parses a list of one or more strategy URLs, and returns a topology for each. A URL without a name is named
-// after its scheme: "dns", then "dns-2" and so on. The error names every topology that is wrong.
+// Topologies parses one or more strategy URLs and returns a topology for each. A URL without a name is named after its
+// scheme: "dns", then "dns-2", and so on. The error covers every invalid topology.
 func Topologies(list string, parsers map[string]Parser) ([]cluster.Topology, error) {
 	entries := splitList(list)
 	taken := map[string]bool{}
