@@ -1,5 +1,5 @@
-// Package presence says who is online across all nodes, as Phoenix.Presence does. It is experimental: its API and its
-// messages may still change.
+// Package presence tracks who's online across all nodes, like Phoenix.Presence. It's experimental, so its API and wire
+// format may still change.
 //
 //	online, err := presence.New[Status](sup, "chat", presence.Options{Linger: 5 * time.Second})
 //	…
@@ -10,16 +10,18 @@
 //		send(changed) // first everybody, and then the users that have changed
 //	}
 //
-// Each node writes only its own entries, and keeps a copy of its peers' entries. Reads are local, and no call waits for
-// another node. Every node needs memory for all entries: under 200 bytes for an entry with a small value, plus about
-// 400 bytes for each room. While changes keep coming, a change can take 20 ms times the number of peers to spread.
+// Each node writes only its own entries and keeps a copy of its peers'. Reads are local, and no call waits for another
+// node. Every node needs memory for all entries: under 200 bytes for each one with a small value, plus about 400 bytes
+// per room. Under a steady stream of changes, each one can take 20 ms times the number of peers to spread.
+//
+// The guide is layers/docs/presence.md.
 //
 // # Failures
 //
-// When the link with a peer is lost, that peer's entries stay listed for 2 seconds, or for [Options.Linger] if that is
-// longer. This holds even if the peer is still a member. After a longer outage the lists repair themselves. A peer that
-// falls silent keeps its link for mesh.Config.DownAfter.
+// When the connection to a peer is lost, its entries stay listed for 2 seconds, or for [Options.Linger] if that's
+// longer. After that, they disappear even if the peer is still a member, and they come back when it reconnects.
+// Detecting an unresponsive peer takes mesh.Config.DownAfter.
 //
-// A missing entry is no proof that a user is offline. A new node can be ready before its lists are complete, and it
-// never learns the lingering entries of a node that has gone. The guide is layers/docs/presence.md.
+// A missing entry doesn't prove that a user is offline. A new node can be ready before its lists are complete, and it
+// never learns about the lingering entries of a node that has already left.
 package presence
