@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// A Catalogue is the client of your service catalogue. Its methods return when ctx ends.
+// A Catalogue is the client of your service catalog. Its methods return when ctx ends.
 type Catalogue interface {
 	// List returns all nodes.
 	List(ctx context.Context) ([]cluster.Node, error)
@@ -38,7 +38,7 @@ func (s CatalogueStrategy) Run(ctx context.Context, d cluster.Discovery) error {
 		})
 	}()
 
-	// To a watch, a frozen catalogue looks like one without changes. The Poller notices, because its lookups time out.
+	// To a watch, a frozen catalog looks like one without changes. The Poller notices, because its lookups time out.
 	err := strategy.Poller{Interval: 10 * time.Second, Wake: wake, Lookup: s.lookup}.Run(ctx, d)
 	cancel()
 	return errors.Join(err, <-watchErr)

@@ -110,7 +110,7 @@ type Listing string
 
 // The reasons why a node is known.
 const (
-	Listed     Listing = "listed"     // a complete answer of discovery names the node, so it is dialled forever
+	Listed     Listing = "listed"     // a complete answer of discovery names the node, so it is dialed forever
 	Hinted     Listing = "hinted"     // discovery has named the node only in incomplete answers
 	Kept       Listing = "kept"       // discovery names the node, but as not ready (Answer.Unready)
 	Missing    Listing = "missing"    // discovery no longer names the node, which is dropped at Node.DropAt
@@ -149,7 +149,7 @@ type Node struct {
 
 // An Observation is what the doctor has found at one address.
 type Observation struct {
-	// Addr is the "ip:port" that was dialled.
+	// Addr is the "ip:port" that was dialed.
 	Addr string
 	// Err is what a failed Connect would wrap. If it isn't nil, the
 	// fields below may be empty.

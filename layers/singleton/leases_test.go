@@ -85,7 +85,7 @@ func (c *trio) sever(a, b int, answer error) {
 	c.net.Reset(c.ips[a], c.ips[b])
 }
 
-// stopDials keeps the holder from dialling, and also from being dialled if inbound is set.
+// stopDials keeps the holder from dialing, and also from being dialed if inbound is set.
 func (c *trio) stopDials(inbound bool) {
 	c.net.Host(c.ips[0]).SetFirewall(simnet.Firewall{Inbound: inbound, Outbound: true})
 }

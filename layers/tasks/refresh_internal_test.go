@@ -11,7 +11,7 @@ import (
 )
 
 // A shard's own goroutine follows each new list too, and is usually faster than the reply to Refresh. From outside, a
-// test therefore can't see which of the two has cancelled the old run. This shard has no goroutine of its own.
+// test therefore can't see which of the two has canceled the old run. This shard has no goroutine of its own.
 func TestRefreshItselfCancelsTheOldRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		removed := func(context.Context, []string) (map[string]int, error) { return map[string]int{}, nil }

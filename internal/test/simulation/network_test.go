@@ -143,7 +143,7 @@ func isShared(target cluster.Node) bool { return isBalancer(target) || target ==
 // standsFor reports whether a target leads to a process, and to no other.
 func standsFor(target cluster.Node, p *process) bool { return !isShared(target) && leadsTo(target, p) }
 
-// leadsTo reports whether dialling a target can reach a process.
+// leadsTo reports whether dialing a target can reach a process.
 func leadsTo(target cluster.Node, p *process) bool {
 	return isShared(target) || slices.Contains(p.addrs, cluster.Node(target.Addr()))
 }

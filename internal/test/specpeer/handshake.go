@@ -99,7 +99,7 @@ func exchange(conn net.Conn, kind int, payload string, want int) (string, error)
 	return answer, err
 }
 
-// dial does the dialler's side of the handshake.
+// dial does the dialer's side of the handshake.
 func (p *Peer) dial(conn *tls.Conn) error {
 	if err := conn.HandshakeContext(p.ctx); err != nil {
 		return err
@@ -170,10 +170,10 @@ func (p *Peer) accept(conn *tls.Conn) error {
 type handshake struct {
 	conn   *tls.Conn
 	other  hello
-	role   string // "D" if this side has dialled, and "A" otherwise
+	role   string // "D" if this side has dialed, and "A" otherwise
 	number uint64
 	silent []*link // the rivals that haven't answered a ping
-	debt   string  // the dialler's first frame, if this side has accepted as the follower
+	debt   string  // the dialer's first frame, if this side has accepted as the follower
 }
 
 // A refusal is the code with which this node refuses a handshake.

@@ -19,7 +19,7 @@ const (
 type link struct {
 	instance, node string
 	addrs          []string
-	role           string // "D" if this side has dialled, and "A" otherwise
+	role           string // "D" if this side has dialed, and "A" otherwise
 	since          time.Time
 	conn           *tls.Conn
 	queue          chan []byte

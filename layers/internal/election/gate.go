@@ -17,7 +17,7 @@ import (
 //
 // A run ends in one of three ways. In each of them, the gate first stops admitting calls.
 //
-//	        called by                                the function's context ends   the running calls are cancelled
+//	        called by                                the function's context ends   the running calls are canceled
 //	close   keepOrCancelLocked, for a graceful       after the last call           after callGrace, which also ends
 //	        move; the caller's cancellation                                        the function's context
 //	abort   abortIfLost, if the singleton is lost    at once                       after abortGrace

@@ -8,7 +8,7 @@ import (
 // Only package tasks uses this file. A shard runs each of its tasks behind an inner gate, so that a task can end alone,
 // and the shard's GateChooser finds the gate for each call.
 
-// stuckAfter is how long a call may go on after an inner gate has cancelled it.
+// stuckAfter is how long a call may go on after an inner gate has canceled it.
 const stuckAfter = time.Second
 
 // A GateChooser chooses the gate for a call, by the call's header. It also returns the error that the caller gets if
@@ -28,7 +28,7 @@ func (g *Gate) chosen(header map[string]string) (_ *Gate, notAdmitted error) {
 
 // RunInner calls f behind a gate of its own, and then waits for the last call through that gate. ctx must be derived
 // from the context of the singleton's function. When ctx ends, the inner gate closes, and it is aborted together with g.
-// onStuck is called if a call is still running a second after the gate has cancelled it.
+// onStuck is called if a call is still running a second after the gate has canceled it.
 func (g *Gate) RunInner(ctx context.Context, f func(context.Context) error, onStuck func()) error {
 	var inner *Gate
 	checkCalls := func() {
@@ -62,7 +62,7 @@ func (g *Gate) Serves() bool {
 	return len(g.handlers) > 0
 }
 
-// hasOverdueCalls reports whether a call is still running although the gate has cancelled it.
+// hasOverdueCalls reports whether a call is still running although the gate has canceled it.
 func (g *Gate) hasOverdueCalls() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

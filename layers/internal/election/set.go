@@ -50,7 +50,7 @@ type Set struct {
 	synced      confirmation // the result of a sync, as the current step uses it
 
 	// mu guards these fields too. With them, a stop notices lost links.
-	peers []transport.Member // those that were last seen linked or being redialled, while a singleton runs here
+	peers []transport.Member // those that were last seen linked or being redialed, while a singleton runs here
 	lost  []transport.Node   // the peers that were lost while this node stopped its singletons
 }
 

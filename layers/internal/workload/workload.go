@@ -78,7 +78,7 @@ type Values interface {
 	// Seal keeps values from being fetched back. That lasts unless this node was removed and is listed again.
 	Seal()
 	// FinalHandover seals the maps, hands over the values, and reports those that are left as lost. If ctx is
-	// cancelled before its deadline, nothing is lost, and the values keep moving.
+	// canceled before its deadline, nothing is lost, and the values keep moving.
 	FinalHandover(ctx context.Context) error
 	// ConfirmHandover waits until the peers know that this node has no more values.
 	ConfirmHandover(ctx context.Context) error

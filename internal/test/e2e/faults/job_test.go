@@ -11,7 +11,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
-// A jobCluster has five nodes that offer the job. A run lasts until its call has been cancelled.
+// A jobCluster has five nodes that offer the job. A run lasts until its call has been canceled.
 type jobCluster struct {
 	*world
 

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/net/proxy"
 )
 
-// socks gives each host a SOCKS5 proxy to dial through. The hosts listen as usual, and their dialled connections have
+// socks gives each host a SOCKS5 proxy to dial through. The hosts listen as usual, and their dialed connections have
 // no CloseWrite.
 type socks struct {
 	hosts   [size]netip.AddrPort

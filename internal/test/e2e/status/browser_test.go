@@ -37,7 +37,7 @@ type screen struct {
 	width  int64
 }
 
-// A page is a tab of the browser. It records errors and forbidden behaviour of the page.
+// A page is a tab of the browser. It records errors and forbidden behavior of the page.
 type page struct {
 	*testing.T
 

@@ -50,7 +50,7 @@ func TestEndsNeedNotAgreeOnTheDistance(t *testing.T) {
 					writer := ends[1-i]
 					writer.SetWriteDeadline(time.Now().Add(time.Second))
 					n, _ := writer.Write(data)
-					if want := first[measured[i]]; n < want-1 || n > want { // the acknowledgement takes one byte
+					if want := first[measured[i]]; n < want-1 || n > want { // the acknowledgment takes one byte
 						p.Errorf("an end that has measured %s accepts %d bytes; want %d", measured[i], n, want)
 					}
 

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// This file is an optimisation, and can be deleted without harm to anything but speed. Two plainer rules were
+// This file is an optimization, and can be deleted without harm to anything but speed. Two plainer rules were
 // measured. Never yielding loses a fifth of BenchmarkRequests/1-caller in internal/test/bench. Always yielding
 // doubles the time of a request on a node whose processors are busy.
 

@@ -13,7 +13,7 @@ import (
 // A program may supply its own connections, whose errors can have any type. The mesh, crypto/tls and the users of
 // streams all expect the errors of package net. This file translates the former into the latter.
 
-// A SuppliedDialError is the cause in the [net.OpError] for a failed dial of a program's own dialler.
+// A SuppliedDialError is the cause in the [net.OpError] for a failed dial of a program's own dialer.
 type SuppliedDialError struct {
 	err     error
 	timeout bool
@@ -25,7 +25,7 @@ func (e *SuppliedDialError) Unwrap() error { return e.err }
 // Timeout reports whether the dial has got no answer in time.
 func (e *SuppliedDialError) Timeout() bool { return e.timeout }
 
-// DialWith returns a function like [Dial] that calls a program's own dialler. That can't shorten packets.
+// DialWith returns a function like [Dial] that calls a program's own dialer. That can't shorten packets.
 func DialWith(
 	dial func(ctx context.Context, network, addr string) (net.Conn, error),
 ) func(ctx context.Context, addr string, short bool) (net.Conn, error) {
@@ -44,7 +44,7 @@ func DialWith(
 // dialError returns err in the form that a [net.Dialer] uses, by which the mesh tells a failed dial from a failed
 // handshake, and silence from a refusal.
 func dialError(ctx context.Context, addr string, err error) error {
-	// Ask the clock and not ctx, because the dialler's own timer may fire first.
+	// Ask the clock and not ctx, because the dialer's own timer may fire first.
 	deadline, limited := ctx.Deadline()
 	outOfTime := limited && !time.Now().Before(deadline)
 	timeout := outOfTime || isTimeout(err)

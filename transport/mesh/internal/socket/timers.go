@@ -7,7 +7,7 @@ import (
 
 // The mesh decides when a silent peer is dead. This file keeps the kernel from deciding sooner.
 //
-// In a data centre, Linux retransmits a lost segment after about 0.2, 0.4, 0.8, 1.7, 3.3 and 6.7 s. A ping that meets
+// In a data center, Linux retransmits a lost segment after about 0.2, 0.4, 0.8, 1.7, 3.3 and 6.7 s. A ping that meets
 // an outage of 5 s is answered after 6.7 s, and the defaults leave it 8 s. After delays or earlier outages, the backoff
 // can be a quarter longer, which is too long. On Linux 6.15 and later, a link limits the backoff (TCP_RTO_MAX_MS). On
 // other systems, only outages of under 4 s are always survived; a DownAfter of 13 s makes that 5 s.

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 )
 
-// This file is an optimisation. Messages to one subject that arrive together are copied and queued
+// This file is an optimization. Messages to one subject that arrive together are copied and queued
 // together, which also wakes their handler's goroutine only once.
 
 // maxShared is how many messages share one allocation. It limits the memory that a handler keeps
