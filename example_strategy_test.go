@@ -49,12 +49,12 @@ func (s CatalogueStrategy) lookup(ctx context.Context, _ cluster.Discovery) clus
 	return cluster.Answer{Nodes: nodes, Err: err, Complete: true}
 }
 
-// This strategy follows a source that announces its changes. Package strategy/strategytest can test yours.
+// This strategy follows a catalog that announces its changes. You can test your own with package strategytest.
 func ExampleStrategy() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
-	// To link the nodes instead of printing them, give the strategy to cluster.Start in a Topology.
+	// To connect to the nodes instead of printing them, pass the strategy to cluster.Start in a Topology.
 	source := CatalogueStrategy{Catalogue: fixedCatalogue{"web1:4370", "web2:4370"}}
 	err := cluster.WatchNodes(ctx, source, func(nodes []cluster.Node) {
 		fmt.Println(nodes)

@@ -85,7 +85,8 @@ func pingEcho(conn net.Conn) error {
 	return err
 }
 
-// Three functions replace the mesh with your own connections. examples/pool is a whole program, which also sends data.
+// Three functions replace the mesh with custom connections. For a complete program that also sends data, see
+// examples/pool.
 func ExampleTopology() {
 	pool := &EchoPool{Dial: dialEcho} // for real servers, use a net.Dialer with a Timeout of 5 seconds
 	defer pool.Close()
