@@ -10,8 +10,8 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// A Catalogue is the client of your service catalog. Its methods return when ctx ends.
-type Catalogue interface {
+// A Catalog is the client of your service catalog. Its methods return when ctx ends.
+type Catalog interface {
 	// List returns all nodes.
 	List(ctx context.Context) ([]cluster.Node, error)
 
@@ -19,18 +19,18 @@ type Catalogue interface {
 	Watch(ctx context.Context, changed func()) error
 }
 
-// CatalogueStrategy finds the nodes in a Catalogue.
-type CatalogueStrategy struct{ Catalogue Catalogue }
+// CatalogStrategy finds the nodes in a Catalog.
+type CatalogStrategy struct{ Catalog Catalog }
 
 // Run keeps its state in local variables, because it can be called again, and twice at once.
-func (s CatalogueStrategy) Run(ctx context.Context, d cluster.Discovery) error {
+func (s CatalogStrategy) Run(ctx context.Context, d cluster.Discovery) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	wake, watchErr := make(chan struct{}, 1), make(chan error, 1)
 	go func() {
 		defer cancel() // Run then returns, and the supervisor calls it again after a backoff
-		watchErr <- s.Catalogue.Watch(ctx, func() {
+		watchErr <- s.Catalog.Watch(ctx, func() {
 			select {
 			case wake <- struct{}{}:
 			default: // a lookup is already due
@@ -44,18 +44,18 @@ func (s CatalogueStrategy) Run(ctx context.Context, d cluster.Discovery) error {
 	return errors.Join(err, <-watchErr)
 }
 
-func (s CatalogueStrategy) lookup(ctx context.Context, _ cluster.Discovery) cluster.Answer {
-	nodes, err := s.Catalogue.List(ctx)
+func (s CatalogStrategy) lookup(ctx context.Context, _ cluster.Discovery) cluster.Answer {
+	nodes, err := s.Catalog.List(ctx)
 	return cluster.Answer{Nodes: nodes, Err: err, Complete: true}
 }
 
 // This strategy follows a catalog that announces its changes. You can test your own with package strategytest.
-func ExampleStrategy() {
+func Example_customStrategy() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
 	// To connect to the nodes instead of printing them, pass the strategy to cluster.Start in a Topology.
-	source := CatalogueStrategy{Catalogue: fixedCatalogue{"web1:4370", "web2:4370"}}
+	source := CatalogStrategy{Catalog: fixedCatalog{"web1:4370", "web2:4370"}}
 	err := cluster.WatchNodes(ctx, source, func(nodes []cluster.Node) {
 		fmt.Println(nodes)
 		cancel() // ends the example
@@ -66,12 +66,12 @@ func ExampleStrategy() {
 	// Output: [web1:4370 web2:4370]
 }
 
-// A fixedCatalogue never changes.
-type fixedCatalogue []cluster.Node
+// A fixedCatalog never changes.
+type fixedCatalog []cluster.Node
 
-func (c fixedCatalogue) List(context.Context) ([]cluster.Node, error) { return c, nil }
+func (c fixedCatalog) List(context.Context) ([]cluster.Node, error) { return c, nil }
 
-func (fixedCatalogue) Watch(ctx context.Context, _ func()) error {
+func (fixedCatalog) Watch(ctx context.Context, _ func()) error {
 	<-ctx.Done()
 	return nil
 }
