@@ -11,7 +11,7 @@ const logRoom = 10
 // picture draws the links as a matrix with a row and a column for each node. If that
 // doesn't fit into the terminal, it falls back to dots, and then to a count.
 func picture(nodes []*process, style func(code, text string) string, width, height int) []string {
-	sum := fmt.Sprintf("  %d of %d links", linked(nodes), pairs(len(nodes)))
+	sum := fmt.Sprintf("  %d of %d pairs", linked(nodes), pairs(len(nodes)))
 	lines := rows(nodes, style, width)
 	if lines == nil || len(lines)+2 > height-logRoom {
 		lines = dots(nodes, style, width)

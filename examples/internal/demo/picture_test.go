@@ -45,7 +45,7 @@ func TestPictureFits(t *testing.T) {
 		{name: "fifty in a usual terminal", nodes: 50, width: 80, height: 24, want: "  ⣮⡻"},
 		{name: "fifty in a large one", nodes: 50, width: 130, height: 70, want: "  node-1   · ● ●"},
 		{name: "fifty in a narrow one", nodes: 50, width: 30, height: 70, want: "  ⣮⡻"},
-		{name: "no room for a picture", nodes: 50, width: 80, height: 10, want: "  1225 of 1225 links"},
+		{name: "no room for a picture", nodes: 50, width: 80, height: 10, want: "  1225 of 1225 pairs"},
 		{name: "no room for anything", nodes: 50, width: 10, height: 10, want: ""},
 	}
 	for _, tt := range tests {
@@ -75,7 +75,7 @@ func TestPictureShowsALoss(t *testing.T) {
 		"  node-1   · ✗ ●  pid 1000",
 		"  node-2   ✗ · ✗  killed",
 		"  node-3   ● ● ·  pid 1002",
-		"  1 of 3 links",
+		"  1 of 3 pairs",
 	}
 	if got := picture(nodes, unstyled, 80, 24); strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))

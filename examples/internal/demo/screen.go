@@ -118,7 +118,7 @@ func (s *screen) put(text string) {
 	}
 }
 
-// count returns, for example, "1 link" or "2 links".
+// count returns, for example, "1 connection" or "2 connections".
 func count(n int, what string) string {
 	if n != 1 {
 		what += "s"
