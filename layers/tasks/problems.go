@@ -13,6 +13,7 @@ import (
 
 const (
 	maxNamed       = 3
+	maxPanics      = 10               // how many different panics are logged, whichever tasks have them
 	namingInterval = 10 * time.Minute // after that, the log names tasks again
 )
 
@@ -25,11 +26,13 @@ type problems struct {
 type problem struct {
 	since    time.Time
 	named    map[string]bool // by the task's ID; false if the task is only counted
+	panics   map[string]bool // the different values of the panics that the log has shown
 	reported int             // the count that the log last showed
 }
 
-// add notes that a task has a problem, and reports whether the log should name the task.
-func (ps *problems) add(msg, id string) (named bool) {
+// add notes that a task has a problem, and reports whether the log should name the task. panicValue is empty unless the
+// task panicked. A new panic is logged even if many tasks have another, because only the log has its stack.
+func (ps *problems) add(msg, id, panicValue string) (named bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.byMessage == nil {
@@ -38,11 +41,15 @@ func (ps *problems) add(msg, id string) (named bool) {
 
 	p := ps.byMessage[msg]
 	if p == nil {
-		p = &problem{since: time.Now(), named: map[string]bool{}}
+		p = &problem{since: time.Now(), named: map[string]bool{}, panics: map[string]bool{}}
 		ps.byMessage[msg] = p
 	}
 	if _, known := p.named[id]; !known {
 		p.named[id] = len(p.named) < maxNamed
+	}
+	if panicValue != "" && !p.panics[panicValue] && len(p.panics) < maxPanics {
+		p.panics[panicValue] = true
+		return true
 	}
 	return p.named[id]
 }
@@ -65,11 +72,11 @@ func (ps *problems) takeCounts() map[string]int {
 }
 
 // logProblem logs a task's problem. If too many tasks have it, the line is logged only at DEBUG.
-func (r *runner[C]) logProblem(level slog.Level, msg, id string, args ...any) {
+func (r *runner[C]) logProblem(level slog.Level, msg, id, panicValue string, args ...any) {
 	args = append([]any{"id", id}, args...)
 	switch {
-	case r.problems.add(msg, id):
-		r.log(level, msg, id, args...)
+	case r.problems.add(msg, id, panicValue):
+		r.log(level, msg, id+"/"+panicValue, args...)
 	case !r.logIsClosed():
 		r.core.Lifecycle.Log.Debug(msg, append([]any{"group", r.Name}, args...)...) //nolint:sloglint // the callers have constants
 	}
