@@ -10,8 +10,9 @@
 // the response:
 //
 //   - /debug/cluster/ is a page that updates live.
-//   - /debug/cluster/status.json has the same data as JSON, which you can decode into a [status.Status]. The keys
-//     "self", "links", and "members", and each topology's "name" and "state", are stable. The rest may change.
+//   - /debug/cluster/status.json has the same data as JSON, which you can decode into a
+//     [github.com/libcluster-go/cluster/status.Status]. The keys "self", "links", and "members", and each topology's
+//     "name" and "state", are stable. The rest may change.
 //   - /debug/cluster/readyz is the same as [ReadinessHandler].
 //
 // # Readiness on Kubernetes and Docker Swarm
