@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/strategy/dns"
+	"github.com/libcluster-go/cluster/strategy/static"
 )
 
 // A short-lived job joins the cluster, tells every node about a change, and exits.
 func ExampleMesh_Publish_shortJob() {
-	nodes := dns.Strategy{Queries: []string{"web.internal."}}
+	nodes := static.Strategy{Hosts: []string{"web.internal"}}
 	sup, err := cluster.New([]cluster.Topology{{Name: "web", Strategy: nodes}})
 	if err != nil {
 		log.Fatal(err)

@@ -3,10 +3,11 @@ package mesh_test
 import (
 	"log"
 
+	"golang.org/x/net/proxy"
+
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"golang.org/x/net/proxy"
 )
 
 // This node dials the others through a SOCKS5 proxy, and listens as usual. For a VPN inside the process, such as

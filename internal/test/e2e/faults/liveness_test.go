@@ -31,9 +31,9 @@ func startFour(t *testing.T, downAfter time.Duration, setup string) *world {
 
 func (w *world) repeatOutages() {
 	w.Outage(5 * time.Second)
-	more := testutil.Repeat[time.Duration](0, 10, 24)
+	more := testutil.Repeat(0, 10, 24)
 	for i := range more {
-		time.Sleep(6*time.Second + 3120*time.Millisecond*i/more) // all phases of the heartbeat
+		time.Sleep(6*time.Second + time.Duration(3120*i/more)*time.Millisecond) // all phases of the heartbeat
 		w.Outage(5 * time.Second)
 	}
 }
