@@ -6,9 +6,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
@@ -22,7 +20,7 @@ const hashCommit = "ccdb7e34ea7a087d42f8a70b31558029b5a8568f"
 // the CPU time is that of the elections and the announcements, on all nodes together.
 func BenchmarkPlacement(b *testing.B) {
 	today := testutil.Build(b, ".", "./testdata/placement")
-	before := buildAtHashCommit(b)
+	before := testutil.BuildBeforeLayers(b, hashCommit, ".", "testdata/placement/main.go")
 	nodes, many := 30, 100_000
 	if testing.Short() {
 		nodes, many = 3, 1000
@@ -51,22 +49,6 @@ func BenchmarkPlacement(b *testing.B) {
 			b.ReportMetric(sum/float64(b.N), unit)
 		}
 	})
-}
-
-// buildAtHashCommit builds today's program with that commit's library.
-func buildAtHashCommit(b *testing.B) string {
-	b.Helper()
-	dir := b.TempDir()
-	extract := exec.CommandContext(b.Context(), "sh", "-c", `git archive "$0" | tar -xC "$1"`, hashCommit, dir)
-	extract.Dir = testutil.Root(b)
-	if out, err := extract.CombinedOutput(); err != nil {
-		b.Fatalf("%s: %v\n%s", extract, err, out)
-	}
-
-	program := testutil.MustGet(os.ReadFile("testdata/placement/main.go"))
-	testutil.Must(b, os.Mkdir(filepath.Join(dir, "placement"), 0o700))
-	testutil.Must(b, os.WriteFile(filepath.Join(dir, "placement", "main.go"), program, 0o600))
-	return testutil.Build(b, dir, "./placement")
 }
 
 type placementRun struct {

@@ -7,7 +7,6 @@ import (
 	"math"
 	"net/http"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
@@ -33,7 +32,8 @@ func BenchmarkTaskChanges(b *testing.B) {
 	}
 
 	postgres := startPostgres(b)
-	old := startAccounts(b, postgres, buildAtWholeTableCommit(b), "old_accounts", count)
+	oldProgram := testutil.BuildBeforeLayers(b, wholeTableCommit, "internal/test/e2e", "testdata/changes/main.go")
+	old := startAccounts(b, postgres, oldProgram, "old_accounts", count)
 	today := startAccounts(b, postgres, testutil.Build(b, ".", "./testdata/changes"), "accounts", count)
 	old.awaitBalance()
 	today.awaitBalance()
@@ -68,18 +68,6 @@ func BenchmarkTaskChanges(b *testing.B) {
 	}
 }
 
-// buildAtWholeTableCommit builds today's program with that commit's library.
-func buildAtWholeTableCommit(b *testing.B) string {
-	b.Helper()
-	dir := b.TempDir()
-	extract := exec.CommandContext(b.Context(), "sh", "-c", `git archive "$0" | tar -xC "$1"`, wholeTableCommit, dir)
-	extract.Dir = testutil.Root(b)
-	if out, err := extract.CombinedOutput(); err != nil {
-		b.Fatalf("%s: %v\n%s", extract, err, out)
-	}
-	return testutil.Build(b, dir+"/internal/test/e2e", testutil.MustGet(filepath.Abs("testdata/changes/main.go")))
-}
-
 // accounts are three processes of testdata/changes, and their table.
 type accounts struct {
 	b     *testing.B
@@ -101,6 +89,7 @@ func startAccounts(b *testing.B, postgres *server, binary, table string, count i
 	for i, addr := range a.nodes {
 		cmd := exec.Command(binary, append([]string{postgres.dsn, table, addr}, addrs[:3]...)...)
 		cmd.Env = append(cmd.Environ(), "LIBCLUSTER_BIND="+addrs[i], "LIBCLUSTER_SECRET="+secret)
+		cmd.Env = append(cmd.Env, "CLUSTER_BIND="+addrs[i], "CLUSTER_SECRET="+secret) // for wholeTableCommit
 		program.Start(b, fmt.Sprint(table, " ", i), cmd)
 	}
 	return a
