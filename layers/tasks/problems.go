@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 )
@@ -26,13 +27,13 @@ type problems struct {
 type problem struct {
 	since    time.Time
 	named    map[string]bool // by the task's ID; false if the task is only counted
-	panics   map[string]bool // the different values of the panics that the log has shown
+	panics   map[string]bool // the sites of the panics that the log has shown
 	reported int             // the count that the log last showed
 }
 
-// add notes that a task has a problem, and reports whether the log should name the task. panicValue is empty unless the
+// add notes that a task has a problem, and reports whether the log should name the task. panicSite is empty unless the
 // task panicked. A new panic is logged even if many tasks have another, because only the log has its stack.
-func (ps *problems) add(msg, id, panicValue string) (named bool) {
+func (ps *problems) add(msg, id, panicSite string) (named bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if ps.byMessage == nil {
@@ -47,11 +48,23 @@ func (ps *problems) add(msg, id, panicValue string) (named bool) {
 	if _, known := p.named[id]; !known {
 		p.named[id] = len(p.named) < maxNamed
 	}
-	if panicValue != "" && !p.panics[panicValue] && len(p.panics) < maxPanics {
-		p.panics[panicValue] = true
+	if panicSite != "" && !p.panics[panicSite] && len(p.panics) < maxPanics {
+		p.panics[panicSite] = true
 		return true
 	}
 	return p.named[id]
+}
+
+// siteOf returns the files and lines in a panic's stack. They identify a bug better than the panic's text does, because
+// all nil dereferences have the same text, while an index that's out of range may have a new one every time.
+func siteOf(stack []byte) string {
+	var site strings.Builder
+	for line := range strings.Lines(string(stack)) {
+		if strings.HasPrefix(line, "\t") { // the other lines have arguments and goroutine IDs, which vary
+			site.WriteString(line)
+		}
+	}
+	return site.String()
 }
 
 // takeCounts returns how many tasks have each problem that the log can't name all tasks for. It returns a count again
@@ -72,11 +85,11 @@ func (ps *problems) takeCounts() map[string]int {
 }
 
 // logProblem logs a task's problem. If too many tasks have it, the line is logged only at DEBUG.
-func (r *runner[C]) logProblem(level slog.Level, msg, id, panicValue string, args ...any) {
+func (r *runner[C]) logProblem(level slog.Level, msg, id, panicSite string, args ...any) {
 	args = append([]any{"id", id}, args...)
 	switch {
-	case r.problems.add(msg, id, panicValue):
-		r.log(level, msg, id+"/"+panicValue, args...)
+	case r.problems.add(msg, id, panicSite):
+		r.log(level, msg, id+"/"+panicSite, args...)
 	case !r.logIsClosed():
 		r.core.Lifecycle.Log.Debug(msg, append([]any{"group", r.Name}, args...)...) //nolint:sloglint // the callers have constants
 	}
