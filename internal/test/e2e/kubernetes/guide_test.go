@@ -8,9 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
 	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/readme"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
 )
 
 const guide, guideImage = "docs/kubernetes.md", "guide:latest"
