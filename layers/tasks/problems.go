@@ -55,16 +55,19 @@ func (ps *problems) add(msg, id, panicSite string) (named bool) {
 	return p.named[id]
 }
 
-// siteOf returns the files and lines in a panic's stack. They identify a bug better than the panic's text does, because
-// all nil dereferences have the same text, while an index that's out of range may have a new one every time.
+// siteOf returns the file and line that panicked. That identifies a bug better than the panic's text does, because all
+// nil dereferences have the same text, while an index that's out of range may have a new one every time. The callers
+// don't count, because one line can be reached in many ways.
 func siteOf(stack []byte) string {
-	var site strings.Builder
-	for line := range strings.Lines(string(stack)) {
-		if strings.HasPrefix(line, "\t") { // the other lines have arguments and goroutine IDs, which vary
-			site.WriteString(line)
+	// Each frame has two lines: the function, and then its file and line.
+	_, callers, _ := strings.Cut(string(stack), "\npanic(")
+	lines := strings.Split(callers, "\n")
+	for i := 2; i+1 < len(lines); i += 2 {
+		if !strings.HasPrefix(lines[i], "runtime.") {
+			return lines[i+1]
 		}
 	}
-	return site.String()
+	return ""
 }
 
 // takeCounts returns how many tasks have each problem that the log can't name all tasks for. It returns a count again
