@@ -15,7 +15,7 @@ type Catalog interface {
 	// List returns all nodes.
 	List(ctx context.Context) ([]cluster.Node, error)
 
-	// Watch calls changed after each change, until ctx ends or the connection fails.
+	// Watch calls changed after each change, until ctx is canceled or the connection fails.
 	Watch(ctx context.Context, changed func()) error
 }
 
