@@ -10,7 +10,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy"
 )
 
-// A Catalog is the client of your service catalog. Its methods return when ctx ends.
+// A Catalog is the client of your service catalog. Its methods return when ctx is canceled.
 type Catalog interface {
 	// List returns all nodes.
 	List(ctx context.Context) ([]cluster.Node, error)
