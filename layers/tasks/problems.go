@@ -4,7 +4,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 )
@@ -53,26 +52,6 @@ func (ps *problems) add(msg, id, panicSite string) (named bool) {
 		return true
 	}
 	return p.named[id]
-}
-
-// siteOf returns the file and line that panicked. That identifies a bug better than the panic's text does, because all
-// nil dereferences have the same text, while an index that's out of range may have a new one every time. The callers
-// don't count, because one line can be reached in many ways.
-func siteOf(stack []byte) string {
-	// If a deferred function recovered and panicked again, the original panic is the last one in the stack.
-	panics := strings.Split(string(stack), "\npanic(")
-	if len(panics) == 1 {
-		return ""
-	}
-
-	// Each frame has two lines: the function, and then its file and line.
-	lines := strings.Split(panics[len(panics)-1], "\n")
-	for i := 2; i+1 < len(lines); i += 2 {
-		if !strings.HasPrefix(lines[i], "runtime.") {
-			return lines[i+1]
-		}
-	}
-	return ""
 }
 
 // takeCounts returns how many tasks have each problem that the log can't name all tasks for. It returns a count again

@@ -3,8 +3,6 @@ package usercode
 import (
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync/atomic"
 )
 
 // Safe returns err, or a replacement if its methods panic, as those of a nil pointer often do. It also removes
@@ -41,20 +39,3 @@ func MarkStuck(err error) error { return stuckError{err} }
 
 // IsStuck reports whether err wraps a result of [MarkStuck].
 func IsStuck(err error) bool { return errors.As(err, new(stuckError)) }
-
-// A PanicLog logs the panics of one function with their stacks, but not their repetitions. The
-// zero value works.
-type PanicLog struct{ last atomic.Value }
-
-// Log logs err if it is a panic that differs from the previous one.
-func (l *PanicLog) Log(log *slog.Logger, err error) {
-	p, ok := errors.AsType[*PanicError](err)
-	if !ok {
-		return
-	}
-
-	previous := l.last.Swap(p.Value)
-	if previous != p.Value {
-		log.Error("recovered from a panic", "error", p.Text, "stack", string(p.Stack))
-	}
-}
