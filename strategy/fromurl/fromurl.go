@@ -25,10 +25,13 @@
 //	rancher://?service=SERVICE
 //	sqltable://CLUSTER?table=TABLE
 //
-// Every part is optional. Parameters are named after the url tags of the strategy's fields, and may contain
-// underscores, as in broadcast_only. Schemes, parameter names, and keywords such as true or pods are case-insensitive.
-// Lists are separated by commas, and spaces and empty items are ignored. Durations need a unit, as in 5s. A URL can't
-// set secrets or turn off security.
+// Every part is optional, but a static list can't be empty. To run alone, use static://127.0.0.1. Parameters are named
+// after the url tags of the strategy's fields, and may contain underscores, as in broadcast_only. Schemes, parameter
+// names, and keywords such as true or pods are case-insensitive. Lists are separated by commas, and empty items are
+// ignored, as are spaces and quotes around a value. Durations need a unit, as in 5s.
+//
+// A variable that wasn't expanded, such as ${STAGE}, is an error, so write a real dollar sign as %24. A URL can't set
+// secrets or turn off security.
 //
 // # Several topologies
 //
@@ -61,6 +64,7 @@ import (
 	"strings"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/internal/config/env"
 	"github.com/libcluster-go/cluster/strategy"
 )
 
@@ -136,7 +140,7 @@ type entry struct{ name, url string }
 func splitList(list string) []entry {
 	const separators = " \t\r\n;,"
 	start := regexp.MustCompile(`(?:^|[` + separators + `]+)(?:([\w.-]+)=)?([A-Za-z][\w+.-]*://)`)
-	list = strings.Trim(list, separators)
+	list = strings.Trim(env.Trim(list), separators)
 
 	matches := start.FindAllStringSubmatch(list, -1)
 	between := start.Split(list, -1)

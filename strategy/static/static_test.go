@@ -58,7 +58,11 @@ func TestNodes(t *testing.T) {
 			hosts:   []string{"a@127.0.0.1", "b@127.0.0.1:4370"},
 			wantErr: []string{"a@127.0.0.1:4370", "b@127.0.0.1:4370", "port"},
 		},
-		"Port negative": {port: -1, wantErr: []string{"Port … -1"}},
+		"quotes and line ends": {hosts: []string{"\uFEFFweb@a", `"b"`, "'C'\r\n"}, want: []cluster.Node{"web@a:4370", "b:4370", "c:4370"}},
+		"a list as a name":     {hosts: []string{"a;web@b"}, wantErr: []string{"a;web@b … one node per entry"}},
+		"a variable as a name": {hosts: []string{"$(POD_NAME)@a"}, wantErr: []string{"$(POD_NAME)@a … placeholder"}},
+		"too many":             {hosts: slices.Repeat([]string{"a"}, 20_001), wantErr: []string{"Hosts … limit of 20000 nodes"}},
+		"Port negative":        {port: -1, wantErr: []string{"Port … -1"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := static.Strategy{Hosts: tt.hosts, Port: tt.port}
