@@ -14,7 +14,7 @@ func (e stateError) Error() string    { return "SQLSTATE " + string(e) }
 func (e stateError) SQLState() string { return string(e) }
 
 // lib/pq prepares and executes a statement in two round trips, between which PgBouncer may switch servers. With
-// binary_parameters, it sends both together; see QueryContext and sendBinaryModeQuery in its conn.go.
+// binary_parameters, it sends both together; see conn.query in its conn.go (v1.10.9).
 func TestPoolerAdviceCoversBothDrivers(t *testing.T) {
 	for _, state := range []stateError{duplicateStatement, unknownStatement} {
 		got := fmt.Sprint(logs.ErrorAttrs(withPoolerAdvice(state)))
