@@ -12,6 +12,8 @@ import (
 	. "github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+	"github.com/libcluster-go/cluster/strategy/fromurl"
+	"github.com/libcluster-go/cluster/strategy/static"
 )
 
 // deadHosts returns addresses in the simulated network, in no particular order.
@@ -63,4 +65,35 @@ func TestRule05_TheLongestListOfDeadHosts(t *testing.T) {
 			t.Errorf("Stop left %d goroutines", left)
 		}
 	})
+}
+
+func TestRule01_AnOverlongResultIsAFailure(t *testing.T) {
+	InWorld(t, Nodes("a:1"), func(w *World) {
+		src := w.StartOwn(cluster.WithRemoveGrace(-1))
+		src.Report(List("a:1"))
+		events := w.Sup.Events(w.Context())
+		<-events
+
+		src.Report(cluster.Answer{Nodes: deadHosts(settings.MaxNodes), Unready: Nodes("b:1"), Complete: true})
+		testutil.WantErrorText(w, (<-events).Err, "limit of 20000 nodes")
+		time.Sleep(time.Minute)
+		w.WantEvents("nothing is dialed or disconnected", events)
+	})
+}
+
+// The error for an empty static URL recommends this list.
+func TestANodeThatListsOnlyLoopbackRunsAlone(t *testing.T) {
+	InFleet(t, 0, func(f *Fleet) {
+		alone, err := fromurl.Parse("static://127.0.0.1", map[string]fromurl.Parser{"static": fromurl.Fields(static.Strategy{})})
+		testutil.Must(f, err)
+		WantReadyAfter(f.T, f.Start(IP(1), alone, Release{}).Sup, 0, time.Second)
+	})
+}
+
+func TestAPlaceholderIsNoNameWithoutAMesh(t *testing.T) {
+	t.Setenv("LIBCLUSTER_NAME", "${APP}")
+	_, err := cluster.Start([]cluster.Topology{new(Functions).Topology("test", Hosts{})})
+	testutil.WantErrorText(t, err, "LIBCLUSTER_NAME … placeholder")
+	err = cluster.WatchNodes(testutil.Within(t, time.Minute), Hosts{}, func([]cluster.Node) {})
+	testutil.WantErrorText(t, err, "LIBCLUSTER_NAME … placeholder")
 }
