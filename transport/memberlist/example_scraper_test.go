@@ -16,9 +16,10 @@ import (
 )
 
 // Each node scrapes only the targets that it owns, and takes over others when the members change. To try it, make this
-// the main function of a program, and start that program once for each address:
+// the main function of a program, make a secret with `openssl rand -base64 32 >.secret`, and start that program once
+// for each address:
 //
-//	LIBCLUSTER_SECRET=only-for-my-laptop LIBCLUSTER_BIND=127.0.0.1:4371 ./scraper 127.0.0.1:437{1,2,3}
+//	LIBCLUSTER_SECRET=$(<.secret) LIBCLUSTER_BIND=127.0.0.1:4371 ./scraper 127.0.0.1:437{1,2,3}
 func Example() {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
