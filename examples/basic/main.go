@@ -1,11 +1,15 @@
 // Command basic is the README's first program. It connects to the hosts in its arguments, and prints the cluster's
-// members whenever they change. In the checkout, run one line in each of three terminals:
+// members whenever they change. In the checkout, make a secret:
 //
-//	LIBCLUSTER_SECRET=only-for-my-laptop LIBCLUSTER_BIND=127.0.0.1:4371 go run ./examples/basic 127.0.0.1:437{1,2,3}
-//	LIBCLUSTER_SECRET=only-for-my-laptop LIBCLUSTER_BIND=127.0.0.1:4372 go run ./examples/basic 127.0.0.1:437{1,2,3}
-//	LIBCLUSTER_SECRET=only-for-my-laptop LIBCLUSTER_BIND=127.0.0.1:4373 go run ./examples/basic 127.0.0.1:437{1,2,3}
+//	openssl rand -base64 32 >.secret
 //
-// Then stop a node with Ctrl-C, and start it again.
+// Then run one line in each of three terminals:
+//
+//	LIBCLUSTER_SECRET=$(<.secret) LIBCLUSTER_BIND=127.0.0.1:4371 go run ./examples/basic 127.0.0.1:437{1,2,3}
+//	LIBCLUSTER_SECRET=$(<.secret) LIBCLUSTER_BIND=127.0.0.1:4372 go run ./examples/basic 127.0.0.1:437{1,2,3}
+//	LIBCLUSTER_SECRET=$(<.secret) LIBCLUSTER_BIND=127.0.0.1:4373 go run ./examples/basic 127.0.0.1:437{1,2,3}
+//
+// Now stop a node with Ctrl-C, and start it again.
 package main
 
 import (

@@ -1,7 +1,11 @@
 // Command chat is a chat for browsers, with rooms, direct messages, and lists of who is online and who is typing. Each
-// browser has one WebSocket, on whichever node it reaches. Start a node in this directory:
+// browser has one WebSocket, on whichever node it reaches. In this directory, make a secret:
 //
-//	LIBCLUSTER_SECRET=a-secret-for-trying-it-out LIBCLUSTER_BIND=127.0.0.1:0 HTTP_ADDR=127.0.0.1:8081 go run .
+//	openssl rand -base64 32 >.secret
+//
+// Then start a node:
+//
+//	LIBCLUSTER_SECRET=$(<.secret) LIBCLUSTER_BIND=127.0.0.1:0 HTTP_ADDR=127.0.0.1:8081 go run .
 //
 // Open http://127.0.0.1:8081/. Then start more nodes with other ports, which find each other, and open one window for
 // each. Stop a node and start it again: its browsers reconnect, and nobody sees them leave if that takes less than five
