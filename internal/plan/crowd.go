@@ -20,10 +20,10 @@ const (
 	// crowdInterval is the time between steps for a crowd. It's less than maxOverrun, because it adds to a dial's duration.
 	crowdInterval = 250 * time.Millisecond
 
-	// maxCrowdDials limits a transport's concurrent dials of strangers. The mesh starts at most 4,000 dials within the
-	// default timeout, so further ones would only wait in its queue. Custom connections have no such queue, so there a
+	// maxCrowdDials limits a transport's concurrent dials of strangers. The mesh can start that many within the default
+	// timeout, so further ones would lose their turn in its queue. Custom connections have no such queue, so there a
 	// limit would delay the live nodes.
-	maxCrowdDials = 4096
+	maxCrowdDials = 3750
 )
 
 func (x *target) isStranger() bool {

@@ -51,7 +51,7 @@ func TestRule05_TheLongestListOfDeadHosts(t *testing.T) {
 		}
 		f.WantLinks("after every address has had its turn", 1, 1)
 		if most > 10_000 {
-			t.Errorf("%d goroutines ran at once; want about two for each of 4,096 dials", most)
+			t.Errorf("%d goroutines ran at once; want about two for each of 3,750 dials", most)
 		}
 
 		f.Net.Reset(IP(1), IP(2))
