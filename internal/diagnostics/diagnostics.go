@@ -26,10 +26,13 @@ type Status struct {
 	// TopologyDetails has the status of each topology, in the order in which they were added.
 	TopologyDetails []Topology `json:"topologies"`
 
+	// Minority says whom a node that isn't in the majority is missing, and how long it will wait.
+	Minority string `json:"minority,omitempty"`
+
 	// Failed are the former members that this node still waits for, or whose keyed values were recently lost.
 	Failed []FailedMember `json:"failed,omitempty"`
 	// FailoverDelay is the longest time for which any of Maps waits for a failed member.
-	FailoverDelay time.Duration `json:"-"`
+	FailoverDelay linkapi.FailoverDelay `json:"-"`
 	// Dropped are the members that one of this node's discovery sources no longer lists, but that haven't left.
 	Dropped []Dropped `json:"dropped,omitempty"`
 	// Reported are the nodes that no topology lists, but that peers are linked with or whose link was lost. This node

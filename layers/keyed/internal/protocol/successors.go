@@ -43,10 +43,10 @@ func (d *Directory) Successors() *members.View {
 	return members.NewView(joining)
 }
 
-// AwaitsSuccessor reports whether a failed member may still return, and could then take this node's values.
+// AwaitsSuccessor reports whether a member that has just failed may still return, and could then take this node's values.
 func (d *Directory) AwaitsSuccessor() bool {
 	for _, v := range d.failed {
-		if v.mayReturn && v.couldTakeValues() {
+		if v.isRecent && v.couldTakeValues() {
 			return true
 		}
 	}

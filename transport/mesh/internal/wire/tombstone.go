@@ -46,7 +46,11 @@ func (t Tombstone) Encode() []byte {
 	for _, flag := range []bool{t.Confirmed, t.Replaced, t.Leaving} {
 		b = appendBool(b, flag)
 	}
-	return appendNameSet(appendValues(b, t.Values), t.Singletons)
+	b = appendNameSet(appendValues(b, t.Values), t.Singletons)
+	if t.End != linkapi.EndUnknown {
+		b = append(b, byte(t.End))
+	}
+	return b
 }
 
 // DecodeTombstone decodes a payload. It ignores fields that a later version appends.
@@ -56,6 +60,11 @@ func DecodeTombstone(payload []byte) (t Tombstone, err error) {
 	t.Instance, t.Age = t.ID.String(), time.Duration(min(d.uint64(), math.MaxInt64))
 	t.Confirmed, t.Replaced, t.Leaving = d.bool(), d.bool(), d.bool()
 	t.Values, t.Singletons = d.values(), d.nameSet()
+	if len(d.rest) > 0 {
+		if end := linkapi.End(d.uint8()); end <= linkapi.EndReset {
+			t.End = end
+		}
+	}
 	return t, d.err
 }
 
