@@ -156,3 +156,16 @@ func TestValueDoesntExpireWhileABadReleaseFailsItsCalls(t *testing.T) {
 		})
 	}
 }
+
+func TestDeploysDontRestartTheHourOfAnUndecodableValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startReleases(t, 0)
+		c.deploy(true)
+		testutil.Must(t, c.writeText("new"))
+		for range 3 {
+			c.deploy(false)
+			time.Sleep(20 * time.Minute)
+		}
+		c.wantCount("new", 1)
+	})
+}
