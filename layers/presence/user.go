@@ -91,8 +91,8 @@ func (u *user[V]) remove(key entryKey) {
 
 // sweep removes an origin's swept records, and reports whether the user had any records of that origin.
 func (u *user[V]) sweep(o *origin) (hadRecords bool) {
-	for i := len(u.records) - 1; i >= 0; i-- { // backward, because remove moves the last record
-		if r := u.records[i]; r.origin == o {
+	for _, r := range slices.Backward(u.records) { // because remove moves the last record
+		if r.origin == o {
 			hadRecords = true
 			if r.pass < o.swept {
 				u.remove(r.entryKey)
