@@ -26,8 +26,8 @@ func fingerprint(topologies []Topology) uint64 {
 	return hashTexts(stable)&^linkapi.VolatileBits | hashTexts(volatile)&linkapi.VolatileBits
 }
 
-// settingsOf returns the texts in a strategy's exported fields, except those that are named like a credential. The rest
-// is volatile if it could contain one anyway, as a URL or any field of the user's own strategy can.
+// settingsOf returns the texts and the port in a strategy's exported fields, except those that are named like a
+// credential. A text is volatile if it could contain one anyway, as a URL or any field of the user's own strategy can.
 func settingsOf(s Strategy) (stable, volatile []string) {
 	v := reflect.Indirect(reflect.ValueOf(s))
 	if v.Kind() != reflect.Struct {
@@ -37,7 +37,8 @@ func settingsOf(s Strategy) (stable, volatile []string) {
 	isBuiltIn := strings.HasPrefix(v.Type().PkgPath(), reflect.TypeFor[Answer]().PkgPath()+"/")
 	for field, value := range v.Fields() {
 		isText := field.Type == reflect.TypeFor[string]() || field.Type == reflect.TypeFor[[]string]()
-		if !isText || !field.IsExported() || value.Len() == 0 || namesCredential(field.Name) {
+		isPort := field.Name == "Port" && value.CanInt()
+		if !isText && !isPort || !field.IsExported() || value.IsZero() || namesCredential(field.Name) {
 			continue
 		}
 		if text := fmt.Sprint(value); isBuiltIn && !strings.Contains(text, "://") {

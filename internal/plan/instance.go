@@ -22,6 +22,8 @@ type instance struct {
 	record   *linkapi.Record // what the instance has announced; nil unless it is a member
 	topology string          // the pool, or else the first topology that lists the instance, or the last one that did
 
+	wasJoining bool // the instance was still joining when it was already connected
+
 	// droppedBy is the topology whose source dropped the instance. It's cleared when the instance is listed again.
 	droppedBy string
 	staying   Timer // how long the instance has been both dropped and ready
@@ -58,6 +60,10 @@ func (inst *instance) isReady() bool {
 func (inst *instance) hasJoined() bool {
 	r := inst.record
 	return inst.linked && r != nil && linkapi.HasJoined(r.State, r.Reason, r.Identity)
+}
+
+func (inst *instance) isJoining() bool {
+	return inst.linked && inst.record != nil && inst.record.Reason == transport.Joining
 }
 
 func (inst *instance) isStopping() bool {
@@ -186,6 +192,7 @@ func (pl *Planner) observeRecords(records []linkapi.Record) {
 
 		inst := pl.ensureInstance(linkapi.Link{Link: status.Link{Node: r.Node, Instance: r.Instance}})
 		inst.record = &records[i]
+		inst.wasJoining = inst.wasJoining || inst.isJoining()
 		if !inst.linked {
 			inst.link.Node = r.Node
 		}
