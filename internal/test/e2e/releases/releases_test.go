@@ -1,0 +1,93 @@
+//go:build linux
+
+package releases_test
+
+import (
+	"io"
+	"net/http"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
+)
+
+func TestAReleaseWithAMistakeInDiscoveryStalls(t *testing.T) {
+	t.Parallel()
+	const dns, api = "?servers=127.0.0.1", "?apiserver=http://127.0.0.1:8001"
+	for name, tt := range map[string]struct {
+		good, bad string
+		denied    bool
+		cause     string
+	}{
+		"a misspelled DNS name":  {good: "dns://web.test." + dns, bad: "dns://wbe.test." + dns, cause: "lists nobody"},
+		"the HTTP port":          {good: "dns://web.test." + dns, bad: "dns://web.test.:8080" + dns, cause: ":8080 … another protocol"},
+		"another Service":        {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/db" + api, cause: "only other addresses"},
+		"a misspelled Service":   {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/wbe" + api, cause: "wbe"},
+		"no permission to watch": {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/web" + api, denied: true, cause: "forbidden"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			all := hosts.New(t, 4).Hosts
+			old, bad, fixed := all[:2], all[2], all[3]
+			file, listed := filepath.Join(t.TempDir(), "web"), ""
+			deploy := func(h *hosts.Host, url string) *program.Func[bool] {
+				listed += " " + h.IPv4.String()
+				testutil.ReplaceFile(t, file, listed)
+				start(t, h, config{Platform: &platform{WebFile: file, DB: fixed.IPv4.String(), Denies: tt.denied && h == bad}})
+				return start(t, h, config{Topology: url})
+			}
+			deploy(old[0], tt.good)
+			deploy(old[1], tt.good)
+			awaitReady(t, old...)
+
+			node, began := deploy(bad, tt.bad), time.Now()
+			cause := "finds no member … " + tt.cause
+			node.AwaitFunc(began.Add(15*time.Second), "a warning with the cause", func(log string) bool {
+				return testutil.Has(log, "WARN this node's discovery keeps it from joining … "+cause)
+			})
+
+			// By then, the node would have started a cluster even behind a DNS cache.
+			for ; time.Since(began) < 45*time.Second; time.Sleep(time.Second) {
+				if ready, text := probe(t, bad); ready || !testutil.Has(text, cause) {
+					t.Fatalf("the new node's probe says %q; want %q", text, cause)
+				}
+				for _, h := range old {
+					if ready, text := probe(t, h); !ready {
+						t.Fatalf("an old node has stopped serving: %s", text)
+					}
+				}
+			}
+
+			node.Stop()
+			deploy(fixed, tt.good)
+			awaitReady(t, fixed)
+		})
+	}
+}
+
+func start(t *testing.T, h *hosts.Host, c config) *program.Func[bool] {
+	t.Helper()
+	p := program.StartFunc[bool](t, h.IPv4.String(), h.Self("LIBCLUSTER_SECRET=a secret of the tests of releases"), c)
+	p.Await(time.Now().Add(time.Minute), "that it listens", func(listens bool) bool { return listens })
+	return p
+}
+
+func awaitReady(t *testing.T, all ...*hosts.Host) {
+	t.Helper()
+	for _, h := range all {
+		testutil.Await(t, time.Minute, "that a node is ready", func() bool { ready, _ := probe(t, h); return ready })
+	}
+}
+
+func probe(t *testing.T, h *hosts.Host) (ready bool, text string) {
+	t.Helper()
+	request := testutil.MustGet(http.NewRequestWithContext(t.Context(), http.MethodGet, "http://127.0.0.1:8080/readyz", nil))
+	response, err := (&http.Transport{DialContext: h.Dial, DisableKeepAlives: true}).RoundTrip(request)
+	testutil.Must(t, err)
+	defer response.Body.Close()
+	return response.StatusCode == http.StatusOK, string(testutil.MustGet(io.ReadAll(response.Body)))
+}
