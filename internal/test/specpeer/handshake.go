@@ -60,7 +60,16 @@ func (p *Peer) hello() string {
 
 	limits := U32(maxMessage) + U32(window) + U32(window) + U32(maxRequests)
 	return U16(1) + U16(1) + p.Instance + String("") + String(p.Node) + List(address(p.Node)) + limits +
-		Block(p.record) + p.Growth
+		Block(p.record) + p.helloEnd()
+}
+
+// helloEnd returns the optional fields of a hello. They must all precede Growth.
+func (c Config) helloEnd() string {
+	if c.Service == 0 && c.Growth == "" {
+		return ""
+	}
+	const defaultDownAfter = 0
+	return U64(defaultDownAfter) + U64(c.Service) + c.Growth
 }
 
 // A hello is how a peer has introduced itself in the handshake, with its flow-control limits.
@@ -136,7 +145,7 @@ func (p *Peer) accept(conn *tls.Conn) error {
 		return err
 	}
 	if kind != Proof || proof != "L"+p.prove(conn, "D", "") {
-		_, _ = conn.Write(frame(Refuse, U16(0)))
+		_, _ = conn.Write(frame(Refuse, U16(0)+p.refusalReason()))
 		return errors.New("proof_D is invalid")
 	}
 
@@ -164,6 +173,16 @@ func (p *Peer) accept(conn *tls.Conn) error {
 		return err
 	}
 	return p.finish(h)
+}
+
+// refusalReason returns the reason for refusing a wrong proof. This node has joined once it's ready.
+func (p *Peer) refusalReason() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.ready {
+		return ""
+	}
+	return "joining"
 }
 
 // A handshake is a connection whose other side has introduced itself.
