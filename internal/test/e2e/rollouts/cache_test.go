@@ -31,8 +31,7 @@ const (
 	clients     = 4
 	size        = 5
 	secret      = "LIBCLUSTER_SECRET=the-secret-of-these-tests"
-	oldSecret   = "CLUSTER_SECRET=the-secret-of-these-tests" // for the processes of compatibleCommit
-	patience    = time.Minute                                // limits each wait
+	patience    = time.Minute // limits each wait
 )
 
 func TestMain(m *testing.M) {
@@ -102,7 +101,7 @@ func (c *cacheCluster) start(i int, binary string) {
 // startCommand starts a node, and gives it requests as soon as it answers the probe.
 func (c *cacheCluster) startCommand(i int, cmd *exec.Cmd, probe string) {
 	c.t.Helper()
-	cmd.Env = append(cmd.Environ(), secret, oldSecret, "HTTP_ADDR=:8080")
+	cmd.Env = append(cmd.Environ(), secret, "HTTP_ADDR=:8080")
 	c.nodes[i] = program.Start(c.t, c.net.Hosts[i].IPv4.String(), cmd)
 	c.all = append(c.all, c.nodes[i])
 

@@ -1,4 +1,4 @@
-// This program keeps a counter for each key, and runs a singleton. It has the arguments of examples/cache.
+// This program keeps a counter for each key, and runs two singletons. It has the arguments of examples/cache.
 // The upgrade test builds it with today's library and with that of an older commit, so it must compile with both.
 package main
 
@@ -28,7 +28,10 @@ func main() {
 	must(err)
 	counters, err := keyed.New(sup, "counters", keyed.Options[int]{IdleTimeout: time.Hour})
 	must(err)
-	go func() { log.Print(singleton.Run(ctx, sup, singleton.Job{Name: "job", MinMembers: 3, Run: job})) }()
+	for name, quorum := range map[string]int{"default": 0, "quorum": 3} {
+		run := func(ctx context.Context) error { return job(ctx, name) }
+		go func() { log.Print(singleton.Run(ctx, sup, singleton.Job{Name: name, MinMembers: quorum, Run: run})) }()
+	}
 
 	key := func(r *http.Request) string { return r.PathValue("key") }
 	http.Handle("/readyz", statushttp.ReadinessHandler(sup))
@@ -50,11 +53,11 @@ func main() {
 	must(web.Serve(ctx, sup, &http.Server{Addr: os.Getenv("HTTP_ADDR"), Handler: http.DefaultServeMux}, options))
 }
 
-func job(ctx context.Context) error {
-	log.Print("JOB starts ", time.Now().UnixNano())
+func job(ctx context.Context, name string) error {
+	log.Print("JOB ", name, " starts ", time.Now().UnixNano())
 	<-ctx.Done()
 	time.Sleep(200 * time.Millisecond) // a successor that didn't wait would overlap
-	log.Print("JOB ends ", time.Now().UnixNano())
+	log.Print("JOB ", name, " ends ", time.Now().UnixNano())
 	return nil
 }
 
