@@ -20,7 +20,7 @@ func fingerprint(topologies []Topology) uint64 {
 		stable = append(stable, info.Path)
 	}
 	for _, t := range topologies {
-		s, v := settingsOf(t.Strategy)
+		s, v := settingsOf(reflect.ValueOf(t.Strategy))
 		stable, volatile = slices.Concat(stable, []string{t.Name}, s), append(volatile, v...)
 	}
 	return hashTexts(stable)&^linkapi.VolatileBits | hashTexts(volatile)&linkapi.VolatileBits
@@ -28,26 +28,45 @@ func fingerprint(topologies []Topology) uint64 {
 
 // settingsOf returns the texts and the port in a strategy's exported fields, except those that are named like a
 // credential. A text is volatile if it could contain one anyway, as a URL or any field of the user's own strategy can.
-func settingsOf(s Strategy) (stable, volatile []string) {
-	v := reflect.Indirect(reflect.ValueOf(s))
-	if v.Kind() != reflect.Struct {
+func settingsOf(s reflect.Value) (stable, volatile []string) {
+	if s = reflect.Indirect(s); s.Kind() != reflect.Struct {
 		return nil, nil
 	}
 
-	isBuiltIn := strings.HasPrefix(v.Type().PkgPath(), reflect.TypeFor[Answer]().PkgPath()+"/")
-	for field, value := range v.Fields() {
-		isText := field.Type == reflect.TypeFor[string]() || field.Type == reflect.TypeFor[[]string]()
-		isPort := field.Name == "Port" && value.CanInt()
-		if !isText && !isPort || !field.IsExported() || value.IsZero() || namesCredential(field.Name) {
+	for field, value := range s.Fields() {
+		if !field.IsExported() || namesCredential(field.Name) {
 			continue
 		}
-		if text := fmt.Sprint(value); isBuiltIn && !strings.Contains(text, "://") {
-			stable = append(stable, text)
-		} else {
-			volatile = append(volatile, text)
+		if value.Kind() == reflect.Interface {
+			value = value.Elem()
+		}
+
+		isText := field.Type == reflect.TypeFor[string]() || field.Type == reflect.TypeFor[[]string]()
+		isPort := field.Name == "Port" && value.CanInt()
+		switch {
+		case builtInPackage(value) != "": // the user's strategy wraps one of ours
+			inner, maybeSecret := settingsOf(value)
+			stable, volatile = append(stable, inner...), append(volatile, maybeSecret...)
+		case !isText && !isPort || value.IsZero():
+		case builtInPackage(s) != "" && !strings.Contains(fmt.Sprint(value), "://"):
+			stable = append(stable, fmt.Sprint(value))
+		default:
+			volatile = append(volatile, fmt.Sprint(value))
 		}
 	}
 	return stable, volatile
+}
+
+// builtInPackage returns the name of a built-in strategy's package, or "" for any other value. This package can't import
+// the strategies, or every program would link them.
+func builtInPackage(s reflect.Value) string {
+	if s = reflect.Indirect(s); s.Kind() != reflect.Struct {
+		return ""
+	}
+	if name, ok := strings.CutPrefix(s.Type().PkgPath(), reflect.TypeFor[Answer]().PkgPath()+"/"); ok {
+		return name
+	}
+	return ""
 }
 
 func namesCredential(field string) bool {

@@ -18,6 +18,8 @@ type registry struct {
 	Service, Password, DSN string
 }
 
+type wrapped struct{ cluster.Strategy }
+
 func TestWhatAFingerprintCovers(t *testing.T) {
 	t.Parallel()
 	seed, hosts := Hosts{Node1}, []string{IP(1), IP(2), IP(3)}
@@ -27,6 +29,7 @@ func TestWhatAFingerprintCovers(t *testing.T) {
 	}{
 		"a pointer":          {a: static.Strategy{Hosts: hosts}, b: &static.Strategy{Hosts: hosts}},
 		"a built-in setting": {a: static.Strategy{Hosts: hosts}, b: static.Strategy{Hosts: hosts[:1]}, stable: true},
+		"a wrapped setting":  {a: wrapped{static.Strategy{Hosts: hosts}}, b: wrapped{static.Strategy{Hosts: hosts[:1]}}, stable: true},
 		"a password":         {a: registry{Hosts: seed, Password: "old"}, b: registry{Hosts: seed, Password: "new"}},
 		"a user's setting":   {a: registry{Hosts: seed, Service: "web"}, b: registry{Hosts: seed, Service: "search"}, volatile: true},
 		"a hidden password":  {a: registry{Hosts: seed, DSN: "app:old@db"}, b: registry{Hosts: seed, DSN: "app:new@db"}, volatile: true},
