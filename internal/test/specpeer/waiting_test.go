@@ -27,7 +27,8 @@ func TestReadsWhyANodeWaits(t *testing.T) {
 
 		got := join(t, c, specpeer.Config{Node: "guest@10.0.1.1:4370"}).Members()[0].Wait()
 		waited, missing := time.Duration(got.Waited)*time.Millisecond, []string{"10.0.0.2:4370", "10.0.0.3:4370"}
-		if got.Standing != 1 || got.Discovery != 1 || waited < 45*time.Second || waited > time.Minute || !slices.Equal(got.Missing, missing) {
+		isOnTime := waited > 45*time.Second && waited < time.Minute
+		if got.Standing != 1 || got.Discovery != 1 || !isOnTime || !slices.Equal(got.Missing, missing) {
 			t.Errorf("got %+v; want an outvoted node whose discovery fails, and that has missed %v for about 50 seconds", got, missing)
 		}
 	})

@@ -57,11 +57,12 @@ func TestAStalledReleaseNamesTheCause(t *testing.T) {
 			time.Sleep(15 * time.Second)
 			wantNotReady(f, n, `"web" finds no member … `+tt.cause+" … roll back")
 			wantLog(f, n, Warning+" … keeps it from joining … "+tt.cause)
+			if got := n.Sup.Status().Topologies[0]; got.FailingSince.IsZero() {
+				f.Errorf("got %+v; want a topology that is failing", got)
+			}
 
 			time.Sleep(10 * time.Minute)
-			if st := n.Sup.Status(); st.NotReady == "" || st.Topologies[0].FailingSince.IsZero() {
-				f.Errorf("got %+v; want a node that isn't ready, and whose discovery is failing", st)
-			}
+			wantNotReady(f, n, tt.cause)
 			if !isReady(f.Node(1)) || !isReady(f.Node(2)) {
 				f.Error("an old node has stopped serving")
 			}
