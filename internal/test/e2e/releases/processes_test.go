@@ -13,8 +13,6 @@ import (
 	"testing"
 	"time"
 
-	miekg "github.com/miekg/dns"
-
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/internal/testkit/child"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
@@ -22,6 +20,7 @@ import (
 	"github.com/libcluster-go/cluster/strategy/dns"
 	"github.com/libcluster-go/cluster/strategy/fromurl"
 	"github.com/libcluster-go/cluster/strategy/kubernetes"
+	miekg "github.com/miekg/dns"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
 )
