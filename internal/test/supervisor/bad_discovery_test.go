@@ -34,7 +34,7 @@ func TestAStalledReleaseNamesTheCause(t *testing.T) {
 	}{
 		"a misspelled name":       {resolving("wbe.test.", noRecords), "it lists nobody"},
 		"another service":         {resolving("db.test.", func() []string { return []string{IP(9)} }), "only other addresses … 10.0.0.9"},
-		"a failure":               {Polls(Failure()), ErrSource.Error()},
+		"a failure":               {Polls(Failure()), "its lookups fail"},
 		"another port":            {Polls(List("10.0.0.9:22")), "10.0.0.9:22 … another protocol"},
 		"another port, by hand":   {static.Strategy{Hosts: []string{IP(9)}, Port: 22}, "10.0.0.9:22 … another protocol"},
 		"a port that isn't there": {dns.Strategy{Queries: []string{"web.test."}, Port: 80, Resolver: lookUpThree}, "10.0.0.1:80"},
@@ -160,6 +160,27 @@ func TestNoWrongHostsFileRemovesMostNodes(t *testing.T) {
 			wantCluster(f, "after the mistake", 1, 2, 3, 4, 5)
 			for _, n := range f.Instances {
 				wantLog(f, n, Warning+" … discovery lists too few members … stop the nodes")
+			}
+		})
+	}
+}
+
+// The readiness probe is public, and an error may quote a credential.
+func TestTheReasonForAWaitHidesTheErrorOfALookup(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		running Hosts // what node 1 lists
+		expect  int
+	}{
+		"alone": {}, "with a number": {expect: 2}, "beside a running node": {running: Hosts{Node1, Node2}},
+	} {
+		RunInFleet(t, name, func(f *Fleet) {
+			f.Start(IP(1), tt.running, Release{})
+			time.Sleep(time.Minute)
+			n := f.Start(IP(2), Polls(Failure()), Release{Expect: tt.expect})
+			time.Sleep(time.Minute)
+			if got := n.Sup.Status().NotReady; !strings.Contains(got, "fail") || strings.Contains(got, ErrSource.Error()) {
+				f.Errorf("the node isn't ready because %q", got)
 			}
 		})
 	}

@@ -26,9 +26,9 @@ func TestAReleaseWithAMistakeInDiscoveryStalls(t *testing.T) {
 		"a misspelled DNS name": {good: "dns://web.test." + dns, bad: "dns://wbe.test." + dns, cause: "lists nobody"},
 		"the HTTP port":         {good: "dns://web.test." + dns, bad: "dns://web.test.:8080" + dns, cause: ":8080 … another protocol"},
 		"another Service":       {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/db" + api, cause: "only other addresses"},
-		"a misspelled Service":  {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/wbe" + api, cause: "wbe"},
+		"a misspelled Service":  {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/wbe" + api, cause: "check both names"},
 		"no permission to watch": {
-			good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/web" + api, denied: true, cause: "forbidden",
+			good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/web" + api, denied: true, cause: "its Role needs",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
