@@ -33,6 +33,10 @@ func settingsOf(s reflect.Value) (stable, volatile []string) {
 		return nil, nil
 	}
 
+	// In a strategy with a lock, a list is probably its current nodes, which another goroutine may be changing.
+	hasLock := slices.ContainsFunc(reflect.VisibleFields(s.Type()), func(f reflect.StructField) bool {
+		return strings.HasSuffix(f.Type.String(), "Mutex")
+	})
 	for field, value := range s.Fields() {
 		if !field.IsExported() || namesCredential(field.Name) {
 			continue
@@ -41,7 +45,7 @@ func settingsOf(s reflect.Value) (stable, volatile []string) {
 			value = value.Elem()
 		}
 
-		isText := field.Type == reflect.TypeFor[string]() || field.Type == reflect.TypeFor[[]string]()
+		isText := field.Type == reflect.TypeFor[string]() || field.Type == reflect.TypeFor[[]string]() && !hasLock
 		isPort := field.Name == "Port" && value.CanInt()
 		switch {
 		case builtInPackage(value) != "": // the user's strategy wraps one of ours

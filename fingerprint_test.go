@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -18,6 +19,14 @@ type registry struct {
 	Service, Password, DSN string
 }
 
+// A watcher is a user's strategy whose list may change at any time.
+type watcher struct {
+	Hosts
+	sync.Mutex
+
+	Current []string
+}
+
 type wrapped struct{ cluster.Strategy }
 
 func TestWhatAFingerprintCovers(t *testing.T) {
@@ -30,6 +39,7 @@ func TestWhatAFingerprintCovers(t *testing.T) {
 		"a pointer":          {a: static.Strategy{Hosts: hosts}, b: &static.Strategy{Hosts: hosts}},
 		"a built-in setting": {a: static.Strategy{Hosts: hosts}, b: static.Strategy{Hosts: hosts[:1]}, stable: true},
 		"a wrapped setting":  {a: wrapped{static.Strategy{Hosts: hosts}}, b: wrapped{static.Strategy{Hosts: hosts[:1]}}, stable: true},
+		"a list with a lock": {a: &watcher{Hosts: seed}, b: &watcher{Hosts: seed, Current: hosts}},
 		"a password":         {a: registry{Hosts: seed, Password: "old"}, b: registry{Hosts: seed, Password: "new"}},
 		"a user's setting":   {a: registry{Hosts: seed, Service: "web"}, b: registry{Hosts: seed, Service: "search"}, volatile: true},
 		"a hidden password":  {a: registry{Hosts: seed, DSN: "app:old@db"}, b: registry{Hosts: seed, DSN: "app:new@db"}, volatile: true},
