@@ -92,6 +92,14 @@ func (w *world) start(ip string, side int) *replica {
 			Run:  func(ctx context.Context, id string, _ bool) error { return r.run(ctx, id) },
 		}))
 	}
+	if w.warmsUp {
+		r.sup.SetReady(false)
+		warmUp := w.upTo(pick(w, time.Second, 8*time.Second))
+		w.tasks.Go(func() {
+			time.Sleep(warmUp)
+			r.sup.SetReady(true)
+		})
+	}
 	testutil.Must(w.t, r.sup.Start())
 
 	job := singleton.Job{Name: leader, Run: func(ctx context.Context) error { return r.run(ctx, leader) }}
