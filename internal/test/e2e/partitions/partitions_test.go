@@ -68,19 +68,19 @@ func runNode(ctx context.Context, cfg config) error {
 		defer mu.Unlock()
 		change()
 	}
-	work := func(ctx context.Context, name string, _ bool) error {
+	work := func(ctx context.Context, name string) {
 		var i int
 		update(func() { i, r.Runs = len(r.Runs), append(r.Runs, run{Name: name, Began: time.Now()}) })
 		<-ctx.Done()
 		update(func() { r.Runs[i].Ended = time.Now() })
-		return nil
 	}
 
 	sup := testutil.MustGet(cluster.New([]cluster.Topology{{Name: "e2e", Strategy: static.Strategy{Hosts: cfg.Hosts}}}))
 	counters := testutil.MustGet(keyed.New(sup, "counters", keyed.Options[int]{}))
 	if len(cfg.Tasks) > 0 {
 		list := func(context.Context, []string) (map[string]bool, error) { return cfg.Tasks, nil }
-		if err := tasks.Start(ctx, sup, tasks.Group[bool]{Name: "tasks", List: list, Run: work}); err != nil {
+		task := func(ctx context.Context, id string, _ bool) error { work(ctx, id); return nil }
+		if err := tasks.Start(ctx, sup, tasks.Group[bool]{Name: "tasks", List: list, Run: task}); err != nil {
 			return err
 		}
 	}
@@ -89,7 +89,7 @@ func runNode(ctx context.Context, cfg config) error {
 	}
 
 	var workers sync.WaitGroup
-	lead := func(ctx context.Context) error { return work(ctx, "leader", true) }
+	lead := func(ctx context.Context) error { work(ctx, "leader"); return nil }
 	workers.Go(func() { _ = singleton.Run(ctx, sup, singleton.Job{Name: "leader", Run: lead}) }) // the job is valid
 	for key := range keys {
 		workers.Go(func() {
