@@ -5,6 +5,7 @@
 package partitions_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -89,8 +90,8 @@ func runNode(ctx context.Context, cfg config) error {
 	}
 
 	var workers sync.WaitGroup
-	lead := func(ctx context.Context) error { work(ctx, "leader"); return nil }
-	workers.Go(func() { _ = singleton.Run(ctx, sup, singleton.Job{Name: "leader", Run: lead}) }) // the job is valid
+	job := singleton.Job{Name: "leader", Run: func(ctx context.Context) error { work(ctx, "leader"); return nil }}
+	workers.Go(func() { _ = singleton.Run(ctx, sup, job) }) // the job is valid
 	for key := range keys {
 		workers.Go(func() {
 			for name := fmt.Sprint("key", key); ctx.Err() == nil; async.Sleep(ctx, 250*time.Millisecond) {
@@ -179,9 +180,9 @@ func partition(t *testing.T, size int, length time.Duration) {
 		n.Await(time.Now().Add(patience), "a ready replacement", func(r report) bool { return r.Ready })
 	}
 
-	// Of two halves, the one with the lowest address wins.
+	// Of two halves, the one whose address and port sort first wins.
 	winners, losers := rest, cutOff
-	lowest := slices.Index(cfg.Hosts, slices.Min(cfg.Hosts))
+	lowest := slices.Index(cfg.Hosts, slices.MinFunc(cfg.Hosts, func(a, b string) int { return cmp.Compare(a+":4370", b+":4370") }))
 	if size%2 == 0 && slices.Contains(cutOff, lowest) {
 		winners, losers = cutOff, rest
 	}
