@@ -120,7 +120,7 @@ func TestReturningNodeCancelsNoHealthyCopy(t *testing.T) {
 		for name, outage := range map[string]func(*world, int) (repair func()){"cut off": cutOff, "frozen": freeze} {
 			t.Run(fmt.Sprint(name, " ", trial), func(t *testing.T) {
 				t.Parallel()
-				w := newWorld(t, 5, config{Tasks: 1000})
+				w := newWorld(t, 5, config{Tasks: 1000, MinMembers: 1}) // so that the victim returns with its own copies
 				for range w.Hosts {
 					w.add()
 				}

@@ -38,6 +38,8 @@ func TestMain(m *testing.M) {
 type config struct {
 	Hosts []string // to link with
 
+	MinMembers int // of the leader and the tasks
+
 	Tasks  int
 	Memory int           // how many bytes each task holds
 	Login  time.Duration // how much CPU time each task needs before it counts as running
@@ -76,7 +78,7 @@ func (n *node) run(ctx context.Context) error {
 	defer leader.Wait()
 	leader.Go(func() {
 		lead := func(ctx context.Context) error { return n.work(ctx, "", n.cfg.Tasks) }
-		if err := singleton.Run(untilStop, sup, singleton.Job{Name: "leader", Run: lead}); err != nil {
+		if err := singleton.Run(untilStop, sup, singleton.Job{Name: "leader", MinMembers: n.cfg.MinMembers, Run: lead}); err != nil {
 			panic(err)
 		}
 	})
@@ -94,7 +96,7 @@ func (n *node) group() tasks.Group[int] {
 		all[strconv.Itoa(i)] = i
 	}
 	list := func(context.Context, []string) (map[string]int, error) { return all, nil }
-	return tasks.Group[int]{Name: "work", List: list, Run: n.work}
+	return tasks.Group[int]{Name: "work", List: list, Run: n.work, MinMembers: n.cfg.MinMembers}
 }
 
 // work is the function of each task, and of the leader.
