@@ -1,5 +1,5 @@
 // Package diagnostics has what a supervisor reports beyond package status: the rest of the [Status], which the status
-// page and the doctor show, the doctor's [Observation], and the internal form of an [Event].
+// page and the doctor show, and the doctor's [Observation]. It also describes singletons and failed members.
 package diagnostics
 
 import (
@@ -33,8 +33,8 @@ type Status struct {
 	Failed []FailedMember `json:"failed,omitempty"`
 	// FailoverDelay is the longest time for which any of Maps waits for a failed member.
 	FailoverDelay linkapi.FailoverDelay `json:"-"`
-	// Dropped are the members that one of this node's discovery sources no longer lists, but that haven't left.
-	Dropped []Dropped `json:"dropped,omitempty"`
+	// Delisted are the members that one of this node's discovery sources no longer lists, but that haven't left.
+	Delisted []Delisted `json:"dropped,omitempty"`
 	// Reported are the nodes that no topology lists, but that peers are linked with or whose link was lost. This node
 	// links with them, too. Unlisted counts them.
 	Reported []Node `json:"reported,omitempty"`
@@ -47,9 +47,9 @@ type Status struct {
 	Apart []linkapi.Pair `json:"apart,omitempty"`
 }
 
-// A Dropped is a member that one of this node's discovery sources no longer lists. It stays a member until its own
-// source has dropped it too, and no node lists it.
-type Dropped struct {
+// A Delisted is a member that one of this node's discovery sources no longer lists. It stays a member until its own
+// source has delisted it too, and no node lists it.
+type Delisted struct {
 	Node     transport.Node `json:"node"`
 	Topology string         `json:"topology"`
 }
@@ -116,7 +116,7 @@ const (
 	Listed     Listing = "listed"     // a complete answer of discovery names the node, so it is dialed forever
 	Hinted     Listing = "hinted"     // discovery has named the node only in incomplete answers
 	Kept       Listing = "kept"       // discovery names the node, but as not ready (Answer.Unready)
-	Missing    Listing = "missing"    // discovery no longer names the node, which is dropped at Node.DropAt
+	Missing    Listing = "missing"    // discovery no longer names the node, which is delisted at Node.DelistAt
 	Reported   Listing = "reported"   // no topology lists the node, but peers are linked with it
 	Remembered Listing = "remembered" // no topology lists the node, but its link was lost recently
 )
@@ -146,8 +146,8 @@ type Node struct {
 	// of custom connections.
 	Hint string `json:"hint,omitempty"`
 
-	// DropAt is when a node that discovery no longer lists will be dropped. It is zero while discovery fails.
-	DropAt time.Time `json:"drop_at,omitzero"`
+	// DelistAt is when a node that discovery no longer lists will be delisted. It is zero while discovery fails.
+	DelistAt time.Time `json:"drop_at,omitzero"`
 }
 
 // An Observation is what the doctor has found at one address.

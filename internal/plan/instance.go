@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/diagnostics"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
@@ -24,10 +23,10 @@ type instance struct {
 
 	wasJoining bool // the instance was still joining when it was already connected
 
-	// droppedBy is the topology whose source dropped the instance. It's cleared when the instance is listed again.
-	droppedBy string
-	staying   Timer // how long the instance has been both dropped and ready
-	warned    bool  // we've logged that the instance was dropped but is still a member
+	// delistedBy is the topology whose source delisted the instance. It's cleared when the instance is listed again.
+	delistedBy string
+	staying    Timer // how long the instance has been both delisted and ready
+	warned     bool  // we've logged that the instance was delisted but is still a member
 }
 
 // key identifies the instance at the other end of a link.
@@ -70,10 +69,10 @@ func (inst *instance) isStopping() bool {
 	return inst.record != nil && inst.record.State == transport.Stopping
 }
 
-// drop records that a source stopped listing the instance. A connection that broke earlier is no longer a reason to
+// delist records that a source stopped listing the instance. A connection that broke earlier is no longer a reason to
 // redial it, but one that breaks later still is.
-func (inst *instance) drop(topology string) {
-	inst.droppedBy, inst.staying, inst.lostAt = topology, Timer{}, time.Time{}
+func (inst *instance) delist(topology string) {
+	inst.delistedBy, inst.staying, inst.lostAt = topology, Timer{}, time.Time{}
 }
 
 // ensureInstance returns the instance at the other end of a link, and adds it if necessary.
@@ -124,20 +123,20 @@ func (inst *instance) continues(l *linkapi.Link) bool {
 // linkEnded handles the end of an instance's connection. next is the connection that replaced it, or nil.
 func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.LinkEnd) {
 	d := pl.disconnects.get(inst.link.Node)
-	closedLate := pl.isOwn() && inst.droppedBy != "" // ListNodes may show a Disconnect long after the call
+	closedLate := pl.isPool() && inst.delistedBy != "" // ListNodes may show a Disconnect long after the call
 	disconnected := closedLate || d != nil && d.attempts > 0
 
-	cause := diagnostics.CauseLost
+	cause := CauseLost
 	switch {
 	case disconnected:
-		cause = diagnostics.CauseDisconnected
+		cause = CauseDisconnected
 	case next != nil && next.Node != inst.link.Node:
-		cause = diagnostics.CauseMoved
+		cause = CauseMoved
 	case end.OnPurpose:
-		cause = diagnostics.CauseLeft
+		cause = CauseLeft
 	}
 	event := pl.disconnected(inst, cause, end.Reason)
-	event.Unexpected = cause == diagnostics.CauseLost && !inst.mayBeRoutine(next, end)
+	event.Unexpected = cause == CauseLost && !inst.mayBeRoutine(next, end)
 	pl.emit(event)
 
 	inst.linked = false
@@ -171,9 +170,9 @@ func (inst *instance) mayBeRoutine(next *linkapi.Link, end linkapi.LinkEnd) bool
 	return cannotTell || relinked || end.Routine
 }
 
-func (pl *Planner) disconnected(inst *instance, cause diagnostics.Cause, reason string) diagnostics.Event {
-	return diagnostics.Event{
-		Kind: diagnostics.NodeDisconnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
+func (pl *Planner) disconnected(inst *instance, cause Cause, reason string) Event {
+	return Event{
+		Kind: NodeDisconnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
 		Topology: inst.topology, Cause: cause, Reason: reason, Duration: pl.now.Sub(inst.link.Since),
 	}
 }
@@ -221,15 +220,15 @@ func (pl *Planner) matchInstancesWithListings() {
 	pl.unlistedLinkAt = time.Time{}
 	for _, inst := range pl.instances.values {
 		if x := pl.listedAs(inst); x != nil {
-			inst.topology, inst.droppedBy, inst.warned = cmp.Or(pl.cfg.Pool, x.need.topology), "", false
+			inst.topology, inst.delistedBy, inst.warned = cmp.Or(pl.cfg.Pool, x.need.topology), "", false
 		} else if inst.linked {
 			pl.unlistedLinkAt = later(pl.unlistedLinkAt, inst.linkedAt)
 		}
 
 		if inst.linked && !inst.emitted {
 			inst.emitted = true
-			pl.emit(diagnostics.Event{
-				Kind: diagnostics.NodeConnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
+			pl.emit(Event{
+				Kind: NodeConnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
 				Topology: inst.topology,
 			})
 		}

@@ -9,8 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/usercode"
-	"github.com/libcluster-go/cluster/internal/diagnostics"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/status"
@@ -37,11 +36,11 @@ func (q *quietTransport) Snapshot() linkapi.Snapshot {
 func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
-		var goroutines usercode.Group
-		var got []diagnostics.Kind
+		var goroutines async.Group
+		var got []plan.EventKind
 		ts := NewTopologies(Config{
 			Transport: quiet, Mesh: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
-			Publish:       func(e diagnostics.Event) { got = append(got, e.Kind) },
+			Publish:       func(e plan.Event) { got = append(got, e.Kind) },
 			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ts.Start(t.Context())
@@ -51,7 +50,7 @@ func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
 		ts.Close()
 		goroutines.Wait(time.Minute)
 
-		if want := []diagnostics.Kind{diagnostics.NodeConnected, diagnostics.NodeDisconnected}; !slices.Equal(got, want) {
+		if want := []plan.EventKind{plan.NodeConnected, plan.NodeDisconnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
 		}
 		if missing := ts.NotConverged(); slices.Contains(missing, "the connections just changed") {
@@ -73,11 +72,11 @@ func (p slowParent) AfterFunc(f func()) func() bool {
 func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
-		var goroutines usercode.Group
-		var got []diagnostics.Kind
+		var goroutines async.Group
+		var got []plan.EventKind
 		ts := NewTopologies(Config{
 			Transport: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
-			Publish:       func(e diagnostics.Event) { got = append(got, e.Kind) },
+			Publish:       func(e plan.Event) { got = append(got, e.Kind) },
 			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
@@ -90,7 +89,7 @@ func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		goroutines.Wait(time.Minute)
 
-		if want := []diagnostics.Kind{diagnostics.NodeConnected}; !slices.Equal(got, want) {
+		if want := []plan.EventKind{plan.NodeConnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
 		}
 	})
@@ -114,11 +113,11 @@ func (p *portStrategy) Run(ctx context.Context, _ strategy.Discovery) error {
 
 func TestStrategyWaitsForAllThatItReplaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var goroutines usercode.Group
+		var goroutines async.Group
 		quiet := slog.New(slog.DiscardHandler)
 		ts := NewTopologies(Config{
 			Transport: &quietTransport{}, Calls: &goroutines, Log: quiet, StrategyLog: quiet,
-			Publish: func(diagnostics.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish: func(plan.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		ts.Start(ctx)
@@ -156,11 +155,11 @@ func (restlessSource) Run(ctx context.Context, d strategy.Discovery) error {
 
 func TestConvergesThoughTheSourceAnswersDuringEachStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var goroutines usercode.Group
+		var goroutines async.Group
 		log := slog.New(slog.DiscardHandler)
 		ts := NewTopologies(Config{
 			Transport: &slowTransport{}, Calls: &goroutines, Log: log, StrategyLog: log,
-			Publish: func(diagnostics.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish: func(plan.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
 		})
 		if err := ts.Set(Topology{Name: "web", Strategy: restlessSource{}}); err != nil {
 			t.Fatal(err)

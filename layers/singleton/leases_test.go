@@ -253,8 +253,8 @@ func TestLeaseFromAnEarlierClaimDoesNotCount(t *testing.T) {
 }
 
 // The third node misses that the holder has given up the singleton, so it has to learn that from the successor.
-func TestHandoverBesideAStalledLink(t *testing.T) {
-	for name, handOver := range map[string]func(*trio){
+func TestHandoffBesideAStalledLink(t *testing.T) {
+	for name, handOff := range map[string]func(*trio){
 		"the holder stays": func(c *trio) { c.nodes[0].SetReady(false) },
 		"the holder stops": func(c *trio) {
 			time.AfterFunc(1500*time.Millisecond, c.net.Heal)
@@ -266,7 +266,7 @@ func TestHandoverBesideAStalledLink(t *testing.T) {
 				c.nodes[1].SetReady(false)
 				time.Sleep(time.Second)
 				c.net.Cut(c.ips[0], c.ips[1])
-				handOver(c)
+				handOff(c)
 				time.Sleep(15 * time.Second)
 				c.wantOn(2)
 				c.wantStarts(2)
@@ -286,7 +286,7 @@ func TestSuccessorWaitsForAPeerThatRefusesIt(t *testing.T) {
 		c.net.Cut(c.ips[0], c.ips[1])
 		c.nodes[0].SetReady(false)
 
-		stallsAfter = stallsAfter%(8*time.Millisecond) + time.Millisecond // each run tries another step of the handover
+		stallsAfter = stallsAfter%(8*time.Millisecond) + time.Millisecond // each run tries another step of the handoff
 		time.Sleep(stallsAfter - time.Millisecond/2)
 		c.net.SetLosses(c.ips[1:2], c.ips[2:], true, true) // the successor may hear late that the promise is over
 		time.Sleep(100 * time.Millisecond)

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"slices"
 
-	"github.com/libcluster-go/cluster/internal/async/logs"
+	"github.com/libcluster-go/cluster/internal/logs"
 	"github.com/libcluster-go/cluster/transport"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )

@@ -64,7 +64,7 @@ import (
 	"strings"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/settings"
 	"github.com/libcluster-go/cluster/strategy"
 )
 
@@ -140,7 +140,7 @@ type entry struct{ name, url string }
 func splitList(list string) []entry {
 	const separators = " \t\r\n;,"
 	start := regexp.MustCompile(`(?:^|[` + separators + `]+)(?:([\w.-]+)=)?([A-Za-z][\w+.-]*://)`)
-	list = strings.Trim(env.Trim(list), separators)
+	list = strings.Trim(settings.Trim(list), separators)
 
 	matches := start.FindAllStringSubmatch(list, -1)
 	between := start.Split(list, -1)

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/logs"
+	"github.com/libcluster-go/cluster/internal/logs"
 	"github.com/libcluster-go/cluster/transport"
 )
 

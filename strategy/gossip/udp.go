@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/net/ipv6"
 
-	"github.com/libcluster-go/cluster/internal/async/logs"
+	"github.com/libcluster-go/cluster/internal/logs"
 )
 
 // sendTimeout bounds a send, which blocks only if the interface is stuck.

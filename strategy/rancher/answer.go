@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/libcluster-go/cluster/internal/config/settings"
+	"github.com/libcluster-go/cluster/internal/settings"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/libcluster-go/cluster/internal/async/logs"
+	"github.com/libcluster-go/cluster/internal/logs"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
-	"github.com/libcluster-go/cluster/internal/linkapi"
+	"github.com/libcluster-go/cluster/internal/settings"
 	"github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/layers/keyed"
@@ -59,7 +59,7 @@ func TestNamesMustBePlainText(t *testing.T) {
 					"CallSingleton":  failure(method.CallSingleton(ctx, sup, "leader", 0)),
 					"tasks.Call":     failure(tasks.Call(ctx, sup, method, "group", "id", 0)),
 				} {
-					if !errors.Is(err, linkapi.ErrNotPlain) || !linkapi.IsPlain(err.Error()) {
+					if !errors.Is(err, settings.ErrNotPlain) || !settings.IsPlain(err.Error()) {
 						t.Errorf("%s %q: got the error %q; want one line that says what is allowed", what, name, err)
 					}
 				}
@@ -98,7 +98,7 @@ func TestAClientsTextForgesNoLine(t *testing.T) {
 			"subject":      failure(sup.Mesh().Request(soon(), peer, text, nil)),
 			"service":      failure(sup.Mesh().Dial(soon(), peer, text)),
 		} {
-			if err == nil || !linkapi.IsPlain(err.Error()) {
+			if err == nil || !settings.IsPlain(err.Error()) {
 				t.Errorf("%s: got the error %q; want one line of valid text", what, err)
 			}
 		}

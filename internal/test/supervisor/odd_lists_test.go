@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/config/settings"
+	"github.com/libcluster-go/cluster/internal/settings"
 	. "github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"

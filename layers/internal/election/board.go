@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/offer"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/rendezvous"
 	"github.com/libcluster-go/cluster/transport"
@@ -94,7 +93,7 @@ func (b *board) update(members []member, entries []entry) {
 	for i, m := range members {
 		for _, o := range m.offers {
 			if o.Stage >= linkapi.Claiming {
-				b.loadsOf(offer.GroupOf(o.Name))[i]++
+				b.loadsOf(linkapi.GroupOf(o.Name))[i]++
 			}
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/libcluster-go/cluster/internal/diagnostics"
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/offer"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -48,8 +48,8 @@ func (set *Set) WhyNoHolder(singleton string) string {
 	h.mu.Unlock()
 
 	switch {
-	case offer.GroupOf(singleton) != "":
-		return offer.WhyNoShard(singleton, snapshot)
+	case linkapi.GroupOf(singleton) != "":
+		return diagnostics.WhyNoShard(singleton, snapshot)
 	case !offered:
 		return fmt.Sprintf("no member is a candidate for the singleton %.140q; "+
 			"check its name, and that a connected node calls singleton.Run", singleton)

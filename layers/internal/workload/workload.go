@@ -73,20 +73,20 @@ type Routes interface {
 
 // Values are the maps of package keyed.
 type Values interface {
-	// HandOver moves the present values to other nodes, until ctx is done. Calls on this node may fetch them back.
-	HandOver(ctx context.Context) error
+	// HandOff moves the present values to other nodes, until ctx is done. Calls on this node may fetch them back.
+	HandOff(ctx context.Context) error
 	// Seal keeps values from being fetched back. That lasts unless this node was removed and is listed again.
 	Seal()
-	// FinalHandover seals the maps, hands over the values, and reports those that are left as lost. If ctx is
+	// FinalHandoff seals the maps, hands over the values, and reports those that are left as lost. If ctx is
 	// canceled before its deadline, nothing is lost, and the values keep moving.
-	FinalHandover(ctx context.Context) error
-	// ConfirmHandover waits until the peers know that this node has no more values.
-	ConfirmHandover(ctx context.Context) error
+	FinalHandoff(ctx context.Context) error
+	// ConfirmHandoff waits until the peers know that this node has no more values.
+	ConfirmHandoff(ctx context.Context) error
 	// Close drops the values that are left, without telling anybody. It may be called again.
 	Close()
 }
 
-// ErrNotHandedOver is wrapped by the error of a layer whose handover has failed. The layer says what is left, in front
+// ErrNotHandedOver is wrapped by the error of a layer whose handoff has failed. The layer says what is left, in front
 // of this text.
 var ErrNotHandedOver = errors.New("not handed off")
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/config/env"
+	"github.com/libcluster-go/cluster/internal/settings"
 	"github.com/libcluster-go/cluster/internal/testkit/inside"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
@@ -78,7 +78,7 @@ func (w *world) start(ip string, side int) *replica {
 	r.host = w.network.Boot(ip)
 	topology := cluster.Topology{Name: "web", Strategy: strategy.Poller{Interval: 5 * time.Second, Lookup: w.lookUp}}
 	r.sup = testutil.MustGet(cluster.New([]cluster.Topology{topology}, cluster.WithLogger(log),
-		cluster.WithMesh(r.host.Config(mesh.Config{})), cluster.WithBootstrapExpect(env.NoBootstrapExpect)))
+		cluster.WithMesh(r.host.Config(mesh.Config{})), cluster.WithBootstrapExpect(settings.NoBootstrapExpect)))
 	r.values = testutil.MustGet(keyed.New(r.sup, "values", keyed.Options[int]{}))
 
 	if w.hasTasks {

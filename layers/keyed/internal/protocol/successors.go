@@ -6,7 +6,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// This file is the policy of a handover: which members can take this node's values, and whether it is an error if
+// This file is the policy of a handoff: which members can take this node's values, and whether it is an error if
 // none can.
 
 // Successors returns the members that can take values. A value belongs on its key's owner among them, which may be this

@@ -10,7 +10,7 @@ import (
 // doubles the time of a request on a node whose processors are busy.
 
 // yield is called when a frame arrives. It has the runtime wake a second thread early, which shortens
-// the handover to a handler or a caller. A yield that takes long shows that the processors are busy. The reader
+// the handoff to a handler or a caller. A yield that takes long shows that the processors are busy. The reader
 // then doesn't yield for a hundred times as long, so slow yields cost at most a hundredth of its time.
 func (r *reader) yield() {
 	if began := time.Now(); began.After(r.yieldAfter) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster/internal/async/logs"
+	"github.com/libcluster-go/cluster/internal/logs"
 	"github.com/libcluster-go/cluster/transport/mesh/internal/link"
 )
 

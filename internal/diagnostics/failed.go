@@ -1,0 +1,40 @@
+package diagnostics
+
+import (
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/linkapi"
+)
+
+// DescribeFailed returns the former members that an operator should know about: the ones that still have time to
+// return, and the ones that took state with them. failoverDelay is how long state waits for them, and takeoverDelay is
+// how long leadership does.
+func DescribeFailed(
+	now time.Time, all []linkapi.Tombstone, failoverDelay linkapi.FailoverDelay, takeoverDelay time.Duration,
+) (shown []FailedMember) {
+	for _, v := range all {
+		var wait time.Duration
+		if v.Holds() {
+			wait = failoverDelay.For(v)
+		}
+		if v.Runs() {
+			wait = max(wait, takeoverDelay)
+		}
+
+		s := FailedMember{Node: v.Node, Since: v.Since, Values: v.Holds() || v.LostValues()}
+		switch until := v.Deadline(wait); {
+		case v.Awaited() && now.Before(until):
+			s.Outcome, s.Until = Awaited, until
+		case v.LostValues():
+			s.Outcome = Discarded
+		case !v.Holds():
+			continue
+		case v.Replaced:
+			s.Outcome = Replaced
+		default:
+			s.Outcome = Absent
+		}
+		shown = append(shown, s)
+	}
+	return shown
+}
