@@ -32,7 +32,7 @@ func (x *target) isStranger() bool {
 
 // dialCrowd dials the strangers that would be due before the next step, starting with those that have waited longest.
 func (pl *Planner) dialCrowd(strangers []*target) {
-	next := pl.now.Add(crowdInterval)
+	next := pl.Now().Add(crowdInterval)
 	pl.RequeueIfFuture(next)
 
 	var due []*target

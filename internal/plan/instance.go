@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
@@ -25,8 +26,8 @@ type instance struct {
 
 	// delistedBy is the topology whose source delisted the instance. It's cleared when the instance is listed again.
 	delistedBy string
-	staying    Timer // how long the instance has been both delisted and ready
-	warned     bool  // we've logged that the instance was delisted but is still a member
+	staying    async.Timer // how long the instance has been both delisted and ready
+	warned     bool        // we've logged that the instance was delisted but is still a member
 }
 
 // key identifies the instance at the other end of a link.
@@ -72,7 +73,7 @@ func (inst *instance) isStopping() bool {
 // delist records that a source stopped listing the instance. A connection that broke earlier is no longer a reason to
 // redial it, but one that breaks later still is.
 func (inst *instance) delist(topology string) {
-	inst.delistedBy, inst.staying, inst.lostAt = topology, Timer{}, time.Time{}
+	inst.delistedBy, inst.staying, inst.lostAt = topology, async.Timer{}, time.Time{}
 }
 
 // ensureInstance returns the instance at the other end of a link, and adds it if necessary.
@@ -103,7 +104,7 @@ func (pl *Planner) observeLinks(links []linkapi.Link, ended map[string]linkapi.L
 
 		inst.link = *l
 		if !inst.linked {
-			inst.linked, inst.linkedAt, inst.emitted, inst.lostAt = true, pl.now, false, time.Time{}
+			inst.linked, inst.linkedAt, inst.emitted, inst.lostAt = true, pl.Now(), false, time.Time{}
 			pl.hadPeer = true
 		}
 	}
@@ -145,7 +146,7 @@ func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.Lin
 	// They have no instance IDs, so a node that stopped looks like one that crashed, and connecting to an unlisted node
 	// would never be followed by a Disconnect.
 	if !disconnected && !end.OnPurpose && inst.link.Instance != "" {
-		inst.lostAt = pl.now
+		inst.lostAt = pl.Now()
 	}
 
 	for _, n := range append([]Node{inst.link.Node, inst.addr()}, inst.link.Names...) {
@@ -157,7 +158,7 @@ func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.Lin
 
 		// Suppose one host name leads to both A and B, and the connection to B ends. The name still leads to A, so
 		// updateReach sees no change. Without this trigger, the name wouldn't be dialed until its next recheck.
-		if pl.now.Sub(inst.linkedAt) >= stableLinkAge {
+		if pl.Now().Sub(inst.linkedAt) >= stableLinkAge {
 			pl.setTrigger(x, dialNow)
 		}
 	}
@@ -172,8 +173,8 @@ func (inst *instance) mayBeRoutine(next *linkapi.Link, end linkapi.LinkEnd) bool
 
 func (pl *Planner) disconnected(inst *instance, cause Cause, reason string) Event {
 	return Event{
-		Kind: NodeDisconnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
-		Topology: inst.topology, Cause: cause, Reason: reason, Duration: pl.now.Sub(inst.link.Since),
+		Kind: NodeDisconnected, Time: pl.Now(), Node: inst.link.Node, Instance: inst.link.Instance,
+		Topology: inst.topology, Cause: cause, Reason: reason, Duration: pl.Now().Sub(inst.link.Since),
 	}
 }
 
@@ -228,7 +229,7 @@ func (pl *Planner) matchInstancesWithListings() {
 		if inst.linked && !inst.emitted {
 			inst.emitted = true
 			pl.emit(Event{
-				Kind: NodeConnected, Time: pl.now, Node: inst.link.Node, Instance: inst.link.Instance,
+				Kind: NodeConnected, Time: pl.Now(), Node: inst.link.Node, Instance: inst.link.Instance,
 				Topology: inst.topology,
 			})
 		}

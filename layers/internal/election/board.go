@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/rendezvous"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -27,7 +27,7 @@ type member struct {
 
 // membersIn returns the members in the order of their instances, so that all nodes place the singletons alike. identity
 // and ready are this node's.
-func membersIn(c *plan.Clock, s linkapi.Snapshot, identity string, ready bool) []member {
+func membersIn(c *async.Clock, s linkapi.Snapshot, identity string, ready bool) []member {
 	members := []member{{contender: contender{ready: ready}, nodeHash: rendezvous.HashIdentity(identity), self: true}}
 	for _, r := range s.Records {
 		if r.Self {

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -282,7 +282,7 @@ func TestElectionIsFixed(t *testing.T) {
 	record := linkapi.Record{Offers: []linkapi.Offer{{Name: "user:42"}}}
 	record.Instance, record.Identity = "a", "web-1"
 	var elections board
-	members := membersIn(new(plan.Clock), linkapi.Snapshot{Records: []linkapi.Record{record}}, "web-2", true)
+	members := membersIn(new(async.Clock), linkapi.Snapshot{Records: []linkapi.Record{record}}, "web-2", true)
 	elections.update(members, []entry{{singleton: &singleton{Spec: Spec{Name: "user:42"}}}})
 	if got := elections.placements[0].contenders[0].score; got != 0xb1d3a25abae<<20 {
 		t.Errorf("the score is %#x; the example in SPEC.md has 0xb1d3a25abae in the upper 44 bits", got)
@@ -333,7 +333,7 @@ func TestTheSideInAHelloDoesNotCount(t *testing.T) {
 	entries := []entry{{singleton: &singleton{Spec: Spec{Name: "job"}}, stage: linkapi.Running}}
 	for _, record.Pending = range []bool{true, false} {
 		snapshot := linkapi.Snapshot{Records: []linkapi.Record{record}}
-		elections.update(membersIn(new(plan.Clock), snapshot, "", true), entries)
+		elections.update(membersIn(new(async.Clock), snapshot, "", true), entries)
 		peer := elections.placements[0].contenders[0]
 		if wins := peer.beats(contender{stage: linkapi.Running, side: 2}); wins == record.Pending {
 			t.Errorf("the peer is pending: %v, and wins: %v", record.Pending, wins)

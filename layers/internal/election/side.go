@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/plan"
 )
 
 // This file keeps track of a holder's side, which decides between two copies after a partition; see contender.beats.
@@ -55,7 +55,7 @@ func sideAfterBreak(earlier []linkapi.Link, s linkapi.Snapshot) uint8 {
 
 // updateSide brings the side of a running singleton up to date, and adds it to the election. counted is the result of
 // sideAfterBreak.
-func (t *tenure) updateSide(c *plan.Clock, e *election, counted uint8) {
+func (t *tenure) updateSide(c *async.Clock, e *election, counted uint8) {
 	// A side never rises once two copies have met. The copy that has given way could otherwise beat the winner too.
 	mayChange := counted < t.side || !e.contested()
 	if counted > 0 && t.side > 0 && mayChange {

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -58,7 +58,7 @@ func TestTwoCopiesMeet(t *testing.T) {
 				self:   contender{instance: "b", stage: linkapi.Running},
 				others: []contender{{instance: "a", stage: linkapi.Running, side: s.other}},
 			}
-			holder.updateSide(plan.NewClock(began.Add(s.after)), &e, s.counted)
+			holder.updateSide(async.NewClock(began.Add(s.after)), &e, s.counted)
 			if want := tt.givesWay && i == len(tt.steps)-1; e.beaten() != want {
 				t.Errorf("%s: after %s, the copy gives way: %t; want %t", name, s.after, e.beaten(), want)
 			}

@@ -1,4 +1,4 @@
-package plan
+package async
 
 import "time"
 
@@ -7,6 +7,9 @@ type Clock struct{ now, next time.Time }
 
 // NewClock returns the clock of a step that begins now.
 func NewClock(now time.Time) *Clock { return &Clock{now: now} }
+
+// Now returns when the step began.
+func (c *Clock) Now() time.Time { return c.now }
 
 // Next returns when to step again. Zero means that no step is needed until something changes.
 func (c *Clock) Next() time.Time { return c.next }
@@ -21,7 +24,7 @@ func (c *Clock) RequeueIfFuture(at time.Time) bool {
 	if !at.After(c.now) {
 		return false
 	}
-	c.next = earlier(c.next, at)
+	c.next = Earlier(c.next, at)
 	return true
 }
 
@@ -31,8 +34,15 @@ type Timer struct {
 	fired bool
 }
 
-func (t *Timer) note(now time.Time, holds bool) {
-	t.since = earlier(t.since, now)
+// Since returns when the condition became true, or zero while it's false.
+func (t *Timer) Since() time.Time { return t.since }
+
+// Fired reports whether [Timer.Fires] has returned true since the condition became true.
+func (t *Timer) Fired() bool { return t.fired }
+
+// Note records whether the condition holds now.
+func (t *Timer) Note(c *Clock, holds bool) {
+	t.since = Earlier(t.since, c.now)
 	if !holds {
 		*t = Timer{}
 	}
@@ -40,7 +50,7 @@ func (t *Timer) note(now time.Time, holds bool) {
 
 // Lasts records whether the condition holds now, and reports whether it has held for d.
 func (t *Timer) Lasts(c *Clock, holds bool, d time.Duration) bool {
-	t.note(c.now, holds)
+	t.Note(c, holds)
 	return holds && c.DueOrRequeue(t.since.Add(d))
 }
 
@@ -52,4 +62,12 @@ func (t *Timer) Fires(c *Clock, holds bool, d time.Duration) bool {
 	}
 	t.fired = true
 	return true
+}
+
+// Earlier returns the earlier of two times. A zero time means never.
+func Earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }
