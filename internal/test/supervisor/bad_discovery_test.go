@@ -63,7 +63,7 @@ func TestAStalledReleaseNamesTheCause(t *testing.T) {
 
 			time.Sleep(10 * time.Minute)
 			wantNotReady(f, n, tt.cause)
-			if !isReady(f.Node(1)) || !isReady(f.Node(2)) {
+			if !IsReady(f.Node(1)) || !IsReady(f.Node(2)) {
 				f.Error("an old node has stopped serving")
 			}
 		})

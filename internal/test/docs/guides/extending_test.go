@@ -15,6 +15,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	. "github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/strategy/dns"
@@ -67,14 +68,14 @@ func TestHidesUnreadyKeepsAnUnhealthyNode(t *testing.T) {
 	for hidesUnready, want := range map[bool]int{true: 2, false: 1} {
 		withFleet(t, func(f *fleet) {
 			catalog := &expiringStore{listed: []cluster.Node{"10.0.0.1", "10.0.0.2"}}
-			if f.strategy = pollHosts(hostsOf{catalog}); hidesUnready {
-				f.strategy = pollHealthy(catalog)
+			if f.Strategy = pollHosts(hostsOf{catalog}); hidesUnready {
+				f.Strategy = pollHealthy(catalog)
 			}
-			first := f.scaleUp(2, release{})[0]
+			first := f.ScaleUp(2, Release{})[0]
 
 			catalog.set("10.0.0.1")
 			time.Sleep(2 * time.Minute)
-			if got := first.Members().Len(); got != want {
+			if got := first.Sup.Members().Len(); got != want {
 				f.Errorf("got %d members, want %d; HidesUnready is %t", got, want, hidesUnready)
 			}
 		})
@@ -84,14 +85,14 @@ func TestHidesUnreadyKeepsAnUnhealthyNode(t *testing.T) {
 func TestRegistrationsReturnAfterAnOutage(t *testing.T) {
 	withFleet(t, func(f *fleet) {
 		store := &expiringStore{}
-		f.strategy = registered{store}
-		f.scaleUp(3, release{expect: 2})
+		f.Strategy = registered{store}
+		f.ScaleUp(3, Release{Expect: 2})
 		f.fill()
 
 		store.down.Store(true)
 		time.Sleep(5 * time.Minute) // all entries expire
 		store.down.Store(false)
-		f.scaleUp(1, release{expect: 2})
+		f.ScaleUp(1, Release{Expect: 2})
 		time.Sleep(time.Minute)
 		f.wantNoHarm()
 	})

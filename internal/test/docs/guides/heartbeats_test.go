@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	. "github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/strategy/strategytest"
 )
@@ -95,16 +96,16 @@ func TestStrategyOnHeartbeatsStartsNoSecondCluster(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
 				source := newHeartbeats(tt.isProvisional)
-				f.strategy = source
-				f.network.Delay(time.Millisecond)
-				f.scaleUp(1, release{}) // a sole node becomes ready
-				f.scaleUp(2, release{})
+				f.Strategy = source
+				f.Net.Delay(time.Millisecond)
+				f.ScaleUp(1, Release{}) // a sole node becomes ready
+				f.ScaleUp(2, Release{})
 				time.Sleep(heartbeatInterval / 2)
 
 				source.failFor(tt.outage)
-				p := f.start(release{})
-				testutil.Must(f, p.WaitReady(testutil.Within(f, time.Minute)))
-				if got := p.Members().Len(); got != tt.wantMembers {
+				p := f.Deploy(1, Release{})[0]
+				testutil.Must(f, p.Sup.WaitReady(testutil.Within(f, time.Minute)))
+				if got := p.Sup.Members().Len(); got != tt.wantMembers {
 					f.Errorf("the new node became ready with %d members, want %d", got, tt.wantMembers)
 				}
 			})

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	. "github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
@@ -17,16 +18,17 @@ func TestMajorityOfTheReplicasRunsTheJobWithoutAWarning(t *testing.T) {
 	for _, replicas := range []int{2, 3, 4, testutil.Scale(5, 20)} {
 		t.Run(fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				var log testutil.Buffer
-				r := release{expect: 2, minMembers: replicas/2 + 1, log: &log}
-				old := f.scaleUp(replicas, r)
-				pods := f.scaleUp(replicas, r)
+				r := Release{Expect: 2, MinMembers: replicas/2 + 1}
+				old := f.ScaleUp(replicas, r)
+				pods := f.ScaleUp(replicas, r)
 				time.Sleep(time.Minute)
-				f.stop(old...)
+				f.Remove(old...)
 				time.Sleep(6 * time.Minute)
 				f.wantCopies(1)
-				if strings.Contains(log.String(), "min_members") {
-					f.Errorf("a node warns of MinMembers:\n%s", &log)
+				for _, p := range append(old, pods...) {
+					if strings.Contains(p.Logs.String(), "min_members") {
+						f.Errorf("a node warns of MinMembers:\n%s", &p.Logs)
+					}
 				}
 
 				f.cutOff(pods[:(replicas-1)/2]...)
@@ -49,15 +51,15 @@ func TestReplacedPodsRunNoSecondCopy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				r := release{expect: 2, minMembers: test.minMembers}
-				pods := f.scaleUp(test.pods, r)
+				r := Release{Expect: 2, MinMembers: test.minMembers}
+				pods := f.ScaleUp(test.pods, r)
 				f.wantCopies(1)
 
 				f.cutOff(pods[:test.zone]...)
 				time.Sleep(5 * time.Minute)
 				f.wantCopies(test.meanwhile)
 
-				f.scaleUp(test.zone, r)
+				f.ScaleUp(test.zone, r)
 				time.Sleep(time.Minute)
 				f.wantCopies(1)
 			})
@@ -75,11 +77,11 @@ func TestSingletonOutlastsScalingIn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				f.scaleUp(most, release{minMembers: 2})
-				f.roll(release{minMembers: test.minMembers})
+				f.ScaleUp(most, Release{MinMembers: 2})
+				f.Roll(Release{MinMembers: test.minMembers})
 				f.wantCopies(1)
 
-				f.stop(f.running()[fewest:]...)
+				f.Remove(f.Pods()[fewest:]...)
 				time.Sleep(time.Minute)
 				f.wantCopies(test.want)
 			})
@@ -90,13 +92,13 @@ func TestSingletonOutlastsScalingIn(t *testing.T) {
 // "Roles" in docs/members.md separates releases by roles, and not by cluster names.
 func TestPreviewReleaseRunsNoSecondCopy(t *testing.T) {
 	withFleet(t, func(f *fleet) {
-		live := f.scaleUp(3, release{role: "v1", expect: 2, minMembers: 2})
+		live := f.ScaleUp(3, Release{Options: withRole("v1"), Expect: 2, MinMembers: 2})
 		f.fill()
-		f.scaleUp(3, release{role: "v2", expect: 2, minMembers: 2})
+		f.ScaleUp(3, Release{Options: withRole("v2"), Expect: 2, MinMembers: 2})
 		time.Sleep(time.Minute)
 		f.wantCopies(1)
 
-		f.stop(live...)
+		f.Remove(live...)
 		f.wantNoHarm()
 	})
 }
