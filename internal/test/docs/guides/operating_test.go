@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
@@ -48,4 +49,20 @@ func TestEveryLogLineHasTheAttribute(t *testing.T) {
 	if text := log.String(); text == "" || strings.Count(text, "component=cluster") != strings.Count(text, "\n") {
 		t.Errorf("want the attribute on every line:\n%s", text)
 	}
+}
+
+// A load balancer that asked for the majority would have no node left.
+func TestOnlyMonitorsAskForTheMajority(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 2, clustertest.Options{})
+		time.Sleep(time.Minute)
+		c.PowerOff(0)
+		time.Sleep(time.Minute)
+
+		probe := statushttp.ReadinessHandler(c.Node(1).Supervisor)
+		plain, monitor := statusOf(probe, "/readyz"), statusOf(probe, "/readyz?majority")
+		if plain != http.StatusOK || monitor != http.StatusServiceUnavailable {
+			t.Errorf("the survivor responds with %d, and with %d to a monitor; want 200 and 503", plain, monitor)
+		}
+	})
 }
