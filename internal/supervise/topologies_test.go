@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -11,17 +12,20 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
+	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/internal/plan"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A quietTransport reports no changes of its links, so a stop always learns of them before the reconciler does.
+// A quietTransport reports no changes of its links, so only a step that something else causes can see them.
 type quietTransport struct {
 	linkapi.MeshControl
 
-	links []linkapi.Link
+	links     []linkapi.Link
+	snapshots atomic.Int32
 }
 
 func (*quietTransport) Monitor(ctx context.Context, changed func()) {
@@ -30,26 +34,43 @@ func (*quietTransport) Monitor(ctx context.Context, changed func()) {
 }
 
 func (q *quietTransport) Snapshot() linkapi.Snapshot {
+	q.snapshots.Add(1)
 	return linkapi.Snapshot{Self: "10.0.0.1:4370", Links: q.links}
 }
 
-func TestCloseReportsALinkThatHasJustEnded(t *testing.T) {
+// run returns topologies whose loop runs until the test ends.
+func run(t *testing.T, cfg Config) (*Topologies, *members.Manager) {
+	t.Helper()
+	ts := NewTopologies(cfg)
+	m := testutil.MustGet(members.New(members.Config{Snapshot: ts.Snapshot, Log: cfg.Log}))
+
+	var loop sync.WaitGroup
+	loop.Go(func() { ts.Run(t.Context(), m) })
+	t.Cleanup(loop.Wait)
+	return ts, m
+}
+
+func TestAStepSeesAnUnreportedChangeInItsOneSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
 		var goroutines async.Group
 		var got []plan.EventKind
-		ts := NewTopologies(Config{
+		ts, m := run(t, Config{
 			Transport: quiet, Mesh: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
-			Publish:       func(e plan.Event) { got = append(got, e.Kind) },
-			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish:          func(e plan.Event) { got = append(got, e.Kind) },
+			TransportChanged: func() {},
 		})
 		ts.Start(t.Context())
+		m.CatchUp(t.Context())
 		synctest.Wait()
 
 		quiet.links = nil
-		ts.Close()
-		goroutines.Wait(time.Minute)
+		quiet.snapshots.Store(0)
+		m.CatchUp(t.Context())
 
+		if n := quiet.snapshots.Load(); n != 1 {
+			t.Errorf("the step took %d snapshots, so its decisions could contradict each other; want 1", n)
+		}
 		if want := []plan.EventKind{plan.NodeConnected, plan.NodeDisconnected}; !slices.Equal(got, want) {
 			t.Errorf("the events are %v, want %v", got, want)
 		}
@@ -74,13 +95,14 @@ func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
 		var goroutines async.Group
 		var got []plan.EventKind
-		ts := NewTopologies(Config{
+		ts, m := run(t, Config{
 			Transport: quiet, Calls: &goroutines, Log: slog.New(slog.DiscardHandler),
-			Publish:       func(e plan.Event) { got = append(got, e.Kind) },
-			SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish:          func(e plan.Event) { got = append(got, e.Kind) },
+			TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		ts.Start(slowParent{ctx})
+		m.CatchUp(t.Context())
 		synctest.Wait()
 
 		stop()
@@ -115,12 +137,13 @@ func TestStrategyWaitsForAllThatItReplaces(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var goroutines async.Group
 		quiet := slog.New(slog.DiscardHandler)
-		ts := NewTopologies(Config{
+		ts, m := run(t, Config{
 			Transport: &quietTransport{}, Calls: &goroutines, Log: quiet, StrategyLog: quiet,
-			Publish: func(plan.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish: func(plan.Event) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
 		ts.Start(ctx)
+		m.CatchUp(t.Context())
 
 		port := &portStrategy{t: t}
 		for range 3 {
@@ -157,15 +180,16 @@ func TestConvergesThoughTheSourceAnswersDuringEachStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var goroutines async.Group
 		log := slog.New(slog.DiscardHandler)
-		ts := NewTopologies(Config{
+		ts, m := run(t, Config{
 			Transport: &slowTransport{}, Calls: &goroutines, Log: log, StrategyLog: log,
-			Publish: func(plan.Event) {}, SetSelfStatus: func(plan.SelfStatus) {}, TransportChanged: func() {},
+			Publish: func(plan.Event) {}, TransportChanged: func() {},
 		})
 		if err := ts.Set(Topology{Name: "web", Strategy: restlessSource{}}); err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		ts.Start(ctx)
+		m.CatchUp(t.Context())
 
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
