@@ -110,15 +110,6 @@ func loggingTopology(nodes cluster.Strategy, slog *slog.Logger) cluster.Topology
 	return topology
 }
 
-// This is the same wrapper, as docs/libcluster.md sets it.
-func addLogging(topology cluster.Topology, slog *slog.Logger) cluster.Topology {
-	topology.Connect = func(ctx context.Context, n cluster.Node) error {
-		slog.Info("dialing", "node", n)
-		return mesh.FromContext(ctx).Connect(ctx, n)
-	}
-	return topology
-}
-
 func TestWrappingConnect(t *testing.T) {
 	var log testutil.Buffer
 	logger, nodes := slog.New(slog.NewTextHandler(&log, nil)), static.Strategy{Hosts: []string{"10.0.0.1"}}
@@ -129,7 +120,6 @@ func TestWrappingConnect(t *testing.T) {
 		joins    bool
 	}{
 		{loggingTopology(nodes, logger), true},
-		{addLogging(cluster.Topology{Name: "web", Strategy: nodes}, logger), true},
 		{cluster.Topology{Name: "web", Strategy: nodes, Connect: neverDials}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {

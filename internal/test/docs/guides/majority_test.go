@@ -1,4 +1,4 @@
-// These tests follow the advice against a second copy of a singleton.
+// These tests follow the advice against a second copy of a singleton, mostly "Set a quorum" in layers/docs/singleton.md.
 
 package guides_test
 
@@ -12,13 +12,12 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
-// MinMembers is a majority of the replicas. A rollout doubles the nodes, as our Deployment and our recipe for Compose do.
-// A majority of those nodes would never run the job again.
+// MinMembers is a majority of a fixed group. A rollout briefly doubles the nodes, as our recipe for Compose does.
 func TestMajorityOfTheReplicasRunsTheJobWithoutAWarning(t *testing.T) {
 	for _, replicas := range []int{2, 3, 4, testutil.Scale(5, 20)} {
 		t.Run(fmt.Sprint(replicas, " replicas"), func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				r := Release{Expect: 2, MinMembers: replicas/2 + 1}
+				r := Release{MinMembers: replicas/2 + 1}
 				old := f.ScaleUp(replicas, r)
 				pods := f.ScaleUp(replicas, r)
 				time.Sleep(time.Minute)
@@ -51,7 +50,7 @@ func TestReplacedPodsRunNoSecondCopy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFleet(t, func(f *fleet) {
-				r := Release{Expect: 2, MinMembers: test.minMembers}
+				r := Release{MinMembers: test.minMembers}
 				pods := f.ScaleUp(test.pods, r)
 				f.wantCopies(1)
 
@@ -72,7 +71,7 @@ func TestSingletonOutlastsScalingIn(t *testing.T) {
 	const fewest, most = 3, 6
 	for name, test := range map[string]struct{ minMembers, want int }{
 		"the same as before":                   {2, 1},
-		"the default, for a job with a lease":  {0, 1},
+		"the default":                          {0, 1},
 		"a majority of the peak, at the price": {most/2 + 1, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -92,9 +91,9 @@ func TestSingletonOutlastsScalingIn(t *testing.T) {
 // "Roles" in docs/members.md separates releases by roles, and not by cluster names.
 func TestPreviewReleaseRunsNoSecondCopy(t *testing.T) {
 	withFleet(t, func(f *fleet) {
-		live := f.ScaleUp(3, Release{Options: withRole("v1"), Expect: 2, MinMembers: 2})
+		live := f.ScaleUp(3, Release{Options: withRole("v1")})
 		f.fill()
-		f.ScaleUp(3, Release{Options: withRole("v2"), Expect: 2, MinMembers: 2})
+		f.ScaleUp(3, Release{Options: withRole("v2")})
 		time.Sleep(time.Minute)
 		f.wantCopies(1)
 

@@ -4,13 +4,17 @@ package guides_test
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
+	. "github.com/libcluster-go/cluster/internal/testkit/harness"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+	"github.com/libcluster-go/cluster/layers/tasks"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -54,5 +58,70 @@ func TestTwoStallsNodesThatSeeNoOthers(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// A firewall keeps a release from the three old nodes. By default, it stalls unless it outnumbers them. The price of an
+// override is that it stalls only while it has fewer nodes than that number.
+func TestBadReleaseStallsBelowTheExpectedNumber(t *testing.T) {
+	for _, tt := range []struct {
+		expect, bad int
+		stalls      bool
+	}{{0, 1, true}, {0, 3, true}, {0, 4, false}, {2, 1, true}, {2, 2, false}, {3, 2, true}} {
+		withFleet(t, func(f *fleet) {
+			old := f.ScaleUp(3, Release{Expect: tt.expect})
+			f.fill()
+			f.cutOff(old...)
+
+			var bad []*Instance
+			for range tt.bad {
+				bad = append(bad, f.Deploy(1, Release{Expect: tt.expect})[0])
+			}
+			if stalls := !slices.ContainsFunc(bad, f.becomesReady); stalls != tt.stalls {
+				f.Errorf("%d bad nodes that expect %d stall: %t, want %t", tt.bad, tt.expect, stalls, tt.stalls)
+			}
+			if tt.stalls {
+				f.Remove(bad...) // the rollback
+				f.wantNoHarm()
+			}
+		})
+	}
+}
+
+// "Tasks" in docs/limits.md: the nodes start too far apart for a group to wait for them, so only an override keeps the
+// first node from taking every task.
+func TestBootstrapExpectSpreadsTasksFromTheStart(t *testing.T) {
+	const nodes, mailboxes = 3, 600
+	rows := map[string]int{}
+	for i := range mailboxes {
+		rows[fmt.Sprint(i)] = i
+	}
+	group := tasks.Group[int]{
+		Name: "mailboxes",
+		List: func(context.Context, []string) (map[string]int, error) { return rows, nil },
+		Run:  func(ctx context.Context, _ string, _ int) error { <-ctx.Done(); return nil },
+	}
+
+	for expect, wantBusy := range map[int]int{1: 1, nodes: nodes} {
+		t.Run(fmt.Sprint("expect ", expect), func(t *testing.T) {
+			withFleet(t, func(f *fleet) {
+				for range nodes {
+					f.Deploy(1, Release{Expect: expect, Setup: func(sup *cluster.Supervisor) {
+						testutil.Must(f.T, tasks.Start(f.Context(), sup, group))
+					}})
+					time.Sleep(15 * time.Second)
+				}
+
+				busy := 0
+				for _, p := range f.Pods() {
+					if p.Sup.Status().TaskGroups[0].Local > mailboxes/nodes/2 {
+						busy++
+					}
+				}
+				if busy != wantBusy {
+					f.Errorf("%d nodes run tasks, want %d", busy, wantBusy)
+				}
+			})
+		})
 	}
 }
