@@ -170,7 +170,7 @@ type Observation struct {
 	// Record has the node's own name and instance, and what it announces: its state, roles, metadata
 	// and offers. The fields that depend on who looks, such as Linked, are zero.
 	linkapi.Record
-	// DownAfter is the node's setting, or zero if the node doesn't say.
+	// DownAfter is the node's setting.
 	DownAfter time.Duration
 	// Links are the node's links, sorted. Only Node and Instance are set.
 	Links []linkapi.Link

@@ -73,7 +73,7 @@ func TestReady(t *testing.T) {
 		{"?members=2", http.StatusOK},
 		{"?members=3", http.StatusServiceUnavailable},
 		{"?members=two", http.StatusBadRequest},
-		{"?nodes=1", http.StatusBadRequest},
+		{"?members=-1", http.StatusBadRequest},
 	}
 	synctest.Test(t, func(t *testing.T) {
 		network, sup, h := start(t)

@@ -58,18 +58,15 @@ func (p *Peer) hello() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	const downAfter = 10 * time.Second
+	var service string // it's optional, unless Growth follows it
+	if p.Service != 0 || p.Growth != "" {
+		service = U64(p.Service) + p.Growth
+	}
+
 	limits := U32(maxMessage) + U32(window) + U32(window) + U32(maxRequests)
 	return U16(1) + U16(1) + p.Instance + String("") + String(p.Node) + List(address(p.Node)) + limits +
-		Block(p.record) + p.helloEnd()
-}
-
-// helloEnd returns the optional fields of a hello. They must all precede Growth.
-func (c Config) helloEnd() string {
-	if c.Service == 0 && c.Growth == "" {
-		return ""
-	}
-	const defaultDownAfter = 0
-	return U64(defaultDownAfter) + U64(c.Service) + c.Growth
+		Block(p.record) + U64(uint64(downAfter)) + service
 }
 
 // A hello is how a peer has introduced itself in the handshake, with its flow-control limits.
