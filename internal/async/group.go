@@ -11,9 +11,7 @@ import (
 	"time"
 )
 
-// This file has what the library needs to call user code safely. It recovers panics, keeps calls from
-// overlapping, and removes secrets from their errors. It also tracks calls, so that a shutdown can name those that
-// haven't returned:
+// This file tracks calls of user code, so that a shutdown can name those that haven't returned:
 //
 //	var c Group
 //	c.Start("Connect(a:1)", connect, func(err error) { … })

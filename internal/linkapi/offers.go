@@ -7,9 +7,9 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// A group of tasks is divided into shards, and each shard is an ordinary singleton. The shards of a group have their own
-// loads, and operators see only one of them. Both follow from the names, because nodes that don't run the group, and
-// the doctor, know nothing else.
+// A group of tasks is divided into shards, and each shard is an ordinary singleton. The shards of a group have their
+// own loads, and operators see only one of them. Both follow from the names, because nodes that don't run the group,
+// and the doctor, know nothing else.
 
 // ShardPrefix begins the name of a shard. The group's name, a slash and a number follow; see the mesh's SPEC.md.
 const ShardPrefix = "$tasks/"

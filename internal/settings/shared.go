@@ -8,14 +8,14 @@ import (
 	"sync/atomic"
 )
 
-// SharedSecrets holds the secrets of a transport, so that gossip can follow when they change. A strategy doesn't know the
-// transport, so the supervisor passes them in the context of Run. Its methods may be called from any goroutine.
+// SharedSecrets holds the secrets of a transport, so that gossip can follow when they change. A strategy doesn't know
+// the transport, so the supervisor passes them in the context of Run. Its methods may be called from any goroutine.
 type SharedSecrets struct {
 	first   []string
 	current atomic.Pointer[[]string]
 }
 
-// NewSharedSecrets returns a Shared with the secrets of the transport's configuration.
+// NewSharedSecrets returns a holder with the secrets of the transport's configuration.
 func NewSharedSecrets(secrets []string) *SharedSecrets {
 	s := &SharedSecrets{first: slices.Clone(secrets)}
 	s.Set(secrets)
@@ -49,11 +49,12 @@ func WithSecrets(ctx context.Context, transport any) context.Context {
 	return ctx
 }
 
-// ErrNoSecret means that a strategy lacks only a secret, and would take the transport's. Its Validate can't know whether
-// there is one, so the supervisor overlooks this error if the mesh has secrets.
+// ErrNoSecret means that a strategy lacks only a secret, and would take the transport's. Its Validate can't know
+// whether there is one, so the supervisor overlooks this error if the mesh has secrets.
 var ErrNoSecret = errors.New("there is no secret")
 
-// InitialSecrets returns the secrets with which the transport in ctx has started, or nil. The caller must not change them.
+// InitialSecrets returns the secrets with which the transport in ctx has started, or nil. The caller must not change
+// them.
 func InitialSecrets(ctx context.Context) []string {
 	if s, ok := ctx.Value(sharedKey{}).(*SharedSecrets); ok {
 		return s.first

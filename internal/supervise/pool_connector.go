@@ -54,8 +54,8 @@ func (c Functions) Canonical() Functions {
 	return c
 }
 
-// A poolConnector links nodes through the program's own Connect, Disconnect and ListNodes. It runs nothing by itself, so
-// there is nothing to close. Connect and Disconnect need a running Monitor.
+// A poolConnector links nodes through the program's own Connect, Disconnect and ListNodes. It runs nothing by itself,
+// so there is nothing to close. Connect and Disconnect need a running Monitor.
 type poolConnector struct {
 	cfg     atomic.Pointer[Functions]
 	changed async.Listeners

@@ -1,6 +1,7 @@
 // Package workload has what the layers of one node share: its singletons, and the order in which they give up their work.
 //
-// A [Workload] is the supervisor's [layer.Hook], and stop.go has that order. The first use of any layer attaches it.
+// A [Workload] is the supervisor's [layer.Hook], and stop.go has that order. The first use of any layer attaches it,
+// except that package presence has no work to give up and never does.
 package workload
 
 import (
