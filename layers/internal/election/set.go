@@ -4,7 +4,7 @@
 // step.go carries them out, singleton.go calls the function, and a [Gate] admits the calls of package rpc. The promises
 // that protect a majority are in the mesh; see transport/mesh/leases.go.
 //
-// A [Set] is a [members.Election], so the loop of package members drives it. Only Step starts a function, and all calls
+// A [Set] is a [members.Election], so the supervisor's loop drives it. Only Step starts a function, and all calls
 // of a step come from one goroutine, so a function never starts before its claim was announced and confirmed.
 //
 // The mutexes are taken in this order: the manager's of package members, the set's, and then a gate's, an outer gate's

@@ -1,0 +1,38 @@
+package members_test
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/layer"
+	"github.com/libcluster-go/cluster/internal/linkapi"
+)
+
+// A counter is an election that counts the steps.
+type counter struct {
+	stall
+
+	steps *atomic.Int32
+}
+
+func (c counter) BeginStep()                     { c.steps.Add(1) }
+func (counter) Announced([]linkapi.Offer, error) {}
+
+// The layers may have waited for an unresponsive peer, and only a step publishes the end of its connection.
+func TestShutdownTakesAStepAfterTheLayersHaveStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := clustertest.Start(t, 1, clustertest.Options{}).Node(0)
+		var steps atomic.Int32
+		core := layer.CoreOf(n.Supervisor)
+		core.Members.Drive(counter{steps: &steps})
+		layer.Attach(core.Layers, values{handOff: func() { time.Sleep(time.Millisecond); steps.Store(0) }})
+
+		n.Stop()
+		if steps.Load() == 0 {
+			t.Error("the loop ended without another step")
+		}
+	})
+}
