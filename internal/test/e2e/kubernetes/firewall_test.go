@@ -4,13 +4,13 @@ package kubernetes_test
 
 import (
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/kubernetes/controlplane"
 )
 
 // testFirewall rolls out while new connections to the mesh's port are dropped, as by the network policy in
@@ -34,7 +34,7 @@ func testFirewall(a *app) {
 		namesPort := func(line string) bool { return strings.Contains(line, "port 4370") }
 		return slices.ContainsFunc(a.logged(" WARN "), namesPort)
 	})
-	a.checkProbeOfStalledPod("port 4370")
+	a.awaitStall(names, "port 4370")
 	if now := changes(); !slices.Equal(now, before) {
 		a.Errorf("a link has ended, or the singleton has moved:\n%s", strings.Join(now, ""))
 	}
@@ -44,7 +44,7 @@ func testFirewall(a *app) {
 		}
 	}
 
-	a.allowNewConnections()
+	a.unblock()
 	a.shell("kubectl rollout status deployment/web")
 	a.awaitPods(replicas)
 }
@@ -65,7 +65,23 @@ func (a *app) blockNewConnections(pods []corev1.Pod, verdict string) {
 	}`, a.namespace, strings.Join(ips, ", "), verdict))
 }
 
-func (a *app) allowNewConnections() { a.nft("delete table ip " + a.namespace) }
+// isolate cuts a pod off from the other pods and from the API server. The kubelet and the tests still reach it.
+func (a *app) isolate(pod corev1.Pod) {
+	a.nft(fmt.Sprintf(`table ip %[1]s {
+		chain forward {
+			type filter hook forward priority -10
+			ip saddr %[2]s drop
+			ip daddr %[2]s drop
+		}
+		chain input {
+			type filter hook input priority -10
+			ip saddr %[2]s tcp dport %[3]d drop
+		}
+	}`, a.namespace, pod.Status.PodIP, controlplane.Port))
+}
+
+// unblock undoes blockNewConnections or isolate.
+func (a *app) unblock() { a.nft("delete table ip " + a.namespace) }
 
 func (a *app) nft(script string) {
 	a.Helper()
@@ -73,23 +89,5 @@ func (a *app) nft(script string) {
 	cmd.Stdin = strings.NewReader(script + "\n")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		a.Fatalf("%s: %v\n%s", script, err, out)
-	}
-}
-
-func (a *app) checkProbeOfStalledPod(cause string) {
-	stalled := slices.DeleteFunc(a.pods(), inService)
-	if len(stalled) != 1 {
-		a.Fatalf("%d pods aren't ready, want 1", len(stalled))
-	}
-	response, err := a.client(false).Get("http://" + stalled[0].Status.PodIP + ":8080/readyz")
-	if err != nil {
-		a.Fatal(err)
-	}
-	defer response.Body.Close()
-
-	text, err := io.ReadAll(response.Body)
-	a.Logf("the new pod's probe answers %s: %s", response.Status, text)
-	if response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(text), cause) {
-		a.Errorf("want 503 and %q (error: %v)", cause, err)
 	}
 }
