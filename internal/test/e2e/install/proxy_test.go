@@ -21,15 +21,14 @@ const (
 	repository = "../../../.."
 )
 
-// A user runs the go command as if the coming release had been published.
+// A user runs the go command outside of the repository.
 type user struct {
 	env     []string
 	version string   // the release's version
 	modules []string // the paths of the public modules
 }
 
-// newUser serves the public modules from a proxy in the file system. The user has a
-// module cache of its own, so that the real one never holds a version that doesn't exist.
+// newUser serves the public modules from a proxy in the file system.
 func newUser(t *testing.T) *user {
 	t.Helper()
 	u := &user{}
@@ -42,17 +41,39 @@ func newUser(t *testing.T) *user {
 		u.modules = append(u.modules, m.Path)
 	}
 
+	u.isolate(t, "file://"+proxy)
+	return u
+}
+
+// newGitUser redirects the library's URL to a repository in the file system, whose one commit has the working tree.
+func newGitUser(t *testing.T) *user {
+	t.Helper()
+	u := &user{}
+	origin := t.TempDir()
+	u.run(t, repository, "env", "GIT_CONFIG_GLOBAL=/dev/null", "GIT_DIR="+origin, "sh", "-ec", `git init --bare
+		git --work-tree=. add --all
+		git --work-tree=. -c user.name=test -c user.email=test@example.com commit --message=test`)
+
+	u.isolate(t)
+	u.env = append(u.env, "GONOPROXY="+library, "GIT_ALLOW_PROTOCOL=file",
+		"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+origin+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+library)
+	return u
+}
+
+// isolate gives the user a module cache of its own, so that the real one never holds a version that doesn't exist.
+// The proxies are asked first.
+func (u *user) isolate(t *testing.T, proxies ...string) {
+	t.Helper()
 	downloaded := u.run(t, ".", "go", "env", "GOMODCACHE") + "/cache/download"
 	upstream := u.run(t, ".", "go", "env", "GOPROXY")
 	u.env = []string{
-		"GOPROXY=file://" + proxy + ",file://" + downloaded + "," + upstream,
+		"GOPROXY=" + strings.Join(append(proxies, "file://"+downloaded, upstream), ","),
 		"GONOSUMDB=" + library,
 		"GOMODCACHE=" + t.TempDir(),
 		// With -trimpath, the build cache works although the directories are new.
 		"GOFLAGS=-modcacherw -trimpath -buildvcs=false",
 		"CGO_ENABLED=0",
 	}
-	return u
 }
 
 // publish adds the module in dir to a proxy (https://go.dev/ref/mod#goproxy-protocol).
