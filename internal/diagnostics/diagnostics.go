@@ -82,7 +82,7 @@ type Topology struct {
 
 	// Strategy is the strategy's Go type, for people to read.
 	Strategy string `json:"strategy"`
-	// Pool names the user's own connections, as their events do. It is empty if the topology uses the transport.
+	// Pool names the custom connections, as their events do. It is empty if the topology uses the transport.
 	Pool string `json:"pool,omitempty"`
 
 	// LastAnswer is when the source last answered without an error, and LastComplete

@@ -12,14 +12,17 @@ import (
 //	the address                                        a running cluster?
 //	refuses or closes the connection                   no
 //	is a name that doesn't exist                       no
-//	is silent, and listed as terminating               no
+//	is silent, and listed as unready or terminating    no
 //	is silent                                          maybe, for 5 minutes
 //	speaks another protocol                            maybe
 //	rejects this node, but hasn't joined either        maybe
 //	is silent, but passes its health check             yes
 //	rejects this node, and has joined or doesn't say   yes
 //
-// They start one if there's no "yes", and they outnumber the "maybe"s. The rule has no state. bootstrap.go applies it.
+// They start one if there's no "yes", and they outnumber the "maybe"s. An operator's number overrides that: silence
+// and other protocols then count as "no", and with the number 1, a "yes" counts only as a "maybe".
+//
+// The rule has no state. bootstrap.go applies it, and internal/supervise/result.go sorts the errors into its rows.
 
 // signs counts the addresses that are or may be a running cluster.
 type signs struct {

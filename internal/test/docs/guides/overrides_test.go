@@ -16,6 +16,7 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/layers/tasks"
 	"github.com/libcluster-go/cluster/strategy"
+	"github.com/libcluster-go/cluster/strategy/static"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
@@ -29,6 +30,29 @@ func TestOneEndsTheWaitForDeadHosts(t *testing.T) {
 
 			if err := c.Restart(0).WaitReady(testutil.Within(t, time.Minute)); (err == nil) != wantReady {
 				t.Errorf("with %d, got %v; want a ready node: %t", expect, err, wantReady)
+			}
+		})
+	}
+}
+
+// This follows "Partitions" in docs/failures.md, which needs no override.
+func TestRestartedSurvivorWaitsOnlyWhileTheDeadHostIsListed(t *testing.T) {
+	for isListed, want := range map[bool]time.Duration{true: 5 * time.Minute, false: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			network, hosts := clustertest.NewNetwork(t), []string{"10.0.0.1"}
+			network.Cut("10.0.0.1", "10.0.0.2")
+			if isListed {
+				hosts = append(hosts, "10.0.0.2")
+			}
+
+			began := time.Now()
+			sup, err := cluster.Start([]cluster.Topology{{Name: "web", Strategy: static.Strategy{Hosts: hosts}}},
+				cluster.WithMesh(network.Host("10.0.0.1", mesh.Config{})), Quiet())
+			testutil.Must(t, err)
+			defer sup.Stop()
+			testutil.Must(t, sup.WaitReady(testutil.Within(t, time.Hour)))
+			if got := time.Since(began).Truncate(time.Minute); got != want {
+				t.Errorf("with the hosts %v, the node was ready after %s, want %s", hosts, got, want)
 			}
 		})
 	}
