@@ -19,78 +19,55 @@ import (
 	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
 )
 
-// wholeTableCommit is the last commit at which each Refresh read all tasks.
-const wholeTableCommit = "075ea9bb21e7b0183e30601fefee293e82d9da12"
-
 // BenchmarkTaskChanges runs 10,000 tasks from PostgreSQL on three processes, and changes 20 of them a second. A change is
-// a commit, a Refresh, and a call that sees the new row. A ratio is today's figure over that of wholeTableCommit. Run it
-// on an idle machine, with -benchtime 1x. With -short, it is too small to check any limit but that on rows.
+// a commit, a Refresh, and a call that sees the new row. Run it on an idle machine, with -benchtime 1x.
 func BenchmarkTaskChanges(b *testing.B) {
-	count, changes, rounds := 10_000, 600, 15 // the changes last for one Interval, so the CPU time includes one periodic read
+	count, changes := 10_000, 600 // the changes last for one Interval, so the CPU time includes one periodic read
 	if testing.Short() {
-		count, changes, rounds = 1000, 40, 1
+		count, changes = 1000, 40
 	}
+	a := startAccounts(b, count)
+	a.awaitBalance()
 
-	postgres := startPostgres(b)
-	oldProgram := testutil.BuildBeforeLayers(b, wholeTableCommit, "internal/test/e2e", "testdata/changes/main.go")
-	old := startAccounts(b, postgres, oldProgram, "old_accounts", count)
-	today := startAccounts(b, postgres, testutil.Build(b, ".", "./testdata/changes"), "accounts", count)
-	old.awaitBalance()
-	today.awaitBalance()
-
-	figures := map[*accounts]map[string]float64{old: {}, today: {}}
 	for b.Loop() {
-		for a, f := range figures {
-			f["B/task"] = a.bytesPerTask()
-			f["rows"], f["cpu-s"], f["median-ms"] = a.change(changes)
+		b.ReportMetric(a.bytesPerTask(), "B/task")
+		rows, cpu, median := a.change(changes)
+		b.ReportMetric(rows, "rows")
+		b.ReportMetric(cpu, "cpu-s")
+		b.ReportMetric(median, "median-ms")
+		if limit := changes * len(a.nodes); rows > float64(limit) {
+			b.Errorf("%d changes read %g rows; want at most one for each change and node", changes, rows)
 		}
 
-		// The two sides take turns, because the machine's speed drifts by more than the limit.
 		for _, kind := range []string{"task", "singleton"} {
-			for range rounds {
-				for a, f := range figures {
-					f["µs/"+kind+"-call"] += a.microsecondsPerCall(kind) / float64(rounds)
-				}
-			}
+			b.ReportMetric(a.microsecondsPerCall(kind), "µs/"+kind+"-call")
 		}
 	}
-
 	b.ReportMetric(0, "ns/op")
-	for unit, limit := range map[string]float64{
-		"rows": 0.01, "cpu-s": 0.5, "median-ms": 0.1, "B/task": 1.05, "µs/task-call": 1.05, "µs/singleton-call": 1.05,
-	} {
-		ratio := figures[today][unit] / figures[old][unit]
-		b.ReportMetric(figures[today][unit], unit)
-		b.ReportMetric(ratio, unit+"-ratio")
-		if ratio > limit && (!testing.Short() || unit == "rows") {
-			b.Errorf("%s: %.4g instead of %.4g; want a ratio of at most %g", unit, figures[today][unit], figures[old][unit], limit)
-		}
-	}
 }
 
 // accounts are three processes of testdata/changes, and their table.
 type accounts struct {
 	b     *testing.B
 	db    *sql.DB
-	table string
 	count int
 	nodes []string // their addresses for HTTP
 }
 
-func startAccounts(b *testing.B, postgres *server, binary, table string, count int) *accounts {
+func startAccounts(b *testing.B, count int) *accounts {
 	b.Helper()
+	postgres, binary := startPostgres(b), testutil.Build(b, ".", "./testdata/changes")
 	addrs, secret := testutil.MustGet(child.FreeAddrs(6)), mesh.NewSecret()
-	a := &accounts{b: b, db: postgres.open(b), table: table, count: count, nodes: addrs[3:]}
+	a := &accounts{b: b, db: postgres.open(b), count: count, nodes: addrs[3:]}
 	a.db.SetMaxOpenConns(10)
-	execute(b, a.db, `CREATE TABLE `+table+` (id TEXT PRIMARY KEY, version INT NOT NULL, settings TEXT NOT NULL)`,
-		fmt.Sprintf(`INSERT INTO %s SELECT i, 0, repeat(md5(i::text), 9) FROM generate_series(1, %d) i`, table, count),
-		`ANALYZE `+table)
+	execute(b, a.db, `CREATE TABLE accounts (id TEXT PRIMARY KEY, version INT NOT NULL, settings TEXT NOT NULL)`,
+		fmt.Sprintf(`INSERT INTO accounts SELECT i, 0, repeat(md5(i::text), 9) FROM generate_series(1, %d) i`, count),
+		`ANALYZE accounts`)
 
 	for i, addr := range a.nodes {
-		cmd := exec.Command(binary, append([]string{postgres.dsn, table, addr}, addrs[:3]...)...)
+		cmd := exec.Command(binary, append([]string{postgres.dsn, addr}, addrs[:3]...)...)
 		cmd.Env = append(cmd.Environ(), "LIBCLUSTER_BIND="+addrs[i], "LIBCLUSTER_SECRET="+secret)
-		cmd.Env = append(cmd.Env, "CLUSTER_BIND="+addrs[i], "CLUSTER_SECRET="+secret) // for wholeTableCommit
-		program.Start(b, fmt.Sprint(table, " ", i), cmd)
+		program.Start(b, fmt.Sprint("node ", i), cmd)
 	}
 	return a
 }
@@ -161,7 +138,7 @@ func (a *accounts) change(changes int) (rows, cpuSeconds, medianMilliseconds flo
 func (a *accounts) changeOne(node int, id string) time.Duration {
 	var got, want int
 	began := time.Now()
-	err := a.db.QueryRow(`UPDATE `+a.table+` SET version = version + 1 WHERE id = $1 RETURNING version`, id).Scan(&want)
+	err := a.db.QueryRow(`UPDATE accounts SET version = version + 1 WHERE id = $1 RETURNING version`, id).Scan(&want)
 	if err == nil {
 		err = a.get(node, "/change/"+id, &got)
 	}

@@ -1,5 +1,4 @@
-// Placement runs idle singletons or tasks on a cluster in virtual time, and prints their costs as JSON. Without
-// tasks.go, it also builds with the library at the commit that BenchmarkPlacement compares with.
+// Placement runs idle singletons or tasks on a cluster in virtual time, and prints their costs as JSON.
 package main
 
 import (
@@ -22,6 +21,7 @@ import (
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/layers/singleton"
+	"github.com/libcluster-go/cluster/layers/tasks"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
@@ -39,7 +39,7 @@ var (
 	profile = flag.String("cpuprofile", "", "the file for a profile")
 
 	// kinds has the functions that offer the work on a node.
-	kinds = map[string]func(*testing.T, *cluster.Supervisor){"singletons": offerSingletons}
+	kinds = map[string]func(*testing.T, *cluster.Supervisor){"singletons": offerSingletons, "tasks": offerTasks}
 
 	starts, running atomic.Int64
 )
@@ -67,6 +67,20 @@ func work(ctx context.Context) error {
 func offerSingletons(t *testing.T, sup *cluster.Supervisor) {
 	for i := range *count {
 		go singleton.Run(t.Context(), sup, singleton.Job{Name: fmt.Sprint("job ", i), Rebalance: true, Run: work})
+	}
+}
+
+func offerTasks(t *testing.T, sup *cluster.Supervisor) {
+	list := func(context.Context, []string) (map[string]int, error) {
+		all := map[string]int{}
+		for i := range *count {
+			all[fmt.Sprint("job ", i)] = i
+		}
+		return all, nil
+	}
+	run := func(ctx context.Context, _ string, _ int) error { return work(ctx) }
+	if err := tasks.Start(t.Context(), sup, tasks.Group[int]{Name: "jobs", List: list, Run: run}); err != nil {
+		t.Fatal(err)
 	}
 }
 

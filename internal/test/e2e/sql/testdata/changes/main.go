@@ -1,7 +1,6 @@
-// Changes is a node of BenchmarkTaskChanges. It runs a task for each row of a table, and takes its orders over HTTP. It
-// also builds with the library at the commit that the benchmark compares with.
+// Changes is a node of BenchmarkTaskChanges. It runs a task for each row of a table, and takes its orders over HTTP.
 //
-// The arguments are the DSN, the table, the address for HTTP, and the addresses of all nodes.
+// The arguments are the DSN, the address for HTTP, and the addresses of all nodes.
 package main
 
 import (
@@ -43,7 +42,7 @@ func main() {
 	ctx := context.Background()
 	db, err := sql.Open("pgx", os.Args[1])
 	must(err)
-	sup, err := cluster.New([]cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: os.Args[4:]}}})
+	sup, err := cluster.New([]cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: os.Args[3:]}}})
 	must(err)
 
 	group := tasks.Group[account]{Name: "accounts", Run: func(ctx context.Context, _ string, a account) error {
@@ -51,12 +50,7 @@ func main() {
 		defer running.Add(-1)
 		return serve(ctx, a.Version)
 	}}
-	switch field := any(&group.List).(type) {
-	case *func(context.Context) (map[string]account, error):
-		*field = func(ctx context.Context) (map[string]account, error) { return list(ctx, db, nil) }
-	case *func(context.Context, []string) (map[string]account, error):
-		*field = func(ctx context.Context, ids []string) (map[string]account, error) { return list(ctx, db, ids) }
-	}
+	group.List = func(ctx context.Context, ids []string) (map[string]account, error) { return list(ctx, db, ids) }
 	must(tasks.Start(ctx, sup, group))
 	go singleton.Run(ctx, sup, singleton.Job{Name: "leader", Run: func(ctx context.Context) error { return serve(ctx, 0) }})
 	must(sup.Start())
@@ -87,11 +81,11 @@ func main() {
 		metrics.Read(samples)
 		fmt.Fprint(w, samples[0].Value.Uint64()+samples[1].Value.Uint64())
 	})
-	log.Fatal(http.ListenAndServe(os.Args[3], nil))
+	log.Fatal(http.ListenAndServe(os.Args[2], nil))
 }
 
 func list(ctx context.Context, db *sql.DB, ids []string) (map[string]account, error) {
-	rows, err := db.QueryContext(ctx, `SELECT id, version, settings FROM `+os.Args[2]+` WHERE ($1 OR id = ANY($2))`,
+	rows, err := db.QueryContext(ctx, `SELECT id, version, settings FROM accounts WHERE ($1 OR id = ANY($2))`,
 		ids == nil, ids)
 	if err != nil {
 		return nil, err
