@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/testnode"
 )
 
 const (
@@ -70,7 +72,7 @@ func measure(t *testing.T, how setup, linear int) []time.Duration {
 		pairs = append(pairs, startPair(t, how, script))
 	}
 	for _, w := range pairs {
-		w.awaitAll("a link", func(r report) bool { return len(r.Linked) == 1 })
+		w.Await("a link", func(r testnode.Report) bool { return len(r.Linked) == 1 }, w.All()...)
 	}
 
 	time.Sleep(2 * time.Second) // a link that ends in its first second has a backoff of its own
@@ -81,7 +83,7 @@ func measure(t *testing.T, how setup, linear int) []time.Duration {
 
 	var repaired []time.Time
 	for _, w := range pairs {
-		w.awaitAll("no link", func(r report) bool { return len(r.Linked) == 0 })
+		w.Await("no link", func(r testnode.Report) bool { return len(r.Linked) == 0 }, w.All()...)
 		w.Heal(w.Hosts...)
 		repaired = append(repaired, time.Now())
 		time.Sleep(spread / time.Duration(len(pairs)))
@@ -89,8 +91,8 @@ func measure(t *testing.T, how setup, linear int) []time.Duration {
 
 	took := make([]time.Duration, len(pairs))
 	for i, w := range pairs {
-		for j := range w.nodes {
-			for _, since := range w.await(j, "a new link", func(r report) bool { return len(r.Linked) == 1 }).Linked {
+		for j := range w.Nodes {
+			for _, since := range w.Await("a new link", func(r testnode.Report) bool { return len(r.Linked) == 1 }, j).Linked {
 				took[i] = max(took[i], since.Sub(repaired[i]))
 			}
 		}
@@ -101,18 +103,21 @@ func measure(t *testing.T, how setup, linear int) []time.Duration {
 
 func startPair(t *testing.T, how setup, script string) *world {
 	t.Helper()
-	w := newWorld(t, 2, config{Gossip: how == byGossip, OwnConnect: how == ownConnect}, script)
+	w := newWorld(t, 2, testnode.Config{OwnConnect: how == ownConnect}, script)
+	if how == byGossip {
+		w.Config.URL = "gossip://"
+	}
 	for _, h := range w.Hosts {
 		w.Pin(h) // otherwise dials fail early, with "no route to host"
 	}
 	for i := range w.Hosts {
-		w.config.Hosts = []string{w.addresses[1-i]}
+		w.Config.Hosts = []string{w.addresses[1-i]}
 		if how == ownConnect {
-			w.config.Hosts[0] += poolPort
+			w.Config.Hosts[0] += testnode.PoolPort
 		} else if how == oneLists && i == 1 {
-			w.config.Hosts = nil
+			w.Config.Hosts = nil
 		}
-		w.start(i)
+		w.Start(i)
 	}
 	return w
 }

@@ -3,12 +3,15 @@
 package faults_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/testnode"
 )
 
 // A jobCluster has five nodes that offer the job. A run lasts until its call has been canceled.
@@ -21,71 +24,53 @@ type jobCluster struct {
 
 func startJobs(t *testing.T) *jobCluster {
 	t.Helper()
-	c := &jobCluster{world: newWorld(t, 5, config{Job: true, JobCall: true}, "")}
-	c.startAll()
-	for _, node := range c.awaitMembers(0, len(c.nodes)).Rank {
+	c := &jobCluster{world: newWorld(t, 5, testnode.Config{Job: true, JobCall: true, MinMembers: 3}, "")}
+	c.StartAll()
+	for _, node := range c.awaitMembers(0, len(c.Nodes)).Rank {
 		c.rank = append(c.rank, slices.Index(c.addresses, node.Host()))
 	}
 	c.awaitHealthy()
 	return c
 }
 
-func (c *jobCluster) awaitMembers(i, n int) report {
-	c.t.Helper()
-	met := func(r report) bool { return r.ReadyMembers == n && r.LinkedMembers == n }
-	return c.await(i, fmt.Sprint(n, " members"), met)
+func (c *jobCluster) awaitMembers(i, n int) testnode.Report {
+	c.T.Helper()
+	met := func(r testnode.Report) bool { return r.Members == n && r.Ready == n }
+	return c.Await(fmt.Sprint(n, " members"), met, i)
 }
 
 // awaitJob waits until the job runs on one node and on no other.
 func (c *jobCluster) awaitJob(on int) {
-	c.t.Helper()
+	c.T.Helper()
 	for _, i := range c.order {
-		c.await(i, "the job only on "+c.addresses[on], func(r report) bool { return r.running() == (i == on) })
+		c.Await("the job only on "+c.addresses[on], func(r testnode.Report) bool { return r.RunsJob() == (i == on) }, i)
 	}
 }
 
 // wantJobToStay checks that the job runs on one node, and doesn't move for a while.
 func (c *jobCluster) wantJobToStay(on int) {
-	c.t.Helper()
+	c.T.Helper()
 	time.Sleep(time.Second) // long enough for a wrong reaction to show
 	if got := c.runningOn(); !slices.Equal(got, []int{on}) {
-		c.t.Errorf("the job runs on the nodes %v; want it to stay on %d alone", got, on)
+		c.T.Errorf("the job runs on the nodes %v; want it to stay on %d alone", got, on)
 	}
 }
 
 func (c *jobCluster) runningOn() []int {
-	return slices.DeleteFunc(slices.Clone(c.rank), func(i int) bool { return !c.nodes[i].Report().running() })
+	return slices.DeleteFunc(slices.Clone(c.rank), func(i int) bool { return !c.Nodes[i].Report().RunsJob() })
 }
 
 // awaitHealthy waits until all nodes are linked and one runs the job, and sets their order.
 func (c *jobCluster) awaitHealthy() {
-	c.t.Helper()
-	for i := range c.nodes {
-		c.awaitMembers(i, len(c.nodes))
+	c.T.Helper()
+	for i := range c.Nodes {
+		c.awaitMembers(i, len(c.Nodes))
 	}
 
 	var on []int
-	testutil.Await(c.t, waitLimit, "the job on one node", func() bool { on = c.runningOn(); return len(on) == 1 })
+	testutil.Await(c.T, c.Patience, "the job on one node", func() bool { on = c.runningOn(); return len(on) == 1 })
 	others := slices.DeleteFunc(slices.Clone(c.rank), func(i int) bool { return i == on[0] })
 	c.order = slices.Concat(on, others)
-}
-
-// pauses returns the time between each run and the next. An overlap is negative.
-func (c *jobCluster) pauses() (pauses []time.Duration) {
-	var runs []jobRun
-	for _, n := range c.nodes {
-		runs = append(runs, n.Report().Runs...)
-	}
-	slices.SortFunc(runs, func(a, b jobRun) int { return a.Began.Compare(b.Began) })
-
-	for i, next := range runs[1:] {
-		ended := runs[i].Ended
-		if ended.IsZero() {
-			ended = time.Now()
-		}
-		pauses = append(pauses, next.Began.Sub(ended))
-	}
-	return pauses
 }
 
 // This test measures times, so it doesn't run in parallel with the others.
@@ -93,19 +78,19 @@ func TestJobOnAFrozenNode(t *testing.T) {
 	testutil.SkipUnlessFull(t) // it waits for 15 seconds
 	c := startJobs(t)
 	frozen, successor := c.order[0], c.order[1]
-	before := c.nodes[frozen].Report()
+	before := c.Nodes[frozen].Report()
 
-	c.freeze(frozen)
+	c.Freeze(frozen)
 	resume := time.After(15 * time.Second)
-	c.await(successor, "the job", func(r report) bool { return r.running() })
+	c.Await("the job", testnode.Report.RunsJob, successor)
 	<-resume
 	resumed := time.Now()
-	c.thaw(frozen)
+	c.Thaw(frozen)
 
 	// One of the two copies has to end.
 	c.awaitHealthy()
-	after := c.nodes[frozen].Report()
-	ended := c.nodes[successor].Report().lastRun().Ended
+	after := c.Nodes[frozen].Report()
+	ended := c.Nodes[successor].Report().LastRun().Ended
 	if old := after.Runs[len(before.Runs)-1].Ended; ended.IsZero() || !old.IsZero() && old.Before(ended) {
 		ended = old
 	}
@@ -125,8 +110,9 @@ func TestJobInAPartition(t *testing.T) {
 		cut := time.Now()
 		c.awaitJob(c.order[2])
 
-		pauses := c.pauses()
-		overlap, took := -pauses[len(pauses)-1], time.Since(cut)
+		runs := c.Runs()
+		old, next := runs[len(runs)-2], runs[len(runs)-1]
+		overlap, took := cmp.Or(old.Ended, time.Now()).Sub(next.Began), time.Since(cut)
 		t.Logf("moved after %s; overlap %s, including the call's grace", took, overlap)
 		if took > 15*time.Second || overlap > 0 {
 			t.Error("want it to move soon after DownAfter, without an overlap")

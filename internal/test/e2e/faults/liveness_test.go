@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/testnode"
 )
 
 // These tests check on real sockets that only DownAfter ends a link. With CLUSTER_FULL=1 they take three minutes, if
@@ -19,12 +21,12 @@ const idleStreams = 3 // from each node to each other
 // idle. All pairs have idle streams.
 func startFour(t *testing.T, downAfter time.Duration, setup string) *world {
 	t.Helper()
-	w := newWorld(t, 4, config{DownAfter: downAfter, IdleStreams: idleStreams}, setup)
+	w := newWorld(t, 4, testnode.Config{DownAfter: downAfter, IdleStreams: idleStreams}, setup)
 	for i, to := range []string{w.addresses[1], w.addresses[0], w.addresses[0], ""} {
-		w.config.LoadTo = to
-		w.start(i)
+		w.Config.LoadTo = to
+		w.Start(i)
 	}
-	w.awaitAll("all links and streams", func(r report) bool { return r.Opened == 3*idleStreams })
+	w.Await("all links and streams", func(r testnode.Report) bool { return r.Opened == 3*idleStreams }, w.All()...)
 	time.Sleep(time.Second) // the traffic gets going
 	return w
 }
@@ -40,16 +42,16 @@ func (w *world) repeatOutages() {
 
 // wantNothingLost checks all links and streams, once a fault's last effects have had time to show.
 func (w *world) wantNothingLost() {
-	w.t.Helper()
+	w.T.Helper()
 	time.Sleep(8 * time.Second)
-	for _, n := range w.nodes {
-		n.Signal(checkSignal)
+	for _, n := range w.Nodes {
+		n.Signal(testnode.GoAhead)
 	}
-	w.awaitAll("an echo on each idle stream", func(r report) bool { return r.Checked == 3*idleStreams })
+	w.Await("an echo on each idle stream", func(r testnode.Report) bool { return r.Checked == 3*idleStreams }, w.All()...)
 
-	for i, n := range w.nodes {
+	for i, n := range w.Nodes {
 		if r := n.Report(); len(r.Lost) > 0 || len(r.Failed) > 0 || r.Wrong != "" {
-			w.t.Errorf("node %d lost links at %v; failures: %q %s", i, r.FirstLost, r.Failed, r.Wrong)
+			w.T.Errorf("node %d lost links at %v; failures: %q %s", i, r.FirstLost, r.Failed, r.Wrong)
 		}
 	}
 }
@@ -93,9 +95,9 @@ func TestFrozenPeer(t *testing.T) {
 
 	for range testutil.Scale(1, 10) {
 		time.Sleep(3300 * time.Millisecond)
-		w.freeze(0)
+		w.Freeze(0)
 		time.Sleep(7 * time.Second)
-		w.thaw(0)
+		w.Thaw(0)
 	}
 	w.wantNothingLost()
 }

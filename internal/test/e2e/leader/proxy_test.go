@@ -6,11 +6,18 @@ import (
 	"context"
 	"io"
 	"net"
+	"os/signal"
+
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/testnode"
 )
 
-// runProxy forwards the mesh's port to the first backend, and once switched has ended, to the second. The switch resets
+type backends [2]string
+
+// runProxy forwards the mesh's port to the first backend, and after GoAhead, to the second. The switch resets
 // the clients' connections, but tells the first backend nothing. The port stays open all the time.
-func runProxy(ctx, switched context.Context, backends []string) error {
+func runProxy(ctx context.Context, backends backends) error {
+	switched, stop := signal.NotifyContext(context.Background(), testnode.GoAhead)
+	defer stop()
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", ":4370")
 	if err != nil {
 		return err

@@ -5,7 +5,6 @@ package networks_test
 import (
 	"fmt"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/hosts"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/testnode"
 )
 
 // debianHosts returns the path of a hosts file for the host webN. Debian maps a host's own name to 127.0.1.1.
@@ -41,9 +41,9 @@ func (d doctor) testOwnHostName(t *testing.T) {
 			startDNS(t, all[1], "") // it knows none of the names
 			resolvConf := tempFile(t, "nameserver 10.77.0.2\n")
 
-			var nodes []*node
+			var nodes []*testnode.Node
 			for i, h := range all {
-				cfg := config{Hosts: []string{"web1", "web2", "web3"}, Hostname: fmt.Sprint("web", i+1)}
+				cfg := testnode.Config{Hosts: []string{"web1", "web2", "web3"}, Hostname: fmt.Sprint("web", i+1)}
 				cfg.Mounts = map[string]string{"/etc/hosts": debianHosts(t, i+1), "/etc/resolv.conf": resolvConf}
 				if source != "static" {
 					cfg.URL = url
@@ -57,22 +57,22 @@ func (d doctor) testOwnHostName(t *testing.T) {
 			d.runWithURL(t, all[0], setup, url, "all nodes are connected to each other\n", "status 0")
 			time.Sleep(12 * time.Second) // a listed node that doesn't answer gets 10 seconds to start
 			for _, n := range nodes {
-				if r := n.NextReport(); r.Warnings != "" {
-					t.Errorf("%s warned:\n%s", r.Self, r.Warnings)
+				if text := warnings(n); text != "" {
+					t.Errorf("%s warned:\n%s", n.Report().Self, text)
 				}
 			}
 
 			switch source {
 			case "static":
 				for _, n := range nodes {
-					n.Signal(syscall.SIGHUP)
+					n.Signal(testnode.DelistFirst)
 				}
 			case "hostsfile":
 				testutil.ReplaceFile(t, list, "web2\nweb3\n")
 			default:
 				return // DNS never removes a running node
 			}
-			nodes[0].Await(soon(), "its removal", func(r report) bool { return r.Reason == transport.Removed })
+			nodes[0].Await(soon(), "its removal", func(r testnode.Report) bool { return r.Reason == transport.Removed })
 		})
 	}
 }

@@ -6,115 +6,21 @@ package partitions_test
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/libcluster-go/cluster"
-	"github.com/libcluster-go/cluster/internal/async"
-	"github.com/libcluster-go/cluster/internal/testkit/child"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/layers/keyed"
-	"github.com/libcluster-go/cluster/layers/singleton"
-	"github.com/libcluster-go/cluster/layers/tasks"
-	"github.com/libcluster-go/cluster/strategy/static"
 
-	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/hosts"
-	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/testnode"
 )
 
-const (
-	keys     = 20
-	patience = time.Minute
-)
+const keys = 20
 
 func TestMain(m *testing.M) {
-	program.Main(runNode)
+	testnode.Main(nil)
 	testutil.Main(m, 8)
-}
-
-type config struct {
-	Hosts []string
-	Tasks map[string]bool
-}
-
-// A report is what a node has done so far.
-type report struct {
-	Ready, InMajority bool
-	Peers             int
-	Runs              []run
-	Counts            [keys][]int // the acknowledged values of each key
-}
-
-// A run is one call of the singleton's or a task's function. All hosts share one clock.
-type run struct {
-	Name         string
-	Began, Ended time.Time
-}
-
-func (r report) runs(name string) bool {
-	return slices.ContainsFunc(r.Runs, func(x run) bool { return x.Name == name && x.Ended.IsZero() })
-}
-
-// runNode offers a singleton and tasks, and counts up the keys that the node owns.
-func runNode(ctx context.Context, cfg config) error {
-	var mu sync.Mutex
-	var r report
-	update := func(change func()) {
-		mu.Lock()
-		defer mu.Unlock()
-		change()
-	}
-	work := func(ctx context.Context, name string) {
-		var i int
-		update(func() { i, r.Runs = len(r.Runs), append(r.Runs, run{Name: name, Began: time.Now()}) })
-		<-ctx.Done()
-		update(func() { r.Runs[i].Ended = time.Now() })
-	}
-
-	sup := testutil.MustGet(cluster.New([]cluster.Topology{{Name: "e2e", Strategy: static.Strategy{Hosts: cfg.Hosts}}}))
-	counters := testutil.MustGet(keyed.New(sup, "counters", keyed.Options[int]{}))
-	if len(cfg.Tasks) > 0 {
-		list := func(context.Context, []string) (map[string]bool, error) { return cfg.Tasks, nil }
-		task := func(ctx context.Context, id string, _ bool) error { work(ctx, id); return nil }
-		if err := tasks.Start(ctx, sup, tasks.Group[bool]{Name: "tasks", List: list, Run: task}); err != nil {
-			return err
-		}
-	}
-	if err := sup.Start(); err != nil {
-		return err
-	}
-
-	var workers sync.WaitGroup
-	job := singleton.Job{Name: "leader", Run: func(ctx context.Context) error { work(ctx, "leader"); return nil }}
-	workers.Go(func() { _ = singleton.Run(ctx, sup, job) }) // the job is valid
-	for key := range keys {
-		workers.Go(func() {
-			for name := fmt.Sprint("key", key); ctx.Err() == nil; async.Sleep(ctx, 250*time.Millisecond) {
-				var count int
-				owner, _ := sup.Owner(name)
-				if owner.Self && counters.Do(ctx, name, func(n *int) error { *n++; count = *n; return nil }) == nil {
-					update(func() { r.Counts[key] = append(r.Counts[key], count) })
-				}
-			}
-		})
-	}
-
-	for ; ctx.Err() == nil; async.Sleep(ctx, 500*time.Millisecond) {
-		members, inMajority := sup.Members(), sup.InMajority()
-		update(func() {
-			r.Ready, r.InMajority, r.Peers = members.Self().State == cluster.Ready, inMajority, members.Len()-1
-			child.Report(r)
-		})
-	}
-	err := sup.Shutdown(context.WithoutCancel(ctx))
-	workers.Wait()
-	update(func() { child.Report(r) })
-	return err
 }
 
 // TestPartition cuts the leader off with the smaller or equal part of the cluster. Two new nodes then start beside it, and
@@ -145,26 +51,18 @@ func TestPartition(t *testing.T) {
 	}
 }
 
-type node = *program.Func[report]
-
 func partition(t *testing.T, size int, length time.Duration) {
 	t.Helper()
-	net := hosts.New(t, size+2)
-	cfg := config{Hosts: net.Addresses()[:size]}
+	w := testnode.NewWorld(t, size+2, testnode.Config{Job: true, TaskRuns: true, Counters: keys, Shutdown: true})
+	listed, old := w.Addresses()[:size], w.All()[:size]
+	w.Config.Hosts = listed
 	if size < 20 {
-		cfg.Tasks = map[string]bool{"a": true, "b": true, "c": true, "d": true, "e": true, "f": true}
+		w.Config.Tasks = 6
 	}
-	var nodes []node
-	start := func(count int) {
-		for _, host := range net.Hosts[len(nodes):][:count] {
-			cmd := host.Self("LIBCLUSTER_SECRET=the-secret-of-these-tests")
-			nodes = append(nodes, program.StartFunc[report](t, host.IPv4.String(), cmd, cfg))
-		}
-	}
-	start(size)
-	awaitWorking(t, cfg, nodes)
+	w.Start(old...)
+	awaitWorking(w, old)
 
-	leader := slices.IndexFunc(nodes, func(n node) bool { return n.Report().runs("leader") })
+	leader := w.AwaitJob(old...)
 	cutOff, rest := []int{size, size + 1}, []int{}
 	for i := range size {
 		if index := (leader + i) % size; i < size/2 {
@@ -174,29 +72,33 @@ func partition(t *testing.T, size int, length time.Duration) {
 		}
 	}
 	heals := time.Now().Add(length)
-	net.Isolate(pick(net.Hosts, cutOff)...)
-	start(2)
-	for _, n := range nodes[size:] {
-		n.Await(time.Now().Add(patience), "a ready replacement", func(r report) bool { return r.Ready })
-	}
+	w.Isolate(pick(w.Hosts, cutOff)...)
+	w.Start(size, size+1)
+	w.Await("a ready replacement", func(r testnode.Report) bool { return r.Members > 0 && r.Reason == "" }, size, size+1)
 
 	// Of two halves, the one whose address and port sort first wins.
 	winners, losers := rest, cutOff
-	lowest := slices.Index(cfg.Hosts, slices.MinFunc(cfg.Hosts, func(a, b string) int { return cmp.Compare(a+":4370", b+":4370") }))
+	lowest := slices.Index(listed, slices.MinFunc(listed, func(a, b string) int { return cmp.Compare(a+":4370", b+":4370") }))
 	if size%2 == 0 && slices.Contains(cutOff, lowest) {
 		winners, losers = cutOff, rest
 	}
-	for _, n := range pick(nodes, losers) {
-		n.Await(time.Now().Add(patience), "a node outside the majority", func(r report) bool { return !r.InMajority })
-	}
-	nodes[leader].Stop()
-	isStopped := func(n node) bool { return n == nodes[leader] }
-	testutil.Eventually(t, patience, func() error { return checkRunning(cfg, slices.DeleteFunc(pick(nodes, winners), isStopped)) })
+	w.Await("a node outside the majority", func(r testnode.Report) bool { return !r.InMajority }, losers...)
+	w.Nodes[leader].Stop()
+	isStopped := func(i int) bool { return i == leader }
+	winners = slices.DeleteFunc(winners, isStopped)
+	testutil.Eventually(t, w.Patience, func() error { return checkRunning(w, winners) })
 
 	time.Sleep(time.Until(heals))
-	net.Heal(net.Hosts...)
-	awaitWorking(t, cfg, slices.DeleteFunc(slices.Clone(nodes), isStopped))
-	checkHistory(t, nodes)
+	w.Heal(w.Hosts...)
+	awaitWorking(w, slices.DeleteFunc(w.All(), isStopped))
+
+	// After a lost write, a count is given out twice.
+	for key, counts := range allCounts(w.Nodes) {
+		if slices.Sort(counts); len(slices.Compact(slices.Clone(counts))) < len(counts) {
+			t.Errorf("key %d lost a write: it counted %v", key, counts)
+		}
+	}
+	w.WantNoOverlap()
 }
 
 func pick[T any](all []T, indexes []int) (some []T) {
@@ -207,62 +109,38 @@ func pick[T any](all []T, indexes []int) (some []T) {
 }
 
 // awaitWorking waits until the nodes are one cluster that runs everything, and has counted each key again.
-func awaitWorking(t *testing.T, cfg config, nodes []node) {
-	t.Helper()
-	for _, n := range nodes {
-		n.Await(time.Now().Add(patience), "a node in the whole cluster", func(r report) bool {
-			return r.Ready && r.InMajority && r.Peers == len(nodes)-1
-		})
-	}
+func awaitWorking(w *testnode.World, nodes []int) {
+	w.T.Helper()
+	w.Await("a node in the whole cluster", func(r testnode.Report) bool {
+		return r.Reason == "" && r.InMajority && r.Members == len(nodes)
+	}, nodes...)
 
-	before := allCounts(nodes)
-	testutil.Eventually(t, patience, func() error {
-		for key, counts := range allCounts(nodes) {
+	before := allCounts(pick(w.Nodes, nodes))
+	testutil.Eventually(w.T, w.Patience, func() error {
+		for key, counts := range allCounts(pick(w.Nodes, nodes)) {
 			if len(counts) == len(before[key]) {
 				return fmt.Errorf("key %d is unavailable", key)
 			}
 		}
-		return checkRunning(cfg, nodes)
+		return checkRunning(w, nodes)
 	})
 }
 
-func checkRunning(cfg config, nodes []node) error {
-	for _, name := range append(slices.Collect(maps.Keys(cfg.Tasks)), "leader") {
-		if !slices.ContainsFunc(nodes, func(n node) bool { return n.Report().runs(name) }) {
-			return fmt.Errorf("no node runs %q", name)
+// checkRunning checks that some nodes together run each task, and the job.
+func checkRunning(w *testnode.World, nodes []int) error {
+	for task := range w.Config.Tasks + 1 {
+		if !slices.ContainsFunc(nodes, func(i int) bool { return w.Nodes[i].Report().Copies[task] > 0 }) {
+			return fmt.Errorf("no node runs task %d", task)
 		}
 	}
 	return nil
 }
 
-func allCounts(nodes []node) (all [keys][]int) {
+func allCounts(nodes []*testnode.Node) (all [keys][]int) {
 	for _, n := range nodes {
 		for key, counts := range n.Report().Counts {
 			all[key] = append(all[key], counts...)
 		}
 	}
 	return all
-}
-
-// checkHistory checks that nothing ever ran twice, and that no count was given out twice, as it is after a lost write.
-func checkHistory(t *testing.T, nodes []node) {
-	t.Helper()
-	for key, counts := range allCounts(nodes) {
-		if slices.Sort(counts); len(slices.Compact(slices.Clone(counts))) < len(counts) {
-			t.Errorf("key %d lost a write: it counted %v", key, counts)
-		}
-	}
-
-	var runs []run
-	for _, n := range nodes {
-		runs = append(runs, n.Report().Runs...)
-	}
-	slices.SortFunc(runs, func(a, b run) int { return a.Began.Compare(b.Began) })
-	latest := map[string]run{}
-	for _, r := range runs {
-		if before, ok := latest[r.Name]; ok && (before.Ended.IsZero() || before.Ended.After(r.Began)) {
-			t.Errorf("%q ran twice: %+v and %+v", r.Name, before, r)
-		}
-		latest[r.Name] = r
-	}
 }

@@ -34,7 +34,7 @@ type Func[R any] struct {
 func StartFunc[R any](tb testing.TB, name string, cmd *exec.Cmd, config any) *Func[R] {
 	tb.Helper()
 	f := &Func[R]{stdin: testutil.MustGet(cmd.StdinPipe())}
-	cmd.Env, cmd.Stdout = append(cmd.Environ(), child.Env(role, config)...), reports[R]{tb, f}
+	cmd.Env, cmd.Stdout = append(cmd.Environ(), child.Env(role(config), config)...), reports[R]{tb, f}
 	f.Program = Start(tb, name, cmd)
 	tb.Cleanup(f.Stop)
 	return f

@@ -2,12 +2,13 @@ package program
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/libcluster-go/cluster/internal/testkit/child"
 )
 
-const role = "test process"
+// Main calls run and exits, if [StartFunc] has started this process with a config of type C. Otherwise it returns
+// immediately. TestMain calls Main first, once for each type. The context is done when the test stops the process, or dies.
+func Main[C any](run func(context.Context, C) error) { child.Main(role(*new(C)), run) }
 
-// Main calls run and exits, if [StartFunc] has started this process. Otherwise it returns immediately. TestMain calls
-// Main first. The context is done when the test stops the process, or dies.
-func Main[C any](run func(context.Context, C) error) { child.Main(role, run) }
+func role(config any) string { return fmt.Sprintf("%T", config) }

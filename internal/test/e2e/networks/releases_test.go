@@ -1,6 +1,6 @@
 //go:build linux
 
-package releases_test
+package networks_test
 
 import (
 	"io"
@@ -12,23 +12,26 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 
 	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/hosts"
-	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/program"
+	"github.com/libcluster-go/cluster/internal/test/e2e/testkit/testnode"
 )
 
+// These nodes have the default settings.
 func TestAReleaseWithAMistakeInDiscoveryStalls(t *testing.T) {
 	t.Parallel()
-	const dns, api = "?servers=127.0.0.1", "?apiserver=http://127.0.0.1:8001"
+	const dns, k8s = "?servers=127.0.0.1", "?apiserver=http://" + apiAddr
 	for name, tt := range map[string]struct {
 		good, bad string
 		denied    bool
 		cause     string
 	}{
-		"a misspelled DNS name": {good: "dns://web.test." + dns, bad: "dns://wbe.test." + dns, cause: "lists nobody"},
-		"the HTTP port":         {good: "dns://web.test." + dns, bad: "dns://web.test.:8080" + dns, cause: ":8080 … another protocol"},
-		"another Service":       {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/db" + api, cause: "only other addresses"},
-		"a misspelled Service":  {good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/wbe" + api, cause: "check both names"},
+		"a misspelled DNS name": {good: "dns://web.prod.test." + dns, bad: "dns://wbe.prod.test." + dns, cause: "lists nobody"},
+		"the HTTP port": {
+			good: "dns://web.prod.test." + dns, bad: "dns://web.prod.test.:8080" + dns, cause: ":8080 … another protocol",
+		},
+		"another Service":      {good: "kubernetes://prod/web" + k8s, bad: "kubernetes://prod/db" + k8s, cause: "only other addresses"},
+		"a misspelled Service": {good: "kubernetes://prod/web" + k8s, bad: "kubernetes://prod/wbe" + k8s, cause: "check both names"},
 		"no permission to watch": {
-			good: "kubernetes://prod/web" + api, bad: "kubernetes://prod/web" + api, denied: true, cause: "its Role needs",
+			good: "kubernetes://prod/web" + k8s, bad: "kubernetes://prod/web" + k8s, denied: true, cause: "its Role needs",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -36,11 +39,14 @@ func TestAReleaseWithAMistakeInDiscoveryStalls(t *testing.T) {
 			all := hosts.New(t, 4).Hosts
 			old, bad, fixed := all[:2], all[2], all[3]
 			file, listed := filepath.Join(t.TempDir(), "web"), ""
-			deploy := func(h *hosts.Host, url string) *program.Func[bool] {
+			deploy := func(h *hosts.Host, url string) *testnode.Node {
 				listed += " " + h.IPv4.String()
 				testutil.ReplaceFile(t, file, listed)
-				start(t, h, config{Platform: &platform{WebFile: file, DB: fixed.IPv4.String(), Denies: tt.denied && h == bad}})
-				return start(t, h, config{Topology: url})
+				startServer(t, h, zone{File: file})
+				startServer(t, h, api{WebFile: file, DB: fixed.IPv4.String(), Denies: tt.denied && h == bad})
+				n := testnode.Start(t, h, testnode.Config{URL: url, Probe: true})
+				n.Await(soon(), "that it runs", func(r testnode.Report) bool { return r.Self != "" })
+				return n
 			}
 			deploy(old[0], tt.good)
 			deploy(old[1], tt.good)
@@ -69,13 +75,6 @@ func TestAReleaseWithAMistakeInDiscoveryStalls(t *testing.T) {
 			awaitReady(t, fixed)
 		})
 	}
-}
-
-func start(t *testing.T, h *hosts.Host, c config) *program.Func[bool] {
-	t.Helper()
-	p := program.StartFunc[bool](t, h.IPv4.String(), h.Self("LIBCLUSTER_SECRET=a secret of the tests of releases"), c)
-	p.Await(time.Now().Add(time.Minute), "that it listens", func(listens bool) bool { return listens })
-	return p
 }
 
 func awaitReady(t *testing.T, all ...*hosts.Host) {

@@ -1,6 +1,6 @@
 //go:build linux
 
-package faults_test
+package testnode
 
 import (
 	"bytes"
@@ -18,7 +18,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/transport/mesh"
-	"golang.org/x/sync/errgroup"
 )
 
 const (
@@ -31,16 +30,20 @@ const (
 )
 
 // answer makes the node receive messages, and echo requests and streams.
-func (n *node) answer(work *errgroup.Group) error {
+func (n *node) answer() error {
+	if n.cfg.OwnConnect {
+		return nil
+	}
+
 	m := n.sup.Mesh()
 	streams := testutil.MustGet(m.ListenService("echo"))
-	work.Go(func() error {
+	n.work.Go(func() error {
 		for {
 			conn, err := streams.Accept()
 			if err != nil {
 				return nil // the mesh is closed
 			}
-			work.Go(func() error {
+			n.work.Go(func() error {
 				_, _ = io.Copy(conn, conn)
 				_ = conn.Close() // so that the other end notices a failure
 				return nil
@@ -64,6 +67,13 @@ func (n *node) startTraffic(ctx context.Context, to cluster.Node) (stop func()) 
 	if n.cfg.Talk > 0 {
 		work.Go(func() { n.talk(ctx, to) })
 	}
+	if n.cfg.Requests {
+		work.Go(func() {
+			for ; ctx.Err() == nil; async.Sleep(ctx, 10*time.Millisecond) {
+				n.request(ctx, to)
+			}
+		})
+	}
 	if n.cfg.Bulk {
 		work.Go(func() { keepSending("bulk", 16<<20, 0) })
 	}
@@ -86,11 +96,29 @@ func (n *node) talk(ctx context.Context, to cluster.Node) {
 	}
 	for ctx.Err() == nil {
 		n.send(ctx, to, "talk", n.cfg.Talk)
-		within, cancel := context.WithTimeout(ctx, requestTime)
-		_, err := n.sup.Mesh().Request(within, to, "echo", []byte("hello"))
-		cancel()
-		n.recordFailure(ctx, to, err)
+		n.request(ctx, to)
 		async.Sleep(ctx, talkInterval)
+	}
+}
+
+func (n *node) request(ctx context.Context, to cluster.Node) {
+	within, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	_, err := n.sup.Mesh().Request(within, to, "echo", []byte("hello"))
+	n.recordFailure(ctx, to, err)
+	n.note(func(r *Report) { r.Requests++ })
+}
+
+func (n *node) checkLateStreams(ctx context.Context) {
+	if !n.cfg.LateStreams {
+		return
+	}
+	for _, link := range n.sup.Status().Links {
+		within, cancel := context.WithTimeout(ctx, 10*time.Second)
+		_, err := n.sup.Mesh().Dial(within, link.Node, "echo")
+		cancel()
+		n.recordFailure(ctx, link.Node, err)
+		n.update(func(r *Report) { r.Checked++ })
 	}
 }
 
@@ -128,7 +156,7 @@ func (n *node) fillStream(ctx context.Context, to cluster.Node) {
 	if conn == nil {
 		return
 	}
-	go io.Copy(io.Discard, conn) // ends with conn
+	go func() { _, _ = io.Copy(io.Discard, conn) }() // ends with conn
 	for chunk := make([]byte, chunkSize); ctx.Err() == nil; async.Sleep(ctx, talkInterval) {
 		_, err := conn.Write(chunk)
 		n.recordFailure(ctx, to, err)
@@ -140,11 +168,11 @@ func (n *node) keepIdleStream(ctx context.Context, to cluster.Node) {
 	if conn == nil {
 		return
 	}
-	n.update(func(r *report) { r.Opened++ })
+	n.update(func(r *Report) { r.Opened++ })
 	select {
-	case <-n.checkNow:
+	case <-n.goAhead:
 		n.recordFailure(ctx, to, sayHello(conn))
-		n.update(func(r *report) { r.Checked++ })
+		n.update(func(r *Report) { r.Checked++ })
 	case <-ctx.Done():
 	}
 }

@@ -1,6 +1,6 @@
 //go:build linux
 
-package faults_test
+package testnode
 
 import (
 	"context"
@@ -14,14 +14,19 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
-const poolPort = ":7000"
+// PoolPort is where nodes with Config.OwnConnect listen.
+const PoolPort = ":7000"
 
 // withPool makes a topology link its nodes with a [pool]. The goroutines end with the process.
 func withPool(t cluster.Topology) cluster.Topology {
-	go serve(testutil.MustGet(net.Listen("tcp", poolPort)))
+	go serve(listen(context.Background(), PoolPort))
 	p := &pool{conns: map[cluster.Node]net.Conn{}}
 	t.Connect, t.Disconnect, t.ListNodes = p.connect, p.disconnect, p.list
 	return t
+}
+
+func listen(ctx context.Context, addr string) net.Listener {
+	return testutil.MustGet(new(net.ListenConfig).Listen(ctx, "tcp", addr))
 }
 
 // serve sends a byte every second on each connection.
