@@ -70,8 +70,8 @@ func (s *Source) Report(answers ...cluster.Answer) {
 	}
 }
 
-// Drop lists only the nodes that stay, and waits until the others are dropped.
-func (s *Source) Drop(stay ...cluster.Node) {
+// KeepOnly lists only the nodes that stay, and waits until the others are delisted.
+func (s *Source) KeepOnly(stay ...cluster.Node) {
 	s.Report(List(stay...))
 	time.Sleep(RemoveGrace)
 	synctest.Wait()

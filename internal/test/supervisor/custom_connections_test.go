@@ -29,7 +29,7 @@ func TestFunctionsAreATransport(t *testing.T) {
 		if got := Linked(w.Sup); !slices.Equal(x.Nodes(), Nodes("a:1", "b:1")) || !slices.Equal(got, x.Nodes()) {
 			w.Errorf("linked with %v, and the status has %v; want a:1 and b:1", x.Nodes(), got)
 		}
-		src.Drop("b:1")
+		src.KeepOnly("b:1")
 		w.WantPool(x, "b:1") // although y lists a:1
 		w.Set(y.Topology("y", Hosts{"c:1"}))
 		time.Sleep(RemoveGrace + 2*time.Second)
@@ -138,7 +138,7 @@ func TestFunctionsThatPanicOrExit(t *testing.T) {
 				w.Start([]cluster.Topology{f.Topology("test", src)}, inside.WithTransport(nil))
 				src.Report(List("a:1", "b:1"))
 				time.Sleep(time.Minute)
-				src.Drop("b:1")
+				src.KeepOnly("b:1")
 				time.Sleep(time.Minute)
 				if got := Linked(w.Sup); !slices.Equal(got, Nodes("b:1")) || left.Load() >= 0 {
 					w.Errorf("linked with %v, want b:1", got)
@@ -212,7 +212,7 @@ func TestSetTopologyOfOtherFunctions(t *testing.T) {
 		w.Start([]cluster.Topology{old.Topology("web", src)})
 		src.Report(List("a:1"))
 		w.Set(latest.Topology("web", src))
-		src.Drop()
+		src.KeepOnly()
 		if len(old.Nodes()) != 1 || len(latest.Nodes()) != 0 {
 			w.Errorf("the old functions list %v and the latest %v; want the latest Disconnect called", old.Nodes(), latest.Nodes())
 		}
@@ -355,7 +355,7 @@ func TestRule06_TheTransportAndAPoolAreIndependent(t *testing.T) {
 		w.Start([]cluster.Topology{x, pool.Topology("y", y)}, cluster.WithRemoveGrace(-1))
 		y.Report(List("a:1", "b:1"), List("a:1"))
 		w.WantPool(pool, "a:1")
-		w.WantLinked("the pool has dropped b:1", "b:1", "c:1")
+		w.WantLinked("the pool has delisted b:1", "b:1", "c:1")
 	})
 }
 
@@ -376,7 +376,7 @@ func TestFunctionsThatReturnEarly(t *testing.T) {
 		w.WantLogged("never listed", map[string]int{Warning: 1, "node=a:1": 1})
 
 		testutil.Must(w, f.Set("", "a:1", true)) // at last
-		src.Drop()
+		src.KeepOnly()
 		time.Sleep(10 * time.Second)
 		w.WantPool(f)
 		w.WantLogged("closed gracefully", map[string]int{Warning: 1, "node=a:1": 3})
@@ -387,7 +387,7 @@ func TestFunctionsThatReturnEarly(t *testing.T) {
 }
 
 // A client that reconnects by itself has to be released, although ListNodes no longer has it.
-func TestRule12_DisconnectIsCalledForEveryDroppedNode(t *testing.T) {
+func TestRule12_DisconnectIsCalledForEveryDelistedNode(t *testing.T) {
 	t.Parallel()
 	for name, tt := range map[string]struct {
 		first, then cluster.Answer
@@ -442,10 +442,10 @@ func TestANameIsReleasedWhenTheAddressThatCoveredItIs(t *testing.T) {
 		w.Start([]cluster.Topology{top})
 		src.Report(List("db@a:1"))
 
-		src.Drop("a:1")
+		src.KeepOnly("a:1")
 		testutil.Must(w, f.Set("", "db@a:1", false))
 		time.Sleep(time.Minute)
-		src.Drop()
+		src.KeepOnly()
 		time.Sleep(time.Second)
 		if _, ok := released.Load(cluster.Node("db@a:1")); !ok {
 			w.Error("Disconnect wasn't called for the name")
@@ -590,7 +590,7 @@ func TestASlowListIsNotBlamedOnConnect(t *testing.T) {
 	})
 }
 
-func TestEachCallWithOnlyOwnConnections(t *testing.T) {
+func TestEachCallWithOnlyCustomConnections(t *testing.T) {
 	newNode := func(*testing.T) *cluster.Supervisor {
 		nothing := func(context.Context, cluster.Node) error { return nil }
 		return testutil.MustGet(cluster.New([]cluster.Topology{{
@@ -602,7 +602,7 @@ func TestEachCallWithOnlyOwnConnections(t *testing.T) {
 }
 
 // Such connections don't say whether a peer has joined, so no number of peers ends the wait for a dial.
-func TestOwnConnectionsWaitForADeadAddress(t *testing.T) {
+func TestCustomConnectionsWaitForADeadAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := func(ctx context.Context, _ cluster.Node) error { <-ctx.Done(); return ctx.Err() }
 		began := time.Now()
