@@ -6,7 +6,6 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/members"
-	"github.com/libcluster-go/cluster/internal/plan"
 )
 
 // Run is the supervisor's loop. Each step takes one snapshot of the connections and decides everything about this node
@@ -25,7 +24,7 @@ func (ts *Topologies) Run(ctx context.Context, m *members.Manager) {
 		step := ts.planMembers(ctx)
 
 		// The manager decides on readiness, the majority, and the election, and tells the peers.
-		next := m.Step(ctx, step.snapshot, ts.selfStatus())
+		next := m.Step(ctx, step.snapshot, *ts.self.Load())
 
 		// The dials come last. A removed node's own transport refuses them until the node has announced that it's back.
 		step.act()
@@ -49,12 +48,6 @@ func (ts *Topologies) planMembers(loop context.Context) step {
 		ctx = loop
 	}
 	return ts.main.plan(ctx)
-}
-
-func (ts *Topologies) selfStatus() plan.SelfStatus {
-	ts.planners.Lock()
-	defer ts.planners.Unlock()
-	return ts.self
 }
 
 // wait returns when the next step is due. The planner is woken through changed, but only after the step's pause. The
