@@ -88,7 +88,11 @@ func (r reader) defaultRollout() {
 	}
 	r.shell("kubectl rollout restart deployment/web; kubectl rollout status deployment/web")
 	r.awaitPods(r.replicas)
-	r.checkQuiet()
+	if r.replicas == 1 {
+		r.checkQuiet("this node is alone") // it can't tell itself from a release whose discovery misses the others
+	} else {
+		r.checkQuiet()
+	}
 }
 
 func (r reader) rollBack() {
@@ -114,7 +118,7 @@ func (r reader) deployOverStalled() {
 	r.awaitStall(old, "discovery is failing")
 	r.awaitWhileServing(old, "the blocked pod to end", func() bool { return len(r.pods()) == r.replicas+1 })
 	r.unblock() // now the old pods can dial the new one
-	r.wantStall(old, "discovery is failing")
+	r.wantStall(old, "finds no member")
 	r.wantLogged("Discovery fails")
 
 	r.release("    spec:\n", "    spec:\n      serviceAccountName: default\n")
@@ -173,6 +177,9 @@ func (r reader) killPod() {
 	awaitWithMajority("a replacement", func(pod corev1.Pod) bool {
 		return inService(pod) && !slices.ContainsFunc(pods, func(old corev1.Pod) bool { return old.Name == pod.Name })
 	})
+	testutil.Await(r, scriptWithin, "the deleted pod's process to end", func() bool {
+		return !strings.Contains(r.shell(r.doctor()+" || true"), victim.Status.PodIP+":")
+	})
 }
 
 // template returns one of the guide's blocks of YAML, as Helm would render it.
@@ -204,8 +211,10 @@ func (r reader) awaitOneCluster() {
 		query := fmt.Sprint("majority&members=", r.replicas)
 		testutil.Await(r, scriptWithin, pod.Name+" to pass "+query, func() bool { return r.probe(pod, query) })
 	}
-	r.wantConnected(testutil.Find(r, guide, readme.Block("kubectl exec")))
+	r.wantConnected(r.doctor())
 }
+
+func (r reader) doctor() string { return testutil.Find(r, guide, readme.Block("kubectl exec")) }
 
 func (r reader) podsByAddress() []corev1.Pod {
 	return slices.SortedFunc(slices.Values(r.pods()), func(a, b corev1.Pod) int {
