@@ -3,7 +3,6 @@ package seeds
 
 import (
 	"flag"
-	"os"
 	"runtime/debug"
 	"strconv"
 	"testing"
@@ -40,9 +39,7 @@ func Choose(usually, inLong, inFull int) (all []uint64) {
 // Run runs a subtest for each seed.
 func Run(t *testing.T, all []uint64, test func(t *testing.T, seed uint64)) {
 	t.Helper()
-	if os.Getenv("GOGC") == "" {
-		defer debug.SetGCPercent(debug.SetGCPercent(400)) // the heap is small, and nearly all garbage
-	}
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // the heap is small, and nearly all garbage
 	for _, seed := range all {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) { test(t, seed) })
 	}
