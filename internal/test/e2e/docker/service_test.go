@@ -129,7 +129,8 @@ func (s *service) visit(after string) {
 	}
 }
 
-// wantUnset checks that the recipe leaves LIBCLUSTER_BOOTSTRAP_EXPECT unset, as the guide tells its readers to.
+// wantUnset checks that the recipe leaves LIBCLUSTER_BOOTSTRAP_EXPECT unset, because the first replicas would wait for
+// each other.
 func (s *service) wantUnset(recipe string) {
 	s.Helper()
 	if strings.Contains(recipe, "LIBCLUSTER_BOOTSTRAP_EXPECT") {

@@ -87,7 +87,7 @@ func (r reader) defaultRollout() {
 		r.Fatalf("maxSurge is %q, want the default", surge)
 	}
 	r.shell("kubectl rollout restart deployment/web; kubectl rollout status deployment/web")
-	r.awaitPods(r.replicas)
+	r.wantJoined()
 	if r.replicas == 1 {
 		r.checkQuiet("this node is alone") // it can't tell itself from a release whose discovery misses the others
 	} else {
@@ -131,6 +131,19 @@ func (r reader) deployOverStalled() {
 	r.shell("kubectl rollout status deployment/web")
 	if now := r.podsInService(); slices.ContainsFunc(now, func(name string) bool { return slices.Contains(old, name) }) {
 		r.Errorf("after a good release, the pods are %s; want none of %s", now, old)
+	}
+	r.wantJoined()
+}
+
+// wantJoined checks that the pods of a finished rollout have joined the old cluster, instead of replacing it.
+func (r reader) wantJoined() {
+	r.Helper()
+	r.awaitPods(r.replicas)
+	for _, pod := range r.pods() {
+		log := r.shell("kubectl logs " + pod.Name)
+		if before, _, isReady := strings.Cut(log, "this node is ready"); !isReady || !strings.Contains(before, "node connected") {
+			r.Errorf("%s didn't connect to a peer before it became ready:\n%s", pod.Name, log)
+		}
 	}
 }
 

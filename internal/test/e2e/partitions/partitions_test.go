@@ -61,7 +61,9 @@ func partition(t *testing.T, size int, length time.Duration) {
 	}
 	w.Start(old...)
 	awaitWorking(w, old)
-	time.Sleep(15 * time.Second) // after a slow start, it takes up to 13 seconds until every node has a vote
+	if size >= 20 {
+		time.Sleep(15 * time.Second) // after a slow start, it takes up to 13 seconds until every node has a vote
+	}
 
 	leader := w.AwaitJob(old...)
 	cutOff, rest := []int{size, size + 1}, []int{}
