@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -15,8 +14,8 @@ func TestOnlyAReadyUnlistedNodeMayBeAnotherCluster(t *testing.T) {
 		var a, b node
 		a.Member = transport.Member{Node: "10.0.0.1:4370", Instance: "a", State: transport.Ready}
 		b.Member, b.unlisted = transport.Member{Node: "10.0.0.2:4370", Instance: "b", State: state}, true
-		a.Links = []linkapi.Link{{Link: status.Link{Node: b.Node, Instance: b.Instance}}}
-		b.Links = []linkapi.Link{{Link: status.Link{Node: a.Node, Instance: a.Instance}}}
+		a.Links = []linkapi.Link{{Node: b.Node, Instance: b.Instance}}
+		b.Links = []linkapi.Link{{Node: a.Node, Instance: a.Instance}}
 
 		s := survey{nodes: []node{a, b}}
 		checks := s.checkLinks(source{})

@@ -29,7 +29,7 @@ func TestPromiseIsInferredFromATombstone(t *testing.T) {
 		snapshot := linkapi.Snapshot{DownAfter: 10 * time.Second, Failed: []linkapi.Tombstone{failed}}
 		for _, n := range tt.minMembers {
 			snapshot.Records = append(snapshot.Records, linkapi.Record{
-				Member: transport.Member{State: transport.Ready},
+				State:  transport.Ready,
 				Offers: []linkapi.Offer{{Name: "job", Stage: linkapi.Candidate, MinMembers: n}},
 			})
 		}
@@ -50,8 +50,10 @@ func TestAQuorumIsBlamedOnlyWhereItIsSet(t *testing.T) {
 		{1, nil, "every ready candidate is backing off"},
 		{2, &linkapi.Wait{}, "every ready candidate lacks a quorum"},
 	} {
-		r := linkapi.Record{Wait: tt.wait, Offers: []linkapi.Offer{{Name: "job", MinMembers: tt.minMembers}}}
-		r.State = transport.Ready
+		r := linkapi.Record{
+			Wait: tt.wait, Offers: []linkapi.Offer{{Name: "job", MinMembers: tt.minMembers}},
+			State: transport.Ready,
+		}
 		if got := diagnostics.SingletonProblem("job", linkapi.Snapshot{Records: []linkapi.Record{r, r}}); !strings.HasPrefix(got, tt.want) {
 			t.Errorf("with MinMembers %d and the wait %v, the problem is %q; want %q", tt.minMembers, tt.wait, got, tt.want)
 		}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -190,7 +189,7 @@ func (pl *Planner) observeRecords(records []linkapi.Record) {
 			continue
 		}
 
-		inst := pl.ensureInstance(linkapi.Link{Link: status.Link{Node: r.Node, Instance: r.Instance}})
+		inst := pl.ensureInstance(linkapi.Link{Node: r.Node, Instance: r.Instance})
 		inst.record = &records[i]
 		inst.wasJoining = inst.wasJoining || inst.isJoining()
 		if !inst.linked {

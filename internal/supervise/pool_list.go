@@ -13,7 +13,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/logs"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
@@ -33,7 +32,7 @@ func (c *poolConnector) Snapshot() linkapi.Snapshot {
 	s := linkapi.Snapshot{Self: c.Self(), Err: c.listErr}
 	s.Links = slices.Grow(s.Links, len(c.linked))
 	for _, n := range slices.Sorted(maps.Keys(c.linked)) {
-		s.Links = append(s.Links, linkapi.Link{Link: status.Link{Node: n, Since: c.linked[n]}})
+		s.Links = append(s.Links, linkapi.Link{Node: n, Since: c.linked[n]})
 	}
 	return s
 }

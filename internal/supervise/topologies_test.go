@@ -15,7 +15,6 @@ import (
 	"github.com/libcluster-go/cluster/internal/members"
 	"github.com/libcluster-go/cluster/internal/plan"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/strategy"
 	"github.com/libcluster-go/cluster/transport"
 )
@@ -52,7 +51,7 @@ func run(t *testing.T, cfg Config) (*Topologies, *members.Manager) {
 
 func TestAStepSeesAnUnreportedChangeInItsOneSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
+		quiet := &quietTransport{links: []linkapi.Link{{Node: "10.0.0.2:4370", Instance: "b"}}}
 		var goroutines async.Group
 		var got []plan.EventKind
 		ts, m := run(t, Config{
@@ -92,7 +91,7 @@ func (p slowParent) AfterFunc(f func()) func() bool {
 
 func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := &quietTransport{links: []linkapi.Link{{Link: status.Link{Node: "10.0.0.2:4370", Instance: "b"}}}}
+		quiet := &quietTransport{links: []linkapi.Link{{Node: "10.0.0.2:4370", Instance: "b"}}}
 		var goroutines async.Group
 		var got []plan.EventKind
 		ts, m := run(t, Config{

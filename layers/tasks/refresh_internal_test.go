@@ -16,7 +16,7 @@ func TestRefreshItselfCancelsTheOldRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		removed := func(context.Context, []string) (map[string]int, error) { return map[string]int{}, nil }
 		r := &runner[int]{
-			Group:  Group[int]{Name: "mail", List: removed, Interval: time.Hour},
+			Name: "mail", List: removed, Interval: time.Hour,
 			core:   layer.CoreOf(clustertest.Start(t, 1, clustertest.Options{}).Node(0).Supervisor),
 			list:   list[int]{wake: make(chan struct{}, 1)},
 			counts: new(counts),

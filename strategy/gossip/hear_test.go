@@ -15,7 +15,7 @@ func TestOnlyTheBestAddressIsReportedOnce(t *testing.T) {
 	public := message{ID: "a", Node: "203.0.113.2:4370", Self: private.Self}
 
 	var reported []cluster.Node
-	g := &gossiper{Strategy: Strategy{Interval: defaultInterval}, started: time.Now(), heard: map[string]peer{}}
+	g := &gossiper{Interval: defaultInterval, started: time.Now(), heard: map[string]peer{}}
 	g.d.Report = func(a cluster.Answer) { reported = append(reported, a.Nodes...) }
 	g.hear(g.started, []message{public})
 	g.hear(g.started.Add(firstDelay), []message{public, private, private})

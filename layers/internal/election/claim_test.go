@@ -283,7 +283,7 @@ func TestElectionIsFixed(t *testing.T) {
 	record.Instance, record.Identity = "a", "web-1"
 	var elections board
 	members := membersIn(new(async.Clock), linkapi.Snapshot{Records: []linkapi.Record{record}}, "web-2", true)
-	elections.update(members, []entry{{singleton: &singleton{Spec: Spec{Name: "user:42"}}}})
+	elections.update(members, []entry{{singleton: &singleton{Name: "user:42"}}})
 	if got := elections.placements[0].contenders[0].score; got != 0xb1d3a25abae<<20 {
 		t.Errorf("the score is %#x; the example in SPEC.md has 0xb1d3a25abae in the upper 44 bits", got)
 	}
@@ -330,7 +330,7 @@ func TestWhichCopyStays(t *testing.T) {
 func TestTheSideInAHelloDoesNotCount(t *testing.T) {
 	var elections board
 	record := linkapi.Record{Offers: []linkapi.Offer{{Name: "job", Stage: linkapi.Running, Side: 3}}}
-	entries := []entry{{singleton: &singleton{Spec: Spec{Name: "job"}}, stage: linkapi.Running}}
+	entries := []entry{{singleton: &singleton{Name: "job"}, stage: linkapi.Running}}
 	for _, record.Pending = range []bool{true, false} {
 		snapshot := linkapi.Snapshot{Records: []linkapi.Record{record}}
 		elections.update(membersIn(new(async.Clock), snapshot, "", true), entries)

@@ -6,14 +6,13 @@ import (
 
 	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/status"
 	"github.com/libcluster-go/cluster/transport"
 )
 
 func TestSideAfterBreak(t *testing.T) {
 	now := time.Now()
 	link := func(node transport.Node, age time.Duration) linkapi.Link {
-		return linkapi.Link{Link: status.Link{Node: node, Since: now.Add(-age)}}
+		return linkapi.Link{Node: node, Since: now.Add(-age)}
 	}
 	a, b, stops := link("a:1", time.Hour), link("b:1", time.Hour), link("stops:1", time.Hour)
 	ended := map[string]linkapi.LinkEnd{"stops:1": {OnPurpose: true}}

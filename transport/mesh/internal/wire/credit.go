@@ -81,8 +81,7 @@ func (c Credit) Encode() []byte {
 // DecodeCredit decodes a payload. It ignores fields that a later version appends.
 func DecodeCredit(payload []byte) (Credit, error) {
 	d := decoder{rest: payload}
-	c := Credit{Amount: int(min(d.uint32(), 2*MaxCredit))}
-	c.Request = d.bool()
+	c := Credit{Amount: int(min(d.uint32(), 2*MaxCredit)), Request: d.bool()}
 	c.Depth = d.depth(c.Request)
 	c.Subject = string(d.name())
 	return c, d.err
