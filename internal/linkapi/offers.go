@@ -17,8 +17,8 @@ const ShardPrefix = "$tasks/"
 // GroupOf returns the name of a shard's group, or "" if the singleton is no shard.
 func GroupOf(singleton string) string {
 	rest, isShard := strings.CutPrefix(singleton, ShardPrefix)
-	if slash := strings.LastIndexByte(rest, '/'); isShard && slash >= 0 {
-		return rest[:slash]
+	if group, _, ok := strings.CutLast(rest, "/"); isShard && ok {
+		return group
 	}
 	return ""
 }

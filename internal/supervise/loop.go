@@ -54,7 +54,7 @@ func (ts *Topologies) planMembers(loop context.Context) step {
 // manager is woken through urgent or at deadline, which don't wait for that pause, because a lease may be ending.
 func (s step) wait(ctx context.Context, changed, urgent <-chan struct{}, deadline time.Time) {
 	select {
-	case <-async.Due(s.pause):
+	case <-time.After(s.pause):
 	case <-urgent:
 		return
 	case <-async.At(deadline):

@@ -32,8 +32,7 @@ func TestNodesDoNotListInStep(t *testing.T) {
 				return nil, nil
 			}}).Monitor(t.Context(), func() {})
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		if last[0].Equal(last[1]) {
 			t.Error("two nodes that started together still call ListNodes at the same moment")
 		}

@@ -190,8 +190,7 @@ func TestConvergesThoughTheSourceAnswersDuringEachStep(t *testing.T) {
 		ts.Start(ctx)
 		m.CatchUp(t.Context())
 
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Second)
 		if missing := ts.NotConverged(); len(missing) > 0 {
 			t.Errorf("not converged: %q", missing)
 		}

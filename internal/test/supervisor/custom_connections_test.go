@@ -37,8 +37,7 @@ func TestFunctionsAreATransport(t *testing.T) {
 			w.Errorf("linked with %v and %v, want b:1 and c:1", x.Nodes(), y.Nodes())
 		}
 		testutil.Must(w, x.Set("", "b:1", false)) // the link is lost silently
-		time.Sleep(5 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(5 * time.Second)
 		if !slices.Equal(x.Nodes(), Nodes("b:1")) {
 			w.Errorf("linked with %v, want b:1 relinked after the next list", x.Nodes())
 		}

@@ -45,8 +45,7 @@ func TestRule05_TheLongestListOfDeadHosts(t *testing.T) {
 
 		most := 0
 		for range 30 { // the mesh starts 800 dials per second
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			most = max(most, runtime.NumGoroutine())
 		}
 		f.WantLinks("after every address has had its turn", 1, 1)
