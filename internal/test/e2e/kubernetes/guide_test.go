@@ -163,6 +163,11 @@ func (r reader) partition() {
 	})
 	r.keepServing(serving, stallsFor)
 	r.unblock()
+
+	// The pod may reach its peers seconds before its next try at the API server.
+	testutil.Await(r, scriptWithin, "discovery to recover", func() bool {
+		return !strings.Contains(r.shell(r.doctor()+" || true"), "PROBLEM")
+	})
 }
 
 // killPod crashes the pod that wins a tie, and then deletes it by force. Neither may cost the others their majority.
