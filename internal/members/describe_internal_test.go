@@ -1,0 +1,15 @@
+package members
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestANodeThatMissesNobodyWarnsOfNoMissingNodes(t *testing.T) {
+	got := fmt.Sprint(Majority{InMinority: true, WaitingSince: time.Now()}.warning())
+	if strings.Contains(got, "missing") || !strings.Contains(got, "peers") {
+		t.Errorf("the warning has %s", got)
+	}
+}
