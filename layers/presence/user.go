@@ -9,14 +9,20 @@ import (
 const maxUnindexed = 8
 
 // A user holds one user's records in one room. Thousands of guests may share a name, so a change takes constant time.
-// The tracker's lock guards it.
+// The tracker's lock guards it. A room stores its users by value, because following a pointer for each of them would
+// make a snapshot several times slower.
 //
-// Readers use the records after they've released that lock, so the first change after a read copies them. That costs no
-// more than the read did.
+// Readers use the records after they've released that lock, so a change copies them first. A crowd's records are copied
+// only by the first change after a read, which costs no more than the read did.
 type user[V any] struct {
-	records []record[V]      // in no particular order
-	index   map[entryKey]int // the position of each record; nil if there are at most maxUnindexed
-	shared  atomic.Bool      // a reader has the slice; readers set this under the read lock
+	records []record[V] // in no particular order
+	crowd   *crowd      // nil if there are at most maxUnindexed records
+}
+
+// A crowd is what only a user with many records needs.
+type crowd struct {
+	index  map[entryKey]int // the position of each record
+	shared atomic.Bool      // a reader has the slice; readers set this under the read lock
 }
 
 // An entryKey identifies an entry among those of all nodes.
@@ -27,20 +33,22 @@ type entryKey struct {
 
 // share returns the records, in a slice that never changes.
 func (u *user[V]) share() []record[V] {
-	u.shared.Store(true)
+	if u.crowd != nil {
+		u.crowd.shared.Store(true)
+	}
 	return u.records
 }
 
 // unshare makes the records safe to change.
 func (u *user[V]) unshare() {
-	if u.shared.Swap(false) {
+	if u.crowd == nil || u.crowd.shared.Swap(false) {
 		u.records = slices.Clone(u.records)
 	}
 }
 
 func (u *user[V]) find(key entryKey) (position int, found bool) {
-	if u.index != nil {
-		position, found = u.index[key]
+	if u.crowd != nil {
+		position, found = u.crowd.index[key]
 		return position, found
 	}
 	position = slices.IndexFunc(u.records, func(r record[V]) bool { return r.entryKey == key })
@@ -57,11 +65,14 @@ func (u *user[V]) put(r record[V]) {
 
 	r.origin.entries++
 	u.records = append(u.records, r)
-	if u.index == nil && len(u.records) > maxUnindexed {
-		u.index = map[entryKey]int{}
+	if len(u.records) <= maxUnindexed {
+		return
 	}
-	for i := len(u.index); u.index != nil && i < len(u.records); i++ {
-		u.index[u.records[i].entryKey] = i
+	if u.crowd == nil {
+		u.crowd = &crowd{index: map[entryKey]int{}}
+	}
+	for i := len(u.crowd.index); i < len(u.records); i++ {
+		u.crowd.index[u.records[i].entryKey] = i
 	}
 }
 
@@ -80,12 +91,12 @@ func (u *user[V]) remove(key entryKey) {
 	u.records = slices.Delete(u.records, last, last+1)
 
 	switch {
-	case u.index == nil:
+	case u.crowd == nil:
 	case len(u.records) <= maxUnindexed: // neither a map nor a slice ever shrinks by itself
-		u.index, u.records = nil, slices.Clone(u.records)
+		u.crowd, u.records = nil, slices.Clone(u.records)
 	default:
-		u.index[moved.entryKey] = i
-		delete(u.index, key)
+		u.crowd.index[moved.entryKey] = i
+		delete(u.crowd.index, key)
 	}
 }
 

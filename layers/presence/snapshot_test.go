@@ -1,0 +1,17 @@
+package presence
+
+import (
+	"strconv"
+	"testing"
+)
+
+// BenchmarkSnapshot measures how long List and Watch hold the tracker's lock for a room of 100,000 users.
+func BenchmarkSnapshot(b *testing.B) {
+	rs, from := rooms[int]{users: map[string]map[string]user[int]{}}, new(origin)
+	for i := range 100_000 {
+		rs.apply(from, change{ID: uint64(i), Room: "lobby", User: strconv.Itoa(i)}, record[int]{})
+	}
+	for b.Loop() {
+		rs.snapshot("lobby")
+	}
+}
