@@ -95,13 +95,18 @@ func partition(t *testing.T, size int, length time.Duration) {
 	w.Heal(w.Hosts...)
 	awaitWorking(w, slices.DeleteFunc(w.All(), isStopped))
 
-	// After a lost write, a count is given out twice.
+	wantNoLostWrite(w)
+	w.WantNoOverlap()
+}
+
+// wantNoLostWrite checks that no count was given out twice.
+func wantNoLostWrite(w *testnode.World) {
+	w.T.Helper()
 	for key, counts := range allCounts(w.Nodes) {
 		if slices.Sort(counts); len(slices.Compact(slices.Clone(counts))) < len(counts) {
-			t.Errorf("key %d lost a write: it counted %v", key, counts)
+			w.T.Errorf("key %d lost a write: it counted %v", key, counts)
 		}
 	}
-	w.WantNoOverlap()
 }
 
 func pick[T any](all []T, indexes []int) (some []T) {

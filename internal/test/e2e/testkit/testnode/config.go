@@ -100,10 +100,12 @@ type Report struct {
 	Lost          map[cluster.Node]int       // how often the link ended
 	FirstLost     map[cluster.Node]time.Time // when the node got the event for the first of those ends
 	UnlinkedPairs []linkapi.Pair
+	Crashed       []cluster.Node // the members that this node has ever taken for crashed
 
-	Goroutines int
-	Heap       uint64 // bytes that were in use at the latest garbage collection
-	PeakMemory int    // resident, in kB
+	Descriptors int
+	Goroutines  int
+	Heap        uint64 // bytes that were in use at the latest garbage collection
+	PeakMemory  int    // resident, in kB
 
 	Heard           map[cluster.Node]time.Time // when the latest message of the talk arrived
 	Failed          map[cluster.Node]string    // the first message that didn't arrive, or request or stream that failed

@@ -222,8 +222,19 @@ func (n *node) sendReport() {
 	heap := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 	metrics.Read(heap)
 	_, peak, _ := strings.Cut(string(testutil.MustGet(os.ReadFile("/proc/self/status"))), "VmHWM:")
+	descriptors := len(testutil.MustGet(os.ReadDir("/proc/self/fd")))
+	var failed []linkapi.Tombstone
+	if control := inside.Control(n.sup); control != nil {
+		failed = control.Snapshot().Failed
+	}
 
 	n.note(func(r *Report) {
+		r.Descriptors = descriptors
+		for _, t := range failed {
+			if t.End == linkapi.EndReset && !slices.Contains(r.Crashed, t.Node) {
+				r.Crashed = append(r.Crashed, t.Node)
+			}
+		}
 		r.Self, r.Reason, r.NotReady, r.InMajority = self, reason, status.NotReady, inMajority
 		r.Goroutines, r.Heap = runtime.NumGoroutine(), heap[0].Value.Uint64()
 		r.PeakMemory = testutil.MustGet(strconv.Atoi(strings.Fields(peak)[0]))
