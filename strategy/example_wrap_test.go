@@ -6,7 +6,7 @@ import (
 
 	"github.com/libcluster-go/cluster"
 	"github.com/libcluster-go/cluster/strategy"
-	"github.com/libcluster-go/cluster/strategy/hostsfile"
+	"github.com/libcluster-go/cluster/strategy/static"
 )
 
 // addOnly wraps a strategy so that it never removes a running node.
@@ -37,7 +37,7 @@ func (s addOnly) Nodes() ([]cluster.Node, error) {
 
 // A strategy can wrap another one and change its results. Pass on the optional methods too.
 func ExampleStrategy_wrap() {
-	nodes := addOnly{hostsfile.Strategy{Path: "/etc/cluster/hosts"}}
+	nodes := addOnly{static.Strategy{Hosts: []string{"10.0.0.1", "10.0.0.2"}}}
 	fmt.Println(nodes.Validate())
 	// Output: <nil>
 }
