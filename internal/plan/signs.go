@@ -14,13 +14,14 @@ import (
 //	is a name that doesn't exist                       no
 //	is silent, and listed as unready or terminating    no
 //	is silent                                          maybe, for 5 minutes
-//	speaks another protocol                            maybe
+//	speaks another protocol, or other TLS algorithms   maybe
 //	rejects this node, but hasn't joined either        maybe
 //	is silent, but passes its health check             yes
 //	rejects this node, and has joined or doesn't say   yes
 //
-// They start one if there's no "yes", and they outnumber the "maybe"s. An operator's number overrides that: silence
-// and other protocols then count as "no", and with the number 1, a "yes" counts only as a "maybe".
+// They start one if there's no "yes", and they outnumber the "maybe"s, or all of those just share an address with a peer.
+// An operator's number overrides that: silence and other protocols then count as "no", and with the number 1, a "yes"
+// counts only as a "maybe".
 //
 // The rule has no state. bootstrap.go applies it, and internal/supervise/result.go sorts the errors into its rows.
 
@@ -28,11 +29,13 @@ import (
 type signs struct {
 	rejecting, healthy        int // yes
 	silent, strangers, rivals int // maybe
+	twins                     int // those among rivals that share their address with a peer
 }
 
 func (a signs) plus(b signs) signs {
 	return signs{
 		a.rejecting + b.rejecting, a.healthy + b.healthy, a.silent + b.silent, a.strangers + b.strangers, a.rivals + b.rivals,
+		a.twins + b.twins,
 	}
 }
 
@@ -48,7 +51,7 @@ const (
 // signsOf looks up the addresses behind one name in the table, by how their last dial ended. A dial that was refused or
 // closed is in none of a Result's counts: the host is up, and runs nothing or a release without this library.
 func signsOf(dial Result, h health) signs {
-	n := signs{rejecting: dial.Refusals - dial.Rivals, rivals: dial.Rivals, strangers: dial.Strangers}
+	n := signs{rejecting: dial.Refusals - dial.Rivals, rivals: dial.Rivals, strangers: dial.Strangers, twins: dial.Twins}
 	switch h {
 	case terminating:
 		// A deleted pod on a dead machine stays listed until somebody removes the machine.
@@ -80,6 +83,10 @@ func (a signs) obstacles(expect int, waited time.Duration) signs {
 func (a signs) forbid(group, expect int) bool {
 	yes, maybe := a.rejecting+a.healthy, a.silent+a.strangers+a.rivals
 	switch {
+	case yes == 0 && maybe == a.twins:
+		// A bad release has given several new nodes one address, so only one of them can be a peer. They can't start a
+		// cluster, because each counts the others as rivals. Waiting for them would stall the release that repairs them.
+		return false
 	case expect == 1:
 		// The operator lets one node start a cluster, so a single address can't forbid that to a larger group. Being
 		// outnumbered still does, which stalls the first node of a release with the wrong secret.
