@@ -1,13 +1,16 @@
 package specpeer_test
 
 import (
+	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster"
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/test/specpeer"
 	"github.com/libcluster-go/cluster/internal/testkit/harness"
@@ -30,6 +33,39 @@ func TestReadsWhyANodeWaits(t *testing.T) {
 		isOnTime := waited > 45*time.Second && waited < time.Minute
 		if got.Standing != 1 || got.Discovery != 1 || !isOnTime || !slices.Equal(got.Missing, missing) {
 			t.Errorf("got %+v; want an outvoted node whose discovery fails, and that has missed %v for about 50 seconds", got, missing)
+		}
+	})
+}
+
+// A lease is a store in memory for one node, which fails once it's broken.
+type lease struct {
+	text   string
+	broken atomic.Bool
+}
+
+func (l *lease) Swap(_ context.Context, _, old, next string) (string, error) {
+	if l.broken.Load() {
+		return "", errors.New("broken")
+	}
+	if l.text == old {
+		l.text = next
+	}
+	return l.text, nil
+}
+
+func TestReadsANodesLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &lease{}
+		c := clustertest.Start(t, 1, clustertest.Options{
+			Mesh: mesh.Config{Secrets: []string{secret}}, Supervisor: []cluster.Option{cluster.WithLease(store)},
+		})
+		time.Sleep(time.Minute)
+		store.broken.Store(true)
+		time.Sleep(time.Minute)
+
+		got := join(t, c, specpeer.Config{Node: "guest@10.0.1.1:4370"}).Members()[0].Wait()
+		if got.Promise == 0 || !got.Works || got.Hint == "" {
+			t.Errorf("got %+v; want a promise, and a lease that has worked and now fails", got)
 		}
 	})
 }

@@ -1,0 +1,24 @@
+package wire
+
+import (
+	"encoding/binary"
+
+	"github.com/libcluster-go/cluster/internal/linkapi"
+)
+
+// appendLease appends a record's last field. It has a length, so that it can grow.
+func appendLease(b []byte, l linkapi.LeaseState) []byte {
+	field := appendBool(binary.BigEndian.AppendUint64(nil, l.Promise), l.Works)
+	return appendString(b, string(appendString(field, Printable(l.Hint))))
+}
+
+// lease is the inverse of appendLease.
+func (d *decoder) lease() linkapi.LeaseState {
+	e := d.listEntry()
+	if len(e.rest) == 0 {
+		return linkapi.LeaseState{}
+	}
+	l := linkapi.LeaseState{Promise: e.uint64(), Works: e.bool(), Hint: Printable(e.string())}
+	d.check(e.err == nil, "an invalid lease")
+	return l
+}
