@@ -1,10 +1,8 @@
 package specpeer_test
 
 import (
-	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -37,30 +35,14 @@ func TestReadsWhyANodeWaits(t *testing.T) {
 	})
 }
 
-// A lease is a store in memory for one node, which fails once it's broken.
-type lease struct {
-	text   string
-	broken atomic.Bool
-}
-
-func (l *lease) Swap(_ context.Context, _, old, next string) (string, error) {
-	if l.broken.Load() {
-		return "", errors.New("broken")
-	}
-	if l.text == old {
-		l.text = next
-	}
-	return l.text, nil
-}
-
 func TestReadsANodesLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := &lease{}
+		store := &testutil.Lease{}
 		c := clustertest.Start(t, 1, clustertest.Options{
 			Mesh: mesh.Config{Secrets: []string{secret}}, Supervisor: []cluster.Option{cluster.WithLease(store)},
 		})
 		time.Sleep(time.Minute)
-		store.broken.Store(true)
+		store.Fail(errors.New("broken"))
 		time.Sleep(time.Minute)
 
 		got := join(t, c, specpeer.Config{Node: "guest@10.0.1.1:4370"}).Members()[0].Wait()
