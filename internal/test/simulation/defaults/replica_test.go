@@ -69,6 +69,7 @@ func (w *world) start(ip string, side int) *replica {
 	ctx, cancel := context.WithCancel(w.t.Context())
 	r := &replica{world: w, ip: ip, side: side, cancel: cancel}
 	w.changeNetwork(func() { w.hosts[ip], w.replicas = r, append(w.replicas, r) })
+	w.startedAt = time.Now()
 	w.notef("%s starts on side %d", r, side)
 
 	log := slog.New(slog.DiscardHandler)
@@ -77,7 +78,7 @@ func (w *world) start(ip string, side int) *replica {
 	}
 	r.host = w.network.Boot(ip)
 	topology := cluster.Topology{Name: "web", Strategy: strategy.Poller{Interval: 5 * time.Second, Lookup: w.lookUp}}
-	r.sup = testutil.MustGet(cluster.New([]cluster.Topology{topology}, cluster.WithLogger(log),
+	r.sup = testutil.MustGet(cluster.New([]cluster.Topology{topology}, cluster.WithLogger(log), cluster.WithLease(w.newLease(r)),
 		cluster.WithMesh(r.host.Config(mesh.Config{})), cluster.WithBootstrapExpect(settings.NoBootstrapExpect)))
 	r.values = testutil.MustGet(keyed.New(r.sup, "values", keyed.Options[int]{}))
 
@@ -178,7 +179,7 @@ func (r *replica) write(ctx context.Context, name string, k *key) {
 		if r.dead {
 			return keyed.Unchanged
 		}
-		if *value != k.value && !k.mayBeLost {
+		if *value != k.value && !k.mayBeLost && !w.losesWrites {
 			w.failfLocked("%s finds %d in %s, but %s wrote %d, %s ago", r, *value, name, k.holders[0], k.value, time.Since(k.writtenAt))
 		}
 
