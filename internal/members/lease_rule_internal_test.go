@@ -54,13 +54,13 @@ type pairModel struct {
 	cut, resets bool
 }
 
-func (p *pairModel) tie(i int) tie {
+func (p pairModel) tie(i int) tie {
 	n := p.nodes[i]
 	return tie{sortsFirst: i == 0, promised: n.promised, shared: n.promised && n.heard && n.store == p.nodes[1-i].store}
 }
 
 // leads reports whether a node that has noticed the cut goes on without the other.
-func (p *pairModel) leads(i int) bool {
+func (p pairModel) leads(i int) bool {
 	if p.resets || p.tie(i).needsLease() {
 		return p.nodes[i].won
 	}

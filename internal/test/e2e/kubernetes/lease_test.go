@@ -86,7 +86,7 @@ func testPair(a *app) {
 	began := time.Now()
 	testutil.Await(a, soon, "the other pod leads alone", func() bool {
 		survivor := statusOf(pods[1])
-		return len(survivor.Links) == 0 && !survivor.InMinority && leads(survivor)
+		return len(survivor.LinkDetails) == 0 && !survivor.InMinority && leads(survivor)
 	})
 	a.Logf("the failover took %s", time.Since(began))
 	if st := statusOf(pods[0]); !st.InMinority || leads(st) {
