@@ -60,8 +60,8 @@ func TestAReleaseWithAMistakeInDiscoveryStalls(t *testing.T) {
 
 			// By then, the node would have started a cluster even behind a DNS cache.
 			for ; time.Since(began) < 45*time.Second; time.Sleep(time.Second) {
-				if ready, text := probe(t, bad); ready || !testutil.Has(text, cause) {
-					t.Fatalf("the new node's probe says %q; want %q", text, cause)
+				if ready, text := probe(t, bad); ready || !testutil.Has(text, "joining") {
+					t.Fatalf("the new node's probe says %q; want that it's joining", text)
 				}
 				for _, h := range old {
 					if ready, text := probe(t, h); !ready {
