@@ -17,6 +17,7 @@ import (
 
 // keepBusy makes node 0 feed a handler or a subscriber of node 1 so that it's always a few messages behind.
 func keepBusy(t *testing.T, c *clustertest.Cluster, isTopic bool) (stop func()) {
+	t.Helper()
 	from, to := c.Node(0).Mesh(), c.Node(1).Mesh()
 	work := func(context.Context, mesh.Message) { time.Sleep(10 * time.Millisecond) }
 	send := func() { _ = from.Send(t.Context(), to.Self(), "work", nil) }
