@@ -33,6 +33,8 @@ type Status struct {
 	Failed []FailedMember `json:"failed,omitempty"`
 	// FailoverDelay is the longest time for which any of Maps waits for a failed member.
 	FailoverDelay linkapi.FailoverDelay `json:"-"`
+	// Restored has the failed instances whose values a backup has replaced.
+	Restored []string `json:"-"`
 	// Delisted are the members that one of this node's discovery sources no longer lists, but that haven't left.
 	Delisted []Delisted `json:"dropped,omitempty"`
 	// Reported are the nodes that no topology lists, but that peers are linked with or whose link was lost. This node
@@ -73,6 +75,7 @@ const (
 	Awaited   Outcome = "awaited"   // the member still has time to return
 	Absent    Outcome = "absent"    // the member hasn't returned, and this node no longer waits for it
 	Replaced  Outcome = "replaced"  // another instance has taken the member's address
+	Restored  Outcome = "restored"  // the member's keyed values were restored from their backup
 	Discarded Outcome = "discarded" // the member has left without handing over all of its keyed values
 )
 
@@ -176,6 +179,8 @@ type Observation struct {
 	Links []linkapi.Link
 	// Failed describes the node's former members that haven't handed over their values or singletons, sorted by node.
 	Failed []linkapi.Tombstone
+	// Backups is empty for a node without keyed maps.
+	Backups linkapi.Backups
 	// ShortPackets means that the handshake timed out with packets of full size,
 	// but worked with short ones. The path's MTU is probably too small.
 	ShortPackets bool

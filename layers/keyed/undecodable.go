@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
-
-	"github.com/libcluster-go/cluster/layers/keyed/internal/protocol"
 )
 
 // A release that changes a map's type can't decode the old values. It keeps them and passes them on, so that a rollback
@@ -20,22 +18,23 @@ const keepUndecodableFor = time.Hour
 var errUndecodable = fmt.Errorf("%w: its value can't be decoded; if a release changed its type, roll it back, "+
 	"or add an UnmarshalJSON that accepts both forms", ErrUnavailable)
 
+func undecodable(key string) error { return fmt.Errorf("key %.140q: %w", key, errUndecodable) }
+
 func (m *Map[V]) logUndecodable(cause error) {
 	m.log.Limited(slog.LevelError, "can't decode a value, so calls for its key fail", m.name, "map", m.name, "error", cause,
 		"hint", "if a release changed the type, roll it back; the value is dropped after an hour")
 }
 
-// noteDecoding starts or ends the hour of a value that this node has just tried to decode. e is nil if the value has
-// stayed on another node.
-func (m *Map[V]) noteDecoding(e *protocol.Entry, succeeded bool) {
-	switch {
-	case e == nil:
+// noteDecoding starts or ends the hour of a value that this node has just tried to decode.
+func (m *Map[V]) noteDecoding(key string, succeeded bool) {
+	switch e := m.directory.Entry(key); {
+	case e == nil: // it has stayed on another node
 		return
 	case succeeded:
-		e.Expires = 0
+		m.directory.SetExpires(key, e, 0)
 		return
 	case e.Expires == 0:
-		e.Expires = m.now() + keepUndecodableFor
+		m.directory.SetExpires(key, e, m.now()+keepUndecodableFor)
 	}
 
 	if !m.dropsUndecodable {
@@ -59,7 +58,7 @@ func (m *Map[V]) dropUndecodable() {
 		switch {
 		case e.Expires == 0:
 		case e.Expires > m.now()+maxSweepInterval || m.isBusy(key):
-			m.noteDecoding(e, false)
+			m.noteDecoding(key, false)
 		default:
 			m.forget(key)
 			dropped++

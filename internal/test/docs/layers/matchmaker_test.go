@@ -4,7 +4,6 @@ package layers_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -173,18 +172,14 @@ func TestMatchmakerKeepsItsStateInALateStop(t *testing.T) {
 	}
 }
 
-func TestMatchmakerStartsFromZeroAfterACrash(t *testing.T) {
+func TestMatchmakerContinuesAfterACrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startMatchmakers(t, storeEachChange)
 		c.Crash(matchmakerNode(t, c))
 		time.Sleep(time.Second)
 
-		if _, err := play(t.Context(), c.Node(0).Supervisor); !errors.Is(err, keyed.ErrUnavailable) {
-			t.Errorf("got %v, want the state to be unavailable", err)
-		}
-		time.Sleep(20 * time.Second)
-		if game, err := play(t.Context(), c.Node(0).Supervisor); game != 1 {
-			t.Errorf("got game %d, %v; want the first again", game, err)
+		if game, err := play(t.Context(), c.Node(0).Supervisor); game != 2 {
+			t.Errorf("got game %d, %v; want the second", game, err)
 		}
 	})
 }

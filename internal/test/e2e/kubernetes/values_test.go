@@ -17,8 +17,8 @@ func testValues(a *app) {
 	a.shell(testutil.Find(a, manual, readme.Block("kubectl patch")))
 	a.awaitPods(replicas)
 	for _, pod := range a.pods() {
-		if limit := pod.Spec.Containers[0].Resources.Limits.Memory().String(); limit != "128Mi" {
-			a.Fatalf("%s has the memory limit %s, want 128Mi", pod.Name, limit)
+		if limit := pod.Spec.Containers[0].Resources.Limits.Memory().String(); limit != "384Mi" {
+			a.Fatalf("%s has the memory limit %s, want 384Mi", pod.Name, limit)
 		}
 	}
 

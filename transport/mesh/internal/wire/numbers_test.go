@@ -52,6 +52,7 @@ func TestTypesAreFixed(t *testing.T) {
 		"TypeQuery":     {TypeQuery, 48},
 		"TypeInterest":  {TypeInterest, 49},
 		"TypeRefused":   {TypeRefused, 50},
+		"TypeBackups":   {TypeBackups, 51},
 	} {
 		if !tt.want.Known() {
 			t.Errorf("Known lacks %s, so a link would skip that frame", name)
