@@ -1,4 +1,5 @@
-package jsontype
+// Package kubernetes_test is apart from package jsontype, or go mod tidy would download Kubernetes for every user of a layer.
+package kubernetes_test
 
 import (
 	"testing"
@@ -9,13 +10,14 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+	"github.com/libcluster-go/cluster/layers/internal/jsontype"
 )
 
 func TestCheckFieldsAcceptsKubernetesObjects(t *testing.T) {
 	scheme := runtime.NewScheme()
 	testutil.Must(t, (&runtime.SchemeBuilder{core.AddToScheme, apps.AddToScheme, discovery.AddToScheme}).AddToScheme(scheme))
 	for _, object := range scheme.AllKnownTypes() {
-		if err := CheckFields(object); err != nil {
+		if err := jsontype.CheckFields(object); err != nil {
 			t.Error(err)
 		}
 	}
