@@ -39,9 +39,10 @@ type replica struct {
 
 func (r *replica) String() string { return r.ip }
 
-// A key is the model of one value, which counts its writes.
+// A key is the model of one value, which has the number of its last write.
 type key struct {
-	value     int
+	value     int   // that of the last write that was acknowledged
+	reads     []int // what each write has read, even one that failed
 	writtenAt time.Time
 	lastErr   error
 
@@ -157,7 +158,7 @@ func (r *replica) serve(ctx context.Context) {
 	}
 }
 
-// write increments a value. It fails the test if an earlier write has vanished although its replica is running.
+// write changes a value. It fails the test if an acknowledged write has vanished although its replica is running.
 func (r *replica) write(ctx context.Context, name string, k *key) {
 	w := r.world
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
@@ -173,19 +174,16 @@ func (r *replica) write(ctx context.Context, name string, k *key) {
 		return
 	}
 
+	wrote := 0
 	err := r.values.Do(ctx, name, func(value *int) error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if r.dead {
 			return keyed.Unchanged
 		}
-		if *value != k.value && !k.mayBeLost && !w.losesWrites {
-			w.failfLocked("%s finds %d in %s, but %s wrote %d, %s ago", r, *value, name, k.holders[0], k.value, time.Since(k.writtenAt))
-		}
-
-		*value = k.value + 1
-		*k = key{value: *value, writtenAt: time.Now(), holders: append([]*replica{r}, k.callers...), callers: k.callers}
-		k.handedOff = r.stopping
+		k.reads = append(k.reads, *value)
+		wrote = len(k.reads)
+		*value = wrote
 		return nil
 	})
 
@@ -193,6 +191,25 @@ func (r *replica) write(ctx context.Context, name string, k *key) {
 	defer w.mu.Unlock()
 	i := slices.Index(k.callers, r)
 	k.callers, k.lastErr = slices.Delete(k.callers, i, i+1), err
+	if err != nil || r.dead { // the write may or may not survive
+		return
+	}
+
+	if !k.buildsOn(max(wrote, k.value), min(wrote, k.value)) && !k.mayBeLost && !w.losesWrites {
+		w.failfLocked("%s finds %d in %s, but %s wrote %d, %s ago", r, k.reads[wrote-1], name, k.holders[0], k.value, time.Since(k.writtenAt))
+	}
+	if wrote > k.value {
+		*k = key{value: wrote, reads: k.reads, writtenAt: time.Now(), holders: append([]*replica{r}, k.callers...), callers: k.callers}
+		k.handedOff = r.stopping
+	}
+}
+
+// buildsOn reports whether a chain of writes leads from an earlier value to a later one.
+func (k *key) buildsOn(later, earlier int) bool {
+	for later > earlier {
+		later = k.reads[later-1]
+	}
+	return later == earlier
 }
 
 // stop begins a graceful shutdown, and returns a channel that's closed when the replica has ended.
