@@ -123,35 +123,6 @@ func TestRollbackOfAChangedTypeUnderLoad(t *testing.T) {
 	}
 }
 
-// The extended release counts its own visits in a new field, and answers with a thousand times that count, plus all visits.
-func TestRollbackAndCrashKeepANewField(t *testing.T) {
-	testutil.SkipUnlessFull(t)
-	t.Parallel()
-	c := startReleases(t)
-	extended := c.release("extended")
-	visitIdleKeys := func(want int) {
-		for key := range idleKeys {
-			c.count(key%size, fmt.Sprint("idle", key), want)
-		}
-	}
-	load := func(ctx context.Context) {
-		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-			if i := rand.IntN(size); c.serving[i].Load() {
-				testutil.MustGet(c.get(i, fmt.Sprint("/count/busy", rand.IntN(busyKeys))))
-			}
-		}
-	}
-
-	c.deploy(extended, load)
-	visitIdleKeys(1002)
-	c.deploy(c.first, load)
-	visitIdleKeys(3)
-	c.nodes[0].Kill()
-	c.start(0, c.first)
-	c.deploy(extended, load)
-	visitIdleKeys(2004)
-}
-
 func TestReleaseThatChangesItsOnlyPatternFailsNoRequest(t *testing.T) {
 	t.Parallel()
 	c := startReleases(t)

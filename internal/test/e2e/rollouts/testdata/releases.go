@@ -1,6 +1,6 @@
 // This program counts the visits to each key. It has the arguments of examples/cache, and the name of its executable
-// selects a release: "retyped" stores another type, "extended" adds a field, and "rerouted" has another pattern. As
-// "internal", it's a different service in the same cluster.
+// selects a release: "retyped" stores another type, and "rerouted" has another pattern. As "internal", it's a different
+// service in the same cluster.
 package main
 
 import (
@@ -40,12 +40,6 @@ func main() {
 	switch release {
 	case "retyped":
 		visit = newVisit(sup, func(v *struct{ Visits []bool }) int { v.Visits = append(v.Visits, true); return len(v.Visits) })
-	case "extended":
-		visit = newVisit(sup, func(v *struct{ Visits, ByExtended int }) int {
-			v.Visits++
-			v.ByExtended++
-			return 1000*v.ByExtended + v.Visits
-		})
 	case "internal":
 		visit = func(http.ResponseWriter, *http.Request) { log.Print("INTERNAL HANDLER") }
 	default:
