@@ -11,14 +11,14 @@ import (
 // SharedSecrets holds the secrets of a transport, so that gossip can follow when they change. A strategy doesn't know
 // the transport, so the supervisor passes them in the context of Run. Its methods may be called from any goroutine.
 type SharedSecrets struct {
-	first   []string
-	current atomic.Pointer[[]string]
+	first, current atomic.Pointer[[]string] // package fmt can't follow these pointers
 }
 
 // NewSharedSecrets returns a holder with the secrets of the transport's configuration.
 func NewSharedSecrets(secrets []string) *SharedSecrets {
-	s := &SharedSecrets{first: slices.Clone(secrets)}
+	s := new(SharedSecrets)
 	s.Set(secrets)
+	s.first.Store(s.current.Load())
 	return s
 }
 
@@ -57,7 +57,7 @@ var ErrNoSecret = errors.New("there is no secret")
 // them.
 func InitialSecrets(ctx context.Context) []string {
 	if s, ok := ctx.Value(sharedKey{}).(*SharedSecrets); ok {
-		return s.first
+		return *s.first.Load()
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func InitialSecrets(ctx context.Context) []string {
 // secrets are neither the transport's initial nor its current ones, because the caller then has its own.
 func SharedWith(ctx context.Context, secrets []string) *SharedSecrets {
 	s, ok := ctx.Value(sharedKey{}).(*SharedSecrets)
-	if ok && (slices.Equal(secrets, s.first) || slices.Equal(secrets, s.Get())) {
+	if ok && (slices.Equal(secrets, *s.first.Load()) || slices.Equal(secrets, s.Get())) {
 		return s
 	}
 	return nil

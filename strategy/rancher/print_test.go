@@ -1,0 +1,11 @@
+package rancher
+
+import (
+	"testing"
+
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
+)
+
+func TestPrintingShowsNoPassword(t *testing.T) {
+	testutil.WantHidden(t, "hunter2", &Strategy{BaseURL: "https://me:hunter2@example.com/"})
+}
