@@ -17,6 +17,7 @@ import (
 func TestMain(m *testing.M) {
 	testnode.Main(nil)
 	program.Main(runProxy)
+	program.Main(runScheduler)
 	testutil.Main(m, 8)
 }
 
