@@ -33,7 +33,7 @@ func notify(sup *cluster.Supervisor, user string, w http.ResponseWriter, r *http
 		return
 	}
 	defer unsubscribe()
-	defer conn.CloseNow() // runs first, because unsubscribe waits for a blocked send
+	defer conn.CloseNow()  // runs first, because unsubscribe waits for a blocked send
 	send([]byte("reload")) // after subscribing, so that nothing falls in between
 
 	for err == nil {
