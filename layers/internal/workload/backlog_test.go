@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -94,4 +95,55 @@ func TestKillDuringTheWaitForMessagesLosesNoValue(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Each update passes through three handlers (h) or subscribers (s) of node 1, and the last one calls Do.
+func TestStopWaitsForWorkThatANodePassesToItself(t *testing.T) {
+	for _, chain := range []string{"hhh", "shh", "hsh", "hhs", "sss"} {
+		synctest.Test(t, func(t *testing.T) {
+			const updates = 50
+			var counts *keyed.Map[int]
+			c := clustertest.Start(t, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+				if m := testutil.MustGet(keyed.New(n.Supervisor, "counts", keyed.Options[int]{})); n.Index == 1 {
+					counts = m
+				}
+			}})
+			node := c.Node(1).Mesh()
+			pass := func(ctx context.Context, from *mesh.Mesh, step int, key []byte) error {
+				if chain[step] == 's' {
+					return from.Publish(ctx, fmt.Sprint(step), key)
+				}
+				return from.Send(ctx, node.Self(), fmt.Sprint(step), key)
+			}
+
+			var applied atomic.Int64
+			for step, kind := range chain {
+				work := func(ctx context.Context, m mesh.Message) {
+					time.Sleep(time.Duration(step+1) * 10 * time.Millisecond)
+					if step < len(chain)-1 {
+						_ = pass(ctx, node, step+1, m.Data)
+					} else if counts.Do(ctx, string(m.Data), func(n *int) error { *n++; return nil }) == nil {
+						applied.Add(1)
+					}
+				}
+				if kind == 's' {
+					testutil.MustGet(node.Subscribe(fmt.Sprint(step), mesh.Subscriber{Message: work}))
+				} else {
+					testutil.Must(t, node.Handle(fmt.Sprint(step), work))
+				}
+			}
+			defer keepBusy(t, c, false)()
+			time.Sleep(time.Second)
+
+			for i := range updates {
+				testutil.Must(t, pass(t.Context(), c.Node(0).Mesh(), 0, fmt.Append(nil, i)))
+			}
+			time.Sleep(time.Millisecond)
+			began := time.Now()
+			err := c.Stop(1)
+			if took := time.Since(began); err != nil || applied.Load() != updates || took > 3*time.Second {
+				t.Errorf("%s: the stop took %s (%v), and %d of %d updates were applied", chain, took, err, applied.Load(), updates)
+			}
+		})
+	}
 }
