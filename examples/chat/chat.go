@@ -64,7 +64,7 @@ func newChat(sup *cluster.Supervisor) (http.Handler, error) {
 		if err != nil {
 			return // Accept has answered
 		}
-		b := &browser{mesh: sup.Mesh(), online: online, conn: conn, user: user, rooms: map[string]room{}}
+		b := &browser{mesh: sup.Mesh(), online: online, conn: conn, out: make(chan []byte), user: user, rooms: map[string]room{}}
 		_ = conn.Close(websocket.StatusPolicyViolation, fmt.Sprintf("%.100s", b.serve(r.Context()))) // unless it has ended
 	})
 	return mux, nil
@@ -75,6 +75,7 @@ type browser struct {
 	mesh   *mesh.Mesh
 	online *presence.Tracker[status]
 	conn   *websocket.Conn
+	out    chan []byte // from the subscribers to forward
 	user   string
 	rooms  map[string]room
 }
@@ -96,8 +97,9 @@ func (b *browser) serve(ctx context.Context) error {
 	}()
 	defer cancel()
 	go b.keepAlive(ctx)
+	go b.forward(ctx)
 
-	unsubscribe, err := b.subscribe(ctx, "tell/"+b.user)
+	unsubscribe, err := b.subscribe("tell/"+b.user)
 	if err != nil {
 		return err
 	}
@@ -130,17 +132,36 @@ func (b *browser) handle(ctx context.Context, f frame) error {
 	return fmt.Errorf("can't %s %q", f.Op, f.To)
 }
 
-// subscribe passes a topic on to the browser. A browser that doesn't read blocks only its own subscriptions.
-func (b *browser) subscribe(ctx context.Context, topic string) (unsubscribe func(), err error) {
+// subscribe passes a topic on to the browser. A browser that doesn't read blocks only its own subscriptions. Those
+// leave the writing to forward, because unsubscribe waits for them, and a canceled write would close the socket.
+func (b *browser) subscribe(topic string) (unsubscribe func(), err error) {
+	pass := func(ctx context.Context, data []byte) {
+		select {
+		case b.out <- data:
+		case <-ctx.Done():
+		}
+	}
 	return b.mesh.Subscribe(topic, mesh.Subscriber{
-		Message: func(_ context.Context, m mesh.Message) { _ = b.conn.Write(ctx, websocket.MessageText, m.Data) },
-		Gap:     func(context.Context, cluster.Node) { _ = wsjson.Write(ctx, b.conn, frame{Op: "gap"}) },
+		Message: func(ctx context.Context, m mesh.Message) { pass(ctx, m.Data) },
+		Gap:     func(ctx context.Context, _ cluster.Node) { pass(ctx, []byte(`{"op":"gap"}`)) },
 	})
+}
+
+// forward writes the subscribers' frames to the socket.
+func (b *browser) forward(ctx context.Context) {
+	for {
+		select {
+		case data := <-b.out:
+			_ = b.conn.Write(ctx, websocket.MessageText, data) // serve notices a failure
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // join subscribes before it tracks the user, so that the user hears everybody who sees the user online.
 func (b *browser) join(ctx context.Context, name string) error {
-	unsubscribe, err := b.subscribe(ctx, "say/"+name)
+	unsubscribe, err := b.subscribe("say/"+name)
 	if err != nil {
 		return err
 	}

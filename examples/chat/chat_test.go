@@ -199,3 +199,22 @@ func TestBrowserThatDoesntRead(t *testing.T) {
 		dead.conn.CloseNow()
 	})
 }
+
+func TestStalledBrowserDelaysNoUnsubscribe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := start(t)
+		ada, slow := open(t, c.Node(0), "ada"), dial(t, c.Node(0), "slow")
+		slow.send(frame{Op: "join", To: "go"})
+		ada.send(frame{Op: "join", To: "go"})
+		for range 100 { // more than the socket holds
+			if err := wsjson.Write(t.Context(), ada.conn, frame{Op: "say", To: "go", Text: strings.Repeat("x", 30_000)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(time.Second)
+
+		slow.send(frame{Op: "leave", To: "go"})
+		slow.send(frame{Op: "tell", To: "ada", Text: "psst"})
+		ada.expect("ada slow", "ada to go: xxxxxxxxxx", "slow to ada: psst")
+	})
+}
