@@ -99,7 +99,7 @@ func (b *browser) serve(ctx context.Context) error {
 	go b.keepAlive(ctx)
 	go b.forward(ctx)
 
-	unsubscribe, err := b.subscribe("tell/"+b.user)
+	unsubscribe, err := b.subscribe("tell/" + b.user)
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (b *browser) forward(ctx context.Context) {
 
 // join subscribes before it tracks the user, so that the user hears everybody who sees the user online.
 func (b *browser) join(ctx context.Context, name string) error {
-	unsubscribe, err := b.subscribe("say/"+name)
+	unsubscribe, err := b.subscribe("say/" + name)
 	if err != nil {
 		return err
 	}
