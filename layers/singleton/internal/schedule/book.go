@@ -12,10 +12,11 @@ import (
 	"github.com/libcluster-go/cluster/internal/layer"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/relay"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 const (
-	// keepFor is how long a ledger outlasts its job, at least, so that a program can reload its jobs without losing a run.
+	// keepFor is how long a ledger outlasts its job, so that a program can reload its jobs without losing a run.
 	keepFor = time.Hour
 	// greetTimeout limits a request to a new member. If it fails, the leader makes up for it.
 	greetTimeout = time.Minute
@@ -39,6 +40,8 @@ type page struct {
 	leftAt time.Time // when the last one left
 }
 
+func (p *page) isExpired() bool { return p.calls == 0 && time.Since(p.leftAt) > keepFor }
+
 // Join makes this node keep a job's progress. lead is the function of the job's singleton. The caller calls leave once
 // that has ended. now is the wall clock.
 func Join(sup *cluster.Supervisor, job Job, times Times, now func() time.Time) (
@@ -50,7 +53,7 @@ func Join(sup *cluster.Supervisor, job Job, times Times, now func() time.Time) (
 	}
 	b := layer.Attach(core.Layers, &book{sup: sup, pages: map[string]*page{}})
 	p := b.open(job.Name, times, now)
-	if err := sup.Mesh().Respond(relay.SchedulePrefix+job.Name, p.ledger.respond); err != nil && !core.Lifecycle.Stopping() {
+	if err := sup.Mesh().Respond(relay.SchedulePrefix+job.Name, b.responder(p)); err != nil && !core.Lifecycle.Stopping() {
 		b.close(p)
 		return nil, nil, err
 	}
@@ -69,11 +72,24 @@ func Join(sup *cluster.Supervisor, job Job, times Times, now func() time.Time) (
 	return l.run, func() { cancel(); greeting.Wait(); b.close(p) }, nil
 }
 
+// responder answers for a ledger until it expires, and then like a node that's no candidate.
+func (b *book) responder(p *page) func(context.Context, mesh.Message) ([]byte, error) {
+	return func(ctx context.Context, msg mesh.Message) ([]byte, error) {
+		b.mu.Lock()
+		isExpired := p.isExpired()
+		b.mu.Unlock()
+		if isExpired {
+			return nil, nil
+		}
+		return p.ledger.respond(ctx, msg)
+	}
+}
+
 func (b *book) open(name string, times Times, now func() time.Time) *page {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for other, p := range b.pages {
-		if other != name && p.calls == 0 && time.Since(p.leftAt) > keepFor {
+		if p.isExpired() {
 			delete(b.pages, other)
 			_ = b.sup.Mesh().Respond(relay.SchedulePrefix+other, nil) // fails only if the mesh is closed
 		}
