@@ -41,6 +41,7 @@ type Config struct {
 	Mounts           map[string]string // replacements for files, by path
 	Advertise        string
 	DownAfter, Grace time.Duration
+	Heartbeat        time.Duration
 	Secrets          string       // a file with the secrets, one per line; the node follows its changes
 	Certificate      *Certificate // replaces the secret
 

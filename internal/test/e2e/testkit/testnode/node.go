@@ -96,6 +96,7 @@ func (n *node) newSupervisor() (*cluster.Supervisor, error) {
 
 	n.report.Secrets = n.readSecrets()
 	settings := mesh.Config{Secrets: strings.Fields(n.report.Secrets), DownAfter: n.cfg.DownAfter, Advertise: n.cfg.Advertise}
+	settings.Heartbeat = n.cfg.Heartbeat
 	if c := n.cfg.Certificate; c != nil {
 		pool := x509.NewCertPool()
 		for _, root := range c.Roots {
