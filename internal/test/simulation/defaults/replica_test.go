@@ -196,7 +196,8 @@ func (r *replica) write(ctx context.Context, name string, k *key) {
 	}
 
 	if !k.buildsOn(max(wrote, k.value), min(wrote, k.value)) && !k.mayBeLost && !w.losesWrites {
-		w.failfLocked("%s finds %d in %s, but %s wrote %d, %s ago", r, k.reads[wrote-1], name, k.holders[0], k.value, time.Since(k.writtenAt))
+		w.failfLocked("%s finds %d in %s, but %s wrote %d, %s ago",
+			r, k.reads[wrote-1], name, k.holders[0], k.value, time.Since(k.writtenAt))
 	}
 	if wrote > k.value {
 		*k = key{value: wrote, reads: k.reads, writtenAt: time.Now(), holders: append([]*replica{r}, k.callers...), callers: k.callers}
