@@ -128,7 +128,8 @@ func checkLockedLease(t *testing.T, s *server, waiting string) {
 			t.Fatal("a locked table was written")
 		}
 	}
-	if n := count(t, s.open(t), waiting+" AND "+map[string]string{"pgx": "query", "mysql": "info"}[s.driver]+" LIKE '%sqltable lease%'"); n > 1 {
+	column := map[string]string{"pgx": "query", "mysql": "info"}[s.driver]
+	if n := count(t, s.open(t), waiting+" AND "+column+" LIKE '%sqltable lease%'"); n > 1 {
 		t.Errorf("%d statements are waiting", n)
 	}
 }
