@@ -1,13 +1,20 @@
 package keyed_test
 
 import (
+	"context"
+	"fmt"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/layers/keyed"
+	"github.com/libcluster-go/cluster/layers/keyed/internal/protocol"
+	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 // addBeside starts a node, and waits until it has joined although some of the listed hosts are dead.
@@ -86,4 +93,97 @@ func TestPassedMirrorUndoesNothingOnTheOtherSide(t *testing.T) {
 		c.incrementTo(3, changed, 3, time.Second)
 		c.incrementTo(3, deleted, 1, time.Second)
 	})
+}
+
+func TestSurvivorOfTwoDeadHostsKeepsItsValuesHoweverItLeaves(t *testing.T) {
+	for name, leave := range map[string]func(c *counters){
+		"killed after Drain": func(c *counters) {
+			testutil.Must(c.t, c.drain(2))
+			c.Crash(2)
+		},
+		"a pause in the connection": func(c *counters) {
+			c.Cut(2, 3)
+			time.AfterFunc(4*time.Second, c.Heal)
+			testutil.Must(c.t, c.Stop(2))
+		},
+		"removed and listed again": func(c *counters) {
+			c.list("10.0.0.1", "10.0.0.2", "10.0.0.4")
+			c.list("10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+				kept, _ := c.keepAndDelete(2)
+				c.PowerOff(0)
+				c.PowerOff(1)
+				next := c.addBeside()
+				leave(c)
+				time.Sleep(7 * time.Minute)
+				c.incrementTo(next, kept, 2, time.Second)
+			})
+		})
+	}
+}
+
+func TestStopDuringARemovalKeepsTheBackupOfADeadHost(t *testing.T) {
+	withCounters(t, 2, keyed.Options[int]{}, func(c *counters) {
+		kept, _ := c.keepAndDelete(0)
+		c.PowerOff(0)
+		next, began := c.addBeside(), make(chan struct{})
+		begin := sync.OnceFunc(func() { close(began) })
+		keyed.InterceptBackups(c.maps[next], func(ctx context.Context, q protocol.Message, answer keyed.Answer) ([]byte, error) {
+			if q.Op == protocol.OpPass {
+				begin()
+				if time.Sleep(200 * time.Millisecond); ctx.Err() != nil {
+					return nil, ctx.Err()
+				}
+			}
+			return answer()
+		})
+
+		var listing sync.WaitGroup
+		defer listing.Wait()
+		listing.Go(func() { c.list("10.0.0.1", "10.0.0.3") })
+		<-began
+		testutil.Must(t, c.Stop(1))
+		time.Sleep(6 * time.Minute)
+		c.incrementTo(next, kept, 2, time.Second)
+	})
+}
+
+func TestMirrorIsPassedBeforeTheDeadline(t *testing.T) {
+	testutil.SkipUnlessLong(t)
+	for name, tt := range map[string]struct {
+		size, maxMessage, bandwidth int
+		delay                       time.Duration
+	}{
+		"between regions":   {size: 1 << 20, delay: 100 * time.Millisecond},
+		"small messages":    {size: 10_000, maxMessage: 4096},
+		"a slow connection": {size: 10_000, bandwidth: 16_000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				maps, setup := mapsOf[string](4, "m")
+				c := clustertest.Start(t, 3, clustertest.Options{Mesh: mesh.Config{MaxMessage: tt.maxMessage}, Setup: setup})
+				const values = 10
+				for i := range values {
+					testutil.Must(t, maps[2].Do(t.Context(), fmt.Sprint(i), func(s *string) error {
+						*s = strings.Repeat("x", tt.size)
+						return nil
+					}))
+				}
+				c.PowerOff(0)
+				c.PowerOff(1)
+				c.Add()
+				time.Sleep(20 * time.Second)
+
+				c.Delay(tt.delay)
+				testnet.Of(c).Bandwidth(tt.bandwidth)
+				testutil.Must(t, c.Stop(2))
+				if time.Sleep(6 * time.Minute); c.Node(3).Status().Maps[0].Held != values {
+					t.Errorf("got %+v", c.Node(3).Status().Maps[0])
+				}
+			})
+		})
+	}
 }
