@@ -55,17 +55,31 @@ func (m *Map[V]) passOwnMirror(ctx context.Context) error {
 	return m.awaitHandoff(ctx) // this node has found a buddy meanwhile, so the values can move after all
 }
 
+// copyPassedMirrors gives a member the mirrors that took the place of a handoff to this node, which may be killed next.
+// May release m.mu.
+func (m *Map[V]) copyPassedMirrors(ctx context.Context) error {
+	for _, r := range m.directory.MirrorsToPass() {
+		if !r.WasPassed() || m.directory.Self().State != transport.Stopping {
+			continue
+		}
+		if _, err := m.passMirror(ctx, r); err != nil && !errors.Is(err, errNoKeeper) {
+			return m.notHandedOver(err)
+		}
+	}
+	return nil
+}
+
 func (m *Map[V]) hasPassedOwnMirror() bool {
 	return m.backups.passedTo != "" && slices.Contains(m.directory.StayingKeepers(), m.backups.passedTo)
 }
 
-// passMirrorsOfFailed ends this node's part in the backups, and passes on the mirrors that may still be needed. It
+// passLastMirrors ends this node's part in the backups, and passes on the mirrors that may still be needed. It
 // reports false if that was part of a removal, and was canceled.
 // May release m.mu.
-func (m *Map[V]) passMirrorsOfFailed(ctx context.Context) (hasEnded bool) {
+func (m *Map[V]) passLastMirrors(ctx context.Context) (hasEnded bool) {
 	m.backups.isClosed = true
 	stranded := 0
-	for _, r := range m.directory.MirrorsOfFailed() {
+	for _, r := range m.directory.MirrorsToPass() {
 		if _, err := m.passMirror(ctx, r); err == nil {
 			m.directory.EndPass(r)
 			m.backups.hasPassed = true
@@ -85,10 +99,32 @@ func (m *Map[V]) passMirrorsOfFailed(ctx context.Context) (hasEnded bool) {
 	return true
 }
 
-// passMirror gives a mirror to any member that stays, and returns its instance. After a failure, it keeps trying for as
-// long as a connection takes to return from a reset.
+// passMirror gives a mirror to any member that stays, unless one has it, and returns that member's instance.
 // May release m.mu.
 func (m *Map[V]) passMirror(ctx context.Context, r *protocol.Mirror) (to string, err error) {
+	// A member collects one mirror from each sender, and would mix up the batches of two passes.
+	for m.backups.isPassing {
+		if m.sleep(ctx, watchInterval, nil); ctx.Err() != nil {
+			return "", causeOf(ctx)
+		}
+	}
+	m.backups.isPassing = true
+	defer func() { m.backups.isPassing = false }()
+	if slices.Contains(m.directory.StayingKeepers(), r.PassedTo) {
+		return r.PassedTo, nil
+	}
+	if r.Instance == m.directory.Self().Instance && m.hasPassedOwnMirror() {
+		return m.backups.passedTo, nil
+	}
+
+	r.PassedTo, err = m.sendMirrorWithRetries(ctx, r)
+	return r.PassedTo, err
+}
+
+// sendMirrorWithRetries returns the member that has taken a mirror. After a failure, it keeps trying for as long as a
+// connection takes to return from a reset.
+// May release m.mu.
+func (m *Map[V]) sendMirrorWithRetries(ctx context.Context, r *protocol.Mirror) (to string, err error) {
 	var giveUpAt time.Duration
 	for attempt, limit := 1, maxPass; ; attempt++ {
 		m.updateMembers()

@@ -101,6 +101,26 @@ func TestSurvivorOfTwoDeadHostsKeepsItsValuesHoweverItLeaves(t *testing.T) {
 			testutil.Must(c.t, c.drain(2))
 			c.Crash(2)
 		},
+		"killed after Drain, and so is the next": func(c *counters) {
+			testutil.Must(c.t, c.drain(2))
+			c.Crash(2)
+			c.addBeside()
+			testutil.Must(c.t, c.drain(3))
+			c.Crash(3)
+		},
+		"killed after the next has stopped": func(c *counters) {
+			testutil.Must(c.t, c.drain(2))
+			c.addBeside()
+			c.stopSoon(3)
+			c.Crash(2)
+		},
+		"stopped during Drain": func(c *counters) {
+			var draining sync.WaitGroup
+			defer draining.Wait()
+			draining.Go(func() { _ = c.drain(2) }) // the stop may end it early
+			time.Sleep(1500 * time.Microsecond)
+			c.stopSoon(2)
+		},
 		"a pause in the connection": func(c *counters) {
 			c.Cut(2, 3)
 			time.AfterFunc(4*time.Second, c.Heal)
@@ -113,13 +133,17 @@ func TestSurvivorOfTwoDeadHostsKeepsItsValuesHoweverItLeaves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
-				kept, _ := c.keepAndDelete(2)
+				var kept []string
+				for i := range 10 { // enough for several batches
+					kept = append(kept, c.keys(2, fmt.Sprintf("%0200d", i))...)
+				}
+				c.incrementTo(2, kept, 1, time.Second)
 				c.PowerOff(0)
 				c.PowerOff(1)
-				next := c.addBeside()
+				c.addBeside()
 				leave(c)
 				time.Sleep(7 * time.Minute)
-				c.incrementTo(next, kept, 2, time.Second)
+				c.incrementTo(len(c.maps)-1, kept, 2, time.Second)
 			})
 		})
 	}
