@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/libcluster-go/cluster/internal/errtext"
 )
 
 // This file tracks calls of user code, so that a shutdown can name those that haven't returned:
@@ -81,7 +83,7 @@ func (g *Group) Start(what string, f func() error, ended func(error)) {
 			}
 			ended(err)
 		}()
-		err = SafeError(f())
+		err = errtext.Safe(f())
 	})
 }
 

@@ -8,6 +8,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync/atomic"
+
+	"github.com/libcluster-go/cluster/internal/errtext"
 )
 
 // A PanicError is a panic of user code.
@@ -25,9 +27,9 @@ type PanicError struct {
 // Panicked returns the error for a panic that the calling goroutine has just recovered from.
 func Panicked(what string, p any) *PanicError {
 	if err, ok := p.(error); ok {
-		p = SafeError(err)
+		p = errtext.Safe(err)
 	}
-	value := redactText(fmt.Sprint(p)) // the text of a panic reaches the status page too
+	value := errtext.Redact(fmt.Sprint(p)) // the text of a panic reaches the status page too
 	return &PanicError{Text: what + " panicked: " + value, Value: value, Stack: debug.Stack(), Site: panicSite()}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/errtext"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/logs"
 	"github.com/libcluster-go/cluster/internal/settings"
@@ -130,7 +131,7 @@ func (m *Manager) noteLeaseProblem(err error) {
 	} else if err != nil && logs.HintOf(err) == "" {
 		err = logs.WithHint(err, storeHint)
 	}
-	problem, hint, attrs := async.ErrorText(err), logs.HintOf(err), logs.ErrorAttrs(err) // these may run user code
+	problem, hint, attrs := errtext.Of(err), logs.HintOf(err), logs.ErrorAttrs(err) // these may run user code
 
 	m.change(func() {
 		l := &m.majority.lease

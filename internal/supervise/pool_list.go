@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/async"
+	"github.com/libcluster-go/cluster/internal/errtext"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/logs"
 	"github.com/libcluster-go/cluster/transport"
@@ -154,7 +155,7 @@ func (c *poolConnector) setError(err error) {
 	c.listErr = err
 	c.mu.Unlock()
 
-	if async.ErrorText(err) != async.ErrorText(before) {
+	if errtext.Of(err) != errtext.Of(before) {
 		c.changed.Notify()
 	}
 

@@ -1,4 +1,4 @@
-package async
+package errtext
 
 import (
 	"errors"

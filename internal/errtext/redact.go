@@ -1,4 +1,4 @@
-package async
+package errtext
 
 import (
 	"net/url"
@@ -31,13 +31,14 @@ func redactURLs(err error) error {
 		}
 	}
 
-	if text = redactText(text); text == err.Error() {
+	if text = Redact(text); text == err.Error() {
 		return err
 	}
-	return &redactedError{text, err}
+	return Reword(err, text)
 }
 
-func redactText(text string) string { return urlPattern.ReplaceAllString(text, "://$1") }
+// Redact removes the user, query, and fragment of each URL in a text.
+func Redact(text string) string { return urlPattern.ReplaceAllString(text, "://$1") }
 
 // urlErrors returns each *url.Error in an error's tree.
 //
@@ -57,11 +58,3 @@ func urlErrors(err error) (all []*url.Error) {
 	}
 	return all
 }
-
-type redactedError struct {
-	text  string
-	cause error
-}
-
-func (e *redactedError) Error() string { return e.text }
-func (e *redactedError) Unwrap() error { return e.cause }
