@@ -46,7 +46,7 @@ func (pl *Planner) dialCrowd(strangers []*target) {
 		}
 	}
 
-	if len(due) > room && !pl.isPool() {
+	if len(due) > room && pl.cfg.Connector.LimitsDials {
 		// If all nodes began at the top of the list, they'd all find a node at its end last.
 		first := int(pl.cfg.Random() * float64(len(due)-1))
 		due = slices.Concat(due[first:], due[:first])

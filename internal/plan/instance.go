@@ -123,7 +123,8 @@ func (inst *instance) continues(l *linkapi.Link) bool {
 // linkEnded handles the end of an instance's connection. next is the connection that replaced it, or nil.
 func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.LinkEnd) {
 	d := pl.disconnects.get(inst.link.Node)
-	closedLate := pl.isPool() && inst.delistedBy != "" // ListNodes may show a Disconnect long after the call
+	// ListNodes may show a Disconnect long after the call.
+	closedLate := pl.cfg.Connector.DisconnectsDelisted && inst.delistedBy != ""
 	disconnected := closedLate || d != nil && d.attempts > 0
 
 	cause := CauseLost

@@ -44,8 +44,8 @@ func (ts *Topologies) planMembers(loop context.Context) step {
 	if ctx == nil || ts.main == nil {
 		return step{snapshot: ts.Snapshot(), act: func() {}}
 	}
-	if ts.cfg.Mesh != nil { // during shutdown, the node keeps dialing until it has handed off its work
-		ctx = loop
+	if ts.main.connector.Capabilities().RunsWork {
+		ctx = loop // during shutdown, the node keeps dialing until it has handed off its work
 	}
 	return ts.main.plan(ctx)
 }

@@ -94,6 +94,9 @@ func (c *poolConnector) Reconfigure(cfg Functions) {
 // ListSoon has Monitor call ListNodes without waiting for the interval. It doesn't block.
 func (c *poolConnector) ListSoon() { c.listWanted.Broadcast() }
 
+// Capabilities implements [linkapi.Connector].
+func (*poolConnector) Capabilities() linkapi.Capabilities { return linkapi.KindCustom.Capabilities() }
+
 // Self implements [linkapi.Connector].
 func (c *poolConnector) Self() transport.Node { return c.cfg.Load().Self }
 

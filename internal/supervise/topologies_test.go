@@ -23,9 +23,12 @@ import (
 type quietTransport struct {
 	linkapi.MeshControl
 
+	kind      linkapi.Kind
 	links     []linkapi.Link
 	snapshots atomic.Int32
 }
+
+func (q *quietTransport) Capabilities() linkapi.Capabilities { return q.kind.Capabilities() }
 
 func (*quietTransport) Monitor(ctx context.Context, changed func()) {
 	changed()
@@ -51,7 +54,7 @@ func run(t *testing.T, cfg Config) (*Topologies, *members.Manager) {
 
 func TestAStepSeesAnUnreportedChangeInItsOneSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := &quietTransport{links: []linkapi.Link{{Node: "10.0.0.2:4370", Instance: "b"}}}
+		quiet := &quietTransport{kind: linkapi.KindMesh, links: []linkapi.Link{{Node: "10.0.0.2:4370", Instance: "b"}}}
 		var goroutines async.Group
 		var got []plan.EventKind
 		ts, m := run(t, Config{
@@ -91,7 +94,7 @@ func (p slowParent) AfterFunc(f func()) func() bool {
 
 func TestLinksThatTheStopEndsAreNotReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		quiet := &quietTransport{links: []linkapi.Link{{Node: "10.0.0.2:4370", Instance: "b"}}}
+		quiet := &quietTransport{kind: linkapi.KindMemberlist, links: []linkapi.Link{{Node: "10.0.0.2:4370", Instance: "b"}}}
 		var goroutines async.Group
 		var got []plan.EventKind
 		ts, m := run(t, Config{
@@ -137,7 +140,7 @@ func TestStrategyWaitsForAllThatItReplaces(t *testing.T) {
 		var goroutines async.Group
 		quiet := slog.New(slog.DiscardHandler)
 		ts, m := run(t, Config{
-			Transport: &quietTransport{}, Calls: &goroutines, Log: quiet, StrategyLog: quiet,
+			Transport: &quietTransport{kind: linkapi.KindMemberlist}, Calls: &goroutines, Log: quiet, StrategyLog: quiet,
 			Publish: func(plan.Event) {}, TransportChanged: func() {},
 		})
 		ctx, stop := context.WithCancel(t.Context())
@@ -180,7 +183,7 @@ func TestConvergesThoughTheSourceAnswersDuringEachStep(t *testing.T) {
 		var goroutines async.Group
 		log := slog.New(slog.DiscardHandler)
 		ts, m := run(t, Config{
-			Transport: &slowTransport{}, Calls: &goroutines, Log: log, StrategyLog: log,
+			Transport: &slowTransport{kind: linkapi.KindMemberlist}, Calls: &goroutines, Log: log, StrategyLog: log,
 			Publish: func(plan.Event) {}, TransportChanged: func() {},
 		})
 		if err := ts.Set(Topology{Name: "web", Strategy: restlessSource{}}); err != nil {
