@@ -8,11 +8,11 @@ import (
 )
 
 // isOtherServiceAt reports whether a dial of an address that may have been reused has reached neither the service that
-// had the address nor this node's own. See [linkapi.WithService].
+// had the address nor this node's own. See [linkapi.Params].
 func (m *Mesh) isOtherServiceAt(ctx context.Context, peer *wire.Hello) bool {
-	before, mayBeReused := linkapi.Service(ctx)
-	isPredecessor := before != 0 && linkapi.SameService(before, peer.Service)
-	return mayBeReused && !isPredecessor && !linkapi.SameService(m.self.Load().Service, peer.Service)
+	params := linkapi.ParamsOf(ctx)
+	isPredecessor := params.Service != 0 && linkapi.SameService(params.Service, peer.Service)
+	return params.MayBeReused && !isPredecessor && !linkapi.SameService(m.self.Load().Service, peer.Service)
 }
 
 // IsOtherService reports whether a peer runs another program, or one with other discovery settings. It's false if the

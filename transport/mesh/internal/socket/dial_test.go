@@ -57,7 +57,7 @@ func TestWaits(t *testing.T) {
 					timedOut()
 				}
 				go func() {
-					d.Wait(linkapi.WithDials(t.Context(), tt.hanging), strconv.Itoa(i), true)
+					d.Wait(linkapi.WithParams(t.Context(), linkapi.Params{Dials: tt.hanging}), strconv.Itoa(i), true)
 					if tt.connected {
 						_, _, _ = d.Dial(t.Context(), strconv.Itoa(i))
 					}
