@@ -23,19 +23,19 @@ func GroupOf(singleton string) string {
 	return ""
 }
 
-// AwaitedHolders returns the members that have failed with singletons, and still have time to return.
-func AwaitedHolders(isFuture func(time.Time) bool, s Snapshot) (holders []Tombstone) {
+// AwaitedLeaders returns the members that have failed with singletons, and still have time to return.
+func AwaitedLeaders(isFuture func(time.Time) bool, s Snapshot) (leaders []Tombstone) {
 	for _, v := range s.Failed {
 		if v.Runs() && isFuture(v.Deadline(s.TakeoverDelay())) {
-			holders = append(holders, v)
+			leaders = append(leaders, v)
 		}
 	}
-	return holders
+	return leaders
 }
 
-// AwaitedHolderOf returns one of the failed members in holders that may still be running a singleton, or "".
-func AwaitedHolderOf(name string, holders []Tombstone) transport.Node {
-	for _, v := range holders {
+// AwaitedLeaderOf returns one of the failed members in leaders that may still be running a singleton, or "".
+func AwaitedLeaderOf(name string, leaders []Tombstone) transport.Node {
+	for _, v := range leaders {
 		if v.Singletons.MayHave(name) {
 			return v.Node
 		}

@@ -40,7 +40,7 @@ func (c *call) context() context.Context {
 }
 
 // end ends the context when the handler has returned. The request lasts until its reply is sent, which may be after
-// the next holder has started.
+// the next leader has started.
 func (c *call) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -62,7 +62,7 @@ func (r slowRequest) AfterFunc(f func()) (stop func() bool) {
 	})
 }
 
-// A request lasts until its reply is sent. If that is slow, the next holder may start first.
+// A request lasts until its reply is sent. If that is slow, the next leader may start first.
 func TestCallsContextEndsWhenItsHandlerReturns(t *testing.T) {
 	for _, watches := range []bool{false, true} {
 		var set Set

@@ -321,7 +321,7 @@ func TestWhichCopyStays(t *testing.T) {
 			member := transport.Member{Node: transport.Node(instance), Instance: instance, State: transport.Ready}
 			return linkapi.Record{Member: member, Offers: []linkapi.Offer{o}}
 		}
-		if got := holdersIn([]linkapi.Record{record("a", tt.a), record("b", tt.b)})[""].node; string(got) != tt.want {
+		if got := leadersIn([]linkapi.Record{record("a", tt.a), record("b", tt.b)})[""].node; string(got) != tt.want {
 			t.Errorf("%s: calls go to %q, want %s", name, got, tt.want)
 		}
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/libcluster-go/cluster/internal/linkapi"
 )
 
-// This file lets package rpc call a singleton. The caller finds the node with Holder, and that node passes the call
+// This file lets package rpc call a singleton. The caller finds the node with Leader, and that node passes the call
 // through the Gate of the current run. The singleton stays in the stage Running until its function and its last call
-// have returned, so the next holder waits for both.
+// have returned, so the next leader waits for both.
 //
 // A run ends in one of three ways. In each of them, the gate first stops admitting calls.
 //
@@ -36,7 +36,7 @@ const (
 	// that time is for the function's cleanup.
 	callGrace = 3 * time.Second
 
-	// abortGrace replaces callGrace when no node waits for this one. The next holder may start PromiseMargin after the
+	// abortGrace replaces callGrace when no node waits for this one. The next leader may start PromiseMargin after the
 	// leases have ended, or is already running.
 	abortGrace = linkapi.PromiseMargin / 2
 )

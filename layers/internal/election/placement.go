@@ -32,7 +32,7 @@ type placement struct {
 
 	// place sets these fields.
 	topPriority uint8      // the highest priority of any contender
-	holder      *contender // a contender that claims or runs the singleton, or nil
+	leader      *contender // a contender that claims or runs the singleton, or nil
 	target      *contender // the contender that should run the singleton, or nil
 }
 
@@ -41,8 +41,8 @@ func place(group []*placement, current loads) {
 	planned := slices.Clone(current)
 	for _, p := range group {
 		p.survey()
-		p.target = p.holder
-		if p.holder != nil {
+		p.target = p.leader
+		if p.leader != nil {
 			continue
 		}
 
@@ -56,14 +56,14 @@ func place(group []*placement, current loads) {
 	prefer(group, planned)
 }
 
-// rebalance changes the targets of singletons with Rebalance, until none has a candidate of its holder's priority that
+// rebalance changes the targets of singletons with Rebalance, until none has a candidate of its leader's priority that
 // runs two singletons fewer. The fullest members give first, so that no member gives more than it must.
 func rebalance(group []*placement, planned loads) {
 	lowest, highest := slices.Min(planned), slices.Max(planned)
-	movable := make([][]*placement, len(planned)) // by holder
+	movable := make([][]*placement, len(planned)) // by leader
 	for _, p := range group {
-		if p.holder != nil && p.rebalance && planned[p.holder.index] > lowest+1 {
-			movable[p.holder.index] = append(movable[p.holder.index], p)
+		if p.leader != nil && p.rebalance && planned[p.leader.index] > lowest+1 {
+			movable[p.leader.index] = append(movable[p.leader.index], p)
 		}
 	}
 
@@ -83,46 +83,46 @@ func rebalance(group []*placement, planned loads) {
 	}
 }
 
-// moveToLowerLoad plans a move of a running singleton, if a member of its holder's priority runs two singletons fewer.
+// moveToLowerLoad plans a move of a running singleton, if a member of its leader's priority runs two singletons fewer.
 //
 // Suppose that every function fails on A, which therefore stays empty. A singleton that A leaves to the others stays
 // where it is, but counts as A's. Otherwise one singleton after another would be stopped for A.
 func (p *placement) moveToLowerLoad(planned loads) {
-	to := p.best(planned, func(c *contender) bool { return c.ready && c.priority == p.holder.priority })
-	if to == nil || planned[to.index] > planned[p.holder.index]-2 {
+	to := p.best(planned, func(c *contender) bool { return c.ready && c.priority == p.leader.priority })
+	if to == nil || planned[to.index] > planned[p.leader.index]-2 {
 		return
 	}
 
-	planned[p.holder.index]--
+	planned[p.leader.index]--
 	planned[to.index]++
 	if to.isCandidate() {
 		p.target = to
 	}
 }
 
-// prefer changes the target of each singleton that has a candidate with a higher priority than its holder.
+// prefer changes the target of each singleton that has a candidate with a higher priority than its leader.
 //
 // It comes after rebalance, which must not count on these moves. They never happen while the preferred nodes keep
-// crashing, and Rebalance would then stop other singletons each minute, to fill a holder that is still full.
+// crashing, and Rebalance would then stop other singletons each minute, to fill a leader that is still full.
 func prefer(group []*placement, planned loads) {
 	for _, p := range group {
-		if p.holder == nil || p.holder.priority == p.topPriority {
+		if p.leader == nil || p.leader.priority == p.topPriority {
 			continue
 		}
-		isPreferred := func(c *contender) bool { return c.priority > p.holder.priority && c.isCandidate() }
+		isPreferred := func(c *contender) bool { return c.priority > p.leader.priority && c.isCandidate() }
 		if to := p.best(planned, isPreferred); to != nil {
 			p.target = to
 		}
 	}
 }
 
-// survey sets the fields holder and topPriority.
+// survey sets the fields leader and topPriority.
 func (p *placement) survey() {
 	for i := range p.contenders {
 		c := &p.contenders[i]
 		p.topPriority = max(p.topPriority, c.priority)
-		if c.stage >= linkapi.Claiming && p.holder == nil {
-			p.holder = c
+		if c.stage >= linkapi.Claiming && p.leader == nil {
+			p.leader = c
 		}
 	}
 }

@@ -59,7 +59,7 @@ func TestPlace(t *testing.T) {
 		"the fullest member gives first":                   {"R.. R.. R.. R.. .R. .R.", "a a c c b b"},
 		"free singletons fill the gap first":               {"R. R. .. ..", "a a b b"},
 		"a member that can't give blocks nobody":           {"P.. P.. P.. P.. P.. .R. .R.", "a a a a a b c"},
-		"a singleton that only its holder offers stays":    {"R. R- R-", "b a a"},
+		"a singleton that only its leader offers stays":    {"R. R- R-", "b a a"},
 		"no other singleton is tried on a sick member":     {"R. R. Rs Rs", "a a a a"},
 		"no singleton moves to a member that is not ready": {"Rx Rx", "a a"},
 

@@ -34,7 +34,7 @@ type Set struct {
 	changed async.Signal   // is broadcast when a name may have become free, and when the node begins to stop
 	closed  atomic.Bool    // the loop has ended
 	gates   sync.Map       // the *Gate of each singleton that runs here, by name
-	holders holders
+	leaders leaders
 
 	mu         sync.Mutex
 	stopping   bool

@@ -9,11 +9,11 @@ import (
 	"github.com/libcluster-go/cluster/internal/linkapi"
 )
 
-// This file keeps track of a holder's side, which decides between two copies after a partition; see contender.beats.
+// This file keeps track of a leader's side, which decides between two copies after a partition; see contender.beats.
 //
-// The side is the number of linked nodes, including the holder. The holder counts them when it starts the function, and
+// The side is the number of linked nodes, including the leader. The leader counts them when it starts the function, and
 // again whenever a link breaks. A new link doesn't raise the side, or both sides would have the same size after the
-// repair. With MinMembers above 1, the side is always 0, because a holder that was frozen has lost its leases, and must
+// repair. With MinMembers above 1, the side is always 0, because a leader that was frozen has lost its leases, and must
 // not win by an old side.
 //
 // A freeze is the hard case. Suppose that A, one of five nodes, is frozen, and that B has taken over with a side of 4.
@@ -25,7 +25,7 @@ const (
 	// minLinkAge is how old a link must be to count after another has broken. A younger link may be part of the repair.
 	minLinkAge = 3 * time.Second
 
-	// recountTime is how long a holder waits for the other holder to lower its side.
+	// recountTime is how long a leader waits for the other leader to lower its side.
 	recountTime = time.Second
 )
 
@@ -33,7 +33,7 @@ const (
 func sideOf(links int) uint8 { return uint8(min(1+links, math.MaxUint8)) }
 
 // sideAfterBreak returns this node's side if one of the earlier links has broken, and otherwise 0. A node that leaves on
-// purpose doesn't count, or each holder would send all its offers again for each node that a rollout stops.
+// purpose doesn't count, or each leader would send all its offers again for each node that a rollout stops.
 func sideAfterBreak(earlier []linkapi.Link, s linkapi.Snapshot) uint8 {
 	same := func(a, b linkapi.Link) bool { return a.Since.Equal(b.Since) && a.Node == b.Node }
 	hasBroken := func(l linkapi.Link) bool {
@@ -63,6 +63,6 @@ func (t *tenure) updateSide(c *async.Clock, e *election, counted uint8) {
 	}
 	e.self.side = t.side
 
-	// No other holder can get below a side of 1, so a node that was frozen or cut off alone gives way at once.
+	// No other leader can get below a side of 1, so a node that was frozen or cut off alone gives way at once.
 	e.awaitsRecount = !t.beaten.Lasts(c, e.beaten(), recountTime) && t.side > 1
 }

@@ -45,19 +45,19 @@ func TestTwoCopiesMeet(t *testing.T) {
 		steps    []step
 		givesWay bool // in the last step, and in no earlier one
 	}{
-		"a thawed holder counts again":    {[]step{{0, 0, 5}, {soon / 2, 0, 4}, {soon, 0, 1}, {time.Minute, 0, 1}}, false},
+		"a thawed leader counts again":    {[]step{{0, 0, 5}, {soon / 2, 0, 4}, {soon, 0, 1}, {time.Minute, 0, 1}}, false},
 		"the other copy's side is larger": {[]step{{0, 0, 5}, {soon, 0, 5}, {recountTime, 0, 5}}, true},
 		"the other copy has no side":      {[]step{{0, 0, 0}}, true},
 		"this node has thawed":            {[]step{{0, 0, 3}, {time.Millisecond, 1, 3}}, true},
 		"the side doesn't rise":           {[]step{{0, 0, 5}, {soon, 9, 5}, {recountTime, 0, 5}}, true},
 	} {
-		holder, began := tenure{side: 4}, time.Now()
+		leader, began := tenure{side: 4}, time.Now()
 		for i, s := range tt.steps {
 			e := election{
 				self:   contender{instance: "b", stage: linkapi.Running},
 				others: []contender{{instance: "a", stage: linkapi.Running, side: s.other}},
 			}
-			holder.updateSide(async.NewClock(began.Add(s.after)), &e, s.counted)
+			leader.updateSide(async.NewClock(began.Add(s.after)), &e, s.counted)
 			if want := tt.givesWay && i == len(tt.steps)-1; e.beaten() != want {
 				t.Errorf("%s: after %s, the copy gives way: %t; want %t", name, s.after, e.beaten(), want)
 			}
