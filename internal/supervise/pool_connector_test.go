@@ -242,7 +242,7 @@ func TestTheLoggerIsOptional(t *testing.T) {
 	})
 }
 
-func TestNoListFollowsACancelledCall(t *testing.T) {
+func TestNoListFollowsACanceledCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

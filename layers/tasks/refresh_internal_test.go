@@ -30,7 +30,7 @@ func TestRefreshItselfCancelsTheOldRun(t *testing.T) {
 		old.ctx, old.cancel = context.WithCancel(t.Context())
 		s := &shard[int]{runner: r, ctx: t.Context(), index: shardOf("ann"), running: map[string]*task[int]{"ann": old}}
 		if _, err := s.refresh(t.Context(), []byte("ann")); err != nil || old.ctx.Err() == nil {
-			t.Errorf("got %v, and the old run's context has the error %v; want a cancelled run", err, old.ctx.Err())
+			t.Errorf("got %v, and the old run's context has the error %v; want a canceled run", err, old.ctx.Err())
 		}
 	})
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // twoPages fills the first page, so that the slice with 10.0.0.2 is on the second.
-func twoPages(a *apiServer) dialled {
+func twoPages(a *apiServer) dialed {
 	a.set(slice("a", of("first", "10.0.0.3", conditions{})))
 	for i := range 500 {
 		a.set(slice(fmt.Sprint("empty-", i)))

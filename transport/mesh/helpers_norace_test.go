@@ -2,5 +2,5 @@
 
 package mesh
 
-// rounds returns the number of iterations for a randomised test.
+// rounds returns the number of iterations for a randomized test.
 func rounds(n int) int { return n }

@@ -147,8 +147,8 @@ func TestCopyRecoversWithoutAGap(t *testing.T) {
 func TestCopyStaysCurrentWhileItsNodeStops(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, prices := clustertest.Start(t, 2, clustertest.Options{}), new(priceCopy)
-		signalled, cancel := context.WithCancel(t.Context())
-		testutil.Must(t, follow(signalled, c.Node(0).Mesh(), prices))
+		signaled, cancel := context.WithCancel(t.Context())
+		testutil.Must(t, follow(signaled, c.Node(0).Mesh(), prices))
 		cancel()
 		testutil.Must(t, c.Node(0).Drain(t.Context()))
 

@@ -14,7 +14,7 @@ import (
 type screen struct {
 	out     *os.File
 	live    bool
-	colour  bool
+	color   bool
 	began   time.Time
 	picture func(width, height int) []string
 	changed bool  // the picture of the nodes' links needs redrawing
@@ -25,7 +25,7 @@ type screen struct {
 func newScreen(out *os.File) *screen {
 	// A Windows console may not support escape sequences.
 	live := term.IsTerminal(int(out.Fd())) && os.Getenv("TERM") != "dumb" && runtime.GOOS != "windows"
-	return &screen{out: out, live: live, colour: live && os.Getenv("NO_COLOR") == "", began: time.Now()}
+	return &screen{out: out, live: live, color: live && os.Getenv("NO_COLOR") == "", began: time.Now()}
 }
 
 // Escape sequences from ECMA-48.
@@ -39,7 +39,7 @@ const (
 )
 
 func (s *screen) style(code, text string) string {
-	if !s.colour {
+	if !s.color {
 		return text
 	}
 	return code + text + plain
@@ -59,8 +59,8 @@ func (s *screen) title(format string, args ...any) {
 // log adds a line with the time since the start and a sign.
 func (s *screen) log(sign, format string, args ...any) {
 	stamp := s.style(dim, fmt.Sprintf("%6.2fs", time.Since(s.began).Seconds()))
-	colour := map[string]string{arrow: dim, check: green, cross: red}[sign]
-	s.print("  %s  %s %s", stamp, s.style(colour, sign), fmt.Sprintf(format, args...))
+	color := map[string]string{arrow: dim, check: green, cross: red}[sign]
+	s.print("  %s  %s %s", stamp, s.style(color, sign), fmt.Sprintf(format, args...))
 }
 
 // print adds a line to the log, above the picture of the nodes' links.

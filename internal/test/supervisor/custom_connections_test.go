@@ -284,7 +284,7 @@ func TestWaitingNodeNamesTheSourceThatStillFails(t *testing.T) {
 	}
 }
 
-func TestAListCancelledByStopIsNotAFailure(t *testing.T) {
+func TestAListCanceledByStopIsNotAFailure(t *testing.T) {
 	InWorld(t, nil, func(w *World) {
 		top := (&Functions{}).Topology("test", Hosts{})
 		top.ListNodes = func(ctx context.Context) ([]cluster.Node, error) {

@@ -14,9 +14,9 @@ func TestLossDelaysBytesUntilARetransmission(t *testing.T) {
 		data, acks bool // what is lost for 4 seconds
 		want       [2]time.Duration
 	}{
-		"nothing":          {},
-		"data":             {data: true, want: [2]time.Duration{5 * time.Second, 5 * time.Second}},
-		"acknowledgements": {acks: true, want: [2]time.Duration{0, 5 * time.Second}},
+		"nothing":         {},
+		"data":            {data: true, want: [2]time.Duration{5 * time.Second, 5 * time.Second}},
+		"acknowledgments": {acks: true, want: [2]time.Duration{0, 5 * time.Second}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

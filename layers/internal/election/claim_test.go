@@ -245,7 +245,7 @@ func TestLateAnnouncementsStartNoSecondCopy(t *testing.T) {
 	})
 }
 
-func TestWhatCountsTowardsMinMembers(t *testing.T) {
+func TestWhatCountsTowardMinMembers(t *testing.T) {
 	suspect := []contender{{instance: "b", suspect: true, promised: true}}
 	linked := []contender{{instance: "b", linked: true, promised: true}}
 	expired := []contender{{instance: "b", linked: true}}

@@ -154,7 +154,7 @@ func (w *world) checkReturn(outage func(*world, int) (repair func()), ofLeader b
 	time.Sleep(2 * time.Second) // a copy may still give way
 	w.awaitOneCopy(0, w.Nodes...)
 	if n := total(healthy, ends); n > 0 {
-		w.T.Errorf("the return of node %d has cancelled %d copies on the healthy nodes", victim, n)
+		w.T.Errorf("the return of node %d has canceled %d copies on the healthy nodes", victim, n)
 	}
 }
 
@@ -184,6 +184,6 @@ func TestManyLoginsBreakNoLink(t *testing.T) {
 	t.Logf("%d tasks have started in %s", tasks, time.Since(began))
 	w.awaitOneCopy(waitLimit, w.Nodes...)
 	if n := total(w.Nodes, ends); n > 0 {
-		t.Errorf("%d copies were cancelled", n)
+		t.Errorf("%d copies were canceled", n)
 	}
 }

@@ -69,7 +69,7 @@ func TestEndsNeedNotAgreeOnTheDistance(t *testing.T) {
 }
 
 // The limits are half of the budgets, because yamux fills no more; see readStep.
-func TestStalledReadersHoldLessWithinADataCentre(t *testing.T) {
+func TestStalledReadersHoldLessWithinADataCenter(t *testing.T) {
 	const downloads = 40
 	for name, tt := range map[string]struct {
 		roundTrip     time.Duration

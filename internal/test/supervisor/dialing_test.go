@@ -21,7 +21,7 @@ import (
 
 // The rules about which nodes are dialed when, and which are disconnected.
 
-func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
+func TestRule04_AWantedNodeIsDialedForever(t *testing.T) {
 	InWorld(t, nil, func(w *World) {
 		tr := &DialRecorder{Transport: w.Me}
 		src := w.StartOne(inside.WithTransport(tr))
@@ -43,7 +43,7 @@ func TestRule04_AWantedNodeIsDialledForever(t *testing.T) {
 	})
 }
 
-func TestALostNodeIsDialledImmediately(t *testing.T) {
+func TestALostNodeIsDialedImmediately(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
 		name   string
@@ -68,7 +68,7 @@ func TestALostNodeIsDialledImmediately(t *testing.T) {
 			tt.lose(w)
 			time.Sleep(time.Second)
 			if at := tr.Since(lost, "a:1"); len(at) != 1 || at[0].Sub(lost) > tt.within {
-				w.Errorf("lost at %s and dialled at %s, want one attempt within %s", lost, at, tt.within)
+				w.Errorf("lost at %s and dialed at %s, want one attempt within %s", lost, at, tt.within)
 			}
 		})
 	}
@@ -108,7 +108,7 @@ func TestAFlappingLinkCausesNoBusyLoop(t *testing.T) {
 }
 
 // A node is dialed as soon as peers report it, and then frequently while it is unreachable.
-func TestANodeThatPeersReportIsDialledImmediately(t *testing.T) {
+func TestANodeThatPeersReportIsDialedImmediately(t *testing.T) {
 	InWorld(t, Nodes("a:1"), func(w *World) {
 		tr := &DialRecorder{Transport: w.Me}
 		src := w.StartOne(inside.WithTransport(tr))
@@ -128,7 +128,7 @@ func TestANodeThatPeersReportIsDialledImmediately(t *testing.T) {
 		began := back()
 		time.Sleep(time.Minute)
 		if at := tr.Since(began, "b:1"); len(at) < 60 || !at[0].Equal(began) {
-			w.Errorf("reported at %s and dialled at %s; want an attempt immediately, and one every second", began, at)
+			w.Errorf("reported at %s and dialed at %s; want an attempt immediately, and one every second", began, at)
 		}
 		w.Net.Heal()
 		time.Sleep(3 * time.Second) // an attempt every second, and time for its link to settle
@@ -139,7 +139,7 @@ func TestANodeThatPeersReportIsDialledImmediately(t *testing.T) {
 		refused := time.Now()
 		time.Sleep(10*MaxBackoff - time.Second)
 		if n := len(tr.Since(refused, "b:1")); n != 10 {
-			w.Errorf("a node that refuses this one was dialled %d times in 5 minutes, want once and then every %s", n, MaxBackoff)
+			w.Errorf("a node that refuses this one was dialed %d times in 5 minutes, want once and then every %s", n, MaxBackoff)
 		}
 	})
 }
@@ -206,12 +206,12 @@ func TestRule06_ANodeIsDisconnectedOnlyWhenNoTopologyWantsIt(t *testing.T) {
 		x.KeepOnly()
 		w.WantLinked("y wants a:1 and keeps c:1", "a:1", "c:1", "in:1")
 		y.KeepOnly()
-		w.WantLinked("in:1 has dialled, and no topology has ever listed it", "in:1")
+		w.WantLinked("in:1 has dialed, and no topology has ever listed it", "in:1")
 	})
 }
 
 // A dial may succeed after the last topology has delisted the node.
-func TestANodeThatIsDelistedWhileItIsDialledIsDisconnected(t *testing.T) {
+func TestANodeThatIsDelistedWhileItIsDialedIsDisconnected(t *testing.T) {
 	InWorld(t, Nodes("a:1"), func(w *World) {
 		src := w.StartOne(w.UseFunctions(&DialRecorder{Transport: w.Me, Delay: time.Second}), cluster.WithRemoveGrace(-1))
 		src.Report(List("a:1"), List())
@@ -229,10 +229,10 @@ func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
 		events := w.Sup.Events(w.Context())
 		src.Report(List("me:1", "other-name@me:1", "myself:1", "web:1"))
 		time.Sleep(time.Hour)
-		w.WantEvents("dialling itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks},
+		w.WantEvents("dialing itself is not a failure", events, cluster.Event{Kind: cluster.CurrentLinks},
 			cluster.Event{Kind: cluster.NodeConnected, Node: "a:1", Topology: "test"})
 		if n := len(tr.Since(time.Time{}, "me:1")) + len(tr.Since(time.Time{}, "other-name@me:1")); n > 0 {
-			w.Errorf("dialled itself %d times", n)
+			w.Errorf("dialed itself %d times", n)
 		}
 		w.Net.Name("myself:1", "b:1")
 		time.Sleep(MaxBackoff)
@@ -240,7 +240,7 @@ func TestRule09_ANodeNeverLinksToItself(t *testing.T) {
 	})
 }
 
-func TestRule09_TheMeshRecognisesItselfByAnyName(t *testing.T) {
+func TestRule09_TheMeshRecognizesItselfByAnyName(t *testing.T) {
 	InFleet(t, 1, func(f *Fleet) {
 		f.Net.SetName("web", "10.0.0.1")
 		f.Net.Balance("10.2.0.1", "10.0.0.1")
@@ -276,7 +276,7 @@ func TestAConnectThatTimedOutGetsMoreTime(t *testing.T) {
 	})
 }
 
-func TestALinkMustLastASecondToBeDialledImmediately(t *testing.T) {
+func TestALinkMustLastASecondToBeDialedImmediately(t *testing.T) {
 	t.Parallel()
 	for lasted, want := range map[time.Duration][]cluster.Node{time.Second - 1: nil, time.Second: Nodes("a:1")} {
 		RunInWorld(t, lasted.String(), Nodes("a:1"), func(w *World) {
@@ -288,7 +288,7 @@ func TestALinkMustLastASecondToBeDialledImmediately(t *testing.T) {
 	}
 }
 
-func TestAReportedNodeIsDialledWhileItsReporterIsLinked(t *testing.T) {
+func TestAReportedNodeIsDialedWhileItsReporterIsLinked(t *testing.T) {
 	InWorld(t, Nodes("a:1", "b:1"), func(w *World) {
 		w.Link("a:1", "b:1")
 		w.Net.Cut("me:1", "b:1")
@@ -302,12 +302,12 @@ func TestAReportedNodeIsDialledWhileItsReporterIsLinked(t *testing.T) {
 
 		time.Sleep(2 * ForgetAfter)
 		if dialsInAMinute() == 0 {
-			w.Error("it is no longer dialled")
+			w.Error("it is no longer dialed")
 		}
 		w.Net.Transport("a:1").Crash()
 		time.Sleep(time.Second)
 		if n := dialsInAMinute(); n > 0 {
-			w.Errorf("it was dialled %d times after the reporter's crash", n)
+			w.Errorf("it was dialed %d times after the reporter's crash", n)
 		}
 	})
 }
@@ -358,7 +358,7 @@ func TestALostPeerIsRemembered(t *testing.T) {
 	}
 }
 
-func TestALostPeerThatAnAliasListsAsUnreadyIsNotDialled(t *testing.T) {
+func TestALostPeerThatAnAliasListsAsUnreadyIsNotDialed(t *testing.T) {
 	InWorld(t, Nodes("a:1"), func(w *World) {
 		w.Net.Name("pod:1", "a:1")
 		w.StartOne().Report(List("pod:1"), cluster.Answer{Unready: Nodes("pod:1")})
