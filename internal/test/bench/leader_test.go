@@ -11,7 +11,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -57,13 +56,16 @@ const (
 type leaderConfig struct {
 	memberConfig
 
-	Dir string // for Raft's store
+	Dir      string // for Raft's store
+	Failover bool   // whether the process is for BenchmarkFailover
 }
 
 // A leader is what a process reports when a call has been answered by another process than the call before.
 type leader struct {
+	Key  string // empty for the singleton
 	PID  int
 	Time time.Time
+	Lost bool // the key's value has gone back; PID and Time are zero then
 }
 
 // killLeader starts three processes, kills their leader, and returns for how long no call has succeeded.
@@ -71,69 +73,55 @@ func killLeader(b *testing.B, role string, restart bool) time.Duration {
 	b.Helper()
 	hosts, err := child.FreeAddrs(3)
 	testutil.Must(b, err)
-	dir, nodes, reports := b.TempDir(), make(members, len(hosts)), make(chan leader, 100)
-
-	var readers sync.WaitGroup
-	defer readers.Wait()
-	defer nodes.kill()
-	startAt := func(i int) {
-		p := start(b, role, leaderConfig{memberConfig{Bind: hosts[i], Hosts: hosts, Tuned: testing.Short()}, dir})
-		nodes[i] = p
-		readers.Go(func() {
-			for report := (leader{}); p.Receive(&report) == nil; {
-				reports <- report
-			}
-		})
+	g := newLeaderGroup(b, role, hosts)
+	defer g.stop()
+	for i := range hosts {
+		g.start(i)
 	}
-	next := func() (report leader) {
-		select {
-		case report = <-reports:
-		case <-time.After(timeout):
-			b.Fatalf("no leader has answered within %s", timeout)
-		}
-		return report
-	}
-
-	for i := range nodes {
-		startAt(i)
-	}
-	old := next()
+	old := g.next()
 	time.Sleep(time.Second + rand.N(2*time.Second)) // until a random moment between two of our heartbeats
-	for len(reports) > 0 {
-		old = next()
+	for len(g.reports) > 0 {
+		old = g.next()
 	}
 
-	i := slices.IndexFunc(nodes, func(p *child.Process) bool { return p.PID() == old.PID })
+	i := g.indexOf(old.PID)
 	killed := time.Now()
-	nodes[i].Kill()
+	g.nodes[i].Kill()
 	if restart {
 		time.Sleep(time.Until(killed.Add(restartDelay)))
-		startAt(i)
+		g.start(i)
 	}
 	for {
-		if successor := next(); successor.PID != old.PID {
+		if successor := g.next(); successor.PID != old.PID {
 			return successor.Time.Sub(killed)
 		}
 	}
 }
 
 // followLeader keeps making a call that returns the leader's process ID, and reports each change.
-func followLeader(ctx context.Context, call func() (pid int, err error)) {
+func followLeader(ctx context.Context, key string, call func() (pid int, err error)) {
 	for last := 0; ctx.Err() == nil; async.Sleep(ctx, callInterval) {
 		if pid, err := call(); err == nil && pid != last {
-			child.Report(leader{pid, time.Now()})
+			child.Report(leader{Key: key, PID: pid, Time: time.Now()})
 			last = pid
 		}
 	}
 }
 
 func runMeshLeader(ctx context.Context, config leaderConfig) error {
+	if config.Failover {
+		return runMeshFailover(ctx, config)
+	}
 	topologies := []cluster.Topology{{Name: "bench", Strategy: static.Strategy{Hosts: config.Hosts}}}
 	sup, err := cluster.Start(topologies, transportOf(config.memberConfig))
 	if err != nil {
 		return err
 	}
+	return errors.Join(leadAndFollow(ctx, sup, 2), inside.Stop(sup))
+}
 
+// leadAndFollow makes a node a candidate for a singleton, and keeps calling that, until ctx is canceled.
+func leadAndFollow(ctx context.Context, sup *cluster.Supervisor, minMembers int) error {
 	who := rpc.Method[struct{}, int]{Name: "who"}
 	lead := func(ctx context.Context) error {
 		stop, err := who.ServeSingleton(ctx, func(context.Context, struct{}) (int, error) { return os.Getpid(), nil })
@@ -145,14 +133,14 @@ func runMeshLeader(ctx context.Context, config leaderConfig) error {
 		return nil
 	}
 
+	ctx, cancel := context.WithCancel(ctx)
 	var caller sync.WaitGroup
+	defer caller.Wait()
+	defer cancel()
 	caller.Go(func() {
-		followLeader(ctx, func() (int, error) { return who.CallSingleton(ctx, sup, "leader", struct{}{}) })
+		followLeader(ctx, "", func() (int, error) { return who.CallSingleton(ctx, sup, "leader", struct{}{}) })
 	})
-	err = singleton.Run(ctx, sup, singleton.Job{Name: "leader", MinMembers: 2, Run: lead})
-	err = errors.Join(err, inside.Stop(sup))
-	caller.Wait()
-	return err
+	return singleton.Run(ctx, sup, singleton.Job{Name: "leader", MinMembers: minMembers, Run: lead})
 }
 
 func runRaftLeader(ctx context.Context, config leaderConfig) error {
@@ -184,7 +172,14 @@ func runRaftLeader(ctx context.Context, config leaderConfig) error {
 		return err
 	}
 
-	followLeader(ctx, func() (int, error) { return os.Getpid(), server.VerifyLeader().Error() })
+	var writer sync.WaitGroup
+	if config.Failover {
+		writer.Go(func() {
+			followLeader(ctx, "key", func() (int, error) { return os.Getpid(), server.Apply([]byte("1"), 0).Error() })
+		})
+	}
+	followLeader(ctx, "", func() (int, error) { return os.Getpid(), server.VerifyLeader().Error() })
+	writer.Wait()
 	return errors.Join(server.Shutdown().Error(), store.Close())
 }
 
