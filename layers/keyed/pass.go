@@ -26,14 +26,14 @@ const errPassed = protocol.TemporaryError("the node has passed on the backup of 
 
 const errNoKeeper = protocol.TemporaryError("no member that keeps backups stays")
 
-// isCutOffFromBuddy reports whether this node is stopping outside the majority and without its buddy, but has a member
-// that can keep a mirror. It can't confirm a move then, so it leaves its values in a mirror instead of handing them off.
+// isCutOffFromBuddy reports whether this node is stopping without a buddy, but has a member that can keep a mirror. It
+// can't confirm a move then, so it leaves its values in a mirror instead of handing them off.
 //
 // A removed node keeps them. If it were listed again, its new, empty mirror would outdate the one that it has passed.
 func (m *Map[V]) isCutOffFromBuddy() bool {
 	d := m.directory
 	isStopping := d.Self().State == transport.Stopping
-	return d.HasBackups() && isStopping && m.known.inMinority && d.IsOrphaned() && len(d.StayingKeepers()) > 0
+	return d.HasBackups() && isStopping && d.IsOrphaned() && m.staysOrphaned() && len(d.StayingKeepers()) > 0
 }
 
 // passOwnMirror gives a member a mirror of this node's values, unless one has it.
