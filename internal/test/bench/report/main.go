@@ -27,7 +27,7 @@ const resultsFile = "results.txt"
 
 func main() {
 	pattern := flag.String("rows", "", "measure only the rows whose title matches this `regexp`")
-	rounds := flag.Int("rounds", 5, "how often to measure each row")
+	rounds := flag.Int("rounds", 4, "how often to measure each row")
 	nodes := flag.Int("nodes", publishedNodes, "the size of the cluster that forms and idles")
 	updating := flag.Bool("update", false, "measure all rows, and rewrite results.txt, the tables and the plot")
 	rendering := flag.Bool("render", false, "rewrite the tables and the plot from results.txt, without measuring")
