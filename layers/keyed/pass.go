@@ -33,7 +33,13 @@ const errNoKeeper = protocol.TemporaryError("no member that keeps backups stays"
 func (m *Map[V]) isCutOffFromBuddy() bool {
 	d := m.directory
 	isStopping := d.Self().State == transport.Stopping
-	return d.HasBackups() && isStopping && d.IsOrphaned() && m.staysOrphaned() && len(d.StayingKeepers()) > 0
+	if !d.HasBackups() || !isStopping || !d.IsOrphaned() || len(d.StayingKeepers()) == 0 {
+		return false
+	}
+
+	// A passed mirror may wait for minutes, so first see whether a reset heals, or the lease or the majority decides.
+	hasLasted := m.backups.orphanedAt != 0 && m.now()-m.backups.orphanedAt >= returnTimeout
+	return hasLasted && (m.known.inMinority || !d.MayOutvoteWitnesses(time.Now()))
 }
 
 // passOwnMirror gives a member a mirror of this node's values, unless one has it.

@@ -211,3 +211,21 @@ func TestMirrorIsPassedBeforeTheDeadline(t *testing.T) {
 		})
 	}
 }
+
+func TestNodeThatCanOutvoteItsWitnessesHandsItsValuesOff(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+		c.withoutMap = true
+		c.addBeside()
+		c.addBeside()
+		c.withoutMap = false
+		own, _ := c.keepAndDelete(0)
+		c.PowerOff(1)
+		c.PowerOff(2)
+
+		c.maps = append(c.maps, nil)
+		next := c.Add().Index
+		time.Sleep(14 * time.Second)
+		testutil.Must(t, c.Stop(0))
+		c.incrementTo(next, own, 2, time.Second)
+	})
+}

@@ -207,11 +207,11 @@ func (p *process) checkSameOwners(q *process) {
 // checkOutcomes checks owners, singletons and requests among the nodes that this one sees, once the
 // cluster has settled. That includes each side of a partition.
 func (p *process) checkOutcomes() {
-	w, nodes := p.world, p.neighbourhood()
+	w, nodes := p.world, p.neighborhood()
 	var members []*process
 	for _, n := range nodes {
 		q := w.processAt(n)
-		if !slices.Equal(q.neighbourhood(), nodes) {
+		if !slices.Equal(q.neighborhood(), nodes) {
 			return // that takes several missing links, and then nothing is promised
 		}
 		p.checkSameOwners(q)

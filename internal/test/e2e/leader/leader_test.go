@@ -101,7 +101,7 @@ func TestLivingHolderKeepsItsPromises(t *testing.T) {
 			startStandby(w, w.startTrio(address))
 			mac := w.Hosts[3].Shell(w.T, "ip address add "+address+"/32 dev eth0; cat /sys/class/net/eth0/address")
 			for _, peer := range w.Hosts[1:3] {
-				peer.Shell(w.T, "ip neighbour replace "+address+" lladdr "+mac+" dev eth0 nud permanent")
+				peer.Shell(w.T, "ip neighbor replace "+address+" lladdr "+mac+" dev eth0 nud permanent")
 			}
 			w.AwaitReady(3, 3)
 		},
