@@ -145,6 +145,7 @@ func (p pairModel) successors() (all []pairModel) {
 // TestEveryOrderOfEventsHasAtMostOneWinner visits every state that a pair can reach in a few terms, with each choice of
 // leases, and with promises, replies, and requests that are lost or late.
 func TestEveryOrderOfEventsHasAtMostOneWinner(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	for _, tt := range []struct {
 		stores  [2]int
 		resets  bool

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/libcluster-go/cluster/internal/linkapi"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
 // A nodeSet has a bit for each of four nodes.
@@ -114,6 +115,7 @@ func (c *modelCluster) settle(side nodeSet) (hasMajority bool, err error) {
 // TestEverySequenceOfPartitionsHasAtMostOneMajority visits every state that up to four nodes can reach. After each
 // partition, the majority may or may not have had the time to change its voters.
 func TestEverySequenceOfPartitionsHasAtMostOneMajority(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	for _, nodes := range []nodeSet{0b1, 0b11, 0b111, 0b1111} {
 		var whole modelCluster
 		for i := range whole {

@@ -96,6 +96,7 @@ func TestPassedMirrorUndoesNothingOnTheOtherSide(t *testing.T) {
 }
 
 func TestSurvivorOfTwoDeadHostsKeepsItsValuesHoweverItLeaves(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	for name, leave := range map[string]func(c *counters){
 		"killed after Drain": func(c *counters) {
 			testutil.Must(c.t, c.drain(2))

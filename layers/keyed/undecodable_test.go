@@ -123,6 +123,7 @@ func TestRollbackLosesOnlyWhatTheBadReleaseWrote(t *testing.T) {
 
 // The call leaves the value on its node, as a copy.
 func TestUndecodableValueIsDroppedAfterAnotherNodeAskedForIt(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startReleases(t, 0)
 		c.deploy(true)
@@ -158,6 +159,7 @@ func TestValueDoesntExpireWhileABadReleaseFailsItsCalls(t *testing.T) {
 }
 
 func TestDeploysDontRestartTheHourOfAnUndecodableValue(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := startReleases(t, 0)
 		c.deploy(true)

@@ -361,6 +361,7 @@ func TestExpiredLeaseIsLogged(t *testing.T) {
 }
 
 func TestLeaseSurvivesHarmlessFaults(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	for name, fault := range map[string]func(*trio){
 		"an outage of 5 s": func(c *trio) { c.lose(true, true, 5*time.Second) },
 		"a freeze of 7 s": func(c *trio) { // as after a freeze, the bytes arrive without a backoff after a Cut

@@ -18,6 +18,7 @@ import (
 )
 
 func TestScheduleRunsEachDueTimeOnceThroughRandomFaults(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	for seed := range uint64(testutil.Repeat(6, 60, 600)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/testkit/seeds"
+	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 	"github.com/libcluster-go/cluster/strategy"
 )
 
@@ -16,6 +17,7 @@ import (
 // share the lease, so even a long partition must have one leader. With even ones, each has one of two leases or none, as
 // in a deploy that changes the option.
 func TestWithALease(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	seeds.Run(t, chosenSeeds(), func(t *testing.T, seed uint64) {
 		t.Helper()
 		synctest.Test(t, func(t *testing.T) {
