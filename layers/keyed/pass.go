@@ -26,8 +26,8 @@ const errPassed = protocol.TemporaryError("the node has passed on the backup of 
 
 const errNoKeeper = protocol.TemporaryError("no member that keeps backups stays")
 
-// isCutOffFromBuddy reports whether this node is stopping without a buddy, but has a member that can keep a mirror. It
-// can't confirm a move then, so it leaves its values in a mirror instead of handing them off.
+// isCutOffFromBuddy reports whether this node is stopping and unlikely to get a buddy soon, but has a member that can
+// keep a mirror. It can't confirm a move then, so it leaves its values in a mirror instead of handing them off.
 //
 // A removed node keeps them. If it were listed again, its new, empty mirror would outdate the one that it has passed.
 func (m *Map[V]) isCutOffFromBuddy() bool {
@@ -61,7 +61,8 @@ func (m *Map[V]) passOwnMirror(ctx context.Context) error {
 	return m.awaitHandoff(ctx) // this node has found a buddy meanwhile, so the values can move after all
 }
 
-// copyPassedMirrors gives a member the mirrors that took the place of a handoff to this node, which may be killed next.
+// copyPassedMirrors gives a member a copy of each mirror that was passed to this stopping node, because the node may be
+// killed once Drain has returned.
 // May release m.mu.
 func (m *Map[V]) copyPassedMirrors(ctx context.Context) error {
 	for _, r := range m.directory.MirrorsToPass() {
