@@ -122,14 +122,15 @@ func checkLockedLease(t *testing.T, s *server, waiting string) {
 	execute(t, locker, s.lock)
 	defer locker.Close()
 
+	const instance = "ALLCALLSBELONGTOTHESAMEONE" // the nodes of checkPairFailsOver may have a statement waiting too
 	for range 4 {
-		ctx := settings.WithInstance(testutil.Within(t, time.Second), "ALLCALLSBELONGTOTHESAMEONE")
+		ctx := settings.WithInstance(testutil.Within(t, time.Second), instance)
 		if _, err := lease.Swap(ctx, "web", "a", "a"); err == nil {
 			t.Fatal("a locked table was written")
 		}
 	}
 	column := map[string]string{"pgx": "query", "mysql": "info"}[s.driver]
-	if n := count(t, s.open(t), waiting+" AND "+column+" LIKE '%sqltable lease%'"); n > 1 {
+	if n := count(t, s.open(t), waiting+" AND "+column+" LIKE '%sqltable lease "+instance+"%'"); n > 1 {
 		t.Errorf("%d statements are waiting", n)
 	}
 }
