@@ -18,6 +18,7 @@ func (k Kind) Capabilities() Capabilities {
 	only := func(kinds ...Kind) bool { return slices.Contains(kinds, k) }
 	return Capabilities{
 		Announces:           only(KindMesh, KindMemberlist),
+		HasInstances:        only(KindMesh, KindMemberlist),
 		RecognizesSelf:      only(KindMesh, KindMemberlist),
 		LimitsDials:         only(KindMesh, KindMemberlist),
 		RunsWork:            only(KindMesh),
@@ -32,6 +33,9 @@ func (k Kind) Capabilities() Capabilities {
 type Capabilities struct {
 	// Announces means that the members tell each other their state, such as whether they have joined or are ready.
 	Announces bool
+	// HasInstances means that each run of a node has an ID, so that a restart differs from a new connection, and a
+	// shutdown from a crash.
+	HasInstances bool
 	// RecognizesSelf means that Connect notices if a name leads to this node, however that name is spelled.
 	RecognizesSelf bool
 	// LimitsDials means that addresses take turns if too many of them are due for a dial.

@@ -36,8 +36,8 @@ func (inst *instance) addr() Node { return Node(inst.link.Node.Addr()) }
 
 // isAt reports whether n is the instance's own name or address. Without instance IDs, the part before
 // the @ is all that distinguishes a node from its successor at the same address.
-func (inst *instance) isAt(n Node) bool {
-	if inst.link.Instance == "" {
+func (pl *Planner) isAt(inst *instance, n Node) bool {
+	if !pl.cfg.Connector.HasInstances {
 		return n == inst.link.Node || n == inst.addr()
 	}
 	return n.Addr() == inst.link.Node.Addr()
@@ -94,7 +94,7 @@ func (pl *Planner) observeLinks(links []linkapi.Link, ended map[string]linkapi.L
 
 	for _, inst := range pl.instances.values {
 		l := current[inst]
-		if inst.linked && !inst.continues(l) {
+		if inst.linked && !pl.continues(inst, l) {
 			pl.linkEnded(inst, l, ended[inst.link.Node.Addr()])
 		}
 		if l == nil {
@@ -113,11 +113,11 @@ func (pl *Planner) observeLinks(links []linkapi.Link, ended map[string]linkapi.L
 // continues reports whether l, which may be nil, is the connection that the instance had at the last step. A replaced
 // connection may have lost messages, so it counts as new even if no step saw the gap. That doesn't apply to custom
 // connections, which have no instance IDs. Their Since says only when ListNodes first returned the node.
-func (inst *instance) continues(l *linkapi.Link) bool {
+func (pl *Planner) continues(inst *instance, l *linkapi.Link) bool {
 	if l == nil || l.Node != inst.link.Node {
 		return false
 	}
-	return l.Instance == "" || l.Since.Equal(inst.link.Since)
+	return !pl.cfg.Connector.HasInstances || l.Since.Equal(inst.link.Since)
 }
 
 // linkEnded handles the end of an instance's connection. next is the connection that replaced it, or nil.
@@ -137,7 +137,7 @@ func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.Lin
 		cause = CauseLeft
 	}
 	event := pl.disconnected(inst, cause, end.Reason)
-	event.Unexpected = cause == CauseLost && !inst.mayBeRoutine(next, end)
+	event.Unexpected = cause == CauseLost && !pl.mayBeRoutine(inst, next, end)
 	pl.emit(event)
 
 	inst.linked = false
@@ -145,7 +145,7 @@ func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.Lin
 	// When a connection breaks, we redial the instance even if no source lists it. Custom connections are the exception.
 	// They have no instance IDs, so a node that stopped looks like one that crashed, and connecting to an unlisted node
 	// would never be followed by a Disconnect.
-	if !disconnected && !end.OnPurpose && inst.link.Instance != "" {
+	if !disconnected && !end.OnPurpose && pl.cfg.Connector.HasInstances {
 		inst.lostAt = pl.Now()
 	}
 
@@ -165,10 +165,9 @@ func (pl *Planner) linkEnded(inst *instance, next *linkapi.Link, end linkapi.Lin
 }
 
 // mayBeRoutine reports whether the loss of a connection could be part of a normal startup or shutdown.
-func (inst *instance) mayBeRoutine(next *linkapi.Link, end linkapi.LinkEnd) bool {
-	cannotTell := inst.link.Instance == "" // with custom connections, a shutdown looks like a crash
+func (pl *Planner) mayBeRoutine(inst *instance, next *linkapi.Link, end linkapi.LinkEnd) bool {
 	relinked := next != nil && next.Instance == inst.link.Instance
-	return cannotTell || relinked || end.Routine
+	return !pl.cfg.Connector.HasInstances || relinked || end.Routine
 }
 
 func (pl *Planner) disconnected(inst *instance, cause Cause, reason string) Event {
@@ -204,7 +203,7 @@ func (pl *Planner) listedAs(inst *instance) *target {
 	if x := pl.listedTarget(inst.link.Node); x != nil {
 		return x
 	}
-	if x := pl.listedAt[inst.link.Node.Addr()]; x != nil && inst.isAt(x.node) {
+	if x := pl.listedAt[inst.link.Node.Addr()]; x != nil && pl.isAt(inst, x.node) {
 		return x
 	}
 	for _, n := range inst.link.Names {
