@@ -171,3 +171,26 @@ func TestDeploysDontRestartTheHourOfAnUndecodableValue(t *testing.T) {
 		c.wantCount("new", 1)
 	})
 }
+
+func TestAdoptionDoesntRestartTheHourOfAnUndecodableValue(t *testing.T) {
+	testutil.SkipUnlessLong(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := startReleases(t, 0)
+		c.deploy(true)
+		testutil.Must(t, c.writeText("new"))
+		holder := c.deploy(false)
+		c.add(false)
+		time.Sleep(40 * time.Minute)
+
+		if holder.Status().Maps[0].Held == 0 { // the value has moved to its owner
+			holder = c.Running()[1]
+		}
+		c.add(false)
+		c.Crash(holder.Index)
+		time.Sleep(10 * time.Minute)
+		_, err := read(t.Context(), c.good, "new")
+		testutil.WantError(t, err, keyed.ErrUnavailable)
+		time.Sleep(12 * time.Minute)
+		c.wantCount("new", 1)
+	})
+}
