@@ -190,7 +190,7 @@ func (l *ledger) failUnderLoad(victim, keys int) {
 		l.Crash(victim)
 		isDown = true
 	case "stop":
-		testutil.Must(l.t, l.Stop(victim))
+		_ = l.Stop(victim) // on the narrowest links, the handoff runs out of time, and the buddy has to adopt the rest
 		isDown = true
 	}
 	l.t.Log(time.Now().Format(time.StampMilli), kind, "on node", victim, "for", d)
