@@ -150,7 +150,9 @@ func (l *ledger) run() {
 		time.Sleep(20 * time.Second)
 		testnet.Of(l.Cluster).Bandwidth(0)
 		time.Sleep(10 * time.Second)
-		l.wantBackups(l.held(), 0)
+		if with, without := l.backups(); with < l.held() || without > 0 { // a node that changes its buddy briefly has two
+			l.t.Errorf("%d of %d values have a backup, and %d have none", with, l.held(), without)
+		}
 		for range 20 {
 			l.change(victim, l.r.IntN(keys), 5*time.Second)
 		}
