@@ -136,6 +136,13 @@ func (m *Map[V]) storeMirror(r *protocol.Mirror) (stored int) {
 // whether it has waited.
 // May release m.mu.
 func (m *Map[V]) awaitRelief(ctx context.Context) (hasWaited bool) {
+	// The last tenth of the time is for telling the peers that the handoff is done, or the shutdown would time out.
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
+		defer cancel()
+	}
+
 	hasTime := func() bool { return m.now() < m.backups.reliefEnds && ctx.Err() == nil && m.life.Err() == nil }
 	for attempt := 1; hasTime() && m.directory.IsNeededAsBuddy(!m.known.inMinority); attempt++ {
 		m.sleep(ctx, async.Backoff(attempt, firstBackoff, watchInterval), nil)
