@@ -31,6 +31,7 @@ func (c frozenConn) Write(b []byte) (int, error) { c.hang(); return c.Conn.Write
 func (c frozenConn) Close() error                { c.hang(); return c.Conn.Close() }
 
 func TestFrozenPeerThatIsKilledHasCrashed(t *testing.T) {
+	testutil.SkipUnlessLong(t)
 	var (
 		isFrozen atomic.Bool
 		socket   net.Conn
