@@ -68,6 +68,7 @@ func TestStatusShowsWhenTheNextCrashIsHarmless(t *testing.T) {
 		testnet.Of(c.Cluster).Bandwidth(30_000)
 
 		c.Crash(1)
+		time.Sleep(2 * time.Second) // until all nodes have noticed
 		for without := 1; without > 0; _, without = c.backups() {
 			time.Sleep(100 * time.Millisecond)
 		}
