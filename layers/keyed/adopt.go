@@ -51,7 +51,9 @@ func (m *Map[V]) adopt(r *protocol.Mirror, verdict protocol.Verdict) {
 	node, stored := d.LastKnown(r.Instance).Node, m.storeMirror(r)
 	receipt := d.ReceiptForAll()
 	for stored > 0 && !receipt.IsConfirmed() && d.Mirrors()[r.Instance] == r && m.life.Err() == nil {
-		if m.awaitBatch(m.life, m.now(), false) != nil {
+		if receipt.IsVoid() { // this node was fenced itself
+			receipt = d.ReceiptForAll()
+		} else if m.awaitBatch(m.life, m.now(), false) != nil {
 			m.sleep(m.life, watchInterval, nil)
 		}
 	}

@@ -25,6 +25,7 @@ func TestWalksFindALossIfNobodyWaitsForTheBuddy(t *testing.T) {
 
 type backupWalk struct {
 	ignoresBuddy bool // a planted fault
+	unlucky      bool // the network often changes between two steps of an adoption
 
 	now       time.Time
 	faults    int
@@ -136,15 +137,18 @@ func (w *walk) adopt(n *walker, r *Mirror, verdict Verdict) {
 		for _, key := range slices.Sorted(r.Keys()) {
 			n.Adopt(r, key, 0)
 		}
+		w.disturb()
 		w.whenConfirmed(n.ReceiptForAll(), func(error) {
 			if w.ignoresBuddy || n.ReceiptForAll().IsConfirmed() {
 				w.note(n.self.Instance, "adopts", r.Instance, strconv.FormatBool(n.EndAdoption(r, verdict)))
 				w.update(index(n.self.Instance))
+				w.disturb()
 			}
 			delete(n.adopting, r)
 		})
 	}
 
+	w.disturb()
 	requests := n.Fence(r, verdict)
 	slices.SortFunc(requests, func(a, b Message) int { return cmp.Compare(a.To, b.To) })
 	open := len(requests)
@@ -158,6 +162,20 @@ func (w *walk) adopt(n *walker, r *Mirror, verdict Verdict) {
 				store()
 			}
 		})
+	}
+}
+
+// disturb may heal or move the partition of an unlucky walk. Most nodes notice that immediately.
+func (w *walk) disturb() {
+	if !w.unlucky || w.rand.IntN(3) > 0 {
+		return
+	}
+	w.away, w.faults = w.rand.UintN(2)<<w.running[w.rand.IntN(w.size)], w.faults+1
+	w.note("away:", strconv.FormatUint(uint64(w.away), 2))
+	for _, i := range w.running {
+		if w.rand.IntN(4) > 0 {
+			w.seeAll(i)
+		}
 	}
 }
 

@@ -1,0 +1,151 @@
+package protocol
+
+import (
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/internal/linkapi"
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// These tests tell stories that are too long for TestModel, and that TestWalks finds only once in thousands of seeds.
+
+// An adoptionStory has three nodes. Node 0 has the key "k", and its buddy has a complete mirror.
+type adoptionStory struct {
+	*backupState
+
+	holder, buddy, witness *Directory
+}
+
+func newAdoptionStory() adoptionStory {
+	s := backupScenario{nodes: 3}.replay(nil, nil)
+	buddy := index(s.streams[0].To)
+	return adoptionStory{s, s.all[0], s.all[buddy], s.all[3-buddy]}
+}
+
+func (s adoptionStory) tell(from, to *Directory) {
+	s.hear(index(to.self.Instance), from.self.Instance, from.News())
+}
+
+func (s adoptionStory) loseOrMeet(d, other *Directory) {
+	s.toggle(index(d.self.Instance), index(other.self.Instance))
+}
+
+// fence lets the buddy fence the holder, with the witness's consent.
+func (s adoptionStory) fence() *Mirror {
+	r := s.buddy.Mirrors()["0"]
+	s.buddy.Fence(r, AdoptEarly)
+	s.tell(s.buddy, s.witness)
+	return r
+}
+
+// loseBuddyToWitness lets the witness adopt the buddy, and tells the holder.
+func (s adoptionStory) loseBuddyToWitness() {
+	s.loseOrMeet(s.holder, s.buddy)
+	s.loseOrMeet(s.witness, s.buddy)
+	s.witness.raise(s.buddy.selfHash(), stageOf(1, phaseAdopted))
+	s.tell(s.witness, s.holder)
+}
+
+// settle gives the holder all lists, and lets it send its batches to its members.
+func (s adoptionStory) settle() {
+	for range 5 {
+		for _, p := range s.holder.remotes {
+			p.list = listValid
+		}
+		s.follow()
+		for _, stream := range s.streams {
+			if stream.IsLive() && stream.NeedsBatch() && s.holder.remotes[stream.To] != nil {
+				s.send(stream, false)
+			}
+		}
+	}
+}
+
+func TestChangeBehindAFenceIsNeverConfirmed(t *testing.T) {
+	for name, endFence := range map[string]func(adoptionStory, *Mirror){
+		"the buddy gives up": func(s adoptionStory, r *Mirror) {
+			s.buddy.dropMirror(r)
+			s.tell(s.buddy, s.holder)
+		},
+		"the buddy is adopted": func(s adoptionStory, _ *Mirror) { s.loseBuddyToWitness() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newAdoptionStory()
+			r := s.fence()
+			s.write()
+			endFence(s, r)
+			s.settle()
+			s.write()
+			s.settle()
+
+			if behind, later := s.receipts[0], s.receipts[1]; behind.IsConfirmed() || !behind.IsVoid() || !later.IsConfirmed() {
+				t.Errorf("the change behind the fence is confirmed (%t) or void (%t), and the later one is confirmed (%t); "+
+					"want false, true, true", behind.IsConfirmed(), behind.IsVoid(), later.IsConfirmed())
+			}
+		})
+	}
+}
+
+// The buddy may have finished the adoption just before it was cut off, and can tell the witness when it returns.
+func TestNodeThatWasFencedDoesntGoOnWithoutItsWitness(t *testing.T) {
+	for _, isLifted := range []bool{false, true} {
+		s := newAdoptionStory()
+		s.fence()
+		s.loseBuddyToWitness()
+		if isLifted {
+			s.holder.remotes[s.witness.self.Instance].list = listValid
+			s.follow()
+		}
+		s.loseOrMeet(s.holder, s.witness)
+		s.settle()
+
+		if s.write(); s.receipts[0].IsConfirmed() {
+			t.Errorf("the node has gone on alone (its fence was lifted: %t)", isLifted)
+		}
+	}
+}
+
+func TestNodeBehindAResetWaitsForItsBuddyIfTheWitnessWasReplaced(t *testing.T) {
+	s := newAdoptionStory()
+	s.holder.SetMembers(time.Time{}, Members{
+		All: []transport.Member{{Instance: "0", Self: true}, {Instance: "3", Linked: true}},
+		Failed: []linkapi.Tombstone{
+			{Instance: s.buddy.self.Instance, Values: holding(true), End: linkapi.EndReset},
+			{Instance: s.witness.self.Instance, Values: holding(true), End: linkapi.EndReset, Replaced: true},
+		},
+	})
+	s.holder.remotes["3"].keepsBackups = hasMap
+
+	if s.holder.ChooseBuddy(modelNow(), true); !s.holder.IsOrphaned() {
+		t.Error("the node has chosen the newcomer while its buddy may be using its values")
+	}
+	if s.holder.ChooseBuddy(modelNow().Add(time.Hour), true); s.holder.IsOrphaned() {
+		t.Error("the node has no new buddy after the time of the old one is up")
+	}
+}
+
+func TestNodeThatWasAdoptedCantDropTheAdoptedCopy(t *testing.T) {
+	s, keys := newAdoptionStory(), []string{"k"}
+	makeCopy(s.holder, "k")
+	s.settle()
+	s.buddy.Adopt(s.fence(), "k", 0)
+
+	for instance := range s.holder.remotes {
+		getList(s.holder, s.all[index(instance)])
+	}
+	s.holder.remotes[s.buddy.self.Instance].ranksBelowUs = nil // so that it's asked, whatever its rank
+	for _, step := range []func() []Message{
+		func() []Message { return s.holder.Begin(keys, "") },
+		func() []Message { return s.holder.Win(keys) },
+	} {
+		for _, q := range step() {
+			s.holder.Receive(q, answerOf(s.all[index(q.To)], q))
+		}
+	}
+	drops, _, _ := s.holder.Keep(keys, 0)
+
+	if len(drops) != 1 || s.holder.ReceiptFor("k").IsConfirmed() {
+		t.Errorf("the node may send its %d drops without asking its buddy", len(drops))
+	}
+}
