@@ -146,7 +146,7 @@ func (m *Map[V]) awaitRelief(ctx context.Context) (hasWaited bool) {
 	}
 
 	hasTime := func() bool { return m.now() < m.backups.reliefEnds && ctx.Err() == nil && m.life.Err() == nil }
-	for attempt := 1; hasTime() && m.directory.IsNeededAsBuddy(!m.known.inMinority); attempt++ {
+	for attempt := 1; hasTime() && m.directory.IsNeededAsBuddy(time.Now(), !m.known.inMinority); attempt++ {
 		m.sleep(ctx, async.Backoff(attempt, firstBackoff, watchInterval), nil)
 		m.updateMembers()
 		hasWaited = true

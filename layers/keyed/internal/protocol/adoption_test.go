@@ -149,3 +149,13 @@ func TestNodeThatWasAdoptedCantDropTheAdoptedCopy(t *testing.T) {
 		t.Errorf("the node may send its %d drops without asking its buddy", len(drops))
 	}
 }
+
+func TestLastKeeperOfAMirrorStaysForAMomentAfterAReset(t *testing.T) {
+	s := newAdoptionStory()
+	s.loseOrMeet(s.buddy, s.holder)
+	s.loseOrMeet(s.buddy, s.witness)
+	first, later := s.buddy.IsNeededAsBuddy(time.Time{}, true), s.buddy.IsNeededAsBuddy(modelNow(), true)
+	if !first || later {
+		t.Errorf("the buddy is needed at first (%t) and later (%t); want true, false", first, later)
+	}
+}
