@@ -20,9 +20,9 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// BenchmarkGrowth runs each operation at a small size, and at ten times that. It reports the CPU time and the allocated
-// bytes of all nodes at the large size, and how many times those of the small size they are. That should be at most
-// about 12. The nodes run in this process, on a network in memory. Run it with -benchtime 1x.
+// BenchmarkGrowth runs each operation at a small size, and at ten times that. It reports how long each takes, the CPU
+// time and the allocated bytes of all nodes at the large size, and how many times those of the small size they are. That
+// should be at most about 12. The nodes run in this process, on a network in memory. Run it with -benchtime 1x.
 func BenchmarkGrowth(b *testing.B) {
 	for _, op := range []struct {
 		name         string
@@ -50,6 +50,8 @@ func BenchmarkGrowth(b *testing.B) {
 					large.add(b, op.prepare, 10*size, roundTrip)
 				}
 				b.ReportMetric(0, "ns/op")
+				b.ReportMetric(milliseconds(small.elapsed)/float64(b.N), "small-ms")
+				b.ReportMetric(milliseconds(large.elapsed)/float64(b.N), "large-ms")
 				b.ReportMetric(milliseconds(large.cpu)/float64(b.N), "cpu-ms")
 				b.ReportMetric(float64(large.cpu)/float64(small.cpu), "cpu-ratio")
 				b.ReportMetric(float64(large.bytes)/1e6/float64(b.N), "allocated-MB")
@@ -64,8 +66,8 @@ type preparation func(b *testing.B, size int) (c *clustertest.Cluster, work func
 
 // A usage is what some work has cost this process.
 type usage struct {
-	cpu   time.Duration
-	bytes uint64
+	elapsed, cpu time.Duration
+	bytes        uint64
 }
 
 // add prepares some work, and adds its cost.
@@ -77,9 +79,10 @@ func (u *usage) add(b *testing.B, prepare preparation, size int, roundTrip time.
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
-	began := cpuTime()
+	began, cpuBefore := time.Now(), cpuTime()
 	work()
-	u.cpu += cpuTime() - began
+	u.elapsed += time.Since(began)
+	u.cpu += cpuTime() - cpuBefore
 	runtime.ReadMemStats(&after)
 	u.bytes += after.TotalAlloc - before.TotalAlloc
 
