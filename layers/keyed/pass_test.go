@@ -52,6 +52,42 @@ func TestDeployKeepsTheBackupOfADeadHost(t *testing.T) {
 	})
 }
 
+func TestPassedMirrorOfACrashedNodeDoesntWaitForADeadHost(t *testing.T) {
+	withCounters(t, 7, keyed.Options[int]{}, func(c *counters) {
+		buddy, others := c.buddy(0)
+		crashed, stopped := c.keys(0, "crashed"), c.keys(others[1], "stopped")
+		c.incrementTo(0, crashed, 1, time.Second)
+		c.incrementTo(others[1], stopped, 1, time.Second)
+		c.PowerOff(others[0])
+		time.Sleep(9 * time.Second)
+		c.Crash(0)
+		time.Sleep(4 * time.Second)
+		c.stopSoon(buddy)
+		time.Sleep(25 * time.Second)
+
+		c.stopSoon(others[1])
+		c.stopSoon(others[2])
+		time.Sleep(5 * time.Minute)
+		c.incrementTo(others[4], crashed, 2, time.Second)
+		c.incrementTo(others[4], stopped, 2, time.Second)
+	})
+}
+
+func TestEmptyNodesStopTogetherRightAfterACrash(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+		c.incrementTo(0, c.keys(0, ""), 1, time.Second)
+		buddy, others := c.buddy(0)
+		c.Crash(0)
+		time.Sleep(100 * time.Millisecond)
+
+		var first sync.WaitGroup
+		defer first.Wait()
+		first.Go(func() { _ = c.Stop(others[0]) })
+		time.Sleep(2 * time.Millisecond)
+		c.stopSoon(buddy)
+	})
+}
+
 func TestNodeThatOutlivesItsBuddyAndWitnessKeepsItsValuesThroughADeploy(t *testing.T) {
 	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
 		kept, deleted := c.keepAndDelete(2)

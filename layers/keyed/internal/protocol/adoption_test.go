@@ -159,3 +159,27 @@ func TestLastKeeperOfAMirrorStaysForAMomentAfterAReset(t *testing.T) {
 		t.Errorf("the buddy is needed at first (%t) and later (%t); want true, false", first, later)
 	}
 }
+
+// The completion of the next mirror must not hide the fence, even if the node hears of both at once.
+func TestFenceDuringAChangeOfBuddyVoidsTheWaitingChanges(t *testing.T) {
+	for _, losesReply := range []bool{false, true} {
+		s := newAdoptionStory()
+		s.holder.SetLate(s.streams[0].Stream, modelNow())
+		s.follow()
+		s.send(s.streams[1], false)
+		r := s.fence()
+		s.write()
+		if losesReply {
+			s.tell(s.buddy, s.holder)
+		}
+
+		s.buddy.dropMirror(r)
+		s.tell(s.buddy, s.witness)
+		if s.send(s.streams[1], losesReply); losesReply {
+			s.tell(s.witness, s.holder)
+		}
+		if s.settle(); s.receipts[0].IsConfirmed() {
+			t.Errorf("the change behind the fence is confirmed (a reply was lost: %t)", losesReply)
+		}
+	}
+}
