@@ -12,29 +12,52 @@ import (
 	"github.com/libcluster-go/cluster/layers/keyed/internal/protocol"
 )
 
-// The buddy has given up a slow adoption, but its own buddy still has the copies.
 func TestAbandonedAdoptionBringsBackNoDeletedKey(t *testing.T) {
-	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
-		keys := c.keys(0, "")
-		c.incrementTo(0, keys, 1, time.Second)
-		buddy, _ := c.buddy(0)
-		hasCopies, resume := stallAfterFirstItems(c, buddy)
-		refuse(c.Cluster, 0)
-		<-hasCopies
-		c.Heal()
-		c.WaitConverged()
-		time.Sleep(3500 * time.Millisecond) // until the buddy has given up
+	for _, onHolder := range []bool{true, false} {
+		withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+			keys, caller := c.keys(0, ""), 0
+			c.incrementTo(0, keys, 1, time.Second)
+			buddy, others := c.buddy(0)
+			if !onHolder {
+				caller = others[0]
+			}
+			abandonAdoptionAndCrash(c, buddy)
 
-		c.Crash(buddy)
-		time.Sleep(100 * time.Millisecond)
-		resume()
-		for _, key := range keys {
 			remove := func(*int) error { return keyed.Delete }
-			testutil.Await(c.t, time.Minute, "the key is deleted", func() bool { return c.maps[0].Do(c.t.Context(), key, remove) == nil })
-		}
-		time.Sleep(30 * time.Second)
-		c.incrementTo(0, keys, 1, time.Second)
+			for _, key := range keys {
+				testutil.Await(c.t, time.Minute, "the key is deleted", func() bool {
+					return c.maps[caller].Do(c.t.Context(), key, remove) == nil
+				})
+			}
+			time.Sleep(30 * time.Second)
+			c.incrementTo(0, keys, 1, time.Second)
+		})
+	}
+}
+
+func TestAbandonedAdoptionBlocksNoValueOfAThirdNode(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{}, func(c *counters) {
+		buddy, others := c.buddy(0)
+		theirs := c.keys(others[0], "theirs")
+		c.incrementTo(0, c.keys(0, ""), 1, time.Second)
+		c.incrementTo(others[0], theirs, 1, time.Second)
+		abandonAdoptionAndCrash(c, buddy)
+		c.incrementTo(0, theirs, 2, time.Second)
 	})
+}
+
+// abandonAdoptionAndCrash makes node 0's buddy give up a slow adoption, and crash while its own buddy has the copies.
+func abandonAdoptionAndCrash(c *counters, buddy int) {
+	hasCopies, resume := stallAfterFirstItems(c, buddy)
+	refuse(c.Cluster, 0)
+	<-hasCopies
+	c.Heal()
+	c.WaitConverged()
+	time.Sleep(3500 * time.Millisecond) // until the buddy has given up
+
+	c.Crash(buddy)
+	time.Sleep(100 * time.Millisecond)
+	resume()
 }
 
 // stallAfterFirstItems lets a node's next batch with items arrive. No batch of that node is confirmed from then on.

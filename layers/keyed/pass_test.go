@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -70,6 +71,31 @@ func TestPassedMirrorOfACrashedNodeDoesntWaitForADeadHost(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 		c.incrementTo(others[4], crashed, 2, time.Second)
 		c.incrementTo(others[4], stopped, 2, time.Second)
+	})
+}
+
+func TestOwnMirrorThatIsPassedTwiceUndoesNothingBehindAReset(t *testing.T) {
+	withCounters(t, 3, keyed.Options[int]{FailoverDelay: 2 * time.Minute}, func(c *counters) {
+		deleted := c.keys(2, "deleted")
+		c.incrementTo(2, deleted, 1, time.Second)
+		for _, far := range []string{"10.0.0.1", "10.0.0.2"} {
+			for _, near := range []string{"10.0.0.3", "10.0.0.4", "10.0.0.5"} {
+				testnet.Of(c.Cluster).Block(far, near, syscall.ECONNREFUSED)
+				testnet.Of(c.Cluster).Reset(far, near)
+			}
+		}
+		first := c.addBeside()
+		c.deleteAll(0, deleted)
+		testutil.Must(c.t, c.drain(2))
+		next := c.addBeside()
+		testutil.Must(c.t, c.Stop(first))
+		c.Crash(2)
+		c.Restart(2)
+		time.Sleep(10 * time.Second)
+
+		c.repair()
+		time.Sleep(10 * time.Second)
+		c.incrementTo(next, deleted, 1, time.Second)
 	})
 }
 
