@@ -106,22 +106,24 @@ func TestNodeThatWasFencedDoesntGoOnWithoutItsWitness(t *testing.T) {
 	}
 }
 
-func TestNodeBehindAResetWaitsForItsBuddyIfTheWitnessWasReplaced(t *testing.T) {
-	s := newAdoptionStory()
-	s.holder.SetMembers(time.Time{}, Members{
-		All: []transport.Member{{Instance: "0", Self: true}, {Instance: "3", Linked: true}},
-		Failed: []linkapi.Tombstone{
-			{Instance: s.buddy.self.Instance, Values: holding(true), End: linkapi.EndReset},
-			{Instance: s.witness.self.Instance, Values: holding(true), End: linkapi.EndReset, Replaced: true},
-		},
-	})
-	s.holder.remotes["3"].keepsBackups = hasMap
+func TestNodeBehindAResetWaitsIfOnlyOneOfBuddyAndWitnessWasReplaced(t *testing.T) {
+	for _, isBuddy := range []bool{false, true} {
+		s := newAdoptionStory()
+		s.holder.SetMembers(time.Time{}, Members{
+			All: []transport.Member{{Instance: "0", Self: true}, {Instance: "3", Linked: true}},
+			Failed: []linkapi.Tombstone{
+				{Instance: s.buddy.self.Instance, Values: holding(true), End: linkapi.EndReset, Replaced: isBuddy},
+				{Instance: s.witness.self.Instance, Values: holding(true), End: linkapi.EndReset, Replaced: !isBuddy},
+			},
+		})
+		s.holder.remotes["3"].keepsBackups = hasMap
 
-	if s.holder.ChooseBuddy(modelNow(), true); !s.holder.IsOrphaned() {
-		t.Error("the node has chosen the newcomer while its buddy may be using its values")
-	}
-	if s.holder.ChooseBuddy(modelNow().Add(time.Hour), true); s.holder.IsOrphaned() {
-		t.Error("the node has no new buddy after the time of the old one is up")
+		if s.holder.ChooseBuddy(modelNow(), true); !s.holder.IsOrphaned() {
+			t.Errorf("the node has chosen the newcomer, but may have been adopted (the buddy was replaced: %t)", isBuddy)
+		}
+		if s.holder.ChooseBuddy(modelNow().Add(time.Hour), true); s.holder.IsOrphaned() {
+			t.Errorf("the node has no new buddy after the others' time is up (the buddy was replaced: %t)", isBuddy)
+		}
 	}
 }
 
