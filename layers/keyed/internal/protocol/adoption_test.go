@@ -8,7 +8,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// These tests tell stories that are too long for TestModel, and that TestWalks finds only once in thousands of seeds.
+// These tests tell stories that are too long for TestModel, and too rare for the random tests to find reliably.
 
 // An adoptionStory has three nodes. Node 0 has the key "k", and its buddy has a complete mirror.
 type adoptionStory struct {
