@@ -25,9 +25,13 @@ type failureCost struct {
 	jobs, values time.Duration // how soon singletons and tasks resume, and how soon values do
 }
 
+const (
+	about20s = 21 * time.Second
+	about5m  = 5*time.Minute + 15*time.Second
+)
+
 func TestWhatEachFailureCosts(t *testing.T) {
 	const stop, crash, silence = time.Second, 4 * time.Second, 15 * time.Second
-	const about20s, about5m = 21 * time.Second, 5*time.Minute + silence
 	costs := []failureCost{
 		{2, false, "stop", 0, stop, stop},
 		{2, false, "crash", 0, crash, about20s},
@@ -47,6 +51,66 @@ func TestWhatEachFailureCosts(t *testing.T) {
 				testutil.SkipUnlessLong(t)
 			}
 			synctest.Test(t, cost.check)
+		})
+	}
+}
+
+// The table's last row also says when a node that's cut off begins to work too.
+func TestWhatALongCutCosts(t *testing.T) {
+	testutil.SkipUnlessLong(t)
+	for _, cost := range []failureCost{{nodes: 2}, {nodes: 2, lease: true}, {nodes: 3}} {
+		t.Run(fmt.Sprintf("%d nodes, lease %t", cost.nodes, cost.lease), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				running := make([]atomic.Int32, cost.nodes)
+				c := cost.start(t, 0, running)
+				time.Sleep(time.Minute)
+				c.Partition([]int{1}, []int{0, 2}[:cost.nodes-1])
+
+				leaders := func() (n int32) {
+					for i := range running {
+						n += running[i].Load()
+					}
+					return n
+				}
+				time.Sleep(5 * time.Minute)
+				if n := leaders(); n != 1 {
+					t.Errorf("%d leaders after 5 minutes; want 1", n)
+				}
+				time.Sleep(30 * time.Second)
+				want := int32(2)
+				if cost.lease {
+					want = 1
+				}
+				if n := leaders(); n != want {
+					t.Errorf("%d leaders half a minute later; want %d", n, want)
+				}
+				c.repair()
+			})
+		})
+	}
+}
+
+// A lease doesn't help a map that only two nodes of a larger cluster have.
+func TestWhatAFailureCostsAMapOnTwoNodes(t *testing.T) {
+	testutil.SkipUnlessLong(t)
+	for limit, fail := range map[time.Duration]func(*clustertest.Cluster, int){
+		about20s: (*clustertest.Cluster).Crash,
+		about5m:  (*clustertest.Cluster).PowerOff,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			maps, makeMap := mapsOf[int](2, "counters")
+			c := &counters{t: t, maps: maps, Cluster: clustertest.Start(t, 3, clustertest.Options{
+				Supervisor: []cluster.Option{cluster.WithLease(new(leaseStore))},
+				Setup:      together(onlyOn(0, makeMap), onlyOn(1, makeMap)),
+			})}
+			time.Sleep(time.Minute)
+
+			keys := c.keys(1, "")
+			c.incrementTo(1, keys, 1, time.Second)
+			fail(c.Cluster, 1)
+			time.Sleep(limit)
+			c.incrementTo(0, keys, 2, 100*time.Millisecond)
+			c.repair()
 		})
 	}
 }
