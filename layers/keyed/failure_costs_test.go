@@ -108,7 +108,10 @@ func TestWhatAFailureCostsAMapOnTwoNodes(t *testing.T) {
 			keys := c.keys(1, "")
 			c.incrementTo(1, keys, 1, time.Second)
 			fail(c.Cluster, 1)
-			time.Sleep(limit)
+			resumed := time.After(limit)
+			time.Sleep(limit * 3 / 4)
+			c.incrementFails(0, keys, 100*time.Millisecond, keyed.ErrUnavailable, context.DeadlineExceeded)
+			<-resumed
 			c.incrementTo(0, keys, 2, 100*time.Millisecond)
 			c.repair()
 		})
