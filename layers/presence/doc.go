@@ -14,7 +14,7 @@
 // node. Every node needs memory for all entries: under 200 bytes for each one with a small value, plus about 400 bytes
 // per room. Under a steady stream of changes, each one can take 20 ms times the number of peers to spread.
 //
-// The guide is layers/docs/presence.md.
+// See [the guide] for an introduction.
 //
 // # Failures
 //
@@ -24,4 +24,6 @@
 //
 // A missing entry doesn't prove that a user is offline. A new node can be ready before its lists are complete, and it
 // never learns about the lingering entries of a node that has already left.
+//
+// [the guide]: https://github.com/libcluster-go/cluster/blob/main/layers/docs/presence.md
 package presence

@@ -1,5 +1,5 @@
 // Package fromurl builds strategies from URLs, so that the same program can find its nodes one way on a laptop and
-// another way in production:
+// another way in production.
 //
 //	topologies, err := fromurl.Topologies(os.Getenv("LIBCLUSTER_TOPOLOGY"), map[string]fromurl.Parser{
 //		"kubernetes": fromurl.Fields(kubernetes.Strategy{PortName: "cluster"}),

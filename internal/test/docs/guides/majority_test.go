@@ -88,7 +88,7 @@ func TestSingletonOutlastsScalingIn(t *testing.T) {
 	}
 }
 
-// "Roles" in docs/members.md separates releases by roles, and not by cluster names.
+// "Roles" in docs/owners.md separates releases by roles, and not by cluster names.
 func TestPreviewReleaseRunsNoSecondCopy(t *testing.T) {
 	withFleet(t, func(f *fleet) {
 		live := f.ScaleUp(3, Release{Options: withRole("v1")})

@@ -1,4 +1,4 @@
-// This is the code of docs/messaging.md, which includes the request in README.md.
+// This is the code of docs/messaging.md, which includes the request in docs/owners.md.
 
 package guides_test
 

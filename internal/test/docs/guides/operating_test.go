@@ -1,4 +1,5 @@
-// This is the code of docs/operating.md. remedies_test.go follows its advice, and package metrics has its other snippet.
+// This is the code of docs/operating.md and docs/troubleshooting.md. remedies_test.go follows their advice, and package
+// metrics has one more snippet.
 
 package guides_test
 

@@ -35,7 +35,7 @@ func TestOneEndsTheWaitForDeadHosts(t *testing.T) {
 	}
 }
 
-// This follows "Partitions" in docs/failures.md, which needs no override.
+// This follows "A new node can't reach the cluster" in docs/failures.md, which needs no override.
 func TestRestartedSurvivorWaitsOnlyWhileTheDeadHostIsListed(t *testing.T) {
 	for isListed, want := range map[bool]time.Duration{true: 5 * time.Minute, false: 0} {
 		synctest.Test(t, func(t *testing.T) {
@@ -112,8 +112,8 @@ func TestBadReleaseStallsBelowTheExpectedNumber(t *testing.T) {
 	}
 }
 
-// "Tasks" in docs/limits.md: the nodes start too far apart for a group to wait for them, so only an override keeps the
-// first node from taking every task.
+// The nodes start too far apart for a group to wait for them, so only an override keeps the first node from taking
+// every task.
 func TestBootstrapExpectSpreadsTasksFromTheStart(t *testing.T) {
 	const nodes, mailboxes = 3, 600
 	rows := map[string]int{}

@@ -1,4 +1,4 @@
-// These tests follow "Back the map with a database" in layers/docs/keyed.md.
+// These tests follow layers/docs/keyed-database.md.
 
 package layers_test
 

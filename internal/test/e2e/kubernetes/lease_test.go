@@ -20,7 +20,8 @@ import (
 // testLease checks that the guide's rule is enough for the lease, that each of its verbs is needed, and that only one of
 // several swaps wins.
 func testLease(s *space) {
-	const guide, pattern = "docs/kubernetes.md", `apiGroups: \[coordination.k8s.io\]\s+resources: \[leases\]\s+verbs: \[(.*)\]`
+	const guide = "layers/docs/two-nodes.md"
+	const pattern = `apiGroups: \[coordination.k8s.io\]\s+resources: \[leases\]\s+verbs: \[(.*)\]`
 	verbs, server := strings.Split(testutil.Find(s, guide, pattern), ", "), s.plane.Forward()
 	leaseFor := func(account string, verbs []string) kubernetes.Strategy {
 		s.addAccount(account)

@@ -21,7 +21,9 @@ func TestExampleAgreesWithTheGuide(t *testing.T) {
 		"- name: PEER_SERVICE", "value: web-nodes",
 	}
 	render := strings.NewReplacer("{{ .Release.Name }}", "web", "{{ .Release.Namespace }}", "$(POD_NAMESPACE)")
-	for _, block := range testutil.FindAll(t, "docs/kubernetes.md", "(?s)```yaml\n(.*?)```") {
+	const yaml = "(?s)```yaml\n(.*?)```"
+	leaseRule := testutil.FindAll(t, "layers/docs/two-nodes.md", yaml)[0] // the second one is a narrower alternative
+	for _, block := range append(testutil.FindAll(t, "docs/kubernetes.md", yaml), leaseRule) {
 		for _, line := range lines(render.Replace(block)) {
 			if !slices.Contains(example, line) && !slices.Contains(differs, line) {
 				t.Errorf("the example's manifests lack the guide's %q", line)

@@ -11,13 +11,13 @@ import (
 	"github.com/libcluster-go/cluster/internal/testkit/testutil"
 )
 
-const operating = "docs/operating.md"
+const troubleshooting = "docs/troubleshooting.md"
 
 func TestEachAlertHasOneSection(t *testing.T) {
 	t.Parallel()
 	alerts := matches(t, "metrics/alerts.yml", `- alert: (\w+)`)
 	var sections []string
-	for _, guide := range []string{operating, "layers/docs/alerts.md"} {
+	for _, guide := range []string{troubleshooting, "layers/docs/alerts.md"} {
 		sections = append(sections, matches(t, guide, `(?m)^#+ (Cluster\w+)$`)...)
 		for _, name := range matches(t, guide, `\b(Cluster[A-Z]\w+)`) {
 			if !slices.Contains(alerts, name) {
@@ -31,7 +31,7 @@ func TestEachAlertHasOneSection(t *testing.T) {
 }
 
 // Each row of the troubleshooting table starts with the beginning of a log message.
-func TestOperatingQuotesExistingMessages(t *testing.T) {
+func TestTroubleshootingQuotesExistingMessages(t *testing.T) {
 	t.Parallel()
 	comment := regexp.MustCompile(`(?m)(^|\s)// .*`)
 	irrelevant := regexp.MustCompile(`_test\.go$|^examples/|^internal/test(kit)?/`)
@@ -42,14 +42,14 @@ func TestOperatingQuotesExistingMessages(t *testing.T) {
 		}
 	}
 
-	table := testutil.Find(t, operating, `(?s)\n\| Log message \|(.*?)\n\n`)
+	table := testutil.Find(t, troubleshooting, `(?s)\n\| Log message \|(.*?)\n\n`)
 	quotes := regexp.MustCompile("(?:\n\\| |, or )`([^`]+)`").FindAllStringSubmatch(table, -1)
 	if len(quotes) < 10 {
 		t.Errorf("found only %d messages; has the table's form changed?", len(quotes))
 	}
 	for _, quote := range quotes {
 		if !strings.Contains(code.String(), `"`+quote[1]) {
-			t.Errorf("%s quotes %q, but no message begins like that", operating, quote[1])
+			t.Errorf("%s quotes %q, but no message begins like that", troubleshooting, quote[1])
 		}
 	}
 }
