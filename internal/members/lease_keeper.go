@@ -22,7 +22,8 @@ const (
 	leaseRetry = time.Second           // between failed calls, while this node is waiting for the lease
 	leasePause = 50 * time.Millisecond // between any two calls
 
-	storeHint = "check that the lease's store is up and isn't locked, and that this node can reach it"
+	strangerHint = "check whether another service has the same store and the same LIBCLUSTER_NAME"
+	storeHint    = "check that the lease's store is up and isn't locked, and that this node can reach it"
 )
 
 // StartLease makes the manager use the lease, if there is one, until the loop ends.
@@ -35,14 +36,15 @@ func (m *Manager) MarkKilled() { m.change(func() { m.isKilled = true }) }
 func (m *Manager) LeaseStatus() (state status.SourceState, problem string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	switch l := &m.majority.lease; {
+	problem, _ = m.majority.lease.fault()
+	switch {
 	case m.cfg.Lease == nil:
 		return "", ""
 	case m.done.Load():
 		return status.SourceStopped, ""
-	case l.problem != "":
-		return status.SourceFailing, l.problem
-	case l.works:
+	case problem != "":
+		return status.SourceFailing, problem
+	case m.majority.lease.works:
 		return status.SourceOK, ""
 	}
 	return status.SourceStarting, ""
@@ -157,7 +159,13 @@ func (m *Manager) followLeaseLocked(ctx context.Context, c *async.Clock, s linka
 	}
 	m.wantedClaim = wanted
 
-	isUnshared := m.majority.inMajority && m.majority.lease.promise != 0 && !m.majority.sharesLease(s)
+	// Two clusters may take turns, so a stranger can miss some renewals. A single write may be that of a member that has left.
+	l := &m.majority.lease
+	if l.stranger.Fires(c, c.RequeueIfFuture(l.strangerAt.Add(4*leaseRenewal)), 5*leaseRenewal) {
+		m.cfg.Log.Warn("another cluster keeps renewing this node's lease", "writer", l.writer, "hint", strangerHint)
+	}
+
+	isUnshared := m.majority.inMajority && l.promise != 0 && !m.majority.sharesLease(s)
 	if m.unsharedLease.Fires(c, isUnshared, linkapi.SilenceWait) {
 		m.cfg.Log.Warn("not all members share this node's lease",
 			"hint", "compare WithLease, DownAfter, and Heartbeat on all nodes, and check their logs")
