@@ -89,24 +89,14 @@ func partition(t *testing.T, size int, length time.Duration) {
 	w.Nodes[leader].Stop()
 	isStopped := func(i int) bool { return i == leader }
 	winners = slices.DeleteFunc(winners, isStopped)
-	testutil.Eventually(t, w.Patience, func() error { return checkRunning(w, winners) })
+	testutil.Eventually(t, w.Patience, func() error { return testnode.CheckRunning(pick(w.Nodes, winners)) })
 
 	time.Sleep(time.Until(heals))
 	w.Heal(w.Hosts...)
 	awaitWorking(w, slices.DeleteFunc(w.All(), isStopped))
 
-	wantNoLostWrite(w)
+	testnode.WantNoLostWrite(t, w.Nodes)
 	w.WantNoOverlap()
-}
-
-// wantNoLostWrite checks that no count was given out twice.
-func wantNoLostWrite(w *testnode.World) {
-	w.T.Helper()
-	for key, counts := range allCounts(w.Nodes) {
-		if slices.Sort(counts); len(slices.Compact(slices.Clone(counts))) < len(counts) {
-			w.T.Errorf("key %d lost a write: it counted %v", key, counts)
-		}
-	}
 }
 
 func pick[T any](all []T, indexes []int) (some []T) {
@@ -116,39 +106,7 @@ func pick[T any](all []T, indexes []int) (some []T) {
 	return some
 }
 
-// awaitWorking waits until the nodes are one cluster that runs everything, and has counted each key again.
 func awaitWorking(w *testnode.World, nodes []int) {
 	w.T.Helper()
-	w.Await("a node in the whole cluster", func(r testnode.Report) bool {
-		return r.Reason == "" && r.InMajority && r.Members == len(nodes)
-	}, nodes...)
-
-	before := allCounts(pick(w.Nodes, nodes))
-	testutil.Eventually(w.T, w.Patience, func() error {
-		for key, counts := range allCounts(pick(w.Nodes, nodes)) {
-			if len(counts) == len(before[key]) {
-				return fmt.Errorf("key %d is unavailable", key)
-			}
-		}
-		return checkRunning(w, nodes)
-	})
-}
-
-// checkRunning checks that some nodes together run each task, and the job.
-func checkRunning(w *testnode.World, nodes []int) error {
-	for task := range w.Config.Tasks + 1 {
-		if !slices.ContainsFunc(nodes, func(i int) bool { return w.Nodes[i].Report().Copies[task] > 0 }) {
-			return fmt.Errorf("no node runs task %d", task)
-		}
-	}
-	return nil
-}
-
-func allCounts(nodes []*testnode.Node) (all [keys][]int) {
-	for _, n := range nodes {
-		for key, counts := range n.Report().Counts {
-			all[key] = append(all[key], counts...)
-		}
-	}
-	return all
+	testnode.AwaitWorking(w.T, w.Patience, pick(w.Nodes, nodes))
 }

@@ -43,6 +43,7 @@ type Config struct {
 	DownAfter, Grace time.Duration
 	Heartbeat        time.Duration
 	Secrets          string       // a file with the secrets, one per line; the node follows its changes
+	Lease            string       // the file that stores the lease
 	Certificate      *Certificate // replaces the secret
 
 	Unready  bool // until GoAhead
@@ -55,6 +56,7 @@ type Config struct {
 	Streams     bool   // a stream to each new node must work before the talk begins
 	Requests    bool   // 100 requests a second go to every node
 	Bulk        bool   // messages of 16 MiB go to every node, one after the other
+	LateBulk    bool   // one such message goes to every node at GoAhead
 	Chat        bool   // a few short messages a second go to every node
 	IdleStreams int    // to every node; they are checked at GoAhead
 	LateStreams bool   // the first stream to every node is opened and checked at GoAhead

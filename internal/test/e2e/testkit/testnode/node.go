@@ -107,6 +107,9 @@ func (n *node) newSupervisor() (*cluster.Supervisor, error) {
 	}
 
 	options := []cluster.Option{cluster.WithMesh(settings)}
+	if n.cfg.Lease != "" {
+		options = append(options, cluster.WithLease(fileLease(n.cfg.Lease)))
+	}
 	if n.cfg.Grace > 0 {
 		options = append(options, cluster.WithRemoveGrace(n.cfg.Grace))
 	}

@@ -77,6 +77,15 @@ func (n *node) startTraffic(ctx context.Context, to cluster.Node) (stop func()) 
 	if n.cfg.Bulk {
 		work.Go(func() { keepSending("bulk", 16<<20, 0) })
 	}
+	if n.cfg.LateBulk {
+		work.Go(func() {
+			select {
+			case <-n.goAhead:
+				n.send(ctx, to, "bulk", 16<<20)
+			case <-ctx.Done():
+			}
+		})
+	}
 	if n.cfg.Chat {
 		work.Go(func() { keepSending("talk", 16, chatInterval) })
 	}
