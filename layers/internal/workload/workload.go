@@ -87,6 +87,12 @@ type Values interface {
 	Close()
 }
 
+// Schedules are the scheduled jobs of package singleton.
+type Schedules interface {
+	// ReportDropped logs the runs that no node will make once this one has stopped. It takes up to a second.
+	ReportDropped()
+}
+
 // ErrNotHandedOver is wrapped by the error of a layer whose handoff has failed. The layer says what is left, in front
 // of this text.
 var ErrNotHandedOver = errors.New("not handed off")

@@ -2,8 +2,6 @@ package schedule
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -12,12 +10,14 @@ import (
 	"github.com/libcluster-go/cluster/internal/layer"
 	"github.com/libcluster-go/cluster/internal/linkapi"
 	"github.com/libcluster-go/cluster/internal/relay"
+	"github.com/libcluster-go/cluster/layers/internal/workload"
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
 const (
-	// keepFor is how long a ledger outlasts its job, so that a program can reload its jobs without losing a run.
-	keepFor = time.Hour
+	// keepFor is how long a ledger outlasts its job, so that a program can reload its jobs without losing a run. A job
+	// that was off for longer starts over, instead of making up for the runs that nobody wanted.
+	keepFor = time.Minute
 	// greetTimeout limits a request to a new member. If it fails, the leader makes up for it.
 	greetTimeout = time.Minute
 )
@@ -33,9 +33,11 @@ type book struct {
 	endWatch func()           // set while there are any
 }
 
+var _ workload.Schedules = (*book)(nil)
+
 type page struct {
 	ledger *ledger
-	times  Times
+	leader *leader   // that of the latest call
 	calls  int       // two of them overlap during a reload
 	leftAt time.Time // when the last one left
 }
@@ -52,7 +54,7 @@ func Join(sup *cluster.Supervisor, job Job, times Times, now func() time.Time) (
 		return nil, nil, linkapi.ErrNoTransport
 	}
 	b := layer.Attach(core.Layers, &book{sup: sup, pages: map[string]*page{}})
-	p := b.open(job.Name, times, now)
+	p, l := b.open(job, times, now)
 	if err := sup.Mesh().Respond(relay.SchedulePrefix+job.Name, b.responder(p)); err != nil && !core.Lifecycle.Stopping() {
 		b.close(p)
 		return nil, nil, err
@@ -68,7 +70,6 @@ func Join(sup *cluster.Supervisor, job Job, times Times, now func() time.Time) (
 			}
 		}
 	})
-	l := &leader{job: job, times: times, ledger: p.ledger}
 	return l.run, func() { cancel(); greeting.Wait(); b.close(p) }, nil
 }
 
@@ -85,7 +86,7 @@ func (b *book) responder(p *page) func(context.Context, mesh.Message) ([]byte, e
 	}
 }
 
-func (b *book) open(name string, times Times, now func() time.Time) *page {
+func (b *book) open(job Job, times Times, now func() time.Time) (*page, *leader) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for other, p := range b.pages {
@@ -95,12 +96,12 @@ func (b *book) open(name string, times Times, now func() time.Time) *page {
 		}
 	}
 
-	p := b.pages[name]
+	p := b.pages[job.Name]
 	if p == nil {
-		p = &page{ledger: &ledger{sup: b.sup, name: name, now: now}}
-		b.pages[name] = p
+		p = &page{ledger: &ledger{sup: b.sup, name: job.Name, now: now}}
+		b.pages[job.Name] = p
 	}
-	p.times = times
+	p.leader = &leader{job: job, times: times, ledger: p.ledger}
 	p.calls++
 	if b.calls++; b.calls == 1 {
 		ctx, cancel := context.WithCancel(context.Background())
@@ -108,7 +109,7 @@ func (b *book) open(name string, times Times, now func() time.Time) *page {
 		watching.Go(func() { b.watch(ctx) })
 		b.endWatch = func() { cancel(); watching.Wait() }
 	}
-	return p
+	return p, p.leader
 }
 
 func (b *book) close(p *page) {
@@ -141,12 +142,30 @@ func (b *book) watch(ctx context.Context) {
 }
 
 func (b *book) greet(ctx context.Context, m cluster.Member) {
-	b.mu.Lock()
-	pages := slices.Collect(maps.Values(b.pages))
-	b.mu.Unlock()
-	for _, p := range pages {
-		_, _ = p.ledger.ask(ctx, m, greetTimeout)
+	for _, l := range b.leaders() {
+		_, _ = l.ledger.ask(ctx, m, greetTimeout)
 	}
+}
+
+// leaders returns those of the pages that haven't expired. A new node that got an expired progress would go on from there.
+func (b *book) leaders() (all []*leader) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, p := range b.pages {
+		if !p.isExpired() {
+			all = append(all, p.leader)
+		}
+	}
+	return all
+}
+
+// ReportDropped implements [workload.Schedules]. The end of a job's call would be too early, because it may be a reload.
+func (b *book) ReportDropped() {
+	var reports sync.WaitGroup
+	for _, l := range b.leaders() {
+		reports.Go(l.reportDropped)
+	}
+	reports.Wait()
 }
 
 // AddStatus implements [layer.Layer].
@@ -160,16 +179,16 @@ func (b *book) AddStatus(st *diagnostics.Status) {
 			continue
 		}
 
-		p, now := page.ledger.get(), page.ledger.now()
-		s.NextDue = page.times.Next(now)
-		if isPending := p.RunsOn == "" && p.follows(page.times) && !p.isAhead(now); isPending {
-			s.NextDue = p.nextDue(page.times, now)
+		p, now, times := page.ledger.get(), page.ledger.now(), page.leader.times
+		s.NextDue = times.Next(now)
+		if isPending := p.RunsOn == "" && p.follows(times) && !p.isAhead(now); isPending {
+			s.NextDue = p.nextDue(times, now)
 		}
 		if p.SucceededAt != 0 {
-			s.LastSuccess = time.Unix(p.SucceededAt, 0).In(page.times.zone)
+			s.LastSuccess = time.Unix(p.SucceededAt, 0).In(times.zone)
 		}
 		if p.MissedAt != 0 {
-			s.Missed, s.MissedAt = p.Missed, time.Unix(p.MissedAt, 0).In(page.times.zone)
+			s.Missed, s.MissedAt = p.Missed, time.Unix(p.MissedAt, 0).In(times.zone)
 		}
 	}
 }
