@@ -1,10 +1,12 @@
 package sql_test
 
 import (
+	"context"
 	"database/sql"
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -31,6 +33,18 @@ func TestWithLease(t *testing.T) {
 		s := startPostgres(t)
 		checkLease(t, s, " default_transaction_read_only=on")
 		checkLockedLease(t, s, "pg_stat_activity WHERE wait_event_type = 'Lock'")
+	})
+	t.Run("PostgreSQL's stricter levels", func(t *testing.T) {
+		t.Parallel()
+		s := startPostgres(t)
+		for _, level := range []string{"repeatable read", "serializable"} {
+			execute(t, s.open(t), "DROP TABLE IF EXISTS cluster_nodes")
+			db := open(t, s.driver, s.dsn+" default_transaction_isolation='"+level+"'")
+			lease := sqltable.Strategy{DB: db, CreateTable: true}
+			checkOneSwapWins(t, lease)
+			checkRenewalsDontFail(t, lease)
+			checkEmptiedLease(t, lease)
+		}
 	})
 	t.Run("PgBouncer", func(t *testing.T) {
 		t.Parallel()
@@ -66,6 +80,8 @@ func checkLease(t *testing.T, s *server, readOnly string) {
 	}
 
 	checkOneSwapWins(t, lease)
+	checkRenewalsDontFail(t, lease)
+	checkEmptiedLease(t, lease)
 	if got := awaitAnswer(discover(t, sqltable.Strategy{DB: s.open(t), Cluster: "web"}), "").Nodes; len(got) != 1 {
 		t.Errorf("discovery finds %q, want only this node", got)
 	}
@@ -91,6 +107,57 @@ func checkOneSwapWins(t *testing.T, lease sqltable.Strategy) {
 		if rivals.Wait(); wins.Load() != 1 {
 			t.Errorf("%d swaps replaced %q, want 1", wins.Load(), old)
 		}
+	}
+}
+
+// checkRenewalsDontFail has eight healthy nodes write the text that's already there, all at once.
+func checkRenewalsDontFail(t *testing.T, lease sqltable.Strategy) {
+	t.Helper()
+	testutil.MustGet(lease.Swap(t.Context(), "busy", "", "a"))
+	var nodes sync.WaitGroup
+	for range 8 {
+		nodes.Go(func() {
+			for range 10 {
+				if text, err := lease.Swap(t.Context(), "busy", "a", "a"); text != "a" {
+					t.Errorf("the lease has %q (%v), want a", text, err)
+					return
+				}
+			}
+		})
+	}
+	nodes.Wait()
+}
+
+func checkEmptiedLease(t *testing.T, lease sqltable.Strategy) {
+	t.Helper()
+	for _, step := range [][2]string{{"", "a"}, {"a", ""}, {"", "b"}} {
+		if text, err := lease.Swap(t.Context(), "emptied", step[0], step[1]); text != step[1] || err != nil {
+			t.Errorf("the lease has %q (%v), want %q", text, err, step[1])
+		}
+	}
+}
+
+// A frozen MariaDB counts each handshake that a client abandons, and blocks an address after 100 of them.
+func TestLeaseWaitsForAFrozenMariaDB(t *testing.T) {
+	t.Parallel()
+	s := startMariaDB(t)
+	testutil.MustGet(sqltable.Strategy{DB: s.open(t), CreateTable: true}.Swap(t.Context(), "web", "", "a"))
+	const abandoned = "information_schema.global_status WHERE variable_name = 'ABORTED_CONNECTS' AND variable_value > 0"
+
+	lease, node := sqltable.Strategy{DB: s.open(t)}, settings.WithInstance(t.Context(), "ALLCALLSBELONGTOTHESAMEONE")
+	testutil.Must(t, s.process.Process.Signal(syscall.SIGSTOP))
+	for range 5 {
+		ctx, cancel := context.WithTimeout(node, 100*time.Millisecond)
+		_, _ = lease.Swap(ctx, "web", "a", "a")
+		cancel()
+	}
+	testutil.Must(t, s.process.Process.Signal(syscall.SIGCONT))
+
+	if text, err := lease.Swap(node, "web", "a", "b"); text != "b" {
+		t.Errorf("afterward, the lease has %q (%v), want b", text, err)
+	}
+	if count(t, s.open(t), abandoned) > 0 {
+		t.Error("the server has counted abandoned handshakes")
 	}
 }
 
