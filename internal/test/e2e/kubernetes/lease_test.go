@@ -4,6 +4,7 @@ package kubernetes_test
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -59,6 +60,29 @@ func testLease(s *space) {
 		if !testutil.Has(fmt.Sprint(err), "no-"+verb+" … its Role needs … [leases], verbs: [get, create, update]") {
 			s.Errorf("without %s, the error is %v", verb, err)
 		}
+	}
+}
+
+// testNarrowLease limits get and update to the name that a denied request logs, as the guide says.
+func testNarrowLease(s *space) {
+	const account, leases = "narrow", "coordination.k8s.io/leases"
+	s.addAccount(account)
+	lease := kubernetes.Strategy{Service: service, APIServer: s.plane.Forward(), ServiceAccountPath: s.mount(s.token(account, nil))}
+	_, err := lease.Swap(s.Context(), "shop", "", "a")
+	denial := regexp.MustCompile(`^lease (\S+): .*access denied`).FindStringSubmatch(fmt.Sprint(err))
+	if denial == nil {
+		s.Fatalf("without a Role, the error is %v; want a denial that names the object", err)
+	}
+
+	named := rule(leases, "get", "update")
+	named[0].ResourceNames = denial[1:]
+	s.grant(account, append(named, rule(leases, "create")...))
+	testutil.Await(s, soon, "the permission", func() bool { text, _ := lease.Swap(s.Context(), "shop", "", "a"); return text == "a" })
+	if text, err := lease.Swap(s.Context(), "shop", "a", "b"); text != "b" {
+		s.Errorf("the lease has %q (%v), want b", text, err)
+	}
+	if _, err := lease.Swap(s.Context(), "other", "", "a"); !testutil.Has(fmt.Sprint(err), "access denied") {
+		s.Errorf("for another Lease, the error is %v; want a denial", err)
 	}
 }
 
