@@ -33,15 +33,34 @@ func (c *roomsCluster) start(i int) {
 	c.startCommand(i, cmd, "/readyz")
 }
 
+// anyNode returns the URL of a node that's serving.
+func (c *roomsCluster) anyNode() string {
+	for {
+		if i := rand.IntN(size); c.serving[i].Load() {
+			return fmt.Sprintf("http://%s:8080", c.net.Hosts[i].IPv4)
+		}
+	}
+}
+
+// visitLobby checks that the lobby lists rooms. It may leave out those that are moving.
+func (c *roomsCluster) visitLobby() {
+	response, err := c.client.Get(c.anyNode() + "/lobby")
+	if err != nil {
+		c.t.Errorf("the lobby: %v", err)
+		return
+	}
+	defer response.Body.Close()
+
+	var names []string
+	if err := json.NewDecoder(response.Body).Decode(&names); err != nil || len(names) == 0 {
+		c.t.Errorf("the lobby: %s, with %d rooms (%v)", response.Status, len(names), err)
+	}
+}
+
 // play makes the given move of a room through any node, and checks that the room remembers all earlier ones.
 func (c *roomsCluster) play(room string, number int) {
-	i := rand.IntN(size)
-	for !c.serving[i].Load() {
-		i = rand.IntN(size)
-	}
-
 	c.moves.Add(1)
-	response, err := c.client.Post(fmt.Sprintf("http://%s:8080/rooms/%s/%d", c.net.Hosts[i].IPv4, room, number%2), "", nil)
+	response, err := c.client.Post(fmt.Sprintf("%s/rooms/%s/%d", c.anyNode(), room, number%2), "", nil)
 	if err != nil {
 		c.t.Errorf("move %d in %s: %v", number, room, err)
 		return
@@ -78,6 +97,12 @@ func TestRoomsInARollingRestart(t *testing.T) {
 			}
 		})
 	}
+
+	players.Go(func() {
+		for ; ctx.Err() == nil && !t.Failed(); time.Sleep(100 * time.Millisecond) {
+			c.visitLobby()
+		}
+	})
 
 	restarts := testutil.Repeat(3, 10, 40)
 	for n := range restarts {
