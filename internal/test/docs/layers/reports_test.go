@@ -4,6 +4,7 @@ package layers_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -32,7 +33,7 @@ func serveSum(sup *cluster.Supervisor, visits *keyed.Map[int]) error {
 
 func totalVisits(ctx context.Context, sup *cluster.Supervisor) (total int, err error) {
 	sums, err := SumVisits.CallAll(ctx, sup, struct{}{})
-	for err != nil && ctx.Err() == nil {
+	for errors.Is(err, keyed.ErrIncomplete) && ctx.Err() == nil {
 		time.Sleep(time.Second)
 		sums, err = SumVisits.CallAll(ctx, sup, struct{}{})
 	}
@@ -75,4 +76,22 @@ func TestReportIsRightAfterAFailure(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestLobbyIgnoresAnIncompleteResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 3, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
+			testutil.Must(t, SumVisits.Serve(n.Supervisor, func(context.Context, struct{}) (int, error) { return 1, nil }))
+		}})
+		c.PowerOff(2)
+
+		sums, err := SumVisits.CallAll(testutil.Within(t, time.Minute), c.Node(0).Supervisor, struct{}{})
+		testutil.WantError(t, err, keyed.ErrIncomplete)
+		if errors.Is(err, keyed.ErrIncomplete) {
+			err = nil // a partial list is better than none
+		}
+		if len(sums) != 2 || err != nil {
+			t.Errorf("got %v, %v; want the replies of two nodes", sums, err)
+		}
+	})
 }
