@@ -6,8 +6,11 @@ import (
 	"github.com/libcluster-go/cluster/internal/linkapi"
 )
 
-// appendLease appends a record's last field. It has a length, so that it can grow.
+// appendLease appends a field of a record. It has a length, so that it can grow.
 func appendLease(b []byte, l linkapi.LeaseState) []byte {
+	if l == (linkapi.LeaseState{}) {
+		return appendString(b, "")
+	}
 	field := appendBool(binary.BigEndian.AppendUint64(nil, l.Promise), l.Works)
 	return appendString(b, string(appendString(field, Printable(l.Hint))))
 }

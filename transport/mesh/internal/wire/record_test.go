@@ -19,6 +19,7 @@ func TestRecordCarriesEveryFieldOfAProfile(t *testing.T) {
 			Standing: linkapi.Outvoted, DiscoveryFails: true,
 			Wait:  &linkapi.Wait{Since: time.Now().Add(-time.Second), Missing: []linkapi.Absentee{missing}},
 			Lease: linkapi.LeaseState{Promise: 5, Works: true, Hint: "check the Role"},
+			Place: linkapi.Place{Machine: 7, Zone: "eu-1a"},
 			Maps:  linkapi.NameSet{6}, Discarded: 7, LossyMaps: linkapi.NameSet{8},
 		})
 
