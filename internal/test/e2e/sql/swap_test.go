@@ -41,6 +41,7 @@ func TestWithLease(t *testing.T) {
 			execute(t, s.open(t), "DROP TABLE IF EXISTS cluster_nodes")
 			db := open(t, s.driver, s.dsn+" default_transaction_isolation='"+level+"'")
 			lease := sqltable.Strategy{DB: db, CreateTable: true}
+			testutil.MustGet(lease.Swap(t.Context(), "web", "", "a")) // creates the table
 			checkOneSwapWins(t, lease)
 			checkRenewalsDontFail(t, lease)
 			checkEmptiedLease(t, lease)
