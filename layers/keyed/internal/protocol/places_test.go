@@ -1,0 +1,86 @@
+package protocol
+
+import (
+	"math"
+	"slices"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/libcluster-go/cluster/transport"
+)
+
+// withKeepers returns the directory of node 0, whose members keep backups. It has heard of their machines.
+func withKeepers(machines ...string) *Directory {
+	d := NewDirectory(false, fixedDelay(time.Hour))
+	d.EnableBackups(0, maxBatch, noLease)
+	var all []transport.Member
+	for i := range machines {
+		all = append(all, transport.Member{Instance: strconv.Itoa(i), Identity: strconv.Itoa(i), Self: i == 0, Linked: true})
+	}
+	d.SetMembers(time.Time{}, Members{All: all})
+	d.SetPlaces(machines[0], "")
+	for instance, p := range d.remotes {
+		i, _ := strconv.Atoi(instance)
+		d.Hear(instance, &Backup{Stages: []uint64{p.hash, 0}, Machine: placeOf(machines[i])})
+	}
+	return d
+}
+
+func TestPlanTakesNoLongerIfAllNodesShareAPlace(t *testing.T) {
+	const nodes = 3000
+	fastest := func(machine string) time.Duration {
+		d, best := withKeepers(slices.Repeat([]string{machine}, nodes)...), time.Duration(math.MaxInt64)
+		for range 10 {
+			began := time.Now()
+			d.plannedBuddy()
+			best = min(best, time.Since(began))
+		}
+		return best
+	}
+	// A search of the whole ring for each node takes about a hundred times as long. Some clocks count milliseconds.
+	if shared, unknown := fastest("a"), fastest(""); shared > 10*max(unknown, time.Millisecond) {
+		t.Errorf("the plan takes %s on one machine, and %s without places", shared, unknown)
+	}
+}
+
+// A release without places would take a neighbor for a witness, although the node no longer heeds that.
+func TestNeighborsAreNamedOnlyToABuddyThatHasAPlace(t *testing.T) {
+	d := withKeepers("a", "a", "", "")
+	d.ChooseBuddy(time.Time{}, true)
+	s := d.Streams()[0]
+	send := func() *Backup {
+		d.BeginBatch(s, 0)
+		defer d.EndBatch(s, Message{}, 0, 0)
+		return d.Batch(s).Backup
+	}
+	if head := send(); len(head.Witnesses) != 3 || len(head.Neighbors) > 0 {
+		t.Errorf("a buddy without a place gets the witnesses %v and the neighbors %v", head.Witnesses, head.Neighbors)
+	}
+
+	d.Hear(s.To, &Backup{Stages: []uint64{d.remotes[s.To].hash, 0}, Zone: placeOf("b")})
+	if d.ChooseBuddy(time.Time{}, true); d.Streams() != [2]*Stream{s} || !s.NeedsBatch() {
+		t.Fatal("the buddy gets no batch after it has announced a place")
+	}
+	head := send()
+	if !slices.Equal(head.Neighbors, []uint64{d.remotes["1"].hash}) {
+		t.Errorf("a buddy with a place gets the neighbors %v", head.Neighbors)
+	}
+
+	for instance, p := range d.remotes {
+		if got, want := p.CanRelay(Message{Op: OpBackup, Backup: head}), instance == "1" || instance == s.To; got != want {
+			t.Errorf("node %s can relay the neighbors: %t; want %t", instance, got, want)
+		}
+	}
+}
+
+func TestLatestAnnouncedZoneCounts(t *testing.T) {
+	d := withKeepers("a", "b")
+	p := d.remotes["1"]
+	for _, zone := range []string{"wrong", "right", ""} { // an older release drops the places when it relays the news
+		d.Hear("1", &Backup{Stages: []uint64{p.hash, 0}, Zone: placeOf(zone)})
+	}
+	if want := (places{byMachine: placeOf("b"), byZone: placeOf("right")}); p.places != want {
+		t.Errorf("the places are %v; want %v", p.places, want)
+	}
+}
