@@ -42,6 +42,13 @@ func (m *Map[V]) isCutOffFromBuddy() bool {
 	return hasLasted && (m.known.inMinority || !d.MayOutvoteWitnesses(time.Now()))
 }
 
+// leavesValuesToBuddy reports whether this node is stopping on a side where no value can move until it has the majority
+// again. A handoff would use up the time that the node needs for passing on its mirrors.
+func (m *Map[V]) leavesValuesToBuddy() bool {
+	isStopping := m.directory.Self().State == transport.Stopping
+	return isStopping && m.known.inMinority && m.hasStayingBuddy() && m.directory.IsListWithheld()
+}
+
 // passOwnMirror gives a member a mirror of this node's values, unless one has it.
 // May release m.mu.
 func (m *Map[V]) passOwnMirror(ctx context.Context) error {
