@@ -159,9 +159,11 @@ func (m *Manager) followLeaseLocked(ctx context.Context, c *async.Clock, s linka
 	}
 	m.wantedClaim = wanted
 
-	// Two clusters may take turns, so a stranger can miss some renewals. A single write may be that of a member that has left.
 	l := &m.majority.lease
-	if l.stranger.Fires(c, c.RequeueIfFuture(l.strangerAt.Add(4*leaseRenewal)), 5*leaseRenewal) {
+	if c.DueOrRequeue(l.strangerAt.Add(strangerPause)) {
+		l.strangerWrites = 0
+	}
+	if l.stranger.Fires(c, l.strangerWrites >= 3, 0) { // a single write may be that of a member that has just left
 		m.cfg.Log.Warn("another cluster keeps renewing this node's lease", "writer", l.writer, "hint", strangerHint)
 	}
 

@@ -3,9 +3,11 @@ package members_test
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,6 +25,7 @@ type service struct {
 
 	discover func(s *service, self string) []cluster.Strategy
 	expect   int
+	options  []cluster.Option
 
 	mu     sync.Mutex
 	listed []string
@@ -43,7 +46,7 @@ func (s *service) start(host string) *harness.Instance {
 	s.listed = append(s.listed, host)
 	s.mu.Unlock()
 
-	r := harness.Release{Expect: s.expect}
+	r := harness.Release{Expect: s.expect, Options: s.options}
 	for i, found := range s.discover(s, host) {
 		r.Topologies = append(r.Topologies, cluster.Topology{Name: string(rune('a' + i)), Strategy: found})
 	}
@@ -140,6 +143,14 @@ func TestOneNodeOfThreeThatIsCutOffNeverHasTheMajority(t *testing.T) {
 				s.stop(s.Node(i))
 			}
 		},
+		"the others are replaced slowly, and stop first": func(s *service) {
+			for i := 2; i <= 3; i++ {
+				s.stop(s.Node(i))
+				time.Sleep(2 * time.Minute)
+				s.start(ip(i + 2))
+				time.Sleep(20 * time.Second)
+			}
+		},
 		"it's replaced": func(s *service) {
 			s.start(ip(8))
 			time.Sleep(20 * time.Second)
@@ -168,6 +179,58 @@ func TestOneNodeOfThreeThatIsCutOffNeverHasTheMajority(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestACutOffNodeKeepsWaitingInOddPartitions(t *testing.T) {
+	reject := func(s *service) {
+		s.cut(ip(0), ip(8))
+		for _, near := range []int{0, 8} {
+			for far := 1; far < 8; far++ {
+				s.Net.Block(ip(near), ip(far), syscall.ECONNREFUSED)
+			}
+		}
+	}
+	replace := func(s *service, old, next int) {
+		s.start(ip(next))
+		time.Sleep(20 * time.Second)
+		s.stop(s.Node(old + 1))
+	}
+	withLease := []cluster.Option{cluster.WithLease(&testutil.Lease{})}
+
+	for name, story := range map[string]func(*service){
+		"a firewall rejects, and the others are replaced": func(s *service) { reject(s); replace(s, 1, 3); replace(s, 2, 4) },
+		"a firewall rejects, and it's replaced":           func(s *service) { reject(s); time.Sleep(time.Minute); replace(s, 0, 8) },
+		"only it has a lease": func(s *service) {
+			s.options = withLease
+			replace(s, 0, 8)
+			time.Sleep(2 * time.Minute)
+			s.cut(ip(0), ip(8))
+		},
+		"it gets a lease while it's cut off": func(s *service) {
+			s.cut(ip(0), ip(8))
+			time.Sleep(time.Minute)
+			s.options = []cluster.Option{cluster.WithLease(&testutil.Lease{})}
+			replace(s, 0, 8)
+		},
+		"it restarts, and can't resolve the name of all hosts": func(s *service) {
+			s.cut(ip(0))
+			s.DNSFailure.Store(&net.DNSError{Err: "timeout", Name: "web", IsTimeout: true})
+			s.discover = func(*service, string) []cluster.Strategy { return []cluster.Strategy{listing("web")} }
+			s.stop(s.Node(1))
+			s.start(ip(0))
+		},
+	} {
+		harness.RunInFleet(t, name, func(f *harness.Fleet) {
+			s := newService(f, 3, polled(likeDNS))
+			story(s)
+			time.Sleep(2 * linkapi.SilenceWait)
+			for _, n := range s.Instances {
+				if host := n.Host.IP(); (host == ip(0) || host == ip(8)) && n.Sup.InMajority() {
+					f.Errorf("%s is in the majority:\n%s", host, n.Logs.String())
+				}
+			}
+		})
 	}
 }
 

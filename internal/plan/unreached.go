@@ -7,8 +7,10 @@ import "slices"
 
 // Unreached describes the listed nodes that may be running out of this node's reach. Unready ones don't count.
 type Unreached struct {
-	Count   int
-	Serving bool // one of them passed its health check in the latest result
+	Count int
+	// Refusing counts the other listed names that can't be dialed. They may run nothing, or be behind a firewall that rejects.
+	Refusing int
+	Serving  bool // one of them passed its health check in the latest result
 	// MayDrop means that a result has this node or a peer, and that no list has become empty. Otherwise, this node may be
 	// cut off from discovery too, so a node that it no longer lists may still be running.
 	MayDrop bool
@@ -26,10 +28,17 @@ func (pl *Planner) unreached() Unreached {
 	for _, x := range pl.targets.values {
 		expects := func(s *Source) bool { return s.stillNames(x.node) && !s.listings.get(x.node).unready }
 		n, last := x.mayHide(), &x.dials.last
-		if n+last.Spare == 0 || !slices.ContainsFunc(pl.sources, expects) {
+		refuses := x.reach.kind == unreached && last.Err != nil && !x.reach.endedOnPurpose && !pl.isSelf(x.node)
+		if n+last.Spare == 0 && !refuses || !slices.ContainsFunc(pl.sources, expects) {
 			continue
 		}
 
+		switch {
+		case n+last.Spare == 0:
+			u.Refusing++
+		case last.Unresolved && !u.MayDrop:
+			n++ // the name may stand for the whole cluster, so it must not look like one half of a pair
+		}
 		u.Count, spares, addrs = u.Count+n, spares+last.Spare, append(addrs, last.SilentAt...)
 		u.Serving = u.Serving || n > 0 && slices.ContainsFunc(pl.sources, func(s *Source) bool { return s.isServing(x.node) })
 	}

@@ -44,7 +44,7 @@ func (q *quietTransport) Snapshot() linkapi.Snapshot {
 func run(t *testing.T, cfg Config) (*Topologies, *members.Manager) {
 	t.Helper()
 	ts := NewTopologies(cfg)
-	m := testutil.MustGet(members.New(members.Config{Snapshot: ts.Snapshot, Zone: ts.Zone, Log: cfg.Log}))
+	m := testutil.MustGet(members.New(members.Config{Snapshot: ts.Snapshot, Log: cfg.Log}))
 
 	var loop sync.WaitGroup
 	loop.Go(func() { ts.Run(t.Context(), m) })
