@@ -29,7 +29,7 @@ const (
 func TestMain(m *testing.M) {
 	testnode.Main(nil)
 	program.Main(runProxy)
-	testutil.Main(m, 30)
+	testutil.Main(m, 32)
 }
 
 // A shape is a kind of cluster.
