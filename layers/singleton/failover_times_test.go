@@ -18,7 +18,7 @@ import (
 	"github.com/libcluster-go/cluster/transport/mesh"
 )
 
-// These tests measure the times in docs/failures.md with default settings.
+// These tests measure the times in layers/docs/failures.md with default settings.
 
 // atEachPhase runs a test with delays that cover the time between two pings.
 func atEachPhase(t *testing.T, test func(t *testing.T, delay time.Duration)) {
