@@ -66,6 +66,9 @@ func (s *service) powerOff(nodes ...int) {
 		s.Node(i).Host.PowerOff()
 		s.delist(s.Node(i))
 	}
+	for _, i := range nodes {
+		s.Node(i).Stop() // or it would keep renewing its lease
+	}
 }
 
 // cut separates some of the first nine hosts from the others.
@@ -229,6 +232,45 @@ func TestACutOffNodeKeepsWaitingInOddPartitions(t *testing.T) {
 				if host := n.Host.IP(); (host == ip(0) || host == ip(8)) && n.Sup.InMajority() {
 					f.Errorf("%s is in the majority:\n%s", host, n.Logs.String())
 				}
+			}
+		})
+	}
+}
+
+func TestAWaitForDeadHostsNeedsNoOperator(t *testing.T) {
+	withLease := func(f *harness.Fleet) *service {
+		s := newService(f, 0, fixed(0, 1, 2))
+		s.options = []cluster.Option{cluster.WithLease(&testutil.Lease{})}
+		for i := range 3 {
+			s.start(ip(i))
+		}
+		time.Sleep(30 * time.Second)
+		return s
+	}
+	for name, start := range map[string]func(*harness.Fleet) *service{
+		"the lease has never been renewed": withLease,
+		"one of them has only just got the lease": func(f *harness.Fleet) *service {
+			s := withLease(f)
+			time.Sleep(time.Minute)
+			s.stop(s.Node(3))
+			s.start(ip(2))
+			time.Sleep(5 * time.Second)
+			return s
+		},
+		"they're delisted, beside listed hosts without a node": func(f *harness.Fleet) *service {
+			s := newService(f, 3, polled(likeDNS))
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.listed = append(s.listed, ip(5), ip(6))
+			return s
+		},
+	} {
+		harness.RunInFleet(t, name, func(f *harness.Fleet) {
+			s := start(f)
+			s.powerOff(2, 3)
+			time.Sleep(linkapi.SilenceWait + 2*noticed)
+			if !s.Node(1).Sup.InMajority() {
+				f.Errorf("the node is still waiting:\n%s", s.Node(1).Logs.String())
 			}
 		})
 	}

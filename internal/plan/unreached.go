@@ -10,7 +10,9 @@ type Unreached struct {
 	Count int
 	// Refusing counts the other listed names that can't be dialed. They may run nothing, or be behind a firewall that rejects.
 	Refusing int
-	Serving  bool // one of them passed its health check in the latest result
+	// RefusedAt has the addresses, listed or not, whose last dial failed although they weren't silent.
+	RefusedAt []string
+	Serving   bool // one of them passed its health check in the latest result
 	// MayDrop means that a result has this node or a peer, and that no list has become empty. Otherwise, this node may be
 	// cut off from discovery too, so a node that it no longer lists may still be running.
 	MayDrop bool
@@ -29,6 +31,9 @@ func (pl *Planner) unreached() Unreached {
 		expects := func(s *Source) bool { return s.stillNames(x.node) && !s.listings.get(x.node).unready }
 		n, last := x.mayHide(), &x.dials.last
 		refuses := x.reach.kind == unreached && last.Err != nil && !x.reach.endedOnPurpose && !pl.isSelf(x.node)
+		if refuses && last.Silent+last.Spare == 0 {
+			u.RefusedAt = append(u.RefusedAt, x.node.Addr())
+		}
 		if n+last.Spare == 0 && !refuses || !slices.ContainsFunc(pl.sources, expects) {
 			continue
 		}
