@@ -367,6 +367,9 @@ func (w *walk) cause(f fault, n *walker) {
 
 // outageTime returns how long a cut lasts, or a dead node has no replacement.
 func (w *walk) outageTime() time.Duration {
+	if w.deploysLater {
+		return linkapi.TombstoneTTL + 3*walkNotice
+	}
 	if w.expires && w.rand.IntN(2) == 0 {
 		return w.delay.Silence + w.upTo(3*walkNotice)
 	}
