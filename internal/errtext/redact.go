@@ -12,12 +12,21 @@ import (
 // often has a token in it.
 
 // urlPattern matches a URL from its "://", and captures the host and path. People often fail to escape a password, so
-// the user can end in three ways.
-var urlPattern = regexp.MustCompile(`://(?:` +
+// the user can end in three ways. JSON may escape the slashes.
+var urlPattern = regexp.MustCompile(`:\\*/\\*/(?:` +
 	`[^\s"/?#]*:[^\s"/?#]*[?#][^\s"=]*@|` + // after a "?" or "#", if no path precedes it and no parameter follows
 	`[^\s"?#]*@|` + // at the last "@" before the query
 	`[^\s"/:?#[]*:\d*[^\s"/?#\d][^\s"]*@` + // at the last "@", if a colon has no port
 	`)?([^\s"?#\\]*)(?:\\.|[^\s"])*`)
+
+// parseErrorPattern matches the text of an error from url.Parse, whose cause can quote a part of the password.
+var parseErrorPattern = regexp.MustCompile(`parse \\*"[^\s"]*://.*": .*`)
+
+// passwordPattern matches a password in a connection string such as "host=db password=x" or "Server=db;Pwd={x}".
+var passwordPattern = regexp.MustCompile(`(?i)([;\s](?:password|pwd)=)(?:\{[^}]*\}|'[^']*'|"[^"]*"|[^\s;"]*)`)
+
+const invalidURL = ": the URL is invalid, and not shown because it may have a password; " +
+	"want scheme://host/path, with special characters escaped"
 
 // redactURLs returns err, or an error that wraps it. In its text, each URL lacks user, query and fragment.
 func redactURLs(err error) error {
@@ -26,8 +35,7 @@ func redactURLs(err error) error {
 		u, parseErr := url.Parse(e.URL)
 		if parseErr != nil || !strings.HasPrefix(e.URL[len(u.Scheme):], "://") || strings.Contains(e.URL, " ") {
 			// Any part may be a password, and the cause may quote it too.
-			text = strings.ReplaceAll(text, e.Error(), e.Op+": the URL is invalid, and not shown because it may have "+
-				"a password; want scheme://host/path, with special characters escaped")
+			text = strings.ReplaceAll(text, e.Error(), e.Op+invalidURL)
 		}
 	}
 
@@ -37,8 +45,12 @@ func redactURLs(err error) error {
 	return Reword(err, text)
 }
 
-// Redact removes the user, query, and fragment of each URL in a text.
-func Redact(text string) string { return urlPattern.ReplaceAllString(text, "://$1") }
+// Redact removes the user, query, and fragment of each URL in a text, and the passwords of connection strings.
+func Redact(text string) string {
+	text = parseErrorPattern.ReplaceAllString(text, "parse"+invalidURL)
+	text = passwordPattern.ReplaceAllString(text, "${1}xxxxx")
+	return urlPattern.ReplaceAllString(text, "://$1")
+}
 
 // urlErrors returns each *url.Error in an error's tree.
 //

@@ -30,10 +30,23 @@ func TestURLsInTheTextLackTheirSecrets(t *testing.T) {
 		"postgres://me:2024#hidden@db/web":               "postgres://db/web",
 		"postgres://me@corp:hid#den@db/web":              "postgres://db/web",
 		"https://me:hidden@host/path?mail=me@home":       "https://host/path",
+		`{"url":"https:\/\/me:hidden@host\/path"}`:       `{"url":"https://host"}`,
+		"sqlserver://db;user=me;Password=hid@den;a=b":    "sqlserver://db;user=me;Password=xxxxx;a=b",
+		"Server=db;PWD={hid;den}":                        "Server=db;PWD=xxxxx",
+		"host=db password='hid den' user=me":             "host=db password=xxxxx user=me",
 		"https://[::1]/path?mail=me@home&token=hidden":   "https://[::1]/path",
 	} {
 		if got := redactURLs(errors.New(text)).Error(); got != want {
 			t.Errorf("got %s; want %s", got, want)
+		}
+	}
+}
+
+func TestTextOfAParseErrorLacksThePassword(t *testing.T) {
+	for _, u := range []string{"postgres://me:hidden#x@db/web", "postgres://me:hidden/x@db/web", `postgres://me:"hidden@db`} {
+		_, err := url.Parse(u)
+		if text := Redact("opening: " + err.Error()); strings.Contains(text, "hidden") || !strings.HasPrefix(text, "opening: parse") {
+			t.Errorf("%s: got %s; want the error without the password", u, text)
 		}
 	}
 }
