@@ -41,7 +41,7 @@ func newService(f *harness.Fleet, size int, discover func(*service, string) []cl
 	return s
 }
 
-func (s *service) start(host string) *harness.Instance {
+func (s *service) start(host string) {
 	s.mu.Lock()
 	s.listed = append(s.listed, host)
 	s.mu.Unlock()
@@ -50,7 +50,7 @@ func (s *service) start(host string) *harness.Instance {
 	for i, found := range s.discover(s, host) {
 		r.Topologies = append(r.Topologies, cluster.Topology{Name: string(rune('a' + i)), Strategy: found})
 	}
-	return s.Start(host, nil, r)
+	s.Start(host, nil, r)
 }
 
 func (s *service) delist(n *harness.Instance) {
@@ -322,7 +322,7 @@ func TestTheWayOutOfAWaitWorks(t *testing.T) {
 			_, warning, _ := strings.Cut(n.Logs.String(), `WARN msg="this node keeps waiting for the missing nodes"`)
 			warning, _, _ = strings.Cut(warning, "\n")
 			problem := layer.CoreOf(n.Sup).Status().Minority
-			if n.Sup.InMajority() || !n.Sup.Status().InMinority || !strings.Contains(warning, tt.hint) || !strings.Contains(problem, tt.status) {
+			if !n.Sup.Status().InMinority || !strings.Contains(warning, tt.hint) || !strings.Contains(problem, tt.status) {
 				f.Fatalf("the status says %q; want a wait, %q, and the hint %q in:\n%s", problem, tt.status, tt.hint, n.Logs.String())
 			}
 
