@@ -62,10 +62,11 @@ func loseToVictim(w *world)   { isolate(w); w.net.HealOneWay([]*hosts.Host{w.hos
 func cuts() []cut {
 	const reset = "meta l4proto tcp reject with tcp reset"
 	open, dropAll := firewall("", ""), firewall("drop", "drop")
+	resetAll := firewall(reset, "tcp flags rst accept; "+reset)
 	rejectWith := func(how string) step { return firewall("reject "+how, "ip protocol tcp reject "+how) }
 	route := func(kind string) cut {
-		const lowerHalf = " 10.77.0.0/25"
-		return cut{name: "a route of the type " + kind, do: onVictim("ip route add " + kind + lowerHalf), undo: onVictim("ip route delete" + lowerHalf)}
+		add, remove := onVictim("ip route add "+kind+" 10.77.0.0/25"), onVictim("ip route delete 10.77.0.0/25")
+		return cut{name: "a route of the type " + kind, do: add, undo: remove}
 	}
 	hang := func(w *world) { w.proxy.Signal(syscall.SIGSTOP) }
 
@@ -94,7 +95,7 @@ func cuts() []cut {
 		{name: "a firewall rejects", do: rejectWith(""), undo: open},
 		{name: "a firewall says that the host is unreachable", do: rejectWith("with icmp type host-unreachable"), undo: open},
 		{name: "a firewall says that it's prohibited", do: rejectWith("with icmp type admin-prohibited"), undo: open},
-		{name: "a firewall drops and then resets", do: inTurn(dropAll, pause(noticed), firewall(reset, "tcp flags rst accept; "+reset)), undo: open},
+		{name: "a firewall drops and then resets", do: inTurn(dropAll, pause(noticed), resetAll), undo: open},
 		{name: "the bridge loses the host's packets", do: loseFromVictim, undo: reconnect},
 		{name: "the bridge loses packets to the host", do: loseToVictim, undo: reconnect},
 		{name: "a proxy hangs", prepare: installProxy, do: hang, undo: func(w *world) { w.proxy.Signal(syscall.SIGCONT) }},

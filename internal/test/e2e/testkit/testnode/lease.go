@@ -17,7 +17,7 @@ func (path fileLease) Swap(_ context.Context, _, old, next string) (string, erro
 	if err != nil {
 		return "", err
 	}
-	defer file.Close()
+	defer func() { _ = file.Close() }() // that releases the lock
 	if err := syscall.Flock(int(file.Fd()), syscall.LOCK_EX); err != nil {
 		return "", err
 	}
