@@ -210,6 +210,14 @@ func TestACutOffNodeKeepsWaitingInOddPartitions(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			s.cut(ip(0), ip(8))
 		},
+		"a deploy that has added a lease to two nodes is rolled back": func(s *service) {
+			s.options = []cluster.Option{cluster.WithLease(&testutil.Lease{})}
+			replace(s, 0, 8)
+			replace(s, 1, 3)
+			s.cut(ip(0), ip(8))
+			s.options = nil
+			replace(s, 3, 4)
+		},
 		"it gets a lease while it's cut off": func(s *service) {
 			s.cut(ip(0), ip(8))
 			time.Sleep(time.Minute)
