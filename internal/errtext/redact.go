@@ -19,11 +19,12 @@ var urlPattern = regexp.MustCompile(`:\\*/\\*/(?:` +
 	`[^\s"/:?#[]*:\d*[^\s"/?#\d][^\s"]*@` + // at the last "@", if a colon has no port
 	`)?([^\s"?#\\]*)(?:\\.|[^\s"])*`)
 
-// parseErrorPattern matches the text of an error from url.Parse, whose cause can quote a part of the password.
-var parseErrorPattern = regexp.MustCompile(`parse \\*"[^\s"]*://.*": .*`)
+// parseErrorPattern matches the text of an error from url.Parse, and captures the URL. The cause can quote a part
+// of the password.
+var parseErrorPattern = regexp.MustCompile(`parse \\*"([^\s"]*://.*?)\\*": .*`)
 
 // passwordPattern matches a password in a connection string such as "host=db password=x" or "Server=db;Pwd={x}".
-var passwordPattern = regexp.MustCompile(`(?i)([;\s](?:password|pwd)=)(?:\{[^}]*\}|'[^']*'|"[^"]*"|[^\s;"]*)`)
+var passwordPattern = regexp.MustCompile(`(?i)((?:^|[;\s])password=|;\s*pwd=)(?:\{[^}]*\}|'[^']*'|"[^"]*"|[^\s;"]*)`)
 
 const invalidURL = ": the URL is invalid, and not shown because it may have a password; " +
 	"want scheme://host/path, with special characters escaped"
@@ -47,7 +48,12 @@ func redactURLs(err error) error {
 
 // Redact removes the user, query, and fragment of each URL in a text, and the passwords of connection strings.
 func Redact(text string) string {
-	text = parseErrorPattern.ReplaceAllString(text, "parse"+invalidURL)
+	text = parseErrorPattern.ReplaceAllStringFunc(text, func(match string) string {
+		if _, err := url.Parse(parseErrorPattern.FindStringSubmatch(match)[1]); err == nil {
+			return match // it's about the document at that URL
+		}
+		return "parse" + invalidURL
+	})
 	text = passwordPattern.ReplaceAllString(text, "${1}xxxxx")
 	return urlPattern.ReplaceAllString(text, "://$1")
 }

@@ -32,12 +32,21 @@ func TestURLsInTheTextLackTheirSecrets(t *testing.T) {
 		"https://me:hidden@host/path?mail=me@home":       "https://host/path",
 		`{"url":"https:\/\/me:hidden@host\/path"}`:       `{"url":"https://host"}`,
 		"sqlserver://db;user=me;Password=hid@den;a=b":    "sqlserver://db;user=me;Password=xxxxx;a=b",
+		"password=hidden host=db":                        "password=xxxxx host=db",
 		"Server=db;PWD={hid;den}":                        "Server=db;PWD=xxxxx",
 		"host=db password='hid den' user=me":             "host=db password=xxxxx user=me",
 		"https://[::1]/path?mail=me@home&token=hidden":   "https://[::1]/path",
 	} {
 		if got := redactURLs(errors.New(text)).Error(); got != want {
 			t.Errorf("got %s; want %s", got, want)
+		}
+	}
+}
+
+func TestOrdinaryErrorsStayWhole(t *testing.T) {
+	for _, text := range []string{`can't parse "https://host/feed.xml": syntax error on line 3`, "running make with PWD=/srv/app"} {
+		if got := Redact(text); got != text {
+			t.Errorf("got %s; want %s", got, text)
 		}
 	}
 }
