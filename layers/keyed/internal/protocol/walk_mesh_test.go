@@ -403,7 +403,7 @@ func (w *walk) kill(end linkapi.End, victims ...*walker) {
 		}
 		for _, r := range mirrorsToPass(n) {
 			if of := index(r.Instance); w.nodes[of].crashed && !n.views[of].isKnown {
-				w.warn(n, "takes the last copy and the last trace of "+r.Instance+" with it, which no node can know")
+				w.untraced = append(w.untraced, of)
 			}
 		}
 		w.remove(n, end)
@@ -420,6 +420,12 @@ func (w *walk) hasOtherThan(n *walker) bool {
 func (w *walk) remove(n *walker, end linkapi.End) {
 	n.crashed, n.end, w.faultAt, w.calmSince = true, end, w.now, w.now
 	w.running = slices.DeleteFunc(slices.Clone(w.running), func(i int) bool { return i == n.index })
+
+	for _, j := range w.untraced {
+		if !slices.ContainsFunc(w.running, func(i int) bool { return w.nodes[i].heardOf[j] || w.nodes[i].views[j].hasMet }) {
+			w.warn(n, "was the last node to have heard of "+strconv.Itoa(j)+", so none can know of that loss")
+		}
+	}
 }
 
 // disturb may cause more faults at a step of an adoption, or just after it.
