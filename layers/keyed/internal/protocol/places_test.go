@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"errors"
 	"math"
 	"slices"
 	"strconv"
@@ -82,5 +83,30 @@ func TestLatestAnnouncedZoneCounts(t *testing.T) {
 	}
 	if want := (places{byMachine: placeOf("b"), byZone: placeOf("right")}); p.places != want {
 		t.Errorf("the places are %v; want %v", p.places, want)
+	}
+}
+
+func TestNeighborIsListedOnceItFetches(t *testing.T) {
+	d := withKeepers("a", "a", "b", "c")
+	d.ChooseBuddy(time.Time{}, true)
+	s, neighbor := d.Streams()[0], d.remotes["1"]
+	isListed := func() bool {
+		d.BeginBatch(s, 0)
+		defer d.EndBatch(s, Message{}, 0, 0)
+		return slices.Contains(d.Batch(s).Backup.Witnesses, neighbor.hash)
+	}
+	if isListed() {
+		t.Error("the neighbor is listed before it has asked for a key")
+	}
+
+	get := Message{Op: OpGet, From: "1"}
+	if _, err := d.Answer(get, 0); !errors.Is(err, errNoWitness) {
+		t.Errorf("before the buddy knows of the neighbor, that gets %v; want %v", err, errNoWitness)
+	}
+	if !s.NeedsBatch() || !isListed() {
+		t.Error("the buddy doesn't hear of the neighbor")
+	}
+	if _, err := d.Answer(get, 0); err != nil {
+		t.Error(err)
 	}
 }
