@@ -170,12 +170,14 @@ func TestSurvivorOfTwoDeadHostsKeepsItsValuesHoweverItLeaves(t *testing.T) {
 			c.addBeside()
 			testutil.Must(c.t, c.drain(3))
 			c.Crash(3)
+			c.addBeside() // a smaller side waits for new nodes
 		},
 		"killed after the next has stopped": func(c *counters) {
 			testutil.Must(c.t, c.drain(2))
 			c.addBeside()
 			c.stopSoon(3)
 			c.Crash(2)
+			c.addBeside() // a smaller side waits for new nodes
 		},
 		"stopped during Drain": func(c *counters) {
 			var draining sync.WaitGroup
