@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -47,7 +48,7 @@ func TestPlanTakesNoLongerIfAllNodesShareAPlace(t *testing.T) {
 
 // A release without places would take a neighbor for a witness, although the node no longer heeds that.
 func TestNeighborsAreNamedOnlyToABuddyThatHasAPlace(t *testing.T) {
-	d := withKeepers("a", "a", "", "")
+	d := withKeepers("a", "a", "", "", "")
 	d.ChooseBuddy(time.Time{}, true)
 	s := d.Streams()[0]
 	send := func() *Backup {
@@ -55,7 +56,7 @@ func TestNeighborsAreNamedOnlyToABuddyThatHasAPlace(t *testing.T) {
 		defer d.EndBatch(s, Message{}, 0, 0)
 		return d.Batch(s).Backup
 	}
-	if head := send(); len(head.Witnesses) != 3 || len(head.Neighbors) > 0 {
+	if head := send(); len(head.Witnesses) != 4 || len(head.Neighbors) > 0 {
 		t.Errorf("a buddy without a place gets the witnesses %v and the neighbors %v", head.Witnesses, head.Neighbors)
 	}
 
@@ -75,6 +76,16 @@ func TestNeighborsAreNamedOnlyToABuddyThatHasAPlace(t *testing.T) {
 	}
 }
 
+func TestNodeKeepsItsNeighborAsAWitnessIfItHasNoSpare(t *testing.T) {
+	for machines, want := range map[string]int{"aabc": 0, "aabb": 1, "aabbc": 1, "aabcd": 1} {
+		d := withKeepers(strings.Split(machines, "")...)
+		d.ChooseBuddy(time.Time{}, true)
+		if got := len(d.neighbors()); got != want {
+			t.Errorf("on the machines %s, the first node does without %d neighbors; want %d", machines, got, want)
+		}
+	}
+}
+
 func TestLatestAnnouncedZoneCounts(t *testing.T) {
 	d := withKeepers("a", "b")
 	p := d.remotes["1"]
@@ -87,7 +98,7 @@ func TestLatestAnnouncedZoneCounts(t *testing.T) {
 }
 
 func TestNeighborIsListedOnceItFetches(t *testing.T) {
-	d := withKeepers("a", "a", "b", "c")
+	d := withKeepers("a", "a", "b", "c", "z")
 	d.ChooseBuddy(time.Time{}, true)
 	s, neighbor := d.Streams()[0], d.remotes["1"]
 	isListed := func() bool {
