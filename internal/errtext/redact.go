@@ -23,8 +23,9 @@ var urlPattern = regexp.MustCompile(`:\\*/\\*/(?:` +
 // of the password.
 var parseErrorPattern = regexp.MustCompile(`parse \\*"([^\s"]*://.*?)\\*": .*`)
 
-// passwordPattern matches a password in a connection string such as "host=db password=x" or "Server=db;Pwd={x}".
-var passwordPattern = regexp.MustCompile(`(?i)((?:^|[;\s])password=|;\s*pwd=)(?:\{[^}]*\}|'[^']*'|"[^"]*"|[^\s;"]*)`)
+// passwordPattern matches a password in a connection string such as "host=db password=x" or "Server=db;Pwd={x}". That hides
+// the shell's PWD too.
+var passwordPattern = regexp.MustCompile(`(?i)((?:^|[;\s])(?:password|pwd)=)(?:\{[^}]*\}|'[^']*'|"[^"]*"|[^\s;"]*)`)
 
 const invalidURL = ": the URL is invalid, and not shown because it may have a password; " +
 	"want scheme://host/path, with special characters escaped"
@@ -50,7 +51,7 @@ func redactURLs(err error) error {
 func Redact(text string) string {
 	text = parseErrorPattern.ReplaceAllStringFunc(text, func(match string) string {
 		if _, err := url.Parse(parseErrorPattern.FindStringSubmatch(match)[1]); err == nil {
-			return match // it's about the document at that URL
+			return match[:1] + Redact(match[1:]) // it's about the document at that URL, but its cause may not be
 		}
 		return "parse" + invalidURL
 	})

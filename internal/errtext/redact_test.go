@@ -43,11 +43,14 @@ func TestURLsInTheTextLackTheirSecrets(t *testing.T) {
 	}
 }
 
-func TestOrdinaryErrorsStayWhole(t *testing.T) {
-	for _, text := range []string{`can't parse "https://host/feed.xml": syntax error on line 3`, "running make with PWD=/srv/app"} {
-		if got := Redact(text); got != text {
-			t.Errorf("got %s; want %s", got, text)
-		}
+func TestErrorAboutADocumentKeepsItsCause(t *testing.T) {
+	const start = `can't parse "https://host/feed.xml": `
+	if got := Redact(start + "syntax error on line 3"); got != start+"syntax error on line 3" {
+		t.Errorf("got %s; want the whole error", got)
+	}
+	_, err := url.Parse("postgres://me:hidden#x@db/web")
+	if got := Redact(start + err.Error()); !strings.HasPrefix(got, start) || strings.Contains(got, "hidden") {
+		t.Errorf("got %s; want the error without the password", got)
 	}
 }
 
