@@ -51,7 +51,8 @@ func redactURLs(err error) error {
 func Redact(text string) string {
 	text = parseErrorPattern.ReplaceAllStringFunc(text, func(match string) string {
 		if _, err := url.Parse(parseErrorPattern.FindStringSubmatch(match)[1]); err == nil {
-			return match[:1] + Redact(match[1:]) // it's about the document at that URL, but its cause may not be
+			// It's about the document at that URL, but its cause may not be.
+			return match[:1] + parseErrorPattern.ReplaceAllLiteralString(match[1:], "parse"+invalidURL)
 		}
 		return "parse" + invalidURL
 	})
