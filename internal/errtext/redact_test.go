@@ -48,8 +48,8 @@ func TestErrorAboutADocumentKeepsItsCause(t *testing.T) {
 	if got := Redact(start + "syntax error on line 3"); got != start+"syntax error on line 3" {
 		t.Errorf("got %s; want the whole error", got)
 	}
-	_, err := url.Parse("postgres://me:hidden#x@db/web")
-	if got := Redact(start + err.Error()); !strings.HasPrefix(got, start) || strings.Contains(got, "hidden") {
+	const cause = `parse "postgres://me:hidden": invalid port ":hidden" after host`
+	if got := Redact(start + cause); !strings.HasPrefix(got, start) || strings.Contains(got, "hidden") {
 		t.Errorf("got %s; want the error without the password", got)
 	}
 }
