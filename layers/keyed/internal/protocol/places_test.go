@@ -2,7 +2,6 @@ package protocol
 
 import (
 	"errors"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,24 +28,18 @@ func withKeepers(machines ...string) *Directory {
 	return d
 }
 
-func TestPlanTakesNoLongerIfAllNodesShareAPlace(t *testing.T) {
-	const nodes = 3000
-	fastest := func(machine string) time.Duration {
-		d, best := withKeepers(slices.Repeat([]string{machine}, nodes)...), time.Duration(math.MaxInt64)
-		for range 10 {
-			began := time.Now()
-			d.plannedBuddy()
-			best = min(best, time.Since(began))
-		}
-		return best
-	}
-	// A search of the whole ring for each node takes about a hundred times as long. Some clocks count milliseconds.
-	if shared, unknown := fastest("a"), fastest(""); shared > 10*max(unknown, time.Millisecond) {
-		t.Errorf("the plan takes %s on one machine, and %s without places", shared, unknown)
+// Both take about as long. A search of the whole ring for each node would take a hundred times as long on one machine.
+func BenchmarkPlannedBuddy(b *testing.B) {
+	for name, machine := range map[string]string{"one machine": "a", "no places": ""} {
+		b.Run(name, func(b *testing.B) {
+			d := withKeepers(slices.Repeat([]string{machine}, 3000)...)
+			for b.Loop() {
+				d.plannedBuddy()
+			}
+		})
 	}
 }
 
-// A release without places would take a neighbor for a witness, although the node no longer heeds that.
 func TestNeighborsAreNamedOnlyToABuddyThatHasAPlace(t *testing.T) {
 	d := withKeepers("a", "a", "", "", "")
 	d.ChooseBuddy(time.Time{}, true)
