@@ -19,13 +19,12 @@ var urlPattern = regexp.MustCompile(`:\\*/\\*/(?:` +
 	`[^\s"/:?#[]*:\d*[^\s"/?#\d][^\s"]*@` + // at the last "@", if a colon has no port
 	`)?([^\s"?#\\]*)(?:\\.|[^\s"])*`)
 
-// parseErrorPattern matches the text of an error from url.Parse, and captures the URL. The cause can quote a part
-// of the password.
-var parseErrorPattern = regexp.MustCompile(`parse \\*"([^\s"]*://.*?)\\*": .*`)
+// parseErrorPattern matches the start of an error from url.Parse, and captures the URL.
+var parseErrorPattern = regexp.MustCompile(`parse \\*"([^\s"]*://.*?)\\*": `)
 
 // passwordPattern matches a password in a connection string such as "host=db password=x" or "Server=db;Pwd={x}". That hides
-// the shell's PWD too.
-var passwordPattern = regexp.MustCompile(`(?i)((?:^|[;\s])(?:password|pwd)=)(?:\{[^}]*\}|'[^']*'|"[^"]*"|[^\s;"]*)`)
+// the shell's PWD too. An unclosed brace hides the rest, or each one would cost a search to the end of the text.
+var passwordPattern = regexp.MustCompile(`(?i)((?:^|[;\s])(?:password|pwd)=)(?:\{[^}]*\}?|'[^']*'|"[^"]*"|[^\s;"]*)`)
 
 const invalidURL = ": the URL is invalid, and not shown because it may have a password; " +
 	"want scheme://host/path, with special characters escaped"
@@ -49,15 +48,25 @@ func redactURLs(err error) error {
 
 // Redact removes the user, query, and fragment of each URL in a text, and the passwords of connection strings.
 func Redact(text string) string {
-	text = parseErrorPattern.ReplaceAllStringFunc(text, func(match string) string {
-		if _, err := url.Parse(parseErrorPattern.FindStringSubmatch(match)[1]); err == nil {
-			// It's about the document at that URL, but its cause may not be.
-			return match[:1] + parseErrorPattern.ReplaceAllLiteralString(match[1:], "parse"+invalidURL)
-		}
-		return "parse" + invalidURL
-	})
-	text = passwordPattern.ReplaceAllString(text, "${1}xxxxx")
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		lines[i] = cutAtInvalidURL(line)
+	}
+	text = passwordPattern.ReplaceAllString(strings.Join(lines, "\n"), "${1}xxxxx")
 	return urlPattern.ReplaceAllString(text, "://$1")
+}
+
+// cutAtInvalidURL ends a line at its first error from url.Parse, whose cause can quote a part of the password. If the
+// URL is valid, the error is about the document at that URL, and stays.
+func cutAtInvalidURL(line string) string {
+	for _, match := range parseErrorPattern.FindAllStringSubmatchIndex(line, -1) {
+		quoted := line[match[2]:match[3]]
+		hidesAnother := strings.Contains(quoted, "parse ") // the match has run into a later error
+		if _, err := url.Parse(quoted); err != nil || hidesAnother {
+			return line[:match[0]] + "parse" + invalidURL
+		}
+	}
+	return line
 }
 
 // urlErrors returns each *url.Error in an error's tree.

@@ -34,6 +34,7 @@ func TestURLsInTheTextLackTheirSecrets(t *testing.T) {
 		"sqlserver://db;user=me;Password=hid@den;a=b":    "sqlserver://db;user=me;Password=xxxxx;a=b",
 		"password=hidden host=db":                        "password=xxxxx host=db",
 		"Server=db;PWD={hid;den}":                        "Server=db;PWD=xxxxx",
+		"Server=db;PWD={hid;den...":                      "Server=db;PWD=xxxxx",
 		"host=db password='hid den' user=me":             "host=db password=xxxxx user=me",
 		"https://[::1]/path?mail=me@home&token=hidden":   "https://[::1]/path",
 	} {
@@ -44,13 +45,21 @@ func TestURLsInTheTextLackTheirSecrets(t *testing.T) {
 }
 
 func TestErrorAboutADocumentKeepsItsCause(t *testing.T) {
-	const start = `can't parse "https://host/feed.xml": `
-	if got := Redact(start + "syntax error on line 3"); got != start+"syntax error on line 3" {
-		t.Errorf("got %s; want the whole error", got)
-	}
-	const cause = `parse "postgres://me:hidden": invalid port ":hidden" after host`
-	if got := Redact(start + cause); !strings.HasPrefix(got, start) || strings.Contains(got, "hidden") {
-		t.Errorf("got %s; want the error without the password", got)
+	const (
+		document = `can't parse "https://host/feed.xml": syntax error on line 3`
+		invalid  = `parse "postgres://me:hidden": invalid port ":hidden" after host`
+	)
+	for text, want := range map[string]string{
+		document:                   document,
+		document + "; " + document: document + "; " + document,
+		document + "; " + invalid:  document + "; parse" + invalidURL,
+		document + "; " + document + ": " + invalid: document + "; " + document + ": parse" + invalidURL,
+		invalid + "\n" + document:                   "parse" + invalidURL + "\n" + document,
+		`parse "https://host/a" failed: ` + invalid: "parse" + invalidURL,
+	} {
+		if got := Redact(text); got != want {
+			t.Errorf("got %s; want %s", got, want)
+		}
 	}
 }
 
