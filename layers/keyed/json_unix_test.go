@@ -49,9 +49,9 @@ func BenchmarkOldRelease(b *testing.B) {
 		compareReleases(b, func() []newSeat { return seatList(freeSeat) },
 			func(v *[]oldSeat) { (*v)[7].Price++; (*v)[900].Price++ }, func(v *[]newSeat) { (*v)[7].Price++; (*v)[900].Price++ })
 	})
-	b.Run("swap", func(b *testing.B) {
+	b.Run("shift", func(b *testing.B) {
 		compareReleases(b, func() []newSeat { return seatList(freeSeat) },
-			func(v *[]oldSeat) { (*v)[7], (*v)[900] = (*v)[900], (*v)[7] }, func(v *[]newSeat) { (*v)[7], (*v)[900] = (*v)[900], (*v)[7] })
+			func(v *[]oldSeat) { *v = append((*v)[1:], (*v)[0]) }, func(v *[]newSeat) { *v = append((*v)[1:], (*v)[0]) })
 	})
 }
 
