@@ -30,6 +30,8 @@ type replica struct {
 	values *keyed.Map[int]
 	cancel context.CancelFunc
 
+	startedAt time.Time
+
 	// The world's mutex guards the rest.
 	side                        int
 	wasReady                    bool
@@ -68,7 +70,7 @@ func (w *world) add(side int) *replica {
 
 func (w *world) start(ip string, side int) *replica {
 	ctx, cancel := context.WithCancel(w.t.Context())
-	r := &replica{world: w, ip: ip, side: side, cancel: cancel}
+	r := &replica{world: w, ip: ip, side: side, cancel: cancel, startedAt: time.Now()}
 	w.changeNetwork(func() { w.hosts[ip], w.replicas = r, append(w.replicas, r) })
 	w.startedAt = time.Now()
 	w.notef("%s starts on side %d", r, side)
