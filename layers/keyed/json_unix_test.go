@@ -26,6 +26,7 @@ func freeSeat(id int) newSeat { return newSeat{id, "free", "", id % 5, 40} }
 
 // changer returns a function that changes a key's value.
 func changer[V any](b *testing.B, m *keyed.Map[V], key string, change func(*V)) func() {
+	b.Helper()
 	return func() { testutil.Must(b, m.Do(b.Context(), key, func(v *V) error { change(v); return nil })) }
 }
 
@@ -56,6 +57,7 @@ func BenchmarkOldRelease(b *testing.B) {
 }
 
 func compareReleases[Old, New any](b *testing.B, value func() New, changeOld func(*Old), changeNew func(*New)) {
+	b.Helper()
 	_, older, newer := startWithTwoTypes[Old, New](b, mesh.Config{})
 	for _, key := range []string{"old", "new"} {
 		changer(b, newer, key, func(v *New) { *v = value() })()
@@ -81,6 +83,7 @@ func BenchmarkChangeWithBackup(b *testing.B) {
 }
 
 func compareWithEncoding[V any](b *testing.B, value V, change func(*V)) {
+	b.Helper()
 	maps, makeMap := mapsOf[V](2, "m")
 	clustertest.Start(b, 2, clustertest.Options{Setup: makeMap})
 	changer(b, maps[0], "k", func(v *V) { testutil.Must(b, json.Unmarshal(testutil.MustGet(json.Marshal(&value)), v)) })()

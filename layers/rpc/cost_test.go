@@ -36,7 +36,9 @@ func startMeasuring[In any](tb testing.TB) func(In) int {
 	tb.Helper()
 	measure := rpc.Method[In, int]{Name: "measure"}
 	c := clustertest.Start(tb, 2, clustertest.Options{Setup: func(_ context.Context, n *clustertest.Node) {
-		testutil.Must(tb, measure.Serve(n.Supervisor, func(ctx context.Context, _ In) (int, error) { return len(rpc.Incoming(ctx).Data), nil }))
+		testutil.Must(tb, measure.Serve(n.Supervisor, func(ctx context.Context, _ In) (int, error) {
+			return len(rpc.Incoming(ctx).Data), nil
+		}))
 	}})
 	return func(in In) int {
 		return testutil.MustGet(measure.Call(tb.Context(), c.Node(0).Supervisor, c.Node(1).Mesh().Self(), in))

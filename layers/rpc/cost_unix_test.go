@@ -17,6 +17,7 @@ func BenchmarkTypedCall(b *testing.B) {
 }
 
 func compareWithJSON[In any](b *testing.B, in In) {
+	b.Helper()
 	call := startMeasuring[In](b)
 	testutil.CompareCPU(b, func() { call(in) }, func() { testutil.Must(b, json.Unmarshal(testutil.MustGet(json.Marshal(&in)), new(In))) })
 	b.ReportMetric(float64(call(in)), "bytes/request")
