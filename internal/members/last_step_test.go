@@ -1,25 +1,28 @@
 package members_test
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libcluster-go/cluster/clustertest"
+	"github.com/libcluster-go/cluster/internal/async"
 	"github.com/libcluster-go/cluster/internal/layer"
 	"github.com/libcluster-go/cluster/internal/linkapi"
+	"github.com/libcluster-go/cluster/internal/members"
 )
 
 // A counter is an election that counts the steps.
-type counter struct {
-	stall
+type counter struct{ steps *atomic.Int32 }
 
-	steps *atomic.Int32
-}
-
-func (c counter) BeginStep()                     { c.steps.Add(1) }
-func (counter) Announced([]linkapi.Offer, error) {}
+func (c counter) BeginStep()                                                      { c.steps.Add(1) }
+func (counter) Step(*async.Clock, linkapi.Snapshot, members.Self) []linkapi.Offer { return nil }
+func (counter) Announced([]linkapi.Offer, error)                                  {}
+func (counter) Confirm(context.Context)                                           {}
+func (counter) BeginStop()                                                        {}
+func (counter) Close()                                                            {}
 
 // The layers may have waited for an unresponsive peer, and only a step publishes the end of its connection.
 func TestShutdownTakesAStepAfterTheLayersHaveStopped(t *testing.T) {

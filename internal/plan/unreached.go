@@ -2,7 +2,7 @@ package plan
 
 import "slices"
 
-// This file tells package members what discovery says about the nodes that this one can't reach, so that it can decide
+// This file tells package majority what discovery says about the nodes that this one can't reach, so that it can decide
 // whether a wait for them may end.
 
 // Unreached describes the listed nodes that may be running out of this node's reach. Unready ones don't count.

@@ -14,7 +14,7 @@ import (
 func TestLayersQuoteExistingLogLines(t *testing.T) {
 	t.Parallel()
 	literal := regexp.MustCompile(`"[^"\n]*"`)
-	logs := regexp.MustCompile(`^(layers|transport/mesh)/|^internal/members/lease`)
+	logs := regexp.MustCompile(`^(layers|transport/mesh)/|^internal/majority/lease`)
 	var messages strings.Builder
 	for _, file := range goFiles(t) {
 		if logs.MatchString(file) && !strings.HasSuffix(file, "_test.go") {

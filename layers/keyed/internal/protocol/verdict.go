@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/internal/majority"
 )
 
 // This file decides when a buddy B adopts the mirror of a failed member H. adoption.go has the steps.
@@ -115,7 +115,7 @@ func (d *Directory) mayAdoptEarly(r *Mirror, v *failedMember) bool {
 	if d.hasWitness(r) {
 		return r.outnumberedAt.IsZero() // otherwise the node may have gone on alone; see isOutvoted
 	}
-	return isPair(r.witnesses) && v != nil && !v.isOverdue && d.backups.duel(r.Instance) == members.DuelWon
+	return isPair(r.witnesses) && v != nil && !v.isOverdue && d.backups.duel(r.Instance) == majority.DuelWon
 }
 
 // missesWitness reports whether one of a mirror's witnesses has fallen silent, and may be running. One that shares a

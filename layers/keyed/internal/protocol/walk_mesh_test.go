@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/libcluster-go/cluster/internal/linkapi"
-	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/internal/majority"
 	"github.com/libcluster-go/cluster/transport"
 )
 
-// This file stands in for the mesh and for package members in a walk with backups. Each node notices changes on its own,
+// This file stands in for the mesh and for package majority in a walk with backups. Each node notices changes on its own,
 // and may use all the time that the protocol allows it: DownAfter for a silence, and recountTime for the majority.
 
 const (
@@ -237,7 +237,7 @@ func (w *walk) winsCount(n *walker) bool {
 	case len(missing) == 0 || len(present) != len(missing):
 		return len(present) >= len(missing)
 	case w.hasLease && len(missing) == 1 && present[0].views[missing[0].index].hasMet:
-		return w.duel(present[0], missing[0]) == members.DuelWon
+		return w.duel(present[0], missing[0]) == majority.DuelWon
 	}
 	return present[0].index < missing[0].index
 }
@@ -264,13 +264,13 @@ func pairOf(a, b *walker) uint { return 1<<a.index | 1<<b.index }
 
 // duel stands in for the lease. The first of two nodes that reaches its store wins, until the two have met again, or the
 // winner has been dead for a long time.
-func (w *walk) duel(n, rival *walker) members.Duel {
+func (w *walk) duel(n, rival *walker) majority.Duel {
 	v, winner := n.views[rival.index], w.duels[pairOf(n, rival)]
 	switch {
 	case !w.hasLease || !v.hasMet || v.isReplaced || !v.isKnown && winner == n:
-		return members.NoDuel
+		return majority.NoDuel
 	case v.isMember:
-		return members.DuelOpen
+		return majority.DuelOpen
 	}
 
 	isOpen := winner == nil || winner.crashed && w.now.Sub(w.faultAt) > w.delay.Silence
@@ -279,9 +279,9 @@ func (w *walk) duel(n, rival *walker) members.Duel {
 		w.note(n.self.Instance, "wins the lease")
 	}
 	if winner == n {
-		return members.DuelWon
+		return majority.DuelWon
 	}
-	return members.DuelOpen
+	return majority.DuelOpen
 }
 
 // addNode starts a node in a place. It has no members yet.
@@ -293,7 +293,7 @@ func (w *walk) addNode(place int) *walker {
 	n.self.Identity = n.self.Instance
 	n.sending, n.adopting, n.telling = map[*Stream]*walkSender{}, map[*Mirror]bool{}, map[*RemoteMember]bool{}
 
-	n.EnableBackups(0, maxBatch, func(instance string) members.Duel { return w.duel(n, w.nodes[index(instance)]) })
+	n.EnableBackups(0, maxBatch, func(instance string) majority.Duel { return w.duel(n, w.nodes[index(instance)]) })
 	if w.places > 0 {
 		n.SetPlaces(strconv.Itoa(place), "")
 	}

@@ -1,4 +1,4 @@
-package members_test
+package majority_test
 
 import (
 	"context"

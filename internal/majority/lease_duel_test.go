@@ -1,4 +1,4 @@
-package members_test
+package majority_test
 
 import (
 	"syscall"
@@ -8,22 +8,22 @@ import (
 
 	"github.com/libcluster-go/cluster/clustertest"
 	"github.com/libcluster-go/cluster/internal/layer"
-	"github.com/libcluster-go/cluster/internal/members"
+	"github.com/libcluster-go/cluster/internal/majority"
 	"github.com/libcluster-go/cluster/internal/testkit/testnet"
 )
 
 // duelOf returns a function that asks for node i's duel against the present instance of node j, as a layer would: first to
 // start the claim, and again a moment later.
-func duelOf(c *clustertest.Cluster, i, j int) func() members.Duel {
-	own, rival := layer.CoreOf(c.Node(i)).Members, c.Node(j).Members().Self().Instance
-	return func() members.Duel {
+func duelOf(c *clustertest.Cluster, i, j int) func() majority.Duel {
+	own, rival := layer.CoreOf(c.Node(i)).Majority, c.Node(j).Members().Self().Instance
+	return func() majority.Duel {
 		own.Duel(rival)
 		time.Sleep(2 * time.Second)
 		return own.Duel(rival)
 	}
 }
 
-func wantDuel(t *testing.T, duel func() members.Duel, want members.Duel) {
+func wantDuel(t *testing.T, duel func() majority.Duel, want majority.Duel) {
 	t.Helper()
 	if got := duel(); got != want {
 		t.Errorf("the duel is %d, want %d", got, want)
@@ -47,10 +47,10 @@ func TestTheSurvivorWinsItsDuel(t *testing.T) {
 					s := &store{}
 					c := startWithLeases(t, &buffer{}, s, s)
 					duel := duelOf(c, survivor, 1-survivor)
-					wantDuel(t, duel, members.DuelOpen)
+					wantDuel(t, duel, majority.DuelOpen)
 					fail(c, 1-survivor)
 					time.Sleep(noticed)
-					wantDuel(t, duel, members.DuelWon)
+					wantDuel(t, duel, majority.DuelWon)
 				})
 			}
 		})
@@ -64,15 +64,15 @@ func TestOnlyOneNodeWinsAfterAReset(t *testing.T) {
 		winner, loser := duelOf(c, 1, 0), duelOf(c, 0, 1)
 		cutWithResets(c)
 		wantMajority(t, c, 0, 1)
-		wantDuel(t, winner, members.DuelWon)
+		wantDuel(t, winner, majority.DuelWon)
 		for range 20 {
-			wantDuel(t, loser, members.DuelOpen)
+			wantDuel(t, loser, majority.DuelOpen)
 			time.Sleep(time.Minute)
 		}
 
 		c.PowerOff(1)
 		time.Sleep(5*time.Minute + noticed)
-		wantDuel(t, loser, members.NoDuel)
+		wantDuel(t, loser, majority.NoDuel)
 	})
 }
 
@@ -83,8 +83,8 @@ func TestAReconnectionBeginsANewDuel(t *testing.T) {
 		first, second := duelOf(c, 0, 1), duelOf(c, 1, 0)
 		for range 2 {
 			cutWithResets(c)
-			wantDuel(t, first, members.DuelWon)
-			wantDuel(t, second, members.DuelOpen)
+			wantDuel(t, first, majority.DuelWon)
+			wantDuel(t, second, majority.DuelOpen)
 			c.Heal()
 			time.Sleep(5 * time.Second)
 			first, second = second, first
@@ -101,11 +101,11 @@ func TestADuelWaitsForTheStore(t *testing.T) {
 		c.Crash(1)
 		for range 10 {
 			time.Sleep(time.Minute)
-			wantDuel(t, duel, members.DuelOpen)
+			wantDuel(t, duel, majority.DuelOpen)
 			wantMajority(t, c, 0)
 		}
 		s.set([4]bool{}, [4]bool{})
-		wantDuel(t, duel, members.NoDuel)
+		wantDuel(t, duel, majority.NoDuel)
 	})
 }
 
@@ -129,7 +129,7 @@ func TestTheLeaseIsNoWitness(t *testing.T) {
 				duel := duelOf(c, 0, 1)
 				tt.fault(c)
 				time.Sleep(3 * time.Second)
-				wantDuel(t, duel, members.NoDuel)
+				wantDuel(t, duel, majority.NoDuel)
 			})
 		})
 	}
