@@ -34,7 +34,7 @@ func TestPromiseIsInferredFromATombstone(t *testing.T) {
 			})
 		}
 
-		if problem := diagnostics.DescribeSingletons(snapshot)[0].Problem; strings.Contains(problem, "lease") != tt.want {
+		if problem := diagnostics.DescribeSingletons(snapshot)[0].Problem; strings.Contains(problem, "promise") != tt.want {
 			t.Errorf("if %s, the problem is %q", tt.name, problem)
 		}
 	}

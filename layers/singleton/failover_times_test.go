@@ -76,7 +76,7 @@ func TestWaitForAPromiseIsReported(t *testing.T) {
 
 		c.Crash(r[0])
 		time.Sleep(4 * time.Minute)
-		const want = "lease … 5m1s … DownAfter"
+		const want = "promise … 5m1s … DownAfter"
 		for _, n := range c.Running() {
 			if problem := n.Status().Singletons[0].Problem; !testutil.Has(problem, want) {
 				t.Errorf("node %d reports %q, want %q", n.Index, problem, want)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// promiseTime is a second longer than a lease, if the other nodes have the default DownAfter.
+// promiseTime is a second longer than a holder relies on a promise, if the other nodes have the default DownAfter.
 const promiseTime = 11 * time.Second
 
 // A promise says which instance this node supports as the holder of a singleton.

@@ -46,8 +46,8 @@ func TestReadsANodesLease(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		got := join(t, c, specpeer.Config{Node: "guest@10.0.1.1:4370"}).Members()[0].Wait()
-		if got.Promise == 0 || !got.Works || got.Hint == "" {
-			t.Errorf("got %+v; want a promise, and a lease that has worked and now fails", got)
+		if got.Tag == 0 || !got.Works || got.Hint == "" {
+			t.Errorf("got %+v; want a tag, and a lease that has worked and now fails", got)
 		}
 	})
 }

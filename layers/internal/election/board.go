@@ -21,8 +21,8 @@ type member struct {
 	pending   bool            // see linkapi.Record.Pending
 	offers    []linkapi.Offer // sorted by name; nil for this node, whose announced offers may be out of date
 
-	lease   linkapi.Lease
-	expired bool // the lease has ended, or there is none
+	promise linkapi.Promise
+	expired bool // the promise has ended, or there is none
 }
 
 // membersIn returns the members in the order of their instances, so that all nodes place the singletons alike. identity
@@ -33,13 +33,13 @@ func membersIn(c *async.Clock, s linkapi.Snapshot, identity string, ready bool) 
 		if r.Self {
 			members[0].contender.instance = r.Instance
 		} else if len(r.Offers) > 0 {
-			lease := s.Leases[r.Instance]
+			promise := s.Promises[r.Instance]
 			shared := contender{
 				instance: r.Instance, ready: r.State == transport.Ready, linked: r.Linked, suspect: r.Suspect, promised: true,
 			}
 			members = append(members, member{
 				contender: shared, nodeHash: rendezvous.HashIdentity(r.Identity), offers: r.Offers, pending: r.Pending,
-				lease: lease, expired: c.DueOrRequeue(lease.End),
+				promise: promise, expired: c.DueOrRequeue(promise.End),
 			})
 		}
 	}
@@ -56,7 +56,7 @@ func membersIn(c *async.Clock, s linkapi.Snapshot, identity string, ready bool) 
 func notePromises(others []contender, members []member, name string, claimed time.Time) {
 	for i := range others {
 		m := &members[others[i].index]
-		others[i].promised = !m.expired && m.lease.Covers(name, claimed)
+		others[i].promised = !m.expired && m.promise.Covers(name, claimed)
 	}
 }
 

@@ -262,7 +262,7 @@ func TestWhatCountsTowardMinMembers(t *testing.T) {
 		},
 		"an answer starts it":            {stage: linkapi.Claiming, others: linked, answered: []string{"b"}, want: linkapi.Running},
 		"unless that node doesn't offer": {stage: linkapi.Claiming, others: linked, answered: []string{"c"}, want: linkapi.Claiming},
-		"or its lease has ended since":   {stage: linkapi.Claiming, others: expired, answered: []string{"b"}, want: linkapi.Claiming},
+		"or its promise has ended since": {stage: linkapi.Claiming, others: expired, answered: []string{"b"}, want: linkapi.Claiming},
 		"or another peer has promised it to another node": {
 			stage: linkapi.Claiming, others: linked, answered: []string{"b"}, refused: true, want: linkapi.Claiming,
 		},

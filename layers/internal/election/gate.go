@@ -37,7 +37,7 @@ const (
 	callGrace = 3 * time.Second
 
 	// abortGrace replaces callGrace when no node waits for this one. The next leader may start PromiseMargin after the
-	// leases have ended, or is already running.
+	// promises have ended, or is already running.
 	abortGrace = linkapi.PromiseMargin / 2
 )
 

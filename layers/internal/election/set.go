@@ -2,7 +2,7 @@
 //
 // The decisions are pure: placement.go says where a singleton should run, and claim.go whether this node may start it.
 // step.go carries them out, singleton.go calls the function, and a [Gate] admits the calls of package rpc. The promises
-// that protect a majority are in the mesh; see transport/mesh/leases.go.
+// that protect a majority are in the mesh; see transport/mesh/promises.go.
 //
 // A [Set] is a [members.Election], so the supervisor's loop drives it. Only Step starts a function, and all calls
 // of a step come from one goroutine, so a function never starts before its claim was announced and confirmed.

@@ -13,7 +13,7 @@ import (
 //
 // The side is the number of linked nodes, including the leader. The leader counts them when it starts the function, and
 // again whenever a link breaks. A new link doesn't raise the side, or both sides would have the same size after the
-// repair. With MinMembers above 1, the side is always 0, because a leader that was frozen has lost its leases, and must
+// repair. With MinMembers above 1, the side is always 0, because a leader that was frozen has lost its promises, and must
 // not win by an old side.
 //
 // A freeze is the hard case. Suppose that A, one of five nodes, is frozen, and that B has taken over with a side of 4.

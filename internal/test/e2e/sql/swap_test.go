@@ -173,7 +173,7 @@ func checkPairFailsOver(t *testing.T, s *server) {
 	})
 	testutil.Await(t, timeout, "both nodes have promised", func() bool {
 		records := inside.Control(c.Node(1)).Snapshot().Records
-		return len(records) == 2 && records[0].Lease.Promise != 0 && records[1].Lease.Promise != 0
+		return len(records) == 2 && records[0].Lease.Tag != 0 && records[1].Lease.Tag != 0
 	})
 
 	c.PowerOff(0)

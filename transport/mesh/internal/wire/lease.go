@@ -11,7 +11,7 @@ func appendLease(b []byte, l linkapi.LeaseState) []byte {
 	if l == (linkapi.LeaseState{}) {
 		return appendString(b, "")
 	}
-	field := appendBool(binary.BigEndian.AppendUint64(nil, l.Promise), l.Works)
+	field := appendBool(binary.BigEndian.AppendUint64(nil, l.Tag), l.Works)
 	return appendString(b, string(appendString(field, Printable(l.Hint))))
 }
 
@@ -21,7 +21,7 @@ func (d *decoder) lease() linkapi.LeaseState {
 	if len(e.rest) == 0 {
 		return linkapi.LeaseState{}
 	}
-	l := linkapi.LeaseState{Promise: e.uint64(), Works: e.bool(), Hint: Printable(e.string())}
+	l := linkapi.LeaseState{Tag: e.uint64(), Works: e.bool(), Hint: Printable(e.string())}
 	d.check(e.err == nil, "an invalid lease")
 	return l
 }

@@ -18,7 +18,7 @@ func TestRecordCarriesEveryFieldOfAProfile(t *testing.T) {
 			Offers:   []linkapi.Offer{{Name: "job", Stage: linkapi.Running, Priority: 2, Side: 3, MinMembers: 4}},
 			Standing: linkapi.Outvoted, DiscoveryFails: true,
 			Wait:  &linkapi.Wait{Since: time.Now().Add(-time.Second), Missing: []linkapi.Absentee{missing}},
-			Lease: linkapi.LeaseState{Promise: 5, Works: true, Hint: "check the Role"},
+			Lease: linkapi.LeaseState{Tag: 5, Works: true, Hint: "check the Role"},
 			Place: linkapi.Place{Machine: 7, Zone: "eu-1a"},
 			Maps:  linkapi.NameSet{6}, Discarded: 7, LossyMaps: linkapi.NameSet{8},
 		})

@@ -14,7 +14,7 @@ import (
 	"github.com/libcluster-go/cluster/transport"
 )
 
-func TestLeaseBesideAnyDownAfter(t *testing.T) {
+func TestPromiseBesideAnyDownAfter(t *testing.T) {
 	for name, tt := range map[string]struct{ told, want time.Duration }{
 		"tiny":         {1, 2 * time.Second},
 		"shorter":      {5 * time.Second, 5 * time.Second},
@@ -32,9 +32,9 @@ func TestLeaseBesideAnyDownAfter(t *testing.T) {
 				runSingleton(t, holder, 2)
 				testutil.Must(t, holder.Connect(t.Context(), peer.Self()))
 				synctest.Wait()
-				left := func() time.Duration { return time.Until(holder.Snapshot().Leases[peer.id().String()].End) }
+				left := func() time.Duration { return time.Until(holder.Snapshot().Promises[peer.id().String()].End) }
 				if left() != tt.want {
-					t.Errorf("a new link's lease lasts %s, want %s", left(), tt.want)
+					t.Errorf("a new link's promise lasts %s, want %s", left(), tt.want)
 				}
 
 				before := network.Written()
@@ -43,20 +43,20 @@ func TestLeaseBesideAnyDownAfter(t *testing.T) {
 					t.Errorf("the nodes have sent %d bytes in a minute, want at most a ping for each tick", written)
 				}
 				if left() < tt.want/2 || left() > tt.want {
-					t.Errorf("after a minute, the lease lasts %s, want nearly %s", left(), tt.want)
+					t.Errorf("after a minute, the promise lasts %s, want nearly %s", left(), tt.want)
 				}
 
 				runSingleton(t, holder, 1)
-				if leases := holder.Snapshot().Leases; leases != nil {
-					t.Errorf("a singleton without a quorum has the leases %v", leases)
+				if promises := holder.Snapshot().Promises; promises != nil {
+					t.Errorf("a singleton without a quorum has the promises %v", promises)
 				}
 			})
 		})
 	}
 }
 
-// Whatever the settings, the grantor supports another holder only once the lease has been over for a second.
-func TestPromiseOutlastsTheLease(t *testing.T) {
+// Whatever the settings, the grantor supports another holder only a second after the first has stopped relying on it.
+func TestGrantorOutlastsTheHolder(t *testing.T) {
 	for _, tt := range []struct{ holder, grantor time.Duration }{
 		{10 * time.Second, 10 * time.Second},
 		{10 * time.Second, time.Second},
@@ -76,22 +76,23 @@ func TestPromiseOutlastsTheLease(t *testing.T) {
 				runSingleton(t, holder, 2)
 				testutil.Must(t, holder.Connect(t.Context(), grantor.Self()))
 				synctest.Wait()
-				leaseEnds := holder.Snapshot().Leases[grantor.id().String()].End
+				promiseEnds := holder.Snapshot().Promises[grantor.id().String()].End
 
 				testutil.Must(t, grantor.Ban(holder.Self()))
 				runSingleton(t, grantor, 2)
-				for len(grantor.Snapshot().Refused) > 0 && time.Since(leaseEnds) < time.Minute {
+				for len(grantor.Snapshot().Refused) > 0 && time.Since(promiseEnds) < time.Minute {
 					time.Sleep(50 * time.Millisecond)
 				}
-				if margin := time.Since(leaseEnds); margin < time.Second || margin > 1200*time.Millisecond {
-					t.Errorf("the promise has ended %s after the lease, want 1s", margin)
+				if margin := time.Since(promiseEnds); margin < time.Second || margin > 1200*time.Millisecond {
+					t.Errorf("the promise has ended %s later for the grantor, want 1s", margin)
 				}
 			})
 		})
 	}
 }
 
-// A peer promises only the claims that it knows. If a renewal overtook a new claim, its lease would have no promise.
+// A peer promises only the claims that it knows. If a renewal overtook a new claim, the holder would rely on a
+// promise that was never made.
 func TestRenewalFollowsTheClaim(t *testing.T) {
 	for name, claimAndRenew := range map[string]func(t *testing.T, holder, grantor *control){
 		"in a sync":                  claimAndSync,
@@ -104,13 +105,13 @@ func TestRenewalFollowsTheClaim(t *testing.T) {
 				holder, grantor := network.Listen(t, 1, withoutTLS), network.Listen(t, 2, withoutTLS)
 				connect(t, holder, grantor)
 				claimAndRenew(t, holder, grantor)
-				if lease := holder.Snapshot().Leases[grantor.id().String()]; time.Since(lease.Began) > time.Millisecond {
-					t.Fatalf("the lease is %+v, want one that has just begun", lease)
+				if promise := holder.Snapshot().Promises[grantor.id().String()]; time.Since(promise.Began) > time.Millisecond {
+					t.Fatalf("the promise is %+v, want one that has just begun", promise)
 				}
 
 				runSingleton(t, grantor, 2)
 				if len(grantor.Snapshot().Refused) == 0 {
-					t.Error("the holder has a lease, but the grantor has promised nothing")
+					t.Error("the holder has a promise, but the grantor has promised nothing")
 				}
 			})
 		})
@@ -157,7 +158,7 @@ func claimJustBeforeARenewal(t *testing.T, holder, grantor *control) {
 	t.Helper()
 	nextRenewal := func() time.Time {
 		for began := time.Now(); time.Since(began) < time.Hour; time.Sleep(time.Second / 4) {
-			if sent, _ := holder.peer(grantor.id()).Link.LeaseBegan(); sent.After(began) {
+			if sent, _ := holder.peer(grantor.id()).Link.PromiseBegan(); sent.After(began) {
 				return sent
 			}
 		}
@@ -185,7 +186,7 @@ func TestRenewalWithoutAClaimPromisesNothing(t *testing.T) {
 
 				runSingleton(t, caller, 1)
 				time.Sleep(2100 * time.Millisecond)
-				if sent, _ := caller.peer(peer.id()).Link.LeaseBegan(); time.Since(sent) > time.Second {
+				if sent, _ := caller.peer(peer.id()).Link.PromiseBegan(); time.Since(sent) > time.Second {
 					t.Fatalf("the last renewal is %s old, want one each second", time.Since(sent))
 				}
 				runSingleton(t, peer, 2)
@@ -196,16 +197,16 @@ func TestRenewalWithoutAClaimPromisesNothing(t *testing.T) {
 				// The peer has promised nothing, so the answered renewals must not count for a later claim.
 				cutOff(network, caller, peer)
 				runSingleton(t, caller, 2)
-				if lease := caller.Snapshot().Leases[peer.id().String()]; lease.Covers("job", time.Now()) {
-					t.Errorf("the lease %+v covers a claim that was made after it began", lease)
+				if promise := caller.Snapshot().Promises[peer.id().String()]; promise.Covers("job", time.Now()) {
+					t.Errorf("the promise %+v covers a claim that was made after it began", promise)
 				}
 			})
 		})
 	}
 }
 
-// The renewals for a pending request come between the regular ones, and prolong the lease. The promise must follow.
-func TestPromiseOutlastsTheLeaseOfAnExtraRenewal(t *testing.T) {
+// The renewals for a pending request come between the regular ones, and prolong the promise at both ends.
+func TestGrantorOutlastsTheHolderAfterAnExtraRenewal(t *testing.T) {
 	for phase := time.Duration(0); phase < 2*time.Second; phase += time.Second / 2 {
 		synctest.Test(t, func(t *testing.T) {
 			network := NewFakeNet()
@@ -216,16 +217,16 @@ func TestPromiseOutlastsTheLeaseOfAnExtraRenewal(t *testing.T) {
 			time.Sleep(5100*time.Millisecond + phase)
 
 			cutOff(network, holder, grantor)
-			lease := holder.Snapshot().Leases[grantor.id().String()]
-			if age := time.Since(lease.Began); age > time.Second {
+			promise := holder.Snapshot().Promises[grantor.id().String()]
+			if age := time.Since(promise.Began); age > time.Second {
 				t.Fatalf("the last renewal is %s old, want one each second", age)
 			}
 			runSingleton(t, grantor, 2)
-			for len(grantor.Snapshot().Refused) > 0 && time.Since(lease.End) < time.Minute {
+			for len(grantor.Snapshot().Refused) > 0 && time.Since(promise.End) < time.Minute {
 				time.Sleep(50 * time.Millisecond)
 			}
-			if margin := time.Since(lease.End); margin < time.Second || margin > 1600*time.Millisecond {
-				t.Errorf("the promise has ended %s after the lease, want 1s and at most a tick", margin)
+			if margin := time.Since(promise.End); margin < time.Second || margin > 1600*time.Millisecond {
+				t.Errorf("the promise has ended %s later for the grantor, want 1s and at most a tick", margin)
 			}
 		})
 	}

@@ -201,7 +201,7 @@ func TestPromiseOutlastsItsLink(t *testing.T) {
 }
 
 // The last node has only ever promised the first singleton, so it is free to support another node for the second one.
-func TestLeaseFromBeforeAClaimDoesNotCount(t *testing.T) {
+func TestPromiseFromBeforeAClaimDoesNotCount(t *testing.T) {
 	withTrios(t, 0, 0, func(c *trio) {
 		second := &job{t: c.t, name: "second", minMembers: 2}
 		for _, i := range []int{1, 2} {
@@ -223,7 +223,7 @@ func TestLeaseFromBeforeAClaimDoesNotCount(t *testing.T) {
 }
 
 // The last node's promise of the second singleton has ended with the first claim, so it doesn't cover the next claim.
-func TestLeaseFromAnEarlierClaimDoesNotCount(t *testing.T) {
+func TestPromiseFromAnEarlierClaimDoesNotCount(t *testing.T) {
 	withTrios(t, 0, 0, func(c *trio) {
 		second := &job{t: c.t, name: "second", minMembers: 2}
 		c.nodes[1].SetReady(false)
@@ -300,7 +300,7 @@ func TestSuccessorWaitsForAPeerThatRefusesIt(t *testing.T) {
 	})
 }
 
-// A successor that was cut off first has used up its takeover delay when it returns, so a lease can't count on that.
+// A successor that was cut off first has used up its takeover delay when it returns, so a promise can't count on that.
 func TestSuccessorThatWasCutOffRunsNoSecondCopy(t *testing.T) {
 	for _, successor := range []int{1, 2} {
 		withTrios(t, 0, 0, func(c *trio) {
@@ -342,7 +342,7 @@ func TestPatientPeerKeepsALostMember(t *testing.T) {
 	})
 }
 
-func TestExpiredLeaseIsLogged(t *testing.T) {
+func TestExpiredPromiseIsLogged(t *testing.T) {
 	withTrios(t, 0, 0, func(c *trio) {
 		c.lose(true, true, 5*time.Second)
 		c.lose(true, false, 5*time.Second)
@@ -360,7 +360,7 @@ func TestExpiredLeaseIsLogged(t *testing.T) {
 	})
 }
 
-func TestLeaseSurvivesHarmlessFaults(t *testing.T) {
+func TestPromiseSurvivesHarmlessFaults(t *testing.T) {
 	testutil.SkipUnlessLong(t)
 	for name, fault := range map[string]func(*trio){
 		"an outage of 5 s": func(c *trio) { c.lose(true, true, 5*time.Second) },
@@ -407,7 +407,7 @@ func TestLeaseSurvivesHarmlessFaults(t *testing.T) {
 }
 
 // Before Linux 6.15, the backoff keeps doubling, so TCP resumes 52 seconds after the first packet was lost.
-func TestLongLeaseSurvivesWhatItsLinkSurvives(t *testing.T) {
+func TestLongPromiseSurvivesWhatItsLinkSurvives(t *testing.T) {
 	withTrios(t, time.Minute, time.Minute, func(c *trio) {
 		c.net.SetMaxBackoff(2 * time.Minute)
 		for range 3 {
@@ -511,7 +511,7 @@ func TestFirewallOfALivingHolderEndsNoPromise(t *testing.T) {
 }
 
 // This is case 5 of "How a singleton can run twice". The holder is alive, but shows all three signs of a restart.
-func TestTwoCopiesAfterAMovedAddressEndWithTheLease(t *testing.T) {
+func TestTwoCopiesAfterAMovedAddressEndWithThePromise(t *testing.T) {
 	withTrios(t, 0, 0, func(c *trio) {
 		host := c.rejectPeers()
 		time.Sleep(time.Second)
@@ -550,14 +550,14 @@ func TestRestartedHolderSaysThatItsSingletonWaitsForAPromise(t *testing.T) {
 		time.Sleep(5 * time.Second)
 
 		for i, n := range c.nodes {
-			if problem := n.Status().Singletons[0].Problem; !testutil.Has(problem, "lease … DownAfter") {
+			if problem := n.Status().Singletons[0].Problem; !testutil.Has(problem, "promise … DownAfter") {
 				c.t.Errorf("node %d reports %q", i, problem)
 			}
 		}
 	})
 }
 
-// A holder that was frozen has lost its leases, and must not beat its successor by the side that it had before.
+// A holder that was frozen has lost its promises, and must not beat its successor by the side that it had before.
 func TestAHolderWithLeasesAnnouncesNoSide(t *testing.T) {
 	withTrios(t, 10*time.Second, 10*time.Second, func(c *trio) {
 		c.wantOn(0)
