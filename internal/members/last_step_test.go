@@ -31,7 +31,7 @@ func TestShutdownTakesAStepAfterTheLayersHaveStopped(t *testing.T) {
 		var steps atomic.Int32
 		core := layer.CoreOf(n.Supervisor)
 		core.Members.Drive(counter{steps: &steps})
-		layer.Attach(core.Layers, values{handOff: func() { time.Sleep(time.Millisecond); steps.Store(0) }})
+		core.Layers.SetHook(values{handOff: func() { time.Sleep(time.Millisecond); steps.Store(0) }})
 
 		n.Stop()
 		if steps.Load() == 0 {

@@ -104,7 +104,7 @@ func (set *Set) Confirm(ctx context.Context) {
 	set.syncing = true
 	claims := maps.Clone(set.unconfirmed)
 	set.syncs.Go(func() {
-		answered, err := set.cfg.Transport.Sync(ctx)
+		answered, err := set.cfg.Sync(ctx)
 		if err != nil { // the transport is closed, so trying again at once wouldn't help
 			claims = nil
 			async.Sleep(ctx, time.Second)

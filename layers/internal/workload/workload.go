@@ -21,20 +21,22 @@ type Workload struct {
 	// Singletons are those that this node offers. The set also finds the singletons of other nodes.
 	Singletons *election.Set
 
+	// The layers that take part in a stop put themselves here.
+	Routes    layer.Slot[Routes]
+	Values    layer.Slot[Values]
+	Schedules layer.Slot[Schedules]
+	Driver    atomic.Pointer[Driver]
+
 	core   *layer.Core
 	driven sync.Once
 }
 
-var (
-	_ layer.Hook     = (*Workload)(nil)
-	_ layer.Testable = (*Workload)(nil)
-)
-
 // Of returns a node's Workload. The first call attaches it, which may be at any time, even during or after the stop.
 func Of(core *layer.Core) *Workload {
-	w := layer.Find[*Workload](core.Layers)
-	if w == nil {
+	w, isAttached := core.Layers.Hook().(*Workload)
+	if !isAttached {
 		w = layer.Attach(core.Layers, &Workload{Singletons: election.NewSet(core.Members.Loop()), core: core})
+		core.Layers.SetHook(w)
 	}
 
 	// The hook comes before the election. A stop announces itself, and then looks for the hook. If it finds none, the
@@ -43,28 +45,24 @@ func Of(core *layer.Core) *Workload {
 	return w
 }
 
-// Attach is like [layer.Attach], for a layer that takes part in a stop: the [Routes], the [Values] or the [Driver].
-func Attach[L layer.Layer](core *layer.Core, l L) L {
-	Of(core)
-	return layer.Attach(core.Layers, l)
+// IsClosing reports whether a node has a [Driver] that's closing. Unlike [Of], it attaches nothing.
+func IsClosing(core *layer.Core) bool {
+	w, _ := core.Layers.Hook().(*Workload)
+	return w != nil && w.Driver.Load() != nil && w.Driver.Load().Closing.Load()
 }
-
-func (w *Workload) routes() Routes  { return layer.Find[Routes](w.core.Layers) }
-func (w *Workload) values() Values  { return layer.Find[Values](w.core.Layers) }
-func (w *Workload) driver() *Driver { return layer.Find[*Driver](w.core.Layers) }
 
 // AddStatus implements [layer.Layer].
 func (w *Workload) AddStatus(st *diagnostics.Status) { w.Singletons.AddFailures(st.Singletons) }
 
-// Discard implements [layer.Testable].
+// Discard implements [layer.Hook].
 func (w *Workload) Discard() {
-	if values := w.values(); values != nil {
+	if values := w.Values.Get(); values != nil {
 		values.Close()
 	}
 }
 
-// Failed implements [layer.Testable].
-func (w *Workload) Failed() bool { return w.driver().Failed }
+// Failed implements [layer.Hook].
+func (w *Workload) Failed() bool { return w.Driver.Load().Failed }
 
 // Routes is the router of package web.
 type Routes interface {
@@ -115,9 +113,6 @@ type Driver struct {
 	// package web, and the calls of package rpc, then give up.
 	Closing atomic.Bool
 }
-
-// AddStatus implements [layer.Layer]. A driver has no status.
-func (*Driver) AddStatus(*diagnostics.Status) {}
 
 // A Runner is the supervisor that runs a singleton. Package rpc finds it in the singleton's context.
 type Runner interface {

@@ -33,8 +33,6 @@ type book struct {
 	endWatch func()           // set while there are any
 }
 
-var _ workload.Schedules = (*book)(nil)
-
 type page struct {
 	ledger *ledger
 	leader *leader   // that of the latest call
@@ -54,6 +52,7 @@ func Join(sup *cluster.Supervisor, job Job, times Times, now func() time.Time) (
 		return nil, nil, linkapi.ErrNoTransport
 	}
 	b := layer.Attach(core.Layers, &book{sup: sup, pages: map[string]*page{}})
+	workload.Of(core).Schedules.Set(b)
 	p, l := b.open(job, times, now)
 	if err := sup.Mesh().Respond(relay.SchedulePrefix+job.Name, b.responder(p)); err != nil && !core.Lifecycle.Stopping() {
 		b.close(p)
