@@ -69,7 +69,7 @@ func (s Snapshot) PromiseTime() time.Duration { return s.DownAfterPlus(PromiseMa
 const (
 	// MinTakeoverDelay is the shortest time that a singleton waits for a member that has failed while running it. It
 	// applies with the default settings.
-	MinTakeoverDelay = 3 * time.Second
+	MinTakeoverDelay = RedialTimeout + time.Second
 
 	// PromiseMargin is how much longer a peer keeps a promise than its holder relies on it, so that the singleton's function
 	// can return.

@@ -18,10 +18,10 @@ import (
 // A run ends in one of three ways. In each of them, the gate first stops admitting calls.
 //
 //	        called by                                the function's context ends   the running calls are canceled
-//	close   keepOrCancelLocked, for a graceful       after the last call           after callGrace, which also ends
+//	close   keepOrCancelLocked, for a graceful       after the last call           after CallGrace, which also ends
 //	        move; the caller's cancellation                                        the function's context
 //	abort   abortIfLost, if the singleton is lost    at once                       after abortGrace
-//	finish  runBehindGate, once the function has     at once                       after callGrace
+//	finish  runBehindGate, once the function has     at once                       after CallGrace
 //	        returned
 //
 // In a graceful move, the calls go first because they often wait for the function's loop. If that loop ended first,
@@ -31,12 +31,11 @@ import (
 // A gate can also have inner gates, which admit the calls to parts of the run; see inner.go.
 
 const (
-	// callGrace is how long a singleton that ends waits for a call. Without a limit, one stuck call whose caller has no
-	// deadline would keep the singleton from ever moving. A stop waits 5 seconds for the singletons, and the rest of
-	// that time is for the function's cleanup.
-	callGrace = 3 * time.Second
+	// CallGrace is how long a singleton that ends waits for a call. Without a limit, one stuck call whose caller has no
+	// deadline would keep the singleton from ever moving.
+	CallGrace = 3 * time.Second
 
-	// abortGrace replaces callGrace when no node waits for this one. The next leader may start PromiseMargin after the
+	// abortGrace replaces CallGrace when no node waits for this one. The next leader may start PromiseMargin after the
 	// promises have ended, or is already running.
 	abortGrace = linkapi.PromiseMargin / 2
 )
@@ -125,7 +124,7 @@ func (g *Gate) close() {
 		g.runCtx.end()
 		return
 	}
-	g.beginGraceLocked(callGrace)
+	g.beginGraceLocked(CallGrace)
 }
 
 // abort ends the run of a singleton that this node has lost. It may follow close.
@@ -213,7 +212,7 @@ func (g *Gate) Open(ctx context.Context, method string, f Handler) (stop func())
 		move()
 
 		// The gate may still be open, because a function that fails runs its deferred calls before it returns.
-		grace := time.AfterFunc(callGrace, func() { g.cancelCalls(func(c *call) bool { return c.handler == h }) })
+		grace := time.AfterFunc(CallGrace, func() { g.cancelCalls(func(c *call) bool { return c.handler == h }) })
 		defer grace.Stop()
 		h.running.Wait()
 	}
