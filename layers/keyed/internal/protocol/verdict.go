@@ -16,8 +16,8 @@ import (
 // gone on without B, but the values would otherwise be lost. ReviewMirror has the exceptions.
 
 const (
-	// adoptionDelay is how long a node must have been no member before its buddy fences it. It outlasts the node's lease.
-	adoptionDelay = Lease + Lease/4
+	// adoptionDelay is how long a node must have been no member before its buddy fences it. That node's reads have ended by then.
+	adoptionDelay = TrustTime + TrustTime/4
 	// fenceTimeout is how long a fenced node that has returned waits for its adoption. Two such adoptions could otherwise
 	// wait for each other, because a fenced node can't adopt.
 	fenceTimeout = 3 * time.Second
