@@ -177,7 +177,7 @@ func TestARestartDoesNotEndTheWaitForALease(t *testing.T) {
 	})
 }
 
-func TestAPromiseBindsAReplacement(t *testing.T) {
+func TestAPledgeBindsAReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &store{}
 		c := startWithLeases(t, &buffer{}, s, s, nil)
@@ -256,7 +256,7 @@ func TestAReplacementInheritsTheLastRenewal(t *testing.T) {
 	})
 }
 
-func TestAPromiseOutlastsAReboot(t *testing.T) {
+func TestAPledgeOutlastsAReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &store{}
 		c := startWithLeases(t, &buffer{}, s, s, s, s)
@@ -308,7 +308,7 @@ func TestTheLastWriterDoesNotClaimAsTheStoreReturns(t *testing.T) {
 	})
 }
 
-func TestAPromiseOutlastsARebootBeforeThePartitionIsNoticed(t *testing.T) {
+func TestAPledgeOutlastsARebootBeforeThePartitionIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &store{}
 		c := startWithLeases(t, &buffer{}, s, s, s, s)

@@ -37,8 +37,8 @@ func promiseTime(holder, grantor time.Duration) time.Duration {
 
 // answerRenewalLocked promises a peer the singletons that it claims or runs.
 func (m *Mesh) answerRenewalLocked(p *peers.Peer, ping []byte) {
-	promiseEnds := time.Now().Add(promiseTime(p.DownAfter, m.cfg.DownAfter))
-	m.linkState.Promise(p.Instance, promiseEnds.Add(linkapi.PromiseMargin))
+	reliesUntil := time.Now().Add(promiseTime(p.DownAfter, m.cfg.DownAfter))
+	m.linkState.Promise(p.Instance, reliesUntil.Add(linkapi.PromiseMargin))
 	p.Link.Control(wire.TypePong, ping)
 	m.notifyOfLinkStateLocked()
 }

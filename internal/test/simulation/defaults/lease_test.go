@@ -28,7 +28,7 @@ func TestWithALease(t *testing.T) {
 			}
 
 			w.run(pick(w, 2, 2, 2, 3, 4, 4), 3, func() {
-				w.sleep(pick(w, 0, 20*time.Second, 20*time.Second)) // for new replicas to promise
+				w.sleep(pick(w, 0, 20*time.Second, 20*time.Second)) // for new replicas to pledge
 				w.breakStores()
 				defer w.locked(func() bool { w.storeFaults = nil; return true })
 				if len(w.stores) == 1 && w.rand.IntN(8) == 0 {
