@@ -41,6 +41,22 @@ func TestAnObjectionOutlivesItsNode(t *testing.T) {
 	}
 }
 
+// Each new process connects while a third node still reports its predecessor.
+func TestAnObjectionOutlivesQuickRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 7, clustertest.Options{})
+		time.Sleep(30 * time.Second)
+		c.Partition([]int{0, 1, 2, 3}, []int{4, 5, 6})
+		time.Sleep(time.Minute)
+		for i := 4; i < 7; i++ {
+			testutil.Must(t, c.Stop(i))
+			c.Restart(i)
+			time.Sleep(30 * time.Second)
+		}
+		wantMajority(t, c, 0, 1, 2, 3)
+	})
+}
+
 // A node that agrees with an objection learns nothing from it, so it keeps its votes.
 func TestAStopOnTheSmallerSideCostsNoVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
