@@ -57,6 +57,22 @@ func TestAnObjectionOutlivesQuickRestarts(t *testing.T) {
 	})
 }
 
+// The old process had no objection, so the new one keeps the vote of its address.
+func TestAQuickRestartAfterAHostsDeathPausesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.Start(t, 3, clustertest.Options{})
+		c.Delay(time.Millisecond)
+		time.Sleep(30 * time.Second)
+		c.PowerOff(0)
+		time.Sleep(time.Second)
+		c.Crash(2)
+		time.Sleep(100 * time.Millisecond)
+		c.Restart(2)
+		time.Sleep(30 * time.Second)
+		wantMajority(t, c, 1, 2)
+	})
+}
+
 // A node that agrees with an objection learns nothing from it, so it keeps its votes.
 func TestAStopOnTheSmallerSideCostsNoVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
