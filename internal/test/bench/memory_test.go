@@ -105,7 +105,9 @@ func TestBackupMemory(t *testing.T) {
 	}))
 	compareMemory(t, "a session", 9000, func() session {
 		return session{
-			name(), textOf(128, "0123456789abcdef")(), []string{name(), name()}, time.Now(),
+			name(), textOf(128, "0123456789abcdef")(),
+			[]string{name(), name()},
+			time.Now(),
 			map[string]bool{"dark_mode": true, "newsletter": false},
 		}
 	})
